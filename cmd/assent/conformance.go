@@ -45,7 +45,8 @@ func (f *conformanceFlags) run(ctx context.Context, std *streams, name string, c
 		o.Parallel = f.Parallel
 	}
 	var err error
-	switch o.Match, err = regexp.Compile(f.Pattern); {
+	o.Match, err = regexp.Compile(f.Pattern)
+	switch {
 	case err != nil:
 		return &exitError{exitUsage, fmt.Errorf("--run: %w", err)}
 	case len(o.Select(cases)) == 0:

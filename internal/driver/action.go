@@ -109,7 +109,10 @@ func (d *Driver) openChecked(ctx context.Context, c txn.Open, q *wire.Check, cla
 		}
 		if refused == nil {
 			c.Check.Generation = v.Generation
-		} else if refused = d.unlessBegun(ctx, c.ID, refused); refused != nil {
+		} else {
+			refused = d.unlessBegun(ctx, c.ID, refused)
+		}
+		if refused != nil {
 			return wire.Transaction{}, refused
 		}
 		return d.open(ctx, &c, claim)

@@ -16,8 +16,11 @@ func CloseUnusedAtShutdown(s *http.Server) {
 	s.ConnState = func(c net.Conn, state http.ConnState) {
 		if state != http.StateNew {
 			unused.Delete(c)
-		} else if unused.Store(c, nil); ending.Load() {
-			_ = c.Close() // accepted after shutdown began
+		} else {
+			unused.Store(c, nil)
+			if ending.Load() {
+				_ = c.Close() // accepted after shutdown began
+			}
 		}
 		if next != nil {
 			next(c, state)

@@ -100,7 +100,8 @@ func (c *claim) checkChains() error {
 		for j := i; ; {
 			chained++
 			s := &c.slots[j]
-			if Service(s.key) != service || (s.node == nil) != (c.slots[i].node == nil) && c.granted() && c.parts() == 1 {
+			releasedApart := (s.node == nil) != (c.slots[i].node == nil) && c.granted() && c.parts() == 1
+			if Service(s.key) != service || releasedApart {
 				return fmt.Errorf("%q in the chain of service %q", s.key, service)
 			}
 			next := int(s.nextOfService)

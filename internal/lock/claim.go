@@ -58,6 +58,9 @@ func (p *part) done() bool { return int(p.next) == len(p.slots) }
 
 func (c *claim) granted() bool { return c.last().done() }
 
+// waitsAt reports whether s is the slot that the claim is waiting for.
+func (c *claim) waitsAt(s *slot) bool { return !c.granted() && s == c.outstanding() }
+
 // outstanding returns the slot that is waiting. The claim must not be granted.
 func (c *claim) outstanding() *slot {
 	p := c.last()
@@ -177,7 +180,8 @@ func (c *claim) link() error {
 		// A service sorts before all its keys, so index 0 is always the head of a chain, and 0 can mark the
 		// end.
 		if i != head {
-			s.nextOfService, c.slots[head].nextOfService = c.slots[head].nextOfService, int32(i)
+			s.nextOfService = c.slots[head].nextOfService
+			c.slots[head].nextOfService = int32(i)
 		}
 	}
 	return nil

@@ -68,7 +68,10 @@ type search struct {
 
 // cycle returns a shortest path from a waiting claim back to itself, or nil.
 func (t *Table) cycle(from *claim) []Wait {
-	s := search{from: from, reachedVia: map[*claim]*claim{from: nil}, next: []*claim{from}, holders: map[*node]modeSet{}, ahead: map[*slot]modeSet{}}
+	s := search{
+		from: from, reachedVia: map[*claim]*claim{from: nil}, next: []*claim{from},
+		holders: map[*node]modeSet{}, ahead: map[*slot]modeSet{},
+	}
 	for len(s.next) > 0 {
 		c := s.next[0]
 		s.next = s.next[1:]

@@ -42,7 +42,8 @@ func Fold(needs []Need) []Need {
 	cover := make([]Mode, len(set))
 	needed := make([]bool, len(set))
 	for i, n := range set {
-		cover[i], needed[i] = n.Mode, true
+		cover[i] = n.Mode
+		needed[i] = true
 		up, ok := parent(n.Key)
 		if !ok {
 			continue

@@ -134,8 +134,12 @@ func hasUnseen(key string) bool {
 				return true
 			}
 			i += size - 1
-		case c == ' ' && (i == 0 || key[i-1] == '/' || i == len(key)-1 || key[i+1] == '/'):
-			return true
+		case c == ' ':
+			startsSegment := i == 0 || key[i-1] == '/'
+			endsSegment := i == len(key)-1 || key[i+1] == '/'
+			if startsSegment || endsSegment {
+				return true
+			}
 		}
 	}
 	return false
@@ -145,7 +149,9 @@ func hasUnseen(key string) bool {
 // not supported; see the package comment.
 func isRange(segment string) bool {
 	first, last := segment[0], segment[len(segment)-1]
-	return (first == '[' || first == '(') && (last == ']' || last == ')') && strings.Contains(segment, ",")
+	opens := first == '[' || first == '('
+	closes := last == ']' || last == ')'
+	return opens && closes && strings.Contains(segment, ",")
 }
 
 // Service returns the first segment of a node's path.

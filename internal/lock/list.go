@@ -50,7 +50,8 @@ func (t *Table) Held(owner txnid.ID, service string, limit int) (keys []string) 
 		p := c.partAt(i)
 		for j := range p.next {
 			s := &p.slots[j]
-			if s.node != nil && s.mode != IS && s.mode != IX && (service == "" || Service(s.key) == service) {
+			explicit := s.node != nil && s.mode != IS && s.mode != IX
+			if explicit && (service == "" || Service(s.key) == service) {
 				keys = append(keys, s.key)
 			}
 		}

@@ -113,7 +113,8 @@ func (n *node) grant(s *slot) {
 	if s.converts {
 		old := s.claim.holds(s.key)
 		n.unhold(old)
-		old.node, s.converts = nil, false
+		old.node = nil
+		s.converts = false
 	}
 	n.hold(s)
 }

@@ -203,10 +203,12 @@ func (t *Table) Abandon(owner txnid.ID, woken []txnid.ID) []txnid.ID {
 	if c == nil || c.granted() {
 		return woken
 	}
-	p, s := c.last(), c.outstanding()
+	p := c.last()
+	s := c.outstanding()
 	n := s.node
 	n.dequeue(s)
-	s.node, s.converts = nil, false
+	s.node = nil
+	s.converts = false
 	t.waiters--
 	p.slots = p.slots[:p.next]
 	return t.grantWaiters(n, woken)
@@ -262,7 +264,8 @@ func (t *Table) grantWaiters(n *node, woken []txnid.ID) []txnid.ID {
 		}
 		return woken
 	}
-	rest, ahead := n.waiting, modeSet(0)
+	rest := n.waiting
+	ahead := modeSet(0)
 	for s := n.queue.head; s != nil && (s.converts || grantable(rest.present, n.holding.present, ahead)); {
 		next := s.next
 		rest.remove(s.mode)
@@ -323,19 +326,24 @@ func (t *Table) Contended(owner txnid.ID, service string) (contended bool) {
 		return false
 	}
 	c.eachAtService(service, func(s *slot) {
-		contended = contended || s.node.queue.head != nil && (c.granted() || s != c.outstanding())
+		if s.node.queue.head != nil && !c.waitsAt(s) {
+			contended = true
+		}
 	})
 	return contended
 }
 
 // Holds reports whether an owner holds a node in any mode.
 func (t *Table) Holds(owner txnid.ID, key string) (holds bool) {
-	c, at := t.claims[owner], t.nodes[key]
+	c := t.claims[owner]
+	at := t.nodes[key]
 	if c == nil || at == nil {
 		return false
 	}
 	c.eachAtService(Service(key), func(s *slot) {
-		holds = holds || s.node == at && (c.granted() || s != c.outstanding())
+		if s.node == at && !c.waitsAt(s) {
+			holds = true
+		}
 	})
 	return holds
 }

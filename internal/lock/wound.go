@@ -83,7 +83,9 @@ func (t *Table) WoundWait() {
 // formed without wound-wait, when the younger waiter had reached maxOvertakes.
 func (n *node) noteInversion() {
 	for s := n.queue.head; s != nil && s.next != nil; s = s.next {
-		n.inversions = n.inversions || !s.converts && s.next.claim.older(s.claim)
+		if !s.converts && s.next.claim.older(s.claim) {
+			n.inversions = true
+		}
 	}
 }
 
@@ -134,7 +136,8 @@ func (t *Table) youngerBlocker(l *woundCheck, canYield func(owner txnid.ID) bool
 	}
 	for ; h != nil; h = h.next {
 		if c.older(h.claim) && !Compatible(w.mode, h.mode) && canYield(h.claim.owner) {
-			l.past, wait.For = h.prev, h.claim.owner
+			l.past = h.prev
+			wait.For = h.claim.owner
 			return wait, true
 		}
 	}
@@ -164,7 +167,9 @@ func (n *node) olderWaiter(c *claim) (Wait, bool) {
 		if !q.claim.older(c) {
 			continue
 		}
-		if held != nil && !Compatible(q.mode, held.mode) || waits != nil && !ahead && !mutual(q.mode, waits.mode) {
+		blockedByLock := held != nil && !Compatible(q.mode, held.mode)
+		blockedByRequest := waits != nil && !ahead && !mutual(q.mode, waits.mode)
+		if blockedByLock || blockedByRequest {
 			return Wait{Owner: q.claim.owner, Key: n.key, Mode: q.mode, For: c.owner}, true
 		}
 	}

@@ -32,7 +32,8 @@ func (s *Shard) proceed(r *run) {
 		return
 	}
 	c := txn.Start{ID: t.ID, Voted: true}
-	validated, order := s.validateAll(r), t.Order()
+	validated := s.validateAll(r)
+	order := t.Order()
 	complete := validated
 	for i := range t.Branches {
 		b, rec := &r.branches[i], &t.Branches[i]
@@ -129,14 +130,17 @@ func (s *Shard) acted(r *run, i int, ev *CallDone) {
 	c := txn.Acted{ID: r.t.ID, Branch: uint32(i), Refused: ev.Answer == Refused}
 	switch {
 	case c.Refused:
-		b.lastError, c.Result = ev.Reason, []byte(ev.Reason)
+		b.lastError = ev.Reason
+		c.Result = []byte(ev.Reason)
 	case ev.Answer != Executed || len(ev.Results) != 1:
 		s.retryLater(r, i, "responded to an action with "+ev.Answer.String())
 		return
 	default:
 		s.takeResult(r, i, ev, &c)
 	}
-	b.responded, b.stuckAtUs, b.doubtUntilUs = true, 0, 0
+	b.responded = true
+	b.stuckAtUs = 0
+	b.doubtUntilUs = 0
 	s.command(txn.AppendActed(s.openEntry(), &c))
 	switch {
 	case r.deciding || r.t.Status.Decided():
@@ -151,14 +155,16 @@ func (s *Shard) acted(r *run, i int, ev *CallDone) {
 // and has not ended.
 func (r *run) unanswered(i int) bool {
 	rec := &r.t.Branches[i]
-	return rec.Act != nil && rec.Act.Unanswered() && (rec.Fate == txn.FateOpen || rec.Fate == txn.FateFinishing)
+	return rec.Act != nil && rec.Act.Unanswered() && rec.Unfinished()
 }
 
 // takeResult stores the result of a successful do in c. An undoable action whose result cannot be kept
 // has still taken effect, so its transaction aborts and the undo gets null. The ABORT must precede the
 // ACTED in the log, because a new leader that found only the ACTED would commit.
 func (s *Shard) takeResult(r *run, i int, ev *CallDone, c *txn.Acted) {
-	b, rec, shown := &r.branches[i], &r.t.Branches[i], ev.Results[0]
+	b := &r.branches[i]
+	rec := &r.t.Branches[i]
+	shown := ev.Results[0]
 	problem := ""
 	switch bytes := max(len(shown), len(ev.Unmasked)); {
 	case ev.Unusable:
@@ -170,13 +176,18 @@ func (s *Shard) takeResult(r *run, i int, ev *CallDone, c *txn.Acted) {
 			problem = "the transaction's results exceed " + strconv.Itoa(maxStepResultBytes) + " bytes"
 		}
 		// Older nodes would display the unmasked result, so it is not recorded while there are any.
-		b.results, c.Result = ev.Results, shown
+		b.results = ev.Results
+		c.Result = shown
 		if ev.Unmasked != nil && s.st.Level() >= txn.LevelDoubt {
-			c.Result, c.Masked = ev.Unmasked, shown
+			c.Result = ev.Unmasked
+			c.Masked = shown
 		}
 	}
 	if problem != "" && rec.Act.Kind == txn.Undoable && !r.t.Status.Decided() {
-		s.proposeAbort(r, txn.AbortCmd{Reason: reason.ActionResultUnusable, Service: rec.Service, Message: "action " + rec.Act.Name + " succeeded and is being undone: " + problem})
+		s.proposeAbort(r, txn.AbortCmd{
+			Reason: reason.ActionResultUnusable, Service: rec.Service,
+			Message: "action " + rec.Act.Name + " succeeded and is being undone: " + problem,
+		})
 	}
 }
 
@@ -199,7 +210,8 @@ func (s *Shard) responseRecorded(e *txn.Effect) {
 // definite response. If so, it aborts the transaction.
 func (s *Shard) attemptsExhausted(r *run, i int) bool {
 	b, a := &r.branches[i], r.t.Branches[i].Act
-	if a == nil || b.phase != PhaseDo || a.Attempts == 0 || b.failures < a.Attempts || r.t.Status.Decided() {
+	limited := a != nil && b.phase == PhaseDo && a.Attempts != 0
+	if !limited || b.failures < a.Attempts || r.t.Status.Decided() {
 		return false
 	}
 	if !r.deciding {

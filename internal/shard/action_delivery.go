@@ -35,7 +35,8 @@ func (s *Shard) refusedInDoubt(r *run, i int, ev *CallDone) bool {
 	b, a := &r.branches[i], r.t.Branches[i].Act
 	earlier := b.maybeReached || ev.Resent
 	b.maybeReached = earlier || !ev.Undelivered
-	if ev.Answer != Refused || ev.Definite || !earlier || a.Kind != txn.Undoable || !r.unanswered(i) || mutant.On("refused-retry-is-final") {
+	ambiguous := ev.Answer == Refused && !ev.Definite && earlier
+	if !ambiguous || a.Kind != txn.Undoable || !r.unanswered(i) || mutant.On("refused-retry-is-final") {
 		return false
 	}
 	if !r.deciding && !r.t.Status.Decided() {
@@ -47,7 +48,8 @@ func (s *Shard) refusedInDoubt(r *run, i int, ev *CallDone) bool {
 		return true
 	}
 	if b.doubtUntilUs == 0 {
-		b.doubtUntilUs, b.stuckAtUs = s.now.MonoUs+s.cfg.DoubtUs, 0
+		b.doubtUntilUs = s.now.MonoUs + s.cfg.DoubtUs
+		b.stuckAtUs = 0
 	}
 	// Below LevelDoubt there is no DOUBT record. Earlier undos then wait, and the next leader rediscovers the
 	// doubt by retrying.
@@ -71,7 +73,8 @@ func (s *Shard) endedInDoubt(r *run, i int) bool {
 // reports whether it did. The ABORT must already be applied or proposed.
 func (s *Shard) endedUnsent(r *run, i int) bool {
 	b := &r.branches[i]
-	if !r.unanswered(i) || r.t.Branches[i].Act.Kind != txn.Undoable || b.maybeReached || b.phase == PhaseUndo || b.ackedFate != 0 {
+	awaitsDo := r.unanswered(i) && r.t.Branches[i].Act.Kind == txn.Undoable && b.phase != PhaseUndo
+	if !awaitsDo || b.maybeReached || b.ackedFate != 0 {
 		return false
 	}
 	if b.calling && !mutant.On("action-in-flight-is-unsent") {

@@ -206,10 +206,14 @@ func (s *Shard) admitWork(w *newWork) *reason.Error {
 		s.shares.add(w)
 		return nil
 	}
-	nowUs, paced := s.now.MonoUs, false
+	nowUs := s.now.MonoUs
+	paced := false
 	for q := range w.queues() {
 		b := s.backlogs.byQueue[q]
-		if b == nil || len(b.periods) == 0 || q.cause == CauseKey && w.run.overtakesAt(q.name) {
+		if b == nil || len(b.periods) == 0 {
+			continue
+		}
+		if q.cause == CauseKey && w.run.overtakesAt(q.name) {
 			continue
 		}
 		if waitUs, limitUs := b.judge(nowUs, s.budgetUs(w, q), w.userOf(q)); waitUs > limitUs {
@@ -246,10 +250,12 @@ func overloaded(q queueID, waitMs, limitMs int64) *reason.Error {
 	details := map[string]string{"cause": q.cause}
 	switch q.cause {
 	case CauseService:
-		err = reason.New(reason.Overloaded, retry+"transactions that do not use the service are not affected", "service %q"+wait, q.name, waitMs, limitMs)
+		err = reason.New(reason.Overloaded, retry+"transactions that do not use the service are not affected",
+			"service %q"+wait, q.name, waitMs, limitMs)
 		details["service"] = q.name
 	case CauseKey:
-		err = reason.New(reason.Overloaded, retry+"finer-grained keys or reservations allow more throughput", "the lock on %q"+wait, q.name, waitMs, limitMs)
+		err = reason.New(reason.Overloaded, retry+"finer-grained keys or reservations allow more throughput",
+			"the lock on %q"+wait, q.name, waitMs, limitMs)
 		details["service"] = lock.Service(q.name)
 	default:
 		err = reason.New(reason.Overloaded, retry+"the node needs more CPU time or a faster disk", "the coordinator"+wait, waitMs, limitMs)

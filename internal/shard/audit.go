@@ -18,7 +18,10 @@ type Transferred struct {
 func (*Transferred) event() {}
 
 func (s *Shard) transferred(ev *Transferred) {
-	a := &txn.Audit{Deed: txn.DeedTransfer, Subject: fmt.Sprintf("shard %d", ev.Shard), Detail: ev.Detail, By: s.caller.Name, Reason: s.caller.Reason}
+	a := &txn.Audit{
+		Deed: txn.DeedTransfer, Subject: fmt.Sprintf("shard %d", ev.Shard),
+		Detail: ev.Detail, By: s.caller.Name, Reason: s.caller.Reason,
+	}
 	s.proposeMember(ev.Token, txn.AppendAudit(nil, a))
 }
 
@@ -29,7 +32,8 @@ func (s *Shard) audit(a txn.Audit) *txn.Audit {
 	if a.Deed == 0 || s.st.Level() < txn.LevelOwners {
 		return nil
 	}
-	a.By, a.Reason = s.caller.Name, cmp.Or(s.caller.Reason, a.Reason)
+	a.By = s.caller.Name
+	a.Reason = cmp.Or(s.caller.Reason, a.Reason)
 	return &a
 }
 
@@ -40,9 +44,12 @@ func (s *Shard) audited(a txn.Audit) []byte { return txn.AppendAudited(s.openEnt
 // operator's if its caller is privileged or anonymous, and either ends another owner's transaction or gives a
 // reason. A reason alone is not enough, or any client could fill the trail.
 func (s *Shard) auditRollback(id txnid.ID) *txn.Audit {
-	c, o := &s.caller, s.originOf(id)
+	c := &s.caller
+	o := s.originOf(id)
 	operator := c.Others || c.Name == ""
-	if !operator || c.Reason == "" && (!o.begun || o.owner == c.Name) {
+	ofAnother := o.begun && o.owner != c.Name
+	notable := ofAnother || c.Reason != ""
+	if !operator || !notable {
 		return nil
 	}
 	a := txn.Audit{Deed: txn.DeedRollback, Subject: id.String()}
@@ -53,7 +60,8 @@ func (s *Shard) auditRollback(id txnid.ID) *txn.Audit {
 }
 
 func (ev *Settle) audit(t *txn.Txn) txn.Audit {
-	b, outcome := &t.Branches[ev.Branch], outcomeName(ev.Committed)
+	b := &t.Branches[ev.Branch]
+	outcome := outcomeName(ev.Committed)
 	if b.Act != nil {
 		outcome = "undone"
 		if ev.Committed {
@@ -63,7 +71,11 @@ func (ev *Settle) audit(t *txn.Txn) txn.Audit {
 	if ev.Force {
 		outcome += ", by force"
 	}
-	return txn.Audit{Deed: txn.DeedSettle, Subject: ev.ID.String(), Detail: fmt.Sprintf("branch %d at %s as %s", ev.Branch+1, b.Service, outcome), Reason: ev.Reason}
+	return txn.Audit{
+		Deed: txn.DeedSettle, Subject: ev.ID.String(),
+		Detail: fmt.Sprintf("branch %d at %s as %s", ev.Branch+1, b.Service, outcome),
+		Reason: ev.Reason,
+	}
 }
 
 // auditRepublish records an operator's request to publish a message again, which has no record of its own.

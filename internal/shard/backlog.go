@@ -84,7 +84,9 @@ func (b *backlog) enter(nowUs int64) place {
 	if b.length == 0 { // time without work says nothing about the rate
 		b.sinceUs = nowUs
 		if !b.overloaded(nowUs) {
-			b.current, b.periods, b.useUs = period{}, b.periods[:0], 0
+			b.current = period{}
+			b.periods = b.periods[:0]
+			b.useUs = 0
 		}
 	}
 	b.length++
@@ -232,9 +234,11 @@ func (b *backlog) limitUs(nowUs, budgetUs int64, u user) int64 {
 // judge returns the wait of a transaction with that much time, and the limit on it. If the wait is longer, the caller
 // must reject the transaction, and the backlog becomes overloaded.
 func (b *backlog) judge(nowUs, budgetUs int64, u user) (waitUs, limitUs int64) {
-	waitUs, limitUs = b.predictUs(nowUs, budgetUs), b.limitUs(nowUs, budgetUs, u)
+	waitUs = b.predictUs(nowUs, budgetUs)
+	limitUs = b.limitUs(nowUs, budgetUs, u)
 	if waitUs > limitUs {
-		b.paceUs, b.overflowedUs = min(b.costUs(), limitUs)/2, nowUs
+		b.paceUs = min(b.costUs(), limitUs) / 2
+		b.overflowedUs = nowUs
 	}
 	waitUs = max(waitUs, 2*(b.pacedUntilUs-nowUs))
 	b.requests.add(u, waitUs <= limitUs)

@@ -28,7 +28,9 @@ func serviceRejection(e *txn.Effect) *reason.Error {
 		return reason.New(reason.InvalidService, "if its data was permanently replaced, remove it: assent service delete "+e.Name,
 			"service %q prepares branches or undoes actions, so it is not a broker's agent", e.Name)
 	case e.Reason == reason.IdentityMismatch && e.Service.Broker != "":
-		return reason.New(e.Reason, "register this one under another name; if it replaces the service's broker, run: assent service accept-broker "+e.Name+" "+e.Service.Broker+" --reason TEXT",
+		return reason.New(e.Reason,
+			"register this one under another name; if it replaces the service's broker, "+
+				"run: assent service accept-broker "+e.Name+" "+e.Service.Broker+" --reason TEXT",
 			"service %q is registered with a different broker or data identity", e.Name)
 	}
 	return rejection(e.Reason, e.Name)

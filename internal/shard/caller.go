@@ -64,7 +64,8 @@ func (s *Shard) as(ev *As) {
 func (s *Shard) rejectsCaller(ev *As) *reason.Error {
 	c := &ev.Caller
 	if len(c.Name) > txn.MaxNameBytes { // a truncated name could match another identity
-		return reason.New(reason.PermissionDenied, "give the identity a shorter name", "the caller's name has %d bytes; at most %d are allowed", len(c.Name), txn.MaxNameBytes)
+		return reason.New(reason.PermissionDenied, "give the identity a shorter name",
+			"the caller's name has %d bytes; at most %d are allowed", len(c.Name), txn.MaxNameBytes)
 	}
 	var id txnid.ID
 	open := false
@@ -114,5 +115,6 @@ func (s *Shard) checkReplyOwner(r *Reply) {
 
 // NotOwner returns the error for a request about a transaction that another identity began.
 func NotOwner(id txnid.ID) *reason.Error {
-	return reason.New(reason.NotOwner, "use the identity that began it; others can only add steps, by step_key", "transaction %s was begun by another identity", id)
+	return reason.New(reason.NotOwner, "use the identity that began it; others can only add steps, by step_key",
+		"transaction %s was begun by another identity", id)
 }

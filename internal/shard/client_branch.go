@@ -43,7 +43,9 @@ func (s *Shard) abortRefusedJoin(e *txn.Effect) bool {
 		return false
 	}
 	if !r.deciding {
-		s.proposeAbort(r, txn.AbortCmd{Reason: reason.ClientRollback, Service: e.Name, Message: "a called service failed to join the transaction"})
+		s.proposeAbort(r, txn.AbortCmd{
+			Reason: reason.ClientRollback, Service: e.Name, Message: "a called service failed to join the transaction",
+		})
 	}
 	return true
 }

@@ -20,7 +20,8 @@ func (s *Shard) checkIDTime(id txnid.ID) *reason.Error {
 	}
 	// Use the later of wall time and log time, because this leader's clock may be slow.
 	if now := s.st.LogMsAt(s.now.WallMs); id.UnixMs() > now+s.cfg.MaxIDAheadMs {
-		return reason.New(reason.IDFromFuture, "correct the clock that generates the ids, or generate them from the time that the coordinator reports",
+		return reason.New(reason.IDFromFuture,
+			"correct the clock that generates the ids, or generate them from the time that the coordinator reports",
 			"the id's timestamp is %d ms ahead of the coordinator's clock; at most %d ms are allowed", id.UnixMs()-now, s.cfg.MaxIDAheadMs)
 	}
 	return nil

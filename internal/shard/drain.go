@@ -123,7 +123,8 @@ func (s *Shard) drainedHere(e *txn.Effect) {
 }
 
 func (s *Shard) drained(m *Message) {
-	v, done := s.st.Service(m.Service), s.drains.elsewhere[m.Service]
+	v := s.st.Service(m.Service)
+	done := s.drains.elsewhere[m.Service]
 	if v == nil || v.Generation != m.Generation || done == nil || m.Open > 0 {
 		return
 	}

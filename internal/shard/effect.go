@@ -148,7 +148,8 @@ func (s *Shard) effect(e *txn.Effect) {
 		s.requestYield(e.ID)
 	case txn.EffectDrainedHere:
 		s.drainedHere(e)
-	case txn.EffectMemberPut, txn.EffectMemberRemoved, txn.EffectMemberRefused, txn.EffectPlaced, txn.EffectReplicas, txn.EffectAudited, txn.EffectHoldReleased:
+	case txn.EffectMemberPut, txn.EffectMemberRemoved, txn.EffectMemberRefused, txn.EffectPlaced,
+		txn.EffectReplicas, txn.EffectAudited, txn.EffectHoldReleased:
 		s.memberDone(e)
 	case txn.EffectLevel:
 		s.notice(Notice{Kind: NoticeLevel, N: int(s.st.Level())})
@@ -219,7 +220,8 @@ func (s *Shard) finishLater(r *run) {
 		if r.t.Branches[i].Fate != txn.FateFinishing || r.t.Branches[i].Act != nil {
 			continue
 		}
-		b, p := &r.branches[i], s.awaitResponse(r, i)
+		b := &r.branches[i]
+		p := s.awaitResponse(r, i)
 		b.phase = r.finish()
 		if p.retries < maxRetries/2 {
 			s.retryCall(r, i)
@@ -346,16 +348,20 @@ func (s *Shard) call(r *run, i int, phase Phase) {
 	t := r.t
 	b, rec := &r.branches[i], &t.Branches[i]
 	if b.phase != phase {
-		b.phase, b.failures, b.timeouts = phase, 0, 0
+		b.phase = phase
+		b.failures = 0
+		b.timeouts = 0
 	}
 	inherited := b.attempt == 0 && i < r.inheritedBranches
 	b.attempt = max(b.attempt, s.thisTerm.attemptFloor) + 1
 	s.thisTerm.lastAttempt = max(s.thisTerm.lastAttempt, b.attempt)
 	s.awaitResponse(r, i)
 	b.unpause()
-	b.calling, b.notBeforeUs = true, 0
+	b.calling = true
+	b.notBeforeUs = 0
 	c := Call{
-		Phase: phase, Service: rec.Service, Generation: rec.Generation, Version: rec.Version, Instance: b.instance, ID: t.ID, Branch: uint32(i),
+		Phase: phase, Service: rec.Service, Generation: rec.Generation,
+		Version: rec.Version, Instance: b.instance, ID: t.ID, Branch: uint32(i),
 		Attempt: b.attempt, Term: s.term, Token: s.st.FencingToken(t, i), Forgotten: s.st.ForgottenAt(rec.Service),
 		TraceParent: t.TraceParent, Failures: b.failures, Timeouts: b.timeouts, Inherited: inherited,
 	}
@@ -363,7 +369,9 @@ func (s *Shard) call(r *run, i int, phase Phase) {
 	case phase == PhaseExecute:
 		s.fillExecute(&c, rec, b)
 	case phase == PhaseDo, phase == PhaseUndo:
-		c.Action, c.Operations, c.Forgotten = rec.Act.Name, rec.Ops, s.st.ForgottenActions(rec.Service)
+		c.Action = rec.Act.Name
+		c.Operations = rec.Ops
+		c.Forgotten = s.st.ForgottenActions(rec.Service)
 		c.LocalCheck = i == t.LocalCheck()
 		if phase == PhaseUndo {
 			c.Result = rec.Act.Result
@@ -371,15 +379,21 @@ func (s *Shard) call(r *run, i int, phase Phase) {
 	case phase == PhasePrepare && rec.Own:
 		c.Own = true
 	case phase == PhasePrepare && t.Interactive:
-		c.Operations, c.Executed, c.Digest = rec.Ops, uint32(len(rec.ExecuteOps)), digest(digest([32]byte{}, 0, rec.ExecuteOps), len(rec.ExecuteOps), rec.Ops)
+		executed := digest([32]byte{}, 0, rec.ExecuteOps)
+		c.Operations = rec.Ops
+		c.Executed = uint32(len(rec.ExecuteOps))
+		c.Digest = digest(executed, len(rec.ExecuteOps), rec.Ops)
 		c.Execution = b.execution
 	case phase == PhasePrepare:
-		c.OnePhase, c.Operations, c.Digest = t.OnePhase, rec.Ops, rec.Digest
+		c.OnePhase = t.OnePhase
+		c.Operations = rec.Ops
+		c.Digest = rec.Digest
 	case phase == PhaseRollback:
 		c.OnePhase = t.OnePhase && !(r.acts && t.Status.Decided()) // then it only leaves a tombstone
 	}
 	if phase == PhasePrepare {
-		b.awaitedPrepare, c.MayWait = b.attempt, !r.holdsPrepared() && !r.hasOwnBranch() && t.Local == nil
+		b.awaitedPrepare = b.attempt
+		c.MayWait = !r.holdsPrepared() && !r.hasOwnBranch() && t.Local == nil
 	}
 	s.scheduleCall(r, i, &c)
 	s.out.Calls = append(s.out.Calls, c)
@@ -409,7 +423,8 @@ func (s *Shard) callDone(ev *CallDone) {
 		s.remind(r.t.Branches[ev.Branch].Service, s.cfg.RecoveryWakeups)
 	}
 	if ev.Phase == PhasePrepare && b.awaitedPrepare == ev.Attempt {
-		b.awaitedPrepare, b.maybeReached = 0, b.maybeReached || !ev.Undelivered
+		b.awaitedPrepare = 0
+		b.maybeReached = b.maybeReached || !ev.Undelivered
 		if r.t.Revoked != nil {
 			s.preparedLate(r, ev)
 			return
@@ -446,7 +461,9 @@ func (s *Shard) callDone(ev *CallDone) {
 		}
 		return
 	}
-	b.failures, b.lastError, b.instance = 0, "", ev.Instance
+	b.failures = 0
+	b.lastError = ""
+	b.instance = ev.Instance
 	s.stopAwaiting(r, int(ev.Branch))
 	switch ev.Phase {
 	case PhaseExecute:
@@ -463,13 +480,15 @@ func (s *Shard) callDone(ev *CallDone) {
 func (s *Shard) voted(r *run, i int, ev *CallDone) {
 	b := &r.branches[i]
 	yes := ev.Answer == VoteYes || ev.Answer == VoteReadOnly
-	if r.t.Status != txn.Preparing || b.votedYes() || r.deciding && !yes {
+	awaited := r.t.Status == txn.Preparing && !b.votedYes()
+	if !awaited || r.deciding && !yes {
 		return // too late to count; the branch will receive the decision
 	}
 	switch ev.Answer {
 	case VoteYes, VoteReadOnly:
 		first := ev.Answer == VoteYes && !r.holdsPrepared()
-		b.vote, b.results = ev.Answer, visibleResults(&r.t.Branches[i], ev.Results)
+		b.vote = ev.Answer
+		b.results = visibleResults(&r.t.Branches[i], ev.Results)
 		r.votes++
 		if first {
 			s.retryPrepares(r)
@@ -488,7 +507,9 @@ func (s *Shard) voted(r *run, i int, ev *CallDone) {
 		}
 	case Lost:
 		b.vote = VoteNo
-		s.proposeAbort(r, txn.AbortCmd{Reason: reason.ExecutionLost, Message: ev.Reason, Service: r.t.Branches[i].Service, Refused: r.t.OnePhase})
+		s.proposeAbort(r, txn.AbortCmd{
+			Reason: reason.ExecutionLost, Message: ev.Reason, Service: r.t.Branches[i].Service, Refused: r.t.OnePhase,
+		})
 	case VoteNo:
 		b.vote = VoteNo
 		s.proposeAbort(r, txn.AbortCmd{
@@ -549,7 +570,8 @@ func (s *Shard) proposeAbort(r *run, c txn.AbortCmd) {
 	s.withdrawUnsent(r)
 	if mutant.On("abort-told-before-applied") {
 		t := *r.t
-		t.Status, t.Abort = txn.Aborting, &txn.Abort{Reason: c.Reason}
+		t.Status = txn.Aborting
+		t.Abort = &txn.Abort{Reason: c.Reason}
 		for _, w := range r.waiters {
 			s.respond(w.token, &View{Txn: t, Branches: make([]BranchView, len(t.Branches))})
 		}
@@ -594,7 +616,10 @@ func (s *Shard) acknowledged(r *run, i int, ev *CallDone) {
 		s.respondToWaiters(r)
 	}
 	v := s.st.Service(service)
-	if last && len(r.waiters) > 0 || releasesForeign(r.t, service, last) || ack.Fate.Hazard() || s.st.Contended(r.t.ID, service) || v != nil && v.Draining || r.acts {
+	clientWaits := last && len(r.waiters) > 0
+	draining := v != nil && v.Draining
+	urgent := clientWaits || draining || r.acts || ack.Fate.Hazard()
+	if urgent || releasesForeign(r.t, service, last) || s.st.Contended(r.t.ID, service) {
 		s.proposals.flushLazy()
 	}
 }
@@ -645,7 +670,8 @@ func (r *run) ahead(t *txn.Txn) {
 	if r.acknowledgedMs == 0 || t.Status.Ended() {
 		return
 	}
-	t.Status, t.EndedMs = r.end(), r.acknowledgedMs
+	t.Status = r.end()
+	t.EndedMs = r.acknowledgedMs
 	for i := range t.Branches {
 		if t.Branches[i].Fate == txn.FateFinishing {
 			t.Branches[i].Fate = txn.FateDone

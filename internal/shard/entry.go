@@ -123,7 +123,9 @@ func (s *Shard) fillEntries() {
 		// Lazy commands go first, so that a request that arrived after an acknowledgement sees its effect.
 		next.entry = slices.Insert(next.entry, txn.HeaderBytes, p.lazy.entry...)
 		next.commands += p.lazy.commands
-		p.lazy, p.lazyUrgent, p.wantEntry = batch{entry: p.lazy.entry[:0]}, false, false
+		p.lazy = batch{entry: p.lazy.entry[:0]}
+		p.lazyUrgent = false
+		p.wantEntry = false
 		p.inFlight = append(p.inFlight, next.entry)
 		p.proposed++
 		s.propose(next)
@@ -148,7 +150,10 @@ func (s *Shard) propose(b batch) {
 
 func (s *Shard) hasEntry() bool {
 	p := &s.proposals
-	return len(p.sealed) > 0 || p.open.commands > 0 || p.wantEntry || len(p.lazy.entry) > 0 && s.lazyIsDue()
+	if len(p.sealed) > 0 || p.open.commands > 0 || p.wantEntry {
+		return true
+	}
+	return len(p.lazy.entry) > 0 && s.lazyIsDue()
 }
 
 func (s *Shard) lazyIsDue() bool {

@@ -182,7 +182,10 @@ const (
 	PhaseValidate // check the payload of an after-commit action before the decision
 )
 
-var phaseNames = [...]string{PhasePrepare: "prepare", PhaseCommit: "commit", PhaseRollback: "rollback", PhaseExecute: "execute", PhaseDo: "do", PhaseUndo: "undo", PhaseValidate: "validate"}
+var phaseNames = [...]string{
+	PhasePrepare: "prepare", PhaseCommit: "commit", PhaseRollback: "rollback",
+	PhaseExecute: "execute", PhaseDo: "do", PhaseUndo: "undo", PhaseValidate: "validate",
+}
 
 func (p Phase) String() string { return phaseNames[p] }
 
@@ -205,7 +208,10 @@ const (
 	Lost           // execute, prepare: earlier operations were lost; the transaction aborts
 )
 
-var answerNames = [...]string{"indefinite", "yes", "no", "read_only", "acknowledged", "says unknown", "says committed", "says rolled back", "executed", "refused", "conflict", "lost"}
+var answerNames = [...]string{
+	"indefinite", "yes", "no", "read_only", "acknowledged", "says unknown", "says committed",
+	"says rolled back", "executed", "refused", "conflict", "lost",
+}
 
 func (k AnswerKind) String() string { return answerNames[k] }
 

@@ -95,7 +95,9 @@ type part struct {
 func newForeign(shards uint32) foreign {
 	return foreign{
 		links: make([]link, shards), linksDueUs: math.MaxInt64, watches: map[txnid.ID]watch{},
-		releases: map[release]int64{}, claimProposed: map[txnid.ID]uint32{}, inquiring: map[txnid.ID]struct{}{}, yieldRequests: map[txnid.ID]int64{}, cycles: map[txnid.ID]string{},
+		releases: map[release]int64{}, claimProposed: map[txnid.ID]uint32{},
+		inquiring: map[txnid.ID]struct{}{}, yieldRequests: map[txnid.ID]int64{},
+		cycles: map[txnid.ID]string{},
 	}
 }
 
@@ -230,7 +232,9 @@ func (s *Shard) message(m *Message) {
 		s.partGranted(m)
 	case MessageBlocked:
 		if p := s.partOf(m); p != nil {
-			p.waitKey, p.waitMode, p.waitsBehind = m.Key, m.Mode, m.Behind
+			p.waitKey = m.Key
+			p.waitMode = m.Mode
+			p.waitsBehind = m.Behind
 			s.awaitKey(s.runs[m.ID], &p.wait, m.Key)
 		}
 	case MessageRefused:
@@ -299,7 +303,8 @@ func (s *Shard) requestLocks(id txnid.ID, shard, request uint32) {
 	if f.Granted || f.Request != request {
 		return
 	}
-	if s.sendRequest(Message{Kind: MessageAsk, To: shard, ID: id, Request: request, AgeMs: t.AgeMs, Whole: !t.Interactive, Needs: f.Needs}) {
+	ask := Message{Kind: MessageAsk, To: shard, ID: id, Request: request, AgeMs: t.AgeMs, Whole: !t.Interactive, Needs: f.Needs}
+	if s.sendRequest(ask) {
 		s.runs[id].part(shard).resendAtUs = s.scheduleResend(resend{kind: resendLockRequest, id: id, shard: shard, request: request})
 	}
 }
@@ -384,8 +389,10 @@ func (s *Shard) handleYieldRequest(m *Message) {
 	case !t.GivesWay(): // the request is resent, and the transaction may be waiting by then
 	case t.Interactive: // regardless of any later lock requests
 		c := txn.AbortCmd{Reason: reason.Wounded, Message: m.Text, Service: m.Service}
-		if cycle := s.reportYield(r, &woundRequest{wait: m.wound(), text: m.Text, atMs: s.now.WallMs, waiting: t.WaitsForLocks()}); cycle != nil {
-			c.Reason, c.Message = reason.Deadlock, txn.DescribeCycle(cycle)
+		wound := &woundRequest{wait: m.wound(), text: m.Text, atMs: s.now.WallMs, waiting: t.WaitsForLocks()}
+		if cycle := s.reportYield(r, wound); cycle != nil {
+			c.Reason = reason.Deadlock
+			c.Message = txn.DescribeCycle(cycle)
 		}
 		s.proposeAbort(r, c)
 	case f.Request == m.Request:
@@ -401,7 +408,8 @@ func (s *Shard) handleYieldRequest(m *Message) {
 func (m *Message) wound() lock.Wait {
 	w := lock.Wait{Key: m.Key, For: m.ID}
 	if mode, ok := lock.ParseMode(m.Mode); ok && len(m.Behind) == 1 {
-		w.Owner, w.Mode = m.Behind[0], mode
+		w.Owner = m.Behind[0]
+		w.Mode = mode
 	}
 	return w
 }
@@ -478,7 +486,9 @@ func (s *Shard) releaseUnknown(id txnid.ID, shard uint32) {
 	}
 	if _, exists := s.unrecorded[id]; !exists {
 		s.unrecorded[id] = origin{}
-		s.command(txn.AppendAbort(s.openEntry(), txn.AbortCmd{ID: id, Reason: reason.ClientRollback, Message: "only the transaction's locks were found"}))
+		s.command(txn.AppendAbort(s.openEntry(), txn.AbortCmd{
+			ID: id, Reason: reason.ClientRollback, Message: "only the transaction's locks were found",
+		}))
 	}
 }
 
@@ -498,7 +508,8 @@ func (s *Shard) handleLockRequest(m *Message) {
 	}
 	// A one-shot transaction that has yielded may always queue again, so that its client does not notice.
 	if key, waiting := s.overfull(m.ID, m.AgeMs, m.Needs); waiting > 0 && !(c != nil && c.OneShot) {
-		text := strconv.Itoa(waiting) + " transactions are waiting for the lock on " + strconv.Quote(key) + ": slow down, or declare finer-grained keys"
+		text := strconv.Itoa(waiting) + " transactions are waiting for the lock on " + strconv.Quote(key) +
+			": slow down, or declare finer-grained keys"
 		s.send(Message{Kind: MessageRefused, To: m.From, ID: m.ID, Request: m.Request, Service: lock.Service(key), Text: text})
 		return
 	}
@@ -546,11 +557,13 @@ func (s *Shard) requestYield(id txnid.ID) {
 	}
 	if w, ok := s.st.WoundOf(id); ok {
 		m := Message{
-			Kind: MessageGiveWay, To: id.Shard(s.cfg.Shards), ID: id, Request: c.Request, Text: txn.DescribeWound(w), Service: lock.Service(w.Key),
+			Kind: MessageGiveWay, To: id.Shard(s.cfg.Shards), ID: id, Request: c.Request,
+			Text: txn.DescribeWound(w), Service: lock.Service(w.Key),
 			Key: w.Key, Mode: w.Mode.String(), Behind: []txnid.ID{w.Owner},
 		}
 		if cycle, in := s.foreign.cycles[id]; in {
-			m.Text, m.Waiting = cycle, true
+			m.Text = cycle
+			m.Waiting = true
 		}
 		s.send(m)
 	} else { // the waiter is gone; the resend will find any older transaction that waits by then

@@ -34,17 +34,24 @@ const maxRetriesExamined = 100
 func (s *Shard) Health(service string) Health {
 	p := cmp.Or(s.participants.byService[service], &participant{})
 	h := Health{
-		AnsweredMs: s.wallMs(p.respondedUs), Failures: p.failures, FailingMs: s.wallMs(p.failingUs), FailedMs: s.wallMs(p.failedUs), LastError: p.lastError,
+		AnsweredMs: s.wallMs(p.respondedUs), Failures: p.failures,
+		FailingMs: s.wallMs(p.failingUs), FailedMs: s.wallMs(p.failedUs), LastError: p.lastError,
 		Asked: p.awaited - p.paused, Paused: p.paused, InDoubt: p.inDoubt.count, InDoubtMs: p.inDoubt.oldestMs(), Stuck: p.stuck,
 		QueuedMessages: s.st.QueuedAt(service), FailingChecks: p.checks.byTime.count, ChecksFailingMs: p.checks.byTime.oldestMs(),
 	}
 	messages, bytes := s.st.MailAt(service)
-	h.OutboxPercent = int(max(100*int64(messages)/int64(max(s.cfg.MaxOutboxActions, 1)), 100*int64(bytes)/int64(max(s.cfg.MaxOutboxBytes, 1))))
+	byCount := 100 * int64(messages) / int64(max(s.cfg.MaxOutboxActions, 1))
+	byBytes := 100 * int64(bytes) / int64(max(s.cfg.MaxOutboxBytes, 1))
+	h.OutboxPercent = int(max(byCount, byBytes))
 	s.addFailingMessages(&h, service)
 	next := int64(0)
 	for _, w := range p.queue[:min(len(p.queue), maxRetriesExamined)] {
-		if r := s.runs[w.id]; r != nil && r.branches[w.branch].retryAtUs != 0 && (next == 0 || r.branches[w.branch].retryAtUs < next) {
-			next = r.branches[w.branch].retryAtUs
+		r := s.runs[w.id]
+		if r == nil {
+			continue
+		}
+		if atUs := r.branches[w.branch].retryAtUs; atUs != 0 && (next == 0 || atUs < next) {
+			next = atUs
 		}
 	}
 	h.RetryMs = s.wallMs(next)

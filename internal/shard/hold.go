@@ -51,7 +51,8 @@ func (s *Shard) stoppedByHold(ev Event) bool {
 	if t := s.st.Get(id); t != nil && (t.Status.Decided() || submits) {
 		return false
 	}
-	err := reason.New(reason.ClusterHeld, "an operator must run: assent cluster release", "the cluster was restored with --hold and has not been released")
+	err := reason.New(reason.ClusterHeld, "an operator must run: assent cluster release",
+		"the cluster was restored with --hold and has not been released")
 	err.RetryAfterMs = 5000
 	s.reject(token, err)
 	return true
@@ -61,7 +62,8 @@ func (s *Shard) stoppedByHold(ev Event) bool {
 // unblock other transactions. resume continues those after the release.
 func waitsForRelease(kind txn.EffectKind) bool {
 	switch kind { //nolint:exhaustive // the other effects only respond to operators, or cannot occur
-	case txn.EffectAcked, txn.EffectGranted, txn.EffectStepGranted, txn.EffectStarted, txn.EffectClaimGranted, txn.EffectNewHead, txn.EffectTicketed:
+	case txn.EffectAcked, txn.EffectGranted, txn.EffectStepGranted, txn.EffectStarted,
+		txn.EffectClaimGranted, txn.EffectNewHead, txn.EffectTicketed:
 		return true
 	}
 	return false

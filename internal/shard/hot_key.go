@@ -62,7 +62,8 @@ func (s *Shard) awaitKey(r *run, w *keyWait, key string) {
 // keyGranted ends a wait, if there is one.
 func (s *Shard) keyGranted(r *run, w *keyWait) {
 	if w.in != nil {
-		r.keys.granted, r.keys.grantedUs = w.in, s.now.MonoUs
+		r.keys.granted = w.in
+		r.keys.grantedUs = s.now.MonoUs
 		w.served(s.now.MonoUs, 0)
 	}
 }

@@ -145,7 +145,8 @@ func describeInstance(name string) string {
 // a service, the one that renewed last stays.
 func (s *Shard) expireInstances() {
 	s.leases.checkUs = s.now.MonoUs + s.cfg.InstanceLifetimeUs/expiryChecks
-	services, instances := s.st.Services(), int64(0)
+	services := s.st.Services()
+	instances := int64(0)
 	for _, v := range services {
 		instances += int64(len(v.Instances))
 	}

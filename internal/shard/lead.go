@@ -103,11 +103,14 @@ func (s *Shard) lead(term uint64, level uint32) {
 		s.thisTerm.leads++
 		s.thisTerm.attemptFloor = s.thisTerm.lastAttempt
 	} else {
-		s.term, s.thisTerm = term, thisTerm{}
+		s.term = term
+		s.thisTerm = thisTerm{}
 	}
 	entry := make([]byte, txn.HeaderBytes, 128)
 	if !s.st.Booted() {
-		entry = txn.AppendBoot(entry, txn.Boot{Cluster: s.cfg.Cluster, Incarnation: s.cfg.Incarnation, Shard: s.cfg.Shard, Shards: s.cfg.Shards})
+		entry = txn.AppendBoot(entry, txn.Boot{
+			Cluster: s.cfg.Cluster, Incarnation: s.cfg.Incarnation, Shard: s.cfg.Shard, Shards: s.cfg.Shards,
+		})
 	}
 	// An earlier leadership of this term may still have a LEAD in flight. Make the two entries differ, so
 	// that neither is mistaken for the other.
@@ -206,7 +209,10 @@ func (s *Shard) resume() {
 			continue
 		}
 		if r.t.MayLackSteps() && r.t.CheckBranch() < 0 { // it can never commit
-			s.proposeAbort(r, txn.AbortCmd{Reason: reason.Restored, Message: "the backup may lack some of its steps; the old cluster may have committed it"})
+			s.proposeAbort(r, txn.AbortCmd{
+				Reason:  reason.Restored,
+				Message: "the backup may lack some of its steps; the old cluster may have committed it",
+			})
 			continue
 		}
 		switch r.t.Status {

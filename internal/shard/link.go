@@ -37,7 +37,8 @@ type link struct {
 func (s *Shard) sendRequest(m Message) bool {
 	l := &s.foreign.links[m.To]
 	if !l.unreachable && l.sinceUs != 0 && s.now.MonoUs-l.sinceUs >= unreachableAfter*s.cfg.ResendUs {
-		l.unreachable, l.backlog = true, nil
+		l.unreachable = true
+		l.backlog = nil
 		s.scheduleLink(l, s.now.MonoUs)
 	}
 	if l.unreachable {
@@ -138,7 +139,12 @@ func (s *Shard) fireLinks() {
 }
 
 func (r release) compare(o release) int {
-	return cmp.Or(compareIDs(r.id, o.id), cmp.Compare(r.shard, o.shard), cmp.Compare(r.service, o.service), cmp.Compare(btoi(r.waiting), btoi(o.waiting)))
+	return cmp.Or(
+		compareIDs(r.id, o.id),
+		cmp.Compare(r.shard, o.shard),
+		cmp.Compare(r.service, o.service),
+		cmp.Compare(btoi(r.waiting), btoi(o.waiting)),
+	)
 }
 
 func compareIDs(a, b txnid.ID) int { return slices.Compare(a[:], b[:]) }

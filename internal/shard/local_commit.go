@@ -120,7 +120,8 @@ func (s *Shard) localChecked(r *run, ev *CallDone) {
 	i := r.t.LocalCheck()
 	b := &r.branches[i]
 	outdated := b.checkAgain
-	b.checkAgain, b.stillOpen = false, ev.StillOpen
+	b.checkAgain = false
+	b.stillOpen = ev.StillOpen
 	if r.t.AwaitsLocalCommit() {
 		s.participant(r.t.Branches[i].Service).checks.noteLocalCheck(ev, s.now.MonoUs)
 	}
@@ -128,7 +129,9 @@ func (s *Shard) localChecked(r *run, ev *CallDone) {
 	case !r.t.AwaitsLocalCommit(): // an operator has decided
 		s.stopAwaiting(r, i)
 	case definite:
-		b.responded, b.failures, b.lastError = true, 0, ""
+		b.responded = true
+		b.failures = 0
+		b.lastError = ""
 		s.stopAwaiting(r, i)
 		s.command(txn.AppendChecked(s.openEntry(), r.t.ID, found))
 	case ev.StillOpen && outdated:

@@ -124,10 +124,12 @@ func (s *Shard) memberDone(e *txn.Effect) {
 func memberRejection(e *txn.Effect, level uint32) *reason.Error {
 	switch e.Reason {
 	case reason.InvalidMember:
-		return reason.New(e.Reason, "", "member %.100q: an id and a name are required, of at most %d and %d bytes; addresses may have at most %d",
+		return reason.New(e.Reason, "",
+			"member %.100q: an id and a name are required, of at most %d and %d bytes; addresses may have at most %d",
 			e.Name, txn.MaxMemberIDBytes, txn.MaxMemberNameBytes, txn.MaxAddressBytes)
 	case reason.MemberTooOld:
-		return reason.New(e.Reason, "start it with a newer version", "member %q supports level %d, but the log is at level %d", e.Name, e.Request, level)
+		return reason.New(e.Reason, "start it with a newer version",
+			"member %q supports level %d, but the log is at level %d", e.Name, e.Request, level)
 	case reason.TooManyMembers:
 		return reason.New(e.Reason, "remove members that are gone", "the cluster has reached its limit of %d members", txn.MaxMembers)
 	case reason.UnknownMember:

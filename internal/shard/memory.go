@@ -78,7 +78,8 @@ func (s *Shard) keysNeedRetention() bool {
 // memoryFull returns an error if a node has no memory for a BEGIN, OPEN or ENLIST command. The command's own size
 // does not count, so that none is too large ever to be accepted.
 func (s *Shard) memoryFull(command []byte) *reason.Error {
-	own, counted := s.st.Memory(), s.memory.Counted
+	own := s.st.Memory()
+	counted := s.memory.Counted
 	own.Open += s.proposedMemory()
 	for i := range s.memory.Nodes {
 		n := &s.memory.Nodes[i]
@@ -118,7 +119,8 @@ func (s *Shard) exceedsMemoryShare(command []byte, n *NodeMemory, freeBytes int6
 	for _, service := range services {
 		if held := s.st.MemoryAt(service); held > share {
 			err := reason.New(reason.Overloaded, "make sure that the service responds, or give the node more memory; see assent status",
-				"node %s is low on memory, and unfinished work for service %q holds %d bytes in shard %d", n.Name, service, held, s.cfg.Shard)
+				"node %s is low on memory, and unfinished work for service %q holds %d bytes in shard %d",
+				n.Name, service, held, s.cfg.Shard)
 			err.Details = map[string]string{"cause": CauseMemory, "service": service}
 			err.RetryAfterMs = 1000
 			return err

@@ -35,7 +35,8 @@ const (
 var messageNames = [...]string{
 	MessageAsk: "ask", MessageGranted: "granted", MessageBlocked: "blocked", MessageRefused: "refused", MessageRelease: "release",
 	MessageReleased: "released", MessageGiveWay: "give way", MessageInquire: "inquire", MessageDrain: "drain", MessageDrained: "drained",
-	MessageReserve: "reserve", MessageReserved: "reserved", MessageTurn: "turn", MessageDequeue: "dequeue", MessageRepeatTurns: "repeat turns",
+	MessageReserve: "reserve", MessageReserved: "reserved", MessageTurn: "turn",
+	MessageDequeue: "dequeue", MessageRepeatTurns: "repeat turns",
 	MessageFence: "fence", MessageFenced: "fenced", MessageServiceBack: "service back", MessageStuck: "stuck",
 }
 

@@ -12,7 +12,9 @@ func (s *Shard) newLeader(shard uint32) {
 		return
 	}
 	l := &s.foreign.links[shard]
-	l.sinceUs, l.unreachable, l.backlog = 0, false, nil
+	l.sinceUs = 0
+	l.unreachable = false
+	l.backlog = nil
 	s.refillBacklog(shard)
 	// The new leader repeats its lock requests itself, but this node may have responded before it knew where to.
 	reported := 0

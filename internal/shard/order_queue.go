@@ -90,7 +90,8 @@ func (s *Shard) takeTicket(r *run) bool {
 		}
 		// The ticket is recorded before any shard is told to move to it, so that a deposed leader cannot
 		// move the transaction to another one.
-		k.proposed, k.resendAtUs = true, 0
+		k.proposed = true
+		k.resendAtUs = 0
 		s.command(txn.AppendTicket(s.openEntry(), r.t.ID, highest))
 	}
 	return false
@@ -98,7 +99,10 @@ func (s *Shard) takeTicket(r *run) bool {
 
 // placed reports whether a transaction has no order key, or is known to have the same ticket in all its queues.
 func (s *Shard) placed(r *run) bool {
-	return !r.t.Ordered() || r.t.Ticket != 0 && r.ticketing != nil && len(s.unconfirmed(r)) == 0
+	if !r.t.Ordered() {
+		return true
+	}
+	return r.t.Ticket != 0 && r.ticketing != nil && len(s.unconfirmed(r)) == 0
 }
 
 // unconfirmed returns the parts at other shards that have not confirmed the transaction's ticket, or any ticket
@@ -117,7 +121,11 @@ func (s *Shard) sendReservations(r *run) {
 }
 
 func (s *Shard) resendReservations(id txnid.ID, atUs int64) {
-	if r := s.runs[id]; r != nil && r.ticketing != nil && r.ticketing.resendAtUs == atUs && r.t.Status == txn.Preparing && (!r.deciding || r.t.OnePhase) { // a revocation decides nothing
+	r := s.runs[id]
+	if r == nil || r.ticketing == nil || r.ticketing.resendAtUs != atUs {
+		return
+	}
+	if r.t.Status == txn.Preparing && (!r.deciding || r.t.OnePhase) { // a revocation decides nothing
 		s.sendReservations(r)
 	}
 }
@@ -132,7 +140,8 @@ func (s *Shard) handleReserved(m *Message) {
 // handleTurn handles the announcement that a transaction is the head of another shard's queue. This leader may
 // be deposed and behind, so it sends a dequeue only for facts that can never change.
 func (s *Shard) handleTurn(m *Message) {
-	t, at := s.st.Get(m.ID), turn{m.ID, m.Key}
+	t := s.st.Get(m.ID)
+	at := turn{m.ID, m.Key}
 	switch {
 	case t != nil && t.NeedsQueue(m.Key):
 		s.ordering.turns[at] = max(s.ordering.turns[at], m.Token)
@@ -269,7 +278,8 @@ func (s *Shard) fireAnnouncements() {
 		a := due.items[0]
 		head := s.st.OrderHead(a.key)
 		// A later effect of the same entry may have changed the head.
-		if head == nil || head.ID.Shard(s.cfg.Shards) == s.cfg.Shard || a.sent > 0 && mutant.On("order-announced-once") {
+		foreignHead := head != nil && head.ID.Shard(s.cfg.Shards) != s.cfg.Shard
+		if !foreignHead || a.sent > 0 && mutant.On("order-announced-once") {
 			s.stopAnnouncing(a.key)
 			continue
 		}

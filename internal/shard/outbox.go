@@ -41,7 +41,8 @@ func (s *Shard) queueMessages(t *txn.Txn) {
 		return
 	}
 	for i := range t.Branches {
-		b, at := &t.Branches[i], ref{t.ID, i}
+		b := &t.Branches[i]
+		at := ref{t.ID, i}
 		if b.Fate != txn.FatePosted || s.outbox.messages[at] != nil || !s.hasTurn(t, b) || t.WaitsForPosted(i) {
 			continue
 		}
@@ -78,12 +79,16 @@ func (s *Shard) callMessage(m *pending, overtakes bool) {
 	}
 	b := &t.Branches[m.branch]
 	s.thisTerm.lastAttempt++
-	m.attempt, m.calling, m.overtakes = s.thisTerm.lastAttempt, true, overtakes
+	m.attempt = s.thisTerm.lastAttempt
+	m.calling = true
+	m.overtakes = overtakes
 	m.attempts++
 	s.out.Calls = append(s.out.Calls, Call{
 		Phase: PhaseDo, Service: b.Service, Generation: b.Generation, ID: t.ID, Branch: uint32(m.branch), Attempt: m.attempt, Term: s.term,
-		Token: s.st.FencingToken(t, m.branch), Forgotten: s.st.ForgottenActions(b.Service), TraceParent: t.TraceParent, Operations: b.Ops, Action: b.Act.Name,
-		AfterCommit: true, Failures: m.failures, Timeouts: m.timeouts, OriginalToken: t.OriginalToken(m.branch), CommittedIn: t.CommittedIn, Republish: m.republish,
+		Token: s.st.FencingToken(t, m.branch), Forgotten: s.st.ForgottenActions(b.Service),
+		TraceParent: t.TraceParent, Operations: b.Ops, Action: b.Act.Name,
+		AfterCommit: true, Failures: m.failures, Timeouts: m.timeouts,
+		OriginalToken: t.OriginalToken(m.branch), CommittedIn: t.CommittedIn, Republish: m.republish,
 	})
 }
 
@@ -116,11 +121,14 @@ func (s *Shard) delivery(ev *CallDone) {
 		s.deliver(q)
 		return
 	}
-	p.respondedUs, p.nextProbeUs = s.now.MonoUs, 0
+	p.respondedUs = s.now.MonoUs
+	p.nextProbeUs = 0
 	s.command(txn.AppendActed(s.openEntry(), &txn.Acted{ID: ev.ID, Branch: ev.Branch}))
 	s.deliver(q)
 	if again := s.outbox.queue(queueName{q.service, q.action, retries}); again != nil && again.unreachable > 0 {
-		again.unreachable, again.pausedUs, again.window = 0, 0, minWindow
+		again.unreachable = 0
+		again.pausedUs = 0
+		again.window = minWindow
 		s.deliver(again)
 	}
 }
@@ -138,7 +146,8 @@ func (s *Shard) retryMessage(m *pending, q *sendQueue, ev *CallDone) *sendQueue 
 		if s.outbox.failing[q.service] == nil {
 			s.outbox.failing[q.service] = list.New()
 		}
-		m.failingUs, m.failing = max(s.now.MonoUs, 1), s.outbox.failing[q.service].PushBack(m)
+		m.failingUs = max(s.now.MonoUs, 1)
+		m.failing = s.outbox.failing[q.service].PushBack(m)
 	}
 	s.participant(q.service).failed(s.now.MonoUs, m.lastError)
 	s.notice(Notice{Kind: NoticeRetry, ID: ev.ID, Service: q.service, Phase: PhaseDo, Text: m.lastError, N: int(m.failures)})
@@ -186,7 +195,10 @@ func (s *Shard) viewMessages(v *View) {
 			continue
 		}
 		b := &v.Branches[i]
-		b.Attempts, b.LastError, b.Calling, b.FailingMs = m.attempts, m.lastError, m.calling, s.wallMs(m.failingUs)
+		b.Attempts = m.attempts
+		b.LastError = m.lastError
+		b.Calling = m.calling
+		b.FailingMs = s.wallMs(m.failingUs)
 		if !m.calling && m.queue != nil {
 			b.RetryMs = s.wallMs(max(m.atUs, m.queue.pausedUs))
 		}
@@ -197,7 +209,9 @@ func (s *Shard) viewMessages(v *View) {
 func (s *Shard) addFailingMessages(h *Health, service string) {
 	if failing := s.outbox.failing[service]; failing != nil {
 		first := failing.Front().Value.(*pending) //nolint:forcetypeassert // the list holds nothing else
-		h.FailingMessages, h.MessagesFailingMs, h.MessageError = failing.Len(), s.wallMs(first.failingUs), first.lastError
+		h.FailingMessages = failing.Len()
+		h.MessagesFailingMs = s.wallMs(first.failingUs)
+		h.MessageError = first.lastError
 	}
 }
 
@@ -212,7 +226,8 @@ func (s *Shard) settleMessage(ev *Settle, t *txn.Txn) {
 	default:
 		s.cancelMessage(at)
 		s.wait(ev.ID, waiter{token: ev.Token, kind: waitSettle, settles: ev})
-		s.command(txn.AppendSettle(s.audited(ev.audit(t)), txn.SettleCmd{ID: ev.ID, Branch: ev.Branch, Committed: ev.Committed, Reason: ev.Reason}))
+		c := txn.SettleCmd{ID: ev.ID, Branch: ev.Branch, Committed: ev.Committed, Reason: ev.Reason}
+		s.command(txn.AppendSettle(s.audited(ev.audit(t)), c))
 	}
 }
 
@@ -228,11 +243,17 @@ func (s *Shard) cancelMessage(at ref) {
 // force. That is the case if it is held, is delayed or waits for another message, or if it or its action is
 // failing.
 func (s *Shard) stalled(t *txn.Txn, at ref) bool {
-	if s.st.Held() || t.Held() || t.WaitsForPosted(at.branch) || !s.hasTurn(t, &t.Branches[at.branch]) || s.delayUs(t, at.branch) > 0 {
+	if s.st.Held() || t.Held() {
 		return true
 	}
-	b, m := &t.Branches[at.branch], s.outbox.messages[at]
-	return m != nil && m.failures > 0 || slices.ContainsFunc(s.outbox.queues[b.Service], func(q *sendQueue) bool { return q.action == b.Act.Name && q.paced })
+	b := &t.Branches[at.branch]
+	if t.WaitsForPosted(at.branch) || !s.hasTurn(t, b) || s.delayUs(t, at.branch) > 0 {
+		return true
+	}
+	if m := s.outbox.messages[at]; m != nil && m.failures > 0 {
+		return true
+	}
+	return slices.ContainsFunc(s.outbox.queues[b.Service], func(q *sendQueue) bool { return q.action == b.Act.Name && q.paced })
 }
 
 // wakeMessages ends the backoff of a service's queues, and of one message in each retry queue, because the
@@ -263,7 +284,9 @@ func (s *Shard) fullOutbox(command []byte) *reason.Error {
 		if actions == 0 || actions+m.Actions <= s.cfg.MaxOutboxActions && bytes+m.Bytes <= s.cfg.MaxOutboxBytes {
 			continue
 		}
-		err := reason.New(reason.OutboxFull, "make sure that the service responds, or settle the actions that should not run; transactions that do not use it are not affected",
+		err := reason.New(reason.OutboxFull,
+			"make sure that the service responds, or settle the actions that should not run; "+
+				"transactions that do not use it are not affected",
 			"%d after-commit actions (%d bytes) are pending for service %q", actions, bytes, m.Service)
 		err.Details = map[string]string{"service": m.Service}
 		err.RetryAfterMs = 1000

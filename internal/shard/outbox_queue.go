@@ -124,7 +124,12 @@ func (byLikelihood) less(a, b *pending) bool {
 }
 
 func (byWakeTime) less(a, b *sendQueue) bool {
-	return cmp.Or(cmp.Compare(a.atUs, b.atUs), cmp.Compare(a.service, b.service), cmp.Compare(a.action, b.action), cmp.Compare(a.kind, b.kind)) < 0
+	return cmp.Or(
+		cmp.Compare(a.atUs, b.atUs),
+		cmp.Compare(a.service, b.service),
+		cmp.Compare(a.action, b.action),
+		cmp.Compare(a.kind, b.kind),
+	) < 0
 }
 
 // queue returns the named queue, or nil.
@@ -145,7 +150,8 @@ func (o *outbox) enqueue(m *pending, name queueName) *sendQueue {
 		q = &sendQueue{queueName: name, window: minWindow, paced: name.kind != firstAttempts}
 		o.queues[name.service] = append(o.queues[name.service], q)
 	}
-	m.queue, m.due = q, false
+	m.queue = q
+	m.due = false
 	heap.Push(&q.waiting, m)
 	return q
 }
@@ -174,7 +180,8 @@ func (m *pending) leave() *sendQueue {
 	default:
 		q.calls--
 	}
-	m.queue, m.calling = nil, false
+	m.queue = nil
+	m.calling = false
 	return q
 }
 
@@ -191,7 +198,8 @@ func (q *sendQueue) nextCallUs() int64 {
 
 // nextOvertakingUs returns when a message may overtake the oldest due one, or never.
 func (q *sendQueue) nextOvertakingUs(nowUs int64) int64 {
-	if q.oldest.Len() == 0 || q.overtaking >= maxOvertaking || q.unreachable > 0 && q.calls == 0 || mutant.On("bad-messages-go-first") {
+	down := q.unreachable > 0 && q.calls == 0
+	if q.oldest.Len() == 0 || q.overtaking >= maxOvertaking || down || mutant.On("bad-messages-go-first") {
 		return never
 	}
 	behindUs := q.oldest.items[0].atUs + overtakeUs
@@ -225,7 +233,8 @@ func (s *Shard) deliver(q *sendQueue) {
 		}
 	}
 	for q.nextOvertakingUs(now) <= now {
-		q.credits, q.nextOvertakeUs = max(q.credits-1, 0), now+overtakeUs
+		q.credits = max(q.credits-1, 0)
+		q.nextOvertakeUs = now + overtakeUs
 		s.callMessage(q.likeliest.items[0], true)
 	}
 	s.outbox.schedule(q, now)
@@ -266,12 +275,15 @@ func (s *Shard) adapt(q *sendQueue, m *pending, ev *CallDone, succeeded bool) {
 	}
 	switch {
 	case ev.Undelivered && q.kind != firstAttempts:
-		q.window, q.pausedUs = 1, s.now.MonoUs+s.messageBackoff(q.unreachable, m)
+		q.window = 1
+		q.pausedUs = s.now.MonoUs + s.messageBackoff(q.unreachable, m)
 		q.unreachable++
 	case ev.Undelivered, ev.TimedOut:
-		q.window, q.unreachable = minWindow, 0
+		q.window = minWindow
+		q.unreachable = 0
 	default:
-		q.window, q.unreachable = min(max(2*q.window, minWindow), s.windowLimit(q, ev)), 0
+		q.window = min(max(2*q.window, minWindow), s.windowLimit(q, ev))
+		q.unreachable = 0
 	}
 }
 

@@ -157,7 +157,8 @@ func (s *Shard) stopAwaiting(r *run, i int) {
 
 // pause puts a branch into backoff, so that its call is retried after us microseconds.
 func (s *Shard) pause(r *run, i int, us int64) {
-	p, b := s.awaitResponse(r, i), &r.branches[i]
+	p := s.awaitResponse(r, i)
+	b := &r.branches[i]
 	if b.retryAtUs == 0 {
 		p.paused++
 	}
@@ -226,7 +227,8 @@ func (s *Shard) retryInTurn(r *run, i int) {
 	// The first retries of an undecided action do not wait for those of other transactions. Later ones do,
 	// since a saga may be open for weeks.
 	b := &r.branches[i]
-	urgent := s.beforeDeadline(r, i) || b.phase == PhaseDo && !r.t.Status.Decided() && b.failures <= urgentRetries
+	earlyRetry := b.phase == PhaseDo && !r.t.Status.Decided() && b.failures <= urgentRetries
+	urgent := s.beforeDeadline(r, i) || earlyRetry
 	if p := b.awaiting; p.retries >= maxRetries/2 && !urgent {
 		s.pause(r, i, s.spread(r, i, max(s.cfg.FinishBackoffUs, p.pace())))
 		return
@@ -237,8 +239,11 @@ func (s *Shard) retryInTurn(r *run, i int) {
 // markResponsive records a definite response from a service, and retries a few of its branches in backoff.
 func (s *Shard) markResponsive(service string) {
 	if p := s.participants.byService[service]; p != nil {
-		p.activeUs, p.respondedUs = s.now.MonoUs, s.now.MonoUs
-		p.failures, p.failingUs, p.lastError = 0, 0, ""
+		p.activeUs = s.now.MonoUs
+		p.respondedUs = s.now.MonoUs
+		p.failures = 0
+		p.failingUs = 0
+		p.lastError = ""
 		s.wakeWaiting(p, s.cfg.RecoveryWakeups)
 	}
 }
@@ -249,7 +254,8 @@ func (p *participant) failed(nowUs int64, why string) {
 	if p.failures == 1 {
 		p.failingUs = max(nowUs, 1)
 	}
-	p.failedUs, p.lastError = nowUs, why
+	p.failedUs = nowUs
+	p.lastError = why
 }
 
 // wakeService immediately retries up to n branches and some messages of a service that is reported to be
@@ -291,7 +297,8 @@ func (s *Shard) nextWaiting(p *participant) (*run, int) {
 
 // full returns an error if there is no room for a new transaction.
 func (s *Shard) full() *reason.Error {
-	open, limit := s.st.Live()-s.participants.awaited, s.cfg.MaxOpenTransactions
+	open := s.st.Live() - s.participants.awaited
+	limit := s.cfg.MaxOpenTransactions
 	if s.st.Live()+len(s.unrecorded) >= MaxStored*limit {
 		open = s.st.Live()
 	} else if open+len(s.unrecorded) < limit {
@@ -317,7 +324,9 @@ func (s *Shard) backlogFull(command []byte) *reason.Error {
 		if s.now.MonoUs-p.activeUs < s.cfg.MaxFinishBackoffUs && p.awaited < s.cfg.MaxOpenTransactions/minShare {
 			continue
 		}
-		err := reason.New(reason.Overloaded, "make sure that the service responds: calls are retried until it does, and new work is then accepted; transactions that do not use it are not affected",
+		err := reason.New(reason.Overloaded,
+			"make sure that the service responds: calls are retried until it does, and new work is then accepted; "+
+				"transactions that do not use it are not affected",
 			"service %q has yet to respond for %d transactions", service, p.awaited)
 		err.Details = map[string]string{"service": service}
 		err.RetryAfterMs = 1000
@@ -334,8 +343,10 @@ func (s *Shard) undoStorageFull(command []byte) *reason.Error {
 	}
 	for _, service := range txn.CommandUndoServices(command) {
 		if bytes := s.st.UndoBytesAt(service); bytes >= s.cfg.MaxUndoBytes {
-			err := reason.New(reason.Overloaded, "make sure that the service responds, and resolve its hazards; transactions without its actions are not affected",
-				"%d bytes of payloads and results are kept for unfinished actions of service %q; the limit is %d", bytes, service, s.cfg.MaxUndoBytes)
+			err := reason.New(reason.Overloaded,
+				"make sure that the service responds, and resolve its hazards; transactions without its actions are not affected",
+				"%d bytes of payloads and results are kept for unfinished actions of service %q; the limit is %d",
+				bytes, service, s.cfg.MaxUndoBytes)
 			err.Details = map[string]string{"service": service}
 			err.RetryAfterMs = 1000
 			return err

@@ -16,7 +16,8 @@ func (s *Shard) String() string {
 		fmt.Fprintf(&b, "follows (term %d)\n", s.term)
 		return b.String()
 	}
-	fmt.Fprintf(&b, "leads term %d; %d appends in flight, %d lazy acknowledgements, %d requests wait\n", s.term, len(s.proposals.inFlight), s.proposals.lazy.commands, s.requests.waiting)
+	fmt.Fprintf(&b, "leads term %d; %d appends in flight, %d lazy acknowledgements, %d requests wait\n",
+		s.term, len(s.proposals.inFlight), s.proposals.lazy.commands, s.requests.waiting)
 	for _, id := range sortedIDs(s.runs) {
 		r := s.runs[id]
 		fmt.Fprintf(&b, "run %s votes=%d", id, r.votes)
@@ -84,7 +85,8 @@ func (s *Shard) printMessages(b *strings.Builder) {
 	for _, id := range s.st.Posted() {
 		for i := range s.st.Get(id).Branches {
 			if m := s.outbox.messages[ref{id, i}]; m != nil {
-				fmt.Fprintf(b, "message %s [%d #%d] calling=%t failures=%d done=%t\n", id, i+1, m.attempt, m.calling, m.failures, m.queue == nil)
+				fmt.Fprintf(b, "message %s [%d #%d] calling=%t failures=%d done=%t\n",
+					id, i+1, m.attempt, m.calling, m.failures, m.queue == nil)
 			}
 		}
 	}

@@ -83,8 +83,10 @@ func (s *Shard) remind(service string, n int) {
 		b := &t.Branches[next.branch]
 		s.thisTerm.lastAttempt++
 		s.out.Calls = append(s.out.Calls, Call{
-			Phase: phase, Service: service, Generation: b.Generation, ID: t.ID, Branch: uint32(next.branch), Attempt: s.thisTerm.lastAttempt, Term: s.term,
-			Token: s.st.FencingToken(t, next.branch), Forgotten: s.st.ForgottenAt(service), OnePhase: t.OnePhase, TraceParent: t.TraceParent,
+			Phase: phase, Service: service, Generation: b.Generation, ID: t.ID,
+			Branch: uint32(next.branch), Attempt: s.thisTerm.lastAttempt, Term: s.term,
+			Token: s.st.FencingToken(t, next.branch), Forgotten: s.st.ForgottenAt(service),
+			OnePhase: t.OnePhase, TraceParent: t.TraceParent,
 		})
 	}
 	if len(r.branches) == 0 {
@@ -95,7 +97,8 @@ func (s *Shard) remind(service string, n int) {
 // reminded handles a definite response about a settled branch, and sends further reminders.
 func (s *Shard) reminded(service string, b ref) {
 	if r := s.reminders[service]; r != nil {
-		r.branches, r.pausedUs = slices.DeleteFunc(r.branches, func(other ref) bool { return other == b }), 0
+		r.branches = slices.DeleteFunc(r.branches, func(other ref) bool { return other == b })
+		r.pausedUs = 0
 		s.remind(service, s.cfg.RecoveryWakeups)
 	}
 }

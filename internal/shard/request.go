@@ -22,7 +22,10 @@ func (s *Shard) respond(token Token, v *View) { s.reply(Reply{Token: token, View
 func (s *Shard) reject(token Token, err *reason.Error) {
 	s.addCoordinatorTime(err)
 	if err.Code != reason.IdempotencyKeyInUse { // the driver usually turns that into a replay or a retry
-		s.notice(Notice{Kind: NoticeRefused, Reason: err.Code, Service: err.Details["service"], Owner: err.Details["identity"], Text: err.Details["cause"]})
+		s.notice(Notice{
+			Kind: NoticeRefused, Reason: err.Code, Service: err.Details["service"],
+			Owner: err.Details["identity"], Text: err.Details["cause"],
+		})
 	}
 	s.reply(Reply{Token: token, Err: err})
 }
@@ -42,21 +45,28 @@ func rejection(code reason.Code, subject string) *reason.Error {
 	case reason.ServiceDraining:
 		return reason.New(code, "wait until it is removed, then register it again", "service %q is being removed", subject)
 	case reason.InvalidService:
-		return reason.New(code, "remove the service and register it again; with a single shard, it is enough that no transaction is open at the service",
+		return reason.New(code,
+			"remove the service and register it again; with a single shard, it is enough that no transaction is open at the service",
 			"isolation and capabilities of service %q cannot change while transactions may be open there", subject)
 	case reason.IdentityMismatch:
-		return reason.New(code, "register this one under another name; if the service's data was permanently replaced, remove the service first: assent service delete "+subject,
+		return reason.New(code,
+			"register this one under another name; if the service's data was permanently replaced, "+
+				"remove the service first: assent service delete "+subject,
 			"service %q is registered with a different data identity", subject)
 	case reason.TooManyServices:
-		return reason.New(code, "remove services that are no longer used", "the registry has reached its limit of %d services", txn.MaxServices)
+		return reason.New(code, "remove services that are no longer used",
+			"the registry has reached its limit of %d services", txn.MaxServices)
 	case reason.TooManyInstances:
-		return reason.New(code, "remove instances that no longer run: assent service get "+subject, "service %q has reached its limit of %d instances", subject, txn.MaxInstances)
+		return reason.New(code, "remove instances that no longer run: assent service get "+subject,
+			"service %q has reached its limit of %d instances", subject, txn.MaxInstances)
 	case reason.LastInstance:
-		return reason.New(code, "register another instance first, or remove the service", "this is the only instance of service %q", subject)
+		return reason.New(code, "register another instance first, or remove the service",
+			"this is the only instance of service %q", subject)
 	case reason.NotFound:
 		return reason.New(code, "register it with PUT /v1/services/"+subject, "service %q has no such instance", subject)
 	case reason.OperationsPending:
-		err := reason.New(code, "finish the deployment in progress, and let older transactions end", "%d versions of the operations of service %q apply already", txn.MaxDeclarations, subject)
+		err := reason.New(code, "finish the deployment in progress, and let older transactions end",
+			"%d versions of the operations of service %q apply already", txn.MaxDeclarations, subject)
 		err.RetryAfterMs = 1000
 		return err
 	case reason.OwnBranchExists:
@@ -87,7 +97,8 @@ func (s *Shard) admitUpTo(token Token, limit int) bool {
 	case !s.leading:
 		s.reject(token, NotLeader(s.cfg.Shard))
 	case s.requests.waiting >= limit:
-		err := reason.New(reason.Overloaded, "slow down, or raise --max-waiting-requests", "%d requests are waiting for a response", s.requests.waiting)
+		err := reason.New(reason.Overloaded, "slow down, or raise --max-waiting-requests",
+			"%d requests are waiting for a response", s.requests.waiting)
 		err.RetryAfterMs = 200
 		s.reject(token, err)
 	default:
@@ -127,7 +138,9 @@ func (s *Shard) submit(ev *Submit) {
 	case ev.Labels != "" && s.st.Level() < txn.LevelHistory:
 		err = upgradePending(txn.LevelHistory, s.st.Level())
 	case s.lowSpace:
-		err = reason.New(reason.Overloaded, "free up space on the data directory's disk, or lower --min-free-space; open transactions continue meanwhile", "the disk of shard %d's leader is nearly full", s.cfg.Shard)
+		err = reason.New(reason.Overloaded,
+			"free up space on the data directory's disk, or lower --min-free-space; open transactions continue meanwhile",
+			"the disk of shard %d's leader is nearly full", s.cfg.Shard)
 		err.RetryAfterMs = 1000
 	default:
 		if err = s.full(); err == nil {
@@ -176,7 +189,9 @@ func (s *Shard) checkRetryOf(id txnid.ID) *reason.Error {
 		return NotOwner(id).About("retry_of")
 	case t == nil || t.NeverBegun:
 	case !t.Interactive:
-		return reason.New(reason.NotInteractive, "omit retry_of: it only preserves the age of transactions begun with POST /v1/transactions:begin", "transaction %s, which retry_of names, was submitted as a whole", id)
+		return reason.New(reason.NotInteractive,
+			"omit retry_of: it only preserves the age of transactions begun with POST /v1/transactions:begin",
+			"transaction %s, which retry_of names, was submitted as a whole", id)
 	case t.Status.Decided() && t.Abort == nil:
 		return reason.New(reason.AlreadyCommitted, "there is nothing to retry", "transaction %s, which retry_of names, is committed", id)
 	}
@@ -186,7 +201,8 @@ func (s *Shard) checkRetryOf(id txnid.ID) *reason.Error {
 // fullQueue returns an error if the log's backlog or the queue of a key has no room for new work.
 func (s *Shard) fullQueue(id txnid.ID, locks []lock.Need) *reason.Error {
 	if s.proposals.bytes >= s.cfg.MaxPendingBytes {
-		err := reason.New(reason.Overloaded, "slow down; the disk cannot keep up", "%d bytes are waiting to be written to the log", s.proposals.bytes)
+		err := reason.New(reason.Overloaded, "slow down; the disk cannot keep up",
+			"%d bytes are waiting to be written to the log", s.proposals.bytes)
 		err.RetryAfterMs = 500
 		return err
 	}
@@ -195,7 +211,8 @@ func (s *Shard) fullQueue(id txnid.ID, locks []lock.Need) *reason.Error {
 		age = t.AgeMs
 	}
 	if key, waiting := s.overfull(id, age, locks); waiting > 0 {
-		err := reason.New(reason.TooManyWaiters, "slow down, declare finer-grained keys, or raise --max-key-waiters", "%d transactions are waiting for the lock on %q", waiting, key)
+		err := reason.New(reason.TooManyWaiters, "slow down, declare finer-grained keys, or raise --max-key-waiters",
+			"%d transactions are waiting for the lock on %q", waiting, key)
 		err.RetryAfterMs = 500
 		return err
 	}
@@ -229,9 +246,11 @@ func (s *Shard) UnderWay(id txnid.ID) bool {
 
 // StepUnderWay reports whether a step of a transaction is proposed but not yet applied, or is held back.
 func (s *Shard) StepUnderWay(id txnid.ID, number uint32) bool {
+	if slices.ContainsFunc(s.requests.steps[id], func(w waiter) bool { return w.kind == waitStep && w.step == number }) {
+		return true
+	}
 	r := s.runs[id]
-	return slices.ContainsFunc(s.requests.steps[id], func(w waiter) bool { return w.kind == waitStep && w.step == number }) ||
-		r != nil && slices.ContainsFunc(r.heldSteps, func(ev *Enlist) bool { return ev.Step == number })
+	return r != nil && slices.ContainsFunc(r.heldSteps, func(ev *Enlist) bool { return ev.Step == number })
 }
 
 func (s *Shard) rollback(ev *Rollback) {
@@ -254,7 +273,8 @@ func (s *Shard) rollback(ev *Rollback) {
 	case s.checkIDTime(ev.ID) != nil:
 		s.reject(ev.Token, s.checkIDTime(ev.ID))
 	case mutant.On("rollback-without-record"):
-		s.respond(ev.Token, &View{Txn: txn.Txn{ID: ev.ID, NeverBegun: true, Status: txn.Aborted, Abort: &txn.Abort{Reason: reason.ClientRollback}}})
+		abort := &txn.Abort{Reason: reason.ClientRollback}
+		s.respond(ev.Token, &View{Txn: txn.Txn{ID: ev.ID, NeverBegun: true, Status: txn.Aborted, Abort: abort}})
 	default:
 		// A BEGIN may be in flight. The record that is applied first wins.
 		if !s.UnderWay(ev.ID) {
@@ -327,7 +347,8 @@ func (s *Shard) passBarriers() {
 				s.wait(b.id, b.waiter)
 				break
 			}
-			err := reason.New(reason.OutcomeUnknown, "retry the same request: it is executed only once", "the earlier request that this one duplicates was rejected")
+			err := reason.New(reason.OutcomeUnknown, "retry the same request: it is executed only once",
+				"the earlier request that this one duplicates was rejected")
 			err.Details = map[string]string{"id": b.id.String()}
 			err.RetryAfterMs = 100
 			s.reject(b.token, err)
@@ -352,16 +373,21 @@ func (s *Shard) resolve(ev *Resolve) {
 		return
 	}
 	if r := s.runs[ev.ID]; r != nil && r.acknowledgedMs == 0 { // otherwise its ACKs precede the RESOLVE in the log
-		s.reject(ev.Token, reason.New(reason.NotAHazard, "bring back the participants that have not responded, or settle their branches; then resolve the transaction", "transaction %s has not ended", t.ID))
+		s.reject(ev.Token, reason.New(reason.NotAHazard,
+			"bring back the participants that have not responded, or settle their branches; then resolve the transaction",
+			"transaction %s has not ended", t.ID))
 		return
 	}
 	if t.Posted() && t.Held() && ev.Posted == 0 {
-		s.reject(ev.Token, reason.New(reason.AfterCommitUndecided, `set "after_commit": "run" if the committed changes stand, or "drop" if they were reverted`,
+		s.reject(ev.Token, reason.New(reason.AfterCommitUndecided,
+			`set "after_commit": "run" if the committed changes stand, or "drop" if they were reverted`,
 			"transaction %s has after-commit actions, which are on hold because of the hazard", t.ID))
 		return
 	}
 	if ev.Posted == RunPosted && t.LostMessages() {
-		s.reject(ev.Token, reason.New(reason.AfterCommitUndecided, `unless a cluster from before a restore has sent them, submit their payloads in a new transaction; then resolve with "after_commit": "drop"`,
+		s.reject(ev.Token, reason.New(reason.AfterCommitUndecided,
+			`unless a cluster from before a restore has sent them, submit their payloads in a new transaction; `+
+				`then resolve with "after_commit": "drop"`,
 			"transaction %s has aborted in this cluster, so its after-commit actions cannot run", t.ID))
 		return
 	}
@@ -398,7 +424,10 @@ func (s *Shard) view(t *txn.Txn, repeated bool) *View {
 	}
 	for i := range v.Branches {
 		b := &r.branches[i]
-		v.Branches[i] = BranchView{Vote: b.vote, Results: b.results, Attempts: b.attempt, LastError: b.lastError, Calling: b.calling, Stuck: b.stuck}
+		v.Branches[i] = BranchView{
+			Vote: b.vote, Results: b.results, Attempts: b.attempt,
+			LastError: b.lastError, Calling: b.calling, Stuck: b.stuck,
+		}
 		if a := t.Branches[i].Act; a != nil && a.Progress == txn.Done && a.Result != nil {
 			v.Branches[i].Results = [][]byte{a.Displayed()}
 		}
@@ -408,16 +437,21 @@ func (s *Shard) view(t *txn.Txn, repeated bool) *View {
 	}
 	r.ahead(&v.Txn)
 	if r.reportedCommitted && !t.Status.Decided() {
-		v.Txn.Status, v.Txn.Revoked = txn.Committed, nil
+		v.Txn.Status = txn.Committed
+		v.Txn.Revoked = nil
 		for i := range v.Txn.Branches {
 			v.Txn.Branches[i].Fate = t.CommittedFate(i)
 		}
 	}
 	if t.Status == txn.Active {
 		if need, ids, ok := s.st.Waiting(t.ID, maxBehind); ok {
-			v.WaitKey, v.WaitMode, v.WaitsFor = need.Key, need.Mode.String(), ids
+			v.WaitKey = need.Key
+			v.WaitMode = need.Mode.String()
+			v.WaitsFor = ids
 		} else if p := r.waitsAt(); p != nil {
-			v.WaitKey, v.WaitMode, v.WaitsFor = p.waitKey, p.waitMode, p.waitsBehind
+			v.WaitKey = p.waitKey
+			v.WaitMode = p.waitMode
+			v.WaitsFor = p.waitsBehind
 		}
 	}
 	return v

@@ -21,7 +21,9 @@ func (s *Shard) forget(byAge bool) {
 		c = s.st.ForgetToFree(s.excessRetained(), s.expendableMs())
 	}
 	can := s.st.CanForget(s.now.WallMs)
-	if over := s.st.Done() - s.cfg.RetainedTransactions; can && (over >= s.cfg.ForgetBatch || over > 0 && byAge) {
+	over := s.st.Done() - s.cfg.RetainedTransactions
+	byCount := over >= s.cfg.ForgetBatch || over > 0 && byAge
+	if can && byCount {
 		c.Count = max(c.Count, uint32(over))
 	}
 	if byAge && (can || s.st.Level() >= txn.LevelClocks) {

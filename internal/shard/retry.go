@@ -48,7 +48,11 @@ func (s *Shard) retryLater(r *run, i int, why string) {
 	if mutant.On("phase-two-gives-up") && b.failures > 3 && (b.phase == PhaseCommit || b.phase == PhaseRollback) {
 		return
 	}
-	if s.attemptsExhausted(r, i) || r.t.Status.Decided() && (s.endedUnsent(r, i) || s.endedInDoubt(r, i)) {
+	ended := s.attemptsExhausted(r, i)
+	if !ended && r.t.Status.Decided() {
+		ended = s.endedUnsent(r, i) || s.endedInDoubt(r, i)
+	}
+	if ended {
 		s.stopAwaiting(r, i)
 		return
 	}
@@ -100,7 +104,9 @@ func (s *Shard) retryNow(r *run, i int) {
 func (s *Shard) retryPrepares(r *run) {
 	for i := range r.branches {
 		b := &r.branches[i]
-		if b.phase == PhasePrepare && !b.votedYes() && b.retryAtUs != 0 && b.notBeforeUs <= s.now.MonoUs && b.doubtUntilUs == 0 {
+		inBackoff := b.phase == PhasePrepare && !b.votedYes() && b.retryAtUs != 0
+		mayRetry := b.notBeforeUs <= s.now.MonoUs && b.doubtUntilUs == 0
+		if inBackoff && mayRetry {
 			s.retryNow(r, i)
 		}
 	}

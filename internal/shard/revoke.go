@@ -118,6 +118,8 @@ func onePhasePending(t *txn.Txn) *reason.Error {
 		return reason.New(reason.OnePhasePending, "look up the transaction by id; the participant's response decides the outcome",
 			"transaction %s is committing in one phase and can no longer be rolled back", t.ID)
 	}
-	return reason.New(reason.OnePhasePending, "look up the transaction by id; it continues without this request. If the service is permanently gone, settle the branch",
-		"transaction %s is being rolled back, but service %q has not yet reported whether it had already committed", t.ID, t.Branches[t.OnePhaseBranch()].Service)
+	return reason.New(reason.OnePhasePending,
+		"look up the transaction by id; it continues without this request. If the service is permanently gone, settle the branch",
+		"transaction %s is being rolled back, but service %q has not yet reported whether it had already committed",
+		t.ID, t.Branches[t.OnePhaseBranch()].Service)
 }

@@ -42,7 +42,8 @@ func (s *Shard) settleBranch(ev *Settle) {
 	command := txn.AppendSettle(nil, c)
 	err := s.checkLevel(command)
 	message := t.Branches[ev.Branch].Fate == txn.FatePosted
-	if err == nil && !ev.Force && !s.st.Held() && (!message || !s.stalled(t, ref{ev.ID, int(ev.Branch)})) {
+	guarded := err == nil && !ev.Force && !s.st.Held()
+	if guarded && (!message || !s.stalled(t, ref{ev.ID, int(ev.Branch)})) {
 		err = s.isResponsive(r, int(ev.Branch))
 	}
 	if err == nil && !t.Status.Decided() && ev.Committed && !s.placed(r) {
@@ -61,7 +62,8 @@ func (s *Shard) settleBranch(ev *Settle) {
 		return
 	}
 	s.attach(t, w)
-	if b.ackedFate != 0 || (r.deciding || r.votes > 0) && !t.Status.Decided() { // the participant's own outcome is already in flight
+	beingDecided := (r.deciding || r.votes > 0) && !t.Status.Decided()
+	if b.ackedFate != 0 || beingDecided { // the participant's own outcome is already in flight
 		return
 	}
 	decides := !t.Status.Decided()
@@ -89,7 +91,8 @@ func (s *Shard) isResponsive(r *run, branch int) *reason.Error {
 }
 
 func stillResponsive(service string) *reason.Error {
-	err := reason.New(reason.StillAnswers, "the service will report the branch's outcome itself; if it never will, retry in a minute, or use force",
+	err := reason.New(reason.StillAnswers,
+		"the service will report the branch's outcome itself; if it never will, retry in a minute, or use force",
 		"no call to service %q has failed since it last responded", service)
 	err.Details = map[string]string{"service": service}
 	return err
@@ -102,7 +105,9 @@ const noService = "-"
 // branch at that service is still open, and "", meaning all services, if this is the last open branch.
 func releasedBy(t *txn.Txn, branch uint32) (service string) {
 	for i := range t.Branches {
-		if b := &t.Branches[i]; i != int(branch) && (b.Fate == txn.FateFinishing || b.Fate == txn.FateOpen && !t.OnePhase) {
+		b := &t.Branches[i]
+		open := b.Fate == txn.FateFinishing || b.Fate == txn.FateOpen && !t.OnePhase
+		if i != int(branch) && open {
 			service = t.Branches[branch].Service
 			if b.Service == service {
 				return noService
@@ -121,7 +126,10 @@ func (s *Shard) settled(e *txn.Effect) {
 			s.out.Withdrawn = append(s.out.Withdrawn, Withdrawal{ID: e.ID, Branch: e.Branch})
 		}
 		s.remindLater(e.Txn, e.Branch)
-		s.notice(Notice{Kind: NoticeSettled, ID: e.ID, Service: b.Service, Text: outcomeName(b.Settled.Committed) + ": " + b.Settled.Reason})
+		s.notice(Notice{
+			Kind: NoticeSettled, ID: e.ID, Service: b.Service,
+			Text: outcomeName(b.Settled.Committed) + ": " + b.Settled.Reason,
+		})
 	}
 	if r := s.runs[e.ID]; r != nil {
 		if e.Reason == "" {
@@ -167,26 +175,37 @@ func notSettled(why reason.Code, t *txn.Txn, ev *Settle) *reason.Error {
 			return reason.New(why, "settle its prepared branch: that outcome decides", "transaction %s has no decision yet", t.ID)
 		}
 		if t.Revoked != nil {
-			return reason.New(why, "retry once every shard has a leader", "transaction %s has no place in the queues of its order keys yet", t.ID)
+			return reason.New(why, "retry once every shard has a leader",
+				"transaction %s has no place in the queues of its order keys yet", t.ID)
 		}
 		if t.AwaitsLocalCommit() {
-			return reason.New(why, "wait for its check, which is its last branch; if that database is permanently lost, settle the check with force", "transaction %s is waiting for its local commit", t.ID)
+			return reason.New(why,
+				"wait for its check, which is its last branch; if that database is permanently lost, settle the check with force",
+				"transaction %s is waiting for its local commit", t.ID)
 		}
 		if t.OnePhase {
-			return reason.New(why, "roll it back first: the outcome that you found then decides", "transaction %s has no decision yet", t.ID)
+			return reason.New(why, "roll it back first: the outcome that you found then decides",
+				"transaction %s has no decision yet", t.ID)
 		}
 		if t.CheckBranch() >= 0 && t.MayLackSteps() {
-			return reason.New(why, "repair the check; or roll the transaction back, and send its messages yourself if the client's local transaction committed", "restored transaction %s is waiting for its check", t.ID)
+			return reason.New(why,
+				"repair the check; or roll the transaction back, "+
+					"and send its messages yourself if the client's local transaction committed",
+				"restored transaction %s is waiting for its check", t.ID)
 		}
 		if t.CheckBranch() >= 0 { // no timeout ends it, and a rollback may lose its message
-			return reason.New(why, "check whether the client's local transaction committed; if so, run assent txn commit, otherwise txn rollback", "transaction %s is waiting for its check", t.ID)
+			return reason.New(why,
+				"check whether the client's local transaction committed; if so, run assent txn commit, otherwise txn rollback",
+				"transaction %s is waiting for its check", t.ID)
 		}
-		return reason.New(why, "roll it back first, or wait for its timeout", "transaction %s has no decision yet, and nothing to settle", t.ID)
+		return reason.New(why, "roll it back first, or wait for its timeout",
+			"transaction %s has no decision yet, and nothing to settle", t.ID)
 	case reason.BranchEnded:
 		return reason.New(why, "get the transaction to see the outcome", "branch %d of transaction %s has ended", n, t.ID)
 	case reason.AlreadySettled:
 		v := t.Branches[ev.Branch].Settled
-		return reason.New(why, "a settlement cannot be changed; record any new findings when you resolve the transaction", "branch %d of transaction %s was settled as %s", n, t.ID, outcomeName(v.Committed))
+		return reason.New(why, "a settlement cannot be changed; record any new findings when you resolve the transaction",
+			"branch %d of transaction %s was settled as %s", n, t.ID, outcomeName(v.Committed))
 	}
 	return reason.New(why, "get the transaction to see its branches", "transaction %s has no branch %d", t.ID, n)
 }

@@ -163,7 +163,8 @@ func New(cfg Config) *Shard {
 // Identify sets what the first leader of a new cluster writes into BOOT. It must
 // be called before the first Lead.
 func (s *Shard) Identify(cluster [16]byte, incarnation uint32) {
-	s.cfg.Cluster, s.cfg.Incarnation = cluster, incarnation
+	s.cfg.Cluster = cluster
+	s.cfg.Incarnation = incarnation
 }
 
 // State returns the replicated state. The caller must not modify it.
@@ -312,7 +313,8 @@ func (s *Shard) Apply(now Time, index, term uint64, entry []byte) error {
 		s.lead(s.term, s.levels.known)
 	}
 	if led {
-		s.proposals.leadInFlight, s.leading = nil, true
+		s.proposals.leadInFlight = nil
+		s.leading = true
 		s.resume()
 	}
 	if s.proposals.applyingOwn {
@@ -358,7 +360,8 @@ func (s *Shard) Advance() {
 	clear(s.out.Listed)
 	clear(s.out.Forgotten)
 	s.out = Ready{
-		Entries: s.out.Entries[:0], Calls: s.out.Calls[:0], Messages: s.out.Messages[:0], Replies: s.out.Replies[:0], Notices: s.out.Notices[:0],
+		Entries: s.out.Entries[:0], Calls: s.out.Calls[:0], Messages: s.out.Messages[:0],
+		Replies: s.out.Replies[:0], Notices: s.out.Notices[:0],
 		Captures: s.out.Captures[:0], Listed: s.out.Listed[:0], Forgotten: s.out.Forgotten[:0],
 	}
 }

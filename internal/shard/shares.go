@@ -103,7 +103,8 @@ func (s *Shard) checkShares(w *newWork) *reason.Error {
 	if s.shares.byUser == nil {
 		s.countShares()
 	}
-	totals, allowed := free < limit/totalReserveDivisor, max(free, 1)
+	totals := free < limit/totalReserveDivisor
+	allowed := max(free, 1)
 	for _, service := range w.newServices() {
 		u := user{w.owner, service}
 		if open := s.shares.byUser[u]; open >= allowed {
@@ -120,7 +121,8 @@ func (s *Shard) checkShares(w *newWork) *reason.Error {
 }
 
 func overShare(u user, open int) *reason.Error {
-	whose, details := "", map[string]string{"cause": CauseShare}
+	whose := ""
+	details := map[string]string{"cause": CauseShare}
 	if u.owner != "" {
 		whose += " of identity " + strconv.Quote(u.owner)
 		details["identity"] = u.owner

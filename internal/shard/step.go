@@ -46,7 +46,8 @@ func (s *Shard) enlist(ev *Enlist) {
 		}
 		if t.StepPending || len(s.requests.steps[ev.ID]) > 0 {
 			if len(r.heldSteps) >= maxHeldSteps {
-				err := reason.New(reason.Overloaded, "wait for a step's response before sending the next step", "%d steps of the transaction are waiting", len(r.heldSteps))
+				err := reason.New(reason.Overloaded, "wait for a step's response before sending the next step",
+					"%d steps of the transaction are waiting", len(r.heldSteps))
 				err.RetryAfterMs = 100
 				s.reject(ev.Token, err)
 				return
@@ -81,7 +82,9 @@ func (s *Shard) enlist(ev *Enlist) {
 }
 
 func (s *Shard) proposeStep(ev *Enlist) {
-	s.requests.steps[ev.ID] = append(s.requests.steps[ev.ID], waiter{token: ev.Token, kind: waitStep, step: ev.Step, digest: ev.Digest, joins: ev.Joins})
+	s.requests.steps[ev.ID] = append(s.requests.steps[ev.ID], waiter{
+		token: ev.Token, kind: waitStep, step: ev.Step, digest: ev.Digest, joins: ev.Joins,
+	})
 	s.requests.waiting++
 	s.command(append(s.openEntry(), ev.Enlist...))
 }
@@ -145,7 +148,8 @@ func (s *Shard) stepTaken(e *txn.Effect) {
 		s.validateStep(r, e.Step)
 	}
 	if ok && w.token != 0 {
-		w.repeated, w.recorded = e.Kind == txn.EffectStepRepeated, true
+		w.repeated = e.Kind == txn.EffectStepRepeated
+		w.recorded = true
 		s.attach(e.Txn, w)
 	}
 	s.nextHeld(r)
@@ -169,7 +173,8 @@ func (s *Shard) stepRejected(e *txn.Effect) {
 	if ok && w.token != 0 {
 		// A step that arrives after an abort gets the abort as its response. A repeated commit request gets
 		// the outcome of the first.
-		if aborts || e.Reason == reason.AlreadyDecided && (w.kind == waitSeal || e.Txn.Status.Decided()) {
+		getsOutcome := e.Reason == reason.AlreadyDecided && (w.kind == waitSeal || e.Txn.Status.Decided())
+		if aborts || getsOutcome {
 			s.attach(e.Txn, w)
 		} else {
 			s.reject(w.token, stepRejection(e.Reason, e.ID, w.step, e.Name))
@@ -183,7 +188,8 @@ func stepRejection(code reason.Code, id txnid.ID, step uint32, service string) *
 	case reason.NotFound:
 		return reason.New(code, "begin it with POST /v1/transactions:begin", "transaction %s not found", id)
 	case reason.NotInteractive:
-		return reason.New(code, "only transactions begun with POST /v1/transactions:begin accept steps", "transaction %s was submitted as a whole", id)
+		return reason.New(code, "only transactions begun with POST /v1/transactions:begin accept steps",
+			"transaction %s was submitted as a whole", id)
 	case reason.CommitAsked:
 		return reason.New(code, "use a new transaction for further work", "commit of transaction %s was already requested", id)
 	case reason.AlreadyDecided:
@@ -196,18 +202,22 @@ func stepRejection(code reason.Code, id txnid.ID, step uint32, service string) *
 		err.RetryAfterMs = 50
 		return err
 	case reason.UpgradePending:
-		return reason.New(code, "upgrade every node of the cluster, then try again", "a transaction with a check cannot take locks until every node supports that")
+		return reason.New(code, "upgrade every node of the cluster, then try again",
+			"a transaction with a check cannot take locks until every node supports that")
 	case reason.TooManySteps:
 		return reason.New(code, "put several operations in one step", "transaction %s has reached its limit of %d steps", id, txn.MaxSteps)
 	case reason.TooManyOperations:
-		return reason.New(code, "split the work", "transaction %s would have more than %d operations, or %d branches", id, txn.MaxOps, txn.MaxBranches)
+		return reason.New(code, "split the work",
+			"transaction %s would have more than %d operations, or %d branches", id, txn.MaxOps, txn.MaxBranches)
 	case reason.TooManyKeys:
-		return reason.New(code, "lock parent keys, which cover all keys below them", "transaction %s would have more than %d locks", id, txn.MaxNeeds)
+		return reason.New(code, "lock parent keys, which cover all keys below them",
+			"transaction %s would have more than %d locks", id, txn.MaxNeeds)
 	case reason.RequestTooLarge:
 		return reason.New(code, "split the work", "the payloads of transaction %s would have more than %d bytes", id, txn.MaxStepBytes)
 	}
 	if code == reason.OnlyAfterCommit {
-		return reason.New(code, "take all locks in the first step and make every operation an after-commit action, or begin without a check",
+		return reason.New(code,
+			"take all locks in the first step and make every operation an after-commit action, or begin without a check",
 			"transaction %s has a check, so it accepts nothing that runs before the commit, and no locks after its first step", id)
 	}
 	return rejection(code, service)
@@ -234,7 +244,8 @@ func (s *Shard) sealTxn(ev *Seal) {
 	case t != nil:
 		r := s.runs[ev.ID]
 		r.clientActiveUs = s.now.MonoUs
-		if t.StepPending || len(r.heldSteps) > 0 || len(s.requests.steps[ev.ID]) > 0 || r.waitsForStep() || r.executing() >= 0 || r.acting() >= 0 {
+		stepQueued := t.StepPending || len(r.heldSteps) > 0 || len(s.requests.steps[ev.ID]) > 0
+		if stepQueued || r.waitsForStep() || r.executing() >= 0 || r.acting() >= 0 {
 			s.reject(ev.Token, stepRejection(reason.StepPending, ev.ID, 0, ""))
 			return
 		}
@@ -394,7 +405,8 @@ func (s *Shard) executed(r *run, i int, ev *CallDone) {
 		return
 	default:
 		b.executedDigest = digest(b.executedDigest, b.executedOps, rec.ExecuteOps[b.executedOps:b.requestedOps])
-		b.executedOps, b.execution = b.requestedOps, ev.Execution
+		b.executedOps = b.requestedOps
+		b.execution = ev.Execution
 		b.executedResults = append(b.executedResults, ev.Results...)
 		r.executedBytes += size(ev.Results)
 		s.respondToWaiters(r)
@@ -407,7 +419,10 @@ func (s *Shard) executed(r *run, i int, ev *CallDone) {
 // stepDone reports whether the step's locks are held and its operations have run.
 func (s *Shard) stepDone(t *txn.Txn, r *run, number uint32) bool {
 	step := t.FindStep(number)
-	if step == nil || r == nil || t.StepPending && &t.Steps[len(t.Steps)-1] == step {
+	if step == nil || r == nil {
+		return false
+	}
+	if t.StepPending && &t.Steps[len(t.Steps)-1] == step {
 		return false
 	}
 	// An abort that was proposed during the wait may follow the grant in the log. The client must not commit locally.
@@ -494,7 +509,10 @@ func (s *Shard) checkIdle(r *run) {
 	if s.startCheck(r) {
 		return
 	}
-	s.proposeAbort(r, txn.AbortCmd{Reason: reason.IdleTimeout, Message: "the client was idle for " + strconv.FormatUint(uint64(r.t.IdleMs), 10) + " ms"})
+	s.proposeAbort(r, txn.AbortCmd{
+		Reason:  reason.IdleTimeout,
+		Message: "the client was idle for " + strconv.FormatUint(uint64(r.t.IdleMs), 10) + " ms",
+	})
 }
 
 // deadlock reports a cycle that the state machine has broken in this shard's lock table.
@@ -533,7 +551,9 @@ type woundRequest struct {
 // so their victims learn only of the one wait that wounded them.
 func (s *Shard) cycleOfTwo(r *run, w *woundRequest) []lock.Wait {
 	older := w.wait.Owner
-	if need, behind, waits := s.st.Waiting(r.t.ID, maxBehind); waits && slices.Contains(behind, older) && !(w.here && need.Key == w.wait.Key) { // the last term excludes a claim that has just queued again
+	need, behind, waits := s.st.Waiting(r.t.ID, maxBehind)
+	queuedAgain := w.here && need.Key == w.wait.Key
+	if waits && slices.Contains(behind, older) && !queuedAgain {
 		return []lock.Wait{w.wait, {Owner: r.t.ID, Key: need.Key, Mode: need.Mode, For: older}}
 	}
 	for _, f := range r.t.Foreign { // in shard order

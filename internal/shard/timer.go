@@ -102,7 +102,8 @@ func (s *Shard) startTimer(t timer) {
 			live.push(t)
 		}
 	}
-	s.timers.heap, s.timers.pruneAt = live, 2*len(live)
+	s.timers.heap = live
+	s.timers.pruneAt = 2 * len(live)
 }
 
 // awaits reports whether the timer is still current.
@@ -247,7 +248,8 @@ func (s *Shard) lockTimedOut(r *run, long string) {
 		}
 		c.Service = lock.Service(need.Key)
 	} else if p := r.waitsAt(); p != nil {
-		c.Message, c.Service = "waited"+long+" for "+p.waitKey+" ("+p.waitMode+")", lock.Service(p.waitKey)
+		c.Message = "waited" + long + " for " + p.waitKey + " (" + p.waitMode + ")"
+		c.Service = lock.Service(p.waitKey)
 		if len(p.waitsBehind) > 0 {
 			c.Message += " behind transaction " + p.waitsBehind[0].String()
 		}

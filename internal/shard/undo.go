@@ -50,7 +50,8 @@ func (s *Shard) undo(r *run) {
 // action blocks only those that its After names, and these are in turn treated as stuck. A doubted action
 // blocks none.
 func (r *run) undoWaits() []bool {
-	t, n := r.t, len(r.branches)
+	t := r.t
+	n := len(r.branches)
 	waits, named := make([]bool, n), make([]bool, n)
 	if mutant.On("undo-in-any-order") {
 		return waits
@@ -132,8 +133,10 @@ func (s *Shard) noteStuck(r *run) {
 // reports whether ev is such a response. An effect that the operator did not find is a hazard, because it
 // will never be undone.
 func (s *Shard) lateActionResponse(t *txn.Txn, ev *CallDone) bool {
-	rec, r := &t.Branches[ev.Branch], s.runs[ev.ID]
-	settled := rec.Settled != nil || r != nil && int(ev.Branch) < len(r.branches) && r.branches[ev.Branch].settling
+	rec := &t.Branches[ev.Branch]
+	r := s.runs[ev.ID]
+	settling := r != nil && int(ev.Branch) < len(r.branches) && r.branches[ev.Branch].settling
+	settled := rec.Settled != nil || settling
 	if !settled || t.Abort == nil || ev.Phase != PhaseDo || !rec.Act.Unanswered() {
 		return false
 	}

@@ -59,7 +59,8 @@ func (s *Shard) validate(r *run, i int) {
 	}
 	s.thisTerm.lastAttempt++
 	s.out.Calls = append(s.out.Calls, Call{
-		Phase: PhaseValidate, Service: rec.Service, Generation: rec.Generation, ID: r.t.ID, Branch: uint32(i), Attempt: s.thisTerm.lastAttempt, Term: s.term,
+		Phase: PhaseValidate, Service: rec.Service, Generation: rec.Generation, ID: r.t.ID,
+		Branch: uint32(i), Attempt: s.thisTerm.lastAttempt, Term: s.term,
 		Token: s.st.FencingToken(r.t, i), Forgotten: s.st.ForgottenActions(rec.Service), TraceParent: r.t.TraceParent, Operations: rec.Ops,
 		Action: rec.Act.Name, AfterCommit: true,
 	})
@@ -67,7 +68,8 @@ func (s *Shard) validate(r *run, i int) {
 
 // validationDone handles the outcome of a validation call.
 func (s *Shard) validationDone(ev *CallDone) {
-	t, i := s.st.Get(ev.ID), int(ev.Branch)
+	t := s.st.Get(ev.ID)
+	i := int(ev.Branch)
 	if !s.leading || ev.Term != s.term || t == nil || i >= len(t.Branches) {
 		return
 	}

@@ -206,7 +206,8 @@ func mayBeOvertaken(b txn.Branch) bool {
 // tryRespond responds to a request if the condition that it waits for holds, and reports whether it did.
 func (s *Shard) tryRespond(t *txn.Txn, r *run, w waiter) bool {
 	decided := t.Status.Decided() || r != nil && r.reportedCommitted
-	ended := t.Status.Ended() || r != nil && (r.reportedCommitted || r.acknowledgedMs > 0)
+	endIsKnown := r != nil && (r.reportedCommitted || r.acknowledgedMs > 0)
+	ended := t.Status.Ended() || endIsKnown
 	switch w.kind {
 	case waitSubmit:
 		if !Asks(t, w.digest, w.work) {
@@ -246,7 +247,8 @@ func (s *Shard) tryRespond(t *txn.Txn, r *run, w waiter) bool {
 		}
 		v := s.view(t, w.repeated)
 		if !decided {
-			v.StepResults, v.OwnTickets = stepResults(t, r, w.step), s.ownTickets(r, w.step)
+			v.StepResults = stepResults(t, r, w.step)
+			v.OwnTickets = s.ownTickets(r, w.step)
 		}
 		s.respond(w.token, v)
 		return true
@@ -376,7 +378,8 @@ func (s *Shard) cancelWaiter(token Token, id txnid.ID, kind waitKind) {
 		}
 		s.reply(Reply{Token: token, Err: err})
 	case (kind == waitStep || kind == waitSeal) && !t.Status.Decided(), kind == waitSettle:
-		err := reason.New(reason.OutcomeUnknown, "retry the same request: it is executed only once", "the request did not complete in time; it may or may not take effect")
+		err := reason.New(reason.OutcomeUnknown, "retry the same request: it is executed only once",
+			"the request did not complete in time; it may or may not take effect")
 		err.Details = map[string]string{"id": id.String()}
 		s.reply(Reply{Token: token, Err: err, View: s.view(t, false)})
 	case kind == waitRollback && !t.Status.Decided():

@@ -56,7 +56,8 @@ func (s *Shard) wake(ev *Wake) {
 	if !s.admitWake(ev.Token) {
 		return
 	}
-	w, p := wake{token: ev.Token, service: ev.Service, calls: messages}, s.participant(ev.Service)
+	w := wake{token: ev.Token, service: ev.Service, calls: messages}
+	p := s.participant(ev.Service)
 	for len(w.calls) < len(messages)+wokenAtOnce && p.retries < maxRetries+wokenAtOnce {
 		r, i := s.nextWaiting(p)
 		if r == nil {
@@ -81,7 +82,9 @@ func (s *Shard) admitWake(token Token) bool {
 	if len(s.requests.wakes) < maxWakes {
 		return true
 	}
-	err := reason.New(reason.Overloaded, "one request is enough: the service's first response wakes everything that is waiting for it", "%d requests are waiting for services to respond", len(s.requests.wakes))
+	err := reason.New(reason.Overloaded,
+		"one request is enough: the service's first response wakes everything that is waiting for it",
+		"%d requests are waiting for services to respond", len(s.requests.wakes))
 	err.RetryAfterMs = 1000
 	s.reject(token, err)
 	return false
@@ -93,9 +96,11 @@ func (s *Shard) retryBranch(ev *RetryBranch) {
 	if !s.admit(ev.Token) || !s.admitWake(ev.Token) {
 		return
 	}
-	t, at := s.st.Get(ev.ID), ref{ev.ID, int(ev.Branch)}
+	t := s.st.Get(ev.ID)
+	at := ref{ev.ID, int(ev.Branch)}
 	if t == nil || at.branch >= len(t.Branches) {
-		s.reject(ev.Token, reason.New(reason.NotFound, "get the transaction to see its branches", "there is no branch %d of transaction %s", ev.Branch+1, ev.ID))
+		s.reject(ev.Token, reason.New(reason.NotFound, "get the transaction to see its branches",
+			"there is no branch %d of transaction %s", ev.Branch+1, ev.ID))
 		return
 	}
 	var attempt uint32
@@ -121,7 +126,10 @@ func (s *Shard) retryBranch(ev *RetryBranch) {
 		s.reply(Reply{Token: ev.Token, Woken: &Woken{}})
 		return
 	}
-	s.requests.wakes = append(s.requests.wakes, wake{token: ev.Token, service: t.Branches[at.branch].Service, calls: []wokenCall{{at, attempt}}, woken: Woken{Asked: 1}})
+	s.requests.wakes = append(s.requests.wakes, wake{
+		token: ev.Token, service: t.Branches[at.branch].Service,
+		calls: []wokenCall{{at, attempt}}, woken: Woken{Asked: 1},
+	})
 	s.requests.waiting++
 }
 
@@ -152,7 +160,8 @@ func (s *Shard) wokenCallDone(service string, ev *CallDone) {
 	keep := s.requests.wakes[:0]
 	for _, w := range s.requests.wakes {
 		i := slices.Index(w.calls, wokenCall{ref{ev.ID, int(ev.Branch)}, ev.Attempt})
-		if i < 0 && (len(w.calls) > 0 || w.service != service && s.owed(w.service) > 0) {
+		awaitsAnother := len(w.calls) > 0 || w.service != service && s.owed(w.service) > 0
+		if i < 0 && awaitsAnother {
 			keep = append(keep, w)
 			continue
 		}

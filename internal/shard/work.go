@@ -60,6 +60,8 @@ func Asks(t *txn.Txn, digest [32]byte, work Work) bool {
 // OtherBody returns the error for a request whose id belongs to different work. state is the state of that
 // transaction.
 func OtherBody(id, state string) *reason.Error {
-	return reason.New(reason.IDConflict, "check GET /v1/transactions/"+id+" to see what was done: only operations missing there are new work, which needs a new id",
+	return reason.New(reason.IDConflict,
+		"check GET /v1/transactions/"+id+" to see what was done: only operations missing there are new work, "+
+			"which needs a new id",
 		"transaction %s was submitted with different operations, and is %s", id, state)
 }

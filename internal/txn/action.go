@@ -103,8 +103,7 @@ func (m actionCache) share(t *Txn) {
 
 // withoutResult returns an action equal to a, but without its result.
 func (m actionCache) withoutResult(a *Action) *Action {
-	if b := m[a.Name]; b != nil && a.Kind == b.Kind && a.InOrder == b.InOrder && a.Now == b.Now && a.Tombstone == b.Tombstone &&
-		a.Attempts == b.Attempts && a.DelayMs == b.DelayMs && a.Validate == b.Validate && a.Order == b.Order && a.Progress == b.Progress {
+	if b := m[a.Name]; b != nil && a.sameOptions(b) && a.Progress == b.Progress {
 		return b
 	}
 	if len(m) >= maxCachedActions {
@@ -114,6 +113,18 @@ func (m actionCache) withoutResult(a *Action) *Action {
 	b.Result, b.Masked = nil, nil
 	m[b.Name] = &b
 	return &b
+}
+
+// sameOptions reports whether two actions were requested with the same options.
+func (a *Action) sameOptions(b *Action) bool {
+	return a.Kind == b.Kind &&
+		a.InOrder == b.InOrder &&
+		a.Now == b.Now &&
+		a.Tombstone == b.Tombstone &&
+		a.Attempts == b.Attempts &&
+		a.DelayMs == b.DelayMs &&
+		a.Validate == b.Validate &&
+		a.Order == b.Order
 }
 
 // MaxActionResult is the maximum size of an action's result in bytes.
@@ -289,7 +300,11 @@ func (s *State) applyStart(c *Start) {
 		if int(i) >= len(t.Branches) {
 			continue
 		}
-		if a := t.Branches[i].Act; a != nil && a.Progress == Idle && (a.Kind == Check || a.Kind == Undoable && t.Status == Preparing) {
+		a := t.Branches[i].Act
+		if a == nil || a.Progress != Idle {
+			continue
+		}
+		if a.Kind == Check || a.Kind == Undoable && t.Status == Preparing {
 			s.start(t, int(i))
 		}
 	}
@@ -312,7 +327,9 @@ func (s *State) applyActed(c *Acted) {
 		return // a duplicate, from this leader or an earlier one
 	}
 	a := *b.Act
-	a.Progress, a.Result, a.Masked = Done, c.Result, c.Masked
+	a.Progress = Done
+	a.Result = c.Result
+	a.Masked = c.Masked
 	if c.Refused {
 		a.Progress = Refused
 	}
@@ -357,7 +374,7 @@ func (t *Txn) checkActions() error {
 		switch {
 		case slices.ContainsFunc(b.After, func(j uint32) bool { return int(j) >= len(t.Branches) }):
 			return errors.New("a branch that comes after none")
-		case b.Fate == FatePosted && (b.Act == nil || b.Act.Kind != Retriable || t.Abort != nil):
+		case b.Fate == FatePosted && (!b.isMessage() || t.Abort != nil):
 			return errors.New("a posted branch that follows no commit")
 		case b.Act != nil && t.OnePhase && t.OnePhaseBranch() < 0:
 			return errors.New("an action in one phase")
@@ -370,8 +387,11 @@ func (t *Txn) checkActions() error {
 
 // messageEnded reports whether the branch is an after-commit action that is done or dropped.
 func (b *Branch) messageEnded() bool {
-	return b.Act != nil && b.Act.Kind == Retriable && (b.Fate == FateDone || b.Fate == FateDropped)
+	return b.isMessage() && (b.Fate == FateDone || b.Fate == FateDropped)
 }
+
+// isMessage reports whether the branch is an after-commit action.
+func (b *Branch) isMessage() bool { return b.Act != nil && b.Act.Kind == Retriable }
 
 // delivered ends an after-commit action. Only an operator can cause this before the transaction has ended.
 func (s *State) delivered(t *Txn, i int, fate Fate, by *Settlement) {
@@ -380,7 +400,8 @@ func (s *State) delivered(t *Txn, i int, fate Fate, by *Settlement) {
 		t = s.copyForUpdate(t)
 	}
 	b := &t.Branches[i]
-	b.Fate, b.Settled = fate, by
+	b.Fate = fate
+	b.Settled = by
 	a := *b.Act
 	a.Progress = Done
 	b.Act = &a
@@ -458,7 +479,7 @@ func (t *Txn) firstAtService(i int) bool {
 // countMessage adjusts the service's count of pending after-commit actions by +1 or -1, if branch i is such an action.
 // An action counts from when it is added until it is done or dropped, or its transaction aborts.
 func (s *State) countMessage(t *Txn, i, by int) {
-	if b := &t.Branches[i]; b.Act != nil && b.Act.Kind == Retriable {
+	if b := &t.Branches[i]; b.isMessage() {
 		v := s.served[b.Service]
 		v.messages += by
 		s.allMessages += by
@@ -506,6 +527,7 @@ func (s *State) mayAct(id txnid.ID, service string) bool {
 		return true
 	}
 	return t != nil && t.anyBranch(func(b *Branch) bool {
-		return b.Act != nil && b.Service == service && (b.Fate == FateOpen || b.Fate == FateFinishing || b.Fate == FatePosted)
+		pending := b.Unfinished() || b.Fate == FatePosted
+		return b.Act != nil && b.Service == service && pending
 	})
 }

@@ -55,7 +55,9 @@ func (r *reader) action(at int, ordered bool) (a *Action, after []uint32) {
 		return nil, nil
 	} else if k > 0 {
 		bits := r.byte()
-		if bits >= orderBit<<1 || bits >= validateBit && (!ordered || k != Retriable) {
+		hasMessageBits := bits >= validateBit
+		allowsMessageBits := ordered && k == Retriable
+		if bits >= orderBit<<1 || hasMessageBits && !allowsMessageBits {
 			r.fail("unknown property of an action")
 			return nil, nil
 		}

@@ -166,7 +166,14 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 	case kindCommit:
 		s.applyCommit(r)
 	case kindAbort, kindAbortRetryable:
-		c := AbortCmd{ID: r.id(), Reason: reason.Code(r.string()), Message: r.string(), Service: r.string(), Refused: r.bool(), Retryable: k == kindAbortRetryable}
+		c := AbortCmd{
+			ID:        r.id(),
+			Reason:    reason.Code(r.string()),
+			Message:   r.string(),
+			Service:   r.string(),
+			Refused:   r.bool(),
+			Retryable: k == kindAbortRetryable,
+		}
 		if r.err == nil {
 			s.applyAbort(c)
 		}
@@ -366,7 +373,9 @@ func (s *State) applyBoot(r *reader) {
 		r.fail(fmt.Sprintf("log of shard %d of %d read as shard %d of %d", c.Shard, c.Shards, s.shard, s.shards))
 		return
 	}
-	s.booted, s.cluster, s.incarnation = true, c.Cluster, c.Incarnation
+	s.booted = true
+	s.cluster = c.Cluster
+	s.incarnation = c.Incarnation
 	s.emit(Effect{Kind: EffectBooted})
 }
 
@@ -403,18 +412,21 @@ func (s *State) applyBegin(c *Begin) {
 	}
 	t := &Txn{
 		ID: c.ID, Digest: c.Digest, Status: Active, TimeoutMs: c.TimeoutMs,
-		BeganMs: s.NowMs(), AgeMs: s.NowMs(), TraceParent: c.TraceParent, Branches: make([]Branch, len(c.Branches)), hasClaim: len(c.Locks) > 0,
+		BeganMs: s.NowMs(), AgeMs: s.NowMs(), TraceParent: c.TraceParent,
+		Branches: make([]Branch, len(c.Branches)), hasClaim: len(c.Locks) > 0,
 	}
 	for i := range c.Branches {
 		b := &c.Branches[i]
 		t.Branches[i] = Branch{
-			Service: s.serveVersion(b.Service, b.Generation, b.Version).name, Generation: b.Generation, Version: b.Version, Isolated: b.Isolated,
+			Service:    s.serveVersion(b.Service, b.Generation, b.Version).name,
+			Generation: b.Generation, Version: b.Version, Isolated: b.Isolated,
 			Ops: b.Ops, Count: uint32(len(b.Ops)), Digest: b.Digest, Fate: FateOpen, Act: b.Act, After: b.After, Commuting: b.Commuting,
 		}
 		s.trackBranch(t, i)
 	}
 	if c.LocalIdleMs != 0 {
-		t.Local, t.IdleMs = &LocalCommit{}, c.LocalIdleMs
+		t.Local = &LocalCommit{}
+		t.IdleMs = c.LocalIdleMs
 	}
 	t.OnePhase = c.OnePhase && s.allowsOnePhase(t)
 	for i := range c.Foreign {
@@ -431,7 +443,8 @@ func (s *State) applyBegin(c *Begin) {
 }
 
 func (s *State) began(t *Txn) {
-	t.beganAheadMs, t.StrictOrder = s.aheadOf(t.BeganMs), s.level >= LevelDoubt
+	t.beganAheadMs = s.aheadOf(t.BeganMs)
+	t.StrictOrder = s.level >= LevelDoubt
 	s.txns[t.ID] = t
 	s.live++
 	s.liveHeap.push(t.ID)
@@ -474,13 +487,17 @@ func (s *State) serve(service string, generation uint64) *served {
 		if s.level >= LevelClocks && s.shard > 0 && v.generation > 0 {
 			s.retiredGenerations = addTo(s.retiredGenerations, v.generation)
 		}
-		v.generation, v.version, v.drained = generation, 0, false
+		v.generation = generation
+		v.version = 0
+		v.drained = false
 	}
 	return v
 }
 
 func (s *State) grant(t *Txn) {
-	t.Status, t.Token, t.GrantedMs = Preparing, s.nextToken(), s.since(t.BeganMs)
+	t.Status = Preparing
+	t.Token = s.nextToken()
+	t.GrantedMs = s.since(t.BeganMs)
 	t.dropNeeds()
 	s.emit(Effect{Kind: EffectGranted, ID: t.ID, Txn: t})
 	s.ticketAtGrant(t)
@@ -496,11 +513,12 @@ func (s *State) applyCommit(r *reader) {
 		return
 	}
 	t := s.txns[c.ID]
-	if t == nil || t.Local != nil || t.Status != Preparing || t.hasClaim && !s.locks.Granted(c.ID) || !covers(t, &c) || !t.actsDone() || t.Ticket == 0 && t.Ordered() {
+	if t == nil || !s.mayCommit(t, &c) {
 		s.emit(Effect{Kind: EffectDecisionIgnored, ID: c.ID, Txn: t})
 		return
 	}
-	t.Status, t.DecidedMs = Committing, s.since(max(t.BeganMs, t.GrantedMs))
+	t.Status = Committing
+	t.DecidedMs = s.since(max(t.BeganMs, t.GrantedMs))
 	for _, i := range c.Yes {
 		t.Branches[i].Fate = t.CommittedFate(int(i))
 	}
@@ -512,6 +530,15 @@ func (s *State) applyCommit(r *reader) {
 	}
 	s.decided(t)
 	s.breakCycles()
+}
+
+// mayCommit reports whether a COMMIT decides the transaction.
+func (s *State) mayCommit(t *Txn, c *Commit) bool {
+	if t.Local != nil || t.Status != Preparing || s.waitsHere(t) {
+		return false
+	}
+	needsTicket := t.Ticket == 0 && t.Ordered()
+	return covers(t, c) && t.actsDone() && !needsTicket
 }
 
 // covers reports whether the COMMIT names every enlisted branch exactly once, and no action as read-only.
@@ -568,11 +595,14 @@ func (s *State) applyAbort(c AbortCmd) {
 // abort decides to abort t. For refused, see AbortCmd.Refused.
 func (s *State) abort(t *Txn, why *Abort, refused bool) {
 	before := t.Status
-	t.Status, t.DecidedMs, t.Abort = Aborting, s.since(max(t.BeganMs, t.GrantedMs)), why
+	t.Status = Aborting
+	t.DecidedMs = s.since(max(t.BeganMs, t.GrantedMs))
+	t.Abort = why
 	t.markAborted()
 	for i := range t.Branches {
 		b := &t.Branches[i]
-		contacted := before != Active || b.Contacted || t.UndecidedInBackup && !mutant.On("restored-is-not-contacted")
+		maybeByOldCluster := t.UndecidedInBackup && !mutant.On("restored-is-not-contacted")
+		contacted := before != Active || b.Contacted || maybeByOldCluster
 		if mutant.On("active-abort-contacts-nobody") {
 			contacted = before != Active
 		}
@@ -648,7 +678,8 @@ func (t *Txn) unacknowledged() (n int) {
 func (s *State) applyAck(c Ack) {
 	t := s.txns[c.ID]
 	switch {
-	case t == nil || int(c.Branch) >= len(t.Branches) || c.Fate != FateDone && !c.Fate.Hazard() && !s.unsent(t, c):
+	case t == nil || int(c.Branch) >= len(t.Branches): // no such branch
+	case c.Fate != FateDone && !c.Fate.Hazard() && !s.unsent(t, c): // no fate that an ACK can give
 	case t.Branches[c.Branch].Settled != nil:
 		s.ackSettled(t, c)
 	case t.Branches[c.Branch].Fate == FateFinishing: // otherwise a duplicate, from this leader or an earlier one
@@ -705,7 +736,8 @@ func (s *State) end(t *Txn) {
 	} else {
 		t.Status = Aborted
 	}
-	t.EndedMs, t.endedLogMs = s.since(t.DecidedMs), s.nowMs
+	t.EndedMs = s.since(t.DecidedMs)
+	t.endedLogMs = s.nowMs
 	s.live--
 	s.releaseKey(t)
 	for i := range t.Branches {
@@ -761,7 +793,8 @@ func (s *State) keep(t *Txn) {
 func (s *State) applyResolve(id txnid.ID, note string, drop bool) {
 	at := slices.Index(s.hazards, id)
 	known := s.txns[id]
-	if at < 0 && (known == nil || !known.Posted() || !known.Held()) {
+	holdsMessages := known != nil && known.Posted() && known.Held()
+	if at < 0 && !holdsMessages {
 		s.emit(Effect{Kind: EffectResolved, ID: id, Reason: reason.NotAHazard})
 		return
 	}

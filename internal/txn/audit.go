@@ -39,7 +39,8 @@ const (
 
 var auditNames = [...]string{
 	DeedSettle: "settle", DeedResolve: "resolve", DeedRollback: "rollback", DeedRegister: "register", DeedDelete: "delete",
-	DeedDrain: "drain", DeedUndrain: "undrain", DeedRemove: "remove", DeedTransfer: "transfer", DeedReplicas: "replicas", DeedRestore: "restore",
+	DeedDrain: "drain", DeedUndrain: "undrain", DeedRemove: "remove",
+	DeedTransfer: "transfer", DeedReplicas: "replicas", DeedRestore: "restore",
 	DeedRelease: "release", DeedResolveLost: "resolve_lost",
 }
 
@@ -97,7 +98,8 @@ func (r *reader) audit() Audit {
 // audited reads an AUDITED wrapper and the kind of the wrapped record, but not its body.
 func (r *reader) audited() (Audit, kind) {
 	return r.audit(), r.within(kindSettle, kindResolve, kindResolvePosted, kindAbort, kindDrainService, kindPutMember, kindReplicas,
-		kindPutService, kindPutExecutor, kindPutPartitioned, kindPutIdentified, kindPutActing, kindPutExtended, kindPutInstance, kindPutURLs, kindRemoveInstance, kindReleaseHold,
+		kindPutService, kindPutExecutor, kindPutPartitioned, kindPutIdentified, kindPutActing,
+		kindPutExtended, kindPutInstance, kindPutURLs, kindRemoveInstance, kindReleaseHold,
 		kindPutBroker, kindAcceptBroker, kindResolveLost)
 }
 
@@ -158,7 +160,8 @@ func (s *State) addToTrail(a Audit, atMs uint64) {
 	for i, e := range slices.Backward(s.trail) {
 		added.Number = max(added.Number, e.Number+1)
 		if e.Deed == a.Deed {
-			oldest, alike = i, alike+1
+			oldest = i
+			alike++
 		}
 	}
 	if alike >= MaxAudited {
@@ -183,6 +186,7 @@ func (s *State) restoreTrail(r *reader) {
 
 func (s *State) printTrail(b *strings.Builder) {
 	for _, e := range s.trail {
-		fmt.Fprintf(b, "audit %d %s%s %q\n", e.Number, strings.Join(strings.Fields(e.Deed.String()+" "+e.Subject+" "+e.Detail), " "), by(e.By), e.Reason)
+		what := strings.Join(strings.Fields(e.Deed.String()+" "+e.Subject+" "+e.Detail), " ")
+		fmt.Fprintf(b, "audit %d %s%s %q\n", e.Number, what, by(e.By), e.Reason)
 	}
 }

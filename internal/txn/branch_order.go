@@ -22,13 +22,17 @@ type Order struct {
 // Order computes the transaction's Order. This takes time linear in the number of branches, so callers that
 // query many branches should reuse the result.
 func (t *Txn) Order() Order {
-	o, chain := Order{t: t}, true
+	o := Order{t: t}
+	chain := true
 	for j := range t.Branches {
 		b := &t.Branches[j]
 		if b.Act == nil && len(b.After) == 0 {
 			o.first = append(o.first, uint32(j))
 		}
-		chain = chain && (b.Act != nil && b.Act.Kind == Retriable || len(b.After) == 0 && (!b.undoable() || b.Act.InOrder))
+		hasOwnOrder := len(b.After) > 0 || b.undoable() && !b.Act.InOrder
+		if hasOwnOrder && !b.isMessage() {
+			chain = false
+		}
 	}
 	if t.StrictOrder && !chain && !mutant.On("after-lets-later-start") {
 		o.latest = t.latestAwaited()
@@ -57,7 +61,9 @@ func (o *Order) Needs(i int) iter.Seq[uint32] {
 		}
 		for j, latest := range o.latest {
 			b := &t.Branches[j]
-			if j != before && (b.undoable() || b.Act == nil && len(b.After) > 0) && latest < t.rank(i) && !yield(uint32(j)) {
+			preparesLater := b.Act == nil && len(b.After) > 0
+			needed := (b.undoable() || preparesLater) && latest < t.rank(i)
+			if j != before && needed && !yield(uint32(j)) {
 				return
 			}
 		}

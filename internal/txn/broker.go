@@ -38,7 +38,8 @@ func (s *State) applyAcceptBroker(name, broker string) {
 		s.emit(Effect{Kind: EffectServiceRefused, Name: name, Reason: reason.InvalidField})
 	default:
 		v := *old
-		v.Broker, v.AwaitsBroker = broker, old.AwaitsBroker || broker != old.Broker
+		v.Broker = broker
+		v.AwaitsBroker = old.AwaitsBroker || broker != old.Broker
 		s.storeService(&v)
 		s.emit(Effect{Kind: EffectServicePut, Name: name, Service: &v})
 	}
@@ -64,7 +65,9 @@ func (v *Service) inheritIdentity(old *Service) bool {
 	if differ(v.Identity, old.Identity) || differ(v.Broker, old.Broker) {
 		return false
 	}
-	v.Identity, v.Broker, v.AwaitsBroker = cmp.Or(v.Identity, old.Identity), cmp.Or(v.Broker, old.Broker), old.AwaitsBroker
+	v.Identity = cmp.Or(v.Identity, old.Identity)
+	v.Broker = cmp.Or(v.Broker, old.Broker)
+	v.AwaitsBroker = old.AwaitsBroker
 	return true
 }
 
@@ -85,7 +88,8 @@ func appendServiceWithBroker(dst []byte, v *Service) []byte {
 
 func (r *reader) serviceWithBroker() *Service {
 	v := r.serviceWithURLs()
-	v.Broker, v.AwaitsBroker = r.string(), r.bool()
+	v.Broker = r.string()
+	v.AwaitsBroker = r.bool()
 	for _, instance := range v.Instances {
 		instance.Broker = r.string()
 	}

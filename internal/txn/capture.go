@@ -39,7 +39,8 @@ func (s *State) Capture() *Capture {
 	}
 	c.head = s.appendHead(make([]byte, 0, 4096+256*s.live), &c.shared)
 	if s.level >= LevelActions {
-		c.sagas, c.posted = slices.Clone(s.sagas.items[s.sagas.head:]), s.outboxOnly()
+		c.sagas = slices.Clone(s.sagas.items[s.sagas.head:])
+		c.posted = s.outboxOnly()
 	}
 	for _, id := range s.hazards {
 		c.hazards = append(c.hazards, s.txns[id])

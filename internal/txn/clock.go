@@ -18,7 +18,8 @@ const closeMs = 90_000
 
 // entryTime advances both times for an entry that is about to be applied.
 func (s *State) entryTime(term, wallMs uint64) {
-	s.nowMs, s.wallMs = s.logAt(term, wallMs), wallMs
+	s.nowMs = s.logAt(term, wallMs)
+	s.wallMs = wallMs
 }
 
 // LogMs returns the log time.
@@ -62,14 +63,16 @@ func (s *State) aheadOf(ms uint64) uint64 {
 // RunningMs returns how much of a saga's timeout has elapsed at the given wall time. It counts log time from
 // the begin, or from when transactions resumed after a restore.
 func (s *State) RunningMs(t *Txn, wallMs uint64) uint64 {
-	now, since := s.LogMsAt(wallMs), max(t.BeganMs+t.beganAheadMs, s.restartedMs)
+	now := s.LogMsAt(wallMs)
+	since := max(t.BeganMs+t.beganAheadMs, s.restartedMs)
 	return now - min(since, now)
 }
 
 // CommittedMs returns how much of an after-commit action's delay has elapsed at the given wall time. It counts
 // from the decision.
 func (s *State) CommittedMs(t *Txn, wallMs uint64) uint64 {
-	now, since := s.LogMsAt(wallMs), t.DecidedMs+t.decidedAheadMs
+	now := s.LogMsAt(wallMs)
+	since := t.DecidedMs + t.decidedAheadMs
 	if t.WallDelays {
 		now, since = wallMs, t.DecidedMs
 	}

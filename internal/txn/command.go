@@ -680,7 +680,8 @@ func (r *reader) fate() Fate {
 
 func (r *reader) service() *Service {
 	v := &Service{
-		Name: r.string(), Generation: r.uint(), PrepareURL: r.string(), CommitURL: r.string(), RollbackURL: r.string(), StatusURL: r.string(),
+		Name: r.string(), Generation: r.uint(), PrepareURL: r.string(),
+		CommitURL: r.string(), RollbackURL: r.string(), StatusURL: r.string(),
 	}
 	n := r.count(MaxResources, "resources")
 	for range n {
@@ -730,7 +731,14 @@ func (r *reader) forget() Forget {
 
 // open reads an Open.
 func (r *reader) open() *Open {
-	return &Open{ID: r.id(), Digest: r.digest(), TimeoutMs: r.uint32("timeout"), IdleMs: r.uint32("idle timeout"), RetryOf: r.id(), TraceParent: r.string()}
+	return &Open{
+		ID:          r.id(),
+		Digest:      r.digest(),
+		TimeoutMs:   r.uint32("timeout"),
+		IdleMs:      r.uint32("idle timeout"),
+		RetryOf:     r.id(),
+		TraceParent: r.string(),
+	}
 }
 
 // enlist reads an Enlist; strings and payloads are copied.
@@ -771,13 +779,15 @@ func (r *reader) needs() []lock.Need {
 		if r.err != nil {
 			return nil
 		}
-		if !need.Mode.Valid() || need.Key == "" || len(set) > 0 && set[len(set)-1].Key >= need.Key {
+		outOfOrder := len(set) > 0 && set[len(set)-1].Key >= need.Key
+		if !need.Mode.Valid() || need.Key == "" || outOfOrder {
 			r.fail("lock set not folded")
 			return nil
 		}
 		// A service sorts before its keys, so it must already be in set.
 		service := lock.Service(need.Key)
-		if _, ok := slices.BinarySearchFunc(set, service, func(n lock.Need, key string) int { return strings.Compare(n.Key, key) }); !ok && service != need.Key {
+		_, hasService := slices.BinarySearchFunc(set, service, func(n lock.Need, key string) int { return strings.Compare(n.Key, key) })
+		if !hasService && service != need.Key {
 			r.fail("lock set not folded: a key comes without its service")
 			return nil
 		}

@@ -49,14 +49,18 @@ func (v *Service) Settled() bool { return v.SettledVersion == v.Version }
 func (v *Service) advanceVersion(old, added *Service) reason.Code {
 	current := v.Declarations()
 	if old == nil {
-		v.Version, v.SettledVersion, v.Retired = 0, 0, nil
+		v.Version = 0
+		v.SettledVersion = 0
+		v.Retired = nil
 		if len(added.Operations) > 0 {
 			v.Version, v.SettledVersion = 1, 1
 		}
 		return ""
 	}
 	before := old.Declarations()
-	v.Version, v.SettledVersion, v.Retired = old.Version, old.SettledVersion, nil
+	v.Version = old.Version
+	v.SettledVersion = old.SettledVersion
+	v.Retired = nil
 	for _, d := range slices.Concat(old.Retired, before) {
 		if len(d) > 0 && !hasDeclaration(current, d) && !mutant.On("declarations-dropped-at-once") {
 			v.Retired = append(v.Retired, d)
@@ -121,7 +125,9 @@ func (s *State) admitsVersion(service string, generation, version uint64) reason
 // Fenced reports whether this shard rejects all new branches of a registration below the version.
 func (s *State) Fenced(service string, generation, version uint64) bool {
 	v := s.served[service]
-	return v != nil && (v.generation > generation || v.generation == generation && v.version >= version) || s.retired(generation)
+	superseded := v != nil && v.generation > generation
+	fenced := v != nil && v.generation == generation && v.version >= version
+	return superseded || fenced || s.retired(generation)
 }
 
 // OpenBelow reports whether a transaction holds or awaits locks that were derived from a lower version of the
@@ -132,7 +138,8 @@ func (s *State) OpenBelow(service string, version uint64) bool {
 	}
 	return slices.ContainsFunc(s.LiveIDs(), func(id txnid.ID) bool {
 		return s.txns[id].anyBranch(func(b *Branch) bool {
-			return b.Service == service && b.Version < version && (b.Act == nil || b.undoable()) && (b.Fate == FateOpen || b.Fate == FateFinishing)
+			below := b.Service == service && b.Version < version
+			return below && b.Unfinished() && (b.Act == nil || b.undoable())
 		})
 	})
 }
@@ -158,7 +165,8 @@ func (s *State) applyVersion(k kind, r *reader) {
 		s.emit(Effect{Kind: EffectFenced, Name: name, Generation: generation, Token: version})
 	case old != nil && old.Generation == generation && old.Version == version && !old.Settled():
 		v := *old
-		v.SettledVersion, v.Retired = version, nil
+		v.SettledVersion = version
+		v.Retired = nil
 		s.storeService(&v)
 	}
 }

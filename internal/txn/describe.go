@@ -7,15 +7,21 @@ import (
 
 var kindNames = [...]string{
 	kindBoot: "BOOT", kindLead: "LEAD", kindBegin: "BEGIN", kindCommit: "COMMIT", kindAbort: "ABORT", kindAck: "ACK",
-	kindForget: "FORGET", kindPutService: "PUT_SERVICE", kindDrainService: "DRAIN_SERVICE", kindRemoveService: "REMOVE_SERVICE", kindResolve: "RESOLVE",
+	kindForget: "FORGET", kindPutService: "PUT_SERVICE", kindDrainService: "DRAIN_SERVICE",
+	kindRemoveService: "REMOVE_SERVICE", kindResolve: "RESOLVE",
 	kindOpen: "OPEN", kindEnlist: "ENLIST", kindSeal: "SEAL", kindPutExecutor: "PUT_SERVICE",
-	kindPutPartitioned: "PUT_SERVICE", kindLevel: "LEVEL", kindBeginSpread: "BEGIN", kindEnlistSpread: "ENLIST", kindLocked: "LOCKED", kindYield: "YIELD",
+	kindPutPartitioned: "PUT_SERVICE", kindLevel: "LEVEL", kindBeginSpread: "BEGIN",
+	kindEnlistSpread: "ENLIST", kindLocked: "LOCKED", kindYield: "YIELD",
 	kindClaim: "CLAIM", kindRelease: "RELEASE", kindDrainHere: "DRAIN_SERVICE",
-	kindPutMember: "PUT_MEMBER", kindRemoveMember: "REMOVE_MEMBER", kindPlace: "PLACE", kindReplicas: "REPLICAS", kindVerify: "VERIFY", kindHash: "HASH",
-	kindPutIdentified: "PUT_SERVICE", kindSettle: "SETTLE", kindBeginActions: "BEGIN", kindEnlistActions: "ENLIST", kindOpenChecked: "OPEN", kindStart: "START", kindActed: "ACTED",
+	kindPutMember: "PUT_MEMBER", kindRemoveMember: "REMOVE_MEMBER", kindPlace: "PLACE",
+	kindReplicas: "REPLICAS", kindVerify: "VERIFY", kindHash: "HASH",
+	kindPutIdentified: "PUT_SERVICE", kindSettle: "SETTLE", kindBeginActions: "BEGIN",
+	kindEnlistActions: "ENLIST", kindOpenChecked: "OPEN", kindStart: "START", kindActed: "ACTED",
 	kindResolvePosted: "RESOLVE", kindPutActing: "PUT_SERVICE", kindOwned: "OWNED", kindAudited: "AUDITED", kindAudit: "AUDIT",
-	kindPutExtended: "PUT_SERVICE", kindAbortRetryable: "ABORT", kindActedMasked: "ACTED", kindDoubt: "DOUBT", kindReleaseHold: "RELEASE_HOLD",
-	kindBeginExtended: "BEGIN", kindEnlistExtended: "ENLIST", kindPutInstance: "PUT_SERVICE", kindTicket: "TICKET", kindReserve: "RESERVE", kindDequeue: "DEQUEUE",
+	kindPutExtended: "PUT_SERVICE", kindAbortRetryable: "ABORT", kindActedMasked: "ACTED",
+	kindDoubt: "DOUBT", kindReleaseHold: "RELEASE_HOLD",
+	kindBeginExtended: "BEGIN", kindEnlistExtended: "ENLIST", kindPutInstance: "PUT_SERVICE",
+	kindTicket: "TICKET", kindReserve: "RESERVE", kindDequeue: "DEQUEUE",
 	kindRemoveInstance: "REMOVE_INSTANCE", kindFence: "FENCE", kindSettleVersion: "SETTLE_VERSION",
 	kindLabeled: "LABELED", kindEnlistOwn: "ENLIST", kindPutURLs: "PUT_SERVICE", kindBeginCommuting: "BEGIN", kindEnlistCommuting: "ENLIST",
 	kindPutBroker: "PUT_SERVICE", kindAcceptBroker: "ACCEPT_BROKER", kindKeyed: "KEYED",
@@ -147,7 +153,8 @@ func (r *reader) describe(k kind) string {
 	case kindAudit:
 		a := r.audit()
 		return a.Deed.String() + " " + a.Subject + by(a.By)
-	case kindVerify, kindReleaseHold, kindOwned, kindKeyed, kindLabeled, kindAudited: // the last four are described by the record that they wrap
+	case kindVerify, kindReleaseHold:
+	case kindOwned, kindKeyed, kindLabeled, kindAudited: // described by the record that they wrap
 		return ""
 	case kindSettle:
 		c := r.settle()

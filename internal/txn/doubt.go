@@ -37,7 +37,8 @@ func (s *State) applyDoubt(c Doubt) {
 		return
 	}
 	a := *b.Act
-	a.Progress, a.Result = Doubted, []byte(c.Reason)
+	a.Progress = Doubted
+	a.Result = []byte(c.Reason)
 	s.replaceAction(b, &a)
 	s.emit(Effect{Kind: EffectActed, ID: t.ID, Txn: t, Branch: c.Branch})
 }

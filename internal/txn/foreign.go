@@ -140,7 +140,8 @@ func (t *Txn) requestLocks(p *LockPart, intern func(string) string) {
 		f = &t.Foreign[len(t.Foreign)-1]
 	}
 	f.Request++
-	f.Granted, f.Needs = false, p.Needs
+	f.Granted = false
+	f.Needs = p.Needs
 	f.Keys += uint32(len(p.Needs))
 	for _, n := range p.Needs {
 		if !strings.Contains(n.Key, "/") && !slices.Contains(f.Services, n.Key) {
@@ -169,7 +170,7 @@ func (t *Txn) WaitsForLocks() bool { return t.Status == Active && (!t.Interactiv
 
 // locksHeld advances a transaction, or its pending step, if it now holds all its locks in all shards.
 func (s *State) locksHeld(t *Txn) {
-	if t.Status != Active || t.Interactive && !t.StepPending || !t.foreignGranted() || t.hasClaim && !s.locks.Granted(t.ID) {
+	if !t.requestsLocks() || !t.foreignGranted() || s.waitsHere(t) {
 		return
 	}
 	if t.Interactive {
@@ -178,6 +179,12 @@ func (s *State) locksHeld(t *Txn) {
 		s.grant(t)
 	}
 }
+
+// requestsLocks reports whether the transaction, or its pending step, advances once it holds its locks.
+func (t *Txn) requestsLocks() bool { return t.Status == Active && (!t.Interactive || t.StepPending) }
+
+// waitsHere reports whether the transaction waits for a lock of this shard.
+func (s *State) waitsHere(t *Txn) bool { return t.hasClaim && !s.locks.Granted(t.ID) }
 
 // nextToken increments the grant counter and returns it. Shards pass their counters along with their messages,
 // like a Lamport clock. So of two transactions that held a key in conflicting modes, the later has the greater
@@ -315,7 +322,8 @@ func (s *State) applyClaim(c *ClaimCmd) {
 	case !f.Granted:
 		return // a home requests more only after its previous request was granted
 	}
-	f.Request, f.Granted = c.Request, false
+	f.Request = c.Request
+	f.Granted = false
 	if f.OneShot {
 		f.AskedToGiveWay = false // the locks that the older transaction waited for were released
 	}
@@ -328,7 +336,8 @@ func (s *State) applyClaim(c *ClaimCmd) {
 }
 
 func (s *State) claimGranted(f *Claim) {
-	f.Granted, f.Token = true, s.nextToken()
+	f.Granted = true
+	f.Token = s.nextToken()
 	s.emit(Effect{Kind: EffectClaimGranted, ID: f.ID, Request: f.Request, Token: f.Token})
 }
 

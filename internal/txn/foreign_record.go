@@ -135,7 +135,16 @@ func (s *State) appendClaims(dst []byte) []byte {
 
 func (s *State) restoreClaims(r *reader) {
 	for n := r.length("foreign claims"); n > 0 && r.err == nil; n-- {
-		f := &Claim{ID: r.id(), AgeMs: r.uint(), Request: r.uint32("request"), Token: r.uint(), OneShot: r.bool(), Granted: r.bool(), AskedToGiveWay: r.bool(), Releasing: r.bool()}
+		f := &Claim{
+			ID:             r.id(),
+			AgeMs:          r.uint(),
+			Request:        r.uint32("request"),
+			Token:          r.uint(),
+			OneShot:        r.bool(),
+			Granted:        r.bool(),
+			AskedToGiveWay: r.bool(),
+			Releasing:      r.bool(),
+		}
 		s.claims[f.ID] = f
 	}
 }

@@ -198,7 +198,8 @@ func (s *State) ForgetToFree(bytes int64, endedByMs uint64) (c Forget) {
 	for bytes > 0 && c.Count+c.Sagas < ForgetStep {
 		oldest, count := s.done.at(int(c.Count)), &c.Count
 		saga := s.sagas.at(int(c.Sagas))
-		if saga != nil && s.level >= LevelTags && (oldest == nil || saga.endedLogMs < oldest.endedLogMs) {
+		sagaIsOldest := saga != nil && (oldest == nil || saga.endedLogMs < oldest.endedLogMs)
+		if sagaIsOldest && s.level >= LevelTags {
 			oldest, count = saga, &c.Sagas
 		}
 		if oldest == nil || oldest.endedLogMs > endedByMs {

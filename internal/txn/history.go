@@ -76,7 +76,9 @@ func cutString(s string) (first, rest string) {
 
 func (r *reader) labels() Labels {
 	encoded := r.bytes()
-	inner, count, size := &reader{b: encoded}, 0, 0
+	inner := &reader{b: encoded}
+	count := 0
+	size := 0
 	for ; len(inner.b) > 0; count++ {
 		size += len(inner.bytes()) + len(inner.bytes())
 	}
@@ -89,7 +91,9 @@ func (r *reader) labels() Labels {
 
 func (r *reader) keys() Keys {
 	encoded := r.bytes()
-	inner, size, valid := &reader{b: encoded}, 0, true
+	inner := &reader{b: encoded}
+	size := 0
+	valid := true
 	for len(inner.b) > 0 {
 		valid = slices.Contains(declaredModes, lock.Mode(inner.byte())) && valid
 		size += len(inner.bytes())
@@ -109,7 +113,8 @@ func AppendLabeled(dst []byte, labels Labels) []byte {
 
 // labeled reads a LABELED wrapper and the kind of the wrapped record, but not its body.
 func (r *reader) labeled() (Labels, kind) {
-	return r.labels(), r.within(kindBegin, kindBeginSpread, kindBeginActions, kindBeginExtended, kindBeginCommuting, kindOpen, kindOpenChecked)
+	labels := r.labels()
+	return labels, r.within(kindBegin, kindBeginSpread, kindBeginActions, kindBeginExtended, kindBeginCommuting, kindOpen, kindOpenChecked)
 }
 
 func (s *State) applyLabeled(term uint64, r *reader) {
@@ -142,9 +147,11 @@ func (s *State) addKeys(t *Txn, here []lock.Need, foreign []LockPart) {
 	if s.level < LevelHistory {
 		return
 	}
-	list, size := make([]lock.Need, 0, 8), 0
+	list := make([]lock.Need, 0, 8)
+	size := 0
 	for key, mode := range t.Keys.All() {
-		list, size = append(list, lock.Need{Key: key, Mode: mode}), size+len(key)
+		list = append(list, lock.Need{Key: key, Mode: mode})
+		size += len(key)
 	}
 	add := func(needs []lock.Need) {
 		for _, n := range needs {
@@ -158,7 +165,8 @@ func (s *State) addKeys(t *Txn, here []lock.Need, foreign []LockPart) {
 			case size+len(n.Key) > MaxKeyBytes:
 				t.KeysOmitted = true
 			default:
-				list, size = append(list, lock.Need{Key: n.Key, Mode: mode}), size+len(n.Key)
+				list = append(list, lock.Need{Key: n.Key, Mode: mode})
+				size += len(n.Key)
 			}
 		}
 	}

@@ -60,7 +60,9 @@ func (s *State) applyKeyed(term uint64, r *reader) {
 		return
 	}
 	if t := s.applyWrapped(k, term, r); t != nil {
-		t.Owner, t.IdempotencyKey, s.keysUsed = scoped.owner, scoped.key, true
+		t.Owner = scoped.owner
+		t.IdempotencyKey = scoped.key
+		s.keysUsed = true
 		s.indexKey(t)
 		s.releaseKey(t) // in case the same record has already aborted it
 	}
@@ -116,7 +118,8 @@ func (s *State) checkKeyHolders() error {
 		}
 	}
 	if holders != indexed || holders != len(s.keyHolders) {
-		return fmt.Errorf("%d transactions hold an idempotency key, but %d of %d indexed keys name them", holders, indexed, len(s.keyHolders))
+		return fmt.Errorf("%d transactions hold an idempotency key, but %d of %d indexed keys name them",
+			holders, indexed, len(s.keyHolders))
 	}
 	return nil
 }

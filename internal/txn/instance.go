@@ -39,14 +39,20 @@ func byInstance(v *Service, name string) int { return strings.Compare(v.Instance
 // nothing.
 func (v *Service) Renews(put *Service) bool {
 	known := v.FindInstance(put.Instance)
-	return put.Instance != "" && known != nil && !v.AwaitsBroker && bytes.Equal(AppendPutService(nil, known.asRegistered()), AppendPutService(nil, put.asRegistered()))
+	if put.Instance == "" || known == nil || v.AwaitsBroker {
+		return false
+	}
+	return bytes.Equal(AppendPutService(nil, known.asRegistered()), AppendPutService(nil, put.asRegistered()))
 }
 
 // asRegistered returns a copy without the fields that Apply sets.
 func (v *Service) asRegistered() *Service {
 	c := *v
-	c.Generation, c.RegisteredMs, c.UpdatedMs, c.Draining, c.AwaitsBroker = 0, 0, 0, false, false
-	c.Instances, c.SinceVersion, c.Version, c.SettledVersion, c.Retired = nil, 0, 0, 0, nil
+	c.Generation = 0
+	c.RegisteredMs, c.UpdatedMs = 0, 0
+	c.Draining, c.AwaitsBroker = false, false
+	c.SinceVersion, c.Version, c.SettledVersion = 0, 0, 0
+	c.Instances, c.Retired = nil, nil
 	c.Verification = Verification{}
 	return &c
 }
@@ -79,7 +85,9 @@ func (v *Service) instancesWith(instance *Service) []*Service {
 		if other.Instance != instance.Instance && !other.sameAddress(instance) {
 			if other == v { // it was the only instance, and so had no entry of its own
 				other = v.asRegistered()
-				other.RegisteredMs, other.UpdatedMs, other.SinceVersion = v.RegisteredMs, v.UpdatedMs, v.SinceVersion
+				other.RegisteredMs = v.RegisteredMs
+				other.UpdatedMs = v.UpdatedMs
+				other.SinceVersion = v.SinceVersion
 			}
 			list = append(list, other)
 		}
@@ -112,15 +120,25 @@ func (v *Service) setInstances(list []*Service) {
 			primary = instance
 		}
 	}
-	v.PrepareURL, v.CommitURL, v.RollbackURL, v.StatusURL = primary.PrepareURL, primary.CommitURL, primary.RollbackURL, primary.StatusURL
-	v.ExecuteURL, v.InDoubtURL, v.Operations, v.Actions = primary.ExecuteURL, primary.InDoubtURL, primary.Operations, primary.Actions
-	v.VoteURL, v.BatchURL = primary.VoteURL, primary.BatchURL
-	v.Instance, v.Instances = "", list
+	v.PrepareURL = primary.PrepareURL
+	v.CommitURL = primary.CommitURL
+	v.RollbackURL = primary.RollbackURL
+	v.StatusURL = primary.StatusURL
+	v.ExecuteURL = primary.ExecuteURL
+	v.InDoubtURL = primary.InDoubtURL
+	v.Operations = primary.Operations
+	v.Actions = primary.Actions
+	v.VoteURL = primary.VoteURL
+	v.BatchURL = primary.BatchURL
+	v.Instance = ""
+	v.Instances = list
 	if len(list) == 1 && primary.Instance == "" {
-		v.Instances, v.SinceVersion = nil, primary.SinceVersion
+		v.Instances = nil
+		v.SinceVersion = primary.SinceVersion
 		return
 	}
-	v.Actions, v.SinceVersion = slices.Clone(v.Actions), 0
+	v.Actions = slices.Clone(v.Actions)
+	v.SinceVersion = 0
 	for _, instance := range list {
 		for _, a := range instance.Actions {
 			if known := v.Action(a.Name); known != nil {

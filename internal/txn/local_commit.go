@@ -135,7 +135,8 @@ func (s *State) followLocal(t *Txn) {
 	case found == LocalRolledBack, found == LocalForgotten:
 		s.abort(t, t.localAbort(), false)
 	case found == LocalCommitted && t.Ready():
-		t.Status, t.DecidedMs = Committing, s.since(t.Local.ReadyMs)
+		t.Status = Committing
+		t.DecidedMs = s.since(t.Local.ReadyMs)
 		for i := range t.Branches {
 			t.Branches[i].Fate = t.CommittedFate(i)
 		}
@@ -160,7 +161,8 @@ func (t *Txn) localAbort() *Abort {
 	case check.Settled != nil:
 		why.Message = "an operator has settled the local transaction as rolled back"
 	case t.Local.Outcome == LocalForgotten:
-		why.Reason, why.Message = reason.Restored, "its database no longer knows the outcome; the old cluster may have committed it"
+		why.Reason = reason.Restored
+		why.Message = "its database no longer knows the outcome; the old cluster may have committed it"
 	}
 	return why
 }

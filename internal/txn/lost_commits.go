@@ -102,12 +102,14 @@ func (s *State) applyCompared(c *Compared) {
 	v.More = v.More && len(found) == 0
 	if len(c.Lost) > 0 {
 		if room := s.roomForLost(service); len(v.Lost) > room {
-			v.Lost, v.More = slices.Clone(v.Lost[:room]), true
+			v.Lost = slices.Clone(v.Lost[:room])
+			v.More = true
 		}
 	}
 	v.SinceMs = cmp.Or(v.SinceMs, s.NowMs())
 	if len(v.Lost) == 0 {
-		v.Lost, v.SinceMs = nil, 0
+		v.Lost = nil
+		v.SinceMs = 0
 	}
 	v.Run = c.Run
 	if v.More && c.Run != "" {

@@ -41,7 +41,10 @@ func (m *Member) Valid() bool {
 	for _, text := range [...]struct {
 		s    string
 		most int
-	}{{m.ID, MaxMemberIDBytes}, {m.Name, MaxMemberNameBytes}, {m.Peer, MaxAddressBytes}, {m.HTTP, MaxAddressBytes}, {m.GRPC, MaxAddressBytes}} {
+	}{
+		{m.ID, MaxMemberIDBytes}, {m.Name, MaxMemberNameBytes},
+		{m.Peer, MaxAddressBytes}, {m.HTTP, MaxAddressBytes}, {m.GRPC, MaxAddressBytes},
+	} {
 		if len(text.s) > text.most || !utf8.ValidString(text.s) {
 			return false
 		}
@@ -170,7 +173,8 @@ func (s *State) applyReplicas(n uint32) {
 		return
 	}
 	if s.replicas != n {
-		s.replicas, s.membersChangedAt = n, s.applied
+		s.replicas = n
+		s.membersChangedAt = s.applied
 	}
 	s.emit(Effect{Kind: EffectReplicas})
 }
@@ -213,7 +217,16 @@ func appendPlace(dst []byte, shard uint32, voters []string) []byte {
 }
 
 func (r *reader) member() *Member {
-	return &Member{ID: r.string(), Name: r.string(), Peer: r.string(), HTTP: r.string(), GRPC: r.string(), Level: r.uint32("level"), Draining: r.bool(), Leaving: r.bool()}
+	return &Member{
+		ID:       r.string(),
+		Name:     r.string(),
+		Peer:     r.string(),
+		HTTP:     r.string(),
+		GRPC:     r.string(),
+		Level:    r.uint32("level"),
+		Draining: r.bool(),
+		Leaving:  r.bool(),
+	}
 }
 
 func (r *reader) place() Place {

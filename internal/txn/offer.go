@@ -17,12 +17,17 @@ func (v *Service) Offered() *Service {
 	all := *v
 	all.Actions = slices.Clone(v.Actions)
 	for _, o := range v.Instances {
-		all.PrepareURL, all.CommitURL, all.RollbackURL = cmp.Or(all.PrepareURL, o.PrepareURL), cmp.Or(all.CommitURL, o.CommitURL), cmp.Or(all.RollbackURL, o.RollbackURL)
-		all.StatusURL, all.ExecuteURL = cmp.Or(all.StatusURL, o.StatusURL), cmp.Or(all.ExecuteURL, o.ExecuteURL)
-		all.InDoubtURL, all.VoteURL = cmp.Or(all.InDoubtURL, o.InDoubtURL), cmp.Or(all.VoteURL, o.VoteURL)
+		all.PrepareURL = cmp.Or(all.PrepareURL, o.PrepareURL)
+		all.CommitURL = cmp.Or(all.CommitURL, o.CommitURL)
+		all.RollbackURL = cmp.Or(all.RollbackURL, o.RollbackURL)
+		all.StatusURL = cmp.Or(all.StatusURL, o.StatusURL)
+		all.ExecuteURL = cmp.Or(all.ExecuteURL, o.ExecuteURL)
+		all.InDoubtURL = cmp.Or(all.InDoubtURL, o.InDoubtURL)
+		all.VoteURL = cmp.Or(all.VoteURL, o.VoteURL)
 		for i := range o.Actions {
 			if a := all.Action(o.Actions[i].Name); a != nil {
-				a.UndoURL, a.ValidateURL = cmp.Or(a.UndoURL, o.Actions[i].UndoURL), cmp.Or(a.ValidateURL, o.Actions[i].ValidateURL)
+				a.UndoURL = cmp.Or(a.UndoURL, o.Actions[i].UndoURL)
+				a.ValidateURL = cmp.Or(a.ValidateURL, o.Actions[i].ValidateURL)
 			}
 		}
 	}
@@ -45,7 +50,8 @@ func (v *Service) OfferedWithout(instance string) *Service {
 
 // Irreplaceable reports whether only this instance can prepare, run some action or undo one.
 func (v *Service) Irreplaceable(instance string) bool {
-	own, others := v.FindInstance(instance), v.instancesWithout(instance)
+	own := v.FindInstance(instance)
+	others := v.instancesWithout(instance)
 	if own == nil {
 		return false
 	}

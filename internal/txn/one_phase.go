@@ -26,7 +26,7 @@ func (t *Txn) OnePhaseBranch() int {
 		switch b := &t.Branches[i]; {
 		case b.Act == nil && only < 0 && len(b.After) == 0:
 			only = i
-		case b.Act == nil || b.Act.Kind != Retriable:
+		case !b.isMessage():
 			return -1
 		}
 	}
@@ -35,7 +35,10 @@ func (t *Txn) OnePhaseBranch() int {
 
 // allowsOnePhase reports whether a new transaction may commit in one phase if its BEGIN requests that.
 func (s *State) allowsOnePhase(t *Txn) bool {
-	return !t.Acts() || s.level >= LevelOutbox && t.OnePhaseBranch() >= 0 || mutant.On("action-in-one-phase")
+	if !t.Acts() || mutant.On("action-in-one-phase") {
+		return true
+	}
+	return s.level >= LevelOutbox && t.OnePhaseBranch() >= 0
 }
 
 // ticketAtGrant gives a one-phase transaction its ticket if this shard keeps all its queues, which saves a TICKET
@@ -63,5 +66,8 @@ func (t *Txn) CommittedFate(i int) Fate {
 // needsTombstone reports whether a one-phase transaction that is being aborted must still send a rollback. With
 // messages it may abort before any prepare, and a backup taken meanwhile would commit it after a restore.
 func (t *Txn) needsTombstone() bool {
-	return t.OnePhase && t.Acts() && t.Revoked == nil && t.Abort.Reason != reason.VotedNo && !mutant.On("one-phase-leaves-no-tombstone")
+	if !t.OnePhase || !t.Acts() || mutant.On("one-phase-leaves-no-tombstone") {
+		return false
+	}
+	return t.Revoked == nil && t.Abort.Reason != reason.VotedNo
 }

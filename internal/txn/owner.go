@@ -11,7 +11,10 @@ const MaxNameBytes = 256
 func AppendOwned(dst []byte, owner string) []byte { return str(append(dst, byte(kindOwned)), owner) }
 
 // ownedKinds are the records that OWNED and KEYED can wrap.
-var ownedKinds = []kind{kindBegin, kindBeginSpread, kindBeginActions, kindBeginExtended, kindBeginCommuting, kindOpen, kindOpenChecked, kindLabeled}
+var ownedKinds = []kind{
+	kindBegin, kindBeginSpread, kindBeginActions, kindBeginExtended,
+	kindBeginCommuting, kindOpen, kindOpenChecked, kindLabeled,
+}
 
 // owned reads an OWNED wrapper and the kind of the wrapped record, but not its body.
 func (r *reader) owned() (owner string, within kind) {

@@ -10,7 +10,8 @@ import (
 // operator's debug dump shows it.
 func (s *State) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "shard %d/%d term %d W=%d grants=%d live=%d done=%d hazards=%d\n", s.shard, s.shards, s.term, s.watermark, s.grants, s.live, s.done.len(), len(s.hazards))
+	fmt.Fprintf(&b, "shard %d/%d term %d W=%d grants=%d live=%d done=%d hazards=%d\n",
+		s.shard, s.shards, s.term, s.watermark, s.grants, s.live, s.done.len(), len(s.hazards))
 	for _, v := range s.Services() {
 		fmt.Fprintf(&b, "service %s generation=%d open=%d", v.Name, v.Generation, s.OpenAt(v.Name))
 		if v.Identity != "" {
@@ -38,7 +39,10 @@ func (s *State) String() string {
 	for _, id := range s.hazards {
 		printTxn(&b, s.txns[id])
 	}
-	for _, list := range [][]*Txn{s.outboxOnly(), s.sagas.items[s.sagas.head:], s.done.items[s.done.head:], s.deferred[0].sorted(), s.deferred[1].sorted()} {
+	lists := [][]*Txn{
+		s.outboxOnly(), s.sagas.items[s.sagas.head:], s.done.items[s.done.head:], s.deferred[0].sorted(), s.deferred[1].sorted(),
+	}
+	for _, list := range lists {
 		for _, t := range list {
 			printTxn(&b, t)
 		}
@@ -147,7 +151,8 @@ func (s *State) Check() error {
 		return fmt.Errorf("%d records, but %d live, %d hazards, %d done, %d of actions alone, %d posted and %d aside",
 			len(s.txns), s.live, len(s.hazards), s.done.len(), s.sagas.len(), len(s.outboxOnly()), s.Aside())
 	}
-	live, claims, owed, settled, posted, open, messages := 0, 0, 0, 0, 0, map[string]int{}, map[string]int{}
+	var live, claims, owed, settled, posted int
+	open, messages := map[string]int{}, map[string]int{}
 	errs := []error{s.checkMembers(), s.checkUndoBytes(), s.checkQueues(), s.checkKeyHolders(), s.checkMemory()}
 	for id, t := range s.txns { // order does not matter: every record is checked
 		if err := s.checkTxn(t); err != nil {
@@ -164,7 +169,7 @@ func (s *State) Check() error {
 			if service := t.Branches[i].Service; t.firstAtService(i) && (!t.Status.Ended() || t.hasMessageFor(service)) {
 				open[service]++
 			}
-			if f := t.Branches[i].Fate; t.Branches[i].Act != nil && t.Branches[i].Act.Kind == Retriable && (f == FateOpen || f == FatePosted) {
+			if b := &t.Branches[i]; b.isMessage() && b.undelivered() {
 				messages[t.Branches[i].Service]++
 			}
 		}
@@ -192,7 +197,8 @@ func (s *State) Check() error {
 		errs = append(errs, fmt.Errorf("%d live transactions, %d of them listed", live, got))
 	}
 	if claims+len(s.claims) != s.locks.Len() {
-		errs = append(errs, fmt.Errorf("%d transactions with locks and %d of other homes, but %d claims", claims, len(s.claims), s.locks.Len()))
+		errs = append(errs, fmt.Errorf("%d transactions with locks and %d of other homes, but %d claims",
+			claims, len(s.claims), s.locks.Len()))
 	}
 	for id, f := range s.claims { // order does not matter: every claim is checked
 		if !s.locks.Has(id) || f.Granted != s.locks.Granted(id) {
@@ -221,26 +227,28 @@ func (s *State) checkTxn(t *Txn) error {
 			return fmt.Errorf("%s with a branch %s", t.Status, f)
 		}
 	}
+	grantedHere := !s.locks.Has(t.ID) || s.locks.Granted(t.ID)
+	waits := s.waitsHere(t) || t.Abort == nil && !t.foreignGranted()
 	switch {
 	case t.Status.Ended() && (t.hasClaim || s.locks.Has(t.ID)):
 		return errors.New("ended, but has locks")
-	case t.Status == Active && (!t.Interactive || t.StepPending) && t.foreignGranted() && (!s.locks.Has(t.ID) || s.locks.Granted(t.ID)):
+	case t.requestsLocks() && t.foreignGranted() && grantedHere:
 		return errors.New("active, but waits for no lock")
 	case t.Status == Preparing && !t.foreignGranted():
 		return errors.New("preparing without its locks at other shards")
 	case t.StepPending && (t.Status != Active || !t.Interactive):
 		return fmt.Errorf("%s with a step that waits", t.Status)
-	case t.Interactive && !t.StepPending && (t.hasClaim && !s.locks.Granted(t.ID) || t.Abort == nil && !t.foreignGranted()):
+	case t.Interactive && !t.StepPending && waits:
 		return errors.New("waits for a lock with no step")
 	case t.Status.Decided() && len(t.Steps) > 0:
 		return errors.New("decided, but remembers steps")
-	case t.Status != Active && t.hasClaim && !s.locks.Granted(t.ID):
+	case t.Status != Active && s.waitsHere(t):
 		return fmt.Errorf("%s without its locks", t.Status)
 	case t.Status.Ended() && finishing > 0:
 		return errors.New("ended before every branch acknowledged")
 	case (t.Status == Committing || t.Status == Aborting) && finishing == 0:
 		return errors.New("every branch acknowledged, but not ended")
-	case t.Revoked != nil && (t.Status != Preparing || !t.OnePhase || s.level < LevelRevoke):
+	case t.Revoked != nil && !s.revocable(t):
 		return fmt.Errorf("%s at level %d, but revoked", t.Status, s.level)
 	case (t.Abort != nil) != (t.Status == Aborting || t.Status == Aborted):
 		return fmt.Errorf("%s, abort %v", t.Status, t.Abort)

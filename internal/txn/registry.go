@@ -32,7 +32,8 @@ func (s *State) serviceChanged(name string) {
 // ServicesChangedSince returns the services that were registered, changed or removed after a RegistryVersion of this
 // State, possibly with duplicates. It returns false if the version is 0 or too old: any service may have changed.
 func (s *State) ServicesChangedSince(version uint64) (names []string, known bool) {
-	changes, kept := s.registryVersion-version, uint64(len(s.changedServices))
+	changes := s.registryVersion - version
+	kept := uint64(len(s.changedServices))
 	if version == 0 || changes > kept {
 		return nil, false
 	}
@@ -74,7 +75,9 @@ func (s *State) applyPutService(v *Service) {
 			v.Generation = s.registryVersion + 1
 		}
 	} else {
-		v.RegisteredMs, v.Generation, v.Draining = old.RegisteredMs, old.Generation, old.Draining
+		v.RegisteredMs = old.RegisteredMs
+		v.Generation = old.Generation
+		v.Draining = old.Draining
 		v.Verification = old.Verification
 		if !old.sameGeneration(v) {
 			switch {
@@ -139,7 +142,9 @@ func (s *State) applyDrainHere(name string, generation uint64) {
 // DrainedHere reports whether this shard has stopped accepting branches of a generation.
 func (s *State) DrainedHere(name string, generation uint64) bool {
 	v := s.served[name]
-	return v != nil && (v.generation > generation || v.generation == generation && v.drained) || s.retired(generation)
+	superseded := v != nil && v.generation > generation
+	drained := v != nil && v.generation == generation && v.drained
+	return superseded || drained || s.retired(generation)
 }
 
 // retire discards the entry of a service that is drained here and has nothing open, and remembers only its
@@ -147,7 +152,8 @@ func (s *State) DrainedHere(name string, generation uint64) bool {
 // share one generation counter, so the retired generations form few spans however many there are.
 func (s *State) retire(name string) {
 	v := s.served[name]
-	if s.level < LevelClocks || s.shard == 0 || v == nil || !v.drained || v.open > 0 {
+	unused := v != nil && v.drained && v.open <= 0
+	if s.level < LevelClocks || s.shard == 0 || !unused {
 		return
 	}
 	s.retiredGenerations = addTo(s.retiredGenerations, v.generation)

@@ -91,7 +91,8 @@ func (s *State) Reincarnate(c Reincarnation) error {
 		s.startNumbering()
 	}
 	if len(s.members) > 0 || len(s.placement) > 0 {
-		s.members, s.placement = map[string]*Member{}, map[uint32][]string{}
+		s.members = map[string]*Member{}
+		s.placement = map[uint32][]string{}
 		s.membersChangedAt = s.applied
 	}
 	s.chargeAll()
@@ -108,7 +109,8 @@ func (s *State) markRestored(hold bool) error {
 		}
 		return nil
 	}
-	s.held, s.restarting = hold, true
+	s.held = hold
+	s.restarting = true
 	s.applyLevel(min(Level, LevelRestored), &reader{})
 	for _, t := range s.txns { // order does not matter: transactions are independent
 		if !t.Status.Decided() {
@@ -142,6 +144,7 @@ func (s *State) applyReleaseHold() {
 // released.
 func (s *State) restartTimeouts() {
 	if s.restarting && !s.held {
-		s.restarting, s.restartedMs = false, s.nowMs
+		s.restarting = false
+		s.restartedMs = s.nowMs
 	}
 }

@@ -72,20 +72,30 @@ func Reshard(old []*State, shards uint32) ([][]byte, error) {
 	watermark, spans := expiredAnywhere(old)
 	for i := range states {
 		s := New(uint32(i), shards)
-		s.booted, s.cluster, s.incarnation = true, old[0].cluster, old[0].incarnation
-		s.watermark, s.expiredAbove = watermark, spans
+		s.booted = true
+		s.cluster = old[0].cluster
+		s.incarnation = old[0].incarnation
+		s.watermark = watermark
+		s.expiredAbove = spans
 		for _, o := range old {
-			s.applied, s.term, s.level = max(s.applied, o.applied), max(s.term, o.term), max(s.level, o.level)
-			s.nowMs, s.wallMs = max(s.nowMs, o.nowMs), max(s.wallMs, o.wallMs)
+			s.applied = max(s.applied, o.applied)
+			s.term = max(s.term, o.term)
+			s.level = max(s.level, o.level)
+			s.nowMs = max(s.nowMs, o.nowMs)
+			s.wallMs = max(s.wallMs, o.wallMs)
 			s.keysUsed = s.keysUsed || o.keysUsed
-			s.grants, s.order.lastTicket = max(s.grants, o.grants), max(s.order.lastTicket, o.order.lastTicket)
+			s.grants = max(s.grants, o.grants)
+			s.order.lastTicket = max(s.order.lastTicket, o.order.lastTicket)
 		}
 		s.inheritTrails(old)
 		states[i] = s
 	}
 	registry := states[0]
-	registry.services, registry.served, registry.lastGeneration = old[0].services, old[0].served, old[0].lastGeneration
-	registry.replicas, registry.membersChangedAt = old[0].replicas, registry.applied
+	registry.services = old[0].services
+	registry.served = old[0].served
+	registry.lastGeneration = old[0].lastGeneration
+	registry.replicas = old[0].replicas
+	registry.membersChangedAt = registry.applied
 	moveOutcomes(old, states)
 
 	snapshots := make([][]byte, shards)

@@ -16,7 +16,8 @@ import "github.com/assent-tx/assent/internal/mutant"
 // markUndecided marks a transaction that is undecided in a backup.
 func (s *State) markUndecided(t *Txn) {
 	t.UndecidedInBackup = s.level >= LevelRestored
-	if t.Undoable() && !mutant.On("restored-saga-is-no-hazard") || t.MayLackSteps() || t.mayHaveAbortedUnseen() {
+	undoable := t.Undoable() && !mutant.On("restored-saga-is-no-hazard")
+	if undoable || t.MayLackSteps() || t.mayHaveAbortedUnseen() {
 		t.Restored = true
 	}
 }
@@ -30,8 +31,8 @@ func (t *Txn) mayHaveAbortedUnseen() bool {
 // LostMessages reports whether the transaction has messages that may be owed although it has aborted: the old
 // cluster, or its one-phase participant, may have committed it, and one of its branches has ended otherwise.
 func (t *Txn) LostMessages() bool {
-	return (t.UndecidedInBackup || t.OnePhase || t.localUnknown()) && t.Abort != nil && t.anyBranch((*Branch).Hazard) &&
-		t.anyBranch(func(b *Branch) bool { return b.Act != nil && b.Act.Kind == Retriable })
+	mayHaveCommitted := t.UndecidedInBackup || t.OnePhase || t.localUnknown()
+	return mayHaveCommitted && t.Abort != nil && t.anyBranch((*Branch).Hazard) && t.anyBranch((*Branch).isMessage)
 }
 
 // markAborted makes the abort of a transaction a hazard if the old cluster may have committed it.
@@ -70,7 +71,8 @@ func (t *Txn) keptForRepair(b *Branch) bool {
 	if t.Abort != nil && t.localUnknown() {
 		return true
 	}
-	return t.Restored && (b.undoable() || t.UndecidedInBackup && t.Abort != nil)
+	abortedAfterRestore := t.UndecidedInBackup && t.Abort != nil
+	return t.Restored && (b.undoable() || abortedAfterRestore)
 }
 
 // ReportedStatus returns the status that clients and participants see. A restored transaction that has aborted stays

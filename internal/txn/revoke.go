@@ -17,7 +17,12 @@ import "github.com/assent-tx/assent/internal/reason"
 
 // revokes reports whether an ABORT revokes the transaction.
 func (s *State) revokes(t *Txn, c *AbortCmd) bool {
-	return s.level >= LevelRevoke && t.Status == Preparing && t.OnePhase && t.Revoked == nil && !c.Refused && c.Reason != reason.Wounded
+	return s.revocable(t) && t.Revoked == nil && !c.Refused && c.Reason != reason.Wounded
+}
+
+// revocable reports whether the transaction is in the only state in which it can be, or stay, revoked.
+func (s *State) revocable(t *Txn) bool {
+	return s.level >= LevelRevoke && t.Status == Preparing && t.OnePhase
 }
 
 func (s *State) revoke(t *Txn, why *Abort) {

@@ -51,7 +51,10 @@ func (r *reader) extended() *Service {
 	v.InDoubtURL = r.string()
 	for i := range v.Actions {
 		a := &v.Actions[i]
-		a.Done, a.Undone, a.Retry, a.AnyBody = r.indices(nil), r.indices(nil), r.indices(nil), r.bool()
+		a.Done = r.indices(nil)
+		a.Undone = r.indices(nil)
+		a.Retry = r.indices(nil)
+		a.AnyBody = r.bool()
 	}
 	return v
 }
@@ -87,7 +90,8 @@ func (r *reader) undeclared() *Service {
 	for i := range v.Actions {
 		v.Actions[i].ValidateURL = r.string()
 	}
-	v.Instance, v.Exclusive = r.string(), r.bool()
+	v.Instance = r.string()
+	v.Exclusive = r.bool()
 	return v
 }
 
@@ -118,7 +122,9 @@ func (r *reader) serviceState() *Service {
 	}
 	n := r.count(MaxInstances, "instances")
 	v := read()
-	v.Version, v.SettledVersion, v.Retired = version, settled, retired
+	v.Version = version
+	v.SettledVersion = settled
+	v.Retired = retired
 	for ; n > 0 && r.err == nil; n-- {
 		instance := read()
 		if last := len(v.Instances) - 1; last >= 0 && v.Instances[last].Instance >= instance.Instance {

@@ -99,7 +99,8 @@ func (s *State) applySettle(c SettleCmd) {
 		case t.Local != nil:
 			s.applyChecked(t.ID, LocalRolledBack)
 		case c.Committed:
-			t.Status, t.DecidedMs = Committing, s.since(max(t.BeganMs, t.GrantedMs))
+			t.Status = Committing
+			t.DecidedMs = s.since(max(t.BeganMs, t.GrantedMs))
 			for i := range t.Branches {
 				t.Branches[i].Fate = t.CommittedFate(i)
 			}
@@ -146,7 +147,8 @@ func (s *State) ackSettled(t *Txn, c Ack) {
 	b := &t.Branches[c.Branch]
 	v := *b.Settled
 	v.Denied = true
-	b.Settled, b.Fate = &v, c.Fate
+	b.Settled = &v
+	b.Fate = c.Fate
 	if t.Status.Ended() && !slices.Contains(s.hazards, t.ID) {
 		s.reopen(t, &v)
 	}
@@ -162,7 +164,8 @@ func (s *State) reopen(t *Txn, v *Settlement) {
 		s.deferred[i].remove(t.ID)
 	}
 	if t.Resolution != "" {
-		v.Reason, t.Resolution = truncate(v.Reason+"; "+t.Resolution), ""
+		v.Reason = truncate(v.Reason + "; " + t.Resolution)
+		t.Resolution = ""
 	}
 	s.retain(t)
 }
@@ -179,7 +182,9 @@ func (s *State) copyForUpdate(t *Txn) *Txn {
 // operator settled its branch in agreement with the decision, since the branch may still be prepared there.
 func (t *Txn) Reminds(branch uint32) bool {
 	b := &t.Branches[branch]
-	return b.Act == nil && b.Settled != nil && !b.Settled.Denied && b.Fate == FateDone && (!t.OnePhase || t.Abort != nil)
+	settledAsDecided := b.Settled != nil && !b.Settled.Denied && b.Fate == FateDone
+	sendsDecision := !t.OnePhase || t.Abort != nil
+	return b.Act == nil && settledAsDecided && sendsDecision
 }
 
 // Settled returns the sorted ids of the transactions with a branch that an operator has settled.
@@ -200,6 +205,9 @@ func (s *State) noteSettled(t *Txn) {
 
 // Hazard reports whether the participant's outcome is unknown, or contradicts the decision or a settlement.
 func (b *Branch) Hazard() bool { return b.Fate.Hazard() || b.Settled != nil && b.Settled.Denied }
+
+// Unfinished reports whether the branch awaits the decision, or has yet to acknowledge it.
+func (b *Branch) Unfinished() bool { return b.Fate == FateOpen || b.Fate == FateFinishing }
 
 // needsOperator reports whether the transaction needs an operator's attention. If so, it is listed as a hazard until
 // it is resolved.
@@ -294,13 +302,14 @@ func (t *Txn) owedBytes() (n int) {
 
 // keepOps keeps or drops a branch's payloads when its transaction is decided.
 func (s *State) keepOps(t *Txn, b *Branch) {
+	needed := b.Fate == FateFinishing || b.Settled != nil || t.keptForRepair(b)
 	if b.Act != nil {
-		if b.Fate != FateFinishing && b.Fate != FatePosted && b.Settled == nil && !t.keptForRepair(b) || mutant.On("action-payload-dropped") {
+		if !needed && b.Fate != FatePosted || mutant.On("action-payload-dropped") {
 			s.dropOps(b)
 		}
 		return
 	}
-	if s.level >= LevelSettle && (b.Fate == FateFinishing || b.Settled != nil || t.keptForRepair(b)) {
+	if s.level >= LevelSettle && needed {
 		n := b.opsBytes()
 		if s.owedBytes+n <= MaxOwedBytes {
 			s.owedBytes += n
@@ -315,7 +324,9 @@ func (s *State) keepOps(t *Txn, b *Branch) {
 func (s *State) dropOps(b *Branch) {
 	s.owedBytes -= b.opsBytes()
 	s.countUndo(b, -1)
-	b.Ops, b.ExecuteOps, b.OpsDropped = nil, nil, false
+	b.Ops = nil
+	b.ExecuteOps = nil
+	b.OpsDropped = false
 	if b.Act != nil && b.Act.Result != nil {
 		b.Act = s.actionCache.withoutResult(b.Act)
 	}
@@ -327,8 +338,12 @@ func (s *State) dropOps(b *Branch) {
 func (s *State) dropResolvedOps(t *Txn) *Txn {
 	owes := func(i int) bool {
 		b := &t.Branches[i]
-		return (b.OpsDropped || len(b.Ops)+len(b.ExecuteOps) > 0) && b.Fate != FatePosted && !t.Reminds(uint32(i)) &&
-			!(t.OnePhase && b.Act != nil && t.Reminds(uint32(t.OnePhaseBranch())))
+		hasOps := b.OpsDropped || len(b.Ops)+len(b.ExecuteOps) > 0
+		if !hasOps || b.Fate == FatePosted || t.Reminds(uint32(i)) {
+			return false
+		}
+		onePhaseMessage := t.OnePhase && b.Act != nil
+		return !onePhaseMessage || !t.Reminds(uint32(t.OnePhaseBranch()))
 	}
 	amended := false
 	for i := range t.Branches {
@@ -336,7 +351,8 @@ func (s *State) dropResolvedOps(t *Txn) *Txn {
 			continue
 		}
 		if !amended {
-			t, amended = s.copyForUpdate(t), true
+			t = s.copyForUpdate(t)
+			amended = true
 		}
 		s.dropOps(&t.Branches[i])
 	}

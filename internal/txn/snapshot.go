@@ -280,7 +280,11 @@ const (
 )
 
 func (t *Txn) flags() (bits byte) {
-	for i, on := range [...]bool{t.StrictOrder, t.Restored, t.WallDelays, t.Abort != nil && t.Abort.Retryable, t.UndecidedInBackup, t.IdempotencyKey != "", t.keyReleased, t.Local != nil} {
+	retryable := t.Abort != nil && t.Abort.Retryable
+	flags := [...]bool{
+		t.StrictOrder, t.Restored, t.WallDelays, retryable, t.UndecidedInBackup, t.IdempotencyKey != "", t.keyReleased, t.Local != nil,
+	}
+	for i, on := range flags {
 		if on {
 			bits |= 1 << i
 		}
@@ -290,10 +294,13 @@ func (t *Txn) flags() (bits byte) {
 
 func (r *reader) flags(version byte, t *Txn) {
 	bits := r.byte()
-	t.StrictOrder, t.Restored, t.WallDelays = bits&strictOrderBit != 0, bits&restoredBit != 0, bits&wallDelaysBit != 0
+	t.StrictOrder = bits&strictOrderBit != 0
+	t.Restored = bits&restoredBit != 0
+	t.WallDelays = bits&wallDelaysBit != 0
 	t.UndecidedInBackup = version >= snapshotVersion13 && bits&undecidedInBackupBit != 0
 	if version >= snapshotVersion13 && bits&keyedBit != 0 {
-		t.IdempotencyKey, t.keyReleased = r.idempotencyKey(), bits&keyReleasedBit != 0
+		t.IdempotencyKey = r.idempotencyKey()
+		t.keyReleased = bits&keyReleasedBit != 0
 	}
 	if version >= snapshotVersion14 && bits&localBit != 0 {
 		r.local(t)
@@ -393,7 +400,9 @@ func (r *reader) txn(version byte, intern func(string) string) *Txn {
 		}
 	}
 	if version >= snapshotVersion8 {
-		t.Voted, t.beganAheadMs, t.decidedAheadMs = r.bool(), r.uint(), r.uint()
+		t.Voted = r.bool()
+		t.beganAheadMs = r.uint()
+		t.decidedAheadMs = r.uint()
 	}
 	if version >= snapshotVersion9 {
 		t.Owner = r.name()
@@ -402,13 +411,17 @@ func (r *reader) txn(version byte, intern func(string) string) *Txn {
 		r.flags(version, t)
 	}
 	if version >= snapshotVersion11 {
-		t.Validated, t.Ticket = r.bool(), r.uint()
+		t.Validated = r.bool()
+		t.Ticket = r.uint()
 	}
 	if version >= snapshotVersion12 {
-		t.Labels, t.Keys, t.KeysOmitted = r.labels(), r.keys(), r.bool()
+		t.Labels = r.labels()
+		t.Keys = r.keys()
+		t.KeysOmitted = r.bool()
 	}
 	if version >= snapshotVersion13 {
-		t.PlacedIn, t.CommittedIn = r.uint32("incarnation"), r.uint32("incarnation")
+		t.PlacedIn = r.uint32("incarnation")
+		t.CommittedIn = r.uint32("incarnation")
 	}
 	t.AgeMs = t.BeganMs
 	if version > snapshotVersion1 {
@@ -532,19 +545,24 @@ func RestoreFrom(shard, shards uint32, source Source) (*State, error) {
 		s.restoreMembers(version, r)
 	}
 	if version > snapshotVersion5 {
-		s.wallMs, s.expiredAbove, s.retiredGenerations = r.uint(), r.spans("expired ids"), r.spans("removed services")
+		s.wallMs = r.uint()
+		s.expiredAbove = r.spans("expired ids")
+		s.retiredGenerations = r.spans("removed services")
 	}
 	if version >= snapshotVersion9 {
 		s.restoreTrail(r)
 	}
 	if version >= snapshotVersion10 {
-		s.held, s.restarting, s.restartedMs = r.bool(), r.bool(), r.uint()
+		s.held = r.bool()
+		s.restarting = r.bool()
+		s.restartedMs = r.uint()
 	}
 	if version >= snapshotVersion11 {
 		s.restoreQueues(r)
 	}
 	if version >= snapshotVersion12 {
-		s.lastForgotten, s.numberedFromMs = r.uint(), r.uint()
+		s.lastForgotten = r.uint()
+		s.numberedFromMs = r.uint()
 	}
 	if version >= snapshotVersion13 {
 		s.keysUsed = r.bool()

@@ -21,7 +21,8 @@ func isIn(list []span, n uint64) bool {
 // addTo adds n to the list, merging spans that become adjacent.
 func addTo(list []span, n uint64) []span {
 	at := behind(list, n)
-	below, above := at > 0 && n <= list[at-1].to+1, at < len(list) && n+1 == list[at].from
+	below := at > 0 && n <= list[at-1].to+1
+	above := at < len(list) && n+1 == list[at].from
 	switch {
 	case below && above:
 		list[at-1].to = list[at].to

@@ -142,6 +142,7 @@ func (s *State) stepRejection(t *Txn, c *Enlist) (why reason.Code, name string) 
 		}
 		return "", ""
 	}
+	locksLate := len(t.Steps) > 0 && c.keys() > 0
 	switch {
 	case t.Status != Active:
 		return reason.CommitAsked, ""
@@ -149,7 +150,7 @@ func (s *State) stepRejection(t *Txn, c *Enlist) (why reason.Code, name string) 
 		return reason.StepPending, ""
 	case len(t.Steps) >= MaxSteps:
 		return reason.TooManySteps, ""
-	case t.CheckBranch() >= 0 && (!c.onlyAfterCommit() || c.keys() > 0 && len(t.Steps) > 0):
+	case t.CheckBranch() >= 0 && (!c.onlyAfterCommit() || locksLate):
 		return reason.OnlyAfterCommit, ""
 	case t.CheckBranch() >= 0 && c.keys() > 0 && s.level < LevelOutbox:
 		return reason.UpgradePending, ""
@@ -241,8 +242,11 @@ func (s *State) enlistAction(t *Txn, c *EnlistBranch, op *EnlistOp) uint32 {
 }
 
 func (s *State) addBranch(t *Txn, c *EnlistBranch, b Branch) uint32 {
-	b.Service, b.Generation, b.Version = s.serveVersion(c.Service, c.Generation, c.Version).name, c.Generation, c.Version
-	b.Isolated, b.Fate = c.Isolated, FateOpen
+	b.Service = s.serveVersion(c.Service, c.Generation, c.Version).name
+	b.Generation = c.Generation
+	b.Version = c.Version
+	b.Isolated = c.Isolated
+	b.Fate = FateOpen
 	t.Branches = append(t.Branches, b)
 	s.trackBranch(t, len(t.Branches)-1)
 	return uint32(len(t.Branches) - 1)
@@ -250,7 +254,9 @@ func (s *State) addBranch(t *Txn, c *EnlistBranch, b Branch) uint32 {
 
 // stepGranted records that the last step holds its locks, so its operations may be sent.
 func (s *State) stepGranted(t *Txn) {
-	t.Token, t.GrantedMs, t.StepPending = s.nextToken(), s.since(t.BeganMs), false
+	t.Token = s.nextToken()
+	t.GrantedMs = s.since(t.BeganMs)
+	t.StepPending = false
 	t.dropNeeds()
 	for i := range t.Branches {
 		if b := &t.Branches[i]; len(b.ExecuteOps) > 0 || b.Own && !mutant.On("own-branch-not-contacted") {
@@ -292,7 +298,8 @@ func (s *State) applySeal(id txnid.ID) {
 	s.emit(Effect{Kind: EffectSealed, ID: id, Txn: t})
 	s.startReady(t)
 	if len(t.Branches) == 0 {
-		t.Status, t.DecidedMs = Committing, s.since(max(t.BeganMs, t.GrantedMs))
+		t.Status = Committing
+		t.DecidedMs = s.since(max(t.BeganMs, t.GrantedMs))
 		s.decided(t)
 		s.breakCycles()
 	}

@@ -49,7 +49,10 @@ const (
 	Aborted
 )
 
-var statusNames = [...]string{Active: "active", Preparing: "preparing", Committing: "committing", Committed: "committed", Aborting: "aborting", Aborted: "aborted"}
+var statusNames = [...]string{
+	Active: "active", Preparing: "preparing", Committing: "committing",
+	Committed: "committed", Aborting: "aborting", Aborted: "aborted",
+}
 
 func (s Status) String() string { return statusNames[s] }
 
@@ -78,7 +81,8 @@ const (
 
 var fateNames = [...]string{
 	FateOpen: "open", FateFinishing: "finishing", FateDone: "done", FateReadOnly: "read_only", FateNeverContacted: "never_contacted",
-	FateHazardUnknown: "hazard_unknown", FateHazardCommitted: "hazard_committed", FateHazardRolledBack: "hazard_rolled_back", FatePosted: "posted", FateDropped: "dropped",
+	FateHazardUnknown: "hazard_unknown", FateHazardCommitted: "hazard_committed",
+	FateHazardRolledBack: "hazard_rolled_back", FatePosted: "posted", FateDropped: "dropped",
 }
 
 func (f Fate) String() string { return fateNames[f] }

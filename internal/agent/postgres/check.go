@@ -53,7 +53,8 @@ func countPlaceholders(ctx context.Context, pg *pgconn.PgConn, text string, lock
 	pipeline.SendPrepare("", text, nil)
 	for err = pipeline.Sync(); err == nil; {
 		var result any
-		switch result, err = pipeline.GetResults(); r := result.(type) {
+		result, err = pipeline.GetResults()
+		switch r := result.(type) {
 		case *pgconn.ResultReader:
 			_, err = r.Close()
 		case *pgconn.StatementDescription:

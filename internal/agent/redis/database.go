@@ -92,7 +92,8 @@ func (d *database) openError(err error, usesTLS bool) error {
 	var certificate *tls.CertificateVerificationError
 	var network *net.OpError
 	var broken net.Error // the client unwraps the errors of a connection's first commands, so this may be an errno
-	switch err = d.redact(err); {
+	err = d.redact(err)
+	switch {
 	case code == "NOAUTH", code == "WRONGPASS":
 		return fmt.Errorf("the server rejected the user name or password in the DSN: %w", err)
 	case strings.Contains(detail, "cluster mode"): // from selecting a database

@@ -169,7 +169,8 @@ func (t *Tx) End(ctx context.Context, cause error) {
 // releaseTx releases the *sql.Tx, and reports whether a prepared transaction is still attached to the session. Such
 // a transaction rejects ROLLBACK.
 func (t *Tx) releaseTx(ctx context.Context) (attached bool, err error) {
-	switch err = t.SQL.Rollback(); {
+	err = t.SQL.Rollback()
+	switch {
 	case t.state != txPrepared:
 		return false, err
 	case err == nil && t.bare && t.server.MariaDB: // it never detaches a transaction from a live session

@@ -42,7 +42,8 @@ func (d driver) insertRefusal(ctx context.Context, transaction string) (result l
 	insert := `INSERT INTO assent_local.decision (txn, committed) SELECT $1::text, FALSE FROM ` + setLockTimeout(duplicateWait) + `
 		ON CONFLICT DO NOTHING RETURNING TRUE`
 	err = d.B.DB.Transact(ctx, d.B.Bookkeeping, func(tx *sql.Tx) (commit bool, err error) {
-		switch err = tx.QueryRowContext(ctx, insert, transaction).Scan(new(bool)); {
+		err = tx.QueryRowContext(ctx, insert, transaction).Scan(new(bool))
+		switch {
 		case err == nil:
 			result, err = d.B.Unmarked(ctx, tx, transaction)
 		case errors.Is(err, sql.ErrNoRows):

@@ -178,8 +178,11 @@ func (s *service) act(c *shard.Call) (d shard.CallDone) {
 		r.result = fmt.Appendf(nil, `"%d of %s"`, w.Made(), w.name(c.ID, c.Branch))
 		if p.kind == txn.Undoable {
 			s.use(j, p)
-		} else if w.Hit(Delivered); s.poisoned && !w.healed {
-			w.Hit(Overtaken)
+		} else {
+			w.Hit(Delivered)
+			if s.poisoned && !w.healed {
+				w.Hit(Overtaken)
+			}
 		}
 	}
 	if next != r.outcome {
