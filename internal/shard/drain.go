@@ -119,7 +119,7 @@ func (s *Shard) handleDrain(m *Message) {
 func (s *Shard) drainedHere(e *txn.Effect) {
 	delete(s.drains.proposed, e.Name)
 	s.proposals.flushLazy()
-	s.send(Message{Kind: MessageDrained, Service: e.Name, Generation: e.Token, Open: s.stillOpen(e.Name)})
+	s.send(Message{Kind: MessageDrained, Service: e.Name, Generation: e.Generation, Open: s.stillOpen(e.Name)})
 }
 
 func (s *Shard) drained(m *Message) {

@@ -17,12 +17,12 @@ func (s *Shard) effect(e *txn.Effect) {
 	case txn.EffectStale:
 		s.notice(Notice{Kind: NoticeStaleEntry})
 	case txn.EffectVerify:
-		s.out.Captures = append(s.out.Captures, Capture{Index: e.Token, State: e.Capture})
+		s.out.Captures = append(s.out.Captures, Capture{Index: e.Index, State: e.Capture})
 	case txn.EffectVerified:
-		s.notice(Notice{Kind: NoticeVerified, N: int(e.Token)})
+		s.notice(Notice{Kind: NoticeVerified, N: int(e.Index)})
 	case txn.EffectForgotten:
-		if e.Token > 0 {
-			s.out.Forgotten = append(s.out.Forgotten, Forgotten{Txn: e.Txn, Number: e.Token, LogMs: s.st.LogMs()})
+		if e.Number > 0 {
+			s.out.Forgotten = append(s.out.Forgotten, Forgotten{Txn: e.Txn, Number: e.Number, LogMs: s.st.LogMs()})
 		}
 	}
 	if !s.leading {
@@ -79,9 +79,9 @@ func (s *Shard) effect(e *txn.Effect) {
 		s.ended(e.Txn)
 	case txn.EffectForgotten:
 		s.kept.drop(e.ID)
-		s.forgottenKeys.add(e.Txn, e.Token)
+		s.forgottenKeys.add(e.Txn, e.Number)
 	case txn.EffectForgetDone:
-		s.forgetDone(e.Token)
+		s.forgetDone(e.Records)
 	case txn.EffectResolved:
 		s.resolved(e)
 	case txn.EffectSettled:
@@ -104,7 +104,7 @@ func (s *Shard) effect(e *txn.Effect) {
 		s.serviceDone(e.Name, Reply{Service: s.serviceView(e.Service)})
 	case txn.EffectFenced:
 		s.proposals.flushLazy()
-		s.reportFence(e.Name, e.Generation, e.Token)
+		s.reportFence(e.Name, e.Generation, e.Version)
 	case txn.EffectServiceRefused:
 		s.serviceDone(e.Name, Reply{Err: serviceRejection(e)})
 	case txn.EffectServiceDraining:

@@ -40,7 +40,7 @@ func (s *Shard) forget(byAge bool) {
 
 // forgetDone handles an applied FORGET that processed the given number of records. If it reached its limit,
 // there may be more to forget.
-func (s *Shard) forgetDone(records uint64) {
+func (s *Shard) forgetDone(records int) {
 	s.forgetProposed = false
 	if records >= txn.ForgetStep {
 		s.forget(true)

@@ -28,8 +28,8 @@ const (
 	EffectRevoked                    // Txn is one-phase: request a rollback; the participant's response decides
 	EffectAcked                      // Txn, Branch
 	EffectEnded                      // Txn
-	EffectForgotten                  // ID, Txn; Token is its number, or 0 below LevelHistory
-	EffectForgetDone                 // a FORGET was applied; Token is the number of records that it processed
+	EffectForgotten                  // ID, Txn, Number
+	EffectForgetDone                 // Records: a FORGET was applied
 	EffectHazard                     // Txn, Branch: the acknowledged outcome contradicts the decision
 	EffectResolved                   // Txn: an operator resolved its hazard; if there was none, Txn is nil and Reason is set
 	EffectServicePut                 // Service
@@ -52,15 +52,15 @@ const (
 	EffectClaimRepeated              // ID; Request is the latest one known
 	EffectReleased                   // ID; Name is the service, if only one was released
 	EffectGiveWay                    // ID, Request: ask its home to make it yield; Cycle is the older transaction's wait
-	EffectDrainedHere                // Name; Token is the generation
+	EffectDrainedHere                // Name, Generation
 	EffectLevel                      // a level was reached
 	EffectMemberPut                  // Name is the member's id
 	EffectMemberRemoved              // Name is the member's id
 	EffectMemberRefused              // Reason; Name, Shard and Request (a level or a number of voters) where they apply
 	EffectPlaced                     // Shard
 	EffectReplicas                   // the desired number of voters per shard is as requested
-	EffectVerify                     // Capture is the state at entry Token: hash it and call Hashed
-	EffectVerified                   // the state at entry Token matched the leader's
+	EffectVerify                     // Capture is the state at entry Index: hash it and call Hashed
+	EffectVerified                   // the state at entry Index matched the leader's
 	EffectStarted                    // Txn, Branch: an action may be called
 	EffectActed                      // Txn, Branch: an action has responded, or is doubted
 	EffectDelivered                  // Txn, Branch: an after-commit action is done or dropped
@@ -71,7 +71,7 @@ const (
 	EffectReserved                   // ID of another home has a place in this shard's order queues
 	EffectNewHead                    // Name is an order key whose queue has another head, or none
 	EffectInstanceRemoved            // Service
-	EffectFenced                     // Name, Generation; Token is the version of the declarations
+	EffectFenced                     // Name, Generation, Version
 	EffectServiceCompared            // Service, whose Verification may have changed
 	EffectLocalProgress              // Txn has its READY or its CHECKED, and needs the other for a decision
 )
@@ -90,9 +90,13 @@ type Effect struct {
 	Cycle      []lock.Wait
 	Shard      uint32
 	Request    uint32
-	Token      uint64
-	Generation uint64
-	Waiting    bool // EffectReleased: its wait was cancelled; EffectWounded: it was itself waiting for a lock
+	Token      uint64 // the shard's grant counter at the grant
+	Generation uint64 // of the service's registration
+	Version    uint64 // of the service's declarations
+	Index      uint64 // of a log entry
+	Number     uint64 // of a forgotten transaction; 0 below LevelHistory
+	Records    int    // how many records a FORGET processed
+	Waiting    bool   // EffectReleased: its wait was cancelled; EffectWounded: it was itself waiting for a lock
 	Capture    *Capture
 }
 

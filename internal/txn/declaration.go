@@ -162,7 +162,7 @@ func (s *State) applyVersion(k kind, r *reader) {
 		if !s.retired(generation) {
 			s.serveVersion(name, generation, version)
 		}
-		s.emit(Effect{Kind: EffectFenced, Name: name, Generation: generation, Token: version})
+		s.emit(Effect{Kind: EffectFenced, Name: name, Generation: generation, Version: version})
 	case old != nil && old.Generation == generation && old.Version == version && !old.Settled():
 		v := *old
 		v.SettledVersion = version

@@ -100,7 +100,7 @@ func (s *State) applyForget(c Forget) {
 	} else {
 		n = s.forget(c)
 	}
-	s.emit(Effect{Kind: EffectForgetDone, Token: uint64(n)})
+	s.emit(Effect{Kind: EffectForgetDone, Records: int(n)})
 }
 
 func (s *State) forget(c Forget) (n uint32) {
@@ -152,7 +152,7 @@ func (s *State) drop(t *Txn) {
 	if s.level >= LevelHistory {
 		s.lastForgotten++
 	}
-	s.emit(Effect{Kind: EffectForgotten, ID: t.ID, Txn: t, Token: s.lastForgotten})
+	s.emit(Effect{Kind: EffectForgotten, ID: t.ID, Txn: t, Number: s.lastForgotten})
 }
 
 // forgetByLogTime implements FORGET below LevelClocks.

@@ -191,7 +191,7 @@ func TestForgottenTransactionsGetSequenceNumbers(t *testing.T) {
 		}
 		for _, e := range applyCommands(t, s, append(commands, AppendForget(nil, Forget{Count: 10}))...) {
 			if e.Kind == EffectForgotten && e.Txn.ID == e.ID {
-				numbers = append(numbers, e.Token)
+				numbers = append(numbers, e.Number)
 			}
 		}
 		return numbers

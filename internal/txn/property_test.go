@@ -35,7 +35,7 @@ type hashedPoint struct {
 func hashed(s *State, effects []Effect) (points []hashedPoint, err error) {
 	for i := range effects {
 		if e := &effects[i]; e.Kind == EffectVerify {
-			p := hashedPoint{e.Token, e.Capture.Hash()}
+			p := hashedPoint{e.Index, e.Capture.Hash()}
 			points = append(points, p)
 			if _, err := s.Hashed(p.index, p.sum); err != nil {
 				return nil, err

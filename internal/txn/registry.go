@@ -136,7 +136,7 @@ func (s *State) applyDrainHere(name string, generation uint64) {
 		}
 		s.retire(name)
 	}
-	s.emit(Effect{Kind: EffectDrainedHere, Name: name, Token: generation})
+	s.emit(Effect{Kind: EffectDrainedHere, Name: name, Generation: generation})
 }
 
 // DrainedHere reports whether this shard has stopped accepting branches of a generation.

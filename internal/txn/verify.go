@@ -63,7 +63,7 @@ func (s *State) applyVerify() {
 		s.points = append(s.points[:0], s.points[1:]...)
 	}
 	s.points = append(s.points, point{index: s.applied})
-	s.emit(Effect{Kind: EffectVerify, Token: s.applied, Capture: s.Capture()})
+	s.emit(Effect{Kind: EffectVerify, Index: s.applied, Capture: s.Capture()})
 }
 
 func (s *State) applyHash(index uint64, sum [32]byte) error {
@@ -78,7 +78,7 @@ func (s *State) applyHash(index uint64, sum [32]byte) error {
 	if err := s.compare(p); err != nil {
 		return err
 	}
-	s.emit(Effect{Kind: EffectVerified, Token: index})
+	s.emit(Effect{Kind: EffectVerified, Index: index})
 	return nil
 }
 

@@ -88,7 +88,7 @@ func (g *group) durable(index uint64, e *rec) {
 				g.wounds[f.ID] = index
 			}
 		case txn.EffectVerify:
-			if _, err := g.oracle.Hashed(f.Token, f.Capture.Hash()); err != nil {
+			if _, err := g.oracle.Hashed(f.Index, f.Capture.Hash()); err != nil {
 				w.Fail("shard %d: %v", g.shard, err)
 			}
 		case txn.EffectAcked:

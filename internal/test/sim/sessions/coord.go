@@ -193,7 +193,7 @@ func (c *coord) append(r record) {
 	}
 	for i := range effects {
 		if e := &effects[i]; e.Kind == txn.EffectVerify {
-			if _, err := c.oracle.Hashed(e.Token, e.Capture.Hash()); err != nil {
+			if _, err := c.oracle.Hashed(e.Index, e.Capture.Hash()); err != nil {
 				w.Fail("%v", err)
 			}
 		}

@@ -86,7 +86,7 @@ func (h *home) commit(p *proposal) {
 func (h *home) hashed(st *txn.State) {
 	for i := range h.log.effects {
 		if e := &h.log.effects[i]; e.Kind == txn.EffectVerify {
-			if _, err := st.Hashed(e.Token, e.Capture.Hash()); err != nil {
+			if _, err := st.Hashed(e.Index, e.Capture.Hash()); err != nil {
 				h.w.Fail("%v", err)
 			}
 		}
