@@ -8,7 +8,7 @@ import (
 	"github.com/assent-tx/assent/internal/txnid"
 )
 
-// A look is a pending check for an older claim that waits for a younger one. If key is empty, claim has just
+// A woundCheck is a pending check for an older claim that waits for a younger one. If key is empty, claim has just
 // begun to wait. Otherwise it has requested a conversion of its lock on that node.
 type woundCheck struct {
 	claim *claim
@@ -43,8 +43,8 @@ func (l *woundChecks) Pop() any {
 	return x
 }
 
-// add pushes a look. Like done, it avoids the allocations of container/heap in the common case of a single
-// look.
+// add pushes a check. Like done, it avoids the allocations of container/heap in the common case of a single
+// check.
 func (l *woundChecks) add(x woundCheck) {
 	if len(*l) == 0 {
 		*l = append(*l, x)
@@ -79,7 +79,7 @@ func (t *Table) WoundWait() {
 	}
 }
 
-// noteInversion sets n.disorder if a younger waiter is ahead of an older one. This happens in a queue that
+// noteInversion sets n.inversions if a younger waiter is ahead of an older one. This happens in a queue that
 // formed without wound-wait, when the younger waiter had reached maxOvertakes.
 func (n *node) noteInversion() {
 	for s := n.queue.head; s != nil && s.next != nil; s = s.next {
@@ -120,7 +120,7 @@ func (t *Table) NextWound(canYield func(owner txnid.ID) bool) (Wait, bool) {
 	return Wait{}, false
 }
 
-// youngerBlocker finds a younger claim that blocks the look's waiting claim and can yield. The candidates are
+// youngerBlocker finds a younger claim that blocks the check's waiting claim and can yield. The candidates are
 // the holders and the conversions, which queue ahead regardless of age. All other waiters ahead are older,
 // unless the queue formed before wound-wait was enabled.
 func (t *Table) youngerBlocker(l *woundCheck, canYield func(owner txnid.ID) bool) (Wait, bool) {

@@ -635,7 +635,7 @@ func releasesForeign(t *txn.Txn, service string, last bool) bool {
 	return false
 }
 
-// allAcked reports whether every branch that must acknowledge the decision has done so. r.owing is not
+// allAcked reports whether every branch that must acknowledge the decision has done so. r.awaited is not
 // enough for this, because an undo that waits for another has not been sent yet.
 func (r *run) allAcked() bool {
 	for i := range r.branches {

@@ -38,7 +38,7 @@ type foreign struct {
 	// inquiring has the transactions that wait for locks here and have a resendInquiry scheduled, which inquires
 	// about the transactions that block them.
 	inquiring map[txnid.ID]struct{}
-	// handleYieldRequest has the wounded claims whose homes were asked to make them yield, and when each request
+	// yieldRequests has the wounded claims whose homes were asked to make them yield, and when each request
 	// is resent. cycles describes the cycle for each claim that is the youngest in a cycle on this shard.
 	yieldRequests map[txnid.ID]int64
 	cycles        map[txnid.ID]string

@@ -42,26 +42,26 @@ type participants struct {
 	byService map[string]*participant
 	// pruneAt is the size of byService at which services that owe nothing are next removed.
 	pruneAt int
-	// awaited is the number of runs whose owing is positive.
+	// awaited is the number of runs whose awaited is positive.
 	awaited int
 }
 
 // participant is the leader's volatile state for a service that it has called.
 type participant struct {
 	// awaited is the number of branches whose awaiting points here, and paused is how many of them are in
-	// backoff; paused <= owing.
+	// backoff; paused <= awaited.
 	awaited, paused int
 	// inDoubt counts those of the branches whose transaction is decided, and stuck those that are stuck.
 	inDoubt inDoubt
 	stuck   int
 	checks  failingChecks
 	// retries is the number of retries in flight, excluding those for which beforeDeadline holds. It equals the
-	// number of branches whose repeats is set.
+	// number of branches whose retrying is set.
 	retries int
 	// queue has the branches in backoff, longest waiting first, each at most once. It may include branches
 	// whose backoff has ended, and omits those that nextWaiting skipped because of their notBeforeUs.
 	queue []ref
-	// activeUs is the later of the last definite response and the time when owing last rose from 0.
+	// activeUs is the later of the last definite response and the time when awaited last rose from 0.
 	activeUs int64
 
 	// respondedUs is the time of the latest definite response, or 0 if there was none.

@@ -72,8 +72,8 @@ type run struct {
 
 // branchRun is the leader's volatile state for a branch.
 type branchRun struct {
-	// phase is the phase of the latest call, and calling is true while that call is in flight. repeats is
-	// true if the call is a retry that is counted in awaiting.repeats.
+	// phase is the phase of the latest call, and calling is true while that call is in flight. retrying is
+	// true if the call is a retry that is counted in awaiting.retries.
 	phase             Phase
 	calling, retrying bool
 	// attempt is the number of the latest call. It increases across phases and across the leaderships of one
@@ -137,7 +137,7 @@ type branchRun struct {
 
 	// The fields below are used only by actions.
 
-	// starting is set when this leader proposes the action's START, and answered when it proposes its ACTED.
+	// starting is set when this leader proposes the action's START, and responded when it proposes its ACTED.
 	// Neither is ever cleared.
 	starting, responded bool
 	// stillOpen is true if the latest check of a local commit found the local transaction open. checkAgain is true if

@@ -482,7 +482,7 @@ type State struct {
 	// done for transactions that consist only of actions, which are retained longer.
 	outbox map[txnid.ID]struct{}
 	sagas  doneQueue
-	// allMessages is the sum of served.mail over all services.
+	// allMessages is the sum of served.messages over all services.
 	allMessages int
 	// undoBytes counts, by service, the payloads and results that are kept for undoable actions and
 	// checks. Services without any have no entry.
@@ -524,7 +524,7 @@ type served struct {
 	// calls is a heap of the transactions that may still call a prepared branch at the service. It may also
 	// contain stale ids. It is derived.
 	calls idHeap
-	// acts is the same for actions, with one entry per transaction. mail is the number of after-commit actions
+	// acts is the same for actions, with one entry per transaction. messages is the number of after-commit actions
 	// that may still have to be delivered, and messageBytes is the size of their payloads. All are derived.
 	acts                   idHeap
 	messages, messageBytes int

@@ -245,7 +245,7 @@ var modes = map[contention.Mode]assent.Mode{
 	contention.Shared: assent.ModeShared, contention.Update: assent.ModeUpdate, contention.Exclusive: assent.ModeExclusive,
 }
 
-// readYieldCounts counts transactions that were wounded or were deadlock victims, including restarted ones.
+// yieldCounts counts transactions that were wounded or were deadlock victims, including restarted ones.
 type yieldCounts struct{ all, unnecessary float64 }
 
 func (b *run) readYieldCounts(ctx context.Context) (g yieldCounts, err error) {

@@ -87,7 +87,7 @@ func (x *XA) takeSlot(ctx context.Context, c *backend.Call) error {
 // trySlot takes a slot or fails, unless it returns a channel. The caller then tries again when that is closed, or
 // after patience.
 func (x *XA) trySlot(c *backend.Call) (freed <-chan struct{}, patience time.Duration, err error) {
-	prepared, youngest, attached := x.Attached.newest() // before s.mu, which is taken under the lock of x.attached
+	prepared, youngest, attached := x.Attached.newest() // before s.mu, which is taken under the lock of x.Attached
 	// A first branch will be prepared, and no other branch of its transaction is yet.
 	first := c.Kind == outcome.Prepare && c.MayWait && !c.OnePhase
 	s := &x.slots

@@ -20,7 +20,7 @@ import (
 // Script.Settle, numbered after the first n. probe is an extra term for the statement's WITH clause, or empty.
 func ScriptGuard(n int, level sql.IsolationLevel) (expression, probe string) {
 	if level > sql.LevelReadCommitted {
-		// All statements share one snapshot. As in readForgotten, the probe fails the transaction if the
+		// All statements share one snapshot. As in Queries.ReadForgotten, the probe fails the transaction if the
 		// watermark was raised after that snapshot.
 		probe = `assent_probe AS (INSERT INTO assent_watermark (shards, shard, forgotten) VALUES (0, 0, '') ON CONFLICT DO NOTHING)`
 	}

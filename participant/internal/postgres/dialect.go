@@ -56,7 +56,7 @@ const duplicateWait = 100 * time.Millisecond
 // once. Text is compared bytewise, regardless of the database's collation.
 //
 // The row (0, 0) of assent_watermark changes whenever a watermark rises; see
-// readForgotten.
+// Queries.ReadForgotten.
 const schema = `DO $$
 BEGIN
 	IF to_regclass('assent_outcome') IS NOT NULL AND to_regclass('assent_watermark') IS NOT NULL
