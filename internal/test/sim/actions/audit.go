@@ -215,7 +215,7 @@ func (a *auditor) called(n *node, c *shard.Call) {
 			w.Fail("node %d: %s of %s %s", n.index, c.Phase, w.name(c.ID, c.Branch), why)
 		}
 	}
-	unless(!n.sh.State().Held(), "while the shard is held")
+	unless(!n.Shard.State().Held(), "while the shard is held")
 	decided := sim.Undecided
 	if known(j.decidedAt) {
 		decided = j.decision
@@ -256,7 +256,7 @@ func (a *auditor) called(n *node, c *shard.Call) {
 			}
 		}
 	default:
-		unless(n.sh.State().Get(c.ID).Branches[i].Act.Progress != txn.Idle, "before its start is in the log")
+		unless(n.Shard.State().Get(c.ID).Branches[i].Act.Progress != txn.Idle, "before its start is in the log")
 		unless(!known(j.answered[i]), "which has already responded")
 		unless(decided != sim.Commit, "after the commit")
 		if decided == sim.Undecided {

@@ -255,8 +255,8 @@ func (j *job) insist(ev func(shard.Token) shard.Event, then func(*shard.Reply)) 
 	}
 	n := w.nodes[w.log.leader]
 	w.At(w.Around(ms), func() {
-		if n.sh != nil {
-			n.step(ev(token))
+		if n.Shard != nil {
+			n.Step(ev(token))
 		}
 	})
 	w.At(3*second, func() {

@@ -51,7 +51,7 @@ func (l *wal) elect(to int) {
 	l.leader = to
 	term := l.term
 	if old := from.term; old != 0 {
-		from.later(w.UpTo(2*second), func() {
+		from.Later(w.UpTo(2*second), func() {
 			if from.term == old {
 				from.follow()
 			}
@@ -62,7 +62,7 @@ func (l *wal) elect(to int) {
 		if l.term != term {
 			return
 		}
-		if n.sh == nil {
+		if n.Shard == nil {
 			n.start()
 		}
 		n.lead(term)

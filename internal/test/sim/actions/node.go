@@ -9,18 +9,28 @@ import (
 
 // node is one replica of the shard together with its driver.
 type node struct {
+	*sim.Driver
 	w     *world
 	index int
 
-	sh       *shard.Shard // nil while the node is down
-	life     int          // incremented by each crash; events of an earlier life are ignored
-	term     uint64       // the term in which it believes that it leads; 0 for a follower
+	term     uint64 // the term in which it believes that it leads; 0 for a follower
 	applied  int
 	applying bool
-	wakeUs   int64
 
 	snapshot   []byte // durable; covers the entries up to snapshotAt
 	snapshotAt int
+}
+
+func newNode(w *world, index int) *node {
+	n := &node{w: w, index: index}
+	n.Driver = sim.NewDriver(&w.World, sim.Host{
+		Propose:    func(entry []byte) { w.log.propose(n, entry) },
+		Reply:      n.reply,
+		Call:       n.call,
+		Notice:     n.notice,
+		CallsFirst: true,
+	})
+	return n
 }
 
 func (n *node) config() shard.Config {
@@ -35,23 +45,20 @@ func (w *world) time() shard.Time {
 }
 
 func (n *node) start() {
-	n.sh, n.term, n.applied, n.applying, n.wakeUs = shard.New(n.config()), 0, 0, false, 0
-	if n.snapshot != nil {
-		if err := n.sh.Restore(n.snapshot); err != nil {
-			n.w.Fail("restore: %v", err)
-		}
-		n.applied = n.snapshotAt
-	}
+	n.Start(n.config(), n.snapshot)
+	n.term = 0
+	n.applied = n.snapshotAt
+	n.applying = false
 	n.applyLater()
 }
 
 func (n *node) crash() {
 	n.w.Hit(Crash)
 	n.w.Line("node %d crashes", n.index)
-	n.life++
-	n.sh, n.term = nil, 0
+	n.Stop()
+	n.term = 0
 	n.w.At(n.w.Around(second), func() {
-		if n.sh == nil {
+		if n.Shard == nil {
 			n.start()
 		}
 	})
@@ -60,42 +67,32 @@ func (n *node) crash() {
 	}
 }
 
-// later runs do after a delay, unless the process has crashed in the meantime.
-func (n *node) later(delayUs int64, do func()) {
-	life := n.life
-	n.w.At(delayUs, func() {
-		if n.life == life && n.sh != nil {
-			do()
-		}
-	})
-}
-
 // lead notifies the shard that it is the leader; follow notifies it that it is not.
 func (n *node) lead(term uint64) {
 	n.w.Line("node %d is to lead in term %d", n.index, term)
 	n.term = term
-	n.step(&shard.Lead{Term: term})
+	n.Step(&shard.Lead{Term: term})
 }
 
 func (n *node) follow() {
 	n.term = 0
-	n.step(&shard.Follow{})
+	n.Step(&shard.Follow{})
 }
 
 // failAppends drops some in-flight proposals without a crash. The driver then restarts its leadership in
 // the same term.
 func (n *node) failAppends() {
-	if n.sh == nil || !n.w.log.loseSome() {
+	if n.Shard == nil || !n.w.log.loseSome() {
 		return
 	}
 	n.w.Hit(AppendsFailed)
 	term := n.term
-	n.later(n.w.UpTo(20*ms), func() {
+	n.Later(n.w.UpTo(20*ms), func() {
 		if n.term != term || n.w.log.term != term {
 			return
 		}
 		n.follow()
-		n.later(n.w.UpTo(100*ms), func() {
+		n.Later(n.w.UpTo(100*ms), func() {
 			if n.term == 0 && n.w.log.term == term && n.w.log.leader == n.index {
 				n.lead(term)
 			}
@@ -103,55 +100,30 @@ func (n *node) failAppends() {
 	})
 }
 
-func (n *node) step(ev shard.Event) {
-	n.sh.Step(n.w.time(), ev)
-	n.act()
+func (n *node) reply(r *shard.Reply) {
+	w := n.w
+	answer := w.waiting[r.Token]
+	if answer == nil {
+		return
+	}
+	w.At(w.UpTo(ms), func() {
+		if w.waiting[r.Token] != nil {
+			delete(w.waiting, r.Token)
+			answer(r)
+		}
+	})
 }
 
-func (n *node) act() {
-	w := n.w
-	rd := n.sh.Ready()
-	for _, e := range rd.Entries {
-		w.log.propose(n, append([]byte(nil), e...))
-	}
-	for i := range rd.Calls {
-		c := rd.Calls[i]
-		w.audit.called(n, &c)
-		n.call(&c)
-	}
-	for i := range rd.Replies {
-		r := rd.Replies[i]
-		if answer := w.waiting[r.Token]; answer != nil {
-			w.At(w.UpTo(ms), func() {
-				if w.waiting[r.Token] != nil {
-					delete(w.waiting, r.Token)
-					answer(&r)
-				}
-			})
-		}
-	}
-	for i := range rd.Notices {
-		if rd.Notices[i].Kind == shard.NoticeStuck {
-			w.Hit(Stuck)
-		}
-	}
-	wake := rd.WakeAtUs
-	n.sh.Advance()
-	if wake > 0 && (n.wakeUs == 0 || wake < n.wakeUs) {
-		n.wakeUs = wake
-		n.later(wake-1-w.NowUs(), func() {
-			if n.wakeUs == wake {
-				n.wakeUs = 0
-				n.step(&shard.Tick{})
-			}
-		})
+func (n *node) notice(notice *shard.Notice) {
+	if notice.Kind == shard.NoticeStuck {
+		n.w.Hit(Stuck)
 	}
 }
 
 // applyLater applies all committed entries after a delay. The delay is very short on the leader.
 func (n *node) applyLater() {
 	w := n.w
-	if n.applying || n.sh == nil || n.applied == len(w.log.entries) {
+	if n.applying || n.Shard == nil || n.applied == len(w.log.entries) {
 		return
 	}
 	n.applying = true
@@ -159,7 +131,7 @@ func (n *node) applyLater() {
 	if n.term == w.log.term {
 		delay = 200
 	}
-	n.later(w.UpTo(delay), func() {
+	n.Later(w.UpTo(delay), func() {
 		n.applying = false
 		for n.applied < len(w.log.entries) {
 			n.apply()
@@ -172,22 +144,22 @@ func (n *node) apply() {
 	w := n.w
 	e := &w.log.entries[n.applied]
 	n.applied++
-	if err := n.sh.Apply(w.time(), uint64(n.applied), e.term, append([]byte(nil), e.data...)); err != nil {
+	if err := n.Shard.Apply(n.Time(), uint64(n.applied), e.term, append([]byte(nil), e.data...)); err != nil {
 		w.Fail("node %d: %v", n.index, err)
 	}
-	n.act()
+	n.Flush()
 	if w.Chance(5) {
 		n.save()
 	}
-	if n.applied == len(w.log.entries) && w.Chance(10) && n.sh.State().Hash() != w.log.tip.Hash() {
-		w.Fail("node %d differs at entry %d:\n--- node\n%s--- replay\n%s", n.index, n.applied, n.sh.State(), w.log.tip)
+	if n.applied == len(w.log.entries) && w.Chance(10) && n.Shard.State().Hash() != w.log.tip.Hash() {
+		w.Fail("node %d differs at entry %d:\n--- node\n%s--- replay\n%s", n.index, n.applied, n.Shard.State(), w.log.tip)
 	}
 }
 
 // save takes a snapshot and checks that it restores to the same state.
 func (n *node) save() {
 	var b []byte
-	_ = n.sh.State().Capture().Write(func(piece []byte) error { b = append(b, piece...); return nil }) // fails only if the callback does
+	_ = n.Shard.State().Capture().Write(func(piece []byte) error { b = append(b, piece...); return nil }) // fails only if the callback does
 	st, err := txn.Restore(0, 1, b)
 	if err != nil {
 		n.w.Fail("snapshot of entry %d: %v", n.applied, err)
@@ -195,8 +167,8 @@ func (n *node) save() {
 	if err := st.Check(); err != nil {
 		n.w.Fail("restored from the snapshot of entry %d: %v", n.applied, err)
 	}
-	if st.Hash() != n.sh.State().Hash() {
-		n.w.Fail("state restored from the snapshot at entry %d differs:\n--- before\n%s--- restored\n%s", n.applied, n.sh.State(), st)
+	if st.Hash() != n.Shard.State().Hash() {
+		n.w.Fail("state restored from the snapshot at entry %d differs:\n--- before\n%s--- restored\n%s", n.applied, n.Shard.State(), st)
 	}
 	n.snapshot, n.snapshotAt = b, n.applied
 }
@@ -204,19 +176,20 @@ func (n *node) save() {
 // call sends one call to a service. The caller gets one response whatever happens to the call.
 func (n *node) call(c *shard.Call) {
 	w := n.w
+	w.audit.called(n, c)
 	w.Line("node %d: %s %s at %s, attempt %d", n.index, c.Phase, w.name(c.ID, c.Branch), c.Service, c.Attempt)
 	over := false
 	done := func(d shard.CallDone) {
 		if !over {
 			over = true
 			d.ID, d.Branch, d.Phase, d.Attempt, d.Term = c.ID, c.Branch, c.Phase, c.Attempt, c.Term
-			n.step(&d)
+			n.Step(&d)
 		}
 	}
-	n.later(w.opt.CallTimeoutUs, func() { done(shard.CallDone{Reason: "timeout", TimedOut: true}) })
+	n.Later(w.opt.CallTimeoutUs, func() { done(shard.CallDone{Reason: "timeout", TimedOut: true}) })
 	s, incarnation := w.service(c.Service), w.incarnation
 	if d, intercepted := s.intercept(c); intercepted {
-		n.later(w.Around(ms), func() { done(d) })
+		n.Later(w.Around(ms), func() { done(d) })
 		return
 	}
 	if c.Phase == shard.PhaseUndo && c.Attempt < 5 && w.Chance(w.opt.StuckPct) {
@@ -242,7 +215,7 @@ func (n *node) call(c *shard.Call) {
 			}
 			d := s.serve(c)
 			if w.healed || !w.Chance(w.opt.LossPct) {
-				n.later(w.Around(ms), func() { done(d) })
+				n.Later(w.Around(ms), func() { done(d) })
 			}
 		})
 	}

@@ -64,7 +64,7 @@ func (j *job) settle(i int, f txn.Fate) {
 // ask sends one request to the leader, without retrying.
 func (w *world) ask(ev func(shard.Token) shard.Event) {
 	w.lastToken++
-	if n := w.nodes[w.log.leader]; n.sh != nil {
-		n.step(ev(w.lastToken))
+	if n := w.nodes[w.log.leader]; n.Shard != nil {
+		n.Step(ev(w.lastToken))
 	}
 }

@@ -73,7 +73,7 @@ func (w *world) restore(b *backup) {
 	}
 	w.log.entries, w.log.inFlight, w.log.stale = w.log.entries[:b.entries], nil, nil
 	for _, n := range w.nodes {
-		n.life++
+		n.Stop()
 		n.snapshot, n.snapshotAt = snapshot, b.entries
 		n.start()
 	}

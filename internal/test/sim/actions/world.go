@@ -53,7 +53,7 @@ func (w *world) live() {
 		w.services = append(w.services, newService(w, i))
 	}
 	for i := range w.nodes {
-		w.nodes[i] = &node{w: w, index: i}
+		w.nodes[i] = newNode(w, i)
 		w.nodes[i].start()
 	}
 	w.log.elect(0)
@@ -69,7 +69,7 @@ func (w *world) live() {
 	w.RunUntil(int64(w.opt.Jobs)*w.opt.EveryUs + 20*second + w.UpTo(3*minute))
 	w.healed = true
 	for _, n := range w.nodes {
-		if n.sh == nil {
+		if n.Shard == nil {
 			n.start()
 		}
 	}
@@ -101,18 +101,18 @@ func (w *world) strike(n *node) {
 		return
 	}
 	do := sim.Pick(w.Dice, n.crash, w.depose, n.failAppends)
-	n.later(w.UpTo(w.opt.AppendUs), do)
+	n.Later(w.UpTo(w.opt.AppendUs), do)
 }
 
 func (w *world) crash() {
-	if n := w.nodes[w.IntN(2)]; n.sh != nil {
+	if n := w.nodes[w.IntN(2)]; n.Shard != nil {
 		n.crash()
 	}
 }
 
 // depose starts a new term with either node as its leader. The previous leader finds out late.
 func (w *world) depose() {
-	if to := w.IntN(2); w.nodes[to].sh != nil {
+	if to := w.IntN(2); w.nodes[to].Shard != nil {
 		w.Hit(Deposed)
 		w.log.elect(to)
 	}

@@ -2,9 +2,9 @@ package keys
 
 import (
 	"cmp"
-	"slices"
 
 	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/test/sim"
 	"github.com/assent-tx/assent/internal/txn"
 )
 
@@ -21,10 +21,9 @@ type shardLog struct {
 
 // replica is one leader of a shard.
 type replica struct {
+	*sim.Driver
 	log         *shardLog
-	sh          *shard.Shard
-	archived    int // how many of log.forgotten its archive has
-	wakeUs      int64
+	archived    int   // how many of log.forgotten its archive has
 	committedUs int64 // when its latest proposal commits
 	waiting     map[shard.Token]func(*shard.Reply)
 }
@@ -34,24 +33,23 @@ func (l *shardLog) elect() {
 	w := l.w
 	if old := l.leader; old != nil {
 		l.deposed = old
-		w.At(int64(w.IntN(2))*w.UpTo(3*second), func() { old.step(&shard.Follow{}) })
+		w.At(int64(w.IntN(2))*w.UpTo(3*second), func() { old.Step(&shard.Follow{}) })
 	}
 	cfg := shard.DefaultConfig()
 	cfg.Shard, cfg.Shards, cfg.HashCheckIntervalUs, cfg.RetentionMs = l.index, uint32(w.opt.Shards), 0, 1
 	cfg.MaxEntryBytes = 1 + w.IntN(2)<<16 // with tiny entries, a failover can separate any two records
-	r := &replica{log: l, sh: shard.New(cfg), archived: w.IntN(len(l.forgotten) + 1), waiting: map[shard.Token]func(*shard.Reply){}}
+	r := &replica{log: l, archived: w.IntN(len(l.forgotten) + 1), waiting: map[shard.Token]func(*shard.Reply){}}
+	r.Driver = sim.NewDriver(&w.World, sim.Host{Propose: r.propose, Reply: r.reply, Call: r.call})
 	var snapshot []byte
 	_ = l.state.Capture().Write(func(b []byte) error { // Write fails only if the callback does
 		snapshot = append(snapshot, b...)
 		return nil
 	})
-	if err := r.sh.Restore(snapshot); err != nil {
-		w.Fail("snapshot of shard %d: %v", l.index, err)
-	}
+	r.Start(cfg, snapshot)
 	l.leader, l.term = r, l.term+1
 	w.Line("shard %d: term %d", l.index, l.term)
 	r.archiveSoon()
-	r.step(&shard.Lead{Term: l.term})
+	r.Step(&shard.Lead{Term: l.term})
 }
 
 // archiveSoon lets the archive's writer catch up with what has been forgotten so far.
@@ -60,41 +58,27 @@ func (r *replica) archiveSoon() {
 	w.At(w.UpTo(w.opt.ArchiveLagUs), func() { r.archived = max(r.archived, n) })
 }
 
-func (r *replica) step(ev shard.Event) {
-	r.sh.Step(r.log.w.time(), ev)
-	r.act()
+func (r *replica) propose(entry []byte) {
+	w := r.log.w
+	r.committedUs = max(r.committedUs, w.NowUs()+w.Around(2*ms))
+	w.At(r.committedUs-w.NowUs(), func() { r.commit(entry) })
 }
 
-func (r *replica) act() {
-	w, rd := r.log.w, r.sh.Ready()
-	for _, entry := range rd.Entries {
-		entry := slices.Clone(entry)
-		r.committedUs = max(r.committedUs, w.NowUs()+w.Around(2*ms))
-		w.At(r.committedUs-w.NowUs(), func() { r.commit(entry) })
+func (r *replica) reply(reply *shard.Reply) {
+	w := r.log.w
+	done := r.waiting[reply.Token]
+	delete(r.waiting, reply.Token)
+	if done == nil {
+		w.Fail("request %d got a second response", reply.Token)
 	}
-	for _, reply := range rd.Replies {
-		done := r.waiting[reply.Token]
-		delete(r.waiting, reply.Token)
-		if done == nil {
-			w.Fail("request %d got a second response", reply.Token)
-		}
-		w.At(100, func() { done(&reply) })
-	}
-	for _, c := range rd.Calls {
-		w.At(w.Around(20*ms), func() {
-			r.step(&shard.CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Answer: w.serve(&c)})
-		})
-	}
-	if wakeUs := rd.WakeAtUs; wakeUs > 0 && (r.wakeUs == 0 || wakeUs < r.wakeUs) {
-		r.wakeUs = wakeUs
-		w.At(wakeUs-w.time().MonoUs, func() {
-			if r.wakeUs == wakeUs {
-				r.wakeUs = 0
-				r.step(&shard.Tick{})
-			}
-		})
-	}
-	r.sh.Advance()
+	w.At(100, func() { done(reply) })
+}
+
+func (r *replica) call(c *shard.Call) {
+	w := r.log.w
+	w.At(w.Around(20*ms), func() {
+		r.Step(&shard.CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Answer: w.serve(c)})
+	})
 }
 
 func (r *replica) commit(entry []byte) {
@@ -106,7 +90,7 @@ func (r *replica) commit(entry []byte) {
 	w.Line("shard %d: %s", l.index, records)
 	index := l.state.Applied() + 1
 	var effects []txn.Effect
-	if err := cmp.Or(err, l.state.Apply(index, l.term, entry, &effects), r.sh.Apply(w.time(), index, l.term, entry)); err != nil {
+	if err := cmp.Or(err, l.state.Apply(index, l.term, entry, &effects), r.Shard.Apply(r.Time(), index, l.term, entry)); err != nil {
 		w.Fail("shard %d: %v", l.index, err)
 	}
 	for _, e := range effects {
@@ -116,8 +100,8 @@ func (r *replica) commit(entry []byte) {
 			r.archiveSoon()
 		}
 	}
-	if w.Chance(5) && l.state.Hash() != r.sh.State().Hash() {
+	if w.Chance(5) && l.state.Hash() != r.Shard.State().Hash() {
 		w.Fail("shard %d: the leader, which started from a snapshot, differs from a replay of the log", l.index)
 	}
-	r.act()
+	r.Flush()
 }

@@ -75,7 +75,7 @@ func (q *request) heldBy(t *txn.Txn) bool {
 }
 
 func (q *request) awaitHolder(r *replica) {
-	holder := r.sh.State().KeyHolder(q.owner, q.key)
+	holder := r.Shard.State().KeyHolder(q.owner, q.key)
 	if holder == nil || holder.ID == q.id {
 		if slices.ContainsFunc(r.log.forgotten, q.heldBy) {
 			q.w.Hit(lookupOutdated)
@@ -104,9 +104,9 @@ func (q *request) send(r *replica, id txnid.ID, token *shard.Token, ev shard.Eve
 	w := q.w
 	w.lastToken++
 	*token, r.waiting[w.lastToken] = w.lastToken, done
-	r.step(&shard.As{Token: *token, Caller: shard.Caller{Name: q.owner}, Request: ev})
+	r.Step(&shard.As{Token: *token, Caller: shard.Caller{Name: q.owner}, Request: ev})
 	if w.fault(20) {
-		w.At(w.UpTo(30*ms), func() { r.step(&shard.Cancel{Token: *token, ID: id}) })
+		w.At(w.UpTo(30*ms), func() { r.Step(&shard.Cancel{Token: *token, ID: id}) })
 	}
 }
 

@@ -196,7 +196,7 @@ func (w *world) auditEnd() {
 		if err := l.state.Check(); err != nil {
 			w.Fail("shard %d: %v", l.index, err)
 		}
-		if l.leader.sh.State().Hash() != l.state.Hash() {
+		if l.leader.Shard.State().Hash() != l.state.Hash() {
 			w.Fail("shard %d: the leader's state differs from the log's", l.index)
 		}
 	}

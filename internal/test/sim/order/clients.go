@@ -194,7 +194,7 @@ func (w *world) once(id txnid.ID, ev func(shard.Token) shard.Event, done func(*s
 	leader := w.home(id).leader
 	w.lastToken++
 	leader.waiting[w.lastToken] = done
-	leader.step(ev(w.lastToken))
+	leader.Step(ev(w.lastToken))
 }
 
 // operate plays an operator, who resolves hazards and drops messages that the broker will never accept.

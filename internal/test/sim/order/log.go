@@ -1,9 +1,8 @@
 package order
 
 import (
-	"slices"
-
 	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/test/sim"
 	"github.com/assent-tx/assent/internal/txn"
 )
 
@@ -21,11 +20,10 @@ type shardLog struct {
 
 // replica is one leader of a shard.
 type replica struct {
+	*sim.Driver
 	log         *shardLog
-	sh          *shard.Shard
 	stopped     bool
 	incarnation uint32 // a restore stops all replicas of earlier ones
-	wakeUs      int64
 	// committedUs is when its latest proposal commits.
 	committedUs int64
 	waiting     map[shard.Token]func(*shard.Reply)
@@ -44,49 +42,29 @@ func (l *shardLog) elect() {
 	cfg.MaxEntryBytes = 1 + w.IntN(2)<<16 // with tiny entries, a failover can separate any two records
 	l.term++
 	w.Line("shard %d: term %d", l.index, l.term)
-	l.leader = &replica{log: l, incarnation: w.incarnation, sh: shard.New(cfg), waiting: map[shard.Token]func(*shard.Reply){}}
-	if err := l.leader.sh.Restore(snapshot(l.state)); err != nil {
-		w.Fail("snapshot of shard %d: %v", l.index, err)
-	}
-	l.leader.step(&shard.Lead{Term: l.term})
+	r := &replica{log: l, incarnation: w.incarnation, waiting: map[shard.Token]func(*shard.Reply){}}
+	r.Driver = sim.NewDriver(&w.World, sim.Host{
+		Propose: r.propose,
+		Reply:   r.reply,
+		Call:    func(c *shard.Call) { w.call(r, c) },
+		Send:    func(m *shard.Message) { w.send(*m) },
+		Accept:  func(shard.Event) bool { return !r.stopped && r.incarnation == w.incarnation },
+	})
+	l.leader = r
+	r.Start(cfg, snapshot(l.state))
+	r.Step(&shard.Lead{Term: l.term})
 }
 
-func (r *replica) step(ev shard.Event) {
-	if !r.stopped && r.incarnation == r.log.w.incarnation {
-		r.sh.Step(r.log.w.time(), ev)
-		r.act()
-	}
+func (r *replica) propose(entry []byte) {
+	w := r.log.w
+	r.committedUs = max(r.committedUs, w.NowUs()+200+w.Around(2*ms))
+	w.At(r.committedUs-w.NowUs(), func() { r.commit(entry) })
 }
 
-func (r *replica) act() {
-	w, rd := r.log.w, r.sh.Ready()
-	for _, entry := range rd.Entries {
-		entry := slices.Clone(entry)
-		r.committedUs = max(r.committedUs, w.NowUs()+200+w.Around(2*ms))
-		w.At(r.committedUs-w.NowUs(), func() { r.commit(entry) })
-	}
-	for _, reply := range rd.Replies {
-		if done := r.waiting[reply.Token]; done != nil {
-			delete(r.waiting, reply.Token)
-			w.At(100, func() { done(&reply) })
-		}
-	}
-	for _, c := range rd.Calls {
-		w.call(r, &c)
-	}
-	for _, m := range rd.Messages {
-		w.send(m)
-	}
-	wakeUs := rd.WakeAtUs
-	r.sh.Advance()
-	if wakeUs > 0 && (r.wakeUs == 0 || wakeUs < r.wakeUs) {
-		r.wakeUs = wakeUs
-		w.At(wakeUs-w.time().MonoUs, func() {
-			if r.wakeUs == wakeUs {
-				r.wakeUs = 0
-				r.step(&shard.Tick{})
-			}
-		})
+func (r *replica) reply(reply *shard.Reply) {
+	if done := r.waiting[reply.Token]; done != nil {
+		delete(r.waiting, reply.Token)
+		r.log.w.At(100, func() { done(reply) })
 	}
 }
 
@@ -104,7 +82,7 @@ func (r *replica) commit(entry []byte) {
 	if err := l.state.Apply(index, l.term, entry, &effects); err != nil {
 		w.Fail("shard %d: %v", l.index, err)
 	}
-	if err := r.sh.Apply(w.time(), index, l.term, entry); err != nil {
+	if err := r.Shard.Apply(r.Time(), index, l.term, entry); err != nil {
 		w.Fail("shard %d: %v", l.index, err)
 	}
 	for _, e := range effects {
@@ -119,5 +97,5 @@ func (r *replica) commit(entry []byte) {
 			w.At(w.UpTo(4*ms), l.elect)
 		}
 	}
-	r.act()
+	r.Flush()
 }

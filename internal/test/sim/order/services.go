@@ -24,7 +24,7 @@ func (w *world) call(from *replica, c *shard.Call) {
 		if c.Service == broker && (w.brokerDown && w.Chance(50) || w.fault(w.opt.BrokerFailPct)) {
 			done.Answer, done.Results, done.TimedOut, delayUs = shard.Indefinite, nil, true, callTimeoutUs
 		}
-		w.At(delayUs, func() { from.step(&done) })
+		w.At(delayUs, func() { from.Step(&done) })
 	})
 }
 

@@ -147,7 +147,7 @@ func (w *world) send(m shard.Message) {
 			}
 			if w.incarnation == incarnation {
 				w.Line("%d -> %d: %s %s %s%q ticket %d", m.From, m.To, m.Kind, m.ID, m.Key, m.Keys, m.Token)
-				to.step(&m)
+				to.Step(&m)
 			}
 		})
 	}

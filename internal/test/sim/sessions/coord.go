@@ -4,23 +4,22 @@ import (
 	"fmt"
 
 	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/test/sim"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/txnid"
 )
 
 // coord is the coordinator of one shard: the real core on a modelled log.
 type coord struct {
+	*sim.Driver
 	w     *World
 	all   *single
 	index int
 
-	sh       *shard.Shard // nil while the process is down
-	life     int
 	term     uint64
 	log      []record
 	inFlight []record
 	oracle   *txn.State
-	wakeUs   int64
 	waiting  map[shard.Token]func(*shard.Reply)
 }
 
@@ -55,7 +54,7 @@ func (s *single) Heal() {}
 
 func (s *single) Quiet() bool {
 	for _, c := range s.coords {
-		if c.sh == nil || !c.sh.Leading() || c.sh.State().Live() > 0 || c.sh.State().LockOwners() > 0 {
+		if c.Shard == nil || !c.Shard.Leading() || c.Shard.State().Live() > 0 || c.Shard.State().LockOwners() > 0 {
 			return false
 		}
 	}
@@ -64,7 +63,7 @@ func (s *single) Quiet() bool {
 
 func (s *single) Audit() {
 	for _, c := range s.coords {
-		if c.sh.State().Hash() != c.oracle.Hash() {
+		if c.Shard.State().Hash() != c.oracle.Hash() {
 			c.w.Fail("the leader's state differs from the log's")
 		}
 	}
@@ -73,8 +72,8 @@ func (s *single) Audit() {
 func (s *single) String() (text string) {
 	for _, c := range s.coords {
 		text += fmt.Sprintf("%d requests wait\n", len(c.waiting))
-		if c.sh != nil {
-			text += c.sh.String()
+		if c.Shard != nil {
+			text += c.Shard.String()
 		}
 	}
 	return text
@@ -82,6 +81,7 @@ func (s *single) String() (text string) {
 
 func newCoord(w *World, all *single, index int) *coord {
 	c := &coord{w: w, all: all, index: index, waiting: map[shard.Token]func(*shard.Reply){}}
+	c.Driver = sim.NewDriver(&w.World, sim.Host{Propose: c.propose, Reply: c.reply, Call: c.call, Send: c.send})
 	c.oracle = c.newState()
 	c.start()
 	return c
@@ -101,7 +101,7 @@ func (c *coord) send(m *shard.Message) {
 			delay = w.UpTo(1_500_000)
 		}
 		to, msg := c.all.coords[m.To], *m
-		w.At(delay, func() { to.step(&msg) })
+		w.At(delay, func() { to.Step(&msg) })
 	}
 }
 
@@ -120,10 +120,8 @@ func (c *coord) start() {
 		cfg.MaxOpenTransactions = w.opt.Open
 	}
 	cfg.HashCheckIntervalUs, cfg.HashCheckEntries = 200_000, 10
-	c.sh = shard.New(cfg)
-	c.life++
 	c.term++
-	c.wakeUs = 0
+	var snapshot []byte
 	from := 0
 	if n := len(c.log); n > 0 && w.IntN(2) == 0 { // start from a snapshot at a random index
 		from = 1 + w.IntN(n)
@@ -134,34 +132,30 @@ func (c *coord) start() {
 				w.Fail("replay: %v", err)
 			}
 		}
-		var snapshot []byte
 		_ = state.Capture().Write(func(b []byte) error { snapshot = append(snapshot, b...); return nil })
-		if err := c.sh.Restore(snapshot); err != nil {
-			w.Fail("restore: %v", err)
-		}
 	}
+	c.Start(cfg, snapshot)
 	for i := from; i < len(c.log); i++ {
-		if err := c.sh.Apply(w.time(), uint64(i+1), c.log[i].term, c.log[i].entry); err != nil {
+		if err := c.Shard.Apply(c.Time(), uint64(i+1), c.log[i].term, c.log[i].entry); err != nil {
 			w.Fail("replay: %v", err)
 		}
 	}
-	if c.sh.State().Hash() != c.oracle.Hash() {
+	if c.Shard.State().Hash() != c.oracle.Hash() {
 		w.Fail("replaying the log produced a different state")
 	}
-	c.step(&shard.Lead{Term: c.term})
+	c.Step(&shard.Lead{Term: c.term})
 }
 
 // crash kills the process. A random prefix of its pending proposals becomes durable.
 func (c *coord) crash() {
 	w := c.w
-	if c.sh == nil {
+	if c.Shard == nil {
 		return
 	}
 	w.Hit(Crashed)
 	kept := c.inFlight[:w.IntN(len(c.inFlight)+1)]
 	c.inFlight = nil
-	c.sh = nil
-	c.life++
+	c.Stop()
 	for _, r := range kept {
 		c.append(r)
 	}
@@ -172,12 +166,7 @@ func (c *coord) crash() {
 			w.At(w.UpTo(5_000), func() { answer(nil) })
 		}
 	}
-	life := c.life
-	w.At(w.UpTo(300_000), func() {
-		if c.life == life {
-			c.start()
-		}
-	})
+	w.At(w.UpTo(300_000), c.start)
 }
 
 // append makes a record durable.
@@ -201,86 +190,35 @@ func (c *coord) append(r record) {
 	w.Durable(effects)
 }
 
-func (c *coord) step(ev shard.Event) {
+func (c *coord) reply(r *shard.Reply) {
 	w := c.w
-	if c.sh == nil {
+	answer := c.waiting[r.Token]
+	delete(c.waiting, r.Token)
+	if answer == nil {
 		return
 	}
-	c.sh.Step(w.time(), ev)
-	c.act()
-}
-
-func (c *coord) act() {
-	w := c.w
-	rd := c.sh.Ready()
-	entries := append([][]byte(nil), rd.Entries...)
-	calls := append([]shard.Call(nil), rd.Calls...)
-	replies := append([]shard.Reply(nil), rd.Replies...)
-	messages := append([]shard.Message(nil), rd.Messages...)
-	captures := append([]shard.Capture(nil), rd.Captures...)
-	wake := rd.WakeAtUs
-	c.sh.Advance()
-	for _, e := range entries {
-		c.propose(e)
+	if w.Chance(w.opt.LosePct) {
+		w.At(w.UpTo(200_000), func() { answer(nil) })
+		return
 	}
-	for i := range replies {
-		r := &replies[i]
-		answer := c.waiting[r.Token]
-		delete(c.waiting, r.Token)
-		if answer == nil {
-			continue
-		}
-		if w.Chance(w.opt.LosePct) {
-			w.At(w.UpTo(200_000), func() { answer(nil) })
-			continue
-		}
-		w.At(w.UpTo(2_000), func() { answer(r) })
-	}
-	for i := range calls {
-		c.call(&calls[i])
-	}
-	for i := range messages {
-		c.send(&messages[i])
-	}
-	for _, v := range captures {
-		life := c.life
-		w.At(int64(v.Index%5)*1_000, func() {
-			if c.life == life {
-				c.step(&shard.Hashed{Index: v.Index, Hash: v.State.Hash()})
-			}
-		})
-	}
-	if wake > 0 && (c.wakeUs == 0 || wake < c.wakeUs) {
-		c.wakeUs = wake
-		life := c.life
-		w.At(wake-1-w.NowUs(), func() {
-			if c.life == life && c.wakeUs == wake {
-				c.wakeUs = 0
-				c.step(&shard.Tick{})
-			}
-		})
-	}
+	w.At(w.UpTo(2_000), func() { answer(r) })
 }
 
 func (c *coord) propose(entry []byte) {
 	w := c.w
-	c.inFlight = append(c.inFlight, record{c.term, append([]byte(nil), entry...)})
-	life := c.life
-	w.At(50+w.UpTo(1_000), func() {
-		if c.life != life {
-			return
-		}
+	c.inFlight = append(c.inFlight, record{c.term, entry})
+	c.Later(50+w.UpTo(1_000), func() {
 		r := c.inFlight[0]
 		c.inFlight = c.inFlight[1:]
 		c.append(r)
-		if err := c.sh.Apply(w.time(), uint64(len(c.log)), r.term, r.entry); err != nil {
+		if err := c.Shard.Apply(c.Time(), uint64(len(c.log)), r.term, r.entry); err != nil {
 			w.Fail("%v", err)
 		}
 		if w.Chance(w.opt.CrashPct) {
 			c.crash() // crash before sending anything that the record justifies
 			return
 		}
-		c.act()
+		c.Flush()
 		if w.Chance(w.opt.CrashPct) {
 			c.crash()
 		}
@@ -292,22 +230,22 @@ func (c *coord) ask(ev func(shard.Token) shard.Event, answer func(*shard.Reply))
 	w := c.w
 	w.lastToken++
 	token := w.lastToken
-	if c.sh == nil || w.Chance(w.opt.LosePct) {
+	if c.Shard == nil || w.Chance(w.opt.LosePct) {
 		w.At(20_000+w.UpTo(200_000), func() { answer(nil) })
 		return
 	}
 	c.waiting[token] = answer
-	c.step(ev(token))
+	c.Step(ev(token))
 }
 
 // call sends a request to a participant.
 func (c *coord) call(call *shard.Call) {
 	w := c.w
 	w.part(call.Service).sent(call)
-	life := c.life
+	stops := c.Stops()
 	w.Call(call, Way{w.opt.LosePct, w.opt.DoublePct, w.opt.LosePct, 800_000}, func(do func()) {
-		if c.life == life {
+		if c.Stops() == stops {
 			do()
 		}
-	}, nil, func(d *shard.CallDone) { c.step(d) })
+	}, nil, func(d *shard.CallDone) { c.Step(d) })
 }

@@ -252,10 +252,6 @@ func (w *World) newID(like txnid.ID, unixMs uint64) txnid.ID {
 	return txnid.New(unixMs, random)
 }
 
-func (w *World) time() shard.Time {
-	return shard.Time{MonoUs: 1 + w.NowUs(), WallMs: sim.StartMs + uint64(w.NowUs()/1000)}
-}
-
 // audit runs the final checks: every transaction has ended, no lock is held, and the lists contain what
 // was committed. It also runs the history checkers.
 func (w *World) audit() {

@@ -137,11 +137,11 @@ func (w *world) slice() {
 	a := &w.audit
 	s := Slice{Jobs: a.now.jobs, Messages: a.now.messages, Calls: a.now.calls, Ticks: a.now.ticks}
 	for _, n := range w.nodes {
-		if n.sh == nil {
+		if n.Shard == nil {
 			continue
 		}
-		st := n.sh.State()
-		s.Memory += elements(n.sh)
+		st := n.Shard.State()
+		s.Memory += elements(n.Shard)
 		s.Records += openWeighs*st.Live() + ended(st) + len(st.ForeignClaims())
 		if st.Live() >= n.config().MaxOpenTransactions {
 			w.Hit(AsManyAsMayBeOpen)
@@ -169,11 +169,11 @@ func (a *auditor) kept() {
 	from, _ := slices.BinarySearch(a.answered, since)
 	done := 0
 	for _, n := range w.nodes {
-		if n.sh != nil {
+		if n.Shard != nil {
 			if n.startedUs > since && n.startedUs > 0 {
 				return
 			}
-			done += ended(n.sh.State())
+			done += ended(n.Shard.State())
 		}
 	}
 	if most := len(a.answered) - from; done > most+100 {
@@ -194,19 +194,19 @@ func (w *world) claims() {
 	w.At(5*second, w.claims)
 	seen := map[txnid.ID]int64{}
 	for _, n := range w.nodes {
-		if n.sh == nil {
+		if n.Shard == nil {
 			continue
 		}
-		ids := n.sh.State().ForeignClaims()
+		ids := n.Shard.State().ForeignClaims()
 		if len(ids) > sweptAtOnce {
 			w.Hit(MoreClaimsThanSwept)
 		}
 		for _, id := range ids {
 			home := w.nodes[id.Shard(uint32(len(w.nodes)))]
-			if home.sh == nil {
+			if home.Shard == nil {
 				continue // the transaction's state is unknown while its home is down
 			}
-			if t := home.sh.State().Get(id); t != nil && !t.Status.Ended() {
+			if t := home.Shard.State().Get(id); t != nil && !t.Status.Ended() {
 				continue
 			}
 			since, known := a.ended[id]
@@ -229,7 +229,7 @@ func (a *auditor) settled() {
 	w := a.w
 	quiet := func() bool {
 		for _, n := range w.nodes {
-			if st := n.sh.State(); st.Live() > 0 || st.LockOwners() > 0 || len(st.ForeignClaims()) > 0 {
+			if st := n.Shard.State(); st.Live() > 0 || st.LockOwners() > 0 || len(st.ForeignClaims()) > 0 {
 				return false
 			}
 		}
@@ -241,7 +241,7 @@ func (a *auditor) settled() {
 		return true
 	}
 	if !w.until(30*minute, quiet) {
-		a.problem("work is still unfinished half an hour after the faults\n%s", w.nodes[0].sh)
+		a.problem("work is still unfinished half an hour after the faults\n%s", w.nodes[0].Shard)
 		return
 	}
 	for _, s := range w.services {
@@ -252,7 +252,7 @@ func (a *auditor) settled() {
 	// A transaction whose id is in the future is retained until that time has come.
 	w.pass((int64(w.opt.RetentionMs)+max(slices.Max(append(w.opt.ClockMs, 0)), w.opt.OwnMs))*ms + 2*minute)
 	for _, n := range w.nodes {
-		if done := ended(n.sh.State()); done > 0 {
+		if done := ended(n.Shard.State()); done > 0 {
 			a.problem("shard %d keeps %d transactions two minutes beyond the retention", n.index, done)
 		} else {
 			w.Hit(AllForgotten)

@@ -26,11 +26,11 @@ type serviceBackup struct {
 func (w *world) backUp() {
 	b := &backup{ends: map[txnid.ID][2]int{}}
 	for _, n := range w.nodes {
-		if n.sh == nil { // a backup needs every node to be up
+		if n.Shard == nil { // a backup needs every node to be up
 			w.At(second, w.backUp)
 			return
 		}
-		if n.sh.State().Live() > 0 {
+		if n.Shard.State().Live() > 0 {
 			w.Hit(BackedUpWithOpen)
 		}
 		b.shards = append(b.shards, n.snapshot())
@@ -53,7 +53,7 @@ func (w *world) restore(b *backup) {
 	w.Hit(Restored)
 	w.Hit(Restarted)
 	w.incarnation++
-	expireMs := w.nodes[0].time().WallMs // the clock of the machine that runs the restore
+	expireMs := w.nodes[0].Time().WallMs // the clock of the machine that runs the restore
 	for _, n := range w.nodes {
 		n.stop()
 	}
@@ -71,7 +71,7 @@ func (w *world) restore(b *backup) {
 		}
 		n.disk, n.applied, n.term = disk, applied, uint64(w.incarnation-1)<<32
 		w.At(100*ms, func() {
-			if w.away != i && n.sh == nil {
+			if w.away != i && n.Shard == nil {
 				n.start()
 			}
 		})

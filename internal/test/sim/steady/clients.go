@@ -30,11 +30,11 @@ func (w *world) choose(j *job) {
 		home = w.IntN(len(w.nodes))
 	}
 	n := w.nodes[home]
-	if n.sh == nil {
+	if n.Shard == nil {
 		w.At(20*ms, func() { w.choose(j) })
 		return
 	}
-	made := n.sh.IDTimeMs()
+	made := n.Shard.IDTimeMs()
 	if j.own {
 		made = uint64(sim.StartMs + w.NowUs()/1000 + w.opt.OwnMs)
 	}

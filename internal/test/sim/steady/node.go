@@ -9,17 +9,14 @@ import (
 // node is the process that hosts one shard. Its log commits every proposal quickly and in order.
 // Proposals that are uncommitted when the process stops are lost.
 type node struct {
-	w       *world
-	index   int
-	aheadMs int64 // how far its wall clock is ahead
+	*sim.Driver
+	w     *world
+	index int
 
-	sh        *shard.Shard // nil while the node is down
-	life      int
 	startedUs int64
 	term      uint64
 	applied   uint64
 	disk      []byte // holds a snapshot while the node is down
-	wakeUs    int64
 	waiting   map[shard.Token]func(*shard.Reply)
 }
 
@@ -30,6 +27,7 @@ var clusterID = [16]byte{1}
 
 func newNode(w *world, index int) *node {
 	n := &node{w: w, index: index}
+	n.Driver = sim.NewDriver(&w.World, sim.Host{Propose: n.propose, Reply: n.reply, Call: n.call, Send: n.send, Accept: n.countTick})
 	n.start()
 	if w.opt.RestartUs > 0 {
 		w.At(w.opt.RestartUs/2+w.UpTo(w.opt.RestartUs), n.restart)
@@ -58,32 +56,21 @@ func (n *node) config() shard.Config {
 	return cfg
 }
 
-func (n *node) time() shard.Time {
-	now := n.w.NowUs()
-	return shard.Time{MonoUs: 1 + now, WallMs: uint64(sim.StartMs + now/1000 + n.aheadMs)}
-}
-
 func (n *node) start() {
-	n.life++
 	n.term++
 	n.startedUs = n.w.NowUs()
-	n.sh, n.wakeUs, n.waiting = shard.New(n.config()), 0, map[shard.Token]func(*shard.Reply){}
-	if n.disk != nil {
-		if err := n.sh.Restore(n.disk); err != nil {
-			n.w.Fail("restore: %v", err)
-		}
-		n.disk = nil
-	}
-	n.step(&shard.Lead{Term: n.term})
+	n.waiting = map[shard.Token]func(*shard.Reply){}
+	n.Start(n.config(), n.disk)
+	n.disk = nil
+	n.Step(&shard.Lead{Term: n.term})
 }
 
 func (n *node) stop() {
-	if n.sh == nil {
+	if n.Shard == nil {
 		return
 	}
 	n.disk = n.snapshot()
-	n.life++
-	n.sh = nil
+	n.Stop()
 	for token := shard.Token(1); token <= n.w.lastToken && len(n.waiting) > 0; token++ { // iterate in a deterministic order
 		if answer := n.waiting[token]; answer != nil {
 			delete(n.waiting, token)
@@ -93,7 +80,7 @@ func (n *node) stop() {
 }
 
 func (n *node) snapshot() (b []byte) {
-	_ = n.sh.State().Capture().Write(func(piece []byte) error { b = append(b, piece...); return nil }) // fails only if the callback does
+	_ = n.Shard.State().Capture().Write(func(piece []byte) error { b = append(b, piece...); return nil }) // fails only if the callback does
 	return b
 }
 
@@ -102,12 +89,13 @@ func (n *node) restart() {
 	if n.w.silence {
 		return
 	}
-	if n.sh != nil {
+	if n.Shard != nil {
 		n.w.Hit(Restarted)
 		n.stop()
-		life := n.life
+		stops := n.Stops()
 		n.w.At(100*ms, func() {
-			if n.life == life && n.w.away != n.index {
+			stillDown := n.Shard == nil && n.Stops() == stops
+			if stillDown && n.w.away != n.index {
 				n.start()
 			}
 		})
@@ -115,79 +103,45 @@ func (n *node) restart() {
 	n.w.At(n.w.opt.RestartUs/2+n.w.UpTo(n.w.opt.RestartUs), n.restart)
 }
 
-// later runs do after a delay, unless the process has stopped in the meantime.
-func (n *node) later(delayUs int64, do func()) {
-	life := n.life
-	n.w.At(delayUs, func() {
-		if n.life == life {
-			do()
-		}
-	})
-}
-
 // ask sends a request. answer is called with nil if no response arrives.
 func (n *node) ask(ev func(shard.Token) shard.Event, answer func(*shard.Reply)) {
 	w := n.w
-	if n.sh == nil {
+	if n.Shard == nil {
 		w.At(ms, func() { answer(nil) })
 		return
 	}
 	w.lastToken++
 	n.waiting[w.lastToken] = answer
-	n.step(ev(w.lastToken))
+	n.Step(ev(w.lastToken))
 }
 
-func (n *node) step(ev shard.Event) {
-	n.sh.Step(n.time(), ev)
-	n.act()
+func (n *node) countTick(ev shard.Event) bool {
+	if _, ok := ev.(*shard.Tick); ok {
+		n.w.audit.now.ticks++
+	}
+	return true
 }
 
-func (n *node) act() {
-	w := n.w
-	rd := n.sh.Ready()
-	for _, e := range rd.Entries {
-		n.propose(append([]byte(nil), e...))
-	}
-	for i := range rd.Replies {
-		r := rd.Replies[i]
-		if answer := n.waiting[r.Token]; answer != nil {
-			delete(n.waiting, r.Token)
-			w.At(100, func() { answer(&r) })
-		}
-	}
-	for i := range rd.Calls {
-		n.call(rd.Calls[i])
-	}
-	for i := range rd.Messages {
-		n.send(rd.Messages[i])
-	}
-	wake := rd.WakeAtUs
-	n.sh.Advance()
-	if wake > 0 && (n.wakeUs == 0 || wake < n.wakeUs) {
-		n.wakeUs = wake
-		n.later(max(wake-1-w.NowUs(), 0), func() {
-			if n.wakeUs == wake {
-				n.wakeUs = 0
-				w.audit.now.ticks++
-				n.step(&shard.Tick{})
-			}
-		})
+func (n *node) reply(r *shard.Reply) {
+	if answer := n.waiting[r.Token]; answer != nil {
+		delete(n.waiting, r.Token)
+		n.w.At(100, func() { answer(r) })
 	}
 }
 
 func (n *node) propose(entry []byte) {
 	term := n.term
-	n.later(appendUs, func() {
+	n.Later(appendUs, func() {
 		n.applied++
-		if err := n.sh.Apply(n.time(), n.applied, term, entry); err != nil {
+		if err := n.Shard.Apply(n.Time(), n.applied, term, entry); err != nil {
 			n.w.Fail("%v", err)
 		}
-		n.act()
+		n.Flush()
 	})
 }
 
 // send delivers a message to another shard.
-func (n *node) send(m shard.Message) {
+func (n *node) send(m *shard.Message) {
 	w := n.w
 	w.audit.now.messages++
 	if j := w.jobs[m.ID]; j != nil && !j.hurt {
@@ -197,17 +151,13 @@ func (n *node) send(m shard.Message) {
 		return
 	}
 	to := w.nodes[m.To]
-	w.At(100+w.UpTo(ms), func() {
-		if to.sh != nil {
-			to.step(&m)
-		}
-	})
+	w.At(100+w.UpTo(ms), func() { to.Step(m) })
 }
 
 // callTimeoutUs is the driver's timeout for a call.
 const callTimeoutUs = 250 * ms
 
-func (n *node) call(c shard.Call) {
+func (n *node) call(c *shard.Call) {
 	w := n.w
 	w.audit.now.calls++
 	s := w.service(c.Service)
@@ -217,15 +167,15 @@ func (n *node) call(c shard.Call) {
 	}
 	done := func(d shard.CallDone) {
 		d.ID, d.Branch, d.Phase, d.Attempt, d.Term = c.ID, c.Branch, c.Phase, c.Attempt, c.Term
-		n.step(&d)
+		n.Step(&d)
 	}
 	switch {
 	case s.index == w.silent && w.Made()%2 == 0: // about half of these calls fail to connect
-		n.later(ms, func() { done(shard.CallDone{Reason: "connection refused", Undelivered: true}) })
+		n.Later(ms, func() { done(shard.CallDone{Reason: "connection refused", Undelivered: true}) })
 	case s.index == w.silent, w.lost(c.ID):
-		n.later(callTimeoutUs, func() { done(shard.CallDone{Reason: "timeout"}) })
+		n.Later(callTimeoutUs, func() { done(shard.CallDone{Reason: "timeout"}) })
 	default:
-		n.later(answerUs+w.UpTo(answerUs), func() { done(s.serve(&c)) })
+		n.Later(answerUs+w.UpTo(answerUs), func() { done(s.serve(c)) })
 	}
 }
 

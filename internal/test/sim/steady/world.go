@@ -94,7 +94,7 @@ func (w *world) trouble() {
 
 func (w *world) clocksGoWrong() {
 	for i, ahead := range w.opt.ClockMs {
-		w.nodes[i].aheadMs = ahead
+		w.nodes[i].AheadMs = ahead
 		switch {
 		case ahead > 0:
 			w.Hit(ClockAhead)
@@ -117,10 +117,10 @@ func (w *world) clearFaults() {
 		w.away = -1
 	}
 	for _, n := range w.nodes {
-		if n.aheadMs != 0 {
+		if n.AheadMs != 0 {
 			w.Hit(ClockSetRight)
 		}
-		n.aheadMs = 0
+		n.AheadMs = 0
 	}
 }
 
@@ -213,7 +213,7 @@ func (w *world) contest() {
 	}
 	w.At(w.opt.CalmUs, w.contest)
 	s := w.anyService(false)
-	sameTime := !slices.ContainsFunc(w.nodes, func(n *node) bool { return n.aheadMs != 0 })
+	sameTime := !slices.ContainsFunc(w.nodes, func(n *node) bool { return n.AheadMs != 0 })
 	if !sameTime || w.inTrouble(s) {
 		return
 	}
