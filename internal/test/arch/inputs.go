@@ -140,6 +140,7 @@ var RawInputs = map[string]string{
 	"internal/replog":  "reads the node's own files in the data directory",
 
 	"examples/patterns":         "uses only what users can import",
+	"examples/shop":             "uses only what users can import",
 	"examples/stripe":           "uses only what users can import",
 	"internal/test/arch":        "test tool",
 	"internal/demo/bench":       "reads /proc, and passes the environment on",

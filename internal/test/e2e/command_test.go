@@ -15,7 +15,7 @@ import (
 	"github.com/assent-tx/assent/internal/demo/serveproc"
 )
 
-// TestDemoPassesItsAudit runs the command that the README names first, a little smaller.
+// TestDemoPassesItsAudit runs the README's `make demo`, a little smaller.
 func TestDemoPassesItsAudit(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()

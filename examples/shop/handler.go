@@ -1,0 +1,84 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"regexp"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/assent-tx/assent"
+)
+
+// orderTimeout outlasts a leader election, and the 10 s for which a crashed attempt keeps its idempotency key.
+const orderTimeout = 20 * time.Second
+
+var validName = regexp.MustCompile(`^[A-Za-z0-9_-]{1,64}$`)
+
+// refusals are the messages of payments.yaml and stock.yaml. Others may quote a database's error, so customers do not see them.
+var refusals = []string{"insufficient funds", "not enough in stock"}
+
+func (s *shop) handleOrder(w http.ResponseWriter, r *http.Request) {
+	o, err := parseOrder(r)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), orderTimeout)
+	defer cancel()
+	err = s.place(ctx, o)
+	status, text := responseFor(err)
+	if status >= http.StatusInternalServerError {
+		slog.Error("order failed", "key", o.key(), "error", err)
+	}
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	w.WriteHeader(status)
+	fmt.Fprintf(w, "order %s: %s\n", o.ID, text)
+}
+
+func parseOrder(r *http.Request) (order, error) {
+	if err := r.ParseForm(); err != nil {
+		return order{}, err
+	}
+	form := r.PostForm
+	for _, field := range []string{"id", "customer", "item"} {
+		if !validName.MatchString(form.Get(field)) {
+			return order{}, fmt.Errorf("the form field %s must be 1 to 64 letters, digits, hyphens or underscores", field)
+		}
+	}
+	quantity, err := strconv.Atoi(form.Get("quantity"))
+	if err != nil || quantity < 1 || quantity > 100 {
+		return order{}, errors.New("the form field quantity must be a whole number from 1 to 100")
+	}
+	// This example has no login. A real shop takes the customer from the authenticated user.
+	return order{ID: form.Get("id"), Customer: form.Get("customer"), Item: form.Get("item"), Quantity: quantity}, nil
+}
+
+// responseFor translates the result of place for the customer.
+func responseFor(err error) (status int, text string) {
+	abort, aborted := errors.AsType[*assent.AbortedError](err)
+	rejection, rejected := errors.AsType[*assent.Error](err)
+	switch {
+	case err == nil:
+		return http.StatusCreated, "placed"
+	case errors.Is(err, errAlreadyPlaced):
+		return http.StatusOK, err.Error()
+	case errors.Is(err, errIDReused):
+		return http.StatusConflict, err.Error()
+	case errors.Is(err, errNoSuchItem):
+		return http.StatusUnprocessableEntity, err.Error()
+	case aborted && slices.Contains(refusals, abort.Message):
+		return http.StatusUnprocessableEntity, abort.Message
+	case errors.As(err, new(*assent.LocalCommitLostError)),
+		aborted && abort.Reason == assent.ReasonVotedNo && !abort.Retryable(),
+		rejected && rejection.Permanent():
+		return http.StatusInternalServerError, "failed; please contact us before you order again"
+	default:
+		// After an UnknownOutcomeError the order may have committed, so do not say that it failed.
+		return http.StatusServiceUnavailable, "not confirmed; retry with the same id"
+	}
+}

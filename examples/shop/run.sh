@@ -1,0 +1,43 @@
+#!/usr/bin/env bash
+# Runs the shop on a temporary PostgreSQL server. Ctrl-C stops everything and deletes its data.
+set -euo pipefail
+cd "$(dirname "$0")"
+: "${SHOP_PORT:=8080}" "${MAIL_PORT:=8081}" "${COORDINATOR_PORT:=7070}"
+. ./sandbox.sh # creates $tmp, and defines the functions used below
+require_free_ports SHOP_PORT MAIL_PORT COORDINATOR_PORT
+
+echo "Building Assent and the shop. The first build takes a few minutes."
+CGO_ENABLED=0 go build -trimpath -o "$tmp/bin/" ../../cmd/assent .
+
+echo "Starting PostgreSQL, a coordinator, three agents and the shop. Logs are in $tmp."
+start_postgres # sets PGHOST and PGUSER
+psql -Xq -v ON_ERROR_STOP=1 -f schema.sql
+
+# The coordinator.
+assent serve --data "$tmp/data" --http "127.0.0.1:$COORDINATOR_PORT" --grpc "" &>"$tmp/coordinator.log" &
+export ASSENT_URL=http://127.0.0.1:$COORDINATOR_PORT
+wait_for assent service list
+
+# One agent for each database. Together with the shop, they stay below PostgreSQL's default of 100 connections.
+for db in shop payments stock; do
+  ASSENT_AGENT_DSN="host=$PGHOST user=postgres dbname=$db" \
+    assent agent postgres --service $db --operations $db.yaml --max-connections 16 &>"$tmp/$db-agent.log" &
+  wait_for assent service get $db
+done
+
+# The receiver of the message: any HTTP endpoint.
+assent service put mail --action "receipt=http://127.0.0.1:$MAIL_PORT/receipts" >/dev/null
+
+# The application.
+SHOP_DSN="host=$PGHOST user=postgres dbname=shop" shop -listen "127.0.0.1:$SHOP_PORT" -mail-listen "127.0.0.1:$MAIL_PORT" &
+wait_for listening "$SHOP_PORT"
+
+cat <<EOF
+
+The shop is open. In another terminal:
+  Place an order:  curl 127.0.0.1:$SHOP_PORT/orders -d 'id=1&customer=alice&item=book&quantity=1'
+  See the data:    psql -Xq -h $PGHOST -p 5432 -U postgres -d shop -f $(printf %q "$PWD/show.sql")
+  See the console: $ASSENT_URL
+Press Ctrl-C to stop everything and delete its data.
+EOF
+wait

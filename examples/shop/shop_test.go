@@ -1,0 +1,196 @@
+//go:build integration
+
+package main
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"os/signal"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/test/porttest"
+)
+
+func TestReadmeQuotesTheShopsFiles(t *testing.T) {
+	for language, file := range map[string]string{"go": "order.go", "yaml": "payments.yaml"} {
+		if excerpt := readmeBlock(t, language); !strings.Contains(read(t, file), excerpt) {
+			t.Errorf("%s does not contain\n%s", file, excerpt)
+		}
+	}
+}
+
+func TestShopRunsAsTheReadmeSays(t *testing.T) {
+	address, mail, coordinator := porttest.Address(t), porttest.Address(t), porttest.Address(t)
+	banner, interrupt := start(t, script(t, address, mail, coordinator))
+
+	for _, step := range strings.Split(readmeBlock(t, "console"), "$ ")[1:] {
+		command, want, _ := strings.Cut(step, "\n")
+		command = strings.ReplaceAll(command, "127.0.0.1:8080", address)
+		got := shell(t, command+" --retry 5") // after a 503 on a busy computer
+		if !strings.HasSuffix(got, want) {
+			t.Errorf("%s printed %q, want %q", command, got, want)
+		}
+	}
+	for form, want := range map[string]int{
+		"id=1&customer=alice&item=book&quantity=2":  409,
+		"id=3&customer=alice&item=pen&quantity=2":   422,
+		"id=3&customer=alice&item=car&quantity=1":   422,
+		"id=3&customer=eve&item=book&quantity=1":    422,
+		"id=3&customer=alice&item=book&quantity=-1": 400,
+		"id=3&customer=a/b&item=book&quantity=1":    400,
+		"customer=alice&item=book&quantity=1":       400,
+	} {
+		if got := post(t, address, form); got != want {
+			t.Errorf("%s: status %d, want %d", form, got, want)
+		}
+	}
+
+	var clicks sync.WaitGroup
+	statuses := make([]int, 4)
+	for i := range statuses {
+		clicks.Go(func() { statuses[i] = post(t, address, "id=1&customer=bob&item=pen&quantity=1") })
+	}
+	clicks.Wait()
+	slices.Sort(statuses)
+	if !slices.Equal(statuses, []int{200, 200, 200, 201}) {
+		t.Errorf("simultaneous clicks got %v, want one 201 and otherwise 200", statuses)
+	}
+
+	out, err := script(t, porttest.Address(t), porttest.Address(t), coordinator).CombinedOutput()
+	if err == nil || !strings.Contains(string(out), "COORDINATOR_PORT=") {
+		t.Errorf("a second shop on the same coordinator's port: %v: %s", err, out)
+	}
+
+	awaitOutput(t, regexp.MustCompile(`psql .*`).FindString(banner)+" -At", ""+
+		"alice|1|book|1|30\nbob|1|pen|1|5\n"+ // orders
+		"alice|1|30\nbob|1|5\n"+ // receipts
+		"alice|70|0\nbob|95|0\n"+ // accounts
+		"book|9|0\npen|0|0\n") // stock
+
+	dir := regexp.MustCompile(`/tmp/assent-shop\.\w+`).FindString(banner)
+	postgres, _, _ := strings.Cut(read(t, dir+"/pg/data/postmaster.pid"), "\n")
+	interrupt()
+	if _, err := os.Stat(dir); !os.IsNotExist(err) {
+		t.Errorf("%s is left after Ctrl-C: %v", dir, err)
+	}
+	awaitOutput(t, "ps -o stat= -p "+postgres+" | grep -v Z || true", "")
+	for _, a := range []string{address, mail, coordinator} {
+		if conn, err := net.Dial("tcp", a); err == nil {
+			conn.Close()
+			t.Errorf("%s is still open after Ctrl-C", a)
+		}
+	}
+}
+
+// script returns the README's command, with settings in its environment that it must ignore.
+func script(t *testing.T, shop, mail, coordinator string) *exec.Cmd {
+	ctx, cancel := context.WithTimeout(t.Context(), 9*time.Minute)
+	t.Cleanup(cancel)
+	cmd := exec.CommandContext(ctx, regexp.MustCompile(`(?m)^examples/\S+`).FindString(read(t, "../../README.md")))
+	cmd.Dir = "../.."
+	port := func(address string) string { return strings.TrimPrefix(address, "127.0.0.1:") }
+	cmd.Env = append(os.Environ(), "SHOP_PORT="+port(shop), "MAIL_PORT="+port(mail), "COORDINATOR_PORT="+port(coordinator),
+		"PGDATABASE=other", "ASSENT_ENDPOINTS=http://"+porttest.Address(t))
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	// Ctrl-C signals the whole group. A test that runs in the background passes on an ignored SIGINT, unless it handles it.
+	_, stop := signal.NotifyContext(ctx, os.Interrupt)
+	t.Cleanup(stop)
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGINT) }
+	cmd.WaitDelay = time.Minute
+	return cmd
+}
+
+// start returns what the script prints until the shop is open, and a function that presses Ctrl-C.
+func start(t *testing.T, cmd *exec.Cmd) (string, func()) {
+	cmd.Stderr = t.Output()
+	stdout, err := cmd.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	interrupt := sync.OnceFunc(func() {
+		_ = cmd.Cancel()
+		_ = cmd.Wait() // reports the interrupt
+	})
+	t.Cleanup(interrupt)
+	var banner strings.Builder
+	for lines := bufio.NewScanner(stdout); !strings.Contains(banner.String(), "Ctrl-C"); {
+		if !lines.Scan() {
+			t.Fatalf("the shop did not open:\n%s", &banner)
+		}
+		fmt.Fprintln(&banner, lines.Text())
+	}
+	return banner.String(), interrupt
+}
+
+// post returns the status of an order. It retries when the shop asks for that, as it may on a busy computer.
+func post(t *testing.T, address, form string) int {
+	for range 5 {
+		response, err := http.Post("http://"+address+"/orders", "application/x-www-form-urlencoded", strings.NewReader(form))
+		if err != nil {
+			t.Error(err)
+			return 0
+		}
+		body, _ := io.ReadAll(response.Body)
+		response.Body.Close()
+		t.Logf("%s: %s", form, body)
+		if response.StatusCode != http.StatusServiceUnavailable {
+			return response.StatusCode
+		}
+	}
+	return http.StatusServiceUnavailable
+}
+
+func shell(t *testing.T, command string) string {
+	t.Helper()
+	out, err := exec.CommandContext(t.Context(), "bash", "-c", command).Output()
+	if err != nil {
+		t.Fatalf("%s: %v", command, err)
+	}
+	return string(out)
+}
+
+func awaitOutput(t *testing.T, command, want string) {
+	t.Helper()
+	deadline := time.Now().Add(time.Minute)
+	for got := shell(t, command); got != want; got = shell(t, command) {
+		if time.Now().After(deadline) {
+			t.Fatalf("%s printed\n%swant\n%s", command, got, want)
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+}
+
+func readmeBlock(t *testing.T, language string) string {
+	t.Helper()
+	_, rest, found := strings.Cut(read(t, "../../README.md"), "```"+language+"\n")
+	if !found {
+		t.Fatalf("the README has no %s block", language)
+	}
+	block, _, _ := strings.Cut(rest, "```")
+	return block
+}
+
+// read returns a file without its tabs.
+func read(t *testing.T, file string) string {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.ReplaceAll(string(text), "\t", "")
+}
