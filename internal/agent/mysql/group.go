@@ -90,7 +90,10 @@ func (e *engine) RunGroup(ctx context.Context, f func(sqlagent.GroupTx) error) e
 	}
 	defer conn.Close()
 	return conn.Raw(func(driverConn any) (err error) {
-		s := driverConn.(*session)                             //nolint:forcetypeassert // connector opens nothing else
+		s := driverConn.(*session) //nolint:forcetypeassert // connector opens nothing else
+		if !s.joins {              // each call then runs alone
+			return errors.New("a group needs several statements in one request")
+		}
 		defer func() { s.tainted = s.tainted || err != nil }() // closing the connection rolls back
 		if s != e.configured {
 			if err := s.exec(ctx, groupSession); err != nil {
