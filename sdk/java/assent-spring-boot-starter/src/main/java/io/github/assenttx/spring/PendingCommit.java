@@ -86,7 +86,6 @@ final class PendingCommit implements TransactionSynchronization {
   }
 
   void mark() throws SQLException {
-    detector.check(connection);
     submitted = true;
     local.obtain().mark(Objects.requireNonNullElse(options, TxOptions.defaults()), operations);
     marked = true;
