@@ -123,6 +123,7 @@ public final class Assent {
   /**
    * Takes the place of {@code connection.commit()}: it commits the connection's transaction and the operations atomically. It always ends
    * that transaction, and never repeats its work. After a {@link ReplayedException}, this call's local work is rolled back.
+   * On MySQL and MariaDB, call {@code connection.setSavepoint("assent_begun")} before the first write.
    *
    * @param service the name of the agent on the connection's database, to which the locks of the options belong
    * @throws SQLException if the database has refused to commit, so that nothing is committed
