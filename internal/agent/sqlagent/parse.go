@@ -154,6 +154,7 @@ func (p *parser) operation(name, node *yaml.Node) (*template, error) {
 		}
 		ending := t.allStatements[len(t.statements):]
 		t.definition = &definition{Name: name.Value, Confirm: ending[:len(fields.Confirm)], Cancel: ending[len(fields.Confirm):]}
+		t.setRequirements(p.dialect)
 		if err := cmp.Or(p.checkPhases(t), t.definition.seal()); err != nil {
 			return nil, err
 		}
