@@ -39,7 +39,7 @@ func parseSteps(steps []sqlagent.Step) (operations []*operation, err error) {
 		if step.Control {
 			operations[i] = &operation{Operation: step.Operation}
 			for _, s := range step.Statements {
-				operations[i].statements = append(operations[i].statements, statement{text: s.SQL})
+				operations[i].statements = append(operations[i].statements, statement{text: s.SQL, control: true})
 			}
 		} else if operations[i], err = parseOperation(step.Operation, step.Index); err != nil {
 			return nil, err
@@ -62,6 +62,9 @@ func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, locks sqlagent.KeyLoc
 			if err := e.worker.killer.limit(ctx, s, func(ctx context.Context) error { return s.lockKeys(ctx, "", locks) }); err != nil {
 				return fmt.Errorf("%w: %w", sqlagent.ErrKeyLocks, err)
 			}
+		}
+		if err := s.forgetSequences(ctx, operations); err != nil {
+			return err
 		}
 		results, err = e.worker.run(ctx, s, &participant.Branch{}, operations)
 		return err

@@ -52,6 +52,7 @@ var postgresCases = cases{
 	"a slow operation avoids groups":   slowOperationAvoidsGroups,
 	"deferred constraints":             deferredConstraints,
 	"cached keys are not wasted":       cachedKeysAreNotWasted,
+	"a new trigger reads no other key": newTriggerCannotReadAnotherKey,
 	"a journal is checked as a whole":  journalIsCheckedAsAWhole,
 	"statements follow a changed type": statementsFollowAChangedType,
 }
@@ -68,7 +69,13 @@ func TestReservationSuiteBehindPgBouncer(t *testing.T) {
 
 func TestReservationSuiteOnMySQL(t *testing.T) {
 	s := mysqlServer(t)
-	s.run(t, nil)
+	var hasSequences bool
+	must(t, s(t).db.QueryRow("SELECT version() LIKE '%MariaDB%'").Scan(&hasSequences))
+	more := cases{}
+	if hasSequences {
+		more["sequence values stay in their branch"] = sequenceValuesStayInTheirBranch
+	}
+	s.run(t, more)
 	t.Run("beside statements", func(t *testing.T) {
 		d := s(t)
 		d.dsn = strings.Replace(d.dsn, "app", "root", 1) // XA needs more privileges
