@@ -155,6 +155,7 @@ func (p *parser) operation(name, node *yaml.Node) (*template, error) {
 		ending := t.allStatements[len(t.statements):]
 		t.definition = &definition{Name: name.Value, Confirm: ending[:len(fields.Confirm)], Cancel: ending[len(fields.Confirm):]}
 		t.setRequirements(p.dialect)
+		t.definition.reserve = hashReserve(t.statements)
 		if err := cmp.Or(p.checkPhases(t), t.definition.seal()); err != nil {
 			return nil, err
 		}
