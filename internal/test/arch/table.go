@@ -119,7 +119,7 @@ var Table = map[string]Package{
 	"internal/rm/reach":    {Ring: Edge, Imports: []string{"internal/rm", "internal/rm/queue", "internal/wire"}},
 	"internal/rm/local":    {Ring: Edge, Imports: []string{"internal/agentlink", "internal/evidence", "internal/rm", "internal/rm/queue", "participant", "internal/telemetry", "internal/trace"}},
 	"internal/sweep":       {Ring: Edge, Imports: []string{"internal/reason", "internal/rm", "internal/txnid", "internal/wire"}},
-	"internal/verify":      {Ring: Edge, Imports: []string{"internal/reason", "internal/evidence", "internal/rm", "internal/txn", "internal/txnid", "internal/wire"}},
+	"internal/verify":      {Ring: Edge, Imports: []string{"internal/reason", "internal/evidence", "internal/localcommit", "internal/rm", "internal/txn", "internal/txnid", "internal/wire"}},
 	"internal/driver": {Ring: Edge, Imports: []string{
 		"internal/localcommit", "internal/outcome", "internal/verify", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason",
 		"internal/replog", "internal/rm", "internal/mutant", "internal/failpoint", "internal/wire", "internal/telemetry", "internal/sweep", "internal/declare", "internal/rm/queue", "internal/history",
@@ -158,6 +158,7 @@ var Table = map[string]Package{
 	"assenttest": {Ring: Edge, Imports: []string{".", "participant", "internal/node", "internal/driver", "internal/replog", "internal/history", "internal/agent", "internal/agent/mysql", "internal/agent/postgres"}}, // imported by users' tests only
 
 	"examples/patterns": {Ring: Edge, Imports: []string{".", "participant"}}, // public packages only
+	"examples/shop":     {Ring: Edge, Imports: []string{"."}},
 	"examples/stripe":   {Ring: Edge},
 
 	"examples/conformance/client":      {Ring: Edge, Imports: []string{"."}},
@@ -169,7 +170,7 @@ var Table = map[string]Package{
 	"internal/conformance/clientsuite":      {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/mysql", "internal/agent/postgres", "internal/agent/sqlagent", "internal/conformance", "internal/conformance/database", "internal/demo/localserver", "internal/driver", "internal/node"}},
 	"internal/conformance/participantsuite": {Ring: Edge, Imports: []string{"internal/auth/signature", "internal/conformance", "internal/conformance/contract", "internal/conformance/database", "internal/demo/localserver", "internal/demo/freeport", "internal/server/rest", "internal/typed", "internal/yamlfile"}},
 
-	"internal/agent":          {Ring: Edge, Imports: []string{"internal/agentlink", "internal/outcome", "participant", "discovery", "internal/listen", "internal/typed"}},
+	"internal/agent":          {Ring: Edge, Imports: []string{"internal/agentlink", "internal/localcommit", "internal/outcome", "participant", "discovery", "internal/listen", "internal/typed"}},
 	"internal/agent/postgres": {Ring: Edge, Imports: []string{"internal/localcommit", "internal/outcome", "internal/agent", "internal/agent/sqlagent", "internal/agentlink", "internal/typed", "participant", "sdk/sql"}},
 	"internal/agent/sqlagent": {Ring: Edge, Imports: []string{"internal/agent", "internal/agentlink", "internal/declare", "internal/outcome", "internal/typed", "internal/wire", "internal/yamlfile", "participant"}},
 	"internal/agent/mysql":    {Ring: Edge, Imports: []string{"internal/localcommit", "internal/outcome", "internal/agent", "internal/agent/sqlagent", "internal/agentlink", "internal/typed", "participant", "sdk/sql"}},
@@ -215,7 +216,7 @@ var Libraries = map[string][]string{
 	"github.com/hashicorp/raft":           {"internal/replog"},
 	"github.com/hashicorp/go-hclog":       {"internal/replog"},
 	"github.com/cockroachdb/pebble":       {"internal/replog", "internal/history"}, // history uses only its file system interface
-	"database/sql":                        {".", "examples/conformance/...", "participant/...", "internal/agentlink", "internal/agent/sqlagent", "internal/agent/postgres", "internal/agent/mysql", "internal/test/mysqltest", "internal/demo/...", "rm/rmtest", "cmd/assent", "examples/patterns", "examples/stripe", "internal/conformance/database"},
+	"database/sql":                        {".", "examples/conformance/...", "participant/...", "internal/agentlink", "internal/agent/sqlagent", "internal/agent/postgres", "internal/agent/mysql", "internal/test/mysqltest", "internal/demo/...", "rm/rmtest", "cmd/assent", "examples/patterns", "examples/shop", "examples/stripe", "internal/conformance/database"},
 	"github.com/go-sql-driver/mysql":      {"internal/agent/mysql", "internal/test/mysqltest", "internal/demo/...", "internal/conformance/database", "examples/conformance/client"},
 	"github.com/redis/go-redis":           {"internal/agent/redis", "internal/test/redistest", "internal/demo/..."},
 	"github.com/twmb/franz-go":            {"internal/agent/kafka", "internal/test/kafkatest", "internal/demo/..."},
