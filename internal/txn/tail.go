@@ -26,7 +26,6 @@ type tag uint64
 const (
 	tagForgetSagas tag = iota + 1
 	tagBeginLocal
-	tagComparedAborted
 )
 
 // tags has the record that each field belongs to, as in kindNames, and the level that it requires. Wrappers such
@@ -35,9 +34,8 @@ var tags = map[tag]struct {
 	record string
 	level  uint32
 }{
-	tagForgetSagas:     {"FORGET", LevelTags},
-	tagBeginLocal:      {"BEGIN", LevelLocalCommit},
-	tagComparedAborted: {"COMPARED", LevelLocalCommit},
+	tagForgetSagas: {"FORGET", LevelTags},
+	tagBeginLocal:  {"BEGIN", LevelLocalCommit},
 }
 
 type field struct {

@@ -36,7 +36,6 @@ const (
 type Catalog struct {
 	path      string
 	dialect   Dialect
-	lenient   bool // see parser.lenient
 	allowSQL  bool
 	isolation string // the value of --isolation
 	check     CheckFunc
@@ -111,7 +110,6 @@ func (c *Catalog) Start(ctx context.Context, branches participant.Resource) erro
 func loadCatalog(s *Sessions, env *agent.Environment, dialect Dialect, check CheckFunc) (*Catalog, error) {
 	c := &Catalog{
 		isolation: s.Isolation,
-		lenient:   s.AllowSuspectedTypos,
 		path:      s.Operations, dialect: dialect, allowSQL: s.AllowSQL, check: check, register: env.SyncRegistration, pending: env.OperationsPending,
 		log: env.Logger.With("service", env.Service), fetchUnchanged: env.UnchangedOperations, requestSweep: env.RequestSweep,
 		valid: prometheus.NewGauge(prometheus.GaugeOpts{
@@ -119,7 +117,7 @@ func loadCatalog(s *Sessions, env *agent.Environment, dialect Dialect, check Che
 		}),
 	}
 	c.valid.Set(1)
-	file, err := s.readFile(dialect)
+	file, err := readFile(c.path, dialect)
 	if err != nil {
 		return nil, err
 	}
@@ -138,12 +136,12 @@ type parsedFile struct {
 	warnings   []string
 }
 
-func (s *Sessions) readFile(dialect Dialect) (file parsedFile, err error) {
-	if file.text, err = typed.ReadFile(s.Operations, maxFileBytes); err != nil {
+func readFile(path string, dialect Dialect) (file parsedFile, err error) {
+	if file.text, err = typed.ReadFile(path, maxFileBytes); err != nil {
 		return file, fmt.Errorf("--operations: %w", err)
 	}
-	if file.operations, file.warnings, err = parseText(file.text, dialect, s.AllowSuspectedTypos); err != nil {
-		err = fmt.Errorf("--operations %s: %w", s.Operations, err)
+	if file.operations, file.warnings, err = parseFile(file.text, dialect); err != nil {
+		err = fmt.Errorf("--operations %s: %w", path, err)
 	}
 	return file, err
 }
@@ -185,7 +183,7 @@ func (c *Catalog) poll(ctx context.Context) {
 }
 
 func (c *Catalog) reload(ctx context.Context, text []byte) error {
-	file, warnings, err := parseText(text, c.dialect, c.lenient)
+	file, warnings, err := parseFile(text, c.dialect)
 	if err == nil {
 		err = c.checkFile(ctx, file)
 	}

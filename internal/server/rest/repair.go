@@ -2,9 +2,8 @@ package rest
 
 // RepairBody is the body of POST /v1/transactions/{id}/branches/{branch}:repair.
 type RepairBody struct {
-	Discard   bool   `json:"discard,omitzero"`
-	Reason    string `json:"reason,omitzero"`
-	AuditOnly bool   `json:"audit_only,omitzero"`
+	Discard bool   `json:"discard,omitzero"`
+	Reason  string `json:"reason,omitzero"`
 }
 
 // Repaired is its response.
