@@ -42,8 +42,11 @@ func (m *Member) Valid() bool {
 		s    string
 		most int
 	}{
-		{m.ID, MaxMemberIDBytes}, {m.Name, MaxMemberNameBytes},
-		{m.Peer, MaxAddressBytes}, {m.HTTP, MaxAddressBytes}, {m.GRPC, MaxAddressBytes},
+		{m.ID, MaxMemberIDBytes},
+		{m.Name, MaxMemberNameBytes},
+		{m.Peer, MaxAddressBytes},
+		{m.HTTP, MaxAddressBytes},
+		{m.GRPC, MaxAddressBytes},
 	} {
 		if len(text.s) > text.most || !utf8.ValidString(text.s) {
 			return false
