@@ -48,6 +48,9 @@ type Config struct {
 	// DisableBatching sends every submission as a request of its own. By default, submissions that are
 	// ready at the same moment share a request when many are in flight, unless HTTPClient is set.
 	DisableBatching bool
+	// LenientJoins keeps a Join that fails before it calls its function, as with ErrAlreadyJoined, from aborting the
+	// transaction. A caller that ignores the failure may then commit without that work.
+	LenientJoins bool
 }
 
 // Credentials hold an API token or a client certificate, and the CAs that verify the coordinator.
@@ -63,6 +66,8 @@ type Client struct {
 	batch bool
 
 	retries *retryBudget
+
+	lenientJoins bool
 }
 
 // New returns a client without connecting to any node. The caller must Close it.
@@ -76,6 +81,7 @@ func New(cfg Config) (*Client, error) {
 	}
 	c := &Client{clock: new(clock), nodes: nodes, log: cfg.Logger, trace: &tracer{cfg.Trace}, homes: new(home.Picker), batch: !cfg.DisableBatching}
 	c.retries = newRetryBudget()
+	c.lenientJoins = cfg.LenientJoins
 	if c.log == nil {
 		c.log = slog.New(slog.DiscardHandler)
 	}

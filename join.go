@@ -31,7 +31,7 @@ func (tx *Tx) Headers() http.Header { return http.Header{transactionHeader: {tx.
 // If Join fails, the transaction aborts even if the client ignores your response. That includes ErrAlreadyJoined,
 // which Join returns if an earlier Join has succeeded or is still running. A retry of the request can still join
 // only if f itself failed, before it took any step. Join returns ErrNoTransaction if the header is missing. For
-// other errors, see Client.Enlist.
+// other errors, see Client.Enlist. See also Config.LenientJoins.
 func (c *Client) Join(ctx context.Context, header http.Header, d OwnDatabase, f func(ctx context.Context, local *sql.Tx) error, locks ...Lock) (err error) {
 	ids := header.Values(transactionHeader)
 	if len(ids) != 1 || ids[0] == "" {
@@ -41,6 +41,9 @@ func (c *Client) Join(ctx context.Context, header http.Header, d OwnDatabase, f 
 	var entered, prepared bool
 	defer func() { // also if f panics
 		tx.end(errJoinEnded)
+		if c.lenientJoins && !entered {
+			return
+		}
 		// A branch that is not prepared votes no. That suffices unless a retry could prepare it, and commit f's steps.
 		votesNo := entered && tx.step.Load() == 0 && !errors.Is(err, errMaybePrepared)
 		if !prepared && !votesNo && tx.atAbort.Load() == nil {

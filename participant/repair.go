@@ -2,6 +2,8 @@ package participant
 
 import (
 	"context"
+	"database/sql"
+	"encoding/json"
 	"net/http"
 
 	"github.com/assent-tx/assent/internal/agentlink"
@@ -16,6 +18,11 @@ func (a *agentSDK) Repair(ctx context.Context, c *Call, request outcome.Repair, 
 		defer a.Forget.Reopen(c.home(), c.Transaction)
 		return a.Backend.Repair(ctx, c.as(request.Decision), request, end)
 	})
+}
+
+// ReadReservation calls read with the record of c's branch, if that is a reservation. It may call it again after a failure.
+func (a *agentSDK) ReadReservation(ctx context.Context, c *Call, read func(*sql.Tx, json.RawMessage) error) error {
+	return a.Backend.ReadReservation(ctx, c.as(outcome.Status), read)
 }
 
 func (h *binding) serveRepair(ctx context.Context, w http.ResponseWriter, c *Call, r agentlink.Repairer[Call]) {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,6 +28,7 @@ type agentFinishCmd struct {
 
 	Operations string `type:"path" placeholder:"FILE" xor:"repair" help:"End a reservation with the confirm or cancel in this operations file, instead of the stored one."`
 	Discard    bool   `xor:"repair" help:"End a reservation without running any statements."`
+	Reason     string `placeholder:"TEXT" help:"Reason for --operations or --discard; stored in the audit trail."`
 }
 
 // Help is shown by --help.
@@ -145,6 +147,19 @@ func (c *agentFinishCmd) finish(ctx context.Context, std *streams, a *agent.Agen
 func (c *agentFinishCmd) repairs() bool { return c.Discard || c.Operations != "" }
 
 func (c *agentFinishCmd) repair(ctx context.Context, std *streams, a *agent.Agent, b participant.InDoubt, phase participant.Phase) error {
+	operations, err := a.Describe(ctx, b)
+	if err != nil {
+		return err
+	}
+	if err := a.AuditRepair(ctx, b, c.Discard, cmp.Or(c.Reason, "assent agent finish")); err != nil {
+		if !c.Force {
+			return &exitError{exitRefused, fmt.Errorf("cannot write to the audit trail: %w; use the role operate, or --force to do without", err)}
+		}
+		fmt.Fprintf(std.err, "warning: cannot write to the audit trail: %v\n", err)
+	}
+	for _, operation := range operations { // first, because the row may be deleted once it has ended
+		fmt.Fprintf(std.out, "operation of %s/%d: %s\n", b.Transaction, b.Branch, operation)
+	}
 	result, err := a.Repair(ctx, b, phase, c.Discard)
 	if err != nil {
 		return err

@@ -45,6 +45,7 @@ func (c *serveCmd) nodeConfig(hosts *server.Hosts, files *watchedFiles, registry
 		Cluster: cluster.Config{Replicas: c.Replicas, Files: files.loadErrors, Exposed: files.exposed},
 		Node: driver.Config{
 			Shard: c.shard(), DefaultMaxInFlight: c.MaxInFlight, DefaultPrepareTimeout: c.PrepareTimeout, DefaultFinishTimeout: c.FinishTimeout,
+			AllowSuspectedTypos: c.AllowSuspectedTypos,
 		},
 		Log: replog.Config{
 			ElectionTimeoutMs: int(c.ElectionTimeout.Milliseconds()), AppendStallMs: c.AppendStallMs(),

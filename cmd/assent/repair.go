@@ -30,7 +30,7 @@ correct the operations file of every instance of the agent. Then run the correct
   assent txn repair ID/1
   assent txn repair --service bank
 
-If no statement can end it, use assent txn discard.
+The operation's reserve must be unchanged. If no statement can end it, use assent txn discard.
 
 Exit codes: 0 the statements have run; 1 nothing was changed; 3 the attempt failed, and can be
 repeated; 4 the request was rejected.`
@@ -46,12 +46,19 @@ func (c *txnRepairCmd) Run(ctx context.Context, std *streams) error {
 	if c.Service == "" {
 		return repairReservation(ctx, std, &c.clientFlags, api, strings.Join(c.Branch, "/"), body)
 	}
-	stuck, err := stuckReservations(ctx, api, typed.Value(c.Service))
+	stuck, err := findBranches(ctx, api, typed.Value(c.Service), "in_doubt", isStuckReservation)
 	if err != nil {
 		return err
 	}
+	skipped, err := findBranches(ctx, api, typed.Value(c.Service), "hazard", maybeSettledReservation)
+	if err != nil {
+		return err
+	}
+	for _, name := range skipped { // its statements could repeat what an operator has applied
+		fmt.Fprintf(std.err, "%s: skipped, because it is settled. Discard it if its data is corrected by hand, or else repair it by name.\n", quoteIfNeeded(name))
+	}
 	if len(stuck) == 0 {
-		return &exitError{exitFailed, fmt.Errorf("no reservation is failing at %s; name a settled one as ID/BRANCH", quoteIfNeeded(c.Service))}
+		return &exitError{exitFailed, fmt.Errorf("no unsettled reservation is failing at %s", quoteIfNeeded(c.Service))}
 	}
 	var failures []error
 	for _, name := range stuck {
@@ -65,9 +72,9 @@ func (c *txnRepairCmd) Run(ctx context.Context, std *streams) error {
 	return nil
 }
 
-// stuckReservations returns ID/BRANCH for each reservation that a service fails to end.
-func stuckReservations(ctx context.Context, api *client, service string) (names []string, err error) {
-	query := url.Values{"service": {service}, "state": {"in_doubt"}}
+// findBranches returns ID/BRANCH for each matching branch that a service has in the transactions of a state.
+func findBranches(ctx context.Context, api *client, service, state string, matches func(*rest.Branch) bool) (names []string, err error) {
+	query := url.Values{"service": {service}, "state": {state}}
 	for {
 		response, err := api.do(ctx, http.MethodGet, "/v1/transactions?"+query.Encode(), nil)
 		if err != nil {
@@ -79,7 +86,7 @@ func stuckReservations(ctx context.Context, api *client, service string) (names 
 		}
 		for _, t := range page.Transactions {
 			for _, b := range t.Branches {
-				if b.Service == service && isStuckReservation(&b) {
+				if b.Service == service && matches(&b) {
 					names = append(names, t.ID+"/"+b.ID)
 				}
 			}
@@ -93,6 +100,10 @@ func stuckReservations(ctx context.Context, api *client, service string) (names 
 
 func isStuckReservation(b *rest.Branch) bool {
 	return (&wire.Branch{State: b.State, LastError: b.LastError}).StuckReservation()
+}
+
+func maybeSettledReservation(b *rest.Branch) bool {
+	return b.Action == "" && b.Settlement != nil && b.Resolution == ""
 }
 
 type txnDiscardCmd struct {

@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"io"
 	"net/http"
@@ -25,11 +26,13 @@ type repairSite struct {
 	db        *realDatabase
 	url, file string
 	log       *logBuffer
+	stopNode  func()
 }
 
 const (
-	workingConfirm = "operations:\n  add: {confirm: [{sql: UPDATE counter SET n = n + 1 WHERE id = 1, expect: {rows: 1}}]}\n"
-	brokenConfirm  = "operations:\n  add: {confirm: [{sql: UPDATE counter SET n = n + 1 WHERE id = 2, expect: {rows: 1}}]}\n" +
+	addHeader      = "operations:\n  add: {params: {n: {type: integer, default: 1}}, locks: [{key: counter, mode: commute}], "
+	workingConfirm = addHeader + "confirm: [{sql: UPDATE counter SET n = n + $1 WHERE id = 1, args: [n], expect: {rows: 1}}]}\n"
+	brokenConfirm  = addHeader + "confirm: [{sql: UPDATE counter SET n = n + $1 WHERE id = 2, args: [n], expect: {rows: 1}}]}\n" +
 		"  take: {reserve: [{sql: UPDATE counter SET n = n - 1}]}\n"
 )
 
@@ -45,7 +48,7 @@ func startRepairSite(t *testing.T) *repairSite {
 	}))
 	t.Cleanup(old.Close)
 	s.write(s.file, brokenConfirm)
-	s.background("serve", "--data", t.TempDir(), "--http", address, "--grpc", "", "--shards", "4")
+	s.serve(t.TempDir())
 	s.background("agent", "postgres", "--service", "bank", "--dsn", s.db.dsn, "--coordinator", s.url, "--operations", s.file)
 	s.await("bank has 1 operation that can lose data", "status")
 	s.run(exitOK, "old", fmt.Sprintf("service put old --prepare %[1]s/p --commit %[1]s/c --rollback %[1]s/r --status %[1]s/s", old.URL))
@@ -58,11 +61,17 @@ func (s *repairSite) write(path, text string) {
 	}
 }
 
-func (s *repairSite) background(args ...string) {
+func (s *repairSite) serve(data string) {
+	s.stopNode = s.background("serve", "--data", data, "--node", "n1", "--http", strings.TrimPrefix(s.url, "http://"), "--grpc", "", "--shards", "4")
+}
+
+func (s *repairSite) background(args ...string) (stop func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(s.t.Context()))
 	var running sync.WaitGroup
 	running.Go(func() { runWith(ctx, args, &streams{strings.NewReader(""), io.Discard, s.log}, databases) })
-	s.t.Cleanup(func() { cancel(); running.Wait() })
+	stop = func() { cancel(); running.Wait() }
+	s.t.Cleanup(stop)
+	return stop
 }
 
 func (s *repairSite) try(command string) (code int, output string) {
@@ -125,13 +134,16 @@ func TestOperatorEndsStuckReservations(t *testing.T) {
 	settled := s.stuck()
 	discard = s.run(exitOK, `txn discard .*`, "txn settle "+settled+" 1 rolled_back --force --reason r")
 	s.run(exitRefused, "discard the reservation instead", "txn repair "+settled+"/1")
+	s.run(exitFailed, settled+"/1: skipped", retryAll)
 	s.run(exitOK, "Now correct", discard)
 
 	corrected, direct := filepath.Join(t.TempDir(), "corrected.yaml"), s.stuck()
 	s.write(corrected, workingConfirm)
 	s.run(exitOK, "statements of the current file", "agent finish --commit "+direct+" --operations "+corrected)
 	s.run(exitFailed, "confirm came first", "agent finish --discard --commit "+direct+"/1")
-	s.run(exitOK, "Now correct", "agent finish --discard --commit "+s.stuck())
+	direct = s.stuck()
+	s.run(exitOK, `(?s)add \{"n":"?1"?\}.*Now correct`, "agent finish --discard --reason closed --commit "+direct)
+	s.run(exitOK, direct+".*to be discarded in its database.*closed", "audit")
 
 	retried := s.stuck()
 	s.write(s.file, workingConfirm)
@@ -141,4 +153,31 @@ func TestOperatorEndsStuckReservations(t *testing.T) {
 	if n, err := s.db.counter(); n != "2" {
 		t.Errorf("%s confirms have run, want 2: %v", n, err)
 	}
+}
+
+func TestOrphanOfALocalCommitIsNotRolledBack(t *testing.T) {
+	t.Parallel()
+	s := startRepairSite(t)
+	backup, data := filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "data")
+	s.run(exitOK, ".", "backup --out "+backup)
+	marked, unmarked := s.stuck(), s.stuck()
+	db, err := sql.Open("pgx", s.db.dsn)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	if _, err := db.ExecContext(t.Context(), `INSERT INTO assent_local.decision (txn, committed, scope) VALUES ($1, TRUE, 'earlier')`, marked); err != nil {
+		t.Fatal(err)
+	}
+	s.stopNode()
+	if code, _, errText := assent(t, "", "restore", "--from", backup, "--data", data, "--node", "n1"); code != exitOK {
+		t.Fatal(errText)
+	}
+	s.serve(data)
+	s.await("bank holds 2 prepared branches", "status")
+
+	s.run(exitOK, "is rolled back", "agent finish --rollback "+unmarked)
+	s.run(exitRefused, "its local transaction has committed", "agent finish --rollback "+marked)
+	s.run(exitOK, "Now correct", "agent finish --discard --commit "+marked)
+	s.run(exitOK, marked+".*to be discarded in its database", "audit")
 }

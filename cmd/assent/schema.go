@@ -25,17 +25,31 @@ their role may not, run these statements as an administrator, or add them to you
   assent schema postgres --role app | psql -v ON_ERROR_STOP=1 DATABASE
 
 The tables go into the first schema on the search path. Existing objects are kept.
-Without --role, the tables are left to the agent or SDK if another role may create tables.`
+Without --role, new tables are granted to the roles with CREATE on that schema, except PUBLIC.`
 }
 
-// createTablesIfSoleCreator leaves the tables to an application that can create them. They would otherwise belong to
-// the administrator, and without a grant the application could neither use nor replace them.
-const createTablesIfSoleCreator = `
-SELECT assent_v1.create_tables() WHERE NOT EXISTS (
-	SELECT FROM pg_roles r, pg_namespace n
-	WHERE r.rolcanlogin AND NOT pg_has_role(r.oid, current_user, 'USAGE')
-		AND n.nspname !~ '^pg_' AND has_schema_privilege(r.oid, n.oid, 'CREATE')
-);
+// createTablesForCreators creates the missing tables, and grants their use to the roles that could have created them.
+// Scripts for 0.5.0 expect the tables to exist. Those for 0.4.0 grant nothing, because the agent created its own.
+//
+// PUBLIC gets nothing: it has CREATE by default before PostgreSQL 15, and includes roles that should only read.
+// Existing tables are skipped, so that a second run does not undo a REVOKE.
+const createTablesForCreators = `
+DO $$
+DECLARE
+	missing text := (
+		SELECT string_agg(name, ', ')
+		FROM unnest(ARRAY['assent_outcome', 'assent_action', 'assent_watermark', 'assent_cluster']) name
+		WHERE to_regclass(name) IS NULL);
+	creators text := (
+		SELECT string_agg(DISTINCT a.grantee::regrole::text, ', ')
+		FROM pg_namespace n, aclexplode(coalesce(n.nspacl, acldefault('n', n.nspowner))) a
+		WHERE n.nspname = current_schema() AND a.privilege_type = 'CREATE' AND a.grantee <> 0);
+BEGIN
+	PERFORM assent_v1.create_tables();
+	IF missing IS NOT NULL AND creators IS NOT NULL THEN
+		EXECUTE format('GRANT SELECT, INSERT, UPDATE, DELETE ON %s TO %s', missing, creators);
+	END IF;
+END $$;
 `
 
 func (c *schemaPostgresCmd) Run(std *streams) error {
@@ -44,7 +58,7 @@ func (c *schemaPostgresCmd) Run(std *streams) error {
 	case len(c.Role) > 0:
 		script += "\nSELECT assent_v1.create_tables();\n\n" + localcommit.PostgreSQLSchema
 	case !c.NoTables:
-		script += createTablesIfSoleCreator
+		script += createTablesForCreators
 	}
 	for _, role := range c.Role {
 		script += "GRANT SELECT, INSERT, UPDATE, DELETE ON assent_outcome, assent_action, assent_watermark, assent_cluster, assent_local.decision TO " +

@@ -4,6 +4,7 @@ package main
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/assent-tx/assent/internal/localcommit"
@@ -30,10 +31,21 @@ func TestSchemaSufficesForRestrictedRole(t *testing.T) {
 		"the script names the role":           {withRole, withRole, "SET ROLE " + role, localcommit.PostgreSQLSchema, "DELETE FROM assent_local.decision"},
 		"the role may create tables":          {mayCreate, script(), script()},
 		"the administrator grants the tables": {script(), "GRANT ALL ON ALL TABLES IN SCHEMA public TO " + role},
+		"a grant names a table":               {mayCreate, script(), "GRANT ALL ON assent_outcome TO " + role},
+		"the role owns the schema":            {"ALTER SCHEMA public OWNER TO " + role, script()},
 		"the role may create tables later":    {script("--no-tables"), mayCreate},
 	} {
 		if err := server.SQL(t.Context(), "postgres", slices.Concat(reset, steps, use)...); err != nil {
 			t.Errorf("%s: %v", name, err)
+		}
+	}
+	for name, steps := range map[string][]string{
+		"only PUBLIC may create tables": {"GRANT CREATE ON SCHEMA public TO PUBLIC", script()},
+		"the grant was revoked":         {mayCreate, script(), "REVOKE ALL ON assent_action FROM " + role, script()},
+	} {
+		err := server.SQL(t.Context(), "postgres", slices.Concat(reset, steps, use)...)
+		if err == nil || !strings.Contains(err.Error(), "permission denied for table") {
+			t.Errorf("%s: got %v, want no access to the tables", name, err)
 		}
 	}
 }

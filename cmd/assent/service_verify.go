@@ -135,6 +135,9 @@ func lostCommitRow(w io.Writer, service string, t *rest.Transaction) {
 	case t.Hazard:
 		note = "also a hazard"
 	}
+	if strings.HasPrefix(t.State, "abort") {
+		note = "committed only here"
+	}
 	cell := func(items []string) string { return cmp.Or(strings.Join(items, " "), "-") }
 	row(w, t.ID, committed, cell(search.FormatLabels(t.Labels)), cell(keys), cell(others), note)
 }

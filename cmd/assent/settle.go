@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/assent-tx/assent/internal/server/rest"
+	"github.com/assent-tx/assent/internal/wire"
 )
 
 type txnSettleCmd struct {
@@ -105,6 +106,7 @@ func unacknowledgedText(out io.Writer, t *rest.Transaction) {
 			continue
 		}
 		fmt.Fprintf(out, "If it is permanently lost: assent txn settle %s %s OUTCOME --reason ... (see --help)\n", quoteIfNeeded(t.ID), quoteIfNeeded(b.ID))
+		fmt.Fprintln(out, wire.SettledReservationAdvice)
 	}
 }
 

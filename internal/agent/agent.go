@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/assent-tx/assent/internal/localcommit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -28,7 +29,8 @@ type Agent struct {
 	suspect   map[string]int  // orphan candidates, with the number of consecutive sweeps that have seen each
 	warned    map[string]bool // branches for which a warning has been logged
 
-	registered atomic.Bool // the coordinator has accepted a registration of this process
+	registered atomic.Bool   // the coordinator has accepted a registration of this process
+	announced  chan struct{} // receives a value after a registration
 }
 
 // Open opens the database. The coordinator will call it under baseURL. Open may be retried after an
@@ -49,12 +51,16 @@ func Open(ctx context.Context, s *Settings, baseURL string, registerer prometheu
 	registerer = prometheus.WrapRegistererWith(prometheus.Labels{"service": s.Service}, registerer)
 	a := &Agent{
 		settings: s, baseURL: baseURL, coord: coord, metrics: newMetrics(), log: log.With("service", s.Service),
-		suspect: map[string]int{}, warned: map[string]bool{},
+		suspect: map[string]int{}, warned: map[string]bool{}, announced: make(chan struct{}, 1),
 	}
 	a.registrar = participant.NewRegistrar(coord.nodes, s.Service, participant.RegistrarConfig{
 		Registration: a.registration,
 		OnRegistered: func() {
 			a.registered.Store(true)
+			select {
+			case a.announced <- struct{}{}:
+			default:
+			}
 			a.log.Info("registered", "coordinator", coord.nodes.String(), "at", baseURL)
 		},
 	})
@@ -110,10 +116,26 @@ func (a *Agent) Run(ctx context.Context) error {
 	var swept sync.WaitGroup
 	if a.db != nil {
 		swept.Go(func() { a.sweepForever(ctx) })
+		swept.Go(func() { a.requestComparison(ctx) })
 	}
 	defer swept.Wait()
 	defer cancel()
 	return a.registrar.Run(ctx)
+}
+
+// requestComparison has the coordinator verify a database that decides local commits, once the agent has registered.
+// The previous process may have used a copy, too briefly for the coordinator to notice.
+func (a *Agent) requestComparison(ctx context.Context) {
+	select {
+	case <-a.announced:
+	case <-ctx.Done():
+		return
+	}
+	for name := range a.registration().Actions {
+		if localcommit.IsCheck(name) {
+			a.requestSweep(ctx)
+		}
+	}
 }
 
 func (a *Agent) registration() participant.Registration {

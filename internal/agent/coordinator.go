@@ -39,9 +39,14 @@ func (c *coordinator) close() { c.nodes.Close() }
 // request sends a request and decodes a 200 response into answer. Any other status is returned as a
 // *discovery.RefusedError. The request goes only to a node of the transaction's cluster.
 func (c *coordinator) request(ctx context.Context, t transaction, method, path string, result any) error {
+	return c.send(ctx, t, method, path, nil, result)
+}
+
+// send is request with a JSON body.
+func (c *coordinator) send(ctx context.Context, t transaction, method, path string, body []byte, result any) error {
 	ctx, cancel := context.WithTimeout(ctx, coordinatorTimeout)
 	defer cancel()
-	resp, err := c.nodes.Do(ctx, &discovery.Request{Key: t.id, Cluster: t.cluster, Method: method, Path: path, MaxBytes: maxCoordinatorResponse})
+	resp, err := c.nodes.Do(ctx, &discovery.Request{Key: t.id, Cluster: t.cluster, Method: method, Path: path, Body: body, MaxBytes: maxCoordinatorResponse})
 	switch {
 	case err != nil:
 		return fmt.Errorf("query the coordinator: %w", err)

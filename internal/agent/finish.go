@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -61,6 +62,9 @@ func (a *Agent) Confirm(ctx context.Context, b participant.InDoubt, phase partic
 	var agrees bool
 	switch found.State {
 	case "expired":
+		if phase == participant.PhaseRollback && a.committedLocally(ctx, t) {
+			return fmt.Errorf("%w: the transaction has decided_by, and its local transaction has committed, so use --commit", ErrUnconfirmed)
+		}
 		agrees = true
 	case "committing", "committed":
 		agrees = phase == participant.PhaseCommit
@@ -71,6 +75,13 @@ func (a *Agent) Confirm(ctx context.Context, b participant.InDoubt, phase partic
 		return fmt.Errorf("%w: the transaction is %s", ErrUnconfirmed, found.State)
 	}
 	return nil
+}
+
+// committedLocally reports whether a database is known to have the mark of an expired transaction. The coordinator looks
+// for that when it is asked for the rollback, which changes nothing.
+func (a *Agent) committedLocally(ctx context.Context, t transaction) bool {
+	state, err := a.coord.abort(ctx, t)
+	return err == nil && state == "committed"
 }
 
 // Finish ends a prepared branch with PhaseCommit or PhaseRollback. It can be retried after a failure.
@@ -105,4 +116,23 @@ func (a *Agent) Repair(ctx context.Context, b participant.InDoubt, phase partici
 		return "", fmt.Errorf("%s of %s/%d: %w", phase, b.Transaction, b.Branch, err)
 	}
 	return result, nil
+}
+
+// Describe returns the name and the stored arguments of each operation of a reservation, or nothing for another branch.
+func (a *Agent) Describe(ctx context.Context, b participant.InDoubt) ([]string, error) {
+	repairer, ok := a.db.(agentlink.Repairer[participant.Call])
+	if !ok {
+		return nil, nil
+	}
+	return repairer.Describe(ctx, &participant.Call{Transaction: b.Transaction, Branch: b.Branch})
+}
+
+// AuditRepair records in the coordinator's audit trail that Repair is about to be called.
+func (a *Agent) AuditRepair(ctx context.Context, b participant.InDoubt, discard bool, reason string) error {
+	body, err := json.Marshal(map[string]any{"audit_only": true, "discard": discard, "reason": reason})
+	if err != nil {
+		return err
+	}
+	path := fmt.Sprintf("/v1/transactions/%s/branches/%d:repair", b.Transaction, b.Branch)
+	return a.coord.send(ctx, transaction{b.Cluster, b.Transaction}, http.MethodPost, path, body, &struct{}{})
 }

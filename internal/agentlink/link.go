@@ -41,6 +41,8 @@ type End = func(ctx context.Context, tx *sql.Tx, decision outcome.Kind, record j
 type Repairer[Call any] interface {
 	// Repair takes a status call, and returns one of the results of outcome.Repair once that is durable.
 	Repair(ctx context.Context, c *Call, request outcome.Repair) (string, error)
+	// Describe returns the name and the stored arguments of each operation of a reservation, or nothing for another branch.
+	Describe(ctx context.Context, c *Call) ([]string, error)
 }
 
 // Work is the work of a prepare. It returns the results.
@@ -56,6 +58,7 @@ type SDK[Call, Vote any] interface {
 	CanGroup(ctx context.Context, c *Call) bool
 	NewGroup() Group[Call, Vote]
 	Repair(ctx context.Context, c *Call, request outcome.Repair, end End) (string, error)
+	ReadReservation(ctx context.Context, c *Call, read func(tx *sql.Tx, record json.RawMessage) error) error
 
 	AllowOwnBranches(ctx context.Context) error
 	VoteOnOwnBranch(ctx context.Context, c *Call) (Vote, error)

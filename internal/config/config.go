@@ -63,6 +63,7 @@ type Serve struct {
 	NoConsole bool     `help:"Do not serve the web console at /console/."`
 
 	NoIdempotencyHeader bool `help:"Ignore the Idempotency-Key header of submissions. Keys in the body still apply."`
+	AllowSuspectedTypos bool `help:"Accept registrations with a lock that looks like two keys, or like a key and its mode."`
 
 	Peer            string        `group:"cluster" placeholder:"ADDR" help:"Address to listen on for the other nodes of the cluster; without it, the node runs standalone."`
 	Cluster         []string      `group:"cluster" placeholder:"NAME=HOST:PORT" help:"All nodes of a new cluster, including this one, by their --node and --peer; must be the same on every node. Only needed at the first start."`

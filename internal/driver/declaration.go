@@ -43,6 +43,10 @@ func (d *Driver) checkDeclarations(spec *wire.ServiceSpec) error {
 		}
 	}
 	declared := spec.Declarations()
+	if d.cfg.AllowSuspectedTypos {
+		_, err := declare.Compile(declared)
+		return err
+	}
 	err := declare.Check(declared)
 	// An instance must be able to renew what an earlier release accepted, or its prepared branches could not end.
 	if e := d.registry.Load().find(spec.Name); err != nil && e != nil {

@@ -80,6 +80,17 @@ func TestJoinedTemplateIsAcceptedOnlyIfStored(t *testing.T) {
 	}
 }
 
+func TestAllowingSuspectedTyposStillRejectsInvalidTemplates(t *testing.T) {
+	d := &Driver{cfg: Config{AllowSuspectedTypos: true}}
+	for key, want := range map[string]bool{"folder/{id}:shared": true, "folder/{id": false} {
+		share := wire.Declaration{Params: map[string]string{"id": "integer"}, Locks: []wire.DeclaredLock{{Key: key}}}
+		err := d.checkDeclarations(&wire.ServiceSpec{Name: "files", Operations: map[string]wire.Declaration{"share": share}})
+		if (err == nil) != want {
+			t.Errorf("%s: error = %v, want accepted = %t", key, err, want)
+		}
+	}
+}
+
 func registryOf(v *txn.Service) *registry {
 	reg := &registry{}
 	reg.byName.Set(v.Name, entryOf(v))

@@ -47,6 +47,9 @@ type Config struct {
 	IdleTimeout           time.Duration // how long the client of such a transaction may be silent
 	InboxLimit            int           // events queued per shard; senders block when it is reached
 
+	// AllowSuspectedTypos accepts the lock templates that only declare.Check rejects.
+	AllowSuspectedTypos bool
+
 	// LowSpace reports whether the log's disk is nearly full, in which case the shards that this node
 	// leads reject new transactions. It is polled once a second, and may take seconds while it reclaims
 	// space. If it is nil, space is never considered low.

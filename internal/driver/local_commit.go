@@ -1,6 +1,7 @@
 package driver
 
 import (
+	"context"
 	"slices"
 
 	"github.com/assent-tx/assent/internal/localcommit"
@@ -9,6 +10,7 @@ import (
 	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/internal/shard"
 	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/txnid"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -102,4 +104,21 @@ func readLocalCheck(done *shard.CallDone) {
 	default:
 		done.Reason = "the response is not that of an agent's check"
 	}
+}
+
+// orCommittedLocally replaces the rejection of an expired id if a database has that transaction's mark. After a restore,
+// that row is the only record of a decision that the backup lacks.
+func (d *Driver) orCommittedLocally(ctx context.Context, id txnid.ID, expired *reason.Error) *reason.Error {
+	if d.Shard(id.Shard(d.cfg.Shards)).Held {
+		return expired
+	}
+	var services []*txn.Service
+	for _, e := range d.registry.Load().byName.Scan {
+		services = append(services, e.service)
+	}
+	if name := d.verifier.FindMark(ctx, services, id); name != "" {
+		return reason.New(reason.AlreadyCommitted, "commit its remaining branches with: assent agent finish",
+			"transaction %s is committed in the database of service %q", id, name)
+	}
+	return expired
 }

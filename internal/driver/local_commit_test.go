@@ -131,3 +131,24 @@ func TestUnusableDecidedByIsRejectedBeforeAnythingBegins(t *testing.T) {
 		}
 	}
 }
+
+func TestAgentWithoutCheckRegistersBesidePendingLocalCommit(t *testing.T) {
+	s, _ := startWithServices(t)
+	s.registerDecider(t, "shop", shopIdentity, localcommit.Open)
+	id := s.wantMark(t, localOrder()).ID
+	server := httptest.NewServer(http.NotFoundHandler())
+	defer server.Close()
+	older := wire.ServiceSpec{
+		Name: "shop", Identity: shopIdentity, PrepareURL: server.URL + "/prepare", CommitURL: server.URL + "/commit", RollbackURL: server.URL + "/rollback",
+	}
+	if err := s.driver.CheckRegistration(t.Context(), s.driver.Lists, older); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.driver.PutService(t.Context(), older); err != nil {
+		t.Fatal(err)
+	}
+	s.registerDecider(t, "shop", shopIdentity, localcommit.Committed)
+	if got, err := s.driver.Commit(t.Context(), id, wire.WaitCompleted); err != nil || got.State != "committed" {
+		t.Errorf("with a current agent again: %+v, %v; want committed", got, err)
+	}
+}

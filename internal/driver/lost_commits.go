@@ -171,6 +171,9 @@ func (d *Driver) LostCommits(ctx context.Context, q wire.LostCommitsQuery) (wire
 		t, err := d.sweeping.Transaction(ctx, id.String())
 		if errors.Is(err, &reason.Error{Code: reason.IDExpired}) { // it has left the history
 			t = wire.Transaction{ID: id.String(), State: "committed"}
+			if stored.IsAborted(id) {
+				t.State = "aborted"
+			}
 		} else if err != nil {
 			return wire.LostCommits{}, err
 		}

@@ -17,6 +17,9 @@ import (
 // RepairReservation has an agent end a reservation with its current statements, or with none.
 // This node must lead the home shard.
 func (d *Driver) RepairReservation(ctx context.Context, q wire.Repair) (wire.Repaired, error) {
+	if q.AuditOnly {
+		return wire.Repaired{Transaction: wire.Transaction{ID: q.ID}, Result: wire.RepairUnknown}, d.auditDirectRepair(ctx, q)
+	}
 	t, err := d.Transaction(ctx, q.ID)
 	if err != nil {
 		return wire.Repaired{}, err
@@ -25,12 +28,8 @@ func (d *Driver) RepairReservation(ctx context.Context, q wire.Repair) (wire.Rep
 	if err != nil {
 		return wire.Repaired{}, err
 	}
-	request := "to be retried with the current file"
-	if q.Discard {
-		request = "to be discarded"
-	}
 	subject := fmt.Sprintf("reservation of branch %d at %s", call.Branch, call.Service)
-	if err := d.auditRepair(ctx, call.Txn, subject+" "+request, q.Reason); err != nil {
+	if err := d.auditRepair(ctx, call.Txn, subject+" "+repairRequest(q), q.Reason); err != nil {
 		return wire.Repaired{}, err
 	}
 	var repaired wire.Repaired
@@ -49,6 +48,22 @@ func (d *Driver) RepairReservation(ctx context.Context, q wire.Repair) (wire.Rep
 		d.sweeping.soon(call.Service)             // it may have been an orphan
 	}
 	return repaired, nil
+}
+
+func repairRequest(q wire.Repair) string {
+	if q.Discard {
+		return "to be discarded"
+	}
+	return "to be retried with the current file"
+}
+
+// auditDirectRepair does not look the transaction up, because that of an orphan may be unknown.
+func (d *Driver) auditDirectRepair(ctx context.Context, q wire.Repair) error {
+	id, err := parseID(q.ID)
+	if err != nil {
+		return err
+	}
+	return d.auditRepair(ctx, id, fmt.Sprintf("reservation of branch %s %s in its database", q.Branch, repairRequest(q)), q.Reason)
 }
 
 func (d *Driver) repairCall(ctx context.Context, t *wire.Transaction, q wire.Repair) (*rm.Call, error) {

@@ -28,6 +28,7 @@ func (d *Driver) CheckRegistration(ctx context.Context, l Lists, spec wire.Servi
 	c := instanceChange{
 		before: old.Offered(), after: old.OfferedWith(put),
 		subject: "the registration omits", hint: "keep it until the transaction's branch has ended, or settle that branch",
+		mayDropLocalCheck: true,
 	}
 	return c.check(ctx, l)
 }
@@ -79,6 +80,10 @@ func (d *Driver) latestService(ctx context.Context, l Lists, name string) (*txn.
 type instanceChange struct {
 	before, after *txn.Service
 	subject, hint string // for the error
+
+	// An older agent cannot offer the check of decided_by, and rejecting it would stop its whole service. It does not
+	// touch the marks, so their transactions just stay undecided.
+	mayDropLocalCheck bool
 }
 
 func (c *instanceChange) check(ctx context.Context, l Lists) error {
@@ -110,6 +115,9 @@ func (c *instanceChange) strands(t *wire.Transaction) error {
 	for i := range t.Branches {
 		b := &t.Branches[i]
 		if b.Service != c.before.Name || t.Terminal() && slices.Contains(over, b.State) {
+			continue
+		}
+		if c.mayDropLocalCheck && b == t.LocalCheck() {
 			continue
 		}
 		if what := c.drops(b.Action, b.When == "before_commit"); what != "" {

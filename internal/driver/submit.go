@@ -436,6 +436,9 @@ func (d *Driver) Rollback(ctx context.Context, id string) (wire.Transaction, err
 	token := shard.Token(d.tokens.Add(1))
 	rep := d.home(tid).do(ctx, token, &shard.Rollback{Token: token, ID: tid}, &shard.Cancel{ID: tid})
 	t, refused := d.orArchived(ctx, tid, withData(rep.View, false), rep.Err, archivedRollback)
+	if refused != nil && refused.Code == reason.IDExpired {
+		refused = d.orCommittedLocally(ctx, tid, refused)
+	}
 	return t, asError(refused)
 }
 

@@ -37,6 +37,9 @@ func (s *Snapshot) checksFailing() (all []Finding) {
 				f.describeLocalCommits(t, h.FailingChecks)
 			}
 		}
+		if lacksLocalCheck(v, s.checks[name]) {
+			f.requireCurrentAgent()
+		}
 		all = append(all, f)
 	}
 	return all

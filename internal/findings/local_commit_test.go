@@ -12,10 +12,11 @@ import (
 func TestPendingLocalCommitBecomesAFindingWithItsRemedy(t *testing.T) {
 	for lastError, remedy := range map[string]string{wire.LocalStillOpen: "end its session", "status 500": "settle t 2 OUTCOME --force"} {
 		pending := wire.Transaction{ID: "t", State: "preparing", AwaitsLocalCommit: true, Branches: []wire.Branch{
-			{ID: "1", Service: "bank"}, {ID: "2", Service: "shop", When: "check", LastError: lastError},
+			{ID: "1", Service: "bank"}, {ID: "2", Service: "shop", Action: "check", When: "check", LastError: lastError},
 		}}
 		s := Snapshot{At: time.Now(), Services: make([]wire.Service, 1)}
 		s.Services[0].Name, s.Services[0].Health = "shop", wire.ServiceHealth{FailingChecks: 1, ChecksFailingSince: s.At}
+		s.Services[0].Actions = []wire.Action{{Name: "check"}}
 		s.checks = map[string]wire.TransactionPage{"shop": {Transactions: []wire.Transaction{pending}}}
 		if early := s.checksFailing(); len(early) > 0 {
 			t.Errorf("%s: reported at once: %+v", lastError, early)
@@ -40,6 +41,21 @@ func TestForgottenLocalCommitIsNotToBeUndone(t *testing.T) {
 	for _, f := range all {
 		if len(f.Ways) != 1 || f.Ways[0].Advice != wire.LocalForgottenAdvice {
 			t.Errorf("%s: remedies = %+v", f.Subject, f.Ways)
+		}
+	}
+}
+
+func TestServiceWithoutItsCheckNeedsACurrentAgent(t *testing.T) {
+	pending := wire.Transaction{ID: "t", State: "preparing", AwaitsLocalCommit: true, Branches: []wire.Branch{
+		{ID: "1", Service: "shop", Action: "check", When: "check", LastError: "no such action"},
+	}}
+	for _, failures := range []int{0, minFailures} { // other calls may succeed
+		s := Snapshot{At: time.Now(), Services: make([]wire.Service, 1)}
+		s.Services[0].Name, s.Services[0].Health = "shop", wire.ServiceHealth{FailingChecks: 1, Failures: failures}
+		s.checks = map[string]wire.TransactionPage{"shop": {Transactions: []wire.Transaction{pending}}}
+		all := append(s.checksFailing(), s.serviceFindings(&waits{})...)
+		if len(all) != 1 || !strings.Contains(all[0].Ways[0].Advice, "current agent") {
+			t.Errorf("after %d failures: findings = %+v", failures, all)
 		}
 	}
 }

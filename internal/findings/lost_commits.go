@@ -30,11 +30,11 @@ func (s *Snapshot) databaseProblems() (all []Finding) {
 }
 
 func commitsLost(p *wire.DatabaseProblem) Finding {
-	lost := count(p.Lost, "commit")
+	lost := count(p.Lost-p.Aborted, "commit")
 	if p.Partial {
 		lost = "at least " + lost
 	}
-	return Finding{
+	f := Finding{
 		Kind: CommitsLost, Severity: Critical, Subject: p.Service, Since: p.LostSince,
 		Cause:       "The database of " + p.Service + " has lost " + lost,
 		Affected:    []Affected{{Text: "These transactions have committed, but their work at " + p.Service + " is missing."}},
@@ -51,6 +51,26 @@ func commitsLost(p *wire.DatabaseProblem) Finding {
 			},
 		},
 	}
+	if p.Aborted > 0 {
+		f.addWrongAborts(p)
+	}
+	return f
+}
+
+// addWrongAborts adapts commitsLost. Both kinds are one finding, because one request resolves them.
+func (f *Finding) addWrongAborts(p *wire.DatabaseProblem) {
+	aborted := count(p.Aborted, "transaction") + " aborted despite a local commit"
+	if p.Aborted == p.Lost {
+		f.Cause = aborted + " at " + p.Service
+		f.Affected, f.Ways = nil, f.Ways[1:]
+	} else {
+		f.Cause += ", and " + aborted
+	}
+	f.Affected = append(f.Affected, Affected{Text: "The aborted transactions have their rows at " + p.Service + ", but their work at the other services is missing."})
+	f.Ways = slices.Insert(f.Ways, 0, Way{
+		Case: "An agent has used a copy of the database", Command: "assent service verify " + p.Service,
+		Advice: `List the transactions. For each that is "committed only here", repeat its work at the other services, or reverse it at this one.`,
+	})
 }
 
 func serviceSplit(p *wire.DatabaseProblem) Finding {

@@ -26,16 +26,24 @@ func findStuckReservation(ctx context.Context, from Source, service string) stri
 // reservationRemedies replace the advice to settle, after which the reservation's statements would still run.
 func reservationRemedies(service, branch string) []Way {
 	return []Way{
-		wakeRemedy(service, "The data or the schema is wrong", "Correct it so that the reservation's statements succeed. Do not apply their effect by hand."),
+		wakeRemedy(service, "The data or the schema is wrong", "Correct it, or end the session that locks the rows. Do not apply their effect by hand."),
 		{
 			Case: "A confirm or cancel is wrong", Advice: "Correct the agent's operations file, then retry the failing reservations with it. " +
-				"The new statements must fit the reserve that has already run.",
+				"Leave the operation's reserve as it is.",
 			Command: "assent txn repair --service " + service, Action: Repair, Target: branch,
 		},
 		{
 			Case: "It will never succeed", Advice: "Discard the reservation. Correct its data by hand only if the response says so.",
 			Command: "assent txn discard " + branch + " --reason TEXT", Action: Repair, Target: branch,
 		},
+	}
+}
+
+func settledReservationRemedies(service string) []Way {
+	return []Way{
+		{Case: "It was settled", Advice: "Its confirm or cancel can still run. Find its branch.", Command: "assent txn list --state hazard --service " + service},
+		{Case: "Its statements should run", Advice: "Correct the agent's operations file, then retry.", Command: "assent txn repair ID/BRANCH"},
+		{Case: "You correct its data by hand", Advice: "Discard it first.", Command: "assent txn discard ID/BRANCH --reason TEXT"},
 	}
 }
 

@@ -162,6 +162,14 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 			f.Ways[0] = wakeRemedy(name, "Its certificate is not accepted", "Renew it, or add its CA to --participant-ca."+then)
 		}
 	}
+	if lacksLocalCheck(v, checks) {
+		f.requireCurrentAgent()
+	}
+	if h.InDoubt == 0 && wire.IsReservationFailure(h.LastError) { // only a settled or orphaned one is still called
+		f.Severity, f.Cause = Warning, name+" has failed to end a reservation that no transaction waits for"
+		f.Ways = settledReservationRemedies(name)
+		return f
+	}
 	moved := Way{Case: "It has moved", Advice: "Update its address.", Action: ChangeAddress, Target: name}
 	if len(f.Affected) == 0 && v.OpenTransactions == 0 { // nothing calls the service, so it may have recovered long ago
 		f.Severity, f.Cause = Notice, "The last calls to "+name+" failed"
@@ -189,7 +197,7 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 		f.Ways = append(f.Ways, Way{Case: "Undecided transactions cannot wait", Advice: "Roll them back.", Command: "assent txn rollback ID"})
 	}
 	if h.InDoubt+h.Outbox > 0 || slices.ContainsFunc(preparing.Transactions, awaitsOnePhase) {
-		f.Ways = append(f.Ways, settleRemedy(name, "It is permanently gone", "Settle its unfinished branches manually. This releases their locks."))
+		f.Ways = append(f.Ways, settleRemedy(name, "It is permanently gone", "Settle its unfinished branches manually. This releases their locks. "+wire.SettledReservationAdvice))
 	}
 	return f
 }

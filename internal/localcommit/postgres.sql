@@ -19,6 +19,10 @@ BEGIN
 	);
 
 	CREATE OR REPLACE FUNCTION assent_local.mark(id uuid, wanted_identity text, row_scope text) RETURNS text LANGUAGE plpgsql AS $$
+	DECLARE
+		-- The key of the service's first watermark for actions, as in participant/internal/backend/scope.go.
+		first_scope bigint := ((('x' || left(row_scope, 10))::bit(40)::bigint | 1) << 20) | (1 << 19);
+		shard_bits  bigint := ('x' || substr(id::text, 16, 3))::bit(12)::bigint;
 	BEGIN
 		IF to_regclass('assent_watermark') IS NULL THEN
 			RAISE 'the mark cannot identify the database: assent_watermark is not on the search path' USING ERRCODE = 'AS010',
@@ -37,6 +41,12 @@ BEGIN
 		IF NOT FOUND THEN
 			RAISE 'the mark is too late, or has already run' USING ERRCODE = 'AS012',
 				HINT = 'Roll back, and request the commit to learn the outcome.';
+		END IF;
+		-- The row of an earlier run may be deleted. The agent raises the watermark first, so this must follow the insert.
+		IF EXISTS (SELECT FROM assent_watermark
+			WHERE shards > 0 AND shard = first_scope + shard_bits % nullif(shards, 0) AND id::text COLLATE "C" < forgotten) THEN
+			RAISE 'the mark belongs to a transaction that has ended' USING ERRCODE = 'AS012',
+				HINT = 'Submit again, and never store a mark.';
 		END IF;
 		-- Otherwise the check could see a commit that a crash then loses. The check itself waits for the standbys.
 		IF current_setting('synchronous_commit') = 'off' THEN

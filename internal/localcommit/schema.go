@@ -19,27 +19,47 @@ const MySQLTable = `CREATE TABLE IF NOT EXISTS assent_v1_decision (
 ) ENGINE = InnoDB`
 
 // MySQLProcedure creates the mark's procedure. It rolls back when it fails, because these servers would otherwise
-// let the application commit without its mark. In autocommit mode a savepoint ends with its statement, so its release
-// fails with error 1305.
+// let the application commit without its mark.
+//
+// After a deadlock, InnoDB rolls the transaction back and lets the session continue. The mark must then fail, so it
+// releases a savepoint, which gives error 1305 unless the transaction that set it is still open:
+//
+//   - With autocommit on, the session is left outside a transaction, so the mark can set that savepoint itself.
+//   - With autocommit off, the session is in a new transaction, so the client must set it before its first write.
+//
+// An ordinary account cannot find out whether its transaction has written. For the watermark, see postgres.sql.
+// Only SELECT INTO reads it without a lock at repeatable read.
 const MySQLProcedure = `CREATE PROCEDURE IF NOT EXISTS assent_v1_mark(id VARBINARY(36), wanted_identity VARBINARY(64), row_scope VARBINARY(64))
 SQL SECURITY INVOKER
 BEGIN
-	DECLARE stored_identity VARBINARY(512);
+	DECLARE stored_identity, forgotten_below VARBINARY(512);
+	DECLARE first_scope BIGINT DEFAULT (CAST(CONV(LEFT(row_scope, 10), 16, 10) AS SIGNED) | 1) << 20 | 1 << 19;
+	DECLARE shard_bits BIGINT DEFAULT CONV(SUBSTRING(id, 16, 3), 16, 10);
 	DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN
 		ROLLBACK;
 		RESIGNAL;
 	END;
 	BEGIN
 		DECLARE EXIT HANDLER FOR 1305
-			SIGNAL SQLSTATE 'AS011' SET MESSAGE_TEXT = 'the mark is outside a transaction: run it after your writes, on their connection, before COMMIT';
+			IF @@autocommit THEN
+				SIGNAL SQLSTATE 'AS011' SET MESSAGE_TEXT = 'the mark is outside a transaction: none was begun on this connection, or it ended early, as after a deadlock';
+			ELSE
+				SIGNAL SQLSTATE 'AS011' SET MESSAGE_TEXT = 'the transaction ended early, as after a deadlock, or did not run SAVEPOINT assent_begun before its first write';
+			END IF;
 		DECLARE EXIT HANDLER FOR 1062
 			SIGNAL SQLSTATE 'AS012' SET MESSAGE_TEXT = 'the mark is too late, or has already run: request the commit to learn the outcome';
 		SELECT MAX(forgotten) INTO stored_identity FROM assent_watermark WHERE shards = -3 AND shard = 0;
 		IF NOT (stored_identity <=> wanted_identity) THEN
 			SIGNAL SQLSTATE 'AS010' SET MESSAGE_TEXT = 'the mark is for another database: set decided_by to the service of this database''s agent';
 		END IF;
-		SAVEPOINT assent_v1_mark;
-		RELEASE SAVEPOINT assent_v1_mark;
+		IF @@autocommit THEN
+			SAVEPOINT assent_begun;
+		END IF;
+		RELEASE SAVEPOINT assent_begun;
 		INSERT INTO assent_v1_decision (txn, committed, scope) VALUES (id, TRUE, row_scope);
+		SELECT MAX(forgotten) INTO forgotten_below FROM assent_watermark WHERE shards > 0 AND shard = first_scope + shard_bits % NULLIF(shards, 0);
+		IF id < forgotten_below THEN
+			SIGNAL SQLSTATE 'AS012' SET MESSAGE_TEXT = 'the mark belongs to a transaction that has ended: submit again, and never store a mark';
+		END IF;
 	END;
 END`

@@ -1,6 +1,11 @@
 package node
 
-import "testing"
+import (
+	"log/slog"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/server"
+)
 
 // At any common file limit, every component gets a budget, and the total stays within the
 // limit.
@@ -12,6 +17,15 @@ func TestFileBudgetFitsLimit(t *testing.T) {
 			if sum := ownFiles + f.tables + f.history + f.peers + f.clients + calls; sum > limit+minClients || f.clients < minClients || f.tables < minTables || standalone != (f.peers == 0) {
 				t.Errorf("%d files: %+v, %d in all", limit, f, sum)
 			}
+		}
+	}
+}
+
+func TestFileLimitBoundsClientConnections(t *testing.T) {
+	for standalone, want := range map[bool]int{true: 2692, false: 1668} {
+		f := budgetFiles(4096, standalone)
+		if got := f.limited(server.Limits{}, slog.New(slog.DiscardHandler)).MaxConnections; got != want {
+			t.Errorf("standalone %t: %d connections, want %d", standalone, got, want)
 		}
 	}
 }

@@ -10,11 +10,11 @@ import (
 )
 
 func repairBody(m *assentv1.RepairReservationRequest) (*rest.RepairBody, error) {
-	return &rest.RepairBody{Discard: m.GetDiscard(), Reason: m.GetReason()}, nil
+	return &rest.RepairBody{Discard: m.GetDiscard(), Reason: m.GetReason(), AuditOnly: m.GetAuditOnly()}, nil
 }
 
 func (s *Server) repairReservation(ctx context.Context, p params, b *rest.RepairBody) (wire.Repaired, error) {
-	q := wire.Repair{ID: p.id, Branch: p.branch, Discard: b.Discard, Reason: b.Reason}
+	q := wire.Repair{ID: p.id, Branch: p.branch, Discard: b.Discard, Reason: b.Reason, AuditOnly: b.AuditOnly}
 	if err := s.limits.checkRepair(q); err != nil {
 		return wire.Repaired{}, err
 	}

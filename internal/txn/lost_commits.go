@@ -35,6 +35,8 @@ type Verification struct {
 	// Unguarded means that a server which lacks one of Lost may have raised its watermark above it. Until then, a
 	// watermark above a listed commit proves that its server has that commit.
 	Unguarded bool
+	// Aborted has those of Lost that the other services lack instead: they aborted despite their local commit here.
+	Aborted []txnid.ID
 
 	// An operator has resolved these, and the ids up to ResolvedThrough. They are not reported again.
 	Resolved        []txnid.ID
@@ -58,6 +60,9 @@ func unionOfIDs(a, b []txnid.ID) []txnid.ID {
 // IsLost reports whether a commit is listed.
 func (v *Verification) IsLost(id txnid.ID) bool { return hasID(v.Lost, id) }
 
+// IsAborted reports whether a commit is listed in Aborted.
+func (v *Verification) IsAborted(id txnid.ID) bool { return hasID(v.Aborted, id) }
+
 // IsResolved reports whether an operator has already dealt with a commit.
 func (v *Verification) IsResolved(id txnid.ID) bool {
 	return !v.ResolvedThrough.Less(id) || hasID(v.Resolved, id)
@@ -71,20 +76,28 @@ type Compared struct {
 	Lost        []txnid.ID
 	Found       []txnid.ID // listed as lost, but present after all
 	Unguarded   bool       // the server may raise its watermark even under NoRun
+	Aborted     bool       // Lost also belongs in Verification.Aborted
 }
 
 // AppendCompared appends a COMPARED command.
 func AppendCompared(dst []byte, c *Compared) []byte {
+	start := len(dst)
 	dst = uv(str(append(dst, byte(kindCompared)), c.Service), c.Generation)
 	dst = flag(str(str(dst, c.Run), truncate(c.Caveat)), c.Unguarded)
-	return appendIDs(appendIDs(dst, c.Lost), c.Found)
+	dst = appendIDs(appendIDs(dst, c.Lost), c.Found)
+	if c.Aborted {
+		dst = appendTail(dst, start, tail{{tagComparedAborted, flag(nil, true)}})
+	}
+	return dst
 }
 
 func (r *reader) compared() *Compared {
-	return &Compared{
+	c := &Compared{
 		Service: r.string(), Generation: r.uint(), Run: r.string(), Caveat: r.string(), Unguarded: r.bool(),
 		Lost: r.lostIDs(), Found: r.lostIDs(),
 	}
+	r.field(tagComparedAborted, func() { c.Aborted = r.bool() })
+	return c
 }
 
 func (s *State) applyCompared(c *Compared) {
@@ -106,6 +119,10 @@ func (s *State) applyCompared(c *Compared) {
 			v.More = true
 		}
 	}
+	if c.Aborted {
+		v.Aborted = unionOfIDs(v.Aborted, c.Lost)
+	}
+	v.Aborted = slices.DeleteFunc(slices.Clone(v.Aborted), func(id txnid.ID) bool { return !v.IsLost(id) })
 	v.SinceMs = cmp.Or(v.SinceMs, s.NowMs())
 	if len(v.Lost) == 0 {
 		v.Lost = nil
@@ -180,12 +197,14 @@ func (r *reader) lostIDs() (ids []txnid.ID) {
 func appendVerification(dst []byte, v *Verification) []byte {
 	dst = appendIDs(str(dst, v.Run), v.Lost)
 	dst = flag(str(uv(flag(dst, v.More), v.SinceMs), v.Caveat), v.Unguarded)
+	dst = appendIDs(dst, v.Aborted)
 	return append(appendIDs(dst, v.Resolved), v.ResolvedThrough[:]...)
 }
 
 func (r *reader) serviceWithVerification() *Service {
 	service := r.serviceWithBroker()
 	v := Verification{Run: r.string(), Lost: r.lostIDs(), More: r.bool(), SinceMs: r.uint(), Caveat: r.string(), Unguarded: r.bool()}
+	v.Aborted = r.lostIDs()
 	v.Resolved = r.lostIDs()
 	copy(v.ResolvedThrough[:], r.take(len(v.ResolvedThrough)))
 	service.Verification = v

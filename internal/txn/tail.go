@@ -26,6 +26,7 @@ type tag uint64
 const (
 	tagForgetSagas tag = iota + 1
 	tagBeginLocal
+	tagComparedAborted
 )
 
 // tags has the record that each field belongs to, as in kindNames, and the level that it requires. Wrappers such
@@ -34,8 +35,9 @@ var tags = map[tag]struct {
 	record string
 	level  uint32
 }{
-	tagForgetSagas: {"FORGET", LevelTags},
-	tagBeginLocal:  {"BEGIN", LevelLocalCommit},
+	tagForgetSagas:     {"FORGET", LevelTags},
+	tagBeginLocal:      {"BEGIN", LevelLocalCommit},
+	tagComparedAborted: {"COMPARED", LevelLocalCommit},
 }
 
 type field struct {

@@ -29,9 +29,7 @@ type comparison struct {
 
 	compared, prepared int
 	lost, found        []txnid.ID // the changes to the service's list
-
-	wrongAborts      int // refused local commits that have a record
-	firstWrongAborts []string
+	aborted            []txnid.ID // further additions: refused local commits that have a record
 
 	deletableBefore time.Time // the service may have deleted earlier records without saying so
 	historySince    time.Time // earlier transactions were needed, but have left the history
@@ -70,6 +68,7 @@ func (c *comparison) reviewListed() {
 	stored := &c.service.Verification
 	for _, id := range stored.Lost {
 		switch {
+		case stored.IsAborted(id): // no server can have the rest of it
 		case !isBelow(id, c.server.Watermarks):
 		case c.guarded && !stored.Unguarded:
 			c.found = append(c.found, id)
@@ -89,6 +88,8 @@ func isBelow(id txnid.ID, watermarks []evidence.Watermark) bool {
 func (c *comparison) trimLost() {
 	slices.SortFunc(c.lost, txn.CompareIDs)
 	c.lost = c.lost[:min(len(c.lost), txn.MaxLost+1)]
+	slices.SortFunc(c.aborted, txn.CompareIDs)
+	c.aborted = c.aborted[:min(len(c.aborted), txn.MaxLost+1)]
 }
 
 func (c *comparison) compareShard(ctx context.Context, shard uint32) error {
@@ -271,13 +272,12 @@ func (c *comparison) judge(b commit) {
 
 // judgeRefusal notes a local commit that its check has missed, because that ran in a copy of the database.
 func (c *comparison) judgeRefusal(b commit) {
-	const maxNamed = 100
-	if b.outcome != rm.OutcomeCommitted {
-		return
+	stored := &c.service.Verification
+	if b.outcome == rm.OutcomeCommitted && !stored.IsLost(b.id) && !stored.IsResolved(b.id) {
+		c.aborted = append(c.aborted, b.id)
 	}
-	c.wrongAborts++
-	if c.wrongAborts <= maxNamed {
-		c.firstWrongAborts = append(c.firstWrongAborts, b.id.String())
+	if len(c.aborted) > 2*txn.MaxLost {
+		c.trimLost()
 	}
 }
 

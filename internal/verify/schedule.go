@@ -36,6 +36,7 @@ type Verifier struct {
 	coordinator Coordinator
 	log         *slog.Logger
 	comparing   chan struct{} // a semaphore
+	lookingUp   chan struct{} // likewise
 
 	mu       sync.Mutex
 	services map[uint64]*entry // by generation, which is unique among all services
@@ -57,7 +58,10 @@ type entry struct {
 
 // New returns a Verifier. It does nothing until Run is called.
 func New(c Coordinator, log *slog.Logger) *Verifier {
-	return &Verifier{coordinator: c, log: log, comparing: make(chan struct{}, maxComparing), services: map[uint64]*entry{}}
+	return &Verifier{
+		coordinator: c, log: log, services: map[uint64]*entry{},
+		comparing: make(chan struct{}, maxComparing), lookingUp: make(chan struct{}, maxMarkLookups),
+	}
 }
 
 // Run checks services until stop is closed, and returns when no check is running.
@@ -219,7 +223,7 @@ func (v *Verifier) Report() (problems []wire.DatabaseProblem, failures []wire.Sw
 	defer v.mu.Unlock()
 	for _, service := range v.coordinator.Services() {
 		stored, e := &service.Verification, v.services[service.Generation]
-		p := wire.DatabaseProblem{Service: service.Name, Lost: len(stored.Lost)}
+		p := wire.DatabaseProblem{Service: service.Name, Lost: len(stored.Lost), Aborted: len(stored.Aborted)}
 		if p.Lost > 0 {
 			p.LostSince, p.Partial = unixMs(stored.SinceMs), stored.More || stored.Caveat != ""
 		}

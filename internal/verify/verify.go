@@ -8,7 +8,7 @@
 //
 // Calls carry that name, so the evidence is safe even before the coordinator has noticed the change.
 //
-// verify.go checks one service, compare.go compares its commits, and schedule.go decides when.
+// verify.go checks one service, compare.go compares its commits, and schedule.go decides when. mark.go looks for one local commit.
 package verify
 
 import (
@@ -129,11 +129,9 @@ func (v *Verifier) check(ctx context.Context, service *txn.Service, p *progress,
 		const format = "%d of the listed commits are too old to compare again. If you have switched servers since, check their data."
 		p.comparison.Unverified = append(p.comparison.Unverified, fmt.Sprintf(format, c.unchecked))
 	}
-	if c.wrongAborts > 0 {
-		const format = "Some transactions have committed here, but aborted at their other services. Repeat or reverse their work. %d in all: %s"
-		p.comparison.Unverified = append(p.comparison.Unverified, fmt.Sprintf(format, c.wrongAborts, strings.Join(c.firstWrongAborts, " ")))
+	if len(c.aborted) > 0 {
 		v.log.Error("transactions with decided_by have aborted although their local transactions committed: an agent may have used a copy of the database",
-			"service", service.Name, "transactions", c.wrongAborts, "first", c.firstWrongAborts)
+			"service", service.Name, "transactions", len(c.aborted))
 	}
 	if len(c.lost) > 0 {
 		v.log.Error("a service's database has lost commits: see assent service verify", "service", service.Name, "commits", len(c.lost))
@@ -149,7 +147,7 @@ func (v *Verifier) check(ctx context.Context, service *txn.Service, p *progress,
 
 // holdsWatermark reports whether the list of lost commits still depends on the database's old watermark.
 func holdsWatermark(v *txn.Verification) bool {
-	recoverable := len(v.Lost) > 0 && !v.Unguarded && time.Since(unixMs(v.SinceMs)) < recoveryTime
+	recoverable := len(v.Lost) > len(v.Aborted) && !v.Unguarded && time.Since(unixMs(v.SinceMs)) < recoveryTime
 	return recoverable || v.More
 }
 
@@ -236,6 +234,9 @@ func (v *Verifier) record(ctx context.Context, c *comparison, run string) error 
 	}
 	for ids := range slices.Chunk(c.lost, idsPerRecord) {
 		parts = append(parts, txn.Compared{Lost: ids, Caveat: caveat, Unguarded: !c.guarded})
+	}
+	for ids := range slices.Chunk(c.aborted, idsPerRecord) {
+		parts = append(parts, txn.Compared{Lost: ids, Caveat: caveat, Aborted: true})
 	}
 	for _, part := range parts {
 		part.Service, part.Generation = c.service.Name, c.service.Generation

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/evidence"
+	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/rm"
 	"github.com/assent-tx/assent/internal/txn"
 	"github.com/assent-tx/assent/internal/wire"
@@ -296,5 +297,35 @@ func TestOlderInstanceMakesTheComparisonPartial(t *testing.T) {
 		if c := w.verify(); len(c.Unverified) != 1 || !strings.Contains(c.Unverified[0], "older version") {
 			w.t.Errorf("comparison = %+v", c)
 		}
+	})
+}
+
+func TestAbortDespiteALocalCommitIsListedUntilItIsResolved(t *testing.T) {
+	inWorld(t, func(w *world, db *database) {
+		refuse := func() string {
+			added := w.add()
+			added.State, added.Abort = "aborted", &wire.Abort{Reason: reason.CheckRefused}
+			added.Branches = []wire.Branch{{Service: "db", When: "check"}}
+			return added.ID
+		}
+		refuse()
+		wrong := refuse()
+		db.rows[wrong] = rm.OutcomeCommitted
+		db.run = "b"
+		w.pass(time.Minute)
+		backup := db.copy("d")
+		w.forget(db)
+		w.restart()
+		db.run = "c"
+		w.pass(time.Minute)
+		w.expect("c", wrong)
+		if problems, _ := w.report(); len(problems) != 1 || problems[0].Aborted != 1 {
+			w.t.Errorf("problems = %+v", problems)
+		}
+
+		w.apply(txn.AppendResolveLost(nil, "db", 1))
+		w.use(backup, nil)
+		w.pass(time.Minute)
+		w.expect("d")
 	})
 }

@@ -39,6 +39,7 @@ type LostCommitsResolution struct {
 type DatabaseProblem struct {
 	Service   string    `json:"Service"`
 	Lost      int       `json:"Lost,omitzero"`
+	Aborted   int       `json:"Aborted,omitzero"` // those of Lost that aborted despite their local commit
 	Partial   bool      `json:"Partial,omitzero"` // more may be lost
 	LostSince time.Time `json:"LostSince,omitzero"`
 

@@ -12,6 +12,8 @@ type Repair struct {
 	Branch  string `json:"Branch"`
 	Discard bool   `json:"Discard"` // run no statements, instead of those of the agent's current file
 	Reason  string `json:"Reason"`
+
+	AuditOnly bool `json:"AuditOnly,omitzero"` // the caller ends the reservation in its database
 }
 
 // Repaired is the response to a Repair.
@@ -52,6 +54,9 @@ func (r RepairResult) Fulfills(discard bool) bool {
 	}
 	return r == outcome.Retried || r == outcome.AlreadyConfirmed || r == outcome.AlreadyCanceled
 }
+
+// SettledReservationAdvice accompanies the advice to settle a branch whose service does not respond.
+const SettledReservationAdvice = "Settling does not end a reservation: run assent agent finish --discard before you correct its data by hand."
 
 // reservationCause is what Cause keeps of such a failure.
 const reservationCause = "a reservation cannot end"

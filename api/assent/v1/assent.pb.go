@@ -3701,7 +3701,10 @@ type RepairReservationRequest struct {
 	// Run no statements. Absent: run those of the agent's current operations file.
 	Discard bool `protobuf:"varint,3,opt,name=discard,proto3" json:"discard,omitempty"`
 	// For the audit trail. Required with `discard`.
-	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Only record the request in the audit trail, because the caller ends the reservation in its database.
+	// The transaction need not be known, and the result is `unknown`.
+	AuditOnly     bool `protobuf:"varint,5,opt,name=audit_only,proto3" json:"audit_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3762,6 +3765,13 @@ func (x *RepairReservationRequest) GetReason() string {
 		return x.Reason
 	}
 	return ""
+}
+
+func (x *RepairReservationRequest) GetAuditOnly() bool {
+	if x != nil {
+		return x.AuditOnly
+	}
+	return false
 }
 
 // How a reservation has ended.
@@ -8086,12 +8096,15 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x06branch\x18\x02 \x01(\tR\x06branch\"A\n" +
 	"\x17RepublishMessageRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
-	"\x06branch\x18\x02 \x01(\tR\x06branch\"t\n" +
+	"\x06branch\x18\x02 \x01(\tR\x06branch\"\x94\x01\n" +
 	"\x18RepairReservationRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06branch\x18\x02 \x01(\tR\x06branch\x12\x18\n" +
 	"\adiscard\x18\x03 \x01(\bR\adiscard\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\x83\x01\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x1e\n" +
+	"\n" +
+	"audit_only\x18\x05 \x01(\bR\n" +
+	"audit_only\"\x83\x01\n" +
 	"\x19RepairReservationResponse\x128\n" +
 	"\vtransaction\x18\x01 \x01(\v2\x16.assent.v1.TransactionR\vtransaction\x12\x16\n" +
 	"\x06result\x18\x02 \x01(\tR\x06result\x12\x14\n" +

@@ -21,13 +21,17 @@ import (
 )
 
 func TestConformance(t *testing.T) {
-	for _, isolation := range []string{"read committed", "serializable"} {
-		t.Run(isolation, func(t *testing.T) {
+	for name, variant := range map[string]option{
+		"read committed":    func(_ *agent.Settings, s *Settings) { s.Isolation = "read committed" },
+		"serializable":      func(_ *agent.Settings, s *Settings) { s.Isolation = "serializable" },
+		"single statements": singleStatements,
+	} {
+		t.Run(name, func(t *testing.T) {
 			f := newFixture(t, "CREATE TABLE idle (n int)")
 			var a *testAgent
 			var server *httptest.Server
 			start := func() string {
-				a = f.open(func(_ *agent.Settings, s *Settings) { s.Isolation, s.MaxConnections = isolation, 32 })
+				a = f.open(variant, func(_ *agent.Settings, s *Settings) { s.MaxConnections = 32 })
 				server = httptest.NewServer(participant.NewHandler("bank", a.database, participant.Limits{}, slog.New(slog.DiscardHandler)))
 				return server.URL
 			}

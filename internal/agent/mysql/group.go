@@ -39,7 +39,7 @@ func parseSteps(steps []sqlagent.Step) (operations []*operation, err error) {
 		if step.Control {
 			operations[i] = &operation{Operation: step.Operation}
 			for _, s := range step.Statements {
-				operations[i].statements = append(operations[i].statements, statement{text: s.SQL})
+				operations[i].statements = append(operations[i].statements, statement{text: s.SQL, control: true})
 			}
 		} else if operations[i], err = parseOperation(step.Operation, step.Index); err != nil {
 			return nil, err
@@ -62,6 +62,9 @@ func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, locks sqlagent.KeyLoc
 			if err := e.worker.killer.limit(ctx, s, func(ctx context.Context) error { return s.lockKeys(ctx, "", locks) }); err != nil {
 				return fmt.Errorf("%w: %w", sqlagent.ErrKeyLocks, err)
 			}
+		}
+		if err := s.forgetSequences(ctx, operations); err != nil {
+			return err
 		}
 		results, err = e.worker.run(ctx, s, &participant.Branch{}, operations)
 		return err
@@ -90,7 +93,10 @@ func (e *engine) RunGroup(ctx context.Context, f func(sqlagent.GroupTx) error) e
 	}
 	defer conn.Close()
 	return conn.Raw(func(driverConn any) (err error) {
-		s := driverConn.(*session)                             //nolint:forcetypeassert // connector opens nothing else
+		s := driverConn.(*session) //nolint:forcetypeassert // connector opens nothing else
+		if !s.joins {              // each call then runs alone
+			return errors.New("a group needs several statements in one request")
+		}
 		defer func() { s.tainted = s.tainted || err != nil }() // closing the connection rolls back
 		if s != e.configured {
 			if err := s.exec(ctx, groupSession); err != nil {

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"database/sql/driver"
+	"errors"
+	"io"
 	"slices"
 	"strings"
 
@@ -22,7 +24,8 @@ func canJoin(w *sqlagent.Work, operations []*operation) bool {
 		for _, st := range op.statements {
 			// Only the response to a single statement has its generated key. For the semicolon, see session.checkSingle.
 			mayGenerateKey := w.Steps[i].NeedsRows && st.inserts()
-			if mayGenerateKey || st.lastInsertID || st.zoned != nil || strings.Contains(st.text, ";") {
+			readsKey := st.lastInsertID || len(st.sequences) > 0
+			if mayGenerateKey || readsKey || st.zoned != nil || strings.Contains(st.text, ";") {
 				return false
 			}
 		}
@@ -35,6 +38,9 @@ func (tx *groupTx) runEach(ctx context.Context, opening string, w *sqlagent.Work
 	row, err := tx.session.queryRow(ctx, opening+"; SELECT ROW_COUNT()")
 	if err != nil || row[0] != "1" {
 		return cmp.Or(err, sqlagent.ErrRowState)
+	}
+	if err := tx.session.forgetSequences(ctx, operations); err != nil {
+		return err
 	}
 	return setResults([]*sqlagent.Work{w}, func(_, step, statement int, r *sqlagent.StatementResult) error {
 		return operations[step].statements[statement].run(ctx, tx.session, r)
@@ -121,7 +127,7 @@ func (tx *groupTx) runJoined(ctx context.Context, opening string, work []*sqlage
 		for _, op := range call {
 			for _, st := range op.statements {
 				texts = append(texts, st.text)
-				if !st.returnsRows(tx.session) {
+				if !st.control && !st.returnsRows(tx.session) {
 					texts = append(texts, count)
 				}
 			}
@@ -134,10 +140,14 @@ func (tx *groupTx) runJoined(ctx context.Context, opening string, work []*sqlage
 	sets := rows.(driver.RowsNextResultSet) //nolint:forcetypeassert // the driver's rows are
 	err = tx.readJoined(sets, opening != "", work, operations)
 	// Close would also skip the remaining results, but ignores ctx while it does.
-	for more := err != nil; more; {
-		more = sets.NextResultSet() == nil
+	var remaining error
+	for remaining == nil {
+		remaining = sets.NextResultSet()
 	}
-	return cmp.Or(err, rows.Close())
+	if errors.Is(remaining, io.EOF) { // otherwise a rehearsal may not have been undone
+		remaining = nil
+	}
+	return cmp.Or(err, remaining, rows.Close())
 }
 
 // readJoined reads the results of runJoined, of which the first is current.
@@ -156,13 +166,17 @@ func (tx *groupTx) readJoined(sets driver.RowsNextResultSet, hasOpening bool, wo
 	}
 	consumed := hasOpening
 	return setResults(work, func(call, step, statement int, r *sqlagent.StatementResult) error {
+		st := &operations[call][step].statements[statement]
+		if st.control {
+			return nil
+		}
 		if consumed {
 			if err := sets.NextResultSet(); err != nil {
 				return err
 			}
 		}
 		consumed = true
-		if st := &operations[call][step].statements[statement]; st.returnsRows(tx.session) {
+		if st.returnsRows(tx.session) {
 			return st.readRows(sets, r)
 		}
 		return readCount(&r.RowCount)

@@ -20,7 +20,8 @@ func (d *database) allowLocalCommits(ctx context.Context) error {
 	case within.Err() == nil && unreachable(err):
 		return err
 	default:
-		d.log.Info("local commits are off: if you need decided_by, grant CREATE, CREATE ROUTINE and EXECUTE, and restart the agent", "error", err)
+		d.log.Info("local commits are off: if you need decided_by, grant SELECT, INSERT, UPDATE, DELETE, CREATE, CREATE ROUTINE and EXECUTE, "+
+			"and restart the agent", "error", err)
 	}
 	return ctx.Err()
 }
@@ -49,5 +50,23 @@ func (d *database) installMark(ctx context.Context) error {
 	case engine.String != "InnoDB": // a mark would survive its rollback
 		err = fmt.Errorf("assent_v1_decision uses the engine %s: run ALTER TABLE assent_v1_decision ENGINE = InnoDB", engine.String)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return d.checkDecisionPrivileges(ctx)
+}
+
+// checkDecisionPrivileges keeps an agent from offering a check that would fail, and leave its transactions undecided.
+// It runs statements that match no row, because information_schema omits the privileges of roles.
+func (d *database) checkDecisionPrivileges(ctx context.Context) error {
+	for _, statement := range []string{
+		`INSERT INTO assent_v1_decision (txn, committed) SELECT txn, committed FROM assent_v1_decision WHERE FALSE`,
+		`UPDATE assent_v1_decision SET checks = 0 WHERE txn IS NULL LIMIT 1`,
+		`DELETE FROM assent_v1_decision WHERE txn IS NULL LIMIT 1`,
+	} {
+		if _, err := d.db.ExecContext(ctx, statement); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/assent-tx/assent/internal/agent"
 )
@@ -57,6 +58,35 @@ operations:
 	if declared := a.Registration("http://agent").Operations; len(declared["debit"].Locks) != 1 {
 		t.Errorf("registered %+v", declared)
 	}
+}
+
+func singleStatements(_ *agent.Settings, s *Settings) { s.NoMultiStatements = true }
+
+func TestReservationsWorkWithSingleStatements(t *testing.T) {
+	const operations = `
+operations:
+  debit:
+    locks: [{key: account/1, mode: commute}]
+    reserve: [{sql: UPDATE account SET balance = balance - 10 WHERE id = 1}]
+    cancel: [{sql: UPDATE account SET balance = balance + 10 WHERE id = 1}]
+`
+	f := newFixture(t)
+	noOrphans := func(s *agent.Settings, _ *Settings) { s.OrphanAfter = time.Hour }
+	a := f.open(singleStatements, coordinator(t, cluster), withOperations(t, operations), noOrphans)
+	ctx, stop := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { _ = a.agent.Run(ctx) }) // declared operations wait for the registration
+	defer running.Wait()
+	defer stop()
+	if _, err := a.db.ExecContext(t.Context(), "DO 1; DO 2"); !rejectsStatement(err) {
+		t.Fatalf("two statements in one request: got %v, want a syntax error", err)
+	}
+	for _, end := range []func(string){a.commit, a.rollback} {
+		id := newID()
+		a.vote(prepareCall(id, `{"op":"debit"}`), "yes", "")
+		end(id)
+	}
+	f.expect("SELECT sum(balance) FROM account", "390")
 }
 
 func TestDeclaredStatementsAreChecked(t *testing.T) {

@@ -27,7 +27,7 @@ func newConnector(config *gomysql.Config) (connector, error) {
 		return conn, nil
 	}
 	base, err := gomysql.NewConnector(config)
-	return connector{base, config.Timeout, watchdog}, err
+	return connector{base, config.Timeout, watchdog, config.MultiStatements}, err
 }
 
 // probe makes a connection outside of the pool, which may be full of those that wait for a silent server.

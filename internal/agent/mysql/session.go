@@ -42,6 +42,7 @@ type session struct {
 	mariaDB   bool
 	settings  string // the value of sessionSettings when the session began
 	maxPacket int    // max_allowed_packet
+	joins     bool   // a request may have several statements
 
 	// writesBefore is the result of rowWrites at the start of the current branch. It is "" if that branch
 	// cannot be read-only.
@@ -65,6 +66,7 @@ type connector struct {
 	driver.Connector
 	timeout  time.Duration // covers the handshake, unlike the driver's own timeout
 	watchdog *agent.Watchdog
+	joins    bool // see session.joins
 }
 
 // Connect implements driver.Connector.
@@ -80,7 +82,7 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 	if !ok {
 		return nil, errors.Join(fmt.Errorf("the driver's connection, %T, lacks a required method", conn), conn.Close())
 	}
-	s := &session{driverConn: full}
+	s := &session{driverConn: full, joins: c.joins}
 	row, err := s.queryRow(ctx, `SELECT CONNECTION_ID(), CONCAT_WS(',', @@hostname, @@port, @@server_id), DATABASE(), VERSION(), `+sessionSettings+`,
 		@@max_allowed_packet, CONCAT(@@global.read_only) IN ('0', 'OFF')`)
 	if err == nil {
@@ -100,8 +102,11 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 func (s *session) IsValid() bool { return !s.tainted && s.driverConn.IsValid() }
 
 // BeginBareNext is called by the SDK when it needs a *sql.Tx, but starts and ends the transaction with statements of
-// its own. The SDK also takes this method to mean that it may join those statements.
-func (s *session) BeginBareNext() { s.beginBare = true }
+// its own. The SDK joins those statements, so a session that does not allow that returns false.
+func (s *session) BeginBareNext() bool {
+	s.beginBare = s.joins
+	return s.beginBare
+}
 
 // BeginTx implements driver.ConnBeginTx.
 func (s *session) BeginTx(ctx context.Context, options driver.TxOptions) (driver.Tx, error) {
@@ -276,7 +281,7 @@ func (s *session) inspect(ctx context.Context, failed bool) (irreversible bool, 
 			return err == nil, err
 		}
 	}
-	row, err := s.queryRow(ctx, savepoint+`; `+rollback+`; `+state)
+	row, err := s.queryRowAfter(ctx, []string{savepoint, rollback}, state)
 	if err != nil {
 		return false, err
 	}
@@ -294,6 +299,19 @@ func (s *session) inspect(ctx context.Context, failed bool) (irreversible bool, 
 	}
 	// With max_error_count = 0 the server lists no warnings, but MySQL's count is then conclusive.
 	return hasIncompleteRollback(warnings) || len(warnings) == 0 && !s.mariaDB, nil
+}
+
+// queryRowAfter runs the statements and then the query, in one request if the session allows that.
+func (s *session) queryRowAfter(ctx context.Context, statements []string, query string) ([]string, error) {
+	if s.joins {
+		return s.queryRow(ctx, strings.Join(statements, "; ")+"; "+query)
+	}
+	for _, statement := range statements {
+		if err := s.exec(ctx, statement); err != nil {
+			return nil, err
+		}
+	}
+	return s.queryRow(ctx, query)
 }
 
 func hasIncompleteRollback(warnings [][]string) bool {

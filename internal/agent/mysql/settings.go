@@ -40,6 +40,8 @@ type Settings struct {
 	agent.Connection
 	sqlagent.Sessions
 	LockTimeout time.Duration `group:"database" default:"1s" help:"Maximum wait for a database lock, in whole seconds, after which the branch votes no. Keep it below --statement-timeout."`
+
+	NoMultiStatements bool `group:"database" help:"Send one statement in each request, for a proxy that requires it. Branches take more round trips, and reservations are not grouped."`
 }
 
 // minConnections leaves two connections for branches. The SDK needs the others for recovery.
@@ -85,10 +87,10 @@ func (s *Settings) driverConfig(service string, log *slog.Logger) (*gomysql.Conf
 	c.AllowFallbackToPlaintext, c.AllowCleartextPasswords = mode == tlsPreferred, d.cleartext
 	c.ClientFoundRows = true        // an UPDATE that leaves a row unchanged still meets its expectation
 	c.InterpolateParams = true      // saves a round trip for each of the SDK's statements
-	c.MultiStatements = true        // for the agent's own statements; see session.checkSingle
 	c.MaxAllowedPacket = 0          // use the server's limit; it closes the connection on a larger statement
 	c.Logger = &gomysql.NopLogger{} // everything that it logs is also returned as an error
 	c.ConnectionAttributes = "program_name:assent agent " + strings.ReplaceAll(service, ",", " ")
+	c.MultiStatements = !s.NoMultiStatements // for the agent's own statements; see session.checkSingle
 	c.Params = d.variables
 	c.Params["autocommit"] = "1"
 	return c, c.Apply(gomysql.Charset("utf8mb4", d.collation))

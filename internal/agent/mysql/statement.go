@@ -25,7 +25,9 @@ type statement struct {
 	returning    bool   // it has the keyword RETURNING, which is an ordinary name on MySQL
 	lastInsertID bool   // it may read the session's last generated key
 	computes     bool   // a select list has a function, a subquery or CASE
+	control      bool   // it is the agent's own, so its row count does not matter
 	targets      []target
+	sequences    []string        // see sequencesRead
 	zoned        *zonedStatement // if set, it replaces text
 }
 
@@ -129,6 +131,7 @@ func parseStatement(source *sqlagent.Statement) (s statement, err error) {
 		return s, fmt.Errorf("it has %d placeholders (?) and %d args", len(placeholders), len(source.Args))
 	}
 	s.targets, s.computes = writeTargets(ts), computesColumns(ts)
+	s.sequences = sequencesRead(ts)
 	if slices.ContainsFunc(source.Args, hasZonedTime) {
 		s.zoned = &zonedStatement{sql, ts, placeholders, source.Args}
 	}

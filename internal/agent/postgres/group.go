@@ -176,7 +176,9 @@ func (tx *groupTx) try(ctx context.Context, rows []agentlink.Statement, work []*
 
 // prepareOwn prepares the SDK's statements, and those that every group runs.
 func (tx *groupTx) prepareOwn(ctx context.Context, statements []agentlink.Statement) error {
-	for _, text := range [...]string{beginGroup, checkConstraints, deferConstraints, resetSettings, groupSettings, setSavepoint, keepWork, discardTemporary, commitGroup} {
+	for _, text := range [...]string{
+		beginGroup, forgetKeys, checkConstraints, deferConstraints, resetSettings, groupSettings, setSavepoint, keepWork, discardTemporary, commitGroup,
+	} {
 		if err := tx.prepare(ctx, text); err != nil {
 			return err
 		}
@@ -201,7 +203,7 @@ func (tx *groupTx) prepareWork(ctx context.Context, work []*sqlagent.Work) (args
 					return nil, nil, errors.Join(lostOrBlocked(err), errors.New(err.Error()))
 				}
 				args = append(args, values)
-				if !tx.current[s.SQL] && !slices.Contains(unverified, s.SQL) {
+				if !step.Control && !tx.current[s.SQL] && !slices.Contains(unverified, s.SQL) {
 					unverified = append(unverified, s.SQL)
 				}
 			}

@@ -15,7 +15,8 @@ import (
 // whose schema cannot need them. The settings are always reset, because any function or trigger can change them.
 
 // forgetKeys makes currval and lastval fail instead of returning a key that earlier work has generated in the session.
-// It also wastes the values that the session has cached, so it precedes only work that may call them.
+// It also wastes the values that the session has cached, so where sequences cache any, it precedes only work that
+// is known to call them.
 const forgetKeys = `DISCARD SEQUENCES`
 
 var (
@@ -23,18 +24,18 @@ var (
 	checkAndReset = []string{checkConstraints, deferConstraints, resetSettings, groupSettings}
 )
 
-// schemaFacts is what a database is known to lack. The zero value is always safe.
+// schemaFacts is what is known of a database's schema. The zero value is always safe.
 type schemaFacts struct {
 	// If noDeferrable is outdated, the commit still checks the new constraint. If that fails, the calls run alone.
 	noDeferrable bool
-	noKeyReaders bool // no function, column default or view calls currval or lastval
+	keepsKeys    bool // a sequence caches values, and no function, column default or view calls currval or lastval
 	readAt       time.Time
 }
 
 // forgetsKeysAt reports whether forgetKeys must precede steps[i], as the first of a phase or of its rehearsal.
 func (f schemaFacts) forgetsKeysAt(steps []sqlagent.Step, i int) bool {
 	beginsPhase := !steps[i].Control && (i == 0 || steps[i-1].Control)
-	return beginsPhase && (!f.noKeyReaders || slices.ContainsFunc(steps, sqlagent.Step.ReadsGeneratedKey))
+	return beginsPhase && (!f.keepsKeys || slices.ContainsFunc(steps, sqlagent.Step.ReadsGeneratedKey))
 }
 
 // after returns the statements that end a call's work in a group as a commit would.
@@ -50,7 +51,8 @@ func (f schemaFacts) after(w *sqlagent.Work) []string {
 
 const (
 	// The OIDs of users' objects begin at 16384.
-	readSchemaFacts = `SELECT NOT EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgdeferrable), NOT EXISTS (
+	readSchemaFacts = `SELECT NOT EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgdeferrable),
+		EXISTS (SELECT FROM pg_catalog.pg_sequence WHERE seqcache > 1) AND NOT EXISTS (
 		SELECT FROM pg_catalog.pg_proc WHERE oid >= 16384 AND prosrc ~* 'currval|lastval'
 		UNION ALL SELECT FROM pg_catalog.pg_proc p WHERE oid >= 16384 AND prosrc = '' AND p::text ~ ` + callsKeyReader + `
 		UNION ALL SELECT FROM pg_catalog.pg_attrdef WHERE adbin::text ~ ` + callsKeyReader + `
@@ -80,7 +82,7 @@ func (c *schemaCache) refreshed(ctx context.Context, pg *pgconn.PgConn) schemaFa
 	f := schemaFacts{readAt: time.Now()}
 	if result := pg.ExecParams(ctx, readSchemaFacts, nil, nil, nil, nil).Read(); result.Err == nil {
 		f.noDeferrable = string(result.Rows[0][0]) == "t"
-		f.noKeyReaders = string(result.Rows[0][1]) == "t"
+		f.keepsKeys = string(result.Rows[0][1]) == "t"
 	}
 	c.latest.Store(&f)
 	return f

@@ -36,6 +36,7 @@ const (
 type Catalog struct {
 	path      string
 	dialect   Dialect
+	lenient   bool // see parser.lenient
 	allowSQL  bool
 	isolation string // the value of --isolation
 	check     CheckFunc
@@ -110,6 +111,7 @@ func (c *Catalog) Start(ctx context.Context, branches participant.Resource) erro
 func loadCatalog(s *Sessions, env *agent.Environment, dialect Dialect, check CheckFunc) (*Catalog, error) {
 	c := &Catalog{
 		isolation: s.Isolation,
+		lenient:   s.AllowSuspectedTypos,
 		path:      s.Operations, dialect: dialect, allowSQL: s.AllowSQL, check: check, register: env.SyncRegistration, pending: env.OperationsPending,
 		log: env.Logger.With("service", env.Service), fetchUnchanged: env.UnchangedOperations, requestSweep: env.RequestSweep,
 		valid: prometheus.NewGauge(prometheus.GaugeOpts{
@@ -117,7 +119,7 @@ func loadCatalog(s *Sessions, env *agent.Environment, dialect Dialect, check Che
 		}),
 	}
 	c.valid.Set(1)
-	file, err := readFile(c.path, dialect)
+	file, err := s.readFile(dialect)
 	if err != nil {
 		return nil, err
 	}
@@ -136,12 +138,12 @@ type parsedFile struct {
 	warnings   []string
 }
 
-func readFile(path string, dialect Dialect) (file parsedFile, err error) {
-	if file.text, err = typed.ReadFile(path, maxFileBytes); err != nil {
+func (s *Sessions) readFile(dialect Dialect) (file parsedFile, err error) {
+	if file.text, err = typed.ReadFile(s.Operations, maxFileBytes); err != nil {
 		return file, fmt.Errorf("--operations: %w", err)
 	}
-	if file.operations, file.warnings, err = parseFile(file.text, dialect); err != nil {
-		err = fmt.Errorf("--operations %s: %w", path, err)
+	if file.operations, file.warnings, err = parseText(file.text, dialect, s.AllowSuspectedTypos); err != nil {
+		err = fmt.Errorf("--operations %s: %w", s.Operations, err)
 	}
 	return file, err
 }
@@ -183,7 +185,7 @@ func (c *Catalog) poll(ctx context.Context) {
 }
 
 func (c *Catalog) reload(ctx context.Context, text []byte) error {
-	file, warnings, err := parseFile(text, c.dialect)
+	file, warnings, err := parseText(text, c.dialect, c.lenient)
 	if err == nil {
 		err = c.checkFile(ctx, file)
 	}

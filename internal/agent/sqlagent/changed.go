@@ -34,7 +34,7 @@ func (p *parser) checkSQL(node *yaml.Node) error {
 	regions := p.dialect.regions(sql)
 	for _, c := range changes {
 		switch cause, certain := p.dialect.effect(c, sql, regions[c.Offset]); {
-		case certain:
+		case certain && !p.lenient:
 			return fmt.Errorf("line %d: %s: %s", c.Line, cause, useBlock)
 		case cause != "":
 			p.warn(c.Line, "%s: %s", cause, useBlock)
@@ -85,9 +85,9 @@ func (p *parser) checkKey(node *yaml.Node) error {
 	for _, c := range p.source.Changes(node) {
 		switch {
 		case c.Kind == yamlfile.Fold:
-			return fmt.Errorf(`line %d: YAML joins this lock with the next line into one key: begin each lock with "- ", at the same indentation`, c.Line)
+			return p.suspectTypo(c.Line, `YAML joins this lock with the next line into one key: begin each lock with "- ", at the same indentation`)
 		case c.Kind == yamlfile.Comment && strings.HasPrefix(c.Text, "#{"):
-			return fmt.Errorf("line %d: YAML reads %.40q as a comment, and removes it from the lock: put the lock in quotes", c.Line, c.Text)
+			return p.suspectTypo(c.Line, fmt.Sprintf("YAML reads %.40q as a comment, and removes it from the lock: put the lock in quotes", c.Text))
 		}
 	}
 	return nil

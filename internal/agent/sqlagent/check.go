@@ -59,7 +59,7 @@ func (s *Sessions) CheckFile(ctx context.Context, dialect Dialect, check CheckFu
 	if s.Operations == "" {
 		return agent.OperationsReport{}, errors.New("--check needs a file: add --operations")
 	}
-	file, err := readFile(s.Operations, dialect)
+	file, err := s.readFile(dialect)
 	report := agent.OperationsReport{File: s.Operations, Problems: file.warnings}
 	if err != nil {
 		return report, err

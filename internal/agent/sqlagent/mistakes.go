@@ -12,9 +12,11 @@ import (
 
 var (
 	writingClause = regexp.MustCompile(`(?i)(?:^|[()])\s*(?:insert|update|delete|merge|replace)\s+[^\s(]`)
-	routineCall   = regexp.MustCompile(`(?is)^\s*(?:call|select|select\s+\S+\s+(?:from|where))\s+([\w.]+)\s*\((.*)`)
-	readsTable    = regexp.MustCompile(`(?i)\b(?:select|from)\b`)
-	builtIn       = regexp.MustCompile(`(?i)^(?:pg_.*|set_config|current_setting|cast|coalesce|greatest|least|length|not|now|sleep|unnest)$`)
+	routineCall   = regexp.MustCompile(`(?is)^\s*(?:call|select|select\s+\S+\s+(?:from|where))\s+([\w.]+)\s*\(`)
+	quotedName    = regexp.MustCompile("\"[\\w -]+\"|`[\\w -]+`")
+	builtIn       = regexp.MustCompile(`(?i)^(?:(?:pg|jsonb?|array|bool|date|to)_.*|.*_agg|set_config|current_setting|sleep|unnest|now|extract|` +
+		`not|exists|distinct|case|cast|convert|coalesce|nullif|if|ifnull|greatest|least|count|sum|min|max|avg|every|group_concat|row_to_json|` +
+		`abs|round|floor|ceil|length|concat|lower|upper|trim|substr|substring)$`)
 )
 
 // givenPhases distinguishes a phase that is written as an empty list from one that is absent.
@@ -46,7 +48,7 @@ func (p *parser) warnAboutMistakes(t *template, name string, line int, given giv
 	case given.cancel:
 	case slices.ContainsFunc(t.statements, p.writes):
 		p.warnOfLoss(line, "operation %s has no cancel, so what reserve writes "+addCancel, name)
-	case !reads && slices.ContainsFunc(t.statements, p.onlyCallsRoutine):
+	case !reads && slices.ContainsFunc(t.statements, p.callsRoutine):
 		p.warnOfLoss(line, "operation %s has no cancel, so whatever the function in reserve writes "+addCancel, name)
 	}
 }
@@ -59,10 +61,11 @@ func (p *parser) warnOfLoss(line int, format string, args ...any) {
 
 func (p *parser) writes(s templateStatement) bool { return writingClause.Match(p.dialect.code(s.SQL)) }
 
-// onlyCallsRoutine reports whether a statement such as SELECT hold($1) has no other purpose than the call.
-func (p *parser) onlyCallsRoutine(s templateStatement) bool {
-	match := routineCall.FindSubmatch(p.dialect.code(s.SQL))
-	return match != nil && !builtIn.Match(match[1]) && !readsTable.Match(match[2])
+// callsRoutine reports whether a statement begins with a call of the user's own routine, as SELECT hold($1) does.
+func (p *parser) callsRoutine(s templateStatement) bool {
+	unquoted := quotedName.ReplaceAllString(s.SQL, "name")
+	match := routineCall.FindSubmatch(p.dialect.code(unquoted))
+	return match != nil && !builtIn.Match(match[1])
 }
 
 // onlyReads reports whether the operation is meant to read, because all of its keys are shared.

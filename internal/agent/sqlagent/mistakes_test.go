@@ -24,6 +24,10 @@ func TestForgottenPartsAreWarnedAbout(t *testing.T) {
 		{`reserve: [{sql: SELECT hold(1)}]`, "the function in reserve", true},
 		{`reserve: [{sql: SELECT * FROM bank.hold(1)}]`, "the function in reserve", true},
 		{`reserve: [{sql: SELECT 1 WHERE hold(1)}]`, "the function in reserve", true},
+		{`reserve: [{sql: SELECT hold(id) FROM t WHERE id = 1}]`, "the function in reserve", true},
+		{`reserve: [{sql: SELECT "hold"(1)}]`, "the function in reserve", true},
+		{`reserve: [{sql: SELECT * FROM "My bank"."Hold" (1)}]`, "the function in reserve", true},
+		{`reserve: [{sql: SELECT count(*) FROM t}, {sql: SELECT EXISTS (SELECT 1 FROM t)}, {sql: SELECT 'hold(1)'}]`, "", false},
 		{`locks: [{key: k, mode: shared}], reserve: [{sql: SELECT balance(1)}]`, "", false},
 		{`reserve: [{sql: SELECT sum(n) FROM t}, {sql: SELECT pg_advisory_xact_lock(1)}]`, "", false},
 	} {

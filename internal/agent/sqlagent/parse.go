@@ -20,14 +20,15 @@ const maxWarnings = 100
 // parser reads one operations file.
 type parser struct {
 	dialect  Dialect
+	lenient  bool // a suspected typo is a warning instead of an error
 	source   *yamlfile.Source
 	warnings []string
 	risk     string // see template.risk; of the operation that is being read
 }
 
-// parseFile parses and validates an operations file. The warnings are about what works, but may not be what the author
+// parseText parses and validates an operations file. The warnings are about what works, but may not be what the author
 // meant. They and the errors name the line.
-func parseFile(text []byte, dialect Dialect) (file operationsFile, warnings []string, err error) {
+func parseText(text []byte, dialect Dialect, lenient bool) (file operationsFile, warnings []string, err error) {
 	doc, err := yamlfile.Parse(text)
 	if err != nil {
 		return nil, nil, err
@@ -47,7 +48,7 @@ func parseFile(text []byte, dialect Dialect) (file operationsFile, warnings []st
 	case len(entries) == 0 && top.Operations.Kind != yaml.MappingNode: // an explicit {} is for an agent that only checks local commits
 		return nil, nil, errors.New(`it declares no operations: list them under "operations:"`)
 	}
-	p := &parser{dialect: dialect, source: yamlfile.NewSource(text)}
+	p := &parser{dialect: dialect, lenient: lenient, source: yamlfile.NewSource(text)}
 	file, all := operationsFile{}, map[string]wire.Declaration{}
 	for _, entry := range entries {
 		t, err := p.operation(entry.Key, entry.Value)
@@ -57,7 +58,29 @@ func parseFile(text []byte, dialect Dialect) (file operationsFile, warnings []st
 		t.risk, p.risk = p.risk, ""
 		file[entry.Key.Value], all[entry.Key.Value] = t, t.Declaration
 	}
-	return file, p.warnings, declare.Check(wire.Declarations{Operations: all}) // the limits of the whole file
+	_, err = declare.Compile(wire.Declarations{Operations: all}) // the limits of the whole file
+	return file, p.warnings, err
+}
+
+// checkDeclaration validates the parameters and locks of one operation.
+func (p *parser) checkDeclaration(name *yaml.Node, d wire.Declaration) error {
+	declared := wire.Declarations{Operations: map[string]wire.Declaration{name.Value: d}}
+	problem := declare.Check(declared)
+	if problem == nil || !p.lenient {
+		return problem
+	}
+	p.warn(name.Line, "%v", problem)
+	_, err := declare.Compile(declared)
+	return err
+}
+
+// suspectTypo returns an error, or only warns if the parser is lenient.
+func (p *parser) suspectTypo(line int, problem string) error {
+	if p.lenient {
+		p.warn(line, "%s", problem)
+		return nil
+	}
+	return fmt.Errorf("line %d: %s", line, problem)
 }
 
 func (p *parser) warn(line int, format string, args ...any) {
@@ -82,7 +105,7 @@ func (p *parser) operation(name, node *yaml.Node) (*template, error) {
 	}
 	t := &template{Declaration: wire.Declaration{Params: map[string]string{}}}
 	checkSoFar := func(line int) error {
-		if err := declare.Check(wire.Declarations{Operations: map[string]wire.Declaration{name.Value: t.Declaration}}); err != nil {
+		if err := p.checkDeclaration(name, t.Declaration); err != nil {
 			return fmt.Errorf("line %d: %w", line, err)
 		}
 		return nil
@@ -131,6 +154,8 @@ func (p *parser) operation(name, node *yaml.Node) (*template, error) {
 		}
 		ending := t.allStatements[len(t.statements):]
 		t.definition = &definition{Name: name.Value, Confirm: ending[:len(fields.Confirm)], Cancel: ending[len(fields.Confirm):]}
+		t.setRequirements(p.dialect)
+		t.definition.reserve = hashReserve(t.statements)
 		if err := cmp.Or(p.checkPhases(t), t.definition.seal()); err != nil {
 			return nil, err
 		}

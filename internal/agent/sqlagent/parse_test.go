@@ -10,6 +10,11 @@ import (
 	"testing"
 )
 
+// parseFile parses a file with the default settings.
+func parseFile(text []byte, dialect Dialect) (operationsFile, []string, error) {
+	return parseText(text, dialect, false)
+}
+
 // verdict returns the error of a file, or "warning: " and its first warning, or "ok".
 func verdict(text string, dialect Dialect) string {
 	switch _, warnings, err := parseFile([]byte(text), dialect); {
@@ -19,6 +24,24 @@ func verdict(text string, dialect Dialect) string {
 		return "warning: " + warnings[0]
 	}
 	return "ok"
+}
+
+func TestSuspectedTyposCanBeAllowed(t *testing.T) {
+	const file = "operations:\n a:\n  params: {id: integer}\n  locks:\n  - %s\n  statements:\n  - args: [id]\n    sql: %s\n"
+	for want, c := range map[string]struct{ lock, sql string }{
+		"a key and its mode": {"folder/{id}:shared", "SELECT $1"},
+		"from the lock":      {"folders #{id} is too fine", "SELECT $1"},
+		"from the statement": {"folder/{id}", "SELECT $1 #> (see above)"},
+	} {
+		text := fmt.Appendf(nil, file, c.lock, c.sql)
+		if _, _, err := parseFile(text, PostgreSQL); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("by default: got %v, want %q", err, want)
+		}
+		_, warnings, err := parseText(text, PostgreSQL, true)
+		if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], want) {
+			t.Errorf("if allowed: got %v and %q, want the warning %q", err, warnings, want)
+		}
+	}
 }
 
 func TestMistakesNameLineAndCause(t *testing.T) {

@@ -24,6 +24,7 @@ type definition struct {
 
 	encoded json.RawMessage
 	version string
+	reserve string // see hashReserve; empty in a stored definition
 	pace    pace
 	proven  provenValues
 }
@@ -49,7 +50,8 @@ type reserved struct {
 	Version string    `json:"version"`
 	Args    arguments `json:"args"`
 	Keys    []string  `json:"keys,omitempty"`
-	Locks   KeyLocks  `json:"locks"` // nil in a record of 0.5.0
+	Locks   KeyLocks  `json:"locks"`   // nil in a record of 0.5.0
+	Reserve string    `json:"reserve"` // see hashReserve; empty in a record of 0.5.0
 }
 
 // plan is the operations of a branch that reserves.
@@ -129,7 +131,7 @@ func refuseMixed(name string) error {
 func (p plan) record() json.RawMessage {
 	record := make([]reserved, len(p))
 	for i, in := range p {
-		record[i] = reserved{in.definition.version, in.spareArguments(), in.keys(nil), keyLocksOf(in.locks)}
+		record[i] = reserved{in.definition.version, in.spareArguments(), in.keys(nil), keyLocksOf(in.locks), in.definition.reserve}
 		for _, s := range in.allStatements[len(in.statements):] {
 			for _, name := range s.Params {
 				record[i].Args[name] = in.args[name]

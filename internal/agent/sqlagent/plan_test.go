@@ -13,7 +13,7 @@ import (
 // invoker returns a function that invokes an operation whose lock and statements can use the parameter v.
 func invoker(t *testing.T, kind, lock string) func(value string) invocation {
 	t.Helper()
-	const text = `operations: {a: {params: {v: %q}, locks: [%s], reserve: [&s {sql: "SELECT $1", args: v}], confirm: [*s]}}`
+	const text = `operations: {a: {params: {v: %q}, locks: [%s], reserve: [&s {sql: "UPDATE t SET n = n + $1", args: v}], confirm: [*s]}}`
 	file, _, err := parseFile(fmt.Appendf(nil, text, kind, lock), PostgreSQL)
 	if err != nil {
 		t.Fatal(err)

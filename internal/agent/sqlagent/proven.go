@@ -5,7 +5,6 @@ import (
 	"hash/maphash"
 	"math"
 	"regexp"
-	"slices"
 	"strconv"
 	"sync"
 
@@ -13,14 +12,31 @@ import (
 )
 
 // provenValues remembers the arguments with which an operation's confirm and cancel have passed a rehearsal, so that
-// most branches need none. A type that accepts a UUID accepts all. Other text, JSON and lists are always rehearsed.
+// most branches need none. A type that accepts a UUID accepts all. Other text, JSON and lists prove nothing.
 //
-// A value that reserve takes too has been checked there, and only has to fit its type. A type that accepts two numbers
-// accepts those between them. The other values of a phase must have passed exactly, and together.
+// A type that accepts two numbers accepts those between them, but a constraint may not. So a range is enough only for a
+// number that is not stored as it is. The other values of a phase must have passed exactly, and together.
 type provenValues struct {
+	required map[participant.Phase][]requirement // immutable
+
 	mu     sync.Mutex
 	ranges map[valueClass]valueRange
 	exact  map[uint64]struct{} // see exactValues
+}
+
+// requirement is an argument that must have passed a rehearsal.
+type requirement struct {
+	param string
+	exact bool // lying between two that have passed is not enough
+}
+
+// setRequirements analyzes the statements of an operation that reserves.
+func (t *template) setRequirements(dialect Dialect) {
+	d := t.definition
+	d.proven.required = map[participant.Phase][]requirement{
+		participant.PhaseCommit:   dialect.requirements(t.statements, d.Confirm),
+		participant.PhaseRollback: dialect.requirements(t.statements, d.Cancel),
+	}
 }
 
 // maxExactValues bounds provenValues.exact, which starts over when it is full.
@@ -31,16 +47,13 @@ var (
 	quotedUUID = regexp.MustCompile(`^"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}"$`)
 )
 
-// exactValues returns a hash of the phase and of its arguments that reserve does not take, apart from UUIDs.
+// exactValues returns a hash of the phase and of its arguments that must have passed exactly.
 func (in invocation) exactValues(phase participant.Phase) uint64 {
-	statements, key := in.definition.ending(phase)
-	text := append(make([]byte, 0, 64), key...)
-	for _, s := range statements {
-		for _, param := range s.Params {
-			inReserve := slices.ContainsFunc(in.statements, func(r templateStatement) bool { return slices.Contains(r.Params, param) })
-			if !inReserve && !quotedUUID.Match(in.args[param]) {
-				text = append(append(text, ','), in.args[param]...)
-			}
+	text := append(make([]byte, 0, 64), phase...)
+	for _, r := range in.definition.proven.required[phase] {
+		text = append(text, ',')
+		if r.exact && !quotedUUID.Match(in.args[r.param]) {
+			text = append(text, in.args[r.param]...)
 		}
 	}
 	return maphash.Bytes(exactSeed, text)
@@ -85,12 +98,10 @@ func (in invocation) isProven(phase participant.Phase) bool {
 	proven := &in.definition.proven
 	proven.mu.Lock()
 	defer proven.mu.Unlock()
-	for _, s := range statements {
-		for _, param := range s.Params {
-			form, magnitude := in.classify(param)
-			if form == "" || !proven.includes(valueClass{phase, param, form}, magnitude) {
-				return false
-			}
+	for _, r := range proven.required[phase] {
+		form, magnitude := in.classify(r.param)
+		if form == "" || !proven.includes(valueClass{phase, r.param, form}, magnitude) {
+			return false
 		}
 	}
 	_, passed := proven.exact[in.exactValues(phase)]
@@ -108,20 +119,20 @@ func (p plan) markProven(steps []Step, results []Result) {
 }
 
 func (in invocation) markProven(phase participant.Phase) {
-	statements, _ := in.definition.ending(phase)
 	proven := &in.definition.proven
 	proven.mu.Lock()
 	defer proven.mu.Unlock()
 	if proven.exact == nil || len(proven.exact) >= maxExactValues {
 		proven.exact = map[uint64]struct{}{}
 	}
-	proven.exact[in.exactValues(phase)] = struct{}{}
-	for _, s := range statements {
-		for _, param := range s.Params {
-			form, magnitude := in.classify(param)
-			proven.add(valueClass{phase, param, form}, magnitude)
+	for _, r := range proven.required[phase] {
+		form, magnitude := in.classify(r.param)
+		if form == "" { // such values are never looked up, and would displace the others
+			return
 		}
+		proven.add(valueClass{phase, r.param, form}, magnitude)
 	}
+	proven.exact[in.exactValues(phase)] = struct{}{}
 }
 
 func (v *provenValues) includes(class valueClass, magnitude float64) bool {

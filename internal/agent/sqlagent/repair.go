@@ -2,11 +2,14 @@ package sqlagent
 
 import (
 	"context"
+	"crypto/sha256"
 	"database/sql"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/assent-tx/assent/internal/outcome"
 	"github.com/assent-tx/assent/participant"
@@ -21,6 +24,29 @@ func (r *Reservations) Repair(ctx context.Context, c *participant.Call, request 
 		r.open.remove(c)
 	}
 	return result, err
+}
+
+// Describe implements agentlink.Repairer.
+func (r *Reservations) Describe(ctx context.Context, c *participant.Call) (operations []string, err error) {
+	err = r.link.SDK.ReadReservation(ctx, c, func(tx *sql.Tx, encoded json.RawMessage) error {
+		var record []struct {
+			Version string          `json:"version"`
+			Args    json.RawMessage `json:"args"`
+		}
+		if err := json.Unmarshal(encoded, &record); err != nil {
+			return fmt.Errorf("read the reservation: %w", err)
+		}
+		operations = nil
+		for _, entry := range record {
+			name := "version " + entry.Version // a missing definition is a reason for a discard
+			if d, err := r.loadDefinition(ctx, tx, entry.Version); err == nil {
+				name = d.Name
+			}
+			operations = append(operations, name+" "+string(entry.Args))
+		}
+		return nil
+	})
+	return operations, err
 }
 
 // endWithCurrentFile is endAlone with the statements of the latest file. It does not wait for that file to take effect,
@@ -43,7 +69,7 @@ func (r *Reservations) endWithCurrentFile(ctx context.Context, tx *sql.Tx, id st
 			return stored, nil
 		}
 		entry.Args.identify(id, position)
-		return file.replacement(stored, participant.Phase(decision), entry.Args)
+		return file.replacement(stored, participant.Phase(decision), entry)
 	}
 	if _, err := tx.ExecContext(ctx, `SAVEPOINT assent_repair`); err != nil {
 		return err
@@ -73,12 +99,19 @@ func failedOperations(err error, names []string) []string {
 	return names // a deferred constraint
 }
 
-// replacement returns the file's definition of an operation, if a reservation has all the arguments that it needs.
-func (f operationsFile) replacement(stored *definition, phase participant.Phase, args arguments) (*definition, error) {
+// replacement returns the file's definition of an operation, if that fits what the reservation has done and stored.
+func (f operationsFile) replacement(stored *definition, phase participant.Phase, entry reserved) (*definition, error) {
 	name := stored.Name
 	t := f[name]
 	if !t.reserves() {
 		return nil, fmt.Errorf("the current file has no operation %s that reserves: add it, or discard the reservation", name)
+	}
+	if t.definition.version == entry.Version { // these statements fit, whatever reserve does now
+		return stored, nil
+	}
+	if entry.Reserve != "" && entry.Reserve != t.definition.reserve {
+		return nil, fmt.Errorf("the reserve of %s has changed: give assent agent finish --operations a file with the former reserve "+
+			"and statements that fit it, or discard the reservation", name)
 	}
 	statements, key := t.definition.ending(phase)
 	if before, _ := stored.ending(phase); len(statements) == 0 && len(before) > 0 { // that would be a discard, but not be reported as one
@@ -86,12 +119,22 @@ func (f operationsFile) replacement(stored *definition, phase participant.Phase,
 	}
 	for _, s := range statements {
 		for _, param := range s.Params {
-			if args[param] == nil {
+			if entry.Args[param] == nil {
 				return nil, fmt.Errorf("line %d: this %s needs %s, which the reservation has not stored: do without it, or discard the reservation", s.line, key, param)
 			}
 		}
 	}
 	return t.definition, nil
+}
+
+// hashReserve identifies what a reserve does, apart from its spacing and expectations. Reservations store the result, so
+// it must not change between versions.
+func hashReserve(statements []templateStatement) string {
+	hash := sha256.New()
+	for _, s := range statements {
+		fmt.Fprintf(hash, "%+q%+q", strings.Fields(s.SQL), s.Params)
+	}
+	return hex.EncodeToString(hash.Sum(nil)[:8])
 }
 
 // spareArguments returns the numbers and UUIDs among the arguments. A reservation stores them even if its confirm and

@@ -15,6 +15,8 @@ type Sessions struct {
 	Operations string `type:"path" placeholder:"FILE" help:"YAML file that declares the service's operations: their parameters, lock keys and SQL. It is reloaded when it changes."`
 	AllowSQL   bool   `name:"allow-sql" help:"Accept SQL from clients even though --operations is set."`
 
+	AllowSuspectedTypos bool `help:"Only warn about SQL that YAML has changed, and about locks that look mistyped. For such locks, the nodes need this flag too."`
+
 	Isolation        string        `group:"database" enum:"auto,serializable,repeatable read,read committed" default:"auto" help:"Isolation level for branches that run entirely during prepare: serializable, repeatable read or read committed. auto is read committed if only declared operations are accepted, and otherwise serializable. A branch that executes before prepare uses read committed."`
 	MaxConnections   int           `group:"database" default:"32" help:"Maximum number of database connections for branches; at least 2 on PostgreSQL, and 4 on MySQL."`
 	MaxOpenBranches  int           `group:"database" default:"0" help:"Maximum number of concurrent branches that execute before prepare, each on its own connection; at most half of --max-connections (default: half)."`
@@ -35,7 +37,7 @@ func (s *Sessions) Check(dialect Dialect) error {
 	case s.OpenIdle < minOpenIdle:
 		return fmt.Errorf("--open-idle is %s: use %s or more", s.OpenIdle, minOpenIdle)
 	case s.Operations != "":
-		_, err := readFile(s.Operations, dialect)
+		_, err := s.readFile(dialect)
 		return err
 	}
 	return nil

@@ -88,6 +88,9 @@ func TestErrorBodiesIn2xxResponsesAreDetected(t *testing.T) {
 			if r := ask(t, cl, act(phase), offering(a)); r.Kind != success {
 				t.Errorf("%s %.60q with any_body: %.200s", phase, c.body, told(r))
 			}
+			if r := ask(t, cl, identified, offering(a)); r.Kind != success {
+				t.Errorf("%s %.60q with an identity and any_body: %.200s", phase, c.body, told(r))
+			}
 		}
 	}
 }

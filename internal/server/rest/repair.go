@@ -2,8 +2,9 @@ package rest
 
 // RepairBody is the body of POST /v1/transactions/{id}/branches/{branch}:repair.
 type RepairBody struct {
-	Discard bool   `json:"discard,omitzero"`
-	Reason  string `json:"reason,omitzero"`
+	Discard   bool   `json:"discard,omitzero"`
+	Reason    string `json:"reason,omitzero"`
+	AuditOnly bool   `json:"audit_only,omitzero"`
 }
 
 // Repaired is its response.

@@ -119,7 +119,7 @@ var Table = map[string]Package{
 	"internal/rm/reach":    {Ring: Edge, Imports: []string{"internal/rm", "internal/rm/queue", "internal/wire"}},
 	"internal/rm/local":    {Ring: Edge, Imports: []string{"internal/agentlink", "internal/evidence", "internal/rm", "internal/rm/queue", "participant", "internal/telemetry", "internal/trace"}},
 	"internal/sweep":       {Ring: Edge, Imports: []string{"internal/reason", "internal/rm", "internal/txnid", "internal/wire"}},
-	"internal/verify":      {Ring: Edge, Imports: []string{"internal/reason", "internal/evidence", "internal/rm", "internal/txn", "internal/txnid", "internal/wire"}},
+	"internal/verify":      {Ring: Edge, Imports: []string{"internal/reason", "internal/evidence", "internal/localcommit", "internal/rm", "internal/txn", "internal/txnid", "internal/wire"}},
 	"internal/driver": {Ring: Edge, Imports: []string{
 		"internal/localcommit", "internal/outcome", "internal/verify", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason",
 		"internal/replog", "internal/rm", "internal/mutant", "internal/failpoint", "internal/wire", "internal/telemetry", "internal/sweep", "internal/declare", "internal/rm/queue", "internal/history",
@@ -170,7 +170,7 @@ var Table = map[string]Package{
 	"internal/conformance/clientsuite":      {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/mysql", "internal/agent/postgres", "internal/agent/sqlagent", "internal/conformance", "internal/conformance/database", "internal/demo/localserver", "internal/driver", "internal/node"}},
 	"internal/conformance/participantsuite": {Ring: Edge, Imports: []string{"internal/auth/signature", "internal/conformance", "internal/conformance/contract", "internal/conformance/database", "internal/demo/localserver", "internal/demo/freeport", "internal/server/rest", "internal/typed", "internal/yamlfile"}},
 
-	"internal/agent":          {Ring: Edge, Imports: []string{"internal/agentlink", "internal/outcome", "participant", "discovery", "internal/listen", "internal/typed"}},
+	"internal/agent":          {Ring: Edge, Imports: []string{"internal/agentlink", "internal/localcommit", "internal/outcome", "participant", "discovery", "internal/listen", "internal/typed"}},
 	"internal/agent/postgres": {Ring: Edge, Imports: []string{"internal/localcommit", "internal/outcome", "internal/agent", "internal/agent/sqlagent", "internal/agentlink", "internal/typed", "participant", "sdk/sql"}},
 	"internal/agent/sqlagent": {Ring: Edge, Imports: []string{"internal/agent", "internal/agentlink", "internal/declare", "internal/outcome", "internal/typed", "internal/wire", "internal/yamlfile", "participant"}},
 	"internal/agent/mysql":    {Ring: Edge, Imports: []string{"internal/localcommit", "internal/outcome", "internal/agent", "internal/agent/sqlagent", "internal/agentlink", "internal/typed", "participant", "sdk/sql"}},

@@ -86,6 +86,20 @@ func TestReservationsGuide(t *testing.T) {
 		return []assent.Operation{op, payment}
 	}
 
+	checkExamples := func(t *testing.T, service, table string) {
+		t.Helper()
+		_, operations := reservationRecipe(t, table)
+		if strings.Count(operations, "example:") != strings.Count(operations, "params:") {
+			t.Errorf("an operation on %s has no example", table)
+		}
+		file := filepath.Join(t.TempDir(), "operations.yaml")
+		replaceFile(t, file, operations)
+		command(ctx, t, build(t), "valid", "agent", "postgres", "--check", "--dsn", server.DSN(service), "--operations", file)
+	}
+	checkExamples(t, "customers", "account")
+	checkExamples(t, "stock", "item")
+	checkExamples(t, "seats", "seat")
+
 	t.Run("account", func(t *testing.T) {
 		post(ctx, t, proc, "/v1/transactions", blocks(t, reservationsGuide, "json", "debit")[0])
 		refuses(t, "insufficient funds", unpaid(declaredCall("merchants", `{"op":"credit","account":1,"amount":30}`))...)
@@ -97,6 +111,7 @@ func TestReservationsGuide(t *testing.T) {
 	})
 	t.Run("ledger", func(t *testing.T) {
 		commits(t, declaredCall("ledger", `{"op":"deposit","amount":100}`), ledgerEntry("credit", 1, 100))
+		checkExamples(t, "ledger", "wallet")
 		commits(t, ledgerEntry("debit", 1, 30), ledgerEntry("credit", 2, 20), ledgerEntry("credit", 2, 10))
 		refuses(t, "insufficient funds", ledgerEntry("debit", 1, 71), ledgerEntry("credit", 2, 71))
 		refuses(t, "do not add up to zero", ledgerEntry("debit", 1, 1), ledgerEntry("credit", 2, 2))

@@ -212,6 +212,14 @@ func (c *checks) deletion(t *testing.T) {
 	if want := []string{no, beforeRestore, otherService, otherShard, below}; !slices.Equal(left, want) {
 		t.Errorf("rows = %v, want %v", left, want)
 	}
+
+	if c.commit(t, yes) {
+		t.Error("a mark succeeded again after its row was deleted")
+	}
+	if !c.commit(t, old("1", "7")) {
+		t.Error("the watermark stopped a mark of another shard")
+	}
+	c.sql(t, c.name, "BEGIN", insertOrder(open), localcommit.Mark(c.action, open, c.identity, localcommit.Scope("other", token)), "COMMIT")
 }
 
 func (c *checks) readOnlyServer(t *testing.T) {

@@ -270,10 +270,14 @@ func (s *system) wrongAbort(t *testing.T) {
 	got, err := s.Client.Commit(t.Context(), local, payment(order))
 	wantKind(t, err, "lost")
 	s.sql(t, "shop", `UPDATE `+s.table+` SET committed = TRUE WHERE txn = '`+got.ID+`'`) // as if the check had run in a copy
-	s.request(t, http.MethodPost, "/v1/services/shop-db:verify")
-	eventually(t, "only that abort is named", func() bool {
-		return strings.Contains(s.request(t, http.MethodGet, "/v1/services/shop-db/lost-commits"), "1 in all: "+got.ID)
+	s.stopAgent()
+	s.stopAgent = s.startAgent(t, "shop-db")
+	eventually(t, "only that abort is a finding", func() bool {
+		return strings.Contains(s.request(t, http.MethodGet, "/v1/findings"), "1 transaction aborted despite a local commit")
 	})
+	if list := s.request(t, http.MethodGet, "/v1/services/shop-db/lost-commits"); !strings.Contains(list, got.ID+`","state":"aborted"`) {
+		t.Errorf("%s is not listed as aborted: %s", got.ID, list)
+	}
 }
 
 func (s *system) upgradedAgent(t *testing.T) {

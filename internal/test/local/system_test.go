@@ -111,6 +111,9 @@ func TestMySQLLocalCommits(t *testing.T) {
 		readOnly:       []string{`SET GLOBAL read_only = ON`},
 		readWrite:      []string{`SET GLOBAL read_only = OFF`},
 	})
+	t.Run("an ignored deadlock pays nothing", s.ignoredDeadlock)
+	t.Run("a commit that is repeated without its work pays nothing", s.repeatedCommit)
+	t.Run("an agent that lacks a privilege offers no check", s.missingPrivilege)
 	t.Run("a sweep recreates the procedure", func(t *testing.T) {
 		s.sql(t, "checks", `DROP PROCEDURE assent_v1_mark`)
 		check(t, s.checks.sweep(t.Context()))

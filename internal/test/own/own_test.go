@@ -367,6 +367,20 @@ func (s *system) join(t *testing.T) {
 		s.wantRows(t, id, "pen", 0, 0)
 	}
 
+	lenient, err := assent.New(assent.Config{Endpoints: []string{s.URL}, LenientJoins: true})
+	check(t, err)
+	defer lenient.Close()
+	id, err = s.run(t, func(_ context.Context, tx *assent.Tx) error {
+		join := func() error {
+			return lenient.Join(t.Context(), tx.Headers(), s.shop, statements(insertOrder("lenient")))
+		}
+		check(t, join())
+		wantError(t, join(), assent.ErrAlreadyJoined.Error())
+		return nil
+	})
+	check(t, err)
+	s.wantRows(t, id, "lenient", 1, 0)
+
 	// The caller ignores the service's failure.
 	id, err = s.run(t, func(ctx context.Context, tx *assent.Tx) error {
 		wantError(t, errors.New(reserve(tx.Headers(), "book")), "duplicate key")

@@ -194,7 +194,14 @@ func numberBetweenProvenOnesIsRefused(_ *testing.T, d *database) {
     params: {id: integer, months: integer}
     reserve: [{sql: "SELECT 1 FROM loan WHERE id = $1", args: id}]
     confirm: [{sql: "UPDATE loan SET months = $1 WHERE id = $2", args: [months, id]}]
+  extend:
+    params: {months: integer}
+    reserve: [{sql: "SELECT 1 FROM loan WHERE months <= $1", args: months}]
+    confirm: [{sql: "UPDATE loan SET months = $1", args: months}]
 `)
+	in.vote(prepare(`{"op":"extend","months":3}`), "yes")
+	in.vote(prepare(`{"op":"extend","months":12}`), "yes")
+	in.vote(prepare(`{"op":"extend","months":5}`), "no .*(?i:constraint)")
 	const lend = `{"op":"lend","id":%d,"months":%d}`
 	in.vote(prepare(fmt.Sprintf(lend, 2, 3)), "yes")
 	in.vote(prepare(fmt.Sprintf(lend, 2, 12)), "yes")
@@ -270,6 +277,35 @@ func generatedKeysStayInTheirBranch(t *testing.T, d *database) {
 		d.expect("SELECT count(*) FROM payment WHERE of_order <> 0", "0")
 		in.stop()
 	}
+}
+
+func newTriggerCannotReadAnotherKey(_ *testing.T, d *database) {
+	d.exec("CREATE TABLE orders (id serial)", "CREATE TABLE payment (of_order bigint)")
+	in := d.start(bank + `
+  order: {reserve: [{sql: INSERT INTO orders DEFAULT VALUES}]}
+  pay: {reserve: [{sql: INSERT INTO payment DEFAULT VALUES}]}
+`)
+	in.vote(prepare(`{"op":"order"}`), "yes")
+	d.exec("CREATE FUNCTION link() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.of_order = currval('orders_id_seq'); RETURN NEW; END $$",
+		"CREATE TRIGGER link BEFORE INSERT ON payment FOR EACH ROW EXECUTE FUNCTION link()")
+	in.vote(prepare(`{"op":"pay"}`), "no .*not yet defined")
+}
+
+func sequenceValuesStayInTheirBranch(_ *testing.T, d *database) {
+	d.exec("CREATE SEQUENCE ids", "CREATE TABLE orders (id bigint PRIMARY KEY)", "CREATE TABLE payment (of_order bigint)")
+	in := d.start(bank + `
+  order:
+    params: &padded {padding: {type: string, default: ""}}
+    reserve:
+      - {sql: "INSERT INTO orders VALUES (NEXTVAL(ids))"}
+      - {sql: "SELECT 1 FROM orders WHERE id = LASTVAL(ids)", expect: {rows: 1}}
+  pay: {params: *padded, reserve: [{sql: "INSERT INTO payment VALUES (LASTVAL(ids))"}]}
+`)
+	const order, pay = `{"op":"order"}`, `{"op":"pay"}`
+	for _, payload := range []string{order, pay, alone(order), alone(pay)} {
+		in.vote(prepare(payload), "yes")
+	}
+	d.expect("SELECT count(*) FROM payment JOIN orders ON id = of_order", "0")
 }
 
 func journalIsCheckedAsAWhole(t *testing.T, d *database) {

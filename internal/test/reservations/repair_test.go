@@ -107,3 +107,23 @@ func retryReplacesOnlyWhatFails(t *testing.T, d *database) {
 	d.expectAccount(1, 70, 0)
 	d.expectAccount(2, 130, 0)
 }
+
+func retryNeedsSameReserve(t *testing.T, d *database) {
+	retry := outcome.Repair{Decision: outcome.Commit}
+	wrong := d.start(strings.Replace(bank, "{rows: 1}}\n    cancel", "{rows: 2}}\n    cancel", 1))
+	first, second := wrong.vote(prepare(debit(1, 30)), "yes"), wrong.vote(prepare(debit(2, 30)), "yes")
+	takesInConfirm := strings.NewReplacer("SET balance = balance - $1", "SET held = held - $1", "SET held = held - $1", "SET balance = balance - $1")
+	d.start(takesInConfirm.Replace(bank)).expectRepair(first, retry, "the reserve of debit has changed")
+	d.expectAccount(1, 70, 30)
+
+	reworded := strings.NewReplacer("over the limit", "too much", " AND held", "   AND held")
+	d.start(reworded.Replace(bank)).expectRepair(first, retry, outcome.Retried)
+	d.expectAccount(1, 70, 0)
+
+	var record string // 0.5.0 stores no hash
+	must(t, d.db.QueryRow(`SELECT operations FROM assent_outcome WHERE state = 'prepared'`).Scan(&record))
+	record = regexp.MustCompile(`,"reserve":"\w+"`).ReplaceAllString(record, "")
+	d.exec(`UPDATE assent_outcome SET operations = '` + record + `' WHERE state = 'prepared'`)
+	d.start(strings.Replace(bank, "held < 500", "held < 600", 1)).expectRepair(second, retry, outcome.Retried)
+	d.expectAccount(2, 70, 0)
+}

@@ -28,6 +28,7 @@ var commonCases = cases{
 	"a branch ends under its own file":     branchEndsUnderItsOwnFile,
 	"a retry uses the current file":        retryUsesCurrentFile,
 	"a retry replaces only what fails":     retryReplacesOnlyWhatFails,
+	"a retry needs the same reserve":       retryNeedsSameReserve,
 	"a discard runs no statements":         discardRunsNoStatements,
 	"a discard races with the confirm":     discardRacesWithConfirm,
 	"a locked row delays only its key":     lockedRowDelaysOnlyItsKey,
@@ -52,6 +53,7 @@ var postgresCases = cases{
 	"a slow operation avoids groups":   slowOperationAvoidsGroups,
 	"deferred constraints":             deferredConstraints,
 	"cached keys are not wasted":       cachedKeysAreNotWasted,
+	"a new trigger reads no other key": newTriggerCannotReadAnotherKey,
 	"a journal is checked as a whole":  journalIsCheckedAsAWhole,
 	"statements follow a changed type": statementsFollowAChangedType,
 }
@@ -68,7 +70,13 @@ func TestReservationSuiteBehindPgBouncer(t *testing.T) {
 
 func TestReservationSuiteOnMySQL(t *testing.T) {
 	s := mysqlServer(t)
-	s.run(t, nil)
+	var hasSequences bool
+	must(t, s(t).db.QueryRow("SELECT version() LIKE '%MariaDB%'").Scan(&hasSequences))
+	more := cases{}
+	if hasSequences {
+		more["sequence values stay in their branch"] = sequenceValuesStayInTheirBranch
+	}
+	s.run(t, more)
 	t.Run("beside statements", func(t *testing.T) {
 		d := s(t)
 		d.dsn = strings.Replace(d.dsn, "app", "root", 1) // XA needs more privileges

@@ -20,11 +20,11 @@ func scriptEnv(t testing.TB) []string {
 	return []string{"ASSENT_BIN=" + binary(t), "ASSENT_TEST_DSN=" + server.DSN("postgres")}
 }
 
-// testEnv is scriptEnv with the servers that test.sh expects an SDK to reject.
+// testEnv is scriptEnv with the servers on which own branches cannot work.
 func testEnv(t *testing.T, language string) []string {
 	unprepared := pgtest.Start(t, "max_prepared_transactions = 0")
 	env := append(scriptEnv(t), "ASSENT_TEST_UNPREPARED_DSN="+unprepared.DSN("postgres"))
-	if language == "java" {
+	if language == "java" || language == "python" {
 		env = append(env, "ASSENT_TEST_MARIADB_DSN="+emptyDatabase(t, mysqltest.Start(t, mysqltest.Options{})))
 	}
 	return env

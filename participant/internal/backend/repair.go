@@ -39,6 +39,22 @@ func (b *Backend) Repair(ctx context.Context, c *Call, request outcome.Repair, e
 	return c.repair.result, nil
 }
 
+// ReadReservation calls read in a local transaction that it rolls back, unless the branch is no reservation.
+func (b *Backend) ReadReservation(ctx context.Context, c *Call, read func(*sql.Tx, json.RawMessage) error) error {
+	return b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (bool, error) {
+		row, err := store.ReadRow(ctx, tx, b.Queries.Read, c.BranchKey)
+		if err != nil || !isReservation(row.Operations) {
+			return false, err
+		}
+		return false, read(tx, recordOf(row.Operations))
+	})
+}
+
+// recordOf returns the agent's record in the operations of a reservation's row.
+func recordOf(operations []json.RawMessage) json.RawMessage {
+	return operations[0][len(store.RecordPrefix) : len(operations[0])-1]
+}
+
 func isReservation(operations []json.RawMessage) bool {
 	return len(operations) == 1 && bytes.HasPrefix(operations[0], []byte(store.RecordPrefix))
 }

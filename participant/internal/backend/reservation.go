@@ -38,8 +38,7 @@ func (b *Backend) FinishRow(ctx context.Context, c *Call, configure string) (res
 		if err := exec(ctx, tx, "configure the local transaction", configure); err != nil {
 			return err
 		}
-		record := operations[0]
-		err := run(ctx, tx, c.Kind, record[len(store.RecordPrefix):len(record)-1])
+		err := run(ctx, tx, c.Kind, recordOf(operations))
 		if err != nil && !b.Dialect.Retryable(err) {
 			// Not wrapped: a lock timeout in the work must not be taken for one on the branch's row, nor a refusal for a vote.
 			err = protocol.Known(errors.New(err.Error()))

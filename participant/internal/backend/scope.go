@@ -22,7 +22,7 @@ const (
 	actionScopeOffset = 1 << (scopeBits - 1)
 )
 
-// firstScope returns the lowest of a service's scopes.
+// firstScope returns the lowest of a service's scopes. The marks of package localcommit compute it too, in SQL.
 func firstScope(service string) int64 {
 	sum := sha256.Sum256([]byte(service))
 	return int64(binary.BigEndian.Uint64(sum[:])>>(scopeBits+4)|1) << scopeBits

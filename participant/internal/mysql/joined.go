@@ -22,8 +22,9 @@ import (
 // bareBeginner is a driver's connection that accepts several statements in one request, and can create a *sql.Tx
 // without a transaction on the server.
 type bareBeginner interface {
-	// BeginBareNext makes the next BeginTx, and the end of its transaction, send no statement.
-	BeginBareNext()
+	// BeginBareNext makes the next BeginTx, and the end of its transaction, send no statement. It does nothing and
+	// returns false if the connection is limited to one statement in each request.
+	BeginBareNext() bool
 }
 
 // pendingStart is the start of a bare transaction that has not been sent yet.
@@ -32,8 +33,7 @@ type pendingStart struct{ statements, xid string }
 // deferStart makes the transaction bare, if its connection supports that. set configures the session.
 func (t *Tx) deferStart(set, xid string) {
 	_ = t.conn.Raw(func(driverConn any) error { // if the connection is closed, its next use fails too
-		if c, ok := driverConn.(bareBeginner); ok {
-			c.BeginBareNext()
+		if c, ok := driverConn.(bareBeginner); ok && c.BeginBareNext() {
 			start := "START TRANSACTION"
 			if xid != "" {
 				start = "XA START " + xid

@@ -274,22 +274,3 @@ def test_django_sends_a_payload_as_it_was_added(client: Client[Any], stored: Sto
         submission.add(reused)
         reused.payload["text"] = "changed"
     assert stored() == BOTH
-
-
-@pytest.mark.usefixtures("django_database")
-def test_django_notices_a_restarted_transaction(client: Client[Any], stored: Stored, monkeypatch: Any) -> None:
-    from django.db import DatabaseError, connections
-
-    from assent_tx.django import atomic
-
-    def place() -> None:
-        with atomic(client, "shop-db", **LONG) as submission, connections["default"].cursor() as cursor:
-            django_insert("order")
-            submission.add(pay())
-            cursor.execute("ROLLBACK AND CHAIN")  # what InnoDB does to the victim of a deadlock
-            django_insert("later")
-
-    monkeypatch.setattr(connections["default"], "vendor", "mysql")
-    with pytest.raises(DatabaseError, match="savepoint"):
-        place()
-    assert stored() == NOTHING

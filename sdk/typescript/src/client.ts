@@ -34,6 +34,8 @@ const GRACE_MS = 10_000;
 export interface AssentOptions<Db> extends ConnectionOptions {
   /** The application's database, for `tx.db` and `join`. `assent agent postgres` must serve it with the same role. */
   own?: Database<Db>;
+  /** A join that fails before its work starts, as a second one does, does not abort. The caller may commit without that work. */
+  lenientJoins?: boolean;
   /** Adds the current W3C trace context. With OpenTelemetry: `(headers) => propagation.inject(context.active(), headers)`. */
   trace?: (headers: Record<string, string>) => void;
 }
@@ -97,11 +99,13 @@ export class Assent<Db = never> {
   readonly #ids = new Ids();
   readonly #own: OwnBranches<Db> | undefined;
   readonly #trace: AssentOptions<Db>["trace"];
+  readonly #lenientJoins: boolean;
 
   constructor(options: AssentOptions<Db> = {}) {
     this.#api = new Api(options);
     this.#own = options.own && new OwnBranches(options.own);
     this.#trace = options.trace;
+    this.#lenientJoins = options.lenientJoins ?? false;
   }
 
   /**
@@ -270,6 +274,7 @@ export class Assent<Db = never> {
       );
     } catch (error) {
       joined.stop.request(error);
+      if (this.#lenientJoins && !joined.entered) throw error;
       if (error instanceof MaybePrepared) {
         if (!(await joined.abort())) throw new OutcomeUnknown(id, error.message);
       } else if (!joined.retryable) {

@@ -19,6 +19,7 @@ export type {
   ExternalHandler,
   Handler,
   Schema,
+  TypeSettings,
 } from "./handlers.js";
 export { newId } from "./ids.js";
 export type { AsJson } from "./json.js";

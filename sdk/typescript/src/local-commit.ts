@@ -9,6 +9,7 @@ import { Deadline } from "./deadline.js";
 import { Aborted, LocalCommitLost, messageOf, OutcomeUnknown, Rejected, Replayed, UsageError } from "./errors.js";
 import { asHolder, awaitHolder } from "./idempotency.js";
 import type { Ids } from "./ids.js";
+import { isObject, parse, stringify } from "./json.js";
 import type { Local } from "./local.js";
 import { inside } from "./nesting.js";
 import type { Scope } from "./nodes.js";
@@ -30,6 +31,13 @@ const markOf = (t: Transaction): string | undefined => (t as { mark?: { sql?: st
 
 function rejectLateOperation(): never {
   throw new UsageError("an operation was added after its function had returned, and will not run: add the missing await");
+}
+
+/** Returns an array that stores copies, because the application may reuse its objects before they are submitted. */
+function newOperationList(): Operation[] {
+  return new Proxy<Operation[]>([], {
+    set: (list, name, value: unknown) => Reflect.set(list, name, isObject(value) ? parse(stringify(value)) : value),
+  });
 }
 
 /** Returns a handle whose nested transactions drop their operations when they roll back. */
@@ -97,7 +105,7 @@ export class LocalCommit {
   }
 
   async #perform<Db, T>(local: Local<Db>, db: Db, work: LocalWork<Db, T>): Promise<T> {
-    const operations: Operation[] = [];
+    const operations = newOperationList();
     const value = await inside(`on ${local.service}`, () =>
       work(followSavepoints(db, local.nestedMethod, operations), operations),
     );

@@ -45,13 +45,13 @@ after(async () => {
   await Promise.all([shop.drop(), bank.drop()]);
 });
 
-/** Stores an order and pays for it. `also` runs last in the function, and may change the payment. */
+/** Stores an order and pays for it. `also` runs in between, and may change the payment. */
 function order(local, id, { client = assent, also, ...options } = {}) {
   return client.commit(local, { ...LONG, idempotencyKey: id, ...options }, async (db, operations) => {
     await (local.write ?? local.execute)(db, `INSERT INTO orders VALUES ('${id}')`);
     const payload = { id };
-    operations.push({ service: "bank", payload });
     await also?.(db, payload);
+    operations.push({ service: "bank", payload });
     return id;
   });
 }
@@ -132,6 +132,20 @@ test("a mistake names its cause, and commits nothing", async () => {
   await assertFails(localPg("shop-db", bank.pool), {}, /assent_local/);
   await assertFails(localPg("bank", shop.pool), {}, { reason: "CANNOT_DECIDE" });
   await assertFails(fromPg(shop.pool, { service: "shop-db" }), {}, /localPg/);
+});
+
+test("an operation is sent as it was when it was added", async () => {
+  await assent.commit(locals.pg, LONG, async (db, operations) => {
+    const reused = { service: "bank", payload: {} };
+    for (const add of ["push", "unshift"]) {
+      await db.query("INSERT INTO orders VALUES ($1)", [add]);
+      reused.payload.id = add;
+      operations[add](reused);
+    }
+    reused.payload.id = "changed";
+  });
+  await assertCounts("push", 1);
+  await assertCounts("unshift", 1);
 });
 
 test("a failed flush submits nothing", () =>

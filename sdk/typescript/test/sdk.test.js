@@ -312,6 +312,17 @@ for (const key of ["orders/twice", "orders/other"]) {
   });
 }
 
+test("a second lenient join does not abort the transaction", async () => {
+  const lenient = new Assent({ endpoints: coordinator.url, own: fromPg(shop.pool, { service: "shop-db" }), lenientJoins: true });
+  await assent.run(async (tx) => {
+    const join = () => lenient.join(tx.headers(), { locks: ["orders/lenient"] }, (handle) => insert(handle, "lenient"));
+    await join();
+    await assert.rejects(join(), misuse(/already joined/));
+  });
+  await settled();
+  assert.equal(await exists("lenient"), true);
+});
+
 test("a charge that lands after the abort is refunded", async () => {
   const [reachable, refunded] = [gate(), gate()];
   const keys = new Set();

@@ -30,6 +30,7 @@ class _BaseClient(Generic[DB]):
         token: str | None = None,
         tls: ssl.SSLContext | None = None,
         trace: Trace | None = None,
+        lenient_joins: bool = False,
     ):
         """Create a client, without connecting. It may be shared by threads or tasks, and survives a fork.
 
@@ -40,10 +41,12 @@ class _BaseClient(Generic[DB]):
             token: Default: `ASSENT_TOKEN`, or the contents of `ASSENT_TOKEN_FILE`.
             tls: Default: the system's CAs and `ASSENT_ENDPOINTS_CA`, with `ASSENT_CERT` and `ASSENT_KEY`.
             trace: Adds the W3C trace context to a dict, as `opentelemetry.propagate.inject` does.
+            lenient_joins: A join that fails before it calls its function, as with `AlreadyJoined`, does not abort the
+                transaction. A caller that ignores the failure may then commit without that work.
         """
         settings = Settings(endpoints, token, tls)
         self._io = self._io_class(settings.tls)
-        self._protocol = Protocol(Nodes(settings, self._io), own, trace)
+        self._protocol = Protocol(Nodes(settings, self._io), own, trace, lenient_joins)
 
     def _decorate(
         self,

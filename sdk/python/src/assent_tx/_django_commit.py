@@ -5,7 +5,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from typing import Any, Unpack
 
-from django.db import DEFAULT_DB_ALIAS, DatabaseError, connections, transaction
+from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from . import _json
@@ -91,18 +91,13 @@ class _DecidingBlock:
         self._connection, self._outermost = connection, outermost
         self._hooks: list[Any] = []
         self.committed = False
-        # After a deadlock, MySQL rolls back and continues in a new transaction, which lacks this savepoint.
-        self._start = connection.savepoint() if connection.vendor == "mysql" else None
+        if connection.vendor == "mysql":  # the mark requires it, as proof that no deadlock has rolled the block back
+            with connection.cursor() as cursor:
+                cursor.execute("SAVEPOINT assent_begun")
 
     async def flush(self) -> None:
         if self._connection.needs_rollback:
             raise UsageError("the block is rolled back, because it ignored an error or called set_rollback(True)")
-        if self._start:
-            try:
-                self._connection.savepoint_commit(self._start)
-            except DatabaseError as error:
-                error.add_note("the block's transaction has ended early, as after an ignored deadlock: nothing is sent")
-                raise
 
     async def execute(self, statement: str) -> None:
         with self._connection.cursor() as cursor:

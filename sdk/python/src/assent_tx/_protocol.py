@@ -75,8 +75,9 @@ def check_options(options: Mapping[str, object], known: type) -> None:
 
 
 class Protocol:
-    def __init__(self, nodes: Nodes, own: Database[Any] | None, trace: Trace | None):
+    def __init__(self, nodes: Nodes, own: Database[Any] | None, trace: Trace | None, lenient_joins: bool):
         self.nodes, self._io, self._own, self._trace = nodes, nodes.io, own, trace
+        self._lenient_joins = lenient_joins
         self._clock_offset = 0.0  # how far the coordinator is ahead
         if own and own.is_async != self._io.is_async:
             raise UsageError(f"{type(own).__name__} needs {'AsyncClient' if own.is_async else 'Client'}")
@@ -291,6 +292,8 @@ class Protocol:
             with attempt.watched():
                 return await own.run(functools.partial(self._work, attempt, function))
         except BaseException as error:
+            if self._lenient_joins and not own.entered:
+                raise
             # If only the local work failed, the branch votes no by itself, and a retry of the request may still join.
             if not attempt.abort() and (not own.entered or own.maybe_prepared or attempt.sent_step):
                 await attempt.abort_join()

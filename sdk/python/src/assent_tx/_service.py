@@ -66,10 +66,12 @@ class Service:
         *,
         local_only: bool,
         decimals: bool,
+        plain_results: bool,
     ):
         self._name, self._database, self._operations, self._actions = name, database, operations, actions
         self._verifier, self.max_concurrency, self._lock_timeout = verifier, max_concurrency, lock_timeout
         self._local_only, self._decimals = local_only, decimals
+        self._plain_results = plain_results
         self._setup: View | None = None
         self._warned_at = -math.inf
         self.after_fork()
@@ -227,7 +229,7 @@ class Service:
         async def work(db: Any, reply: View) -> list[Any]:
             if phase == "do":
                 return [await self._invoke(context, handler, db, handler.convert(payload))]
-            result = handler.convert_result(_json.loads(reply["result"]))
+            result = self._undo_result(handler, _json.loads(reply["result"]))
             await self._invoke(context, handler, db, handler.convert(payload), result)
             return []
 
@@ -240,11 +242,14 @@ class Service:
         }
         return await self._admit(fields, branch, work)
 
+    def _undo_result(self, undo: Handler, result: Any) -> Any:
+        return result if self._plain_results else undo.convert_result(result)
+
     async def _serve_external(self, call: ExternalCall, handler: Handler, phase: str, body: Any) -> Response:
         try:
             if phase == "do":
                 return Response(200, _json.dumps(await self._invoke(call, handler, handler.convert(body), call)))
-            payload, result = handler.convert(body["payload"]), handler.convert_result(body.get("result"))
+            payload, result = handler.convert(body["payload"]), self._undo_result(handler, body.get("result"))
             await self._invoke(call, handler, payload, result, call)
             return Response(200, b"{}")
         except Exception as error:

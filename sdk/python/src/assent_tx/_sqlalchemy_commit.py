@@ -30,6 +30,7 @@ def commit(
 
     `service` is the name of the agent that serves the session's database. If the session has several binds,
     `bind_arguments` selects that database, as in `Session.connection`. The other binds are not included.
+    On MySQL and MariaDB, the session must run `SAVEPOINT assent_begun` before its first write.
 
     The work may have committed after `OutcomeUnknown`, `LocalCommitLost` or an interruption. Any other exception,
     including `Replayed`, means that it is rolled back. It is never retried.

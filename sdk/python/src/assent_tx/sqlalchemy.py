@@ -115,6 +115,7 @@ class _BranchSession(Session):
     flushed = False  # for the last time, so later work would be lost
     coroutines: list[Any]  # those that its AsyncSession has returned
     branch_engine: Engine
+    ignores_binds = False
 
     def check_usable(self) -> None:
         if self.flushed:
@@ -123,7 +124,7 @@ class _BranchSession(Session):
     def get_bind(self, *args: Any, **kwargs: Any) -> Engine | Connection:
         self.check_usable()
         assert self.bind
-        if not self._routes_to_branch(args, kwargs):
+        if not self.ignores_binds and not self._routes_to_branch(args, kwargs):
             # A read for a replica must see the branch's writes, so route it again as a write. This flag is how
             # SQLAlchemy's manual has get_bind recognize one.
             flushing, self._flushing = self._flushing, True
@@ -361,7 +362,8 @@ class SQLAlchemy(_Adapter[Session]):
 
     Pass your `sessionmaker` in place of the engine, so that its class, options and event listeners apply. `service` is
     needed for own branches: it is the name of the agent that serves this database. The default `isolation_level`
-    yields to a stricter one of the engine or the server.
+    yields to a stricter one of the engine or the server. With `ignore_binds`, a statement that the session routes to
+    another bind runs in the branch instead of raising `UsageError`.
     """
 
     def __init__(
@@ -371,6 +373,7 @@ class SQLAlchemy(_Adapter[Session]):
         service: str | None = None,
         isolation_level: IsolationLevel = "READ COMMITTED",
         session_class: type[Session] | sessionmaker[Any] = Session,
+        ignore_binds: bool = False,
     ):
         bind: object = engine
         if isinstance(engine, sessionmaker):
@@ -382,6 +385,7 @@ class SQLAlchemy(_Adapter[Session]):
                 "SQLAlchemy needs an Engine, or a sessionmaker bound to one: for asyncio, use AsyncSQLAlchemy"
             )
         super().__init__(bind, service, isolation_level, session_class, {})
+        self._session_class.ignores_binds = ignore_binds
 
     def _handle(self, session: Session) -> Session:
         return session
@@ -399,6 +403,7 @@ class AsyncSQLAlchemy(_Adapter[AsyncSession]):
         service: str | None = None,
         isolation_level: IsolationLevel = "READ COMMITTED",
         sync_session_class: type[Session] | sessionmaker[Any] = Session,
+        ignore_binds: bool = False,
     ):
         bind: object = engine
         handle_class, options = AsyncSession, {}
@@ -415,6 +420,7 @@ class AsyncSQLAlchemy(_Adapter[AsyncSession]):
             )
         self._handle_class = _tracking(handle_class)
         super().__init__(bind.sync_engine, service, isolation_level, sync_session_class, options)
+        self._session_class.ignores_binds = ignore_binds
 
     def _handle(self, session: Session) -> AsyncSession:
         existing: Any = lambda **_: session  # noqa: E731

@@ -55,8 +55,9 @@ class Coordinator:
         self._cleanup.close()
 
     def start_agent(self, service: str, dsn: str, *flags: str) -> None:
-        """Run `assent agent postgres`, which local commits and own branches need, until the coordinator stops."""
-        arguments = ["agent", "postgres", "--service", service, "--coordinator", self.url, *flags]
+        """Run an agent until the coordinator stops: MySQL's for a mysql:// URL, and otherwise PostgreSQL's."""
+        kind = "mysql" if dsn.startswith("mysql://") else "postgres"
+        arguments = ["agent", kind, "--service", service, "--coordinator", self.url, *flags]
         agent = self._run(arguments, {"ASSENT_AGENT_DSN": dsn}, lambda _: self._has(f"/v1/services/{service}"))
         self._cleanup.enter_context(agent)
 

@@ -35,6 +35,7 @@ public final class Assent {
   private final Supplier<Map<String, String>> trace;
   private final Payloads payloads;
   private final @Nullable OwnDatabase own;
+  private final boolean lenientJoins;
   private final Ids ids = new Ids();
 
   /** The function of a transaction that returns a value. */
@@ -55,6 +56,7 @@ public final class Assent {
     this.trace = builder.trace;
     this.payloads = new Payloads(builder.codec);
     this.own = builder.own;
+    this.lenientJoins = builder.lenientJoins;
   }
 
   /** Returns a builder whose defaults come from the environment: {@code ASSENT_URL}, {@code ASSENT_TOKEN} and so on. */
@@ -121,6 +123,7 @@ public final class Assent {
   /**
    * Takes the place of {@code connection.commit()}: it commits the connection's transaction and the operations atomically. It always ends
    * that transaction, and never repeats its work. After a {@link ReplayedException}, this call's local work is rolled back.
+   * On MySQL and MariaDB, call {@code connection.setSavepoint("assent_begun")} before the first write.
    *
    * @param service the name of the agent on the connection's database, to which the locks of the options belong
    * @throws SQLException if the database has refused to commit, so that nothing is committed
@@ -257,7 +260,7 @@ public final class Assent {
     if (id == null || id.isBlank()) {
       throw new NoTransactionException("the request has no " + Tx.HEADER + " header: its sender must add the transaction's headers");
     }
-    return new Attempt(session(null), Ids.check(id), options.nextDeadline(RUN_TIMEOUT), payloads).join(options, own, work);
+    return new Attempt(session(null), Ids.check(id), options.nextDeadline(RUN_TIMEOUT), payloads).join(options, own, lenientJoins, work);
   }
 
   /** Aborts the transaction that a request names, if any, because this service will not join it. A failure is only logged. */
@@ -310,6 +313,7 @@ public final class Assent {
     private @Nullable HttpClient http;
     private @Nullable Codec codec;
     private @Nullable OwnDatabase own;
+    private boolean lenientJoins;
     private Supplier<Map<String, String>> trace = Map::of;
 
     private Builder() {}
@@ -343,6 +347,15 @@ public final class Assent {
 
     public Builder codec(Codec value) {
       codec = value;
+      return this;
+    }
+
+    /**
+     * Keeps a join that cannot begin its branch, such as a second one, from aborting the transaction. A caller that ignores the failure may
+     * then commit without that work.
+     */
+    public Builder lenientJoins(boolean lenient) {
+      lenientJoins = lenient;
       return this;
     }
 

@@ -71,7 +71,8 @@ final class Attempt {
     }
   }
 
-  <T extends @Nullable Object, E extends Throwable> T join(TxOptions options, OwnDatabase own, Assent.Work<T, E> work) throws E {
+  <T extends @Nullable Object, E extends Throwable> T join(TxOptions options, OwnDatabase own, boolean lenient, Assent.Work<T, E> work)
+      throws E {
     joinKey = "own/" + own.service();
     LocalWork entered = null;
     try (LocalWork local = enter(own, options)) {
@@ -79,6 +80,9 @@ final class Attempt {
       startWatching(WATCH_MILLIS, this::hasEnded);
       return perform(local, work);
     } catch (Throwable failure) {
+      if (lenient && entered == null) {
+        throw failure;
+      }
       // A branch that was entered but not prepared votes no. A retry may replace it, unless that would commit this attempt's steps.
       if (aborted == null && (entered == null || entered.maybePrepared() || stepNumbers.get() > 0)) {
         RefusedJoin.abort(session, id, own);

@@ -51,7 +51,7 @@ public class AssentAutoConfiguration {
   @Bean
   @ConditionalOnMissingBean
   Assent assent(AssentProperties properties, ObjectProvider<Database> database, Codec codec, ObjectProvider<AssentCustomizer> customizers) {
-    Assent.Builder builder = Assent.builder().codec(codec);
+    Assent.Builder builder = Assent.builder().codec(codec).lenientJoins(properties.legacy());
     if (!properties.endpoints().isEmpty()) {
       builder.endpoints(properties.endpoints().toArray(String[]::new));
     }

@@ -15,6 +15,7 @@ import org.springframework.transaction.TransactionException;
 import org.springframework.transaction.TransactionExecution;
 import org.springframework.transaction.TransactionExecutionListener;
 import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /**
@@ -65,13 +66,14 @@ final class LocalCommitListener implements TransactionExecutionListener {
       DataAccessException translated = new SQLStateSQLExceptionTranslator().translate("local commit", null, e);
       throw translated == null ? new UncategorizedSQLException("local commit", null, e) : translated;
     } catch (TransactionException e) { // the manager would take it for a failed COMMIT, and not roll back
+      pending.throwAfterRollback(e);
       throw new IllegalStateException(e.getMessage(), e);
     }
   }
 
   private void flushAndMark(TransactionStatus status, PendingCommit pending) throws SQLException {
     if (status.isRollbackOnly()) {
-      throw new IllegalStateException("the transaction is rolled back, because it is marked as rollback-only");
+      throw new UnexpectedRollbackException("the transaction is rolled back, because it is marked as rollback-only");
     }
     cacheCheck.run();
     status.flush();

@@ -86,13 +86,17 @@ final class PendingCommit implements TransactionSynchronization {
   }
 
   void mark() throws SQLException {
-    detector.check(connection);
     submitted = true;
     local.obtain().mark(Objects.requireNonNullElse(options, TxOptions.defaults()), operations);
     marked = true;
   }
 
-  /** Throws what the coordinator has reported. That waits until all hooks have run, which an earlier exception would prevent. */
+  /** Sets the exception that the caller gets in place of the one that causes the rollback. */
+  void throwAfterRollback(RuntimeException exception) {
+    failure = exception;
+  }
+
+  /** Throws the failure, if there was one. That waits until all hooks have run, which an earlier exception would prevent. */
   void checkOutcome() {
     if (failure != null) {
       throw failure;

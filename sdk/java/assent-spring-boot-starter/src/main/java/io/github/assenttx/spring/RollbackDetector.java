@@ -7,16 +7,14 @@ import org.jspecify.annotations.Nullable;
 import org.springframework.jdbc.datasource.ConnectionHolder;
 
 /**
- * Notices that MySQL or MariaDB has rolled back a transaction, as they do after a deadlock. If the application catches that error, its next
- * statement begins a new transaction, which must not decide the operations of the lost one. A savepoint ends with its transaction.
+ * Sets the savepoint by which the mark notices that MySQL or MariaDB has rolled back a transaction, as they do after a deadlock. If the
+ * application catches that error, its next statement begins a new transaction, which must not decide the operations of the lost one.
  */
 final class RollbackDetector {
-  private static final int NO_SUCH_SAVEPOINT = 1305;
-
   /** Remembered, so that a lazy connection to PostgreSQL stays lazy. */
   private volatile @Nullable Boolean needed;
 
-  /** Never throws, because Spring would leave the transaction open. After a failure, {@link #check} fails too. */
+  /** Never throws, because Spring would leave the transaction open. After a failure, the mark fails too. */
   void begin(ConnectionHolder holder) {
     try {
       execute(holder, "SAVEPOINT assent_begun");
@@ -31,18 +29,6 @@ final class RollbackDetector {
       execute(holder, "ROLLBACK");
     } catch (SQLException e) { // the branch's first statement reports the cause
       LogFactory.getLog(RollbackDetector.class).debug("cannot remove the savepoint of a local commit", e);
-    }
-  }
-
-  void check(ConnectionHolder holder) throws SQLException {
-    try {
-      execute(holder, "RELEASE SAVEPOINT assent_begun");
-    } catch (SQLException e) {
-      if (e.getErrorCode() != NO_SUCH_SAVEPOINT) {
-        throw e;
-      }
-      throw new SQLException("the local transaction ended early, so its operations are not submitted: "
-          + "do not catch a deadlock's exception, or run DDL, inside it", "25000", e);
     }
   }
 

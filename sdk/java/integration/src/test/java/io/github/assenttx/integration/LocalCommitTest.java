@@ -61,6 +61,7 @@ import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
@@ -315,6 +316,15 @@ class LocalCommitTest {
       });
     }
     audit("2", "3", "5");
+  }
+
+  @Test
+  void rollbackOnlyThrowsSpringsUsualException() throws Exception {
+    assertThrows(UnexpectedRollbackException.class, () -> checkout.run(() -> {
+      buy(1);
+      assertThrows(DataIntegrityViolationException.class, () -> checkout.run(() -> buy(1)));
+    }));
+    audit();
   }
 
   /** Starts an application with local commits, but without JPA and own branches. */

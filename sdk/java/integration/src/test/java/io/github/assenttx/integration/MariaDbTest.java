@@ -16,8 +16,11 @@ import io.github.assenttx.Registration;
 import io.github.assenttx.spring.AssentAutoConfiguration;
 import io.github.assenttx.spring.LocalCommits;
 import java.net.InetSocketAddress;
+import java.sql.Connection;
+import java.sql.SQLException;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.CopyOnWriteArrayList;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.Test;
@@ -73,6 +76,19 @@ class MariaDbTest {
         });
         assertEquals(List.of("paid"), jdbc.queryForList("SELECT text FROM java_note", String.class));
         Await.equal(true, () -> sent.contains("paid"));
+
+        try (Connection connection = pool.getConnection()) {
+          Assent assent = context.getBean(Assent.class);
+          connection.setAutoCommit(false);
+          connection.setSavepoint("assent_begun");
+          Postgres.update(connection, "INSERT INTO java_note VALUES ('lost')");
+          Postgres.update(connection, "ROLLBACK");
+          failure(SQLException.class, "ended early", () -> assent.commit("maria", connection, Operation.action("mail", "send", "lost")));
+          connection.setSavepoint("assent_begun");
+          Postgres.update(connection, "INSERT INTO java_note VALUES ('plain')");
+          assent.commit("maria", connection, Operation.action("mail", "send", "plain"));
+        }
+        Await.equal(Set.of("paid", "plain"), () -> Set.copyOf(sent));
       }
     }
   }

@@ -69,7 +69,8 @@ class MySqlIT {
     coordinator.startAgent("shop-db", DATABASE.uri().toString());
     context = new SpringApplicationBuilder(Notes.class).bannerMode(Banner.Mode.OFF).web(WebApplicationType.NONE).properties(
         "logging.level.root=error", "spring.datasource.url=" + DATABASE.jdbcUrl(), "spring.flyway.locations=db/mysql",
-        "spring.data.jpa.repositories.enabled=false", "assent.endpoints=" + coordinator.url(), "assent.own=shop-db").run();
+        "spring.data.jpa.repositories.enabled=false", "assent.endpoints=" + coordinator.url(), "assent.own=shop-db",
+        "assent.decided-by=shop-db").run();
     notes = context.getBean(Notes.class);
     jdbc = context.getBean(JdbcTemplate.class);
   }

@@ -115,6 +115,16 @@ class PoolTest {
   }
 
   @Test
+  void secondLenientJoinReturnsItsConnectionAndDoesNotAbort() throws Exception {
+    Assent callee = servers.coordinator.client().own("shop-db", Database.of(pool)).lenientJoins(true).build();
+    caller.run(tx -> THREADS.submit(() -> {
+      callee.join(tx.headers()::get, TxOptions.defaults(), joined -> true);
+      assertThrows(IllegalStateException.class, () -> callee.join(tx.headers()::get, TxOptions.defaults(), joined -> true));
+    }).get());
+    assertEquals(0, pool.getHikariPoolMXBean().getActiveConnections());
+  }
+
+  @Test
   void joinsThatWaitForAKeyLeaveAConnectionForItsHolder() throws Exception {
     try (Database database = Database.of(pool)) {
       Assent callee = servers.coordinator.client().own("shop-db", database).build();

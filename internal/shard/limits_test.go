@@ -1,0 +1,124 @@
+package shard
+
+import (
+	"strconv"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/reason"
+	"github.com/assent-tx/assent/internal/txn"
+)
+
+// A service that owes no response is always admitted, so only the total stops many unresponsive ones.
+func TestOpenTransactionsAreLimitedAcrossUnresponsiveServices(t *testing.T) {
+	d := newSteady(t, 1)
+	d.s.cfg.MaxOpenTransactions = 10
+	for n := range 100 {
+		if err := d.submit(d.id(n, 0, 1), nil, "silent"+strconv.Itoa(n)).Err; err != nil {
+			t.Fatalf("transaction %d: %v", n, err)
+		}
+		d.pass(1000)
+	}
+	if err := d.submit(d.id(100, 0, 1), nil, "other").Err; err == nil || err.Code != reason.Overloaded {
+		t.Errorf("at ten times the limit: got %v, want OVERLOADED", err)
+	}
+}
+
+func TestIdentityCannotTakeTheLastPlacesThroughManyServices(t *testing.T) {
+	const limit, free = 160, 5
+	d := leads(t, 1)
+	for n := range byte(limit - free) {
+		d.open(Token(n+1), homedID(0, 1, n), 60_000)
+	}
+	d.s.cfg.MaxOpenTransactions = limit
+	admit := func(owner, service string) *reason.Error {
+		return d.s.admitWork(&newWork{Demand: &Demand{Lanes: []Lane{{Service: service}}}, owner: owner})
+	}
+	for n := range free {
+		if err := admit("batch", strconv.Itoa(n)); err != nil {
+			t.Fatalf("transaction %d: %v", n, err)
+		}
+	}
+	if err := admit("batch", "unused"); err == nil || err.Details["identity"] != "batch" {
+		t.Errorf("beyond its share: got %v, want a rejection that names the identity", err)
+	}
+	if err := admit("shop", "unused"); err != nil {
+		t.Errorf("another identity: %v", err)
+	}
+}
+
+func TestTimeForWaitingDependsOnTheWork(t *testing.T) {
+	s := New(DefaultConfig())
+	prepared, action := Lane{Service: "bank"}, Lane{Service: "hotel", Action: "book"}
+	submission := func(lanes ...Lane) *newWork {
+		return &newWork{Demand: &Demand{TimeoutMs: 60_000, Lanes: lanes}}
+	}
+	step := func(earlier int) *newWork {
+		return &newWork{Demand: &Demand{}, run: &run{t: &txn.Txn{Steps: make([]txn.Step, earlier)}, deadlineUs: 60_000_000}}
+	}
+	atBank, atHotel := serviceQueue(prepared, 60_000, false), serviceQueue(action, 60_000, false)
+	for _, c := range []struct {
+		name    string
+		work    *newWork
+		queue   queueID
+		seconds int64
+	}{
+		{"a prepared operation", submission(prepared, action), atBank, 60},
+		{"an action beside it", submission(prepared, action), atHotel, 5},
+		{"an action alone", submission(action), atHotel, 60},
+		{"the log", submission(prepared), queueID{cause: CauseNode}, 15},
+		{"a first step", step(0), atBank, 10},
+		{"a later step", step(1), atBank, 15},
+	} {
+		if got := s.budgetUs(c.work, c.queue); got != c.seconds*1_000_000 {
+			t.Errorf("%s: got %d us, want %d s", c.name, got, c.seconds)
+		}
+	}
+}
+
+func TestAcceptableWaitDependsOnTheQueue(t *testing.T) {
+	const budgetUs = 3_000_000
+	growing := period{entered: 100, served: 10}
+	for _, c := range []struct {
+		name    string
+		queue   backlog
+		percent int64
+	}{
+		{"steady", backlog{}, 80},
+		{"growing", backlog{current: growing}, 50},
+		{"after rejecting similar work", backlog{overloadedUntilUs: 1, overloadedBudgetUs: budgetUs / 3}, 10},
+		{"after rejecting far more urgent work", backlog{overloadedUntilUs: 1, overloadedBudgetUs: budgetUs/3 - 1}, 80},
+		{"slow when idle", backlog{current: growing, baseUs: budgetUs / 2}, 75},
+		{"very slow when idle", backlog{current: growing, baseUs: budgetUs}, 80},
+	} {
+		if got := c.queue.limitUs(0, budgetUs, user{}); got != budgetUs*c.percent/100 {
+			t.Errorf("%s: got %d us, want %d%% of %d", c.name, got, c.percent, budgetUs)
+		}
+	}
+}
+
+func TestOutboxIsLimitedInBytes(t *testing.T) {
+	d := newSteady(t, 1)
+	d.s.cfg.MaxOutboxBytes = 25_000
+	for range 2 {
+		if err := d.offer(d.newActions(txn.Retriable, 10_000, "down")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := d.offer(d.newActions(txn.Retriable, 10_000, "down")); err == nil || err.Code != reason.OutboxFull {
+		t.Errorf("a message that does not fit: got %v, want OUTBOX_FULL", err)
+	}
+	if err := d.offer(d.newActions(txn.Retriable, 1000, "down")); err != nil {
+		t.Errorf("a message that fits: %v", err)
+	}
+}
+
+func TestCallsThatOvertakeHangingMessagesAreLimited(t *testing.T) {
+	m := newMailer(t, func(string, int) (CallDone, int64) { return CallDone{TimedOut: true}, 600_000 })
+	for range 60 {
+		m.post("hangs")
+		m.run(1000)
+	}
+	if got, want := m.callCount(), minWindow+maxOvertaking; got != want {
+		t.Errorf("%d calls are in flight, want %d", got, want)
+	}
+}
