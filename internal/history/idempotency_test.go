@@ -91,7 +91,7 @@ func TestSingleNodeWithAFullDiskBlocksKeys(t *testing.T) {
 
 // With a filter of eight words, most lookups are false positives, and one deleted segment causes a rebuild.
 func TestSaturatedFilterIsCorrectAndIsRebuilt(t *testing.T) {
-	f := open(t, nil)
+	f := open(t, func(c *Config) { c.Refills = false }) // a cluster would fetch the deleted records again
 	f.change(func() { f.limits.filterWords = 8 })
 	f.addKeyed(1, 350)
 	f.wantHolders("when saturated", 1, 350)
@@ -102,6 +102,7 @@ func TestSaturatedFilterIsCorrectAndIsRebuilt(t *testing.T) {
 			t.Errorf("the filter has %d keys in %d words, want 200 in 8", v.keys.added, len(v.keys.words))
 		}
 	})
+	f.change(f.maintain) // which may also run by itself, at any time
 	f.wantHolders("after an expiry", 101, 350)
 }
 
