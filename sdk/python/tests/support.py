@@ -31,6 +31,12 @@ def temporary_database():
             server.execute(f"DROP DATABASE {name} WITH (FORCE)")
 
 
+def driver_url(url, driver):
+    """Return SQLAlchemy's URL for a driver. asyncpg has its own name for sslmode."""
+    url = url.replace("postgresql:", f"postgresql+{driver}:")
+    return url.replace("sslmode=", "ssl=") if driver == "asyncpg" else url
+
+
 def query(url, statement, *parameters):
     """Return the first column."""
     with psycopg.connect(url, autocommit=True) as db:

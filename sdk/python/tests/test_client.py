@@ -14,7 +14,7 @@ from sqlalchemy import event, text
 from sqlalchemy.exc import IntegrityError, InvalidRequestError
 from sqlalchemy.ext.asyncio import create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
-from support import wsgi_server
+from support import driver_url, wsgi_server
 
 from assent_tx import (
     AlreadyJoined,
@@ -286,8 +286,7 @@ def test_the_session_is_unusable_while_its_branch_prepares(statement, database, 
 
 @pytest.mark.parametrize("driver", ["psycopg", "asyncpg"])
 def test_async_branches_end_cleanly(driver, database, endpoints, client, notes):
-    url = database.replace("postgresql:", f"postgresql+{driver}:")
-    engine = create_async_engine(url.replace("sslmode=", "ssl=") if driver == "asyncpg" else url)
+    engine = create_async_engine(driver_url(database, driver))
     assent, ids = AsyncClient(endpoints, own=AsyncSQLAlchemy(engine, service="shop-db")), []
 
     async def canceled(tx):

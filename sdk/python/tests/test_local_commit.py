@@ -13,7 +13,7 @@ from sqlalchemy import Engine, event, text
 from sqlalchemy.exc import DBAPIError, IntegrityError
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, scoped_session, sessionmaker
-from support import query, temporary_database
+from support import driver_url, query, temporary_database
 
 from assent_tx import (
     Aborted,
@@ -89,7 +89,7 @@ def django_insert(note: str) -> None:
 
 
 @pytest.fixture(params=["sqlalchemy", "asyncpg", "django"])
-def place(request: Any, client: Client[Any], endpoints: list[str], engine: Engine) -> Place:
+def place(request: Any, client: Client[Any], endpoints: list[str], database: str, engine: Engine) -> Place:
     """Stores a note, and commits it with an operation."""
 
     def with_session(note: str, op: Operation, service: str = "shop-db", **options: Any) -> Any:
@@ -101,7 +101,7 @@ def place(request: Any, client: Client[Any], endpoints: list[str], engine: Engin
             session.commit()  # as a framework may, if the application catches the error
 
     async def with_asyncio(note: str, op: Operation, service: str = "shop-db", **options: Any) -> Any:
-        pool = create_async_engine(engine.url.set(drivername="postgresql+asyncpg"))
+        pool = create_async_engine(driver_url(database, "asyncpg"))
         async with AsyncClient(endpoints) as assent, AsyncSession(pool) as session:
             session.add(Note(text=note))
             try:

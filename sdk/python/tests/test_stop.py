@@ -10,7 +10,7 @@ import anyio
 import pytest
 from sqlalchemy import Engine, text
 from sqlalchemy.ext.asyncio import create_async_engine
-from support import eventually, query
+from support import driver_url, eventually, query
 
 from assent_tx import Aborted, AsyncClient, AsyncTx, Client, Rejected, Tx, _tx
 from assent_tx.sqlalchemy import AsyncSQLAlchemy, SQLAlchemy
@@ -155,8 +155,7 @@ def test_an_abort_cancels_the_task_and_its_statement(
         assert engine.pool.checkedout() == 0
         await engine.dispose()
 
-    url = database.replace("postgresql:", f"postgresql+{driver}:")
-    engine = create_async_engine(url.replace("sslmode=", "ssl=") if driver == "asyncpg" else url)
+    engine = create_async_engine(driver_url(database, driver))
     client = AsyncClient(endpoints, own=AsyncSQLAlchemy(engine, service="shop-db"))
     joins: list[asyncio.Task[None]] = []
     asyncio.run(main())
