@@ -3,11 +3,13 @@
 package participant_test
 
 import (
+	"database/sql"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/localcommit"
 	"github.com/assent-tx/assent/internal/test/mysqltest"
 	"github.com/assent-tx/assent/participant"
 )
@@ -21,11 +23,13 @@ func TestXAResponsesWaitForTheReplicaAndNeedAWritableServer(t *testing.T) {
 		mustSQL(t, s, "", "INSTALL PLUGIN rpl_semi_sync_source SONAME 'semisync_source.so'")
 	}
 	admin := s.Open(t, "")
-	p := start(t, s.Open(t, mysqlLedgerDatabase(t, s)), withMySQL(true))
+	database := mysqlLedgerDatabase(t, s)
+	p := start(t, s.Open(t, database), withMySQL(true))
 	earlier, later := newID(), newID()
 	vote(t, p, prepareCall(earlier, debit("a")), "yes")
 	onePhase := prepareCall(newID(), debit("c"))
 	onePhase.OnePhase = true
+	holdSerializableMark(t, s, database, participant.RegistrationFor(p, "").Identity) // which must not delay any call
 	for _, c := range []struct {
 		name string
 		call func() (any, error)
@@ -66,4 +70,18 @@ func TestXAResponsesWaitForTheReplicaAndNeedAWritableServer(t *testing.T) {
 	}
 	mustSQL(t, s, "", "SET GLOBAL read_only = OFF")
 	finish(t, p, later, participant.PhaseCommit, participant.OutcomeCommitted)
+}
+
+// holdSerializableMark is an application that hangs after the mark of a local commit, and so keeps its shared locks.
+func holdSerializableMark(t *testing.T, s *mysqltest.Server, database, identity string) {
+	mustSQL(t, s, database, localcommit.MySQLTable, localcommit.MySQLProcedure)
+	tx, err := s.Open(t, database).BeginTx(t.Context(), &sql.TxOptions{Isolation: sql.LevelSerializable})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = tx.Rollback() })
+	scope := localcommit.Scope("shop", "00000001-0000000000000001")
+	if _, err := tx.ExecContext(t.Context(), localcommit.Mark(localcommit.MySQLCheck, newID(), identity, scope)); err != nil {
+		t.Fatal(err)
+	}
 }

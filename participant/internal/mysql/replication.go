@@ -37,11 +37,12 @@ func awaitReplicaAtCommit(ctx context.Context, tx *sql.Tx) error {
 		return nil
 	}
 	// Only a transaction that has changed a row waits. Each session uses its own, so that the waits overlap.
+	// These rows must not be next to the watermarks, because a serializable mark locks the gaps around those.
 	if err == nil {
-		_, err = tx.ExecContext(ctx, `INSERT INTO assent_watermark (shards, shard, forgotten) VALUES (0, CONNECTION_ID(), '')`)
+		_, err = tx.ExecContext(ctx, `INSERT INTO assent_watermark (shards, shard, forgotten) VALUES (?, CONNECTION_ID(), '')`, store.ReplicaWaitRows)
 	}
 	if err == nil {
-		_, err = tx.ExecContext(ctx, `DELETE FROM assent_watermark WHERE shards = 0 AND shard = CONNECTION_ID()`)
+		_, err = tx.ExecContext(ctx, `DELETE FROM assent_watermark WHERE shards = ? AND shard = CONNECTION_ID()`, store.ReplicaWaitRows)
 	}
 	if err != nil {
 		return fmt.Errorf("wait for the replica: %w", err)

@@ -26,6 +26,7 @@ const (
 	ServerRow       = -6 // MySQL: the server on which the data was last used
 	ReservationsRow = -7 // the database may have reservations
 	QualifierRows   = -8 // MySQL: the bqual prefix of each service's own branches, and the database's name
+	ReplicaWaitRows = -9 // MySQL: never stored; a transaction inserts and deletes one to wait for a replica
 )
 
 // Every insert of an outcome row consists of these lists. They are left open, because MySQL has more columns.
