@@ -21,8 +21,13 @@
 //
 // # Your own database
 //
-// Tx.Own runs your SQL or ORM in a local transaction that commits or rolls back with the distributed
-// one. An agent must serve the same database. In tests, package assenttest starts one.
+// We recommend Client.Commit. Write in an ordinary transaction, with any driver or ORM, and call it
+// in place of that transaction's commit. The other operations then commit if and only if yours does.
+//
+// In an interactive transaction, use Tx.Own. It runs your SQL in a prepared transaction, which the
+// database must allow.
+//
+// Either way, an agent must serve the same database. In tests, package assenttest starts one.
 //
 // # Calling another service
 //
