@@ -31,6 +31,9 @@ func (s *shop) handleOrder(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), orderTimeout)
 	defer cancel()
 	err = s.place(ctx, o)
+	if errors.Is(err, errAlreadyStored) {
+		err = s.earlierResult(ctx, o)
+	}
 	status, text := responseFor(err)
 	if status >= http.StatusInternalServerError {
 		slog.Error("order failed", "key", o.key(), "error", err)
@@ -58,7 +61,7 @@ func parseOrder(r *http.Request) (order, error) {
 	return order{ID: form.Get("id"), Customer: form.Get("customer"), Item: form.Get("item"), Quantity: quantity}, nil
 }
 
-// responseFor translates the result of place for the customer.
+// responseFor translates the result of an order for the customer.
 func responseFor(err error) (status int, text string) {
 	abort, aborted := errors.AsType[*assent.AbortedError](err)
 	rejection, rejected := errors.AsType[*assent.Error](err)
@@ -73,10 +76,11 @@ func responseFor(err error) (status int, text string) {
 		return http.StatusUnprocessableEntity, err.Error()
 	case aborted && slices.Contains(refusals, abort.Message):
 		return http.StatusUnprocessableEntity, abort.Message
-	case errors.As(err, new(*assent.LocalCommitLostError)),
+	case errors.Is(err, errNeedsOperator),
+		errors.As(err, new(*assent.LocalCommitLostError)),
 		aborted && abort.Reason == assent.ReasonVotedNo && !abort.Retryable(),
 		rejected && rejection.Permanent():
-		return http.StatusInternalServerError, "failed; please contact us before you order again"
+		return http.StatusInternalServerError, "not confirmed; please contact us before you order again"
 	default:
 		// After an UnknownOutcomeError the order may have committed, so do not say that it failed.
 		return http.StatusServiceUnavailable, "not confirmed; retry with the same id"

@@ -11,7 +11,7 @@ import (
 
 var (
 	errNoSuchItem    = errors.New("no such item")
-	errAlreadyPlaced = errors.New("already placed")
+	errAlreadyStored = errors.New("the order is already stored")
 	errIDReused      = errors.New("this id belongs to a different order")
 )
 
@@ -51,8 +51,8 @@ func (s *shop) place(ctx context.Context, o order) error {
 			{Service: "mail", Action: "receipt", Payload: receipt{Customer: o.Customer, Order: o.ID, Total: total}},
 		},
 	})
-	if errors.As(err, new(*assent.ReplayedError)) {
-		return errAlreadyPlaced
+	if errors.As(err, new(*assent.ReplayedError)) { // the INSERT found no duplicate, so the database has lost the order
+		return fmt.Errorf("%w: it is not stored, but %w", errNeedsOperator, err)
 	}
 	return err
 }
@@ -96,5 +96,5 @@ func duplicateError(ctx context.Context, tx *sql.Tx, o order) error {
 	if stored != o {
 		return errIDReused
 	}
-	return errAlreadyPlaced
+	return errAlreadyStored
 }

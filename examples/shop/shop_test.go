@@ -73,11 +73,34 @@ func TestShopRunsAsTheReadmeSays(t *testing.T) {
 		t.Errorf("a second shop on the same coordinator's port: %v: %s", err, out)
 	}
 
-	awaitOutput(t, regexp.MustCompile(`psql .*`).FindString(banner)+" -At", ""+
+	show := regexp.MustCompile(`psql .*`).FindString(banner)
+	awaitOutput(t, show+" -At", ""+
 		"alice|1|book|1|30\nbob|1|pen|1|5\n"+ // orders
 		"alice|1|30\nbob|1|5\n"+ // receipts
 		"alice|70|0\nbob|95|0\n"+ // accounts
 		"book|9|0\npen|0|0\n") // stock
+
+	psql, _, _ := strings.Cut(show, " -f ")
+	t.Run("an order without its payment is not reported as placed", func(t *testing.T) {
+		// The agent then finds no mark, as if it used a copy of the database.
+		shell(t, psql+` -c "
+			CREATE FUNCTION lose_mark() RETURNS trigger LANGUAGE plpgsql
+			AS 'BEGIN DELETE FROM assent_local.decision WHERE txn = NEW.txn; RETURN NULL; END';
+			CREATE TRIGGER lose_mark AFTER INSERT ON assent_local.decision FOR EACH ROW WHEN (NEW.committed) EXECUTE FUNCTION lose_mark()"`)
+		for _, request := range []string{"the order", "its retry"} {
+			if got := post(t, address, "id=4&customer=bob&item=book&quantity=1"); got != http.StatusInternalServerError {
+				t.Errorf("%s: status %d, want 500", request, got)
+			}
+		}
+		awaitOutput(t, psql+` -Atc "SELECT total FROM orders WHERE id = '4'"`, "30\n")
+		shell(t, psql+` -c "DROP TRIGGER lose_mark ON assent_local.decision"`)
+	})
+	t.Run("a payment without its order is not reported as placed", func(t *testing.T) {
+		shell(t, psql+` -c "DELETE FROM orders WHERE customer = 'alice'"`) // as after a failover to a lagging standby
+		if got := post(t, address, "id=1&customer=alice&item=book&quantity=1"); got != http.StatusInternalServerError {
+			t.Errorf("status %d, want 500", got)
+		}
+	})
 
 	dir := regexp.MustCompile(`/tmp/assent-shop\.\w+`).FindString(banner)
 	postgres, _, _ := strings.Cut(read(t, dir+"/pg/data/postmaster.pid"), "\n")
