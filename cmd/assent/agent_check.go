@@ -34,5 +34,7 @@ func checkOperations(ctx context.Context, std *streams, database agent.Operation
 		return fmt.Errorf("%s did not pass the check", report.File)
 	}
 	fmt.Fprintf(std.out, "%s is valid\n", report.File)
+	// A pipeline's database often runs without fsync, which must not fail a correct file.
+	fmt.Fprintln(std.err, "The server's settings, such as durability, are checked when the agent starts.")
 	return nil
 }

@@ -23,10 +23,10 @@ func TestAgentCheckValidatesOperationsWithoutWriting(t *testing.T) {
 				more string
 				want []string
 			}{
-				{"", []string{"bank.yaml is valid"}},
+				{"", []string{"bank.yaml is valid", "settings, such as durability, are checked when the agent starts"}},
 				{"    example: {}\n" + fmt.Sprintf(reserving, 1, 1), []string{"bank.yaml is valid"}},
 				{fmt.Sprintf(reserving, 0, 1), []string{"line 6: operation hold: the example fails in confirm"}},
-				{fmt.Sprintf(reserving, 1, 0), []string{"line 6: operation hold: the example fails in cancel"}},
+				{fmt.Sprintf(reserving, 1, 0), []string{"line 6: operation hold: the example fails in cancel", "cancel[0]"}},
 				{"      - sql: DELETE FROM first\n      - sql: DELETE FROM second\n", []string{"line 5: operation add", "line 6: operation add"}},
 				{"    params: {amount: number}\n", []string{`line 5: parameter "amount" is a number without a scale`}},
 				{"    locks: [a/{b}]\n", []string{"line 5: a value contains braces"}},
@@ -36,7 +36,7 @@ func TestAgentCheckValidatesOperationsWithoutWriting(t *testing.T) {
 				}
 				code, out, errText := assent(t, "", "agent", kind, "--check", "--operations", path, "--dsn", d.dsn)
 				for _, want := range c.want {
-					if (code == 0) != strings.HasSuffix(want, "is valid") || !strings.Contains(out+errText, want) {
+					if (code == 0) != strings.HasSuffix(c.want[0], "is valid") || !strings.Contains(out+errText, want) {
 						t.Errorf("with %q: exit code %d, output %q, want %q", c.more, code, out+errText, want)
 					}
 				}

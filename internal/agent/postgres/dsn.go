@@ -93,10 +93,19 @@ func ParseDSN(text string) (string, error) {
 	}
 	switch strings.ToLower(found[1]) {
 	case "postgres", "postgresql", "pgsql":
+	case "mysql", "mariadb":
+		return "", otherKindError(found[1], "mysql")
+	case "redis", "rediss", "valkey", "valkeys":
+		return "", otherKindError(found[1], "redis")
 	default:
 		return "", fmt.Errorf("the DSN begins with %.20s://, which is not a PostgreSQL scheme: use postgres://…", found[1])
 	}
 	return parseURL(dsn[len(found[0]):])
+}
+
+func otherKindError(prefix, kind string) error {
+	return fmt.Errorf("the DSN begins with %s://, which is not a PostgreSQL scheme: use postgres://…, "+
+		"or the %[2]s agent (--kind %[2]s for finish and rebind)", prefix, kind)
 }
 
 // hostless reports whether a DSN names no host, which leaves the choice of server to the environment. That

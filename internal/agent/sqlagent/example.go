@@ -83,7 +83,9 @@ func (r ExampleRunner) run(ctx context.Context, e *example, phases ...examplePha
 		return fmt.Errorf("%w: %w", ErrUnchecked, err)
 	}
 	for _, phase := range phases {
-		if err := r.Run(ctx, tx, e.args.bind(phase.statements)); err != nil {
+		op := e.args.bind(phase.statements)
+		op.key = phase.key
+		if err := r.Run(ctx, tx, op); err != nil {
 			return fmt.Errorf("the example fails in %s: %w", phase.key, err)
 		}
 	}

@@ -148,6 +148,7 @@ func (p plan) reserveSteps(onePhase bool) []Step {
 	for i, in := range p {
 		// With commute, rows would show the reservations of other transactions.
 		steps[i] = Step{Operation: in.args.bind(in.statements), Index: i, NeedsRows: !in.commutes(), source: in.statements}
+		steps[i].key = "reserve"
 	}
 	if onePhase {
 		return slices.Concat(steps, p.endSteps(participant.PhaseCommit))
@@ -159,8 +160,9 @@ func (p plan) reserveSteps(onePhase bool) []Step {
 func (p plan) endSteps(phase participant.Phase) []Step {
 	steps := make([]Step, len(p))
 	for i, in := range p {
-		statements, _ := in.definition.ending(phase)
+		statements, key := in.definition.ending(phase)
 		steps[i] = Step{Operation: in.args.bind(statements), Index: i, source: statements}
+		steps[i].key = key
 	}
 	if phase == participant.PhaseRollback {
 		slices.Reverse(steps)

@@ -73,11 +73,10 @@ func (p plan) sequentialSteps() (steps []Step) {
 // the time of the decision.
 func (p plan) trialSteps(phase participant.Phase, strict bool) []Step {
 	steps := p.endSteps(phase)
+	if strict {
+		return steps
+	}
 	for _, step := range steps {
-		_, step.key = p[step.Index].definition.ending(phase)
-		if strict {
-			continue
-		}
 		for i := range step.Statements {
 			step.Statements[i].Expect = nil
 		}

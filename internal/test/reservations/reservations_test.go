@@ -131,7 +131,7 @@ func refusalsChangeNoOtherResult(_ *testing.T, d *database) {
 			case 0:
 				in.rollBack(in.vote(prepare(debit(1, 600)), `no over the limit\[`))
 			case 1:
-				in.vote(prepare(debit(2, 1), debit(1, 300)), `no operations\[1\].statements\[1\]: .*(?i:constraint)`)
+				in.vote(prepare(debit(2, 1), debit(1, 300)), `no operations\[1\].reserve\[1\]: .*(?i:constraint)`)
 			case 2:
 				in.commit(in.vote(prepare(debit(1, 1), credit(2, 1)), `yes \[\]`))
 			case 3:
