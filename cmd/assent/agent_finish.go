@@ -161,6 +161,9 @@ func (c *agentFinishCmd) repair(ctx context.Context, std *streams, a *agent.Agen
 		fmt.Fprintf(std.out, "operation of %s/%d: %s\n", b.Transaction, b.Branch, operation)
 	}
 	result, err := a.Repair(ctx, b, phase, c.Discard)
+	if err != nil && wire.FailedRepair(err).Result == wire.RepairRejected {
+		return &exitError{exitRefused, err}
+	}
 	if err != nil {
 		return err
 	}

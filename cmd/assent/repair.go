@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/assent-tx/assent/internal/outcome"
 	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/typed"
 	"github.com/assent-tx/assent/internal/wire"
@@ -33,7 +34,8 @@ correct the operations file of every instance of the agent. Then run the correct
 The operation's reserve must be unchanged. If no statement can end it, use assent txn discard.
 
 Exit codes: 0 the statements have run; 1 nothing was changed; 3 the attempt failed, and can be
-repeated; 4 the request was rejected.`
+repeated; 4 the request was rejected, for example because the file does not fit the reservation.
+With --service, the code is that of the first failure.`
 }
 
 // Run retries the reservations. One that fails does not stop the others.
@@ -54,26 +56,51 @@ func (c *txnRepairCmd) Run(ctx context.Context, std *streams) error {
 	if err != nil {
 		return err
 	}
-	for _, name := range skipped { // its statements could repeat what an operator has applied
-		fmt.Fprintf(std.err, "%s: skipped, because it is settled. Discard it if its data is corrected by hand, or else repair it by name.\n", quoteIfNeeded(name))
+	for _, b := range skipped { // its statements could repeat what an operator has applied
+		settledText(std.err, b)
 	}
 	if len(stuck) == 0 {
-		return &exitError{exitFailed, fmt.Errorf("no unsettled reservation is failing at %s", quoteIfNeeded(c.Service))}
+		return &exitError{exitFailed, fmt.Errorf("no unsettled reservation is failing at %s\n"+
+			"  to list those of resolved or forgotten transactions too: assent agent finish --kind KIND --dsn-file FILE", quoteIfNeeded(c.Service))}
 	}
 	var failures []error
-	for _, name := range stuck {
-		if err := repairReservation(ctx, std, &c.clientFlags, api, name, body); err != nil {
-			failures = append(failures, err)
+	for _, b := range stuck {
+		if err := repairReservation(ctx, std, &c.clientFlags, api, b.name(), body); err != nil {
+			failures = append(failures, fmt.Errorf("%s: %w", quoteIfNeeded(b.name()), err))
 		}
 	}
 	if len(failures) > 0 {
-		return fmt.Errorf("%d of %d reservations were not repaired: %w", len(failures), len(stuck), failures[0])
+		return fmt.Errorf("%d of %d reservations were not repaired:\n%w", len(failures), len(stuck), errors.Join(failures...))
 	}
 	return nil
 }
 
-// findBranches returns ID/BRANCH for each matching branch that a service has in the transactions of a state.
-func findBranches(ctx context.Context, api *client, service, state string, matches func(*rest.Branch) bool) (names []string, err error) {
+// listedBranch is a branch with its transaction.
+type listedBranch struct {
+	*rest.Branch
+	transaction *rest.Transaction
+}
+
+func (b listedBranch) name() string { return b.transaction.ID + "/" + b.ID }
+
+// settledText prints the commands that end a settled reservation. They change nothing if it has already ended.
+func settledText(out io.Writer, b listedBranch) {
+	name, decided := quoteIfNeeded(b.name()), outcome.Committed
+	if b.transaction.Abort != nil {
+		decided = outcome.RolledBack
+	}
+	fmt.Fprintf(out, "%s: skipped, because it was settled: %s\n", name, quoteIfNeeded(b.Settlement.Reason))
+	if b.Settlement.Outcome == decided {
+		fmt.Fprintf(out, "  If nobody has corrected its data by hand: assent txn repair %s\n", name)
+		fmt.Fprintf(out, "  Otherwise: assent txn discard %s --reason TEXT\n", name)
+	} else {
+		fmt.Fprintf(out, "  Its statements would contradict the settlement: assent txn discard %s --reason TEXT\n", name)
+	}
+	fmt.Fprintf(out, "  Once it has ended and the data is correct: assent txn resolve %s --note TEXT\n", quoteIfNeeded(b.transaction.ID))
+}
+
+// findBranches returns each matching branch that a service has in the transactions of a state.
+func findBranches(ctx context.Context, api *client, service, state string, matches func(*rest.Branch) bool) (found []listedBranch, err error) {
 	query := url.Values{"service": {service}, "state": {state}}
 	for {
 		response, err := api.do(ctx, http.MethodGet, "/v1/transactions?"+query.Encode(), nil)
@@ -87,12 +114,12 @@ func findBranches(ctx context.Context, api *client, service, state string, match
 		for _, t := range page.Transactions {
 			for _, b := range t.Branches {
 				if b.Service == service && matches(&b) {
-					names = append(names, t.ID+"/"+b.ID)
+					found = append(found, listedBranch{&b, &t})
 				}
 			}
 		}
 		if page.NextPageToken == "" {
-			return names, nil
+			return found, nil
 		}
 		query.Set("page_token", page.NextPageToken)
 	}
@@ -158,7 +185,11 @@ func repairReservation(ctx context.Context, std *streams, flags *clientFlags, ap
 	if err != nil {
 		return err
 	}
-	return repairError(result, body.Discard, r.Error)
+	err = repairError(result, body.Discard, r.Error)
+	if err != nil && (result == wire.RepairRejected || wire.IsReservationFailure(r.Error)) {
+		return fmt.Errorf("%w\n  if no corrected file can end it: assent txn discard %s/%s --reason TEXT", err, id, branch)
+	}
+	return err
 }
 
 // discardedText prints what an operator has to apply by hand.
@@ -169,9 +200,13 @@ func discardedText(out io.Writer, t *rest.Transaction, branch string) {
 		fmt.Fprintln(out, "The transaction has committed, so the data lacks the confirm of each operation.")
 	}
 	for _, b := range t.Branches {
-		if b.ID == branch {
-			payloadText(out, &b)
+		if b.ID != branch {
+			continue
 		}
+		if b.Settlement != nil {
+			fmt.Fprintln(out, "The branch was settled earlier. If someone has corrected its data, do not correct it again.")
+		}
+		payloadText(out, &b)
 	}
 	fmt.Fprintf(out, "\nOnce the data is correct: assent txn resolve %s --note TEXT\n", quoteIfNeeded(t.ID))
 }
@@ -181,6 +216,8 @@ func repairError(result wire.RepairResult, discard bool, cause string) error {
 	switch {
 	case result.Fulfills(discard):
 		return nil
+	case result == wire.RepairRejected:
+		return &exitError{exitRefused, errors.New("the agent rejected the repair: " + quoteIfNeeded(cause))}
 	case result == wire.RepairUnknown:
 		return &exitError{exitUnknown, errors.New("the attempt failed: " + quoteIfNeeded(cause))}
 	}

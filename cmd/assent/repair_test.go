@@ -120,7 +120,7 @@ func TestOperatorEndsStuckReservations(t *testing.T) {
 	s := startRepairSite(t)
 	discarded := s.stuck()
 	discard, retryAll := s.await(`txn discard \S+/1 .*`, "status"), s.await(`txn repair .*`, "status")
-	s.run(exitUnknown, "the confirm of add failed", retryAll)
+	s.run(exitUnknown, `(?s)the confirm of add failed.*operations\[0\]\.confirm\[0\].*txn discard `+discarded, retryAll)
 	s.run(exitFailed, "needs an upgrade", "txn discard "+discarded+" 2 --reason r")
 	s.run(exitRefused, "no branch 3", "txn repair "+discarded+"/3")
 	s.run(exitUsage, "name the branch", "txn repair "+discarded)
@@ -152,6 +152,47 @@ func TestOperatorEndsStuckReservations(t *testing.T) {
 	s.run(exitOK, "no branch is prepared", "agent finish")
 	if n, err := s.db.counter(); n != "2" {
 		t.Errorf("%s confirms have run, want 2: %v", n, err)
+	}
+}
+
+func TestRejectedRepairIsNotReportedAsUnknown(t *testing.T) {
+	t.Parallel()
+	s := startRepairSite(t)
+	id := s.stuck()
+	s.write(s.file, strings.Replace(workingConfirm, "confirm:", "reserve: [{sql: SELECT 1}], confirm:", 1))
+	const cause = "the reserve of add has changed.*or discard the reservation"
+	s.await(cause, "txn repair "+id+"/1")
+	s.run(exitRefused, "(?s)Nothing was changed.*"+cause, "txn repair "+id+"/1")
+	s.run(exitRefused, id+"/1: .*"+cause, "txn repair --service bank")
+	s.run(exitRefused, cause, "agent finish --commit "+id+" --operations "+s.file)
+	s.run(exitOK, "at bank: rejected", "audit")
+}
+
+func TestPrintedCommandsEndSettledReservations(t *testing.T) {
+	t.Parallel()
+	s := startRepairSite(t)
+	const retryAll = "txn repair --service bank"
+	agreeing, contrary, resolved := s.stuck(), s.stuck(), s.stuck()
+	for id, outcome := range map[string]string{agreeing: "committed", contrary: "rolled_back", resolved: "committed"} {
+		s.run(exitOK, ".", "txn settle "+id+" 1 "+outcome+" --force --reason r")
+		s.await(`STATE +committed`, "txn get "+id)
+	}
+	s.run(exitOK, ".", "txn resolve "+resolved+" --note n")
+	s.write(s.file, workingConfirm)
+
+	if _, output := s.try(retryAll); strings.Contains(output, "txn repair "+contrary) {
+		t.Errorf("a repair that contradicts the settlement is offered:\n%s", output)
+	}
+	s.await("The reservation has ended", s.run(exitFailed, "txn repair "+agreeing+".*", retryAll))
+	s.run(exitOK, "do not correct it again", s.run(exitFailed, "txn discard "+contrary+".*", retryAll))
+	for range 2 {
+		s.run(exitOK, ".", s.run(exitFailed, "txn resolve .*", retryAll))
+	}
+	left := s.run(exitOK, resolved+"/1", s.run(exitFailed, "agent finish", retryAll))
+	s.run(exitOK, "is discarded", "txn discard "+left+" --reason r")
+	s.run(exitOK, "no branch is prepared", "agent finish")
+	if n, err := s.db.counter(); n != "1" {
+		t.Errorf("%s confirms have run, want 1: %v", n, err)
 	}
 }
 

@@ -143,7 +143,7 @@ func (d *Driver) sendRepair(ctx context.Context, call *rm.Call) wire.Repaired {
 	r, err := d.callService(ctx, call)
 	switch result := wire.RepairResult(r.Repair); {
 	case err != nil:
-		return wire.Repaired{Result: wire.RepairUnknown, Error: err.Error()}
+		return wire.FailedRepair(err)
 	case result == "":
 		return wire.Repaired{Result: wire.RepairUnsupported}
 	case result.Text() == "":

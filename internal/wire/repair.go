@@ -2,6 +2,7 @@ package wire
 
 import (
 	"regexp"
+	"strings"
 
 	"github.com/assent-tx/assent/internal/outcome"
 )
@@ -20,7 +21,7 @@ type Repair struct {
 type Repaired struct {
 	Transaction Transaction  `json:"Transaction"` // before the repair, because an ended branch has no payloads
 	Result      RepairResult `json:"Result"`
-	Error       string       `json:"Error"` // with RepairUnknown
+	Error       string       `json:"Error"` // with RepairUnknown and RepairRejected
 }
 
 // RepairResult is one of the results of outcome.Repair, or of those below.
@@ -30,7 +31,19 @@ type RepairResult string
 const (
 	RepairUnknown     RepairResult = "unknown"     // the call failed, perhaps after it had taken effect
 	RepairUnsupported RepairResult = "unsupported" // the service ignored the request
+	RepairRejected    RepairResult = "rejected"    // the current file does not fit the reservation
 )
+
+// RepairRejection begins an agent's error if its file does not fit the reservation. Only an error's text reaches the coordinator.
+const RepairRejection = "cannot repair: "
+
+// FailedRepair returns the result of a repair whose call has failed.
+func FailedRepair(err error) Repaired {
+	if strings.Contains(err.Error(), RepairRejection) {
+		return Repaired{Result: RepairRejected, Error: err.Error()}
+	}
+	return Repaired{Result: RepairUnknown, Error: err.Error()}
+}
 
 var repairTexts = map[RepairResult]string{
 	outcome.Retried:          "The reservation has ended with the statements of the current file.",
@@ -41,6 +54,7 @@ var repairTexts = map[RepairResult]string{
 	outcome.NotReserved:      "Nothing was changed: the branch is not a reservation, or it has ended and its record has expired.",
 	outcome.Reserved:         "Nothing was changed: the reservation is still open.",
 	RepairUnsupported:        "Nothing was changed: the service is not a PostgreSQL or MySQL agent, or one of its instances needs an upgrade.",
+	RepairRejected:           "Nothing was changed: the operations file does not fit the reservation. Correct it, or discard the reservation.",
 	RepairUnknown:            "The reservation is not known to have ended. Do not correct the data by hand yet. It is safe to repeat the request.",
 }
 

@@ -3780,9 +3780,9 @@ type RepairReservationResponse struct {
 	// The transaction before the repair, with the payloads of its unfinished branches.
 	Transaction *Transaction `protobuf:"bytes,1,opt,name=transaction,proto3" json:"transaction,omitempty"`
 	// One of retried, discarded, already_discarded, already_confirmed, already_canceled, not_reserved,
-	// unsupported and unknown. Only after discarded or already_discarded may the data be corrected by hand.
+	// rejected, unsupported and unknown. Only after discarded or already_discarded may the data be corrected by hand.
 	Result string `protobuf:"bytes,2,opt,name=result,proto3" json:"result,omitempty"`
-	// Why the result is unknown. Absent otherwise.
+	// Why the result is rejected or unknown. Absent otherwise.
 	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

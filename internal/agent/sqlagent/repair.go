@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/internal/wire"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -55,7 +56,7 @@ func (r *Reservations) Describe(ctx context.Context, c *participant.Call) (opera
 // It replaces only the operations whose stored statements fail. Another one's new statements may not fit its old reserve.
 func (r *Reservations) endWithCurrentFile(ctx context.Context, tx *sql.Tx, id string, decision outcome.Kind, record json.RawMessage) error {
 	if r.catalog == nil {
-		return errors.New("the agent has no operations file")
+		return errors.New(wire.RepairRejection + "the agent has no operations file")
 	}
 	file := r.catalog.versions.Load().current
 	var names, replaced []string
@@ -69,7 +70,11 @@ func (r *Reservations) endWithCurrentFile(ctx context.Context, tx *sql.Tx, id st
 			return stored, nil
 		}
 		entry.Args.identify(id, position)
-		return file.replacement(stored, participant.Phase(decision), entry)
+		current, err := file.replacement(stored, participant.Phase(decision), entry)
+		if err != nil {
+			return nil, fmt.Errorf("%s%w", wire.RepairRejection, err)
+		}
+		return current, nil
 	}
 	if _, err := tx.ExecContext(ctx, `SAVEPOINT assent_repair`); err != nil {
 		return err

@@ -47,10 +47,10 @@ func retryUsesCurrentFile(t *testing.T, d *database) {
 		t.Errorf("the wrong cancel returned %v, want an error that the coordinator recognizes", err)
 	}
 	wrong.expectRepair(c, retry, "the cancel of debit failed")
-	d.start(strings.Replace(bank, "debit:", "charge:", 1)).expectRepair(c, retry, "the current file has no operation debit")
-	d.start(regexp.MustCompile(`    cancel:\n.*\n`).ReplaceAllString(bank, "")).expectRepair(c, retry, "the current file has no cancel")
+	d.start(strings.Replace(bank, "debit:", "charge:", 1)).expectRepair(c, retry, wire.RepairRejection+"the current file has no operation debit")
+	d.start(regexp.MustCompile(`    cancel:\n.*\n`).ReplaceAllString(bank, "")).expectRepair(c, retry, wire.RepairRejection+"the current file has no cancel")
 	withFee := strings.NewReplacer("[amount, amount,", "[fee, amount,", "params: {", "params: {fee: {type: integer, default: 0}, ")
-	d.start(withFee.Replace(bank)).expectRepair(c, retry, "line 14: this cancel needs fee")
+	d.start(withFee.Replace(bank)).expectRepair(c, retry, wire.RepairRejection+"line 14: this cancel needs fee")
 	d.expectAccount(1, 70, 30)
 
 	corrected := d.start(bank)
@@ -113,7 +113,7 @@ func retryNeedsSameReserve(t *testing.T, d *database) {
 	wrong := d.start(strings.Replace(bank, "{rows: 1}}\n    cancel", "{rows: 2}}\n    cancel", 1))
 	first, second := wrong.vote(prepare(debit(1, 30)), "yes"), wrong.vote(prepare(debit(2, 30)), "yes")
 	takesInConfirm := strings.NewReplacer("SET balance = balance - $1", "SET held = held - $1", "SET held = held - $1", "SET balance = balance - $1")
-	d.start(takesInConfirm.Replace(bank)).expectRepair(first, retry, "the reserve of debit has changed")
+	d.start(takesInConfirm.Replace(bank)).expectRepair(first, retry, wire.RepairRejection+"the reserve of debit has changed")
 	d.expectAccount(1, 70, 30)
 
 	reworded := strings.NewReplacer("over the limit", "too much", " AND held", "   AND held")
