@@ -3,9 +3,11 @@
 package main
 
 import (
+	"context"
 	"database/sql"
 	"errors"
 	"flag"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"os"
@@ -37,8 +39,11 @@ func run() error {
 	}
 	defer db.Close()
 	db.SetMaxOpenConns(16) // a rush of orders must leave connections for the agents
+	if err := checkTables(db); err != nil {
+		return fmt.Errorf("check the database of SHOP_DSN: %w", err)
+	}
 
-	client, err := assent.New(assent.Config{}) // reads ASSENT_URL
+	client, err := assent.New(assent.Config{}) // reads ASSENT_ENDPOINTS
 	if err != nil {
 		return err
 	}
@@ -50,6 +55,14 @@ func run() error {
 	go func() { failed <- serve(*listen, "POST /orders", s.handleOrder) }()
 	go func() { failed <- serve(*mailListen, "POST /receipts", m.handleReceipt) }()
 	return <-failed
+}
+
+// checkTables finds a wrong database at startup. During an order, it would look like an outage.
+func checkTables(db *sql.DB) error {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	_, err := db.ExecContext(ctx, `SELECT 1 FROM product, orders, receipt LIMIT 0`)
+	return err
 }
 
 func serve(address, route string, handler http.HandlerFunc) error {

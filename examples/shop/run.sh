@@ -15,7 +15,7 @@ psql -Xq -v ON_ERROR_STOP=1 -f schema.sql
 
 # The coordinator.
 assent serve --data "$tmp/data" --http "127.0.0.1:$COORDINATOR_PORT" --grpc "" &>"$tmp/coordinator.log" &
-export ASSENT_URL=http://127.0.0.1:$COORDINATOR_PORT
+export ASSENT_ENDPOINTS=http://127.0.0.1:$COORDINATOR_PORT
 wait_for assent service list
 
 # One agent for each database. Together with the shop, they stay below PostgreSQL's default of 100 connections.
@@ -37,7 +37,7 @@ cat <<EOF
 The shop is open. In another terminal:
   Place an order:  curl 127.0.0.1:$SHOP_PORT/orders -d 'id=1&customer=alice&item=book&quantity=1'
   See the data:    psql -Xq -h $PGHOST -p 5432 -U postgres -d shop -f $(printf %q "$PWD/show.sql")
-  See the console: $ASSENT_URL
+  See the console: $ASSENT_ENDPOINTS
 Press Ctrl-C to stop everything and delete its data.
 EOF
 wait

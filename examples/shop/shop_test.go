@@ -103,6 +103,14 @@ func TestShopRunsAsTheReadmeSays(t *testing.T) {
 	})
 
 	dir := regexp.MustCompile(`/tmp/assent-shop\.\w+`).FindString(banner)
+	for _, database := range []string{"misspelled", "payments"} {
+		wrong := exec.CommandContext(t.Context(), dir+"/bin/shop", "-listen", address, "-mail-listen", mail)
+		wrong.Env = []string{"ASSENT_ENDPOINTS=http://" + coordinator, "SHOP_DSN=user=postgres host=" + dir + "/pg dbname=" + database}
+		if out, _ := wrong.CombinedOutput(); !strings.Contains(string(out), "does not exist") {
+			t.Errorf("a shop on the database %s stopped with: %s", database, out)
+		}
+	}
+
 	postgres, _, _ := strings.Cut(read(t, dir+"/pg/data/postmaster.pid"), "\n")
 	interrupt()
 	if _, err := os.Stat(dir); !os.IsNotExist(err) {
