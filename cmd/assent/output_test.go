@@ -107,3 +107,22 @@ func TestRequestFilesAcceptUnicodeEncodings(t *testing.T) {
 		t.Errorf("a code page: exit code %d, %s", code, errText)
 	}
 }
+
+const abortingWithoutVote = `{"id":"t","state":"aborting","abort":{"service":"a","message":"no vote from a: no route"},` +
+	`"branches":[{"id":"1","service":"a","state":"rolling_back","last_error":"no route"}]}`
+
+func TestListPrintsAnErrorOnce(t *testing.T) {
+	_, url := startFake(t, response{200, `{"transactions":[` + abortingWithoutVote + `]}`})
+	if _, out, _ := assent(t, "", "txn", "list", "--url", url); strings.Count(out, "no route") != 1 {
+		t.Errorf("want the error once in:\n%s", out)
+	}
+}
+
+func TestAdviceToDiscardNamesTheBranchAndItsDecision(t *testing.T) {
+	const committing = `{"id":"t","state":"committing","branches":[{"id":"1","state":"committing","last_error":"no route"}]}`
+	for body, want := range map[string]string{abortingWithoutVote: "--rollback t/1", committing: "--commit t/1"} {
+		_, url := startFake(t, response{200, body})
+		_, out, _ := assent(t, "", "txn", "get", someID, "--url", url)
+		wantTexts(t, out, "If a branch is a reservation", "assent agent finish --discard "+want)
+	}
+}

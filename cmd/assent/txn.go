@@ -412,10 +412,12 @@ func transactionTable(out io.Writer, list *rest.TransactionList) {
 }
 
 // failureNote returns the beginning of the error of the first branch that is still being retried, or "".
+// It skips an error that the abort's message already has.
 func failureNote(t *rest.Transaction) string {
 	for _, b := range t.Branches {
 		ended := slices.Contains([]string{"committed", "rolled_back", "done", "undone"}, b.State)
-		if b.LastError != "" && !ended {
+		inAbort := t.Abort != nil && t.Abort.Service == b.Service && strings.Contains(t.Abort.Message, b.LastError)
+		if b.LastError != "" && !ended && !inAbort {
 			return b.Service + ": " + quoteIfNeeded(fmt.Sprintf("%.160s", b.LastError))
 		}
 	}

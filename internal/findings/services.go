@@ -197,7 +197,9 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 		f.Ways = append(f.Ways, Way{Case: "Undecided transactions cannot wait", Advice: "Roll them back.", Command: "assent txn rollback ID"})
 	}
 	if h.InDoubt+h.Outbox > 0 || slices.ContainsFunc(preparing.Transactions, awaitsOnePhase) {
-		f.Ways = append(f.Ways, settleRemedy(name, "It is permanently gone", "Settle its unfinished branches manually. This releases their locks. "+wire.SettledReservationAdvice))
+		advice := "Settle its unfinished branches manually. This releases their locks. " +
+			wire.SettledReservationAdvice("--commit ID/BRANCH") + " (after an abort, use --rollback)."
+		f.Ways = append(f.Ways, settleRemedy(name, "It is permanently gone", advice))
 	}
 	return f
 }

@@ -70,7 +70,11 @@ func (r RepairResult) Fulfills(discard bool) bool {
 }
 
 // SettledReservationAdvice accompanies the advice to settle a branch whose service does not respond.
-const SettledReservationAdvice = "Settling does not end a reservation: run assent agent finish --discard before you correct its data by hand."
+// branchFlag names the branch and its decision, as in "--commit ID/1".
+func SettledReservationAdvice(branchFlag string) string {
+	return "If a branch is a reservation, settling does not end it. Before you correct its data by hand, run: " +
+		"assent agent finish --discard " + branchFlag + " --kind KIND --dsn-file FILE"
+}
 
 // reservationCause is what Cause keeps of such a failure.
 const reservationCause = "a reservation cannot end"
