@@ -1,8 +1,16 @@
 package main
 
 import (
+	"fmt"
+	"io"
+	"log/slog"
 	"math"
+	"net/http"
+	"runtime/debug"
+	"strings"
 	"testing"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
 )
 
 func TestMemoryLimitIsTheFlagOrElseTheLowest(t *testing.T) {
@@ -22,5 +30,53 @@ func TestMemoryLimitIsTheFlagOrElseTheLowest(t *testing.T) {
 		if bytes, source := c.limits.choose(); bytes != c.bytes || source != c.source {
 			t.Errorf("%+v: got %d from %s, want %d from %s", c.limits, bytes, source, c.bytes, c.source)
 		}
+	}
+}
+
+func TestMemoryLimitSetsGOMEMLIMITOnlyIfItIsUnset(t *testing.T) {
+	before := debug.SetMemoryLimit(-1)
+	t.Cleanup(func() { debug.SetMemoryLimit(before) })
+	for env, want := range map[string]int64{"": 3 << 30, "2GiB": 2 << 30} {
+		t.Setenv("GOMEMLIMIT", env)
+		debug.SetMemoryLimit(2 << 30) // the runtime reads the variable only at startup
+		var c serveCmd
+		c.MemoryLimit = 4 << 30
+		c.limitMemory(slog.New(slog.DiscardHandler))
+		if got := debug.SetMemoryLimit(-1); got != want {
+			t.Errorf("GOMEMLIMIT=%q: the runtime's limit is %d, want %d", env, got, want)
+		}
+	}
+}
+
+func TestMemoryLimitFlagSetsTheBudget(t *testing.T) {
+	t.Setenv("GOMEMLIMIT", "off") // keeps the node from limiting this process
+	url, _ := serving(t, "--memory-limit", "1GiB")
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url+"/metrics", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	request.Close = true
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = response.Body.Close() }()
+	metrics, err := io.ReadAll(response.Body)
+	want := fmt.Sprintf("assent_memory_budget_bytes %g\n", float64(448<<20))
+	if err != nil || !strings.Contains(string(metrics), want) {
+		t.Errorf("the metrics lack %q: %v", want, err)
+	}
+}
+
+func TestMemoryLimitDefaultsToThatOfTheMachineOrCgroup(t *testing.T) {
+	t.Setenv("GOMEMLIMIT", "")
+	before := debug.SetMemoryLimit(-1)
+	t.Cleanup(func() { debug.SetMemoryLimit(before) })
+	var limits memoryLimits
+	limits.machine, _ = memlimit.FromSystem()
+	limits.cgroup, _ = memlimit.FromCgroup()
+	want, source := limits.choose()
+	if got := new(serveCmd).limitMemory(slog.New(slog.DiscardHandler)); got != want {
+		t.Errorf("got %d, want %d from %s", got, want, source)
 	}
 }

@@ -1,6 +1,10 @@
 package main
 
-import "testing"
+import (
+	"runtime"
+	"strconv"
+	"testing"
+)
 
 func TestOnlySmallMachinesGetAnExtraThread(t *testing.T) {
 	for name, c := range map[string]struct{ chosen, cores, want int }{
@@ -11,6 +15,19 @@ func TestOnlySmallMachinesGetAnExtraThread(t *testing.T) {
 	} {
 		if got := threadsFor(c.chosen, c.cores); got != c.want {
 			t.Errorf("%s: %d threads, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestGOMAXPROCSOverridesTheExtraThread(t *testing.T) {
+	cores, before := runtime.NumCPU(), runtime.GOMAXPROCS(0)
+	t.Cleanup(func() { runtime.GOMAXPROCS(before) })
+	for env, want := range map[string]int{"": threadsFor(cores, cores), strconv.Itoa(cores): cores} {
+		t.Setenv("GOMAXPROCS", env)
+		runtime.GOMAXPROCS(cores)
+		addSyncThread()
+		if got := runtime.GOMAXPROCS(0); got != want {
+			t.Errorf("GOMAXPROCS=%q: %d threads, want %d", env, got, want)
 		}
 	}
 }

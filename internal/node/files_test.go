@@ -2,6 +2,7 @@ package node
 
 import (
 	"log/slog"
+	"strings"
 	"testing"
 
 	"github.com/assent-tx/assent/internal/server"
@@ -26,6 +27,18 @@ func TestFileLimitBoundsClientConnections(t *testing.T) {
 		f := budgetFiles(4096, standalone)
 		if got := f.limited(server.Limits{}, slog.New(slog.DiscardHandler)).MaxConnections; got != want {
 			t.Errorf("standalone %t: %d connections, want %d", standalone, got, want)
+		}
+	}
+}
+
+func TestFileLimitIsLoggedOnlyIfItLowersTheConnections(t *testing.T) {
+	f := budgetFiles(4096, true)
+	for requests, want := range map[int]int{1000: 2000, 3000: 2692} {
+		var log strings.Builder
+		configured := server.Limits{MaxRequestsInFlight: requests, MaxConnections: 2 * requests}
+		got := f.limited(configured, slog.New(slog.NewTextHandler(&log, nil))).MaxConnections
+		if logged := strings.Contains(log.String(), FilesHint); got != want || logged != (want < requests) {
+			t.Errorf("%d requests: %d connections, want %d; log: %q", requests, got, want, log.String())
 		}
 	}
 }

@@ -66,3 +66,26 @@ func TestErrorsOmitResultsWhenUnreadResponsesFillTheirMemory(t *testing.T) {
 		}
 	}
 }
+
+func TestLargeStepsMayExceedTheLimitOnBodiesByAnEighth(t *testing.T) {
+	for bytes, want := range map[int64]bool{mib: true, mib + 1: false} {
+		a := admission{limits: &Limits{MaxRequestsInFlight: 1, MaxRequestBytesInFlight: 8 * mib}}
+		a.bytes.Store(8 * mib)
+		if _, err := a.enter(step, bytes); (err == nil) != want {
+			t.Errorf("a step of %d bytes: got %v, want accepted = %t", bytes, err, want)
+		}
+	}
+}
+
+func TestSmallResponsesKeepResultsWhenUnreadResponsesFillTheirMemory(t *testing.T) {
+	for bytes, want := range map[int]bool{60 << 10: false, 70 << 10: true} {
+		f := &fake{submit: func(context.Context, wire.Submission) (wire.Transaction, error) { return returned(someID, bytes), nil }}
+		s := newServer(t, f, Limits{MaxAnswerBytesInFlight: mib})
+		s.responses.writeBytes.Store(mib)
+		w := send(t, s, "POST", "/v1/transactions", someBody)
+		omitted := strings.Contains(w.Body.String(), `"results_omitted":true`)
+		if w.Code != http.StatusOK || omitted != want {
+			t.Errorf("%d bytes of results: status %d, results omitted: %t", bytes, w.Code, omitted)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/lock"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/txn"
 )
@@ -120,5 +121,113 @@ func TestCallsThatOvertakeHangingMessagesAreLimited(t *testing.T) {
 	}
 	if got, want := m.callCount(), minWindow+maxOvertaking; got != want {
 		t.Errorf("%d calls are in flight, want %d", got, want)
+	}
+}
+
+func TestOnlyFirstAttemptsGetTheShardsPartOfAHighLimit(t *testing.T) {
+	cfg := DefaultConfig()
+	cfg.Shards = 2
+	s := New(cfg)
+	for kind, want := range map[queueKind]int{firstAttempts: 250, retries: 64, retriesAfterTimeout: 64} {
+		q := &sendQueue{queueName: queueName{kind: kind}}
+		for range 10 {
+			s.adapt(q, &pending{}, &CallDone{Answer: Executed, MaxInFlight: 1000}, true)
+		}
+		if q.window != want {
+			t.Errorf("queue of kind %d: %d calls at once, want %d", kind, q.window, want)
+		}
+	}
+}
+
+func TestCallsArePacedWhileMessagesFail(t *testing.T) {
+	const runMs = 50
+	m := newMailer(t, func(string, int) (CallDone, int64) { return CallDone{Answer: Indefinite}, 1 })
+	for range 400 {
+		m.post("fails")
+	}
+	m.run(runMs)
+	if got, want := len(m.calls), minWindow+runMs*1000/failingPaceUs; got != want {
+		t.Errorf("%d messages were attempted, want %d", got, want)
+	}
+}
+
+func TestRequestsThatEndTransactionsAreRejectedAtTwiceTheLimit(t *testing.T) {
+	s := newSteady(t, 1).s
+	s.cfg.MaxWaitingRequests = 10
+	for waiting, want := range map[int]bool{19: true, 20: false} {
+		s.requests.waiting = waiting
+		if got := s.admitEnd(1); got != want {
+			t.Errorf("beside %d requests: accepted = %t, want %t", waiting, got, want)
+		}
+	}
+}
+
+func TestStepIsNotRejectedForAQueueThatItOvertakes(t *testing.T) {
+	const key = "bank/accounts/1"
+	bank := Lane{Service: "bank"}
+	atBank, atKey := serviceQueue(bank, 0, false), queueID{cause: CauseKey, name: key}
+	holding := func(held string) *txn.Txn {
+		return &txn.Txn{Keys: txn.Keys(append([]byte{byte(lock.X), byte(len(held))}, held...))}
+	}
+	for _, c := range []struct {
+		name       string
+		txn        *txn.Txn
+		overloaded queueID
+		accepted   bool
+	}{
+		{"uses another service", &txn.Txn{Branches: []txn.Branch{{Service: "shop"}}}, atBank, false},
+		{"uses the service", &txn.Txn{Branches: []txn.Branch{{Service: "bank"}}}, atBank, true},
+		{"holds another key", holding(key + "0"), atKey, false},
+		{"holds the key", holding(key), atKey, true},
+		{"holds its parent", holding("bank/accounts"), atKey, true},
+		{"holds its child", holding(key + "/cards"), atKey, true},
+		{"is a retry, at a key", &txn.Txn{AgeMs: 1, BeganMs: 2}, atKey, true},
+		{"is a retry, at a service", &txn.Txn{AgeMs: 1, BeganMs: 2}, atBank, false},
+	} {
+		s := newSteady(t, 1).s
+		slow := period{served: 1, tookUs: 1_000_000}
+		*s.backlog(c.overloaded) = backlog{length: 100, waitUs: 100_000_000, periods: []period{slow, slow}}
+		err := s.admitWork(&newWork{
+			Demand: &Demand{Lanes: []Lane{bank}}, locks: []lock.Need{{Key: key, Mode: lock.X}},
+			run: &run{t: c.txn, deadlineUs: s.now.MonoUs + 10_000_000},
+		})
+		if (err == nil) != c.accepted {
+			t.Errorf("a transaction that %s: got %v, want accepted = %t", c.name, err, c.accepted)
+		}
+	}
+}
+
+func TestLocksAndPayloadsOfOpenTransactionsCountAsMemory(t *testing.T) {
+	estimate := func(locks, payloadBytes int) int64 {
+		b := &txn.Begin{Branches: []txn.BeginBranch{{Service: "bank", Generation: 1, Ops: [][]byte{make([]byte, payloadBytes)}}}}
+		for i := range locks {
+			b.Locks = append(b.Locks, lock.Need{Key: "bank/accounts/" + strconv.Itoa(i), Mode: lock.X})
+		}
+		b.Locks = lock.Fold(b.Locks)
+		m := newMailer(t, func(string, int) (CallDone, int64) { return CallDone{}, 1 })
+		m.submit(b)
+		return m.sh.State().Memory().Open
+	}
+	for name, c := range map[string]struct{ got, want int64 }{
+		"1,000 locks":         {estimate(1000, 1), 300_000},
+		"a payload of 100 KB": {estimate(0, 100_000), 340_000},
+	} {
+		if c.got < c.want*9/10 || c.got > c.want*11/10 {
+			t.Errorf("%s: %d bytes, want about %d", name, c.got, c.want)
+		}
+	}
+}
+
+func TestCachedResultsAreLimitedInBytes(t *testing.T) {
+	m := newMailer(t, func(string, int) (CallDone, int64) {
+		return CallDone{Answer: VoteReadOnly, Results: [][]byte{make([]byte, 1000)}}, 1
+	})
+	m.sh.cfg.MaxResultBytes = 2500
+	for range 5 {
+		m.submit(&txn.Begin{Branches: []txn.BeginBranch{{Service: "bank", Generation: 1, Ops: [][]byte{[]byte("1")}}}})
+	}
+	m.run(1000)
+	if got := len(m.sh.kept.byID); got != 2 {
+		t.Errorf("the results of %d transactions are cached, want 2", got)
 	}
 }
