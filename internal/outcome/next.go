@@ -17,7 +17,7 @@ const (
 	Mark     Kind = "mark"
 	Check    Kind = "check"
 
-	// LocalMark is the mark of decided_by. Unlike Mark, it succeeds only once, and reads no watermark.
+	// LocalMark is the mark of decided_by. Unlike Mark, it succeeds only once.
 	LocalMark Kind = "local_mark"
 )
 
@@ -56,7 +56,7 @@ func Next(row Row, c Call) (Step, error) {
 		return Step{Row: row, Response: Response{Value: row.status()}}, nil
 	case c.Forgotten && (c.Kind.AlwaysNeedsWatermark() || c.Kind == Do && row.State == None):
 		return Step{}, ErrForgotten // it is no longer known whether the action ran
-	case c.Kind == LocalMark && row.State != None:
+	case c.Kind == LocalMark && (row.State != None || c.Forgotten):
 		return Step{Row: row, Response: no("the mark is too late, or has already run")}, nil
 	case c.Kind == Mark, c.Kind == LocalMark, c.Kind == Check:
 		return mark(row, c), nil

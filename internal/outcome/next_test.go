@@ -75,7 +75,8 @@ func TestExceptionsToTheTableApply(t *testing.T) {
 		{Row{State: Committed}, Call{Kind: Undo, Forgotten: true}, "stale"},
 		{Row{State: Prepared}, Call{Kind: Commit, Forgotten: true}, "committed → committed*"},
 
-		{Row{}, Call{Kind: LocalMark, Forgotten: true}, "yes → committed"},
+		{Row{}, Call{Kind: LocalMark}, "yes → committed"},
+		{Row{}, Call{Kind: LocalMark, Forgotten: true}, "no"},
 		{Row{State: Committed}, Call{Kind: LocalMark}, "no"},
 		{Row{}, Call{Kind: Mark}, "yes → committed"},
 		{Row{}, Call{Kind: Check}, "no → refused"},
