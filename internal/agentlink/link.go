@@ -51,19 +51,24 @@ type Work = func(ctx context.Context, tx *sql.Tx) ([]json.RawMessage, error)
 // SDK is implemented and documented by agentSDK in package participant.
 type SDK[Call, Vote any] interface {
 	FastPath[Call]
+	Repairs[Call]
 
 	AsReservation(c *Call, record json.RawMessage, reserve Work) *Call
 	StoreDefinition(ctx context.Context, version string, definition json.RawMessage) error
 	Definition(ctx context.Context, tx *sql.Tx, version string) (json.RawMessage, error)
 	CanGroup(ctx context.Context, c *Call) bool
 	NewGroup() Group[Call, Vote]
-	Repair(ctx context.Context, c *Call, request outcome.Repair, end End) (string, error)
-	ReadReservation(ctx context.Context, c *Call, read func(tx *sql.Tx, record json.RawMessage) error) error
 
 	AllowOwnBranches(ctx context.Context) error
 	VoteOnOwnBranch(ctx context.Context, c *Call) (Vote, error)
 
 	AllowLocalCommits()
+}
+
+// Repairs is what a Repairer needs of the SDK.
+type Repairs[Call any] interface {
+	Repair(ctx context.Context, c *Call, request outcome.Repair, end End) (string, error)
+	ReadReservation(ctx context.Context, c *Call, read func(tx *sql.Tx, record json.RawMessage) error) error
 }
 
 // FastPath prepares and commits a branch in one round trip each.

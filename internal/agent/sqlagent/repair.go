@@ -54,6 +54,7 @@ func (r *Reservations) Describe(ctx context.Context, c *participant.Call) (opera
 // because the stuck transaction may be what keeps the change pending.
 //
 // It replaces only the operations whose stored statements fail. Another one's new statements may not fit its old reserve.
+// If none fails, it replaces all, because the operator is then correcting statements that succeed with the wrong effect.
 func (r *Reservations) endWithCurrentFile(ctx context.Context, tx *sql.Tx, id string, decision outcome.Kind, record json.RawMessage) error {
 	if r.catalog == nil {
 		return errors.New(wire.RepairRejection + "the agent has no operations file")
@@ -82,6 +83,9 @@ func (r *Reservations) endWithCurrentFile(ctx context.Context, tx *sql.Tx, id st
 	for {
 		failure := r.end(ctx, tx, decision, record, define)
 		failed := failedOperations(failure, names)
+		if failure == nil && len(replaced) == 0 {
+			failed = names
+		}
 		if !slices.ContainsFunc(failed, func(name string) bool { return !slices.Contains(replaced, name) }) {
 			return failure
 		}

@@ -108,6 +108,16 @@ func retryReplacesOnlyWhatFails(t *testing.T, d *database) {
 	d.expectAccount(2, 130, 0)
 }
 
+func retryReplacesWrongStatementsThatSucceed(t *testing.T, d *database) {
+	retry := outcome.Repair{Decision: outcome.Commit}
+	wrong := d.start(strings.Replace(bank, "SET held = held - $1", "SET held = held + $1", 1))
+	c := wrong.vote(prepare(debit(1, 30)), "yes")
+	d.start(strings.Replace(bank, "held < 500", "held < 600", 1)).expectRepair(c, retry, wire.RepairRejection+"the reserve of debit has changed")
+	d.expectAccount(1, 70, 30)
+	d.start(bank).expectRepair(c, retry, outcome.Retried)
+	d.expectAccount(1, 70, 0)
+}
+
 func retryNeedsSameReserve(t *testing.T, d *database) {
 	retry := outcome.Repair{Decision: outcome.Commit}
 	wrong := d.start(strings.Replace(bank, "{rows: 1}}\n    cancel", "{rows: 2}}\n    cancel", 1))

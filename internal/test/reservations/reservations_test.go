@@ -28,6 +28,7 @@ var commonCases = cases{
 	"a branch ends under its own file":     branchEndsUnderItsOwnFile,
 	"a retry uses the current file":        retryUsesCurrentFile,
 	"a retry replaces only what fails":     retryReplacesOnlyWhatFails,
+	"a retry replaces all if none fails":   retryReplacesWrongStatementsThatSucceed,
 	"a retry needs the same reserve":       retryNeedsSameReserve,
 	"a discard runs no statements":         discardRunsNoStatements,
 	"a discard races with the confirm":     discardRacesWithConfirm,
