@@ -12,6 +12,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/config"
+	"github.com/assent-tx/assent/internal/outcome"
 	"github.com/assent-tx/assent/internal/txnid"
 	"github.com/assent-tx/assent/internal/typed"
 	"github.com/assent-tx/assent/internal/wire"
@@ -123,12 +124,8 @@ func (c *agentFinishCmd) finish(ctx context.Context, std *streams, a *agent.Agen
 		done = "rolled back"
 	}
 	for _, b := range branches {
-		if !c.Force {
-			if err := a.Confirm(ctx, b, phase); errors.Is(err, agent.ErrUnconfirmed) {
-				return &exitError{exitRefused, fmt.Errorf("%w; check the transaction's other services, and use --force if you are sure", err)}
-			} else if err != nil {
-				return err
-			}
+		if err := c.confirm(ctx, std, a, b, phase); err != nil {
+			return err
 		}
 		if c.repairs() {
 			if err := c.repair(ctx, std, a, b, phase); err != nil {
@@ -144,6 +141,20 @@ func (c *agentFinishCmd) finish(ctx context.Context, std *streams, a *agent.Agen
 	return nil
 }
 
+func (c *agentFinishCmd) confirm(ctx context.Context, std *streams, a *agent.Agent, b participant.InDoubt, phase participant.Phase) error {
+	if c.Force {
+		return nil
+	}
+	warning, err := a.Confirm(ctx, b, phase)
+	if errors.Is(err, agent.ErrUnconfirmed) {
+		return &exitError{exitRefused, fmt.Errorf("%w; check the transaction's other services, and use --force if you are sure", err)}
+	}
+	if warning != "" {
+		fmt.Fprintln(std.err, "warning:", warning)
+	}
+	return err
+}
+
 func (c *agentFinishCmd) repairs() bool { return c.Discard || c.Operations != "" }
 
 func (c *agentFinishCmd) repair(ctx context.Context, std *streams, a *agent.Agent, b participant.InDoubt, phase participant.Phase) error {
@@ -151,16 +162,17 @@ func (c *agentFinishCmd) repair(ctx context.Context, std *streams, a *agent.Agen
 	if err != nil {
 		return err
 	}
-	if err := a.AuditRepair(ctx, b, c.Discard, cmp.Or(c.Reason, "assent agent finish")); err != nil {
+	request := outcome.Repair{Decision: outcome.Kind(phase), Discard: c.Discard}
+	if err := a.RecordRepair(ctx, b, request, cmp.Or(c.Reason, "assent agent finish")); err != nil {
 		if !c.Force {
-			return &exitError{exitRefused, fmt.Errorf("cannot write to the audit trail: %w; use the role operate, or --force to do without", err)}
+			return &exitError{exitRefused, fmt.Errorf("cannot record the request at the coordinator: %w; use the role operate, or --force to do without", err)}
 		}
-		fmt.Fprintf(std.err, "warning: cannot write to the audit trail: %v\n", err)
+		fmt.Fprintf(std.err, "warning: cannot record the request at the coordinator: %v\n", err)
 	}
 	for _, operation := range operations { // first, because the row may be deleted once it has ended
 		fmt.Fprintf(std.out, "operation of %s/%d: %s\n", b.Transaction, b.Branch, operation)
 	}
-	result, err := a.Repair(ctx, b, phase, c.Discard)
+	result, err := a.Repair(ctx, b, request)
 	if err != nil && wire.FailedRepair(err).Result == wire.RepairRejected {
 		return &exitError{exitRefused, err}
 	}

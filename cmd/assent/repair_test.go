@@ -27,6 +27,7 @@ type repairSite struct {
 	url, file string
 	log       *logBuffer
 	stopNode  func()
+	stopAgent func()
 }
 
 const (
@@ -49,7 +50,7 @@ func startRepairSite(t *testing.T) *repairSite {
 	t.Cleanup(old.Close)
 	s.write(s.file, brokenConfirm)
 	s.serve(t.TempDir())
-	s.background("agent", "postgres", "--service", "bank", "--dsn", s.db.dsn, "--coordinator", s.url, "--operations", s.file)
+	s.stopAgent = s.background("agent", "postgres", "--service", "bank", "--dsn", s.db.dsn, "--coordinator", s.url, "--operations", s.file)
 	s.await("bank has 1 operation that can lose data", "status")
 	s.run(exitOK, "old", fmt.Sprintf("service put old --prepare %[1]s/p --commit %[1]s/c --rollback %[1]s/r --status %[1]s/s", old.URL))
 	return s
@@ -144,6 +145,8 @@ func TestOperatorEndsStuckReservations(t *testing.T) {
 	direct = s.stuck()
 	s.run(exitOK, `(?s)add \{"n":"?1"?\}.*Now correct`, "agent finish --discard --reason closed --commit "+direct)
 	s.run(exitOK, direct+".*to be discarded in its database.*closed", "audit")
+	s.await(`STATE +committed`, "txn get "+direct)
+	s.run(exitOK, direct, "txn list --state hazard")
 
 	retried := s.stuck()
 	s.write(s.file, workingConfirm)
@@ -201,7 +204,7 @@ func TestOrphanOfALocalCommitIsNotRolledBack(t *testing.T) {
 	s := startRepairSite(t)
 	backup, data := filepath.Join(t.TempDir(), "backup"), filepath.Join(t.TempDir(), "data")
 	s.run(exitOK, ".", "backup --out "+backup)
-	marked, unmarked := s.stuck(), s.stuck()
+	marked, unmarked, unchecked := s.stuck(), s.stuck(), s.stuck()
 	db, err := sql.Open("pgx", s.db.dsn)
 	if err != nil {
 		t.Fatal(err)
@@ -215,10 +218,12 @@ func TestOrphanOfALocalCommitIsNotRolledBack(t *testing.T) {
 		t.Fatal(errText)
 	}
 	s.serve(data)
-	s.await("bank holds 2 prepared branches", "status")
+	s.await("bank holds 3 prepared branches", "status")
 
 	s.run(exitOK, "is rolled back", "agent finish --rollback "+unmarked)
 	s.run(exitRefused, "its local transaction has committed", "agent finish --rollback "+marked)
 	s.run(exitOK, "Now correct", "agent finish --discard --commit "+marked)
 	s.run(exitOK, marked+".*to be discarded in its database", "audit")
+	s.stopAgent()
+	s.run(exitOK, "warning: .*no response from bank", "agent finish --rollback "+unchecked)
 }

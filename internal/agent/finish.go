@@ -2,14 +2,12 @@ package agent
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 
 	"github.com/assent-tx/assent/discovery"
-	"github.com/assent-tx/assent/internal/agentlink"
-	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/internal/localcommit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -38,13 +36,13 @@ func (a *Agent) Cluster(ctx context.Context) (string, error) { return a.db.Clust
 
 // Confirm returns an error that wraps ErrUnconfirmed unless the coordinator agrees that b ends with phase, or leaves
 // the decision to the operator. Before the rollback of an unknown transaction, it has the abort recorded.
-func (a *Agent) Confirm(ctx context.Context, b participant.InDoubt, phase participant.Phase) error {
+func (a *Agent) Confirm(ctx context.Context, b participant.InDoubt, phase participant.Phase) (warning string, err error) {
 	t := transaction{b.Cluster, b.Transaction}
 	var found struct {
 		State    string
 		Restored bool
 	}
-	err := a.coord.request(ctx, t, http.MethodGet, "/v1/transactions/"+t.id, &found)
+	err = a.coord.request(ctx, t, http.MethodGet, "/v1/transactions/"+t.id, &found)
 	var rejected *discovery.RefusedError
 	if errors.As(err, &rejected) {
 		switch {
@@ -57,13 +55,13 @@ func (a *Agent) Confirm(ctx context.Context, b participant.InDoubt, phase partic
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("%w: %w", ErrUnconfirmed, err)
+		return "", fmt.Errorf("%w: %w", ErrUnconfirmed, err)
 	}
 	var agrees bool
 	switch found.State {
 	case "expired":
-		if phase == participant.PhaseRollback && a.committedLocally(ctx, t) {
-			return fmt.Errorf("%w: the transaction has decided_by, and its local transaction has committed, so use --commit", ErrUnconfirmed)
+		if phase == participant.PhaseRollback {
+			return a.checkUnmarked(ctx, t)
 		}
 		agrees = true
 	case "committing", "committed":
@@ -72,16 +70,33 @@ func (a *Agent) Confirm(ctx context.Context, b participant.InDoubt, phase partic
 		agrees = phase == participant.PhaseRollback || found.Restored
 	}
 	if !agrees {
-		return fmt.Errorf("%w: the transaction is %s", ErrUnconfirmed, found.State)
+		return "", fmt.Errorf("%w: the transaction is %s", ErrUnconfirmed, found.State)
 	}
-	return nil
+	return "", nil
 }
 
-// committedLocally reports whether a database is known to have the mark of an expired transaction. The coordinator looks
-// for that when it is asked for the rollback, which changes nothing.
-func (a *Agent) committedLocally(ctx context.Context, t transaction) bool {
-	state, err := a.coord.abort(ctx, t)
-	return err == nil && state == "committed"
+// checkUnmarked fails if a database is known to have the mark of an expired transaction. The coordinator looks for that
+// when it is asked for the rollback, which changes nothing.
+//
+// A database that cannot be searched only causes a warning. Every SQL agent offers local commits, so an error would
+// keep even those who never use them from ending an orphan while some agent is down.
+func (a *Agent) checkUnmarked(ctx context.Context, t transaction) (warning string, err error) {
+	failure := a.coord.request(ctx, t, http.MethodPost, "/v1/transactions/"+t.id+"/rollback", &struct{}{})
+	rejection, rejected := errors.AsType[*discovery.RefusedError](failure)
+	var unchecked string
+	switch {
+	case rejected && rejection.Reason == discovery.ReasonAlreadyCommitted:
+		return "", fmt.Errorf("%w: the transaction has decided_by, and its local transaction has committed, so use --commit", ErrUnconfirmed)
+	case rejected && rejection.Reason == discovery.ReasonIDExpired:
+		unchecked = rejection.Details[localcommit.UncheckedDetail]
+	case failure != nil:
+		unchecked = failure.Error()
+	}
+	if unchecked != "" {
+		warning = fmt.Sprintf("not every database was searched for a local commit of %s (%q). "+
+			`If applications use decided_by, look it up there: see "After a restore" in docs/guides/local-commit.md`, t.id, unchecked)
+	}
+	return warning, nil
 }
 
 // Finish ends a prepared branch with PhaseCommit or PhaseRollback. It can be retried after a failure.
@@ -100,39 +115,4 @@ func (a *Agent) Finish(ctx context.Context, b participant.InDoubt, phase partici
 		return fmt.Errorf("%s of %s/%d: %w", phase, b.Transaction, b.Branch, err)
 	}
 	return nil
-}
-
-// Repair is Finish for a reservation whose stored statements fail. It returns one of the results of outcome.Repair.
-func (a *Agent) Repair(ctx context.Context, b participant.InDoubt, phase participant.Phase, discard bool) (string, error) {
-	repairer, ok := a.db.(agentlink.Repairer[participant.Call])
-	if !ok {
-		return "", errors.New("only reservations in PostgreSQL, MySQL and MariaDB can be discarded")
-	}
-	call := &participant.Call{
-		Phase: participant.PhaseStatus, Cluster: b.Cluster, Transaction: b.Transaction, Branch: b.Branch, Service: a.settings.Service,
-	}
-	result, err := repairer.Repair(ctx, call, outcome.Repair{Decision: outcome.Kind(phase), Discard: discard})
-	if err != nil {
-		return "", fmt.Errorf("%s of %s/%d: %w", phase, b.Transaction, b.Branch, err)
-	}
-	return result, nil
-}
-
-// Describe returns the name and the stored arguments of each operation of a reservation, or nothing for another branch.
-func (a *Agent) Describe(ctx context.Context, b participant.InDoubt) ([]string, error) {
-	repairer, ok := a.db.(agentlink.Repairer[participant.Call])
-	if !ok {
-		return nil, nil
-	}
-	return repairer.Describe(ctx, &participant.Call{Transaction: b.Transaction, Branch: b.Branch})
-}
-
-// AuditRepair records in the coordinator's audit trail that Repair is about to be called.
-func (a *Agent) AuditRepair(ctx context.Context, b participant.InDoubt, discard bool, reason string) error {
-	body, err := json.Marshal(map[string]any{"audit_only": true, "discard": discard, "reason": reason})
-	if err != nil {
-		return err
-	}
-	path := fmt.Sprintf("/v1/transactions/%s/branches/%d:repair", b.Transaction, b.Branch)
-	return a.coord.send(ctx, transaction{b.Cluster, b.Transaction}, http.MethodPost, path, body, &struct{}{})
 }

@@ -2,7 +2,9 @@ package driver
 
 import (
 	"context"
+	"maps"
 	"slices"
+	"strings"
 
 	"github.com/assent-tx/assent/internal/localcommit"
 	"github.com/assent-tx/assent/internal/lock"
@@ -109,16 +111,26 @@ func readLocalCheck(done *shard.CallDone) {
 // orCommittedLocally replaces the rejection of an expired id if a database has that transaction's mark. After a restore,
 // that row is the only record of a decision that the backup lacks.
 func (d *Driver) orCommittedLocally(ctx context.Context, id txnid.ID, expired *reason.Error) *reason.Error {
+	unchecked := func(why string) *reason.Error {
+		noted := *expired
+		noted.Details = map[string]string{localcommit.UncheckedDetail: why}
+		maps.Copy(noted.Details, expired.Details)
+		return &noted
+	}
 	if d.Shard(id.Shard(d.cfg.Shards)).Held {
-		return expired
+		return unchecked("the cluster is paused")
 	}
 	var services []*txn.Service
 	for _, e := range d.registry.Load().byName.Scan {
 		services = append(services, e.service)
 	}
-	if name := d.verifier.FindMark(ctx, services, id); name != "" {
+	name, silent := d.verifier.FindMark(ctx, services, id)
+	if name != "" {
 		return reason.New(reason.AlreadyCommitted, "commit its remaining branches with: assent agent finish",
 			"transaction %s is committed in the database of service %q", id, name)
+	}
+	if len(silent) > 0 {
+		return unchecked("no response from " + rm.Printable(strings.Join(silent, ", "), txn.MaxMessageBytes))
 	}
 	return expired
 }

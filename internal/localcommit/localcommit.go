@@ -65,3 +65,6 @@ func Mark(check, transaction, identity, scope string) string {
 	}
 	return call + "('" + transaction + "', '" + identity + "', '" + scope + "')"
 }
+
+// UncheckedDetail is a detail of a rollback's ID_EXPIRED. It says why some databases were not searched for the mark.
+const UncheckedDetail = "mark_unchecked"

@@ -17,38 +17,61 @@ import (
 
 const (
 	markTimeout    = 5 * time.Second // of one FindMark
-	maxMarkLookups = 64              // calls at a time, of all FindMarks
+	maxMarkLookups = 64              // services at a time, of all FindMarks
 )
 
-// FindMark returns the name of one of the services whose database has the local commit of a transaction. Any node may call it.
-// An empty result proves nothing, because a service may not respond, and the local transaction may still be open.
-func (v *Verifier) FindMark(ctx context.Context, services []*txn.Service, id txnid.ID) string {
+// FindMark returns the name of one of the services whose database has the local commit of a transaction. Otherwise it
+// returns those that did not respond. An empty result proves nothing, because the local transaction may still be open.
+// Any node may call it.
+func (v *Verifier) FindMark(ctx context.Context, services []*txn.Service, id txnid.ID) (marked string, silent []string) {
 	ctx, cancel := context.WithTimeout(ctx, markTimeout)
 	defer cancel()
-	wanted := []evidence.Branch{{Transaction: id.String(), Branch: evidence.LocalCommit}}
-	marked := make([]bool, len(services))
-	var calls sync.WaitGroup
+	services = slices.DeleteFunc(slices.Clone(services), func(s *txn.Service) bool { return len(checkingInstances(s)) == 0 })
+	outcomes := make([]string, len(services))
+	var lookups sync.WaitGroup
 	for i, service := range services {
-		instances := checkingInstances(service)
-		if len(instances) == 0 {
-			continue
-		}
 		select {
 		case v.lookingUp <- struct{}{}:
 		case <-ctx.Done():
 			continue
 		}
-		calls.Go(func() {
+		lookups.Go(func() {
 			defer func() { <-v.lookingUp }()
-			report, err := readEvidence(ctx, v.coordinator, service, instances, wanted)
-			marked[i] = err == nil && slices.Contains(report.Outcomes, rm.OutcomeCommitted.String())
+			outcomes[i] = v.readMark(ctx, service, id)
+		})
+	}
+	lookups.Wait()
+	for i, service := range services {
+		switch outcomes[i] {
+		case rm.OutcomeCommitted.String():
+			return service.Name, nil
+		case "":
+			silent = append(silent, service.Name)
+		}
+	}
+	return "", silent
+}
+
+// readMark returns the outcome of a transaction's mark, or "" if no instance reports it. It calls all instances at
+// once, so that one that hangs cannot use up the time.
+func (v *Verifier) readMark(ctx context.Context, service *txn.Service, id txnid.ID) string {
+	wanted := []evidence.Branch{{Transaction: id.String(), Branch: evidence.LocalCommit}}
+	instances := checkingInstances(service)
+	outcomes := make([]string, len(instances))
+	var calls sync.WaitGroup
+	for i, instance := range instances {
+		calls.Go(func() {
+			report, err := readEvidence(ctx, v.coordinator, service, []string{instance}, wanted)
+			if err == nil && len(report.Outcomes) > 0 {
+				outcomes[i] = report.Outcomes[0]
+			}
 		})
 	}
 	calls.Wait()
-	if at := slices.Index(marked, true); at >= 0 {
-		return services[at].Name
+	if committed := rm.OutcomeCommitted.String(); slices.Contains(outcomes, committed) {
+		return committed
 	}
-	return ""
+	return cmp.Or(outcomes...)
 }
 
 // checkingInstances returns the names of the instances that know local commits.
