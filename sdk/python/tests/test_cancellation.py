@@ -86,13 +86,13 @@ def library(database: str, engine: Engine, endpoints: list[str], monkeypatch: py
     monkeypatch.setenv("APP_URL", f"http://{address}")
     monkeypatch.setenv("BOOKS_SERVICE", f"books-{new_id()}")
     library = SimpleNamespace(**runpy.run_path(str(Path(__file__).parent / "programs/library.py")))
-    library.Base.metadata.drop_all(engine)
     library.Base.metadata.create_all(engine)
     for table in "reader", "book":
         query(database, f"INSERT INTO {table} (id, loans, visits) VALUES (1, 0, 0)")
     library.books.start(listen=address)
     library.books.wait_registered(120)
     yield library
+    library.Base.metadata.drop_all(engine)  # other tests share the database
     library.books.stop()
 
 
