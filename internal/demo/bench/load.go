@@ -282,6 +282,15 @@ type overloadedError struct{ after time.Duration }
 
 func (e *overloadedError) Error() string { return "rejected, retry after " + e.after.String() }
 
+// asOverload converts the error with which the Go client gives up under overload, and returns others unchanged.
+func asOverload(err error) error {
+	rejection, rejected := errors.AsType[*assent.Error](err)
+	if rejected && rejection.Reason == assent.ReasonOverloaded {
+		return &overloadedError{time.Second}
+	}
+	return err
+}
+
 // inParallel calls work repeatedly from every client for the given duration. A client whose request is
 // rejected because of overload backs off for the Retry-After delay, plus jitter.
 func (b *run) inParallel(ctx context.Context, duration time.Duration, work func(*client) error) (sample, error) {
@@ -296,7 +305,7 @@ func (b *run) inParallel(ctx context.Context, duration time.Duration, work func(
 			for ctx.Err() == nil && failed.Load() == nil && time.Since(start) < duration {
 				began := time.Now()
 				var overload *overloadedError
-				switch err := work(c); {
+				switch err := asOverload(work(c)); {
 				case err == nil:
 					samples[i] = append(samples[i], time.Since(began))
 				case errors.Is(err, errNotCounted):
