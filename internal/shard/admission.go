@@ -91,7 +91,7 @@ func (s *Shard) backlog(q queueID) *backlog {
 		}
 		all.pruneAt = 1024 + 2*len(all.byQueue)
 	}
-	b := &backlog{}
+	b := &backlog{isLog: q.cause == CauseNode}
 	all.byQueue[q] = b
 	return b
 }

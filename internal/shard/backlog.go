@@ -37,9 +37,14 @@ const (
 	longestWaitPercent = 80
 	// Unless it is overloaded, a queue rejects nothing until work has actually waited for observedWaitPercent.
 	observedWaitPercent = 2
+	// The log needs more evidence. It moves in batches of very different sizes, so a few periods can understate its rate
+	// severalfold. That mistake would last, because rejections and their retries take CPU time from the node.
+	observedLogWaitPercent = 20
 )
 
 type backlog struct {
+	isLog bool
+
 	// length is the number of places that point here, and failing how many of them have had an error.
 	length, failing int
 	requests        recentRequests
@@ -197,7 +202,11 @@ func (b *backlog) queued() int {
 // predictUs returns how long new work would wait, or 0 if there is no evidence of a wait that matters to a
 // transaction with that much time.
 func (b *backlog) predictUs(nowUs, budgetUs int64) int64 {
-	observed := b.queueing() && b.waitUs > budgetUs*observedWaitPercent/100
+	percent := int64(observedWaitPercent)
+	if b.isLog {
+		percent = observedLogWaitPercent
+	}
+	observed := b.queueing() && b.waitUs > budgetUs*percent/100
 	if b.queued() < shortBacklog || !observed && !b.overloadedFor(nowUs, budgetUs) {
 		return 0
 	}
