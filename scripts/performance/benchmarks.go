@@ -31,12 +31,8 @@ var benchmarks = []benchmark{
 		fromJSON(payments),
 		[]row{{"PostgreSQL reservations, hot account, 256 clients", "prepared transactions", perSecond}},
 	},
-	{
-		"postgres-reservations", assentBench("--payments reservations,loop --participants postgres-agents" + twoPostgres),
-		fromJSON(payments),
-		[]row{{"PostgreSQL reservations", "floor", perSecond}},
-	},
-	{"mariadb-reservations", assentBench("--payments reservations,loop" + twoMariaDB), fromJSON(payments), []row{{"MariaDB reservations", "floor", perSecond}}},
+	reservationsBenchmark("PostgreSQL", " --participants postgres-agents"+twoPostgres),
+	reservationsBenchmark("MariaDB", twoMariaDB),
 	floorBenchmark("postgres", "PostgreSQL prepared, 16 clients", "--concurrency 16"+twoPostgres),
 	floorBenchmark("mariadb", "MariaDB prepared, 16 clients", "--concurrency 16"+twoMariaDB),
 	floorBenchmark("redis", "Redis, 256 clients", "--concurrency 256 --participants redis --dsn {redis} --dsn {redis}"),
@@ -47,12 +43,12 @@ var benchmarks = []benchmark{
 	{"by-hand", assentBench("--by-hand {postgres}"), fromJSON(byHandRate), []row{{"Two-phase commit", "hand-written coordinator", perSecond}}},
 	{"latency", assentBench("--by-hand {postgres} --concurrency 1"), fromJSON(byHandLatency), []row{{"Commit latency, 1 client", "hand-written coordinator", millis}}},
 	floorBenchmark("sagas", "Sagas", "--actions"),
-	{"tls", assentBench("--tls --token --rounds 30 --duration 9s"), fromJSON(protection), []row{{"TLS, tokens, signed calls", "without", perSecond}}},
+	{"tls", assentBench("--tls --token --rounds 15"), fromJSON(protection), []row{{"TLS, tokens, signed calls", "without", perSecond}}},
 	{
-		"history", assentBench("--history --records 500000 --duration 12s"), fromJSON(history),
+		"history", assentBench("--history --records 500000"), fromJSON(history),
 		[]row{{"History", "without", perSecond}, {"Label lookup, 500,000 records", "5,000 records", millis}},
 	},
-	{"idempotency", assentBench("--idempotency --duration 12s"), fromJSON(idempotency), []row{{"Idempotency keys", "without", perSecond}}},
+	{"idempotency", assentBench("--idempotency"), fromJSON(idempotency), []row{{"Idempotency keys", "without", perSecond}}},
 	{"batching", assentBench("--batching"), fromJSON(batching), []row{{"Batching, 256 clients", "without", perSecond}}},
 	sdkBenchmark("TypeScript"),
 	sdkBenchmark("Python"),
@@ -69,13 +65,18 @@ var benchmarks = []benchmark{
 	},
 }
 
+func reservationsBenchmark(title, flags string) benchmark {
+	rows := []row{{title + " reservations", "floor", perSecond}, {title + "'s CPU time for each payment", "floor", millis}}
+	return benchmark{strings.ToLower(title) + "-reservations", assentBench("--payments reservations,loop" + flags), fromJSON(paymentsWithCPU), rows}
+}
+
 func floorBenchmark(name, workload, flags string) benchmark {
 	return benchmark{name, assentBench(flags), fromJSON(floor), []row{{workload, "floor", perSecond}}}
 }
 
 func brokerBenchmark(title string) benchmark {
 	name := strings.ToLower(title)
-	flags := fmt.Sprintf("--participants %s --dsn {%[1]s} --outbox {postgres} --update reservations --duration 12s --warmup 2s", name)
+	flags := fmt.Sprintf("--participants %s --dsn {%[1]s} --outbox {postgres} --update reservations --duration 48s", name)
 	return benchmark{name, assentBench(flags), fromJSON(broker), []row{{title, "outbox table", perSecond}, {title + " delay", "outbox table", millis}}}
 }
 

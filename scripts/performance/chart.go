@@ -38,7 +38,7 @@ func chart(r *results) string {
 	low, high, description := 0.1, 10.0, r.caption()
 	for _, m := range rows {
 		low, high = min(low, m.Ratio), max(high, m.Ratio)
-		description += fmt.Sprintf("\n%s: %s times the baseline (%s).", m.workload, significant(m.Ratio, 2), m.baseline)
+		description += fmt.Sprintf("\n%s: %s times the baseline (%s).", m.workload, ratio(m.Ratio), m.baseline)
 	}
 	x := func(ratio float64) int {
 		return plotLeft + int(math.Round((plotRight-plotLeft)*math.Log(ratio/low)/math.Log(high/low)))
@@ -63,7 +63,7 @@ func chart(r *results) string {
 		s.text("start", margin, y, m.workload)
 		s.text("start", baselineColumn, y, m.baseline)
 		s.rect("bar", left, y-11, max(right-left, 1), 14)
-		if label := significant(m.Ratio, 2); m.Ratio < 1 {
+		if label := ratio(m.Ratio); m.Ratio < 1 {
 			s.text("end", left-5, y, label)
 		} else {
 			s.text("start", right+5, y, label)

@@ -41,6 +41,14 @@ func payments(r *bench.PaymentsReport) (figures []figure) {
 	return figures
 }
 
+func paymentsWithCPU(r *bench.PaymentsReport) []figure {
+	figures := payments(r)
+	for i := 1; i < len(r.Forms); i++ {
+		figures = append(figures, quotient(r.Forms[0].DatabaseCPU/1000, r.Forms[i].DatabaseCPU/1000))
+	}
+	return figures
+}
+
 func floor(r *bench.Report) []figure {
 	return []figure{{r.TxnPerSecond, r.FloorTxnPerSecond, r.RatioToFloor}}
 }

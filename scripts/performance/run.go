@@ -44,9 +44,9 @@ type command struct {
 
 const withServers = "-test.run ^$ -test.bench ^BenchmarkCommand$ -test.benchtime 1x "
 
-// assentBench runs three rounds of two seconds, unless flags overrides that.
+// assentBench runs three rounds of five seconds, unless flags overrides that.
 func assentBench(flags string) command {
-	const defaults = "{assent} bench --output json --rounds 3 --duration 6s --warmup 1s "
+	const defaults = "{assent} bench --output json --rounds 3 --duration 15s --warmup 2s "
 	short := "--rounds 1 --duration 500ms --warmup 100ms"
 	if strings.Contains(flags, "--records") {
 		short = "--rounds 1 --duration 4s --records 1000" // a shorter round may archive nothing
@@ -54,9 +54,9 @@ func assentBench(flags string) command {
 	return command{withServers + defaults + flags, short}
 }
 
-// sdkBench runs five rounds of two seconds.
+// sdkBench runs five rounds of four seconds.
 func sdkBench(language string) command {
-	return command{args: withServers + "env ASSENT_BIN={assent} ASSENT_TEST_DSN={postgres} {root}/sdk/" + language + "/bench.sh --seconds 2"}
+	return command{args: withServers + "env ASSENT_BIN={assent} ASSENT_TEST_DSN={postgres} {root}/sdk/" + language + "/bench.sh --seconds 4"}
 }
 
 // execute runs a benchmark, and returns its standard output.

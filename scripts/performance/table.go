@@ -16,7 +16,7 @@ func table(r *results) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\n\n| workload | result | baseline | ratio |\n|---|--:|---|--:|\n", r.caption())
 	for _, m := range r.rows() {
-		fmt.Fprintf(&b, "| %s | %s%s | %s: %s%s | %s |\n", m.workload, amount(m.Assent), m.unit, m.baseline, amount(m.Baseline), m.unit, significant(m.Ratio, 2))
+		fmt.Fprintf(&b, "| %s | %s%s | %s: %s%s | %s |\n", m.workload, amount(m.Assent), m.unit, m.baseline, amount(m.Baseline), m.unit, ratio(m.Ratio))
 	}
 	return b.String()
 }
@@ -29,6 +29,14 @@ func withTable(page string, r *results) (string, error) {
 		return "", fmt.Errorf("%s has no place for the table: add the lines %q and %q", pageFile, beginMarker, endMarker)
 	}
 	return before + beginMarker + "\n" + table(r) + "\n" + endMarker + after, nil
+}
+
+// ratio formats a ratio. Rounds vary by about a tenth, so a smaller difference would only show noise.
+func ratio(v float64) string {
+	if v >= 0.9 && v <= 1.1 {
+		return "about 1"
+	}
+	return significant(v, 2)
 }
 
 // amount formats a rate or a time. More digits would only show noise.
