@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/localcommit"
 	"github.com/assent-tx/assent/participant/internal/registry"
 )
 
@@ -101,6 +102,11 @@ func (r *Registration) withoutLevel9() (reduced Registration, losses []string) {
 		validates, declares = validates || a.Validate != "", declares || len(a.Params)+len(a.Locks) > 0
 		a.Validate, a.Params, a.Locks = "", nil, nil
 		reduced.Actions[name] = a
+	}
+	// Such a cluster has no decided_by, and the oldest reject every action.
+	maps.DeleteFunc(reduced.Actions, func(name string, _ ActionEndpoints) bool { return localcommit.IsCheck(name) })
+	if len(reduced.Actions) < len(r.Actions) {
+		losses = append(losses, "without local commits")
 	}
 	if r.Instance != "" || r.Exclusive {
 		losses = append(losses, "without instances, so only the process that registered last gets calls")
