@@ -103,9 +103,12 @@ func (w *world) deadlock(service string, keys [2]string) {
 		must(w.t, err)
 		ids[i] = tx.ID
 		must(w.t, lock(w.t.Context(), tx.ID, 1, key))
+		// Within one millisecond, the random ids would decide which transaction is older.
+		beganMs := time.Now().UnixMilli()
+		eventually(w.t, "the clock advances", func() bool { return time.Now().UnixMilli() > beganMs })
 	}
 	var younger sync.WaitGroup
-	younger.Go(func() { _ = lock(w.t.Context(), ids[1], 2, keys[0]) }) // one of the two loses
+	younger.Go(func() { w.t.Log("the younger's step:", lock(w.t.Context(), ids[1], 2, keys[0])) }) // one of the two loses
 	eventually(w.t, "the younger waits", func() bool {
 		tx, err := w.Transaction(w.t.Context(), ids[1])
 		return err == nil && tx.WaitsFor != nil
