@@ -45,8 +45,10 @@ func (s *system) registerMany(f *fake, from, to int) {
 
 func TestRegistrationCostsAboutTheSameWithTenTimesTheServices(t *testing.T) {
 	s, f := start(t, nil), newFake(t, "bank")
-	medianBytes := func() uint64 { // the median ignores the node's periodic work
-		samples := make([]uint64, 31)
+	// Noise only adds to a sample. It comes from the node's periodic work, and from the race detector, which
+	// makes sync.Pool drop buffers at random.
+	fewestBytes := func() uint64 {
+		samples := make([]uint64, 50)
 		for i := range samples {
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
@@ -54,13 +56,12 @@ func TestRegistrationCostsAboutTheSameWithTenTimesTheServices(t *testing.T) {
 			runtime.ReadMemStats(&after)
 			samples[i] = after.TotalAlloc - before.TotalAlloc
 		}
-		slices.Sort(samples)
-		return samples[len(samples)/2]
+		return slices.Min(samples)
 	}
 	s.registerMany(f, 0, 500)
-	few := medianBytes()
+	few := fewestBytes()
 	s.registerMany(f, 500, 5000)
-	if many := medianBytes(); many > 2*few {
+	if many := fewestBytes(); many > 2*few {
 		t.Errorf("a registration allocates %d bytes with 500 services, and %d with 5,000", few, many)
 	}
 
