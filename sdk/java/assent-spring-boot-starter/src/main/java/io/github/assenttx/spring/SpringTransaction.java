@@ -31,6 +31,8 @@ import org.springframework.util.ReflectionUtils;
 final class SpringTransaction implements LocalTransaction {
   /** Suspends a completed transaction whose hooks are running. Work that took part in that one would never commit. */
   private static final TransactionDefinition SEPARATE = new DefaultTransactionDefinition(TransactionDefinition.PROPAGATION_REQUIRES_NEW);
+  private static final boolean HAS_HIBERNATE = AssentAutoConfiguration.isPresent("org.hibernate.Session")
+      && AssentAutoConfiguration.isPresent("org.springframework.orm.jpa.EntityManagerHolder");
 
   private final PlatformTransactionManager manager;
   private final TransactionStatus status;
@@ -110,6 +112,9 @@ final class SpringTransaction implements LocalTransaction {
     }
     TransactionSynchronizationUtils.triggerFlush();
     status.flush();
+    if (HAS_HIBERNATE) {
+      HibernateCompletion.run();
+    }
     checkNotRollbackOnly();
 
     List<TransactionSynchronization> hooks = TransactionSynchronizationManager.getSynchronizations();

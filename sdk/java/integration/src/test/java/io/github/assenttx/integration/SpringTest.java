@@ -27,7 +27,9 @@ import jakarta.persistence.Entity;
 import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
 import jakarta.persistence.Id;
+import jakarta.persistence.LockModeType;
 import jakarta.persistence.Table;
+import jakarta.persistence.Version;
 import java.io.IOException;
 import java.lang.reflect.Proxy;
 import java.net.URI;
@@ -69,6 +71,9 @@ import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.EnumSource;
 import org.springframework.boot.Banner;
 import org.springframework.boot.WebApplicationType;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
@@ -79,6 +84,7 @@ import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Import;
 import org.springframework.context.annotation.Primary;
 import org.springframework.core.env.MapPropertySource;
+import org.springframework.dao.OptimisticLockingFailureException;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DelegatingDataSource;
 import org.springframework.jdbc.support.JdbcTransactionManager;
@@ -123,6 +129,14 @@ class SpringTest {
     @Convert(converter = TextConverter.class)
     Text marker = new Text("dirty");
     int amount = 1;
+  }
+
+  @Entity(name = "offer")
+  static class Offer {
+    @Id
+    String id;
+    @Version
+    int version;
   }
 
   static class Text {
@@ -187,6 +201,9 @@ class SpringTest {
     @AssentOperation
     public void record(Note note) {
       context.getBean(JdbcTemplate.class).update("INSERT INTO conformance_effect (marker, amount) VALUES (?, 10)", note.marker());
+      if (note.marker().equals("claimed")) {
+        entities.find(Offer.class, note.marker(), LockModeType.OPTIMISTIC_FORCE_INCREMENT);
+      }
       boolean conflict = note.marker().equals("retried") && conflicts.getAndIncrement() == 0;
       if (note.refuse() || conflict) {
         throw new Refusal("no", conflict);
@@ -208,8 +225,8 @@ class SpringTest {
   static void start(@TempDir Path directory) throws Exception {
     Path cluster = secret(directory.resolve("cluster"), "secure", "signing-key");
     Path key = secret(directory.resolve("bank"), "service", "key", "bank", "--signing-keys", cluster.toString());
-    servers = new Servers("CREATE TABLE conformance_effect (id bigserial PRIMARY KEY, marker text, amount int)",
-        "--signing-keys", cluster.toString());
+    servers = new Servers("CREATE TABLE conformance_effect (id bigserial PRIMARY KEY, marker text, amount int);"
+        + "CREATE TABLE offer (id text PRIMARY KEY, version int DEFAULT 0)", "--signing-keys", cluster.toString());
     context = new SpringApplicationBuilder(Application.class).bannerMode(Banner.Mode.OFF).properties("logging.level.root=error",
         "server.address=127.0.0.1", "server.port=0", "server.servlet.context-path=/app", "spring.datasource.hikari.minimum-idle=1",
         "spring.datasource.url=" + servers.database.jdbcUrl(), "assent.endpoints=" + servers.coordinator.url(), "assent.own=shop-db",
@@ -365,6 +382,45 @@ class SpringTest {
     Await.equal("111", () -> sum("before"));
     assertThrows(AbortedException.class, () -> shop.place("before-refused", hooked.apply(new Note("before-refused", true))));
     assertEquals("0", sum("before-refused"));
+  }
+
+  @ParameterizedTest
+  @EnumSource(names = {"OPTIMISTIC", "OPTIMISTIC_FORCE_INCREMENT"})
+  void conflictUnderAnOptimisticLockAborts(LockModeType mode) throws Exception {
+    String offer = createOffer("stale-" + mode);
+    assertThrows(OptimisticLockingFailureException.class, () -> shop.place(offer, () -> {
+      entities.find(Offer.class, offer, mode);
+      Tx.current().defer("bank", new Note(offer, false));
+      servers.database.query("UPDATE offer SET version = 7 WHERE id = '" + offer + "'");
+    }));
+    assertEquals("0", sum(offer));
+    assertEquals("7", version(offer));
+  }
+
+  @ParameterizedTest
+  @CsvSource({"OPTIMISTIC, 0", "OPTIMISTIC_FORCE_INCREMENT, 1"})
+  void optimisticLockWithoutAConflictCommits(LockModeType mode, String expectedVersion) throws Throwable {
+    String offer = createOffer("current-" + mode);
+    shop.place(offer, () -> entities.lock(entities.find(Offer.class, offer), mode));
+    Await.equal("1", () -> sum(offer));
+    assertEquals(expectedVersion, version(offer));
+  }
+
+  @Test
+  void operationCommitsItsForcedIncrement() throws Throwable {
+    String offer = createOffer("claimed");
+    shop.place(offer, () -> Tx.current().defer("bank", new Note(offer, false)));
+    Await.equal("11", () -> sum(offer));
+    assertEquals("1", version(offer));
+  }
+
+  private static String createOffer(String id) {
+    context.getBean(JdbcTemplate.class).update("INSERT INTO offer (id) VALUES (?)", id);
+    return id;
+  }
+
+  private static String version(String offer) {
+    return context.getBean(JdbcTemplate.class).queryForObject("SELECT version FROM offer WHERE id = ?", String.class, offer);
   }
 
   @Test
