@@ -36,5 +36,6 @@ func TestAgentClosesAllConnectionsToASilentServer(t *testing.T) {
 	if o, err := f.db.Status(t.Context(), c); err == nil {
 		t.Fatalf("status from a silent server: %s", o)
 	}
+	f.db.watchdog.Stop() // it may still be closing the other connection
 	f.commit(c)
 }
