@@ -172,7 +172,7 @@ func (h *history) transaction(ctx context.Context, process int, mops []check.Mop
 		h.End(process, check.Committed, mops)
 	case errors.As(err, &unknown):
 		h.End(process, check.Unknown, nil)
-	case errors.As(err, &aborted), errors.Is(err, context.DeadlineExceeded):
+	case errors.As(err, &aborted), errors.Is(err, context.DeadlineExceeded), isOverloaded(err):
 		if tries > 0 { // the previous attempt did not request a commit, or the commit was rejected
 			h.End(process, check.Aborted, nil)
 		}
@@ -180,6 +180,13 @@ func (h *history) transaction(ctx context.Context, process int, mops []check.Mop
 		return err
 	}
 	return nil
+}
+
+// isOverloaded reports whether admission control has rejected the work, as it may on a slow machine.
+// Such work must have no effect, so the checker treats it as aborted.
+func isOverloaded(err error) bool {
+	rejection, rejected := errors.AsType[*assent.Error](err)
+	return rejected && rejection.Reason == assent.ReasonOverloaded
 }
 
 // submit runs a one-shot transaction. Results are best effort, and without them its reads are
@@ -204,7 +211,7 @@ func (h *history) submit(ctx context.Context, process int, mops []check.Mop) err
 	case errors.As(err, &unknown):
 		h.End(process, check.Unknown, nil)
 		return nil
-	case errors.As(err, &aborted):
+	case errors.As(err, &aborted), isOverloaded(err):
 		h.End(process, check.Aborted, nil)
 		return nil
 	case err != nil:
