@@ -14,10 +14,12 @@ final class Await {
 
   static <T> void equal(T expected, Callable<T> actual) throws Exception {
     Instant deadline = Instant.now().plusSeconds(60);
-    while (!expected.equals(actual.call()) && Instant.now().isBefore(deadline)) {
+    T latest = actual.call();
+    while (!expected.equals(latest) && Instant.now().isBefore(deadline)) {
       Thread.sleep(50);
+      latest = actual.call();
     }
-    assertEquals(expected, actual.call());
+    assertEquals(expected, latest);
   }
 
   /** Asserts that the code fails with the type, and a message that contains the text. */

@@ -18,12 +18,14 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 
@@ -46,8 +48,17 @@ class LoadTest {
   @Test
   void floodSpendsOnlyTheRetriesOfItsOwnService() throws Exception {
     submission("bank").call();
-    assertEquals("OVERLOADED", callers.invokeAny(Collections.nCopies(200, submission("busy")), 2, TimeUnit.MINUTES));
-    assertTrue(first.ids.size() + second.ids.size() > 100);
+    // A request that times out spends no retry, so only a few are in flight at a time.
+    CompletableFuture<String> ended = new CompletableFuture<>();
+    while (received() <= 200 && !ended.isDone()) {
+      long expected = received() + 10;
+      for (int i = 0; i < 10; i++) {
+        callers.submit(() -> ended.complete(submission("busy").call()));
+      }
+      Await.equal(expected, this::received);
+    }
+    assertEquals("OVERLOADED", ended.get(2, TimeUnit.MINUTES));
+    assertTrue(received() > 100);
     for (Future<String> other : callers.invokeAll(Collections.nCopies(20, submission("quiet")))) {
       assertEquals("committed", other.get());
     }
@@ -73,6 +84,10 @@ class LoadTest {
   void newClientGetsPastFrozenNode() throws Exception {
     first.frozen = true;
     Await.equal("committed", () -> submitBriefly("bank"));
+  }
+
+  private long received() {
+    return Stream.concat(first.ids.stream(), second.ids.stream()).distinct().count();
   }
 
   private Callable<String> submission(String service) {
@@ -117,7 +132,8 @@ class LoadTest {
       JsonNode submission = new ObjectMapper().readTree(exchange.getRequestBody());
       String id = submission.get("id").asText();
       String service = submission.get("operations").get(0).get("service").asText();
-      switch (ids.add(id) ? service : "a retry") {
+      boolean isFirst = ids.add(id);
+      switch (isFirst || service.equals("busy") ? service : "a retry") {
         case "locked" -> { }
         case "waiting" -> Web.respond(exchange, 504, """
             {"details":[{"domain":"assent","reason":"OUTCOME_UNKNOWN"}]}""");
