@@ -45,7 +45,7 @@ class Node:
             self._ended.wait()
         if is_first and service == "waiting":
             return 504, {"details": [{"domain": "assent", "reason": "OUTCOME_UNKNOWN"}]}
-        if is_first and service in ("busy", "quiet"):
+        if service == "busy" or (is_first and service == "quiet"):
             info = {"domain": "assent", "reason": "OVERLOADED", "metadata": {"service": service}}
             return 429, {"details": [info, {"retryDelay": "300s" if service == "busy" else "0.100s"}]}
         return 200, {"id": id, "state": "committed"}
@@ -101,7 +101,12 @@ def test_a_flood_spends_only_the_retries_of_its_own_service(nodes: list[Node]) -
     async def main() -> None:
         async with AsyncClient([nodes[0].url]) as client:
             await client.submit([Operation("bank", 1)])
-            flood = [asyncio.create_task(client.submit([Operation("busy", 1)], deadline=600)) for _ in range(200)]
+            busy = [Operation("busy", 1)]
+            # A request that times out spends no retry, so only a few are in flight at a time.
+            flood: list[asyncio.Task[Any]] = []
+            while len(flood) < 200 and not any(task.done() for task in flood):
+                flood.extend(asyncio.create_task(client.submit(busy, deadline=600)) for _ in range(10))
+                await asyncio.to_thread(eventually, lambda: len(nodes[0].ids) > len(flood))
             ended, _ = await asyncio.wait(flood, timeout=120, return_when=asyncio.FIRST_COMPLETED)
             with pytest.raises(Rejected, match="OVERLOADED"):
                 ended.pop().result()

@@ -25,6 +25,7 @@ from assent_tx import (
     Rejected,
     Replayed,
     UsageError,
+    _tx,
 )
 from assent_tx._nodes import Nodes, Unanswered
 from assent_tx.sqlalchemy import async_commit, commit
@@ -131,7 +132,7 @@ def fail_once(monkeypatch: pytest.MonkeyPatch, path: str, error: BaseException) 
     async def failing(self: Nodes, scope: Any, method: str, target: str, *arguments: Any, **options: Any) -> Any:
         response = await request(self, scope, method, target, *arguments, **options)
         if target.endswith(path):
-            monkeypatch.undo()
+            monkeypatch.setattr(Nodes, "request", request)
             raise error
         return response
 
@@ -159,6 +160,7 @@ def test_local_work_is_rolled_back_without_a_mark(place: Place, stored: Stored) 
 
 
 def test_abandoned_submission_frees_its_key(place: Place, stored: Stored, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_tx, "_CANCELED_WAIT", 120)  # the rollback must end before the call's event loop does
     key = str(uuid.uuid4())
     for error, raised in (Unanswered("lost"), Rejected), (asyncio.CancelledError(), asyncio.CancelledError):
         fail_once(monkeypatch, "/transactions", error)
