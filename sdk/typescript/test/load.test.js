@@ -31,7 +31,7 @@ const submit = (assent, service, signal) =>
 test("a flood spends only the retries of its own service", async (t) => {
   const known = new Set();
   const node = await scriptedNode(t, (id, service) => {
-    if (known.has(id)) return committed(id);
+    if (service === "quiet" && known.has(id)) return committed(id);
     known.add(id);
     const retryDelay = service === "busy" ? "300s" : "0.100s";
     return [429, { details: [{ domain: "assent", reason: "OVERLOADED", metadata: { service } }, { retryDelay }] }];
@@ -39,8 +39,17 @@ test("a flood spends only the retries of its own service", async (t) => {
   const assent = new Assent({ endpoints: node.url });
   const callers = Array.from({ length: 200 }, () => new AbortController());
   t.after(() => callers.forEach((caller) => caller.abort()));
-  assert.equal(await Promise.race(callers.map(({ signal }) => submit(assent, "busy", signal))), "OVERLOADED");
-  assert.ok(node.seen.length > 100);
+  // A request that times out spends no retry, so only a few are in flight at a time.
+  const outcomes = [];
+  for (let sent = 0; sent < callers.length && outcomes.length === 0; sent += 10) {
+    for (const { signal } of callers.slice(sent, sent + 10)) {
+      void submit(assent, "busy", signal).then((outcome) => outcomes.push(outcome));
+    }
+    await until(() => known.size === sent + 10);
+  }
+  await until(() => outcomes.length > 0);
+  assert.equal(outcomes[0], "OVERLOADED");
+  assert.ok(known.size > 100);
   const others = await Promise.all(Array.from({ length: 20 }, () => submit(assent, "quiet")));
   assert.deepEqual(new Set(others), new Set(["committed"]));
 });

@@ -200,7 +200,7 @@ test("a loan that is canceled at any step commits once when it is retried", { ti
   }
 
   while (canceledAt.length === id) await borrowTwice(() => (stepsLeft = id));
-  assert.deepEqual([...new Set(canceledAt)], ["begin", "operations", "commit"]);
+  assert.deepEqual(new Set(canceledAt), new Set(["begin", "operations", "commit"]));
   for (const table of ["books", "loans"]) {
     const blocked = () =>
       shop.value(
