@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/assent-tx/assent/internal/wire"
 )
@@ -95,12 +96,23 @@ func (o *observed) byService() map[string]map[string]float64 {
 	return all
 }
 
+// withServiceGauges repeats byService until the result has gauges of services. A scrape that takes too long omits them.
+func (o *observed) withServiceGauges() (metrics map[string]map[string]float64) {
+	o.t.Helper()
+	o.eventually("a service has gauges", func() bool {
+		metrics = o.byService()
+		return len(metrics["assent_service_failing_seconds"]) > 0
+	})
+	return metrics
+}
+
 func TestMetricsOfManyServicesAreBoundedAndNameTheOneThatFails(t *testing.T) {
 	const services = 1100
 	o := startObserved(t, 1)
 	o.registerMany(newFake(t, "healthy"), 0, services)
 	o.forServices(0, services, func(name string) error {
-		_, err := o.driver.Submit(t.Context(), wire.Submission{Operations: []wire.Operation{op(name, "")}, Wait: wire.WaitCompleted})
+		// With the default timeout, a slow node would reject some of these as OVERLOADED.
+		_, err := o.driver.Submit(t.Context(), wire.Submission{Operations: []wire.Operation{op(name, "")}, Wait: wire.WaitCompleted, Timeout: time.Hour})
 		return err
 	})
 	metrics := o.byService()
@@ -127,7 +139,7 @@ func TestMetricsOfManyServicesAreBoundedAndNameTheOneThatFails(t *testing.T) {
 	o.register(broken, nil)
 	o.submit(wire.Submission{Operations: []wire.Operation{op(broken.name, "k")}, Wait: wire.WaitDecided})
 	o.eventually("the commit is retried", func() bool { return broken.count("commit") > 3 })
-	metrics = o.byService()
+	metrics = o.withServiceGauges()
 	for _, name := range []string{"service_failing_seconds", "service_waiting_branches", "service_in_doubt_age_seconds", "call_retries_total"} {
 		if metrics["assent_"+name][broken.name] == 0 {
 			t.Errorf("%s, which an alert needs, does not show the failing service", name)
@@ -144,7 +156,7 @@ func TestMetricsOfManyServicesNameTheOneWithAnUnsafeOperation(t *testing.T) {
 	o.register(f, func(spec *wire.ServiceSpec) { spec.InDoubtURL = listing.URL })
 	o.registerMany(f, 0, 1100)
 	o.eventually("the listing is read", func() bool { return len(o.driver.SweepReport().Unsafe) == 1 })
-	if got := o.byService()["assent_service_unsafe_operations"][f.name]; got != 1 {
+	if got := o.withServiceGauges()["assent_service_unsafe_operations"][f.name]; got != 1 {
 		t.Errorf("%v unsafe operations, want 1", got)
 	}
 }
