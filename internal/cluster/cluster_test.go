@@ -160,6 +160,13 @@ func (w *world) found(names ...string) {
 // startAll starts all members as founders.
 func (w *world) startAll() {
 	w.t.Helper()
+	w.openAll()
+	w.awaitAllReady()
+}
+
+// openAll is startAll without the wait for leaders.
+func (w *world) openAll() {
+	w.t.Helper()
 	var all sync.WaitGroup
 	for _, m := range w.members {
 		all.Go(func() {
@@ -169,6 +176,10 @@ func (w *world) startAll() {
 		})
 	}
 	all.Wait()
+}
+
+func (w *world) awaitAllReady() {
+	w.t.Helper()
 	w.await("all are ready", func() bool {
 		for _, m := range w.members {
 			if v, err := m.Cluster(w.t.Context()); err != nil || len(v.Members) != len(w.members) || !m.Health().Ready {

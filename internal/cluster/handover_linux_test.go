@@ -15,10 +15,10 @@ func TestLeaderThatPeersCannotConnectToHandsOver(t *testing.T) {
 		c.Log.ElectionTimeoutMs = 1000
 		c.Cluster.DownAfter, c.Cluster.ProbeEvery = time.Second, 100*time.Millisecond
 	})
-	w.serve(w.members[0], "bank-a", "bank-b")
 	w.await("each node leads a shard", func() bool {
 		return len(map[*machine]bool{w.leader(0): true, w.leader(1): true, w.leader(2): true}) == 3
 	})
+	w.serve(w.members[0], "bank-a", "bank-b")
 	isolated := w.leader(1) // the balancer runs elsewhere, and cannot call it
 	for _, m := range w.members {
 		all.set(m, isolated, linkRefusing)

@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -17,6 +18,7 @@ import (
 	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/findings"
 	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/replog"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -51,7 +53,7 @@ func newFirewalled(t *testing.T, shards uint32, older int) *firewalled {
 	f.world = newWorld(t, shards)
 	for i := range 3 {
 		m := f.add(fmt.Sprint("n", i+1))
-		m.election = 2000 // a busy machine must not cause an election
+		m.election = 8000 // a busy machine must not cause an election
 		if i < older {
 			m.lacks = []string{"probe"}
 		}
@@ -66,9 +68,60 @@ func newFirewalled(t *testing.T, shards uint32, older int) *firewalled {
 			}
 		}
 	}
-	f.startAll()
+	f.openAll()
+	if t.Failed() {
+		t.FailNow()
+	}
+	f.awaitNoIsolation()
+	for shard := range shards {
+		f.elect(f.members[shard%3], shard)
+	}
+	f.awaitAllReady()
 	f.awaitBalance()
 	return f
+}
+
+// awaitNoIsolation waits until every node knows that the others reach it. With probes this frequent, the node that
+// starts last may count as isolated for a while, and would hand its shards over.
+func (f *firewalled) awaitNoIsolation() {
+	f.t.Helper()
+	type status struct {
+		Reaches []string
+		Faults  []json.RawMessage
+	}
+	exchange := func(from, to *machine, body []byte) ([]byte, error) {
+		return from.Port.Call(f.t.Context(), to.Log.Identity().Member, "status", body)
+	}
+	for range 2 { // a node may confirm a fault until the first pass has given it every status
+		for _, m := range f.members {
+			f.await(m.name+" reaches the others and has no fault", func() bool {
+				var s status
+				body, err := exchange(f.other(m), m, []byte("{}"))
+				if err != nil || json.Unmarshal(body, &s) != nil || len(s.Reaches) < 2 || len(s.Faults) > 0 {
+					return false
+				}
+				for _, to := range f.members {
+					if to == m {
+						continue
+					}
+					if _, err := exchange(m, to, body); err != nil {
+						return false
+					}
+				}
+				return true
+			})
+		}
+	}
+}
+
+// elect starts a shard's first election at m, so that the test need not wait for the election timeout.
+func (f *firewalled) elect(m *machine, shard uint32) {
+	f.t.Helper()
+	voter := f.other(m)
+	id := voter.Log.Identity().Member
+	f.await("a quorum can vote", func() bool { return m.Log.TakePart() && voter.Log.TakePart() })
+	// This does nothing if the timeout has already started an election.
+	m.Log.Campaign(f.t.Context(), id, replog.Candidacy{Shard: shard, Term: 1}, map[string]replog.Verdict{id: replog.Support})
 }
 
 func (f *firewalled) led(m *machine) (shards []uint32) {
@@ -127,8 +180,10 @@ func (f *firewalled) terms() (terms []uint64) {
 // expectTerms checks that no leader has changed after the nodes have dialed services that many more times.
 func (f *firewalled) expectTerms(want []uint64, dials int64) {
 	f.t.Helper()
-	end := f.dials.Load() + dials
-	f.await("the nodes keep probing", func() bool { return f.dials.Load() >= end })
+	start := f.dials.Load()
+	for n := range dials { // one deadline for all would depend on the machine's speed
+		f.await("the nodes keep probing", func() bool { return f.dials.Load() > start+n })
+	}
 	if got := f.terms(); !slices.Equal(got, want) {
 		f.t.Errorf("the terms went from %v to %v", want, got)
 	}
