@@ -61,7 +61,7 @@ func TestReportListsPassedFailedAndSkippedCases(t *testing.T) {
 	}
 	report := &Report{Results: results, Log: "panic \x00"}
 	report.Summarize(&text)
-	for _, want := range []string{"ok    a passes", "got 1; want 2", "docs/reference/conformance.md#operations", "< <response>", "a is skipped: needs x", "panic", "1 passed, 1 failed, 1 skipped"} {
+	for _, want := range []string{"ok    a passes", "got 1; want 2", "docs/reference/conformance.md#operations", "< <response>", "a is skipped: needs x", "panic", "FAIL  a fails: got 1; want 2\n1 passed, 1 failed, 1 skipped"} {
 		if !strings.Contains(text.String(), want) {
 			t.Errorf("%q is not in:\n%s", want, &text)
 		}

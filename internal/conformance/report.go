@@ -65,7 +65,7 @@ func (r *Report) Count() (passed, failed, skipped int) {
 	return passed, failed, skipped
 }
 
-// Summarize writes the totals, after the program's log and the names of the failed cases if there are any.
+// Summarize writes the totals, after the program's log and the failures if there are any.
 func (r *Report) Summarize(w io.Writer) {
 	passed, failed, skipped := r.Count()
 	if log := strings.TrimSpace(r.Log); failed > 0 && log != "" {
@@ -74,7 +74,7 @@ func (r *Report) Summarize(w io.Writer) {
 	fmt.Fprintln(w)
 	for _, result := range r.Results {
 		if result.Failure != "" {
-			fmt.Fprintf(w, "FAIL  %s\n", result.Name)
+			fmt.Fprintf(w, "FAIL  %s: %s\n", result.Name, Excerpt([]byte(result.Failure)))
 		}
 	}
 	fmt.Fprintf(w, "%d passed, %d failed, %d skipped\n", passed, failed, skipped)
