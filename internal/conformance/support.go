@@ -35,6 +35,12 @@ func Serve(ctx context.Context, h http.Handler) (url string, stop func(), err er
 	if err != nil {
 		return "", nil, err
 	}
+	url, stop = ServeOn(l, h)
+	return url, stop, nil
+}
+
+// ServeOn serves h on l until stop is called, which closes l.
+func ServeOn(l net.Listener, h http.Handler) (url string, stop func()) {
 	server := &http.Server{Handler: h, ReadHeaderTimeout: time.Minute, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelWarn)}
 	stopped := make(chan struct{})
 	go func() {
@@ -44,7 +50,7 @@ func Serve(ctx context.Context, h http.Handler) (url string, stop func(), err er
 	return "http://" + l.Addr().String(), func() {
 		_ = server.Close()
 		<-stopped
-	}, nil
+	}
 }
 
 // Poll calls done, with a growing backoff, until it returns true or the timeout has passed. It returns the last

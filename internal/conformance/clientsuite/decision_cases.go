@@ -382,15 +382,16 @@ var clusterCases = []styleCase{
 	}},
 }
 
+const otherClusterID = "0ddba11c0ffee0ddba11c0ffee0ddba1"
+
 // otherCluster responds as a node of another cluster.
 func otherCluster(x *exchange) *reply {
-	const id = "0ddba11c0ffee0ddba11c0ffee0ddba1"
-	r := plain(http.StatusOK, "application/json", `{"cluster":"`+id+`"}`)
+	r := plain(http.StatusOK, "application/json", `{"cluster":"`+otherClusterID+`"}`)
 	if x.transactional() || x.req.Header.Get("Authorization") != "" {
 		x.scene.Errorf("another cluster received a token or a transaction: %s %s", x.req.Method, x.req.URL.Path)
 		r = x.reject(http.StatusMisdirectedRequest, "WRONG_CLUSTER")
 	}
-	r.header.Set("Assent-Cluster", id)
+	r.header.Set("Assent-Cluster", otherClusterID)
 	return r
 }
 

@@ -60,6 +60,9 @@ func once(kind string, f fault) fault {
 // proxy returns the handler of one of the scene's proxies.
 func (s *scene) proxy(node int) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if s.fromOtherProgram(r) {
+			panic(http.ErrAbortHandler)
+		}
 		body, err := io.ReadAll(r.Body)
 		if err != nil {
 			return // the client has disconnected
@@ -81,6 +84,13 @@ func (s *scene) proxy(node int) http.Handler {
 		w.WriteHeader(answer.status)
 		_, _ = io.WriteString(w, answer.body)
 	})
+}
+
+// fromOtherProgram reports whether a request is meant for a coordinator that had the proxy's port earlier. A request
+// with only one wrong header may be a mistake of the program under test, which the cases must see.
+func (s *scene) fromOtherProgram(r *http.Request) bool {
+	cluster := r.Header.Get("Assent-Cluster")
+	return cluster != "" && cluster != s.cluster && cluster != otherClusterID && r.Header.Get("Authorization") != "Bearer "+token
 }
 
 func (x *exchange) classify() {

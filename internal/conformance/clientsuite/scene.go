@@ -52,7 +52,7 @@ func (s *scene) startProxies() {
 
 // serve serves h until the scene is closed, and returns its URL.
 func (s *scene) serve(h http.Handler) string {
-	url, stop, err := conformance.Serve(context.Background(), h)
+	url, stop, err := s.world.ports.serve(h)
 	if err != nil {
 		s.Fatalf("start a proxy: %v", err)
 	}

@@ -35,6 +35,7 @@ type world struct {
 	databaseURL string
 	agent       agent.Opener
 	services    services
+	ports       ports
 	coordinator string // base URL
 	transport   *http.Transport
 	cleanups    []func() error
@@ -47,6 +48,7 @@ func (w *world) close() (err error) {
 	for _, f := range slices.Backward(w.cleanups) {
 		err = errors.Join(err, f())
 	}
+	w.ports.release()
 	return err
 }
 
