@@ -154,9 +154,9 @@ func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 	return retryIfStale(func() error { return p.RequestPreVote(id, target, args, resp) })
 }
 
-// TimeoutNow implements raft.Transport.
+// TimeoutNow implements raft.Transport. Retrying is safe, because a duplicate only starts another election.
 func (t *transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
-	return t.urgent.TimeoutNow(id, target, args, resp)
+	return retryIfStale(func() error { return t.urgent.TimeoutNow(id, target, args, resp) })
 }
 
 // InstallSnapshot implements raft.Transport.

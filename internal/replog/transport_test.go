@@ -2,6 +2,7 @@ package replog
 
 import (
 	"errors"
+	"io"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -114,5 +115,26 @@ func TestAppendIsRetriedUntilPeerReturns(t *testing.T) {
 		case <-time.After(20 * time.Second):
 			t.Fatal(name, "and the sender stays")
 		}
+	}
+}
+
+// restartedPeer is a transport whose pooled connections were closed by the peer's restart.
+type restartedPeer struct {
+	raft.Transport
+	staleConns int
+}
+
+func (p *restartedPeer) TimeoutNow(raft.ServerID, raft.ServerAddress, *raft.TimeoutNowRequest, *raft.TimeoutNowResponse) error {
+	if p.staleConns == 0 {
+		return nil
+	}
+	p.staleConns--
+	return io.EOF
+}
+
+func TestLeadershipTransferSkipsStaleConnections(t *testing.T) {
+	leader := &transport{urgent: &restartedPeer{staleConns: maxIdleConns}}
+	if err := leader.TimeoutNow("b", "b", &raft.TimeoutNowRequest{}, &raft.TimeoutNowResponse{}); err != nil {
+		t.Errorf("the transfer to a restarted peer failed: %v", err)
 	}
 }
