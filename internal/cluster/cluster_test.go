@@ -245,9 +245,14 @@ func (w *world) serve(at *machine, names ...string) {
 		}
 		w.ledgers = append(w.ledgers, l)
 		base := l.URL() + "/assent"
-		if _, err := at.PutService(w.t.Context(), wire.ServiceSpec{
+		spec := wire.ServiceSpec{
 			Name: name, PrepareURL: base + "/prepare", CommitURL: base + "/commit", RollbackURL: base + "/rollback", StatusURL: base + "/status", ExecuteURL: base + "/execute", Capabilities: []string{"one_phase", "read_only", "list_in_doubt", "tombstone"},
-		}); err != nil {
+		}
+		w.await("the registration of "+name, func() bool { // a stall of the machine can start an election
+			_, err = at.PutService(w.t.Context(), spec)
+			return code(err) != reason.NotReady && code(err) != reason.OutcomeUnknown
+		})
+		if err != nil {
 			w.t.Fatal(err)
 		}
 	}
