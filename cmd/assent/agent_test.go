@@ -265,7 +265,7 @@ func TestNewDatabaseKindInServeAndRebind(t *testing.T) {
 	}
 	for by, want := range map[int]int{2: exitOK, 3: exitFailed} { // 3 exceeds the limit of one tally
 		op := fmt.Sprintf(`={"count":"all","by":%d}`, by)
-		if code, out, errText := assent(t, "", "txn", "submit", "--op", "fruit"+op, "--op", "nuts"+op); code != want {
+		if code, out, errText := assent(t, "", "txn", "submit", "--wait", "completed", "--op", "fruit"+op, "--op", "nuts"+op); code != want {
 			t.Errorf("by %d: exit code %d, want %d\n%s%s", by, code, want, out, errText)
 		}
 	}
