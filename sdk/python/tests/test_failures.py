@@ -269,3 +269,20 @@ def test_missing_tables_are_named(endpoints):
         with pytest.raises(Rejected, match="if a migration dropped"), listening(instance()):
             pass
         engine.dispose()
+
+
+def test_role_that_cannot_update_the_functions_starts_with_a_warning(endpoints, caplog):
+    def start(**options):
+        engine = create_engine(url, connect_args=options)
+        service = participant("outdated", SQLAlchemy(engine), endpoints)
+        service.operation(write)
+        with listening(service):
+            pass
+        engine.dispose()
+        return caplog.text.count("the functions in assent_v1 are outdated")
+
+    with temporary_database() as url:
+        assert start() == 0
+        query(url, "DROP FUNCTION assent_v1.await_standbys_of, assent_v1.server_start")
+        query(url, "GRANT ALL ON ALL TABLES IN SCHEMA public TO pg_monitor")
+        assert start(options="-c role=pg_monitor") == 1

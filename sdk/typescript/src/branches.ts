@@ -18,6 +18,9 @@ const CHECK_PREPARED = `DO $$ BEGIN
   END IF;
 END $$`;
 
+/** True if the role could not update the functions. The server warns of that, but drivers hide its warnings. */
+const IS_OUTDATED = "SELECT (to_regproc('assent_v1.server_start') IS NULL)::text";
+
 /** What a function of the schema says to do next. */
 interface Reply extends Partial<Answer> {
   work?: boolean;
@@ -62,6 +65,13 @@ export class Branches<Db> {
         .query("SELECT assent_v1.setup($1)", [stringify({ ...request, prepared: false })])
         .catch(explain);
       if (request.prepared) await connection.query(CHECK_PREPARED).catch(explain);
+      if (!this.#hadTables && (await connection.query(IS_OUTDATED)) === "true") {
+        process.emitWarning(
+          `${request.service}: the functions in assent_v1 are outdated, so a database failover can lose votes: ` +
+            "have their owner run the output of `assent schema postgres`",
+          "AssentWarning",
+        );
+      }
       this.#hadTables = true;
       return JSON.parse(found) as Setup;
     });

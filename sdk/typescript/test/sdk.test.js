@@ -435,6 +435,25 @@ test("a restricted role is pointed to the command that prints its grants", async
   await assert.rejects(service.register(), misuse(/assent schema postgres --role/));
 });
 
+test("a role that cannot update the functions starts with a warning", async (t) => {
+  const database = await createDatabase("SELECT");
+  const restricted = new Pool({ connectionString: database.dsn, options: "-c role=pg_monitor" }).on("error", () => {});
+  const cleanup = cleanupsOf(t);
+  cleanup(database.drop, () => restricted.end());
+  const warn = t.mock.method(process, "emitWarning", () => {});
+  async function start(path, pool) {
+    const service = define("outdated", path, pool).operation("a", z.any(), assert.fail);
+    cleanup(() => service.close());
+    await service.register();
+    await service.register();
+    return warn.mock.calls.filter((call) => /the functions in assent_v1 are outdated/.test(call.arguments[0])).length;
+  }
+  assert.equal(await start("/current", database.pool), 0);
+  await database.pool.query("DROP FUNCTION assent_v1.await_standbys_of, assent_v1.server_start");
+  await database.pool.query("GRANT ALL ON ALL TABLES IN SCHEMA public TO pg_monitor");
+  assert.equal(await start("/outdated", restricted), 1);
+});
+
 test("a transaction cannot begin inside another, but can after its function has returned", async () => {
   let resume, later;
   await plain.run({ locks: ["orders/outer"] }, async () => {

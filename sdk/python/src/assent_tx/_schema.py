@@ -23,6 +23,13 @@ CHECK_PREPARED = """DO $$ BEGIN
   END IF;
 END $$"""
 
+# Fails with 42883 if the role could not update the functions. The server warns of that, but drivers hide its warnings.
+CHECK_REVISION = "SELECT assent_v1.server_start()"
+OUTDATED = (
+    "the functions in assent_v1 are outdated, so a database failover can lose votes: "
+    "have their owner run the output of `assent schema postgres`"
+)
+
 
 def tables_missing(error: BaseException) -> bool:
     state, message = server_error(error)

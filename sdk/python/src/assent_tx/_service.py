@@ -18,7 +18,7 @@ from ._fractions import Fractions, current_fractions
 from ._handlers import Action, Call, ExternalAction, ExternalCall, Handler, serving
 from ._io import Coro, watch_forks
 from ._model import View
-from ._schema import CHECK_PREPARED, TABLES_MISSING, tables_missing
+from ._schema import CHECK_PREPARED, CHECK_REVISION, OUTDATED, TABLES_MISSING, tables_missing
 from ._settings import log
 from ._signature import ACTION_HEADERS, Verifier
 from ._web import MAX_BODY, HTTPError, Request, Response
@@ -89,6 +89,7 @@ class Service:
                 setup = _json.loads(await self._database.call("setup", _text(request)))
                 if self._operations:
                     await self._database.execute(CHECK_PREPARED)
+                await self._warn_if_outdated()
                 self._setup = setup
             except Exception as error:
                 state, message = server_error(error)
@@ -98,6 +99,15 @@ class Service:
                     raise UsageError(message) from error
                 raise
         return self._setup
+
+    async def _warn_if_outdated(self) -> None:
+        try:
+            await self._database.execute(CHECK_REVISION)
+        except Exception as error:
+            state, _ = server_error(error)
+            if state != "42883":
+                raise
+            log.warning("%s: %s", self._name, OUTDATED)
 
     async def serve(self, request: Request) -> Response:
         fractions = Fractions(as_decimal=self._decimals)

@@ -137,6 +137,7 @@ public final class Database implements AutoCloseable {
       if (prepared) {
         execute(List.of(CHECK_PREPARED));
       }
+      warnIfOutdated(service);
       admission.addParticipant();
       if (prepared && reserve == null) {
         reserve = Reserve.open(source);
@@ -147,6 +148,19 @@ public final class Database implements AutoCloseable {
     } catch (SQLException e) {
       String hint = "42501".equals(e.getSQLState()) ? "; have an administrator run the output of `assent schema postgres --role ROLE`" : "";
       throw new AssentException("cannot set up the database: " + Sql.message(e) + hint, e);
+    }
+  }
+
+  /** Warns if the role could not update the functions. The server warns too, but drivers hide its warnings. */
+  private void warnIfOutdated(String service) throws SQLException {
+    try {
+      execute(List.of("SELECT assent_v1.server_start()"));
+    } catch (SQLException e) {
+      if (!"42883".equals(e.getSQLState())) {
+        throw e;
+      }
+      Assent.LOG.log(Level.WARNING, service + ": the functions in assent_v1 are outdated, so a database failover can lose votes: "
+          + "have their owner run the output of `assent schema postgres`");
     }
   }
 

@@ -24,9 +24,12 @@ import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
+import java.util.logging.Level;
+import java.util.logging.Logger;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.AutoClose;
 import org.junit.jupiter.api.BeforeAll;
@@ -36,7 +39,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.jdbc.datasource.DelegatingDataSource;
 
-/** Tests what happens when the application's pool is full, or its tables are gone. */
+/** Tests what happens when the application's pool is full, or its schema is incomplete. */
 @Timeout(300)
 class PoolTest {
   private static final ExecutorService THREADS = Executors.newCachedThreadPool();
@@ -164,5 +167,32 @@ class PoolTest {
       assertTrue(response.body().contains("TABLES_MISSING"), response::body);
       failure(AssentException.class, "TABLES_MISSING", () -> servers.coordinator.client().own("shop-db", database).build().run(tx -> {}));
     }
+  }
+
+  @Test
+  void roleThatCannotUpdateTheFunctionsStartsWithAWarning() throws Exception {
+    Postgres database = servers.createDatabase("SELECT 1");
+    assertEquals(0, warningsAtStart(database, "RESET ROLE"));
+    database.query("DROP FUNCTION assent_v1.await_standbys_of, assent_v1.server_start");
+    database.query("GRANT ALL ON ALL TABLES IN SCHEMA public TO pg_monitor");
+    assertEquals(1, warningsAtStart(database, "SET ROLE pg_monitor"));
+  }
+
+  /** Starts a participant, and counts its warnings about outdated functions. */
+  private static long warningsAtStart(Postgres server, String sessionSql) {
+    List<String> messages = new CopyOnWriteArrayList<>();
+    Logger log = Logger.getLogger("io.github.assenttx");
+    log.setLevel(Level.WARNING); // other tests change the root level
+    log.setFilter(entry -> messages.add(entry.getMessage()));
+    try (HikariDataSource source = server.pool(SIZE)) {
+      source.setConnectionInitSql(sessionSql);
+      try (Database database = Database.of(source)) {
+        participant(database);
+      }
+    } finally {
+      log.setFilter(null);
+      log.setLevel(null);
+    }
+    return messages.stream().filter(message -> message.contains("the functions in assent_v1 are outdated")).count();
   }
 }
