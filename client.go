@@ -155,18 +155,31 @@ func (c *Client) call(ctx context.Context, id, method, path string, body, answer
 // callAdding is like call, for a request that may add work, which is given up under overload. key is the
 // idempotency key in its body, or nil.
 func (c *Client) callAdding(ctx context.Context, work newWork, id string, key *string, method, path string, body, answer any) error {
-	var encoded []byte
-	if body != nil {
-		var err error
-		if encoded, err = encode(body); err != nil {
-			return &unsentError{fmt.Errorf("assent: %w", err)}
-		}
+	r, err := c.newRequest(ctx, id, method, path, body)
+	if err != nil {
+		return err
 	}
-	accepted := false // an earlier attempt may have been accepted
-	last := ""        // the last error other than the end of ctx
-	r := &discovery.Request{Key: id, Method: method, Path: path, Body: encoded, Wait: responseTimeout, MaxBytes: maxResponseBytes}
+	return c.retry(ctx, work, key, r, answer)
+}
+
+func (c *Client) newRequest(ctx context.Context, id, method, path string, body any) (*discovery.Request, error) {
+	r := &discovery.Request{Key: id, Method: method, Path: path, Wait: responseTimeout, MaxBytes: maxResponseBytes}
 	r.TraceParent, r.TraceState = c.trace.of(ctx)
 	r.Batchable = c.batch && path == submitPath
+	if body != nil {
+		encoded, err := encode(body)
+		if err != nil {
+			return nil, &unsentError{fmt.Errorf("assent: %w", err)}
+		}
+		r.Body = encoded
+	}
+	return r, nil
+}
+
+// retry sends r as callAdding describes.
+func (c *Client) retry(ctx context.Context, work newWork, key *string, r *discovery.Request, answer any) error {
+	accepted := false // an earlier attempt may have been accepted
+	last := ""        // the last error other than the end of ctx
 	pause := initialBackoff
 	overload := overloadRetries{budget: c.retries, work: work}
 	for {
@@ -182,7 +195,7 @@ func (c *Client) callAdding(ctx context.Context, work newWork, id string, key *s
 			if after >= 0 && overload.applies(refused) {
 				after = overload.next(ctx, refused.Details["service"], after, accepted || r.MaybeTaken())
 			}
-			if after < 0 && method != http.MethodGet && (accepted || r.MaybeTaken()) {
+			if after < 0 && r.Method != http.MethodGet && (accepted || r.MaybeTaken()) {
 				return fromRetry(err)
 			}
 			accepted = accepted || !refused.answer().Untaken()
@@ -199,7 +212,7 @@ func (c *Client) callAdding(ctx context.Context, work newWork, id string, key *s
 		}
 		last = finalError(err)
 		wait := max(after, pause/2+time.Duration(mathrand.Int64N(int64(pause/2)+1)))
-		c.log.DebugContext(ctx, "assent: retrying request", "method", method, "path", path, "after", wait, "error", err)
+		c.log.DebugContext(ctx, "assent: retrying request", "method", r.Method, "path", r.Path, "after", wait, "error", err)
 		if !sleep(ctx, wait) {
 			return &noResponseError{fmt.Errorf("%w; last: %s", ended(ctx), last), false, unaccepted}
 		}
@@ -218,8 +231,18 @@ func finalError(err error) string {
 
 // transactionCall is like call, for requests whose response is the transaction.
 func (c *Client) transactionCall(ctx context.Context, id, method, path string, body any) (*Transaction, error) {
+	return c.transactionCallWithin(ctx, responseTimeout, id, method, path, body)
+}
+
+// transactionCallWithin is like transactionCall, and limits how long a node may hold each attempt.
+func (c *Client) transactionCallWithin(ctx context.Context, hold time.Duration, id, method, path string, body any) (*Transaction, error) {
+	r, err := c.newRequest(ctx, id, method, path, body)
+	if err != nil {
+		return nil, err
+	}
+	r.Wait = hold
 	t := &Transaction{}
-	if err := c.call(ctx, id, method, path, body, t); err != nil {
+	if err := c.retry(ctx, noNewWork, nil, r, t); err != nil {
 		return nil, err
 	}
 	if t.ID != id {

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"net/http"
 	"time"
 )
 
@@ -236,19 +237,20 @@ func (l *localCall) replay(ctx context.Context, t *Transaction) error {
 
 // outcome requests the commit until the check has decided. Its only error is an *UnknownOutcomeError.
 func (l *localCall) outcome(ctx context.Context) (*Transaction, error) {
-	// A caller that has just left must not make the other services wait for the idle timeout.
+	// A caller that has just left must not make the other services wait for the idle timeout. A node holds the
+	// request until reservations are confirmed, so that wait must end first, or a commit would be reported as unknown.
 	within, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	stop := context.AfterFunc(ctx, func() { time.AfterFunc(lateRollback, cancel) })
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(seenWithin+lateRollback, cancel) })
 	defer stop()
 
-	tx, wait := &Tx{c: l.c, id: l.id}, ""
+	var body commitBody
 	if l.submission.Completed {
-		wait = "completed"
+		body.Wait = "completed"
 	}
 	var reported *Transaction
 	for pause := initialBackoff; ; pause = min(2*pause, maxBackoff) {
-		t, err := tx.requestCommit(within, wait)
+		t, err := l.c.transactionCallWithin(within, seenWithin, l.id, http.MethodPost, submitPath+"/"+l.id+"/commit", body)
 		switch {
 		case reported != nil && reported.Committed() && forgotten(err):
 			reported.State = "committed" // only ended transactions are forgotten

@@ -331,11 +331,12 @@ func (tx *Tx) resendCommit(ctx context.Context) {
 	}
 }
 
+type commitBody struct {
+	Wait string `json:"wait,omitempty"`
+}
+
 func (tx *Tx) requestCommit(ctx context.Context, wait string) (*Transaction, error) {
-	body := struct {
-		Wait string `json:"wait,omitempty"`
-	}{wait}
-	return tx.c.transactionCall(ctx, tx.id, http.MethodPost, tx.path("/commit"), body)
+	return tx.c.transactionCall(ctx, tx.id, http.MethodPost, tx.path("/commit"), commitBody{Wait: wait})
 }
 
 // complete waits for the participants to apply the commit, for as long as tx.until requires.

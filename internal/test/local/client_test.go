@@ -5,6 +5,7 @@ package local
 import (
 	"context"
 	"database/sql"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/assenttest"
+	"github.com/assent-tx/assent/participant"
 )
 
 func (s *system) commits(t *testing.T) {
@@ -204,6 +206,27 @@ func (s *system) lostResponses(t *testing.T) {
 		wantKind(t, err, c.kind)
 		s.want(t, order, c.orders, c.orders)
 	}
+}
+
+func (s *system) hangingConfirm(t *testing.T) {
+	s.Service("stock").Answer(assenttest.Silent, participant.PhaseCommit)
+	var stock struct{ HTTP json.RawMessage }
+	check(t, json.Unmarshal([]byte(s.request(t, http.MethodGet, "/v1/services/stock")), &stock))
+	const commutes = `{"http":%s,"operations":{"take":{"locks":[{"key":"book","mode":"commute"}]}}}`
+	if response := s.send(t, http.MethodPut, "/v1/services/stock", fmt.Sprintf(commutes, stock.HTTP)); !strings.Contains(response, `"mode":"commute"`) {
+		t.Fatal(response)
+	}
+
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second) // less than the client allows other requests
+	defer cancel()
+	local, order := s.order(t)
+	take := assent.Operation{Service: "stock", Payload: map[string]string{"op": "take"}}
+	got, err := s.Client.Commit(ctx, local, assent.Submission{Timeout: 10 * time.Minute, Operations: []assent.Operation{take}})
+	check(t, err)
+	if got.State != "committing" {
+		t.Errorf("state = %s, want committing", got.State)
+	}
+	s.want(t, order, 1, 0)
 }
 
 type panickingPayload struct{}

@@ -158,6 +158,7 @@ func (s *system) run(t *testing.T) {
 	t.Run("bad input names its cause and commits nothing", s.badInput)
 	t.Run("the check decides after a failed step", s.failedSteps)
 	t.Run("a lost response is never taken for an outcome", s.lostResponses)
+	t.Run("a confirm that hangs does not hide the commit", s.hangingConfirm)
 	t.Run("a panic rolls the order back", s.panics)
 	t.Run("locks are held until the decision", s.locks)
 	t.Run("verify lists a lost local commit", s.lostCommit)
@@ -221,8 +222,13 @@ func (s *system) startAgent(t *testing.T, service string) (stop func()) {
 }
 
 func (s *system) request(t *testing.T, method, path string) string {
-	r, err := http.NewRequestWithContext(t.Context(), method, s.URL+path, nil)
+	return s.send(t, method, path, "")
+}
+
+func (s *system) send(t *testing.T, method, path, content string) string {
+	r, err := http.NewRequestWithContext(t.Context(), method, s.URL+path, strings.NewReader(content))
 	check(t, err)
+	r.Header.Set("Content-Type", "application/json")
 	r.Close = true
 	response, err := http.DefaultClient.Do(r)
 	check(t, err)
