@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"github.com/assent-tx/assent/internal/server/rest"
 )
 
 // Control characters are escaped in every field of a response.
@@ -124,5 +126,13 @@ func TestAdviceToDiscardNamesTheBranchAndItsDecision(t *testing.T) {
 		_, url := startFake(t, response{200, body})
 		_, out, _ := assent(t, "", "txn", "get", someID, "--url", url)
 		wantTexts(t, out, "If a branch is a reservation", "assent agent finish --discard "+want)
+	}
+}
+
+func TestDiscardNamesTheRoleThatSeesItsOperations(t *testing.T) {
+	var out strings.Builder
+	discardedText(&out, &rest.Transaction{ID: "ID", Branches: []rest.Branch{{ID: "1", ResultsOmitted: true}}}, "1")
+	if want := "role read-data can see them: assent txn get ID"; !strings.Contains(out.String(), want) {
+		t.Errorf("%q is missing from:\n%s", want, &out)
 	}
 }

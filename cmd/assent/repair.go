@@ -90,10 +90,13 @@ func settledText(out io.Writer, b listedBranch) {
 		decided = outcome.RolledBack
 	}
 	fmt.Fprintf(out, "%s: skipped, because it was settled: %s\n", name, quoteIfNeeded(b.Settlement.Reason))
-	if b.Settlement.Outcome == decided {
-		fmt.Fprintf(out, "  If nobody has corrected its data by hand: assent txn repair %s\n", name)
+	switch {
+	case strings.HasPrefix(b.Settlement.Reason, outcome.DiscardPrefix):
+		fmt.Fprintf(out, "  If the discard reported no result: assent txn discard %s --reason TEXT\n", name)
+	case b.Settlement.Outcome == decided:
+		fmt.Fprintf(out, "  If its data has not been corrected by hand: assent txn repair %s\n", name)
 		fmt.Fprintf(out, "  Otherwise: assent txn discard %s --reason TEXT\n", name)
-	} else {
+	default:
 		fmt.Fprintf(out, "  Its statements would contradict the settlement: assent txn discard %s --reason TEXT\n", name)
 	}
 	fmt.Fprintf(out, "  Once it has ended and the data is correct: assent txn resolve %s --note TEXT\n", quoteIfNeeded(b.transaction.ID))
@@ -207,6 +210,9 @@ func discardedText(out io.Writer, t *rest.Transaction, branch string) {
 			fmt.Fprintln(out, "The branch was settled earlier. If someone has corrected its data, do not correct it again.")
 		}
 		payloadText(out, &b)
+		if b.ResultsOmitted {
+			fmt.Fprintf(out, "Its operations are omitted here. An identity with the role read-data can see them: assent txn get %s\n", quoteIfNeeded(t.ID))
+		}
 	}
 	fmt.Fprintf(out, "\nOnce the data is correct: assent txn resolve %s --note TEXT\n", quoteIfNeeded(t.ID))
 }

@@ -129,6 +129,7 @@ func TestOperatorEndsStuckReservations(t *testing.T) {
 	s.run(exitOK, `(?s)discarded earlier.*"op":"add"`, discard)
 	s.await(`STATE +committed`, "txn get "+discarded)
 	s.run(exitOK, discarded, "txn list --state hazard")
+	s.run(exitFailed, "skipped.*\n  If the discard.*\n  Once it has ended", retryAll) // a repair is no longer possible
 	s.run(exitOK, discarded, s.run(exitOK, `txn resolve .*`, discard))
 	s.run(exitOK, "(?s)at bank: discarded.*at bank to be discarded", "audit")
 

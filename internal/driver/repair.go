@@ -121,7 +121,7 @@ func (d *Driver) settleAndDiscard(ctx context.Context, call *rm.Call, q wire.Rep
 	if r := d.sendRepair(ctx, &dryRun); r.Result != outcome.Reserved {
 		return r
 	}
-	s := wire.Settlement{Outcome: outcome.Committed, Reason: rm.Printable("discard requested: "+q.Reason, txn.MaxMessageBytes), Force: true}
+	s := wire.Settlement{Outcome: outcome.Committed, Reason: rm.Printable(outcome.DiscardPrefix+q.Reason, txn.MaxMessageBytes), Force: true}
 	if call.Repair.Decision == outcome.Rollback {
 		s.Outcome = outcome.RolledBack
 	}

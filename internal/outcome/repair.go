@@ -10,6 +10,9 @@ type Repair struct {
 	DryRun bool `json:"dry_run,omitempty"`
 }
 
+// DiscardPrefix begins the reason of the settlement that precedes a discard.
+const DiscardPrefix = "discard requested: "
+
 // The results of a Repair.
 const (
 	Retried          = "retried"
