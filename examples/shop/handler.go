@@ -11,11 +11,15 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/assent-tx/assent"
 )
 
 // orderTimeout outlasts a leader election, and the 10 s for which a crashed attempt keeps its idempotency key.
 const orderTimeout = 20 * time.Second
+
+const insufficientPrivilege = "42501" // a SQLSTATE
 
 var validName = regexp.MustCompile(`^[A-Za-z0-9_-]{1,64}$`)
 
@@ -65,6 +69,7 @@ func parseOrder(r *http.Request) (order, error) {
 func responseFor(err error) (status int, text string) {
 	abort, aborted := errors.AsType[*assent.AbortedError](err)
 	rejection, rejected := errors.AsType[*assent.Error](err)
+	sqlError, sqlFailed := errors.AsType[*pgconn.PgError](err)
 	switch {
 	case err == nil:
 		return http.StatusCreated, "placed"
@@ -79,7 +84,8 @@ func responseFor(err error) (status int, text string) {
 	case errors.Is(err, errNeedsOperator),
 		errors.As(err, new(*assent.LocalCommitLostError)),
 		aborted && abort.Reason == assent.ReasonVotedNo && !abort.Retryable(),
-		rejected && rejection.Permanent():
+		rejected && rejection.Permanent(),
+		sqlFailed && sqlError.Code == insufficientPrivilege:
 		return http.StatusInternalServerError, "not confirmed; please contact us before you order again"
 	default:
 		// After an UnknownOutcomeError the order may have committed, so do not say that it failed.

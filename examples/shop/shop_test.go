@@ -95,6 +95,16 @@ func TestShopRunsAsTheReadmeSays(t *testing.T) {
 		awaitOutput(t, psql+` -Atc "SELECT total FROM orders WHERE id = '4'"`, "30\n")
 		shell(t, psql+` -c "DROP TRIGGER lose_mark ON assent_local.decision"`)
 	})
+	t.Run("a missing grant does not ask for a retry", func(t *testing.T) {
+		// The shop's role is a superuser, so a trigger raises the error.
+		shell(t, psql+` -c "
+			CREATE FUNCTION deny() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE insufficient_privilege; END';
+			CREATE TRIGGER deny BEFORE INSERT ON assent_local.decision FOR EACH ROW WHEN (NEW.committed) EXECUTE FUNCTION deny()"`)
+		if got := post(t, address, "id=5&customer=bob&item=book&quantity=1"); got != http.StatusInternalServerError {
+			t.Errorf("status %d, want 500", got)
+		}
+		shell(t, psql+` -c "DROP TRIGGER deny ON assent_local.decision"`)
+	})
 	t.Run("a payment without its order is not reported as placed", func(t *testing.T) {
 		shell(t, psql+` -c "DELETE FROM orders WHERE customer = 'alice'"`) // as after a failover to a lagging standby
 		if got := post(t, address, "id=1&customer=alice&item=book&quantity=1"); got != http.StatusInternalServerError {
