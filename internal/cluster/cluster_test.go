@@ -363,6 +363,7 @@ func TestTransactionsSurviveLeaderFailure(t *testing.T) {
 		if _, err := at.Enlist(t.Context(), held.ID, read); err != nil {
 			t.Fatal(err)
 		}
+		w.await("later transactions are younger", func() bool { return time.Since(held.Age) > time.Millisecond })
 		// A younger transaction waits for the lock, through a node that will not become the
 		// leader.
 		waiter := make(chan error, 1)

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -76,6 +75,7 @@ func listOp(service, op, key string, value int64, mode wire.LockMode, now bool) 
 	return wire.StepOperation{Now: now, Operation: wire.Operation{Service: service, Payload: []byte(payload), Locks: []wire.DeclaredLock{{Key: key, Mode: mode}}}}
 }
 
+// begin returns a transaction that is older than all later ones.
 func (s *system) begin(b wire.Beginning) wire.Transaction {
 	s.t.Helper()
 	if b.ID == "" {
@@ -85,6 +85,7 @@ func (s *system) begin(b wire.Beginning) wire.Transaction {
 	if err != nil || t.State != "active" || !t.Interactive {
 		s.t.Fatalf("begin: %+v, %v", t, err)
 	}
+	s.tick()
 	return t
 }
 
@@ -306,7 +307,6 @@ func TestIdleTimeoutReleasesLocks(t *testing.T) {
 	const idle, beat = 3 * time.Second, 100 * time.Millisecond
 	dead := s.begin(wire.Beginning{IdleTimeout: idle * 7 / 6})
 	s.step(dead.ID, 1, listOp("a", "append", "x", 1, wire.Exclusive, true))
-	s.tick()
 	next := s.begin(wire.Beginning{IdleTimeout: idle}) // waits for the lock longer than its idle timeout
 	if r := s.step(next.ID, 1, listOp("a", "append", "x", 2, wire.Exclusive, true)); r.State != "active" {
 		t.Fatalf("the next: %+v", r)
@@ -325,11 +325,8 @@ func TestIdleTimeoutReleasesLocks(t *testing.T) {
 	}
 }
 
-// beginTwo begins two transactions. Within one millisecond, the lower id is older.
 func (s *system) beginTwo() (older, younger wire.Transaction) {
-	ids := []string{driver.NewID().String(), driver.NewID().String()}
-	slices.Sort(ids)
-	return s.begin(wire.Beginning{ID: ids[0]}), s.begin(wire.Beginning{ID: ids[1]})
+	return s.begin(wire.Beginning{}), s.begin(wire.Beginning{})
 }
 
 // In a deadlock the younger transaction is aborted, and its retry keeps its age.
@@ -707,7 +704,6 @@ func TestWaitersPerKeyAreLimited(t *testing.T) {
 			if _, err := s.driver.Enlist(t.Context(), holder, lock); err != nil {
 				t.Fatal(err)
 			}
-			s.tick()
 			var waiters sync.WaitGroup
 			for range limit {
 				id := begin(there)
@@ -726,7 +722,6 @@ func TestWaitersPerKeyAreLimited(t *testing.T) {
 					}
 				}()
 			}
-			s.tick() // an older transaction would be admitted
 			near := begin(there)
 			_, err := s.driver.Enlist(t.Context(), near, lock)
 			wantCode(t, err, reason.TooManyWaiters)

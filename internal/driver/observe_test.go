@@ -15,7 +15,6 @@ import (
 	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/reason"
 	"github.com/assent-tx/assent/internal/txn"
-	"github.com/assent-tx/assent/internal/txnid"
 	"github.com/assent-tx/assent/internal/wire"
 )
 
@@ -127,10 +126,6 @@ func TestDeadlockAtAnotherShardIsReported(t *testing.T) {
 	away := (txn.LockShard("a", "x", 1, testShards) + 1) % testShards
 	older := o.begin(wire.Beginning{ID: idAt(away)})
 	younger := o.begin(wire.Beginning{ID: idAt((away + 1) % testShards)})
-	for !older.Age.Before(younger.Age) {
-		time.Sleep(time.Millisecond)
-		younger = o.begin(wire.Beginning{ID: idAt((away + 1) % testShards)})
-	}
 	o.step(older.ID, 1, listOp("a", "append", "x", 1, wire.Exclusive, false))
 	o.step(younger.ID, 1, listOp("a", "append", "y", 2, wire.Exclusive, false))
 	var waits sync.WaitGroup
@@ -164,9 +159,6 @@ func TestWoundedTransactionsAreCountedAtAnyShard(t *testing.T) {
 			o.addLedger(t.TempDir(), "a")
 			older := o.begin(wire.Beginning{ID: idAt(home)})
 			younger := o.begin(wire.Beginning{ID: idAt(home)})
-			if older.Age.Equal(younger.Age) && younger.ID < older.ID {
-				older, younger = younger, older
-			}
 			o.step(younger.ID, 1, listOp("a", "append", "x", 1, wire.Exclusive, true))
 			o.step(older.ID, 1, listOp("a", "append", "x", 2, wire.Exclusive, true))
 			o.meters("after the wound", map[string]float64{"wounds_total": 1, "needless_victims_total": 1, "deadlocks_total": 0})
@@ -187,10 +179,6 @@ func TestDeadlockAcrossTwoShardsIsCounted(t *testing.T) {
 		for youngers := range uint32(testShards) {
 			older := o.begin(wire.Beginning{ID: idAt(elders)})
 			younger := o.begin(wire.Beginning{ID: idAt(youngers)})
-			for !older.Age.Before(younger.Age) {
-				time.Sleep(time.Millisecond)
-				younger = o.begin(wire.Beginning{ID: idAt(youngers)})
-			}
 			op := func(service string) wire.StepOperation {
 				return listOp(service, "append", "k", 1, wire.Exclusive, false)
 			}
@@ -258,10 +246,6 @@ func TestOneShotRequeuesInACrossShardDeadlock(t *testing.T) {
 		}
 		o.step(older.ID, 1, book(names[0]))
 		id := idAt(home)
-		for younger, _ := txnid.Parse(id); younger.UnixMs() <= uint64(older.Age.UnixMilli()); younger, _ = txnid.Parse(id) {
-			time.Sleep(time.Millisecond)
-			id = idAt(home)
-		}
 		var done sync.WaitGroup
 		done.Go(func() {
 			ops := []wire.Operation{book(names[0]).Operation, book(names[1]).Operation}

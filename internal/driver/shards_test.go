@@ -123,9 +123,6 @@ func TestOlderTransactionWoundsAHolderAtAnotherShard(t *testing.T) {
 	away := (txn.LockShard("a", "x", 1, testShards) + 1) % testShards
 	older := s.begin(wire.Beginning{ID: idAt(away)})
 	younger := s.begin(wire.Beginning{ID: idAt(away)})
-	if older.Age.Equal(younger.Age) && younger.ID < older.ID {
-		older, younger = younger, older
-	}
 	s.step(younger.ID, 1, listOp("a", "append", "x", 1, wire.Exclusive, true))
 	if r := s.step(older.ID, 1, listOp("a", "append", "x", 2, wire.Exclusive, true)); r.State != "active" {
 		t.Fatalf("the older: %+v", r)
@@ -177,7 +174,6 @@ func TestServiceWideLockConflictsWithEveryPartition(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	whole := s.begin(wire.Beginning{})
-	s.tick()
 	if r, err := s.driver.Submit(ctx, wire.Submission{ID: idAt(0), Timeout: 200 * time.Millisecond, Operations: []wire.Operation{{Service: "wide", Payload: []byte("1")}}}); err != nil || r.Abort == nil || r.Abort.Reason != reason.LockTimeout {
 		t.Errorf("service-wide lock while keys are held: %+v, %v; want a lock timeout", r, err)
 	}
@@ -290,7 +286,6 @@ func TestLockQueryIncludesAncestors(t *testing.T) {
 				t.Errorf("query %s = %q, want %q; %v", query, got, want, err)
 			}
 		}
-		s.tick()
 		before := time.Now().Truncate(time.Millisecond)
 		waiter := s.begin(wire.Beginning{IdleTimeout: time.Minute})
 		var done sync.WaitGroup

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/assent-tx/assent/internal/server/rest"
 	"github.com/assent-tx/assent/internal/shard"
@@ -31,7 +32,10 @@ func (a *agency) instances() any {
 // lockedKeys begins a transaction with one operation, and returns its id and the keys that it holds.
 func (a *agency) lockedKeys(op string) (id string, keys []string) {
 	a.Helper()
-	id = a.post(":begin", "{}").ID
+	begun := a.post(":begin", "{}")
+	id = begun.ID
+	// Within one millisecond, the random ids would decide which transaction is older.
+	a.await("true", func() any { return time.Since(begun.Age.Time) > time.Millisecond })
 	a.post("/"+id+"/operations", `{"step":1,`+operations(op)+`}`)
 	_, text := a.send("GET /v1/locks?service=shop", "")
 	for _, key := range []string{"account/7", "account/07", "acct/7"} {
