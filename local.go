@@ -237,8 +237,9 @@ func (l *localCall) replay(ctx context.Context, t *Transaction) error {
 
 // outcome requests the commit until the check has decided. Its only error is an *UnknownOutcomeError.
 func (l *localCall) outcome(ctx context.Context) (*Transaction, error) {
-	// A caller that has just left must not make the other services wait for the idle timeout. A node holds the
-	// request until reservations are confirmed, so that wait must end first, or a commit would be reported as unknown.
+	// A caller that has just left must not make the other services wait for the idle timeout.
+	// A node holds the request for up to seenWithin while reservations are confirmed. Canceling it sooner would
+	// report a commit as unknown.
 	within, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(seenWithin+lateRollback, cancel) })
