@@ -104,11 +104,11 @@ linters:
       - linters: [exhaustive]
         text: (jsontext|reason)\.
       # A command's main exits; a node whose disk fails must not live on.
-      - path: ^(cmd/assent|deploy/release|examples|scripts/.*|internal/replog)/
+      - path: ^(cmd/assent|deploy/release|examples|scripts/.*|internal/node/replog)/
         linters: [forbidigo]
         text: main alone exits
       # Test beds end with their process, not with a context.
-      - path: ^internal/(demo/(bench|freeport|ledger|localserver|serveproc|shop)|test/[a-z]+test)/
+      - path: ^internal/(bench|demo|testbed|test/[a-z]+test)/
         linters: [noctx]
 
 issues:

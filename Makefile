@@ -35,19 +35,20 @@ SIMULATIONS = /internal/test/sim/(actions|cluster|exhaust|keys|order|sessions|si
 
 # The race detector covers these packages in the integration tier. The deep tier adds OTHER_RACES, which
 # start few goroutines or are expensive with it.
-CONCURRENT_INTERNAL = agent(/(kafka|mysql|nats|postgres|publish|rabbitmq|sqlagent))?|auth/login|batch|cluster(/peer)?|driver|findings|history|listen|node|replog|rm/.*|server|sweep|telemetry|verify|test/(client|own|reservations)
+CONCURRENT_NODE     = auth/login|cluster(/peer)?|driver|findings|history|lostcommits|replog|rm/.*|server|sweep|telemetry
+CONCURRENT_INTERNAL = agent(/(kafka|mysql|nats|postgres|publish|rabbitmq|sqlagent))?|listen|node(/($(CONCURRENT_NODE)))?|protocol/batch|test/(client|own|reservations)
 CONCURRENT  = /assent/(assenttest|discovery|participant(/internal/.*)?|internal/($(CONCURRENT_INTERNAL)))$$
-OTHER_RACES = /assent/(cmd/assent|examples/.*|sdk/sql|internal/(agent/redis|auth/signature|conformance.*|console|demo/.*|typed))$$
+OTHER_RACES = /assent/(cmd/assent|examples/.*|sdk/sql|internal/(agent/redis|bench.*|conformance.*|demo/.*|node/console|protocol/signature|testbed/.*|text/input))$$
 
 # Tests with the directive //tiers:slowrace are very slow with the race detector, so it runs them only in the deep tier.
 SLOW_RACES = "$$($(TIERS) slowrace default)"
 
 # `make check` leaves out these packages, whose tests take longest.
-SLOW = /(cmd/assent|participant|rm/rmtest|examples/.*|internal/(cluster|replog|test/(arch|check|client|e2e|sim/(cluster|exhaust|order|sessions|steady))))$$
+SLOW = /(cmd/assent|participant|rm/rmtest|examples/.*|internal/(node/(cluster|replog)|test/(arch|check|client|e2e|sim/(cluster|exhaust|order|sessions|steady))))$$
 
 # `make test-go` leaves out these packages and tests. The console's tests get an accessibility checker from
 # npm, and Kafka runs on Java.
-TOOLCHAIN_PACKAGES = /internal/(console|agent/kafka)$$
+TOOLCHAIN_PACKAGES = /internal/(node/console|agent/kafka)$$
 TOOLCHAIN_TESTS    = TestKafkaGuide|TestShopBrokers/kafka|TestSDK
 
 # `make lint` includes every check of vet, so `go test` need not repeat them. Go's test cache is off, because
@@ -150,7 +151,7 @@ test-real-time:
 	@rm -f $(TIMINGS)/$@.json
 	@$(RECORD) $(GOTEST) $(JSON) $(INTEGRATION) -run "$$($(TIERS) pattern integration)" $(if $(GO_ONLY),-skip '$(TOOLCHAIN_TESTS)') \
 		./internal/test/e2e $$($(TIERS) packages integration | grep -vE '$(CONCURRENT)|$(SIMULATIONS)|/internal/test/sdks$$$(if $(GO_ONLY),|$(TOOLCHAIN_PACKAGES))')
-	@$(RECORD) $(RACETEST) $(JSON) -p $$(($(CPUS) + 1)) $(INTEGRATION) -skip $(SLOW_RACES) ./participant ./internal/agent/postgres ./internal/cluster \
+	@$(RECORD) $(RACETEST) $(JSON) -p $$(($(CPUS) + 1)) $(INTEGRATION) -skip $(SLOW_RACES) ./participant ./internal/agent/postgres ./internal/node/cluster \
 		$$($(GO) list $(INTEGRATION) ./... | grep -E '$(CONCURRENT)' $(if $(GO_ONLY),| grep -vE '$(TOOLCHAIN_PACKAGES)'))
 	@$(RECORD) $(GO) -C deploy test -vet=off -count=1 $(JSON) $(INTEGRATION) ./monitoring
 	@$(RECORD) $(GO) -C examples/gorm test -vet=off -count=1 $(JSON) $(INTEGRATION) .
@@ -159,7 +160,7 @@ test-real-time:
 # mutants.sh lowers its own priority.
 test-simulated:
 	@rm -f $(TIMINGS)/$@.json
-	@$(RECORD) nice $(GOTEST) $(JSON) -tags previouslevel -run PreviousLevel ./internal/txn ./internal/shard
+	@$(RECORD) nice $(GOTEST) $(JSON) -tags previouslevel -run PreviousLevel ./internal/core/txn ./internal/core/shard
 	@$(RECORD) nice $(GOTEST) $(JSON) $(INTEGRATION) $(call packages,,$(SIMULATIONS))
 	scripts/mutants.sh $(MUTANTS)
 	@$(RECORD) nice $(RACETEST) $(JSON) ./internal/test/sim/single -seeds 40
@@ -192,7 +193,7 @@ test-deploy: ## the whole release, packages under systemd, the chart and the Com
 	@PATH="$$PATH:$(CURDIR)/bin" $(RECORD) $(GO) -C deploy test -json $(DEEP),deploy -count=1 -p 1 -timeout 90m ./...
 
 # The console's checkers, as package-lock.json pins them.
-NPM = internal/console/testdata
+NPM = internal/node/console/testdata
 $(NPM)/node_modules/.package-lock.json: $(NPM)/package-lock.json
 	cd $(NPM) && npm ci --ignore-scripts --no-audit --no-fund --prefer-offline
 
@@ -209,7 +210,7 @@ lint-go:
 	scripts/proto.sh --check
 
 lint-console: $(NPM)/node_modules/.package-lock.json
-	$(NPM)/node_modules/.bin/tsc --allowJs --checkJs --noEmit --strict --noUnusedLocals --skipLibCheck --target es2022 --moduleDetection force internal/console/static/console.js
+	$(NPM)/node_modules/.bin/tsc --allowJs --checkJs --noEmit --strict --noUnusedLocals --skipLibCheck --target es2022 --moduleDetection force internal/node/console/static/console.js
 
 fmt: ## format as `make lint` wants it
 	$(GOLANGCI) fmt ./...

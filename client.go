@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
-	"github.com/assent-tx/assent/internal/home"
+	"github.com/assent-tx/assent/internal/sdk/home"
 )
 
 // Config configures a Client. Zero values select the defaults.

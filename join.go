@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"net/url"
 
-	"github.com/assent-tx/assent/internal/unanswered"
+	"github.com/assent-tx/assent/internal/sdk/unanswered"
 )
 
 // Errors of Client.Join.

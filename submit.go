@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/assent-tx/assent/internal/home"
+	"github.com/assent-tx/assent/internal/sdk/home"
 )
 
 // Mode is a lock mode.

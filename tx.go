@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/assent-tx/assent/internal/unanswered"
+	"github.com/assent-tx/assent/internal/sdk/unanswered"
 )
 
 // Option configures Run.

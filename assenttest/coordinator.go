@@ -22,10 +22,10 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent"
-	"github.com/assent-tx/assent/internal/driver"
-	"github.com/assent-tx/assent/internal/history"
 	"github.com/assent-tx/assent/internal/node"
-	"github.com/assent-tx/assent/internal/replog"
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/node/history"
+	"github.com/assent-tx/assent/internal/node/replog"
 	"github.com/assent-tx/assent/participant"
 )
 

@@ -11,7 +11,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // Environment variables that locate the coordinator, in order of precedence. They apply only if the Config
@@ -60,7 +60,7 @@ type Config struct {
 }
 
 // Split splits a comma-separated list of URLs.
-func Split(list string) (urls []string) { return typed.List(list) }
+func Split(list string) (urls []string) { return input.List(list) }
 
 // Check returns an error unless list is a comma-separated list of valid node URLs.
 func Check(list string) error {
@@ -79,7 +79,7 @@ func Check(list string) error {
 // parse parses and validates the base URL of a node.
 func parse(base string) (*url.URL, error) {
 	u, err := url.Parse(base)
-	if err != nil || u.Hostname() == "" || !typed.Host(u.Hostname()) || u.Scheme != "http" && u.Scheme != "https" || u.RawQuery != "" || u.Fragment != "" {
+	if err != nil || u.Hostname() == "" || !input.Host(u.Hostname()) || u.Scheme != "http" && u.Scheme != "https" || u.RawQuery != "" || u.Fragment != "" {
 		return nil, fmt.Errorf("%q is not a URL such as http://127.0.0.1:7070", masked(base))
 	}
 	u.Path = strings.TrimRight(u.Path, "/")
@@ -107,7 +107,7 @@ func (c *Config) complete() error {
 		list = append(list, Split(e)...)
 	}
 	if len(list) == 0 && c.File == "" {
-		list, c.File = Split(os.Getenv(EnvEndpoints)), typed.Value(os.Getenv(EnvFile))
+		list, c.File = Split(os.Getenv(EnvEndpoints)), input.Value(os.Getenv(EnvFile))
 	}
 	if len(list) == 0 && c.File == "" {
 		list = Split(os.Getenv(EnvURL))
@@ -156,7 +156,7 @@ func (c *Config) configured() ([]*url.URL, error) {
 }
 
 func readFile(path string) ([]string, error) {
-	text, err := typed.ReadFile(path, maxFileBytes)
+	text, err := input.ReadFile(path, maxFileBytes)
 	if err != nil {
 		return nil, err
 	}

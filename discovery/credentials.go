@@ -9,7 +9,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // Environment variables that supply credentials. They apply only if neither a token nor a certificate is
@@ -42,14 +42,14 @@ const (
 
 // login holds the current credentials.
 type login struct {
-	token *typed.Renewed[string]      // empty if there is no token
-	tls   *typed.Renewed[*tls.Config] // nil means the system's CAs and no client certificate
+	token *input.Renewed[string]      // empty if there is no token
+	tls   *input.Renewed[*tls.Config] // nil means the system's CAs and no client certificate
 }
 
 // completeCredentials fills in credentials from the environment, except those that the caller's TLS or
 // HTTPClient is responsible for.
 func (c *Config) completeCredentials() error {
-	env := func(name string) string { return typed.Value(os.Getenv(name)) }
+	env := func(name string) string { return input.Value(os.Getenv(name)) }
 	own, cr := c.TLS == nil && c.HTTPClient == nil, &c.Credentials
 	certified := c.TLS != nil && (len(c.TLS.Certificates) > 0 || c.TLS.GetClientCertificate != nil)
 	if cr.Token == "" && cr.TokenFile == "" && cr.CertFile == "" && !certified {
@@ -82,10 +82,10 @@ func (c *Config) login() (l login, err error) {
 	failed := func(err error) {
 		c.Logger.Warn("assent: cannot reload a credential; keeping the previous one", "error", err)
 	}
-	if l.token, err = typed.Renew(cr.readToken, failed, cr.TokenFile); err != nil {
+	if l.token, err = input.Renew(cr.readToken, failed, cr.TokenFile); err != nil {
 		return l, err
 	}
-	l.tls, err = typed.Renew(c.readTLS, failed, cr.CertFile, cr.KeyFile, cr.CAFile)
+	l.tls, err = input.Renew(c.readTLS, failed, cr.CertFile, cr.KeyFile, cr.CAFile)
 	return l, err
 }
 
@@ -96,7 +96,7 @@ func (c *Credentials) readToken() (string, error) {
 	}
 	token, where := c.Token, "the token ("+EnvToken+")"
 	if c.TokenFile != "" {
-		text, err := typed.ReadSecret(c.TokenFile, maxTokenBytes)
+		text, err := input.ReadSecret(c.TokenFile, maxTokenBytes)
 		if _, missing := os.Stat(c.TokenFile); err != nil && missing != nil && len(c.TokenFile) >= minTokenBytes && !strings.ContainsAny(c.TokenFile, `/\`) {
 			err = fmt.Errorf("%w, and its name looks like a token: a token belongs in %s", fs.ErrNotExist, EnvToken)
 		}
@@ -105,7 +105,7 @@ func (c *Credentials) readToken() (string, error) {
 		}
 		token, where = string(text), "the token in "+c.TokenFile
 	}
-	token, err := typed.Token(token)
+	token, err := input.Token(token)
 	if err != nil {
 		return "", fmt.Errorf("%s %w", where, err)
 	}
@@ -125,7 +125,7 @@ func (c *Config) readTLS() (*tls.Config, error) {
 		}
 	}
 	if cr.CertFile != "" {
-		pair, err := typed.KeyPair(cr.CertFile, cr.KeyFile)
+		pair, err := input.KeyPair(cr.CertFile, cr.KeyFile)
 		if err != nil {
 			return nil, fmt.Errorf("the client certificate: %w", err)
 		}

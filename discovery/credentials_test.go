@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
-	"github.com/assent-tx/assent/internal/auth/pki"
+	"github.com/assent-tx/assent/internal/node/auth/pki"
 	"github.com/assent-tx/assent/internal/test/porttest"
 )
 

@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // dialTimeout bounds one connection attempt.
@@ -23,7 +23,7 @@ const dialTimeout = time.Second
 // transport switches to new connections when a certificate or CA is renewed. Otherwise a busy connection
 // could outlive the certificate that it was established with.
 type transport struct {
-	tls  *typed.Renewed[*tls.Config]
+	tls  *input.Renewed[*tls.Config]
 	dial func(ctx context.Context, network, to string) (net.Conn, error)
 
 	mu      sync.Mutex

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/auth/signature"
+	"github.com/assent-tx/assent/internal/protocol/signature"
 	"github.com/assent-tx/assent/participant"
 	"github.com/assent-tx/assent/rm/rmtest"
 )

@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
-	"github.com/assent-tx/assent/internal/auth/signature"
-	"github.com/assent-tx/assent/internal/batch"
+	"github.com/assent-tx/assent/internal/protocol/batch"
+	"github.com/assent-tx/assent/internal/protocol/signature"
 	"github.com/assent-tx/assent/participant"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/assent-tx/assent/internal/batch"
+	"github.com/assent-tx/assent/internal/protocol/batch"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 

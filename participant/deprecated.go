@@ -5,12 +5,12 @@ import (
 	"database/sql"
 	"encoding/json"
 
-	"github.com/assent-tx/assent/internal/agentlink"
-	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/internal/protocol/outcome"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/participant/internal/postgres"
 )
 
-// Earlier versions exported these for Assent's own agents, which now use internal/agentlink. They keep working.
+// Earlier versions exported these for Assent's own agents, which now use internal/sdk/agentlink. They keep working.
 
 // Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
 type Statement agentlink.Statement

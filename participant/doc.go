@@ -82,7 +82,7 @@
 //
 // # Source layout
 //
-// This package has the public types, and runs the service's work. Assent's internal/outcome decides each transition.
+// This package has the public types, and runs the service's work. Assent's internal/protocol/outcome decides each transition.
 //
 //	prepare.go, finish.go                votes and decisions
 //	execute.go, open*.go, suspend.go     branches that stay open between calls

@@ -6,7 +6,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/internal/protocol/outcome"
 	"github.com/assent-tx/assent/participant/internal/fence"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )

@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"path"
 
-	"github.com/assent-tx/assent/internal/auth/signature"
+	"github.com/assent-tx/assent/internal/protocol/signature"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 	"github.com/assent-tx/assent/participant/internal/serve"
 )

@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"github.com/assent-tx/assent/internal/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 )
 
 // AllowLocalCommits makes the participant serve and register the check of transactions with decided_by. Call it at most

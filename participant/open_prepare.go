@@ -5,7 +5,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/internal/protocol/outcome"
 	"github.com/assent-tx/assent/participant/internal/backend"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/discovery"
-	"github.com/assent-tx/assent/internal/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/participant/internal/registry"
 )
 

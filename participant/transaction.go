@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"net/http"
 
-	"github.com/assent-tx/assent/internal/unanswered"
+	"github.com/assent-tx/assent/internal/sdk/unanswered"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 	"github.com/assent-tx/assent/participant/internal/serve"
 )

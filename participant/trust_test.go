@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/auth/signature"
+	"github.com/assent-tx/assent/internal/protocol/signature"
 	"github.com/assent-tx/assent/participant"
 	"github.com/assent-tx/assent/rm/rmtest"
 )

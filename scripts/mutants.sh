@@ -30,12 +30,12 @@ aborted-do-is-sent           |internal/test/overload|^TestQueuedActionOfAnAborte
 admission-ignores-waiting    |internal/test/overload|^TestNormalLoadCommitsSoonAfterABurst$/^sagas,|
 key-goes-to-expiring-waiter  |internal/test/overload|^TestHotKeySkipsWaitersWithoutTimeToUseIt$|
 apply-reads-unreplicated     |$sim
-apply-reads-unreplicated     |internal/shard|^TestReplicasAgreeOnTheStateHash$|
+apply-reads-unreplicated     |internal/core/shard|^TestReplicasAgreeOnTheStateHash$|
 begin-beats-abort-record     |$sim
 commit-on-first-yes          |$sim
 commit-sent-before-applied   |$sim
 completed-at-first-ack       |$sim
-divergence-ignored           |internal/shard|^TestDivergedReplicaHalts$|
+divergence-ignored           |internal/core/shard|^TestDivergedReplicaHalts$|
 drain-admits                 |$sim
 end-at-first-ack             |$sim
 execute-as-if-new            |$sessions
@@ -49,7 +49,7 @@ forgotten-below-now          |$sim
 foreign-give-way-once        |internal/test/sim/sessions|^TestWaitersProceedAfterShardCrashes$|
 foreign-answered-by-follower |$cluster
 foreign-any-request          |$sessions
-foreign-never-inquires       |internal/shard|^TestLostReleaseIsFound$|
+foreign-never-inquires       |internal/core/shard|^TestLostReleaseIsFound$|
 foreign-release-early        |$sessions
 foreign-token-ignored        |$sessions
 foreign-yield-prepared       |$sessions
@@ -66,22 +66,22 @@ lock-commute-covers-reads    |$commute
 lock-commute-intends-to-read |$commute
 commute-results-kept         |$commute
 commute-reported-at-decision |$commute
-lock-compat-is-u             |internal/lock|^TestModeCompatibilityAndJoinMatchTheMatrix$|-rapid.nofailfile
-lock-compat-u-u              |internal/lock|^TestModeCompatibilityAndJoinMatchTheMatrix$|-rapid.nofailfile
-lock-conversion-queues-up    |internal/lock|^TestScenarios$|-rapid.nofailfile
-lock-cycle-ignores-waiters   |internal/lock|^TestScenarios$|-rapid.nofailfile
-lock-compat-s-x              |internal/lock|^TestModeCompatibilityAndJoinMatchTheMatrix$|-rapid.nofailfile
+lock-compat-is-u             |internal/core/lock|^TestModeCompatibilityAndJoinMatchTheMatrix$|-rapid.nofailfile
+lock-compat-u-u              |internal/core/lock|^TestModeCompatibilityAndJoinMatchTheMatrix$|-rapid.nofailfile
+lock-conversion-queues-up    |internal/core/lock|^TestScenarios$|-rapid.nofailfile
+lock-cycle-ignores-waiters   |internal/core/lock|^TestScenarios$|-rapid.nofailfile
+lock-compat-s-x              |internal/core/lock|^TestModeCompatibilityAndJoinMatchTheMatrix$|-rapid.nofailfile
 lock-holder-only-wait        |$sim
-lock-holder-only-wait        |internal/lock|^TestScenarios$|-rapid.nofailfile
+lock-holder-only-wait        |internal/core/lock|^TestScenarios$|-rapid.nofailfile
 lock-no-wound                |internal/test/sim/sessions|^TestWithoutFaults$|
-lock-no-wound                |internal/lock|^TestTableMatchesTheReferenceModel$|-rapid.nofailfile
-lock-no-wound                |internal/lock|^TestScenarios$|-rapid.nofailfile
-lock-no-overtake-bound       |internal/lock|^TestScenarios$|-rapid.nofailfile
+lock-no-wound                |internal/core/lock|^TestTableMatchesTheReferenceModel$|-rapid.nofailfile
+lock-no-wound                |internal/core/lock|^TestScenarios$|-rapid.nofailfile
+lock-no-overtake-bound       |internal/core/lock|^TestScenarios$|-rapid.nofailfile
 lock-restore-drops-shared    |$sim
-lock-restore-drops-shared    |internal/lock|^TestRestoredTableBehavesLikeTheOriginal$|-rapid.nofailfile
+lock-restore-drops-shared    |internal/core/lock|^TestRestoredTableBehavesLikeTheOriginal$|-rapid.nofailfile
 lock-restore-loses-order     |$sim
-lock-restore-loses-order     |internal/lock|^TestRestoredTableBehavesLikeTheOriginal$|-rapid.nofailfile
-lock-wound-misses-conversions|internal/lock|^TestScenarios$|-rapid.nofailfile
+lock-restore-loses-order     |internal/core/lock|^TestRestoredTableBehavesLikeTheOriginal$|-rapid.nofailfile
+lock-wound-misses-conversions|internal/core/lock|^TestScenarios$|-rapid.nofailfile
 map-order-in-apply           |$sim
 not-found-from-memory        |$sim
 not-found-from-memory        |$cluster
@@ -97,40 +97,40 @@ phase-two-gives-up           |$sim
 read-only-told-to-commit     |$sim
 release-at-decision          |$sim
 repeat-answered-from-memory  |$cluster
-repeat-answered-from-memory  |internal/shard|^TestRetriedRequestsReadThroughTheLog$|
-restore-forgets-waiters      |internal/shard|^TestSnapshotRestoreRepliesToPendingRequests$|
+repeat-answered-from-memory  |internal/core/shard|^TestRetriedRequestsReadThroughTheLog$|
+restore-forgets-waiters      |internal/core/shard|^TestSnapshotRestoreRepliesToPendingRequests$|
 release-at-decision          |$sessions
-remove-placed-member         |internal/txn|^TestScenarios$|-rapid.nofailfile
+remove-placed-member         |internal/core/txn|^TestScenarios$|-rapid.nofailfile
 rollback-without-record      |$sim
 second-decision-wins         |$sim
-settled-answer-counts        |internal/shard|^TestScenarios$|
+settled-answer-counts        |internal/core/shard|^TestScenarios$|
 settled-as-decided           |$sim
-settled-is-not-reminded      |internal/shard|^TestScenarios$|
+settled-is-not-reminded      |internal/core/shard|^TestScenarios$|
 skip-term-check              |$sim
 skip-term-check              |$cluster
 step-sent-before-granted     |$sessions
-undeclared-keys-shared       |internal/driver|^TestKeysAreLockedInTheirDeclaredModes$|
+undeclared-keys-shared       |internal/node/driver|^TestKeysAreLockedInTheirDeclaredModes$|
 unknown-is-success           |$sim
 victim-is-prepared           |$sessions
 locks-of-any-registration    |internal/test/sim/sessions|^TestLocksSurviveRepartitioning$|
-removal-misses-locks         |internal/shard|^TestRemovalWaitsForLocks$|
+removal-misses-locks         |internal/core/shard|^TestRemovalWaitsForLocks$|
 acting-gives-way             |$actions
-acting-gives-way             |internal/shard|^TestStartedSagaIsWoundedOnlyWhileWaitingForALock$|
+acting-gives-way             |internal/core/shard|^TestStartedSagaIsWoundedOnlyWhileWaitingForALock$|
 action-before-its-record     |$actions
 action-before-its-record     |$search
-action-in-one-phase          |internal/shard|^TestActionsAreNeverOnePhase$|
-answer-ignores-owner         |internal/shard|^TestScenarios$/^owners$|
-owner-only-once-applied      |internal/shard|^TestScenarios$/^owners$|
+action-in-one-phase          |internal/core/shard|^TestActionsAreNeverOnePhase$|
+answer-ignores-owner         |internal/core/shard|^TestScenarios$/^owners$|
+owner-only-once-applied      |internal/core/shard|^TestScenarios$/^owners$|
 action-payload-dropped       |$actions
 action-payload-dropped       |$search
 actions-forgotten-early      |$actions
-commit-before-actions        |internal/txn|^TestCommitIsIgnoredUntilActionsSucceed$|
+commit-before-actions        |internal/core/txn|^TestCommitIsIgnoredUntilActionsSucceed$|
 hazard-holds-nothing         |$actions
-one-outbox-for-all           |internal/shard|^TestFullOutboxRejectsOnlyMessagesForItsService$|
+one-outbox-for-all           |internal/core/shard|^TestFullOutboxRejectsOnlyMessagesForItsService$|
 posted-may-refuse            |$actions
 release-at-first-branch      |$actions
 silence-aborts-checked       |$actions
-stuck-holds-everything       |internal/shard|^TestActionsAreUndoneInReverse$|
+stuck-holds-everything       |internal/core/shard|^TestActionsAreUndoneInReverse$|
 unanswered-action-forgotten  |$actions
 unanswered-action-forgotten  |$search
 undo-in-any-order            |$actions
@@ -138,28 +138,28 @@ undo-in-any-order            |$search
 action-earlier-leader-forgotten|$actions
 action-in-flight-is-unsent   |$actions
 after-lets-later-start       |$actions
-bad-messages-go-first        |internal/shard|^TestBadMessagesDoNotDelayGoodOnes$|
+bad-messages-go-first        |internal/core/shard|^TestBadMessagesDoNotDelayGoodOnes$|
 hold-takes-requests          |$actions
 refused-retry-is-final       |$actions
 restored-abort-is-no-hazard  |internal/test/sim/actions|^TestRestoreSeeds$|-seeds=99
 restored-commits-without-steps|internal/test/sim/actions|^TestRestoreSeeds$|-seeds=99
 restored-is-not-contacted    |internal/test/sim/actions|^TestRestoreSeeds$|-seeds=99
-restored-is-not-contacted    |internal/shard|^TestRestoredOnePhaseIsDecidedByItsParticipant$|
-restored-saga-is-no-hazard   |internal/shard|^TestRestoredSagaIsAHazard$|
+restored-is-not-contacted    |internal/core/shard|^TestRestoredOnePhaseIsDecidedByItsParticipant$|
+restored-saga-is-no-hazard   |internal/core/shard|^TestRestoredSagaIsAHazard$|
 undo-without-answer          |$actions
 undo-without-answer          |$search
 action-before-validation     |$order
 declarations-dropped-at-once |$order
 declarations-settled-early   |$order
 declarations-unchecked       |$order
-checked-granted-before-abort |internal/shard|^TestCheckDoesNotReportLocksThatAnAbortFollows$|
+checked-granted-before-abort |internal/core/shard|^TestCheckDoesNotReportLocksThatAnAbortFollows$|
 checked-is-wounded           |$order
 one-phase-before-ticket      |$order
 one-phase-before-validation  |$order
 one-phase-leaves-no-tombstone|$order
 one-phase-loses-messages     |$order
 restore-raises-tokens        |$order
-validation-aborts-one-phase  |internal/shard|^TestRefusedValidationCannotUndoOnePhaseCommit$|
+validation-aborts-one-phase  |internal/core/shard|^TestRefusedValidationCannotUndoOnePhaseCommit$|
 key-checked-by-leader-only   |$keys
 key-missed-after-failover    |$keys
 key-missed-while-archived    |$keys
@@ -174,13 +174,13 @@ mark-before-ready            |$local_commit
 ready-aborts-without-check   |$local_commit
 validation-aborts-checked    |$order
 validation-outage-aborts     |$order
-log-ack-after-failure        |internal/replog|^TestWriteErrorsAreFatal$|
-log-no-floor-check           |internal/replog|^TestDamageAfterCleanCloseIsDetected$|
-log-no-promise-check         |internal/replog|^TestEveryFlippedByteOfAKilledLogIsFound$|
-log-retry-failed-write       |internal/replog|^TestWriteErrorsAreFatal$|
-log-skip-failed-apply        |internal/replog|^TestApplyErrorHalts$|
-log-trust-put-back           |internal/replog|^TestRevertedDirectoryCannotLoseAcknowledgedEntries$|
-log-skip-fsync               |internal/replog|^TestPowerLossKeepsAcknowledgedEntries$|
+log-ack-after-failure        |internal/node/replog|^TestWriteErrorsAreFatal$|
+log-no-floor-check           |internal/node/replog|^TestDamageAfterCleanCloseIsDetected$|
+log-no-promise-check         |internal/node/replog|^TestEveryFlippedByteOfAKilledLogIsFound$|
+log-retry-failed-write       |internal/node/replog|^TestWriteErrorsAreFatal$|
+log-skip-failed-apply        |internal/node/replog|^TestApplyErrorHalts$|
+log-trust-put-back           |internal/node/replog|^TestRevertedDirectoryCannotLoseAcknowledgedEntries$|
+log-skip-fsync               |internal/node/replog|^TestPowerLossKeepsAcknowledgedEntries$|
 "
 rows() { sed '/^$/d; s/ *|/|/g' <<<"$table"; }
 
@@ -212,7 +212,7 @@ binary() { echo "$dir/${1//\//-}.test"; }
 
 # Tests of these packages use virtual time. They run in parallel and at low priority,
 # so that `make test-integration` can run them beside tests that depend on the real clock.
-simulated='^[^|]*\|internal/(lock|txn|shard|test/sim/[a-z]+)\|'
+simulated='^[^|]*\|internal/(core/[a-z]+|test/sim/[a-z]+)\|'
 
 # check_row runs one row and prints its verdict. A row without a bug must pass.
 check_row() {

@@ -12,10 +12,10 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/server/rest"
-	"github.com/assent-tx/assent/internal/typed"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // This file registers actions, and displays the actions of services and transactions.
@@ -56,7 +56,7 @@ func (f *actionFlags) actions() (map[string]rest.Action, error) {
 		seen := map[string]bool{}
 		for _, text := range flag.texts {
 			name, value, _ := strings.Cut(text, "=")
-			name, value = typed.Value(name), typed.Value(value)
+			name, value = input.Value(name), input.Value(value)
 			a, known := actions[name]
 			switch {
 			case name == "" || value == "":
@@ -97,7 +97,7 @@ func (f *actionFlags) actions() (map[string]rest.Action, error) {
 func setStatuses(statuses *[]uint32, list string) error {
 	errForm := errors.New("expected HTTP statuses, such as 402,404")
 	for text := range strings.FieldsFuncSeq(list, func(r rune) bool { return unicode.IsSpace(r) || strings.ContainsRune(",;[]", r) }) {
-		status, err := strconv.ParseUint(typed.Value(text), 10, 32)
+		status, err := strconv.ParseUint(input.Value(text), 10, 32)
 		if err != nil {
 			return errForm
 		}
@@ -110,7 +110,7 @@ func setStatuses(statuses *[]uint32, list string) error {
 }
 
 func setTimeout(a *rest.Action, text string) error {
-	d, err := typed.Duration(text)
+	d, err := input.Duration(text)
 	a.Timeout = rest.NonZero(d)
 	return err
 }

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/driver"
+	"github.com/assent-tx/assent/internal/node/driver"
 )
 
 func TestActionFlagsBuildTheExpectedRequests(t *testing.T) {

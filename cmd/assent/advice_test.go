@@ -28,7 +28,7 @@ func commandText(e ast.Node) string {
 }
 
 func TestAdvisedCommandsParse(t *testing.T) {
-	files, err := filepath.Glob("../../internal/findings/*.go")
+	files, err := filepath.Glob("../../internal/node/findings/*.go")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,10 +12,10 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/config"
-	"github.com/assent-tx/assent/internal/outcome"
-	"github.com/assent-tx/assent/internal/txnid"
-	"github.com/assent-tx/assent/internal/typed"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/protocol/outcome"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/text/input"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -65,7 +65,7 @@ func (c *agentFinishCmd) Run(ctx context.Context, std *streams, databases config
 		if err != nil {
 			return &exitError{exitUsage, fmt.Errorf("--%s: %w", phase, err)}
 		}
-		wanted = append(wanted, branchName{typed.Value(name), id, number})
+		wanted = append(wanted, branchName{input.Value(name), id, number})
 	}
 	if c.repairs() && len(wanted) == 0 {
 		return &exitError{exitUsage, errors.New("name the reservation with --commit or --rollback")}
@@ -185,7 +185,7 @@ func (c *agentFinishCmd) repair(ctx context.Context, std *streams, a *agent.Agen
 
 // parseBranchName parses ID or ID/BRANCH. The branch is 0 if it is missing.
 func parseBranchName(name string) (id string, branch uint32, err error) {
-	id, suffix, hasBranch := strings.Cut(typed.Value(name), "/")
+	id, suffix, hasBranch := strings.Cut(input.Value(name), "/")
 	parsed, err := txnid.Parse(strings.ToLower(id))
 	if err != nil {
 		return "", 0, fmt.Errorf("%.64q is not a transaction id", id)

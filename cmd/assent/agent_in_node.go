@@ -9,8 +9,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/rm/local"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/node/rm/local"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // nodeAgents are the agents that run inside a node, in the order of its configuration.

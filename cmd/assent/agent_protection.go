@@ -7,10 +7,10 @@ import (
 
 	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/auth/access"
-	"github.com/assent-tx/assent/internal/auth/signature"
 	"github.com/assent-tx/assent/internal/node"
-	"github.com/assent-tx/assent/internal/server"
+	"github.com/assent-tx/assent/internal/node/auth/access"
+	"github.com/assent-tx/assent/internal/node/server"
+	"github.com/assent-tx/assent/internal/protocol/signature"
 )
 
 // protectAgents applies the node's security settings (signing keys, TLS and authentication) to the

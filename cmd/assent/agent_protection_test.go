@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
-	"github.com/assent-tx/assent/internal/demo/freeport"
+	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 
 // One agent is in a secure node's process and needs no settings. Another runs by itself, at first with

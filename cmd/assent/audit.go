@@ -11,8 +11,8 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/assent-tx/assent/internal/server/rest"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // reasonFlag is embedded in every audited command that does not have its own note or reason flag.

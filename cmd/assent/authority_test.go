@@ -13,8 +13,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/test/certtest"
+	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 
 // serving runs a coordinator in this process until the test ends.

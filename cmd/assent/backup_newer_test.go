@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/backup"
+	"github.com/assent-tx/assent/internal/node/backup"
 )
 
 // newerBackup returns an intact backup of two shards whose snapshots have an unknown version.

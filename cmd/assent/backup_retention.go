@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/assent-tx/assent/internal/backup"
+	"github.com/assent-tx/assent/internal/node/backup"
 )
 
 // backupTimeLayout is the layout of the timestamp that prefixes file names in --dir, so that they sort by age.

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
-	"github.com/assent-tx/assent/internal/backup"
-	"github.com/assent-tx/assent/internal/replog"
-	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/backup"
+	"github.com/assent-tx/assent/internal/node/replog"
 )
 
 // aBackup returns a backup of an empty two-shard cluster that has elected leaders.

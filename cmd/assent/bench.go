@@ -15,8 +15,8 @@ import (
 
 	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/agent/postgres"
-	"github.com/assent-tx/assent/internal/demo/bench"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/bench"
+	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
 // benchCmd is `assent bench`.

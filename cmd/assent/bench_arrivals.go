@@ -7,7 +7,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/demo/bench"
+	"github.com/assent-tx/assent/internal/bench"
 )
 
 // checkArrivals rejects the flags that need, or do not apply to, a fixed arrival rate.

@@ -8,7 +8,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/demo/bench"
+	"github.com/assent-tx/assent/internal/bench"
 )
 
 // benchFlag is a flag, and whether it was given.

@@ -11,12 +11,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/assent-tx/assent/internal/auth/pki"
-	"github.com/assent-tx/assent/internal/cluster/peer"
 	"github.com/assent-tx/assent/internal/config"
 	"github.com/assent-tx/assent/internal/node"
-	"github.com/assent-tx/assent/internal/server"
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/node/auth/pki"
+	"github.com/assent-tx/assent/internal/node/cluster/peer"
+	"github.com/assent-tx/assent/internal/node/server"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // certificates builds a node's TLS configuration from the files named in its settings. The files are
@@ -109,7 +109,7 @@ func (c *certificates) peers(port *peer.Config) error {
 	c.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "assent_peer_certificate_expires_seconds", Help: "Unix time at which the peer certificate expires; 0 if it cannot be read.",
 	}, func() float64 {
-		cert, err := typed.AnyKeyPair(c.PeerCert, c.PeerKey)
+		cert, err := input.AnyKeyPair(c.PeerCert, c.PeerKey)
 		if err != nil {
 			return 0
 		}
@@ -171,11 +171,11 @@ func (c *certificates) checkPeerOnly(cas []*x509.Certificate) error {
 // be about to be updated too.
 func (c *certificates) pair(use, flags, certFile, keyFile string, strict bool, validate func(*tls.Certificate) error) (func() *tls.Certificate, error) {
 	latest, err := watchFiles(c.watchedFiles, flags, []string{certFile, keyFile}, func() (*tls.Certificate, error) {
-		cert, pairErr := typed.KeyPair(certFile, keyFile)
+		cert, pairErr := input.KeyPair(certFile, keyFile)
 		if pairErr == nil || strict {
 			return cert, pairErr
 		}
-		cert, err := typed.AnyKeyPair(certFile, keyFile)
+		cert, err := input.AnyKeyPair(certFile, keyFile)
 		if err == nil {
 			c.log.Warn("using a certificate despite a problem", "flag", flags, "error", pairErr)
 		}

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
-	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/server/rest"
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
 // clientFlags are the flags shared by all commands that send requests to a coordinator.

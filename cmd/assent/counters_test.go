@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/demo/freeport"
+	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 
 // Every counter in the manual and the alert rules is exported at startup. Otherwise an alert

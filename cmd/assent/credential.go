@@ -8,8 +8,8 @@ import (
 	"net/http"
 
 	"github.com/assent-tx/assent/internal/config"
-	rmhttp "github.com/assent-tx/assent/internal/rm/http"
-	"github.com/assent-tx/assent/internal/typed"
+	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 const maxCredentialBytes = 32 << 10
@@ -26,7 +26,7 @@ func actionCredentials(c *config.Serve, files *watchedFiles) (map[string]rmhttp.
 		flag := "--credential " + g.Name
 		log := files.log.With("flag", flag)
 		// A missing key stops only the actions that need it, not the node.
-		header, err := typed.RenewDespite(rmhttp.ErrNoKey, func() (http.Header, error) { return readHeaders(g.File, log) }, func(err error) {
+		header, err := input.RenewDespite(rmhttp.ErrNoKey, func() (http.Header, error) { return readHeaders(g.File, log) }, func(err error) {
 			log.Warn("cannot read a credential file; calls use its last valid content, and are not sent if there was none", "error", err)
 		}, g.File)
 		if err != nil {
@@ -42,7 +42,7 @@ func actionCredentials(c *config.Serve, files *watchedFiles) (map[string]rmhttp.
 // readHeaders reads a credential file. Its errors omit the file name, because the user may have passed
 // the secret itself by mistake.
 func readHeaders(file string, log *slog.Logger) (http.Header, error) {
-	text, err := typed.ReadFile(file, maxCredentialBytes)
+	text, err := input.ReadFile(file, maxCredentialBytes)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, errors.New("the file named after = does not exist")
@@ -58,7 +58,7 @@ func readHeaders(file string, log *slog.Logger) (http.Header, error) {
 	for _, warning := range rmhttp.HeaderWarnings(text) {
 		log.Warn("a credential file may contain a mistake", "warning", warning)
 	}
-	if err := typed.Exposed(file); err != nil {
+	if err := input.Exposed(file); err != nil {
 		log.Warn("a credential file is not private", "error", err)
 	}
 	return h, nil

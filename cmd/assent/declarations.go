@@ -10,16 +10,16 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/server/rest"
-	"github.com/assent-tx/assent/internal/typed"
-	"github.com/assent-tx/assent/internal/yamlfile"
+	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/text/input"
+	"github.com/assent-tx/assent/internal/text/yamlfile"
 )
 
 const maxDeclarationsBytes = 1 << 20
 
 // readDeclarations adds the declarations in a YAML or JSON file to a registration, which must have its actions.
 func readDeclarations(file string, body *rest.PutServiceBody) error {
-	text, err := typed.ReadFile(file, maxDeclarationsBytes)
+	text, err := input.ReadFile(file, maxDeclarationsBytes)
 	if err != nil {
 		return err
 	}

@@ -18,9 +18,9 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/assent-tx/assent/internal/config"
-	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/server/rest"
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // historyCmd is `assent history`.
@@ -237,7 +237,7 @@ func (c *historyExportCmd) readCursor() (string, error) {
 	if c.CursorFile == "" {
 		return "", nil
 	}
-	raw, err := typed.ReadFile(c.CursorFile, maxCursorBytes)
+	raw, err := input.ReadFile(c.CursorFile, maxCursorBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		_, err = os.Stat(filepath.Dir(c.CursorFile)) // fail before anything is exported
 	}

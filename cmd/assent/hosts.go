@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"os"
 
-	"github.com/assent-tx/assent/internal/server"
+	"github.com/assent-tx/assent/internal/node/server"
 )
 
 // hosts returns the host names that this node accepts in requests: those of --allow-host, its listen and

@@ -3,9 +3,9 @@ package main
 import (
 	"fmt"
 
-	"github.com/assent-tx/assent/internal/driver"
-	"github.com/assent-tx/assent/internal/txnid"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // idempotencyFlag is the flag of the commands that begin a transaction. It is a pointer, so that an empty shell

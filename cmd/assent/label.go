@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"maps"
 
-	"github.com/assent-tx/assent/internal/search"
+	"github.com/assent-tx/assent/internal/node/search"
 )
 
 // labelFlag is the flag of the commands that begin a transaction.

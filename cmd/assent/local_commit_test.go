@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/server/rest"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 func TestForgottenLocalCommitIsNotToBeUndone(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/assent-tx/assent/internal/server/rest"
+	"github.com/assent-tx/assent/internal/node/server/rest"
 )
 
 // locksCmd is `assent locks`.

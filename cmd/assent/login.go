@@ -7,8 +7,8 @@ import (
 	"log/slog"
 	"os"
 
-	"github.com/assent-tx/assent/internal/auth/login"
-	"github.com/assent-tx/assent/internal/server"
+	"github.com/assent-tx/assent/internal/node/auth/login"
+	"github.com/assent-tx/assent/internal/node/server"
 )
 
 // configureAuth configures the API's authentication and its audit log. Audit lines go to --audit-log if it is

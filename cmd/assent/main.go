@@ -14,7 +14,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/assent-tx/assent/internal/config"
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // cli is the command line. Each command lives in a file of its own. The tag "task" is its group in the help.
@@ -134,7 +134,7 @@ func usageError(err error, args []string) string {
 	if strings.HasPrefix(err.Error(), "unexpected argument ") && slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "--dsn") }) {
 		return "unexpected argument, not shown because it may be part of the DSN: put the DSN in quotes"
 	}
-	return typed.Masked(err.Error())
+	return input.Masked(err.Error())
 }
 
 // usageOf returns the name of the intended command, as far as the parser recognized it.

@@ -17,7 +17,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/assent-tx/assent/internal/demo/freeport"
+	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

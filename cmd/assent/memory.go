@@ -9,7 +9,7 @@ import (
 	"github.com/KimMachineGun/automemlimit/memlimit"
 
 	"github.com/assent-tx/assent/internal/config"
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // memoryLimits are the limits that a process can have, in bytes. Each is 0 if it is absent or unknown.
@@ -45,7 +45,7 @@ func (c *serveCmd) limitMemory(log *slog.Logger) int64 {
 	limits := memoryLimits{flag: uint64(c.MemoryLimit)}
 	limits.machine, _ = memlimit.FromSystem() // 0 after an error; the log names the limit that applies instead
 	limits.cgroup, _ = memlimit.FromCgroup()
-	if typed.Value(os.Getenv("GOMEMLIMIT")) != "" {
+	if input.Value(os.Getenv("GOMEMLIMIT")) != "" {
 		limits.goRuntime = uint64(debug.SetMemoryLimit(-1))
 	}
 	bytes, source := limits.choose()

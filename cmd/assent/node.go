@@ -5,14 +5,14 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/assent-tx/assent/internal/cluster"
-	"github.com/assent-tx/assent/internal/driver"
-	"github.com/assent-tx/assent/internal/history"
+	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/node"
-	"github.com/assent-tx/assent/internal/replog"
-	rmhttp "github.com/assent-tx/assent/internal/rm/http"
-	"github.com/assent-tx/assent/internal/server"
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/node/cluster"
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/node/history"
+	"github.com/assent-tx/assent/internal/node/replog"
+	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
+	"github.com/assent-tx/assent/internal/node/server"
 )
 
 // nodeConfig builds the node's configuration from the flags.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/assent-tx/assent/internal/server/rest"
+	"github.com/assent-tx/assent/internal/node/server/rest"
 )
 
 // operationFlags specify the operations of a submission or a step.

@@ -13,10 +13,10 @@ import (
 
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/assent-tx/assent/internal/localcommit"
-	"github.com/assent-tx/assent/internal/search"
-	"github.com/assent-tx/assent/internal/server/rest"
-	escape "github.com/assent-tx/assent/internal/visible"
+	"github.com/assent-tx/assent/internal/node/search"
+	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/text/escape"
 )
 
 // This file formats human-readable output. Untrusted text is quoted if it would not display faithfully.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/listen"
 	"github.com/assent-tx/assent/internal/node"
-	"github.com/assent-tx/assent/internal/server"
+	"github.com/assent-tx/assent/internal/node/server"
 )
 
 // profiles serves this process's pprof endpoints, if --pprof is set.

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/internal/config"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // protection returns the node's protection level, which is that of its least protected listener.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/config"
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 var updateReference = flag.Bool("update", false, "rewrite docs/reference/commands.md")
@@ -65,7 +65,7 @@ func commandReference(t *testing.T) string {
 	t.Helper()
 	// config.Flags removes blank variables from the model, so they must not be set while it is built.
 	for _, entry := range os.Environ() {
-		if name, value, _ := strings.Cut(entry, "="); name != "" && typed.Blank(value) {
+		if name, value, _ := strings.Cut(entry, "="); name != "" && input.Blank(value) {
 			t.Setenv(name, value) // restores it after the test
 			if err := os.Unsetenv(name); err != nil {
 				t.Fatal(err)

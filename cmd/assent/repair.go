@@ -10,10 +10,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/outcome"
-	"github.com/assent-tx/assent/internal/server/rest"
-	"github.com/assent-tx/assent/internal/typed"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/outcome"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 type txnRepairCmd struct {
@@ -48,11 +48,11 @@ func (c *txnRepairCmd) Run(ctx context.Context, std *streams) error {
 	if c.Service == "" {
 		return repairReservation(ctx, std, &c.clientFlags, api, strings.Join(c.Branch, "/"), body)
 	}
-	stuck, err := findBranches(ctx, api, typed.Value(c.Service), "in_doubt", isStuckReservation)
+	stuck, err := findBranches(ctx, api, input.Value(c.Service), "in_doubt", isStuckReservation)
 	if err != nil {
 		return err
 	}
-	skipped, err := findBranches(ctx, api, typed.Value(c.Service), "hazard", maybeSettledReservation)
+	skipped, err := findBranches(ctx, api, input.Value(c.Service), "hazard", maybeSettledReservation)
 	if err != nil {
 		return err
 	}

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/freeport"
+	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 
 // repairSite is a coordinator with several shards, an agent "bank", and a service "old" that knows no repairs.

@@ -9,8 +9,8 @@ import (
 	"net/url"
 	"slices"
 
-	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/server/rest"
+	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
 type txnResolveCmd struct {

@@ -6,9 +6,9 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/assent-tx/assent/internal/backup"
 	"github.com/assent-tx/assent/internal/config"
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/node/backup"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // This file connects assent restore with the settings of the node that it restores.
@@ -29,7 +29,7 @@ func (c *restoreCmd) applyConfig() error {
 // nodeSettings returns the restored node's configuration file, or "" if none is known. The file that the backup names
 // may be missing on this machine, or belong to another node.
 func (c *restoreCmd) nodeSettings(head backup.Header) (string, config.NodeSettings) {
-	file := cmp.Or(c.Config, typed.Value(os.Getenv("ASSENT_CONFIG")), head.Config)
+	file := cmp.Or(c.Config, input.Value(os.Getenv("ASSENT_CONFIG")), head.Config)
 	settings, err := config.ReadNodeSettings(file)
 	otherNode := settings.Node != "" && settings.Node != c.Node
 	if err != nil || otherNode && c.Config == "" {

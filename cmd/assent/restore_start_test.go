@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
-	"github.com/assent-tx/assent/internal/backup"
-	"github.com/assent-tx/assent/internal/demo/freeport"
+	"github.com/assent-tx/assent/internal/node/backup"
+	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 
 // startOrFail runs assent serve until it serves or has exited. It returns the log so far.

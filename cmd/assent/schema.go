@@ -4,7 +4,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	sdksql "github.com/assent-tx/assent/sdk/sql"
 )
 

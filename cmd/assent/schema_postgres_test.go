@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/test/pgtest"
 	sdksql "github.com/assent-tx/assent/sdk/sql"
 )

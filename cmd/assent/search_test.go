@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/driver"
+	"github.com/assent-tx/assent/internal/node/driver"
 )
 
 func TestSearchFindsWhatWasPrinted(t *testing.T) {

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/assent-tx/assent/internal/auth/login"
-	"github.com/assent-tx/assent/internal/auth/pki"
-	"github.com/assent-tx/assent/internal/auth/signature"
+	"github.com/assent-tx/assent/internal/node/auth/login"
+	"github.com/assent-tx/assent/internal/node/auth/pki"
+	"github.com/assent-tx/assent/internal/protocol/signature"
 )
 
 // secureCmd is `assent secure`.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/assent-tx/assent/internal/auth/pki"
+	"github.com/assent-tx/assent/internal/node/auth/pki"
 )
 
 // secureCertCmd is `assent secure cert`.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/auth/pki"
+	"github.com/assent-tx/assent/internal/node/auth/pki"
 )
 
 // "6m" may be meant as six months, and a certificate never outlives its CA.

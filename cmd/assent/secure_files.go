@@ -10,8 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/assent-tx/assent/internal/auth/login"
-	"github.com/assent-tx/assent/internal/auth/pki"
+	"github.com/assent-tx/assent/internal/node/auth/login"
+	"github.com/assent-tx/assent/internal/node/auth/pki"
 )
 
 // Names of the files that `assent secure` writes. A key pair consists of a certExt and a keyExt file.

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/internal/config"
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // nodeSpec is a node's name and addresses, parsed from NAME=HOST[:PORT][+HOST...].
@@ -35,13 +35,13 @@ var subjectName = regexp.MustCompile(`^\w[\w.-]{0,62}$`)
 // parseSubject parses NAME[=NAME+NAME...] into a certificate's subject and its subject alternative names.
 func parseSubject(text string) (subject string, names []string, err error) {
 	subject, rest, named := strings.Cut(text, "=")
-	subject = typed.Value(subject)
+	subject = input.Value(subject)
 	if !subjectName.MatchString(subject) {
 		return "", nil, fmt.Errorf("%q does not begin with a name: use up to 63 letters, digits, '-', '_' and '.', as in n1=10.0.0.1", text)
 	}
 	if named {
 		for name := range strings.SplitSeq(rest, "+") {
-			names = append(names, typed.Value(name))
+			names = append(names, input.Value(name))
 		}
 	}
 	return subject, names, nil

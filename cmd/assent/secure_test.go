@@ -26,11 +26,11 @@ import (
 
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/auth/pki"
-	"github.com/assent-tx/assent/internal/cluster/peer"
 	"github.com/assent-tx/assent/internal/config"
-	"github.com/assent-tx/assent/internal/demo/freeport"
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/node/auth/pki"
+	"github.com/assent-tx/assent/internal/node/cluster/peer"
+	"github.com/assent-tx/assent/internal/testbed/freeport"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // secured is the output of `assent secure init`, plus a client "shop" with the read role on
@@ -85,7 +85,7 @@ func (s *secured) read(name string) string {
 }
 
 func (s *secured) pair(name string) *tls.Certificate {
-	pair, err := typed.KeyPair(s.file(name+".pem"), s.file(name+".key"))
+	pair, err := input.KeyPair(s.file(name+".pem"), s.file(name+".key"))
 	s.ok(err)
 	return pair
 }

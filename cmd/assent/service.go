@@ -10,8 +10,8 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/assent-tx/assent/internal/rm"
-	"github.com/assent-tx/assent/internal/server/rest"
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/node/server/rest"
 )
 
 // serviceCmd is `assent service`.

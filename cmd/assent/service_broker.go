@@ -6,7 +6,7 @@ import (
 	"io"
 	"net/http"
 
-	"github.com/assent-tx/assent/internal/server/rest"
+	"github.com/assent-tx/assent/internal/node/server/rest"
 )
 
 type serviceAcceptBrokerCmd struct {

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/assent-tx/assent/internal/search"
-	"github.com/assent-tx/assent/internal/server/rest"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/node/search"
+	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 const verifyPollInterval = 250 * time.Millisecond

@@ -7,8 +7,8 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/assent-tx/assent/internal/server/rest"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 type txnSettleCmd struct {

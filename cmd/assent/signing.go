@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/assent-tx/assent/internal/auth/signature"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/protocol/signature"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // signingKeys returns a function that provides the current signing keys for each call to a service. It

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/assent-tx/assent/internal/findings"
-	"github.com/assent-tx/assent/internal/server/rest"
+	"github.com/assent-tx/assent/internal/node/findings"
+	"github.com/assent-tx/assent/internal/node/server/rest"
 )
 
 // statusCmd is `assent status`.

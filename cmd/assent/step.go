@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/assent-tx/assent/internal/server/rest"
-	"github.com/assent-tx/assent/internal/txnid"
+	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
 // This file implements the commands for interactive transactions: begin, step and commit.

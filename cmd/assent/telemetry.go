@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"net/http"
 
-	"github.com/assent-tx/assent/internal/telemetry"
+	"github.com/assent-tx/assent/internal/node/telemetry"
 )
 
 // newTracer returns nil unless the environment enables tracing. Platforms set these variables for every

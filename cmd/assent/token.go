@@ -3,8 +3,8 @@ package main
 import (
 	"fmt"
 
-	"github.com/assent-tx/assent/internal/auth/access"
-	"github.com/assent-tx/assent/internal/auth/login"
+	"github.com/assent-tx/assent/internal/node/auth/access"
+	"github.com/assent-tx/assent/internal/node/auth/login"
 )
 
 // tokenCmd is `assent token`. It works on a file, and needs no coordinator.

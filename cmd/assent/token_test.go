@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/auth/access"
-	"github.com/assent-tx/assent/internal/auth/login"
+	"github.com/assent-tx/assent/internal/node/auth/access"
+	"github.com/assent-tx/assent/internal/node/auth/login"
 )
 
 func TestTokenCommandsCreateRotateAndRevoke(t *testing.T) {

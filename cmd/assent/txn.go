@@ -13,11 +13,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/search"
-	"github.com/assent-tx/assent/internal/server/rest"
-	"github.com/assent-tx/assent/internal/txnid"
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/node/search"
+	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // txnCmd is `assent txn`.
@@ -203,9 +203,9 @@ func readInput(name string, in io.Reader) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", name, err)
 	}
-	text, err := typed.Text(raw)
+	text, err := input.Text(raw)
 	if err == nil {
-		err = typed.CheckUTF8(text)
+		err = input.CheckUTF8(text)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
@@ -352,10 +352,10 @@ func (c *txnListCmd) text(out io.Writer, list *rest.TransactionList) {
 // period describes the times that a search has covered, so that a wrong date or time zone stands out.
 func (c *txnListCmd) period(now time.Time) string {
 	from, to := "the start of the history", now.Add(-c.OlderThan)
-	if until, err := typed.Moment(c.Until, now); c.Until != "" && err == nil && (c.OlderThan == 0 || until.Before(to)) {
+	if until, err := input.Moment(c.Until, now); c.Until != "" && err == nil && (c.OlderThan == 0 || until.Before(to)) {
 		to = until
 	}
-	if since, err := typed.Moment(c.Since, now); c.Since != "" && err == nil {
+	if since, err := input.Moment(c.Since, now); c.Since != "" && err == nil {
 		from = since.UTC().Format(time.RFC3339)
 	}
 	return "between " + from + " and " + to.UTC().Format(time.RFC3339)

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/core/txn"
 )
 
 // versionCmd is `assent version`.

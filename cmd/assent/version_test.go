@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/core/txn"
 )
 
 func TestVersionIsDerivedForEveryKindOfBuild(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // watchedFiles tracks the files that a node reloads when they change. If a file becomes invalid, the node keeps
@@ -31,7 +31,7 @@ func (f *watchedFiles) watch(flag string, loadError func() error) {
 // watchMode reports, as a metric and in the node's vitals, whether every user can read a secret file.
 // The secret is used regardless.
 func (f *watchedFiles) watchMode(flag, file string) {
-	f.exposed[flag] = func() error { return typed.Exposed(file) }
+	f.exposed[flag] = func() error { return input.Exposed(file) }
 	f.gauge("assent_file_exposed", "1 while every user of the machine can read or change a file that contains a secret.", flag, f.exposed)
 }
 
@@ -48,8 +48,8 @@ func (f *watchedFiles) gauge(name, help, flag string, checks map[string]func() e
 }
 
 // watchFiles loads a flag's files, and reloads them when they change. The initial load must succeed.
-func watchFiles[T any](f *watchedFiles, flag string, files []string, read func() (T, error)) (*typed.Renewed[T], error) {
-	latest, err := typed.Renew(read, func(err error) {
+func watchFiles[T any](f *watchedFiles, flag string, files []string, read func() (T, error)) (*input.Renewed[T], error) {
+	latest, err := input.Renew(read, func(err error) {
 		f.log.Warn("cannot read a setting's file; using its last valid content", "flag", flag, "error", err)
 	}, files...)
 	if err == nil {

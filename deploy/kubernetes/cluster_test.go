@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/deploy/internal/deploytest"
-	"github.com/assent-tx/assent/internal/server/rest"
+	"github.com/assent-tx/assent/internal/node/server/rest"
 )
 
 // TestReadmeProceduresFailNoTransfer follows the chart's README while clients move money. No transfer may fail.

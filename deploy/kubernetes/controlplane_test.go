@@ -21,7 +21,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/auth/pki"
+	"github.com/assent-tx/assent/internal/node/auth/pki"
 )
 
 // installed has a directory for each version of Kubernetes, made by scripts/install-test-deps.sh.

@@ -17,8 +17,8 @@ import (
 	core "k8s.io/api/core/v1"
 
 	"github.com/assent-tx/assent/deploy/internal/deploytest"
-	"github.com/assent-tx/assent/internal/auth/access"
-	"github.com/assent-tx/assent/internal/auth/login"
+	"github.com/assent-tx/assent/internal/node/auth/access"
+	"github.com/assent-tx/assent/internal/node/auth/login"
 )
 
 // releasedCommit has the chart that existing installations were made from.

@@ -1,4 +1,4 @@
-# Prometheus rules for Assent: one alert for each kind of finding, with the thresholds of internal/findings.
+# Prometheus rules for Assent: one alert for each kind of finding, with the thresholds of internal/node/findings.
 # docs/reference/runbook.md explains each. After a change, run: promtool test rules alerts_test.yaml
 #
 # The labels job and cluster distinguish clusters; either is enough. Metrics that every replica reports are

@@ -14,7 +14,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/assent-tx/assent/internal/findings"
+	"github.com/assent-tx/assent/internal/node/findings"
 )
 
 func TestAlertRulesPassPromtoolTests(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/deploy/internal/deploytest"
-	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/core/txn"
 )
 
 // commitDate is fixed so that identical files yield the same version and hit Go's build cache.

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/freeport"
+	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 
 // stripeMock is pinned here rather than in go.mod, so that users of the module do not depend on it.

@@ -8,7 +8,7 @@ import (
 	"log/slog"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // Connection holds the flags that tell an agent how to reach its server. Embed it in an Opener. Its errors never
@@ -29,7 +29,7 @@ var errHalfKeyPair = errors.New("--dsn-cert and --dsn-key must be set together")
 // ReadDSN returns the DSN as it is written in the flag, the environment or the file, without the file's comment
 // lines. It also rejects combinations of the flags that cannot work.
 func (c *Connection) ReadDSN() (string, error) {
-	given := typed.Value(c.DSN) != ""
+	given := input.Value(c.DSN) != ""
 	switch {
 	case (c.DSNCert == "") != (c.DSNKey == ""):
 		return "", errHalfKeyPair
@@ -40,10 +40,10 @@ func (c *Connection) ReadDSN() (string, error) {
 	case c.DSNFile == "":
 		return "", errors.New("no server specified: set ASSENT_AGENT_DSN, or use --dsn-file or --dsn")
 	}
-	text, err := typed.ReadFile(c.DSNFile, maxDSNBytes)
+	text, err := input.ReadFile(c.DSNFile, maxDSNBytes)
 	if err != nil {
 		// A DSN that was passed as the file's name is part of the error.
-		return "", fmt.Errorf("--dsn-file: %w", &redactedError{text: typed.Masked(err.Error()), cause: err})
+		return "", fmt.Errorf("--dsn-file: %w", &redactedError{text: input.Masked(err.Error()), cause: err})
 	}
 	var lines []string
 	for line := range strings.Lines(string(text)) {
@@ -69,19 +69,19 @@ func (c *Connection) TLS(log *slog.Logger) (*tls.Config, error) {
 	}
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if c.DSNCA != "" {
-		pem, err := typed.ReadFile(c.DSNCA, maxCABytes)
+		pem, err := input.ReadFile(c.DSNCA, maxCABytes)
 		if err != nil {
 			return nil, fmt.Errorf("--dsn-ca: %w", err)
 		}
 		config.RootCAs = x509.NewCertPool()
-		if err := typed.AddAuthorities(config.RootCAs, pem); err != nil {
+		if err := input.AddAuthorities(config.RootCAs, pem); err != nil {
 			return nil, fmt.Errorf("--dsn-ca: %s: %w", c.DSNCA, err)
 		}
 	}
 	if c.DSNCert == "" {
 		return config, nil
 	}
-	cert, err := typed.Renew(func() (*tls.Certificate, error) { return typed.KeyPair(c.DSNCert, c.DSNKey) }, func(err error) {
+	cert, err := input.Renew(func() (*tls.Certificate, error) { return input.KeyPair(c.DSNCert, c.DSNKey) }, func(err error) {
 		if log != nil {
 			log.Warn("cannot reload --dsn-cert; keeping the previous certificate", "error", err)
 		}

@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 var (
@@ -29,16 +29,16 @@ var (
 // CleanDSN removes what surrounds a DSN that was copied from elsewhere: quotes, the name that it was assigned
 // to, "jdbc:" and a trailing comment.
 func CleanDSN(text string) string {
-	dsn := typed.Value(dsnComment.ReplaceAllString(strings.TrimSpace(text), ""))
+	dsn := input.Value(dsnComment.ReplaceAllString(strings.TrimSpace(text), ""))
 	for {
 		if line := strings.TrimRight(dsn, ",;"); line != dsn && strings.HasSuffix(line, `"`) {
-			dsn = typed.Value(line) // copied from source code or JSON
+			dsn = input.Value(line) // copied from source code or JSON
 		}
 		match := dsnPrefix.FindStringSubmatch(dsn)
 		if match == nil {
 			return dsn
 		}
-		dsn = typed.Value(dsn[len(match[1])+len(match[2]):])
+		dsn = input.Value(dsn[len(match[1])+len(match[2]):])
 	}
 }
 
@@ -120,7 +120,7 @@ func withPort(address, defaultPort string) (string, bool) {
 		address += ":" + defaultPort
 	}
 	host, port, err := net.SplitHostPort(address)
-	if err != nil || host == "" || !typed.Host(host) {
+	if err != nil || host == "" || !input.Host(host) {
 		return "", false
 	}
 	number, err := strconv.ParseUint(cmp.Or(port, defaultPort), 10, 16)

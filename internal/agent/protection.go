@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -45,7 +45,7 @@ func (p *Protection) TLS(log *slog.Logger) (*tls.Config, error) {
 	if p.TLSCert == "" {
 		return nil, nil //nolint:nilnil // nil means plaintext
 	}
-	latest, err := typed.Renew(p.readTLS, func(err error) {
+	latest, err := input.Renew(p.readTLS, func(err error) {
 		log.Warn("cannot reload a certificate; keeping the previous one", "error", err)
 	}, p.TLSCert, p.TLSKey, p.CallerCA)
 	if err != nil {
@@ -57,7 +57,7 @@ func (p *Protection) TLS(log *slog.Logger) (*tls.Config, error) {
 const maxCABytes = 16 << 20
 
 func (p *Protection) readTLS() (*tls.Config, error) {
-	cert, err := typed.KeyPair(p.TLSCert, p.TLSKey)
+	cert, err := input.KeyPair(p.TLSCert, p.TLSKey)
 	if err != nil {
 		return nil, fmt.Errorf("--tls-cert, --tls-key: %w", err)
 	}
@@ -66,12 +66,12 @@ func (p *Protection) readTLS() (*tls.Config, error) {
 	if p.CallerCA == "" {
 		return c, nil
 	}
-	pem, err := typed.ReadFile(p.CallerCA, maxCABytes)
+	pem, err := input.ReadFile(p.CallerCA, maxCABytes)
 	if err != nil {
 		return nil, fmt.Errorf("--caller-ca: %w", err)
 	}
 	c.ClientCAs, c.ClientAuth = x509.NewCertPool(), tls.VerifyClientCertIfGiven // probes have no certificate; the handler requires one for calls
-	if err := typed.AddAuthorities(c.ClientCAs, pem); err != nil {
+	if err := input.AddAuthorities(c.ClientCAs, pem); err != nil {
 		return nil, fmt.Errorf("--caller-ca: %s: %w", p.CallerCA, err)
 	}
 	return c, nil

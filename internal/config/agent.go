@@ -11,7 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // Databases lists the kinds of database for which agents exist.
@@ -151,7 +151,7 @@ func arguments(node *yaml.Node) (args []string, lines map[string]int, err error)
 			return nil, nil, err
 		}
 		lines[name.Value] = name.Line
-		if typed.Blank(text) {
+		if input.Blank(text) {
 			continue // blank counts as unset, as everywhere else
 		}
 		args = append(args, "--"+name.Value+"="+text)

@@ -21,7 +21,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // Bytes is a size, written with its unit: 512KiB, 1MiB, 64MB.
@@ -29,8 +29,8 @@ type Bytes int64
 
 // UnmarshalText parses a size; a bare number is bytes.
 func (b *Bytes) UnmarshalText(text []byte) error {
-	number, unit, err := typed.Number(string(text))
-	var two *typed.TwoMeaningsError
+	number, unit, err := input.Number(string(text))
+	var two *input.TwoMeaningsError
 	if errors.As(err, &two) && !strings.ContainsAny(unit, "GgTtPp") { // for units below GB, the comma in 1,500 is surely a thousands separator
 		number, err = two.Whole, nil
 	}
@@ -210,7 +210,7 @@ func (s *Serve) BeforeResolve(ctx *kong.Context, databases Databases) error {
 			return err
 		}
 		for _, name := range guards {
-			if v, ok := file.values[name]; ok && typed.Blank(v.text) {
+			if v, ok := file.values[name]; ok && input.Blank(v.text) {
 				s.Notes = append(s.Notes, fmt.Sprintf("%s:%d: %s is blank and is treated as unset", path, v.line, name))
 			}
 		}
@@ -232,7 +232,7 @@ func (s *Serve) AfterApply(ctx *kong.Context) error {
 		}
 	}
 	s.Notes = append(s.Notes, Unread(ctx)...)
-	if suggestion, err := typed.Path(s.Data); err == nil && suggestion != s.Data { // a directory with the literal name exists
+	if suggestion, err := input.Path(s.Data); err == nil && suggestion != s.Data { // a directory with the literal name exists
 		return s.choose(suggestion)
 	}
 	return nil
@@ -341,7 +341,7 @@ func (s *Serve) Validate() error {
 	if u, err := url.Parse(s.AdvertiseHTTP); s.AdvertiseHTTP != "" && (err != nil || !advertisable(u)) {
 		return fmt.Errorf("--advertise-http is %q: use http://host:port, or clients will ignore this node", s.AdvertiseHTTP)
 	}
-	if !typed.Host(strings.TrimPrefix(s.AdvertiseGRPC, "dns:///")) { // gRPC clients accept this prefix
+	if !input.Host(strings.TrimPrefix(s.AdvertiseGRPC, "dns:///")) { // gRPC clients accept this prefix
 		return fmt.Errorf("--advertise-grpc is %q: use host:port, or clients will ignore this node", s.AdvertiseGRPC)
 	}
 	return errors.Join(address("http", s.HTTP, false), address("advertise-peer", s.AdvertisePeer, true), address("grpc", s.GRPC, true), address("pprof", s.Pprof, true), address("peer", s.Peer, true), address("join", s.Join, true))
@@ -350,7 +350,7 @@ func (s *Serve) Validate() error {
 // advertisable reports whether u is an HTTP or HTTPS URL with a valid host. It also rejects typos such as
 // http:/host and http//host, in which the scheme would be parsed as the host.
 func advertisable(u *url.URL) bool {
-	return (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != "" && typed.Host(u.Hostname()) && !strings.HasSuffix(u.Host, ":") && !strings.HasPrefix(u.Path, "//")
+	return (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != "" && input.Host(u.Hostname()) && !strings.HasSuffix(u.Host, ":") && !strings.HasPrefix(u.Path, "//")
 }
 
 func (s *Serve) validateCluster() error {
@@ -389,8 +389,8 @@ func (s *Serve) Founders() (map[string]string, error) {
 	founders := map[string]string{}
 	for _, entry := range s.Cluster {
 		name, addr, ok := strings.Cut(entry, "=")
-		name, addr = typed.Value(name), typed.Value(addr)
-		if !ok || name == "" || !typed.Address(addr) {
+		name, addr = input.Value(name), input.Value(addr)
+		if !ok || name == "" || !input.Address(addr) {
 			return nil, fmt.Errorf("--cluster has %q: list the nodes as NAME=HOST:PORT, separated by commas", entry)
 		}
 		if founders[name] != "" {
@@ -410,7 +410,7 @@ func address(flag, value string, optional bool) error {
 	if value == "" && optional {
 		return nil
 	}
-	if !typed.Address(value) {
+	if !input.Address(value) {
 		return fmt.Errorf("--%s is %q: expected host:port, such as 127.0.0.1:7070, or :7070 for every address of this machine", flag, value)
 	}
 	return nil

@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // Credential is an entry of --credential.
@@ -27,7 +27,7 @@ func (s *Serve) Credentials() ([]Credential, error) {
 	for i, entry := range s.Credential {
 		at, file, _ := strings.Cut(entry, "=")
 		name, host, _ := strings.Cut(at, "@")
-		name, host, file = typed.Value(name), typed.Value(host), typed.Value(file)
+		name, host, file = input.Value(name), input.Value(host), input.Value(file)
 		if !credentialName.MatchString(name) || host == "" || file == "" {
 			return nil, fmt.Errorf("--credential: entry %d is not NAME@HOST=FILE, such as payments@payments.example.com=/etc/assent/payments", i+1)
 		}
@@ -49,7 +49,7 @@ func originOf(host string) (*url.URL, error) {
 		host = "https://" + host
 	}
 	u, err := url.Parse(host)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || !typed.Host(u.Host) ||
+	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || !input.Host(u.Host) ||
 		u.User != nil || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.Fragment != "" {
 		return nil, errors.New("the text between @ and = is not a valid host: use a form such as payments.example.com, payments.example.com:8443 or http://10.0.0.7:8080")
 	}

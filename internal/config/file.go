@@ -14,8 +14,8 @@ import (
 	"github.com/alecthomas/kong"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/assent-tx/assent/internal/typed"
-	"github.com/assent-tx/assent/internal/yamlfile"
+	"github.com/assent-tx/assent/internal/text/input"
+	"github.com/assent-tx/assent/internal/text/yamlfile"
 )
 
 // maxFileBytes limits the size of a configuration file.
@@ -50,7 +50,7 @@ func readFile(path string, flags []*kong.Flag) (*file, error) {
 	}
 	for name, v := range f.values {
 		if !slices.Contains(known, name) {
-			return nil, fmt.Errorf("%s:%d: %q is not a setting; did you mean %q? (assent serve --help lists them)", path, v.line, name, typed.Nearest(strings.ToLower(strings.ReplaceAll(name, "_", "-")), known))
+			return nil, fmt.Errorf("%s:%d: %q is not a setting; did you mean %q? (assent serve --help lists them)", path, v.line, name, input.Nearest(strings.ToLower(strings.ReplaceAll(name, "_", "-")), known))
 		}
 	}
 	return f, nil
@@ -58,7 +58,7 @@ func readFile(path string, flags []*kong.Flag) (*file, error) {
 
 // parseFile reads a YAML file, and expands Here in its values.
 func parseFile(path string) (*file, error) {
-	text, err := typed.ReadFile(path, maxFileBytes)
+	text, err := input.ReadFile(path, maxFileBytes)
 	if err != nil {
 		return nil, fmt.Errorf("--config: %w", err)
 	}
@@ -171,7 +171,7 @@ func (f *file) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, err
 			return nil, nil //nolint:nilnil // as above
 		}
 	}
-	if typed.Blank(v.text) && !slices.Contains(blankDisables, flag.Name) {
+	if input.Blank(v.text) && !slices.Contains(blankDisables, flag.Name) {
 		return nil, nil //nolint:nilnil // a blank value counts as unset
 	}
 	scratch := reflect.New(flag.Target.Type()).Elem()
@@ -185,7 +185,7 @@ func (f *file) Resolve(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, err
 // accident would otherwise override the file.
 func (f *file) refuseBlank(ctx *kong.Context) error {
 	for _, name := range blankFlags(ctx) {
-		if v, ok := f.values[name]; ok && !typed.Blank(v.text) {
+		if v, ok := f.values[name]; ok && !input.Blank(v.text) {
 			return fmt.Errorf("--%s is blank, but %s:%d sets it: remove either the flag or that line", name, f.path, v.line)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // Flags returns an option that normalizes the values of all flags with package typed. It also assigns
@@ -53,7 +53,7 @@ func settle(command *kong.Node) {
 		}
 		flag.Envs = slices.DeleteFunc(slices.Clone(flag.Envs), func(name string) bool {
 			text, set := os.LookupEnv(name)
-			return set && typed.Blank(text) && !slices.Contains(blankDisables, flag.Name)
+			return set && input.Blank(text) && !slices.Contains(blankDisables, flag.Name)
 		})
 		flag.Tag.Envs = flag.Envs
 		route(flag.Value)
@@ -74,7 +74,7 @@ func route(v *kong.Value) {
 			if !v.IsSlice() || v.Tag.Sep != ',' {
 				return read(text), nil
 			}
-			list := typed.List(text)
+			list := input.List(text)
 			for i := range list {
 				list[i] = read(list[i])
 			}
@@ -88,13 +88,13 @@ func route(v *kong.Value) {
 	case kind == "CIDR":
 		v.Mapper = reader{v.Mapper, networks}
 	case v.Name == "id" && v.Flag != nil: // --id names a new transaction
-		v.Mapper = reader{v.Mapper, each(typed.WholeTransactionID)}
+		v.Mapper = reader{v.Mapper, each(input.WholeTransactionID)}
 	case kind == "ID", v.Name == "id":
-		v.Mapper = reader{v.Mapper, each(typed.TransactionID)}
+		v.Mapper = reader{v.Mapper, each(input.TransactionID)}
 	case v.Enum != "" && v.Enum == strings.ToLower(v.Enum):
-		v.Mapper = reader{v.Mapper, each(func(text string) string { return strings.ToLower(typed.Value(text)) })}
+		v.Mapper = reader{v.Mapper, each(func(text string) string { return strings.ToLower(input.Value(text)) })}
 	default:
-		v.Mapper = reader{v.Mapper, each(typed.Value)}
+		v.Mapper = reader{v.Mapper, each(input.Value)}
 	}
 }
 
@@ -117,12 +117,12 @@ func located(text string) (string, error) {
 	if _, err := os.Lstat(text); err == nil || text == "-" {
 		return text, nil
 	}
-	return typed.Path(text)
+	return input.Path(text)
 }
 
 // networks validates and normalizes a comma-separated list of CIDR networks.
 func networks(text string) (string, error) {
-	list := typed.List(text)
+	list := input.List(text)
 	for _, entry := range list {
 		if _, err := netip.ParsePrefix(entry); err != nil {
 			return "", fmt.Errorf("%.60q is not a valid network: use the form 10.0.0.0/8, or 10.0.0.1/32 for one address, and separate several with commas", entry)
@@ -157,15 +157,15 @@ func (r reader) Decode(ctx *kong.DecodeContext, target reflect.Value) error {
 func numbers() (options []kong.Option) {
 	known := kong.NewRegistry().RegisterDefaults()
 	for _, t := range []reflect.Type{reflect.TypeFor[int](), reflect.TypeFor[int64](), reflect.TypeFor[uint32](), reflect.TypeFor[uint64]()} {
-		options = append(options, kong.KindMapper(t.Kind(), reader{known.ForType(t), typed.Integer}))
+		options = append(options, kong.KindMapper(t.Kind(), reader{known.ForType(t), input.Integer}))
 	}
 	options = append(options, kong.KindMapper(reflect.Float64, reader{known.ForType(reflect.TypeFor[float64]()), func(text string) (string, error) {
-		f, err := typed.Float(text)
+		f, err := input.Float(text)
 		return strconv.FormatFloat(f, 'g', -1, 64), err
 	}}))
 	duration := reflect.TypeFor[time.Duration]()
 	return append(options, kong.TypeMapper(duration, reader{known.ForType(duration), func(text string) (string, error) {
-		d, err := typed.Duration(text)
+		d, err := input.Duration(text)
 		return d.String(), err
 	}}))
 }

@@ -3,7 +3,7 @@ package config
 import (
 	"fmt"
 
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // DefaultNode is the default of --node.
@@ -18,12 +18,12 @@ func ReadNodeSettings(path string) (NodeSettings, error) {
 	if err != nil {
 		return NodeSettings{}, err
 	}
-	value := func(name string) string { return typed.Value(f.values[name].text) }
+	value := func(name string) string { return input.Value(f.values[name].text) }
 	s := NodeSettings{Node: value("node"), Join: value("join"), Identities: value("identities")}
 	if value("data") == "" {
 		return s, nil
 	}
-	s.Data, err = typed.Path(f.values["data"].text)
+	s.Data, err = input.Path(f.values["data"].text)
 	if err != nil {
 		return s, fmt.Errorf("%s:%d: %w", path, f.values["data"].line, err)
 	}

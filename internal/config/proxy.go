@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/net/http/httpproxy"
 
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // Proxy is the routing that --participant-proxy configures for calls to services.
@@ -43,7 +43,7 @@ func (s *Serve) Proxy() (Proxy, error) {
 		return Proxy{}, fmt.Errorf("--participant-proxy: %w", err)
 	}
 	var p Proxy
-	routes := httpproxy.Config{NoProxy: strings.Join(typed.List(proxyVariable("NO_PROXY")), ",")}
+	routes := httpproxy.Config{NoProxy: strings.Join(input.List(proxyVariable("NO_PROXY")), ",")}
 	if plain != nil {
 		routes.HTTPProxy, p.HTTP = plain.String(), plain.Scheme+"://"+plain.Host
 	}
@@ -56,7 +56,7 @@ func (s *Serve) Proxy() (Proxy, error) {
 
 // proxyVariable prefers the lower-case spelling, as curl does.
 func proxyVariable(name string) string {
-	return cmp.Or(typed.Value(os.Getenv(strings.ToLower(name))), typed.Value(os.Getenv(name)))
+	return cmp.Or(input.Value(os.Getenv(strings.ToLower(name))), input.Value(os.Getenv(name)))
 }
 
 // proxyFromVariable returns nil if the variable is not set.
@@ -77,7 +77,7 @@ func proxyURL(text string) (*url.URL, error) {
 	invalid := errors.New("invalid URL: put any credentials before the host as user:password@, with / ? # % and spaces percent-encoded, and write the rest like http://proxy:3128")
 	u, err := url.Parse(text)
 	switch {
-	case err != nil, u.Hostname() == "", !typed.Host(u.Host), strings.Contains(u.Host, ","), strings.HasSuffix(u.Host, ":"),
+	case err != nil, u.Hostname() == "", !input.Host(u.Host), strings.Contains(u.Host, ","), strings.HasSuffix(u.Host, ":"),
 		strings.Trim(u.Path, "/") != "", u.RawQuery != "", u.Fragment != "":
 		return nil, invalid
 	case u.Scheme != "http" && u.Scheme != "https":

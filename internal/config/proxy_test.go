@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 func setProxyVariables(t *testing.T, plain, secure, except string) {
@@ -64,7 +64,7 @@ func TestInvalidProxyIsRejectedWithoutItsPassword(t *testing.T) {
 // The command masks whatever looks like a password in its errors, examples included.
 func TestProxyHintSurvivesMasking(t *testing.T) {
 	_, err := (&Serve{ParticipantProxy: "http://me:a#b@proxy:3128"}).Proxy()
-	if err == nil || !strings.Contains(typed.Masked(err.Error()), "user:password@") {
+	if err == nil || !strings.Contains(input.Masked(err.Error()), "user:password@") {
 		t.Error(err)
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/alecthomas/kong"
 
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // prefix starts the name of every environment variable of Assent.
@@ -45,15 +45,15 @@ func Unread(command *kong.Context) (notes []string) {
 	for _, entry := range os.Environ() {
 		name, value, _ := strings.Cut(entry, "=")
 		normalized := strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
-		if typed.Blank(value) && command.Selected().Name == "serve" && slices.ContainsFunc(guards, func(flag string) bool { return variable(flag) == name }) {
+		if input.Blank(value) && command.Selected().Name == "serve" && slices.ContainsFunc(guards, func(flag string) bool { return variable(flag) == name }) {
 			notes = append(notes, fmt.Sprintf("the variable %s is blank and is treated as unset", name))
 		}
-		if typed.Blank(value) || !strings.HasPrefix(normalized, prefix) || slices.Contains(known, name) || kubernetes.MatchString(name) {
+		if input.Blank(value) || !strings.HasPrefix(normalized, prefix) || slices.Contains(known, name) || kubernetes.MatchString(name) {
 			continue
 		}
-		suggestion := typed.Nearest(normalized, own)
+		suggestion := input.Nearest(normalized, own)
 		switch {
-		case typed.Edits(normalized, suggestion) <= max(2, len(suggestion)/6):
+		case input.Edits(normalized, suggestion) <= max(2, len(suggestion)/6):
 			notes = append(notes, fmt.Sprintf("the variable %s is set but not used: did you mean %s?", name, suggestion))
 		case command.Selected().Name == "serve":
 			notes = append(notes, fmt.Sprintf("the variable %s is set but not used (assent serve --help lists the supported variables)", name))

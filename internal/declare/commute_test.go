@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 func TestLongCommutingListLocksItsParentExclusively(t *testing.T) {

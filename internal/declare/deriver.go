@@ -1,6 +1,6 @@
 package declare
 
-import "github.com/assent-tx/assent/internal/wire"
+import "github.com/assent-tx/assent/internal/protocol/wire"
 
 // Deriver returns a function that derives the locks of one operation from a payload, as the coordinator does.
 func Deriver(d wire.Declaration) (func(Payload) ([]wire.DeclaredLock, error), error) {

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 func TestJoinedTemplatesAreRejectedUnlessStored(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // Rules are all declarations that apply to a service.

@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/text/unicode/norm"
 
-	"github.com/assent-tx/assent/internal/lock"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/lock"
+	"github.com/assent-tx/assent/internal/core/lock"
 )
 
 // Type is the type of a parameter.

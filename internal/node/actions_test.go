@@ -22,9 +22,9 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
-	"github.com/assent-tx/assent/internal/driver"
-	"github.com/assent-tx/assent/internal/server/rest"
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/node/server/rest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/assent-tx/assent/internal/auth/pki"
-	"github.com/assent-tx/assent/internal/cluster"
+	"github.com/assent-tx/assent/internal/node/auth/pki"
+	"github.com/assent-tx/assent/internal/node/cluster"
 )
 
 // listeners holds a node's listeners. Those that are not configured are nil.

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/rm/local"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/node/rm/local"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/participant"
 )
 

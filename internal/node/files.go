@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/listen"
-	"github.com/assent-tx/assent/internal/server"
+	"github.com/assent-tx/assent/internal/node/server"
 )
 
 // files divides up the process's file descriptor limit, so that clients that merely hold connections

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/server"
+	"github.com/assent-tx/assent/internal/node/server"
 )
 
 // At any common file limit, every component gets a budget, and the total stays within the

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
-	"github.com/assent-tx/assent/internal/server/rest"
+	"github.com/assent-tx/assent/internal/node/server/rest"
 )
 
 // finds waits for the findings about services, with their counts. Those about the node depend on the machine.

@@ -5,8 +5,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/assent-tx/assent/internal/history"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/node/history"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // newHistory returns the node's archive, or nil if it keeps none.

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/rm"
-	"github.com/assent-tx/assent/internal/server/rest"
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/node/server/rest"
 )
 
 func TestMessageWaitsForTheEchoUntilTheInstanceIsKnownToBeAlive(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/server/rest"
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/node/server/rest"
 )
 
 // shop returns the registration of an instance whose "debit" locks the given template. Its URLs differ by a query.

@@ -5,8 +5,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/assent-tx/assent/internal/server"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/node/server"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // This file divides a node's memory among its components. What remains is headroom for the garbage collector.

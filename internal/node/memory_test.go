@@ -3,7 +3,7 @@ package node
 import (
 	"testing"
 
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/shard"
 )
 
 func TestBudgetAndBuffersFitTheMemoryLimit(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	rmhttp "github.com/assent-tx/assent/internal/rm/http"
-	"github.com/assent-tx/assent/internal/wire"
+	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // collector exports the node-wide gauges. It never waits for a shard or another node.

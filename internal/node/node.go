@@ -20,16 +20,16 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/assent-tx/assent/internal/cluster"
-	"github.com/assent-tx/assent/internal/cluster/peer"
-	"github.com/assent-tx/assent/internal/driver"
-	"github.com/assent-tx/assent/internal/history"
-	"github.com/assent-tx/assent/internal/replog"
-	rmhttp "github.com/assent-tx/assent/internal/rm/http"
-	"github.com/assent-tx/assent/internal/rm/local"
-	"github.com/assent-tx/assent/internal/rm/queue"
-	"github.com/assent-tx/assent/internal/rm/reach"
-	"github.com/assent-tx/assent/internal/server"
+	"github.com/assent-tx/assent/internal/node/cluster"
+	"github.com/assent-tx/assent/internal/node/cluster/peer"
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/node/history"
+	"github.com/assent-tx/assent/internal/node/replog"
+	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
+	"github.com/assent-tx/assent/internal/node/rm/local"
+	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/node/rm/reach"
+	"github.com/assent-tx/assent/internal/node/server"
 )
 
 // Config configures a Node. Data and Name are required; other zero values select the defaults.

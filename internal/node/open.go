@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/assent-tx/assent/internal/cluster"
-	"github.com/assent-tx/assent/internal/driver"
-	"github.com/assent-tx/assent/internal/replog"
+	"github.com/assent-tx/assent/internal/node/cluster"
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/node/replog"
 )
 
 // Open makes this node part of a cluster if it is not already, then reads the log and starts applying it.

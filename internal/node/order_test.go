@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/server/rest"
+	"github.com/assent-tx/assent/internal/node/server/rest"
 )
 
 const events = `{"actions":{"publish":{"do":"URL/publish","validate":"URL/validate"},"flaky":{"do":"URL/flaky"}}}`

@@ -3,7 +3,7 @@ package node
 import (
 	"testing"
 
-	"github.com/assent-tx/assent/internal/server/rest"
+	"github.com/assent-tx/assent/internal/node/server/rest"
 )
 
 // A node that starts on a nearly full disk rejects new work while its log reclaims space.

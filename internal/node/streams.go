@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/assent-tx/assent/internal/cluster/peer"
+	"github.com/assent-tx/assent/internal/node/cluster/peer"
 )
 
 // countStreams exports the counters of the streams between nodes.

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/driver"
-	"github.com/assent-tx/assent/internal/shard"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 func (a *agency) metric(series string) float64 {

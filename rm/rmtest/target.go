@@ -20,9 +20,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/auth/signature"
 	"github.com/assent-tx/assent/internal/conformance"
 	"github.com/assent-tx/assent/internal/conformance/contract"
+	"github.com/assent-tx/assent/internal/protocol/signature"
 )
 
 // Target is the participant under test. Service, BaseURL, Succeed, Refuse and Effects are required.

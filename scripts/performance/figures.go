@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/bench"
+	"github.com/assent-tx/assent/internal/bench"
 )
 
 // figure is the measurement in one row.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/assent-tx/assent/internal/demo/bench"
+	"github.com/assent-tx/assent/internal/bench"
 )
 
 // The chart of commits against offered load has its own data file, so that it can be measured without the table.

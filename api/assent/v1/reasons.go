@@ -1,4 +1,4 @@
-// Code generated from internal/reason/reasons.yaml by go test ./internal/reason -update. DO NOT EDIT.
+// Code generated from internal/protocol/reason/reasons.yaml by go test ./internal/protocol/reason -update. DO NOT EDIT.
 
 package assentv1
 

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/assent-tx/assent/internal/agent/publish"
-	"github.com/assent-tx/assent/internal/demo/localserver"
 	"github.com/assent-tx/assent/internal/test/kafkatest"
+	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
 var cluster = flag.Bool("kafka.cluster", false, "make TestBrokerCrashLosesAndRepeatsNoMessage also kill one broker of three")

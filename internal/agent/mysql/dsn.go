@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 const (
@@ -126,7 +126,7 @@ func (d *dsn) readGoForm(parts []string, escaped bool) (url.Values, error) {
 		if err != nil {
 			host, port = strings.Trim(d.address, "[]"), defaultPort
 		}
-		if _, err := strconv.ParseUint(port, 10, 16); err != nil || !typed.Host(host) || strings.Contains(host, ",") {
+		if _, err := strconv.ParseUint(port, 10, 16); err != nil || !input.Host(host) || strings.Contains(host, ",") {
 			return nil, errors.New("the DSN has an invalid address: use tcp(host:port) with one host, and replace any variable with its value")
 		}
 		d.address = net.JoinHostPort(cmp.Or(host, "127.0.0.1"), port)

@@ -13,7 +13,7 @@ import (
 	gomysql "github.com/go-sql-driver/mysql"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
-	"github.com/assent-tx/assent/internal/agentlink"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 )
 
 // Error numbers that need special handling.

@@ -12,7 +12,7 @@ import (
 	gomysql "github.com/go-sql-driver/mysql"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
-	"github.com/assent-tx/assent/internal/agentlink"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 )
 
 // separator joins the statements of a request. Its line break ends a comment.

@@ -5,7 +5,7 @@ import (
 	"database/sql"
 	"fmt"
 
-	"github.com/assent-tx/assent/internal/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 )
 
 // allowLocalCommits prepares the database for transactions with decided_by. If the account does not allow that, the

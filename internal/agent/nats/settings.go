@@ -13,7 +13,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/publish"
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // Kind describes the command `assent agent nats`.
@@ -163,7 +163,7 @@ func checkSeedFile(name string) error {
 	if strings.HasPrefix(name, "SU") && len(name) == 58 || strings.Contains(name, "-----BEGIN") {
 		return errors.New("expected the name of a file, not its contents")
 	}
-	text, err := typed.ReadFile(name, maxCredentialsBytes)
+	text, err := input.ReadFile(name, maxCredentialsBytes)
 	if err != nil {
 		return err
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 const keyword = `(?:host|hostaddr|port|dbname|database|user|pass\w*|service\w*|ssl\w*|application_name|options|connect_timeout|target_session_attrs)\s*=`
@@ -64,16 +64,16 @@ func ParseDSN(text string) (string, error) {
 	for i := range lines {
 		lines[i] = stripComment(lines[i])
 	}
-	dsn := typed.Value(strings.Join(lines, "\n"))
+	dsn := input.Value(strings.Join(lines, "\n"))
 	for {
 		if line := strings.TrimRight(dsn, ",;"); line != dsn && strings.HasSuffix(line, `"`) {
-			dsn = typed.Value(line) // copied from source code or JSON
+			dsn = input.Value(line) // copied from source code or JSON
 		}
 		named := assigned.FindString(dsn)
 		if named == "" {
 			break
 		}
-		dsn = typed.Value(dsn[strings.IndexAny(named, "=:")+1:])
+		dsn = input.Value(dsn[strings.IndexAny(named, "=:")+1:])
 	}
 	if !strings.Contains(dsn, "://") || anyKeyword.MatchString(dsn[:strings.Index(dsn, "://")]) {
 		if !anyKeyword.MatchString(dsn) {
@@ -180,7 +180,7 @@ func checkKeyword(name, value string) error {
 		return fmt.Errorf("the DSN has the unsupported parameter %q: use %s", name, meant)
 	case name == "sslmode" && value != "" && !slices.Contains(sslModes, value):
 		return fmt.Errorf("the DSN has an invalid sslmode: use one of %s", strings.Join(sslModes, ", "))
-	case name == "host" && !socket && !typed.Host(value):
+	case name == "host" && !socket && !input.Host(value):
 		return errInvalidHost
 	case name == "host" && strings.Count(value, ":") == 1:
 		return errPort
@@ -206,7 +206,7 @@ func parseURL(rest string) (string, error) {
 	if path, _, _ := strings.Cut(rest, "?"); strings.Contains(path, "@") {
 		return "", errors.New("the DSN has an @ after its host: in a name or password use %40 for @, %2F for /, %3F for ? and %25 for %")
 	}
-	if end := strings.IndexAny(rest+"/", "/?"); !typed.Host(strings.TrimSpace(rest[:end])) {
+	if end := strings.IndexAny(rest+"/", "/?"); !input.Host(strings.TrimSpace(rest[:end])) {
 		return "", errInvalidHost
 	}
 	if badEscape.MatchString(user + rest) {

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/assent-tx/assent/internal/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 )
 
 var errNoDecisionPrivileges = errors.New("the role may not read and write assent_local.decision")

@@ -3,7 +3,7 @@ package postgres
 import (
 	"context"
 
-	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/internal/protocol/outcome"
 	"github.com/assent-tx/assent/participant"
 )
 

@@ -13,7 +13,7 @@ import (
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/assent-tx/assent/internal/trace"
+	"github.com/assent-tx/assent/internal/protocol/trace"
 	"github.com/assent-tx/assent/participant"
 )
 

@@ -11,7 +11,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/assent-tx/assent/internal/agent/publish"
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // maxShortString is the limit of AMQP for names and most properties, in bytes.
@@ -59,7 +59,7 @@ func (d destination) expiration() (string, error) {
 	if strings.Trim(text, "0123456789") == "" {
 		text += "ms"
 	}
-	ttl, err := typed.Duration(text)
+	ttl, err := input.Duration(text)
 	if err != nil || ttl < 0 || ttl > maxExpiration || ttl%time.Millisecond != 0 {
 		return "", fmt.Errorf(`expiration is %.64q: use a duration of up to 10 years in whole milliseconds, such as "90s" or 90000`, d.Expiration)
 	}

@@ -21,9 +21,9 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/auth/signature"
-	"github.com/assent-tx/assent/internal/demo/freeport"
+	"github.com/assent-tx/assent/internal/protocol/signature"
 	"github.com/assent-tx/assent/internal/test/redistest"
+	"github.com/assent-tx/assent/internal/testbed/freeport"
 	"github.com/assent-tx/assent/participant"
 	"github.com/assent-tx/assent/rm/rmtest"
 )

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/evidence"
+	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/participant"
 )
 

@@ -15,7 +15,7 @@ import (
 	jsonv2 "github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // The limits keep a script short, because the server serves no other client while it runs.
@@ -219,7 +219,7 @@ func milliseconds(value jsontext.Value) (string, error) {
 	if _, err := strconv.ParseFloat(s, 64); err == nil {
 		s += "s"
 	}
-	d, err := typed.Duration(s)
+	d, err := input.Duration(s)
 	if err != nil || d < time.Millisecond || d > maxTTL {
 		return "", errors.New(`must be a duration such as "90s" or a number of seconds, from 1 ms to 100 years`)
 	}

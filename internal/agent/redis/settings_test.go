@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/agent"
-	"github.com/assent-tx/assent/internal/demo/freeport"
 	"github.com/assent-tx/assent/internal/test/certtest"
 	"github.com/assent-tx/assent/internal/test/redistest"
+	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 
 func TestCommonDSNFormsAreParsed(t *testing.T) {

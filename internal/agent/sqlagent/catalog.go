@@ -15,8 +15,8 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/declare"
-	"github.com/assent-tx/assent/internal/typed"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/text/input"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -139,7 +139,7 @@ type parsedFile struct {
 }
 
 func (s *Sessions) readFile(dialect Dialect) (file parsedFile, err error) {
-	if file.text, err = typed.ReadFile(s.Operations, maxFileBytes); err != nil {
+	if file.text, err = input.ReadFile(s.Operations, maxFileBytes); err != nil {
 		return file, fmt.Errorf("--operations: %w", err)
 	}
 	if file.operations, file.warnings, err = parseText(file.text, dialect, s.AllowSuspectedTypos); err != nil {
@@ -163,7 +163,7 @@ func (c *Catalog) warnAboutIsolation(file operationsFile) {
 
 // poll reloads the file if it has changed.
 func (c *Catalog) poll(ctx context.Context) {
-	text, err := typed.ReadFile(c.path, maxFileBytes)
+	text, err := input.ReadFile(c.path, maxFileBytes)
 	stable := bytes.Equal(text, c.seen)
 	c.seen = text
 	switch {

@@ -7,7 +7,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/assent-tx/assent/internal/yamlfile"
+	"github.com/assent-tx/assent/internal/text/yamlfile"
 )
 
 // Outside a block that begins with |, YAML joins lines, ends a value at " #" and replaces escapes. The result may be

@@ -8,7 +8,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/assent-tx/assent/internal/declare"
-	"github.com/assent-tx/assent/internal/yamlfile"
+	"github.com/assent-tx/assent/internal/text/yamlfile"
 )
 
 // exampleTransaction is the id under which examples run. It dates from 1970, so no real transaction has it.

@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 
 	"github.com/assent-tx/assent/internal/declare"
-	"github.com/assent-tx/assent/internal/typed"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // maxFileBytes limits the size of an operations file.
@@ -84,7 +84,7 @@ func didYouMean(name string, params map[string]string) string {
 	if len(params) == 0 {
 		return ""
 	}
-	return fmt.Sprintf(" (did you mean %q?)", typed.Nearest(name, slices.Sorted(maps.Keys(params))))
+	return fmt.Sprintf(" (did you mean %q?)", input.Nearest(name, slices.Sorted(maps.Keys(params))))
 }
 
 // names lists the operations for an error message.

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/internal/declare"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // The coordinator lets transactions share a commute key, but their phases must still take turns in the database. Row

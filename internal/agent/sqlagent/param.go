@@ -8,8 +8,8 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/assent-tx/assent/internal/declare"
-	"github.com/assent-tx/assent/internal/typed"
-	"github.com/assent-tx/assent/internal/yamlfile"
+	"github.com/assent-tx/assent/internal/text/input"
+	"github.com/assent-tx/assent/internal/text/yamlfile"
 )
 
 const null = "null"
@@ -68,7 +68,7 @@ func (p *parser) param(entry yamlfile.Entry) (param, error) {
 		if bound.node.IsZero() {
 			continue
 		}
-		if err := out.Limit(bound.name, typed.Value(yamlfile.Resolve(bound.node).Value)); err != nil {
+		if err := out.Limit(bound.name, input.Value(yamlfile.Resolve(bound.node).Value)); err != nil {
 			return out, fmt.Errorf("line %d: parameter %.64q: %w", bound.node.Line, out.name, err)
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/assent-tx/assent/internal/declare"
-	"github.com/assent-tx/assent/internal/wire"
-	"github.com/assent-tx/assent/internal/yamlfile"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/text/yamlfile"
 )
 
 const maxWarnings = 100

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/internal/declare"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/participant"
 )
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/participant"
 )
 

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/outcome"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/protocol/outcome"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/participant"
 )
 

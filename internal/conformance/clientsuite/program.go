@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/conformance"
-	"github.com/assent-tx/assent/internal/demo/localserver"
+	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
 // Program runs the program under test until it exits or ctx ends. databaseURL is empty if there is no database.

@@ -20,8 +20,8 @@ import (
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
 	"github.com/assent-tx/assent/internal/conformance"
 	"github.com/assent-tx/assent/internal/conformance/database"
-	"github.com/assent-tx/assent/internal/driver"
 	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/node/driver"
 )
 
 // ownService is the name of the program's database.

@@ -10,9 +10,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/assent-tx/assent/internal/auth/signature"
-	"github.com/assent-tx/assent/internal/rm"
-	rmhttp "github.com/assent-tx/assent/internal/rm/http"
+	"github.com/assent-tx/assent/internal/node/rm"
+	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
+	"github.com/assent-tx/assent/internal/protocol/signature"
 )
 
 // Action is the action under test. rmtest.ActionTarget describes the fields that it has too.

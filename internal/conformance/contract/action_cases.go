@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/assent-tx/assent/internal/rm"
+	"github.com/assent-tx/assent/internal/node/rm"
 )
 
 // actionCases are the requirements for an action.

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/auth/signature"
 	"github.com/assent-tx/assent/internal/conformance"
+	"github.com/assent-tx/assent/internal/protocol/signature"
 )
 
 // actionModel is a service with one action and at most one planted fault.

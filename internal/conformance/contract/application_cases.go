@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/conformance"
-	"github.com/assent-tx/assent/internal/rm"
+	"github.com/assent-tx/assent/internal/node/rm"
 )
 
 var (

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/conformance"
-	"github.com/assent-tx/assent/internal/rm"
-	rmhttp "github.com/assent-tx/assent/internal/rm/http"
+	"github.com/assent-tx/assent/internal/node/rm"
+	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
 )
 
 // env is the environment of one running case.

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/assent-tx/assent/internal/auth/signature"
+	"github.com/assent-tx/assent/internal/protocol/signature"
 )
 
 // listingCases are the requirements for a participant that registers http.in_doubt.

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"fmt"
 
-	"github.com/assent-tx/assent/internal/rm"
-	rmhttp "github.com/assent-tx/assent/internal/rm/http"
+	"github.com/assent-tx/assent/internal/node/rm"
+	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
 )
 
 var phases = map[string]rm.Phase{"prepare": rm.Prepare, "execute": rm.Execute, "commit": rm.Commit, "rollback": rm.Rollback, "status": rm.Status}

@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/conformance"
-	"github.com/assent-tx/assent/internal/rm"
-	rmhttp "github.com/assent-tx/assent/internal/rm/http"
-	"github.com/assent-tx/assent/internal/rm/queue"
-	"github.com/assent-tx/assent/internal/txnid"
+	"github.com/assent-tx/assent/internal/node/rm"
+	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
+	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
 // spoken serves a correct participant whose responses are rewritten.

@@ -5,8 +5,8 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/assent-tx/assent/internal/auth/signature"
 	"github.com/assent-tx/assent/internal/conformance"
+	"github.com/assent-tx/assent/internal/protocol/signature"
 )
 
 // signatureCases are the requirements for a participant that has a key.

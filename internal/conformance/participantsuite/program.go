@@ -16,12 +16,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/assent-tx/assent/internal/auth/signature"
 	"github.com/assent-tx/assent/internal/conformance"
 	"github.com/assent-tx/assent/internal/conformance/contract"
 	"github.com/assent-tx/assent/internal/conformance/database"
-	"github.com/assent-tx/assent/internal/demo/freeport"
-	"github.com/assent-tx/assent/internal/demo/localserver"
+	"github.com/assent-tx/assent/internal/protocol/signature"
+	"github.com/assent-tx/assent/internal/testbed/freeport"
+	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
 const (

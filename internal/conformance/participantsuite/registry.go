@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/assent-tx/assent/internal/conformance/contract"
-	"github.com/assent-tx/assent/internal/server/rest"
+	"github.com/assent-tx/assent/internal/node/server/rest"
 )
 
 // registration is what a program has registered.

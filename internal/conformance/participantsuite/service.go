@@ -15,11 +15,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/assent-tx/assent/internal/auth/signature"
 	"github.com/assent-tx/assent/internal/conformance"
 	"github.com/assent-tx/assent/internal/conformance/contract"
-	"github.com/assent-tx/assent/internal/typed"
-	"github.com/assent-tx/assent/internal/yamlfile"
+	"github.com/assent-tx/assent/internal/protocol/signature"
+	"github.com/assent-tx/assent/internal/text/input"
+	"github.com/assent-tx/assent/internal/text/yamlfile"
 )
 
 // casesFile describes a running service.
@@ -99,7 +99,7 @@ func probe(ctx context.Context, target *contract.Target, timeout time.Duration) 
 
 func readCasesFile(name string) (*casesFile, error) {
 	const maxBytes = 1 << 20
-	text, err := typed.ReadFile(name, maxBytes)
+	text, err := input.ReadFile(name, maxBytes)
 	if err != nil {
 		return nil, err
 	}

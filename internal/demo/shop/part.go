@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/localserver"
+	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
 // Kind is a kind of server, and its role in the shop.

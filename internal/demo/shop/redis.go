@@ -7,7 +7,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/assent-tx/assent/internal/demo/localserver"
+	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
 // redisDatabase is the client of Redis. Each customer has a counter of coupons and a list of orders.

@@ -15,10 +15,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/freeport"
-	"github.com/assent-tx/assent/internal/demo/localserver"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
-	"github.com/assent-tx/assent/internal/server/rest"
+	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/testbed/freeport"
+	"github.com/assent-tx/assent/internal/testbed/localserver"
+	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
 // Config describes a shop.

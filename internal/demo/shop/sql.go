@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
 
-	"github.com/assent-tx/assent/internal/demo/localserver"
+	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
 // sqlDatabase is the client of PostgreSQL or MySQL. The shop's tables are in the schema "shop". Each account

@@ -123,15 +123,15 @@ func TestAllowedImportsRespectLayers(t *testing.T) {
 				}
 			case !ok:
 				t.Errorf("%s may import %s, which is not in the table", dir, to)
-			case p.Ring == Pure && target.Ring != Pure && to != "internal/mutant":
+			case p.Ring == Pure && target.Ring != Pure && to != "internal/fault/mutant":
 				t.Errorf("%s is pure and may import %s, which is not", dir, to)
-			case p.Ring == Public && target.Ring != Public && to != "internal/outcome": // the SDK's own pure core
+			case p.Ring == Public && target.Ring != Public && to != "internal/protocol/outcome": // the SDK's own pure core
 				t.Errorf("%s is public and may import %s, which is not", dir, to)
 			case strings.HasPrefix(to, "cmd/"):
 				t.Errorf("%s may import a command, %s", dir, to)
 			}
 		}
-		if slices.Contains(p.Imports, "internal/server") && dir != "internal/node" || slices.Contains(p.Imports, "internal/test/sim") && !under(dir, "internal/test/sim") {
+		if slices.Contains(p.Imports, "internal/node/server") && dir != "internal/node" || slices.Contains(p.Imports, "internal/test/sim") && !under(dir, "internal/test/sim") {
 			t.Errorf("%s may import the server or the simulator", dir)
 		}
 	}

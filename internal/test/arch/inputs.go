@@ -13,22 +13,22 @@ import (
 // replacement for each.
 var rawReaders = map[string]map[string]string{
 	"os": {
-		"Getenv": "typed.Value(os.Getenv(...))", "LookupEnv": "typed.Value(os.Getenv(...))", "Environ": "typed.Value(os.Getenv(...))",
-		"ExpandEnv": "typed.Path", "ReadFile": "typed.ReadFile", "Open": "typed.ReadFile", "DirFS": "typed.ReadFile", "OpenRoot": "typed.ReadFile",
+		"Getenv": "input.Value(os.Getenv(...))", "LookupEnv": "input.Value(os.Getenv(...))", "Environ": "input.Value(os.Getenv(...))",
+		"ExpandEnv": "input.Path", "ReadFile": "input.ReadFile", "Open": "input.ReadFile", "DirFS": "input.ReadFile", "OpenRoot": "input.ReadFile",
 	},
-	"time":               {"ParseDuration": "typed.Duration"},
-	"crypto/tls":         {"LoadX509KeyPair": "typed.KeyPair"},
+	"time":               {"ParseDuration": "input.Duration"},
+	"crypto/tls":         {"LoadX509KeyPair": "input.KeyPair"},
 	"flag":               {"Parse": "kong with config.Flags", "NewFlagSet": "kong with config.Flags"},
 	"go.yaml.in/yaml/v3": {"Unmarshal": "yamlfile.Parse", "NewDecoder": "yamlfile.Parse"},
 }
 
 // rawMethods is like rawReaders, but for methods, which are matched by name only.
 var rawMethods = map[string]string{
-	"AppendCertsFromPEM": "typed.AddAuthorities", "FormValue": "typed.Form", "PostFormValue": "typed.Form",
+	"AppendCertsFromPEM": "input.AddAuthorities", "FormValue": "input.Form", "PostFormValue": "input.Form",
 }
 
-// Inputs finds files, variables, durations, command lines and forms that are read without internal/typed or
-// internal/yamlfile. exempt holds directories and functions ("dir.name", "dir.type.name")
+// Inputs finds files, variables, durations, command lines and forms that are read without internal/text/input or
+// internal/text/yamlfile. exempt holds directories and functions ("dir.name", "dir.type.name")
 // that may do so, each with the reason. TestEveryFlagIsReadAsTyped in cmd/assent checks single flags.
 func Inputs(t *Tree, exempt map[string]string) (found []Finding) {
 	needed := map[string]bool{}
@@ -59,7 +59,7 @@ func (t *Tree) rawInputs(f *File, decl ast.Decl) (found []Finding) {
 	selectors(&ast.File{Name: f.AST.Name, Imports: f.AST.Imports, Decls: []ast.Decl{decl}}, func(at token.Pos, pkg, name string) {
 		imported[at], uses[member{pkg, name}] = member{pkg, name}, true
 	})
-	const typed, config = Module + "/internal/typed", Module + "/internal/config"
+	const typed, config = Module + "/internal/text/input", Module + "/internal/config"
 	cleaned := map[ast.Expr]bool{} // functions whose result is passed directly to package typed
 	ast.Inspect(decl, func(n ast.Node) bool {
 		switch n := n.(type) {
@@ -80,7 +80,7 @@ func (t *Tree) rawInputs(f *File, decl ast.Decl) (found []Finding) {
 			case qualified && m.pkg != "":
 				replacement = rawReaders[m.pkg][name]
 			case name == "ParseForm" && !uses[member{typed, "Form"}], name == "Query" && isURL(n.X):
-				replacement = "typed.Form"
+				replacement = "input.Form"
 			}
 			if replacement != "" && !cleaned[n] {
 				found = append(found, t.finding(n.Pos(), "%s takes input as it stands: use %s, or list the function in RawInputs if no person writes this input", name, replacement))
@@ -105,12 +105,12 @@ func isURL(x ast.Expr) bool {
 	return ok && sel.Sel.Name == "URL"
 }
 
-// RawInputs are the directories and functions that may bypass internal/typed, and why.
+// RawInputs are the directories and functions that may bypass internal/text/input, and why.
 var RawInputs = map[string]string{
-	"internal/typed":    "the reader itself",
-	"internal/yamlfile": "the reader itself",
+	"internal/text/input":    "the reader itself",
+	"internal/text/yamlfile": "the reader itself",
 
-	"internal/history": "its own binary files",
+	"internal/node/history":                       "its own binary files",
 	"internal/conformance/participantsuite.shell": "the output of a command",
 	"examples/conformance/client":                 "variables that the conformance suite sets",
 	"examples/conformance/participant":            "variables that the conformance suite sets",
@@ -118,15 +118,15 @@ var RawInputs = map[string]string{
 	"cmd/assent.endsMidLine":        "the last byte of an export",
 	"cmd/assent.syncDirectory":      "opens a directory",
 	"cmd/assent.restoreCmd.Run":     "a backup is binary",
-	"cmd/assent.readInput":          "a file or standard input, decoded by typed.Text",
+	"cmd/assent.readInput":          "a file or standard input, decoded by input.Text",
 	"cmd/assent.secureCertCmd.node": "copies the files that secure init wrote",
 	"cmd/assent.keepHeapAbove":      "checks whether a variable of the Go runtime is set",
 	"cmd/assent.addSyncThread":      "checks whether a variable of the Go runtime is set",
 
-	"discovery.Config.complete":                   "Split is typed.List",
+	"discovery.Config.complete":                   "Split is input.List",
 	"discovery.RefusedError.readDetail":           "reads a node's response",
 	"participant.binding.inDoubt":                 "reads a node's request",
-	"participant/internal/serve.NewAuthenticator": "typed.ReadSecret resolves the file name",
+	"participant/internal/serve.NewAuthenticator": "input.ReadSecret resolves the file name",
 
 	"internal/agent/mysql.dsn.readParameters": "a parameter of a DSN, in the driver's syntax",
 
@@ -134,27 +134,27 @@ var RawInputs = map[string]string{
 	"internal/config.settle":       "checks whether a variable is blank",
 	"internal/config.Unread":       "lists the names of variables",
 
-	"internal/telemetry.prepareLibraries": "lists the names of variables",
+	"internal/node/telemetry.prepareLibraries": "lists the names of variables",
 
-	"internal/cluster": "reads the node's own files in the data directory",
-	"internal/replog":  "reads the node's own files in the data directory",
+	"internal/node/cluster": "reads the node's own files in the data directory",
+	"internal/node/replog":  "reads the node's own files in the data directory",
 
-	"examples/patterns":         "uses only what users can import",
-	"examples/shop":             "uses only what users can import",
-	"examples/stripe":           "uses only what users can import",
-	"internal/test/arch":        "test tool",
-	"internal/demo/bench":       "reads /proc, and passes the environment on",
-	"internal/failpoint":        "test builds only",
-	"internal/mutant":           "test builds only",
-	"internal/demo/localserver": "test bed",
-	"internal/demo/serveproc":   "test bed",
-	"internal/test/wiretest":    "test bed",
-	"internal/test/kafkatest":   "test bed",
-	"internal/test/mysqltest":   "test bed",
-	"internal/test/natstest":    "test bed",
-	"internal/test/rabbittest":  "test bed",
-	"internal/test/redistest":   "test bed",
-	"scripts/openapi":           "build tool",
-	"scripts/performance":       "build tool",
-	"scripts/tiers":             "build tool",
+	"examples/patterns":            "uses only what users can import",
+	"examples/shop":                "uses only what users can import",
+	"examples/stripe":              "uses only what users can import",
+	"internal/test/arch":           "test tool",
+	"internal/bench":               "reads /proc, and passes the environment on",
+	"internal/fault/failpoint":     "test builds only",
+	"internal/fault/mutant":        "test builds only",
+	"internal/testbed/localserver": "test bed",
+	"internal/testbed/serveproc":   "test bed",
+	"internal/test/wiretest":       "test bed",
+	"internal/test/kafkatest":      "test bed",
+	"internal/test/mysqltest":      "test bed",
+	"internal/test/natstest":       "test bed",
+	"internal/test/rabbittest":     "test bed",
+	"internal/test/redistest":      "test bed",
+	"scripts/openapi":              "build tool",
+	"scripts/performance":          "build tool",
+	"scripts/tiers":                "build tool",
 }

@@ -16,7 +16,7 @@ import (
 	"testing/fstest"
 	"unicode"
 
-	"github.com/assent-tx/assent/internal/findings"
+	"github.com/assent-tx/assent/internal/node/findings"
 )
 
 // TestLinksInDocsResolve checks the links of all Markdown pages, the source files that they name, and the references to
@@ -26,8 +26,8 @@ func TestLinksInDocsResolve(t *testing.T) {
 	if len(repo.anchors) < 20 {
 		t.Fatalf("only %d pages below %s: not the module's root?", len(repo.anchors), *root)
 	}
-	delete(repo.texts, "internal/test/arch/links_test.go") // its fixture is broken on purpose
-	delete(repo.texts, "internal/reason/reasons.yaml")     // its links are checked in the page that it generates
+	delete(repo.texts, "internal/test/arch/links_test.go")      // its fixture is broken on purpose
+	delete(repo.texts, "internal/protocol/reason/reasons.yaml") // its links are checked in the page that it generates
 	t.Run("pages", func(t *testing.T) { report(t, repo.brokenLinks()) })
 	t.Run("sources", func(t *testing.T) { report(t, repo.brokenReferences()) })
 	t.Run("files", func(t *testing.T) { report(t, repo.missingFiles()) })

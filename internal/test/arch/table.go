@@ -24,34 +24,34 @@ type Package struct {
 
 // Table lists every package of the module, keyed by directory.
 var Table = map[string]Package{
-	".":             {Ring: Public, Imports: []string{"discovery", "internal/unanswered", "internal/home"}},
-	"discovery":     {Ring: Public, Imports: []string{"internal/typed"}},
+	".":             {Ring: Public, Imports: []string{"discovery", "internal/sdk/unanswered", "internal/sdk/home"}},
+	"discovery":     {Ring: Public, Imports: []string{"internal/text/input"}},
 	"api/assent/v1": {Ring: Public},
 
 	"participant": {Ring: Public, Imports: []string{
-		"internal/localcommit", "internal/evidence", "discovery", "internal/agentlink", "internal/auth/signature", "internal/batch",
-		"internal/outcome", "internal/unanswered", "participant/internal/backend", "participant/internal/diagnose",
+		"internal/protocol/localcommit", "internal/protocol/evidence", "discovery", "internal/sdk/agentlink", "internal/protocol/signature", "internal/protocol/batch",
+		"internal/protocol/outcome", "internal/sdk/unanswered", "participant/internal/backend", "participant/internal/diagnose",
 		"participant/internal/fence", "participant/internal/localtx", "participant/internal/mysql", "participant/internal/pool",
 		"participant/internal/postgres", "participant/internal/protocol", "participant/internal/registry", "participant/internal/serve",
 		"participant/internal/sqlite", "participant/internal/store",
 	}},
-	"participant/internal/protocol": {Ring: Public, Imports: []string{"internal/outcome"}},
-	"participant/internal/registry": {Ring: Public, Imports: []string{"discovery", "internal/typed", "participant/internal/protocol"}},
-	"participant/internal/serve":    {Ring: Public, Imports: []string{"internal/auth/signature", "internal/batch", "internal/typed", "participant/internal/protocol"}},
-	"participant/internal/fence":    {Ring: Public, Imports: []string{"internal/evidence", "participant/internal/protocol"}},
+	"participant/internal/protocol": {Ring: Public, Imports: []string{"internal/protocol/outcome"}},
+	"participant/internal/registry": {Ring: Public, Imports: []string{"discovery", "internal/text/input", "participant/internal/protocol"}},
+	"participant/internal/serve":    {Ring: Public, Imports: []string{"internal/protocol/signature", "internal/protocol/batch", "internal/text/input", "participant/internal/protocol"}},
+	"participant/internal/fence":    {Ring: Public, Imports: []string{"internal/protocol/evidence", "participant/internal/protocol"}},
 	"participant/internal/pool":     {Ring: Public, Imports: []string{"participant/internal/protocol"}},
-	"participant/internal/store":    {Ring: Public, Imports: []string{"internal/evidence", "internal/outcome", "participant/internal/protocol"}},
+	"participant/internal/store":    {Ring: Public, Imports: []string{"internal/protocol/evidence", "internal/protocol/outcome", "participant/internal/protocol"}},
 	"participant/internal/sqlite":   {Ring: Public, Imports: []string{"participant/internal/protocol", "participant/internal/store"}},
 	"participant/internal/postgres": {Ring: Public, Imports: []string{
-		"internal/localcommit", "internal/agentlink", "internal/outcome", "participant/internal/backend", "participant/internal/localtx",
+		"internal/protocol/localcommit", "internal/sdk/agentlink", "internal/protocol/outcome", "participant/internal/backend", "participant/internal/localtx",
 		"participant/internal/protocol", "participant/internal/store",
 	}},
 	"participant/internal/mysql": {Ring: Public, Imports: []string{
-		"internal/localcommit", "internal/agentlink", "internal/outcome", "participant/internal/backend", "participant/internal/localtx",
+		"internal/protocol/localcommit", "internal/sdk/agentlink", "internal/protocol/outcome", "participant/internal/backend", "participant/internal/localtx",
 		"participant/internal/pool", "participant/internal/protocol", "participant/internal/store",
 	}},
 	"participant/internal/backend": {Ring: Public, Imports: []string{
-		"internal/localcommit", "internal/evidence", "internal/agentlink", "internal/outcome", "participant/internal/fence", "participant/internal/localtx",
+		"internal/protocol/localcommit", "internal/protocol/evidence", "internal/sdk/agentlink", "internal/protocol/outcome", "participant/internal/fence", "participant/internal/localtx",
 		"participant/internal/protocol", "participant/internal/sqlite", "participant/internal/store",
 	}},
 	"participant/internal/diagnose": {Ring: Public, Imports: []string{"participant/internal/protocol", "participant/internal/postgres", "participant/internal/mysql"}},
@@ -59,103 +59,103 @@ var Table = map[string]Package{
 		"participant/internal/pool", "participant/internal/protocol", "participant/internal/sqlite", "participant/internal/store",
 	}},
 
-	"internal/typed": {Ring: Public}, // needed by discovery; users do not call it
+	"internal/text/input": {Ring: Public}, // needed by discovery; users do not call it
 
-	"internal/auth/signature": {Ring: Public, Imports: []string{"internal/typed"}}, // for participant
-	"internal/batch":          {Ring: Public},                                      // shared by participant and the coordinator
-	"internal/home":           {Ring: Public},                                      // for the client
-	"sdk/sql":                 {Ring: Public},
-	"internal/unanswered":     {Ring: Public}, // shared by the client and participant
+	"internal/protocol/signature": {Ring: Public, Imports: []string{"internal/text/input"}}, // for participant
+	"internal/protocol/batch":     {Ring: Public},                                           // shared by participant and the coordinator
+	"internal/sdk/home":           {Ring: Public},                                           // for the client
+	"sdk/sql":                     {Ring: Public},
+	"internal/sdk/unanswered":     {Ring: Public}, // shared by the client and participant
 
-	"internal/outcome":   {Ring: Pure},                                          // for participant
-	"internal/agentlink": {Ring: Public, Imports: []string{"internal/outcome"}}, // shared by participant and the SQL agents
-	"internal/evidence":  {Ring: Public},                                        // shared by participants and the coordinator
+	"internal/protocol/outcome":  {Ring: Pure},                                                   // for participant
+	"internal/sdk/agentlink":     {Ring: Public, Imports: []string{"internal/protocol/outcome"}}, // shared by participant and the SQL agents
+	"internal/protocol/evidence": {Ring: Public},                                                 // shared by participants and the coordinator
 
-	"internal/localcommit": {Ring: Public}, // shared by the SQL agents' participant and the coordinator
+	"internal/protocol/localcommit": {Ring: Public}, // shared by the SQL agents' participant and the coordinator
 
-	"internal/txnid":  {Ring: Pure},
-	"internal/trace":  {Ring: Pure},
-	"internal/reason": {Ring: Pure},
-	"internal/lock":   {Ring: Pure, Imports: []string{"internal/txnid", "internal/mutant"}},
-	"internal/txn":    {Ring: Pure, Imports: []string{"internal/lock", "internal/txnid", "internal/reason", "internal/mutant"}},
-	"internal/shard":  {Ring: Pure, Imports: []string{"internal/txn", "internal/lock", "internal/txnid", "internal/reason", "internal/mutant"}},
+	"internal/protocol/txnid":  {Ring: Pure},
+	"internal/protocol/trace":  {Ring: Pure},
+	"internal/protocol/reason": {Ring: Pure},
+	"internal/core/lock":       {Ring: Pure, Imports: []string{"internal/protocol/txnid", "internal/fault/mutant"}},
+	"internal/core/txn":        {Ring: Pure, Imports: []string{"internal/core/lock", "internal/protocol/txnid", "internal/protocol/reason", "internal/fault/mutant"}},
+	"internal/core/shard":      {Ring: Pure, Imports: []string{"internal/core/txn", "internal/core/lock", "internal/protocol/txnid", "internal/protocol/reason", "internal/fault/mutant"}},
 
-	"internal/mutant":            {Ring: Quiet}, // compiled to a constant in every ordinary build
-	"internal/failpoint":         {Ring: Quiet}, // likewise
+	"internal/fault/mutant":      {Ring: Quiet}, // compiled to a constant in every ordinary build
+	"internal/fault/failpoint":   {Ring: Quiet}, // likewise
 	"internal/test/arch":         {Ring: Quiet},
 	"internal/test/compat":       {Ring: Quiet},
-	"internal/visible":           {Ring: Quiet},
-	"internal/demo/contention":   {Ring: Quiet},
-	"internal/config":            {Ring: Quiet, Imports: []string{"internal/agent", "internal/reason", "internal/typed", "internal/yamlfile"}},
-	"internal/yamlfile":          {Ring: Quiet, Imports: []string{"internal/typed"}},
+	"internal/text/escape":       {Ring: Quiet},
+	"internal/bench/contention":  {Ring: Quiet},
+	"internal/config":            {Ring: Quiet, Imports: []string{"internal/agent", "internal/protocol/reason", "internal/text/input", "internal/text/yamlfile"}},
+	"internal/text/yamlfile":     {Ring: Quiet, Imports: []string{"internal/text/input"}},
 	"internal/test/check":        {Ring: Quiet},
 	"internal/test/check/linear": {Ring: Quiet},
 	"internal/test/check/replay": {Ring: Quiet, Imports: []string{"internal/test/check"}},
-	"internal/test/sim":          {Ring: Quiet, Imports: []string{"internal/shard", "internal/txn"}},
-	"internal/test/sim/actions":  {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason"}},
-	"internal/test/sim/keys":     {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/txnid", "internal/reason"}},
-	"internal/test/sim/order":    {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason"}},
+	"internal/test/sim":          {Ring: Quiet, Imports: []string{"internal/core/shard", "internal/core/txn"}},
+	"internal/test/sim/actions":  {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/core/shard", "internal/core/txn", "internal/core/lock", "internal/protocol/txnid", "internal/protocol/reason"}},
+	"internal/test/sim/keys":     {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/core/shard", "internal/core/txn", "internal/protocol/txnid", "internal/protocol/reason"}},
+	"internal/test/sim/order":    {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/core/shard", "internal/core/txn", "internal/core/lock", "internal/protocol/txnid", "internal/protocol/reason"}},
 	"internal/test/sdks":         {Ring: Quiet},
 	"internal/test/overload":     {Ring: Quiet},
 	"internal/test/reservations": {Ring: Quiet},
 	"internal/test/local":        {Ring: Quiet},
 	"internal/test/own":          {Ring: Quiet},
 	"internal/test/client":       {Ring: Quiet},
-	"internal/test/sim/single":   {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason", "internal/mutant"}},
-	"internal/test/sim/sessions": {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/test/check", "internal/test/check/linear", "internal/test/check/replay", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason"}},
-	"internal/test/sim/cluster":  {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/test/sim/sessions", "internal/shard", "internal/txn", "internal/txnid", "internal/reason"}},
-	"internal/test/sim/steady":   {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason"}},
-	"internal/test/sim/exhaust":  {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason", "internal/mutant"}},
+	"internal/test/sim/single":   {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/core/shard", "internal/core/txn", "internal/core/lock", "internal/protocol/txnid", "internal/protocol/reason", "internal/fault/mutant"}},
+	"internal/test/sim/sessions": {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/test/check", "internal/test/check/linear", "internal/test/check/replay", "internal/core/shard", "internal/core/txn", "internal/core/lock", "internal/protocol/txnid", "internal/protocol/reason"}},
+	"internal/test/sim/cluster":  {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/test/sim/sessions", "internal/core/shard", "internal/core/txn", "internal/protocol/txnid", "internal/protocol/reason"}},
+	"internal/test/sim/steady":   {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/core/shard", "internal/core/txn", "internal/core/lock", "internal/protocol/txnid", "internal/protocol/reason"}},
+	"internal/test/sim/exhaust":  {Ring: Quiet, Imports: []string{"internal/test/sim", "internal/core/shard", "internal/core/txn", "internal/core/lock", "internal/protocol/txnid", "internal/protocol/reason", "internal/fault/mutant"}},
 
-	"internal/declare":     {Ring: Quiet, Imports: []string{"internal/lock", "internal/reason", "internal/wire"}},
-	"internal/search":      {Ring: Quiet, Imports: []string{"internal/lock", "internal/reason", "internal/typed", "internal/wire"}},
-	"internal/wire":        {Ring: Quiet, Imports: []string{"internal/outcome", "internal/reason", "internal/typed"}},
-	"internal/server/rest": {Ring: Quiet, Imports: []string{"internal/reason", "internal/typed"}},
-	"internal/replog":      {Ring: Edge, Imports: []string{"internal/failpoint", "internal/mutant"}},
-	"internal/rm":          {Ring: Edge, Imports: []string{"internal/outcome", "internal/evidence", "internal/txnid"}},
-	"internal/rm/queue":    {Ring: Edge, Imports: []string{"internal/rm", "internal/txnid"}},
-	"internal/rm/http":     {Ring: Edge, Imports: []string{"internal/evidence", "discovery", "internal/rm", "internal/rm/queue", "internal/trace", "internal/auth/signature", "internal/typed", "internal/batch"}},
-	"rm/rmtest":            {Ring: Edge, Imports: []string{"participant", "internal/rm", "internal/rm/http", "internal/auth/signature", "internal/conformance", "internal/conformance/contract"}}, // imported by participants' tests only
-	"internal/rm/reach":    {Ring: Edge, Imports: []string{"internal/rm", "internal/rm/queue", "internal/wire"}},
-	"internal/rm/local":    {Ring: Edge, Imports: []string{"internal/agentlink", "internal/evidence", "internal/rm", "internal/rm/queue", "participant", "internal/telemetry", "internal/trace"}},
-	"internal/sweep":       {Ring: Edge, Imports: []string{"internal/reason", "internal/rm", "internal/txnid", "internal/wire"}},
-	"internal/verify":      {Ring: Edge, Imports: []string{"internal/reason", "internal/evidence", "internal/localcommit", "internal/rm", "internal/txn", "internal/txnid", "internal/wire"}},
-	"internal/driver": {Ring: Edge, Imports: []string{
-		"internal/localcommit", "internal/outcome", "internal/verify", "internal/shard", "internal/txn", "internal/lock", "internal/txnid", "internal/reason",
-		"internal/replog", "internal/rm", "internal/mutant", "internal/failpoint", "internal/wire", "internal/telemetry", "internal/sweep", "internal/declare", "internal/rm/queue", "internal/history",
+	"internal/declare":          {Ring: Quiet, Imports: []string{"internal/core/lock", "internal/protocol/reason", "internal/protocol/wire"}},
+	"internal/node/search":      {Ring: Quiet, Imports: []string{"internal/core/lock", "internal/protocol/reason", "internal/text/input", "internal/protocol/wire"}},
+	"internal/protocol/wire":    {Ring: Quiet, Imports: []string{"internal/protocol/outcome", "internal/protocol/reason", "internal/text/input"}},
+	"internal/node/server/rest": {Ring: Quiet, Imports: []string{"internal/protocol/reason", "internal/text/input"}},
+	"internal/node/replog":      {Ring: Edge, Imports: []string{"internal/fault/failpoint", "internal/fault/mutant"}},
+	"internal/node/rm":          {Ring: Edge, Imports: []string{"internal/protocol/outcome", "internal/protocol/evidence", "internal/protocol/txnid"}},
+	"internal/node/rm/queue":    {Ring: Edge, Imports: []string{"internal/node/rm", "internal/protocol/txnid"}},
+	"internal/node/rm/http":     {Ring: Edge, Imports: []string{"internal/protocol/evidence", "discovery", "internal/node/rm", "internal/node/rm/queue", "internal/protocol/trace", "internal/protocol/signature", "internal/text/input", "internal/protocol/batch"}},
+	"rm/rmtest":                 {Ring: Edge, Imports: []string{"participant", "internal/node/rm", "internal/node/rm/http", "internal/protocol/signature", "internal/conformance", "internal/conformance/contract"}}, // imported by participants' tests only
+	"internal/node/rm/reach":    {Ring: Edge, Imports: []string{"internal/node/rm", "internal/node/rm/queue", "internal/protocol/wire"}},
+	"internal/node/rm/local":    {Ring: Edge, Imports: []string{"internal/sdk/agentlink", "internal/protocol/evidence", "internal/node/rm", "internal/node/rm/queue", "participant", "internal/node/telemetry", "internal/protocol/trace"}},
+	"internal/node/sweep":       {Ring: Edge, Imports: []string{"internal/protocol/reason", "internal/node/rm", "internal/protocol/txnid", "internal/protocol/wire"}},
+	"internal/node/lostcommits": {Ring: Edge, Imports: []string{"internal/protocol/reason", "internal/protocol/evidence", "internal/protocol/localcommit", "internal/node/rm", "internal/core/txn", "internal/protocol/txnid", "internal/protocol/wire"}},
+	"internal/node/driver": {Ring: Edge, Imports: []string{
+		"internal/protocol/localcommit", "internal/protocol/outcome", "internal/node/lostcommits", "internal/core/shard", "internal/core/txn", "internal/core/lock", "internal/protocol/txnid", "internal/protocol/reason",
+		"internal/node/replog", "internal/node/rm", "internal/fault/mutant", "internal/fault/failpoint", "internal/protocol/wire", "internal/node/telemetry", "internal/node/sweep", "internal/declare", "internal/node/rm/queue", "internal/node/history",
 	}},
-	"internal/telemetry":         {Ring: Edge, Imports: []string{"internal/trace", "internal/txnid", "internal/typed"}},
-	"internal/cluster/placement": {Ring: Pure},
-	"internal/listen":            {Ring: Edge},
-	"internal/auth/pki":          {Ring: Quiet, Imports: []string{"internal/typed"}},
-	"internal/backup":            {Ring: Quiet},
-	"internal/cluster/peer":      {Ring: Edge, Imports: []string{"discovery", "internal/listen"}}, // only for discovery.Names
-	"internal/cluster": {Ring: Edge, Imports: []string{
-		"internal/verify", "internal/driver", "internal/cluster/peer", "internal/replog", "internal/cluster/placement", "internal/rm/reach", "internal/reason", "internal/shard", "internal/txn", "internal/txnid", "internal/wire", "internal/history", "internal/lock",
+	"internal/node/telemetry":         {Ring: Edge, Imports: []string{"internal/protocol/trace", "internal/protocol/txnid", "internal/text/input"}},
+	"internal/node/cluster/placement": {Ring: Pure},
+	"internal/listen":                 {Ring: Edge},
+	"internal/node/auth/pki":          {Ring: Quiet, Imports: []string{"internal/text/input"}},
+	"internal/node/backup":            {Ring: Quiet},
+	"internal/node/cluster/peer":      {Ring: Edge, Imports: []string{"discovery", "internal/listen"}}, // only for discovery.Names
+	"internal/node/cluster": {Ring: Edge, Imports: []string{
+		"internal/node/lostcommits", "internal/node/driver", "internal/node/cluster/peer", "internal/node/replog", "internal/node/cluster/placement", "internal/node/rm/reach", "internal/protocol/reason", "internal/core/shard", "internal/core/txn", "internal/protocol/txnid", "internal/protocol/wire", "internal/node/history", "internal/core/lock",
 	}},
-	"internal/history":  {Ring: Edge, Imports: []string{"internal/reason", "internal/txnid", "internal/wire"}},
-	"internal/findings": {Ring: Edge, Imports: []string{"internal/rm", "internal/wire"}},
+	"internal/node/history":  {Ring: Edge, Imports: []string{"internal/protocol/reason", "internal/protocol/txnid", "internal/protocol/wire"}},
+	"internal/node/findings": {Ring: Edge, Imports: []string{"internal/node/rm", "internal/protocol/wire"}},
 
-	"internal/auth/access": {Ring: Quiet, Imports: []string{"internal/wire"}},
-	"internal/auth/login":  {Ring: Edge, Imports: []string{"internal/auth/access", "internal/reason", "internal/typed", "internal/wire", "internal/yamlfile"}},
-	"internal/server": {Ring: Edge, Imports: []string{
-		"internal/server/rest", "internal/wire", "internal/reason", "internal/trace", "internal/txnid", "api/assent/v1",
-		"internal/auth/access", "internal/auth/login", "internal/findings",
-		"internal/console", "internal/search",
-		"internal/backup", // the format of the backup response
+	"internal/node/auth/access": {Ring: Quiet, Imports: []string{"internal/protocol/wire"}},
+	"internal/node/auth/login":  {Ring: Edge, Imports: []string{"internal/node/auth/access", "internal/protocol/reason", "internal/text/input", "internal/protocol/wire", "internal/text/yamlfile"}},
+	"internal/node/server": {Ring: Edge, Imports: []string{
+		"internal/node/server/rest", "internal/protocol/wire", "internal/protocol/reason", "internal/protocol/trace", "internal/protocol/txnid", "api/assent/v1",
+		"internal/node/auth/access", "internal/node/auth/login", "internal/node/findings",
+		"internal/node/console", "internal/node/search",
+		"internal/node/backup", // the format of the backup response
 		"internal/listen",
-		"internal/lock", // key validation
-		"internal/typed", "internal/visible",
+		"internal/core/lock", // key validation
+		"internal/text/input", "internal/text/escape",
 	}},
 
-	"internal/console": {Ring: Edge, Imports: []string{"internal/findings", "internal/lock", "internal/reason", "internal/rm", "internal/search", "internal/typed", "internal/visible", "internal/wire"}},
+	"internal/node/console": {Ring: Edge, Imports: []string{"internal/node/findings", "internal/core/lock", "internal/protocol/reason", "internal/node/rm", "internal/node/search", "internal/text/input", "internal/text/escape", "internal/protocol/wire"}},
 
 	"internal/node": {Ring: Edge, Imports: []string{
-		"internal/cluster", "internal/listen", "internal/driver", "internal/cluster/peer", "internal/auth/pki", "internal/replog", "internal/server",
-		"internal/rm/http", "internal/rm/local", "internal/rm/queue", "internal/rm/reach", "internal/wire", "internal/history",
+		"internal/node/cluster", "internal/listen", "internal/node/driver", "internal/node/cluster/peer", "internal/node/auth/pki", "internal/node/replog", "internal/node/server",
+		"internal/node/rm/http", "internal/node/rm/local", "internal/node/rm/queue", "internal/node/rm/reach", "internal/protocol/wire", "internal/node/history",
 	}},
 
-	"assenttest": {Ring: Edge, Imports: []string{".", "participant", "internal/node", "internal/driver", "internal/replog", "internal/history", "internal/agent", "internal/agent/mysql", "internal/agent/postgres"}}, // imported by users' tests only
+	"assenttest": {Ring: Edge, Imports: []string{".", "participant", "internal/node", "internal/node/driver", "internal/node/replog", "internal/node/history", "internal/agent", "internal/agent/mysql", "internal/agent/postgres"}}, // imported by users' tests only
 
 	"examples/patterns": {Ring: Edge, Imports: []string{".", "participant"}}, // public packages only
 	"examples/shop":     {Ring: Edge, Imports: []string{"."}},
@@ -165,73 +165,73 @@ var Table = map[string]Package{
 	"examples/conformance/participant": {Ring: Edge, Imports: []string{"discovery", "participant"}},
 
 	"internal/conformance":                  {Ring: Edge},
-	"internal/conformance/contract":         {Ring: Edge, Imports: []string{"internal/auth/signature", "internal/conformance", "internal/rm", "internal/rm/http"}},
+	"internal/conformance/contract":         {Ring: Edge, Imports: []string{"internal/protocol/signature", "internal/conformance", "internal/node/rm", "internal/node/rm/http"}},
 	"internal/conformance/database":         {Ring: Edge},
-	"internal/conformance/clientsuite":      {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/mysql", "internal/agent/postgres", "internal/agent/sqlagent", "internal/conformance", "internal/conformance/database", "internal/demo/localserver", "internal/driver", "internal/node"}},
-	"internal/conformance/participantsuite": {Ring: Edge, Imports: []string{"internal/auth/signature", "internal/conformance", "internal/conformance/contract", "internal/conformance/database", "internal/demo/localserver", "internal/demo/freeport", "internal/server/rest", "internal/typed", "internal/yamlfile"}},
+	"internal/conformance/clientsuite":      {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/mysql", "internal/agent/postgres", "internal/agent/sqlagent", "internal/conformance", "internal/conformance/database", "internal/testbed/localserver", "internal/node/driver", "internal/node"}},
+	"internal/conformance/participantsuite": {Ring: Edge, Imports: []string{"internal/protocol/signature", "internal/conformance", "internal/conformance/contract", "internal/conformance/database", "internal/testbed/localserver", "internal/testbed/freeport", "internal/node/server/rest", "internal/text/input", "internal/text/yamlfile"}},
 
-	"internal/agent":          {Ring: Edge, Imports: []string{"internal/agentlink", "internal/localcommit", "internal/outcome", "participant", "discovery", "internal/listen", "internal/typed"}},
-	"internal/agent/postgres": {Ring: Edge, Imports: []string{"internal/localcommit", "internal/outcome", "internal/agent", "internal/agent/sqlagent", "internal/agentlink", "internal/typed", "participant", "sdk/sql"}},
-	"internal/agent/sqlagent": {Ring: Edge, Imports: []string{"internal/agent", "internal/agentlink", "internal/declare", "internal/outcome", "internal/typed", "internal/wire", "internal/yamlfile", "participant"}},
-	"internal/agent/mysql":    {Ring: Edge, Imports: []string{"internal/localcommit", "internal/outcome", "internal/agent", "internal/agent/sqlagent", "internal/agentlink", "internal/typed", "participant", "sdk/sql"}},
-	"internal/agent/redis":    {Ring: Edge, Imports: []string{"internal/evidence", "internal/agent", "internal/outcome", "internal/typed", "participant"}},
-	"internal/agent/publish":  {Ring: Edge, Imports: []string{"internal/agent", "internal/trace", "participant"}},
-	"internal/agent/kafka":    {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/txnid", "participant"}},
-	"internal/agent/nats":     {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/typed", "participant"}},
-	"internal/agent/rabbitmq": {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/typed", "participant"}},
+	"internal/agent":          {Ring: Edge, Imports: []string{"internal/sdk/agentlink", "internal/protocol/localcommit", "internal/protocol/outcome", "participant", "discovery", "internal/listen", "internal/text/input"}},
+	"internal/agent/postgres": {Ring: Edge, Imports: []string{"internal/protocol/localcommit", "internal/protocol/outcome", "internal/agent", "internal/agent/sqlagent", "internal/sdk/agentlink", "internal/text/input", "participant", "sdk/sql"}},
+	"internal/agent/sqlagent": {Ring: Edge, Imports: []string{"internal/agent", "internal/sdk/agentlink", "internal/declare", "internal/protocol/outcome", "internal/text/input", "internal/protocol/wire", "internal/text/yamlfile", "participant"}},
+	"internal/agent/mysql":    {Ring: Edge, Imports: []string{"internal/protocol/localcommit", "internal/protocol/outcome", "internal/agent", "internal/agent/sqlagent", "internal/sdk/agentlink", "internal/text/input", "participant", "sdk/sql"}},
+	"internal/agent/redis":    {Ring: Edge, Imports: []string{"internal/protocol/evidence", "internal/agent", "internal/protocol/outcome", "internal/text/input", "participant"}},
+	"internal/agent/publish":  {Ring: Edge, Imports: []string{"internal/agent", "internal/protocol/trace", "participant"}},
+	"internal/agent/kafka":    {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/protocol/txnid", "participant"}},
+	"internal/agent/nats":     {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/text/input", "participant"}},
+	"internal/agent/rabbitmq": {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/text/input", "participant"}},
 
 	// Test beds and the demo.
 	"internal/test/certtest":       {Ring: Edge},
 	"internal/test/proxytest":      {Ring: Edge},
-	"internal/test/kafkatest":      {Ring: Edge, Imports: []string{"internal/auth/pki", "internal/demo/freeport", "internal/demo/localserver"}},
-	"internal/test/mysqltest":      {Ring: Edge, Imports: []string{"internal/test/certtest", "internal/demo/localserver"}},
-	"internal/test/natstest":       {Ring: Edge, Imports: []string{"internal/demo/freeport", "internal/demo/localserver"}},
-	"internal/test/transitiontest": {Ring: Edge, Imports: []string{"internal/outcome", "participant"}},
+	"internal/test/kafkatest":      {Ring: Edge, Imports: []string{"internal/node/auth/pki", "internal/testbed/freeport", "internal/testbed/localserver"}},
+	"internal/test/mysqltest":      {Ring: Edge, Imports: []string{"internal/test/certtest", "internal/testbed/localserver"}},
+	"internal/test/natstest":       {Ring: Edge, Imports: []string{"internal/testbed/freeport", "internal/testbed/localserver"}},
+	"internal/test/transitiontest": {Ring: Edge, Imports: []string{"internal/protocol/outcome", "participant"}},
 
-	"internal/test/publishtest": {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/test/proxytest", "participant", "rm/rmtest"}},
-	"internal/test/rabbittest":  {Ring: Edge, Imports: []string{"internal/demo/freeport", "internal/test/certtest", "internal/demo/localserver"}},
-	"internal/test/redistest":   {Ring: Edge, Imports: []string{"internal/test/certtest", "internal/demo/localserver"}},
-	"internal/demo/localserver": {Ring: Edge, Imports: []string{"internal/demo/freeport"}},
-	"internal/demo/shop":        {Ring: Edge, Imports: []string{"internal/agent/publish", "internal/demo/ledger", "internal/demo/localserver", "internal/demo/freeport", "internal/demo/serveproc", "internal/server/rest", "participant"}},
-	"internal/demo/ledger":      {Ring: Edge, Imports: []string{"internal/txnid", "participant", "discovery"}},
-	"internal/test/pgtest":      {Ring: Edge, Imports: []string{"internal/demo/freeport", "internal/demo/localserver"}},
-	"internal/test/porttest":    {Ring: Edge, Imports: []string{"internal/demo/freeport"}},
-	"internal/test/wiretest":    {Ring: Quiet, Imports: []string{"internal/test/compat"}},
-	"internal/demo/freeport":    {Ring: Edge},
-	"internal/demo/serveproc":   {Ring: Edge, Imports: []string{"internal/demo/freeport", "internal/server/rest", "internal/txnid"}},
-	"internal/test/e2e":         {Ring: Edge, Imports: []string{".", "internal/test/check", "internal/test/check/linear", "internal/test/check/replay", "internal/demo/ledger", "internal/demo/serveproc", "internal/demo/bench", "internal/test/pgtest"}},
-	"internal/demo/bench":       {Ring: Edge, Imports: []string{".", "discovery", "internal/demo/contention", "internal/demo/freeport", "internal/auth/pki", "internal/replog", "internal/demo/serveproc", "internal/auth/signature", "internal/txnid", "internal/typed", "internal/agent", "internal/batch", "internal/history", "internal/server/rest", "internal/txn", "internal/wire"}},
+	"internal/test/publishtest":    {Ring: Edge, Imports: []string{"internal/agent", "internal/agent/publish", "internal/test/proxytest", "participant", "rm/rmtest"}},
+	"internal/test/rabbittest":     {Ring: Edge, Imports: []string{"internal/testbed/freeport", "internal/test/certtest", "internal/testbed/localserver"}},
+	"internal/test/redistest":      {Ring: Edge, Imports: []string{"internal/test/certtest", "internal/testbed/localserver"}},
+	"internal/testbed/localserver": {Ring: Edge, Imports: []string{"internal/testbed/freeport"}},
+	"internal/demo/shop":           {Ring: Edge, Imports: []string{"internal/agent/publish", "internal/demo/ledger", "internal/testbed/localserver", "internal/testbed/freeport", "internal/testbed/serveproc", "internal/node/server/rest", "participant"}},
+	"internal/demo/ledger":         {Ring: Edge, Imports: []string{"internal/protocol/txnid", "participant", "discovery"}},
+	"internal/test/pgtest":         {Ring: Edge, Imports: []string{"internal/testbed/freeport", "internal/testbed/localserver"}},
+	"internal/test/porttest":       {Ring: Edge, Imports: []string{"internal/testbed/freeport"}},
+	"internal/test/wiretest":       {Ring: Quiet, Imports: []string{"internal/test/compat"}},
+	"internal/testbed/freeport":    {Ring: Edge},
+	"internal/testbed/serveproc":   {Ring: Edge, Imports: []string{"internal/testbed/freeport", "internal/node/server/rest", "internal/protocol/txnid"}},
+	"internal/test/e2e":            {Ring: Edge, Imports: []string{".", "internal/test/check", "internal/test/check/linear", "internal/test/check/replay", "internal/demo/ledger", "internal/testbed/serveproc", "internal/bench", "internal/test/pgtest"}},
+	"internal/bench":               {Ring: Edge, Imports: []string{".", "discovery", "internal/bench/contention", "internal/testbed/freeport", "internal/node/auth/pki", "internal/node/replog", "internal/testbed/serveproc", "internal/protocol/signature", "internal/protocol/txnid", "internal/text/input", "internal/agent", "internal/protocol/batch", "internal/node/history", "internal/node/server/rest", "internal/core/txn", "internal/protocol/wire"}},
 
-	"internal/auth/login/jwttest": {Ring: Edge},
+	"internal/node/auth/login/jwttest": {Ring: Edge},
 
 	"cmd/assent":          {Ring: Edge, Imports: []string{"..."}},
 	"scripts/openapi":     {Ring: Quiet},
-	"scripts/performance": {Ring: Edge, Imports: []string{"internal/demo/bench"}},
+	"scripts/performance": {Ring: Edge, Imports: []string{"internal/bench"}},
 	"scripts/tiers":       {Ring: Quiet},
 }
 
 // Libraries maps an import path prefix to the packages whose non-test files may import it. Libraries
 // that are not listed are unrestricted. "dir/..." stands for dir and the packages below it.
 var Libraries = map[string][]string{
-	"github.com/hashicorp/raft":           {"internal/replog"},
-	"github.com/hashicorp/go-hclog":       {"internal/replog"},
-	"github.com/cockroachdb/pebble":       {"internal/replog", "internal/history"}, // history uses only its file system interface
-	"database/sql":                        {".", "examples/conformance/...", "participant/...", "internal/agentlink", "internal/agent/sqlagent", "internal/agent/postgres", "internal/agent/mysql", "internal/test/mysqltest", "internal/demo/...", "rm/rmtest", "cmd/assent", "examples/patterns", "examples/shop", "examples/stripe", "internal/conformance/database"},
+	"github.com/hashicorp/raft":           {"internal/node/replog"},
+	"github.com/hashicorp/go-hclog":       {"internal/node/replog"},
+	"github.com/cockroachdb/pebble":       {"internal/node/replog", "internal/node/history"}, // history uses only its file system interface
+	"database/sql":                        {".", "examples/conformance/...", "participant/...", "internal/sdk/agentlink", "internal/agent/sqlagent", "internal/agent/postgres", "internal/agent/mysql", "internal/test/mysqltest", "internal/demo/...", "rm/rmtest", "cmd/assent", "examples/patterns", "examples/shop", "examples/stripe", "internal/conformance/database"},
 	"github.com/go-sql-driver/mysql":      {"internal/agent/mysql", "internal/test/mysqltest", "internal/demo/...", "internal/conformance/database", "examples/conformance/client"},
 	"github.com/redis/go-redis":           {"internal/agent/redis", "internal/test/redistest", "internal/demo/..."},
 	"github.com/twmb/franz-go":            {"internal/agent/kafka", "internal/test/kafkatest", "internal/demo/..."},
 	"github.com/nats-io":                  {"internal/agent/nats", "internal/test/natstest", "internal/demo/..."},
 	"github.com/rabbitmq/amqp091-go":      {"internal/agent/rabbitmq", "internal/test/rabbittest", "internal/demo/..."},
 	"modernc.org/sqlite":                  {"internal/demo/ledger", "cmd/assent", "examples/patterns", "examples/stripe"},
-	"google.golang.org/grpc":              {"api/assent/v1", "internal/server", "internal/cluster/peer", "cmd/assent"},
-	"github.com/prometheus/client_golang": {"assenttest", "internal/agent/...", "internal/conformance/clientsuite", "internal/test/publishtest", "internal/node", "internal/driver", "internal/server", "cmd/assent"},
-	"go.opentelemetry.io":                 {"internal/telemetry", "internal/driver"},
-	"github.com/tidwall/btree":            {"internal/driver", "internal/agent/kafka"},
+	"google.golang.org/grpc":              {"api/assent/v1", "internal/node/server", "internal/node/cluster/peer", "cmd/assent"},
+	"github.com/prometheus/client_golang": {"assenttest", "internal/agent/...", "internal/conformance/clientsuite", "internal/test/publishtest", "internal/node", "internal/node/driver", "internal/node/server", "cmd/assent"},
+	"go.opentelemetry.io":                 {"internal/node/telemetry", "internal/node/driver"},
+	"github.com/tidwall/btree":            {"internal/node/driver", "internal/agent/kafka"},
 	"github.com/alecthomas/kong":          {"cmd/assent", "internal/config"},
-	"go.yaml.in/yaml":                     {"internal/auth/login", "cmd/assent", "internal/config", "internal/yamlfile", "internal/agent/sqlagent"},
-	"math/rand":                           {"internal/demo/...", "internal/test/sim", "internal/agent/kafka", "internal/replog", "internal/driver", "internal/history", "internal/home", "internal/cluster", "internal/cluster/peer", "participant/...", "discovery", ".", "cmd/assent"},
+	"go.yaml.in/yaml":                     {"internal/node/auth/login", "cmd/assent", "internal/config", "internal/text/yamlfile", "internal/agent/sqlagent"},
+	"math/rand":                           {"internal/demo/...", "internal/test/sim", "internal/agent/kafka", "internal/node/replog", "internal/node/driver", "internal/node/history", "internal/sdk/home", "internal/node/cluster", "internal/node/cluster/peer", "participant/...", "discovery", ".", "cmd/assent"},
 	"github.com/anishathalye/porcupine":   {"internal/test/check/linear"},
-	"testing":                             {"assenttest", "rm/rmtest", "internal/auth/login/jwttest", "internal/test/..."},
+	"testing":                             {"assenttest", "rm/rmtest", "internal/node/auth/login/jwttest", "internal/test/..."},
 }
 
 // pureImports lists the only packages from outside this module that the pure ring may import. All are

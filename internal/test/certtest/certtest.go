@@ -1,4 +1,4 @@
-// Package certtest issues certificates for tests. Unlike internal/auth/pki, it signs any template, also one
+// Package certtest issues certificates for tests. Unlike internal/node/auth/pki, it signs any template, also one
 // that has expired or lacks a name.
 package certtest
 

@@ -21,8 +21,8 @@ import (
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/demo/ledger"
 	"github.com/assent-tx/assent/internal/node"
-	"github.com/assent-tx/assent/internal/replog"
-	"github.com/assent-tx/assent/internal/server"
+	"github.com/assent-tx/assent/internal/node/replog"
+	"github.com/assent-tx/assent/internal/node/server"
 	"github.com/assent-tx/assent/internal/test/porttest"
 )
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
-	"github.com/assent-tx/assent/internal/txnid"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
 // otherTime is a fake coordinator with two shards whose clocks are skewed. Like a real one, it

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/home"
-	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/sdk/home"
 )
 
 func TestPickReturnsTheLockShard(t *testing.T) {

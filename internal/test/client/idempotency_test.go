@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
-	"github.com/assent-tx/assent/internal/history"
 	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/node/history"
 )
 
 func rejectionReason(err error) string {

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
-	"github.com/assent-tx/assent/internal/server"
+	"github.com/assent-tx/assent/internal/node/server"
 )
 
 // lostThen forwards the first request for path and drops its response. Retries are handled by

@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
-	"github.com/assent-tx/assent/internal/driver"
+	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/node"
-	"github.com/assent-tx/assent/internal/replog"
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/node/replog"
 	"github.com/assent-tx/assent/participant"
 )
 

@@ -22,7 +22,7 @@ var apiDiffers = map[string]string{}
 
 var recordAPI = flag.String("api.record", "", "write the API definition to this file (scripts/record-release.sh)")
 
-// Requests and response readers written for any release work with today's API. internal/server
+// Requests and response readers written for any release work with today's API. internal/node/server
 // tests that the REST routes and fields are those of the definition.
 func TestAPI(t *testing.T) {
 	today := protodesc.ToFileDescriptorProto(assentv1.File_assent_v1_assent_proto)

@@ -14,7 +14,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/test/pgtest"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
 var stories = []story{

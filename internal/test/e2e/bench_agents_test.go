@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/demo/bench"
+	"github.com/assent-tx/assent/internal/bench"
 	"github.com/assent-tx/assent/internal/test/kafkatest"
 	"github.com/assent-tx/assent/internal/test/mysqltest"
 	"github.com/assent-tx/assent/internal/test/natstest"

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/demo/bench"
+	"github.com/assent-tx/assent/internal/bench"
 	"github.com/assent-tx/assent/internal/test/pgtest"
 )
 

@@ -5,7 +5,7 @@ package e2e
 import (
 	"testing"
 
-	"github.com/assent-tx/assent/internal/demo/bench"
+	"github.com/assent-tx/assent/internal/bench"
 )
 
 func TestBenchBatchingMeasuresBothModes(t *testing.T) {

@@ -17,9 +17,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/test/pgtest"
 	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
 var (

@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/demo/ledger"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/internal/test/proxytest"
+	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
 const transferOperations = `operations:

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
 // TestEnablingSecurityUnderLoadFailsNoTransfer takes a cluster from no protection to all of it, in the steps of

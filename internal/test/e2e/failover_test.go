@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
 var failoverKills = flag.Int("failover.kills", 2, "how many leaders TestFailoverGap kills")

@@ -22,10 +22,10 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent"
-	"github.com/assent-tx/assent/internal/demo/bench"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
-	"github.com/assent-tx/assent/internal/driver"
-	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/bench"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
 var neighbourMinutes = flag.Float64("neighbours.minutes", 0.5, "how long TestNeighbours compares; from 40 on within 10 %")

@@ -21,10 +21,10 @@ import (
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/internal/demo/ledger"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/test/check"
 	"github.com/assent-tx/assent/internal/test/pgtest"
 	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
 var historySeconds = flag.Float64("history.seconds", 6, "how long each of TestHistoriesAreStrictlySerializable runs")

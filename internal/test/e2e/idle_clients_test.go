@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/freeport"
+	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 
 // Idle clients open more connections, on every port, than the process has file descriptors.

@@ -19,8 +19,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
 // TestMonitoringAlertFiresAndResolves runs the files of deploy/monitoring against a secured cluster, with different
@@ -223,7 +223,7 @@ func shippedSelectors(t *testing.T) []string {
 	all := regexp.MustCompile(`\b(assent|process)_\w+(\{[^}]*\})?`).FindAllString(text, -1)
 	slices.Sort(all)
 	// This cluster has no series of these: no replica has diverged, no node has a credential file, and
-	// no agent is down. internal/cluster and cmd/assent test them.
+	// no agent is down. internal/node/cluster and cmd/assent test them.
 	return slices.DeleteFunc(slices.Compact(all), func(s string) bool {
 		return s == "assent_member_diverged" || s == "assent_file_exposed" || s == "assent_node_agent_down_seconds"
 	})

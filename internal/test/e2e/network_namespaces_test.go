@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/demo/ledger"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
 var hostsRounds = flag.Int("hosts.rounds", 8, "how often TestHosts takes a leader away")

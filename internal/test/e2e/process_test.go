@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
 // built is the binary under test, with failpoints. released is the production build, used for

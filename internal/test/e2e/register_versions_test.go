@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/test/porttest"
-	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
 // newFields are the fields of a registration that need txn.LevelDoubt or above, each with a

@@ -16,8 +16,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/test/compat"
-	"github.com/assent-tx/assent/internal/txn"
 )
 
 // release is a commit that this source must stay compatible with (docs/reference/compatibility.md).

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
 func post(ctx context.Context, t *testing.T, proc *serveproc.Process, path, body string) string {

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/driver"
+	"github.com/assent-tx/assent/internal/node/driver"
 )
 
 // TestRestoreChangesTheShardCount runs the commands of "Change the number of shards" in docs/guides/backup.md. Two

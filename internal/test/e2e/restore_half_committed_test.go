@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/driver"
+	"github.com/assent-tx/assent/internal/node/driver"
 )
 
 // TestRestoreKeepsPreparedBranchMissingFromBackup follows the example in "Undecided transactions" in docs/guides/backup.md. The backup

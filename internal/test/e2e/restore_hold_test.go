@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/driver"
+	"github.com/assent-tx/assent/internal/node/driver"
 )
 
 // TestRestoreWithHoldDefersSagasAndMessages follows "Backup and restore" in docs/guides/backup.md, for a backup with open

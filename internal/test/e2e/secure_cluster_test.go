@@ -12,8 +12,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
 // protect has the nodes start with TLS, logins and signed calls; role is that of the clients.

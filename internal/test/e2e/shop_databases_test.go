@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/demo/shop"
-	"github.com/assent-tx/assent/internal/server/rest"
+	"github.com/assent-tx/assent/internal/node/server/rest"
 )
 
 // TestShopDatabases runs transactions over PostgreSQL, MariaDB and Redis, while connections are cut and agents,

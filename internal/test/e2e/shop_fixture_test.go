@@ -21,15 +21,15 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/demo/ledger"
-	"github.com/assent-tx/assent/internal/demo/localserver"
 	"github.com/assent-tx/assent/internal/demo/shop"
-	"github.com/assent-tx/assent/internal/server/rest"
+	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/test/kafkatest"
 	"github.com/assent-tx/assent/internal/test/mysqltest"
 	"github.com/assent-tx/assent/internal/test/natstest"
 	"github.com/assent-tx/assent/internal/test/porttest"
 	"github.com/assent-tx/assent/internal/test/rabbittest"
 	"github.com/assent-tx/assent/internal/test/redistest"
+	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
 var killSlowServers = flag.Bool("kill.slow", false, "kill Kafka and RabbitMQ, which take seconds to restart, around every step instead of after the last, and their coordinator around every record")

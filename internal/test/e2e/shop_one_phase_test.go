@@ -14,8 +14,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/demo/localserver"
 	"github.com/assent-tx/assent/internal/demo/shop"
+	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
 // TestShopBrokersInOnePhase is TestShopBrokers for orders that commit in one phase. It also restores the coordinator,

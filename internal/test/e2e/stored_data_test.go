@@ -21,11 +21,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/backup"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/backup"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/porttest"
-	"github.com/assent-tx/assent/internal/txn"
-	"github.com/assent-tx/assent/internal/txnid"
+	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
 // stored returns the archive of a release's data: a coordinator's directory, a backup from the

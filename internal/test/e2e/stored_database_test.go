@@ -19,9 +19,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/test/pgtest"
 	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
 var makeStored = flag.String("stored.make", "", "a release that writes testdata/stored-COMMIT.tar.gz before TestStoredWithDatabase reads it")

@@ -16,11 +16,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/demo/ledger"
-	"github.com/assent-tx/assent/internal/demo/serveproc"
 	"github.com/assent-tx/assent/internal/test/pgtest"
 	"github.com/assent-tx/assent/internal/test/porttest"
-	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/testbed/serveproc"
 )
 
 var versionRounds = flag.Int("versions.rounds", 1, "how often TestVersions restarts every node as the other version and back")

@@ -18,9 +18,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/assent-tx/assent/internal/auth/pki"
-	"github.com/assent-tx/assent/internal/demo/freeport"
-	"github.com/assent-tx/assent/internal/demo/localserver"
+	"github.com/assent-tx/assent/internal/node/auth/pki"
+	"github.com/assent-tx/assent/internal/testbed/freeport"
+	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
 // The user that the broker accepts with SASL PLAIN. Tests create SCRAM users through the admin API.

@@ -16,8 +16,8 @@ import (
 
 	"github.com/go-sql-driver/mysql"
 
-	"github.com/assent-tx/assent/internal/demo/localserver"
 	"github.com/assent-tx/assent/internal/test/certtest"
+	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
 // InstallationVariable is the environment variable that selects the server to test: the prefix of an

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/assent-tx/assent/internal/demo/localserver"
+	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
 var initializing sync.Mutex

@@ -7,9 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/shard"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 func busyService() *service {

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 const (

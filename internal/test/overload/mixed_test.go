@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // taking makes the service respond to an operation after that long, without a worker. A negative time is an error.

@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/assent-tx/assent/internal/rm"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // begin submits a transaction without waiting for it, and returns its id.

@@ -13,13 +13,13 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
 
-	"github.com/assent-tx/assent/internal/driver"
-	"github.com/assent-tx/assent/internal/replog"
-	"github.com/assent-tx/assent/internal/rm"
-	"github.com/assent-tx/assent/internal/rm/queue"
-	"github.com/assent-tx/assent/internal/shard"
-	"github.com/assent-tx/assent/internal/txnid"
-	"github.com/assent-tx/assent/internal/wire"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/node/replog"
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/demo/localserver"
+	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
 // Cluster is one PostgreSQL server and its data. It listens on a loopback port and on a Unix socket in its

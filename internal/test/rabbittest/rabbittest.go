@@ -14,9 +14,9 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/assent-tx/assent/internal/demo/freeport"
-	"github.com/assent-tx/assent/internal/demo/localserver"
 	"github.com/assent-tx/assent/internal/test/certtest"
+	"github.com/assent-tx/assent/internal/testbed/freeport"
+	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
 // InstallationVariable is the environment variable that selects the server to test: the prefix of an

@@ -17,8 +17,8 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/assent-tx/assent/internal/demo/localserver"
 	"github.com/assent-tx/assent/internal/test/certtest"
+	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
 // ProgramVariable is the environment variable that names the server program, such as valkey-server. The

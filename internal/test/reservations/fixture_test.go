@@ -26,10 +26,10 @@ import (
 	"github.com/assent-tx/assent/internal/agent/mysql"
 	"github.com/assent-tx/assent/internal/agent/postgres"
 	"github.com/assent-tx/assent/internal/config"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/mysqltest"
 	"github.com/assent-tx/assent/internal/test/pgtest"
 	"github.com/assent-tx/assent/internal/test/porttest"
-	"github.com/assent-tx/assent/internal/txnid"
 	"github.com/assent-tx/assent/participant"
 )
 

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/demo/localserver"
 	"github.com/assent-tx/assent/internal/test/mysqltest"
+	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
 // TestMySQLJava runs the starter's tests, and the own-branch cases with JDBC, JPA, MyBatis and JdbcTemplate.

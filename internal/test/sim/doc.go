@@ -1,5 +1,5 @@
 // Package sim provides the building blocks of the deterministic simulators of the pure core. Each
-// simulator is a subpackage that runs the real internal/shard, txn and lock on one goroutine. Except in
+// simulator is a subpackage that runs the real internal/core/shard, txn and lock on one goroutine. Except in
 // exhaust, a single seed determines the whole run.
 //
 //	single    one shard whose process, log, network and participants fail in every way

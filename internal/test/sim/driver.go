@@ -3,7 +3,7 @@ package sim
 import (
 	"slices"
 
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/shard"
 )
 
 // Host is a simulator's model of what surrounds a shard. Its functions may keep their arguments. They run between

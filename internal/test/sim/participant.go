@@ -1,8 +1,8 @@
 package sim
 
 import (
-	"github.com/assent-tx/assent/internal/shard"
-	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
 )
 
 // This file models the contract of docs/reference/participant-protocol.md, as far as the coordinator can observe it. All

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/evidence"
-	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/internal/protocol/evidence"
+	"github.com/assent-tx/assent/internal/protocol/outcome"
 )
 
 // runWithEvidence runs all cases, and then checks what the target reports for the search for lost commits.

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/internal/protocol/outcome"
 )
 
 // Cluster is the coordinator cluster of all calls, and Service is their service.

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/assent-tx/assent/internal/evidence"
-	"github.com/assent-tx/assent/internal/localcommit"
-	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/internal/protocol/evidence"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/outcome"
 	"github.com/assent-tx/assent/participant/internal/fence"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 	"github.com/assent-tx/assent/participant/internal/store"

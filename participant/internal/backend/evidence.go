@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/assent-tx/assent/internal/evidence"
-	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/internal/protocol/evidence"
+	"github.com/assent-tx/assent/internal/protocol/outcome"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 	"github.com/assent-tx/assent/participant/internal/store"
 )

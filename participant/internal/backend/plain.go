@@ -8,8 +8,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/assent-tx/assent/internal/agentlink"
-	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/internal/protocol/outcome"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/participant/internal/localtx"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 	"github.com/assent-tx/assent/participant/internal/sqlite"

@@ -7,8 +7,8 @@ import (
 	"database/sql"
 	"encoding/json"
 
-	"github.com/assent-tx/assent/internal/agentlink"
-	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/internal/protocol/outcome"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 

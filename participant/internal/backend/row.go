@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/internal/protocol/outcome"
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 

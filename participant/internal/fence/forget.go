@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/assent-tx/assent/internal/evidence"
+	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 

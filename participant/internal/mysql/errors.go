@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/agentlink"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 )
 
 // Error numbers of MySQL and MariaDB that this package acts on.

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/internal/protocol/outcome"
 	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 	"github.com/assent-tx/assent/participant/internal/store"

@@ -3,7 +3,7 @@ package protocol
 import (
 	"errors"
 
-	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/internal/protocol/outcome"
 )
 
 // Package participant exports these errors, and documents them.

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // deregisterTimeout bounds how long an unreachable coordinator delays a shutdown.
@@ -39,7 +39,7 @@ func (i Instance) Renew(ctx context.Context) Renewal {
 		RenewAfter string `json:"renew_after"`
 	}
 	_ = json.Unmarshal(response.Body, &renewal) // an invalid body has no interval
-	if after, err := typed.Duration(renewal.RenewAfter); err == nil && after > 0 {
+	if after, err := input.Duration(renewal.RenewAfter); err == nil && after > 0 {
 		return Renewal{After: after}
 	}
 	return Renewal{}

@@ -14,8 +14,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/assent-tx/assent/internal/auth/signature"
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/protocol/signature"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // Trust has the fields of participant.Trust, which documents them.
@@ -62,7 +62,7 @@ func NewAuthenticator(service string, t Trust, log *slog.Logger) (*Authenticator
 			keys, _ := parseKeys(t.KeysFunc()) // after an error there are no keys, so no call is accepted
 			return keys
 		}
-	case t.KeysFile != "" || !typed.Blank(os.Getenv(keyFileVariable)):
+	case t.KeysFile != "" || !input.Blank(os.Getenv(keyFileVariable)):
 		d.keys, err = signature.Follow(cmp.Or(t.KeysFile, os.Getenv(keyFileVariable)), signature.ReadKeys, d.log)
 	}
 	if err != nil {

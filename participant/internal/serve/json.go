@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/assent-tx/assent/internal/batch"
+	"github.com/assent-tx/assent/internal/protocol/batch"
 )
 
 // CheckMethod reports whether r has the given method. If not, it writes the error response.

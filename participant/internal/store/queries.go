@@ -3,7 +3,7 @@ package store
 import (
 	"strings"
 
-	"github.com/assent-tx/assent/internal/evidence"
+	"github.com/assent-tx/assent/internal/protocol/evidence"
 )
 
 // The tables of outcome rows.

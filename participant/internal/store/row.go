@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/assent-tx/assent/internal/outcome"
+	"github.com/assent-tx/assent/internal/protocol/outcome"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 

@@ -4,10 +4,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/sim"
-	"github.com/assent-tx/assent/internal/txn"
-	"github.com/assent-tx/assent/internal/txnid"
 )
 
 // book holds what the log records about a transaction. Its int fields are log indexes; 0 means not yet.

@@ -3,7 +3,7 @@ package actions
 import (
 	"strings"
 
-	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/core/txn"
 )
 
 // wal models the shard's log. It commits the current leader's proposals in order, after a delay.

@@ -1,9 +1,9 @@
 package actions
 
 import (
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/test/sim"
-	"github.com/assent-tx/assent/internal/txn"
 )
 
 // operator handles whatever does not end by itself. It releases a hold, resolves hazards, and settles

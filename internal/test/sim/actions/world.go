@@ -3,9 +3,9 @@ package actions
 import (
 	"fmt"
 
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/sim"
-	"github.com/assent-tx/assent/internal/txnid"
 )
 
 // world is the state of one run.

@@ -1,9 +1,9 @@
 package cluster
 
 import (
-	"github.com/assent-tx/assent/internal/shard"
-	"github.com/assent-tx/assent/internal/txn"
-	"github.com/assent-tx/assent/internal/txnid"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
 // group is the auditor of one shard. It holds the authoritative committed log and records what the

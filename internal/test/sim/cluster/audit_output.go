@@ -1,8 +1,8 @@
 package cluster
 
 import (
-	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/test/sim/sessions"
 )
 

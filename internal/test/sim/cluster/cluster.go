@@ -6,10 +6,10 @@ import (
 	"sort"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/sim/sessions"
-	"github.com/assent-tx/assent/internal/txnid"
 )
 
 // Cluster holds all nodes and shards of a run. It implements sessions.Cluster.

@@ -3,7 +3,7 @@ package cluster
 import (
 	"fmt"
 
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/test/sim"
 	"github.com/assent-tx/assent/internal/test/sim/sessions"
 )

@@ -3,13 +3,13 @@ package cluster
 import (
 	"fmt"
 
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/sim/sessions"
-	"github.com/assent-tx/assent/internal/txnid"
 )
 
 // replica is one shard on one node: its Raft state, the real core, and a driver that connects the two as
-// internal/driver does.
+// internal/node/driver does.
 type replica struct {
 	raft
 	n        *node

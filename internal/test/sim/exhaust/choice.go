@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/test/sim"
-	"github.com/assent-tx/assent/internal/txn"
 )
 
 // choice is one possible next event. The meaning of a, b and c depends on the kind.

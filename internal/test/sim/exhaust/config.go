@@ -1,9 +1,9 @@
 package exhaust
 
 import (
-	"github.com/assent-tx/assent/internal/lock"
-	"github.com/assent-tx/assent/internal/shard"
-	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
 )
 
 // Config bounds one search. Each budget limits how often its event occurs in one sequence of choices.

@@ -8,8 +8,8 @@ import (
 	"runtime/debug"
 	"testing"
 
-	"github.com/assent-tx/assent/internal/lock"
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/core/shard"
 )
 
 var which = flag.String("exhaust", "small", `"small": bounded configurations; "large": the larger ones too (two minutes); or the name of one`)

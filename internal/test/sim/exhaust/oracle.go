@@ -3,12 +3,12 @@ package exhaust
 import (
 	"strings"
 
-	"github.com/assent-tx/assent/internal/lock"
-	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/sim"
-	"github.com/assent-tx/assent/internal/txn"
-	"github.com/assent-tx/assent/internal/txnid"
 )
 
 // fact is the oracle's record of a transaction.

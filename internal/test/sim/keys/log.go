@@ -3,9 +3,9 @@ package keys
 import (
 	"cmp"
 
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/test/sim"
-	"github.com/assent-tx/assent/internal/txn"
 )
 
 // shardLog is a shard's replicated log. Only the current leader's proposals commit, and they do so in order.

@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"slices"
 
-	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/sim"
-	"github.com/assent-tx/assent/internal/txn"
-	"github.com/assent-tx/assent/internal/txnid"
 )
 
 // declaring is a service whose instances register different declarations, deregister and expire. Its

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/assent-tx/assent/internal/lock"
-	"github.com/assent-tx/assent/internal/shard"
-	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
 )
 
 // ledger is a database whose rows only the coordinator's locks protect. It commits in one phase, and clients with a

@@ -1,6 +1,6 @@
 package order
 
-import "github.com/assent-tx/assent/internal/shard"
+import "github.com/assent-tx/assent/internal/core/shard"
 
 // callTimeoutUs is how long the driver waits for a response.
 const callTimeoutUs = 2 * second

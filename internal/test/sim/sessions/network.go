@@ -1,6 +1,6 @@
 package sessions
 
-import "github.com/assent-tx/assent/internal/shard"
+import "github.com/assent-tx/assent/internal/core/shard"
 
 // Way describes the faults of the network between a coordinator and the participants.
 type Way struct {

@@ -1,9 +1,9 @@
 package sessions
 
 import (
-	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/shard"
-	"github.com/assent-tx/assent/internal/txn"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
 // This file models an operator who settles some unacknowledged branches. The operator ends the branch at

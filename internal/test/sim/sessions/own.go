@@ -3,7 +3,7 @@ package sessions
 import (
 	"slices"
 
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/test/check"
 	"github.com/assent-tx/assent/internal/test/sim"
 )

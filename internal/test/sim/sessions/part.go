@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/sim"
-	"github.com/assent-tx/assent/internal/txnid"
 )
 
 // part is a participant that stores lists in a database and follows the contract of

@@ -15,14 +15,14 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/reason"
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/check"
 	"github.com/assent-tx/assent/internal/test/check/linear"
 	"github.com/assent-tx/assent/internal/test/check/replay"
 	"github.com/assent-tx/assent/internal/test/sim"
-	"github.com/assent-tx/assent/internal/txn"
-	"github.com/assent-tx/assent/internal/txnid"
 )
 
 // Options configures a run. Each percentage is a probability per opportunity.

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 
-	"github.com/assent-tx/assent/internal/txnid"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
 // This file is the auditor's own decoder of log entries. It was written from the description of the

@@ -1,6 +1,6 @@
 package single
 
-import "github.com/assent-tx/assent/internal/shard"
+import "github.com/assent-tx/assent/internal/core/shard"
 
 // noConnection is the failure reason of a call that certainly did not reach the participant.
 const noConnection = "no connection"

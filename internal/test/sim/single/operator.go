@@ -1,7 +1,7 @@
 package single
 
 import (
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/test/sim"
 )
 

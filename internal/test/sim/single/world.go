@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"hash/fnv"
 
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/sim"
-	"github.com/assent-tx/assent/internal/txnid"
 )
 
 const (

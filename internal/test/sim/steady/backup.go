@@ -4,9 +4,9 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/sim"
-	"github.com/assent-tx/assent/internal/txn"
-	"github.com/assent-tx/assent/internal/txnid"
 )
 
 // backup is the state of the coordinator and its participants at one instant, taken under load.

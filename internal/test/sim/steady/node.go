@@ -1,9 +1,9 @@
 package steady
 
 import (
-	"github.com/assent-tx/assent/internal/shard"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/sim"
-	"github.com/assent-tx/assent/internal/txnid"
 )
 
 // node is the process that hosts one shard. Its log commits every proposal quickly and in order.

@@ -13,30 +13,30 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/assent-tx/assent/internal/config"
-	"github.com/assent-tx/assent/internal/typed"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 var level = system.Getenv("LEVEL") // want "Getenv"
 
 func raw(r *http.Request, pool *x509.CertPool) {
-	text, _ := system.ReadFile("f")        // want "typed.ReadFile"
+	text, _ := system.ReadFile("f")        // want "input.ReadFile"
 	yaml.NewDecoder(nil).Decode(&text)     // want "yamlfile.Parse"
-	time.ParseDuration(typed.Value(level)) // want "typed.Duration"
-	tls.LoadX509KeyPair("cert", "key")     // want "typed.KeyPair"
-	pool.AppendCertsFromPEM(text)          // want "typed.AddAuthorities"
+	time.ParseDuration(input.Value(level)) // want "input.Duration"
+	tls.LoadX509KeyPair("cert", "key")     // want "input.KeyPair"
+	pool.AppendCertsFromPEM(text)          // want "input.AddAuthorities"
 	flag.Parse()                           // want "config.Flags"
 	kong.New(nil)                          // want "config.Flags"
-	r.ParseForm()                          // want "typed.Form"
-	_ = r.FormValue("a")                   // want "typed.Form"
-	_ = r.URL.Query().Get("a")             // want "typed.Form"
+	r.ParseForm()                          // want "input.Form"
+	_ = r.FormValue("a")                   // want "input.Form"
+	_ = r.URL.Query().Get("a")             // want "input.Form"
 	_ = system.LookupEnv                   // want "LookupEnv"
 }
 
 func routed(r *http.Request) {
-	typed.Duration(system.Getenv("WAIT"))
+	input.Duration(system.Getenv("WAIT"))
 	kong.New(nil, config.Flags())
 	r.ParseForm()
-	r.PostForm, _ = typed.Form(r.PostForm), typed.Form(r.URL.Query())
+	r.PostForm, _ = input.Form(r.PostForm), input.Form(r.URL.Query())
 }
 
 func exempt() { system.ReadFile("own") }

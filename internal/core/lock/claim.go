@@ -1,0 +1,217 @@
+package lock
+
+import (
+	"errors"
+	"fmt"
+	"sort"
+
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// A claim is everything that one owner holds or has requested: its first lock set, and one more part for each
+// later step. Only the last part may wait.
+type claim struct {
+	owner txnid.ID
+	// ageMs is the time at which the owner's first attempt began. The older claim has the smaller value.
+	ageMs uint64
+	// The embedded part is the first. grown is nil unless the claim has been extended.
+	part
+	grown *growth
+}
+
+// growth is the additional state of a claim that has been extended by steps ("has grown").
+type growth struct {
+	// parts are the parts after the first, in request order. It is never empty.
+	parts []*part
+	// held maps each key that the claim holds, in any of its parts, to the one slot that holds it.
+	held map[string]*slot
+}
+
+// A part is one folded lock set of a claim. A granted slot without a node was released, was replaced by a
+// conversion, or was not needed.
+type part struct {
+	// slots are in strictly ascending key order. They never move in memory, since nodes point to them.
+	slots []slot
+	// next is in [0, len(slots)]. The slots before it have been granted, the slot at next is waiting, and those
+	// after it have not been requested.
+	next int32
+	// index is scratch space for AppendSnapshot, used in the first part only.
+	index int32
+}
+
+// older reports whether c is older than the other claim. Of two equal ages, the smaller id is older.
+func (c *claim) older(than *claim) bool {
+	if c.ageMs != than.ageMs {
+		return c.ageMs < than.ageMs
+	}
+	return c.owner.Less(than.owner)
+}
+
+func (c *claim) last() *part {
+	if c.grown != nil {
+		return c.grown.parts[len(c.grown.parts)-1]
+	}
+	return &c.part
+}
+
+func (p *part) done() bool { return int(p.next) == len(p.slots) }
+
+func (c *claim) granted() bool { return c.last().done() }
+
+// waitsAt reports whether s is the slot that the claim is waiting for.
+func (c *claim) waitsAt(s *slot) bool { return !c.granted() && s == c.outstanding() }
+
+// outstanding returns the slot that is waiting. The claim must not be granted.
+func (c *claim) outstanding() *slot {
+	p := c.last()
+	return &p.slots[p.next]
+}
+
+// parts returns the number of parts, including the first.
+func (c *claim) parts() int {
+	if c.grown == nil {
+		return 1
+	}
+	return 1 + len(c.grown.parts)
+}
+
+func (c *claim) partAt(i int) *part {
+	if i == 0 {
+		return &c.part
+	}
+	return c.grown.parts[i-1]
+}
+
+// grow adds a part.
+func (c *claim) grow(p *part) {
+	if c.grown == nil {
+		c.grown = &growth{held: make(map[string]*slot, len(c.slots)+len(p.slots))}
+		for i := range c.slots {
+			if s := &c.slots[i]; s.node != nil {
+				c.grown.held[s.key] = s
+			}
+		}
+	}
+	c.grown.parts = append(c.grown.parts, p)
+}
+
+// find returns the index of the part's slot for key, and whether there is one.
+func (p *part) find(key string) (int, bool) {
+	i := sort.Search(len(p.slots), func(i int) bool { return p.slots[i].key >= key })
+	return i, i < len(p.slots) && p.slots[i].key == key
+}
+
+// holds returns the slot through which the claim holds key, or nil if it does not hold it.
+func (c *claim) holds(key string) *slot {
+	if c.grown != nil {
+		return c.grown.held[key]
+	}
+	if i, ok := c.find(key); ok && i < int(c.next) && c.slots[i].node != nil {
+		return &c.slots[i]
+	}
+	return nil
+}
+
+// lacks returns what an extended claim must still request for s. Nothing is needed if its locks on the node or
+// its ancestors already cover s. If it holds the node in a weaker mode, the request is a conversion.
+func (c *claim) lacks(s *slot) (mode Mode, converts, needed bool) {
+	cover, covered := IS, false
+	for up, ok := parent(s.key); ok; up, ok = parent(up) {
+		if h := c.holds(up); h != nil {
+			cover, covered = Join(cover, h.mode), true
+		}
+	}
+	mode = s.mode
+	if covered {
+		mode, needed = mode.below(cover)
+		if !needed {
+			return 0, false, false
+		}
+	}
+	h := c.holds(s.key)
+	if h == nil {
+		return mode, false, true
+	}
+	mode = Join(h.mode, mode)
+	return mode, true, mode != h.mode
+}
+
+// newPart creates the slots for a folded set.
+func (c *claim) newPart(set []Need) part {
+	p := part{slots: make([]slot, len(set))}
+	for i, n := range set {
+		p.slots[i] = slot{claim: c, key: n.Key, mode: n.Mode}
+	}
+	return p
+}
+
+// check verifies the keys, order and modes of a part.
+func (p *part) check() error {
+	for i := range p.slots {
+		s := &p.slots[i]
+		switch {
+		case s.key == "":
+			return errors.New("a node without a key")
+		case i > 0 && p.slots[i-1].key >= s.key:
+			return fmt.Errorf("%q does not sort before %q", p.slots[i-1].key, s.key)
+		case !s.mode.Valid():
+			return fmt.Errorf("%q has the unknown mode %d", s.key, s.mode)
+		}
+	}
+	return nil
+}
+
+// link checks the first part and chains together the slots of each service.
+func (c *claim) link() error {
+	if err := c.check(); err != nil {
+		return err
+	}
+	head := 0
+	for i := len(c.slots) - 1; i >= 0; i-- {
+		s := &c.slots[i]
+		service := Service(s.key)
+		if c.slots[head].key != service {
+			var ok bool
+			head, ok = c.find(service)
+			if !ok {
+				return fmt.Errorf("%q comes without a lock on its service", s.key)
+			}
+		}
+		// A service sorts before all its keys, so index 0 is always the head of a chain, and 0 can mark the
+		// end.
+		if i != head {
+			s.nextOfService = c.slots[head].nextOfService
+			c.slots[head].nextOfService = int32(i)
+		}
+	}
+	return nil
+}
+
+// after returns the next slot of the same service in the first part, or nil.
+func (c *claim) after(s *slot) *slot {
+	if s.nextOfService == 0 || int(s.nextOfService) >= len(c.slots) { // Abandon truncates slots but not the chains
+		return nil
+	}
+	return &c.slots[s.nextOfService]
+}
+
+// eachAtService calls f for each slot of the service that holds a node or waits at one.
+func (c *claim) eachAtService(service string, f func(s *slot)) {
+	if head, ok := c.find(service); ok {
+		for s := &c.slots[head]; s != nil; {
+			next := c.after(s)
+			if s.node != nil {
+				f(s)
+			}
+			s = next
+		}
+	}
+	for i := 1; i < c.parts(); i++ {
+		p := c.partAt(i)
+		for j := range p.slots {
+			if s := &p.slots[j]; s.node != nil && Service(s.key) == service {
+				f(s)
+			}
+		}
+	}
+}

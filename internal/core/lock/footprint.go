@@ -1,0 +1,20 @@
+package lock
+
+import "github.com/assent-tx/assent/internal/protocol/txnid"
+
+// Footprint returns the number of slots in an owner's claim, and the total length of their keys. Unlike Size, it
+// counts released slots, which still take memory. It may therefore differ between replicas.
+func (t *Table) Footprint(owner txnid.ID) (slots, keyBytes int) {
+	c := t.claims[owner]
+	if c == nil {
+		return 0, 0
+	}
+	for i := range c.parts() {
+		p := c.partAt(i)
+		slots += len(p.slots)
+		for j := range p.slots {
+			keyBytes += len(p.slots[j].key)
+		}
+	}
+	return slots, keyBytes
+}

@@ -1,0 +1,164 @@
+package lock
+
+import "github.com/assent-tx/assent/internal/fault/mutant"
+
+// Mode is a lock mode (Gray, Lorie, Putzolu, Traiger: Granularity of Locks, 1976). Its values are part of the
+// log format and must never change.
+type Mode uint8
+
+// The lock modes. S is shared and X is exclusive. IS and IX declare the intention to lock descendants in S and
+// X. SIX reads a whole subtree and writes parts of it.
+//
+// U (update) reads now and will write later. It is compatible with earlier readers, but blocks new readers and
+// updaters of the node and its descendants, so two updaters cannot deadlock when they convert to X (Gray and
+// Reuter, Transaction Processing, 1993, 7.8.3). UIX is U on a subtree of which parts are already being written.
+//
+// UBefore is the update mode of logs below txn.LevelUpdates. Unlike U, it admits later readers of descendants.
+// A claim that requested it keeps it, but it is never requested once the log has reached that level.
+//
+// C (commute) is for changes that give the same state in any order, like Gray and Reuter's increment lock. It is
+// compatible only with itself, so it also excludes every lock on a descendant. Joined with any other mode it is X.
+const (
+	IS Mode = iota
+	IX
+	S
+	SIX
+	X
+	UBefore
+	U
+	UIX
+	C
+
+	modes = iota // at most 16, the width of a modeSet
+)
+
+// modeSet is a bit mask of modes.
+type modeSet uint16
+
+// Valid reports whether m is a known mode.
+func (m Mode) Valid() bool { return m < modes }
+
+// String returns the mode's conventional name. UBefore is shown as U.
+func (m Mode) String() string {
+	if m >= modes {
+		return "invalid"
+	}
+	return [modes]string{"IS", "IX", "S", "SIX", "X", "U", "U", "UIX", "C"}[m]
+}
+
+// ParseMode returns the mode with the given name, or false if there is none. It never returns UBefore.
+func ParseMode(name string) (Mode, bool) {
+	for m := range Mode(modes) {
+		if m != UBefore && m.String() == name {
+			return m, true
+		}
+	}
+	return 0, false
+}
+
+// bit returns the set that contains only m.
+func (m Mode) bit() modeSet { return 1 << m }
+
+const updates = 1<<UBefore | 1<<U | 1<<UIX
+
+var conflictsOf = [modes]modeSet{
+	IS:      1<<X | 1<<U | 1<<UIX | 1<<C,
+	IX:      1<<S | 1<<SIX | 1<<X | updates | 1<<C,
+	S:       1<<IX | 1<<SIX | 1<<X | updates | 1<<C,
+	SIX:     1<<IX | 1<<S | 1<<SIX | 1<<X | updates | 1<<C,
+	X:       1<<IS | 1<<IX | 1<<S | 1<<SIX | 1<<X | updates | 1<<C,
+	UBefore: 1<<IX | 1<<SIX | 1<<X | updates | 1<<C,
+	U:       1<<IX | 1<<SIX | 1<<X | updates | 1<<C,
+	UIX:     1<<IX | 1<<S | 1<<SIX | 1<<X | updates | 1<<C,
+	C:       1<<IS | 1<<IX | 1<<S | 1<<SIX | 1<<X | updates,
+}
+
+// conflicts returns the set of modes that block a request for m when another owner holds them.
+func (m Mode) conflicts() modeSet {
+	set := conflictsOf[m]
+	switch {
+	case mutant.On("lock-compat-s-x") && (m == S || m == X):
+		set &^= S.bit() | X.bit()
+	case mutant.On("lock-compat-u-u") && m == U:
+		set &^= U.bit()
+	case mutant.On("lock-compat-is-u") && m == IS:
+		set &^= U.bit() | UIX.bit()
+	case mutant.On("lock-compat-c-s") && (m == C || m == S):
+		set &^= C.bit() | S.bit()
+	}
+	return set
+}
+
+// Compatible reports whether a request for mode a can be granted while another owner holds mode b. It is
+// symmetric except between readers (S or IS) and updates: an update can begin while readers hold the node, but
+// a new reader waits for the update.
+func Compatible(a, b Mode) bool { return a.conflicts()&b.bit() == 0 }
+
+// waitsFor reports whether a request for m must wait, given the modes that others hold and the modes queued
+// ahead of it. A waiter ahead blocks the request if either would block the other.
+func (m Mode) waitsFor(held, ahead modeSet) bool {
+	return m.conflicts()&held|m.yields()&ahead != 0
+}
+
+// yields returns the set of modes that block m when they are queued ahead of it. Besides the conflicting modes,
+// an update yields to the readers ahead of it, since they would otherwise have to wait for it.
+func (m Mode) yields() modeSet {
+	switch m { //nolint:exhaustive // the other modes yield only to conflicting ones
+	case UBefore:
+		return m.conflicts() | 1<<S
+	case U:
+		return m.conflicts() | 1<<S | 1<<IS
+	case UIX:
+		return m.conflicts() | 1<<IS
+	}
+	return m.conflicts()
+}
+
+// mutual reports whether two requests are compatible in both directions.
+func mutual(a, b Mode) bool { return a.yields()&b.bit() == 0 }
+
+var join = [modes][modes]Mode{
+	IS:      {IS, IX, S, SIX, X, UBefore, U, UIX, X},
+	IX:      {IX, IX, SIX, SIX, X, SIX, UIX, UIX, X},
+	S:       {S, SIX, S, SIX, X, UBefore, U, UIX, X},
+	SIX:     {SIX, SIX, SIX, SIX, X, SIX, UIX, UIX, X},
+	X:       {X, X, X, X, X, X, X, X, X},
+	UBefore: {UBefore, SIX, UBefore, SIX, X, UBefore, U, UIX, X},
+	U:       {U, UIX, U, UIX, X, U, U, UIX, X},
+	UIX:     {UIX, UIX, UIX, UIX, X, UIX, UIX, UIX, X},
+	C:       {X, X, X, X, X, X, X, X, C},
+}
+
+// Join returns the weakest mode that grants everything that a and b grant. The join of UBefore and IX is SIX,
+// which excludes other updates just as UBefore does.
+func Join(a, b Mode) Mode {
+	if mutant.On("lock-commute-covers-reads") && min(a, b) == S && max(a, b) == C {
+		return C
+	}
+	return join[a][b]
+}
+
+// intention returns the mode needed on every ancestor of a node that is locked in mode m.
+func (m Mode) intention() Mode {
+	if m == IS || m == S || m == C && mutant.On("lock-commute-intends-to-read") {
+		return IS
+	}
+	return IX
+}
+
+// below returns the part of m that is still needed on a node whose ancestors are held in mode cover. S, SIX and
+// the update modes already grant reading all descendants, and X grants everything. An ancestor in mode C needs no
+// case: the intention lock for m, which is requested first, has turned it into X.
+func (m Mode) below(cover Mode) (rest Mode, needed bool) {
+	switch {
+	case cover == X:
+		return 0, false
+	case cover == IS || cover == IX:
+		return m, true
+	case m == IS || m == S:
+		return 0, false
+	case m == SIX:
+		return IX, true
+	}
+	return m, true
+}

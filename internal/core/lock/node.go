@@ -1,0 +1,188 @@
+package lock
+
+import (
+	"math/bits"
+
+	"github.com/assent-tx/assent/internal/fault/mutant"
+)
+
+// A slot is one claim's request for one node. It is in at most one list: the node's holders or its queue.
+type slot struct {
+	claim *claim
+	// node is non-nil exactly while the slot is in one of that node's lists. It is nil before the request and
+	// after the release.
+	node       *node
+	prev, next *slot
+	key        string
+	mode       Mode
+	// overtaken counts the incompatible older claims that have overtaken the slot while it waits. It never
+	// exceeds maxOvertakes, and is not incremented under wound-wait.
+	overtaken uint8
+	// converts is true while the slot waits to replace the slot through which its claim holds the same node.
+	converts bool
+	// nextOfService is the index of the next slot of the same service in the claim's first part. 0 means that
+	// there is none.
+	nextOfService int32
+}
+
+// list is an intrusive list of slots.
+type list struct{ head, tail *slot }
+
+func (l *list) pushBack(s *slot) { l.insertAfter(l.tail, s) }
+
+// insertAfter inserts s after the given slot, or at the head if that is nil.
+func (l *list) insertAfter(after, s *slot) {
+	s.prev = after
+	if after == nil {
+		s.next, l.head = l.head, s
+	} else {
+		s.next, after.next = after.next, s
+	}
+	if s.next == nil {
+		l.tail = s
+	} else {
+		s.next.prev = s
+	}
+}
+
+func (l *list) remove(s *slot) {
+	if s.prev == nil {
+		l.head = s.next
+	} else {
+		s.prev.next = s.next
+	}
+	if s.next == nil {
+		l.tail = s.prev
+	} else {
+		s.next.prev = s.prev
+	}
+	s.prev, s.next = nil, nil
+}
+
+// tally counts slots by mode. present is exactly the set of modes whose count is not zero.
+type tally struct {
+	count   [modes]uint32
+	present modeSet
+}
+
+func (t *tally) add(m Mode) {
+	t.count[m]++
+	t.present |= m.bit()
+}
+
+func (t *tally) remove(m Mode) {
+	t.count[m]--
+	if t.count[m] == 0 {
+		t.present &^= m.bit()
+	}
+}
+
+// A node is a lockable path in the key hierarchy. It exists only while it has a holder or a waiter.
+type node struct {
+	key string
+	// holders are in grant order, and each is compatible with those before it. queue is served from its head.
+	// Its conversions precede all other waiters, and between calls it has no waiter that could be granted.
+	// holding and waiting count the modes in holders and queue, respectively.
+	holders, queue   list
+	holding, waiting tally
+	// inversions is set if the queue may not be in age order; see noteInversion. It is not part of a snapshot.
+	inversions bool
+}
+
+// held returns the set of modes held by owners other than the owner of s.
+func (n *node) held(s *slot) modeSet {
+	if s.converts {
+		if own := s.claim.holds(s.key).mode; n.holding.count[own] == 1 {
+			return n.holding.present &^ own.bit()
+		}
+	}
+	return n.holding.present
+}
+
+// holdersToScan returns the first holder of the node at which s waits, or nil if no holder conflicts with s. Waiters
+// that are only queued behind another one thus cost nothing for each of a hot key's holders.
+func (s *slot) holdersToScan() *slot {
+	if s.mode.conflicts()&s.node.held(s) == 0 {
+		return nil
+	}
+	return s.node.holders.head
+}
+
+// grant makes s a holder. A conversion replaces the claim's previous slot.
+func (n *node) grant(s *slot) {
+	if s.converts {
+		old := s.claim.holds(s.key)
+		n.unhold(old)
+		old.node = nil
+		s.converts = false
+	}
+	n.hold(s)
+}
+
+func (n *node) hold(s *slot) {
+	n.holders.pushBack(s)
+	n.holding.add(s.mode)
+	if s.claim.grown != nil {
+		s.claim.grown.held[s.key] = s
+	}
+}
+
+func (n *node) unhold(s *slot) {
+	n.holders.remove(s)
+	n.holding.remove(s.mode)
+	if s.claim.grown != nil {
+		delete(s.claim.grown.held, s.key)
+	}
+}
+
+func (n *node) enqueue(after, s *slot) {
+	n.queue.insertAfter(after, s)
+	n.waiting.add(s.mode)
+}
+
+func (n *node) dequeue(s *slot) {
+	n.queue.remove(s)
+	n.waiting.remove(s.mode)
+}
+
+func (n *node) empty() bool { return n.holders.head == nil && n.queue.head == nil }
+
+// place finds the queue position of a new request: after the last waiter that it may not overtake, or at the
+// head if after is nil. It also returns the set of modes that wait ahead of that position, and counts the
+// overtaking in the waiters that are overtaken. Conversions go ahead of all other requests, oldest first, since
+// those requests wait for the node's holders anyway.
+func (n *node) place(s *slot, wound bool) (after *slot, ahead modeSet) {
+	aheadOfOthers := s.converts
+	if mutant.On("lock-conversion-queues-up") {
+		aheadOfOthers = false
+	}
+	if aheadOfOthers {
+		for next := n.queue.head; next != nil && next.converts && !s.claim.older(next.claim); next = next.next {
+			after = next
+			ahead |= next.mode.bit()
+		}
+		return after, ahead
+	}
+	if n.queue.head == nil {
+		return nil, 0
+	}
+	notPassed := n.waiting
+	for after = n.queue.tail; after != nil && s.mayOvertake(after, wound); after = after.prev {
+		if !wound && !mutual(s.mode, after.mode) {
+			after.overtaken++
+		}
+		notPassed.remove(after.mode)
+	}
+	return after, notPassed.present
+}
+
+// grantable reports whether any mode in the set waiting could be granted, given the modes that are held and
+// those queued ahead.
+func grantable(waiting, held, ahead modeSet) bool {
+	for ; waiting != 0; waiting &= waiting - 1 {
+		if m := Mode(bits.TrailingZeros16(uint16(waiting))); !m.waitsFor(held, ahead) {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,207 @@
+package lock
+
+import (
+	"cmp"
+	"container/heap"
+
+	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// A woundCheck is a pending check for an older claim that waits for a younger one. If key is empty, claim has just
+// begun to wait. Otherwise it has requested a conversion of its lock on that node.
+type woundCheck struct {
+	claim *claim
+	key   string
+	past  *slot // the last holder that has already been examined
+}
+
+// woundChecks is a heap with conversions first, then the oldest claim. See "Why wounding terminates" in doc.go.
+type woundChecks []woundCheck
+
+func (l woundChecks) Len() int { return len(l) }
+
+func (l woundChecks) Less(i, j int) bool {
+	a, b := &l[i], &l[j]
+	if (a.key == "") != (b.key == "") {
+		return b.key == ""
+	}
+	if a.claim != b.claim {
+		return a.claim.older(b.claim)
+	}
+	return cmp.Less(a.key, b.key)
+}
+
+func (l woundChecks) Swap(i, j int) { l[i], l[j] = l[j], l[i] }
+func (l *woundChecks) Push(x any)   { *l = append(*l, x.(woundCheck)) }
+
+func (l *woundChecks) Pop() any {
+	last := len(*l) - 1
+	x := (*l)[last]
+	(*l)[last] = woundCheck{}
+	*l = (*l)[:last]
+	return x
+}
+
+// add pushes a check. Like done, it avoids the allocations of container/heap in the common case of a single
+// check.
+func (l *woundChecks) add(x woundCheck) {
+	if len(*l) == 0 {
+		*l = append(*l, x)
+		return
+	}
+	heap.Push(l, x)
+}
+
+func (l *woundChecks) done() {
+	if len(*l) == 1 {
+		(*l)[0] = woundCheck{}
+		*l = (*l)[:0]
+		return
+	}
+	heap.Pop(l)
+}
+
+// WoundWait enables the wound-wait policy (Rosenkrantz, Stearns, Lewis: System level concurrency control,
+// 1978): an older claim overtakes every younger waiter and wounds younger holders, while a younger claim
+// waits for an older one. NextWound also examines the claims that are already waiting. The caller must
+// replicate this switch, never turn it off, and set it again after Restore.
+func (t *Table) WoundWait() {
+	if t.woundWait {
+		return
+	}
+	t.woundWait = true
+	for _, owner := range t.sortedOwners() {
+		if c := t.claims[owner]; !c.granted() {
+			t.woundChecks.add(woundCheck{claim: c})
+			c.outstanding().node.noteInversion()
+		}
+	}
+}
+
+// noteInversion sets n.inversions if a younger waiter is ahead of an older one. This happens in a queue that
+// formed without wound-wait, when the younger waiter had reached maxOvertakes.
+func (n *node) noteInversion() {
+	for s := n.queue.head; s != nil && s.next != nil; s = s.next {
+		if !s.converts && s.next.claim.older(s.claim) {
+			n.inversions = true
+		}
+	}
+}
+
+// NextWound returns an edge from an older claim to a younger one for which canYield is true, or false if
+// there is none left. Once NextCycle has returned nil, the caller must call NextWound until it returns false,
+// and make each younger claim yield: Restart it, Abandon and abort it, or have canYield return false for it
+// from then on.
+//
+// Such an edge appears only when a claim begins to wait, or converts its lock on a node that has older waiters.
+// A claim that is granted a lock from a queue had no conflicting older waiter ahead of it.
+func (t *Table) NextWound(canYield func(owner txnid.ID) bool) (Wait, bool) {
+	for len(t.woundChecks) > 0 {
+		l := &t.woundChecks[0]
+		c := l.claim
+		lasts := t.claims[c.owner] == c
+		if mutant.On("lock-no-wound") {
+			lasts = false
+		}
+		if lasts {
+			w, found := Wait{}, false
+			if l.key == "" {
+				w, found = t.youngerBlocker(l, canYield)
+			} else if n := t.nodes[l.key]; n != nil && canYield(c.owner) {
+				w, found = n.olderWaiter(c)
+			}
+			if found {
+				return w, true
+			}
+		}
+		t.woundChecks.done()
+	}
+	return Wait{}, false
+}
+
+// youngerBlocker finds a younger claim that blocks the check's waiting claim and can yield. The candidates are
+// the holders and the conversions, which queue ahead regardless of age. All other waiters ahead are older,
+// unless the queue formed before wound-wait was enabled.
+func (t *Table) youngerBlocker(l *woundCheck, canYield func(owner txnid.ID) bool) (Wait, bool) {
+	c := l.claim
+	if c.granted() {
+		return Wait{}, false
+	}
+	w := c.outstanding()
+	wait := Wait{Owner: c.owner, Key: w.key, Mode: w.mode}
+	h := w.holdersToScan()
+	if p := l.past; h != nil && p != nil && p.node == w.node && t.claims[p.claim.owner] == p.claim {
+		h = p.next
+	}
+	for ; h != nil; h = h.next {
+		if c.older(h.claim) && !Compatible(w.mode, h.mode) && canYield(h.claim.owner) {
+			l.past = h.prev
+			wait.For = h.claim.owner
+			return wait, true
+		}
+	}
+	for q := w.node.queue.head; q != w && (q.converts || w.node.inversions); q = q.next {
+		if c.older(q.claim) && !mutual(w.mode, q.mode) && canYield(q.claim.owner) {
+			wait.For = q.claim.owner
+			return wait, true
+		}
+	}
+	return Wait{}, false
+}
+
+// olderWaiter finds an older waiter that is blocked by c's lock on the node, or by c's request ahead of it in
+// the queue.
+func (n *node) olderWaiter(c *claim) (Wait, bool) {
+	held := c.holds(n.key)
+	var waits *slot
+	if !c.granted() && c.outstanding().node == n {
+		waits = c.outstanding()
+	}
+	ahead := true
+	for q := n.queue.head; q != nil && (q.converts || n.inversions || q.claim.older(c)); q = q.next {
+		if q == waits {
+			ahead = false
+			continue
+		}
+		if !q.claim.older(c) {
+			continue
+		}
+		blockedByLock := held != nil && !Compatible(q.mode, held.mode)
+		blockedByRequest := waits != nil && !ahead && !mutual(q.mode, waits.mode)
+		if blockedByLock || blockedByRequest {
+			return Wait{Owner: q.claim.owner, Key: n.key, Mode: q.mode, For: c.owner}, true
+		}
+	}
+	return Wait{}, false
+}
+
+// Blocks reports whether w.Owner is still waiting at w.Key, and w.For holds that node in a conflicting mode.
+func (t *Table) Blocks(w Wait) bool {
+	older, younger := t.claims[w.Owner], t.claims[w.For]
+	if older == nil || younger == nil || older.granted() || older.outstanding().key != w.Key {
+		return false
+	}
+	h := younger.holds(w.Key)
+	return h != nil && !Compatible(w.Mode, h.mode)
+}
+
+// WoundOf returns the wait of an older claim that the owner blocks, if there is one. It picks the first by
+// node, and then by queue position.
+func (t *Table) WoundOf(owner txnid.ID) (Wait, bool) {
+	c := t.claims[owner]
+	if c == nil {
+		return Wait{}, false
+	}
+	for i := range c.parts() {
+		p := c.partAt(i)
+		for j := range p.slots {
+			if n := p.slots[j].node; n != nil {
+				if w, found := n.olderWaiter(c); found {
+					return w, true
+				}
+			}
+		}
+	}
+	return Wait{}, false
+}

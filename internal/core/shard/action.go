@@ -1,0 +1,309 @@
+package shard
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+)
+
+// This file runs the actions of open transactions before the decision. Their replicated state is in
+// txn/action.go. Compensation is in undo.go, and actions that follow a commit are in outbox.go.
+//
+//	prepare, prepare --yes--> START --> do --> ACTED --> do --> ACTED, COMMIT
+//	                                                    no, timeout --> ABORT --> undo --> ACK --> undo --> ACK
+
+// proceed advances a preparing transaction that has actions. It prepares, starts or calls every branch
+// whose turn has come, and proposes COMMIT when none is left.
+func (s *Shard) proceed(r *run) {
+	t := r.t
+	if t.Status != txn.Preparing || r.deciding {
+		return
+	}
+	if t.MayBeMarked() {
+		s.proceedMarked(r)
+		return
+	}
+	if t.OnePhase {
+		s.proceedInOnePhase(r)
+		return
+	}
+	c := txn.Start{ID: t.ID, Voted: true}
+	validated := s.validateAll(r)
+	order := t.Order()
+	complete := validated
+	for i := range t.Branches {
+		b, rec := &r.branches[i], &t.Branches[i]
+		switch {
+		case rec.Act == nil && !b.votedYes():
+			complete = false
+			c.Voted = c.Voted && len(rec.After) > 0
+			if b.idle() && order.HasTurn(i, r.isReady) {
+				s.call(r, i, PhasePrepare)
+			}
+		case rec.Act == nil || rec.Act.Kind != txn.Undoable || rec.Act.Progress == txn.Done || b.responded:
+		case rec.Act.Progress == txn.Refused: // an earlier leader recorded the refusal but not the abort
+			s.abortRefused(r, i, string(rec.Act.Result))
+			return
+		case rec.Act.Progress == txn.Started:
+			complete = false
+			if b.idle() {
+				s.call(r, i, PhaseDo)
+			}
+		default:
+			complete = false
+			if validated && !b.starting && rec.Act.Progress == txn.Idle && order.HasTurn(i, r.isReady) {
+				b.starting = true
+				c.Branches = append(c.Branches, uint32(i))
+			}
+		}
+	}
+	switch {
+	case complete && t.Ordered():
+		s.commitInOrder(r)
+	case complete:
+		s.proposeCommit(r)
+	case len(c.Branches) > 0:
+		s.command(txn.AppendStart(s.openEntry(), &c))
+		if mutant.On("action-before-its-record") {
+			for _, i := range c.Branches {
+				s.call(r, int(i), PhaseDo)
+			}
+		}
+	}
+}
+
+// idle reports whether the branch has no call in flight and is not in backoff.
+func (b *branchRun) idle() bool { return !b.calling && b.retryAtUs == 0 }
+
+// isReady reports whether a branch has voted yes or, for an action, is recorded as done.
+func (r *run) isReady(i uint32) bool {
+	if a := r.t.Branches[i].Act; a != nil {
+		return a.Progress == txn.Done
+	}
+	return r.branches[i].votedYes()
+}
+
+// started handles the record that allows an action to be called.
+func (s *Shard) started(e *txn.Effect) {
+	r := s.runs[e.ID]
+	switch {
+	case r == nil:
+	case r.t.Status == txn.Active:
+		s.callImmediateAction(r, int(e.Branch))
+	default:
+		s.proceed(r)
+	}
+}
+
+// callImmediateAction calls an action of an active transaction, that is, before its commit is requested.
+func (s *Shard) callImmediateAction(r *run, i int) {
+	switch a := r.t.Branches[i].Act; {
+	case r.deciding:
+	case a.Progress == txn.Refused: // an earlier leader recorded the refusal but not the abort
+		s.abortRefused(r, i, string(a.Result))
+	case a.Progress == txn.Started && r.branches[i].idle():
+		s.call(r, i, PhaseDo)
+	}
+}
+
+// abortRefused aborts a transaction whose action or check has refused.
+func (s *Shard) abortRefused(r *run, i int, why string) {
+	rec := &r.t.Branches[i]
+	c := txn.AbortCmd{Reason: reason.ActionRefused, Message: why, Service: rec.Service}
+	if rec.Act.Kind == txn.Check {
+		c.Reason = reason.CheckRefused
+	}
+	s.proposeAbort(r, c)
+}
+
+// acted handles a definite response to a do by proposing ACTED. No call or reply depends on the response
+// until that record is applied.
+func (s *Shard) acted(r *run, i int, ev *CallDone) {
+	b := &r.branches[i]
+	if !r.unanswered(i) {
+		return
+	}
+	c := txn.Acted{ID: r.t.ID, Branch: uint32(i), Refused: ev.Answer == Refused}
+	switch {
+	case c.Refused:
+		b.lastError = ev.Reason
+		c.Result = []byte(ev.Reason)
+	case ev.Answer != Executed || len(ev.Results) != 1:
+		s.retryLater(r, i, "responded to an action with "+ev.Answer.String())
+		return
+	default:
+		s.takeResult(r, i, ev, &c)
+	}
+	b.responded = true
+	b.stuckAtUs = 0
+	b.doubtUntilUs = 0
+	s.command(txn.AppendActed(s.openEntry(), &c))
+	switch {
+	case r.deciding || r.t.Status.Decided():
+	case c.Refused:
+		s.abortRefused(r, i, ev.Reason)
+	default:
+		s.proceed(r) // the last ACTED and the COMMIT share one append
+	}
+}
+
+// unanswered reports whether a branch is an action that may have been called, has no known outcome,
+// and has not ended.
+func (r *run) unanswered(i int) bool {
+	rec := &r.t.Branches[i]
+	return rec.Act != nil && rec.Act.Unanswered() && rec.Unfinished()
+}
+
+// takeResult stores the result of a successful do in c. An undoable action whose result cannot be kept
+// has still taken effect, so its transaction aborts and the undo gets null. The ABORT must precede the
+// ACTED in the log, because a new leader that found only the ACTED would commit.
+func (s *Shard) takeResult(r *run, i int, ev *CallDone, c *txn.Acted) {
+	b := &r.branches[i]
+	rec := &r.t.Branches[i]
+	shown := ev.Results[0]
+	problem := ""
+	switch bytes := max(len(shown), len(ev.Unmasked)); {
+	case ev.Unusable:
+		problem = cmp.Or(ev.Reason, "its result cannot be read")
+	case bytes > txn.MaxActionResult:
+		problem = "its result has " + strconv.Itoa(bytes) + " bytes, more than " + strconv.Itoa(txn.MaxActionResult)
+	case bytes > 0:
+		if r.resultBytes()+bytes > maxStepResultBytes {
+			problem = "the transaction's results exceed " + strconv.Itoa(maxStepResultBytes) + " bytes"
+		}
+		// Older nodes would display the unmasked result, so it is not recorded while there are any.
+		b.results = ev.Results
+		c.Result = shown
+		if ev.Unmasked != nil && s.st.Level() >= txn.LevelDoubt {
+			c.Result = ev.Unmasked
+			c.Masked = shown
+		}
+	}
+	if problem != "" && rec.Act.Kind == txn.Undoable && !r.t.Status.Decided() {
+		s.proposeAbort(r, txn.AbortCmd{
+			Reason: reason.ActionResultUnusable, Service: rec.Service,
+			Message: "action " + rec.Act.Name + " succeeded and is being undone: " + problem,
+		})
+	}
+}
+
+// responseRecorded continues a transaction once an action's ACTED or DOUBT record is applied.
+func (s *Shard) responseRecorded(e *txn.Effect) {
+	r := s.runs[e.ID]
+	switch {
+	case r == nil:
+	case r.t.Status.Decided():
+		s.undo(r)
+	case r.t.Branches[e.Branch].Act.Kind == txn.Check:
+		s.advanceCheck(r)
+	default:
+		s.respondToWaiters(r)
+		s.proceed(r)
+	}
+}
+
+// attemptsExhausted reports whether an action of an undecided transaction has used all its attempts without a
+// definite response. If so, it aborts the transaction.
+func (s *Shard) attemptsExhausted(r *run, i int) bool {
+	b, a := &r.branches[i], r.t.Branches[i].Act
+	limited := a != nil && b.phase == PhaseDo && a.Attempts != 0
+	if !limited || b.failures < a.Attempts || r.t.Status.Decided() {
+		return false
+	}
+	if !r.deciding {
+		c := txn.AbortCmd{Reason: reason.ActionFailed}
+		r.blame(&c, i, "no answer in "+strconv.FormatUint(uint64(a.Attempts), 10)+" calls from ")
+		s.proposeAbort(r, c)
+	}
+	return true
+}
+
+// ---- limits
+
+// holdsPrepared reports whether a branch is known to be prepared, and so holds locks at its service.
+func (r *run) holdsPrepared() bool {
+	return slices.ContainsFunc(r.branches, func(b branchRun) bool { return b.vote == VoteYes })
+}
+
+// limitPrepared starts the timer that limits how long databases stay prepared while actions run. The
+// timer starts at the first yes vote.
+func (s *Shard) limitPrepared(r *run) {
+	if r.preparedDeadlineUs != 0 || s.cfg.MaxPreparedUs == 0 || !r.t.Undoable() || !r.holdsPrepared() {
+		return
+	}
+	r.preparedDeadlineUs = s.now.MonoUs + s.cfg.MaxPreparedUs
+	if r.preparedDeadlineUs < r.deadlineUs {
+		s.startTimer(timer{atUs: r.preparedDeadlineUs, id: r.t.ID, branch: preparedBranch})
+	}
+}
+
+func (s *Shard) preparedTooLong(r *run) {
+	c := txn.AbortCmd{Reason: reason.PreparedTooLong}
+	c.Message = "databases were prepared for " + strconv.FormatInt(s.cfg.MaxPreparedUs/1000, 10) + " ms, the limit while actions run"
+	r.blameUnresponsive(&c, c.Message+"; ")
+	s.proposeAbort(r, c)
+}
+
+// ---- check-back
+
+// startCheck starts the check of a transaction whose client is idle, and reports whether the transaction
+// has a check. If it does, neither idleness nor a timeout may abort it, because the client's own local
+// transaction may have committed. That is not so while it waits for its locks.
+func (s *Shard) startCheck(r *run) bool {
+	i := r.t.CheckBranch()
+	if i < 0 || r.t.StepPending || mutant.On("silence-aborts-checked") {
+		return false
+	}
+	b := &r.branches[i]
+	if r.t.Status != txn.Active || r.deciding {
+		return true
+	}
+	if r.t.Branches[i].Act.Progress == txn.Idle && !b.starting {
+		b.starting = true
+		s.command(txn.AppendStart(s.openEntry(), &txn.Start{ID: r.t.ID, Branches: []uint32{uint32(i)}}))
+	}
+	return true
+}
+
+// advanceCheck acts on the recorded state of the transaction's check, if it has one. It calls a started check,
+// aborts after a refusal, and requests the commit after a success.
+func (s *Shard) advanceCheck(r *run) {
+	i := r.t.CheckBranch()
+	if i < 0 || r.t.Status != txn.Active || r.deciding {
+		return
+	}
+	switch r.t.Branches[i].Act.Progress {
+	case txn.Idle, txn.Doubted: // a check is never doubted
+	case txn.Started, txn.Refused:
+		s.callImmediateAction(r, i)
+	case txn.Done:
+		if !r.t.StepPending && len(s.requests.steps[r.t.ID]) == 0 && len(r.heldSteps) == 0 { // otherwise nextHeld calls advanceCheck again
+			s.requests.steps[r.t.ID] = append(s.requests.steps[r.t.ID], waiter{kind: waitSeal})
+			s.command(txn.AppendSeal(s.openEntry(), r.t.ID))
+		}
+	}
+}
+
+// resumeActions continues the actions and the check of an active transaction after a failover.
+func (s *Shard) resumeActions(r *run) {
+	for i := range r.t.Branches {
+		if a := r.t.Branches[i].Act; a != nil && a.Now {
+			s.callImmediateAction(r, i)
+		}
+	}
+	s.advanceCheck(r)
+}
+
+// acting returns the index of the first action that runs with its step and still lacks a response, or -1.
+func (r *run) acting() int {
+	for i := range r.t.Branches {
+		if a := r.t.Branches[i].Act; a != nil && a.Now && a.Progress == txn.Started {
+			return i
+		}
+	}
+	return -1
+}

@@ -1,0 +1,111 @@
+package shard
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// Transferred asks shard 0 to record in the audit trail that an operator transferred a shard's leadership.
+type Transferred struct {
+	Token  Token
+	Shard  uint32
+	Detail string // distinguishes this transfer from others; duplicates are recorded once
+}
+
+func (*Transferred) event() {}
+
+func (s *Shard) transferred(ev *Transferred) {
+	a := &txn.Audit{
+		Deed: txn.DeedTransfer, Subject: fmt.Sprintf("shard %d", ev.Shard),
+		Detail: ev.Detail, By: s.caller.Name, Reason: s.caller.Reason,
+	}
+	s.proposeMember(ev.Token, txn.AppendAudit(nil, a))
+}
+
+// audit completes an audit entry with the caller of the current request. It returns nil if there is no Deed,
+// or if the log's level has no audit trail yet. The request still runs then, because operators must be able to
+// fix whatever blocks the upgrade.
+func (s *Shard) audit(a txn.Audit) *txn.Audit {
+	if a.Deed == 0 || s.st.Level() < txn.LevelOwners {
+		return nil
+	}
+	a.By = s.caller.Name
+	a.Reason = cmp.Or(s.caller.Reason, a.Reason)
+	return &a
+}
+
+// audited is like openEntry, but for a command that is recorded in the audit trail.
+func (s *Shard) audited(a txn.Audit) []byte { return txn.AppendAudited(s.openEntry(), s.audit(a)) }
+
+// auditRollback returns the audit entry for an operator's rollback, or nil for a client's. A rollback is an
+// operator's if its caller is privileged or anonymous, and either ends another owner's transaction or gives a
+// reason. A reason alone is not enough, or any client could fill the trail.
+func (s *Shard) auditRollback(id txnid.ID) *txn.Audit {
+	c := &s.caller
+	o := s.originOf(id)
+	operator := c.Others || c.Name == ""
+	ofAnother := o.begun && o.owner != c.Name
+	notable := ofAnother || c.Reason != ""
+	if !operator || !notable {
+		return nil
+	}
+	a := txn.Audit{Deed: txn.DeedRollback, Subject: id.String()}
+	if o.owner != "" {
+		a.Detail = "begun by " + o.owner
+	}
+	return s.audit(a)
+}
+
+func (ev *Settle) audit(t *txn.Txn) txn.Audit {
+	b := &t.Branches[ev.Branch]
+	outcome := outcomeName(ev.Committed)
+	if b.Act != nil {
+		outcome = "undone"
+		if ev.Committed {
+			outcome = "done"
+		}
+	}
+	if ev.Force {
+		outcome += ", by force"
+	}
+	return txn.Audit{
+		Deed: txn.DeedSettle, Subject: ev.ID.String(),
+		Detail: fmt.Sprintf("branch %d at %s as %s", ev.Branch+1, b.Service, outcome),
+		Reason: ev.Reason,
+	}
+}
+
+// auditRepublish records an operator's request to publish a message again, which has no record of its own.
+func (s *Shard) auditRepublish(t *txn.Txn, branch int) {
+	detail := fmt.Sprintf("branch %d at %s to be republished", branch+1, t.Branches[branch].Service)
+	if a := s.audit(txn.Audit{Deed: txn.DeedSettle, Subject: t.ID.String(), Detail: detail}); a != nil {
+		s.requests.members = append(s.requests.members, 0) // every AUDIT takes a place, although no request waits for this one
+		s.command(txn.AppendAudit(s.openEntry(), a))
+	}
+}
+
+// AuditRepair records an operator's repair of a reservation, which changes only the service's database.
+type AuditRepair struct {
+	Token          Token
+	ID             txnid.ID
+	Detail, Reason string
+}
+
+func (*AuditRepair) event() {}
+
+func (s *Shard) auditRepair(ev *AuditRepair) {
+	if !s.admit(ev.Token) {
+		return
+	}
+	a := s.audit(txn.Audit{Deed: txn.DeedSettle, Subject: ev.ID.String(), Detail: ev.Detail, Reason: ev.Reason})
+	if a == nil {
+		s.reply(Reply{Token: ev.Token})
+		return
+	}
+	s.requests.members = append(s.requests.members, ev.Token)
+	s.requests.waiting++
+	s.command(txn.AppendAudit(s.openEntry(), a))
+}

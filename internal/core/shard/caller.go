@@ -1,0 +1,120 @@
+package shard
+
+import (
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// The caller that begins a transaction owns it (docs/internals/protocol.md, Owners). Before a request has any effect,
+// it is checked against the record or the BEGIN in flight. If there is neither, whatever the request proposes
+// precedes every BEGIN in the log, and so cannot change another owner's transaction. But a transaction may
+// begin before the response is sent, so the response is checked, too.
+
+// Caller is the identity behind a request. An empty Name means that the request is not authenticated, and
+// ownership does not restrict it.
+type Caller struct {
+	Name    string
+	Others  bool   // may read and roll back other owners' transactions
+	Orphans bool   // may roll back only ids that never began
+	Reason  string // for the audit trail
+}
+
+// As wraps a request with its caller. Token must be the request's token.
+type As struct {
+	Token   Token
+	Caller  Caller
+	Request Event
+}
+
+func (*As) event() {}
+
+// origin says whether a transaction has begun, and which identity owns it.
+type origin struct {
+	begun bool
+	owner string
+}
+
+// excludes reports whether the transaction is owned by an identity other than name.
+func (o origin) excludes(name string) bool { return name != "" && o.owner != "" && o.owner != name }
+
+// originOf returns the origin in an id's record, or in the record that is in flight for it.
+func (s *Shard) originOf(id txnid.ID) origin {
+	if t := s.st.Get(id); t != nil {
+		return origin{!t.NeverBegun, t.Owner}
+	}
+	if mutant.On("owner-only-once-applied") {
+		return origin{}
+	}
+	return s.unrecorded[id]
+}
+
+func (s *Shard) as(ev *As) {
+	if err := s.rejectsCaller(ev); err != nil {
+		s.reject(ev.Token, err)
+		return
+	}
+	s.caller = ev.Caller
+	s.take(ev.Request)
+	s.caller = Caller{}
+}
+
+// rejectsCaller returns an error if the caller may not make the request.
+func (s *Shard) rejectsCaller(ev *As) *reason.Error {
+	c := &ev.Caller
+	if len(c.Name) > txn.MaxNameBytes { // a truncated name could match another identity
+		return reason.New(reason.PermissionDenied, "give the identity a shorter name",
+			"the caller's name has %d bytes; at most %d are allowed", len(c.Name), txn.MaxNameBytes)
+	}
+	var id txnid.ID
+	open := false
+	switch q := ev.Request.(type) {
+	case *Submit:
+		id = q.ID
+	case *AwaitHolder:
+		id = q.ID
+	case *Enlist:
+		id, open = q.ID, q.Keyed
+	case *Seal:
+		id = q.ID
+	case *Heartbeat:
+		id = q.ID
+	case *Get:
+		id, open = q.ID, c.Others
+	case *Rollback:
+		if c.Orphans && s.originOf(q.ID).begun {
+			return NotOwner(q.ID)
+		}
+		id, open = q.ID, c.Others
+	default: // an operator's request, or one about no transaction: only the role matters
+		open = true
+	}
+	switch {
+	case open:
+	case s.originOf(id).excludes(c.Name):
+		return NotOwner(id)
+	case s.st.Get(id) == nil:
+		s.unchecked[ev.Token] = c.Name
+	}
+	return nil
+}
+
+// checkReplyOwner replaces a reply with NOT_OWNER if another owner has begun the transaction since the request was
+// accepted.
+func (s *Shard) checkReplyOwner(r *Reply) {
+	name, ok := s.unchecked[r.Token]
+	if !ok {
+		return
+	}
+	delete(s.unchecked, r.Token)
+	if r.View != nil && (origin{owner: r.View.Txn.Owner}).excludes(name) && !mutant.On("answer-ignores-owner") {
+		*r = Reply{Token: r.Token, Err: NotOwner(r.View.Txn.ID)}
+	}
+}
+
+// NotOwner returns the error for a request about a transaction that another identity began.
+func NotOwner(id txnid.ID) *reason.Error {
+	return reason.New(reason.NotOwner, "use the identity that began it; others can only add steps, by step_key",
+		"transaction %s was begun by another identity", id)
+}

@@ -1,0 +1,80 @@
+package shard
+
+import (
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/fault/mutant"
+)
+
+// This file settles a new version of a service's declared operations; see txn/declaration.go.
+
+// settling is the registry leader's volatile state for a version that is not yet settled.
+type settling struct {
+	generation, version uint64
+	clear               map[uint32]bool // the other shards that are fenced, and have no branch below the version
+	atUs                int64           // when the shards are next queried
+}
+
+// settleVersion starts to settle the current version of a service's declarations, unless that is under way.
+func (s *Shard) settleVersion(name string) {
+	v := s.st.Service(name)
+	if v == nil || v.Settled() || s.st.Held() {
+		delete(s.settling, name)
+		return
+	}
+	if k := s.settling[name]; k == nil || k.generation != v.Generation || k.version != v.Version {
+		s.settling[name] = &settling{generation: v.Generation, version: v.Version, clear: map[uint32]bool{}}
+		s.proposals.flushLazy() // branches that have acknowledged count until their ACKs are applied
+		s.queryShards(name)
+	}
+}
+
+// queryShards asks the shards that may still have older branches, and repeats that until none has.
+func (s *Shard) queryShards(name string) {
+	k := s.settling[name]
+	for to := uint32(1); to < s.cfg.Shards; to++ {
+		if !k.clear[to] {
+			s.sendRequest(Message{Kind: MessageFence, To: to, Service: name, Generation: k.generation, Token: k.version})
+		}
+	}
+	if !s.proposeIfSettled(name) {
+		k.atUs = s.scheduleResend(resend{kind: resendFence, service: name})
+	}
+}
+
+func (s *Shard) proposeIfSettled(name string) bool {
+	k := s.settling[name]
+	if (len(k.clear) < int(s.cfg.Shards)-1 || s.st.OpenBelow(name, k.version)) && !mutant.On("declarations-settled-early") {
+		return false
+	}
+	delete(s.settling, name)
+	s.command(txn.AppendSettleVersion(s.openEntry(), name, k.generation, k.version))
+	return true
+}
+
+func (s *Shard) resendFence(name string, atUs int64) {
+	if k := s.settling[name]; k != nil && k.atUs == atUs {
+		s.queryShards(name)
+	}
+}
+
+func (s *Shard) handleFence(m *Message) {
+	switch {
+	case s.st.Fenced(m.Service, m.Generation, m.Token):
+		s.reportFence(m.Service, m.Generation, m.Token)
+	case s.st.Level() >= txn.LevelInstances:
+		s.command(txn.AppendFence(s.openEntry(), m.Service, m.Generation, m.Token))
+	}
+}
+
+// reportFence tells the registry whether older branches remain. Once there are none, there never will be, so
+// even a deposed leader may report that.
+func (s *Shard) reportFence(name string, generation, version uint64) {
+	s.send(Message{Kind: MessageFenced, Service: name, Generation: generation, Token: version, Open: btoi(s.st.OpenBelow(name, version))})
+}
+
+func (s *Shard) handleFenced(m *Message) {
+	if k := s.settling[m.Service]; k != nil && k.generation == m.Generation && k.version == m.Token && m.Open == 0 {
+		k.clear[m.From] = true
+		s.proposeIfSettled(m.Service)
+	}
+}

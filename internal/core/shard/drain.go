@@ -1,0 +1,156 @@
+package shard
+
+import (
+	"slices"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// This file drains services. The registry removes a service only after every shard has drained it.
+
+// drains is the leader's volatile state for services that are being removed.
+type drains struct {
+	// services has the services that the registry records as draining. removing is the subset whose
+	// REMOVE_SERVICE is in flight.
+	services, removing map[string]struct{}
+	// elsewhere has, by service, the other shards that accept no new work for it and have none open.
+	elsewhere map[string]map[uint32]bool
+	// lockers caches, by service, a transaction that had locks of it at other shards at the last check. inUse
+	// tests that one first, to avoid scanning all runs.
+	lockers map[string]txnid.ID
+	// proposed has the services whose DRAIN this shard has proposed but not yet applied.
+	proposed map[string]struct{}
+}
+
+// drainOthers asks the other shards to drain a service, and repeats until none has a transaction open there.
+func (s *Shard) drainOthers(name string) {
+	v := s.st.Service(name)
+	if s.cfg.Shards <= 1 || v == nil || !v.Draining {
+		delete(s.drains.elsewhere, name)
+		return
+	}
+	done := s.drains.elsewhere[name]
+	if done == nil {
+		done = map[uint32]bool{}
+		s.drains.elsewhere[name] = done
+	}
+	for shard := uint32(1); shard < s.cfg.Shards; shard++ {
+		if !done[shard] {
+			s.sendRequest(Message{Kind: MessageDrain, To: shard, Service: name, Generation: v.Generation})
+		}
+	}
+	if len(done) < int(s.cfg.Shards)-1 || s.st.LockInUse(name) {
+		s.sweepService(name)
+		s.scheduleResend(resend{kind: resendDrain, service: name})
+	}
+}
+
+// inUse reports whether a transaction has a branch at the service, holds or awaits one of its locks here, or
+// has requested one from another shard. Locks alone count, too: if the service were registered again with
+// other partitions, they could be granted twice.
+func (s *Shard) inUse(name string) bool {
+	if mutant.On("removal-misses-locks") {
+		return s.st.OpenAt(name) > 0
+	}
+	if s.st.OpenAt(name) > 0 || s.st.LockInUse(name) {
+		return true
+	}
+	if s.cfg.Shards <= 1 {
+		return false
+	}
+	if r := s.runs[s.drains.lockers[name]]; r != nil && r.locksElsewhere(name) {
+		return true
+	}
+	for id, r := range s.runs { // order does not matter: any match will do
+		if r.locksElsewhere(name) {
+			s.drains.lockers[name] = id
+			return true
+		}
+	}
+	delete(s.drains.lockers, name)
+	return false
+}
+
+// locksElsewhere reports whether the transaction has asked other shards for locks of a service.
+func (r *run) locksElsewhere(service string) bool {
+	return slices.ContainsFunc(r.t.Foreign, func(f txn.Foreign) bool { return slices.Contains(f.Services, service) })
+}
+
+// stillOpen returns the count to report to the registry: the number of transactions with a branch at the
+// service, or 1 if only locks keep it in use.
+func (s *Shard) stillOpen(name string) int {
+	if n := s.st.OpenAt(name); n > 0 || !s.inUse(name) {
+		return n
+	}
+	return 1
+}
+
+// checkDrains removes the draining services that are no longer in use. It is called when a transaction or a
+// message ends, or when a lock is released.
+func (s *Shard) checkDrains() {
+	if len(s.drains.services) == 0 {
+		return
+	}
+	for _, name := range sortedNames(s.drains.services) {
+		s.removeIfDrained(name)
+	}
+}
+
+// drainedElsewhere reports whether no other shard has the service open.
+func (s *Shard) drainedElsewhere(name string) bool {
+	return s.cfg.Shards <= 1 || len(s.drains.elsewhere[name]) == int(s.cfg.Shards)-1
+}
+
+func (s *Shard) handleDrain(m *Message) {
+	if s.st.DrainedHere(m.Service, m.Generation) {
+		s.sweepService(m.Service)
+		s.send(Message{Kind: MessageDrained, To: m.From, Service: m.Service, Generation: m.Generation, Open: s.stillOpen(m.Service)})
+		return
+	}
+	if _, exists := s.drains.proposed[m.Service]; !exists {
+		s.drains.proposed[m.Service] = struct{}{}
+		s.command(txn.AppendDrainHere(s.openEntry(), m.Service, m.Generation))
+	}
+}
+
+func (s *Shard) drainedHere(e *txn.Effect) {
+	delete(s.drains.proposed, e.Name)
+	s.proposals.flushLazy()
+	s.send(Message{Kind: MessageDrained, Service: e.Name, Generation: e.Generation, Open: s.stillOpen(e.Name)})
+}
+
+func (s *Shard) drained(m *Message) {
+	v := s.st.Service(m.Service)
+	done := s.drains.elsewhere[m.Service]
+	if v == nil || v.Generation != m.Generation || done == nil || m.Open > 0 {
+		return
+	}
+	done[m.From] = true
+	s.removeIfDrained(m.Service)
+}
+
+// checkLocksAllowed returns an error if locks may not be taken for one of the registrations. A drain counts as soon
+// as this leader has proposed it, because inUse must not miss a lock whose record is still in flight.
+func (s *Shard) checkLocksAllowed(of []Registration) *reason.Error {
+	if mutant.On("locks-of-any-registration") {
+		return nil
+	}
+	for _, v := range of {
+		why := s.st.Admits(v.Service, v.Generation)
+		if _, exists := s.drains.proposed[v.Service]; exists && why == "" {
+			why = reason.ServiceDraining
+		}
+		for _, w := range s.requests.services[v.Service] {
+			if w.drain && why == "" {
+				why = reason.ServiceDraining
+			}
+		}
+		if why != "" {
+			return rejection(why, v.Service)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,680 @@
+package shard
+
+import (
+	"slices"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// effect handles one change that an applied record made. Only a leader acts on most of them, since a
+// follower needs nothing but the replicated state. The whole entry has already been applied, so a
+// transaction may be in a later state than the effect implies.
+func (s *Shard) effect(e *txn.Effect) {
+	switch e.Kind { //nolint:exhaustive // only a leader handles the other effects
+	case txn.EffectStale:
+		s.notice(Notice{Kind: NoticeStaleEntry})
+	case txn.EffectVerify:
+		s.out.Captures = append(s.out.Captures, Capture{Index: e.Index, State: e.Capture})
+	case txn.EffectVerified:
+		s.notice(Notice{Kind: NoticeVerified, N: int(e.Index)})
+	case txn.EffectForgotten:
+		if e.Number > 0 {
+			s.out.Forgotten = append(s.out.Forgotten, Forgotten{Txn: e.Txn, Number: e.Number, LogMs: s.st.LogMs()})
+		}
+	}
+	if !s.leading {
+		return
+	}
+	if e.Txn != nil && e.Txn.Interactive {
+		s.runs[e.Txn.ID].grow()
+	}
+	switch e.Kind {
+	case txn.EffectBegan:
+		s.recorded(e)
+		s.began(e.Txn)
+	case txn.EffectBeginRepeated:
+		s.recorded(e)
+		s.attachAll(e.Txn)
+	case txn.EffectBeginRefused:
+		s.recorded(e)
+		s.rejectAll(e)
+	case txn.EffectBlocked:
+		s.blocked(e.ID)
+	case txn.EffectGranted:
+		s.granted(e.Txn)
+	case txn.EffectDecided:
+		s.decided(e.Txn)
+	case txn.EffectDecisionIgnored:
+		s.notice(Notice{Kind: NoticeIgnored, ID: e.ID})
+		s.decisionIgnored(e)
+	case txn.EffectRevoked:
+		s.revoked(e.Txn)
+	case txn.EffectAcked:
+		s.releaseReady(e.Txn)
+		if r := s.runs[e.ID]; r != nil && r.acts && r.t.Abort != nil {
+			s.dropIfEnded(r, int(e.Branch))
+			s.undo(r)
+		}
+	case txn.EffectLocalProgress:
+		s.awaitLocalCommit(s.runs[e.ID])
+	case txn.EffectStarted:
+		s.started(e)
+	case txn.EffectActed:
+		s.responseRecorded(e)
+	case txn.EffectDelivered:
+		s.delivered(e)
+	case txn.EffectTicketed:
+		s.proceed(s.runs[e.ID])
+	case txn.EffectReserved:
+		s.confirmReservation(e.ID)
+	case txn.EffectNewHead:
+		s.newHead(e.Name)
+	case txn.EffectHazard:
+		b := &e.Txn.Branches[e.Branch]
+		s.notice(Notice{Kind: NoticeHazard, ID: e.ID, Service: b.Service, Text: hazardKind(b), Committed: e.Txn.Abort == nil})
+	case txn.EffectEnded:
+		s.ended(e.Txn)
+	case txn.EffectForgotten:
+		s.kept.drop(e.ID)
+		s.forgottenKeys.add(e.Txn, e.Number)
+	case txn.EffectForgetDone:
+		s.forgetDone(e.Records)
+	case txn.EffectResolved:
+		s.resolved(e)
+	case txn.EffectSettled:
+		s.settled(e)
+	case txn.EffectServicePut:
+		s.serviceDone(e.Name, Reply{Service: s.serviceView(e.Service)})
+		s.notice(Notice{Kind: NoticeService, Service: e.Name, Text: "registered"})
+		if e.Instance != "" {
+			s.renew(e.Name, e.Instance)
+		}
+		s.instancesChanged(e.Name)
+		s.settleVersion(e.Name)
+		s.restartReminders(e.Name)
+		s.wakeService(e.Name, 8*s.cfg.RecoveryWakeups)
+	case txn.EffectInstanceRemoved:
+		s.serviceDone(e.Name, Reply{Service: s.serviceView(e.Service)})
+		s.instancesChanged(e.Name)
+		s.settleVersion(e.Name)
+	case txn.EffectServiceCompared:
+		s.serviceDone(e.Name, Reply{Service: s.serviceView(e.Service)})
+	case txn.EffectFenced:
+		s.proposals.flushLazy()
+		s.reportFence(e.Name, e.Generation, e.Version)
+	case txn.EffectServiceRefused:
+		s.serviceDone(e.Name, Reply{Err: serviceRejection(e)})
+	case txn.EffectServiceDraining:
+		s.draining(e)
+	case txn.EffectServiceRemoved:
+		s.removed(e.Name)
+	case txn.EffectStepTaken, txn.EffectStepRepeated:
+		s.stepTaken(e)
+	case txn.EffectStepBlocked:
+		s.blocked(e.ID)
+	case txn.EffectStepGranted:
+		s.stepGranted(e.Txn)
+	case txn.EffectStepRefused, txn.EffectSealRefused:
+		s.stepRejected(e)
+	case txn.EffectSealed:
+		s.commitRequested(e.Txn)
+	case txn.EffectDeadlock:
+		s.deadlock(e)
+	case txn.EffectWounded:
+		if _, reported := s.foreign.cycles[e.ID]; reported { // already reported as the victim of a deadlock
+			delete(s.foreign.cycles, e.ID)
+			break
+		}
+		s.scheduleInquiry(e.ID) // a transaction that queues again is a waiter, too
+		text := txn.DescribeWound(e.Cycle[0])
+		if r := s.runs[e.ID]; r != nil {
+			s.reportYield(r, &woundRequest{wait: e.Cycle[0], text: text, here: true, atMs: s.st.NowMs(), waiting: e.Waiting})
+		} else {
+			s.wounded(e.ID, text, e.Waiting)
+		}
+	case txn.EffectCycle:
+		s.foreign.cycles[e.ID] = txn.DescribeCycle(e.Cycle)
+		s.deadlock(e)
+	case txn.EffectAskAgain:
+		s.requestLocks(e.ID, e.Shard, e.Txn.ForeignAt(e.Shard).Request)
+	case txn.EffectClaimGranted, txn.EffectClaimBlocked, txn.EffectClaimRepeated:
+		s.claimed(e)
+	case txn.EffectReleased:
+		s.released(e)
+	case txn.EffectGiveWay:
+		s.requestYield(e.ID)
+	case txn.EffectDrainedHere:
+		s.drainedHere(e)
+	case txn.EffectMemberPut, txn.EffectMemberRemoved, txn.EffectMemberRefused, txn.EffectPlaced,
+		txn.EffectReplicas, txn.EffectAudited, txn.EffectHoldReleased:
+		s.memberDone(e)
+	case txn.EffectLevel:
+		s.notice(Notice{Kind: NoticeLevel, N: int(s.st.Level())})
+	case txn.EffectBooted, txn.EffectLed, txn.EffectStale, txn.EffectVerify, txn.EffectVerified: // handled above, or in Apply
+	}
+}
+
+func (s *Shard) began(t *txn.Txn) {
+	r := s.newRun(t)
+	s.startDeadline(r)
+	s.startLockWait(r)
+	if t.Interactive {
+		s.startIdle(r)
+	}
+	s.notice(Notice{Kind: NoticeBegan, ID: t.ID})
+	s.requestAllLocks(t)
+	s.attachAll(t)
+}
+
+func (s *Shard) granted(t *txn.Txn) {
+	r := s.runs[t.ID]
+	s.localKeysGranted(r)
+	s.notice(Notice{Kind: NoticeGranted, ID: t.ID, DurUs: s.now.MonoUs - r.beganUs})
+	if t.Status == txn.Preparing && t.Revoked == nil { // a later record of the same entry may have ended it
+		s.prepareAll(r)
+	}
+}
+
+func (s *Shard) prepareAll(r *run) {
+	if r.acts {
+		s.proceed(r)
+		return
+	}
+	for i := range r.branches {
+		s.call(r, i, PhasePrepare)
+	}
+}
+
+// finishAll sends the decision to every branch that has not acknowledged it, and stops waiting for
+// responses from the other branches.
+func (s *Shard) finishAll(r *run) {
+	for i := range r.branches {
+		switch {
+		case r.t.Branches[i].Fate != txn.FateFinishing:
+			s.stopAwaiting(r, i)
+		case r.t.Branches[i].Act == nil:
+			r.branches[i].failures = 0
+			s.call(r, i, r.finish())
+		}
+	}
+	if r.acts {
+		s.undo(r)
+	}
+}
+
+// finish returns the phase that delivers the decision.
+func (r *run) finish() Phase {
+	if r.t.Abort != nil {
+		return PhaseRollback
+	}
+	return PhaseCommit
+}
+
+// finishLater is like finishAll, but for a decision of an earlier leader. An unresponsive participant may
+// have very many of those, so only some are sent now, and the rest as it responds. Actions are not throttled.
+func (s *Shard) finishLater(r *run) {
+	for i := range r.branches {
+		if r.t.Branches[i].Fate != txn.FateFinishing || r.t.Branches[i].Act != nil {
+			continue
+		}
+		b := &r.branches[i]
+		p := s.awaitResponse(r, i)
+		b.phase = r.finish()
+		if p.retries < maxRetries/2 {
+			s.retryCall(r, i)
+		} else {
+			s.pause(r, i, s.spread(r, i, max(s.cfg.FinishBackoffUs, p.pace())))
+		}
+	}
+	if r.acts {
+		s.undo(r)
+	}
+}
+
+func (s *Shard) decided(t *txn.Txn) {
+	delete(s.unrecorded, t.ID)
+	r := s.runs[t.ID]
+	if r == nil { // ABORT(id) for an unknown id
+		r = s.newRun(t)
+	}
+	r.decidedUs = s.now.MonoUs
+	s.endKeyWaits(r)
+	if t.Abort != nil { // the log itself aborts the victims of wounds
+		s.withdrawUnsent(r)
+	}
+	n := Notice{Kind: NoticeDecided, ID: t.ID, Committed: t.Abort == nil, OnePhase: t.OnePhase, DurUs: s.now.MonoUs - r.beganUs}
+	if t.Abort != nil {
+		n.Reason, n.Service = t.Abort.Reason, t.Abort.Service
+	}
+	s.notice(n)
+	s.attachAll(t)
+	s.respondToWaiters(r)
+	s.dropHeld(r)
+	s.releaseReady(t)
+	if r.acts && t.Abort != nil && t.Ordered() {
+		s.leaveAllQueues(t)
+	}
+	s.finishAll(r)
+}
+
+// decisionIgnored handles a decision that the log ignored because it came second or too late. Below
+// txn.LevelRevoke, the timeout of a one-phase transaction can race with its lock grant in the log, and then
+// the vote decides. A yes that arrived meanwhile counts; a branch that responded otherwise is called again.
+// An abort for a wound is never proposed after a SEAL; see handleYieldRequest.
+func (s *Shard) decisionIgnored(e *txn.Effect) {
+	delete(s.unrecorded, e.ID)
+	if e.Txn == nil {
+		s.rejectAll(e)
+		return
+	}
+	s.attachAll(e.Txn)
+	r := s.runs[e.ID]
+	if r == nil || e.Txn.Status.Decided() {
+		return
+	}
+	r.deciding = false
+	for i := range r.branches { // the ACKs of unsent actions were ignored along with their ABORT
+		r.branches[i].ackedFate = 0
+	}
+	if e.Txn.Status == txn.Preparing {
+		s.continuePreparing(r)
+	}
+}
+
+// continuePreparing makes the calls or the proposal that a preparing transaction still needs to reach its decision.
+func (s *Shard) continuePreparing(r *run) {
+	if r.acts {
+		s.proceed(r)
+		return
+	}
+	if r.votes == len(r.branches) {
+		s.proposeCommit(r)
+		return
+	}
+	if r.t.Revoked != nil {
+		s.rollBackRevoked(r)
+		return
+	}
+	for i := range r.branches {
+		if b := &r.branches[i]; !b.calling && b.retryAtUs == 0 && !b.votedYes() {
+			s.call(r, i, PhasePrepare)
+		}
+	}
+}
+
+func (s *Shard) ended(t *txn.Txn) {
+	r := s.runs[t.ID]
+	s.notice(Notice{Kind: NoticeEnded, ID: t.ID, Committed: t.Abort == nil, DurUs: s.now.MonoUs - r.decidedUs})
+	s.respondToWaiters(r)
+	s.releaseReady(t)
+	s.kept.keep(t.ID, r, s.cfg.MaxResultBytes)
+	for i := range r.branches {
+		s.stopAwaiting(r, i)
+	}
+	delete(s.runs, t.ID)
+	if r.acts {
+		s.queueMessages(t)
+	}
+	s.checkDrains()
+	s.forget(false)
+}
+
+// blocked handles a transaction that starts waiting for a lock on this shard.
+func (s *Shard) blocked(id txnid.ID) {
+	s.scheduleInquiry(id)
+	s.noteLocalWait(s.runs[id])
+	// The key may be held by a branch whose ACK is still among the lazy commands.
+	s.proposals.flushLazy()
+	s.notice(Notice{Kind: NoticeBlocked, ID: id})
+	if len(s.blockedSinceMs) > 1024+2*s.st.LockWaiters() {
+		for other := range s.blockedSinceMs { // order does not matter: the entries are independent
+			if _, _, waits := s.st.Waiting(other, 0); !waits {
+				delete(s.blockedSinceMs, other)
+			}
+		}
+	}
+	s.blockedSinceMs[id] = s.st.NowMs()
+}
+
+// BlockedSinceMs returns the log time at which a transaction started waiting for locks on this shard, or 0
+// if that was before this leadership.
+func (s *Shard) BlockedSinceMs(id txnid.ID) uint64 { return s.blockedSinceMs[id] }
+
+// call sends a request of the given phase to a branch. It supersedes any call in flight and ends any backoff.
+func (s *Shard) call(r *run, i int, phase Phase) {
+	t := r.t
+	b, rec := &r.branches[i], &t.Branches[i]
+	if b.phase != phase {
+		b.phase = phase
+		b.failures = 0
+		b.timeouts = 0
+	}
+	inherited := b.attempt == 0 && i < r.inheritedBranches
+	b.attempt = max(b.attempt, s.thisTerm.attemptFloor) + 1
+	s.thisTerm.lastAttempt = max(s.thisTerm.lastAttempt, b.attempt)
+	s.awaitResponse(r, i)
+	b.unpause()
+	b.calling = true
+	b.notBeforeUs = 0
+	c := Call{
+		Phase: phase, Service: rec.Service, Generation: rec.Generation,
+		Version: rec.Version, Instance: b.instance, ID: t.ID, Branch: uint32(i),
+		Attempt: b.attempt, Term: s.term, Token: s.st.FencingToken(t, i), Forgotten: s.st.ForgottenAt(rec.Service),
+		TraceParent: t.TraceParent, Failures: b.failures, Timeouts: b.timeouts, Inherited: inherited,
+	}
+	switch {
+	case phase == PhaseExecute:
+		s.fillExecute(&c, rec, b)
+	case phase == PhaseDo, phase == PhaseUndo:
+		c.Action = rec.Act.Name
+		c.Operations = rec.Ops
+		c.Forgotten = s.st.ForgottenActions(rec.Service)
+		c.LocalCheck = i == t.LocalCheck()
+		if phase == PhaseUndo {
+			c.Result = rec.Act.Result
+		}
+	case phase == PhasePrepare && rec.Own:
+		c.Own = true
+	case phase == PhasePrepare && t.Interactive:
+		executed := digest([32]byte{}, 0, rec.ExecuteOps)
+		c.Operations = rec.Ops
+		c.Executed = uint32(len(rec.ExecuteOps))
+		c.Digest = digest(executed, len(rec.ExecuteOps), rec.Ops)
+		c.Execution = b.execution
+	case phase == PhasePrepare:
+		c.OnePhase = t.OnePhase
+		c.Operations = rec.Ops
+		c.Digest = rec.Digest
+	case phase == PhaseRollback:
+		c.OnePhase = t.OnePhase && !(r.acts && t.Status.Decided()) // then it only leaves a tombstone
+	}
+	if phase == PhasePrepare {
+		b.awaitedPrepare = b.attempt
+		c.MayWait = !r.holdsPrepared() && !r.hasOwnBranch() && t.Local == nil
+	}
+	s.scheduleCall(r, i, &c)
+	s.out.Calls = append(s.out.Calls, c)
+}
+
+// callDone handles the outcome of a call to a participant.
+func (s *Shard) callDone(ev *CallDone) {
+	if ev.Phase == PhaseValidate { // it says nothing about the service's other calls
+		s.validationDone(ev)
+		return
+	}
+	if s.leading && ev.Term == s.term {
+		s.recordResponse(ev)
+	}
+	if s.lateResponse(ev) {
+		return
+	}
+	r := s.runs[ev.ID]
+	if s.leading && r == nil && ev.Phase == PhaseDo {
+		s.delivery(ev)
+	}
+	if !s.leading || r == nil || ev.Term != s.term || int(ev.Branch) >= len(r.branches) {
+		return
+	}
+	b := &r.branches[ev.Branch]
+	if ev.Answer != Indefinite {
+		s.remind(r.t.Branches[ev.Branch].Service, s.cfg.RecoveryWakeups)
+	}
+	if ev.Phase == PhasePrepare && b.awaitedPrepare == ev.Attempt {
+		b.awaitedPrepare = 0
+		b.maybeReached = b.maybeReached || !ev.Undelivered
+		if r.t.Revoked != nil {
+			s.preparedLate(r, ev)
+			return
+		}
+	}
+	if b.phase != ev.Phase || b.attempt != ev.Attempt || !b.calling {
+		return // a late response to a superseded call
+	}
+	b.calling = false
+	b.returned()
+	s.callEnded(r, ev)
+	b.notBeforeUs = s.notBeforeUs(ev)
+	if ev.TimedOut {
+		b.timeouts++
+	}
+	if int(ev.Branch) == r.t.LocalCheck() {
+		s.localChecked(r, ev)
+		return
+	}
+	if ev.Phase == PhaseDo && s.refusedInDoubt(r, int(ev.Branch), ev) {
+		return
+	}
+	if mutant.On("one-phase-guesses-no") && ev.Answer == Indefinite && r.t.OnePhase {
+		ev = &CallDone{ID: ev.ID, Branch: ev.Branch, Phase: ev.Phase, Answer: VoteNo}
+	}
+	if s.distrustsUnknown(b, ev) {
+		s.retryLater(r, int(ev.Branch), "responded to rollback with "+ev.Answer.String())
+		return
+	}
+	if ev.Answer == Indefinite {
+		s.retryLater(r, int(ev.Branch), ev.Reason)
+		if r.t.OnePhase && s.now.MonoUs >= r.deadlineUs {
+			s.timedOut(r) // the timeout may have had to wait for this outcome, or for the log's level
+		}
+		return
+	}
+	b.failures = 0
+	b.lastError = ""
+	b.instance = ev.Instance
+	s.stopAwaiting(r, int(ev.Branch))
+	switch ev.Phase {
+	case PhaseExecute:
+		s.executed(r, int(ev.Branch), ev)
+	case PhasePrepare:
+		s.voted(r, int(ev.Branch), ev)
+	case PhaseDo:
+		s.acted(r, int(ev.Branch), ev)
+	default:
+		s.acknowledged(r, int(ev.Branch), ev)
+	}
+}
+
+func (s *Shard) voted(r *run, i int, ev *CallDone) {
+	b := &r.branches[i]
+	yes := ev.Answer == VoteYes || ev.Answer == VoteReadOnly
+	awaited := r.t.Status == txn.Preparing && !b.votedYes()
+	if !awaited || r.deciding && !yes {
+		return // too late to count; the branch will receive the decision
+	}
+	switch ev.Answer {
+	case VoteYes, VoteReadOnly:
+		first := ev.Answer == VoteYes && !r.holdsPrepared()
+		b.vote = ev.Answer
+		b.results = visibleResults(&r.t.Branches[i], ev.Results)
+		r.votes++
+		if first {
+			s.retryPrepares(r)
+		}
+		if r.acts {
+			s.limitPrepared(r)
+			s.proceed(r)
+			return
+		}
+		all := r.votes == len(r.branches)
+		if mutant.On("commit-on-first-yes") {
+			all = true
+		}
+		if all && !r.deciding {
+			s.proposeCommit(r)
+		}
+	case Lost:
+		b.vote = VoteNo
+		s.proposeAbort(r, txn.AbortCmd{
+			Reason: reason.ExecutionLost, Message: ev.Reason, Service: r.t.Branches[i].Service, Refused: r.t.OnePhase,
+		})
+	case VoteNo:
+		b.vote = VoteNo
+		s.proposeAbort(r, txn.AbortCmd{
+			Reason: reason.VotedNo, Message: ev.Reason, Service: r.t.Branches[i].Service, Refused: r.t.OnePhase,
+			Retryable: ev.Retryable && s.st.Level() >= txn.LevelDoubt,
+		})
+	default:
+		s.retryLater(r, i, "responded to prepare with "+ev.Answer.String())
+	}
+}
+
+func (s *Shard) proposeCommit(r *run) {
+	c := txn.Commit{ID: r.t.ID, Enlisted: uint32(len(r.branches))}
+	for i := range r.branches {
+		if r.branches[i].vote == VoteReadOnly {
+			c.ReadOnly = append(c.ReadOnly, uint32(i))
+		} else {
+			c.Yes = append(c.Yes, uint32(i))
+		}
+	}
+	if r.t.Local != nil {
+		s.proposeReady(r, c.ReadOnly)
+		return
+	}
+	r.deciding = true
+	s.command(txn.AppendCommit(s.openEntry(), c))
+	// A one-phase participant that voted yes has committed durably, and BEGIN records that its response
+	// decides. Any later leader gets the same response, even to a rollback, so the client need not wait for
+	// COMMIT. This does not hold for read_only: that participant keeps no state, and may later report that it
+	// has rolled back.
+	committed := r.t.OnePhase && len(c.ReadOnly) == 0
+	if mutant.On("one-phase-read-told-early") {
+		committed = r.t.OnePhase
+	}
+	if committed {
+		r.reportedCommitted = true
+		s.respondToWaiters(r)
+	}
+	if mutant.On("commit-sent-before-applied") && !r.t.OnePhase {
+		for i := range r.branches {
+			s.call(r, i, PhaseCommit)
+		}
+	}
+}
+
+// proposeAbort proposes ABORT. If the client may have committed locally, it calls the check instead.
+func (s *Shard) proposeAbort(r *run, c txn.AbortCmd) {
+	if r.t.IgnoresAbort() {
+		s.checkLocal(r)
+		return
+	}
+	c.ID = r.t.ID
+	r.deciding = true
+	s.command(txn.AppendAbort(s.openEntry(), c))
+	for i := range r.branches { // directly after the ABORT, so that the client sees them as not contacted
+		s.endedUnsent(r, i)
+	}
+	s.withdrawUnsent(r)
+	if mutant.On("abort-told-before-applied") {
+		t := *r.t
+		t.Status = txn.Aborting
+		t.Abort = &txn.Abort{Reason: c.Reason}
+		for _, w := range r.waiters {
+			s.respond(w.token, &View{Txn: t, Branches: make([]BranchView, len(t.Branches))})
+		}
+		r.waiters = nil
+	}
+}
+
+func (s *Shard) acknowledged(r *run, i int, ev *CallDone) {
+	if rec := &r.t.Branches[i]; rec.Act != nil && rec.Fate != txn.FateFinishing {
+		return // the action was settled
+	}
+	if r.t.Status == txn.Preparing {
+		s.revokedResponse(r, ev)
+		return
+	}
+	ack := txn.Ack{ID: r.t.ID, Branch: uint32(i), Fate: txn.FateDone}
+	switch {
+	case ev.Answer == Acknowledged:
+	case ev.Answer == SaysUnknown && ev.Phase == PhaseCommit:
+		ack.Fate = txn.FateHazardUnknown
+	case ev.Answer == SaysRolledBack && ev.Phase == PhaseCommit:
+		ack.Fate = txn.FateHazardRolledBack
+	case ev.Answer == SaysCommitted && ev.Phase == PhaseRollback:
+		ack.Fate = txn.FateHazardCommitted
+	default:
+		s.retryLater(r, i, "responded to "+ev.Phase.String()+" with "+ev.Answer.String())
+		return
+	}
+	if mutant.On("unknown-is-success") {
+		ack.Fate = txn.FateDone
+	}
+	service := r.t.Branches[i].Service
+	r.branches[i].ackedFate = ack.Fate
+	s.lazyAck(ack)
+	last := r.awaited == 0 && (!r.acts || r.allAcked())
+	if mutant.On("completed-at-first-ack") {
+		last = true
+	}
+	if last && r.asDecided() {
+		r.acknowledgedMs = max(r.t.DecidedMs, s.now.WallMs)
+		s.relistEnded(r, true)
+		s.respondToWaiters(r)
+	}
+	v := s.st.Service(service)
+	clientWaits := last && len(r.waiters) > 0
+	draining := v != nil && v.Draining
+	urgent := clientWaits || draining || r.acts || ack.Fate.Hazard()
+	if urgent || releasesForeign(r.t, service, last) || s.st.Contended(r.t.ID, service) {
+		s.proposals.flushLazy()
+	}
+}
+
+// releasesForeign reports whether an ACK of service releases locks at another shard. This shard cannot see
+// whether anything waits for those.
+func releasesForeign(t *txn.Txn, service string, last bool) bool {
+	for i := range t.Foreign {
+		if last || slices.Contains(t.Foreign[i].Services, service) {
+			return true
+		}
+	}
+	return false
+}
+
+// allAcked reports whether every branch that must acknowledge the decision has done so. r.awaited is not
+// enough for this, because an undo that waits for another has not been sent yet.
+func (r *run) allAcked() bool {
+	for i := range r.branches {
+		if r.t.Branches[i].Fate == txn.FateFinishing && r.branches[i].ackedFate == 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// asDecided reports whether no branch has reported an outcome that contradicts the decision. Clients see a
+// hazard only after it is recorded.
+func (r *run) asDecided() bool {
+	for i := range r.branches {
+		if r.branches[i].ackedFate.Hazard() || r.t.Branches[i].Hazard() {
+			return false
+		}
+	}
+	return true
+}
+
+// end returns the final status of a decided transaction.
+func (r *run) end() txn.Status {
+	if r.t.Abort != nil {
+		return txn.Aborted
+	}
+	return txn.Committed
+}
+
+// ahead updates a copy of a decided transaction's record with acknowledgements that are not yet applied.
+func (r *run) ahead(t *txn.Txn) {
+	if r.acknowledgedMs == 0 || t.Status.Ended() {
+		return
+	}
+	t.Status = r.end()
+	t.EndedMs = r.acknowledgedMs
+	for i := range t.Branches {
+		if t.Branches[i].Fate == txn.FateFinishing {
+			t.Branches[i].Fate = txn.FateDone
+		}
+	}
+}

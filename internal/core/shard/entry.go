@@ -1,0 +1,162 @@
+package shard
+
+import (
+	"slices"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+)
+
+// This file batches commands into log entries. It implements group commit without a timer: a batch is closed
+// as soon as an append slot is free.
+
+// batch is a sequence of commands that are appended to the log as one entry.
+type batch struct {
+	entry    []byte
+	commands int // number of commands in entry
+}
+
+// proposals holds a leader's commands and entries from when they are created until they are applied.
+type proposals struct {
+	// The LEAD entry is in lead until it is proposed, and then in leadInFlight until it is applied. At most
+	// one of the two is set, and nothing else is proposed while one is.
+	lead, leadInFlight []byte
+
+	// Commands are appended to open. When open is full or an append slot is free, it moves to the end of
+	// sealed, whose batches are proposed in order. bytes is the size of the commands in both, without headers.
+	open   batch
+	sealed []batch
+	bytes  int
+
+	// lazy holds commands, without a header, that piggyback on the next entry. They cause an entry of their
+	// own only when the oldest, added at lazySinceUs, has waited for AckLingerUs, when they fill an entry, or
+	// when lazyUrgent says that something waits for them.
+	lazy        batch
+	lazySinceUs int64
+	lazyUrgent  bool
+
+	// wantEntry is true if a barrier needs another entry, even an empty one.
+	wantEntry bool
+
+	// inFlight has the entries that are proposed but not yet applied, in log order. There are at most
+	// MaxAppendsInFlight. applyingOwn is true while Apply handles the entry that it has just removed from the
+	// front.
+	inFlight    [][]byte
+	applyingOwn bool
+
+	// proposed and applied count this leadership's entries, excluding the LEAD entry. Outside Apply,
+	// proposed - applied == len(inFlight).
+	proposed, applied uint64
+}
+
+// flushLazy makes the lazy commands, if any, due immediately, because something waits for one of them.
+func (p *proposals) flushLazy() { p.lazyUrgent = p.lazyUrgent || len(p.lazy.entry) > 0 }
+
+// openEntry returns the entry under construction. The caller appends one command and passes the result to
+// command.
+func (s *Shard) openEntry() []byte {
+	open := &s.proposals.open
+	if len(open.entry) == 0 {
+		size := 4096
+		if inFlight := s.proposals.inFlight; len(inFlight) > 0 { // under load, entries have similar sizes
+			size = max(size, min(len(inFlight[0])*5/4, 64<<10))
+		}
+		open.entry = make([]byte, txn.HeaderBytes, size)
+	}
+	return open.entry
+}
+
+// command stores the entry from openEntry after the caller has appended one command to it.
+func (s *Shard) command(entry []byte) {
+	p := &s.proposals
+	added := entry[max(len(p.open.entry), txn.HeaderBytes):]
+	s.assertTailLevel(added)
+	p.bytes += len(added)
+	p.open.entry = entry
+	p.open.commands++
+	if len(entry) >= s.cfg.MaxEntryBytes {
+		s.seal()
+	}
+}
+
+func (s *Shard) seal() {
+	p := &s.proposals
+	p.sealed = append(p.sealed, p.open)
+	p.open = batch{}
+}
+
+// lazyAck queues an ACK for the next entry. Losing it is harmless, because the decision is then sent to the
+// branch again.
+func (s *Shard) lazyAck(a txn.Ack) {
+	s.lazyCommand(func(dst []byte) []byte { return txn.AppendAck(dst, a) })
+}
+
+// lazyCommand queues a command for the next entry. The command must be one that is requested again if it is
+// lost.
+func (s *Shard) lazyCommand(add func(dst []byte) []byte) {
+	p := &s.proposals
+	if len(p.lazy.entry) == 0 {
+		p.lazySinceUs = s.now.MonoUs
+	}
+	entry := add(p.lazy.entry)
+	s.assertTailLevel(entry[len(p.lazy.entry):])
+	p.lazy.entry = entry
+	p.lazy.commands++
+}
+
+func (s *Shard) fillEntries() {
+	p := &s.proposals
+	if p.lead != nil {
+		s.propose(batch{p.lead, 1})
+		p.lead, p.leadInFlight = nil, p.lead
+	}
+	if !s.leading {
+		return
+	}
+	for s.mayPropose() && s.hasEntry() {
+		if len(p.sealed) == 0 {
+			s.openEntry()
+			s.seal()
+		}
+		next := p.sealed[0]
+		p.sealed = p.sealed[1:]
+		p.bytes -= len(next.entry) - txn.HeaderBytes
+		// Lazy commands go first, so that a request that arrived after an acknowledgement sees its effect.
+		next.entry = slices.Insert(next.entry, txn.HeaderBytes, p.lazy.entry...)
+		next.commands += p.lazy.commands
+		p.lazy = batch{entry: p.lazy.entry[:0]}
+		p.lazyUrgent = false
+		p.wantEntry = false
+		p.inFlight = append(p.inFlight, next.entry)
+		p.proposed++
+		s.propose(next)
+	}
+}
+
+// mayPropose reports whether another entry may be proposed now. An append costs about the same whatever
+// its size, so a small entry waits for those in flight and collects more commands meanwhile.
+func (s *Shard) mayPropose() bool {
+	p := &s.proposals
+	if len(p.inFlight) == 0 {
+		return true
+	}
+	return len(p.inFlight) < s.cfg.MaxAppendsInFlight && (len(p.sealed) > 0 || p.open.commands >= s.cfg.OverlapCommands)
+}
+
+func (s *Shard) propose(b batch) {
+	txn.PutHeader(b.entry, s.term, s.now.WallMs)
+	s.out.Entries = append(s.out.Entries, b.entry)
+	s.notice(Notice{Kind: NoticeProposed, N: b.commands, Bytes: len(b.entry)})
+}
+
+func (s *Shard) hasEntry() bool {
+	p := &s.proposals
+	if len(p.sealed) > 0 || p.open.commands > 0 || p.wantEntry {
+		return true
+	}
+	return len(p.lazy.entry) > 0 && s.lazyIsDue()
+}
+
+func (s *Shard) lazyIsDue() bool {
+	p := &s.proposals
+	return p.lazyUrgent || len(p.lazy.entry) >= s.cfg.MaxEntryBytes || s.now.MonoUs >= p.lazySinceUs+s.cfg.AckLingerUs
+}

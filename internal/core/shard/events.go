@@ -1,0 +1,540 @@
+package shard
+
+import (
+	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// Time is the driver's clock at one input. MonoUs never decreases and drives every timer. WallMs, in Unix
+// milliseconds, is used for records, for comparison with ids, and for the times that clients see.
+type Time struct {
+	MonoUs int64
+	WallMs uint64
+}
+
+// Event is an input of Step. Only types of this package implement it.
+type Event interface{ event() }
+
+// Token identifies a pending request. The driver chooses it and gets it back in the Reply. It must not be 0.
+type Token uint64
+
+// WaitMode says when a submission gets its response.
+type WaitMode uint8
+
+// Wait modes.
+const (
+	WaitDecided   WaitMode = iota + 1 // at the decision
+	WaitCompleted                     // when every branch has acknowledged
+	WaitNone                          // when BEGIN is applied
+	WaitDefault                       // WaitCompleted if a branch is isolated or commutes, and otherwise WaitDecided
+)
+
+// Submit requests a new transaction. Begin is the encoded command; ID and Digest repeat its fields.
+type Submit struct {
+	Token  Token
+	ID     txnid.ID
+	Digest [32]byte
+	Begin  []byte
+	Work   Work
+	Locks  []lock.Need // the locks in Begin
+	Demand Demand
+	Wait   WaitMode
+
+	RetryOf txnid.ID   // the interactive transaction that this one retries, or zero
+	Labels  txn.Labels // recorded only if the transaction is new
+	Claim   KeyClaim   // likewise
+}
+
+// Enlist requests a step of an interactive transaction. The Enlist field is the encoded command; ID, Step
+// and Digest repeat its fields. The response is sent when the step holds its locks and its immediate
+// operations have run, or when the transaction is decided.
+type Enlist struct {
+	Token  Token
+	ID     txnid.ID
+	Step   uint32
+	Digest [32]byte
+	Also   [32]byte // the digest that another version may have recorded for the same step
+	Enlist []byte
+	Locks  []lock.Need // the locks in Enlist
+	Demand Demand
+	Keyed  bool // the step has a step_key, so callers other than the owner may send it
+	Joins  bool // the step is keyed and has an own branch: a called service joins with it
+	Aborts bool // with Joins: the step only keeps the transaction from committing, after a join has failed
+
+	// LocksOf lists the services at which the step has locks but no operation. The record does not name their
+	// registrations, so the leader checks them before proposing it.
+	LocksOf []Registration
+}
+
+// Registration identifies one generation of a service. Generations may differ in how locks are computed.
+type Registration struct {
+	Service    string
+	Generation uint64
+}
+
+// Seal requests the commit of an interactive transaction, or the check of a local commit.
+type Seal struct {
+	Token Token
+	ID    txnid.ID
+	Wait  WaitMode
+}
+
+// Heartbeat says that the client of an interactive transaction is alive.
+type Heartbeat struct {
+	Token Token
+	ID    txnid.ID
+}
+
+// Rollback requests an abort. The response is sent once the transaction is decided.
+type Rollback struct {
+	Token Token
+	ID    txnid.ID
+}
+
+// Get requests the state of a transaction. A decided one is reported immediately, and anything else after a
+// round through the log.
+type Get struct {
+	Token Token
+	ID    txnid.ID
+}
+
+// Resolve closes a hazard with an operator's note.
+type Resolve struct {
+	Token Token
+	ID    txnid.ID
+	Note  string
+
+	Posted PostedWork // required if the hazard holds back after-commit actions
+}
+
+// PostedWork says what happens to the after-commit actions that a hazard holds back.
+type PostedWork uint8
+
+// The actions either run or are dropped.
+const (
+	RunPosted PostedWork = iota + 1
+	DropPosted
+)
+
+// Settle ends one branch with the outcome that an operator found in the participant's data. The response
+// lists the keys that this releases.
+type Settle struct {
+	Token     Token
+	ID        txnid.ID
+	Branch    uint32 // 0-based
+	Committed bool   // false means rolled back
+	Reason    string
+	DryRun    bool // report the effect, but change nothing
+	Force     bool // settle even if the participant is responsive
+
+	releases   []string
+	releasesOf string
+}
+
+// PutService registers a service or replaces its endpoints and limits.
+type PutService struct {
+	Token   Token
+	Service *txn.Service
+	Level   uint32 // the log level that its declarations need, which are opaque to the shard
+}
+
+// DeleteService drains a service and removes it. The response is sent once the service is removed.
+type DeleteService struct {
+	Token Token
+	Name  string
+}
+
+// RetryBranch ends the backoff of one branch or after-commit action. The response is a Woken, sent when the
+// call has ended.
+type RetryBranch struct {
+	Token  Token
+	ID     txnid.ID
+	Branch uint32 // 0-based
+	// Republish makes this leader's further calls of a failing message ask for delivery even if the receiver no
+	// longer knows whether it has had the message.
+	Republish bool
+}
+
+// ReleaseHold ends the hold of a restored shard. The response is empty, even if the shard was not held.
+type ReleaseHold struct{ Token Token }
+
+// Cancel stops waiting for a pending request, whose Reply then reports the current state. It does not undo
+// the request.
+type Cancel struct {
+	Token Token
+	ID    txnid.ID // the request's transaction, if any
+	Name  string   // the request's service, if any
+}
+
+// Phase is the kind of a call to a participant.
+type Phase uint8
+
+// The phases that a shard sends.
+const (
+	PhasePrepare Phase = iota + 1
+	PhaseCommit
+	PhaseRollback
+	PhaseExecute
+	PhaseDo       // run an action
+	PhaseUndo     // compensate an action
+	PhaseValidate // check the payload of an after-commit action before the decision
+)
+
+var phaseNames = [...]string{
+	PhasePrepare: "prepare", PhaseCommit: "commit", PhaseRollback: "rollback",
+	PhaseExecute: "execute", PhaseDo: "do", PhaseUndo: "undo", PhaseValidate: "validate",
+}
+
+func (p Phase) String() string { return phaseNames[p] }
+
+// AnswerKind classifies a participant's response.
+type AnswerKind uint8
+
+// The kinds of response. Anything that is not definite is Indefinite, and the call is retried.
+const (
+	Indefinite AnswerKind = iota
+	VoteYes
+	VoteNo
+	VoteReadOnly
+	Acknowledged
+	SaysUnknown    // commit, rollback: the participant does not know the branch
+	SaysCommitted  // rollback: the branch has durably committed
+	SaysRolledBack // commit: the branch has durably rolled back
+	Executed       // execute, do: success, with a result for each operation
+	Refused        // execute, do: the participant refuses; the transaction aborts
+	Conflict       // execute: a transient conflict; the transaction aborts and may be retried
+	Lost           // execute, prepare: earlier operations were lost; the transaction aborts
+)
+
+var answerNames = [...]string{
+	"indefinite", "yes", "no", "read_only", "acknowledged", "says unknown", "says committed",
+	"says rolled back", "executed", "refused", "conflict", "lost",
+}
+
+func (k AnswerKind) String() string { return answerNames[k] }
+
+// CallDone is the outcome of a Call. The driver delivers exactly one for every Call.
+type CallDone struct {
+	ID      txnid.ID
+	Branch  uint32 // 0-based
+	Phase   Phase
+	Attempt uint32
+	Term    uint64
+	Answer  AnswerKind
+	Reason  string   // explains a no or an indefinite response
+	Results [][]byte // set with VoteYes, VoteReadOnly or Executed
+
+	Execution string // with Executed: the participant's name for its open local transaction
+
+	// Undelivered, with Indefinite, means that the call has certainly reached no participant and never will.
+	Undelivered bool
+	// Unsent, with Undelivered, means that the call never got a slot, so it says nothing about the service's health.
+	Unsent bool
+	// TookUs is the time from sending the call to its response, without the wait for a slot.
+	TookUs int64
+	// TimedOut, with Indefinite, means that no response arrived within the attempt's timeout.
+	TimedOut bool
+	// RetryAfterUs, with Indefinite or Refused, is how long the service wants the caller to wait.
+	RetryAfterUs int64
+	// StillOpen, with Indefinite, means that the check of a local commit found the local transaction open.
+	StillOpen bool
+	// Retryable, with VoteNo, means that the cause was a conflict with other transactions.
+	Retryable bool
+
+	// The fields below describe the response to a do.
+
+	Definite bool   // with Refused: the service says that no attempt has taken effect, or ever will
+	Resent   bool   // the transport sent the request twice, so the first copy may have arrived
+	Unusable bool   // with Executed: the result cannot be kept, and Reason says why
+	Unmasked []byte // with Executed: the result for the undo, if secrets were hidden in Results
+
+	Generation uint64 // of the registration that was called, which may not be the branch's; 0 if unknown
+	Instance   string // identifies the instance that responded; the shard only passes it on to Call
+
+	MaxInFlight uint32 // the limit of that registration; 0 if unknown
+}
+
+// maxDeadlocks is how many deadlocks a replica remembers.
+const maxDeadlocks = 100
+
+// Deadlock is a cycle of lock waits that was broken.
+type Deadlock struct {
+	AtMs      uint64 // log time
+	Victim    txnid.ID
+	Restarted bool // the victim released its locks and queued again, rather than aborting
+	Cycle     []lock.Wait
+}
+
+// Deadlocks returns the latest deadlocks that this replica has seen as a leader, oldest first. There are at
+// most 100.
+func (s *Shard) Deadlocks() []Deadlock { return s.deadlocks }
+
+// Lead reports that this node is the log's leader in Term. Step proposes a LEAD record, and the leadership
+// begins when that record is applied. Level is the highest level that every member of the cluster supports.
+// The log is raised to it, but not beyond this binary's level. 0 means this binary's level, as for a single
+// node.
+type Lead struct {
+	Term  uint64
+	Level uint32
+}
+
+// RaiseLevel reports that every member now supports a level; see Lead. A shard ignores it unless it leads or
+// is about to.
+type RaiseLevel struct{ Level uint32 }
+
+// Space reports whether the disk is nearly full. While it is, new transactions are rejected, but open ones
+// run to completion.
+type Space struct{ Low bool }
+
+// Follow reports that leadership is lost, or that a proposal failed.
+type Follow struct{}
+
+// Tick reports that time has passed.
+type Tick struct{}
+
+func (*Submit) event()        {}
+func (*Enlist) event()        {}
+func (*Seal) event()          {}
+func (*Heartbeat) event()     {}
+func (*Rollback) event()      {}
+func (*Get) event()           {}
+func (*Resolve) event()       {}
+func (*Settle) event()        {}
+func (*PutService) event()    {}
+func (*DeleteService) event() {}
+func (*Cancel) event()        {}
+func (*RetryBranch) event()   {}
+func (*ReleaseHold) event()   {}
+func (*CallDone) event()      {}
+func (*Lead) event()          {}
+func (*RaiseLevel) event()    {}
+func (*Space) event()         {}
+func (*Follow) event()        {}
+func (*Tick) event()          {}
+
+// Ready is the output that the driver must act on. It is valid until Advance.
+type Ready struct {
+	// Entries must be proposed in this order, each once. Nothing else in this Ready depends on them. Calls
+	// and Replies are justified by records that are already applied, so they may be sent before, during or
+	// after the append.
+	Entries [][]byte
+
+	// Calls must be sent to participants, and each must result in exactly one CallDone. If a call is lost
+	// with its leader, the next leader makes it again.
+	Calls []Call
+
+	// Withdrawn are actions that an operator or an abort has ended. A call of theirs that still waits for a
+	// slot, even one in Calls, must not be sent; its CallDone is Undelivered.
+	Withdrawn []Withdrawal
+
+	// Messages go to the leaders of other shards. Losing one is harmless, because it is resent for as long
+	// as it is needed.
+	Messages []Message
+
+	// Replies go to waiting clients. There is at most one for each Token.
+	Replies []Reply
+
+	// Listed has the changes to transaction listings, on followers too. The driver must apply them before it
+	// sends Replies.
+	Listed []Listed
+
+	// Forgotten are the transactions to archive, in the order of their numbers, on followers too. Nothing in the
+	// shard depends on what happens to them.
+	Forgotten []Forgotten
+
+	// Captures must be hashed (State.Hash) outside the loop that drives the shard, on followers too, and the
+	// results delivered as Hashed events. Losing one is harmless: that comparison is skipped.
+	Captures []Capture
+
+	// Notices are for logs and metrics; nothing depends on them.
+	Notices []Notice
+
+	// WakeAtUs is the latest time at which the driver must send a Tick, or 0 if no timer is set.
+	WakeAtUs int64
+}
+
+// Forgotten is a transaction that the shard no longer retains.
+type Forgotten struct {
+	Txn    *txn.Txn // immutable
+	Number uint64   // the same on every replica; see txn.State.LastForgotten
+	LogMs  uint64   // log time of the entry that forgot it
+}
+
+// Withdrawal names an action whose calls are no longer wanted.
+type Withdrawal struct {
+	ID     txnid.ID
+	Branch uint32 // 0-based
+	OnlyDo bool   // its undo is still wanted
+}
+
+// Call is one request to a participant.
+type Call struct {
+	Phase       Phase
+	Service     string
+	Generation  uint64
+	ID          txnid.ID
+	Branch      uint32 // 0-based
+	Attempt     uint32
+	Term        uint64
+	Token       string
+	Forgotten   txnid.ID
+	OnePhase    bool     // prepare: also commit; rollback: the prepare was one-phase, so the response decides
+	Own         bool     // prepare only: the client prepares the branch, so the participant only votes
+	Operations  [][]byte // not for commit and rollback
+	Digest      [32]byte // prepare: of the executed operations and Operations; execute: of all through Operations
+	First       uint32   // execute only: how many operations of the branch ran before these
+	Executed    uint32   // prepare only: how many operations were executed earlier
+	Opened      bool     // execute only: results may already have been returned, perhaps by an earlier leader
+	Execution   string   // execute and prepare: the name of the open local transaction; empty if unknown
+	TraceParent string
+
+	Action string // actions only: the action's name; its payload is the only element of Operations
+	Result []byte // undo only: the result of do; nil if it is empty or unknown
+
+	AfterCommit bool // do and validate only: the action runs after the commit
+	// LocalCheck is set on the do that checks a local commit. Only SaysCommitted, SaysRolledBack and SaysUnknown are
+	// definite responses to it.
+	LocalCheck bool
+
+	// Version is the version of the declarations from which the branch's locks were derived. Instance is the
+	// CallDone.Instance of the branch's latest definite response under this leader, or empty.
+	Version  uint64
+	Instance string
+
+	Failures uint32 // how many earlier attempts of this call failed
+	Timeouts uint32 // how many earlier attempts of this call timed out; each extends the next timeout
+	// Inherited is set on this leader's first call to a branch that existed when it took over. Failures is then 0,
+	// although the call may have been failing for days.
+	Inherited bool
+
+	// MayWait is set on a prepare if no branch of the transaction is known to be prepared. The participant may
+	// then wait for a conflicting transaction without closing a cycle between databases.
+	MayWait bool
+
+	// These fields affect only when the call gets a slot; see rm.Call. TimeLeftUs is 0 if there is no deadline.
+	TimeLeftUs                  int64
+	Batch, Continues, Tombstone bool
+
+	// These fields are for a message from a backup; see txn.Txn.OriginalToken, txn.Txn.CommittedIn and RetryBranch.
+	OriginalToken string
+	CommittedIn   uint32
+	Republish     bool
+}
+
+// Reply is the response to a request. If Err is set, the request failed, and View may show the transaction's
+// state. Otherwise at most one of View, Service and Woken is set; none means success without a value.
+type Reply struct {
+	Token   Token
+	Err     *reason.Error
+	View    *View
+	Service *ServiceView
+	Woken   *Woken
+
+	RenewAfterUs int64 // for RenewInstance: when the instance should renew next
+}
+
+// View is a transaction as a client sees it.
+type View struct {
+	Txn      txn.Txn // a copy, with its own Branches slice
+	Branches []BranchView
+	WaitKey  string // the key that an active transaction waits for
+	WaitMode string
+	WaitsFor []txnid.ID
+	Repeated bool // the request repeats an earlier one
+
+	// MarkToken is the check's fencing token in the response to a submission that gets the mark, and otherwise empty.
+	MarkToken string
+
+	// StepResults has, in the response to a step, one result for each of its operations. The result is nil
+	// for an operation that did not run immediately.
+	StepResults [][]byte
+	// OwnTickets has, in the response to a step, one element for each of its own branches.
+	OwnTickets []OwnTicket
+
+	// In the response to a Settle, Releases lists the keys on this shard that the settlement frees.
+	// ReleasesOf names the service whose keys are freed, on all shards; empty means every service.
+	Releases   []string
+	ReleasesOf string
+}
+
+// OwnTicket is what a client needs to do the work of an own branch.
+type OwnTicket struct {
+	Operation int    // index in the step
+	Branch    uint32 // 0-based
+	Term      uint64
+	Token     string
+	TimeoutMs int64 // what is left of the transaction's timeout; at least 1
+}
+
+// BranchView is the leader's volatile state for a branch, as a client sees it.
+type BranchView struct {
+	Vote      AnswerKind // Indefinite if unknown
+	Results   [][]byte
+	Attempts  uint32
+	LastError string
+	RetryMs   uint64 // time of the next attempt in Unix ms; 0 if the branch is not in backoff
+	Stuck     bool   // its undo has not succeeded within Config.StuckUs
+	Calling   bool   // a call is in flight
+	FailingMs uint64 // when an after-commit action first failed under this leader, in Unix ms, or 0
+	Queued    bool   // a message waits for an earlier one with the same order key
+}
+
+// ServiceView is a service as a client sees it.
+type ServiceView struct {
+	Service txn.Service
+	Open    int
+	Removed bool
+}
+
+// NoticeKind says what a Notice reports.
+type NoticeKind uint8
+
+// The kinds of notices, each with the fields that it sets.
+const (
+	NoticeLeading    NoticeKind = iota + 1 // N: open transactions taken over
+	NoticeFollowing                        // no fields
+	NoticeBegan                            // ID
+	NoticeRefused                          // Reason; under overload, Service, Owner and Text: the cause
+	NoticeBlocked                          // ID: waits for a lock
+	NoticeGranted                          // ID; DurUs since the begin
+	NoticeDecided                          // ID, Committed, Reason, Service; DurUs since the begin
+	NoticeEnded                            // ID, Committed; DurUs since the decision
+	NoticeRetry                            // ID, Service, Phase, Text; N: consecutive failures
+	NoticeHazard                           // ID, Service, Text
+	NoticeResolved                         // ID
+	NoticeProposed                         // N commands, Bytes
+	NoticeStaleEntry                       // an entry of another term was ignored
+	NoticeIgnored                          // ID: a decision came second
+	NoticeService                          // Service, Text: registered, draining, removed
+	NoticeStep                             // ID, N: the step; DurUs until its locks were held
+	NoticeDeadlock                         // ID: the victim; Text: the cycle; N: its length
+	NoticeWounded                          // ID: yielded to an older transaction; Text, Needless
+	NoticeLevel                            // N: the log has reached this level
+	NoticeMember                           // Member, Text: put, removed
+	NoticePlaced                           // N: the shard; Text: its intended voters
+	NoticeVerified                         // N: the index at which the state matched the leader's
+	NoticeDiverged                         // Text: the state differs from the leader's; the replica will halt
+	NoticeStuck                            // ID, Service, Text: an undo is stuck
+	NoticeDelivered                        // ID, Service; Text: the fate of a message; N: its attempts
+	NoticeSettled                          // ID, Service: an operator ended the branch; Text
+)
+
+// Notice is an event for logs and metrics.
+type Notice struct {
+	Kind      NoticeKind
+	ID        txnid.ID
+	Service   string
+	Owner     string
+	Member    string
+	Phase     Phase
+	Reason    reason.Code
+	Text      string
+	Committed bool
+	OnePhase  bool
+	Needless  bool // the wounded transaction was certainly in no cycle
+	DurUs     int64
+	N         int
+	Bytes     int
+}

@@ -1,0 +1,83 @@
+package shard
+
+import (
+	"fmt"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// A shard that was restored with a hold calls no service, runs no timer, and neither begins, decides nor
+// forgets a transaction. Operators can still read, register services, and settle and resolve transactions
+// that were already decided. The leader does not resume any work. At the release it proposes another LEAD,
+// and then resumes like any new leader.
+
+// stoppedByHold reports whether the hold blocks an event, and rejects the event if it is a request. A
+// repeated submission or a request about a decided transaction changes nothing, and is allowed.
+func (s *Shard) stoppedByHold(ev Event) bool {
+	if !s.leading || !s.st.Held() || mutant.On("hold-takes-requests") {
+		return false
+	}
+	var token Token
+	var id txnid.ID
+	switch ev := ev.(type) {
+	case *Message: // the sender will resend it
+		return true
+	case *Submit:
+		token, id = ev.Token, ev.ID
+	case *Enlist:
+		token, id = ev.Token, ev.ID
+	case *Seal:
+		token, id = ev.Token, ev.ID
+	case *Rollback:
+		token, id = ev.Token, ev.ID
+	case *Settle:
+		if t := s.st.Get(ev.ID); t == nil || t.Revoked == nil && !t.AwaitsLocalCommit() { // otherwise settling would decide it
+			return false
+		}
+		token = ev.Token
+	case *Wake:
+		token = ev.Token
+	case *RetryBranch:
+		token = ev.Token
+	case *DeleteService:
+		token = ev.Token
+	default:
+		return false
+	}
+	_, submits := ev.(*Submit)
+	if t := s.st.Get(id); t != nil && (t.Status.Decided() || submits) {
+		return false
+	}
+	err := reason.New(reason.ClusterHeld, "an operator must run: assent cluster release",
+		"the cluster was restored with --hold and has not been released")
+	err.RetryAfterMs = 5000
+	s.reject(token, err)
+	return true
+}
+
+// waitsForRelease reports whether a held leader ignores an effect. Settling a branch frees keys, which may
+// unblock other transactions. resume continues those after the release.
+func waitsForRelease(kind txn.EffectKind) bool {
+	switch kind { //nolint:exhaustive // the other effects only respond to operators, or cannot occur
+	case txn.EffectAcked, txn.EffectGranted, txn.EffectStepGranted, txn.EffectStarted,
+		txn.EffectClaimGranted, txn.EffectNewHead, txn.EffectTicketed:
+		return true
+	}
+	return false
+}
+
+func (s *Shard) releaseHold(ev *ReleaseHold) {
+	if !s.admitEnd(ev.Token) {
+		return
+	}
+	if !s.st.Held() { // a release is permanent, so even a deposed leader may report it
+		s.reply(Reply{Token: ev.Token})
+		return
+	}
+	s.requests.members = append(s.requests.members, ev.Token)
+	s.requests.waiting++
+	s.command(txn.AppendReleaseHold(s.audited(txn.Audit{Deed: txn.DeedRelease, Subject: fmt.Sprintf("shard %d", s.cfg.Shard)})))
+}

@@ -1,0 +1,264 @@
+package shard
+
+import (
+	"strconv"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// leadership is a leader's volatile state. It starts empty, is filled by resume, and is discarded as a
+// whole when the leader steps down.
+type leadership struct {
+	// leading is true once this leadership's LEAD record has been applied.
+	leading bool
+
+	// runs has exactly the transactions that have not ended, once leading is true.
+	runs map[txnid.ID]*run
+
+	// unrecorded has the ids whose first record, BEGIN or ABORT, is proposed but not yet applied.
+	unrecorded map[txnid.ID]origin
+	// beginning has the transactions whose BEGIN or OPEN is proposed but not yet applied.
+	beginning map[txnid.ID]beginning
+
+	// caller is the caller of the request that is being processed, and zero between requests. unchecked has
+	// the callers of pending requests whose id had no record when they arrived; see caller.go.
+	caller    Caller
+	unchecked map[Token]string
+
+	requests     requests
+	proposals    proposals
+	participants participants
+	backlogs     backlogs
+	shares       shares
+	reminders    map[string]*reminders // by service
+	drains       drains
+	foreign      foreign
+	timers       timers
+	levels       levels
+	outbox       outbox
+	ordering     ordering
+	leases       leases
+	settling     map[string]*settling // by service
+	kept         keptResults
+
+	forgottenKeys forgottenKeys
+
+	// forgetProposed is true while a FORGET is in flight. There is at most one at a time.
+	forgetProposed bool
+
+	// blockedSinceMs has the log time at which this leader saw each transaction start waiting for a lock on
+	// this shard. It is cleaned lazily, so it may include transactions that no longer wait.
+	blockedSinceMs map[txnid.ID]uint64
+}
+
+func newLeadership(shards uint32) leadership {
+	return leadership{
+		runs:       map[txnid.ID]*run{},
+		unrecorded: map[txnid.ID]origin{},
+		beginning:  map[txnid.ID]beginning{},
+		unchecked:  map[Token]string{},
+		requests: requests{
+			records: map[txnid.ID][]waiter{}, steps: map[txnid.ID][]waiter{},
+			services: map[string][]serviceWaiter{}, removals: map[string][]Token{},
+		},
+		participants: participants{byService: map[string]*participant{}},
+		backlogs:     backlogs{byQueue: map[queueID]*backlog{}},
+		reminders:    map[string]*reminders{},
+		drains: drains{
+			services: map[string]struct{}{}, removing: map[string]struct{}{}, proposed: map[string]struct{}{},
+			elsewhere: map[string]map[uint32]bool{}, lockers: map[string]txnid.ID{},
+		},
+		foreign:        newForeign(shards),
+		outbox:         newOutbox(),
+		leases:         leases{renewed: map[string]map[string]Time{}},
+		settling:       map[string]*settling{},
+		ordering:       ordering{turns: map[turn]uint64{}, heads: map[string]*announcement{}},
+		kept:           keptResults{byID: map[txnid.ID]keptResult{}},
+		forgottenKeys:  forgottenKeys{latest: map[uint32]uint64{}},
+		blockedSinceMs: map[txnid.ID]uint64{},
+	}
+}
+
+// thisTerm is the state that must survive between two leaderships of the same term.
+type thisTerm struct {
+	// leads is the number of LEAD records that this replica proposed in this term before the current one.
+	leads uint64
+	// lastAttempt is the highest attempt number used in this term, and attemptFloor the highest used by
+	// earlier leaderships. Responses to their calls may still arrive, so every call of this leadership has a
+	// number above attemptFloor.
+	lastAttempt, attemptFloor uint32
+}
+
+// lead starts a new leadership by proposing LEAD. Nothing else is proposed until that record is applied.
+func (s *Shard) lead(term uint64, level uint32) {
+	s.follow()
+	if level == 0 {
+		level = txn.Level
+	}
+	s.levels.known = min(level, txn.Level)
+	if term == s.term {
+		s.thisTerm.leads++
+		s.thisTerm.attemptFloor = s.thisTerm.lastAttempt
+	} else {
+		s.term = term
+		s.thisTerm = thisTerm{}
+	}
+	entry := make([]byte, txn.HeaderBytes, 128)
+	if !s.st.Booted() {
+		entry = txn.AppendBoot(entry, txn.Boot{
+			Cluster: s.cfg.Cluster, Incarnation: s.cfg.Incarnation, Shard: s.cfg.Shard, Shards: s.cfg.Shards,
+		})
+	}
+	// An earlier leadership of this term may still have a LEAD in flight. Make the two entries differ, so
+	// that neither is mistaken for the other.
+	node := s.cfg.Node
+	if s.thisTerm.leads > 0 {
+		node += " try " + strconv.FormatUint(s.thisTerm.leads+1, 10)
+	}
+	s.proposals.lead = txn.AppendLead(entry, txn.Lead{Node: node})
+	s.levels.proposed = s.levels.known
+	if s.st.Level() < s.levels.proposed {
+		s.proposals.lead = txn.AppendLevel(s.proposals.lead, s.levels.proposed)
+	}
+	if mutant.On("leading-before-lead-applied") {
+		s.leading = true
+		s.resume()
+	}
+}
+
+// follow steps down. Every pending request fails with OUTCOME_UNKNOWN, so that its client retries.
+func (s *Shard) follow() {
+	if s.leading {
+		s.notice(Notice{Kind: NoticeFollowing})
+	}
+	gone := func(token Token, id string) {
+		err := reason.New(reason.OutcomeUnknown, "look up the transaction by id, or retry the same request: it is executed only once",
+			"leadership changed while the request was in progress")
+		err.Details = map[string]string{"id": id}
+		err.RetryAfterMs = 100
+		s.reply(Reply{Token: token, Err: err})
+	}
+	for _, id := range sortedIDs(s.requests.records) {
+		for _, w := range s.requests.records[id] {
+			gone(w.token, id.String())
+		}
+	}
+	for _, id := range sortedIDs(s.requests.steps) {
+		for _, w := range s.requests.steps[id] {
+			if w.token != 0 { // a canceled request already has its response
+				gone(w.token, id.String())
+			}
+		}
+	}
+	for _, id := range sortedIDs(s.runs) {
+		if s.runs[id].acknowledgedMs > 0 {
+			s.relistEnded(s.runs[id], false)
+		}
+		for _, w := range s.runs[id].waiters {
+			gone(w.token, id.String())
+		}
+		for _, ev := range s.runs[id].heldSteps {
+			gone(ev.Token, id.String())
+		}
+	}
+	for _, b := range s.requests.barriers {
+		if b.inquirer == 0 {
+			gone(b.token, b.id.String())
+		}
+	}
+	for _, name := range sortedNames(s.requests.services) {
+		for _, w := range s.requests.services[name] {
+			if w.token != 0 { // a canceled request already has its response
+				gone(w.token, "")
+			}
+		}
+	}
+	for _, w := range s.requests.wakes {
+		gone(w.token, "")
+	}
+	for _, token := range s.requests.members {
+		if token != 0 {
+			gone(token, "")
+		}
+	}
+	for _, name := range sortedNames(s.requests.removals) {
+		for _, token := range s.requests.removals[name] {
+			gone(token, "")
+		}
+	}
+	s.leadership = newLeadership(s.cfg.Shards)
+}
+
+// resume rebuilds the volatile state from the replicated state and continues all open work. See "Failover
+// continues" in the Rules of docs/internals/protocol.md.
+func (s *Shard) resume() {
+	s.forgottenKeys.inherited = s.st.LastForgotten()
+	live := s.st.LiveIDs()
+	for _, id := range live {
+		r := s.newRun(s.st.Get(id))
+		r.inheritedBranches = len(r.branches)
+		s.inheritActions(r)
+		if s.st.Held() {
+			continue
+		}
+		if mutant.On("failover-aborts-open") && !r.t.Status.Decided() {
+			s.proposeAbort(r, txn.AbortCmd{Reason: reason.Timeout, Message: "the leader has changed", Refused: r.t.OnePhase})
+			continue
+		}
+		if r.t.MayLackSteps() && r.t.CheckBranch() < 0 { // it can never commit
+			s.proposeAbort(r, txn.AbortCmd{
+				Reason:  reason.Restored,
+				Message: "the backup may lack some of its steps; the old cluster may have committed it",
+			})
+			continue
+		}
+		switch r.t.Status {
+		case txn.Active:
+			s.startDeadline(r)
+			s.startLockWait(r)
+			s.noteLocalWait(r)
+			if r.t.Interactive {
+				s.startIdle(r)
+				s.executeAll(r)
+				s.resumeActions(r)
+			}
+		case txn.Preparing:
+			s.startDeadline(r)
+			for i := range r.branches {
+				if r.t.Branches[i].Act == nil {
+					r.branches[i].maybeReached = !mutant.On("one-phase-earlier-leader-forgotten")
+				}
+			}
+			s.continuePreparing(r)
+		case txn.Committing, txn.Aborting:
+			if mutant.On("failover-forgets-decided") {
+				continue
+			}
+			s.finishLater(r)
+		case txn.Committed, txn.Aborted: // never in live
+		}
+		s.awaitLocalCommit(r)
+	}
+	s.raiseLevel(s.levels.known)
+	if s.st.Held() { // resume runs again after the release
+		s.notice(Notice{Kind: NoticeLeading, N: len(live)})
+		return
+	}
+	for _, id := range s.st.Posted() {
+		s.queueMessages(s.st.Get(id))
+	}
+	s.resumeForeign(live)
+	s.resumeOrdering()
+	s.resumeReminders("")
+	for _, v := range s.st.Services() {
+		s.removeIfDrained(v.Name)
+		s.settleVersion(v.Name)
+	}
+	s.leases.sinceUs = s.now.MonoUs
+	s.timers.forgetUs = s.now.MonoUs + s.cfg.ForgetCheckIntervalUs
+	s.timers.verifyUs = s.now.MonoUs + s.cfg.HashCheckIntervalUs
+	s.notice(Notice{Kind: NoticeLeading, N: len(live)})
+}

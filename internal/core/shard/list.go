@@ -1,0 +1,107 @@
+package shard
+
+import (
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// DefaultTimeoutMs returns the timeout of a transaction that specifies none.
+func (s *Shard) DefaultTimeoutMs() uint32 { return s.cfg.DefaultTimeoutMs }
+
+// Listed is a transaction's entry in listings. The driver maintains the listings outside the shard, so that
+// a page costs the shard only as much as the transactions on it.
+type Listed struct {
+	ID  txnid.ID
+	Txn *txn.Txn // nil if the transaction is forgotten
+
+	// The fields below were copied while the shard was quiescent, because Txn keeps changing until it ends.
+	Status   txn.Status
+	Marked   bool         // listed among the hazards
+	Posted   bool         // it has actions in the outbox
+	Branches []txn.Branch // only the service names may be read
+
+	Unrecorded bool // the end is not recorded yet: the ACKs will follow, unless the leader was deposed
+}
+
+func listed(t *txn.Txn) Listed {
+	return Listed{ID: t.ID, Txn: t, Status: t.Status, Marked: t.Marked(), Posted: t.Posted(), Branches: t.Branches}
+}
+
+// relist records how an effect changes the listings. An entry often has consecutive effects on the same
+// transaction, and only the last is kept.
+func (s *Shard) relist(e *txn.Effect) {
+	var l Listed
+	switch {
+	case e.Kind == txn.EffectForgotten:
+		l.ID = e.ID
+	case e.Txn == nil:
+		return
+	default:
+		l = listed(e.Txn)
+	}
+	if last := len(s.out.Listed) - 1; last >= 0 && s.out.Listed[last].ID == l.ID {
+		s.out.Listed[last] = l
+		return
+	}
+	s.out.Listed = append(s.out.Listed, l)
+}
+
+// relistEnded lists a transaction as ended before its ACKs are applied or, if told is false, reverts that.
+func (s *Shard) relistEnded(r *run, reported bool) {
+	l := listed(r.t)
+	l.Unrecorded = reported
+	if reported {
+		l.Status = r.end()
+	}
+	s.out.Listed = append(s.out.Listed, l)
+}
+
+// Listed returns the entries of all transactions, in no particular order. The driver calls it at startup and
+// after Restore.
+func (s *Shard) Listed() []Listed {
+	all := make([]Listed, 0, s.st.Live()+s.st.Done())
+	s.st.Each(func(t *txn.Txn) { all = append(all, listed(t)) })
+	return all
+}
+
+// Views returns the views of the transactions in found that still exist and satisfy match.
+func (s *Shard) Views(found []*txn.Txn, match func(*txn.Txn) bool) []*View {
+	views := make([]*View, 0, len(found))
+	for _, t := range found {
+		t = s.st.Get(t.ID)
+		if t == nil {
+			continue
+		}
+		if v := s.view(t, false); match(&v.Txn) {
+			views = append(views, v)
+		}
+	}
+	return views
+}
+
+// InDoubt counts decided transactions that have not ended and returns the log
+// time of the oldest such decision in Unix ms; 0 if there is none.
+func (s *Shard) InDoubt() (n int, oldestMs uint64) {
+	for _, r := range s.runs { // order does not matter: a count and a minimum
+		if r.t.Status.Decided() {
+			n++
+			if oldestMs == 0 || r.t.DecidedMs < oldestMs {
+				oldestMs = r.t.DecidedMs
+			}
+		}
+	}
+	return n, oldestMs
+}
+
+// StuckUndos returns the number of stuck undos.
+func (s *Shard) StuckUndos() (n int) {
+	for _, p := range s.participants.byService { // order does not matter: a sum
+		n += p.stuck
+	}
+	return n
+}
+
+// FinalView returns the view of a forgotten transaction. It may be called outside the shard's loop.
+func FinalView(t *txn.Txn) *View {
+	return &View{Txn: *t, Branches: make([]BranchView, len(t.Branches))}
+}

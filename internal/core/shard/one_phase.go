@@ -1,0 +1,27 @@
+package shard
+
+import "github.com/assent-tx/assent/internal/fault/mutant"
+
+// proceedInOnePhase advances a preparing one-phase transaction that has messages; see txn/one_phase.go.
+//
+// A new leader repeats the validations and has the ticket confirmed again. An earlier leader may have sent the
+// prepare, so a refusal can then only revoke the transaction. A revoked transaction takes its ticket too: the cluster
+// from before a restore may have committed it, or an operator may settle it as committed.
+func (s *Shard) proceedInOnePhase(r *run) {
+	i := r.only()
+	switch b, placed := &r.branches[i], !r.t.Ordered() || s.takeTicket(r); {
+	case b.votedYes():
+		if placed {
+			s.proposeCommit(r)
+		}
+	case r.t.Revoked != nil:
+		s.rollBackRevoked(r)
+	case !s.validateAll(r) && !mutant.On("one-phase-before-validation"):
+	case !placed && !mutant.On("one-phase-before-ticket"):
+	case b.idle():
+		s.call(r, i, PhasePrepare)
+	}
+}
+
+// only returns the index of the branch that decides a one-phase transaction.
+func (r *run) only() int { return max(r.t.OnePhaseBranch(), 0) }

@@ -1,0 +1,313 @@
+package shard
+
+import (
+	"cmp"
+	"container/heap"
+	"container/list"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/fault/mutant"
+)
+
+// This file decides when messages are sent. A failure may concern one message, such as a bad address, or
+// the whole service, and the response rarely says which. So a failing message must not delay the others, and
+// a failing service must not be flooded:
+//
+//   - Each action of a service has three queues with separate call slots: for first attempts, for retries,
+//     and for retries after a timeout.
+//   - A queue sends the message that has been due the longest. While its calls fail, it starts one call
+//     every failingPaceUs. A retry queue backs off as a whole only if it cannot connect, which no single
+//     message can cause.
+//   - If a queue is a second behind, the message that is most likely to succeed overtakes the others: the
+//     newest of those with the fewest failures. One message overtakes each second, and two more for each
+//     that succeeds.
+
+const (
+	// A queue's window of concurrent calls is between minWindow and windowLimit, or 1 while it cannot connect.
+	// Up to maxOvertaking overtaking calls are allowed in addition.
+	minWindow     = 8
+	maxWindow     = 64
+	maxOvertaking = 32
+
+	failingPaceUs = 5_000
+	overtakeUs    = 1_000_000
+	// A message that has been due for longer than recentUs is part of the backlog.
+	recentUs = 10_000_000
+)
+
+type queueKind uint8
+
+const (
+	firstAttempts queueKind = iota
+	retries
+	retriesAfterTimeout
+)
+
+type queueName struct {
+	service, action string
+	kind            queueKind
+}
+
+// pending is a message that has not been recorded as delivered or dropped.
+type pending struct {
+	ref
+	// queue is the queue in which the message waits, or whose slot its call occupies. It is nil once the
+	// message's ACTED or SETTLE has been proposed.
+	queue *sendQueue
+	// atUs is when the message is due. A waiting message is in queue.oldest and queue.likeliest if due is
+	// true, and in queue.waiting otherwise. index has its positions in those heaps. A message whose call is
+	// in flight is in no heap.
+	atUs  int64
+	due   bool
+	index [2]int
+	// notBeforeUs is the end of the service's Retry-After, which only an operator overrides.
+	notBeforeUs int64
+
+	// calling is true while a call is in flight. That call is counted in queue.overtaking if overtakes is
+	// true, and in queue.calls otherwise.
+	calling, overtakes bool
+	republish          bool   // see RetryBranch.Republish
+	attempt            uint32 // number of the latest call; responses to other calls are ignored
+
+	attempts, failures, timeouts uint32
+	lastError                    string
+	// failingUs is when the message first failed, and failing is its element in outbox.failing. Both are zero
+	// until then.
+	failingUs int64
+	failing   *list.Element
+}
+
+// sendQueue schedules one kind of attempt for one action. It exists only while it has waiting messages or
+// calls in flight.
+type sendQueue struct {
+	queueName
+	waiting indexedHeap[*pending, byDueTime] // messages that are not due yet
+	// oldest and likeliest both hold exactly the messages that are due, in different orders.
+	oldest    indexedHeap[*pending, byDueTime]
+	likeliest indexedHeap[*pending, byLikelihood]
+
+	// calls is the number of calls in flight. No call starts while calls >= window, unless it overtakes.
+	// calls may exceed window after the window has shrunk.
+	calls, window int
+	paced         bool   // the latest call failed, or this retry queue is new
+	unreachable   uint32 // consecutive calls that could not connect; 0 for first attempts
+	pausedUs      int64  // only overtaking calls may start before this time
+
+	overtaking     int   // overtaking calls in flight; not counted in calls
+	credits        int   // how many more overtaking calls may start immediately
+	nextOvertakeUs int64 // when an overtaking call may start without a credit
+
+	atUs  int64 // when the queue next has work; 0 if and only if it is not in outbox.due
+	index int   // position in outbox.due
+}
+
+// These types define the orders of the heaps.
+type (
+	byDueTime    struct{}
+	byLikelihood struct{}
+	byWakeTime   struct{}
+)
+
+func (byDueTime) index(m *pending) *int    { return &m.index[0] }
+func (byLikelihood) index(m *pending) *int { return &m.index[1] }
+func (byWakeTime) index(q *sendQueue) *int { return &q.index }
+
+func (byDueTime) less(a, b *pending) bool {
+	return timer{a.atUs, a.id, a.branch}.before(timer{b.atUs, b.id, b.branch})
+}
+
+func (byLikelihood) less(a, b *pending) bool {
+	if a.failures != b.failures {
+		return a.failures < b.failures
+	}
+	return timer{0, b.id, b.branch}.before(timer{0, a.id, a.branch})
+}
+
+func (byWakeTime) less(a, b *sendQueue) bool {
+	return cmp.Or(
+		cmp.Compare(a.atUs, b.atUs),
+		cmp.Compare(a.service, b.service),
+		cmp.Compare(a.action, b.action),
+		cmp.Compare(a.kind, b.kind),
+	) < 0
+}
+
+// queue returns the named queue, or nil.
+func (o *outbox) queue(name queueName) *sendQueue {
+	for _, q := range o.queues[name.service] {
+		if q.queueName == name {
+			return q
+		}
+	}
+	return nil
+}
+
+// enqueue adds a message to the named queue, which it creates if necessary. The caller must then call
+// deliver.
+func (o *outbox) enqueue(m *pending, name queueName) *sendQueue {
+	q := o.queue(name)
+	if q == nil {
+		q = &sendQueue{queueName: name, window: minWindow, paced: name.kind != firstAttempts}
+		o.queues[name.service] = append(o.queues[name.service], q)
+	}
+	m.queue = q
+	m.due = false
+	heap.Push(&q.waiting, m)
+	return q
+}
+
+// size returns the number of messages that wait in the queue or occupy its slots.
+func (q *sendQueue) size() int { return q.waiting.Len() + q.oldest.Len() + q.calls + q.overtaking }
+
+// take removes a message from its queue's heaps.
+func (q *sendQueue) take(m *pending) {
+	if !m.due {
+		heap.Remove(&q.waiting, m.index[0])
+		return
+	}
+	heap.Remove(&q.oldest, m.index[0])
+	heap.Remove(&q.likeliest, m.index[1])
+}
+
+// leave detaches a message from its queue, and frees the slot of its call.
+func (m *pending) leave() *sendQueue {
+	q := m.queue
+	switch {
+	case !m.calling:
+		q.take(m)
+	case m.overtakes:
+		q.overtaking--
+	default:
+		q.calls--
+	}
+	m.queue = nil
+	m.calling = false
+	return q
+}
+
+// never is later than every time.
+const never = int64(1) << 62
+
+// nextCallUs returns when the oldest due message may be sent, or never.
+func (q *sendQueue) nextCallUs() int64 {
+	if q.oldest.Len() == 0 || q.calls >= q.window {
+		return never
+	}
+	return q.pausedUs
+}
+
+// nextOvertakingUs returns when a message may overtake the oldest due one, or never.
+func (q *sendQueue) nextOvertakingUs(nowUs int64) int64 {
+	down := q.unreachable > 0 && q.calls == 0
+	if q.oldest.Len() == 0 || q.overtaking >= maxOvertaking || down || mutant.On("bad-messages-go-first") {
+		return never
+	}
+	behindUs := q.oldest.items[0].atUs + overtakeUs
+	if q.credits > 0 {
+		return behindUs
+	}
+	// A backlog that hangs for long would otherwise take every slot, and leave none for new messages.
+	if q.overtaking >= minWindow && nowUs-q.likeliest.items[0].atUs > recentUs {
+		return never
+	}
+	return max(behindUs, q.nextOvertakeUs)
+}
+
+// deliver starts every call that the queue may start now, and schedules the next ones.
+func (s *Shard) deliver(q *sendQueue) {
+	now := s.now.MonoUs
+	for q.waiting.Len() > 0 && q.waiting.items[0].atUs <= now {
+		m := q.waiting.items[0]
+		q.take(m)
+		m.due = true
+		heap.Push(&q.oldest, m)
+		heap.Push(&q.likeliest, m)
+	}
+	for q.nextCallUs() <= now {
+		s.callMessage(q.oldest.items[0], false)
+		if q.paced {
+			q.pausedUs = now + failingPaceUs
+		}
+		if q.unreachable > 0 { // other messages overtake this probe only if it hangs
+			q.nextOvertakeUs = now + overtakeUs
+		}
+	}
+	for q.nextOvertakingUs(now) <= now {
+		q.credits = max(q.credits-1, 0)
+		q.nextOvertakeUs = now + overtakeUs
+		s.callMessage(q.likeliest.items[0], true)
+	}
+	s.outbox.schedule(q, now)
+}
+
+// schedule records when the queue next has work that does not depend on a response. It removes the queue
+// if it is empty.
+func (o *outbox) schedule(q *sendQueue, nowUs int64) {
+	if q.atUs != 0 {
+		heap.Remove(&o.due, q.index)
+		q.atUs = 0
+	}
+	next := min(q.nextCallUs(), q.nextOvertakingUs(nowUs))
+	if q.waiting.Len() > 0 {
+		next = min(next, q.waiting.items[0].atUs)
+	}
+	if next != never {
+		q.atUs = next
+		heap.Push(&o.due, q)
+	}
+	if q.size() > 0 {
+		return
+	}
+	o.queues[q.service] = slices.DeleteFunc(o.queues[q.service], func(other *sendQueue) bool { return other == q })
+	if len(o.queues[q.service]) == 0 {
+		delete(o.queues, q.service)
+	}
+}
+
+// adapt adjusts a queue's pace, window and credits to the outcome of one of its calls.
+func (s *Shard) adapt(q *sendQueue, m *pending, ev *CallDone, succeeded bool) {
+	q.paced = !succeeded
+	if m.overtakes {
+		q.credits = min(q.credits+2, maxOvertaking)
+		if !succeeded {
+			q.credits = 0
+		}
+	}
+	switch {
+	case ev.Undelivered && q.kind != firstAttempts:
+		q.window = 1
+		q.pausedUs = s.now.MonoUs + s.messageBackoff(q.unreachable, m)
+		q.unreachable++
+	case ev.Undelivered, ev.TimedOut:
+		q.window = minWindow
+		q.unreachable = 0
+	default:
+		q.window = min(max(2*q.window, minWindow), s.windowLimit(q, ev))
+		q.unreachable = 0
+	}
+}
+
+// windowLimit returns how far a queue's window may grow. First attempts may use this shard's share of half of the
+// service's max_in_flight, which leaves slots for its other queues.
+func (s *Shard) windowLimit(q *sendQueue, ev *CallDone) int {
+	if q.kind != firstAttempts || q.paced {
+		return maxWindow
+	}
+	return max(maxWindow, int(ev.MaxInFlight/2/max(s.cfg.Shards, 1)))
+}
+
+// messageBackoff returns an exponential backoff with jitter. Its limit leaves time for the wait in the
+// queue, so that a message is retried as often as a decision is.
+func (s *Shard) messageBackoff(failures uint32, m *pending) int64 {
+	us := s.cfg.MaxFinishBackoffUs * 4 / 5
+	if failures < 20 {
+		us = min(us, s.cfg.FinishBackoffUs<<failures)
+	}
+	return us/2 + int64(spread(m.id, uint32(m.branch), m.attempt)%uint64(us/2+1))
+}
+
+func (s *Shard) fireOutbox() {
+	for due := &s.outbox.due; due.Len() > 0 && due.items[0].atUs <= s.now.MonoUs; {
+		s.deliver(due.items[0])
+	}
+}

@@ -1,0 +1,113 @@
+package shard
+
+import (
+	"slices"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/fault/mutant"
+)
+
+// A participant may come back after an operator has settled its branches, and may still have them prepared.
+// As soon as it registers or responds to a call, the leader sends it the decision for each branch whose
+// settlement agreed with that decision. A response that contradicts the settlement is recorded.
+
+// maxReminders limits the reminders that are sent at once to a service that is back. Each response triggers
+// more.
+const maxReminders = 64
+
+// reminders holds the pending reminders of one service.
+type reminders struct {
+	branches []ref // settled branches whose decision is still to be sent; no duplicates
+	pausedUs int64 // set after a reminder fails; none is sent before this time
+}
+
+// remindLater queues a reminder for a settled branch, if it needs one.
+func (s *Shard) remindLater(t *txn.Txn, branch uint32) {
+	if !t.Reminds(branch) {
+		return
+	}
+	service := t.Branches[branch].Service
+	r := s.reminders[service]
+	if r == nil {
+		r = &reminders{}
+		s.reminders[service] = r
+	}
+	if b := (ref{t.ID, int(branch)}); !slices.Contains(r.branches, b) {
+		r.branches = append(r.branches, b)
+	}
+}
+
+// restartReminders restarts all reminders for a service. After a registration, the service may have different data
+// from that which received the earlier reminders.
+func (s *Shard) restartReminders(service string) {
+	if !s.leading {
+		return
+	}
+	delete(s.reminders, service)
+	s.resumeReminders(service)
+	s.remind(service, maxReminders)
+}
+
+// resumeReminders queues reminders for the settled branches of a service, or of all services if service is "".
+func (s *Shard) resumeReminders(service string) {
+	for _, id := range s.st.Settled() {
+		t := s.st.Get(id)
+		for i := range t.Branches {
+			if service == "" || t.Branches[i].Service == service {
+				s.remindLater(t, uint32(i))
+			}
+		}
+	}
+}
+
+// remind sends a service at most n of the decisions that it may have missed.
+func (s *Shard) remind(service string, n int) {
+	r := s.reminders[service]
+	if r == nil || s.now.MonoUs < r.pausedUs || s.st.Held() {
+		return
+	}
+	if mutant.On("settled-is-not-reminded") {
+		return
+	}
+	for ; n > 0 && len(r.branches) > 0; r.branches = r.branches[1:] {
+		next := r.branches[0]
+		t := s.st.Get(next.id)
+		if t == nil || !t.Reminds(uint32(next.branch)) {
+			continue
+		}
+		n--
+		phase := PhaseCommit
+		if t.Abort != nil {
+			phase = PhaseRollback
+		}
+		b := &t.Branches[next.branch]
+		s.thisTerm.lastAttempt++
+		s.out.Calls = append(s.out.Calls, Call{
+			Phase: phase, Service: service, Generation: b.Generation, ID: t.ID,
+			Branch: uint32(next.branch), Attempt: s.thisTerm.lastAttempt, Term: s.term,
+			Token: s.st.FencingToken(t, next.branch), Forgotten: s.st.ForgottenAt(service),
+			OnePhase: t.OnePhase, TraceParent: t.TraceParent,
+		})
+	}
+	if len(r.branches) == 0 {
+		delete(s.reminders, service)
+	}
+}
+
+// reminded handles a definite response about a settled branch, and sends further reminders.
+func (s *Shard) reminded(service string, b ref) {
+	if r := s.reminders[service]; r != nil {
+		r.branches = slices.DeleteFunc(r.branches, func(other ref) bool { return other == b })
+		r.pausedUs = 0
+		s.remind(service, s.cfg.RecoveryWakeups)
+	}
+}
+
+// notReminded handles a failed call about a settled branch. The reminder is queued again. It is sent only
+// after a backoff, and only once the service shows another sign of life.
+func (s *Shard) notReminded(t *txn.Txn, ev *CallDone) {
+	s.remindLater(t, ev.Branch)
+	if r := s.reminders[t.Branches[ev.Branch].Service]; r != nil {
+		r.pausedUs = max(s.now.MonoUs+s.cfg.MaxFinishBackoffUs, s.notBeforeUs(ev))
+	}
+}

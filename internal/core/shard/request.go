@@ -1,0 +1,458 @@
+package shard
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+func (s *Shard) reply(r Reply) {
+	s.checkReplyOwner(&r)
+	s.out.Replies = append(s.out.Replies, r)
+}
+
+func (s *Shard) respond(token Token, v *View) { s.reply(Reply{Token: token, View: v}) }
+
+func (s *Shard) reject(token Token, err *reason.Error) {
+	s.addCoordinatorTime(err)
+	if err.Code != reason.IdempotencyKeyInUse { // the driver usually turns that into a replay or a retry
+		s.notice(Notice{
+			Kind: NoticeRefused, Reason: err.Code, Service: err.Details["service"],
+			Owner: err.Details["identity"], Text: err.Details["cause"],
+		})
+	}
+	s.reply(Reply{Token: token, Err: err})
+}
+
+// rejection builds the error for a command that the replicated state machine rejected.
+func rejection(code reason.Code, subject string) *reason.Error {
+	switch code {
+	case reason.IDExpired:
+		return reason.New(code, "use a new id for new work; it is no longer known whether the old id was executed",
+			"the transaction's id is older than every retained outcome")
+	case reason.IdempotencyKeyInUse:
+		err := reason.New(code, "retry the same request", "another transaction may have this idempotency key")
+		err.RetryAfterMs = 200
+		return err
+	case reason.UnknownService:
+		return reason.New(code, "register it with PUT /v1/services/"+subject, "service %q is not registered", subject)
+	case reason.ServiceDraining:
+		return reason.New(code, "wait until it is removed, then register it again", "service %q is being removed", subject)
+	case reason.InvalidService:
+		return reason.New(code,
+			"remove the service and register it again; with a single shard, it is enough that no transaction is open at the service",
+			"isolation and capabilities of service %q cannot change while transactions may be open there", subject)
+	case reason.IdentityMismatch:
+		return reason.New(code,
+			"register this one under another name; if the service's data was permanently replaced, "+
+				"remove the service first: assent service delete "+subject,
+			"service %q is registered with a different data identity", subject)
+	case reason.TooManyServices:
+		return reason.New(code, "remove services that are no longer used",
+			"the registry has reached its limit of %d services", txn.MaxServices)
+	case reason.TooManyInstances:
+		return reason.New(code, "remove instances that no longer run: assent service get "+subject,
+			"service %q has reached its limit of %d instances", subject, txn.MaxInstances)
+	case reason.LastInstance:
+		return reason.New(code, "register another instance first, or remove the service",
+			"this is the only instance of service %q", subject)
+	case reason.NotFound:
+		return reason.New(code, "register it with PUT /v1/services/"+subject, "service %q has no such instance", subject)
+	case reason.OperationsPending:
+		err := reason.New(code, "finish the deployment in progress, and let older transactions end",
+			"%d versions of the operations of service %q apply already", txn.MaxDeclarations, subject)
+		err.RetryAfterMs = 1000
+		return err
+	case reason.OwnBranchExists:
+		return OwnBranchExists(subject)
+	case reason.NotAHazard:
+		return reason.New(code, "list open hazards with GET /v1/transactions?state=hazard", "the transaction has no open hazard")
+	}
+	return reason.New(code, "", "refused: %s", subject)
+}
+
+// NotLeader returns the error of a replica that does not lead. The request had no effect, and the replica's
+// state may be stale.
+func NotLeader(shard uint32) *reason.Error {
+	err := reason.New(reason.NotLeader, "retry, or try another node", "this node is not the leader of shard %d", shard)
+	err.RetryAfterMs = 50
+	return err
+}
+
+// admit reports whether this shard can accept a request now, and rejects the request if not.
+func (s *Shard) admit(token Token) bool { return s.admitUpTo(token, s.cfg.MaxWaitingRequests) }
+
+// admitEnd is like admit, but for requests that end transactions, and has twice the limit. Other requests
+// wait for those, so a full queue would never drain if they were rejected, too.
+func (s *Shard) admitEnd(token Token) bool { return s.admitUpTo(token, 2*s.cfg.MaxWaitingRequests) }
+
+func (s *Shard) admitUpTo(token Token, limit int) bool {
+	switch {
+	case !s.leading:
+		s.reject(token, NotLeader(s.cfg.Shard))
+	case s.requests.waiting >= limit:
+		err := reason.New(reason.Overloaded, "slow down, or raise --max-waiting-requests",
+			"%d requests are waiting for a response", s.requests.waiting)
+		err.RetryAfterMs = 200
+		s.reject(token, err)
+	default:
+		return true
+	}
+	return false
+}
+
+func (s *Shard) submit(ev *Submit) {
+	if !s.admit(ev.Token) {
+		return
+	}
+	w := waiter{token: ev.Token, kind: waitSubmit, mode: ev.Wait, digest: ev.Digest, work: ev.Work}
+	t := s.st.Get(ev.ID)
+	if mutant.On("begin-beats-abort-record") && t != nil && t.NeverBegun {
+		t = nil
+	}
+	if t != nil {
+		w.repeated = true
+		s.attachFresh(t, w)
+		return
+	}
+	if _, exists := s.unrecorded[ev.ID]; exists {
+		w.repeated = true
+		s.read(barrier{token: ev.Token, id: ev.ID, waiter: w})
+		return
+	}
+	if !s.admitKey(ev) {
+		return
+	}
+	work := newWork{Demand: &ev.Demand, locks: ev.Locks, owner: s.caller.Name}
+	err := s.checkIDTime(ev.ID)
+	switch {
+	case err != nil:
+	case s.caller.Name != "" && s.st.Level() < txn.LevelOwners: // the transaction would have no owner
+		err = upgradePending(txn.LevelOwners, s.st.Level())
+	case ev.Labels != "" && s.st.Level() < txn.LevelHistory:
+		err = upgradePending(txn.LevelHistory, s.st.Level())
+	case s.lowSpace:
+		err = reason.New(reason.Overloaded,
+			"free up space on the data directory's disk, or lower --min-free-space; open transactions continue meanwhile",
+			"the disk of shard %d's leader is nearly full", s.cfg.Shard)
+		err.RetryAfterMs = 1000
+	default:
+		if err = s.full(); err == nil {
+			err = s.checkLevel(ev.Begin)
+		}
+		if err == nil {
+			err = s.checkCapacity(ev.Begin)
+		}
+		if err == nil {
+			err = s.fullQueue(ev.ID, ev.Locks)
+		}
+		if err == nil {
+			err = s.checkRetryOf(ev.RetryOf)
+		}
+		if err == nil {
+			err = s.admitWork(&work)
+		}
+	}
+	if err != nil && s.st.Expired(ev.ID) { // it is not new work, and its outcome may be in the archive
+		err = rejection(reason.IDExpired, "")
+	}
+	if err != nil {
+		s.reject(ev.Token, err)
+		return
+	}
+	s.unrecorded[ev.ID] = origin{begun: true, owner: s.caller.Name}
+	s.wait(ev.ID, w)
+	s.awaitRecord(ev, &work)
+	entry := s.openEntry()
+	if ev.Claim.Key != "" {
+		entry = txn.AppendKeyed(entry, ev.ID, s.caller.Name, ev.Claim.Key)
+	} else if s.caller.Name != "" {
+		entry = txn.AppendOwned(entry, s.caller.Name)
+	}
+	if ev.Labels != "" {
+		entry = txn.AppendLabeled(entry, ev.Labels)
+	}
+	s.command(append(entry, ev.Begin...))
+}
+
+// checkRetryOf returns an error if the transaction that retry_of names cannot be retried. Retrying a committed
+// one would do its work twice. It checks only facts that never change, because this leader may be deposed.
+func (s *Shard) checkRetryOf(id txnid.ID) *reason.Error {
+	switch t := s.st.Get(id); {
+	case !id.IsZero() && s.originOf(id).excludes(s.caller.Name):
+		return NotOwner(id).About("retry_of")
+	case t == nil || t.NeverBegun:
+	case !t.Interactive:
+		return reason.New(reason.NotInteractive,
+			"omit retry_of: it only preserves the age of transactions begun with POST /v1/transactions:begin",
+			"transaction %s, which retry_of names, was submitted as a whole", id)
+	case t.Status.Decided() && t.Abort == nil:
+		return reason.New(reason.AlreadyCommitted, "there is nothing to retry", "transaction %s, which retry_of names, is committed", id)
+	}
+	return nil
+}
+
+// fullQueue returns an error if the log's backlog or the queue of a key has no room for new work.
+func (s *Shard) fullQueue(id txnid.ID, locks []lock.Need) *reason.Error {
+	if s.proposals.bytes >= s.cfg.MaxPendingBytes {
+		err := reason.New(reason.Overloaded, "slow down; the disk cannot keep up",
+			"%d bytes are waiting to be written to the log", s.proposals.bytes)
+		err.RetryAfterMs = 500
+		return err
+	}
+	age := uint64(math.MaxUint64) // a new transaction is the youngest
+	if t := s.st.Get(id); t != nil {
+		age = t.AgeMs
+	}
+	if key, waiting := s.overfull(id, age, locks); waiting > 0 {
+		err := reason.New(reason.TooManyWaiters, "slow down, declare finer-grained keys, or raise --max-key-waiters",
+			"%d transactions are waiting for the lock on %q", waiting, key)
+		err.RetryAfterMs = 500
+		return err
+	}
+	return nil
+}
+
+// overfull returns a key whose queue is too long for the transaction to join, and the number of its waiters.
+// It returns 0 waiters if there is no such key. Claims that are not yet applied are not counted.
+//
+// Two kinds of transaction may exceed the limit. One that already holds the key goes ahead of the queue, which
+// cannot shrink until it finishes. One that is older than the waiters must join, too: outside the queue it
+// wounds no holder, so a transaction that waits for its locks could be in a cycle that is never detected.
+func (s *Shard) overfull(id txnid.ID, ageMs uint64, locks []lock.Need) (key string, waiting int) {
+	if s.st.LockWaiters() < s.cfg.MaxKeyWaiters {
+		return "", 0
+	}
+	for _, n := range locks {
+		waiting := s.st.LockQueue(n.Key)
+		if waiting >= s.cfg.MaxKeyWaiters && !s.st.HoldsLock(id, n.Key) && s.st.LockElders(n.Key, id, ageMs) >= s.cfg.MaxKeyWaiters {
+			return n.Key, waiting
+		}
+	}
+	return "", 0
+}
+
+// UnderWay reports whether the first record of an id is proposed but not yet applied.
+func (s *Shard) UnderWay(id txnid.ID) bool {
+	_, exists := s.unrecorded[id]
+	return exists
+}
+
+// StepUnderWay reports whether a step of a transaction is proposed but not yet applied, or is held back.
+func (s *Shard) StepUnderWay(id txnid.ID, number uint32) bool {
+	if slices.ContainsFunc(s.requests.steps[id], func(w waiter) bool { return w.kind == waitStep && w.step == number }) {
+		return true
+	}
+	r := s.runs[id]
+	return r != nil && slices.ContainsFunc(r.heldSteps, func(ev *Enlist) bool { return ev.Step == number })
+}
+
+func (s *Shard) rollback(ev *Rollback) {
+	if !s.admitEnd(ev.Token) {
+		return
+	}
+	w := waiter{token: ev.Token, kind: waitRollback}
+	abort := txn.AbortCmd{ID: ev.ID, Reason: reason.ClientRollback, Message: "rolled back by the client", Audit: s.auditRollback(ev.ID)}
+	if abort.Audit != nil && s.caller.Others {
+		abort.Message = "rolled back by an operator"
+	}
+	t := s.st.Get(ev.ID)
+	switch {
+	case t != nil:
+		r := s.runs[ev.ID]
+		if !t.Status.Decided() && !r.deciding {
+			s.endEarly(r, abort)
+		}
+		s.attach(t, w)
+	case s.checkIDTime(ev.ID) != nil:
+		s.reject(ev.Token, s.checkIDTime(ev.ID))
+	case mutant.On("rollback-without-record"):
+		abort := &txn.Abort{Reason: reason.ClientRollback}
+		s.respond(ev.Token, &View{Txn: txn.Txn{ID: ev.ID, NeverBegun: true, Status: txn.Aborted, Abort: abort}})
+	default:
+		// A BEGIN may be in flight. The record that is applied first wins.
+		if !s.UnderWay(ev.ID) {
+			s.unrecorded[ev.ID] = origin{}
+		}
+		s.wait(ev.ID, w)
+		s.command(txn.AppendAbort(s.openEntry(), abort))
+	}
+}
+
+func (s *Shard) get(ev *Get) {
+	if !s.admit(ev.Token) {
+		return
+	}
+	if t := s.st.Get(ev.ID); t != nil && t.Status.Decided() {
+		s.respond(ev.Token, s.view(t, false))
+		return
+	}
+	// "Not found" and "not decided" are reported only after a round through the log.
+	if mutant.On("not-found-from-memory") && s.st.Get(ev.ID) == nil {
+		s.reject(ev.Token, rejection(reason.NotFound, ""))
+		return
+	}
+	s.read(barrier{token: ev.Token, id: ev.ID})
+}
+
+// read queues a barrier. It passes when an entry that is proposed after this call has been applied.
+func (s *Shard) read(b barrier) {
+	b.entry = s.proposals.proposed + 1
+	s.requests.barriers = append(s.requests.barriers, b)
+	s.proposals.wantEntry = true
+	s.requests.waiting++
+}
+
+// attachFresh attaches a repeated request, after a barrier unless the transaction is decided. A leader that
+// was deposed without noticing must not report a transaction as open that another leader has decided.
+func (s *Shard) attachFresh(t *txn.Txn, w waiter) {
+	final := t.Status.Decided()
+	if mutant.On("repeat-answered-from-memory") {
+		final = true
+	}
+	if final {
+		s.attach(t, w)
+		return
+	}
+	s.read(barrier{token: w.token, id: t.ID, waiter: w})
+}
+
+// passBarriers responds to the reads whose entry has been applied.
+func (s *Shard) passBarriers() {
+	n := 0
+	for n < len(s.requests.barriers) && s.requests.barriers[n].entry <= s.proposals.applied {
+		b := s.requests.barriers[n]
+		n++
+		s.requests.waiting--
+		t := s.st.Get(b.id)
+		switch {
+		case b.inquirer > 0 && t == nil:
+			s.releaseUnknown(b.id, b.inquirer-1)
+		case b.inquirer > 0:
+			s.handleInquiry(&Message{ID: b.id, From: b.inquirer - 1})
+		case t != nil && b.waiter.kind != 0:
+			s.attach(t, b.waiter)
+		case t != nil:
+			s.attach(t, waiter{token: b.token, kind: waitGet})
+		case s.st.Expired(b.id):
+			s.reject(b.token, rejection(reason.IDExpired, ""))
+		case b.waiter.kind != 0 && b.waiter.kind != waitSettle: // the original request is in flight or was rejected
+			if _, exists := s.unrecorded[b.id]; exists {
+				s.wait(b.id, b.waiter)
+				break
+			}
+			err := reason.New(reason.OutcomeUnknown, "retry the same request: it is executed only once",
+				"the earlier request that this one duplicates was rejected")
+			err.Details = map[string]string{"id": b.id.String()}
+			err.RetryAfterMs = 100
+			s.reject(b.token, err)
+		default:
+			hint := "the request may never have been received: retry it with the same id, and it is executed only once"
+			if b.waiter.kind == waitSettle {
+				hint = "check the id against the list of transactions, which is complete"
+			}
+			s.reject(b.token, reason.New(reason.NotFound, hint, "transaction %s not found", b.id))
+		}
+	}
+	s.requests.barriers = s.requests.barriers[n:]
+}
+
+func (s *Shard) resolve(ev *Resolve) {
+	if !s.admit(ev.Token) {
+		return
+	}
+	t := s.st.Get(ev.ID)
+	if t == nil || !t.Marked() {
+		s.reject(ev.Token, rejection(reason.NotAHazard, ""))
+		return
+	}
+	if r := s.runs[ev.ID]; r != nil && r.acknowledgedMs == 0 { // otherwise its ACKs precede the RESOLVE in the log
+		s.reject(ev.Token, reason.New(reason.NotAHazard,
+			"bring back the participants that have not responded, or settle their branches; then resolve the transaction",
+			"transaction %s has not ended", t.ID))
+		return
+	}
+	if t.Posted() && t.Held() && ev.Posted == 0 {
+		s.reject(ev.Token, reason.New(reason.AfterCommitUndecided,
+			`set "after_commit": "run" if the committed changes stand, or "drop" if they were reverted`,
+			"transaction %s has after-commit actions, which are on hold because of the hazard", t.ID))
+		return
+	}
+	if ev.Posted == RunPosted && t.LostMessages() {
+		s.reject(ev.Token, reason.New(reason.AfterCommitUndecided,
+			`unless a cluster from before a restore has sent them, submit their payloads in a new transaction; `+
+				`then resolve with "after_commit": "drop"`,
+			"transaction %s has aborted in this cluster, so its after-commit actions cannot run", t.ID))
+		return
+	}
+	s.wait(ev.ID, waiter{token: ev.Token, kind: waitGet})
+	a := txn.Audit{Deed: txn.DeedResolve, Subject: ev.ID.String(), Reason: ev.Note}
+	if ev.Posted == DropPosted && t.Posted() {
+		a.Detail = "after-commit actions dropped"
+		s.command(txn.AppendResolvePosted(s.audited(a), ev.ID, ev.Note, true))
+		return
+	}
+	s.command(txn.AppendResolve(s.audited(a), ev.ID, ev.Note))
+}
+
+func (s *Shard) resolved(e *txn.Effect) {
+	if e.Txn == nil {
+		s.rejectAll(e)
+		return
+	}
+	s.notice(Notice{Kind: NoticeResolved, ID: e.ID})
+	t := cmp.Or(s.st.Get(e.ID), e.Txn) // the same record may since have dropped messages
+	s.attachAll(t)
+	s.queueMessages(t)
+}
+
+// view returns a copy of a transaction's state for a client.
+func (s *Shard) view(t *txn.Txn, repeated bool) *View {
+	v := &View{Txn: *t, Branches: make([]BranchView, len(t.Branches)), Repeated: repeated}
+	v.Txn.Branches = append([]txn.Branch(nil), t.Branches...)
+	r := s.runs[t.ID]
+	if r == nil {
+		s.kept.show(t.ID, v.Branches)
+		s.viewMessages(v)
+		return v
+	}
+	for i := range v.Branches {
+		b := &r.branches[i]
+		v.Branches[i] = BranchView{
+			Vote: b.vote, Results: b.results, Attempts: b.attempt,
+			LastError: b.lastError, Calling: b.calling, Stuck: b.stuck,
+		}
+		if a := t.Branches[i].Act; a != nil && a.Progress == txn.Done && a.Result != nil {
+			v.Branches[i].Results = [][]byte{a.Displayed()}
+		}
+		if f := t.Branches[i].Fate; f == txn.FateOpen || f == txn.FateFinishing {
+			v.Branches[i].RetryMs = s.wallMs(b.retryAtUs)
+		}
+	}
+	r.ahead(&v.Txn)
+	if r.reportedCommitted && !t.Status.Decided() {
+		v.Txn.Status = txn.Committed
+		v.Txn.Revoked = nil
+		for i := range v.Txn.Branches {
+			v.Txn.Branches[i].Fate = t.CommittedFate(i)
+		}
+	}
+	if t.Status == txn.Active {
+		if need, ids, ok := s.st.Waiting(t.ID, maxBehind); ok {
+			v.WaitKey = need.Key
+			v.WaitMode = need.Mode.String()
+			v.WaitsFor = ids
+		} else if p := r.waitsAt(); p != nil {
+			v.WaitKey = p.waitKey
+			v.WaitMode = p.waitMode
+			v.WaitsFor = p.waitsBehind
+		}
+	}
+	return v
+}

@@ -1,0 +1,102 @@
+package shard
+
+import (
+	"github.com/assent-tx/assent/internal/core/txn"
+)
+
+// This file limits how many ended transactions are kept, and for how long. For their results, see results.go.
+
+// forget proposes a FORGET if ended transactions exceed the retention limits. The count is checked whenever a
+// transaction ends, and the age and the memory on a timer. Only one FORGET is in flight at a time; forgetDone
+// continues.
+func (s *Shard) forget(byAge bool) {
+	if byAge {
+		s.markTime()
+	}
+	if s.forgetProposed || s.st.Held() {
+		return
+	}
+	var c txn.Forget
+	if byAge {
+		c = s.st.ForgetToFree(s.excessRetained(), s.expendableMs())
+	}
+	can := s.st.CanForget(s.now.WallMs)
+	over := s.st.Done() - s.cfg.RetainedTransactions
+	byCount := over >= s.cfg.ForgetBatch || over > 0 && byAge
+	if can && byCount {
+		c.Count = max(c.Count, uint32(over))
+	}
+	if byAge && (can || s.st.Level() >= txn.LevelClocks) {
+		if before, oldest := s.outdatedMs(), s.st.OldestDoneMs(); oldest > 0 && oldest <= before {
+			c.EndedBeforeMs = before
+		}
+	}
+	due := byAge && s.st.Due(s.now.WallMs)
+	if c.Count > 0 || c.Sagas > 0 || c.EndedBeforeMs > 0 || due {
+		s.forgetProposed = true
+		s.command(txn.AppendForget(s.openEntry(), c))
+	}
+}
+
+// forgetDone handles an applied FORGET that processed the given number of records. If it reached its limit,
+// there may be more to forget.
+func (s *Shard) forgetDone(records int) {
+	s.forgetProposed = false
+	if records >= txn.ForgetStep {
+		s.forget(true)
+	}
+}
+
+// timeMark pairs a time of this node's monotonic clock with the log time at that moment. Retention is
+// measured on the monotonic clock, so neither a jump of the wall clock nor another leader's clock can shorten
+// it. Transactions that ended before this process started are kept by log time, and for at least firstMs
+// after the start, or RetentionMs if that is shorter.
+type timeMark struct {
+	monoUs int64
+	logMs  uint64
+}
+
+// timeMarks holds the marks in order of time. kept starts with the latest mark that is at least RetentionMs
+// old, if there is one. first is the first mark of this process.
+type timeMarks struct {
+	kept  []timeMark
+	first timeMark
+}
+
+// marksKept is the number of marks in one retention period.
+const marksKept = 64
+
+const firstMs = 10 * 60 * 1000
+
+func (s *Shard) markTime() {
+	n := len(s.marks.kept)
+	if n > 0 && s.now.MonoUs < s.marks.kept[n-1].monoUs+int64(s.cfg.RetentionMs)*1000/marksKept {
+		return
+	}
+	s.marks.kept = append(s.marks.kept, timeMark{s.now.MonoUs, s.st.LogMs()})
+	if n == 0 {
+		s.marks.first = s.marks.kept[0]
+	}
+	for len(s.marks.kept) > 1 && s.olderThan(s.cfg.RetentionMs, s.marks.kept[1]) {
+		s.marks.kept = s.marks.kept[1:]
+	}
+}
+
+func (s *Shard) olderThan(ms uint64, m timeMark) bool { return m.monoUs+int64(ms)*1000 <= s.now.MonoUs }
+
+// outdatedMs returns the log time up to which ended transactions have been kept long enough, or 0 if none has.
+func (s *Shard) outdatedMs() uint64 {
+	keep := s.cfg.RetentionMs
+	if s.st.Level() < txn.LevelClocks { // at these levels, log time may stand still
+		return s.now.WallMs - min(keep, s.now.WallMs)
+	}
+	before := uint64(0)
+	if s.olderThan(keep, s.marks.kept[0]) {
+		before = s.marks.kept[0].logMs
+	}
+	if s.olderThan(min(keep, firstMs), s.marks.first) {
+		now := s.st.LogMsAt(s.now.WallMs)
+		before = max(before, min(s.marks.first.logMs, now-min(keep, now)))
+	}
+	return before
+}

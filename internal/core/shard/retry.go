@@ -1,0 +1,124 @@
+package shard
+
+import (
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/fault/mutant"
+)
+
+// This file retries the calls of open transactions. Messages are retried in outbox_queue.go.
+
+// These constants cap Retry-After. The cap for prepared branches is lower, because their keys stay locked.
+const (
+	maxRetryAfterUs       = 60_000_000
+	maxActionRetryAfterUs = 600_000_000
+)
+
+// notBeforeUs returns the end of the response's capped Retry-After, or 0 if it has none.
+func (s *Shard) notBeforeUs(ev *CallDone) int64 {
+	switch {
+	case ev.RetryAfterUs <= 0:
+		return 0
+	case ev.Phase == PhaseDo, ev.Phase == PhaseUndo:
+		return s.now.MonoUs + min(ev.RetryAfterUs, maxActionRetryAfterUs)
+	}
+	return s.now.MonoUs + min(ev.RetryAfterUs, maxRetryAfterUs)
+}
+
+// retryLater schedules a retry of the branch's failed call, unless the branch has ended, can end now or has
+// used all its attempts. The backoff doubles up to a limit, and is longer if many branches wait for the same
+// participant.
+func (s *Shard) retryLater(r *run, i int, why string) {
+	if s.dropIfEnded(r, i) {
+		return
+	}
+	b := &r.branches[i]
+	first, most := s.cfg.FinishBackoffUs, s.cfg.MaxFinishBackoffUs
+	if s.beforeDeadline(r, i) {
+		first, most = s.cfg.PrepareBackoffUs, s.cfg.MaxPrepareBackoffUs
+	}
+	pause := most
+	if b.failures < 20 {
+		pause = min(most, first<<b.failures)
+	}
+	b.failures++
+	b.lastError = why
+	if b.execution == "" || b.phase != PhaseExecute && b.phase != PhasePrepare {
+		b.instance = "" // any instance can take the call, so the next attempt need not return to this one
+	}
+	if mutant.On("phase-two-gives-up") && b.failures > 3 && (b.phase == PhaseCommit || b.phase == PhaseRollback) {
+		return
+	}
+	ended := s.attemptsExhausted(r, i)
+	if !ended && r.t.Status.Decided() {
+		ended = s.endedUnsent(r, i) || s.endedInDoubt(r, i)
+	}
+	if ended {
+		s.stopAwaiting(r, i)
+		return
+	}
+	p := s.awaitResponse(r, i)
+	if r.isCheck(i) && !r.t.Status.Decided() {
+		p.checks.add(r.t.ID, s.now.WallMs)
+	}
+	if b.sent && !b.stillOpen && !s.clientMayBlock(r, i) { // a wait for a slot is not the service's failure
+		p.failed(s.now.MonoUs, why)
+	}
+	pause = max(s.spread(r, i, max(pause, p.pace())), b.notBeforeUs-s.now.MonoUs)
+	if b.doubtUntilUs > s.now.MonoUs { // the last attempt is made when the time is up, if Retry-After allows it
+		pause = min(pause, b.doubtUntilUs-s.now.MonoUs)
+	}
+	s.pause(r, i, pause)
+	s.notice(Notice{Kind: NoticeRetry, ID: r.t.ID, Service: r.t.Branches[i].Service, Phase: b.phase, Text: why, N: int(b.failures)})
+}
+
+// retryNow ends a branch's backoff and retries its call, unless the transaction no longer needs it.
+func (s *Shard) retryNow(r *run, i int) {
+	b := &r.branches[i]
+	b.unpause()
+	switch {
+	case b.calling || b.ackedFate != 0, s.dropIfEnded(r, i):
+	case r.t.Branches[i].Act != nil:
+		switch decided := r.t.Status.Decided(); {
+		case decided && b.phase == PhaseDo && r.t.Branches[i].Act.Tombstone: // the undo need not wait for the do
+			s.stopAwaiting(r, i)
+			s.undo(r)
+		case decided && b.notBeforeUs > s.now.MonoUs && s.endedInDoubt(r, i):
+		case decided || !r.deciding:
+			s.retryCall(r, i)
+		}
+	case r.t.Status == txn.Preparing: // a prepare, or the rollback of a revoked transaction
+		if !r.deciding {
+			s.retryCall(r, i)
+		}
+	case r.t.Status == txn.Active && b.phase == PhaseExecute:
+		if !r.deciding {
+			s.retryCall(r, i)
+		}
+	case r.t.Branches[i].Fate == txn.FateFinishing && b.phase != PhasePrepare && b.phase != PhaseExecute:
+		s.retryCall(r, i)
+	}
+}
+
+// retryPrepares ends the backoff of a transaction's prepares at its first yes vote. From then on the transaction
+// blocks others while it waits, and a participant that rejected a call with MayWait may accept one without it.
+func (s *Shard) retryPrepares(r *run) {
+	for i := range r.branches {
+		b := &r.branches[i]
+		inBackoff := b.phase == PhasePrepare && !b.votedYes() && b.retryAtUs != 0
+		mayRetry := b.notBeforeUs <= s.now.MonoUs && b.doubtUntilUs == 0
+		if inBackoff && mayRetry {
+			s.retryNow(r, i)
+		}
+	}
+}
+
+// retryCall repeats a branch's latest call. Unless beforeDeadline holds, the call counts towards the participant's
+// limit of concurrent retries.
+func (s *Shard) retryCall(r *run, i int) {
+	b := &r.branches[i]
+	s.call(r, i, b.phase)
+	if !b.retrying && !s.beforeDeadline(r, i) {
+		b.retrying = true
+		b.awaiting.retries++
+	}
+}

@@ -1,0 +1,125 @@
+package shard
+
+import (
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+)
+
+// This file handles a timeout or a client's rollback of a one-phase transaction. A prepare that has reached
+// the participant may have committed, so there are only two ways to abort:
+//
+//	no prepare of any leader can have arrived --> ABORT with Refused set
+//	otherwise --> ABORT, which revokes (see txn.State.revoke) --> rollback, retried until it has a response
+//
+// A leader knows the fate of all attempts only if it has led since the locks were granted.
+
+// endEarly ends an undecided transaction for a reason other than its participants' votes.
+func (s *Shard) endEarly(r *run, c txn.AbortCmd) {
+	if r.t.OnePhase && r.t.Status == txn.Preparing {
+		c.Refused = r.unreached()
+		if !c.Refused && (r.t.Revoked != nil || s.st.Level() < txn.LevelRevoke) {
+			return // only the participant's response can decide
+		}
+	}
+	s.proposeAbort(r, c)
+}
+
+// unreached reports whether it is certain that no prepare of a one-phase transaction has reached its
+// participant, or ever will.
+func (r *run) unreached() bool {
+	b := &r.branches[r.only()]
+	if b.awaitedPrepare == 0 && !b.maybeReached {
+		return true
+	}
+	return mutant.On("one-phase-arrival-ignored")
+}
+
+// revoked handles the revocation of a one-phase transaction. Its prepare is never sent again.
+func (s *Shard) revoked(t *txn.Txn) {
+	s.attachAll(t)
+	if r := s.runs[t.ID]; t.Status == txn.Preparing { // a later record of the same entry may have decided it
+		r.deciding = false
+		s.continuePreparing(r)
+	}
+}
+
+// rollBackRevoked sends a rollback to the participant of a revoked transaction. If no prepare can have reached
+// the participant, it aborts without a call, unless it has messages and so needs a tombstone.
+func (s *Shard) rollBackRevoked(r *run) {
+	b := &r.branches[r.only()]
+	switch {
+	case r.unreached() && !r.acts:
+		s.abortRevoked(r)
+	case mutant.On("one-phase-prepared-after-revocation"):
+		s.call(r, r.only(), PhasePrepare)
+	case b.phase != PhaseRollback || !b.calling && b.retryAtUs == 0:
+		s.call(r, r.only(), PhaseRollback)
+	}
+}
+
+// preparedLate handles the response to a prepare that was in flight when its transaction was revoked. A no
+// is ignored, since the response to the rollback will decide.
+func (s *Shard) preparedLate(r *run, ev *CallDone) {
+	switch {
+	case r.deciding, r.votes > 0:
+	case ev.Answer == VoteYes:
+		r.branches[r.only()].results = visibleResults(&r.t.Branches[r.only()], ev.Results)
+		s.commitRevoked(r)
+	case r.unreached() && !r.acts:
+		s.abortRevoked(r)
+	}
+}
+
+// revokedResponse handles the response to the rollback of a revoked transaction, which decides the outcome.
+func (s *Shard) revokedResponse(r *run, ev *CallDone) {
+	switch {
+	case r.deciding, r.votes > 0:
+	case ev.Answer == Acknowledged, ev.Answer == SaysUnknown:
+		s.abortRevoked(r)
+	case mutant.On("one-phase-revocation-wins") && ev.Answer == SaysCommitted:
+		s.abortRevoked(r)
+	case ev.Answer == SaysCommitted:
+		s.commitRevoked(r)
+	default:
+		s.retryLater(r, r.only(), "responded to rollback with "+ev.Answer.String())
+	}
+}
+
+// distrustsUnknown reports whether an "unknown" response to a rollback must be repeated for longer before it counts.
+// A participant may keep a tombstone and still report the branch as unknown. That would be safe to accept
+// immediately, because the tombstone refuses any prepare in flight. The delay exposes a participant that
+// breaks its promise and keeps no tombstone: it responds "unknown" while a prepare is still in flight, and
+// "committed" once that has arrived. Nothing else relies on the delay.
+func (s *Shard) distrustsUnknown(b *branchRun, ev *CallDone) bool {
+	if ev.Phase != PhaseRollback || ev.Answer != SaysUnknown {
+		b.unknownSinceUs = 0
+		return false
+	}
+	if b.unknownSinceUs == 0 {
+		b.unknownSinceUs = s.now.MonoUs
+	}
+	return s.now.MonoUs-b.unknownSinceUs < s.cfg.MaxFinishBackoffUs
+}
+
+func (s *Shard) abortRevoked(r *run) {
+	why := r.t.Revoked
+	s.proposeAbort(r, txn.AbortCmd{Reason: why.Reason, Message: why.Message, Service: why.Service, Refused: true})
+}
+
+func (s *Shard) commitRevoked(r *run) {
+	r.branches[r.only()].vote, r.votes = VoteYes, 1
+	s.continuePreparing(r)
+}
+
+// onePhasePending returns the error for a rollback request whose wait ended before the participant responded.
+func onePhasePending(t *txn.Txn) *reason.Error {
+	if t.Revoked == nil {
+		return reason.New(reason.OnePhasePending, "look up the transaction by id; the participant's response decides the outcome",
+			"transaction %s is committing in one phase and can no longer be rolled back", t.ID)
+	}
+	return reason.New(reason.OnePhasePending,
+		"look up the transaction by id; it continues without this request. If the service is permanently gone, settle the branch",
+		"transaction %s is being rolled back, but service %q has not yet reported whether it had already committed",
+		t.ID, t.Branches[t.OnePhaseBranch()].Service)
+}

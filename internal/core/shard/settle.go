@@ -1,0 +1,283 @@
+package shard
+
+import (
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+)
+
+// An operator can settle a branch whose participant is permanently gone; see txn/settle.go. While the
+// participant is responsive, settling requires force, because the participant can report the outcome itself.
+
+// MaxReleases limits the keys that are listed in the response to a Settle.
+const MaxReleases = 1000
+
+func (s *Shard) settleBranch(ev *Settle) {
+	if !s.admitEnd(ev.Token) {
+		return
+	}
+	w := waiter{token: ev.Token, kind: waitSettle, settles: ev}
+	t := s.st.Get(ev.ID)
+	if t == nil {
+		s.read(barrier{token: ev.Token, id: ev.ID, waiter: w})
+		return
+	}
+	why, done := t.Settles(ev.Branch, ev.Committed)
+	if why != "" || done {
+		w.repeated = done
+		s.attach(t, w)
+		return
+	}
+	if t.Status.Ended() { // so the branch is a message
+		s.settleMessage(ev, t)
+		return
+	}
+	if t.AwaitsLocalCommit() { // so the branch is the check
+		s.settleLocal(ev, t)
+		return
+	}
+	r := s.runs[ev.ID]
+	b := &r.branches[ev.Branch]
+	c := txn.SettleCmd{ID: ev.ID, Branch: ev.Branch, Committed: ev.Committed, Reason: ev.Reason}
+	command := txn.AppendSettle(nil, c)
+	err := s.checkLevel(command)
+	message := t.Branches[ev.Branch].Fate == txn.FatePosted
+	guarded := err == nil && !ev.Force && !s.st.Held()
+	if guarded && (!message || !s.stalled(t, ref{ev.ID, int(ev.Branch)})) {
+		err = s.isResponsive(r, int(ev.Branch))
+	}
+	if err == nil && !t.Status.Decided() && ev.Committed && !s.placed(r) {
+		err = notSettled(reason.NotDecided, t, ev)
+	}
+	if err != nil {
+		s.reply(Reply{Token: ev.Token, Err: err, View: s.view(t, false)})
+		return
+	}
+	ev.releasesOf = releasedBy(t, ev.Branch)
+	ev.releases = s.st.HeldKeys(t.ID, ev.releasesOf, MaxReleases)
+	if ev.DryRun {
+		v := s.view(t, false)
+		v.Releases, v.ReleasesOf = ev.releases, ev.releasesOf
+		s.respond(ev.Token, v)
+		return
+	}
+	s.attach(t, w)
+	beingDecided := (r.deciding || r.votes > 0) && !t.Status.Decided()
+	if b.ackedFate != 0 || beingDecided { // the participant's own outcome is already in flight
+		return
+	}
+	decides := !t.Status.Decided()
+	if mutant.On("settled-answer-counts") {
+		decides = false
+	}
+	if decides {
+		r.deciding, r.settling = true, ev // from now on, the participant's response cannot decide
+	}
+	b.settling = true
+	if message {
+		s.cancelMessage(ref{ev.ID, int(ev.Branch)})
+	}
+	s.command(append(s.audited(ev.audit(t)), command...))
+}
+
+// isResponsive returns an error unless a call to the branch's service, for any branch, has failed since the
+// service last responded. It also returns one if the branch has just acknowledged.
+func (s *Shard) isResponsive(r *run, branch int) *reason.Error {
+	service := r.t.Branches[branch].Service
+	if p := s.participants.byService[service]; p != nil && p.failingUs > 0 && r.branches[branch].ackedFate == 0 {
+		return nil
+	}
+	return stillResponsive(service)
+}
+
+func stillResponsive(service string) *reason.Error {
+	err := reason.New(reason.StillAnswers,
+		"the service will report the branch's outcome itself; if it never will, retry in a minute, or use force",
+		"no call to service %q has failed since it last responded", service)
+	err.Details = map[string]string{"service": service}
+	return err
+}
+
+// noService is not a valid service name.
+const noService = "-"
+
+// releasedBy returns the service whose keys are freed when a branch ends. It returns noService if another
+// branch at that service is still open, and "", meaning all services, if this is the last open branch.
+func releasedBy(t *txn.Txn, branch uint32) (service string) {
+	for i := range t.Branches {
+		b := &t.Branches[i]
+		open := b.Fate == txn.FateFinishing || b.Fate == txn.FateOpen && !t.OnePhase
+		if i != int(branch) && open {
+			service = t.Branches[branch].Service
+			if b.Service == service {
+				return noService
+			}
+		}
+	}
+	return service
+}
+
+// settled handles an applied SETTLE. If the SETTLE ended the transaction, ended has already responded to the
+// run's waiters.
+func (s *Shard) settled(e *txn.Effect) {
+	if e.Reason == "" {
+		b := &e.Txn.Branches[e.Branch]
+		if b.Act != nil {
+			s.out.Withdrawn = append(s.out.Withdrawn, Withdrawal{ID: e.ID, Branch: e.Branch})
+		}
+		s.remindLater(e.Txn, e.Branch)
+		s.notice(Notice{
+			Kind: NoticeSettled, ID: e.ID, Service: b.Service,
+			Text: outcomeName(b.Settled.Committed) + ": " + b.Settled.Reason,
+		})
+	}
+	if r := s.runs[e.ID]; r != nil {
+		if e.Reason == "" {
+			s.stopAwaiting(r, int(e.Branch))
+		}
+		s.respondToWaiters(r)
+	} else {
+		s.respondSettled(e)
+	}
+}
+
+// hazardKind names a hazard for logs and metrics.
+func hazardKind(b *txn.Branch) string {
+	if b.Fate.Hazard() {
+		return b.Fate.String()
+	}
+	return "hazard_settled_otherwise" // the participant followed the decision, contradicting the settlement
+}
+
+// respondToSettle responds to a Settle if its branch is settled or cannot be, and reports whether it did.
+func (s *Shard) respondToSettle(t *txn.Txn, w *waiter) bool {
+	ev := w.settles
+	why, done := t.Settles(ev.Branch, ev.Committed)
+	switch {
+	case why != "":
+		s.notice(Notice{Kind: NoticeRefused, Reason: why})
+		s.reply(Reply{Token: w.token, Err: notSettled(why, t, ev), View: s.view(t, false)})
+	case done:
+		v := s.view(t, w.repeated)
+		v.Releases, v.ReleasesOf = ev.releases, ev.releasesOf
+		s.respond(w.token, v)
+	default:
+		return false
+	}
+	return true
+}
+
+func notSettled(why reason.Code, t *txn.Txn, ev *Settle) *reason.Error {
+	n := ev.Branch + 1
+	switch why {
+	case reason.NotDecided:
+		if t.Revoked != nil && t.Branches[ev.Branch].Act != nil {
+			return reason.New(why, "settle its prepared branch: that outcome decides", "transaction %s has no decision yet", t.ID)
+		}
+		if t.Revoked != nil {
+			return reason.New(why, "retry once every shard has a leader",
+				"transaction %s has no place in the queues of its order keys yet", t.ID)
+		}
+		if t.AwaitsLocalCommit() {
+			return reason.New(why,
+				"wait for its check, which is its last branch; if that database is permanently lost, settle the check with force",
+				"transaction %s is waiting for its local commit", t.ID)
+		}
+		if t.OnePhase {
+			return reason.New(why, "roll it back first: the outcome that you found then decides",
+				"transaction %s has no decision yet", t.ID)
+		}
+		if t.CheckBranch() >= 0 && t.MayLackSteps() {
+			return reason.New(why,
+				"repair the check; or roll the transaction back, "+
+					"and send its messages yourself if the client's local transaction committed",
+				"restored transaction %s is waiting for its check", t.ID)
+		}
+		if t.CheckBranch() >= 0 { // no timeout ends it, and a rollback may lose its message
+			return reason.New(why,
+				"check whether the client's local transaction committed; if so, run assent txn commit, otherwise txn rollback",
+				"transaction %s is waiting for its check", t.ID)
+		}
+		return reason.New(why, "roll it back first, or wait for its timeout",
+			"transaction %s has no decision yet, and nothing to settle", t.ID)
+	case reason.BranchEnded:
+		return reason.New(why, "get the transaction to see the outcome", "branch %d of transaction %s has ended", n, t.ID)
+	case reason.AlreadySettled:
+		v := t.Branches[ev.Branch].Settled
+		return reason.New(why, "a settlement cannot be changed; record any new findings when you resolve the transaction",
+			"branch %d of transaction %s was settled as %s", n, t.ID, outcomeName(v.Committed))
+	}
+	return reason.New(why, "get the transaction to see its branches", "transaction %s has no branch %d", t.ID, n)
+}
+
+func outcomeName(committed bool) string {
+	if committed {
+		return "committed"
+	}
+	return "rolled_back"
+}
+
+// lateResponse handles the response to a call whose branch has been settled, or whose settlement is in
+// flight, and reports whether ev is such a response. A response that contradicts the settlement is recorded
+// after it.
+func (s *Shard) lateResponse(ev *CallDone) bool {
+	t, r := s.st.Get(ev.ID), s.runs[ev.ID]
+	if !s.leading || t == nil || int(ev.Branch) >= len(t.Branches) {
+		return false
+	}
+	b := &t.Branches[ev.Branch]
+	if b.Act != nil {
+		return s.lateActionResponse(t, ev)
+	}
+	var settledAs, decided bool // true means committed
+	switch {
+	case b.Settled != nil:
+		settledAs, decided = b.Settled.Committed, t.Abort == nil
+	case r != nil && r.settling != nil: // the settlement is also the decision
+		settledAs, decided = r.settling.Committed, r.settling.Committed
+	default:
+		return false
+	}
+	fate, committed := ev.says(decided, t.OnePhase)
+	switch {
+	case fate == 0:
+		s.notReminded(t, ev)
+		return true
+	case committed == settledAs, ev.Answer == SaysUnknown && s.mayHaveForgotten(ev, b):
+	default:
+		s.command(txn.AppendAck(s.openEntry(), txn.Ack{ID: ev.ID, Branch: ev.Branch, Fate: fate}))
+	}
+	s.reminded(b.Service, ref{ev.ID, int(ev.Branch)})
+	return true
+}
+
+// mayHaveForgotten reports whether a participant may legitimately not know a branch: either forgotten_below
+// allowed it to forget, or it is a different registration with the same name.
+func (s *Shard) mayHaveForgotten(ev *CallDone, b *txn.Branch) bool {
+	return ev.ID.Less(s.st.ForgottenAt(b.Service)) || ev.Generation != 0 && ev.Generation != b.Generation
+}
+
+// says returns the fate that a response implies for its branch, and whether the branch has committed. The
+// fate is 0 if the response implies none. decided is true if the decision was to commit.
+func (ev *CallDone) says(decided, onePhase bool) (fate txn.Fate, committed bool) {
+	switch {
+	case ev.Phase == PhaseCommit && ev.Answer == SaysUnknown:
+		return txn.FateHazardUnknown, false
+	case ev.Phase == PhaseCommit && ev.Answer == Acknowledged,
+		ev.Phase == PhaseRollback && ev.Answer == SaysCommitted,
+		ev.Phase == PhasePrepare && ev.Answer == VoteYes && onePhase:
+		committed = true
+	case ev.Phase == PhaseCommit && ev.Answer == SaysRolledBack,
+		ev.Phase == PhaseRollback && ev.Answer == Acknowledged,
+		ev.Phase == PhasePrepare && ev.Answer == VoteNo && onePhase:
+	default:
+		return 0, false
+	}
+	switch {
+	case committed == decided:
+		return txn.FateDone, committed
+	case committed:
+		return txn.FateHazardCommitted, committed
+	}
+	return txn.FateHazardRolledBack, committed
+}

@@ -1,0 +1,374 @@
+// Package shard decides what the leader of one shard does next. It drives the replicated state machine of
+// package txn. Beside that it keeps only volatile state that a new leader can rebuild: votes, attempts,
+// timers and pending requests.
+//
+//	Step(event) --> Ready{Entries, Calls, Replies, Notices} --> driver
+//	                   | proposed, committed
+//	Apply(entry) <-----+            every replica applies; a leader also acts
+//
+// The driver (internal/node/driver or internal/test/sim) calls Step for every input and Apply for every committed entry.
+// It then takes a Ready, acts on it and calls Advance. Time is an input: the package has no goroutines,
+// clocks, mutexes or randomness.
+//
+// The package maintains these invariants, named as in the Rules of docs/internals/protocol.md:
+//   - Record first. No call or reply is sent before the record that justifies it has been applied on this
+//     replica: calls and replies come from effects, not from proposals. Two replies may precede their
+//     records, because any later leader would get the same responses from the participants: that a
+//     participant has committed in one phase, and that all branches have acknowledged.
+//   - Failover continues. A leader starts leading once it has applied the LEAD record of its own term.
+//     Every entry names the term in which it was computed and is ignored in any other. resume rebuilds all
+//     volatile state from the replicated state.
+//   - Prepared stays. A transaction that may be prepared is ended only by its votes, its timeout or its
+//     client. A one-phase transaction that may have reached its participant is ended only by that
+//     participant's response to a prepare or a rollback.
+//
+// The files, by subject:
+//
+//	inputs and outputs    shard, events, entry (group commit), effect (applied records), timer, clock
+//	leadership            lead, new_leader, level, hold (after a restore), verify (state hashes)
+//	requests              request, wait, step, work (recognizing a retry), idempotency, caller (ownership)
+//	overload              admission, backlog (predicted waits), hot_key, shares (of the open transactions), memory
+//	open transactions     run, retry, one_phase, revoke, client_branch (own branches), local_commit (decided_by)
+//	ended transactions    results, retention, list
+//	actions               action, action_delivery (whether an attempt may have arrived), undo
+//	messages              outbox, outbox_queue, order_queue, validate
+//	between shards        message, link, foreign (locks), inquire (lost releases)
+//	participants' health  participant, health, unacknowledged (decisions in doubt), failing_checks
+//	the registry          service, instance, declaration, broker, drain, member
+//	operators             settle, remind, wake, audit
+//	helpers               deterministic, heap, print
+package shard
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/fault/mutant"
+)
+
+// Config holds the settings that do not change while a shard runs. Fields that end in Us are in
+// microseconds, and those that end in Ms in milliseconds.
+type Config struct {
+	Shard, Shards uint32
+	Node          string
+	Cluster       [16]byte // written to the log by the first leader of a new cluster
+	Incarnation   uint32
+
+	MaxOpenTransactions   int    // limit on open transactions that wait for no participant; see participant.go
+	MaxKeyWaiters         int    // limit on the waiters for one key; older transactions may still join the queue
+	MaxLockWaitUs         int64  // limit on the lock wait of a one-shot transaction or of a step; 0 means none
+	MaxWaitingRequests    int    // limit on pending requests; doubled for those that end transactions
+	MaxAppendsInFlight    int    // limit on entries that are proposed but not yet applied
+	OverlapCommands       int    // an entry with fewer commands waits until earlier entries are applied
+	MaxEntryBytes         int    // size at which an entry is closed; its last command may exceed it
+	MaxPendingBytes       int    // limit on commands that wait to be proposed; new work is rejected beyond it
+	MaxResultBytes        int    // limit on the participants' results that are kept for ended transactions
+	RetainedTransactions  int    // how many ended transactions are kept
+	RetentionMs           uint64 // how long ended transactions are kept
+	DefaultTimeoutMs      uint32
+	AckLingerUs           int64 // how long an ACK record may be delayed if nothing waits for it
+	PrepareBackoffUs      int64 // initial backoff of a prepare; it doubles with each failure
+	MaxPrepareBackoffUs   int64
+	FinishBackoffUs       int64 // initial backoff of a commit, rollback, do or undo
+	MaxFinishBackoffUs    int64
+	MaxIDAheadMs          uint64 // ids further in the future are rejected
+	ForgetBatch           int    // how far RetainedTransactions may be exceeded before an immediate FORGET
+	RecoveryWakeups       int    // how many branches in backoff are retried for each response of their service
+	ForgetCheckIntervalUs int64
+	HashCheckIntervalUs   int64  // how often replicas compare their states; 0 means never
+	HashCheckEntries      uint64 // minimum number of entries between two comparisons
+	ResendUs              int64  // interval at which an unanswered message between shards is resent
+	MaxPreparedUs         int64  // how long databases may stay prepared while actions run; 0 means no limit
+	StuckUs               int64  // an undo that has not succeeded after this long is stuck; see undo.go
+	DoubtUs               int64  // how long a doubted action is retried before it becomes a hazard
+	MaxUndoBytes          int    // limit on the payloads and results kept for one service's undoable actions
+	MaxOutboxActions      int    // limit on one service's pending after-commit actions
+	MaxOutboxBytes        int    // limit on the payloads of those actions
+	SweepUs               int64  // initial interval of inquiries about another shard's uncontended claim
+	InstanceLifetimeUs    int64  // a named instance expires if it does not renew for this long; 0 means never
+}
+
+// DefaultConfig returns the documented defaults.
+func DefaultConfig() Config {
+	return Config{
+		Shards:                1,
+		MaxOpenTransactions:   20_000,
+		MaxKeyWaiters:         1_000,
+		MaxWaitingRequests:    50_000,
+		MaxAppendsInFlight:    3,
+		OverlapCommands:       16,
+		MaxEntryBytes:         256 << 10,
+		MaxPendingBytes:       64 << 20,
+		MaxResultBytes:        32 << 20,
+		RetainedTransactions:  100_000,
+		RetentionMs:           10 * 60 * 1000,
+		DefaultTimeoutMs:      10_000,
+		AckLingerUs:           20_000,
+		PrepareBackoffUs:      20_000,
+		MaxPrepareBackoffUs:   1_000_000,
+		FinishBackoffUs:       50_000,
+		MaxFinishBackoffUs:    10_000_000,
+		MaxIDAheadMs:          60_000,
+		ForgetBatch:           256,
+		RecoveryWakeups:       2,
+		ForgetCheckIntervalUs: 1_000_000,
+		HashCheckIntervalUs:   60_000_000,
+		HashCheckEntries:      100,
+		ResendUs:              200_000,
+		SweepUs:               5_000_000,
+		MaxPreparedUs:         5_000_000,
+		InstanceLifetimeUs:    120_000_000,
+		StuckUs:               60_000_000,
+		DoubtUs:               60_000_000,
+		MaxUndoBytes:          64 << 20,
+		MaxOutboxActions:      200_000,
+		MaxOutboxBytes:        128 << 20,
+	}
+}
+
+// Shard is one replica of a shard, together with the leader's volatile state while it leads. It is not
+// safe for concurrent use.
+type Shard struct {
+	cfg Config
+	// st is the replicated state. Only Apply changes its replicated parts, and only Restore replaces it.
+	st *txn.State
+
+	// now is the time of the latest input. now.MonoUs never decreases.
+	now Time
+
+	// term is the term of the latest Lead event. Proposed entries and calls carry it. The result of a call from
+	// another term is ignored, and so is an entry that is appended in another term than the one it carries.
+	term     uint64
+	thisTerm thisTerm
+
+	// leadership holds all state that only a leader has, so that the next leadership starts without it.
+	leadership
+
+	// The fields below outlive a leadership: they describe this process, not the log.
+	lowSpace  bool       // the disk is nearly full
+	memory    Memory     // the latest report
+	marks     timeMarks  // maps this process's monotonic clock to log time
+	deadlocks []Deadlock // the latest maxDeadlocks that this replica has seen as a leader, oldest first
+
+	effects []txn.Effect // effects of the entry that is being applied
+	out     Ready        // output that has accumulated since the last Advance
+}
+
+// New returns a shard that is a follower.
+func New(cfg Config) *Shard {
+	return &Shard{cfg: cfg, st: txn.New(cfg.Shard, cfg.Shards), leadership: newLeadership(cfg.Shards)}
+}
+
+// Identify sets what the first leader of a new cluster writes into BOOT. It must
+// be called before the first Lead.
+func (s *Shard) Identify(cluster [16]byte, incarnation uint32) {
+	s.cfg.Cluster = cluster
+	s.cfg.Incarnation = incarnation
+}
+
+// State returns the replicated state. The caller must not modify it.
+func (s *Shard) State() *txn.State { return s.st }
+
+// Leading reports whether this replica is the leader and has applied its LEAD record.
+func (s *Shard) Leading() bool { return s.leading }
+
+// Restore is RestoreFrom for a snapshot that is in memory.
+func (s *Shard) Restore(snapshot []byte) error { return s.RestoreFrom(txn.SourceOf(snapshot)) }
+
+// RestoreFrom replaces the replicated state with a snapshot. A deposed leader may receive a snapshot before
+// it receives Follow, so RestoreFrom also steps down and fails all pending requests.
+//
+// It discards the old state first, to make room for the new one. After an error the replica must halt.
+func (s *Shard) RestoreFrom(source txn.Source) error {
+	if mutant.On("restore-forgets-waiters") {
+		s.leadership = newLeadership(s.cfg.Shards)
+	}
+	s.follow()
+	s.st = txn.New(s.cfg.Shard, s.cfg.Shards)
+	st, err := txn.RestoreFrom(s.cfg.Shard, s.cfg.Shards, source)
+	if err != nil {
+		return err
+	}
+	s.st = st
+	return nil
+}
+
+// Step processes one event, and then the timers that are due.
+func (s *Shard) Step(now Time, ev Event) {
+	s.setNow(now)
+	s.take(ev)
+	s.fireTimers()
+}
+
+func (s *Shard) take(ev Event) {
+	if s.stoppedByHold(ev) {
+		return
+	}
+	switch ev := ev.(type) {
+	case *As:
+		s.as(ev)
+	case *AuditRepair:
+		s.auditRepair(ev)
+	case *Transferred:
+		s.transferred(ev)
+	case *Submit:
+		s.submit(ev)
+	case *AwaitHolder:
+		s.awaitHolder(ev)
+	case *Enlist:
+		s.enlist(ev)
+	case *Seal:
+		s.sealTxn(ev)
+	case *Heartbeat:
+		s.heartbeat(ev)
+	case *Rollback:
+		s.rollback(ev)
+	case *Get:
+		s.get(ev)
+	case *Resolve:
+		s.resolve(ev)
+	case *Settle:
+		s.settleBranch(ev)
+	case *PutService:
+		s.putService(ev)
+	case *DeleteService:
+		s.deleteService(ev)
+	case *PutMember:
+		s.putMember(ev)
+	case *RemoveMember:
+		s.removeMember(ev)
+	case *Place:
+		s.place(ev)
+	case *SetReplicas:
+		s.setReplicas(ev)
+	case *Cancel:
+		if !s.cancelWake(ev.Token) {
+			s.cancel(ev)
+		}
+	case *Wake:
+		s.wake(ev)
+	case *RetryBranch:
+		s.retryBranch(ev)
+	case *ReleaseHold:
+		s.releaseHold(ev)
+	case *Probed:
+		s.probed(ev)
+	case *CallDone:
+		s.callDone(ev)
+	case *Message:
+		s.message(ev)
+	case *NewLeader:
+		s.newLeader(ev.Shard)
+	case *ServiceBack:
+		s.serviceBack(ev.Name)
+	case *RenewInstance:
+		s.renewInstance(ev)
+	case *AcceptBroker:
+		s.acceptBroker(ev)
+	case *Compared:
+		s.compared(ev)
+	case *ResolveLost:
+		s.resolveLost(ev)
+	case *RemoveInstance:
+		s.removeInstance(ev)
+	case *Hashed:
+		s.hashed(ev)
+	case *Lead:
+		s.lead(ev.Term, ev.Level)
+	case *RaiseLevel:
+		s.raiseLevel(ev.Level)
+	case *Space:
+		s.lowSpace = ev.Low
+	case *Memory:
+		s.setMemory(ev)
+	case *Follow:
+		s.follow()
+	case *Tick:
+	}
+}
+
+// Apply applies one committed entry. An error means that this replica must halt. A leader that finds one
+// of its proposals missing from the log steps down; another Lead event makes it lead again.
+func (s *Shard) Apply(now Time, index, term uint64, entry []byte) error {
+	s.setNow(now)
+	s.effects = s.effects[:0]
+	held := s.st.Held()
+	if err := s.st.Apply(index, term, entry, &s.effects); err != nil {
+		return err
+	}
+	s.markTime()
+	if s.leading && term > s.term { // another leader was elected, and Follow has not arrived yet
+		s.follow()
+	}
+	s.proposals.applyingOwn = s.leading && s.arrived(entry)
+	led := s.proposals.leadInFlight != nil && term == s.term && bytes.Equal(entry, s.proposals.leadInFlight)
+	for i := range s.effects {
+		s.relist(&s.effects[i])
+		if !held || !waitsForRelease(s.effects[i].Kind) {
+			s.effect(&s.effects[i])
+		}
+	}
+	if s.leading && held && !s.st.Held() {
+		s.lead(s.term, s.levels.known)
+	}
+	if led {
+		s.proposals.leadInFlight = nil
+		s.leading = true
+		s.resume()
+	}
+	if s.proposals.applyingOwn {
+		s.proposals.applyingOwn = false
+		s.proposals.applied++
+		s.passBarriers()
+	}
+	clear(s.effects)
+	return nil
+}
+
+// arrived reports whether a committed entry is this leader's oldest proposal in flight. If it is a later
+// one, the earlier proposals were lost. The outcome of their requests is then unknown, and the leader steps
+// down.
+func (s *Shard) arrived(entry []byte) bool {
+	i := slices.IndexFunc(s.proposals.inFlight, func(e []byte) bool { return bytes.Equal(e, entry) })
+	switch {
+	case i < 0: // an earlier leader's entry, or a duplicate
+		return false
+	case i > 0:
+		s.follow()
+		return false
+	}
+	s.proposals.inFlight = slices.Delete(s.proposals.inFlight, 0, 1)
+	return true
+}
+
+// Ready returns the pending output. The caller acts on it and then calls Advance.
+func (s *Shard) Ready() *Ready {
+	s.fillEntries()
+	s.out.WakeAtUs = s.nextWakeUs()
+	return &s.out
+}
+
+// Advance notifies the shard that the caller has handled the last Ready.
+func (s *Shard) Advance() {
+	clear(s.out.Entries)
+	clear(s.out.Calls)
+	clear(s.out.Replies)
+	clear(s.out.Notices)
+	clear(s.out.Messages)
+	clear(s.out.Captures)
+	clear(s.out.Listed)
+	clear(s.out.Forgotten)
+	s.out = Ready{
+		Entries: s.out.Entries[:0], Calls: s.out.Calls[:0], Messages: s.out.Messages[:0],
+		Replies: s.out.Replies[:0], Notices: s.out.Notices[:0],
+		Captures: s.out.Captures[:0], Listed: s.out.Listed[:0], Forgotten: s.out.Forgotten[:0],
+	}
+}
+
+func (s *Shard) setNow(now Time) {
+	s.now.MonoUs = max(s.now.MonoUs, now.MonoUs)
+	s.now.WallMs = now.WallMs
+}
+
+func (s *Shard) notice(n Notice) { s.out.Notices = append(s.out.Notices, n) }

@@ -1,0 +1,156 @@
+package shard
+
+import (
+	"iter"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/fault/mutant"
+)
+
+// This file compensates the actions of an aborted transaction. It determines the order of the undos and
+// detects those that are stuck.
+
+// undo sends every call that the order allows for the actions of an aborted transaction. If an action's do
+// has no response yet, the do is retried first, with the same idempotency key. Otherwise the undo might lack
+// the result that it needs, or a late do might arrive after it. An action that leaves tombstones is undone
+// without waiting for its do.
+func (s *Shard) undo(r *run) {
+	if r.t.Abort == nil {
+		return
+	}
+	waits := r.undoWaits()
+	for i := range r.branches {
+		b, rec := &r.branches[i], &r.t.Branches[i]
+		if rec.Act == nil || rec.Fate != txn.FateFinishing || b.ackedFate != 0 || s.endedUnsent(r, i) {
+			continue
+		}
+		answered := rec.Act.Progress == txn.Done || rec.Act.Tombstone
+		if mutant.On("undo-without-answer") {
+			answered = true
+		}
+		switch {
+		case !answered:
+			if idle := b.idle() && !b.responded; idle && b.notBeforeUs > s.now.MonoUs {
+				s.pause(r, i, b.notBeforeUs-s.now.MonoUs)
+			} else if idle {
+				s.call(r, i, PhaseDo)
+			}
+			s.awaitEnd(r, i)
+		case b.phase == PhaseUndo && !b.idle(), waits[i]:
+		default:
+			s.call(r, i, PhaseUndo)
+			s.awaitEnd(r, i)
+		}
+	}
+}
+
+// undoWaits reports for each branch whether its undo must wait for another action. An action blocks all
+// branches that it ran after, directly or not, whatever the state of the branches between them. A stuck
+// action blocks only those that its After names, and these are in turn treated as stuck. A doubted action
+// blocks none.
+func (r *run) undoWaits() []bool {
+	t := r.t
+	n := len(r.branches)
+	waits, named := make([]bool, n), make([]bool, n)
+	if mutant.On("undo-in-any-order") {
+		return waits
+	}
+	owes := func(i int) bool {
+		b := &t.Branches[i]
+		return b.Act != nil && b.Fate == txn.FateFinishing && b.Act.Progress != txn.Doubted
+	}
+	stuck := func(i int) bool { return r.branches[i].stuck && !mutant.On("stuck-holds-everything") }
+	names := func(i int) iter.Seq[uint32] {
+		if !owes(i) {
+			return slices.Values([]uint32(nil))
+		}
+		return slices.Values(t.Branches[i].After)
+	}
+	order := t.Order()
+	for i := range n {
+		if stuck(i) {
+			markAhead(named, i, names)
+		}
+	}
+	for i := range n {
+		if owes(i) && !stuck(i) && !named[i] {
+			markAhead(waits, i, order.Needs)
+		}
+	}
+	for i := range n {
+		waits[i] = waits[i] || named[i]
+	}
+	return waits
+}
+
+// markAhead marks the transitive predecessors of branch i, where ahead yields the direct ones.
+func markAhead(marks []bool, i int, ahead func(int) iter.Seq[uint32]) {
+	for j := range ahead(i) {
+		if !marks[j] {
+			marks[j] = true
+			markAhead(marks, int(j), ahead)
+		}
+	}
+}
+
+// dropIfEnded reports whether a branch is an action that has already ended, and if so stops waiting for the
+// response to its latest call. This happens when its do turns out to be refused, when an operator settles
+// it, or when it is a check that the decision has overtaken.
+func (s *Shard) dropIfEnded(r *run, i int) bool {
+	rec := &r.t.Branches[i]
+	ended := rec.Act != nil && r.t.Status.Decided() && rec.Fate != txn.FateFinishing
+	if ended {
+		s.stopAwaiting(r, i)
+	}
+	return ended
+}
+
+// awaitEnd starts the timer after which an action is stuck, unless its call succeeds first. A timer is
+// needed because a single call may hang for longer than that.
+func (s *Shard) awaitEnd(r *run, i int) {
+	if b := &r.branches[i]; b.stuckAtUs == 0 && b.awaiting != nil && b.doubtUntilUs == 0 {
+		b.stuckAtUs = s.now.MonoUs + s.cfg.StuckUs
+		s.startTimer(timer{atUs: b.stuckAtUs, id: r.t.ID, branch: stuckBranch})
+	}
+}
+
+// noteStuck reports the actions that have become stuck, and sends the undos that were waiting for them.
+func (s *Shard) noteStuck(r *run) {
+	for i := range r.branches {
+		b := &r.branches[i]
+		if b.stuck || b.awaiting == nil || b.stuckAtUs == 0 || b.stuckAtUs > s.now.MonoUs {
+			continue
+		}
+		b.stuck = true
+		b.awaiting.stuck++
+		s.notice(Notice{Kind: NoticeStuck, ID: r.t.ID, Service: r.t.Branches[i].Service, Text: b.lastError})
+	}
+	s.undo(r)
+}
+
+// lateActionResponse handles the response to a do that was in flight when an operator settled its action, and
+// reports whether ev is such a response. An effect that the operator did not find is a hazard, because it
+// will never be undone.
+func (s *Shard) lateActionResponse(t *txn.Txn, ev *CallDone) bool {
+	rec := &t.Branches[ev.Branch]
+	r := s.runs[ev.ID]
+	settling := r != nil && int(ev.Branch) < len(r.branches) && r.branches[ev.Branch].settling
+	settled := rec.Settled != nil || settling
+	if !settled || t.Abort == nil || ev.Phase != PhaseDo || !rec.Act.Unanswered() {
+		return false
+	}
+	ack := txn.Ack{ID: ev.ID, Branch: ev.Branch, Fate: txn.FateDone} // an ACK that agrees with the settlement has no effect
+	switch ev.Answer {
+	case Executed:
+		ack.Fate = txn.FateHazardCommitted
+	case Refused:
+		if !ev.Definite { // it may concern only this attempt, and the operator has seen the service's data
+			return true
+		}
+	default:
+		return true
+	}
+	s.command(txn.AppendAck(s.openEntry(), ack))
+	return true
+}

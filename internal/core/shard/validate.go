@@ -1,0 +1,132 @@
+package shard
+
+import (
+	"slices"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+)
+
+// This file validates messages before the decision, so that one that could never be delivered aborts its
+// transaction. Only a refusal aborts: an outage of the service must not. A validation changes nothing, so it
+// has no record and no undo, and a new leader repeats it.
+//
+// Validations run beside the prepares. Undoable actions and one-phase commits wait for them. The exception is a
+// transaction with a check. Its client commits a local transaction after the steps, and nothing may abort it from then
+// on. Its messages are therefore validated only while their step waits for its first response.
+
+// ValidationUs is how long a transaction waits for a validation before it passes.
+const ValidationUs = 1_000_000
+
+// validateAll starts the validations of a preparing transaction, and reports whether all have passed.
+func (s *Shard) validateAll(r *run) bool {
+	if r.t.Validated || r.t.CheckBranch() >= 0 && !mutant.On("validation-aborts-checked") {
+		return true
+	}
+	passed := true
+	for i := range r.branches {
+		s.validate(r, i)
+		passed = passed && r.branches[i].validateUntilUs == 0
+	}
+	return passed
+}
+
+// validateStep starts the validations of a new step, if its transaction has a check.
+func (s *Shard) validateStep(r *run, number uint32) {
+	if step := r.t.FindStep(number); step != nil && r.t.CheckBranch() >= 0 {
+		for _, op := range step.Ops {
+			s.validate(r, int(op.Branch))
+		}
+	}
+}
+
+// validate calls the branch's validation, unless it has none or it has been started.
+func (s *Shard) validate(r *run, i int) {
+	b, rec := &r.branches[i], &r.t.Branches[i]
+	if rec.Act == nil || !rec.Act.Validate || b.validationStarted {
+		return
+	}
+	b.validationStarted = true
+	switch p := s.participant(rec.Service); {
+	case p.nextProbeUs == 0:
+		b.validateUntilUs = s.now.MonoUs + ValidationUs
+		s.startTimer(timer{atUs: b.validateUntilUs, id: r.t.ID, branch: validateBranch})
+	case p.nextProbeUs > s.now.MonoUs:
+		return
+	default: // the transaction does not wait for this call, which only finds out whether the service is back
+		p.nextProbeUs = s.now.MonoUs + ValidationUs
+	}
+	s.thisTerm.lastAttempt++
+	s.out.Calls = append(s.out.Calls, Call{
+		Phase: PhaseValidate, Service: rec.Service, Generation: rec.Generation, ID: r.t.ID,
+		Branch: uint32(i), Attempt: s.thisTerm.lastAttempt, Term: s.term,
+		Token: s.st.FencingToken(r.t, i), Forgotten: s.st.ForgottenActions(rec.Service), TraceParent: r.t.TraceParent, Operations: rec.Ops,
+		Action: rec.Act.Name, AfterCommit: true,
+	})
+}
+
+// validationDone handles the outcome of a validation call.
+func (s *Shard) validationDone(ev *CallDone) {
+	t := s.st.Get(ev.ID)
+	i := int(ev.Branch)
+	if !s.leading || ev.Term != s.term || t == nil || i >= len(t.Branches) {
+		return
+	}
+	if ev.Answer != Indefinite {
+		s.participant(t.Branches[i].Service).nextProbeUs = 0
+	}
+	r := s.runs[ev.ID]
+	if r == nil || r.branches[i].validateUntilUs == 0 || r.deciding || t.Status.Decided() {
+		return
+	}
+	if (ev.Answer == Refused || mutant.On("validation-outage-aborts")) && s.mayRefuse(r) {
+		c := txn.AbortCmd{Reason: reason.ActionRefused, Message: ev.Reason, Service: t.Branches[i].Service}
+		c.Refused = t.OnePhase && mutant.On("validation-aborts-one-phase")
+		if c.Refused {
+			s.proposeAbort(r, c)
+			return
+		}
+		s.endEarly(r, c)
+		return
+	}
+	r.branches[i].validateUntilUs = 0
+	s.validationPassed(r)
+}
+
+// mayRefuse reports whether a validation may still abort the transaction. If it has a check, that is so only
+// until its commit is requested or its check is started, because its client may have committed by then.
+func (s *Shard) mayRefuse(r *run) bool {
+	i := r.t.CheckBranch()
+	if i < 0 || mutant.On("validation-aborts-checked") {
+		return true
+	}
+	return r.t.Status == txn.Active && r.t.Branches[i].Act.Progress == txn.Idle && !r.branches[i].starting && !s.commitProposed(r.t.ID)
+}
+
+// validationsTimedOut passes the validations that have had no response in time. Later transactions do not wait
+// for their services until those respond again.
+func (s *Shard) validationsTimedOut(r *run) {
+	if r.deciding {
+		return
+	}
+	for i := range r.branches {
+		if b := &r.branches[i]; b.validateUntilUs != 0 && b.validateUntilUs <= s.now.MonoUs {
+			b.validateUntilUs = 0
+			s.participant(r.t.Branches[i].Service).nextProbeUs = s.now.MonoUs
+		}
+	}
+	s.validationPassed(r)
+}
+
+func (s *Shard) validationPassed(r *run) {
+	if r.t.Status == txn.Active {
+		s.respondToWaiters(r)
+		return
+	}
+	s.proceed(r)
+}
+
+func (r *run) awaitsValidation(atUs int64) bool {
+	return !r.t.Status.Decided() && slices.ContainsFunc(r.branches, func(b branchRun) bool { return b.validateUntilUs == atUs })
+}

@@ -1,0 +1,394 @@
+package shard
+
+import (
+	"slices"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// requests holds the requests that a leader has accepted but not yet responded to, grouped by what they wait
+// for.
+type requests struct {
+	// waiting is the number of pending requests, including the waiters and heldSteps of every run, and
+	// excluding canceled ones. admit bounds it.
+	waiting int
+
+	// records has the requests that wait for a transaction's first record, for a RESOLVE, or for the SETTLE
+	// of a message.
+	records map[txnid.ID][]waiter
+
+	// steps (steps and seals), services (registry changes) and members (membership changes and releases of
+	// the hold) are in the order of their proposals, which is the order in which they will be applied. A
+	// canceled request keeps its place, with token 0.
+	steps    map[txnid.ID][]waiter
+	services map[string][]serviceWaiter
+	members  []Token
+
+	// barriers wait for an entry that is proposed after them. They are sorted by that entry.
+	barriers []barrier
+
+	// removals wait until their service is drained and removed.
+	removals map[string][]Token
+
+	// wakes wait for calls to a participant.
+	wakes []wake
+}
+
+type waitKind uint8
+
+const (
+	waitSubmit waitKind = iota + 1
+	waitGet
+	waitRollback
+	waitStep
+	waitSeal
+	waitSettle
+	waitHolder
+)
+
+// waiter is a request that waits for a transaction to make progress.
+type waiter struct {
+	token Token
+	kind  waitKind
+	mode  WaitMode // for a submission, a seal or an AwaitHolder
+
+	// digest and work identify a submission, and digest and step identify a step. They are used to check that
+	// the recorded transaction matches the request.
+	digest [32]byte
+	work   Work
+	step   uint32
+
+	// repeated is true if the request duplicates an earlier one. The response says so.
+	repeated bool
+	// recorded is true for a step whose record has been seen, so that a commit includes it.
+	recorded bool
+	// joins is Enlist.Joins.
+	joins bool
+	// differs is AwaitHolder.Differs.
+	differs bool
+	// settles is the operator's request if kind is waitSettle, and otherwise nil.
+	settles *Settle
+}
+
+// barrier is a read that waits until an entry proposed after it has been applied. A deposed leader cannot
+// commit such an entry, so it cannot respond with stale state.
+type barrier struct {
+	id txnid.ID
+	// entry is the value that proposals.applied must reach.
+	entry uint64
+	// token identifies the client's request. waiter is that request if it is more than a read of the
+	// transaction's state, and otherwise zero.
+	token  Token
+	waiter waiter
+	// inquirer is the number of the inquiring shard plus one, or 0 if the read is a client's.
+	inquirer uint32
+}
+
+// serviceWaiter is a pending registry request. It removes the service if drain is set.
+type serviceWaiter struct {
+	token Token
+	drain bool
+}
+
+// wait holds a request until the record of its transaction is applied.
+func (s *Shard) wait(id txnid.ID, w waiter) {
+	s.requests.records[id] = append(s.requests.records[id], w)
+	s.requests.waiting++
+}
+
+// attachAll attaches the requests that wait for a transaction's record. It takes the record rather than the
+// id, because a later command of the same entry may already have forgotten the transaction.
+func (s *Shard) attachAll(t *txn.Txn) {
+	id := t.ID
+	delete(s.unrecorded, id)
+	waiters := s.requests.records[id]
+	if waiters == nil {
+		return
+	}
+	delete(s.requests.records, id)
+	for _, w := range waiters {
+		if w.kind == waitSettle { // it settles a message; see respondSettled
+			s.requests.records[id] = append(s.requests.records[id], w)
+			continue
+		}
+		s.requests.waiting--
+		s.attach(t, w)
+		if w.kind == waitRollback && !t.Status.Decided() {
+			// The request's ABORT(id) follows the BEGIN in the log, and will decide.
+			s.runs[id].deciding = true
+		}
+	}
+}
+
+// rejectAll rejects the requests that wait for a record, because the log has rejected their command.
+func (s *Shard) rejectAll(e *txn.Effect) {
+	var others []waiter
+	for _, w := range s.requests.records[e.ID] {
+		if e.Kind == txn.EffectBeginRefused && w.kind != waitSubmit || w.kind == waitSettle {
+			others = append(others, w) // their own commands are still in flight
+			continue
+		}
+		s.requests.waiting--
+		s.reject(w.token, rejection(e.Reason, e.Name))
+	}
+	s.requests.records[e.ID] = others
+	if len(others) == 0 {
+		delete(s.requests.records, e.ID)
+		delete(s.unrecorded, e.ID)
+	}
+}
+
+// respondSettled responds to the requests to settle one branch of a transaction that had already ended.
+// Requests to settle its other branches or to resolve it keep waiting for their own records.
+func (s *Shard) respondSettled(e *txn.Effect) {
+	var others []waiter
+	for _, w := range s.requests.records[e.ID] {
+		switch {
+		case w.kind != waitSettle || w.settles.Branch != e.Branch:
+			others = append(others, w)
+			continue
+		case e.Txn == nil:
+			s.reject(w.token, rejection(reason.IDExpired, ""))
+		default:
+			s.attach(e.Txn, w)
+		}
+		s.requests.waiting--
+	}
+	s.requests.records[e.ID] = others
+	if len(others) == 0 {
+		delete(s.requests.records, e.ID)
+	}
+}
+
+// attach responds to a request from the transaction's record if it can, and otherwise adds it to the run's
+// waiters.
+func (s *Shard) attach(t *txn.Txn, w waiter) {
+	r := s.runs[t.ID]
+	if s.tryRespond(t, r, w) {
+		return
+	}
+	r.waiters = append(r.waiters, w)
+	s.requests.waiting++
+}
+
+func (s *Shard) respondToWaiters(r *run) {
+	keep := r.waiters[:0]
+	for _, w := range r.waiters {
+		if s.tryRespond(r.t, r, w) {
+			s.requests.waiting--
+		} else {
+			keep = append(keep, w)
+		}
+	}
+	r.waiters = keep
+}
+
+// reached reports whether a transaction has come as far as the mode requires.
+func (m WaitMode) reached(t *txn.Txn, decided, ended bool) bool {
+	if m == WaitNone {
+		return true
+	}
+	if m == WaitDefault {
+		return decided && (ended || !slices.ContainsFunc(t.Branches, mayBeOvertaken))
+	}
+	return decided && (ended || m != WaitCompleted)
+}
+
+// mayBeOvertaken reports whether the client's next transaction could reach a branch's data before the decision does,
+// because no lock makes it wait.
+func mayBeOvertaken(b txn.Branch) bool {
+	return b.Isolated || len(b.Commuting) > 0 && !mutant.On("commute-reported-at-decision")
+}
+
+// tryRespond responds to a request if the condition that it waits for holds, and reports whether it did.
+func (s *Shard) tryRespond(t *txn.Txn, r *run, w waiter) bool {
+	decided := t.Status.Decided() || r != nil && r.reportedCommitted
+	endIsKnown := r != nil && (r.reportedCommitted || r.acknowledgedMs > 0)
+	ended := t.Status.Ended() || endIsKnown
+	switch w.kind {
+	case waitSubmit:
+		if !Asks(t, w.digest, w.work) {
+			v := s.view(t, false)
+			s.notice(Notice{Kind: NoticeRefused, Reason: reason.IDConflict})
+			s.reply(Reply{Token: w.token, Err: OtherBody(t.ID.String(), v.Txn.Status.String()), View: v})
+			return true
+		}
+		if r.issuesMark() {
+			v := s.view(t, w.repeated)
+			v.MarkToken = s.st.FencingToken(t, t.LocalCheck())
+			s.respond(w.token, v)
+			return true
+		}
+		if !w.mode.reached(t, decided, ended) {
+			return false
+		}
+	case waitGet:
+		// Only the participant knows the outcome of a one-phase transaction, so wait for it.
+		if !decided && t.OnePhase && t.Status == txn.Preparing {
+			return false
+		}
+	case waitStep:
+		if !decided && !s.stepDone(t, r, w.step) {
+			return false
+		}
+		if r != nil {
+			r.clientActiveUs = s.now.MonoUs
+		}
+		// An abort is a valid response to any step. A commit is valid only for steps that are known to be part
+		// of it, and the record drops its steps at the decision.
+		if t.Status.Decided() && t.Abort == nil && !w.recorded {
+			err := stepRejection(reason.AlreadyDecided, t.ID, w.step, "")
+			s.notice(Notice{Kind: NoticeRefused, Reason: err.Code})
+			s.reply(Reply{Token: w.token, Err: err, View: s.view(t, false)})
+			return true
+		}
+		v := s.view(t, w.repeated)
+		if !decided {
+			v.StepResults = stepResults(t, r, w.step)
+			v.OwnTickets = s.ownTickets(r, w.step)
+		}
+		s.respond(w.token, v)
+		return true
+	case waitSettle:
+		return s.respondToSettle(t, &w)
+	case waitHolder:
+		if !w.holderReached(t, decided, ended) {
+			return false
+		}
+	case waitSeal:
+		if !w.mode.reached(t, decided, ended) {
+			return false
+		}
+	case waitRollback:
+		if !decided {
+			return false
+		}
+		if t.Abort == nil {
+			err := reason.New(reason.AlreadyCommitted, "compensate for it with a new transaction", "transaction %s is committed", t.ID)
+			s.notice(Notice{Kind: NoticeRefused, Reason: err.Code})
+			s.reply(Reply{Token: w.token, Err: err, View: s.view(t, false)})
+			return true
+		}
+	}
+	s.respond(w.token, s.view(t, w.repeated))
+	return true
+}
+
+// cancel ends the wait of a pending request. The response is the current state or an unknown outcome, never
+// anything that could be mistaken for an abort.
+func (s *Shard) cancel(ev *Cancel) {
+	for i, b := range s.requests.barriers {
+		if b.token == ev.Token && b.inquirer == 0 {
+			s.requests.barriers = append(s.requests.barriers[:i:i], s.requests.barriers[i+1:]...)
+			s.cancelRead(ev.Token, b.id)
+			return
+		}
+	}
+	if w, ok := take(s.requests.records, ev.ID, ev.Token); ok {
+		s.cancelWaiter(ev.Token, ev.ID, w.kind)
+		return
+	}
+	for i, w := range s.requests.steps[ev.ID] {
+		if w.token == ev.Token {
+			// The queue position belongs to a proposed record, so keep it and clear only the token.
+			s.requests.steps[ev.ID][i].token = 0
+			s.cancelWaiter(ev.Token, ev.ID, w.kind)
+			return
+		}
+	}
+	if r := s.runs[ev.ID]; r != nil {
+		for i, held := range r.heldSteps {
+			if held.Token == ev.Token { // it was never proposed
+				r.heldSteps = append(r.heldSteps[:i:i], r.heldSteps[i+1:]...)
+				s.cancelWaiter(ev.Token, ev.ID, waitStep)
+				return
+			}
+		}
+		for i, w := range r.waiters {
+			if w.token == ev.Token {
+				r.waiters = append(r.waiters[:i:i], r.waiters[i+1:]...)
+				if fromOwnClient(w) {
+					r.clientActiveUs = s.now.MonoUs
+				}
+				s.cancelWaiter(ev.Token, ev.ID, w.kind)
+				return
+			}
+		}
+	}
+	for i, token := range s.requests.members {
+		if token == ev.Token {
+			// The queue position belongs to a proposed record, so keep it and clear only the token.
+			s.requests.members[i] = 0
+			s.cancelWaiter(token, txnid.ID{}, waitSubmit)
+			return
+		}
+	}
+	for i, token := range s.requests.removals[ev.Name] {
+		if token == ev.Token {
+			s.requests.removals[ev.Name] = append(s.requests.removals[ev.Name][:i:i], s.requests.removals[ev.Name][i+1:]...)
+			s.requests.waiting--
+			s.reply(Reply{Token: token, Service: s.serviceView(s.st.Service(ev.Name))})
+			return
+		}
+	}
+	for i, w := range s.requests.services[ev.Name] {
+		if w.token == ev.Token {
+			// The queue position belongs to a proposed record, so keep it and clear only the token.
+			s.requests.services[ev.Name][i].token = 0
+			s.cancelWaiter(ev.Token, txnid.ID{}, waitSubmit)
+			return
+		}
+	}
+}
+
+func take(m map[txnid.ID][]waiter, id txnid.ID, token Token) (waiter, bool) {
+	for i, w := range m[id] {
+		if w.token == token {
+			m[id] = append(m[id][:i:i], m[id][i+1:]...)
+			return w, true
+		}
+	}
+	return waiter{}, false
+}
+
+// cancelRead responds to a canceled read. Its barrier has not passed, so only a decision may be reported.
+func (s *Shard) cancelRead(token Token, id txnid.ID) {
+	s.requests.waiting--
+	if t := s.st.Get(id); t != nil && t.Status.Decided() {
+		s.respond(token, s.view(t, false))
+		return
+	}
+	err := reason.New(reason.OutcomeUnknown, "retry the request", "the query timed out")
+	err.Details = map[string]string{"id": id.String()}
+	s.reply(Reply{Token: token, Err: err})
+}
+
+func (s *Shard) cancelWaiter(token Token, id txnid.ID, kind waitKind) {
+	s.requests.waiting--
+	t := s.st.Get(id)
+	switch {
+	case t == nil:
+		err := reason.New(reason.OutcomeUnknown, "look up the transaction by id, or retry the same request: it is executed only once",
+			"the request timed out; it may or may not take effect")
+		if !id.IsZero() {
+			err.Details = map[string]string{"id": id.String()}
+		}
+		s.reply(Reply{Token: token, Err: err})
+	case (kind == waitStep || kind == waitSeal) && !t.Status.Decided(), kind == waitSettle:
+		err := reason.New(reason.OutcomeUnknown, "retry the same request: it is executed only once",
+			"the request did not complete in time; it may or may not take effect")
+		err.Details = map[string]string{"id": id.String()}
+		s.reply(Reply{Token: token, Err: err, View: s.view(t, false)})
+	case kind == waitRollback && !t.Status.Decided():
+		err := reason.New(reason.OutcomeUnknown, "look up the transaction by id", "the rollback was not decided in time")
+		if t.OnePhase && t.Status == txn.Preparing {
+			err = onePhasePending(t)
+		}
+		s.reply(Reply{Token: token, Err: err, View: s.view(t, false)})
+	default:
+		s.respond(token, s.view(t, false))
+	}
+}

@@ -1,0 +1,201 @@
+package shard
+
+import (
+	"slices"
+
+	"github.com/assent-tx/assent/internal/protocol/reason"
+)
+
+// An operator who has repaired a participant need not wait for its backoff. Wake retries some of its branches
+// immediately, and their responses trigger further retries, as any definite response does.
+
+const (
+	wokenAtOnce = 16 // branches that one Wake retries
+	maxWakes    = 64 // limit on pending Wake and RetryBranch requests, over all services
+)
+
+// Wake immediately retries some of the calls that a service owes a response to.
+type Wake struct {
+	Token   Token
+	Service string
+}
+
+func (*Wake) event() {}
+
+// Woken is the response to a Wake, sent when the calls that it triggered have ended. If all of the service's
+// calls were already in flight, it reports on one of those.
+type Woken struct {
+	Asked    int // number of calls; 0 if there was nothing to retry
+	Answered int
+	Error    string // error of the latest call that failed
+}
+
+// wake is a pending Wake or RetryBranch request.
+type wake struct {
+	token   Token
+	service string
+	calls   []wokenCall // calls still in flight; if empty, the wake awaits any call to the service
+	woken   Woken
+}
+
+type wokenCall struct {
+	branch  ref
+	attempt uint32
+}
+
+func (s *Shard) wake(ev *Wake) {
+	if !s.admit(ev.Token) {
+		return
+	}
+	s.restartReminders(ev.Service) // also resend the decisions of settled branches
+	messages := s.wakeAllMessages(ev.Service)
+	if s.owed(ev.Service)+len(messages) == 0 {
+		s.reply(Reply{Token: ev.Token, Woken: &Woken{}})
+		return
+	}
+	if !s.admitWake(ev.Token) {
+		return
+	}
+	w := wake{token: ev.Token, service: ev.Service, calls: messages}
+	p := s.participant(ev.Service)
+	for len(w.calls) < len(messages)+wokenAtOnce && p.retries < maxRetries+wokenAtOnce {
+		r, i := s.nextWaiting(p)
+		if r == nil {
+			break
+		}
+		s.retryNow(r, i)
+		if r.branches[i].calling {
+			w.calls = append(w.calls, wokenCall{ref{r.t.ID, i}, r.branches[i].attempt})
+		}
+	}
+	if len(w.calls) == 0 { // an earlier Wake may have started the calls
+		if i := slices.IndexFunc(s.requests.wakes, func(other wake) bool { return other.service == ev.Service }); i >= 0 {
+			w.calls = slices.Clone(s.requests.wakes[i].calls)
+		}
+	}
+	w.woken.Asked = max(len(w.calls), 1)
+	s.requests.wakes = append(s.requests.wakes, w)
+	s.requests.waiting++
+}
+
+func (s *Shard) admitWake(token Token) bool {
+	if len(s.requests.wakes) < maxWakes {
+		return true
+	}
+	err := reason.New(reason.Overloaded,
+		"one request is enough: the service's first response wakes everything that is waiting for it",
+		"%d requests are waiting for services to respond", len(s.requests.wakes))
+	err.RetryAfterMs = 1000
+	s.reject(token, err)
+	return false
+}
+
+// retryBranch ends the backoff of one branch, even within a Retry-After, and reports how its call
+// ends. A message that has not been attempted keeps its delay and its order.
+func (s *Shard) retryBranch(ev *RetryBranch) {
+	if !s.admit(ev.Token) || !s.admitWake(ev.Token) {
+		return
+	}
+	t := s.st.Get(ev.ID)
+	at := ref{ev.ID, int(ev.Branch)}
+	if t == nil || at.branch >= len(t.Branches) {
+		s.reject(ev.Token, reason.New(reason.NotFound, "get the transaction to see its branches",
+			"there is no branch %d of transaction %s", ev.Branch+1, ev.ID))
+		return
+	}
+	var attempt uint32
+	var calling bool
+	if r := s.runs[ev.ID]; r != nil {
+		b := &r.branches[at.branch]
+		if b.retryAtUs != 0 {
+			s.retryNow(r, at.branch)
+		}
+		attempt, calling = b.attempt, b.calling
+	} else if m := s.outbox.messages[at]; m != nil {
+		if ev.Republish && m.failures > 0 && !m.republish {
+			m.republish = true
+			s.auditRepublish(t, at.branch)
+		}
+		if q := m.queue; q != nil && !m.calling && m.failures > 0 {
+			s.callMessage(m, true)
+			s.outbox.schedule(q, s.now.MonoUs)
+		}
+		attempt, calling = m.attempt, m.calling
+	}
+	if !calling {
+		s.reply(Reply{Token: ev.Token, Woken: &Woken{}})
+		return
+	}
+	s.requests.wakes = append(s.requests.wakes, wake{
+		token: ev.Token, service: t.Branches[at.branch].Service,
+		calls: []wokenCall{{at, attempt}}, woken: Woken{Asked: 1},
+	})
+	s.requests.waiting++
+}
+
+// wakeAllMessages ends the backoff of a service's messages, and returns the calls that this starts.
+func (s *Shard) wakeAllMessages(service string) (calls []wokenCall) {
+	before := len(s.out.Calls)
+	s.wakeMessages(service)
+	for i := before; i < len(s.out.Calls); i++ {
+		c := &s.out.Calls[i]
+		calls = append(calls, wokenCall{ref{c.ID, int(c.Branch)}, c.Attempt})
+	}
+	return calls
+}
+
+func (s *Shard) owed(service string) int {
+	if p := s.participants.byService[service]; p != nil {
+		return p.awaited
+	}
+	return 0
+}
+
+// wokenCallDone reports the end of a call to the wakes that wait for it. service is empty if the transaction
+// has been forgotten meanwhile.
+func (s *Shard) wokenCallDone(service string, ev *CallDone) {
+	if len(s.requests.wakes) == 0 {
+		return
+	}
+	keep := s.requests.wakes[:0]
+	for _, w := range s.requests.wakes {
+		i := slices.Index(w.calls, wokenCall{ref{ev.ID, int(ev.Branch)}, ev.Attempt})
+		awaitsAnother := len(w.calls) > 0 || w.service != service && s.owed(w.service) > 0
+		if i < 0 && awaitsAnother {
+			keep = append(keep, w)
+			continue
+		}
+		if ev.Answer == Indefinite || ev.Answer == Refused && s.runs[ev.ID] == nil { // a message cannot be refused
+			w.woken.Error = ev.Reason
+		} else {
+			w.woken.Answered++
+		}
+		if i >= 0 {
+			w.calls = slices.Delete(w.calls, i, i+1)
+		}
+		if len(w.calls) > 0 {
+			keep = append(keep, w)
+			continue
+		}
+		s.requests.waiting--
+		s.reply(Reply{Token: w.token, Woken: &w.woken})
+	}
+	clear(s.requests.wakes[len(keep):])
+	s.requests.wakes = keep
+}
+
+// cancelWake cancels the pending wake with the given token, and reports whether there was one.
+func (s *Shard) cancelWake(token Token) bool {
+	i := slices.IndexFunc(s.requests.wakes, func(w wake) bool { return w.token == token })
+	if i < 0 {
+		return false
+	}
+	woken := s.requests.wakes[i].woken
+	if woken.Error == "" {
+		woken.Error = "no answer yet"
+	}
+	s.requests.wakes = slices.Delete(s.requests.wakes, i, i+1)
+	s.requests.waiting--
+	s.reply(Reply{Token: token, Woken: &woken})
+	return true
+}

@@ -1,0 +1,293 @@
+package txn
+
+import "github.com/assent-tx/assent/internal/protocol/txnid"
+
+// This file encodes the records and the snapshot data of actions. See action.go for their meaning.
+
+const (
+	inOrderBit = 1 << iota
+	nowBit
+	tombstoneBit
+	validateBit // this bit and the next require LevelOrder
+	orderBit    // the order key follows the delay
+)
+
+// needsLevelOrder reports whether an action, which may be nil, has a field that earlier levels cannot store.
+func (a *Action) needsLevelOrder() bool { return a != nil && (a.Validate || a.Order != "") }
+
+// appendAction appends the part of an operation that the request defines: its action, if any, and its
+// dependencies.
+func appendAction(dst []byte, a *Action, after []uint32) []byte {
+	if a == nil {
+		dst = append(dst, 0)
+	} else {
+		bits := byte(0)
+		for _, f := range [...]struct {
+			on  bool
+			bit byte
+		}{{a.InOrder, inOrderBit}, {a.Now, nowBit}, {a.Tombstone, tombstoneBit}, {a.Validate, validateBit}, {a.Order != "", orderBit}} {
+			if f.on {
+				bits |= f.bit
+			}
+		}
+		dst = str(append(dst, byte(a.Kind), bits), a.Name)
+		dst = uv(uv(dst, uint64(a.Attempts)), a.DelayMs)
+		if a.Order != "" {
+			dst = str(dst, a.Order)
+		}
+	}
+	return appendIndices(dst, after)
+}
+
+func appendIndices(dst []byte, list []uint32) []byte {
+	dst = uv(dst, uint64(len(list)))
+	for _, i := range list {
+		dst = uv(dst, uint64(i))
+	}
+	return dst
+}
+
+// action reads what appendAction wrote. at is the operation's own index, on which it must not depend.
+// ordered is true if the format has the fields of LevelOrder.
+func (r *reader) action(at int, ordered bool) (a *Action, after []uint32) {
+	if k := ActionKind(r.byte()); k > Check {
+		r.fail("unknown kind of action")
+		return nil, nil
+	} else if k > 0 {
+		bits := r.byte()
+		hasMessageBits := bits >= validateBit
+		allowsMessageBits := ordered && k == Retriable
+		if bits >= orderBit<<1 || hasMessageBits && !allowsMessageBits {
+			r.fail("unknown property of an action")
+			return nil, nil
+		}
+		a = &Action{
+			Kind: k, InOrder: bits&inOrderBit != 0, Now: bits&nowBit != 0, Tombstone: bits&tombstoneBit != 0,
+			Name: r.string(), Attempts: r.uint32("attempts"), DelayMs: r.uint(), Validate: bits&validateBit != 0,
+		}
+		if bits&orderBit != 0 {
+			a.Order = r.string()
+			if a.Order == "" {
+				r.fail("an empty order key")
+			}
+		}
+	}
+	for _, i := range r.indices(nil) {
+		if int(i) == at || int(i) >= MaxBranches {
+			r.fail("an operation that comes after itself")
+			return nil, nil
+		}
+		after = append(after, i)
+	}
+	return a, after
+}
+
+// hasActions reports whether a Begin has actions or dependencies, and so needs the record kind of LevelActions.
+func (c *Begin) hasActions() bool {
+	for i := range c.Branches {
+		if c.Branches[i].Act != nil || len(c.Branches[i].After) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+func (c *Enlist) hasActions() bool {
+	for i := range c.Ops {
+		if c.Ops[i].Act != nil || len(c.Ops[i].After) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// onlyAfterCommit reports whether a step consists only of after-commit actions.
+func (c *Enlist) onlyAfterCommit() bool {
+	for i := range c.Ops {
+		if a := c.Ops[i].Act; a == nil || a.Kind != Retriable {
+			return false
+		}
+	}
+	return true
+}
+
+// prepares reports whether a step needs a prepared branch at a service. It does unless it has actions there and
+// no other operations.
+func (c *Enlist) prepares(service uint32) bool {
+	acts := 0
+	for i := range c.Ops {
+		if op := &c.Ops[i]; op.Branch == service {
+			if op.Act == nil {
+				return true
+			}
+			acts++
+		}
+	}
+	return acts == 0
+}
+
+func (c *Enlist) actions() (n int) {
+	for i := range c.Ops {
+		if c.Ops[i].Act != nil {
+			n++
+		}
+	}
+	return n
+}
+
+func (r *reader) beginActions(k kind, intern func(string) string) *Begin {
+	c := r.begin(true, intern)
+	for i := range c.Branches {
+		b := &c.Branches[i]
+		b.Act, b.After = r.action(i, k >= kindBeginExtended)
+		if b.Act != nil && len(b.Ops) != 1 {
+			r.fail("an action without its payload")
+		}
+		for _, j := range b.After {
+			if int(j) >= len(c.Branches) {
+				r.fail("a branch that comes after none")
+			}
+		}
+		if r.err != nil {
+			return c
+		}
+	}
+	if k >= kindBeginExtended {
+		for i := range c.Branches {
+			c.Branches[i].Version = r.uint()
+		}
+	}
+	if k >= kindBeginCommuting {
+		for i := range c.Branches {
+			c.Branches[i].Commuting = r.commuting(len(c.Branches[i].Ops))
+		}
+	}
+	r.beginTail(c)
+	return c
+}
+
+func (r *reader) enlistActions(k kind, intern func(string) string) *Enlist {
+	c := r.enlist(true, intern)
+	for i := range c.Ops {
+		c.Ops[i].Act, c.Ops[i].After = r.action(i, k >= kindEnlistExtended)
+		if r.err != nil {
+			return c
+		}
+		for _, j := range c.Ops[i].After {
+			if int(j) >= i {
+				r.fail("an operation that comes after a later one")
+				return c
+			}
+		}
+	}
+	if k >= kindEnlistExtended {
+		for i := range c.Branches {
+			c.Branches[i].Version = r.uint()
+		}
+	}
+	if k >= kindEnlistOwn {
+		for i := range c.Branches {
+			c.Branches[i].Own = r.bool()
+		}
+	}
+	if k >= kindEnlistCommuting {
+		for i := range c.Ops {
+			op := &c.Ops[i]
+			op.Commutes = r.bool()
+			if op.Commutes && (op.Now || op.Act != nil) {
+				r.fail("a commuting operation that does not run with the prepare")
+			}
+		}
+	}
+	return c
+}
+
+// CheckBack is the check of an OPEN: the action that is called to learn the outcome while the client is silent.
+type CheckBack struct {
+	Service    string
+	Generation uint64
+	Action     string
+	Payload    []byte
+}
+
+func appendOpenChecked(dst []byte, c *Open) []byte {
+	dst = appendOpen(append(dst, byte(kindOpenChecked)), c)
+	return bin(str(uv(str(dst, c.Check.Service), c.Check.Generation), c.Check.Action), c.Check.Payload)
+}
+
+func (r *reader) openChecked() *Open {
+	c := r.open()
+	c.Check = &CheckBack{Service: r.string(), Generation: r.uint(), Action: r.string(), Payload: append([]byte(nil), r.bytes()...)}
+	return c
+}
+
+// AppendStart appends a START command.
+func AppendStart(dst []byte, c *Start) []byte {
+	dst = append(append(dst, byte(kindStart)), c.ID[:]...)
+	return appendIndices(flag(dst, c.Voted), c.Branches)
+}
+
+func (r *reader) start() *Start {
+	return &Start{ID: r.id(), Voted: r.bool(), Branches: r.indices(nil)}
+}
+
+// AppendActed appends an ACTED command.
+func AppendActed(dst []byte, c *Acted) []byte {
+	k := kindActed
+	if len(c.Masked) > 0 {
+		k = kindActedMasked
+	}
+	dst = append(append(dst, byte(k)), c.ID[:]...)
+	dst = bin(flag(uv(dst, uint64(c.Branch)), c.Refused), c.Result)
+	if k == kindActedMasked {
+		dst = bin(dst, c.Masked)
+	}
+	return dst
+}
+
+func (r *reader) acted(k kind) *Acted {
+	c := &Acted{ID: r.id(), Branch: r.uint32("branch"), Refused: r.bool(), Result: r.result()}
+	if k == kindActedMasked {
+		c.Masked = r.result()
+	}
+	return c
+}
+
+// result copies a result out of the record. It returns nil for an empty result.
+func (r *reader) result() []byte { return append([]byte(nil), r.bytes()...) }
+
+// AppendResolvePosted appends a RESOLVE command with an operator's note. If drop is set, the pending
+// after-commit actions are dropped rather than delivered.
+func AppendResolvePosted(dst []byte, id txnid.ID, note string, drop bool) []byte {
+	dst = append(append(dst, byte(kindResolvePosted)), id[:]...)
+	return flag(str(dst, truncate(note)), drop)
+}
+
+// ---- snapshots, version 8 and later
+
+func appendActed(dst []byte, b *Branch, level uint32, shared *sharedPayloads) []byte {
+	dst = appendAction(dst, b.Act, b.After)
+	if b.Act == nil {
+		return dst
+	}
+	dst = shared.bin(append(dst, byte(b.Act.Progress)), b.Act.Result)
+	if level >= LevelDoubt {
+		dst = shared.bin(dst, b.Act.Masked)
+	}
+	return dst
+}
+
+func (r *reader) actedBranch(version byte, i int, b *Branch) {
+	b.Act, b.After = r.action(i, version >= snapshotVersion11)
+	if b.Act == nil {
+		return
+	}
+	b.Act.Progress = Progress(r.byte())
+	if b.Act.Progress > Doubted || b.Act.Progress == Doubted && version < snapshotVersion10 {
+		r.fail("unknown progress of an action")
+	}
+	b.Act.Result = r.result()
+	if version >= snapshotVersion10 {
+		b.Act.Masked = r.result()
+	}
+}

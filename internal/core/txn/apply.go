@@ -1,0 +1,816 @@
+package txn
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// EffectKind identifies what an applied command changed.
+type EffectKind uint8
+
+// The kinds of effects. Each comment names the fields of Effect that are relevant.
+const (
+	EffectBooted          EffectKind = iota + 1
+	EffectLed                        // the LEAD of the entry's term was applied: its leader now leads
+	EffectStale                      // the entry was computed in another term and is ignored
+	EffectBegan                      // Txn
+	EffectBeginRepeated              // ID already has a record, Txn; compare the digests
+	EffectBeginRefused               // ID; Reason is IDExpired, IdempotencyKeyInUse, UnknownService or ServiceDraining; nothing was stored
+	EffectBlocked                    // Txn began and waits for a lock
+	EffectGranted                    // Txn holds all its locks: send the prepares
+	EffectDecided                    // Txn: its decision record was applied
+	EffectDecisionIgnored            // ID: already decided, not committable, or one-phase; Txn may be nil (expired)
+	EffectRevoked                    // Txn is one-phase: request a rollback; the participant's response decides
+	EffectAcked                      // Txn, Branch
+	EffectEnded                      // Txn
+	EffectForgotten                  // ID, Txn, Number
+	EffectForgetDone                 // Records: a FORGET was applied
+	EffectHazard                     // Txn, Branch: the acknowledged outcome contradicts the decision
+	EffectResolved                   // Txn: an operator resolved its hazard; if there was none, Txn is nil and Reason is set
+	EffectServicePut                 // Service
+	EffectServiceRefused             // Name, Reason; for IdentityMismatch, Service is the rejected registration
+	EffectServiceDraining            // Service
+	EffectServiceRemoved             // Name
+	EffectStepTaken                  // Txn, Step: enlisted, and its locks are requested
+	EffectStepRepeated               // Txn, Step: a duplicate of an accepted step
+	EffectStepRefused                // ID, Step, Reason, Name; Txn may be nil; nothing changed
+	EffectStepBlocked                // Txn: its last step waits for a lock
+	EffectStepGranted                // Txn: its last step holds its locks
+	EffectSealed                     // Txn: send the prepares
+	EffectSealRefused                // ID, Reason; Txn may be nil
+	EffectDeadlock                   // Txn is the victim of Cycle
+	EffectCycle                      // ID, of another home, is the youngest in Cycle; an older member will wound it
+	EffectWounded                    // ID yielded to an older transaction; Txn if this is its home; Cycle is that wait; Waiting
+	EffectAskAgain                   // Txn, Shard: it gives up its locks in that shard and requests them again
+	EffectClaimGranted               // ID of another home, Request, Token
+	EffectClaimBlocked               // ID, Request
+	EffectClaimRepeated              // ID; Request is the latest one known
+	EffectReleased                   // ID; Name is the service, if only one was released
+	EffectGiveWay                    // ID, Request: ask its home to make it yield; Cycle is the older transaction's wait
+	EffectDrainedHere                // Name, Generation
+	EffectLevel                      // a level was reached
+	EffectMemberPut                  // Name is the member's id
+	EffectMemberRemoved              // Name is the member's id
+	EffectMemberRefused              // Reason; Name, Shard and Request (a level or a number of voters) where they apply
+	EffectPlaced                     // Shard
+	EffectReplicas                   // the desired number of voters per shard is as requested
+	EffectVerify                     // Capture is the state at entry Index: hash it and call Hashed
+	EffectVerified                   // the state at entry Index matched the leader's
+	EffectStarted                    // Txn, Branch: an action may be called
+	EffectActed                      // Txn, Branch: an action has responded, or is doubted
+	EffectDelivered                  // Txn, Branch: an after-commit action is done or dropped
+	EffectSettled                    // Txn, Branch: a SETTLE was applied; if Reason is set it was rejected, and Txn may be nil
+	EffectAudited                    // an AUDIT was applied
+	EffectHoldReleased               // a RELEASE_HOLD was applied
+	EffectTicketed                   // Txn has its ticket
+	EffectReserved                   // ID of another home has a place in this shard's order queues
+	EffectNewHead                    // Name is an order key whose queue has another head, or none
+	EffectInstanceRemoved            // Service
+	EffectFenced                     // Name, Generation, Version
+	EffectServiceCompared            // Service, whose Verification may have changed
+	EffectLocalProgress              // Txn has its READY or its CHECKED, and needs the other for a decision
+)
+
+// Effect describes one change made by an applied command.
+type Effect struct {
+	Kind       EffectKind
+	ID         txnid.ID
+	Txn        *Txn
+	Branch     uint32
+	Reason     reason.Code
+	Name       string
+	Service    *Service
+	Instance   string // EffectServicePut: the instance that registered
+	Step       uint32
+	Cycle      []lock.Wait
+	Shard      uint32
+	Request    uint32
+	Token      uint64 // the shard's grant counter at the grant
+	Generation uint64 // of the service's registration
+	Version    uint64 // of the service's declarations
+	Index      uint64 // of a log entry
+	Number     uint64 // of a forgotten transaction; 0 below LevelHistory
+	Records    int    // how many records a FORGET processed
+	Waiting    bool   // EffectReleased: its wait was cancelled; EffectWounded: it was itself waiting for a lock
+	Capture    *Capture
+}
+
+// Apply applies one committed entry and appends its effects to eff, in the order in which they happened. An
+// error means that this replica cannot continue and must halt. The causes are an unknown or damaged record,
+// an index out of order, a record of another cluster or shard, and a state that differs from the leader's
+// (ErrDiverged).
+func (s *State) Apply(index, term uint64, entry []byte, eff *[]Effect) error {
+	if s.diverged != nil {
+		return s.diverged
+	}
+	if index <= s.applied {
+		return fmt.Errorf("entry %d applied after entry %d", index, s.applied)
+	}
+	computedIn, timeMs, err := Header(entry)
+	if err != nil {
+		return fmt.Errorf("entry %d: %w", index, err)
+	}
+	s.applied = index
+	s.effects = eff
+	defer func() { s.effects = nil }()
+	stale := computedIn != term
+	if mutant.On("skip-term-check") {
+		stale = false
+	}
+	if stale {
+		s.emit(Effect{Kind: EffectStale})
+		return nil
+	}
+	s.entryTime(term, timeMs)
+	firstEffect := len(*eff)
+	r := &reader{b: entry[HeaderBytes:]}
+	for len(r.b) > 0 {
+		k := r.kind()
+		if s.known(k, r) {
+			s.applyOne(k, term, r)
+		}
+		r.endRecord()
+		if r.err != nil {
+			return fmt.Errorf("entry %d, command %d: %w", index, k, r.err)
+		}
+	}
+	s.chargeAffected((*eff)[firstEffect:])
+	return nil
+}
+
+func (s *State) emit(e Effect) { *s.effects = append(*s.effects, e) }
+
+func (s *State) applyOne(k kind, term uint64, r *reader) {
+	if !s.allowsTail(r) {
+		return
+	}
+	switch k {
+	case kindBoot:
+		s.applyBoot(r)
+	case kindLead:
+		_ = r.string() // the node's name, only for readers of the log
+		if r.err == nil {
+			s.term = term
+			s.restartTimeouts()
+			s.emit(Effect{Kind: EffectLed})
+		}
+	case kindBegin, kindBeginSpread:
+		if c := r.begin(k == kindBeginSpread, s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
+			s.applyBegin(c)
+		}
+	case kindBeginActions, kindBeginExtended, kindBeginCommuting:
+		if c := r.beginActions(k, s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
+			s.applyBegin(c)
+		}
+	case kindCommit:
+		s.applyCommit(r)
+	case kindAbort, kindAbortRetryable:
+		c := AbortCmd{
+			ID:        r.id(),
+			Reason:    reason.Code(r.string()),
+			Message:   r.string(),
+			Service:   r.string(),
+			Refused:   r.bool(),
+			Retryable: k == kindAbortRetryable,
+		}
+		if r.err == nil {
+			s.applyAbort(c)
+		}
+	case kindAck:
+		c := Ack{ID: r.id(), Branch: r.uint32("branch"), Fate: r.fate()}
+		if r.err == nil {
+			s.applyAck(c)
+		}
+	case kindForget:
+		if c := r.forget(); r.err == nil {
+			s.applyForget(c)
+		}
+	case kindPutService:
+		if v := r.service(); r.err == nil {
+			s.applyPutService(v)
+		}
+	case kindDrainService:
+		if name := r.string(); r.err == nil {
+			s.applyDrainService(name)
+		}
+	case kindRemoveService:
+		if name := r.string(); r.err == nil {
+			s.applyRemoveService(name)
+		}
+	case kindResolve:
+		id, note := r.id(), r.string()
+		if r.err == nil {
+			s.applyResolve(id, note, false)
+		}
+	case kindResolvePosted:
+		id, note, drop := r.id(), r.string(), r.bool()
+		if r.err == nil {
+			s.applyResolve(id, note, drop)
+		}
+	case kindOpen:
+		if c := r.open(); r.err == nil {
+			s.applyOpen(c)
+		}
+	case kindEnlist, kindEnlistSpread:
+		if c := r.enlist(k == kindEnlistSpread, s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
+			s.applyEnlist(c)
+		}
+	case kindEnlistActions, kindEnlistExtended, kindEnlistOwn, kindEnlistCommuting:
+		if c := r.enlistActions(k, s.intern); r.err == nil && s.checkShards(c.Foreign, r) {
+			s.applyEnlist(c)
+		}
+	case kindOpenChecked:
+		if c := r.openChecked(); r.err == nil {
+			s.applyOpen(c)
+		}
+	case kindStart:
+		if c := r.start(); r.err == nil {
+			s.applyStart(c)
+		}
+	case kindActed, kindActedMasked:
+		if c := r.acted(k); r.err == nil {
+			s.applyActed(c)
+		}
+	case kindReady:
+		if id, readOnly := r.id(), r.indices(nil); r.err == nil {
+			s.applyReady(id, readOnly)
+		}
+	case kindChecked:
+		if id, found := r.checked(); r.err == nil {
+			s.applyChecked(id, found)
+		}
+	case kindDoubt:
+		if c := r.doubt(); r.err == nil {
+			s.applyDoubt(c)
+		}
+	case kindReleaseHold:
+		s.applyReleaseHold()
+	case kindPutExtended:
+		if v := r.extended(); r.err == nil {
+			s.applyPutService(v)
+		}
+	case kindPutInstance:
+		if v := r.instance(); r.err == nil {
+			s.applyPutService(v)
+		}
+	case kindPutURLs:
+		if v := r.urls(r.instance()); r.err == nil {
+			s.applyPutService(v)
+		}
+	case kindPutBroker:
+		if v := r.putBroker(); r.err == nil {
+			s.applyPutService(v)
+		}
+	case kindAcceptBroker:
+		if name, broker := r.string(), r.string(); r.err == nil {
+			s.applyAcceptBroker(name, broker)
+		}
+	case kindCompared:
+		if c := r.compared(); r.err == nil {
+			s.applyCompared(c)
+		}
+	case kindResolveLost:
+		if name, count := r.string(), r.uint(); r.err == nil {
+			s.applyResolveLost(name, count)
+		}
+	case kindRemoveInstance:
+		if name, instance := r.string(), r.string(); r.err == nil {
+			s.applyRemoveInstance(name, instance)
+		}
+	case kindFence, kindSettleVersion:
+		s.applyVersion(k, r)
+	case kindTicket, kindReserve, kindDequeue:
+		s.applyOrder(k, r)
+	case kindSeal:
+		if id := r.id(); r.err == nil {
+			s.applySeal(id)
+		}
+	case kindPutExecutor:
+		if v := r.executor(); r.err == nil {
+			s.applyPutService(v)
+		}
+	case kindPutPartitioned:
+		if v := r.partitioned(); r.err == nil {
+			s.applyPutService(v)
+		}
+	case kindPutIdentified:
+		if v := r.registered(); r.err == nil {
+			s.applyPutService(v)
+		}
+	case kindPutActing:
+		if v := r.acting(); r.err == nil {
+			s.applyPutService(v)
+		}
+	case kindLevel:
+		if level := r.uint32("level"); r.err == nil {
+			s.applyLevel(level, r)
+		}
+	case kindLocked, kindYield, kindClaim, kindRelease, kindDrainHere:
+		s.applyForeign(k, r)
+	case kindPutMember:
+		if m := r.member(); r.err == nil {
+			s.applyPutMember(m)
+		}
+	case kindRemoveMember:
+		if id := r.string(); r.err == nil {
+			s.applyRemoveMember(id)
+		}
+	case kindPlace:
+		if c := r.place(); r.err == nil {
+			s.applyPlace(c)
+		}
+	case kindReplicas:
+		if n := r.uint32("replicas"); r.err == nil {
+			s.applyReplicas(n)
+		}
+	case kindOwned:
+		s.applyOwned(term, r)
+	case kindKeyed:
+		s.applyKeyed(term, r)
+	case kindLabeled:
+		s.applyLabeled(term, r)
+	case kindAudited:
+		s.applyAudited(term, r)
+	case kindAudit:
+		if a := r.audit(); r.err == nil {
+			s.applyAudit(a)
+		}
+	case kindVerify:
+		s.applyVerify()
+	case kindHash:
+		if index, sum := r.uint(), r.digest(); r.err == nil {
+			r.err = s.applyHash(index, sum)
+		}
+	case kindSettle:
+		if c := r.settle(); r.err == nil {
+			s.applySettle(c)
+		}
+	}
+}
+
+// checkShards fails the reader if a lock part names this shard, or one that the cluster does not have.
+func (s *State) checkShards(parts []LockPart, r *reader) bool {
+	for i := range parts {
+		if parts[i].Shard >= s.shards || parts[i].Shard == s.shard {
+			r.fail(fmt.Sprintf("lock part for shard %d, in shard %d of %d", parts[i].Shard, s.shard, s.shards))
+			return false
+		}
+	}
+	return true
+}
+
+func (s *State) applyBoot(r *reader) {
+	var c Boot
+	copy(c.Cluster[:], r.take(len(c.Cluster)))
+	c.Incarnation = r.uint32("incarnation")
+	c.Shard = r.uint32("shard")
+	c.Shards = r.uint32("shards")
+	if r.err != nil || s.booted { // the first BOOT wins
+		return
+	}
+	if c.Shard != s.shard || c.Shards != s.shards {
+		r.fail(fmt.Sprintf("log of shard %d of %d read as shard %d of %d", c.Shard, c.Shards, s.shard, s.shards))
+		return
+	}
+	s.booted = true
+	s.cluster = c.Cluster
+	s.incarnation = c.Incarnation
+	s.emit(Effect{Kind: EffectBooted})
+}
+
+// intern returns a shared copy of a service's name, so that records do not each keep their own.
+func (s *State) intern(name string) string {
+	if v := s.served[name]; v != nil {
+		return v.name
+	}
+	return name
+}
+
+func (s *State) applyBegin(c *Begin) {
+	known := s.txns[c.ID]
+	if mutant.On("begin-beats-abort-record") && known != nil && known.NeverBegun {
+		known = nil
+	}
+	if known != nil {
+		s.emit(Effect{Kind: EffectBeginRepeated, ID: c.ID, Txn: known})
+		return
+	}
+	expired := s.Past(c.ID)
+	if mutant.On("expired-id-begins") {
+		expired = false
+	}
+	if expired {
+		s.emit(Effect{Kind: EffectBeginRefused, ID: c.ID, Reason: reason.IDExpired})
+		return
+	}
+	for i := range c.Branches {
+		if why := s.admitsVersion(c.Branches[i].Service, c.Branches[i].Generation, c.Branches[i].Version); why != "" {
+			s.emit(Effect{Kind: EffectBeginRefused, ID: c.ID, Reason: why, Name: c.Branches[i].Service})
+			return
+		}
+	}
+	t := &Txn{
+		ID: c.ID, Digest: c.Digest, Status: Active, TimeoutMs: c.TimeoutMs,
+		BeganMs: s.NowMs(), AgeMs: s.NowMs(), TraceParent: c.TraceParent,
+		Branches: make([]Branch, len(c.Branches)), hasClaim: len(c.Locks) > 0,
+	}
+	for i := range c.Branches {
+		b := &c.Branches[i]
+		t.Branches[i] = Branch{
+			Service:    s.serveVersion(b.Service, b.Generation, b.Version).name,
+			Generation: b.Generation, Version: b.Version, Isolated: b.Isolated,
+			Ops: b.Ops, Count: uint32(len(b.Ops)), Digest: b.Digest, Fate: FateOpen, Act: b.Act, After: b.After, Commuting: b.Commuting,
+		}
+		s.trackBranch(t, i)
+	}
+	if c.LocalIdleMs != 0 {
+		t.Local = &LocalCommit{}
+		t.IdleMs = c.LocalIdleMs
+	}
+	t.OnePhase = c.OnePhase && s.allowsOnePhase(t)
+	for i := range c.Foreign {
+		t.requestLocks(&c.Foreign[i], s.intern)
+	}
+	s.addKeys(t, c.Locks, c.Foreign)
+	s.began(t)
+	if s.locks.Claim(c.ID, t.AgeMs, c.Locks) {
+		s.locksHeld(t)
+	} else {
+		s.emit(Effect{Kind: EffectBlocked, ID: c.ID, Txn: t})
+	}
+	s.breakCycles()
+}
+
+func (s *State) began(t *Txn) {
+	t.beganAheadMs = s.aheadOf(t.BeganMs)
+	t.StrictOrder = s.level >= LevelDoubt
+	s.txns[t.ID] = t
+	s.live++
+	s.liveHeap.push(t.ID)
+	if len(s.liveHeap) > 1024+2*s.live {
+		s.liveHeap = s.LiveIDs() // a sorted slice is a valid heap
+	}
+	s.emit(Effect{Kind: EffectBegan, ID: t.ID, Txn: t})
+}
+
+// Admits returns the reason why this shard rejects a new branch at the service, or "" if it accepts it.
+func (s *State) Admits(service string, generation uint64) reason.Code {
+	v := s.served[service]
+	retired := s.retired(generation)
+	drained := v != nil && v.drained && v.generation == generation
+	if mutant.On("drain-admits") {
+		retired, drained = false, false
+	}
+	switch {
+	case v == nil && generation <= s.lastGeneration:
+		return reason.UnknownService // this shard has the registry, and the generation was removed from it
+	case retired, drained:
+		return reason.ServiceDraining
+	case v == nil:
+		return ""
+	case generation < v.generation:
+		return reason.UnknownService // computed from an outdated copy of the registry
+	}
+	return ""
+}
+
+// serve returns the shard's entry for a service, creating it if needed, and raises its generation to the
+// given one.
+func (s *State) serve(service string, generation uint64) *served {
+	v := s.served[service]
+	if v == nil {
+		v = &served{name: service}
+		s.served[service] = v
+	}
+	if generation > v.generation {
+		if s.level >= LevelClocks && s.shard > 0 && v.generation > 0 {
+			s.retiredGenerations = addTo(s.retiredGenerations, v.generation)
+		}
+		v.generation = generation
+		v.version = 0
+		v.drained = false
+	}
+	return v
+}
+
+func (s *State) grant(t *Txn) {
+	t.Status = Preparing
+	t.Token = s.nextToken()
+	t.GrantedMs = s.since(t.BeganMs)
+	t.dropNeeds()
+	s.emit(Effect{Kind: EffectGranted, ID: t.ID, Txn: t})
+	s.ticketAtGrant(t)
+	s.startReady(t)
+}
+
+func (s *State) applyCommit(r *reader) {
+	c := Commit{ID: r.id(), Enlisted: r.uint32("enlisted")}
+	var buf [16]uint32
+	c.Yes = r.indices(buf[:0:8])
+	c.ReadOnly = r.indices(buf[8:8:16])
+	if r.err != nil {
+		return
+	}
+	t := s.txns[c.ID]
+	if t == nil || !s.mayCommit(t, &c) {
+		s.emit(Effect{Kind: EffectDecisionIgnored, ID: c.ID, Txn: t})
+		return
+	}
+	t.Status = Committing
+	t.DecidedMs = s.since(max(t.BeganMs, t.GrantedMs))
+	for _, i := range c.Yes {
+		t.Branches[i].Fate = t.CommittedFate(int(i))
+	}
+	for _, i := range c.ReadOnly {
+		t.Branches[i].Fate = FateReadOnly
+		if mutant.On("read-only-told-to-commit") {
+			t.Branches[i].Fate = FateFinishing
+		}
+	}
+	s.decided(t)
+	s.breakCycles()
+}
+
+// mayCommit reports whether a COMMIT decides the transaction.
+func (s *State) mayCommit(t *Txn, c *Commit) bool {
+	if t.Local != nil || t.Status != Preparing || s.waitsHere(t) {
+		return false
+	}
+	needsTicket := t.Ticket == 0 && t.Ordered()
+	return covers(t, c) && t.actsDone() && !needsTicket
+}
+
+// covers reports whether the COMMIT names every enlisted branch exactly once, and no action as read-only.
+func covers(t *Txn, c *Commit) bool {
+	if int(c.Enlisted) != len(t.Branches) || len(c.Yes)+len(c.ReadOnly) != len(t.Branches) {
+		return false
+	}
+	for i := range t.Branches {
+		n := 0
+		for _, list := range [2][]uint32{c.Yes, c.ReadOnly} {
+			for _, b := range list {
+				if b == uint32(i) {
+					n++
+				}
+			}
+		}
+		if n != 1 || t.Branches[i].Act != nil && slices.Contains(c.ReadOnly, uint32(i)) {
+			return false
+		}
+	}
+	return true
+}
+
+func (s *State) applyAbort(c AbortCmd) {
+	t := s.txns[c.ID]
+	abort := &Abort{Reason: c.Reason, Message: c.Message, Service: c.Service, Retryable: c.Retryable}
+	final := t != nil && t.Status.Decided()
+	if mutant.On("second-decision-wins") {
+		final = false
+	}
+	switch {
+	case t == nil && s.Past(c.ID):
+		s.emit(Effect{Kind: EffectDecisionIgnored, ID: c.ID, Reason: reason.IDExpired})
+	case t == nil:
+		// Record the presumed abort, so that the id can never begin ("Abort on record").
+		t = &Txn{ID: c.ID, NeverBegun: true, Status: Aborting, BeganMs: s.NowMs(), DecidedMs: s.NowMs(), Abort: abort}
+		s.txns[c.ID] = t
+		s.live++
+		s.emit(Effect{Kind: EffectDecided, ID: c.ID, Txn: t})
+		s.end(t)
+	case s.revokes(t, &c):
+		s.revoke(t, abort)
+	case t.Status == Preparing && t.OnePhase && !c.Refused,
+		t.Status == Preparing && c.Reason == reason.Wounded, // its SEAL came first, and a preparing transaction cannot be wounded
+		t.IgnoresAbort(),
+		final:
+		s.emit(Effect{Kind: EffectDecisionIgnored, ID: c.ID, Txn: t})
+	default:
+		s.abort(t, abort, c.Refused)
+		s.breakCycles()
+	}
+}
+
+// abort decides to abort t. For refused, see AbortCmd.Refused.
+func (s *State) abort(t *Txn, why *Abort, refused bool) {
+	before := t.Status
+	t.Status = Aborting
+	t.DecidedMs = s.since(max(t.BeganMs, t.GrantedMs))
+	t.Abort = why
+	t.markAborted()
+	for i := range t.Branches {
+		b := &t.Branches[i]
+		maybeByOldCluster := t.UndecidedInBackup && !mutant.On("restored-is-not-contacted")
+		contacted := before != Active || b.Contacted || maybeByOldCluster
+		if mutant.On("active-abort-contacts-nobody") {
+			contacted = before != Active
+		}
+		switch {
+		case t.endsUnknown(i):
+			b.Fate = FateHazardUnknown
+		case b.Act != nil:
+			b.Fate = b.Act.abortedFate()
+		case !contacted:
+			b.Fate = FateNeverContacted
+		case refused && !t.needsTombstone():
+			b.Fate = FateDone
+		default:
+			b.Fate = FateFinishing
+		}
+	}
+	if t.StepPending {
+		t.StepPending = false
+		s.wake(s.locks.Abandon(t.ID, s.woken[:0]))
+	}
+	if before == Active && !t.Interactive && t.UndecidedInBackup && t.hasClaim { // it must not wait for locks while it rolls back
+		t.hasClaim = false
+		s.wake(s.locks.Drop(t.ID, s.woken[:0]))
+	}
+	s.decided(t)
+}
+
+// decided does the work common to both decisions. Branches that owe no acknowledgment release their keys now,
+// and the others when they acknowledge.
+func (s *State) decided(t *Txn) {
+	t.decidedAheadMs = s.aheadOf(t.DecidedMs)
+	for i := range t.Branches {
+		if t.Abort != nil {
+			s.countMessage(t, i, -1)
+		}
+		s.keepOps(t, &t.Branches[i])
+	}
+	if t.Abort != nil && t.Ticket != 0 {
+		if v := s.order.reservations[t.ID]; v != nil {
+			s.leaveQueues(t.ID, slices.Clone(v.Keys))
+		}
+	}
+	t.Steps, t.Revoked = nil, nil
+	t.dropNeeds()
+	s.emit(Effect{Kind: EffectDecided, ID: t.ID, Txn: t})
+	unacknowledged := t.unacknowledged()
+	switch {
+	case unacknowledged == 0:
+		s.end(t)
+	case mutant.On("release-at-decision"):
+		for i := range t.Branches {
+			s.wake(s.locks.Release(t.ID, t.Branches[i].Service, s.woken[:0]))
+		}
+	case unacknowledged < len(t.Branches):
+		for i := range t.Branches {
+			if t.Branches[i].Fate != FateFinishing {
+				s.release(t, t.Branches[i].Service)
+			}
+		}
+	}
+}
+
+// unacknowledged returns the number of branches that have not acknowledged the decision.
+func (t *Txn) unacknowledged() (n int) {
+	for i := range t.Branches {
+		if t.Branches[i].Fate == FateFinishing {
+			n++
+		}
+	}
+	return n
+}
+
+func (s *State) applyAck(c Ack) {
+	t := s.txns[c.ID]
+	switch {
+	case t == nil || int(c.Branch) >= len(t.Branches): // no such branch
+	case c.Fate != FateDone && !c.Fate.Hazard() && !s.unsent(t, c): // no fate that an ACK can give
+	case t.Branches[c.Branch].Settled != nil:
+		s.ackSettled(t, c)
+	case t.Branches[c.Branch].Fate == FateFinishing: // otherwise a duplicate, from this leader or an earlier one
+		s.branchEnds(t, c.Branch, c.Fate)
+	}
+}
+
+// branchEnds ends a branch that owed an acknowledgment, and the transaction if that was the last one.
+func (s *State) branchEnds(t *Txn, branch uint32, fate Fate) {
+	b := &t.Branches[branch]
+	b.Fate = fate
+	if !b.Hazard() && b.Settled == nil && !t.keptForRepair(b) {
+		s.dropOps(b)
+	}
+	s.emit(Effect{Kind: EffectAcked, ID: t.ID, Txn: t, Branch: branch})
+	if fate.Hazard() {
+		s.emit(Effect{Kind: EffectHazard, ID: t.ID, Txn: t, Branch: branch})
+	}
+	last := t.unacknowledged() == 0
+	if mutant.On("end-at-first-ack") {
+		last = true
+	}
+	if !last {
+		s.release(t, b.Service)
+		s.breakCycles()
+		return
+	}
+	s.end(t)
+	s.breakCycles()
+}
+
+// release releases the transaction's keys at one service, unless another branch there has yet to acknowledge.
+func (s *State) release(t *Txn, service string) {
+	if t.FinishingAt(service) {
+		return
+	}
+	s.wake(s.locks.Release(t.ID, service, s.woken[:0]))
+}
+
+func (s *State) wake(woken []txnid.ID) {
+	s.woken = mutant.MapOrder("map-order-in-apply", woken)
+	for _, id := range s.woken {
+		if f := s.claims[id]; f != nil {
+			s.claimGranted(f)
+		} else {
+			s.locksHeld(s.txns[id])
+		}
+	}
+}
+
+func (s *State) end(t *Txn) {
+	if t.Status == Committing {
+		t.Status = Committed
+	} else {
+		t.Status = Aborted
+	}
+	t.EndedMs = s.since(t.DecidedMs)
+	t.endedLogMs = s.nowMs
+	s.live--
+	s.releaseKey(t)
+	for i := range t.Branches {
+		if service := t.Branches[i].Service; t.firstAtService(i) && !t.hasMessageFor(service) {
+			s.served[service].open--
+			s.retire(service)
+		}
+	}
+	locked := t.hasClaim
+	t.hasClaim = false
+	s.emit(Effect{Kind: EffectEnded, ID: t.ID, Txn: t})
+	s.retain(t)
+	if locked {
+		s.wake(s.locks.Drop(t.ID, s.woken[:0]))
+	}
+}
+
+// retain files an ended transaction. A hazard is kept until an operator resolves it or MaxHazards newer ones
+// displace it. Other transactions are subject to the retention limits.
+func (s *State) retain(t *Txn) {
+	marked := t.needsOperator()
+	if mutant.On("hazard-forgotten") {
+		marked = false
+	}
+	if t.Posted() {
+		s.outbox[t.ID] = struct{}{}
+	}
+	if !marked {
+		s.keep(t)
+		return
+	}
+	s.hazards = append(s.hazards, t.ID)
+	if len(s.hazards) > MaxHazards {
+		oldest := s.hazards[0]
+		s.hazards = append([]txnid.ID(nil), s.hazards[1:]...)
+		s.keep(s.dropResolvedOps(s.txns[oldest]))
+		s.chargeTxn(s.txns[oldest]) // no effect names it
+	}
+}
+
+// keep subjects a transaction to the retention limits, unless it is still in the outbox.
+func (s *State) keep(t *Txn) {
+	switch {
+	case t.Posted():
+	case t.Saga():
+		s.sagas.push(t)
+	default:
+		s.done.push(t)
+	}
+}
+
+// applyResolve resolves a hazard. If drop is set, the pending after-commit actions are dropped.
+func (s *State) applyResolve(id txnid.ID, note string, drop bool) {
+	at := slices.Index(s.hazards, id)
+	known := s.txns[id]
+	holdsMessages := known != nil && known.Posted() && known.Held()
+	if at < 0 && !holdsMessages {
+		s.emit(Effect{Kind: EffectResolved, ID: id, Reason: reason.NotAHazard})
+		return
+	}
+	t := *s.dropResolvedOps(known)
+	t.Resolution = note
+	s.txns[id] = &t
+	if at >= 0 {
+		s.hazards = slices.Delete(slices.Clone(s.hazards), at, at+1)
+		s.keep(&t)
+	}
+	s.emit(Effect{Kind: EffectResolved, ID: id, Txn: &t})
+	if drop {
+		s.dropPosted(id)
+	}
+}

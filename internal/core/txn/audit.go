@@ -1,0 +1,192 @@
+package txn
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// The audit trail records what operators did in this shard. An AUDITED record wraps the record that makes the
+// change, and adds an entry only if its subject did change. So the entry and the change are atomic, and a
+// duplicate or rejected request leaves no entry.
+
+// MaxAudited is the number of most recent entries that are kept for each Deed. The limit is per deed so that
+// frequent operations do not evict rare ones.
+const MaxAudited = 500
+
+// Deed is the kind of operation that an operator performed.
+type Deed uint8
+
+// The deeds, grouped by the type of their subject. The values are stored and must not change.
+const (
+	DeedSettle Deed = iota + 1 // the id of a transaction
+	DeedResolve
+	DeedRollback
+	DeedRegister // the name of a service
+	DeedDelete
+	DeedDrain // the id of a member
+	DeedUndrain
+	DeedRemove
+	DeedTransfer // a shard
+	DeedReplicas // no subject; it concerns the cluster
+	DeedRestore
+	DeedRelease     // a shard; requires LevelDoubt
+	DeedResolveLost // the name of a service; requires LevelLostCommits
+)
+
+var auditNames = [...]string{
+	DeedSettle: "settle", DeedResolve: "resolve", DeedRollback: "rollback", DeedRegister: "register", DeedDelete: "delete",
+	DeedDrain: "drain", DeedUndrain: "undrain", DeedRemove: "remove",
+	DeedTransfer: "transfer", DeedReplicas: "replicas", DeedRestore: "restore",
+	DeedRelease: "release", DeedResolveLost: "resolve_lost",
+}
+
+func (d Deed) String() string { return auditNames[d] }
+
+// Audit is the audit information in a record. Its strings are truncated to MaxMessageBytes.
+type Audit struct {
+	Deed    Deed
+	Subject string
+	Detail  string
+	By      string // at most MaxNameBytes; empty if the caller was not authenticated
+	Reason  string
+}
+
+// AuditEntry is an entry of the audit trail. It is immutable.
+type AuditEntry struct {
+	Audit
+	Number uint64 // sequence number within the shard, starting at 1
+	AtMs   uint64
+}
+
+// Trail returns a copy of the audit trail, oldest entry first.
+func (s *State) Trail() []*AuditEntry { return slices.Clone(s.trail) }
+
+// AppendAudited appends an AUDITED wrapper. The caller must append the wrapped command next. If a is nil, it
+// appends nothing.
+func AppendAudited(dst []byte, a *Audit) []byte {
+	if a == nil {
+		return dst
+	}
+	return appendAudit(append(dst, byte(kindAudited)), a)
+}
+
+// AppendAudit appends an AUDIT command, for a change that has no record of its own.
+func AppendAudit(dst []byte, a *Audit) []byte { return appendAudit(append(dst, byte(kindAudit)), a) }
+
+func appendAudit(dst []byte, a *Audit) []byte {
+	dst = append(dst, byte(a.Deed))
+	for _, text := range [...]string{a.Subject, a.Detail, a.By, a.Reason} {
+		dst = str(dst, truncate(text))
+	}
+	return dst
+}
+
+func (r *reader) audit() Audit {
+	text := func() string { return string(r.take(r.count(MaxMessageBytes, "bytes of a text"))) }
+	a := Audit{Deed: Deed(r.byte()), Subject: text(), Detail: text(), By: r.name(), Reason: text()}
+	if a.Deed == 0 || int(a.Deed) >= len(auditNames) {
+		r.fail("unknown deed")
+		return Audit{}
+	}
+	return a
+}
+
+// audited reads an AUDITED wrapper and the kind of the wrapped record, but not its body.
+func (r *reader) audited() (Audit, kind) {
+	return r.audit(), r.within(kindSettle, kindResolve, kindResolvePosted, kindAbort, kindDrainService, kindPutMember, kindReplicas,
+		kindPutService, kindPutExecutor, kindPutPartitioned, kindPutIdentified, kindPutActing,
+		kindPutExtended, kindPutInstance, kindPutURLs, kindRemoveInstance, kindReleaseHold,
+		kindPutBroker, kindAcceptBroker, kindResolveLost)
+}
+
+func (s *State) applyAudited(term uint64, r *reader) {
+	a, k := r.audited()
+	before := s.subject(&a)
+	s.applyOne(k, term, r)
+	if r.err == nil && !bytes.Equal(before, s.subject(&a)) {
+		s.addToTrail(a, s.NowMs())
+	}
+}
+
+// subject returns the current encoding of the entry's subject, or nil if the subject does not exist.
+func (s *State) subject(a *Audit) []byte {
+	switch a.Deed {
+	case DeedSettle, DeedResolve, DeedRollback:
+		if id, err := txnid.Parse(a.Subject); err == nil && s.txns[id] != nil {
+			return appendTxn(nil, s.txns[id], s.level, nil)
+		}
+	case DeedRegister, DeedDelete:
+		if known := s.services[a.Subject]; known != nil {
+			v := *known
+			v.UpdatedMs = 0 // services re-register routinely, which is not a change
+			v.Instances = slices.Clone(v.Instances)
+			for i, instance := range v.Instances {
+				v.Instances[i] = instance.asRegistered()
+			}
+			return appendServiceWithBroker(nil, &v)
+		}
+	case DeedDrain, DeedUndrain, DeedRemove:
+		if m := s.members[a.Subject]; m != nil {
+			return appendMember(nil, m)
+		}
+	case DeedResolveLost:
+		if v := s.services[a.Subject]; v != nil {
+			return uv(nil, uint64(len(v.Verification.Lost)))
+		}
+	case DeedReplicas:
+		return uv(nil, uint64(s.replicas))
+	case DeedRelease:
+		return flag(nil, s.held)
+	case DeedTransfer, DeedRestore: // these wrap no record
+	}
+	return nil
+}
+
+// applyAudit adds a standalone entry unless an identical one exists. Distinct events must differ in Detail.
+func (s *State) applyAudit(a Audit) {
+	if !slices.ContainsFunc(s.trail, func(e *AuditEntry) bool { return e.Audit == a }) {
+		s.addToTrail(a, s.NowMs())
+	}
+	s.emit(Effect{Kind: EffectAudited})
+}
+
+func (s *State) addToTrail(a Audit, atMs uint64) {
+	added := &AuditEntry{Audit: a, Number: 1, AtMs: atMs}
+	oldest, alike := 0, 0
+	for i, e := range slices.Backward(s.trail) {
+		added.Number = max(added.Number, e.Number+1)
+		if e.Deed == a.Deed {
+			oldest = i
+			alike++
+		}
+	}
+	if alike >= MaxAudited {
+		s.trail = slices.Delete(s.trail, oldest, oldest+1)
+	}
+	s.trail = append(s.trail, added)
+}
+
+func (s *State) appendTrail(dst []byte) []byte {
+	dst = uv(dst, uint64(len(s.trail)))
+	for _, e := range s.trail {
+		dst = uv(uv(appendAudit(dst, &e.Audit), e.Number), e.AtMs)
+	}
+	return dst
+}
+
+func (s *State) restoreTrail(r *reader) {
+	for n := r.count(len(auditNames)*MaxAudited, "entries of the trail"); n > 0 && r.err == nil; n-- {
+		s.trail = append(s.trail, &AuditEntry{Audit: r.audit(), Number: r.uint(), AtMs: r.uint()})
+	}
+}
+
+func (s *State) printTrail(b *strings.Builder) {
+	for _, e := range s.trail {
+		what := strings.Join(strings.Fields(e.Deed.String()+" "+e.Subject+" "+e.Detail), " ")
+		fmt.Fprintf(b, "audit %d %s%s %q\n", e.Number, what, by(e.By), e.Reason)
+	}
+}

@@ -1,0 +1,133 @@
+package txn
+
+import (
+	"iter"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/fault/mutant"
+)
+
+// This file defines the order in which the branches of a transaction run. Undos (compensations) run in reverse.
+
+// Order describes the dependencies between a transaction's branches. It is valid until a step changes them.
+type Order struct {
+	t *Txn
+	// first are the prepared branches that wait for nothing.
+	first []uint32
+	// latest is the result of latestAwaited. It is nil if each action need only wait for the one before it,
+	// because all form one chain or the transaction began below LevelDoubt.
+	latest []int
+}
+
+// Order computes the transaction's Order. This takes time linear in the number of branches, so callers that
+// query many branches should reuse the result.
+func (t *Txn) Order() Order {
+	o := Order{t: t}
+	chain := true
+	for j := range t.Branches {
+		b := &t.Branches[j]
+		if b.Act == nil && len(b.After) == 0 {
+			o.first = append(o.first, uint32(j))
+		}
+		hasOwnOrder := len(b.After) > 0 || b.undoable() && !b.Act.InOrder
+		if hasOwnOrder && !b.isMessage() {
+			chain = false
+		}
+	}
+	if t.StrictOrder && !chain && !mutant.On("after-lets-later-start") {
+		o.latest = t.latestAwaited()
+	}
+	return o
+}
+
+// Needs yields the branches that must be prepared or done before branch i is called. A branch with "after"
+// needs the branches that it names. An undoable action without "after" needs the undoable actions before it,
+// and every prepared branch that does not itself wait for this action or a later one.
+func (o *Order) Needs(i int) iter.Seq[uint32] {
+	return func(yield func(uint32) bool) {
+		t := o.t
+		if b := &t.Branches[i]; !b.undoable() || !b.Act.InOrder {
+			slices.Values(b.After)(yield)
+			return
+		}
+		before := t.undoableBefore(i)
+		if before >= 0 && !yield(uint32(before)) {
+			return
+		}
+		for _, j := range o.first {
+			if !yield(j) {
+				return
+			}
+		}
+		for j, latest := range o.latest {
+			b := &t.Branches[j]
+			preparesLater := b.Act == nil && len(b.After) > 0
+			needed := (b.undoable() || preparesLater) && latest < t.rank(i)
+			if j != before && needed && !yield(uint32(j)) {
+				return
+			}
+		}
+	}
+}
+
+// HasTurn reports whether everything that branch i needs is ready.
+func (o *Order) HasTurn(i int, ready func(uint32) bool) bool {
+	for j := range o.Needs(i) {
+		if !ready(j) {
+			return false
+		}
+	}
+	return true
+}
+
+func (b *Branch) undoable() bool { return b.Act != nil && b.Act.Kind == Undoable }
+
+// rank returns the position of an undoable action, starting at 1. Actions that run with their steps come before
+// the others, which run when the commit is requested.
+func (t *Txn) rank(i int) int {
+	if t.Branches[i].Act.Now {
+		return 1 + i
+	}
+	return 1 + i + len(t.Branches)
+}
+
+// undoableBefore returns the undoable action with the next lower rank, or -1.
+func (t *Txn) undoableBefore(i int) int {
+	now := t.Branches[i].Act.Now
+	last := func(branches []Branch, now bool) int {
+		for j := range slices.Backward(branches) {
+			if b := &branches[j]; b.undoable() && b.Act.Now == now {
+				return j
+			}
+		}
+		return -1
+	}
+	if j := last(t.Branches[:i], now); j >= 0 || now {
+		return j
+	}
+	return last(t.Branches, true)
+}
+
+// latestAwaited returns for each branch the highest rank among itself and the actions that it waits
+// for through After, directly or not; 0 if there is none.
+func (t *Txn) latestAwaited() []int {
+	latest, seen := make([]int, len(t.Branches)), make([]bool, len(t.Branches))
+	var visit func(i int) int
+	visit = func(i int) int {
+		if seen[i] {
+			return latest[i]
+		}
+		seen[i] = true
+		if t.Branches[i].undoable() {
+			latest[i] = t.rank(i)
+		}
+		for _, j := range t.Branches[i].After {
+			latest[i] = max(latest[i], visit(int(j)))
+		}
+		return latest[i]
+	}
+	for i := range latest {
+		visit(i)
+	}
+	return latest
+}

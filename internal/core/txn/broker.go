@@ -1,0 +1,97 @@
+package txn
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/protocol/reason"
+)
+
+// An agent that publishes messages names its broker when it registers. The first name binds the service, so that
+// agents of two brokers cannot split its messages between them. Only an operator moves the service to another:
+//
+//	bound to A --ACCEPT_BROKER B--> awaiting B --PUT_SERVICE with B--> bound to B
+//
+// That registration replaces the identity and all instances. The generation stays, and with it the outbox.
+
+// AppendAcceptBroker appends an ACCEPT_BROKER command.
+func AppendAcceptBroker(dst []byte, service, broker string) []byte {
+	return str(str(append(dst, byte(kindAcceptBroker)), service), broker)
+}
+
+// onlyMessages reports whether the service has no work that depends on what it has stored: it neither prepares
+// nor undoes anything.
+func (v *Service) onlyMessages() bool {
+	for _, instance := range v.EachInstance() {
+		if instance.CommitURL != "" || slices.ContainsFunc(instance.Actions, func(a ServiceAction) bool { return a.UndoURL != "" }) {
+			return false
+		}
+	}
+	return true
+}
+
+func (s *State) applyAcceptBroker(name, broker string) {
+	switch old := s.services[name]; {
+	case old == nil:
+		s.emit(Effect{Kind: EffectServiceRefused, Name: name, Reason: reason.UnknownService})
+	case !old.onlyMessages():
+		s.emit(Effect{Kind: EffectServiceRefused, Name: name, Reason: reason.InvalidField})
+	default:
+		v := *old
+		v.Broker = broker
+		v.AwaitsBroker = old.AwaitsBroker || broker != old.Broker
+		s.storeService(&v)
+		s.emit(Effect{Kind: EffectServicePut, Name: name, Service: &v})
+	}
+}
+
+// BrokerUnconfirmed reports whether messages may go to an instance that has not named the service's broker.
+func (v *Service) BrokerUnconfirmed() bool {
+	return v.AwaitsBroker || slices.ContainsFunc(v.Instances, func(o *Service) bool { return o.Broker != v.Broker })
+}
+
+// replacedBy reports whether put is the first registration of a broker that an operator has accepted. v may be nil.
+func (v *Service) replacedBy(put *Service) bool {
+	return v != nil && v.AwaitsBroker && put.Broker == v.Broker
+}
+
+// inheritIdentity completes a new registration with the identity and the broker of the old one, and reports whether
+// the two agree. An omitted field contradicts nothing, since older versions do not send it.
+func (v *Service) inheritIdentity(old *Service) bool {
+	if old == nil || old.replacedBy(v) {
+		return true
+	}
+	differ := func(a, b string) bool { return a != "" && b != "" && a != b }
+	if differ(v.Identity, old.Identity) || differ(v.Broker, old.Broker) {
+		return false
+	}
+	v.Identity = cmp.Or(v.Identity, old.Identity)
+	v.Broker = cmp.Or(v.Broker, old.Broker)
+	v.AwaitsBroker = old.AwaitsBroker
+	return true
+}
+
+func (r *reader) putBroker() *Service {
+	v := r.urls(r.instance())
+	v.Broker = r.string()
+	return v
+}
+
+// appendServiceWithBroker appends a service as snapshots have it from version 13.
+func appendServiceWithBroker(dst []byte, v *Service) []byte {
+	dst = flag(str(appendServiceURLs(AppendServiceState(dst, v), v), v.Broker), v.AwaitsBroker)
+	for _, instance := range v.Instances {
+		dst = str(dst, instance.Broker)
+	}
+	return dst
+}
+
+func (r *reader) serviceWithBroker() *Service {
+	v := r.serviceWithURLs()
+	v.Broker = r.string()
+	v.AwaitsBroker = r.bool()
+	for _, instance := range v.Instances {
+		instance.Broker = r.string()
+	}
+	return v
+}

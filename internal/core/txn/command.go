@@ -1,0 +1,828 @@
+package txn
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// The log format. It is independent of the APIs' wire formats, and changes only through a new version, a new
+// kind of command or a new tagged field (tail.go). Integers are unsigned varints unless a width is given.
+//
+//	entry   = version(1) term(8, big endian) time_ms(8) command*
+//	command = kind(1) body
+const (
+	formatVersion = 1
+	// HeaderBytes is the length of an entry's header.
+	HeaderBytes = 17
+)
+
+// kind is the first byte of a command. The values are stored, and are ordered by the level that they require.
+// They stay below tailBit.
+type kind byte
+
+const (
+	kindBoot kind = iota + 1
+	kindLead
+	kindBegin
+	kindCommit
+	kindAbort
+	kindAck
+	kindForget
+	kindPutService
+	kindDrainService
+	kindRemoveService
+	kindResolve
+	kindOpen
+	kindEnlist
+	kindSeal
+	kindPutExecutor
+	kindLevel // this kind and those after it require level 1
+	kindBeginSpread
+	kindEnlistSpread
+	kindLocked
+	kindYield
+	kindClaim
+	kindRelease
+	kindDrainHere
+	kindPutPartitioned
+	kindPutMember // level 2
+	kindRemoveMember
+	kindPlace
+	kindVerify
+	kindHash
+	kindPutIdentified // level 3
+	kindReplicas      // level 4
+	kindSettle        // level 5
+	kindBeginActions  // level 6
+	kindEnlistActions
+	kindOpenChecked
+	kindStart
+	kindActed
+	kindResolvePosted
+	kindPutActing
+	kindOwned // level 7
+	kindAudited
+	kindAudit
+	kindPutExtended // level 8
+	kindAbortRetryable
+	kindActedMasked
+	kindDoubt
+	kindReleaseHold
+	kindBeginExtended // level 9; like kindBeginActions, with order keys, validations and the versions of declarations
+	kindEnlistExtended
+	kindPutInstance
+	kindTicket
+	kindReserve
+	kindDequeue
+	kindRemoveInstance
+	kindFence
+	kindSettleVersion
+	kindLabeled   // level 10
+	kindEnlistOwn // like kindEnlistExtended, with own branches
+	kindPutURLs   // like kindPutInstance, with the vote and batch URLs
+
+	kindBeginCommuting  // level 11; like kindBeginExtended, with the operations that commute
+	kindEnlistCommuting // like kindEnlistOwn, with the same
+	kindPutBroker       // like kindPutURLs, with the broker
+	kindAcceptBroker
+	kindKeyed
+
+	kindCompared // level 12
+	kindResolveLost
+	kindReady
+	kindChecked
+
+	lastKind = kindChecked
+)
+
+// ErrFormat is wrapped by every decoding error. A replica that gets one must halt.
+var ErrFormat = errors.New("unknown or damaged log record")
+
+// PutHeader writes the header into the first HeaderBytes of an entry.
+func PutHeader(entry []byte, term, timeMs uint64) {
+	entry[0] = formatVersion
+	binary.BigEndian.PutUint64(entry[1:], term)
+	binary.BigEndian.PutUint64(entry[9:], timeMs)
+}
+
+// Header reads an entry's header.
+func Header(entry []byte) (term, timeMs uint64, err error) {
+	if len(entry) < HeaderBytes {
+		return 0, 0, fmt.Errorf("%w: entry of %d bytes is shorter than its header", ErrFormat, len(entry))
+	}
+	if entry[0] != formatVersion {
+		return 0, 0, fmt.Errorf("%w: entry format %d, this binary knows %d", ErrFormat, entry[0], formatVersion)
+	}
+	return binary.BigEndian.Uint64(entry[1:]), binary.BigEndian.Uint64(entry[9:]), nil
+}
+
+// Boot is the first record of a shard. It fixes the shard's identity, which no later record changes.
+type Boot struct {
+	Cluster     [16]byte
+	Incarnation uint32 // rises when a cluster is restored from a backup
+	Shard       uint32
+	Shards      uint32
+}
+
+// Lead starts a leader's term. The leader begins to act once it has applied this record.
+type Lead struct{ Node string }
+
+// Begin starts a one-shot transaction. It carries everything that was read from the registry.
+type Begin struct {
+	ID          txnid.ID
+	Digest      [32]byte
+	TimeoutMs   uint32
+	OnePhase    bool
+	TraceParent string
+	Branches    []BeginBranch
+	Locks       []lock.Need // folded; the locks kept by the home shard
+	Foreign     []LockPart  // the locks kept by other shards
+
+	// LocalIdleMs is the idle timeout of a transaction with decided_by, whose last branch must be the check. It is 0
+	// for any other transaction, and requires LevelLocalCommit.
+	LocalIdleMs uint32
+}
+
+// BeginBranch is one branch of a Begin.
+type BeginBranch struct {
+	Service    string
+	Generation uint64
+	Version    uint64 // of the declarations from which its locks were derived
+	Isolated   bool
+	Ops        [][]byte
+	Digest     [32]byte
+	Act        *Action  // nil for a prepared branch
+	After      []uint32 // the branches that must run before this one
+	Commuting  []uint32 // see Branch
+}
+
+// Open starts an interactive transaction. Its branches and locks are added step by step.
+type Open struct {
+	ID          txnid.ID
+	Digest      [32]byte
+	TimeoutMs   uint32
+	IdleMs      uint32   // timed by the leader, which aborts with a separate record
+	RetryOf     txnid.ID // an aborted attempt in this shard whose age is inherited; may be zero
+	TraceParent string
+	Check       *CheckBack // called while the client is silent; if nil, silence aborts
+	Labels      Labels     // not encoded by AppendOpen; see AppendLabeled
+}
+
+// Enlist is one step of an interactive transaction: it acquires its locks and then runs its operations. It
+// carries everything that was read from the registry.
+type Enlist struct {
+	ID       txnid.ID
+	Step     uint32 // chosen by the client; identifies the step permanently
+	Digest   [32]byte
+	Branches []EnlistBranch
+	Ops      []EnlistOp  // in request order
+	Locks    []lock.Need // folded; the locks kept by the home shard
+	Foreign  []LockPart  // the locks kept by other shards
+}
+
+// EnlistBranch is a service that a step has operations for.
+type EnlistBranch struct {
+	Service    string
+	Generation uint64
+	Version    uint64 // of the declarations from which the step's locks were derived
+	Isolated   bool
+	Own        bool // the client prepares the branch; its one operation has an empty payload
+}
+
+// EnlistOp is an operation of a step.
+type EnlistOp struct {
+	Branch   uint32 // index in the step's Branches
+	Now      bool   // executed immediately rather than with the prepare
+	Payload  []byte
+	Act      *Action  // nil for a prepared operation
+	After    []uint32 // the operations of this step that must run before this one
+	Commutes bool     // it has a lock in mode C; never with Now or Act
+}
+
+// Commit is the decision to commit. Yes and ReadOnly list branches by 0-based index.
+type Commit struct {
+	ID       txnid.ID
+	Enlisted uint32 // how many branches the leader counted
+	Yes      []uint32
+	ReadOnly []uint32
+}
+
+// AbortCmd is the decision to abort. For an unknown id, it ensures that the id never begins.
+type AbortCmd struct {
+	ID      txnid.ID
+	Reason  reason.Code
+	Message string
+	Service string
+	// Refused is true if the participant of a one-phase transaction has not committed and never will: it
+	// refused, it rolled back, or no prepare reached it. Once such a transaction holds its locks, only an ABORT
+	// with Refused set aborts it; see revoke.go.
+	Refused bool
+	// Retryable is true if the participant voted no because of a conflict. It requires LevelDoubt.
+	Retryable bool
+	// Audit wraps the record if an operator requested the abort, and is nil otherwise.
+	Audit *Audit
+}
+
+// Ack records a branch's acknowledgment. Fate is FateDone or a hazard. At LevelDoubt and above it may also be
+// FateNeverContacted, for an action of which no attempt was delivered.
+type Ack struct {
+	ID     txnid.ID
+	Branch uint32 // 0-based
+	Fate   Fate
+}
+
+// Forget drops ended transactions, oldest first: Count of them, and all that ended at or before EndedBeforeMs.
+// One command processes at most ForgetStep.
+type Forget struct {
+	Count         uint32
+	EndedBeforeMs uint64
+	Sagas         uint32 // how many sagas to drop before their retention ends; requires LevelTags
+}
+
+// ---- encoding
+
+func uv(dst []byte, v uint64) []byte { return binary.AppendUvarint(dst, v) }
+
+func str(dst []byte, v string) []byte { return append(uv(dst, uint64(len(v))), v...) }
+
+func bin(dst, v []byte) []byte { return append(uv(dst, uint64(len(v))), v...) }
+
+func flag(dst []byte, v bool) []byte {
+	if v {
+		return append(dst, 1)
+	}
+	return append(dst, 0)
+}
+
+// AppendBoot appends a BOOT command.
+func AppendBoot(dst []byte, c Boot) []byte {
+	dst = append(dst, byte(kindBoot))
+	dst = append(dst, c.Cluster[:]...)
+	dst = uv(dst, uint64(c.Incarnation))
+	dst = uv(dst, uint64(c.Shard))
+	return uv(dst, uint64(c.Shards))
+}
+
+// AppendLead appends a LEAD command.
+func AppendLead(dst []byte, c Lead) []byte { return str(append(dst, byte(kindLead)), c.Node) }
+
+// AppendBegin appends a BEGIN command.
+func AppendBegin(dst []byte, c *Begin) []byte {
+	start, k := len(dst), kindBegin
+	switch {
+	case slices.ContainsFunc(c.Branches, func(b BeginBranch) bool { return len(b.Commuting) > 0 }):
+		k = kindBeginCommuting
+	case slices.ContainsFunc(c.Branches, func(b BeginBranch) bool { return b.Version > 0 || b.Act.needsLevelOrder() }):
+		k = kindBeginExtended
+	case c.hasActions():
+		k = kindBeginActions
+	case len(c.Foreign) > 0:
+		k = kindBeginSpread
+	}
+	dst = append(dst, byte(k))
+	dst = append(dst, c.ID[:]...)
+	dst = append(dst, c.Digest[:]...)
+	dst = uv(dst, uint64(c.TimeoutMs))
+	dst = flag(dst, c.OnePhase)
+	dst = str(dst, c.TraceParent)
+	dst = uv(dst, uint64(len(c.Branches)))
+	for i := range c.Branches {
+		b := &c.Branches[i]
+		dst = str(dst, b.Service)
+		dst = uv(dst, b.Generation)
+		dst = flag(dst, b.Isolated)
+		dst = append(dst, b.Digest[:]...)
+		dst = uv(dst, uint64(len(b.Ops)))
+		for _, op := range b.Ops {
+			dst = bin(dst, op)
+		}
+	}
+	dst = appendNeeds(dst, c.Locks)
+	if k != kindBegin {
+		dst = appendParts(dst, c.Foreign)
+	}
+	if k >= kindBeginActions {
+		for i := range c.Branches {
+			dst = appendAction(dst, c.Branches[i].Act, c.Branches[i].After)
+		}
+	}
+	if k >= kindBeginExtended {
+		for i := range c.Branches {
+			dst = uv(dst, c.Branches[i].Version)
+		}
+	}
+	if k >= kindBeginCommuting {
+		for i := range c.Branches {
+			dst = appendIndices(dst, c.Branches[i].Commuting)
+		}
+	}
+	return appendTail(dst, start, c.tail())
+}
+
+// AppendOpen appends an OPEN command.
+func AppendOpen(dst []byte, c *Open) []byte {
+	if c.Check != nil {
+		return appendOpenChecked(dst, c)
+	}
+	return appendOpen(append(dst, byte(kindOpen)), c)
+}
+
+func appendOpen(dst []byte, c *Open) []byte {
+	dst = append(dst, c.ID[:]...)
+	dst = append(dst, c.Digest[:]...)
+	dst = uv(dst, uint64(c.TimeoutMs))
+	dst = uv(dst, uint64(c.IdleMs))
+	dst = append(dst, c.RetryOf[:]...)
+	return str(dst, c.TraceParent)
+}
+
+// AppendEnlist appends an ENLIST command.
+func AppendEnlist(dst []byte, c *Enlist) []byte {
+	k := kindEnlist
+	switch {
+	case slices.ContainsFunc(c.Ops, func(op EnlistOp) bool { return op.Commutes }):
+		k = kindEnlistCommuting
+	case slices.ContainsFunc(c.Branches, func(b EnlistBranch) bool { return b.Own }):
+		k = kindEnlistOwn
+	case slices.ContainsFunc(c.Ops, func(op EnlistOp) bool { return op.Act.needsLevelOrder() }),
+		slices.ContainsFunc(c.Branches, func(b EnlistBranch) bool { return b.Version > 0 }):
+		k = kindEnlistExtended
+	case c.hasActions():
+		k = kindEnlistActions
+	case len(c.Foreign) > 0:
+		k = kindEnlistSpread
+	}
+	dst = append(dst, byte(k))
+	dst = append(dst, c.ID[:]...)
+	dst = uv(dst, uint64(c.Step))
+	dst = append(dst, c.Digest[:]...)
+	dst = uv(dst, uint64(len(c.Branches)))
+	for i := range c.Branches {
+		b := &c.Branches[i]
+		dst = str(dst, b.Service)
+		dst = uv(dst, b.Generation)
+		dst = flag(dst, b.Isolated)
+	}
+	dst = uv(dst, uint64(len(c.Ops)))
+	for i := range c.Ops {
+		op := &c.Ops[i]
+		dst = uv(dst, uint64(op.Branch))
+		dst = flag(dst, op.Now)
+		dst = bin(dst, op.Payload)
+	}
+	dst = appendNeeds(dst, c.Locks)
+	if k != kindEnlist {
+		dst = appendParts(dst, c.Foreign)
+	}
+	if k >= kindEnlistActions {
+		for i := range c.Ops {
+			dst = appendAction(dst, c.Ops[i].Act, c.Ops[i].After)
+		}
+	}
+	if k >= kindEnlistExtended {
+		for i := range c.Branches {
+			dst = uv(dst, c.Branches[i].Version)
+		}
+	}
+	if k >= kindEnlistOwn {
+		for i := range c.Branches {
+			dst = flag(dst, c.Branches[i].Own)
+		}
+	}
+	if k >= kindEnlistCommuting {
+		for i := range c.Ops {
+			dst = flag(dst, c.Ops[i].Commutes)
+		}
+	}
+	return dst
+}
+
+// AppendSeal appends a SEAL command: the client has requested the commit, and nothing more can be enlisted.
+func AppendSeal(dst []byte, id txnid.ID) []byte {
+	return append(append(dst, byte(kindSeal)), id[:]...)
+}
+
+func appendNeeds(dst []byte, needs []lock.Need) []byte {
+	dst = uv(dst, uint64(len(needs)))
+	for _, n := range needs {
+		dst = str(dst, n.Key)
+		dst = append(dst, byte(n.Mode))
+	}
+	return dst
+}
+
+// AppendCommit appends a COMMIT command.
+func AppendCommit(dst []byte, c Commit) []byte {
+	dst = append(dst, byte(kindCommit))
+	dst = append(dst, c.ID[:]...)
+	dst = uv(dst, uint64(c.Enlisted))
+	for _, list := range [2][]uint32{c.Yes, c.ReadOnly} {
+		dst = uv(dst, uint64(len(list)))
+		for _, b := range list {
+			dst = uv(dst, uint64(b))
+		}
+	}
+	return dst
+}
+
+// AppendAbort appends an ABORT command. The message is truncated to MaxMessageBytes.
+func AppendAbort(dst []byte, c AbortCmd) []byte {
+	c.Message = truncate(c.Message)
+	k := kindAbort
+	if c.Retryable {
+		k = kindAbortRetryable
+	}
+	dst = append(AppendAudited(dst, c.Audit), byte(k))
+	dst = append(dst, c.ID[:]...)
+	dst = str(dst, string(c.Reason))
+	dst = str(dst, c.Message)
+	dst = str(dst, c.Service)
+	return flag(dst, c.Refused)
+}
+
+// AppendAck appends an ACK command.
+func AppendAck(dst []byte, c Ack) []byte {
+	dst = append(dst, byte(kindAck))
+	dst = append(dst, c.ID[:]...)
+	dst = uv(dst, uint64(c.Branch))
+	return append(dst, byte(c.Fate))
+}
+
+// AppendForget appends a FORGET command.
+func AppendForget(dst []byte, c Forget) []byte {
+	start := len(dst)
+	dst = append(dst, byte(kindForget))
+	dst = uv(dst, uint64(c.Count))
+	dst = uv(dst, c.EndedBeforeMs)
+	var fields tail
+	if c.Sagas > 0 {
+		fields = append(fields, field{tagForgetSagas, uv(nil, uint64(c.Sagas))})
+	}
+	return appendTail(dst, start, fields)
+}
+
+// AppendPutService appends a PUT_SERVICE command. Apply sets Generation, the times and Draining.
+func AppendPutService(dst []byte, v *Service) []byte {
+	switch { // use the oldest kind that can hold v, so that older versions can read it
+	case v.Broker != "":
+		return str(appendURLs(appendInstance(append(dst, byte(kindPutBroker)), v), v), v.Broker)
+	case v.VoteURL != "" || v.BatchURL != "":
+		return appendURLs(appendInstance(append(dst, byte(kindPutURLs)), v), v)
+	case v.needsLevelInstances():
+		return appendInstance(append(dst, byte(kindPutInstance)), v)
+	case v.extended():
+		return appendExtended(append(dst, byte(kindPutExtended)), v)
+	case len(v.Actions) > 0:
+		return appendActing(append(dst, byte(kindPutActing)), v)
+	case v.Identity != "":
+		return appendRegistered(append(dst, byte(kindPutIdentified)), v)
+	case v.Partitions > 1:
+		return uv(str(appendService(append(dst, byte(kindPutPartitioned)), v), v.ExecuteURL), uint64(v.Partitions))
+	case v.ExecuteURL != "":
+		return str(appendService(append(dst, byte(kindPutExecutor)), v), v.ExecuteURL)
+	}
+	return appendService(append(dst, byte(kindPutService)), v)
+}
+
+// AppendDrainService appends a DRAIN_SERVICE command, after which the service accepts no new transactions.
+func AppendDrainService(dst []byte, name string) []byte {
+	return str(append(dst, byte(kindDrainService)), name)
+}
+
+// AppendRemoveService appends a REMOVE_SERVICE command, which removes a drained service.
+func AppendRemoveService(dst []byte, name string) []byte {
+	return str(append(dst, byte(kindRemoveService)), name)
+}
+
+// AppendResolve appends a RESOLVE command, which closes a hazard with an operator's note.
+func AppendResolve(dst []byte, id txnid.ID, note string) []byte {
+	note = truncate(note)
+	dst = append(dst, byte(kindResolve))
+	dst = append(dst, id[:]...)
+	return str(dst, note)
+}
+
+// truncate truncates a message to at most MaxMessageBytes without splitting a UTF-8 character.
+func truncate(message string) string {
+	if len(message) <= MaxMessageBytes {
+		return message
+	}
+	end := MaxMessageBytes
+	for end > MaxMessageBytes-utf8.UTFMax && !utf8.RuneStart(message[end]) {
+		end--
+	}
+	return message[:end]
+}
+
+// appendRegistered appends a registration with all fields up to Identity. See service_record.go for the rest.
+func appendRegistered(dst []byte, v *Service) []byte {
+	return str(uv(str(appendService(dst, v), v.ExecuteURL), uint64(v.Partitions)), v.Identity)
+}
+
+func appendService(dst []byte, v *Service) []byte {
+	dst = str(dst, v.Name)
+	dst = uv(dst, v.Generation)
+	dst = str(dst, v.PrepareURL)
+	dst = str(dst, v.CommitURL)
+	dst = str(dst, v.RollbackURL)
+	dst = str(dst, v.StatusURL)
+	dst = uv(dst, uint64(len(v.Resources)))
+	for _, r := range v.Resources {
+		dst = str(dst, r)
+	}
+	dst = append(dst, byte(v.Capabilities))
+	dst = flag(dst, v.Isolated)
+	dst = flag(dst, v.RequireKeys)
+	dst = uv(dst, uint64(v.MaxInFlight))
+	dst = uv(dst, uint64(v.PrepareTimeoutMs))
+	dst = uv(dst, uint64(v.FinishTimeoutMs))
+	dst = uv(dst, v.RegisteredMs)
+	dst = uv(dst, v.UpdatedMs)
+	return flag(dst, v.Draining)
+}
+
+// ---- decoding: a reader that remembers its first error
+
+type reader struct {
+	b   []byte
+	err error
+
+	// A snapshot arrives in chunks from source, and b is then the unread part of window; see source.go.
+	source Source
+	window []byte
+
+	// While a record with a tail is read, b has the rest of its body, and afterTail the following records.
+	tail      tail
+	afterTail []byte
+}
+
+func (r *reader) fail(what string) {
+	if r.err == nil {
+		r.err = fmt.Errorf("%w: %s", ErrFormat, what)
+	}
+	r.b = nil
+}
+
+func (r *reader) uint() uint64 {
+	r.has(binary.MaxVarintLen64)
+	v, n := binary.Uvarint(r.b)
+	// Accept only minimal encodings, so that equal states have equal bytes.
+	if n <= 0 || n > 1 && r.b[n-1] == 0 {
+		r.fail("bad integer")
+		return 0
+	}
+	r.b = r.b[n:]
+	return v
+}
+
+func (r *reader) uint32(what string) uint32 {
+	v := r.uint()
+	if v > 1<<32-1 {
+		r.fail(what + " out of range")
+		return 0
+	}
+	return uint32(v)
+}
+
+// count reads a length, and fails if it exceeds limit or the number of remaining bytes.
+func (r *reader) count(limit int, what string) int {
+	v := r.uint()
+	if v > uint64(limit) || !r.has(int(v)) {
+		r.fail(what + ": too many")
+		return 0
+	}
+	return int(v)
+}
+
+// length reads a count that only the size of the input limits.
+func (r *reader) length(what string) int { return r.count(math.MaxInt32, what) }
+
+func (r *reader) take(n int) []byte {
+	if !r.has(n) {
+		r.fail("cut short")
+		return nil
+	}
+	v := r.b[:n]
+	r.b = r.b[n:]
+	return v
+}
+
+func (r *reader) byte() byte {
+	if !r.has(1) {
+		r.fail("cut short")
+		return 0
+	}
+	v := r.b[0]
+	r.b = r.b[1:]
+	return v
+}
+
+func (r *reader) bool() bool {
+	v := r.byte()
+	if v > 1 {
+		r.fail("bad flag")
+	}
+	return v == 1
+}
+
+// bytes reads a byte string. The result aliases the input. With a source, it is valid only until the next read.
+func (r *reader) bytes() []byte { return r.take(r.length("bytes")) }
+
+func (r *reader) string() string { return string(r.bytes()) }
+
+func (r *reader) id() (id txnid.ID) {
+	copy(id[:], r.take(len(id)))
+	return id
+}
+
+func (r *reader) digest() (d [32]byte) {
+	copy(d[:], r.take(len(d)))
+	return d
+}
+
+func (r *reader) indices(dst []uint32) []uint32 {
+	n := r.count(MaxBranches, "branch list")
+	for range n {
+		dst = append(dst, r.uint32("branch"))
+	}
+	return dst
+}
+
+// commuting reads Branch.Commuting for a branch with the given number of operations.
+func (r *reader) commuting(operations int) (list []uint32) {
+	for n := r.count(operations, "commuting operations"); n > 0 && r.err == nil; n-- {
+		i := r.uint32("operation")
+		if int(i) >= operations {
+			r.fail("a commuting operation that its branch does not have")
+		}
+		list = append(list, i)
+	}
+	return list
+}
+
+func (r *reader) fate() Fate {
+	f := Fate(r.byte())
+	if f < FateOpen || f > FateDropped {
+		r.fail("unknown fate")
+		return FateOpen
+	}
+	return f
+}
+
+func (r *reader) service() *Service {
+	v := &Service{
+		Name: r.string(), Generation: r.uint(), PrepareURL: r.string(),
+		CommitURL: r.string(), RollbackURL: r.string(), StatusURL: r.string(),
+	}
+	n := r.count(MaxResources, "resources")
+	for range n {
+		v.Resources = append(v.Resources, r.string())
+	}
+	v.Capabilities = Capability(r.byte())
+	v.Isolated = r.bool()
+	v.RequireKeys = r.bool()
+	v.MaxInFlight = r.uint32("max in flight")
+	v.PrepareTimeoutMs = r.uint32("timeout")
+	v.FinishTimeoutMs = r.uint32("timeout")
+	v.RegisteredMs = r.uint()
+	v.UpdatedMs = r.uint()
+	v.Draining = r.bool()
+	return v
+}
+
+// executor reads a registration that includes ExecuteURL.
+func (r *reader) executor() *Service {
+	v := r.service()
+	v.ExecuteURL = r.string()
+	return v
+}
+
+// partitioned reads a registration that also includes Partitions.
+func (r *reader) partitioned() *Service {
+	v := r.executor()
+	v.Partitions = r.uint32("partitions")
+	return v
+}
+
+// registered reads a registration that also includes Identity.
+func (r *reader) registered() *Service {
+	v := r.partitioned()
+	v.Identity = r.string()
+	if len(v.Identity) > MaxIdentityBytes {
+		r.fail("identity too long")
+	}
+	return v
+}
+
+func (r *reader) forget() Forget {
+	c := Forget{Count: r.uint32("count"), EndedBeforeMs: r.uint()}
+	r.field(tagForgetSagas, func() { c.Sagas = r.uint32("sagas") })
+	return c
+}
+
+// open reads an Open.
+func (r *reader) open() *Open {
+	return &Open{
+		ID:          r.id(),
+		Digest:      r.digest(),
+		TimeoutMs:   r.uint32("timeout"),
+		IdleMs:      r.uint32("idle timeout"),
+		RetryOf:     r.id(),
+		TraceParent: r.string(),
+	}
+}
+
+// enlist reads an Enlist; strings and payloads are copied.
+func (r *reader) enlist(spread bool, intern func(string) string) *Enlist {
+	c := &Enlist{ID: r.id(), Step: r.uint32("step"), Digest: r.digest()}
+	if n := r.count(MaxBranches, "branches"); n > 0 {
+		c.Branches = make([]EnlistBranch, n)
+	}
+	for i := range c.Branches {
+		c.Branches[i] = EnlistBranch{Service: intern(r.string()), Generation: r.uint(), Isolated: r.bool()}
+	}
+	if n := r.count(MaxOps, "operations"); n > 0 {
+		c.Ops = make([]EnlistOp, n)
+	}
+	for i := range c.Ops {
+		c.Ops[i] = EnlistOp{Branch: r.uint32("branch"), Now: r.bool(), Payload: append([]byte(nil), r.bytes()...)}
+		if int(c.Ops[i].Branch) >= len(c.Branches) {
+			r.fail("operation of no branch")
+			return c
+		}
+	}
+	c.Locks = r.needs()
+	if spread {
+		c.Foreign = r.parts()
+	}
+	return c
+}
+
+// needs reads a lock set and validates it: sorted keys, known modes, and a lock on each key's service.
+func (r *reader) needs() []lock.Need {
+	n := r.count(MaxNeeds, "locks")
+	if n == 0 {
+		return nil
+	}
+	set := make([]lock.Need, 0, n)
+	for range n {
+		need := lock.Need{Key: r.string(), Mode: lock.Mode(r.byte())}
+		if r.err != nil {
+			return nil
+		}
+		outOfOrder := len(set) > 0 && set[len(set)-1].Key >= need.Key
+		if !need.Mode.Valid() || need.Key == "" || outOfOrder {
+			r.fail("lock set not folded")
+			return nil
+		}
+		// A service sorts before its keys, so it must already be in set.
+		service := lock.Service(need.Key)
+		_, hasService := slices.BinarySearchFunc(set, service, func(n lock.Need, key string) int { return strings.Compare(n.Key, key) })
+		if !hasService && service != need.Key {
+			r.fail("lock set not folded: a key comes without its service")
+			return nil
+		}
+		set = append(set, need)
+	}
+	return set
+}
+
+// begin reads a Begin. Strings and payloads are copied, since the entry's bytes are valid only during Apply.
+func (r *reader) begin(spread bool, intern func(string) string) *Begin {
+	c := &Begin{ID: r.id(), Digest: r.digest(), TimeoutMs: r.uint32("timeout"), OnePhase: r.bool(), TraceParent: r.string()}
+	n := r.count(MaxBranches, "branches")
+	if n == 0 {
+		r.fail("begin without branches")
+		return c
+	}
+	c.Branches = make([]BeginBranch, n)
+	for i := range c.Branches {
+		b := &c.Branches[i]
+		b.Service = intern(r.string())
+		b.Generation = r.uint()
+		b.Isolated = r.bool()
+		b.Digest = r.digest()
+		ops := r.count(MaxOps, "operations")
+		if r.err != nil {
+			return c
+		}
+		b.Ops = make([][]byte, ops)
+		for j := range b.Ops {
+			b.Ops[j] = append([]byte(nil), r.bytes()...)
+		}
+	}
+	c.Locks = r.needs()
+	if spread {
+		c.Foreign = r.parts()
+	}
+	return c
+}

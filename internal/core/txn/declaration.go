@@ -1,0 +1,197 @@
+package txn
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// A service may declare its operations, from which nodes derive the locks of a request. This package does not
+// interpret declarations. It ensures that any two open transactions have derived their locks from at least one
+// declaration in common, however the declarations change:
+//
+//  1. A change raises the service's Version. Declarations that no instance has any longer are retired, and
+//     still apply.
+//  2. Each branch names the version from which its locks were derived. A shard rejects a version that is lower
+//     than the highest it has seen, because the node's copy of the registry was stale.
+//  3. The registry's leader has every shard record the new version (FENCE), and waits until none has a branch
+//     under a lower one. SETTLE_VERSION then drops the retired declarations.
+//
+// From LevelUndeclared, Retired also has an empty declaration if an open transaction may have locks that were derived
+// from none of the others. It adds no locks, but shows that the change may affect every operation.
+
+// MaxDeclarations limits the distinct declarations that apply to a service at once, retired ones included.
+const MaxDeclarations = 8
+
+// Declarations returns the distinct declarations of the service's instances. An instance that declares nothing
+// contributes an empty one.
+func (v *Service) Declarations() (list [][]byte) {
+	for _, instance := range v.EachInstance() {
+		if !hasDeclaration(list, instance.Operations) {
+			list = append(list, instance.Operations)
+		}
+	}
+	return list
+}
+
+func hasDeclaration(list [][]byte, d []byte) bool {
+	return slices.ContainsFunc(list, func(o []byte) bool { return bytes.Equal(o, d) })
+}
+
+// Settled reports whether every open transaction has derived its locks from all current declarations.
+func (v *Service) Settled() bool { return v.SettledVersion == v.Version }
+
+// advanceVersion carries the versions of the old registration over to v, and raises Version if the instances'
+// declarations have changed. old is nil for a new service, and added is nil if an instance was removed.
+func (v *Service) advanceVersion(old, added *Service) reason.Code {
+	current := v.Declarations()
+	if old == nil {
+		v.Version = 0
+		v.SettledVersion = 0
+		v.Retired = nil
+		if len(added.Operations) > 0 {
+			v.Version, v.SettledVersion = 1, 1
+		}
+		return ""
+	}
+	before := old.Declarations()
+	v.Version = old.Version
+	v.SettledVersion = old.SettledVersion
+	v.Retired = nil
+	for _, d := range slices.Concat(old.Retired, before) {
+		if len(d) > 0 && !hasDeclaration(current, d) && !mutant.On("declarations-dropped-at-once") {
+			v.Retired = append(v.Retired, d)
+		}
+	}
+	if len(current) != len(before) || slices.ContainsFunc(current, func(d []byte) bool { return !hasDeclaration(before, d) }) {
+		v.Version++
+	}
+	if added == nil {
+		return ""
+	}
+	added.SinceVersion = v.Version
+	for _, other := range old.EachInstance() {
+		if bytes.Equal(other.Operations, added.Operations) {
+			added.Operations, added.SinceVersion = other.Operations, other.SinceVersion // share the memory
+		}
+	}
+	if len(v.Instances) == 0 {
+		v.SinceVersion = added.SinceVersion
+	}
+	if len(current)+len(v.Retired) > MaxDeclarations && v.Version != old.Version {
+		return reason.OperationsPending
+	}
+	return ""
+}
+
+// retireUndeclared records in v that transactions may be open from when the service had an instance without
+// declarations. It follows advanceVersion, which retires only the other declarations. old may be nil.
+func (s *State) retireUndeclared(v, old *Service) {
+	if old != nil && (hasDeclaration(old.Retired, nil) || hasDeclaration(old.Declarations(), nil)) {
+		s.retireUnknown(v)
+	}
+}
+
+// retireUnknown adds the empty declaration to the retired ones of v, unless v is settled.
+func (s *State) retireUnknown(v *Service) {
+	if s.level >= LevelUndeclared && !v.Settled() && !hasDeclaration(v.Retired, nil) {
+		v.Retired = append(slices.Clip(v.Retired), nil)
+	}
+}
+
+// startRetiringUndeclared runs when the log reaches LevelUndeclared. A change that is pending by then may have
+// dropped an empty declaration without a trace.
+func (s *State) startRetiringUndeclared() {
+	for _, old := range s.Services() {
+		if !old.Settled() {
+			v := *old
+			s.retireUnknown(&v)
+			s.storeService(&v)
+		}
+	}
+}
+
+// admitsVersion is like Admits, for a branch whose locks were derived from that version of the declarations.
+func (s *State) admitsVersion(service string, generation, version uint64) reason.Code {
+	if v := s.served[service]; v != nil && v.generation == generation && version < v.version && !mutant.On("declarations-unchecked") {
+		return reason.UnknownService // computed from an outdated copy of the registry
+	}
+	return s.Admits(service, generation)
+}
+
+// Fenced reports whether this shard rejects all new branches of a registration below the version.
+func (s *State) Fenced(service string, generation, version uint64) bool {
+	v := s.served[service]
+	superseded := v != nil && v.generation > generation
+	fenced := v != nil && v.generation == generation && v.version >= version
+	return superseded || fenced || s.retired(generation)
+}
+
+// OpenBelow reports whether a transaction holds or awaits locks that were derived from a lower version of the
+// service's declarations. It takes time linear in the number of open transactions.
+func (s *State) OpenBelow(service string, version uint64) bool {
+	if s.OpenAt(service) == 0 {
+		return false
+	}
+	return slices.ContainsFunc(s.LiveIDs(), func(id txnid.ID) bool {
+		return s.txns[id].anyBranch(func(b *Branch) bool {
+			below := b.Service == service && b.Version < version
+			return below && b.Unfinished() && (b.Act == nil || b.undoable())
+		})
+	})
+}
+
+// AppendFence appends a FENCE command, after which this shard rejects lower versions of the declarations.
+func AppendFence(dst []byte, service string, generation, version uint64) []byte {
+	return uv(uv(str(append(dst, byte(kindFence)), service), generation), version)
+}
+
+// AppendSettleVersion appends a SETTLE_VERSION command: no shard has a branch below that version, or will have.
+func AppendSettleVersion(dst []byte, service string, generation, version uint64) []byte {
+	return uv(uv(str(append(dst, byte(kindSettleVersion)), service), generation), version)
+}
+
+func (s *State) applyVersion(k kind, r *reader) {
+	name, generation, version := r.string(), r.uint(), r.uint()
+	switch old := s.services[name]; {
+	case r.err != nil:
+	case k == kindFence:
+		if !s.retired(generation) {
+			s.serveVersion(name, generation, version)
+		}
+		s.emit(Effect{Kind: EffectFenced, Name: name, Generation: generation, Version: version})
+	case old != nil && old.Generation == generation && old.Version == version && !old.Settled():
+		v := *old
+		v.SettledVersion = version
+		v.Retired = nil
+		s.storeService(&v)
+	}
+}
+
+// serveVersion is like serve, and also raises the lowest version of the declarations that the shard accepts.
+func (s *State) serveVersion(service string, generation, version uint64) *served {
+	v := s.serve(service, generation)
+	if v.generation == generation {
+		v.version = max(v.version, version)
+	}
+	return v
+}
+
+// restartVersions prepares a restored shard's versions. The other shards of a backup may know versions that its
+// registry does not, so the registry skips ahead of them, and has all shards fenced again.
+func (s *State) restartVersions() {
+	for _, v := range s.served { // order does not matter: services are independent
+		v.version = 0
+	}
+	for _, old := range s.Services() {
+		if old.Version > 0 {
+			v := *old
+			v.Version += lostGenerations
+			s.retireUnknown(&v)
+			s.storeService(&v)
+		}
+	}
+}

@@ -1,0 +1,50 @@
+package txn
+
+import "github.com/assent-tx/assent/internal/protocol/txnid"
+
+// A refused retry proves nothing about an earlier attempt whose response was lost. The refusal may come from a
+// gateway, or from a provider that is still processing that attempt. The transaction aborts, and DOUBT records
+// that the action's outcome is still unknown.
+//
+//	started --ABORT, DOUBT--> doubted --ACTED done-----> undone
+//	                                  --ACTED refused--> ended; the refusal was definite
+//	                                  --ACK unknown----> hazard; the doubt remained
+
+// Doubt records a refusal that does not prove that the action had no effect.
+type Doubt struct {
+	ID     txnid.ID
+	Branch uint32 // 0-based
+	Reason string // the reason given in the refusal
+}
+
+// AppendDoubt appends a DOUBT command. The reason is truncated to MaxMessageBytes.
+func AppendDoubt(dst []byte, c Doubt) []byte {
+	dst = append(append(dst, byte(kindDoubt)), c.ID[:]...)
+	return str(uv(dst, uint64(c.Branch)), truncate(c.Reason))
+}
+
+func (r *reader) doubt() Doubt {
+	return Doubt{ID: r.id(), Branch: r.uint32("branch"), Reason: r.string()}
+}
+
+func (s *State) applyDoubt(c Doubt) {
+	t := s.txns[c.ID]
+	if t == nil || int(c.Branch) >= len(t.Branches) {
+		return
+	}
+	b := &t.Branches[c.Branch]
+	if !b.undoable() || b.Fate != FateFinishing || b.Act.Progress != Started {
+		return
+	}
+	a := *b.Act
+	a.Progress = Doubted
+	a.Result = []byte(c.Reason)
+	s.replaceAction(b, &a)
+	s.emit(Effect{Kind: EffectActed, ID: t.ID, Txn: t, Branch: c.Branch})
+}
+
+// unsent reports whether an ACK ends an action of which no attempt was delivered.
+func (s *State) unsent(t *Txn, c Ack) bool {
+	b := &t.Branches[c.Branch]
+	return s.level >= LevelDoubt && c.Fate == FateNeverContacted && b.undoable() && b.Act.Progress == Started
+}

@@ -1,0 +1,441 @@
+package txn
+
+import (
+	"fmt"
+	"hash/fnv"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// This file implements locks that span shards. Each key belongs to one lock shard, regardless of the
+// transaction that requests it, and each transaction has one home shard. When the two differ:
+//
+//	home                                              lock shard
+//	BEGIN or ENLIST names the part   -- request --->  CLAIM: enters the lock table
+//	LOCKED                           <- granted ----  the claim is granted, now or later
+//	all parts locked: continue
+//	YIELD (one-shot), ABORT          <- yield ------  an older transaction waits for its locks
+//	YIELD raises the request number  -- request --->  CLAIM with a later number: releases and queues again
+//	acknowledged, ended              -- release --->  RELEASE: releases the locks
+//	                                 <- inquire ----  has it ended? (in case a release was lost)
+//
+// Any message may be lost, duplicated or delayed. Request numbers identify stale messages, and a shard retries
+// until it gets a response. An older transaction never waits for a younger one that can still yield, so no wait
+// cycle persists, whichever shards it spans.
+
+// MaxShards is the maximum number of shards in a cluster.
+const MaxShards = 1 << 10
+
+// LockShard returns the shard that keeps a service's keys. If the service has several partitions, segment, the
+// first segment of the key, selects among them.
+func LockShard(service, segment string, partitions, shards uint32) uint32 {
+	if shards <= 1 {
+		return 0
+	}
+	n := uint64(hashOf(service))
+	if partitions > 1 {
+		n += uint64(hashOf(segment) % partitions)
+	}
+	return uint32(n % uint64(shards))
+}
+
+func hashOf(s string) uint32 {
+	h := fnv.New32a()
+	_, _ = h.Write([]byte(s))
+	return h.Sum32()
+}
+
+// LockPart is the subset of a lock set that one shard keeps.
+type LockPart struct {
+	Shard uint32
+	Needs []lock.Need // folded
+}
+
+// SplitLocks splits a folded set by lock shard, and returns the parts in shard order. A lock on a whole
+// service goes to all of its partitions. An intention lock on a service goes only to the shards that get one
+// of its keys.
+func SplitLocks(set []lock.Need, partitions func(service string) uint32, shards uint32) []LockPart {
+	if len(set) == 0 {
+		return nil
+	}
+	var parts []LockPart
+	put := func(shard uint32, n lock.Need) {
+		i, found := slices.BinarySearchFunc(parts, shard, func(p LockPart, shard uint32) int { return int(p.Shard) - int(shard) })
+		if !found {
+			parts = slices.Insert(parts, i, LockPart{Shard: shard})
+		}
+		p := &parts[i]
+		if at, found := slices.BinarySearchFunc(p.Needs, n.Key, byKey); !found {
+			p.Needs = slices.Insert(p.Needs, at, n)
+		}
+	}
+	for _, n := range set {
+		service, rest, below := strings.Cut(n.Key, "/")
+		count := max(partitions(service), 1)
+		if below {
+			root, _ := slices.BinarySearchFunc(set, service, byKey)
+			segment, _, _ := strings.Cut(rest, "/")
+			shard := LockShard(service, segment, count, shards)
+			put(shard, set[root])
+			put(shard, n)
+			continue
+		}
+		if n.Mode != lock.IS && n.Mode != lock.IX {
+			first := LockShard(service, "", 1, shards)
+			for p := range min(count, shards) {
+				put((first+p)%shards, n)
+			}
+		}
+	}
+	return parts
+}
+
+func byKey(n lock.Need, key string) int { return strings.Compare(n.Key, key) }
+
+// Foreign is the home shard's record of the locks that a transaction has requested from one other shard.
+type Foreign struct {
+	Shard uint32
+	// Request is the number of the latest request, starting at 1. Responses to earlier requests are ignored.
+	Request uint32
+	// Granted is true if all locks up to and including the latest request are held.
+	Granted bool
+	// Needs is the lock set of the latest request. It is kept for retries until the transaction, or its step,
+	// holds all its locks in all shards, or is decided.
+	Needs []lock.Need
+	// Keys is the total number of needs in all requests, and Services lists the services that they belong to.
+	Keys     uint32
+	Services []string
+}
+
+// foreignGranted reports whether all locks requested from other shards are held.
+func (t *Txn) foreignGranted() bool {
+	for i := range t.Foreign {
+		if !t.Foreign[i].Granted {
+			return false
+		}
+	}
+	return true
+}
+
+// ForeignAt returns the transaction's part at a shard, or nil.
+func (t *Txn) ForeignAt(shard uint32) *Foreign {
+	for i := range t.Foreign {
+		if t.Foreign[i].Shard == shard {
+			return &t.Foreign[i]
+		}
+	}
+	return nil
+}
+
+// requestLocks records a new lock request to another shard.
+func (t *Txn) requestLocks(p *LockPart, intern func(string) string) {
+	f := t.ForeignAt(p.Shard)
+	if f == nil {
+		t.Foreign = append(t.Foreign, Foreign{Shard: p.Shard})
+		f = &t.Foreign[len(t.Foreign)-1]
+	}
+	f.Request++
+	f.Granted = false
+	f.Needs = p.Needs
+	f.Keys += uint32(len(p.Needs))
+	for _, n := range p.Needs {
+		if !strings.Contains(n.Key, "/") && !slices.Contains(f.Services, n.Key) {
+			f.Services = append(f.Services, intern(n.Key))
+		}
+	}
+}
+
+// dropNeeds discards the lock sets that were kept for retries, once the locks are held or no longer wanted.
+func (t *Txn) dropNeeds() {
+	for i := range t.Foreign {
+		t.Foreign[i].Needs = nil
+	}
+}
+
+func (t *Txn) foreignKeys() (n int) {
+	for i := range t.Foreign {
+		n += int(t.Foreign[i].Keys)
+	}
+	return n
+}
+
+// WaitsForLocks reports whether the transaction is active and waiting for a lock. A transaction that is not
+// cannot be part of a wait cycle.
+func (t *Txn) WaitsForLocks() bool { return t.Status == Active && (!t.Interactive || t.StepPending) }
+
+// locksHeld advances a transaction, or its pending step, if it now holds all its locks in all shards.
+func (s *State) locksHeld(t *Txn) {
+	if !t.requestsLocks() || !t.foreignGranted() || s.waitsHere(t) {
+		return
+	}
+	if t.Interactive {
+		s.stepGranted(t)
+	} else {
+		s.grant(t)
+	}
+}
+
+// requestsLocks reports whether the transaction, or its pending step, advances once it holds its locks.
+func (t *Txn) requestsLocks() bool { return t.Status == Active && (!t.Interactive || t.StepPending) }
+
+// waitsHere reports whether the transaction waits for a lock of this shard.
+func (s *State) waitsHere(t *Txn) bool { return t.hasClaim && !s.locks.Granted(t.ID) }
+
+// nextToken increments the grant counter and returns it. Shards pass their counters along with their messages,
+// like a Lamport clock. So of two transactions that held a key in conflicting modes, the later has the greater
+// token, whichever shards keep its other keys.
+func (s *State) nextToken() uint64 {
+	s.grants++
+	return s.grants
+}
+
+// Locked records that another shard has granted a transaction's lock request.
+type Locked struct {
+	ID      txnid.ID
+	Shard   uint32
+	Request uint32
+	Token   uint64
+}
+
+func (s *State) applyLocked(c Locked) {
+	if mutant.On("foreign-token-ignored") {
+		c.Token = 0
+	}
+	s.grants = max(s.grants, c.Token)
+	t := s.txns[c.ID]
+	if t == nil || t.Status != Active {
+		return
+	}
+	f := t.ForeignAt(c.Shard)
+	if f == nil || f.Granted {
+		return
+	}
+	latest := c.Request == f.Request
+	if mutant.On("foreign-any-request") {
+		latest = true
+	}
+	if !latest {
+		return
+	}
+	f.Granted = true
+	s.locksHeld(t)
+	s.breakCycles()
+}
+
+// Yield records that a one-shot transaction gives up its locks in another shard and requests them again,
+// because an older transaction is waiting there.
+type Yield struct {
+	ID      txnid.ID
+	Shard   uint32
+	Request uint32
+}
+
+func (s *State) applyYield(c Yield) {
+	t := s.txns[c.ID]
+	if t == nil || t.Interactive {
+		return
+	}
+	canYield := t.Status == Active
+	if mutant.On("foreign-yield-prepared") {
+		canYield = true
+	}
+	if !canYield {
+		return
+	}
+	if f := t.ForeignAt(c.Shard); f != nil && f.Request == c.Request {
+		f.Request++
+		f.Granted = false
+		s.emit(Effect{Kind: EffectAskAgain, ID: t.ID, Txn: t, Shard: c.Shard})
+	}
+}
+
+// ---- the lock shard's side
+
+// Claim is the lock shard's record of a transaction of another home that holds or waits for locks here.
+type Claim struct {
+	ID txnid.ID
+	// AgeMs is the transaction's age, which determines its queue position and whether it is wounded.
+	AgeMs uint64
+	// Request is the number of the latest accepted request. It never decreases, and the response to it also
+	// serves for earlier requests.
+	Request uint32
+	// OneShot is true for a one-shot transaction. It contacts no participant while it waits for locks, so its
+	// locks here can be released and requested again. Each of its requests is for the whole set.
+	OneShot bool
+	// Granted is true exactly if the claim is not waiting in the lock table. Token is the value of the shard's
+	// grant counter at the claim's latest grant.
+	Granted bool
+	Token   uint64
+	// AskedToGiveWay is true from when an older transaction waits for the claim's locks until they are
+	// released. Meanwhile the home shard is repeatedly asked to make the transaction yield.
+	AskedToGiveWay bool
+	// Releasing is true once part of the claim has been released permanently. It then accepts no more requests.
+	Releasing bool
+
+	// chargedBytes is the claim's part of State.memory. It is local to this replica.
+	chargedBytes int64
+}
+
+// ForeignClaim returns the claim of a transaction of another home, or nil.
+func (s *State) ForeignClaim(id txnid.ID) *Claim { return s.claims[id] }
+
+// ForeignClaims returns the sorted ids of the transactions of other homes that hold or wait for locks here.
+func (s *State) ForeignClaims() []txnid.ID {
+	ids := make([]txnid.ID, 0, len(s.claims))
+	for id := range s.claims { // order does not matter: the result is sorted
+		ids = append(ids, id)
+	}
+	slices.SortFunc(ids, func(a, b txnid.ID) int {
+		if a.Less(b) {
+			return -1
+		}
+		return 1
+	})
+	return ids
+}
+
+// ClaimCmd requests locks for a transaction of another home. Whole is true if the transaction is one-shot.
+type ClaimCmd struct {
+	ID      txnid.ID
+	AgeMs   uint64
+	Request uint32
+	Whole   bool
+	Needs   []lock.Need
+}
+
+func (s *State) applyClaim(c *ClaimCmd) {
+	f := s.claims[c.ID]
+	switch {
+	case f == nil:
+		f = &Claim{ID: c.ID, AgeMs: c.AgeMs, OneShot: c.Whole}
+		s.claims[c.ID] = f
+	case f.Releasing || c.Request <= f.Request:
+		s.emit(Effect{Kind: EffectClaimRepeated, ID: c.ID, Request: f.Request})
+		return
+	case f.OneShot:
+		s.wake(s.locks.Drop(c.ID, s.woken[:0]))
+	case !f.Granted:
+		return // a home requests more only after its previous request was granted
+	}
+	f.Request = c.Request
+	f.Granted = false
+	if f.OneShot {
+		f.AskedToGiveWay = false // the locks that the older transaction waited for were released
+	}
+	if s.locks.Extend(c.ID, f.AgeMs, c.Needs) {
+		s.claimGranted(f)
+	} else {
+		s.emit(Effect{Kind: EffectClaimBlocked, ID: c.ID, Request: c.Request})
+	}
+	s.breakCycles()
+}
+
+func (s *State) claimGranted(f *Claim) {
+	f.Granted = true
+	f.Token = s.nextToken()
+	s.emit(Effect{Kind: EffectClaimGranted, ID: f.ID, Request: f.Request, Token: f.Token})
+}
+
+// Release releases locks of a transaction of another home. If Service or Waiting is set, it cancels the
+// transaction's wait and releases its keys at Service, if any. Otherwise it releases everything.
+type Release struct {
+	ID      txnid.ID
+	Service string // release only the keys of this service
+	Waiting bool   // only cancel the wait
+	Token   uint64 // the home's grant counter
+}
+
+func (s *State) applyRelease(c Release) {
+	s.grants = max(s.grants, c.Token)
+	f := s.claims[c.ID]
+	switch {
+	case f == nil:
+	case c.Service == "" && !c.Waiting:
+		delete(s.claims, c.ID)
+		s.memory.use.Open -= f.chargedBytes
+		s.wake(s.locks.Drop(c.ID, s.woken[:0]))
+	default:
+		f.Releasing = true
+		if !f.Granted {
+			f.Granted = true
+			s.wake(s.locks.Abandon(c.ID, s.woken[:0]))
+		}
+		if c.Service != "" {
+			s.wake(s.locks.Release(c.ID, c.Service, s.woken[:0]))
+		}
+	}
+	s.emit(Effect{Kind: EffectReleased, ID: c.ID, Name: c.Service, Waiting: c.Waiting})
+	s.breakCycles()
+}
+
+// ---- wound-wait
+
+// canYield reports whether a transaction can still be wounded. One that is preparing or decided cannot, and
+// must be waited for.
+func (s *State) canYield(id txnid.ID) bool {
+	if f := s.claims[id]; f != nil {
+		return !f.AskedToGiveWay && !f.Releasing
+	}
+	t := s.txns[id]
+	if t != nil && t.Status == Active {
+		return t.GivesWay()
+	}
+	return mutant.On("victim-is-prepared") && t != nil && t.Status == Preparing && t.Interactive
+}
+
+// wound makes the younger transaction of a wait yield. An interactive transaction aborts. A one-shot
+// transaction releases its locks and queues again, unnoticed by its client. For a transaction of another
+// home, that home is asked to make it yield.
+func (s *State) wound(w lock.Wait) {
+	if f := s.claims[w.For]; f != nil {
+		if f.OneShot && !f.Granted { // its home has seen no grant, so the claim can restart locally
+			s.emit(Effect{Kind: EffectWounded, ID: f.ID, Waiting: true, Cycle: []lock.Wait{w}})
+			s.queueBehind(w)
+			return
+		}
+		f.AskedToGiveWay = true
+		s.emit(Effect{Kind: EffectGiveWay, ID: f.ID, Request: f.Request, Cycle: []lock.Wait{w}})
+		return
+	}
+	t := s.txns[w.For]
+	s.emit(Effect{Kind: EffectWounded, ID: t.ID, Txn: t, Waiting: t.WaitsForLocks(), Cycle: []lock.Wait{w}})
+	if t.Interactive {
+		s.abort(t, &Abort{Reason: reason.Wounded, Message: truncate(DescribeWound(w)), Service: lock.Service(w.Key)}, false)
+		return
+	}
+	s.queueBehind(w)
+}
+
+// queueBehind restarts the younger transaction of a wait, so that it queues behind the older one.
+func (s *State) queueBehind(w lock.Wait) {
+	s.restart(w.For)
+	if s.locks.Blocks(w) {
+		panic(fmt.Sprintf("txn: %s gave way to %s, its elder, and got %s back before it", w.For, w.Owner, w.Key))
+	}
+}
+
+// restart makes a one-shot claim release its locks and queue again.
+func (s *State) restart(id txnid.ID) {
+	granted, woken := s.locks.Restart(id, s.woken[:0])
+	s.wake(woken)
+	switch f := s.claims[id]; {
+	case !granted:
+	case f != nil:
+		s.claimGranted(f)
+	default:
+		s.locksHeld(s.txns[id])
+	}
+}
+
+// DescribeWound describes which older transaction needs which lock.
+func DescribeWound(w lock.Wait) string {
+	return "transaction " + w.Owner.String() + ", which is older, needs " + w.Key + " (" + w.Mode.String() + ")"
+}
+
+// WoundOf returns the wait of one older transaction that is blocked by the claim of id, if there is one.
+func (s *State) WoundOf(id txnid.ID) (lock.Wait, bool) { return s.locks.WoundOf(id) }

@@ -1,0 +1,341 @@
+package txn
+
+import (
+	"slices"
+
+	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// Ended transactions are retained, and then forgotten, in the order in which they ended. A forgotten id is
+// permanently expired: it can never begin again. Expiry goes by timestamp and must not catch freshly made
+// ids, so a transaction whose id is still too recent is set aside, where it does not hold up the others:
+//
+//	end --> done --FORGET--> aside, while its id is too recent --FORGET--> forgotten
+//
+// The expired ids are all those up to the watermark W, plus some spans above it. The spans cover ids from a
+// clock that was ahead, while ids from correct clocks remain valid below them. A span is merged into W once
+// the leader's clock has been past it for some time.
+
+const (
+	// joinMs is the widest gap between expired ids that is closed without waiting for settleMs.
+	joinMs = 60_000
+	// settleMs is how long the clock must have been past a wider gap before it is closed.
+	settleMs = 20 * 60 * 1000
+	// sagaMs is how long the outcome of a saga is retained, since its client may return that late. At most
+	// maxSagas are retained, and fewer if the leader needs their memory.
+	sagaMs   = 24 * 60 * 60 * 1000
+	maxSagas = 100_000
+	// maxSpans limits the number of spans above W. Beyond it, the lowest spans are merged into W.
+	maxSpans = 64
+)
+
+// past reports whether new ids with the given timestamp are expired.
+func (s *State) past(ms uint64) bool { return ms <= s.watermark || isIn(s.expiredAbove, ms) }
+
+// Past reports whether an id's timestamp is expired, so that the id cannot begin. It may still have a record.
+func (s *State) Past(id txnid.ID) bool { return s.past(id.UnixMs()) }
+
+// Expired reports whether the id has no record and can never get one.
+func (s *State) Expired(id txnid.ID) bool {
+	if mutant.On("expired-id-begins") {
+		return false
+	}
+	return s.Past(id) && s.txns[id] == nil
+}
+
+// expire marks the ids with the given timestamp as expired.
+func (s *State) expire(ms uint64) {
+	if s.level < LevelClocks {
+		s.watermark = max(s.watermark, ms)
+		return
+	}
+	if s.past(ms) {
+		return
+	}
+	s.expiredAbove = addTo(s.expiredAbove, ms)
+	s.join()
+}
+
+// join closes the gaps between expired spans that no new id can fall into.
+func (s *State) join() {
+	kept := s.expiredAbove[:0]
+	last := &s.watermark
+	for i, p := range s.expiredAbove {
+		if s.closes(*last, p.from) || len(kept) == 0 && len(s.expiredAbove)-i > maxSpans {
+			*last = max(*last, p.to)
+			continue
+		}
+		kept = append(kept, p)
+		last = &kept[len(kept)-1].to
+	}
+	s.expiredAbove = kept
+}
+
+// closes reports whether the gap between the expired timestamps from and to can be expired as well. A gap in
+// the past can if it is the first, narrow or old enough. A gap well ahead of the clock can only if it is
+// narrow.
+func (s *State) closes(from, to uint64) bool {
+	if to+WatermarkLagMs <= s.wallMs {
+		return from == 0 || to-from <= joinMs || to+settleMs <= s.wallMs
+	}
+	return from > s.wallMs+closeMs && to-from <= joinMs
+}
+
+// mayExpire reports whether a timestamp can expire without affecting new ids. New ids are close to wall time,
+// or to log time if that is far ahead.
+func (s *State) mayExpire(ms uint64) bool { return mayExpire(ms, s.wallMs, s.nowMs) }
+
+func mayExpire(ms, wallMs, logMs uint64) bool {
+	return ms+WatermarkLagMs <= wallMs || ms > wallMs+closeMs && ms+WatermarkLagMs <= logMs
+}
+
+// ForgetStep is the maximum number of records that one FORGET processes. If it reaches this, more may be due.
+const ForgetStep = 1 << 12
+
+func (s *State) applyForget(c Forget) {
+	var n uint32
+	if s.level < LevelClocks {
+		n = s.forgetByLogTime(c)
+	} else {
+		n = s.forget(c)
+	}
+	s.emit(Effect{Kind: EffectForgetDone, Records: int(n)})
+}
+
+func (s *State) forget(c Forget) (n uint32) {
+	for i := range s.deferred {
+		for q := &s.deferred[i]; n < ForgetStep && len(*q) > 0 && s.mayExpire((*q)[0].ID.UnixMs()); n++ {
+			s.drop(q.pop())
+		}
+	}
+	for taken := uint32(0); n < ForgetStep && s.sagas.len() > 0; n++ {
+		if taken >= c.Sagas && !s.sagaDue(s.nowMs) {
+			break
+		}
+		taken++
+		s.released(s.sagas.pop())
+	}
+	for taken := uint32(0); n < ForgetStep; n++ {
+		t := s.done.front()
+		if t == nil || taken >= c.Count && t.endedLogMs > c.EndedBeforeMs {
+			break
+		}
+		s.done.pop()
+		taken++
+		s.released(t)
+	}
+	return n
+}
+
+// released forgets a transaction, or sets it aside until its id can expire.
+func (s *State) released(t *Txn) {
+	switch ms := t.ID.UnixMs(); {
+	case s.mayExpire(ms):
+		s.drop(t)
+	case ms > s.wallMs+closeMs: // ahead of the wall clock, so it waits for log time
+		s.deferred[1].push(t)
+	default:
+		s.deferred[0].push(t)
+	}
+}
+
+func (s *State) drop(t *Txn) {
+	if !mutant.On("forget-without-watermark") {
+		s.expire(t.ID.UnixMs())
+	}
+	delete(s.txns, t.ID)
+	s.memory.add(t, -1)
+	s.unindexKey(t)
+	delete(s.withSettledBranch, t.ID)
+	s.owedBytes -= t.owedBytes()
+	if s.level >= LevelHistory {
+		s.lastForgotten++
+	}
+	s.emit(Effect{Kind: EffectForgotten, ID: t.ID, Txn: t, Number: s.lastForgotten})
+}
+
+// forgetByLogTime implements FORGET below LevelClocks.
+func (s *State) forgetByLogTime(c Forget) (n uint32) {
+	for remaining := s.done.len(); n < ForgetStep && remaining > 0; remaining-- {
+		t := s.done.front()
+		if n >= c.Count && t.EndedMs > c.EndedBeforeMs || !s.mayForget(t, s.nowMs) {
+			break
+		}
+		s.done.pop()
+		if t.ID.UnixMs()+WatermarkLagMs > s.nowMs {
+			s.done.push(t)
+			continue
+		}
+		s.drop(t)
+		n++
+	}
+	return n
+}
+
+// mayForget reports whether the watermark can be raised to the transaction's id. It is also true for an id
+// from a clock that was ahead. forgetByLogTime skips such an id, so that it neither raises W to the present
+// nor keeps other transactions from being forgotten.
+func (s *State) mayForget(t *Txn, nowMs uint64) bool {
+	return t.ID.UnixMs()+WatermarkLagMs <= nowMs || t.ID.UnixMs() > t.EndedMs
+}
+
+// CanForget reports whether a FORGET at the given wall time would make progress on the oldest ended
+// transaction, by forgetting it or by setting it aside because its id is in the future. An id that is merely
+// too recent does not justify a FORGET yet.
+func (s *State) CanForget(wallMs uint64) bool {
+	t := s.done.front()
+	if t == nil || s.level < LevelClocks {
+		return t != nil && s.mayForget(t, wallMs)
+	}
+	ms := t.ID.UnixMs()
+	return mayExpire(ms, wallMs, s.LogMsAt(wallMs)) || ms > min(t.EndedMs, wallMs)
+}
+
+// ForgetToFree returns a FORGET for the oldest outcomes that together need the given memory, or for as many as one
+// FORGET can process. It spares those that ended after the given log time.
+func (s *State) ForgetToFree(bytes int64, endedByMs uint64) (c Forget) {
+	for bytes > 0 && c.Count+c.Sagas < ForgetStep {
+		oldest, count := s.done.at(int(c.Count)), &c.Count
+		saga := s.sagas.at(int(c.Sagas))
+		sagaIsOldest := saga != nil && (oldest == nil || saga.endedLogMs < oldest.endedLogMs)
+		if sagaIsOldest && s.level >= LevelTags {
+			oldest, count = saga, &c.Sagas
+		}
+		if oldest == nil || oldest.endedLogMs > endedByMs {
+			break
+		}
+		*count++
+		bytes -= oldest.charge.bytes
+	}
+	return c
+}
+
+// Due reports whether a saga, or a transaction that was set aside, can be forgotten at the given wall time.
+func (s *State) Due(wallMs uint64) bool {
+	for _, q := range s.deferred {
+		if len(q) > 0 && mayExpire(q[0].ID.UnixMs(), wallMs, s.LogMsAt(wallMs)) {
+			return true
+		}
+	}
+	return s.sagaDue(s.LogMsAt(wallMs))
+}
+
+// sagaDue reports whether the oldest ended saga is past its retention.
+func (s *State) sagaDue(logMs uint64) bool {
+	t := s.sagas.front()
+	return t != nil && (s.sagas.len() > maxSagas || t.endedLogMs+sagaMs <= logMs)
+}
+
+// Aside returns the number of transactions that are kept only until their ids can expire.
+func (s *State) Aside() int { return len(s.deferred[0]) + len(s.deferred[1]) }
+
+// Done returns the number of ended transactions under ordinary retention. It excludes open hazards, the outbox,
+// sagas and the transactions set aside.
+func (s *State) Done() int { return s.done.len() }
+
+// OldestDoneMs returns the log time at which the oldest transaction counted by Done ended, or 0 if there is
+// none.
+func (s *State) OldestDoneMs() uint64 {
+	if t := s.done.front(); t != nil {
+		return t.endedLogMs
+	}
+	return 0
+}
+
+// doneQueue is a FIFO of ended transactions.
+type doneQueue struct {
+	items []*Txn
+	head  int
+}
+
+func (q *doneQueue) len() int { return len(q.items) - q.head }
+
+func (q *doneQueue) push(t *Txn) { q.items = append(q.items, t) }
+
+func (q *doneQueue) front() *Txn { return q.at(0) }
+
+// at returns the transaction that has i others before it, or nil.
+func (q *doneQueue) at(i int) *Txn {
+	if i >= q.len() {
+		return nil
+	}
+	return q.items[q.head+i]
+}
+
+func (q *doneQueue) pop() *Txn {
+	t := q.items[q.head]
+	q.items[q.head] = nil
+	q.head++
+	if q.head > 1024 && q.head*2 > len(q.items) {
+		// More than half of the slice is consumed; copy the rest to free it.
+		q.items = append([]*Txn(nil), q.items[q.head:]...)
+		q.head = 0
+	}
+	return t
+}
+
+// remove removes a transaction from anywhere in the queue.
+func (q *doneQueue) remove(id txnid.ID) {
+	if i := slices.IndexFunc(q.items[q.head:], func(t *Txn) bool { return t.ID == id }); i >= 0 {
+		q.items = slices.Delete(slices.Clone(q.items[q.head:]), i, i+1) // also drops the consumed prefix
+		q.head = 0
+	}
+}
+
+// byID is a binary min-heap of ended transactions.
+type byID []*Txn
+
+// remove removes a transaction from anywhere in the heap.
+func (h *byID) remove(id txnid.ID) {
+	if list := h.sorted(); slices.ContainsFunc(list, func(t *Txn) bool { return t.ID == id }) {
+		*h = slices.DeleteFunc(list, func(t *Txn) bool { return t.ID == id }) // a sorted slice is a valid heap
+	}
+}
+
+func (h *byID) push(t *Txn) {
+	*h = append(*h, t)
+	a := *h
+	for i := len(a) - 1; i > 0; {
+		up := (i - 1) / 2
+		if !a[i].ID.Less(a[up].ID) {
+			break
+		}
+		a[i], a[up] = a[up], a[i]
+		i = up
+	}
+}
+
+func (h *byID) pop() *Txn {
+	a := *h
+	first, last := a[0], len(a)-1
+	a[0], a[last] = a[last], nil
+	a = a[:last]
+	*h = a
+	for i := 0; ; {
+		l := 2*i + 1
+		if l >= last {
+			return first
+		}
+		if r := l + 1; r < last && a[r].ID.Less(a[l].ID) {
+			l = r
+		}
+		if !a[l].ID.Less(a[i].ID) {
+			return first
+		}
+		a[i], a[l] = a[l], a[i]
+		i = l
+	}
+}
+
+// sorted returns a copy sorted by id. Unlike the heap's layout, it is the same on every replica.
+func (h byID) sorted() []*Txn {
+	list := slices.Clone(h)
+	slices.SortFunc(list, func(a, b *Txn) int {
+		if a.ID.Less(b.ID) {
+			return -1
+		}
+		return 1
+	})
+	return list
+}

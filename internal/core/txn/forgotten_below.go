@@ -1,0 +1,153 @@
+package txn
+
+import (
+	"slices"
+
+	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// This file computes forgotten_below (F), the id below which participants may delete their records. It is
+// computed per service, so that a transaction stuck on one unresponsive participant does not force all the
+// other participants to keep their records.
+
+// Forgotten returns F for the whole shard: every id of this shard below F has ended and can never begin
+// again, so participants may delete what they keep for it. The zero id means that nothing may be deleted yet.
+func (s *State) Forgotten() txnid.ID {
+	if s.watermark == 0 {
+		return txnid.ID{}
+	}
+	f := txnid.Floor(s.watermark + 1)
+	if mutant.On("forgotten-below-now") {
+		return txnid.Floor(s.nowMs)
+	}
+	return s.liveHeap.lowest(f, func(id txnid.ID) bool {
+		t := s.txns[id]
+		return t != nil && !t.Status.Ended()
+	})
+}
+
+// ForgottenAt returns F for one service: no transaction of this shard with a lower id will call it again.
+// Such a transaction may still be open because of other services.
+func (s *State) ForgottenAt(service string) txnid.ID {
+	v := s.served[service]
+	if s.level < LevelClocks || s.watermark == 0 {
+		return s.Forgotten()
+	}
+	if mutant.On("forgotten-below-now") {
+		return s.Forgotten()
+	}
+	f := s.lowestGrowing(false)
+	if v == nil {
+		return f
+	}
+	return v.calls.lowest(f, func(id txnid.ID) bool { return s.mayCall(id, service) })
+}
+
+// Needed is the lowest id for which a service may still be called.
+type Needed struct {
+	Service string
+	From    txnid.ID
+}
+
+// StillNeeded lists the services that may still be called for ids at or below the watermark, either for their
+// actions or for their prepared branches. byAny is the lowest id that may still call any service. Until the
+// watermark changes, the list gains no service and no bound falls.
+func (s *State) StillNeeded(actions bool) (byAny txnid.ID, by []Needed) {
+	top := txnid.Floor(s.watermark + 1)
+	for _, v := range s.served { // order does not matter: the caller takes the minimum
+		ids, may := &v.calls, s.mayCall
+		if actions {
+			ids, may = &v.acts, s.mayAct
+		}
+		if low := ids.lowest(top, func(id txnid.ID) bool { return may(id, v.name) }); low.Less(top) {
+			by = append(by, Needed{v.name, low})
+		}
+	}
+	return s.lowestGrowing(actions), by
+}
+
+// lowestGrowing returns the lowest id that may still add an action, or else a prepared branch, at any service.
+func (s *State) lowestGrowing(actions bool) txnid.ID {
+	f := s.growingHeap.lowest(txnid.Floor(s.watermark+1), s.mayGrow)
+	if actions {
+		f = s.checkedHeap.lowest(f, s.mayGrow)
+	}
+	return f
+}
+
+// mayGrow reports whether a transaction may still add branches.
+func (s *State) mayGrow(id txnid.ID) bool {
+	t := s.txns[id]
+	return t != nil && t.Interactive && t.Status == Active
+}
+
+// mayCall reports whether a transaction has a prepared branch at the service that has not ended.
+func (s *State) mayCall(id txnid.ID, service string) bool {
+	t := s.txns[id]
+	if t == nil || t.Status.Ended() {
+		return false
+	}
+	i := t.branchAt(service)
+	return i >= 0 && (t.Branches[i].Fate == FateOpen || t.Branches[i].Fate == FateFinishing)
+}
+
+// trackBranch adds branch i of a live transaction to its service's counters and heaps.
+func (s *State) trackBranch(t *Txn, i int) {
+	b := &t.Branches[i]
+	v := s.served[b.Service]
+	if t.firstAtService(i) {
+		v.open++
+	}
+	if b.Act == nil {
+		v.calls.add(t.ID, v.open, func(id txnid.ID) bool { return s.mayCall(id, v.name) })
+		return
+	}
+	// One entry for each transaction: add drops stale entries when they outnumber the open
+	// transactions, and would do so at every call if live entries alone did.
+	if !slices.ContainsFunc(t.Branches[:i], func(o Branch) bool { return o.Act != nil && o.Service == b.Service }) {
+		v.acts.add(t.ID, v.open, func(id txnid.ID) bool { return s.mayAct(id, v.name) })
+	}
+	s.countUndo(b, 1)
+	if b.Fate == FateOpen || b.Fate == FatePosted { // otherwise this is a restore of an action that no longer counts
+		s.countMessage(t, i, 1)
+	}
+}
+
+// trackGrowing tracks an interactive transaction as one that may add branches.
+func (s *State) trackGrowing(t *Txn) {
+	ids := &s.growingHeap
+	if t.CheckBranch() >= 0 {
+		ids = &s.checkedHeap
+	}
+	ids.add(t.ID, s.live, s.mayGrow)
+}
+
+// add pushes an id. If the heap has grown to more than about twice live, it first drops the stale ids, for
+// which counts is false.
+func (h *idHeap) add(id txnid.ID, live int, counts func(txnid.ID) bool) {
+	if len(*h) > 1024+2*live {
+		var kept idHeap
+		for _, id := range *h {
+			if counts(id) {
+				kept.push(id)
+			}
+		}
+		*h = kept
+	}
+	h.push(id)
+}
+
+// lowest returns the minimum of f and the lowest id for which counts is true. It pops stale ids on the way.
+func (h *idHeap) lowest(f txnid.ID, counts func(txnid.ID) bool) txnid.ID {
+	for len(*h) > 0 {
+		if low := (*h)[0]; counts(low) {
+			if low.Less(f) {
+				return low
+			}
+			return f
+		}
+		h.pop()
+	}
+	return f
+}

@@ -1,0 +1,125 @@
+package txn
+
+import (
+	"fmt"
+
+	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// A transaction that begins with an idempotency key holds it permanently, unless it ends as aborted without a hazard.
+// All transactions with one key have the same home (txnid.ID.ForKey), which rejects a BEGIN or OPEN while it has the
+// record of a holder. For holders that it has forgotten, see idempotency.go in package shard.
+
+// MaxIdempotencyKeyBytes bounds an idempotency key.
+const MaxIdempotencyKeyBytes = 255
+
+// scopedKey is an idempotency key within the identity that uses it.
+type scopedKey struct{ owner, key string }
+
+func (t *Txn) scopedKey() scopedKey { return scopedKey{t.Owner, t.IdempotencyKey} }
+
+// HoldsKey reports whether the transaction keeps others from using its idempotency key.
+func (t *Txn) HoldsKey() bool { return t.IdempotencyKey != "" && !t.keyReleased }
+
+// KeyHolder returns the record of the transaction that holds an owner's idempotency key, or nil.
+func (s *State) KeyHolder(owner, key string) *Txn {
+	if id, held := s.keyHolders[scopedKey{owner, key}]; held {
+		return s.txns[id]
+	}
+	return nil
+}
+
+// KeysUsed reports whether any transaction has ever had an idempotency key, even before a restore.
+func (s *State) KeysUsed() bool { return s.keysUsed }
+
+// AppendKeyed appends a KEYED wrapper for the transaction id. The caller must append its BEGIN or OPEN next,
+// optionally within a LABELED wrapper. KEYED replaces OWNED, because the owner is part of the key.
+func AppendKeyed(dst []byte, id txnid.ID, owner, key string) []byte {
+	return str(str(append(append(dst, byte(kindKeyed)), id[:]...), owner), key)
+}
+
+// keyed reads a KEYED wrapper and the kind of the wrapped record, but not its body.
+func (r *reader) keyed() (txnid.ID, scopedKey, kind) {
+	return r.id(), scopedKey{r.name(), r.idempotencyKey()}, r.within(ownedKinds...)
+}
+
+func (r *reader) idempotencyKey() string {
+	key := string(r.take(r.count(MaxIdempotencyKeyBytes, "bytes of an idempotency key")))
+	if key == "" {
+		r.fail("empty idempotency key")
+	}
+	return key
+}
+
+func (s *State) applyKeyed(term uint64, r *reader) {
+	id, scoped, k := r.keyed()
+	if _, held := s.keyHolders[scoped]; held && !mutant.On("key-checked-by-leader-only") {
+		s.skipBegin(id, k, r)
+		return
+	}
+	if t := s.applyWrapped(k, term, r); t != nil {
+		t.Owner = scoped.owner
+		t.IdempotencyKey = scoped.key
+		s.keysUsed = true
+		s.indexKey(t)
+		s.releaseKey(t) // in case the same record has already aborted it
+	}
+}
+
+// skipBegin consumes a BEGIN or OPEN whose idempotency key is held, without applying it.
+func (s *State) skipBegin(id txnid.ID, k kind, r *reader) {
+	if k == kindLabeled {
+		_, k = r.labeled()
+	}
+	if r.err != nil {
+		return
+	}
+	r.describe(k)
+	if t := s.txns[id]; t != nil {
+		s.emit(Effect{Kind: EffectBeginRepeated, ID: id, Txn: t})
+		return
+	}
+	s.emit(Effect{Kind: EffectBeginRefused, ID: id, Reason: reason.IdempotencyKeyInUse})
+}
+
+func (s *State) indexKey(t *Txn) {
+	if t.HoldsKey() {
+		s.keyHolders[t.scopedKey()] = t.ID
+	}
+}
+
+func (s *State) unindexKey(t *Txn) {
+	if t.HoldsKey() {
+		delete(s.keyHolders, t.scopedKey())
+	}
+}
+
+// releaseKey frees the key of a transaction that has just ended without any effect. A hazard keeps its key even
+// after it is resolved, because the operator may have completed the work by hand.
+func (s *State) releaseKey(t *Txn) {
+	if t.HoldsKey() && t.Status == Aborted && (!t.Hazard() || mutant.On("key-released-by-hazard")) {
+		s.unindexKey(t)
+		t.keyReleased = true
+	}
+}
+
+// checkKeyHolders verifies that keyHolders names exactly the transactions that hold a key.
+func (s *State) checkKeyHolders() error {
+	holders, indexed := 0, 0
+	for _, t := range s.txns { // order does not matter: they are counted
+		if !t.HoldsKey() {
+			continue
+		}
+		holders++
+		if s.keyHolders[t.scopedKey()] == t.ID {
+			indexed++
+		}
+	}
+	if holders != indexed || holders != len(s.keyHolders) {
+		return fmt.Errorf("%d transactions hold an idempotency key, but %d of %d indexed keys name them",
+			holders, indexed, len(s.keyHolders))
+	}
+	return nil
+}

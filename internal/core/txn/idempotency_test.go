@@ -1,0 +1,34 @@
+package txn
+
+import (
+	"testing"
+
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// A restore loses the archive, and must still know that it has thereby lost keys.
+func TestReshardingKeepsKeysAndTheirUse(t *testing.T) {
+	const key, nowMs, shards = "order/4711", 1_800_000_000_000, 5
+	id := txnid.Floor(nowMs).ForKey(key)
+	entry := AppendLevel(AppendLead(AppendBoot(make([]byte, HeaderBytes), Boot{Shards: 1}), Lead{}), LevelIdempotency)
+	entry = AppendOpen(AppendKeyed(entry, id, "shop", key), &Open{ID: id, TimeoutMs: 1, IdleMs: 1})
+	entry = AppendCommit(AppendSeal(entry, id), Commit{ID: id})
+	PutHeader(entry, 1, nowMs)
+	old := New(0, 1)
+	if err := old.Apply(1, 1, entry, new([]Effect)); err != nil {
+		t.Fatal(err)
+	}
+	snapshots, err := Reshard([]*State{old}, shards)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i := range uint32(shards) {
+		s, err := Restore(i, shards, snapshots[i])
+		if err != nil {
+			t.Fatal(err)
+		}
+		if holds, home := s.KeyHolder("shop", key) != nil, i == id.Shard(shards); holds != home || !s.KeysUsed() {
+			t.Errorf("shard %d: has the holder: %t, keys used: %t; want %t and true", i, holds, s.KeysUsed(), home)
+		}
+	}
+}

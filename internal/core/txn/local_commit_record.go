@@ -1,0 +1,63 @@
+package txn
+
+import "github.com/assent-tx/assent/internal/protocol/txnid"
+
+// This file encodes the records and the snapshot data of local_commit.go.
+
+// AppendReady appends a READY command. readOnly lists the branches that have voted read_only.
+func AppendReady(dst []byte, id txnid.ID, readOnly []uint32) []byte {
+	return appendIndices(append(append(dst, byte(kindReady)), id[:]...), readOnly)
+}
+
+// AppendChecked appends a CHECKED command.
+func AppendChecked(dst []byte, id txnid.ID, found LocalOutcome) []byte {
+	return append(append(append(dst, byte(kindChecked)), id[:]...), byte(found))
+}
+
+func (r *reader) checked() (txnid.ID, LocalOutcome) {
+	id, found := r.id(), r.localOutcome()
+	if found == LocalUnchecked {
+		r.fail("a check without an outcome")
+	}
+	return id, found
+}
+
+func (r *reader) localOutcome() LocalOutcome {
+	found := LocalOutcome(r.byte())
+	if found > LocalForgotten {
+		r.fail("unknown outcome of a local transaction")
+		return LocalUnchecked
+	}
+	return found
+}
+
+func (c *Begin) tail() tail {
+	if c.LocalIdleMs == 0 {
+		return nil
+	}
+	return tail{{tagBeginLocal, uv(nil, uint64(c.LocalIdleMs))}}
+}
+
+func (r *reader) beginTail(c *Begin) {
+	r.field(tagBeginLocal, func() {
+		c.LocalIdleMs = r.uint32("idle timeout")
+		last := len(c.Branches) - 1
+		if last < 0 || c.Branches[last].Act == nil || c.Branches[last].Act.Kind != Check {
+			r.fail("a local commit without a check")
+		}
+	})
+}
+
+func appendLocal(dst []byte, t *Txn) []byte {
+	dst = uv(uv(dst, uint64(t.IdleMs)), t.Local.ReadyMs)
+	return append(appendIndices(dst, t.Local.ReadOnly), byte(t.Local.Outcome))
+}
+
+func (r *reader) local(t *Txn) {
+	t.IdleMs = r.uint32("idle timeout")
+	t.Local = &LocalCommit{ReadyMs: r.uint(), ReadOnly: r.indices(nil), Outcome: r.localOutcome()}
+	if err := t.checkLocal(); err != nil {
+		r.fail(err.Error())
+		t.Local = nil
+	}
+}

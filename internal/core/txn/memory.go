@@ -1,0 +1,243 @@
+package txn
+
+import (
+	"fmt"
+	"maps"
+
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// This file estimates the memory that a shard's transactions need. Leaders compare the estimate with their
+// budget. It is not replicated, and must never influence what a record does.
+//
+// The estimate includes what only a leader keeps, because any replica may become the leader.
+
+// MemoryUse is an estimate in bytes.
+type MemoryUse struct {
+	Open     int64 // open transactions, their locks, and unresolved hazards
+	Outbox   int64 // ended transactions with undelivered messages
+	Retained int64 // outcomes, which FORGET can free
+}
+
+// Unfinished returns the part that cannot be freed by forgetting.
+func (u MemoryUse) Unfinished() int64 { return u.Open + u.Outbox }
+
+// The fixed costs, including entries in maps, queues and the driver's index.
+const (
+	recordBytes     = 512
+	branchBytes     = 224
+	actionBytes     = 112
+	messageBytes    = 576 // in addition to its branch and action
+	orderBytes      = 384 // a message's place in an order queue
+	foreignBytes    = 128
+	stepRecordBytes = 96
+	lockBytes       = 256
+	runBytes        = 1024 // the leader's state for an open transaction
+	callBytes       = 512  // and for each of its branches
+
+	// openCopies is how often the data of an open transaction is counted. A snapshot and a state hash each
+	// copy it, whereas they only point to an ended transaction.
+	openCopies = 3
+)
+
+// ProposedMemory estimates what commands of the given total size need, if that many of them begin a transaction.
+func ProposedMemory(bytes, transactions int) int64 {
+	return int64(openCopies*bytes + transactions*(recordBytes+runBytes+branchBytes+callBytes))
+}
+
+type memoryKind uint8
+
+const (
+	memoryRetained memoryKind = iota
+	memoryOpen
+	memoryOutbox
+)
+
+// charge is what a transaction has added to the account. The zero value adds nothing.
+type charge struct {
+	bytes  int64
+	kind   memoryKind
+	branch uint16 // 1-based: the branch whose service is responsible, or 0 if there is none
+}
+
+// memoryAccount is the sum of the charges of all transactions and foreign claims.
+type memoryAccount struct {
+	use       MemoryUse
+	byService map[string]int64 // only unfinished work; no entry is 0
+}
+
+// add adds a transaction's charge if sign is 1, and subtracts it if sign is -1.
+func (a *memoryAccount) add(t *Txn, sign int64) {
+	bytes := sign * t.charge.bytes
+	switch t.charge.kind {
+	case memoryRetained:
+		a.use.Retained += bytes
+	case memoryOpen:
+		a.use.Open += bytes
+	case memoryOutbox:
+		a.use.Outbox += bytes
+	}
+	if t.charge.branch == 0 {
+		return
+	}
+	if a.byService == nil {
+		a.byService = map[string]int64{}
+	}
+	service := t.Branches[t.charge.branch-1].Service
+	a.byService[service] += bytes
+	if a.byService[service] == 0 {
+		delete(a.byService, service)
+	}
+}
+
+// Memory returns the estimate for the whole shard.
+func (s *State) Memory() MemoryUse { return s.memory.use }
+
+// MemoryAt returns the estimate for the unfinished work that waits for a service.
+func (s *State) MemoryAt(service string) int64 { return s.memory.byService[service] }
+
+// chargeAffected updates the charges of the transactions and claims that an entry has changed.
+func (s *State) chargeAffected(effects []Effect) {
+	var previous txnid.ID
+	for i := range effects {
+		id := effects[i].ID
+		if id == previous || effects[i].Kind == EffectForgotten {
+			continue
+		}
+		previous = id
+		if t := s.txns[id]; t != nil {
+			s.chargeTxn(t)
+		}
+		if f := s.claims[id]; f != nil {
+			s.chargeClaim(f)
+		}
+	}
+}
+
+// chargeAll updates all charges, after the state was changed by something other than an entry.
+func (s *State) chargeAll() {
+	for _, t := range s.txns { // order does not matter: sums
+		s.chargeTxn(t)
+	}
+	for _, f := range s.claims { // order does not matter: sums
+		s.chargeClaim(f)
+	}
+}
+
+func (s *State) chargeTxn(t *Txn) {
+	c := s.chargeOf(t)
+	if c == t.charge {
+		return // other goroutines may be reading an ended transaction, so do not write to it
+	}
+	s.memory.add(t, -1)
+	t.charge = c
+	s.memory.add(t, 1)
+}
+
+func (s *State) chargeClaim(f *Claim) {
+	bytes := int64(recordBytes + s.lockMemory(f.ID))
+	s.memory.use.Open += bytes - f.chargedBytes
+	f.chargedBytes = bytes
+}
+
+func (s *State) lockMemory(id txnid.ID) int {
+	locks, keyBytes := s.locks.Footprint(id)
+	return locks*lockBytes + openCopies*keyBytes
+}
+
+func (s *State) chargeOf(t *Txn) charge {
+	fixed := recordBytes + len(t.Branches)*branchBytes + len(t.Foreign)*foreignBytes + len(t.Steps)*stepRecordBytes
+	data := len(t.Owner) + len(t.Labels) + len(t.Keys) + len(t.TraceParent) + len(t.Resolution)
+	if t.IdempotencyKey != "" {
+		data += len(t.IdempotencyKey) + 2*opBytes // with its entry in keyHolders
+	}
+	if t.Abort != nil {
+		data += len(t.Abort.Message) + 2*opBytes
+	}
+	for i := range t.Branches {
+		fixed += t.Branches[i].actionMemory()
+		data += t.Branches[i].dataBytes()
+	}
+	data += data / 8 // the allocator rounds sizes up
+
+	switch {
+	case !t.Status.Ended():
+		fixed += runBytes + len(t.Branches)*callBytes + s.lockMemory(t.ID)
+		return charge{int64(fixed + openCopies*data), memoryOpen, t.responsibleBranch()}
+	case t.Posted():
+		return charge{int64(fixed + data), memoryOutbox, t.responsibleBranch()}
+	case t.Marked():
+		return charge{int64(fixed + data), memoryOpen, t.responsibleBranch()}
+	}
+	return charge{bytes: int64(fixed + data)}
+}
+
+func (b *Branch) actionMemory() int {
+	switch {
+	case b.Act == nil:
+		return 0
+	case b.Fate != FatePosted:
+		return actionBytes
+	case b.ordered():
+		return actionBytes + messageBytes + orderBytes + len(b.Act.Order)
+	}
+	return actionBytes + messageBytes
+}
+
+func (b *Branch) dataBytes() int {
+	n := b.opsBytes() + 4*(len(b.After)+len(b.Commuting))
+	if a := b.Act; a != nil {
+		n += len(a.Name) + len(a.Order) + len(a.Result) + len(a.Masked)
+		for _, payload := range b.Ops {
+			n += len(payload) + opBytes
+		}
+	}
+	return n
+}
+
+// responsibleBranch returns the 1-based branch that most likely keeps the transaction in memory, or 0 if it has
+// none. A healthy service must not be charged for a transaction that waits for another one.
+func (t *Txn) responsibleBranch() uint16 {
+	branch, highest := 0, -1
+	for i := range t.Branches {
+		if rank := t.Branches[i].blockingRank(); rank > highest {
+			branch, highest = i+1, rank
+		}
+	}
+	return uint16(branch)
+}
+
+// blockingRank is higher for a branch that the others wait for.
+func (b *Branch) blockingRank() int {
+	unfinished := b.Fate == FateOpen || b.Fate == FateFinishing
+	switch {
+	case unfinished && b.Act != nil && b.Act.Unanswered():
+		return 4
+	case b.Fate == FateFinishing, b.Hazard():
+		return 3
+	case b.Fate == FatePosted:
+		return 2
+	case unfinished:
+		return 1
+	}
+	return 0
+}
+
+// checkMemory verifies that the charges are current, and that the account is their sum.
+func (s *State) checkMemory() error {
+	var want memoryAccount
+	outdated := 0
+	for _, t := range s.txns { // order does not matter: sums
+		want.add(t, 1)
+		if !t.hasClaim && t.charge != s.chargeOf(t) { // a claim can change without an effect
+			outdated++
+		}
+	}
+	for _, f := range s.claims { // order does not matter: sums
+		want.use.Open += f.chargedBytes
+	}
+	if outdated > 0 || want.use != s.memory.use || !maps.Equal(want.byService, s.memory.byService) {
+		return fmt.Errorf("memory: %+v, counted %+v, with %d outdated charges", want, s.memory, outdated)
+	}
+	return nil
+}

@@ -1,0 +1,327 @@
+package txn
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// Messages (after-commit actions) with the same service and order key are delivered one at a time, in commit
+// order. Each such key has a queue at one shard, its order shard, which need not be the home of the
+// transactions that use it. A queue is sorted by ticket, and only its head may deliver.
+//
+// A transaction takes its ticket after the last vote and before its COMMIT. It then holds all its locks,
+// including those inside its participants, so any transaction that must be serialized after it gets a greater
+// ticket. Taking a ticket never waits for another transaction, so it cannot cause a deadlock. A one-phase
+// transaction takes it before its prepare instead; see one_phase.go.
+//
+//	home                                        order shard
+//	every vote is in       -- reserve ------->  RESERVE: joins the queues with a provisional ticket
+//	TICKET: the greatest   <- reserved -------
+//	                       -- reserve ticket -> RESERVE: moves back to that ticket (if it differs)
+//	COMMIT                 <- reserved -------
+//	deliver                <- turn -----------  it is the head of a queue
+//	ACTED, or ABORT        -- dequeue ------->  DEQUEUE: the next transaction is the head
+//
+// A transaction has the same ticket in all its queues, as in Skeen's total order multicast. Otherwise two
+// transactions could be in opposite orders in two queues, and wait for each other through "after". The home's
+// own queues need no messages: TICKET joins them, and the record that ends a message leaves them.
+//
+// An entry only ever moves back, and a new one joins at the end. So a transaction that is the head with its
+// final ticket stays the head until it leaves, and a late or repeated "turn" is still true.
+
+// Reservation is a transaction's place in the queues of one order shard.
+type Reservation struct {
+	ID txnid.ID
+	// Ticket is unique among the reservations of a queue. It may rise once, to the transaction's final ticket.
+	Ticket uint64
+	// Keys are the queues that the transaction has not left yet. They are sorted, distinct and not empty.
+	Keys []string
+}
+
+// orderQueues holds the queues of which this shard is the order shard.
+type orderQueues struct {
+	// lastTicket is at least as great as every ticket that has been in a queue here. It never decreases.
+	lastTicket   uint64
+	reservations map[txnid.ID]*Reservation
+	// byKey has the reservations of each key, sorted by ticket. No queue is empty. behind counts, by service,
+	// the entries that are not the head of their queue. Both are derived.
+	byKey  map[string][]*Reservation
+	behind map[string]int
+}
+
+func newOrderQueues() orderQueues {
+	return orderQueues{reservations: map[txnid.ID]*Reservation{}, byKey: map[string][]*Reservation{}, behind: map[string]int{}}
+}
+
+// OrderKey returns the name of the branch's queue, which includes its service, or "" if it has none.
+func (b *Branch) OrderKey() string {
+	if !b.ordered() {
+		return ""
+	}
+	return b.Service + "/" + b.Act.Order
+}
+
+func (b *Branch) ordered() bool { return b.Act != nil && b.Act.Order != "" }
+
+// sameOrder reports whether two branches belong to the same queue.
+func (b *Branch) sameOrder(o *Branch) bool {
+	return b.ordered() && o.ordered() && b.Act.Order == o.Act.Order && b.Service == o.Service
+}
+
+// Ordered reports whether the transaction has a message with an order key.
+func (t *Txn) Ordered() bool { return t.anyBranch((*Branch).ordered) }
+
+// NeedsQueue reports whether the transaction has a message with the order key that may still be delivered.
+func (t *Txn) NeedsQueue(key string) bool {
+	service := lock.Service(key)
+	order := key[min(len(service)+1, len(key)):]
+	return t.anyBranch(func(b *Branch) bool {
+		return b.ordered() && b.undelivered() && b.Act.Order == order && b.Service == service
+	})
+}
+
+func (b *Branch) undelivered() bool { return b.Fate == FateOpen || b.Fate == FatePosted }
+
+// OrderShard returns the shard that keeps the queue of an order key.
+func OrderShard(key string, shards uint32) uint32 {
+	if shards <= 1 {
+		return 0
+	}
+	return hashOf(key) % shards
+}
+
+// OrderPart is the subset of a transaction's order keys that one shard keeps.
+type OrderPart struct {
+	Shard uint32
+	Keys  []string // sorted and distinct
+}
+
+// OrderParts returns all order keys of a transaction, by order shard, in shard order.
+func (t *Txn) OrderParts(shards uint32) []OrderPart {
+	byShard := map[uint32][]string{}
+	for i := range t.Branches {
+		if key := t.Branches[i].OrderKey(); key != "" {
+			shard := OrderShard(key, shards)
+			byShard[shard] = append(byShard[shard], key)
+		}
+	}
+	parts := make([]OrderPart, 0, len(byShard))
+	for _, shard := range slices.Sorted(maps.Keys(byShard)) {
+		slices.Sort(byShard[shard])
+		parts = append(parts, OrderPart{shard, slices.Compact(byShard[shard])})
+	}
+	return parts
+}
+
+// Reservation returns a transaction's place in this shard's queues, or nil. The caller must not modify it.
+func (s *State) Reservation(id txnid.ID) *Reservation { return s.order.reservations[id] }
+
+// OrderHead returns the head of a queue of this shard, or nil if the queue is empty.
+func (s *State) OrderHead(key string) *Reservation {
+	if queue := s.order.byKey[key]; len(queue) > 0 {
+		return queue[0]
+	}
+	return nil
+}
+
+// OrderKeys returns the sorted keys of this shard's queues.
+func (s *State) OrderKeys() []string { return slices.Sorted(maps.Keys(s.order.byKey)) }
+
+// QueuedAt returns the number of entries in this shard's queues for a service that are behind another.
+func (s *State) QueuedAt(service string) int { return s.order.behind[service] }
+
+// nextTicket returns a ticket that is greater than floor and than all earlier tickets here. Its lowest digits
+// are the shard's number, so no other shard can issue the same one.
+func (s *State) nextTicket(floor uint64) uint64 {
+	return (max(s.order.lastTicket, floor)/MaxShards+1)*MaxShards + uint64(s.shard)
+}
+
+// applyTicket fixes a transaction's ticket, and joins the queues of its home. highest is the greatest of the
+// provisional tickets from other shards, or 0 if it uses none.
+func (s *State) applyTicket(id txnid.ID, highest uint64) {
+	t := s.txns[id]
+	if t == nil || t.Status != Preparing || t.Ticket != 0 {
+		return
+	}
+	t.Ticket = highest
+	for _, part := range t.OrderParts(s.shards) {
+		if part.Shard == s.shard {
+			t.Ticket = s.nextTicket(highest)
+			s.joinQueues(&Reservation{ID: id, Ticket: t.Ticket, Keys: part.Keys})
+		}
+	}
+	s.emit(Effect{Kind: EffectTicketed, ID: id, Txn: t})
+}
+
+// applyReserve queues a transaction of another home if c.Ticket is 0, and otherwise moves it back to that ticket.
+func (s *State) applyReserve(c *Reservation) {
+	switch known := s.order.reservations[c.ID]; {
+	case known == nil && c.Ticket == 0:
+		s.joinQueues(&Reservation{ID: c.ID, Ticket: s.nextTicket(0), Keys: c.Keys})
+	case known == nil:
+		return // a late duplicate: the transaction has left its queues
+	case c.Ticket > known.Ticket:
+		keys := slices.Clone(known.Keys)
+		s.leaveQueues(c.ID, keys)
+		s.joinQueues(&Reservation{ID: c.ID, Ticket: c.Ticket, Keys: keys})
+	}
+	s.emit(Effect{Kind: EffectReserved, ID: c.ID})
+}
+
+func byTicket(v *Reservation, ticket uint64) int { return cmp.Compare(v.Ticket, ticket) }
+
+func (s *State) joinQueues(v *Reservation) {
+	for _, key := range s.order.add(v) {
+		s.emit(Effect{Kind: EffectNewHead, Name: key})
+	}
+}
+
+// add inserts a reservation, and returns the keys of the queues that it now heads.
+func (q *orderQueues) add(v *Reservation) (heads []string) {
+	q.lastTicket = max(q.lastTicket, v.Ticket)
+	q.reservations[v.ID] = v
+	for _, key := range v.Keys {
+		queue := q.byKey[key]
+		at, _ := slices.BinarySearchFunc(queue, v.Ticket, byTicket)
+		q.byKey[key] = slices.Insert(queue, at, v)
+		if len(queue) > 0 {
+			q.behind[lock.Service(key)]++
+		}
+		if at == 0 {
+			heads = append(heads, key)
+		}
+	}
+	return heads
+}
+
+// leaveQueues removes a transaction from those of the given queues that it is in.
+func (s *State) leaveQueues(id txnid.ID, keys []string) {
+	q := &s.order
+	v := q.reservations[id]
+	if v == nil {
+		return
+	}
+	for _, key := range keys {
+		i, found := slices.BinarySearch(v.Keys, key)
+		if !found {
+			continue
+		}
+		v.Keys = slices.Delete(v.Keys, i, i+1)
+		queue := q.byKey[key]
+		if at := slices.Index(queue, v); at == 0 {
+			queue[0], queue = nil, queue[1:]
+			s.emit(Effect{Kind: EffectNewHead, Name: key})
+		} else {
+			queue = slices.Delete(queue, at, at+1)
+		}
+		q.byKey[key] = queue
+		if len(queue) == 0 {
+			delete(q.byKey, key)
+			continue
+		}
+		service := lock.Service(key)
+		q.behind[service]--
+		if q.behind[service] == 0 {
+			delete(q.behind, service)
+		}
+	}
+	if len(v.Keys) == 0 {
+		delete(q.reservations, id)
+	}
+}
+
+// leaveOwnQueue removes a transaction from the branch's queue if this shard keeps it, and the transaction has no
+// further message for it.
+func (s *State) leaveOwnQueue(t *Txn, b *Branch) {
+	if !b.ordered() || s.order.reservations[t.ID] == nil {
+		return
+	}
+	if key := b.OrderKey(); !t.NeedsQueue(key) || mutant.On("order-left-at-first-message") {
+		s.leaveQueues(t.ID, []string{key})
+	}
+}
+
+// ForeignReservations returns the places that this shard's transactions need in the queues of other shards.
+// A restore rebuilds those queues from them; see Reincarnation.Reservations.
+func (s *State) ForeignReservations() (list []Reservation) {
+	for _, id := range slices.Concat(s.LiveIDs(), s.Posted()) {
+		t := s.txns[id]
+		if t.Ticket == 0 {
+			continue
+		}
+		for _, part := range t.OrderParts(s.shards) {
+			keys := slices.DeleteFunc(part.Keys, func(key string) bool { return !t.NeedsQueue(key) })
+			if part.Shard != s.shard && len(keys) > 0 {
+				list = append(list, Reservation{ID: id, Ticket: t.Ticket, Keys: keys})
+			}
+		}
+	}
+	return list
+}
+
+// rebuildQueues replaces the reservations of other homes with those of all that belong to this shard. The
+// shards of a backup are captured at different times, so the queues in it may lack a transaction that its home
+// has committed, or may have dropped one that its home has yet to deliver.
+func (s *State) rebuildQueues(all []Reservation) {
+	if mutant.On("order-not-rebuilt") {
+		return
+	}
+	for _, v := range s.sortedReservations() {
+		if v.ID.Shard(s.shards) != s.shard {
+			s.leaveQueues(v.ID, slices.Clone(v.Keys))
+		}
+	}
+	for _, v := range all {
+		if OrderShard(v.Keys[0], s.shards) == s.shard {
+			s.applyLevel(LevelOrder, &reader{}) // this shard may have been captured just before it got there
+			s.order.add(&Reservation{ID: v.ID, Ticket: v.Ticket, Keys: slices.Clone(v.Keys)})
+		}
+	}
+}
+
+func (s *State) sortedReservations() []*Reservation {
+	return slices.SortedFunc(maps.Values(s.order.reservations), func(a, b *Reservation) int {
+		return cmp.Or(cmp.Compare(a.Ticket, b.Ticket), slices.Compare(a.ID[:], b.ID[:]))
+	})
+}
+
+// checkQueues verifies that this shard's own transactions are in exactly the queues here that they need. It is
+// part of State.Check.
+func (s *State) checkQueues() error {
+	var errs []error
+	own := 0
+	for _, t := range s.txns { // order does not matter: every record is checked
+		if t.Ticket == 0 {
+			if t.Status.Decided() && t.Abort == nil && t.Ordered() {
+				errs = append(errs, fmt.Errorf("transaction %s has committed without a ticket", t.ID))
+			}
+			continue
+		}
+		for _, part := range t.OrderParts(s.shards) {
+			keys := slices.DeleteFunc(part.Keys, func(key string) bool { return !t.NeedsQueue(key) })
+			if part.Shard != s.shard || len(keys) == 0 {
+				continue
+			}
+			own++
+			if v := s.order.reservations[t.ID]; v == nil || v.Ticket != t.Ticket || !slices.Equal(v.Keys, keys) {
+				errs = append(errs, fmt.Errorf("transaction %s needs the queues %q with ticket %d, but has %v", t.ID, keys, t.Ticket, v))
+			}
+		}
+	}
+	for id := range s.order.reservations { // order does not matter: they are counted
+		if id.Shard(s.shards) == s.shard {
+			own--
+		}
+	}
+	if own < 0 {
+		errs = append(errs, errors.New("a transaction is in a queue that it does not need"))
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,90 @@
+package txn
+
+import "github.com/assent-tx/assent/internal/protocol/txnid"
+
+// This file encodes the records and the snapshot data of order queues. See order_queue.go for their meaning.
+
+// AppendTicket appends a TICKET command. highest is the greatest provisional ticket from another shard, or 0.
+func AppendTicket(dst []byte, id txnid.ID, highest uint64) []byte {
+	return uv(append(append(dst, byte(kindTicket)), id[:]...), highest)
+}
+
+// AppendReserve appends a RESERVE command. A Ticket of 0 requests a provisional one.
+func AppendReserve(dst []byte, c *Reservation) []byte {
+	return appendReservation(append(dst, byte(kindReserve)), c)
+}
+
+// AppendDequeue appends a DEQUEUE command, which removes a transaction of another home from the given queues.
+func AppendDequeue(dst []byte, id txnid.ID, keys []string) []byte {
+	return appendReservation(append(dst, byte(kindDequeue)), &Reservation{ID: id, Keys: keys})
+}
+
+func appendReservation(dst []byte, v *Reservation) []byte {
+	dst = uv(uv(append(dst, v.ID[:]...), v.Ticket), uint64(len(v.Keys)))
+	for _, key := range v.Keys {
+		dst = str(dst, key)
+	}
+	return dst
+}
+
+// ValidOrderKeys reports whether a list of keys may be written to a RESERVE or DEQUEUE.
+func ValidOrderKeys(keys []string) bool {
+	for i, key := range keys {
+		if key == "" || i > 0 && keys[i-1] >= key {
+			return false
+		}
+	}
+	return len(keys) > 0 && len(keys) <= MaxBranches
+}
+
+func (r *reader) reservation() *Reservation {
+	v := &Reservation{ID: r.id(), Ticket: r.uint()}
+	for n := r.count(MaxBranches, "order keys"); n > 0 && r.err == nil; n-- {
+		v.Keys = append(v.Keys, r.string())
+	}
+	if !ValidOrderKeys(v.Keys) {
+		r.fail("order keys that are missing or not sorted")
+	}
+	return v
+}
+
+func (s *State) applyOrder(k kind, r *reader) {
+	if k == kindTicket {
+		if id, highest := r.id(), r.uint(); r.err == nil {
+			s.applyTicket(id, highest)
+		}
+		return
+	}
+	switch c := r.reservation(); {
+	case r.err != nil:
+	case c.ID.Shard(s.shards) == s.shard:
+		r.fail("a reservation by a transaction of this shard")
+	case k == kindReserve:
+		s.applyReserve(c)
+	default:
+		s.leaveQueues(c.ID, c.Keys)
+	}
+}
+
+// ---- snapshots, version 11 and later
+
+func (s *State) appendQueues(dst []byte) []byte {
+	dst = uv(uv(dst, s.order.lastTicket), uint64(len(s.order.reservations)))
+	for _, v := range s.sortedReservations() {
+		dst = appendReservation(dst, v)
+	}
+	return dst
+}
+
+func (s *State) restoreQueues(r *reader) {
+	s.order.lastTicket = r.uint()
+	for n := r.length("reservations"); n > 0 && r.err == nil; n-- {
+		v := r.reservation()
+		if v.Ticket > s.order.lastTicket || s.order.reservations[v.ID] != nil {
+			r.fail("a reservation that is repeated, or has a ticket that was never issued")
+		}
+		if r.err == nil {
+			s.order.add(v)
+		}
+	}
+}

@@ -1,0 +1,137 @@
+package txn
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+func TestReincarnateKeepsTransactionsAndFencesOldIDs(t *testing.T) {
+	s := New(0, 1)
+	var effects []Effect
+	index := uint64(0)
+	apply := func(commands ...[]byte) {
+		t.Helper()
+		index++
+		if err := s.Apply(index, 1, entryOf(commands...), &effects); err != nil {
+			t.Fatal(err)
+		}
+	}
+	apply(oneOfEach()...)
+	apply(newerOfEach()...)
+	before := snapshotOf(s)
+	if Level >= levelMembers && len(s.Members()) == 0 {
+		t.Fatal("no members to drop")
+	}
+	expire := uint64(epochMs + 3_600_000)
+	change := Reincarnation{Cluster: [16]byte{7}, Incarnation: 5, ExpireMs: expire, By: "ops", Reason: "fire"}
+	after, applied, err := Reincarnate(0, 1, before, change)
+	if err != nil || applied != index {
+		t.Fatal(applied, err)
+	}
+	r, err := Restore(0, 1, after)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c, incarnation := r.Cluster(); c != [16]byte{7} || incarnation != 5 {
+		t.Errorf("cluster %x, incarnation %d", c, incarnation)
+	}
+	if len(r.Members()) > 0 || r.Placement(0) != nil {
+		t.Error("the old members are still there")
+	}
+	// An unknown id that predates the restore may have run after the backup.
+	lost := txnid.New(expire, [10]byte{9: 200})
+	if !r.Expired(lost) || s.Expired(lost) {
+		t.Error("an id dated after the backup may begin again")
+	}
+	if r.Expired(testID(1)) || r.Get(testID(1)) == nil {
+		t.Error("a known transaction is gone")
+	}
+	if r.Forgotten().UnixMs() > lowestLive(r).UnixMs() {
+		t.Errorf("forgets below %v, but %v is open", r.Forgotten(), lowestLive(r))
+	}
+	effects = effects[:0]
+	if err := r.Apply(index+1, 1, entryOf(AppendAbort(nil, AbortCmd{ID: lost})), &effects); err != nil {
+		t.Fatal(err)
+	}
+	for i := range effects {
+		if effects[i].Kind == EffectDecided {
+			t.Error("an unknown id was reported as aborted")
+		}
+	}
+	live := r.Get(r.LiveIDs()[0])
+	if len(live.Branches) > 0 && r.FencingToken(live, 0) <= s.FencingToken(live, 0) {
+		t.Error("the restore did not increase the fencing token")
+	}
+	// Everything else is unchanged.
+	r, err = Restore(0, 1, after)
+	if err != nil {
+		t.Fatal(err)
+	}
+	last := len(r.trail) - 1
+	if e := r.trail[last]; e.Audit != (Audit{Deed: DeedRestore, Detail: "incarnation 5", By: "ops", Reason: "fire"}) || e.AtMs != expire {
+		t.Errorf("the trail ends with %+v", e)
+	}
+	r.trail, r.restarting, r.numberedFromMs = r.trail[:last], false, s.numberedFromMs
+	r.incarnation, r.watermark, r.nowMs, r.lastGeneration, r.members, r.placement, r.membersChangedAt = s.incarnation, s.watermark, s.nowMs, s.lastGeneration, s.members, s.placement, s.membersChangedAt
+	for _, id := range r.LiveIDs() {
+		got := r.Get(id)
+		if got.UndecidedInBackup == got.Status.Decided() {
+			t.Errorf("%s transaction %s: UndecidedInBackup = %t", got.Status, id, got.UndecidedInBackup)
+		}
+		got.UndecidedInBackup, got.Restored = false, false
+	}
+	r.level = s.level
+	if string(snapshotOf(r)) != string(before) {
+		t.Error("something else was changed")
+	}
+
+	for name, change := range map[string]Reincarnation{
+		"another cluster":             {Cluster: [16]byte{8}, Incarnation: 5},
+		"the same incarnation":        {Cluster: [16]byte{7}, Incarnation: 2},
+		"an earlier incarnation":      {Cluster: [16]byte{7}, Incarnation: 1},
+		"a time out of range for ids": {Cluster: [16]byte{7}, Incarnation: 5, ExpireMs: 1 << 48},
+	} {
+		if _, _, err := Reincarnate(0, 1, before, change); !errors.Is(err, ErrFormat) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	if _, _, err := Reincarnate(0, 1, snapshotOf(New(0, 1)), change); !errors.Is(err, ErrFormat) {
+		t.Errorf("without a leader: %v", err)
+	}
+	if _, _, err := Reincarnate(1, 2, before, change); !errors.Is(err, ErrFormat) {
+		t.Errorf("of another shard: %v", err)
+	}
+}
+
+func lowestLive(s *State) txnid.ID { return s.LiveIDs()[0] }
+
+// Shards are backed up at different times, so one may know of services that were registered
+// and removed after the registry's snapshot.
+func TestServicesRegisteredAfterARestoreAreAdmitted(t *testing.T) {
+	registry, other := newClocked(t, 0, epochMs), newClocked(t, 1, epochMs)
+	for _, c := range []*clocked{registry, other} {
+		c.apply(epochMs, AppendBoot(nil, Boot{Incarnation: 1, Shard: c.s.shard, Shards: 2}))
+	}
+	restore := func(c *clocked, snapshot []byte) {
+		rewritten, _, err := Reincarnate(c.s.shard, 2, snapshot, Reincarnation{Incarnation: 2, ExpireMs: epochMs})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if c.s, err = Restore(c.s.shard, 2, rewritten); err != nil {
+			t.Fatal(err)
+		}
+	}
+	snapshot := snapshotOf(registry.s)
+	registry.apply(epochMs, AppendPutService(nil, &Service{Name: "short"}))
+	other.apply(epochMs, AppendDrainHere(nil, "short", registry.s.Service("short").Generation))
+	restore(registry, snapshot)
+	restore(other, snapshotOf(other.s))
+	for _, name := range []string{"new", "short"} {
+		registry.apply(epochMs, AppendPutService(nil, &Service{Name: name}))
+		if why := other.s.Admits(name, registry.s.Service(name).Generation); why != "" {
+			t.Errorf("service %s, registered after the restore: %s", name, why)
+		}
+	}
+}

@@ -1,0 +1,73 @@
+package txn
+
+import (
+	"bytes"
+	"os"
+	"slices"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/core/lock"
+)
+
+// level7State has every record of actions and owners, and a saga whose last action starts earlier at
+// level 7 than it does from level 8 on.
+func level7State(t testing.TB) *State {
+	act := func(inOrder bool) BeginBranch {
+		return BeginBranch{Service: "saga", Generation: 9, Ops: [][]byte{[]byte("1")}, Act: &Action{Name: "act", Kind: Undoable, InOrder: inOrder}}
+	}
+	saga := &Begin{ID: testID(95), TimeoutMs: 1000, Branches: []BeginBranch{act(true), act(false), act(true)}}
+	return withEntry(t, busyState(t), slices.Concat(actionsOfEach(), ownedOfEach(), [][]byte{AppendBegin(nil, saga), AppendActed(nil, &Acted{ID: saga.ID, Branch: 1})})...)
+}
+
+// Replicas of both versions compare hashes of their snapshots. The file was written by commit 7057185.
+func TestLevel7IsAppliedAsReleased(t *testing.T) {
+	released, err := os.ReadFile("testdata/golden/snapshot-v9.bin")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := level7State(t)
+	if !bytes.Equal(snapshotOf(s), released) || s.Get(testID(95)).Branches[2].Act.Progress != Started {
+		t.Errorf("state differs from the released snapshot:\n%s", s)
+	}
+	if s, err = Restore(0, 1, released); err != nil || !bytes.Equal(snapshotOf(s), released) {
+		t.Errorf("the released snapshot does not round-trip: %v", err)
+	}
+}
+
+// level9State has every record of order queues and instances, and transactions whose keys later levels record.
+func level9State(t testing.TB) *State {
+	locked := &Begin{ID: testID(7).At(0, 2), TimeoutMs: 1000, Branches: []BeginBranch{publish(localKey)}, Locks: lock.Fold([]lock.Need{{Key: "bus/a", Mode: lock.X}})}
+	instance := &Service{Name: "bus", Instance: "one", Actions: []ServiceAction{{Name: "publish", DoURL: "http://one/do"}}}
+	return withEntry(t, New(0, 2), append(level9OfEach(), AppendBegin(nil, locked), AppendPutService(nil, instance))...)
+}
+
+// level11State has commuting operations, an idempotency key and a broker.
+func level11State(t testing.TB) *State {
+	bus := &Service{Name: "bus", Broker: "old", Actions: []ServiceAction{{Name: "publish", DoURL: "http://one/do"}}}
+	keyed := append(AppendKeyed(nil, testID(3), "shop", "order/4711"), openCommand(testID(3))...)
+	return withEntry(t, New(0, 1), append(level11OfEach(), keyed, AppendPutService(nil, bus), AppendAcceptBroker(nil, "bus", "new"))...)
+}
+
+func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
+	for _, release := range []struct {
+		commit, file string // the commit wrote the file
+		state        *State
+	}{
+		{"02e09d7", "snapshot-v11.bin", level9State(t)},
+		{"d9ccf9b", "snapshot-v12.bin", level10State(t)},
+		{"386d762", "snapshot-v13.bin", level11State(t)},
+	} {
+		t.Run(release.commit, func(t *testing.T) {
+			released, err := os.ReadFile("testdata/golden/" + release.file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if !bytes.Equal(snapshotOf(release.state), released) {
+				t.Errorf("state differs from the released snapshot:\n%s", release.state)
+			}
+			if s, err := Restore(0, release.state.shards, released); err != nil || !bytes.Equal(snapshotOf(s), released) {
+				t.Errorf("the released snapshot does not round-trip: %v", err)
+			}
+		})
+	}
+}

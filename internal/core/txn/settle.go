@@ -1,0 +1,360 @@
+package txn
+
+import (
+	"bytes"
+	"maps"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// A branch whose participant never returns would keep its transaction open forever. SETTLE ends the branch with
+// the outcome that an operator found in the participant's data. The decision does not change: an outcome that
+// contradicts it is a hazard, just as if the participant had reported it.
+//
+//	Finishing --SETTLE--> Done or a hazard; either way listed as a hazard until an operator resolves it
+//
+// A revoked one-phase transaction has no decision yet, since only its participant's response would make one. In
+// that case the outcome that the operator found becomes the decision. The same holds for the check of a local commit.
+
+// Settlement records how an operator ended a branch.
+type Settlement struct {
+	Committed bool // the outcome found in the participant's data; false means rolled back
+	Reason    string
+	AtMs      uint64
+	Denied    bool // the participant has since reported the opposite outcome
+}
+
+// SettleCmd ends a branch with the outcome that an operator found.
+type SettleCmd struct {
+	ID        txnid.ID
+	Branch    uint32 // 0-based
+	Committed bool
+	Reason    string
+}
+
+// AppendSettle appends a SETTLE command. The reason is truncated to MaxMessageBytes.
+func AppendSettle(dst []byte, c SettleCmd) []byte {
+	dst = append(dst, byte(kindSettle))
+	dst = append(dst, c.ID[:]...)
+	dst = uv(dst, uint64(c.Branch))
+	dst = flag(dst, c.Committed)
+	return str(dst, truncate(c.Reason))
+}
+
+func (r *reader) settle() SettleCmd {
+	return SettleCmd{ID: r.id(), Branch: r.uint32("branch"), Committed: r.bool(), Reason: r.string()}
+}
+
+// Settles returns the reason why a branch cannot be settled with the given outcome, or "" if it can. done is
+// true if it has already been settled with that outcome.
+func (t *Txn) Settles(branch uint32, committed bool) (why reason.Code, done bool) {
+	if int(branch) >= len(t.Branches) {
+		return reason.NotFound, false
+	}
+	switch b := &t.Branches[branch]; {
+	case b.Settled != nil && b.Settled.Committed == committed:
+		return "", true
+	case b.Settled != nil:
+		return reason.AlreadySettled, false
+	case int(branch) == t.LocalCheck() && t.AwaitsLocalCommit():
+		return "", false
+	case b.Fate == FateOpen && committed && t.Ticket == 0 && t.Ordered():
+		return reason.NotDecided, false
+	case b.Fate == FateFinishing, b.Fate == FatePosted, b.Fate == FateOpen && t.Revoked != nil && b.Act == nil:
+		return "", false
+	case b.Fate == FateOpen:
+		return reason.NotDecided, false
+	}
+	return reason.BranchEnded, false
+}
+
+func (s *State) applySettle(c SettleCmd) {
+	t := s.txns[c.ID]
+	if t == nil {
+		s.emit(Effect{Kind: EffectSettled, ID: c.ID, Branch: c.Branch, Reason: reason.NotFound})
+		return
+	}
+	why, done := t.Settles(c.Branch, c.Committed)
+	switch {
+	case why != "" || done:
+	case t.Branches[c.Branch].Fate == FatePosted:
+		fate := FateDropped
+		if c.Committed {
+			fate = FateDone
+		}
+		s.delivered(t, int(c.Branch), fate, &Settlement{Committed: c.Committed, Reason: c.Reason, AtMs: s.NowMs()})
+		t = s.txns[c.ID]
+	default:
+		b := &t.Branches[c.Branch]
+		b.Settled = &Settlement{Committed: c.Committed, Reason: c.Reason, AtMs: s.NowMs()}
+		s.noteSettled(t)
+		switch {
+		case t.Status.Decided():
+			s.branchEnds(t, c.Branch, t.fateOf(c.Committed))
+		case t.Local != nil && c.Committed:
+			s.applyChecked(t.ID, LocalCommitted)
+		case t.Local != nil:
+			s.applyChecked(t.ID, LocalRolledBack)
+		case c.Committed:
+			t.Status = Committing
+			t.DecidedMs = s.since(max(t.BeganMs, t.GrantedMs))
+			for i := range t.Branches {
+				t.Branches[i].Fate = t.CommittedFate(i)
+			}
+			s.decided(t)
+			s.breakCycles()
+		default:
+			s.abort(t, t.Revoked, true)
+			s.breakCycles()
+		}
+	}
+	s.emit(Effect{Kind: EffectSettled, ID: c.ID, Txn: t, Branch: c.Branch, Reason: why})
+}
+
+// fateOf returns the fate of a branch that has committed or rolled back, given the transaction's decision.
+func (t *Txn) fateOf(committed bool) Fate {
+	switch {
+	case committed == (t.Abort == nil):
+		return FateDone
+	case mutant.On("settled-as-decided"):
+		return FateDone
+	case committed:
+		return FateHazardCommitted
+	}
+	return FateHazardRolledBack
+}
+
+// contradicts reports whether a participant's response contradicts how its branch was settled. A participant that
+// does not know the branch counts as not having committed it.
+func (t *Txn) contradicts(branch uint32, answer Fate) bool {
+	v := t.Branches[branch].Settled
+	committed := answer == FateHazardCommitted || answer == FateDone && t.Abort == nil
+	return v != nil && !v.Denied && v.Committed != committed
+}
+
+// ackSettled handles an acknowledgment for a branch that was already settled. If it contradicts the settlement, the
+// transaction becomes a hazard again, even if an operator has resolved it.
+func (s *State) ackSettled(t *Txn, c Ack) {
+	if !t.contradicts(c.Branch, c.Fate) {
+		return
+	}
+	if t.Status.Ended() {
+		t = s.copyForUpdate(t)
+	}
+	b := &t.Branches[c.Branch]
+	v := *b.Settled
+	v.Denied = true
+	b.Settled = &v
+	b.Fate = c.Fate
+	if t.Status.Ended() && !slices.Contains(s.hazards, t.ID) {
+		s.reopen(t, &v)
+	}
+	s.emit(Effect{Kind: EffectHazard, ID: t.ID, Txn: t, Branch: c.Branch})
+}
+
+// reopen lists a transaction as a hazard again. The note that resolved it moves to the reason of the settlement
+// that proved wrong.
+func (s *State) reopen(t *Txn, v *Settlement) {
+	s.done.remove(t.ID)
+	s.sagas.remove(t.ID)
+	for i := range s.deferred {
+		s.deferred[i].remove(t.ID)
+	}
+	if t.Resolution != "" {
+		v.Reason = truncate(v.Reason + "; " + t.Resolution)
+		t.Resolution = ""
+	}
+	s.retain(t)
+}
+
+// copyForUpdate replaces an ended transaction with a copy that the current command may modify.
+func (s *State) copyForUpdate(t *Txn) *Txn {
+	c := *t
+	c.Branches = slices.Clone(t.Branches)
+	s.txns[t.ID] = &c
+	return &c
+}
+
+// Reminds reports whether the decision should be sent to a participant that returns. That is the case if an
+// operator settled its branch in agreement with the decision, since the branch may still be prepared there.
+func (t *Txn) Reminds(branch uint32) bool {
+	b := &t.Branches[branch]
+	settledAsDecided := b.Settled != nil && !b.Settled.Denied && b.Fate == FateDone
+	sendsDecision := !t.OnePhase || t.Abort != nil
+	return b.Act == nil && settledAsDecided && sendsDecision
+}
+
+// Settled returns the sorted ids of the transactions with a branch that an operator has settled.
+func (s *State) Settled() []txnid.ID {
+	return slices.SortedFunc(maps.Keys(s.withSettledBranch), func(a, b txnid.ID) int { return bytes.Compare(a[:], b[:]) })
+}
+
+func (t *Txn) settled() bool {
+	return slices.ContainsFunc(t.Branches, func(b Branch) bool { return b.Settled != nil })
+}
+
+// noteSettled updates withSettledBranch. It must be called for every record that may have a settled branch.
+func (s *State) noteSettled(t *Txn) {
+	if t.settled() {
+		s.withSettledBranch[t.ID] = struct{}{}
+	}
+}
+
+// Hazard reports whether the participant's outcome is unknown, or contradicts the decision or a settlement.
+func (b *Branch) Hazard() bool { return b.Fate.Hazard() || b.Settled != nil && b.Settled.Denied }
+
+// Unfinished reports whether the branch awaits the decision, or has yet to acknowledge it.
+func (b *Branch) Unfinished() bool { return b.Fate == FateOpen || b.Fate == FateFinishing }
+
+// needsOperator reports whether the transaction needs an operator's attention. If so, it is listed as a hazard until
+// it is resolved.
+func (t *Txn) needsOperator() bool {
+	for i := range t.Branches {
+		if b := &t.Branches[i]; b.Settled != nil && !b.messageEnded() || b.Fate.Hazard() {
+			return true
+		}
+	}
+	return t.Restored
+}
+
+// Marked reports whether the transaction needs an operator's attention and has not been resolved.
+func (t *Txn) Marked() bool { return t.Resolution == "" && t.needsOperator() }
+
+// ---- snapshots, version 7 and later
+
+const (
+	settledBit = 1 << iota
+	committedBit
+	deniedBit
+	opsDroppedBit
+)
+
+func appendSettled(dst []byte, b *Branch) []byte {
+	bits := byte(0)
+	set := func(on bool, bit byte) {
+		if on {
+			bits |= bit
+		}
+	}
+	set(b.OpsDropped, opsDroppedBit)
+	v := b.Settled
+	if v == nil {
+		return append(dst, bits)
+	}
+	set(true, settledBit)
+	set(v.Committed, committedBit)
+	set(v.Denied, deniedBit)
+	return uv(str(append(dst, bits), v.Reason), v.AtMs)
+}
+
+func (r *reader) settled(b *Branch) {
+	bits := r.byte()
+	b.OpsDropped = bits&opsDroppedBit != 0
+	if bits&settledBit != 0 {
+		b.Settled = &Settlement{Committed: bits&committedBit != 0, Denied: bits&deniedBit != 0, Reason: r.string(), AtMs: r.uint()}
+		bits &^= settledBit | committedBit | deniedBit
+	}
+	if bits&^opsDroppedBit != 0 {
+		r.fail("unknown settlement")
+	}
+}
+
+// ---- payloads
+
+// At LevelSettle and above, a decided branch keeps its payloads until it has ended normally or its hazard has
+// been resolved. An operator who repairs the branch manually needs to know what it was meant to do.
+
+const (
+	// MaxOwedBytes limits the payloads that a shard keeps for decided branches. Payloads that do not fit are
+	// dropped at the decision.
+	MaxOwedBytes = 32 << 20
+	// opBytes is the overhead that is counted for each payload.
+	opBytes = 48
+)
+
+// OwedBytes returns how much of MaxOwedBytes is in use.
+func (s *State) OwedBytes() int { return s.owedBytes }
+
+func (b *Branch) opsBytes() (n int) {
+	if b.Act != nil { // an action needs its payload to end, so it is never dropped early and does not count
+		return 0
+	}
+	for _, list := range [2][][]byte{b.ExecuteOps, b.Ops} {
+		for _, payload := range list {
+			n += len(payload) + opBytes
+		}
+	}
+	return n
+}
+
+// owedBytes returns how much of MaxOwedBytes the transaction uses. It is 0 before the decision.
+func (t *Txn) owedBytes() (n int) {
+	if t.Status.Decided() {
+		for i := range t.Branches {
+			n += t.Branches[i].opsBytes()
+		}
+	}
+	return n
+}
+
+// keepOps keeps or drops a branch's payloads when its transaction is decided.
+func (s *State) keepOps(t *Txn, b *Branch) {
+	needed := b.Fate == FateFinishing || b.Settled != nil || t.keptForRepair(b)
+	if b.Act != nil {
+		if !needed && b.Fate != FatePosted || mutant.On("action-payload-dropped") {
+			s.dropOps(b)
+		}
+		return
+	}
+	if s.level >= LevelSettle && needed {
+		n := b.opsBytes()
+		if s.owedBytes+n <= MaxOwedBytes {
+			s.owedBytes += n
+			return
+		}
+		b.OpsDropped = true
+	}
+	b.Ops, b.ExecuteOps = nil, nil
+}
+
+// dropOps drops the payloads of a decided branch.
+func (s *State) dropOps(b *Branch) {
+	s.owedBytes -= b.opsBytes()
+	s.countUndo(b, -1)
+	b.Ops = nil
+	b.ExecuteOps = nil
+	b.OpsDropped = false
+	if b.Act != nil && b.Act.Result != nil {
+		b.Act = s.actionCache.withoutResult(b.Act)
+	}
+}
+
+// dropResolvedOps drops the payloads of a transaction that no longer needs attention, and returns its current
+// record. It keeps those of undelivered after-commit actions, and of branches whose participant may still
+// contradict the operator's settlement.
+func (s *State) dropResolvedOps(t *Txn) *Txn {
+	owes := func(i int) bool {
+		b := &t.Branches[i]
+		hasOps := b.OpsDropped || len(b.Ops)+len(b.ExecuteOps) > 0
+		if !hasOps || b.Fate == FatePosted || t.Reminds(uint32(i)) {
+			return false
+		}
+		onePhaseMessage := t.OnePhase && b.Act != nil
+		return !onePhaseMessage || !t.Reminds(uint32(t.OnePhaseBranch()))
+	}
+	amended := false
+	for i := range t.Branches {
+		if !owes(i) {
+			continue
+		}
+		if !amended {
+			t = s.copyForUpdate(t)
+			amended = true
+		}
+		s.dropOps(&t.Branches[i])
+	}
+	return t
+}

@@ -1,0 +1,705 @@
+package txn
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"sort"
+
+	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// Snapshot versions, and what each adds to the one before:
+//
+//	 2  interactive transactions and execute endpoints
+//	 3  locks that span shards
+//	 4  members
+//	 5  identities of services
+//	 6  the number of voters, and wall time as distinct from log time
+//	 7  settled branches
+//	 8  actions
+//	 9  owners and the audit trail
+//	10  everything in LevelDoubt
+//	11  order queues, validation, instances and declared operations
+//	12  labels, keys, the numbers of forgotten transactions, own branches, and vote and batch URLs
+//	13  everything in LevelRestored, LevelCommute, LevelOutbox and LevelIdempotency
+//	14  the verified runs and lost commits of services, and local commits
+//
+// Versions 1 and 2 are read but never written. Each later version is written until the log's level allows the
+// next, so that a member running the previous release can read the snapshot and hashes the same bytes.
+const (
+	snapshotVersion1  = 1
+	snapshotVersion2  = 2
+	snapshotVersion3  = 3
+	snapshotVersion4  = 4
+	snapshotVersion5  = 5
+	snapshotVersion6  = 6
+	snapshotVersion7  = 7
+	snapshotVersion8  = 8
+	snapshotVersion9  = 9
+	snapshotVersion10 = 10
+	snapshotVersion11 = 11
+	snapshotVersion12 = 12
+	snapshotVersion13 = 13
+	snapshotVersion14 = 14
+)
+
+// snapshotVersion returns the version that is written at a level.
+func snapshotVersion(level uint32) byte {
+	switch {
+	case level >= LevelLostCommits:
+		return snapshotVersion14
+	case level >= LevelRestored:
+		return snapshotVersion13
+	case level >= LevelHistory:
+		return snapshotVersion12
+	case level >= LevelOrder:
+		return snapshotVersion11
+	case level >= LevelDoubt:
+		return snapshotVersion10
+	case level >= LevelOwners:
+		return snapshotVersion9
+	case level >= LevelActions:
+		return snapshotVersion8
+	case level >= LevelSettle:
+		return snapshotVersion7
+	case level >= LevelReplicas:
+		return snapshotVersion6
+	case level >= LevelIdentity:
+		return snapshotVersion5
+	case level >= levelMembers:
+		return snapshotVersion4
+	}
+	return snapshotVersion3
+}
+
+// lockVersion returns the version of the lock table's format within a snapshot version.
+func lockVersion(version byte) byte {
+	if version == snapshotVersion1 {
+		return lock.SnapshotVersion1
+	}
+	return lock.SnapshotVersion
+}
+
+// Hash returns the SHA-256 of the snapshot. It is equal on all replicas at the same index.
+func (s *State) Hash() [32]byte { return s.Capture().Hash() }
+
+func (s *State) appendHead(dst []byte, shared *sharedPayloads) []byte {
+	dst = append(dst, snapshotVersion(s.level))
+	dst = uv(dst, uint64(s.shard))
+	dst = uv(dst, uint64(s.shards))
+	dst = uv(dst, s.applied)
+	dst = uv(dst, s.term)
+	dst = uv(dst, s.nowMs)
+	dst = flag(dst, s.booted)
+	dst = append(dst, s.cluster[:]...)
+	dst = uv(dst, uint64(s.incarnation))
+	dst = uv(dst, s.grants)
+	dst = uv(dst, s.watermark)
+	dst = uv(dst, s.lastGeneration)
+	dst = uv(dst, uint64(s.level))
+	services := s.Services()
+	dst = uv(dst, uint64(len(services)))
+	for _, v := range services {
+		switch {
+		case s.level >= LevelLostCommits:
+			dst = appendVerification(appendServiceWithBroker(dst, v), &v.Verification)
+		case s.level >= LevelOutbox:
+			dst = appendServiceWithBroker(dst, v)
+		case s.level >= LevelOwnBranches:
+			dst = appendServiceURLs(AppendServiceState(dst, v), v)
+		case s.level >= LevelOrder:
+			dst = AppendServiceState(dst, v)
+		case s.level >= LevelDoubt:
+			dst = appendExtended(dst, v)
+		case s.level >= LevelActions:
+			dst = appendActing(dst, v)
+		case s.level >= LevelIdentity:
+			dst = appendRegistered(dst, v)
+		default:
+			dst = uv(str(appendService(dst, v), v.ExecuteURL), uint64(v.Partitions))
+		}
+	}
+	names := make([]string, 0, len(s.served))
+	for name := range s.served {
+		names = append(names, name)
+	}
+	sort.Strings(names)
+	dst = uv(dst, uint64(len(names)))
+	for _, name := range names {
+		dst = str(dst, name)
+		dst = uv(dst, s.served[name].generation)
+		dst = flag(dst, s.served[name].drained)
+		if s.level >= LevelInstances {
+			dst = uv(dst, s.served[name].version)
+		}
+	}
+	live := s.LiveIDs()
+	dst = uv(dst, uint64(len(live)))
+	for _, id := range live {
+		dst = appendTxn(dst, s.txns[id], s.level, shared)
+	}
+	if s.level >= levelMembers {
+		dst = s.appendMembers(dst)
+	}
+	if s.level >= LevelClocks {
+		dst = appendSpans(appendSpans(uv(dst, s.wallMs), s.expiredAbove), s.retiredGenerations)
+	}
+	if s.level >= LevelOwners {
+		dst = s.appendTrail(dst)
+	}
+	if s.level >= LevelDoubt {
+		dst = uv(flag(flag(dst, s.held), s.restarting), s.restartedMs)
+	}
+	if s.level >= LevelOrder {
+		dst = s.appendQueues(dst)
+	}
+	if s.level >= LevelHistory {
+		dst = uv(uv(dst, s.lastForgotten), s.numberedFromMs)
+	}
+	if s.level >= LevelIdempotency {
+		dst = flag(dst, s.keysUsed)
+	}
+	return s.locks.AppendSnapshot(s.appendClaims(dst))
+}
+
+// LiveIDs returns the sorted ids of the transactions that have not ended.
+func (s *State) LiveIDs() []txnid.ID {
+	live := make([]txnid.ID, 0, s.live)
+	for _, id := range s.liveHeap { // every open transaction, and some that have ended
+		if t := s.txns[id]; t != nil && !t.Status.Ended() {
+			live = append(live, id)
+		}
+	}
+	sort.Slice(live, func(i, j int) bool { return live[i].Less(live[j]) })
+	return live
+}
+
+func appendEnded(dst []byte, t *Txn, level uint32) []byte {
+	dst = appendTxn(dst, t, level, nil)
+	if level >= LevelClocks {
+		dst = uv(dst, t.endedLogMs)
+	}
+	return dst
+}
+
+func appendTxn(dst []byte, t *Txn, level uint32, shared *sharedPayloads) []byte {
+	dst = append(dst, t.ID[:]...)
+	dst = append(dst, t.Digest[:]...)
+	dst = append(dst, byte(t.Status))
+	dst = flag(dst, t.NeverBegun)
+	dst = flag(dst, t.OnePhase)
+	dst = flag(dst, t.hasClaim)
+	dst = uv(dst, uint64(t.TimeoutMs))
+	dst = uv(dst, t.Token)
+	dst = uv(dst, t.BeganMs)
+	dst = uv(dst, t.GrantedMs)
+	dst = uv(dst, t.DecidedMs)
+	dst = uv(dst, t.EndedMs)
+	dst = str(dst, t.TraceParent)
+	why := t.Abort
+	if t.Revoked != nil { // Abort is nil then, so the two share one field
+		why = t.Revoked
+	}
+	dst = flag(dst, why != nil)
+	if why != nil {
+		dst = str(dst, string(why.Reason))
+		dst = str(dst, why.Message)
+		dst = str(dst, why.Service)
+	}
+	dst = str(dst, t.Resolution)
+	dst = uv(dst, uint64(len(t.Branches)))
+	for i := range t.Branches {
+		b := &t.Branches[i]
+		dst = str(dst, b.Service)
+		dst = uv(dst, b.Generation)
+		dst = flag(dst, b.Isolated)
+		dst = uv(dst, uint64(b.Count))
+		dst = append(dst, b.Digest[:]...)
+		dst = append(dst, byte(b.Fate))
+		dst = appendList(dst, b.Ops, shared)
+		if level >= LevelSettle {
+			dst = appendSettled(dst, b)
+		}
+		if level >= LevelActions {
+			dst = appendActed(dst, b, level, shared)
+		}
+		if level >= LevelInstances {
+			dst = uv(dst, b.Version)
+		}
+		if level >= LevelOwnBranches {
+			dst = flag(dst, b.Own)
+		}
+		if level >= LevelCommute {
+			dst = appendIndices(dst, b.Commuting)
+		}
+	}
+	if level >= LevelActions {
+		dst = uv(uv(flag(dst, t.Voted), t.beganAheadMs), t.decidedAheadMs)
+	}
+	if level >= LevelOwners {
+		dst = str(dst, t.Owner)
+	}
+	if level >= LevelDoubt {
+		dst = append(dst, t.flags())
+	}
+	if t.IdempotencyKey != "" {
+		dst = str(dst, t.IdempotencyKey)
+	}
+	if t.Local != nil {
+		dst = appendLocal(dst, t)
+	}
+	if level >= LevelOrder {
+		dst = uv(flag(dst, t.Validated), t.Ticket)
+	}
+	if level >= LevelHistory {
+		dst = flag(str(str(dst, string(t.Labels)), string(t.Keys)), t.KeysOmitted)
+	}
+	if level >= LevelOutbox {
+		dst = uv(uv(dst, uint64(t.PlacedIn)), uint64(t.CommittedIn))
+	}
+	dst = flag(dst, t.Interactive)
+	if t.Interactive {
+		dst = appendInteractive(dst, t, shared)
+	}
+	return appendForeign(dst, t)
+}
+
+// The flags of a transaction, in version 10 and later.
+const (
+	strictOrderBit = 1 << iota
+	restoredBit
+	wallDelaysBit
+	retryableBit
+	undecidedInBackupBit // this and the following: version 13 and later
+	keyedBit             // the idempotency key follows the flags
+	keyReleasedBit
+	localBit // version 14 and later; the local commit follows the key
+)
+
+func (t *Txn) flags() (bits byte) {
+	retryable := t.Abort != nil && t.Abort.Retryable
+	flags := [...]bool{
+		t.StrictOrder, t.Restored, t.WallDelays, retryable, t.UndecidedInBackup, t.IdempotencyKey != "", t.keyReleased, t.Local != nil,
+	}
+	for i, on := range flags {
+		if on {
+			bits |= 1 << i
+		}
+	}
+	return bits
+}
+
+func (r *reader) flags(version byte, t *Txn) {
+	bits := r.byte()
+	t.StrictOrder = bits&strictOrderBit != 0
+	t.Restored = bits&restoredBit != 0
+	t.WallDelays = bits&wallDelaysBit != 0
+	t.UndecidedInBackup = version >= snapshotVersion13 && bits&undecidedInBackupBit != 0
+	if version >= snapshotVersion13 && bits&keyedBit != 0 {
+		t.IdempotencyKey = r.idempotencyKey()
+		t.keyReleased = bits&keyReleasedBit != 0
+	}
+	if version >= snapshotVersion14 && bits&localBit != 0 {
+		r.local(t)
+	}
+	if t.Abort != nil {
+		t.Abort.Retryable = bits&retryableBit != 0
+	}
+	if bits != t.flags() {
+		r.fail("unknown property of a transaction")
+	}
+}
+
+func appendList(dst []byte, list [][]byte, shared *sharedPayloads) []byte {
+	dst = uv(dst, uint64(len(list)))
+	for _, v := range list {
+		dst = shared.bin(dst, v)
+	}
+	return dst
+}
+
+func appendInteractive(dst []byte, t *Txn, shared *sharedPayloads) []byte {
+	dst = uv(dst, uint64(t.IdleMs))
+	dst = uv(dst, t.AgeMs)
+	dst = flag(dst, t.StepPending)
+	for i := range t.Branches {
+		dst = flag(dst, t.Branches[i].Contacted)
+		dst = appendList(dst, t.Branches[i].ExecuteOps, shared)
+	}
+	dst = uv(dst, uint64(len(t.Steps)))
+	for i := range t.Steps {
+		step := &t.Steps[i]
+		dst = uv(dst, uint64(step.Number))
+		dst = append(dst, step.Digest[:]...)
+		dst = uv(dst, uint64(len(step.Ops)))
+		for _, op := range step.Ops {
+			dst = uv(dst, uint64(op.Branch))
+			dst = flag(dst, op.Now)
+			dst = uv(dst, uint64(op.Index))
+		}
+	}
+	return dst
+}
+
+func (r *reader) txn(version byte, intern func(string) string) *Txn {
+	t := &Txn{ID: r.id(), Digest: r.digest(), Status: Status(r.byte())}
+	if t.Status < Active || t.Status > Aborted {
+		r.fail("unknown status")
+		return t
+	}
+	t.NeverBegun = r.bool()
+	t.OnePhase = r.bool()
+	t.hasClaim = r.bool()
+	t.TimeoutMs = r.uint32("timeout")
+	t.Token = r.uint()
+	t.BeganMs = r.uint()
+	t.GrantedMs = r.uint()
+	t.DecidedMs = r.uint()
+	t.EndedMs = r.uint()
+	t.TraceParent = r.string()
+	if r.bool() {
+		why := &Abort{Reason: reason.Code(r.string()), Message: r.string(), Service: r.string()}
+		if t.Status == Preparing {
+			t.Revoked = why
+		} else {
+			t.Abort = why
+		}
+	}
+	t.Resolution = r.string()
+	n := r.count(MaxBranches, "branches")
+	t.Branches = make([]Branch, n)
+	for i := range t.Branches {
+		b := &t.Branches[i]
+		b.Service = intern(r.string())
+		b.Generation = r.uint()
+		b.Isolated = r.bool()
+		b.Count = r.uint32("operations")
+		b.Digest = r.digest()
+		b.Fate = r.fate()
+		b.Ops = r.list()
+		if version >= snapshotVersion7 {
+			r.settled(b)
+		}
+		if version >= snapshotVersion8 {
+			r.actedBranch(version, i, b)
+		}
+		if version >= snapshotVersion11 {
+			b.Version = r.uint()
+		}
+		if version >= snapshotVersion12 {
+			b.Own = r.bool()
+		}
+		if version >= snapshotVersion13 {
+			b.Commuting = r.commuting(int(b.Count))
+		}
+		if r.err != nil {
+			return t
+		}
+	}
+	if version >= snapshotVersion8 {
+		t.Voted = r.bool()
+		t.beganAheadMs = r.uint()
+		t.decidedAheadMs = r.uint()
+	}
+	if version >= snapshotVersion9 {
+		t.Owner = r.name()
+	}
+	if version >= snapshotVersion10 {
+		r.flags(version, t)
+	}
+	if version >= snapshotVersion11 {
+		t.Validated = r.bool()
+		t.Ticket = r.uint()
+	}
+	if version >= snapshotVersion12 {
+		t.Labels = r.labels()
+		t.Keys = r.keys()
+		t.KeysOmitted = r.bool()
+	}
+	if version >= snapshotVersion13 {
+		t.PlacedIn = r.uint32("incarnation")
+		t.CommittedIn = r.uint32("incarnation")
+	}
+	t.AgeMs = t.BeganMs
+	if version > snapshotVersion1 {
+		t.Interactive = r.bool()
+		if t.Interactive {
+			r.interactive(t)
+		}
+	}
+	if version > snapshotVersion2 {
+		r.foreign(t, intern)
+	}
+	return t
+}
+
+// list reads payloads and copies them.
+func (r *reader) list() (list [][]byte) {
+	for n := r.count(MaxOps, "operations"); n > 0 && r.err == nil; n-- {
+		list = append(list, append([]byte(nil), r.bytes()...))
+	}
+	return list
+}
+
+func (r *reader) interactive(t *Txn) {
+	t.IdleMs = r.uint32("idle timeout")
+	t.AgeMs = r.uint()
+	t.StepPending = r.bool()
+	for i := range t.Branches {
+		b := &t.Branches[i]
+		b.Contacted = r.bool()
+		b.ExecuteOps = r.list()
+		if b.Act != nil && b.Act.Kind == Check {
+			continue // its payload came with OPEN, not with a step
+		}
+		for _, list := range [2][][]byte{b.ExecuteOps, b.Ops} {
+			for _, payload := range list {
+				t.stepBytes += len(payload)
+			}
+		}
+	}
+	for n := r.count(MaxSteps, "steps"); n > 0 && r.err == nil; n-- {
+		step := Step{Number: r.uint32("step"), Digest: r.digest()}
+		for n := r.count(MaxOps, "operations"); n > 0 && r.err == nil; n-- {
+			op := StepOp{Branch: r.uint32("branch"), Now: r.bool(), Index: r.uint32("operation")}
+			if int(op.Branch) >= len(t.Branches) {
+				r.fail("operation of no branch")
+				return
+			}
+			b := &t.Branches[op.Branch]
+			list := b.Ops
+			if op.Now && b.Act == nil {
+				list = b.ExecuteOps
+			}
+			if int(op.Index) >= len(list) {
+				r.fail("operation that its branch does not have")
+				return
+			}
+			step.Ops = append(step.Ops, op)
+		}
+		t.Steps = append(t.Steps, step)
+	}
+}
+
+// ErrNewer is wrapped, together with ErrFormat, by the error for a snapshot that only a newer version can read.
+var ErrNewer = errors.New("written by a newer version")
+
+// Restore is RestoreFrom for a snapshot that is in memory.
+func Restore(shard, shards uint32, snapshot []byte) (*State, error) {
+	return RestoreFrom(shard, shards, SourceOf(snapshot))
+}
+
+// RestoreFrom decodes a snapshot, which must be of the given shard, and verifies its invariants. It returns a state
+// only after the source has reported its end, so the source may verify a checksum as late as that.
+func RestoreFrom(shard, shards uint32, source Source) (*State, error) {
+	s := New(shard, shards)
+	s.registryVersion = 1
+	r := &reader{source: source}
+	version := r.byte()
+	if newest := snapshotVersion(Level); version > newest {
+		return nil, fmt.Errorf("%w: %w: snapshot version %d, this binary knows %d", ErrFormat, ErrNewer, version, newest)
+	}
+	if version < snapshotVersion1 {
+		r.fail("snapshot version 0")
+	}
+	if a, b := r.uint(), r.uint(); a != uint64(shard) || b != uint64(shards) {
+		r.fail(fmt.Sprintf("snapshot of shard %d of %d read as shard %d of %d", a, b, shard, shards))
+	}
+	s.applied = r.uint()
+	s.term = r.uint()
+	s.nowMs = r.uint()
+	s.booted = r.bool()
+	copy(s.cluster[:], r.take(len(s.cluster)))
+	s.incarnation = r.uint32("incarnation")
+	s.grants = r.uint()
+	s.watermark = r.uint()
+	s.lastGeneration = r.uint()
+	if version > snapshotVersion2 {
+		s.level = r.uint32("level")
+	}
+	if s.level > Level {
+		return nil, fmt.Errorf("%w: %w: snapshot at level %d, this binary knows %d", ErrFormat, ErrNewer, s.level, Level)
+	}
+	if version >= snapshotVersion3 && version != snapshotVersion(s.level) {
+		r.fail(fmt.Sprintf("snapshot of version %d at level %d", version, s.level))
+	}
+	read := r.registration(version)
+	for n := r.count(MaxServices, "services"); n > 0 && r.err == nil; n-- {
+		v := read()
+		s.services[v.Name] = v
+	}
+	for n := r.length("served services"); n > 0 && r.err == nil; n-- {
+		v := &served{name: r.string(), generation: r.uint(), drained: r.bool()}
+		if version >= snapshotVersion11 {
+			v.version = r.uint()
+		}
+		s.served[v.name] = v
+	}
+	for n := r.length("open transactions"); n > 0 && r.err == nil; n-- {
+		s.restoreLive(version, r)
+	}
+	if version > snapshotVersion3 {
+		s.restoreMembers(version, r)
+	}
+	if version > snapshotVersion5 {
+		s.wallMs = r.uint()
+		s.expiredAbove = r.spans("expired ids")
+		s.retiredGenerations = r.spans("removed services")
+	}
+	if version >= snapshotVersion9 {
+		s.restoreTrail(r)
+	}
+	if version >= snapshotVersion10 {
+		s.held = r.bool()
+		s.restarting = r.bool()
+		s.restartedMs = r.uint()
+	}
+	if version >= snapshotVersion11 {
+		s.restoreQueues(r)
+	}
+	if version >= snapshotVersion12 {
+		s.lastForgotten = r.uint()
+		s.numberedFromMs = r.uint()
+	}
+	if version >= snapshotVersion13 {
+		s.keysUsed = r.bool()
+	}
+	if version > snapshotVersion2 {
+		s.restoreClaims(r)
+	}
+	if r.err == nil {
+		rest, err := s.locks.RestoreFrom(lockVersion(version), r.b, r.refill)
+		if err != nil {
+			r.fail(err.Error())
+		} else {
+			r.b = rest
+		}
+	}
+	if s.level >= levelWoundWait {
+		s.locks.WoundWait()
+	}
+	for n := r.count(MaxHazards, "hazards"); n > 0 && r.err == nil; n-- {
+		s.hazards = append(s.hazards, s.restoreEnded(version, r).ID)
+	}
+	for n := r.length("ended transactions"); n > 0 && r.err == nil; n-- {
+		s.done.push(s.restoreEnded(version, r))
+	}
+	if version > snapshotVersion5 {
+		for i := range s.deferred {
+			for n := r.length("ended transactions"); n > 0 && r.err == nil; n-- {
+				s.deferred[i].push(s.restoreEnded(version, r))
+			}
+		}
+	}
+	if version >= snapshotVersion8 {
+		for n := r.length("transactions of actions"); n > 0 && r.err == nil; n-- {
+			s.sagas.push(s.restoreEnded(version, r))
+		}
+		for n := r.length("transactions with posted actions"); n > 0 && r.err == nil; n-- {
+			s.restoreEnded(version, r)
+		}
+	}
+	if r.err == nil && r.has(1) {
+		r.fail("bytes after the end")
+	}
+	if r.err != nil {
+		return nil, r.err
+	}
+	s.chargeAll()
+	if err := s.Check(); err != nil {
+		return nil, fmt.Errorf("%w: snapshot contradicts itself: %w", ErrFormat, err)
+	}
+	return s, nil
+}
+
+// registration returns the function that reads a service in the given snapshot version.
+func (r *reader) registration(version byte) func() *Service {
+	switch version {
+	case snapshotVersion1:
+		return r.service
+	case snapshotVersion2:
+		return r.executor
+	case snapshotVersion3, snapshotVersion4:
+		return r.partitioned
+	case snapshotVersion5, snapshotVersion6, snapshotVersion7:
+		return r.registered
+	case snapshotVersion8, snapshotVersion9:
+		return r.acting
+	case snapshotVersion10:
+		return r.extended
+	case snapshotVersion11:
+		return r.serviceState
+	case snapshotVersion12:
+		return r.serviceWithURLs
+	case snapshotVersion13:
+		return r.serviceWithBroker
+	}
+	return r.serviceWithVerification
+}
+
+func (s *State) restoreEnded(version byte, r *reader) *Txn {
+	t := r.txn(version, s.intern)
+	s.actionCache.share(t)
+	t.endedLogMs = t.EndedMs
+	if version > snapshotVersion5 {
+		t.endedLogMs = r.uint()
+	}
+	s.txns[t.ID] = t
+	s.indexKey(t)
+	s.owedBytes += t.owedBytes()
+	s.noteSettled(t)
+	for i := range t.Branches {
+		s.countUndo(&t.Branches[i], 1)
+	}
+	if t.Posted() {
+		s.restorePosted(t, r)
+	}
+	return t
+}
+
+// restorePosted adds an ended transaction with undelivered actions to the outbox and to its services' counters.
+func (s *State) restorePosted(t *Txn, r *reader) {
+	s.outbox[t.ID] = struct{}{}
+	for i := range t.Branches {
+		b := &t.Branches[i]
+		if b.Fate != FatePosted {
+			continue
+		}
+		v := s.served[b.Service]
+		if v == nil {
+			r.fail("action at a service that the shard does not know")
+			return
+		}
+		if !slices.ContainsFunc(t.Branches[:i], func(o Branch) bool { return o.Fate == FatePosted && o.Service == b.Service }) {
+			v.open++
+			v.acts.push(t.ID)
+		}
+		s.countMessage(t, i, 1)
+	}
+}
+
+func (s *State) restoreLive(version byte, r *reader) {
+	t := r.txn(version, s.intern)
+	if r.err != nil {
+		return
+	}
+	s.txns[t.ID] = t
+	s.indexKey(t)
+	s.owedBytes += t.owedBytes()
+	s.noteSettled(t)
+	s.live++
+	s.liveHeap.push(t.ID)
+	if t.Interactive {
+		s.trackGrowing(t)
+	}
+	for i := range t.Branches {
+		if s.served[t.Branches[i].Service] == nil {
+			r.fail("branch at a service that the shard does not know")
+			return
+		}
+		s.trackBranch(t, i)
+	}
+}

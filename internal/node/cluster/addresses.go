@@ -1,0 +1,162 @@
+package cluster
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/replog"
+)
+
+// addressBook locates members. It combines the addresses that members have advertised since they
+// started, the replicated member table, and this node's flags. The table is also saved to a file for the
+// next start.
+type addressBook struct {
+	mu         sync.Mutex
+	dir        string // empty means that nothing is persisted
+	saved      bool   // the files match the table
+	table      map[string]*txn.Member
+	static     map[string]string          // from flags, by node name
+	advertised map[string]memberAddresses // advertised addresses, by member id
+	found      map[string]string          // where each member responded to a search, by member id
+}
+
+// MembersFile is the file in the data directory that holds the member table. It is only a hint: without
+// it, a node must be given the addresses of other nodes at startup. A second copy is kept, because nodes
+// cannot find each other if all of them lose the file.
+const (
+	MembersFile = "members.json"
+	membersCopy = "members.copy.json"
+)
+
+// OpenBook loads the member table saved by an earlier run. static maps node names to addresses.
+func (c *Cluster) OpenBook(dir string, static map[string]string) error {
+	c.addresses.mu.Lock()
+	defer c.addresses.mu.Unlock()
+	c.addresses.dir, c.addresses.static = dir, static
+	for _, name := range []string{MembersFile, membersCopy} {
+		list, err := readMembers(filepath.Join(dir, name))
+		switch {
+		case errors.Is(err, os.ErrNotExist):
+			continue
+		case errors.Is(err, errNoMembers):
+			c.log.Warn("the members file cannot be read and will be recreated", "file", filepath.Join(dir, name), "error", err)
+			continue
+		case err != nil:
+			return fmt.Errorf("read the members: %w", err)
+		}
+		c.addresses.put(list)
+		c.addresses.saved = name == MembersFile
+		return nil
+	}
+	return nil
+}
+
+var errNoMembers = errors.New("it does not contain a cluster's members")
+
+func readMembers(file string) ([]*txn.Member, error) {
+	content, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	var list []*txn.Member
+	if err := json.Unmarshal(content, &list); err != nil {
+		return nil, fmt.Errorf("%w: %w", errNoMembers, err)
+	}
+	list = slices.DeleteFunc(list, func(m *txn.Member) bool { return m == nil || m.ID == "" })
+	if len(list) == 0 {
+		return nil, errNoMembers
+	}
+	return list, nil
+}
+
+func (b *addressBook) put(list []*txn.Member) {
+	b.table = map[string]*txn.Member{}
+	for _, m := range list {
+		b.table[m.ID] = m
+	}
+}
+
+// update merges list into the table and saves it, if the book has a directory. whole means that list is at
+// least as recent as the table and replaces it. Otherwise no member is dropped, and the more recent entry
+// for each member wins.
+func (b *addressBook) update(list []*txn.Member, whole bool) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	old := b.table
+	b.put(list)
+	if !whole {
+		for id, m := range old {
+			if now := b.table[id]; now == nil || now.UpdatedMs < m.UpdatedMs {
+				b.table[id] = m
+			}
+		}
+	}
+	same := func(a, b *txn.Member) bool { return *a == *b }
+	if b.dir == "" || b.saved && maps.EqualFunc(old, b.table, same) {
+		return nil
+	}
+	b.saved = false
+	content, err := json.MarshalIndent(b.sorted(), "", " ")
+	if err != nil {
+		return err
+	}
+	for _, name := range []string{MembersFile, membersCopy} {
+		if err := replog.ReplaceFile(b.dir, name, content); err != nil {
+			return err
+		}
+	}
+	b.saved = true
+	return nil
+}
+
+func (b *addressBook) sorted() []*txn.Member {
+	return slices.SortedFunc(maps.Values(b.table), func(a, b *txn.Member) int { return strings.Compare(a.ID, b.ID) })
+}
+
+func (b *addressBook) get(member string) *txn.Member {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.table[member]
+}
+
+func (b *addressBook) all() []*txn.Member {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.sorted()
+}
+
+// Addresses returns the addresses where a member may be, most likely first. A wrong address is harmless,
+// because the node there identifies itself in the handshake.
+func (c *Cluster) Addresses(member string) []string {
+	c.addresses.mu.Lock()
+	defer c.addresses.mu.Unlock()
+	list := append(slices.Clone(c.addresses.advertised[member].At), c.addresses.found[member])
+	if m := c.addresses.table[member]; m != nil {
+		list = append(list, m.Peer)
+	}
+	list = append(list, c.addresses.static[nameOf(member)])
+	if host, _, err := net.SplitHostPort(c.cfg.Hint); err == nil && net.ParseIP(host) == nil {
+		list = append(list, c.cfg.Hint) // a host name may resolve to all nodes
+	}
+	return distinct(list)
+}
+
+// distinct returns list without empty strings and duplicates, preserving order.
+func distinct(list []string) []string {
+	var out []string
+	for _, a := range list {
+		if a != "" && !slices.Contains(out, a) {
+			out = append(out, a)
+		}
+	}
+	return out
+}

@@ -1,0 +1,43 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// auditTimeout is the timeout for recording an action that has already happened.
+const auditTimeout = 5 * time.Second
+
+// AuditAt implements driver.Parts.
+func (c *Cluster) AuditAt(ctx context.Context, shard uint32, q wire.AuditQuery) ([]wire.AuditEntry, error) {
+	return auditCall.at(ctx, c, shard, auditListing{shard, q})
+}
+
+// auditTransfer adds a leadership transfer to the audit trail, even if the caller has disconnected. A
+// transfer writes no log record of its own that could carry the entry.
+func (c *Cluster) auditTransfer(ctx context.Context, shard uint32, term uint64, to string) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTimeout)
+	defer cancel()
+	q := transferred{shard, fmt.Sprintf("after term %d", term)}
+	if to != "" {
+		q.Detail = "to " + nameOf(to) + ", " + q.Detail
+	}
+	if _, err := transferredCall.at(ctx, c, 0, q); err != nil {
+		by := wire.CallerOf(ctx)
+		c.log.Warn("a leadership transfer was not recorded in the audit trail", "shard", shard, "by", by.Name, "reason", by.Reason, "error", err)
+	}
+}
+
+func (q *memberFlags) deed() txn.Deed {
+	switch {
+	case q.Leaving != nil && *q.Leaving:
+		return txn.DeedRemove
+	case q.Draining != nil && *q.Draining:
+		return txn.DeedDrain
+	}
+	return txn.DeedUndrain
+}

@@ -1,0 +1,244 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/hex"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// A backup has two phases, so that all shards are captured at nearly the same moment and no node has to
+// hold all of them. First, each leader captures its shard and keeps the capture for a while. Then the node
+// that received the request fetches the snapshots in chunks, which the leaders encode on demand.
+
+const (
+	// backupChunkBytes is the chunk size of one call. JSON encoding adds a third.
+	backupChunkBytes = 4 << 20
+	// backupRetention is how long a leader keeps a captured snapshot after the last request for it.
+	backupRetention = time.Minute
+	// backupDropTimeout is the timeout for notifying members that they can discard their snapshots.
+	backupDropTimeout = 2 * time.Second
+)
+
+// snapshotStore holds the shard snapshots that this node has captured, for one backup at a time.
+type snapshotStore struct {
+	mu    sync.Mutex
+	id    string
+	used  time.Time
+	parts map[uint32]*txn.IndexedCapture
+	timer *time.Timer
+}
+
+// backupInitiator returns the member that started the backup with the given id. A node runs one backup at a
+// time, so its new backup replaces any leftovers of its previous one.
+func backupInitiator(id string) string {
+	member, _, _ := strings.Cut(id, "/")
+	return member
+}
+
+// claim reserves k for the given backup. It fails while another node's backup is active.
+func (k *snapshotStore) claim(id string) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if backupInitiator(k.id) != backupInitiator(id) && k.id != "" && time.Since(k.used) < backupRetention {
+		return backupInProgress()
+	}
+	if k.id != id {
+		k.id, k.parts = id, map[uint32]*txn.IndexedCapture{}
+	}
+	k.touch()
+	return nil
+}
+
+func backupInProgress() *reason.Error {
+	e := reason.New(reason.Overloaded, "run one backup at a time; an abandoned backup expires after "+backupRetention.String(), "another backup is in progress")
+	e.RetryAfterMs = 5000
+	return e
+}
+
+func (k *snapshotStore) touch() {
+	k.used = time.Now()
+	if k.timer == nil {
+		k.timer = time.AfterFunc(backupRetention, k.expire)
+	} else {
+		k.timer.Reset(backupRetention)
+	}
+}
+
+func (k *snapshotStore) expire() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if time.Since(k.used) >= backupRetention {
+		k.id, k.parts = "", nil
+	}
+}
+
+func (k *snapshotStore) put(id string, shard uint32, data *txn.IndexedCapture) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.id == id {
+		k.parts[shard] = data
+		k.touch()
+	}
+}
+
+// part returns the captured snapshot of a shard.
+func (k *snapshotStore) part(id string, shard uint32) (data *txn.IndexedCapture, ok bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.id == id {
+		data, ok = k.parts[shard]
+	}
+	return data, ok
+}
+
+// markRead records that a chunk was read. If last is true, it discards the shard's snapshot.
+func (k *snapshotStore) markRead(id string, shard uint32, last bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.id != id {
+		return
+	}
+	k.touch()
+	if last {
+		delete(k.parts, shard)
+	}
+	if len(k.parts) == 0 {
+		k.id, k.parts = "", nil
+		k.timer.Stop()
+	}
+}
+
+func (k *snapshotStore) drop(id string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.id == id {
+		k.id, k.parts = "", nil
+		k.timer.Stop()
+	}
+}
+
+func (k *snapshotStore) close() {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.timer != nil {
+		k.timer.Stop()
+	}
+}
+
+func (c *Cluster) doBackup(ctx context.Context, d *driver.Driver, q backupRequest) (backupResponse, error) {
+	if q.Drop {
+		c.snapshots.drop(q.ID)
+		return backupResponse{}, nil
+	}
+	data, ok := c.snapshots.part(q.ID, q.Shard)
+	switch {
+	case !q.Read && !ok:
+		if err := c.snapshots.claim(q.ID); err != nil {
+			return backupResponse{}, err
+		}
+		data, err := d.BackupAt(ctx, q.Shard)
+		if err != nil {
+			return backupResponse{}, err
+		}
+		c.snapshots.put(q.ID, q.Shard, data)
+		return backupResponse{Size: data.Size()}, nil
+	case !ok:
+		return backupResponse{}, reason.New(reason.NotFound, "restart the backup", "the captured state of shard %d is gone: its leader changed, or the backup took too long", q.Shard)
+	case !q.Read:
+		return backupResponse{Size: data.Size()}, nil
+	case q.Offset < 0 || q.Offset > data.Size():
+		return backupResponse{}, reason.New(reason.InvalidField, "", "offset %d of %d bytes", q.Offset, data.Size())
+	}
+	chunk := data.Range(q.Offset, backupChunkBytes)
+	// Discard the snapshot only when the empty chunk after its end is requested, because a chunk whose
+	// response was lost is requested again.
+	c.snapshots.markRead(q.ID, q.Shard, len(chunk) == 0)
+	return backupResponse{Size: data.Size(), Piece: chunk}, nil
+}
+
+// Backup captures the state of every shard.
+func (c *Cluster) Backup(ctx context.Context) (*wire.Backup, error) {
+	r := c.running.Load()
+	if r == nil {
+		return nil, notStarted()
+	}
+	if !c.backingUp.CompareAndSwap(false, true) {
+		return nil, backupInProgress()
+	}
+	random := make([]byte, 16)
+	_, _ = rand.Read(random) // never returns an error; a failure crashes the process
+	id := c.self.Member + "/" + hex.EncodeToString(random)
+	b := &wire.Backup{Cluster: r.identity.Cluster, Incarnation: r.identity.Incarnation, Sizes: make([]int64, r.driver.Shards())}
+	b.Release = sync.OnceFunc(func() {
+		c.dropBackup(r, id)
+		c.backingUp.Store(false)
+	})
+	errs := make([]error, len(b.Sizes))
+	var all sync.WaitGroup
+	for i := range b.Sizes {
+		all.Go(func() {
+			var response backupResponse
+			response, errs[i] = backupCall.at(ctx, c, uint32(i), backupRequest{ID: id, Shard: uint32(i)})
+			b.Sizes[i] = response.Size
+		})
+	}
+	all.Wait()
+	if err := cmp.Or(errs...); err != nil {
+		b.Release()
+		return nil, err
+	}
+	taken := time.Now().UTC()
+	var read atomic.Uint32 // number of parts read completely
+	b.Part = func(ctx context.Context, shard uint32, put func([]byte) error) error {
+		for offset := int64(0); ; {
+			response, err := backupCall.at(ctx, c, shard, backupRequest{ID: id, Shard: shard, Read: true, Offset: offset})
+			switch {
+			case err != nil:
+				return err
+			case response.Size != b.Sizes[shard]:
+				return fmt.Errorf("shard %d was captured again: %d bytes, not %d", shard, response.Size, b.Sizes[shard])
+			case len(response.Piece) == 0:
+				if read.Add(1) == r.driver.Shards() {
+					c.mergeNotes(r, notes{Backup: taken})
+				}
+				return nil
+			}
+			if err := put(response.Piece); err != nil {
+				return err
+			}
+			offset += int64(len(response.Piece))
+		}
+	}
+	return b, nil
+}
+
+// dropBackup notifies every member to discard its snapshots. Notifying the current leaders would not be
+// enough, because leadership may have moved since the capture.
+func (c *Cluster) dropBackup(r *running, id string) {
+	c.snapshots.drop(id)
+	if c.cfg.Port == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, backupDropTimeout)
+	defer cancel()
+	var all sync.WaitGroup
+	for _, m := range c.others(r) {
+		all.Go(func() {
+			if _, err := backupCall.send(ctx, c, m, 0, backupRequest{ID: id, Drop: true}); err != nil {
+				c.log.Debug("a member did not release its part of a backup, and keeps it until it expires", "member", m, "error", err)
+			}
+		})
+	}
+	all.Wait()
+}

@@ -1,0 +1,308 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/cluster/placement"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// The leader of shard 0 periodically examines the whole cluster and takes the next steps that package
+// placement proposes. Each step is a single change, made safe by the shard's own log. If the leader dies
+// midway, its successor continues from the state that it observes.
+
+// caughtUpEntries is how many entries a replica may lag and still count as caught up.
+const caughtUpEntries = 256
+
+func (c *Cluster) balance() {
+	r := c.running.Load()
+	tick := time.NewTicker(c.cfg.BalanceEvery)
+	defer tick.Stop()
+	waits := copyWaits{}
+	for {
+		select {
+		case <-tick.C:
+		case <-c.ctx.Done():
+			return
+		}
+		if c.closing.Load() || !r.driver.Shard(0).Leading {
+			continue
+		}
+		v, behind, ok := c.view(r)
+		if !ok {
+			continue
+		}
+		for _, s := range placement.Next(v) {
+			if leaving := departing(v, s); behind[changes(s)] || leaving != "" && c.awaitsCopy(r, leaving, waits) {
+				continue
+			}
+			if err := c.step(s); err != nil {
+				c.log.Debug("a balancing step failed", "step", fmt.Sprintf("%+v", s), "error", err)
+			}
+		}
+		c.dropDepartedMembers(r, v)
+	}
+}
+
+// departing returns the leaving member whose replica s removes, or "".
+func departing(v placement.View, s placement.Step) string {
+	remove, ok := s.(placement.Remove)
+	if ok && slices.ContainsFunc(v.Members, func(m placement.Member) bool { return m.ID == remove.Member && m.Gone }) {
+		return remove.Member
+	}
+	return ""
+}
+
+// changes returns 1 plus the number of the shard whose membership s changes, or 0 if s changes none.
+func changes(s placement.Step) uint32 {
+	switch s := s.(type) {
+	case placement.AddLearner:
+		return s.Shard + 1
+	case placement.Promote:
+		return s.Shard + 1
+	case placement.Demote:
+		return s.Shard + 1
+	case placement.Remove:
+		return s.Shard + 1
+	}
+	return 0
+}
+
+// view returns the cluster state for package placement. ok is false while status information is missing.
+//
+// behind holds the shards, keyed as by changes, in which a live voter does not know the current membership
+// yet. These shards must get no further membership change. The Raft library votes only for candidates that
+// are voters in its own configuration, so a voter that missed two changes might be needed for a later
+// quorum and never grant its vote.
+func (c *Cluster) view(r *running) (v placement.View, behind map[uint32]bool, ok bool) {
+	behind = map[uint32]bool{}
+	members := c.members(r)
+	v = placement.View{Replicas: c.replicas(r), Registry: 0}
+	statuses := map[string]status{c.self.Member: c.ownStatus(r)}
+	for _, m := range members {
+		s, up := c.statusOf(m.ID)
+		if m.ID == c.self.Member {
+			s, up = statuses[m.ID], true
+		} else if up {
+			statuses[m.ID] = s
+		}
+		v.Members = append(v.Members, placement.Member{ID: m.ID, Up: up && !c.dead(m.ID), Draining: m.Draining || s.Closing || s.Low, Gone: m.Leaving})
+	}
+	known := func(id string) bool {
+		return slices.ContainsFunc(v.Members, func(m placement.Member) bool { return m.ID == id })
+	}
+	for i := range r.driver.Shards() {
+		leader := c.leader(i)
+		s := placement.Shard{ID: i, Leader: leader, Want: r.driver.Placement(i)}
+		if !known(leader) {
+			return v, behind, false
+		}
+		st := statuses[leader]
+		at := slices.IndexFunc(st.Shards, func(o shardStatus) bool { return o.Shard == i && o.Leading })
+		if at < 0 {
+			return v, behind, false
+		}
+		for _, m := range st.Shards[at].Members {
+			// Its address has not been registered yet. A member never leaves the table while it has a replica.
+			if !known(m.Member) {
+				return v, behind, false
+			}
+			if m.Voter {
+				s.Voters = append(s.Voters, m.Member)
+			} else {
+				s.Learners = append(s.Learners, m.Member)
+			}
+			there, up := statuses[m.Member]
+			o := slices.IndexFunc(there.Shards, func(o shardStatus) bool { return o.Shard == i })
+			if o >= 0 && there.Shards[o].Applied+caughtUpEntries >= st.Shards[at].Last {
+				s.CaughtUp = append(s.CaughtUp, m.Member)
+			}
+			if o >= 0 && there.Shards[o].Unfit || c.impaired(m.Member) {
+				s.Unfit = append(s.Unfit, m.Member)
+			}
+			if up && m.Voter && (o < 0 || !slices.Equal(there.Shards[o].Members, st.Shards[at].Members)) {
+				behind[i+1] = true
+			}
+		}
+		slices.Sort(s.Voters)
+		slices.Sort(s.Learners)
+		v.Shards = append(v.Shards, s)
+	}
+	return v, behind, true
+}
+
+func (c *Cluster) step(s placement.Step) error {
+	ctx, cancel := context.WithTimeout(c.ctx, 5*time.Second)
+	defer cancel()
+	var err error
+	switch s := s.(type) {
+	case placement.Place:
+		_, err = placeCall.at(ctx, c, 0, placementRequest{s.Shard, s.Voters})
+	case placement.AddLearner:
+		err = c.change(ctx, change{s.Shard, "learn", s.Member})
+	case placement.Promote:
+		err = c.change(ctx, change{s.Shard, "promote", s.Member})
+	case placement.Demote:
+		err = c.change(ctx, change{s.Shard, "demote", s.Member})
+	case placement.Remove:
+		err = c.change(ctx, change{s.Shard, "remove", s.Member})
+	case placement.Transfer:
+		err = c.change(ctx, change{s.Shard, "transfer", s.To})
+	}
+	if err == nil {
+		c.log.Info("balancing", "step", fmt.Sprintf("%T%+v", s, s))
+	}
+	return err
+}
+
+func (c *Cluster) change(ctx context.Context, q change) error {
+	_, err := changeCall.at(ctx, c, q.Shard, q)
+	return err
+}
+
+// dropDepartedMembers deletes leaving members from the table once they have no replicas, actual or planned.
+func (c *Cluster) dropDepartedMembers(r *running, v placement.View) {
+	members, _ := r.driver.Members()
+	for _, m := range members {
+		if !m.Leaving || slices.ContainsFunc(v.Shards, func(s placement.Shard) bool {
+			return slices.Contains(s.Voters, m.ID) || slices.Contains(s.Learners, m.ID) || slices.Contains(s.Want, m.ID)
+		}) {
+			continue
+		}
+		ctx, cancel := context.WithTimeout(c.ctx, 2*time.Second)
+		if _, err := dropMemberCall.at(ctx, c, 0, m.ID); err != nil {
+			c.log.Debug("failed to remove a member", "member", m.ID, "error", err)
+		} else {
+			c.log.Info("removed from the cluster", "member", m.ID)
+		}
+		cancel()
+	}
+}
+
+// find returns the member with the given name or id.
+func (c *Cluster) find(name string) (*txn.Member, error) {
+	r := c.running.Load()
+	if r == nil {
+		return nil, notStarted()
+	}
+	for _, m := range c.members(r) {
+		if m.ID == name || m.Name == name {
+			found := *m
+			return &found, nil
+		}
+	}
+	return nil, reason.New(reason.UnknownMember, "see assent cluster status", "the cluster has no node %q", name)
+}
+
+// setMemberFlags changes a member's draining or leaving state.
+func (c *Cluster) setMemberFlags(ctx context.Context, name string, q memberFlags) (wire.Cluster, error) {
+	m, err := c.find(name)
+	if err != nil {
+		return wire.Cluster{}, err
+	}
+	q.Member = m.ID
+	if _, err := memberFlagsCall.at(ctx, c, 0, q); err != nil {
+		return wire.Cluster{}, err
+	}
+	out, err := c.Cluster(ctx)
+	for i := range out.Members { // the local copy of the table may lag briefly
+		if v := &out.Members[i]; v.ID == m.ID {
+			c.applyFlags(v, &q)
+		}
+	}
+	return out, err
+}
+
+// applyFlags updates v to reflect the change q.
+func (c *Cluster) applyFlags(v *wire.Member, q *memberFlags) {
+	if q.Draining != nil {
+		v.Draining = *q.Draining
+	}
+	switch {
+	case q.Leaving == nil:
+	case *q.Leaving:
+		v.State = "leaving"
+	case v.State == "leaving":
+		v.State = "down"
+		if c.up(v.ID) {
+			v.State = "up"
+		}
+	}
+}
+
+// DrainMember moves leaders off a member and stops placing new replicas there. If draining is false, it
+// cancels the drain, and also any removal still in progress.
+func (c *Cluster) DrainMember(ctx context.Context, name string, draining bool) (wire.Cluster, error) {
+	if draining {
+		return c.setMemberFlags(ctx, name, memberFlags{Draining: new(true)})
+	}
+	return c.setMemberFlags(ctx, name, memberFlags{Draining: new(false), Leaving: new(false)})
+}
+
+// RemoveMember starts moving a member's replicas to other members. Afterwards, the member is deleted from
+// the table.
+func (c *Cluster) RemoveMember(ctx context.Context, name string) (wire.Cluster, error) {
+	return c.setMemberFlags(ctx, name, memberFlags{Leaving: new(true)})
+}
+
+// TransferShard transfers leadership of a shard to the voter to, or to any other voter if to is empty. It
+// returns once this node learns of the new leader, or after waiting for transferWait.
+func (c *Cluster) TransferShard(ctx context.Context, shard uint32, to string) (wire.Cluster, error) {
+	r := c.running.Load()
+	if r == nil {
+		return wire.Cluster{}, notStarted()
+	}
+	if shard >= r.driver.Shards() {
+		return wire.Cluster{}, reason.New(reason.InvalidField, "", "there is no shard %d", shard)
+	}
+	if to != "" {
+		m, err := c.find(to)
+		if err != nil {
+			return wire.Cluster{}, err
+		}
+		to = m.ID
+	}
+	before := c.leader(shard)
+	if to != "" && before == to {
+		return c.Cluster(ctx)
+	}
+	_, term := c.reportedLeaderAndTerm(shard)
+	term = max(term, r.driver.Shard(shard).Term)
+	if err := c.change(ctx, change{shard, "transfer", to}); err != nil {
+		var rejection *reason.Error
+		if errors.As(err, &rejection) && rejection.Code != reason.Internal {
+			return wire.Cluster{}, rejection
+		}
+		return wire.Cluster{}, reason.New(reason.NotReady, "see assent cluster status: the node must be up and a voter of the shard", "leadership of shard %d was not transferred: %v", shard, err)
+	}
+	c.auditTransfer(ctx, shard, term, to)
+	timeout := time.NewTimer(transferWait)
+	defer timeout.Stop()
+	for {
+		changed := c.changes()
+		now := c.reportedLeader(shard)
+		if r.driver.Shard(shard).Leading {
+			now = c.self.Member
+		}
+		if now != "" && now != before && (to == "" || now == to) {
+			return c.Cluster(ctx)
+		}
+		select {
+		case <-changed:
+		case <-time.After(20 * time.Millisecond): // poll, since this node may itself be the new leader
+		case <-timeout.C:
+			return c.Cluster(ctx)
+		case <-ctx.Done():
+			return c.Cluster(ctx)
+		}
+	}
+}
+
+// transferWait is how long TransferShard waits to learn of the new leader.
+const transferWait = 2 * time.Second

@@ -1,0 +1,133 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+
+	"github.com/assent-tx/assent/internal/node/cluster/peer"
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// leaderCall describes a request that any node may receive and a shard's leader executes. The calls are
+// defined in forward.go.
+type leaderCall[Q, A any] struct {
+	name     string
+	run      func(*Cluster, context.Context, *driver.Driver, Q) (A, error) // executes it locally; never forwards it
+	variants []variant[Q]                                                  // newest first
+	// write means that a client makes the request to change state, and takes a rejection as proof that
+	// nothing changed. It is false for reads, and for parts of a larger request that checks the current state.
+	write bool
+}
+
+// variant is another name for a call, used by requests that an older version would misread. Such a version
+// silently drops unknown fields, but rejects an unknown name. The messages are the same under every name.
+type variant[Q any] struct {
+	suffix string
+	needed func(*callRequest[Q]) bool
+}
+
+// leaderCalls holds every call that clusterCall has defined. It is complete once the package is initialized.
+var leaderCalls []interface {
+	addHandlers(*Cluster, map[string]peer.Handler)
+}
+
+// clusterCall defines a call that a method of Cluster executes.
+func clusterCall[Q, A any](name string, run func(*Cluster, context.Context, *driver.Driver, Q) (A, error)) *leaderCall[Q, A] {
+	k := &leaderCall[Q, A]{name: name, run: run}
+	leaderCalls = append(leaderCalls, k)
+	return k
+}
+
+// driverCall defines a call that the driver executes.
+func driverCall[Q, A any](name string, run func(*driver.Driver, context.Context, Q) (A, error)) *leaderCall[Q, A] {
+	return clusterCall(name, func(_ *Cluster, ctx context.Context, d *driver.Driver, q Q) (A, error) { return run(d, ctx, q) })
+}
+
+func (k *leaderCall[Q, A]) clientWrite() *leaderCall[Q, A] {
+	k.write = true
+	return k
+}
+
+// variant appends suffix to the name of requests for which needed is true. The first matching variant is
+// used, so define the newest first: a version that knows it also knows the older ones.
+func (k *leaderCall[Q, A]) variant(suffix string, needed func(*Q) bool) *leaderCall[Q, A] {
+	k.variants = append(k.variants, variant[Q]{suffix, func(r *callRequest[Q]) bool { return needed(&r.Request) }})
+	return k
+}
+
+// ownerVariant adds the variant for authenticated callers. A version that ignores the caller would begin a
+// transaction without its owner, and roll back more than an orphan. Other requests are safe to send to such
+// a version, because no transaction has an owner while it leads.
+func (k *leaderCall[Q, A]) ownerVariant() *leaderCall[Q, A] {
+	k.variants = append(k.variants, variant[Q]{"-as", func(r *callRequest[Q]) bool { return r.Caller.Name != "" }})
+	return k
+}
+
+// nameFor returns the name under which r is sent.
+func (k *leaderCall[Q, A]) nameFor(r *callRequest[Q]) string {
+	for _, v := range k.variants {
+		if v.needed(r) {
+			return k.name + v.suffix
+		}
+	}
+	return k.name
+}
+
+// Handlers returns the calls that this node serves, for peer.Port.Handle.
+func (c *Cluster) Handlers() map[string]peer.Handler {
+	handlers := map[string]peer.Handler{
+		"messages": c.handleMessages, "status": c.handleStatus, "relay": c.handleRelay,
+		"hello": c.handleHello, "join": c.handleJoin, "testify": c.handleTestimony, "failover": c.handleFailover,
+	}
+	for _, k := range leaderCalls {
+		k.addHandlers(c, handlers)
+	}
+	return handlers
+}
+
+func (k *leaderCall[Q, A]) addHandlers(c *Cluster, handlers map[string]peer.Handler) {
+	serve := func(ctx context.Context, from peer.Caller, body []byte) ([]byte, error) {
+		return k.serve(ctx, c, from, body)
+	}
+	handlers[k.name] = serve
+	for _, v := range k.variants {
+		handlers[k.name+v.suffix] = serve
+	}
+}
+
+// serve decodes a request from another node and executes it locally.
+func (k *leaderCall[Q, A]) serve(ctx context.Context, c *Cluster, from peer.Caller, body []byte) ([]byte, error) {
+	var q callRequest[Q]
+	if from.Stranger {
+		return nil, errors.New("this request is not allowed from a node of another cluster")
+	}
+	if !c.trustsPeer(ctx) {
+		return nil, errUnverified
+	}
+	if err := decode(body, &q); err != nil {
+		return nil, err
+	}
+	r := c.running.Load()
+	if r == nil {
+		return encode(callResponse[A]{Error: notStarted()}), nil
+	}
+	if q.Caller != (wire.Caller{}) {
+		ctx = wire.WithCaller(ctx, q.Caller)
+	}
+	response, err := k.run(c, ctx, r.driver, q.Request)
+	out := callResponse[A]{Answer: response}
+	if err != nil && !errors.As(err, &out.Error) {
+		out.Error = reason.New(reason.Internal, "", "%v", err)
+	}
+	return encode(out), nil
+}
+
+var errUnverified = errors.New("this request is not allowed from a node that presented no certificate")
+
+// trustsPeer reports whether the calling node is trusted to state a request's caller, or that the request
+// needs no authentication.
+func (c *Cluster) trustsPeer(ctx context.Context) bool {
+	return !c.cfg.VerifiedPeers || peer.Authenticated(ctx)
+}

@@ -1,0 +1,348 @@
+// Package cluster combines several nodes into one coordinator. Any node accepts any request and forwards
+// it to the leader of the shard concerned, where the local driver.Driver executes it.
+//
+//	server -> Cluster -> leader here?  yes: driver.Driver
+//	                                   no:  call over peer.Port -> that node's Cluster -> driver.Driver
+//
+// A request that arrives during an election is retried after a short backoff. This is safe because requests
+// are idempotent: each names its subject (an id, a step, a service). A node's idea of the leader is only a
+// hint, and a node that is not the leader rejects the request.
+//
+//	wire.go      messages between nodes
+//	bootstrap.go bootstrapping a cluster, and joining one
+//	status.go    status exchange: which nodes are up and which shards they lead
+//	vitals.go    the health of each member
+//	notes.go     the time of the latest backup, and diverged members
+//	witness.go   detecting data directories that were reverted to an earlier state
+//	failover.go  replacing a dead leader without waiting for the election timeout
+//	probe.go     finding members that cannot connect to a service
+//	suspicion.go when such a fault is confirmed, and when it is forgotten
+//	handover.go  moving leadership away from an impaired node
+//	relay.go     reaching a node through a third node
+//	route.go     routing requests to leaders, with retries
+//	calls.go     how a call to a leader is defined, named and served
+//	forward.go   the table of those calls, and the requests that use them
+//	messages.go  messages between shard leaders
+//	member.go    the member table, stored in shard 0
+//	addresses.go the address book, persisted across restarts
+//	announce.go  the address that this node advertises
+//	search.go    finding members whose addresses have changed
+//	replicas.go  the number of voters per shard
+//	backup.go    collecting a snapshot of every shard
+//	hold.go      releasing a restored cluster from its hold
+//	audit.go     the audit trail of operator actions
+//	order.go     finding the message that a queued one waits for
+//	history.go   searching and exporting the history
+//	refill.go    filling the gaps of this node's archive from other nodes
+//	balance.go   moving replicas and leaders, one step at a time
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/node/cluster/peer"
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/node/replog"
+	"github.com/assent-tx/assent/internal/node/rm/reach"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// Config configures a Cluster. Zero durations select the defaults.
+type Config struct {
+	Self     Self
+	Dir      string     // the data directory
+	Port     *peer.Port // nil for a standalone node
+	Hint     string     // possible address of some node of the cluster (--join); may be empty
+	Replicas int        // voters per shard until the cluster records a number; 0 means unset
+
+	// Services observes the calls to services and probes them. It is required with Port.
+	Services *reach.Monitor
+
+	// VerifiedPeers restricts forwarded requests, and the caller identities in them, to nodes that
+	// presented a certificate.
+	VerifiedPeers bool
+
+	LeaderPatience time.Duration // how long a request waits for a leader; default 3 s
+	StatusEvery    time.Duration // interval between status exchanges; default 300 ms
+	DownAfter      time.Duration // silence after which a node counts as down; default 2 s
+	BalanceEvery   time.Duration // interval between balancing rounds; default 1 s
+	ProbeEvery     time.Duration // interval between checks for impaired nodes; default 1 s
+
+	// Forwarded, if not nil, is called with the result of each request forwarded to another node:
+	// "answered", "refused" or "unreachable".
+	Forwarded func(result string)
+	// Relayed, if not nil, is called for each call that this node sends through a third node.
+	Relayed func()
+	// FailoverChecked, if not nil, is called with the result of each check of a leader whose connection
+	// broke: "alive", "declined" or "election".
+	FailoverChecked func(result string)
+	// Certificates return the expiry times of this node's certificates, keyed by use.
+	Certificates map[string]func() time.Time
+	// Files report problems with the files named in this node's settings, keyed by flag.
+	Files map[string]func() error
+	// Exposed reports, by flag, a file with a secret that every user of the machine can read.
+	Exposed map[string]func() error
+	// AgentsDown, if not nil, returns the agents inside this node that are not serving.
+	AgentsDown func() []wire.AgentDown
+
+	// MemoryBudgetBytes is the part of the node's MemoryLimitBytes that transactions may use; 0 means no limit.
+	MemoryLimitBytes, MemoryBudgetBytes int64
+
+	Logger *slog.Logger
+}
+
+// Self describes this node and how others reach it.
+type Self struct {
+	Member string // member id, which is tied to the data directory
+	Name   string
+	Peer   string // host:port between nodes
+	HTTP   string // base URL of the REST API
+	GRPC   string // host:port
+
+	Protection string // as in wire.Member
+}
+
+// Cluster is this node's view of the cluster. It responds to calls as soon as New returns, but executes
+// requests only after Start.
+type Cluster struct {
+	driver.Lists
+	cfg  Config
+	self Self
+	log  *slog.Logger
+
+	running     atomic.Pointer[running]
+	closing     atomic.Bool
+	removed     atomic.Bool // this node was removed from shard 0
+	released    atomic.Bool // it was removed from every other shard too, so it may be stopped
+	unconfirmed atomic.Bool // too few peers have confirmed that the data directory is current
+	addresses   addressBook
+
+	gossip noteStore
+
+	table     sync.Mutex    // serializes read-modify-write of the member table by the leader of shard 0
+	snapshots snapshotStore // for backups
+	backingUp atomic.Bool   // this node is collecting a backup
+
+	mu             sync.Mutex
+	peers          map[string]*peerState // by member
+	forwards       map[*forward]struct{}
+	lastLeaders    map[uint32]string // last known leader, by shard
+	outboxes       map[string]chan *shard.Message
+	changed        chan struct{}   // closed and replaced when a leadership change is observed
+	founding       Founding        // returned in response to hello
+	gone           map[string]bool // members that an operator has declared permanently lost
+	warnedReplicas int             // cluster's number of voters at the last warning about --replicas
+	hintError      error           // why no node of this cluster responds at Config.Hint; nil if one does
+	isolation      suspicion       // that the other members cannot connect to this node
+	serviceFaults  []fault         // as of the latest round of probes
+	warnedOfProbe  time.Time
+
+	ctx  context.Context //nolint:containedctx // canceled by Close to stop background work
+	stop context.CancelFunc
+	wg   sync.WaitGroup
+}
+
+// running holds the state that exists only after Start.
+type running struct {
+	driver   *driver.Driver
+	log      *replog.Log
+	identity replog.Identity
+	begun    time.Time
+	caughtUp atomic.Bool // the local copy of the registry has caught up at least once
+	wasReady atomic.Bool // every voting replica on this node has caught up at least once
+}
+
+// New returns a Cluster for a node that has not started yet.
+func New(cfg Config) *Cluster {
+	for _, d := range []struct {
+		field    *time.Duration
+		fallback time.Duration
+	}{
+		{&cfg.LeaderPatience, 3 * time.Second},
+		{&cfg.StatusEvery, 300 * time.Millisecond},
+		{&cfg.DownAfter, 2 * time.Second},
+		{&cfg.BalanceEvery, time.Second},
+		{&cfg.ProbeEvery, time.Second},
+	} {
+		if *d.field == 0 {
+			*d.field = d.fallback
+		}
+	}
+	if cfg.Forwarded == nil {
+		cfg.Forwarded = func(string) {}
+	}
+	if cfg.FailoverChecked == nil {
+		cfg.FailoverChecked = func(string) {}
+	}
+	if cfg.Relayed == nil {
+		cfg.Relayed = func() {}
+	}
+	if cfg.Logger == nil {
+		cfg.Logger = slog.New(slog.DiscardHandler)
+	}
+	c := &Cluster{
+		cfg: cfg, self: cfg.Self, log: cfg.Logger, peers: map[string]*peerState{}, forwards: map[*forward]struct{}{}, lastLeaders: map[uint32]string{},
+		outboxes: map[string]chan *shard.Message{}, changed: make(chan struct{}), gone: map[string]bool{},
+		addresses: addressBook{advertised: map[string]memberAddresses{}, found: map[string]string{}},
+	}
+	c.Lists = driver.Lists{Parts: c}
+	c.ctx, c.stop = context.WithCancel(context.Background())
+	return c
+}
+
+// Start begins executing requests. log must be open and already attached to n.
+func (c *Cluster) Start(d *driver.Driver, log *replog.Log) {
+	id := log.Identity()
+	if c.self.Member == "" { // standalone node: no peer can have needed the id earlier
+		c.self.Member = id.Member
+	}
+	c.Introduce(Founded(id))
+	r := &running{driver: d, log: log, identity: id, begun: time.Now()}
+	c.openNotes(r)
+	c.running.Store(r)
+	c.wg.Go(c.watchMemory)
+	if c.cfg.Port != nil {
+		c.wg.Go(c.testify)
+		c.wg.Go(c.broadcastStatus)
+		c.wg.Go(c.watchDisconnects)
+		c.wg.Go(c.watchLeaders)
+		c.wg.Go(c.search)
+		c.wg.Go(c.syncMembership)
+		c.wg.Go(c.balance)
+		c.wg.Go(c.watchServices)
+		c.wg.Go(c.watchImpairment)
+		c.wg.Go(c.refillHistory)
+	}
+}
+
+// Leave transfers leadership of this node's shards to other voters, so that its shutdown causes no wait for
+// an election. It returns when the transfers are complete or ctx is done.
+func (c *Cluster) Leave(ctx context.Context) {
+	c.closing.Store(true)
+	r := c.running.Load()
+	if r == nil || c.cfg.Port == nil {
+		return
+	}
+	for {
+		left := 0
+		for i := range r.driver.Shards() {
+			g := r.log.Group(i)
+			another := func(m replog.Replica) bool { return m.Voter && m.Member != c.self.Member }
+			if g.Leader() != c.self.Member || !slices.ContainsFunc(g.Members(), another) {
+				continue // not the leader, or no other voter could take over
+			}
+			left++
+			if _, err := c.transferLeadership(i, ""); err != nil {
+				c.log.Debug("leadership was not transferred", "shard", i, "error", err)
+			}
+		}
+		if left == 0 {
+			return
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(20 * time.Millisecond):
+		}
+	}
+}
+
+// Close stops background work. The caller remains responsible for closing the node, the log and the port.
+func (c *Cluster) Close() {
+	c.closing.Store(true)
+	c.stop()
+	c.snapshots.close()
+	c.wg.Wait()
+}
+
+// Shards returns the number of shards, or 0 before Start.
+func (c *Cluster) Shards() uint32 {
+	if r := c.running.Load(); r != nil {
+		return r.driver.Shards()
+	}
+	return 0
+}
+
+// ClusterID returns the cluster id for the port's handshake, or "" before Start.
+func (c *Cluster) ClusterID() string {
+	if r := c.running.Load(); r != nil {
+		return r.identity.Cluster
+	}
+	return ""
+}
+
+func notStarted() *reason.Error { return wire.NotStarted() }
+
+// Health reports whether this node is ready for requests: its copy of the registry and its voting replicas
+// have caught up at least once, and it knows a leader for every shard.
+func (c *Cluster) Health() wire.Health {
+	r := c.running.Load()
+	if r == nil {
+		return wire.Health{Message: notStarted().Message}
+	}
+	h := r.driver.Health()
+	for i := range h.Shards {
+		h.Shards[i].Leader = nameOf(c.leader(uint32(i)))
+	}
+	if c.cfg.Port == nil {
+		return h
+	}
+	if c.closing.Load() {
+		h.Ready, h.Message = false, "shutting down"
+		return h
+	}
+	if c.removed.Load() {
+		h.Ready, h.Message = false, "this node is being removed: keep it running while other nodes list it in 'assent cluster status'"
+		if c.released.Load() {
+			h.Message = removedText
+		}
+		return h
+	}
+	h.Ready, h.Message = c.isCaughtUp(r), "ready"
+	if !h.Ready {
+		h.Message = "this node's copy of the registry is not up to date yet"
+	}
+	for i := range h.Shards {
+		if h.Shards[i].Leader == "" {
+			h.Ready, h.Message = false, "a shard has no leader known to this node"
+			if c.unconfirmed.Load() {
+				h.Message += "; this node does not participate until enough other nodes have reported what they know about its data directory"
+			}
+		}
+	}
+	if h.Ready && !r.wasReady.Load() { // a rolling restart moves to the next node once this one is ready
+		switch {
+		case c.isBehind(r):
+			h.Ready, h.Message = false, "a replica on this node is not up to date yet"
+		case r.driver.HasNewLog() && time.Since(r.begun) < 2*c.cfg.LeaderPatience: // bounded, because a founder may be dead
+			h.Ready, h.Message = false, "the new cluster has not heard from every founder yet"
+		default:
+			r.wasReady.Store(true)
+		}
+	}
+	if text := c.missingText(r); !h.Ready && text != "" {
+		h.Message += "; " + text + " (" + searchHint + ")"
+	}
+	return h
+}
+
+func encode(v any) []byte {
+	b, err := json.Marshal(v)
+	if err != nil {
+		panic(err) // only plain data is encoded
+	}
+	return b
+}
+
+func decode(b []byte, v any) error { return json.Unmarshal(b, v) }
+
+var errBadResponse = errors.New("the response cannot be read")

@@ -1,0 +1,430 @@
+package cluster
+
+import (
+	"context"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// The suffixes of the variants of calls, and what older versions would do with such a request.
+const (
+	withActions = "-actions" // prepare an action like an ordinary branch
+	withLevel8  = "-level8"  // drop the newer fields of a registration, or not know a list state
+	withLevel9  = "-level9"  // drop order keys, validate URLs, instances and declarations
+	withLevel10 = "-level10" // drop labels and the vote and batch URLs, and prepare an own branch like an operation
+	withValue   = "-value"   // ignore the filter for a label's value
+	withLevel11 = "-level11" // store a lock mode that they do not know, or ignore a broker
+	withKey     = "-key"     // drop an idempotency key
+	withDecider = "-decider" // drop decided_by, and commit without the client
+)
+
+// The calls that a transaction's home shard executes.
+var (
+	submitCall = driverCall("submit", (*driver.Driver).Submit).clientWrite().
+			variant(withDecider, func(s *wire.Submission) bool { return s.DecidedBy != nil }).
+			variant(withKey, func(s *wire.Submission) bool { return s.IdempotencyKey != "" }).
+			variant(withLevel10, (*wire.Submission).Labeled).
+			variant(withLevel9, (*wire.Submission).Ordered).
+			ownerVariant().
+			variant(withActions, (*wire.Submission).Acts)
+	beginCall = driverCall("begin", (*driver.Driver).Begin).clientWrite().
+			variant(withKey, func(b *wire.Beginning) bool { return b.IdempotencyKey != "" }).
+			variant(withLevel10, (*wire.Beginning).Labeled).
+			ownerVariant().
+			variant(withActions, func(b *wire.Beginning) bool { return b.Check != nil })
+	enlistCall = driverCall("enlist", func(d *driver.Driver, ctx context.Context, q enlist) (wire.Transaction, error) {
+		return d.Enlist(ctx, q.ID, q.Step)
+	}).clientWrite().
+		variant(withLevel10, func(q *enlist) bool { return q.Step.HasOwn() }).
+		variant(withLevel9, func(q *enlist) bool { return q.Step.Ordered() }).
+		variant(withActions, func(q *enlist) bool { return q.Step.Acts() })
+	commitCall = driverCall("commit", func(d *driver.Driver, ctx context.Context, q commit) (wire.Transaction, error) {
+		return d.Commit(ctx, q.ID, q.Wait)
+	}).clientWrite()
+	rollbackCall    = driverCall("rollback", (*driver.Driver).Rollback).clientWrite().ownerVariant()
+	heartbeatCall   = driverCall("heartbeat", (*driver.Driver).Heartbeat)
+	transactionCall = driverCall("transaction", (*driver.Driver).Transaction)
+	resolveCall     = driverCall("resolve", func(d *driver.Driver, ctx context.Context, q resolve) (wire.Transaction, error) {
+		return d.Resolve(ctx, q.ID, q.Resolution)
+	}).clientWrite().variant(withActions, func(q *resolve) bool { return q.AfterCommit != "" })
+	settleCall = driverCall("settle", func(d *driver.Driver, ctx context.Context, q settle) (wire.Transaction, error) {
+		return d.Settle(ctx, q.ID, q.Branch, q.Settlement)
+	}).clientWrite().variant(withActions, func(q *settle) bool { return q.Settlement.OfAction() })
+	retryBranchCall = driverCall("retry-branch", func(d *driver.Driver, ctx context.Context, q retryBranch) (wire.Retried, error) {
+		return d.RetryBranch(ctx, q.ID, q.Branch)
+	})
+	republishCall = driverCall("republish", func(d *driver.Driver, ctx context.Context, q retryBranch) (wire.Retried, error) {
+		return d.RepublishMessage(ctx, q.ID, q.Branch)
+	})
+	endOrphanCall = driverCall("end-orphan", (*driver.Driver).EndOrphan)
+)
+
+// The calls that every shard executes for its own part.
+var (
+	transactionsCall = driverCall("transactions", func(d *driver.Driver, ctx context.Context, q listing) ([]wire.Transaction, error) {
+		return d.TransactionsAt(ctx, q.Shard, q.Query)
+	}).
+		variant(withLevel8, func(q *listing) bool { return q.Query.State == "failing" || q.Query.State == "restored" }).
+		variant(withActions, func(q *listing) bool { return q.Query.State == "stuck" || q.Query.State == "outbox" })
+	locksCall = driverCall("locks", func(d *driver.Driver, ctx context.Context, q lockListing) ([]wire.Lock, error) {
+		return d.LocksAt(ctx, q.Shard, q.Query)
+	})
+	deadlocksCall = driverCall("deadlocks", (*driver.Driver).DeadlocksAt)
+	auditCall     = driverCall("audit", func(d *driver.Driver, ctx context.Context, q auditListing) ([]wire.AuditEntry, error) {
+		return d.AuditAt(ctx, q.Shard, q.Query)
+	})
+	openCall = driverCall("open", func(d *driver.Driver, ctx context.Context, q openAt) ([]wire.Use, error) {
+		uses, err := d.OpenAt(ctx, q.Shard, q.Services)
+		return q.forCaller(uses), err
+	})
+	heldCall = driverCall("held", func(d *driver.Driver, ctx context.Context, q heldAt) ([]string, error) {
+		return d.HeldAt(ctx, q.Shard, q.ID)
+	})
+	wakeCall = driverCall("wake", func(d *driver.Driver, ctx context.Context, q wake) (wire.Waking, error) {
+		return d.WakeAt(ctx, q.Shard, q.Service, q.Idle)
+	})
+	releaseCall = driverCall("release", func(d *driver.Driver, ctx context.Context, shard uint32) (bool, error) {
+		return true, d.ReleaseAt(ctx, shard)
+	}).clientWrite()
+	changeCall = clusterCall("change", (*Cluster).doChange)
+	backupCall = clusterCall("backup", (*Cluster).doBackup)
+	vitalsCall = clusterCall("vitals", (*Cluster).doVitals) // sent to each member, leader or not
+)
+
+// The calls that shard 0 executes, which holds the registry and the member table.
+var (
+	putServiceCall = driverCall("put-service", (*driver.Driver).PutService).clientWrite().
+			variant(withLevel11, (*wire.ServiceSpec).NeedsLevel11).
+			variant(withLevel10, (*wire.ServiceSpec).NeedsLevel10).
+			variant(withLevel9, (*wire.ServiceSpec).NeedsLevel9).
+			variant(withLevel8, (*wire.ServiceSpec).Extended).
+			variant(withActions, func(s *wire.ServiceSpec) bool { return len(s.Actions) > 0 })
+	deleteServiceCall = driverCall("delete-service", (*driver.Driver).DeleteService).clientWrite()
+	servicesCall      = driverCall("services", func(d *driver.Driver, ctx context.Context, name string) ([]wire.Service, error) {
+		list, err := d.ServicesAt(ctx, name)
+		if name == "" {
+			omitInstanceOperations(list)
+		}
+		return list, err
+	})
+	renewInstanceCall  = driverCall("renew-instance", (*driver.Driver).RenewInstance)
+	removeInstanceCall = driverCall("remove-instance", (*driver.Driver).RemoveInstance).clientWrite()
+	acceptBrokerCall   = driverCall("accept-broker", (*driver.Driver).AcceptBroker).clientWrite()
+	registrationsCall  = driverCall("registrations", (*driver.Driver).Registrations)
+	sweepCall          = driverCall("sweep", func(d *driver.Driver, _ context.Context, service string) (bool, error) {
+		d.RequestSweep(service)
+		return true, nil
+	})
+	transferredCall = driverCall("transferred", func(d *driver.Driver, ctx context.Context, q transferred) (bool, error) {
+		return true, d.Transferred(ctx, q.Shard, q.Detail)
+	})
+	placeCall = driverCall("place", func(d *driver.Driver, ctx context.Context, q placementRequest) (bool, error) {
+		return true, d.Place(ctx, q.Shard, q.Voters)
+	})
+	setReplicasCall = driverCall("set-replicas", func(d *driver.Driver, ctx context.Context, replicas uint32) (bool, error) {
+		return true, d.SetReplicas(ctx, replicas, txn.DeedReplicas)
+	}).clientWrite()
+	admitCall       = clusterCall("admit", (*Cluster).doAdmit)
+	putMemberCall   = clusterCall("put-member", (*Cluster).doPutMember)
+	memberFlagsCall = clusterCall("treat-member", (*Cluster).doSetMemberFlags).clientWrite()
+	dropMemberCall  = clusterCall("drop-member", (*Cluster).doDropMember)
+)
+
+// The requests of calls that have several arguments. The rules of wire.go apply to them.
+type (
+	enlist struct {
+		ID   string    `json:"id"`
+		Step wire.Step `json:"step"`
+	}
+	commit struct {
+		ID   string        `json:"id"`
+		Wait wire.WaitMode `json:"wait"`
+	}
+	resolve struct {
+		ID string `json:"ID"`
+		wire.Resolution
+	}
+	settle struct {
+		ID         string          `json:"id"`
+		Branch     string          `json:"branch"`
+		Settlement wire.Settlement `json:"settlement"`
+	}
+	retryBranch struct {
+		ID     string `json:"id"`
+		Branch string `json:"branch"`
+	}
+	heldAt struct {
+		Shard uint32 `json:"shard"`
+		ID    string `json:"id"`
+	}
+	wake struct {
+		Shard   uint32 `json:"shard"`
+		Service string `json:"service"`
+		Idle    bool   `json:"idle"`
+	}
+	listing struct {
+		Shard uint32         `json:"shard"`
+		Query wire.ListQuery `json:"query"`
+	}
+	lockListing struct {
+		Shard uint32         `json:"shard"`
+		Query wire.LockQuery `json:"query"`
+	}
+	auditListing struct {
+		Shard uint32          `json:"shard"`
+		Query wire.AuditQuery `json:"query"`
+	}
+	transferred struct {
+		Shard  uint32 `json:"shard"`
+		Detail string `json:"detail"`
+	}
+	openAt struct {
+		Shard    uint32   `json:"shard"`
+		Services []string `json:"services"`
+		Health   bool     `json:"health"`
+	}
+)
+
+// forCaller omits the health fields for older callers.
+func (q openAt) forCaller(uses []wire.Use) []wire.Use {
+	if !q.Health { // older versions understand only the counts
+		for i := range uses {
+			uses[i] = wire.Use{Open: uses[i].Open}
+		}
+	}
+	return uses
+}
+
+func (c *Cluster) home(id string) (uint32, error) {
+	r := c.running.Load()
+	if r == nil {
+		return 0, notStarted()
+	}
+	parsed, err := txnid.Parse(id)
+	if err != nil {
+		return 0, reason.New(reason.InvalidID, "use UUIDv7 ids (RFC 9562), in lower case", "%q: %v", id, err)
+	}
+	return parsed.Shard(r.driver.Shards()), nil
+}
+
+// Submit starts a one-shot transaction, or returns the existing one with the same id.
+func (c *Cluster) Submit(ctx context.Context, s wire.Submission) (wire.Transaction, error) {
+	if r := c.running.Load(); r != nil && s.ID == "" {
+		return r.driver.SubmitWithNewID(ctx, s, c.Submit)
+	}
+	return submitCall.atHome(ctx, c, s.ID, s)
+}
+
+// Transaction returns the current state of a transaction.
+func (c *Cluster) Transaction(ctx context.Context, id string) (wire.Transaction, error) {
+	t, err := transactionCall.atHome(ctx, c, id, id)
+	c.addQueueHeads(ctx, &t)
+	return t, err
+}
+
+// Rollback aborts a transaction that is not decided.
+func (c *Cluster) Rollback(ctx context.Context, id string) (wire.Transaction, error) {
+	return rollbackCall.atHome(ctx, c, id, id)
+}
+
+// Resolve closes a hazard with an operator's note.
+func (c *Cluster) Resolve(ctx context.Context, id string, r wire.Resolution) (wire.Transaction, error) {
+	return resolveCall.atHome(ctx, c, id, resolve{id, r})
+}
+
+// heldTimeout is the timeout for looking up the keys that a settlement will release.
+const heldTimeout = 2 * time.Second
+
+// Settle ends one branch with the outcome that an operator found in the participant's data.
+func (c *Cluster) Settle(ctx context.Context, id, branch string, s wire.Settlement) (wire.Transaction, error) {
+	shard, err := c.home(id)
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	var held []string
+	if !s.DryRun { // look up the keys before they are released, but do not wait for an unavailable shard
+		soon, cancel := context.WithTimeout(ctx, heldTimeout)
+		held, _ = c.Held(soon, id)
+		cancel()
+	}
+	t, err := settleCall.at(ctx, c, shard, settle{id, branch, s})
+	if err == nil && s.DryRun {
+		held, err = c.Held(ctx, id)
+	}
+	if err != nil {
+		return t, err
+	}
+	driver.AddReleases(&t, held)
+	return t, nil
+}
+
+// RetryBranch retries one branch now instead of after its backoff.
+func (c *Cluster) RetryBranch(ctx context.Context, id, branch string) (wire.Retried, error) {
+	return retryBranchCall.atHome(ctx, c, id, retryBranch{id, branch})
+}
+
+// RepublishMessage retries a message, and has its receiver accept it although its record has expired.
+func (c *Cluster) RepublishMessage(ctx context.Context, id, branch string) (wire.Retried, error) {
+	return republishCall.atHome(ctx, c, id, retryBranch{id, branch})
+}
+
+// Begin starts an interactive transaction, or returns the existing one with the same id.
+func (c *Cluster) Begin(ctx context.Context, b wire.Beginning) (wire.Transaction, error) {
+	if r := c.running.Load(); r != nil && b.ID == "" {
+		return r.driver.BeginWithNewID(ctx, b, c.Begin)
+	}
+	return beginCall.atHome(ctx, c, b.ID, b)
+}
+
+// Enlist adds a step to an interactive transaction, or finds the existing step with the same number.
+func (c *Cluster) Enlist(ctx context.Context, id string, s wire.Step) (wire.Transaction, error) {
+	return enlistCall.atHome(ctx, c, id, enlist{id, s})
+}
+
+// Commit requests the commit of an interactive transaction.
+func (c *Cluster) Commit(ctx context.Context, id string, w wire.WaitMode) (wire.Transaction, error) {
+	return commitCall.atHome(ctx, c, id, commit{id, w})
+}
+
+// Heartbeat signals that the client of an interactive transaction is alive.
+func (c *Cluster) Heartbeat(ctx context.Context, id string) (wire.Transaction, error) {
+	return heartbeatCall.atHome(ctx, c, id, id)
+}
+
+// PutService registers a service, or replaces its endpoints and limits.
+func (c *Cluster) PutService(ctx context.Context, s wire.ServiceSpec) (wire.Service, error) {
+	r := c.running.Load()
+	if r == nil {
+		return wire.Service{}, notStarted()
+	}
+	if err := r.driver.CheckRegistration(ctx, c.Lists, s); err != nil {
+		return wire.Service{}, err
+	}
+	v, err := putServiceCall.at(ctx, c, 0, s)
+	return c.Whole(ctx, v, err)
+}
+
+// DeleteService drains a service and removes it.
+func (c *Cluster) DeleteService(ctx context.Context, name string) (wire.Service, error) {
+	v, err := deleteServiceCall.at(ctx, c, 0, name)
+	return c.Whole(ctx, v, err)
+}
+
+// RenewInstance reports that a named instance of a service is alive, and returns when it should renew next.
+func (c *Cluster) RenewInstance(ctx context.Context, at wire.InstanceRef) (time.Duration, error) {
+	return renewInstanceCall.at(ctx, c, 0, at)
+}
+
+// AcceptBroker moves a service to another broker, and keeps its outbox.
+func (c *Cluster) AcceptBroker(ctx context.Context, q wire.BrokerChange) (wire.Service, error) {
+	v, err := acceptBrokerCall.at(ctx, c, 0, q)
+	return c.Whole(ctx, v, err)
+}
+
+// RemoveInstance removes an instance of a service, unless it is the last, or the only one with a URL that is still needed.
+func (c *Cluster) RemoveInstance(ctx context.Context, at wire.InstanceRef) (wire.Service, error) {
+	r := c.running.Load()
+	if r == nil {
+		return wire.Service{}, notStarted()
+	}
+	if err := r.driver.CheckRemoval(ctx, c.Lists, at); err != nil {
+		return wire.Service{}, err
+	}
+	v, err := removeInstanceCall.at(ctx, c, 0, at)
+	return c.Whole(ctx, v, err)
+}
+
+// omitInstanceOperations keeps a listing of all services from growing with the product of their instances
+// and their operations.
+func omitInstanceOperations(list []wire.Service) {
+	for i := range list {
+		for j := range list[i].Instances {
+			list[i].Instances[j].Operations = nil
+		}
+	}
+}
+
+// registrationsTimeout is the timeout for Registrations.
+const registrationsTimeout = 2 * time.Second
+
+// Registrations fetches a fingerprint of each service's registration from the leader of shard 0.
+func (c *Cluster) Registrations(ctx context.Context, services []string) ([]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, registrationsTimeout)
+	defer cancel()
+	return registrationsCall.at(ctx, c, 0, services)
+}
+
+// ServicesAt implements driver.Parts.
+func (c *Cluster) ServicesAt(ctx context.Context, name string) ([]wire.Service, error) {
+	return servicesCall.at(ctx, c, 0, name)
+}
+
+// TransactionsAt implements driver.Parts.
+func (c *Cluster) TransactionsAt(ctx context.Context, shard uint32, q wire.ListQuery) ([]wire.Transaction, error) {
+	return filteredPage(q, func(q wire.ListQuery) ([]wire.Transaction, error) {
+		return transactionsCall.at(ctx, c, shard, listing{shard, q})
+	})
+}
+
+// filteredPage returns one shard's part of a listing. It applies the filters of q again and fetches further
+// pages as needed, because an older leader ignores the age, reason and hazard filters.
+func filteredPage(q wire.ListQuery, fetch func(wire.ListQuery) ([]wire.Transaction, error)) (list []wire.Transaction, _ error) {
+	const largestPage = 1000
+	for size := q.PageSize; ; q.PageSize = min(2*q.PageSize, largestPage) {
+		part, err := fetch(q)
+		if err != nil {
+			return nil, err
+		}
+		now := time.Now()
+		for i := range part {
+			if len(list) <= size && q.Admits(&part[i], now) {
+				list = append(list, part[i])
+			}
+		}
+		if len(list) > size || len(part) <= q.PageSize {
+			return list, nil
+		}
+		q.PageToken = part[len(part)-1].ID
+	}
+}
+
+// LocksAt implements driver.Parts.
+func (c *Cluster) LocksAt(ctx context.Context, shard uint32, q wire.LockQuery) ([]wire.Lock, error) {
+	return locksCall.at(ctx, c, shard, lockListing{shard, q})
+}
+
+// DeadlocksAt implements driver.Parts.
+func (c *Cluster) DeadlocksAt(ctx context.Context, shard uint32) ([]wire.Deadlock, error) {
+	return deadlocksCall.at(ctx, c, shard, shard)
+}
+
+// OpenAt implements driver.Parts.
+func (c *Cluster) OpenAt(ctx context.Context, shard uint32, services []string) ([]wire.Use, error) {
+	return openCall.at(ctx, c, shard, openAt{shard, services, true})
+}
+
+// HeldAt implements driver.Parts.
+func (c *Cluster) HeldAt(ctx context.Context, shard uint32, id string) ([]string, error) {
+	return heldCall.at(ctx, c, shard, heldAt{shard, id})
+}
+
+// WakeAt implements driver.Parts.
+func (c *Cluster) WakeAt(ctx context.Context, shard uint32, service string, idle bool) (wire.Waking, error) {
+	return wakeCall.at(ctx, c, shard, wake{shard, service, idle})
+}
+
+// EndOrphan implements driver.Peers. Older versions never get this call or the next, because a
+// service can register a listing only once every member knows log level 8.
+func (c *Cluster) EndOrphan(ctx context.Context, b wire.ListedBranch) (bool, error) {
+	return endOrphanCall.atHome(ctx, c, b.Transaction, b)
+}
+
+// RequestSweep implements driver.Peers.
+func (c *Cluster) RequestSweep(ctx context.Context, service string) {
+	_, _ = sweepCall.at(ctx, c, 0, service) // if shard 0 has no leader, the next one sweeps every service
+}

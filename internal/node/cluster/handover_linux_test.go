@@ -1,0 +1,36 @@
+package cluster_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/node/driver"
+)
+
+func TestLeaderThatPeersCannotConnectToHandsOver(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 3)
+	all := w.foundBehindLinks(func(c *node.Config) {
+		c.Log.ElectionTimeoutMs = 1000
+		c.Cluster.DownAfter, c.Cluster.ProbeEvery = time.Second, 100*time.Millisecond
+	})
+	w.await("each node leads a shard", func() bool {
+		return len(map[*machine]bool{w.leader(0): true, w.leader(1): true, w.leader(2): true}) == 3
+	})
+	w.serve(w.members[0], "bank-a", "bank-b")
+	isolated := w.leader(1) // the balancer runs elsewhere, and cannot call it
+	for _, m := range w.members {
+		all.set(m, isolated, linkRefusing)
+	}
+	w.await("it hands over", func() bool { return !isolated.leads(1) })
+	for shard := range w.shards {
+		w.submit(w.other(isolated), transfer(driver.NewID().At(shard, w.shards).String(), 1, 2, 1))
+	}
+	w.awaitImpaired(isolated)
+
+	for _, m := range w.members {
+		all.set(m, isolated, linkUp)
+	}
+	w.awaitImpaired()
+}

@@ -1,0 +1,93 @@
+package cluster
+
+import (
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// A node's replicas share one memory budget, but their leaders may be on different nodes. So every status has the
+// node's budget and the size of its replicas, and each node works out what all members need. For what leaders do
+// with that, see memory.go in package shard.
+
+// memoryEvery is the interval at which a shard learns what the node's other shards have accepted.
+const memoryEvery = 100 * time.Millisecond
+
+func (c *Cluster) watchMemory() {
+	r := c.running.Load()
+	tick := time.NewTicker(memoryEvery)
+	defer tick.Stop()
+	for {
+		shards, members := c.memoryNeeds(r)
+		for i := range shards {
+			r.driver.ReportMemory(uint32(i), memoryReport(&shards[i], members))
+		}
+		select {
+		case <-tick.C:
+		case <-c.ctx.Done():
+			return
+		}
+	}
+}
+
+// ownMemory returns this node's memory, as the leaders count it.
+func (c *Cluster) ownMemory(r *running) wire.Memory {
+	_, members := c.memoryNeeds(r)
+	return wire.Memory{Limit: c.cfg.MemoryLimitBytes, Budget: c.cfg.MemoryBudgetBytes, Use: wire.MemoryUse(members[c.self.Member].Use)}
+}
+
+// memoryNeeds calls sumMemory with the latest status of every member, including those that are down.
+func (c *Cluster) memoryNeeds(r *running) ([]shardStatus, map[string]*shard.NodeMemory) {
+	own := status{Member: c.self.Member, MemoryBudget: c.cfg.MemoryBudgetBytes, NoHistory: r.driver.History() == nil}
+	for i := range r.driver.Shards() {
+		g := r.log.Group(i)
+		own.Shards = append(own.Shards, shardStatus{Shard: i, Applied: g.Stats().AppliedIndex, Members: g.Members(), Memory: r.driver.MemoryUse(i)})
+	}
+	var peers []status
+	c.mu.Lock()
+	for _, h := range c.peers { // order does not matter: replicas at the same index are equivalent
+		if h.status.MemoryBudget > 0 { // earlier versions report no sizes
+			peers = append(peers, h.status)
+		}
+	}
+	c.mu.Unlock()
+	return sumMemory(r.driver.Shards(), append(peers, own))
+}
+
+// sumMemory returns the most advanced replica of each shard, and what each member needs for its shards at that
+// size. A member that is down or behind thus keeps room to catch up. Of equally advanced replicas, the last counts.
+func sumMemory(shards uint32, statuses []status) ([]shardStatus, map[string]*shard.NodeMemory) {
+	latest := make([]shardStatus, shards)
+	members := make(map[string]*shard.NodeMemory, len(statuses))
+	for i := range statuses {
+		s := &statuses[i]
+		members[s.Member] = &shard.NodeMemory{Name: nameOf(s.Member), BudgetBytes: s.MemoryBudget, NoHistory: s.NoHistory}
+		for _, replica := range s.Shards {
+			if replica.Shard < shards && replica.Applied >= latest[replica.Shard].Applied {
+				latest[replica.Shard] = replica
+			}
+		}
+	}
+	for _, s := range latest {
+		for _, replica := range s.Members {
+			if n := members[replica.Member]; n != nil {
+				n.Use.Open += s.Memory.Open
+				n.Use.Outbox += s.Memory.Outbox
+				n.Use.Retained += s.Memory.Retained
+			}
+		}
+	}
+	return latest, members
+}
+
+func memoryReport(s *shardStatus, members map[string]*shard.NodeMemory) *shard.Memory {
+	report := &shard.Memory{Counted: txn.MemoryUse(s.Memory)}
+	for _, replica := range s.Members {
+		if n := members[replica.Member]; n != nil && n.BudgetBytes > 0 {
+			report.Nodes = append(report.Nodes, *n)
+		}
+	}
+	return report
+}

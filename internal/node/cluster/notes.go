@@ -1,0 +1,120 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/replog"
+)
+
+// Notes record events that happen on one node but must remain known after that node is gone. They are not
+// in the log, because a halting node cannot append to it. Instead, every node gossips them in its status and
+// saves them in a file. Notes only inform operators; no decision depends on them.
+
+const notesFile = "notes.json"
+
+const (
+	// maxAhead is how far a backup's timestamp may be ahead of this node's clock. A later timestamp would
+	// hide the fact that backups have stopped.
+	maxAhead = time.Hour
+	// haltReportTimeout is how long a halting node may spend reporting the cause.
+	haltReportTimeout = 2 * time.Second
+)
+
+// noteStore holds this node's notes.
+type noteStore struct {
+	writing sync.Mutex // guards the file; acquired before mu, which is never held during I/O
+	mu      sync.Mutex
+	notes   notes
+}
+
+func (b *noteStore) read() notes {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.notes
+}
+
+// merge merges received into the notes and reports whether they changed. Only current members are added to the
+// diverged list, which bounds its length.
+func (b *noteStore) merge(received notes, members []string, now time.Time) (changed bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	n, limit := &b.notes, now.Add(maxAhead)
+	if received.Backup.Before(limit) && (received.Backup.After(n.Backup) || n.Backup.After(limit)) {
+		n.Backup, changed = received.Backup, true
+	}
+	for _, m := range received.Diverged {
+		if slices.Contains(members, m) && !slices.Contains(n.Diverged, m) {
+			n.Diverged, changed = append(n.Diverged, m), true
+		}
+	}
+	return changed
+}
+
+// openNotes loads the notes saved by an earlier run.
+func (c *Cluster) openNotes(r *running) {
+	var kept notes
+	file := filepath.Join(c.cfg.Dir, notesFile)
+	content, err := os.ReadFile(file)
+	if err == nil {
+		err = decode(content, &kept)
+	}
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		c.log.Warn("cannot read the notes on backups and diverged nodes; they will be fetched from other nodes", "file", file, "error", err)
+	}
+	c.gossip.merge(kept, c.allMembers(r), time.Now())
+}
+
+// mergeNotes merges notes from this node or a peer, and saves them if they changed.
+func (c *Cluster) mergeNotes(r *running, received notes) {
+	if !c.gossip.merge(received, c.allMembers(r), time.Now()) {
+		return
+	}
+	c.gossip.writing.Lock()
+	defer c.gossip.writing.Unlock()
+	if err := replog.ReplaceFile(c.cfg.Dir, notesFile, encode(c.gossip.read())); err != nil {
+		c.log.Warn("cannot save the notes on backups and diverged nodes for the next start", "error", err)
+	}
+}
+
+// Halting is called with the reason why this node must stop. If the node has diverged, Halting records that
+// locally and notifies the other members, which would otherwise consider it merely down.
+func (c *Cluster) Halting(why error) {
+	r := c.running.Load()
+	if r == nil || !errors.Is(why, txn.ErrDiverged) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, haltReportTimeout)
+	last := c.ownStatus(r)
+	last.Notes.Diverged = []string{c.self.Member}
+	go func() { // a hung disk must not keep the process alive
+		defer cancel()
+		var all sync.WaitGroup
+		if c.cfg.Port != nil {
+			for _, m := range c.others(r) {
+				all.Go(func() { _, _ = c.cfg.Port.Call(ctx, m, "status", encode(last)) }) // any recipient passes it on
+			}
+		}
+		c.mergeNotes(r, last.Notes)
+		all.Wait()
+	}()
+	<-ctx.Done()
+}
+
+// DivergedNodes returns the sorted names of the members that have diverged.
+func (c *Cluster) DivergedNodes() (names []string) {
+	if r := c.running.Load(); r != nil {
+		for _, m := range c.allMembers(r) {
+			if slices.Contains(c.gossip.read().Diverged, m) {
+				names = append(names, nameOf(m))
+			}
+		}
+	}
+	return slices.Compact(names)
+}

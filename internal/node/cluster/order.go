@@ -1,0 +1,31 @@
+package cluster
+
+import (
+	"context"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// orderHeadCall is served by the shard that keeps the queue of an order key.
+var orderHeadCall = driverCall("order-head", (*driver.Driver).OrderHead)
+
+// orderHeadTimeout bounds the lookups for one transaction.
+const orderHeadTimeout = time.Second
+
+// addQueueHeads names the transactions for which t's queued messages wait. That is best effort: a transaction must
+// be readable while the shard of a queue is unavailable, or is led by an older version.
+func (c *Cluster) addQueueHeads(ctx context.Context, t *wire.Transaction) {
+	ctx, cancel := context.WithTimeout(ctx, orderHeadTimeout)
+	defer cancel()
+	for i := range t.Branches {
+		if b := &t.Branches[i]; b.Queued {
+			key := b.Service + "/" + b.Order
+			if head, err := orderHeadCall.at(ctx, c, txn.OrderShard(key, c.Shards()), key); err == nil && head != t.ID {
+				b.QueuedBehind = head
+			}
+		}
+	}
+}

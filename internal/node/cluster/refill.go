@@ -1,0 +1,241 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/node/history"
+	"github.com/assent-tx/assent/internal/node/replog"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+)
+
+// Each node fills the gaps of its archive from the other members, newest records first. Records never change, so
+// any member's copy will do, whether or not it still has a replica of the shard.
+
+const (
+	refillEvery = time.Second
+	// refillChunk is how many records are fetched in ascending order before older ones get their turn.
+	refillChunk = 100_000
+	// refillRate, in bytes per second, leaves the disk and the network to the log.
+	refillRate = 8 << 20
+	// refillPatience is how long a gap counts as refilling while a member that may have its records is silent.
+	refillPatience = 10 * time.Minute
+	// askAgainAfter is the interval at which members are asked for records that none of them had.
+	askAgainAfter = 30 * time.Second
+	// copyPatience is how long the removal of a live member waits for its records to be copied.
+	copyPatience = 30 * time.Minute
+
+	holdingsTimeout = 2 * time.Second
+	recordsTimeout  = 30 * time.Second
+)
+
+// These calls are sent to each member, leader or not.
+var (
+	holdingsCall = driverCall("history-holdings", func(d *driver.Driver, ctx context.Context, _ bool) ([]history.Holding, error) {
+		if d.History() == nil {
+			return nil, nil
+		}
+		if err := d.History().Flush(ctx); err != nil {
+			return nil, err
+		}
+		return d.History().Holdings(), nil
+	})
+	recordsCall = driverCall("history-records", func(d *driver.Driver, ctx context.Context, q recordsAt) ([][]byte, error) {
+		if d.History() == nil || q.Shard >= d.Shards() {
+			return nil, nil
+		}
+		return d.History().Read(ctx, q.Shard, q.Range)
+	})
+)
+
+type recordsAt struct {
+	Shard uint32        `json:"shard"`
+	Range history.Range `json:"range"`
+}
+
+// holdings returns what each member that responds has archived, by member and shard. A member that keeps no history
+// has empty holdings.
+func (c *Cluster) holdings(r *running, members []string) map[string][]history.Holding {
+	all := map[string][]history.Holding{}
+	for _, m := range members {
+		ctx, cancel := context.WithTimeout(c.ctx, holdingsTimeout)
+		var list []history.Holding
+		var err error
+		switch {
+		case m == c.self.Member:
+			list, err = holdingsCall.run(c, ctx, r.driver, true)
+		case c.reachable(m):
+			list, err = holdingsCall.send(ctx, c, m, 0, true)
+		default:
+			err = errNotStarted
+		}
+		cancel()
+		if err == nil || errors.Is(err, &reason.Error{Code: reason.UpgradePending}) {
+			all[m] = list
+		}
+	}
+	return all
+}
+
+// refiller is the state of refillHistory.
+type refiller struct {
+	*Cluster
+	r     *running
+	store *history.Store
+
+	lost    [][]history.Range // by shard: the gaps that no member could fill
+	asked   time.Time
+	stalled time.Time // since when there have been gaps but no progress; zero if that is not so
+}
+
+func (c *Cluster) refillHistory() {
+	r := c.running.Load()
+	f := &refiller{Cluster: c, r: r, store: r.driver.History(), lost: make([][]history.Range, r.driver.Shards())}
+	for f.store != nil && (f.round() && c.ctx.Err() == nil || c.pause(refillEvery)) {
+	}
+}
+
+// pause waits, and returns false if the node is closed in the meantime.
+func (c *Cluster) pause(d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-c.ctx.Done():
+		return false
+	}
+}
+
+// round fetches at most one chunk of each shard, and reports whether it got any records. A node without room for
+// them still finds out which are lost, because exports wait for all others.
+func (f *refiller) round() (progress bool) {
+	gaps, missing, news := make([][]history.Range, len(f.lost)), false, false
+	for shard := range gaps {
+		gaps[shard] = f.store.Missing(uint32(shard))
+		missing = missing || len(gaps[shard]) > 0
+		news = news || len(gaps[shard]) > 0 && !slices.Equal(gaps[shard], f.lost[shard])
+	}
+	if !news && (!missing || time.Since(f.asked) < askAgainAfter) {
+		f.stalled = time.Time{}
+		return false
+	}
+	f.asked = time.Now()
+	if f.stalled.IsZero() {
+		f.stalled = f.asked
+	}
+	members := f.others(f.r)
+	holdings := f.holdings(f.r, members)
+	for shard := range f.r.driver.Shards() {
+		var lost []history.Range
+		var from string
+		var chunk history.Range
+		for _, gap := range gaps[shard] {
+			member, part := newestSource(holdings, shard, gap)
+			switch {
+			case member != "":
+				from, chunk = member, part
+			case slices.Contains(f.lost[shard], gap) || !f.mayTurnUp(members, holdings, shard, gap):
+				lost = append(lost, gap)
+			}
+		}
+		if !slices.Equal(lost, f.lost[shard]) {
+			f.lost[shard] = lost
+			f.store.SetLost(shard, lost)
+		}
+		switch {
+		case from == "":
+		case !f.store.Refills():
+			f.stalled = time.Now() // this node is at fault, so its patience with the others must not run out
+		default:
+			chunk.First = chunk.Last - min(chunk.Last-chunk.First, refillChunk-1)
+			progress = f.fetch(from, shard, chunk) || progress
+		}
+	}
+	if progress {
+		f.stalled = time.Time{}
+	}
+	return progress
+}
+
+// newestSource returns a member that has the newest available records of a gap, and those records.
+func newestSource(holdings map[string][]history.Holding, shard uint32, gap history.Range) (member string, part history.Range) {
+	for m, list := range holdings { // order does not matter: it spreads the load over equal members
+		if int(shard) >= len(list) {
+			continue
+		}
+		if r, ok := list[shard].Newest(gap); ok && r.Last > part.Last {
+			member, part = m, r
+		}
+	}
+	return member, part
+}
+
+// mayTurnUp reports whether it is worth waiting for a member that is silent, or whose replica has yet to reach a gap.
+func (f *refiller) mayTurnUp(members []string, holdings map[string][]history.Holding, shard uint32, gap history.Range) bool {
+	replicas := f.r.log.Group(shard).Members()
+	return time.Since(f.stalled) < refillPatience && slices.ContainsFunc(members, func(m string) bool {
+		list, answered := holdings[m]
+		lags := int(shard) < len(list) && list[shard].Latest < gap.Last
+		return !answered || lags && slices.ContainsFunc(replicas, func(r replog.Replica) bool { return r.Member == m })
+	})
+}
+
+// fetch copies records from a member, and reports whether it got any.
+func (f *refiller) fetch(member string, shard uint32, wanted history.Range) (progress bool) {
+	for wanted.First <= wanted.Last {
+		ctx, cancel := context.WithTimeout(f.ctx, recordsTimeout)
+		records, err := recordsCall.send(ctx, f.Cluster, member, shard, recordsAt{shard, wanted})
+		cancel()
+		if err == nil && len(records) > 0 {
+			err = f.store.Fill(shard, wanted.First, records)
+		}
+		if err != nil {
+			f.log.Debug("failed to fetch history", "member", member, "shard", shard, "error", err)
+		}
+		if err != nil || len(records) == 0 {
+			break
+		}
+		wanted.First, progress = wanted.First+uint64(len(records)), true
+		size := 0
+		for _, record := range records {
+			size += len(record)
+		}
+		if !f.pause(time.Duration(size) * time.Second / refillRate) {
+			break
+		}
+	}
+	if progress { // the member may be removed as soon as the gap is closed
+		_ = f.store.Sync(f.ctx)
+	}
+	return progress
+}
+
+// copyWaits holds, by leaving member, when its removal first waited for its history.
+type copyWaits map[string]time.Time
+
+// awaitsCopy reports whether a leaving member is up and has records that another member is still fetching.
+func (c *Cluster) awaitsCopy(r *running, member string, waits copyWaits) bool {
+	if !c.up(member) || !copying(member, c.holdings(r, c.allMembers(r))) {
+		delete(waits, member)
+		return false
+	}
+	if waits[member].IsZero() {
+		waits[member] = time.Now()
+		c.log.Info("the removal of a member waits until other nodes have copied its history", "member", member)
+	}
+	return time.Since(waits[member]) < copyPatience
+}
+
+func copying(member string, holdings map[string][]history.Holding) bool {
+	has, answered := holdings[member]
+	for _, list := range holdings { // order does not matter
+		for shard := range min(len(list), len(has)) {
+			if slices.ContainsFunc(list[shard].Missing, func(gap history.Range) bool { _, ok := has[shard].Newest(gap); return ok }) {
+				return true
+			}
+		}
+	}
+	return !answered
+}

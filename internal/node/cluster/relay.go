@@ -1,0 +1,94 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node/cluster/peer"
+	"github.com/assent-tx/assent/internal/node/replog"
+)
+
+// Two nodes that cannot reach each other may both be leaders, each forming a quorum with a third node.
+// Calls between them are relayed through that third node. A call is relayed at most once, to a node that
+// the relay reaches directly.
+//
+//	n1 --- "messages" -x- n2
+//	n1 --- "relay" {n2, "messages"} --> n3 --- "messages" --> n2
+
+var errRelayedTwice = errors.New("a call can be relayed only once")
+
+// relayInfo returns the members that this node reaches and the shards that other members lead. Its status
+// passes this on to nodes that cannot reach those members directly.
+func (c *Cluster) relayInfo() (reaches []string, leads []leaderReport) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for member, h := range c.peers {
+		if time.Since(h.reached) < c.cfg.DownAfter {
+			reaches = append(reaches, member)
+		}
+		if time.Since(h.at) >= c.cfg.DownAfter {
+			continue
+		}
+		for i := range h.status.Shards {
+			if s := &h.status.Shards[i]; s.Leading {
+				leads = append(leads, leaderReport{s.Shard, member, s.Term})
+			}
+		}
+	}
+	slices.Sort(reaches)
+	return reaches, leads
+}
+
+// via returns the member that relays calls to the member to. It returns "" if to is directly reachable, or
+// if there is no relay.
+func (c *Cluster) via(to string) string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if h := c.peers[to]; h == nil || time.Since(h.reached) < c.cfg.DownAfter {
+		return ""
+	}
+	found := ""
+	for member, h := range c.peers { // pick the first by name
+		if member != to && time.Since(h.reached) < c.cfg.DownAfter && slices.Contains(h.status.Reaches, to) && (found == "" || member < found) {
+			found = member
+		}
+	}
+	return found
+}
+
+// reachable reports whether a member appears to be reachable, directly or through a relay.
+func (c *Cluster) reachable(member string) bool { return c.up(member) || c.via(member) != "" }
+
+// send calls a member, through a relay if it is not directly reachable.
+func (c *Cluster) send(ctx context.Context, to, name string, body []byte) ([]byte, error) {
+	if via := c.via(to); via != "" {
+		c.cfg.Relayed()
+		return c.cfg.Port.Call(ctx, via, "relay", encode(relayed{to, name, body}))
+	}
+	return c.cfg.Port.Call(ctx, to, name, body)
+}
+
+// handleRelay relays a call to its destination.
+func (c *Cluster) handleRelay(ctx context.Context, from peer.Caller, body []byte) ([]byte, error) {
+	if !c.trustsPeer(ctx) { // the relayed call would carry this node's certificate
+		return nil, errUnverified
+	}
+	r := c.running.Load()
+	if r == nil || from.Stranger {
+		return nil, errNotStarted
+	}
+	var q relayed
+	if err := decode(body, &q); err != nil {
+		return nil, err
+	}
+	if q.Name == "relay" {
+		return nil, errRelayedTwice
+	}
+	if !slices.ContainsFunc(r.log.Group(0).Members(), func(m replog.Replica) bool { return m.Member == q.To }) {
+		return nil, fmt.Errorf("relay: %w: %s", peer.ErrUnknownMember, q.To)
+	}
+	return c.cfg.Port.Call(ctx, q.To, q.Name, q.Body)
+}

@@ -1,0 +1,355 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/cluster/peer"
+	"github.com/assent-tx/assent/internal/node/replog"
+)
+
+// peerState holds the latest status received from another node.
+type peerState struct {
+	status   status
+	at       time.Time // when its status last arrived, in a request or a response
+	reached  time.Time // when it last responded to this node
+	inFlight bool
+	queued   []byte // this node's status, to be sent when the exchange in flight ends
+
+	firstPolled time.Time
+	failure     error // the error from the latest completed status request
+}
+
+// silent reports whether status requests to the node have had no response for at least long. h may be nil.
+func (h *peerState) silent(long time.Duration) bool {
+	return h != nil && !h.firstPolled.IsZero() && time.Since(h.firstPolled) >= long && time.Since(h.reached) >= long
+}
+
+func (c *Cluster) ownStatus(r *running) status {
+	s := status{Member: c.self.Member, Level: txn.Level, Closing: c.closing.Load(), Low: r.driver.LowSpace(), Replicas: c.configuredReplicas(r), Protection: c.self.Protection}
+	s.Reaches, s.Led = c.relayInfo()
+	s.Places, s.Notes = c.advertisedAddresses(r), c.gossip.read()
+	s.MemoryBudget, s.NoHistory = c.cfg.MemoryBudgetBytes, r.driver.History() == nil
+	s.Probes, s.Faults = true, c.foundFaults()
+	impaired := c.impaired(c.self.Member)
+	for i := range r.driver.Shards() {
+		g, h := r.log.Group(i), r.driver.Shard(i)
+		members := g.Members()
+		if len(members) == 0 {
+			continue
+		}
+		stats := g.Stats()
+		own := shardStatus{Shard: i, Leading: h.Leading, Term: h.Term, Applied: stats.AppliedIndex, Last: stats.LastIndex, Members: members, Held: h.Held}
+		own.Unfit = impaired || r.driver.BlocksKeys(i)
+		own.Memory = r.driver.MemoryUse(i)
+		s.Shards = append(s.Shards, own)
+	}
+	return s
+}
+
+// leads returns, for each shard, the term in which this node leads it, or 0.
+func (c *Cluster) leads(r *running) []uint64 {
+	terms := make([]uint64, r.driver.Shards())
+	for i := range terms {
+		if h := r.driver.Shard(uint32(i)); h.Leading {
+			terms[i] = h.Term
+		}
+	}
+	return terms
+}
+
+// broadcastStatus exchanges status with every other member, periodically and whenever this node gains or loses
+// leadership.
+func (c *Cluster) broadcastStatus() {
+	r := c.running.Load()
+	tick := time.NewTicker(c.cfg.StatusEvery)
+	defer tick.Stop()
+	missing := map[string]string{} // the last warning logged for each member
+	for changed := false; ; {
+		own := encode(c.ownStatus(r))
+		for _, m := range c.others(r) {
+			c.exchange(m, own, changed)
+		}
+		c.cancelStaleForwards()
+		c.noteLeaders(r)
+		c.agreeOnLevel(r)
+		c.logMissing(r, missing)
+		select {
+		case <-tick.C:
+			changed = false
+		case <-r.driver.LeadershipChanged():
+			changed = true
+			c.notifyChange()
+		case <-c.ctx.Done():
+			return
+		}
+	}
+}
+
+// others returns the ids of the other members: those of shard 0, which every node replicates, and those in
+// the address book.
+func (c *Cluster) others(r *running) []string {
+	var list []string
+	for _, m := range r.log.Group(0).Members() {
+		if m.Member != c.self.Member {
+			list = append(list, m.Member)
+		}
+	}
+	for _, m := range c.addresses.all() {
+		if m.ID != c.self.Member && !slices.Contains(list, m.ID) {
+			list = append(list, m.ID)
+		}
+	}
+	return list
+}
+
+// allMembers returns the sorted ids of all members, including this node.
+func (c *Cluster) allMembers(r *running) []string {
+	return slices.Sorted(slices.Values(append(c.others(r), c.self.Member)))
+}
+
+// exchange sends this node's status to a member in the background, and records the response. If an exchange is
+// already in flight, an urgent status follows it, and any other is dropped.
+func (c *Cluster) exchange(member string, own []byte, urgent bool) {
+	c.mu.Lock()
+	h := c.peers[member]
+	if h == nil {
+		h = &peerState{}
+		c.peers[member] = h
+	}
+	if h.inFlight {
+		if urgent || h.queued != nil {
+			h.queued = own
+		}
+		c.mu.Unlock()
+		return
+	}
+	h.inFlight = true
+	if h.firstPolled.IsZero() {
+		h.firstPolled = time.Now()
+	}
+	heardAt := h.at
+	c.mu.Unlock()
+	c.wg.Go(func() {
+		ctx, cancel := context.WithTimeout(c.ctx, c.cfg.DownAfter)
+		defer cancel()
+		body, err := c.cfg.Port.Call(ctx, member, "status", own)
+		var s status
+		if err == nil {
+			err = decode(body, &s)
+		}
+		known := err == nil && s.Member == member
+		if known {
+			c.addresses.addAdvertised(s.Places)
+		}
+		c.mu.Lock()
+		// A request from the member may have overtaken this response, with news of a leadership.
+		if known && h.at.Equal(heardAt) {
+			c.recordStatusLocked(s)
+		}
+		queued := h.queued
+		h.inFlight, h.failure, h.queued = false, err, nil
+		if known {
+			h.reached = time.Now()
+		}
+		c.mu.Unlock()
+		if queued != nil && c.ctx.Err() == nil {
+			c.exchange(member, queued, false)
+		}
+		if known {
+			c.mergeNotes(c.running.Load(), s.Notes)
+		}
+	})
+}
+
+// handleStatus records a peer's status and responds with this node's.
+func (c *Cluster) handleStatus(_ context.Context, from peer.Caller, body []byte) ([]byte, error) {
+	r := c.running.Load()
+	if r == nil || from.Stranger {
+		return nil, errNotStarted
+	}
+	var s status
+	if err := decode(body, &s); err != nil {
+		return nil, err
+	}
+	if s.Member == from.Member {
+		c.recordStatus(s)
+		c.addresses.addAdvertised(s.Places)
+		c.addresses.addSourceHost(s.Member, from.Host)
+		c.mergeNotes(r, s.Notes)
+	}
+	return encode(c.ownStatus(r)), nil
+}
+
+func (c *Cluster) recordStatus(s status) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.recordStatusLocked(s)
+}
+
+func (c *Cluster) recordStatusLocked(s status) {
+	h := c.peers[s.Member]
+	if h == nil {
+		h = &peerState{}
+		c.peers[s.Member] = h
+	}
+	changed := !slices.EqualFunc(h.status.Shards, s.Shards, func(a, b shardStatus) bool { return a.Shard == b.Shard && a.Leading == b.Leading && a.Term == b.Term })
+	h.status, h.at = s, time.Now()
+	if changed {
+		c.changedLocked()
+	}
+}
+
+func (c *Cluster) changedLocked() {
+	close(c.changed)
+	c.changed = make(chan struct{})
+}
+
+func (c *Cluster) notifyChange() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.changedLocked()
+}
+
+// changes returns a channel that is closed when this node next observes a leadership change.
+func (c *Cluster) changes() <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.changed
+}
+
+// up reports whether a member's status arrived within DownAfter.
+func (c *Cluster) up(member string) bool {
+	if member == c.self.Member {
+		return true
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	h := c.peers[member]
+	return h != nil && time.Since(h.at) < c.cfg.DownAfter
+}
+
+// CountMembers returns how many members are up, including this node, and how many are down.
+func (c *Cluster) CountMembers() (up, down int) {
+	r := c.running.Load()
+	if r == nil {
+		return 0, 0
+	}
+	up = 1
+	for _, m := range c.others(r) {
+		if c.up(m) {
+			up++
+		} else {
+			down++
+		}
+	}
+	return up, down
+}
+
+// reportedLeader returns the member that claims to lead a shard in the highest term, whether it reported that
+// directly or through a third node.
+func (c *Cluster) reportedLeader(shard uint32) string {
+	leader, _ := c.reportedLeaderAndTerm(shard)
+	return leader
+}
+
+// reportedLeaderAndTerm is like reportedLeader, but also returns the term.
+func (c *Cluster) reportedLeaderAndTerm(shard uint32) (leader string, term uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for member, h := range c.peers { // order does not matter: a term has one leader
+		if time.Since(h.at) >= c.cfg.DownAfter {
+			continue
+		}
+		for i := range h.status.Shards {
+			if s := &h.status.Shards[i]; s.Shard == shard && s.Leading && s.Term > term {
+				leader, term = member, s.Term
+			}
+		}
+		for i := range h.status.Led {
+			if l := &h.status.Led[i]; l.Shard == shard && l.Term > term && l.Leader != c.self.Member {
+				leader, term = l.Leader, l.Term
+			}
+		}
+	}
+	return leader, term
+}
+
+// statusOf returns a member's latest status, and whether it arrived within DownAfter.
+func (c *Cluster) statusOf(member string) (status, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	h := c.peers[member]
+	if h == nil {
+		return status{}, false
+	}
+	return h.status, time.Since(h.at) < c.cfg.DownAfter
+}
+
+// isCaughtUp reports whether this node has ever applied as much of shard 0 as its leader reported. From
+// then on, the local copy of the registry is at least as recent as this node's start.
+func (c *Cluster) isCaughtUp(r *running) bool {
+	if r.caughtUp.Load() {
+		return true
+	}
+	if r.driver.Shard(0).Leading {
+		r.caughtUp.Store(true)
+		return true
+	}
+	leader := c.reportedLeader(0)
+	if leader == "" {
+		return false
+	}
+	s, _ := c.statusOf(leader)
+	applied := r.log.Group(0).Stats().AppliedIndex
+	for i := range s.Shards {
+		if o := &s.Shards[i]; o.Shard == 0 && o.Leading && applied >= o.Applied {
+			r.caughtUp.Store(true)
+			return true
+		}
+	}
+	return false
+}
+
+// isBehind reports whether this node is a voter in a shard, other than shard 0, whose leader has reported a
+// higher applied index than this node's.
+func (c *Cluster) isBehind(r *running) bool {
+	votes := func(m replog.Replica) bool { return m.Voter && m.Member == c.self.Member }
+	for of := uint32(1); of < r.driver.Shards(); of++ {
+		s, _ := c.statusOf(c.leader(of))
+		for i := range s.Shards {
+			if o := &s.Shards[i]; o.Shard == of && slices.ContainsFunc(o.Members, votes) && r.log.Group(of).Stats().AppliedIndex < o.Applied {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// agreeOnLevel notifies the shards of the highest log level that every member supports. It does nothing
+// while a member is down and not declared lost, because that member may return with an older version.
+func (c *Cluster) agreeOnLevel(r *running) {
+	level := uint32(txn.Level)
+	for _, m := range r.log.Group(0).Members() {
+		if m.Member == c.self.Member {
+			continue
+		}
+		s, up := c.statusOf(m.Member)
+		switch {
+		case up:
+			level = min(level, s.Level)
+		case !c.isGone(m.Member):
+			return
+		}
+	}
+	r.driver.AllKnow(level)
+}
+
+// isGone reports whether an operator has declared a member permanently lost.
+func (c *Cluster) isGone(member string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.gone[member]
+}

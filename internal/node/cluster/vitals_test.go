@@ -1,0 +1,160 @@
+package cluster_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+func (m *machine) vitalsOf(other *machine) wire.Vitals {
+	m.t.Helper()
+	list, err := m.Vitals(m.t.Context())
+	i := slices.IndexFunc(list, func(v wire.Vitals) bool { return v.Name == other.name })
+	if err != nil || i < 0 {
+		m.t.Fatalf("%s of %s: %+v, %v", m.name, other.name, list, err)
+	}
+	return list[i]
+}
+
+// gauge is the sum of a metric's series.
+func (m *machine) gauge(name string) (sum float64) {
+	families, err := m.registry.Gather()
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	for _, f := range families {
+		for _, series := range f.GetMetric() {
+			if f.GetName() == name {
+				sum += series.GetGauge().GetValue()
+			}
+		}
+	}
+	return sum
+}
+
+func (w *world) restart(m *machine) {
+	w.t.Helper()
+	m.stop()
+	if err := m.start(w.shards, w.members, ""); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func TestVitalsIncludeOlderAndUnresponsiveMembers(t *testing.T) {
+	w := newWorld(t, 2)
+	at, open, old := w.add("n1"), w.add("n2"), w.add("n3")
+	expires := time.Date(2040, 1, 1, 0, 0, 0, 0, time.UTC)
+	open.change = func(c *node.Config) {
+		c.Protection, c.Log.MinFreeBytes = wire.ProtectionNone, 5
+		c.Cluster.Certificates = map[string]func() time.Time{"api": func() time.Time { return expires }}
+	}
+	old.lacks = []string{"vitals"}
+	w.startAll()
+	old.full.Store(true)
+	w.await("a member reports its vitals", func() bool {
+		v := at.vitalsOf(open)
+		return v.Answered && v.Disk.MinFree == 5 && slices.Equal(v.Certificates, []wire.Certificate{{Use: "api", Expires: expires}})
+	})
+	w.await("an older member's status is used", func() bool {
+		v := at.vitalsOf(old)
+		return !v.Answered && v.DiskLow && len(v.Shards) == 2 && v.Shards[0].Applied > 0
+	})
+	if open.gauge("assent_unprotected") != 1 {
+		t.Error("assent_unprotected is not 1 on an unprotected node")
+	}
+	open.stop()
+	old.stop()
+	w.await("no shard has a leader", func() bool { return at.gauge("assent_shards_without_leader") == 2 })
+	if v := at.vitalsOf(open); v.Answered || v.Heard.IsZero() || v.Diverged || v.Shards[0].Leading || v.Shards[1].Leading || !at.vitalsOf(at).Answered {
+		t.Errorf("vitals = %+v, want those of a member that has stopped responding", v)
+	}
+}
+
+func TestBackupTimeIsKept(t *testing.T) {
+	w := newWorld(t, 2)
+	w.found("n1", "n2", "n3")
+	at, other, third := w.members[0], w.members[1], w.members[2]
+	backUp := func(parts uint32) time.Time {
+		w.await("a backup is read", func() bool { // a change of leader fails the attempt
+			b, err := at.Backup(t.Context())
+			if err != nil {
+				return false
+			}
+			defer b.Release()
+			for i := uint32(0); i < parts && err == nil; i++ {
+				err = b.Part(t.Context(), i, func([]byte) error { return nil })
+			}
+			return err == nil
+		})
+		return at.vitalsOf(at).Backup
+	}
+	half, taken := backUp(1), backUp(2)
+	if !half.IsZero() || taken.IsZero() {
+		t.Fatalf("backup time = %v after a partial backup and %v after a complete one, want only the latter set", half, taken)
+	}
+	w.await("another node learns the backup time", func() bool { return other.vitalsOf(other).Backup.Equal(taken) })
+	at.stop()
+	third.stop()
+	if w.restart(other); !other.vitalsOf(other).Backup.Equal(taken) {
+		t.Error("the backup time was lost in a restart")
+	}
+	if err := os.WriteFile(filepath.Join(third.dir, "notes.json"), []byte("{"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	w.restart(third)
+	w.await("a node with a damaged file learns the backup time", func() bool { return third.vitalsOf(third).Backup.Equal(taken) })
+}
+
+func TestDivergenceOutlivesTheReplica(t *testing.T) {
+	w := newWorld(t, 1)
+	for _, name := range []string{"n1", "n2", "n3"} {
+		m := w.add(name)
+		m.fatal, m.election = make(chan error, 1), 1500
+		m.change = func(c *node.Config) {
+			c.Node.Shard = shard.DefaultConfig()
+			c.Node.Shard.HashCheckIntervalUs, c.Node.Shard.HashCheckEntries = 50_000, 1
+		}
+	}
+	w.startAll()
+	at := w.leader(0)
+	faulty := w.other(at)
+
+	// A follower forgets a registration.
+	var before bytes.Buffer
+	snapshot, err := at.Driver.Machine(0).Snapshot()
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.serve(at, "bank-a")
+	registered := at.Log.Group(0).Stats().LastIndex
+	w.await("the follower applies the registration", func() bool { return faulty.Driver.Shard(0).Applied >= registered })
+	if err := errors.Join(snapshot.Persist(&before), faulty.Driver.Machine(0).Restore(&before)); err != nil {
+		t.Fatal(err)
+	}
+	w.await("the follower halts", func() bool { return len(faulty.fatal) > 0 })
+	faulty.stop()
+	if err := <-faulty.fatal; !errors.Is(err, txn.ErrDiverged) {
+		t.Fatal(err)
+	}
+	w.await("its peers report the divergence", func() bool { return at.vitalsOf(faulty).Diverged })
+	other := w.other(at)
+	other.stop()
+	if w.restart(at); !at.vitalsOf(faulty).Diverged || at.gauge("assent_member_diverged") != 1 {
+		t.Errorf("after a restart: %q", at.DivergedNodes())
+	}
+	w.restart(other)
+	if _, err := repeated(t, func(ctx context.Context) (wire.Cluster, error) { return at.RemoveMember(ctx, faulty.name) }); err != nil {
+		t.Fatal(err)
+	}
+	w.await("the removal clears the gauge", func() bool { return at.gauge("assent_member_diverged") == 0 })
+}

@@ -1,0 +1,112 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node/cluster/peer"
+	"github.com/assent-tx/assent/internal/node/replog"
+)
+
+// Nodes report to each other how far their data directories have advanced, so that a node whose directory
+// was reverted to an earlier state finds out before it votes (see replog.Testimony). A starting node contacts
+// all others in parallel. A live node completes the exchange in two round trips. The starting node waits at
+// most witnessWait for the rest, unless it needs them for a quorum.
+
+const (
+	witnessInterval        = time.Second
+	witnessStartupInterval = 50 * time.Millisecond // used until this node participates in every shard
+	witnessWait            = 300 * time.Millisecond
+)
+
+// testify exchanges testimony with the other members for as long as this node runs.
+func (c *Cluster) testify() {
+	r := c.running.Load()
+	c.unconfirmed.Store(true)
+	var inFlight sync.Map // members with a call in flight
+	begun, next := time.Now(), time.Time{}
+	for {
+		due, waiting := !time.Now().Before(next), false
+		if due {
+			next = time.Now().Add(witnessInterval)
+		}
+		for _, m := range c.others(r) {
+			known := r.log.KnownTo(m)
+			waiting = waiting || !known
+			if known && !due {
+				continue
+			}
+			if _, busy := inFlight.LoadOrStore(m, true); busy {
+				continue
+			}
+			c.wg.Go(func() {
+				defer inFlight.Delete(m)
+				if err := c.exchangeTestimony(r, m); err != nil {
+					c.log.Debug("failed to report this node's data directory to another node", "to", m, "error", err)
+				}
+			})
+		}
+		every := witnessInterval
+		if c.unconfirmed.Load() {
+			every = witnessStartupInterval
+			if !waiting || time.Since(begun) > witnessWait {
+				c.unconfirmed.Store(!c.enableShards(r))
+			}
+		}
+		if pause(c.ctx, every) != nil {
+			return
+		}
+	}
+}
+
+// enableShards enables each shard that has a quorum of witnesses, and reports whether all shards are enabled. It
+// also tries the membership reported by each shard's leader, which is the most current.
+func (c *Cluster) enableShards(r *running) bool {
+	for i := range r.driver.Shards() {
+		if members := c.reportedMembers(i); len(members) > 0 {
+			r.log.TakePartAmong(i, members)
+		}
+	}
+	return r.log.TakePart()
+}
+
+// exchangeTestimony returns once the member has recorded this run, or the exchange has failed.
+func (c *Cluster) exchangeTestimony(r *running, member string) error {
+	ctx, cancel := context.WithTimeout(c.ctx, c.cfg.DownAfter)
+	defer cancel()
+	for range 2 { // the first round only fetches what the member knows about this node
+		body, err := c.cfg.Port.Call(ctx, member, "testify", encode(r.log.Testify(member)))
+		if errors.Is(err, peer.ErrUnknownCall) {
+			r.log.Waive(member) // older versions keep no marks
+			return nil
+		}
+		var t replog.Testimony
+		if err == nil {
+			err = decode(body, &t)
+		}
+		if err == nil {
+			err = r.log.Hear(member, t)
+		}
+		if err != nil || r.log.KnownTo(member) {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *Cluster) handleTestimony(_ context.Context, from peer.Caller, body []byte) ([]byte, error) {
+	r := c.running.Load()
+	if r == nil || from.Stranger {
+		return nil, errNotStarted
+	}
+	var t replog.Testimony
+	if err := decode(body, &t); err != nil {
+		return nil, err
+	}
+	if err := r.log.Hear(from.Member, t); err != nil {
+		return nil, err
+	}
+	return encode(r.log.Testify(from.Member)), nil
+}

@@ -1,0 +1,172 @@
+package console
+
+import (
+	"context"
+	"html/template"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+type clusterDetail struct {
+	Nodes            []*nodeRow
+	Shards           []shardRow
+	Down, Leaderless int
+	Fragile          int // degraded shards that lose their quorum if one more voter fails
+	Backup           time.Time
+	Pager            pager
+}
+
+type nodeRow struct {
+	*wire.Member
+	Vitals wire.Vitals
+	Leads  int
+}
+
+type shardRow struct {
+	Shard     uint32
+	Leader    *nodeRow // nil if the shard has no leader
+	Term      uint64
+	Open      string
+	Followers []follower
+	Movable   bool // another voter could take over as leader
+}
+
+type follower struct {
+	Badge template.HTML
+	Lag   string
+}
+
+func readCluster(_ context.Context, v *pageRequest) (view, error) {
+	s, err := v.snapshotWith("cluster")
+	if err != nil {
+		return view{}, err
+	}
+	d := &clusterDetail{}
+	for i := range s.Cluster.Members {
+		n := &nodeRow{Member: &s.Cluster.Members[i]}
+		if at := slices.IndexFunc(s.Vitals, func(of wire.Vitals) bool { return of.Member == n.ID }); at >= 0 {
+			n.Vitals = s.Vitals[at]
+		}
+		if n.down() {
+			d.Down++
+		}
+		if n.Vitals.Backup.After(d.Backup) {
+			d.Backup = n.Vitals.Backup
+		}
+		d.Nodes = append(d.Nodes, n)
+	}
+	var led, leaderless []shardRow
+	for i := range s.Cluster.Shards {
+		if row := d.addShard(&s.Cluster.Shards[i]); row.Leader == nil {
+			leaderless = append(leaderless, row)
+		} else {
+			led = append(led, row)
+		}
+	}
+	d.Leaderless = len(leaderless)
+	d.Shards, d.Pager, err = pageOf(v, slices.Concat(leaderless, led), rowsPerPage, "leaderless first")
+	return view{Title: "Cluster", Data: d}, err
+}
+
+func (d *clusterDetail) addShard(s *wire.ShardReplicas) shardRow {
+	row, up := shardRow{Shard: s.Shard, Term: s.Term, Open: "-"}, 0
+	var ahead *wire.ReplicaVitals
+	for _, n := range d.Nodes {
+		if n.ID == s.Leader && !n.down() {
+			n.Leads++
+			row.Leader, ahead = n, n.replica(s.Shard)
+			if ahead != nil && n.Vitals.Answered {
+				row.Open = number(ahead.Open)
+			}
+		}
+	}
+	for _, n := range d.Nodes {
+		votes := slices.Contains(s.Voters, n.ID)
+		if votes && !n.down() {
+			up++
+		}
+		if n == row.Leader || !votes && !slices.Contains(s.Learners, n.ID) {
+			continue
+		}
+		class, notes := "run", []string{}
+		switch {
+		case n.down():
+			class, notes = "off care", append(notes, "down")
+		case !votes:
+			class, notes = "wait", append(notes, "non-voting")
+		case row.Leader != nil && n.State == "up" && !n.Draining:
+			row.Movable = true
+		}
+		switch own := n.replica(s.Shard); {
+		case own == nil || ahead == nil:
+		case own.Applied < ahead.Applied:
+			notes = append(notes, count(ahead.Applied-own.Applied, "entry", "entries")+" behind")
+		case !n.down():
+			notes = append(notes, "up to date")
+		}
+		row.Followers = append(row.Followers, follower{badge(class, n.Name), strings.Join(notes, ", ")})
+	}
+	if up < len(s.Voters) && up == len(s.Voters)/2+1 {
+		d.Fragile++
+	}
+	return row
+}
+
+func (n *nodeRow) down() bool { return n.State == "down" }
+
+func (n *nodeRow) replica(shard uint32) *wire.ReplicaVitals {
+	for i := range n.Vitals.Shards {
+		if r := &n.Vitals.Shards[i]; r.Shard == shard {
+			return r
+		}
+	}
+	return nil
+}
+
+// Badge renders the node's state.
+func (n *nodeRow) Badge() template.HTML {
+	switch {
+	case n.Vitals.Diverged:
+		return badge("stop grave", "Diverged")
+	case n.down():
+		return badge("off care", "Down")
+	case n.Vitals.DiskLow:
+		return badge("stop grave", "Disk full")
+	case n.State != "up":
+		return badge("wait", codeLabel(n.State))
+	case n.Draining:
+		return badge("wait", "Draining")
+	}
+	return badge("done", "Up")
+}
+
+// Latency formats the 99th percentile latency of the node's log writes.
+func (n *nodeRow) Latency() string {
+	if n.Vitals.LogWrites == 0 {
+		return "-"
+	}
+	return formatDuration(max(n.Vitals.LogLatency, time.Millisecond))
+}
+
+// Free formats the node's free disk space.
+func (n *nodeRow) Free() string {
+	if n.Vitals.Disk.Size == 0 {
+		return "-"
+	}
+	return humanize.IBytes(n.Vitals.Disk.Free)
+}
+
+// Expires returns the earliest expiry among the node's certificates, or the zero time if it has none.
+func (n *nodeRow) Expires() (first time.Time) {
+	for _, c := range n.Vitals.Certificates {
+		if first.IsZero() || c.Expires.Before(first) {
+			first = c.Expires
+		}
+	}
+	return first
+}

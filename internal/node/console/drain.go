@@ -1,0 +1,87 @@
+package console
+
+import (
+	"context"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// successors returns the members that can take over as the shard's leader.
+func successors(c *wire.Cluster, s *wire.ShardReplicas) []wire.Member {
+	return slices.DeleteFunc(slices.Clone(c.Members), func(m wire.Member) bool {
+		return m.State != "up" || m.Draining || m.ID == s.Leader || !slices.Contains(s.Voters, m.ID)
+	})
+}
+
+// nodeLoad is a member with counts of the shards in which it votes (replicas) and of those that it leads
+// (movable and pinned).
+type nodeLoad struct {
+	wire.Member
+	replicas, movable, pinned int // a movable shard has a successor, a pinned one has none
+}
+
+func (v *pageRequest) queriedNode(ctx context.Context) (nodeLoad, error) {
+	c, err := v.api.Cluster(ctx)
+	if err != nil {
+		return nodeLoad{}, err
+	}
+	name := v.Query.Get("node")
+	at := slices.IndexFunc(c.Members, func(m wire.Member) bool { return m.Name == name || m.ID == name })
+	if at < 0 {
+		return nodeLoad{}, reason.New(reason.UnknownMember, "choose one on the Cluster page", "the cluster has no node %.80q", name)
+	}
+	n := nodeLoad{Member: c.Members[at]}
+	for _, s := range c.Shards {
+		if slices.Contains(s.Voters, n.ID) {
+			n.replicas++
+		}
+		switch {
+		case s.Leader != n.ID:
+		case len(successors(&c, &s)) > 0:
+			n.movable++
+		default:
+			n.pinned++
+		}
+	}
+	return n, nil
+}
+
+func previewDrain(ctx context.Context, v *pageRequest) (view, error) {
+	n, err := v.queriedNode(ctx)
+	if n.Draining {
+		return nothingToDo("Drain "+n.Name, "It is already drained.")
+	}
+	f := &form{Lead: "A drained node leads no shards, so you can stop it without interrupting service.", Button: "Drain " + n.Name}
+	f.Effects = []effect{countedEffect(n.movable, "shard gets", "shards get", "a new leader. Open transactions continue.")}
+	f.add(countedEffect(n.pinned, "shard has", "shards have", "no other node that could lead now.").withWarning())
+	f.add(countedEffect(n.replicas, "replica stays", "replicas stay", "on the node. It gets no new ones."))
+	return view{Title: f.Button, Data: f}, err
+}
+
+func previewUndrain(ctx context.Context, v *pageRequest) (view, error) {
+	n, err := v.queriedNode(ctx)
+	if err == nil && !n.Draining && n.State != "leaving" {
+		return nothingToDo("Undrain "+n.Name, "It is not drained.")
+	}
+	f := &form{Lead: "The node takes its share of the work again. If it is being removed, the removal is canceled.", Button: "Undrain " + n.Name}
+	f.Effects = []effect{countedEffect(n.replicas, "shard", "shards", "may be led by it again.")}
+	return view{Title: f.Button, Data: f}, err
+}
+
+func drain(ctx context.Context, v *pageRequest) (flash, error) {
+	return v.setDraining(ctx, true, "You drained ", "undrain")
+}
+
+func undrain(ctx context.Context, v *pageRequest) (flash, error) {
+	return v.setDraining(ctx, false, "You undrained ", "drain")
+}
+
+func (v *pageRequest) setDraining(ctx context.Context, draining bool, message, undo string) (flash, error) {
+	n, err := v.queriedNode(ctx)
+	if err == nil {
+		_, err = v.api.DrainMember(ctx, v.Query.Get("node"), draining)
+	}
+	return flash{Text: message + n.Name + ".", Undo: link(undo, "node", v.Query.Get("node"), "back", v.Back())}, err
+}

@@ -1,0 +1,113 @@
+package console
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/node/findings"
+)
+
+// findingsPage is the data of the findings page, which is the console's home page. Critical findings (Urgent)
+// are expanded, and the others (Later) are collapsed.
+type findingsPage struct {
+	Urgent, Later []findingView
+	Checks        []check
+}
+
+type findingView struct {
+	findings.Finding
+	Visit *pageRequest
+	Ways  []remedyView
+}
+
+// remedyView is a remedy as the page shows it. It has a button if the console supports the action and the
+// viewer is authorized to perform it.
+type remedyView struct {
+	findings.Way
+	Label, To string
+	AtOnce    bool // the button acts immediately, without a form
+	Denied    bool
+}
+
+// buttons maps each action to its button's label, the page that it links to, and the query parameter that
+// receives the action's target.
+var buttons = map[findings.Action]struct{ label, page, parameter string }{
+	findings.Wake:            {"Retry now", "ask", "service"},
+	findings.ChangeAddress:   {"Change address…", "address", "service"},
+	findings.Settle:          {"Settle manually…", "settle", "service"},
+	findings.Repair:          {"Repair…", "repair", "id"},
+	findings.Resolve:         {"Resolve…", "resolve", "id"},
+	findings.Rollback:        {"Roll back…", "rollback", "id"},
+	findings.Drain:           {"Drain…", "drain", "node"},
+	findings.ShowTransaction: {"See transaction", "transaction", "id"},
+	findings.ShowMessages:    {"See messages", "transactions", "service"},
+	findings.ResolveRestored: {"Resolve all…", "resolve", ""},
+	findings.Release:         {"Release…", "release", ""},
+	findings.ShowService:     {"See service", "service", "service"},
+	findings.ShowCluster:     {"See cluster", "cluster", "node"},
+}
+
+func readFindings(_ context.Context, v *pageRequest) (view, error) {
+	p := findingsPage{Checks: passingChecks(v.snapshot)}
+	for _, f := range v.snapshot.Findings {
+		shown := findingView{Finding: f, Visit: v}
+		for _, w := range f.Ways {
+			shown.Ways = append(shown.Ways, v.remedyView(&f, w))
+		}
+		if f.Severity == findings.Critical {
+			p.Urgent = append(p.Urgent, shown)
+		} else {
+			p.Later = append(p.Later, shown)
+		}
+	}
+	title := "Nothing needs attention"
+	if len(p.Urgent) > 0 {
+		title = count(len(p.Urgent), "finding needs attention", "findings need attention")
+	} else if p.Warns() {
+		title = count(len(p.Later), "finding", "findings") + " to review"
+	}
+	return view{Title: title, Data: p}, nil
+}
+
+// Warns reports whether any finding has severity Warning.
+func (p findingsPage) Warns() bool {
+	return slices.ContainsFunc(p.Later, func(f findingView) bool { return f.Severity == findings.Warning })
+}
+
+func (v *pageRequest) remedyView(f *findings.Finding, w findings.Way) remedyView {
+	b, ok := buttons[w.Action]
+	p := v.pages[b.page]
+	if !ok || p == nil {
+		return remedyView{Way: w}
+	}
+	var services []string
+	if b.parameter == "service" && w.Action != findings.ShowMessages && w.Action != findings.ShowService {
+		services = []string{w.Target}
+	}
+	switch {
+	case !v.May(p.method, services...):
+		return remedyView{Way: w, Denied: true}
+	case w.Action == findings.Settle && (f.Kind == findings.UndoStuck || f.Kind == findings.NotDelivered): // the service's other branches are healthy
+		return remedyView{Way: w, Label: "Choose a branch…", To: listURL(f.Affected[0].Filter)}
+	case w.Action == findings.Settle && f.Kind == findings.MessageFailing:
+		return remedyView{Way: w, Label: "Choose a message…", To: listURL(f.Affected[0].Filter)}
+	case w.Action == findings.Repair:
+		id, branch, _ := strings.Cut(w.Target, "/")
+		return remedyView{Way: w, Label: b.label, To: link(p.name, "id", id, "branch", branch)}
+	case w.Action == findings.ShowMessages:
+		return remedyView{Way: w, Label: b.label, To: link(p.name, "state", "failing", "service", w.Target)}
+	case w.Action == findings.ResolveRestored:
+		return remedyView{Way: w, Label: b.label, To: link(p.name, "state", "restored")}
+	case w.Action == findings.Wake && (f.Kind == findings.Orphan || f.Kind == findings.SweepFailing):
+		return remedyView{Way: w, Label: "Sweep now", To: link(p.name, "service", w.Target, "sweep", "yes"), AtOnce: true}
+	case w.Action == findings.Resolve && f.Kind == findings.Hazard && f.HeldUp() > 1:
+		return remedyView{Way: w, Label: "Resolve all…", To: link(p.name, "service", f.Subject)}
+	}
+	return remedyView{Way: w, Label: b.label, To: link(p.name, b.parameter, w.Target), AtOnce: p.read == nil}
+}
+
+// listURL returns the URL of the page that lists what the filter selects.
+func listURL(f findings.Filter) string {
+	return link(string(f.List), "state", f.State, "service", f.Service, "key", f.Key)
+}

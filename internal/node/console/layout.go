@@ -1,0 +1,49 @@
+package console
+
+import (
+	"strings"
+
+	"github.com/assent-tx/assent/internal/node/findings"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// layoutData is the data that the layout shows around every page.
+type layoutData struct {
+	Tabs            []tab
+	Live            bool // the script refreshes the page
+	Search          bool // the page has the search box
+	Held            bool // the cluster is held after a restore
+	Node            string
+	Urgent          int    // number of critical findings
+	Open, Upgrading string // names of the nodes that are unprotected, and of those with --accept-plain
+}
+
+type tab struct {
+	Name, Label string
+	Current     bool
+}
+
+// Frame returns the layout's data. It reveals nothing about the cluster to a viewer without read access.
+func (v *pageRequest) Frame() (f layoutData) {
+	if v.snapshot == nil {
+		return f
+	}
+	f.Search, f.Live, f.Node = v.page.act == nil, v.page.act == nil && !v.static, v.snapshot.Cluster.Node
+	f.Held = v.snapshot.Cluster.Held
+	for i := range pages {
+		if p := &pages[i]; p.tab != "" {
+			f.Tabs = append(f.Tabs, tab{p.name, p.tab, v.page == p || v.page.parentTab == p.name})
+		}
+	}
+	for i := range v.snapshot.Findings {
+		if v.snapshot.Findings[i].Severity == findings.Critical {
+			f.Urgent++
+		}
+	}
+	nodes := map[string][]string{}
+	for _, m := range v.snapshot.Cluster.Members {
+		nodes[m.Protection] = append(nodes[m.Protection], m.Name)
+	}
+	f.Open, f.Upgrading = strings.Join(nodes[wire.ProtectionNone], ", "), strings.Join(nodes[wire.ProtectionUpgrading], ", ")
+	return f
+}

@@ -1,0 +1,76 @@
+package console
+
+import (
+	"context"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// queriedBranch reads the transaction and the branch that the query names.
+func (v *pageRequest) queriedBranch(ctx context.Context) (*wire.Transaction, *wire.Branch, error) {
+	t, err := v.api.Transaction(ctx, v.Query.Get("id"))
+	if err != nil {
+		return nil, nil, err
+	}
+	at := slices.IndexFunc(t.Branches, func(b wire.Branch) bool { return b.ID == v.Query.Get("branch") })
+	if at < 0 {
+		return nil, nil, reason.New(reason.NotFound, "choose one on its page", "the transaction has no branch %.20q", v.Query.Get("branch"))
+	}
+	return &t, &t.Branches[at], nil
+}
+
+func retry(ctx context.Context, v *pageRequest) (flash, error) {
+	r, err := v.api.RetryBranch(ctx, v.Query.Get("id"), v.Query.Get("branch"))
+	switch {
+	case err != nil:
+		return flash{}, err
+	case r.Asked == 0:
+		return flash{Text: "There is nothing to retry right now."}, nil
+	case r.Answered == 0:
+		return flash{Text: "The message failed again.", Said: r.Error, Grave: true}, nil
+	}
+	return flash{Text: "The message was delivered."}, nil
+}
+
+func previewDrop(ctx context.Context, v *pageRequest) (view, error) {
+	t, b, err := v.queriedBranch(ctx)
+	if err != nil {
+		return view{}, err
+	}
+	if pendingKindOf(t, b) != pendingAction {
+		return nothingToDo("Drop a message", "This branch is not a message awaiting delivery.")
+	}
+	f := &form{Lead: "Assent stops retrying it. An earlier attempt that got no response may still have taken effect.", Button: "Drop message", Final: true}
+	if b.State == "waiting" && b.RetryAt.After(v.Now) {
+		f.Lead, f.Button = "It is due in "+formatDuration(b.RetryAt.Sub(v.Now))+".", "Cancel message"
+	} else if b.State != "acting" {
+		f.Lead = "It is waiting in the outbox."
+	}
+	if b.Order != "" {
+		f.Lead += " Later messages with the same order key are sent without it."
+	}
+	_, err = v.api.Settle(ctx, t.ID, b.ID, wire.Settlement{Outcome: "undone", Reason: "preview", DryRun: true})
+	if hasReason(err, reason.StillAnswers) {
+		f.Questions = []question{forceQuestion}
+	} else if err != nil {
+		return view{}, err
+	}
+	f.add(countedEffect(1, "message is", "", "removed from the outbox. Its transaction stays committed.").listing([]string{b.Service + "/" + b.Action}, asCode).withWarning())
+	f.addPayload(t.ID, b)
+	return view{Title: f.Button + " to " + b.Service, Data: f}, nil
+}
+
+func drop(ctx context.Context, v *pageRequest) (flash, error) {
+	t, b, err := v.queriedBranch(ctx)
+	if err != nil {
+		return flash{}, err
+	}
+	// Check the kind of branch first: for a pending compensation, the outcome "undone" would record it as
+	// completed.
+	if pendingKindOf(t, b) != pendingAction {
+		return flash{}, reason.New(reason.BranchEnded, "see its transaction", "this branch is not a message awaiting delivery")
+	}
+	return flash{Text: "You dropped the message to " + b.Service + "."}, v.settleBranch(ctx, t.ID, b.ID, pendingAction, "undone")
+}

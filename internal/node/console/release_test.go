@@ -1,0 +1,118 @@
+//go:build integration
+
+package console_test
+
+import (
+	"encoding/hex"
+	"log/slog"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/replog"
+	"github.com/assent-tx/assent/internal/test/porttest"
+)
+
+// restoreHeld replaces the world's only node with one that is restored from its backup, and held.
+func (w *world) restoreHeld() {
+	ctx := w.t.Context()
+	backup, err := w.Backup(ctx)
+	must(w.t, err)
+	var part []byte
+	must(w.t, backup.Part(ctx, 0, func(piece []byte) error { part = append(part, piece...); return nil }))
+	backup.Release()
+	must(w.t, w.Close())
+
+	change := txn.Reincarnation{Incarnation: 2, ExpireMs: uint64(time.Now().UnixMilli()), Hold: true}
+	_, err = hex.Decode(change.Cluster[:], []byte(backup.Cluster))
+	must(w.t, err)
+	cfg := w.config
+	cfg.Data = w.t.TempDir()
+	_, err = replog.Restore(cfg.Data, cfg.Name, replog.Restoration{
+		Cluster: backup.Cluster, Incarnation: 2, Shards: 1, Term: 1 << 20, Logger: slog.New(slog.DiscardHandler),
+		Snapshot: func(uint32) (uint64, replog.Contents, error) {
+			data, applied, err := txn.Reincarnate(0, 1, part, change)
+			return applied, func(put func([]byte) error) error { return put(data) }, err
+		},
+	})
+	must(w.t, err)
+	w.nodes = nil
+	must(w.t, w.addNode(cfg).Open(ctx))
+	w.awaitReady()
+}
+
+func TestHeldClusterIsReleasedAndRestoredTransactionsAreResolved(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	w.service("mail")
+	pay := w.service("pay")
+	pay.answer("do", 503, "")
+	plain, mailing := w.submit("preparing", step("pay")), w.submit("preparing", step("pay"), message("mail"))
+	w.restoreHeld()
+	pay.answer("do", 200, `{}`)
+	w.reachMetric("assent_shards_held 1")
+
+	b := newTab(t)
+	b.arrive(w.console, "The cluster is held after a restore", "2 transactions were undecided in the backup")
+	b.inspect("held")
+	b.use("Resolve all")
+	b.see("2 restored transactions have not ended yet")
+	b.use("Go back")
+	b.use("Release")
+	b.see("2 restored transactions may have ended differently")
+	b.inspect("release")
+	b.confirm("old one is off")
+	b.see("You released the cluster")
+	w.wantAudit("release", "", "old one is off")
+	w.reach(plain, "committed")
+	w.reach(mailing, "committed")
+	w.reachMetric("assent_shards_held 0")
+	w.reachMetric("assent_hazards_restored 2")
+
+	b.arrive(w.console+"transaction?id="+mailing, "Committed, but the old cluster may have ended it differently", "Held")
+	b.inspect("restored")
+	b.arrive(w.console+"resolve?service=pay", "There are no open hazards here")
+	b.open(w.console)
+	b.use("Resolve all")
+	b.see("Resolve 2 transactions", "2 were undecided in the backup", "1 has after-commit actions on hold")
+	b.inspect("resolve-restored")
+	b.click("Run them")
+	b.confirm("compared")
+	b.see("You resolved 2 transactions", "Nothing needs attention")
+	w.reachBranch(mailing, 2, "done")
+	w.reachMetric("assent_hazards_restored 0")
+}
+
+func TestOrphanIsShownAndSweptAgain(t *testing.T) {
+	t.Parallel()
+	const id = "01a20917-6642-7b1d-9424-f813609991db"
+	w := newWorld(t, 1)
+	bank := w.service("bank")
+	bank.answer("in-doubt", 200, `{"branches":[{"transaction":"`+id+`","branch":1,"age_ms":86400000,"cluster":"`+strings.Repeat("ab", 16)+`"}]}`)
+	s, err := w.Service(t.Context(), "bank")
+	must(t, err)
+	s.InDoubtURL = bank.URL + "/in-doubt"
+	_, err = w.PutService(t.Context(), s.ServiceSpec)
+	must(t, err)
+	_, err = w.Wake(t.Context(), "bank")
+	must(t, err)
+	w.reachMetric(`assent_service_orphans{service="bank"} 1`)
+
+	b := newTab(t)
+	b.arrive(w.console, "bank holds 1 prepared branch that Assent cannot finish", id+"/1 was prepared by another cluster")
+	b.inspect("orphan")
+	bank.answer("in-doubt", 200, `{"branches":[]}`)
+	b.use("Sweep now")
+	w.reachMetric(`assent_service_orphans{service="bank"} 0`)
+
+	moved := porttest.NewServer(t, http.NotFoundHandler())
+	defer moved.Close()
+	b.open(w.console + "address?service=bank")
+	b.fill(bank.URL, `"`+moved.URL+`"`)
+	b.confirm("moved")
+	if s, err := w.Service(t.Context(), "bank"); err != nil || s.InDoubtURL != moved.URL+"/in-doubt" {
+		t.Errorf("the listing has not moved: %q, %v", s.InDoubtURL, err)
+	}
+}

@@ -1,0 +1,115 @@
+package console
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+var heldActionsQuestion = question{Name: "after_commit", Text: "What should happen to the after-commit actions?", Answers: []answer{
+	{"run", "Run them", "The data is repaired, and the transaction stands."},
+	{"drop", "Drop them", "The transaction is void, so they never run."},
+}}
+
+// listToResolve returns the state filter of the list that a bulk form resolves.
+func (v *pageRequest) listToResolve() string {
+	if v.Query.Get("state") == "restored" {
+		return "restored"
+	}
+	return "hazard"
+}
+
+func (v *pageRequest) hazardsToResolve(ctx context.Context) (wire.TransactionPage, error) {
+	if v.Query.Has("id") {
+		t, err := v.api.Transaction(ctx, v.Query.Get("id"))
+		return wire.TransactionPage{Transactions: []wire.Transaction{t}}, err
+	}
+	return v.api.Transactions(ctx, wire.ListQuery{State: v.listToResolve(), Service: v.Query.Get("service"), PageSize: bulkSize})
+}
+
+func previewResolve(ctx context.Context, v *pageRequest) (view, error) {
+	list, err := v.hazardsToResolve(ctx)
+	if err != nil {
+		return view{}, err
+	}
+	var all, plain, holding, differing, doubtful, restored, unfinished []string
+	withRestored := v.Query.Has("id") || v.listToResolve() == "restored"
+	for _, t := range list.Transactions {
+		has := func(state string) bool {
+			return slices.ContainsFunc(t.Branches, func(b wire.Branch) bool { return b.State == state })
+		}
+		unchecked := slices.ContainsFunc(t.Branches, func(b wire.Branch) bool { return b.Settlement != nil && b.Resolution == "" && b.When != "after_commit" })
+		switch {
+		case t.Restored && !withRestored && !unchecked && !has("hazard"): // these are verified differently, so they have their own form
+			continue
+		case t.Restored && t.Hazard && t.Ended.IsZero(): // there is no final outcome to compare with yet
+			unfinished = append(unfinished, t.ID)
+			continue
+		case has("held"):
+			holding = append(holding, t.ID)
+		case t.Hazard, unchecked:
+			plain = append(plain, t.ID)
+		default:
+			continue
+		}
+		all = append(all, t.ID)
+		if t.Restored {
+			restored = append(restored, t.ID)
+		}
+		for _, b := range t.Branches {
+			if (branch{&b}).Doubtful() && !t.LocalForgotten() {
+				doubtful = append(doubtful, t.ID+"/"+b.ID+"/do")
+			}
+		}
+		if !t.LocalForgotten() && firstBranch(&t, func(b branch) bool { return b.State == "hazard" && !b.Doubtful() }) != nil {
+			differing = append(differing, t.ID)
+		}
+	}
+	if len(all) == 0 && len(unfinished) > 0 {
+		return nothingToDo("Nothing to resolve yet", "%s not ended yet. If the cluster is held, release it first.", count(len(unfinished), "restored transaction has", "restored transactions have"))
+	}
+	if len(all) == 0 {
+		return nothingToDo("Nothing to resolve", "There are no open hazards here.")
+	}
+	f := &form{
+		Lead:   "Resolving records that you have checked and corrected the services' data. It does not repair anything.",
+		Button: "Resolve " + count(len(all), "transaction", "transactions"), Final: true,
+		Hidden: map[string]string{"plain": strings.Join(plain, " "), "holding": strings.Join(holding, " ")},
+	}
+	if list.NextPageToken != "" {
+		f.Lead += truncatedNotice
+	}
+	f.add(countedEffect(len(all), "transaction leaves", "transactions leave", "the list of hazards. The payloads kept for the repair are no longer shown.").listing(all, idLink))
+	if len(all) > 1 {
+		f.Effects[0].Link = link("transactions", "state", v.listToResolve(), "service", v.Query.Get("service"))
+	}
+	f.add(countedEffect(len(differing), "has", "have", "not ended as decided at some service. That data stays wrong unless you repair it.").withWarning())
+	f.add(countedEffect(len(doubtful), "action", "actions", "may have taken effect without an undo. Look up each Idempotency-Key at the provider first.").listing(doubtful, asCode).withWarning())
+	f.add(countedEffect(len(restored), "was", "were", "undecided in the backup, and may have ended differently in the old cluster. End any orphans and compare the services first.").withWarning())
+	f.add(countedEffect(len(unfinished), "restored transaction has", "restored transactions have", "not ended, and will stay listed.").listing(unfinished, idLink))
+	f.add(countedEffect(len(holding), "has", "have", "after-commit actions on hold.").withWarning())
+	if len(holding) > 0 {
+		f.Questions = []question{heldActionsQuestion}
+	}
+	return view{Title: f.Button, Data: f}, nil
+}
+
+func resolve(ctx context.Context, v *pageRequest) (t flash, err error) {
+	holding, afterCommit := strings.Fields(v.Typed("holding")), ""
+	if len(holding) > 0 {
+		if afterCommit, err = v.answerTo(heldActionsQuestion); err != nil {
+			return t, err
+		}
+	}
+	with := func(afterCommit string) func(string, string) error {
+		return func(id, _ string) error {
+			_, err := v.api.Resolve(ctx, id, wire.Resolution{Note: v.Typed("reason"), AfterCommit: afterCommit})
+			return err
+		}
+	}
+	n := v.forEach(ctx, strings.Fields(v.Typed("plain")), &t, with("")) + v.forEach(ctx, holding, &t, with(afterCommit))
+	t.Text = "You resolved " + count(n, "transaction.", "transactions.")
+	return t, nil
+}

@@ -1,0 +1,99 @@
+package console
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// servicePage is the data of the page that shows one service's instances and declared operations.
+type servicePage struct {
+	wire.Service
+	Declared []declaredRow
+}
+
+type declaredRow struct {
+	Name     string
+	IsAction bool
+	Params   map[string]string
+	Locks    []lockRow
+}
+
+type lockRow struct{ Key, Mode string }
+
+// declaredRows returns the declared operations of a service, and then its actions that declare anything.
+func declaredRows(s *wire.Service) (rows []declaredRow) {
+	add := func(declared map[string]wire.Declaration, isAction bool) {
+		for _, name := range slices.Sorted(maps.Keys(declared)) {
+			row := declaredRow{Name: name, IsAction: isAction, Params: declared[name].Params}
+			for _, l := range declared[name].Locks {
+				row.Locks = append(row.Locks, lockRow{l.Key, l.Mode.Name()})
+			}
+			rows = append(rows, row)
+		}
+	}
+	all := s.Declarations()
+	add(all.Operations, false)
+	add(all.Actions, true)
+	return rows
+}
+
+func readService(ctx context.Context, v *pageRequest) (view, error) {
+	s, err := v.api.Service(ctx, v.Query.Get("service"))
+	if err != nil {
+		return view{}, err
+	}
+	return view{Title: s.Name, Data: servicePage{s, declaredRows(&s)}}, nil
+}
+
+// Details returns the text of the link to the service's own page, or "" if that page would be empty.
+func (s serviceRow) Details() string {
+	var parts []string
+	if n := len(s.Instances); n > 0 {
+		parts = append(parts, count(n, "instance", "instances"))
+	}
+	if n := s.CountDeclarations(); n > 0 {
+		parts = append(parts, count(n, "operation", "operations"))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// onlyNamedInstances reports whether the service has no nameless instance.
+func onlyNamedInstances(s *wire.Service) bool {
+	return len(s.Instances) > 0 && !slices.ContainsFunc(s.Instances, func(v wire.Instance) bool { return v.Name == wire.Nameless })
+}
+
+func instanceLabel(name string) string {
+	if name == wire.Nameless {
+		return "the nameless instance"
+	}
+	return "instance " + name
+}
+
+func previewRemoveInstance(ctx context.Context, v *pageRequest) (view, error) {
+	s, err := v.api.Service(ctx, v.Query.Get("service"))
+	if err != nil {
+		return view{}, err
+	}
+	name, title := v.Query.Get("instance"), "Remove an instance of "+s.Name
+	at := slices.IndexFunc(s.Instances, func(v wire.Instance) bool { return v.Name == name })
+	switch {
+	case len(s.Instances) < 2:
+		return nothingToDo(title, "%s has only one instance, which cannot be removed.", s.Name)
+	case at < 0:
+		return nothingToDo(title, "That instance of %s is not registered.", s.Name)
+	}
+	f := &form{Lead: "Stop " + instanceLabel(name) + " first. If it is still running, it may register again.", Button: "Remove instance"}
+	f.add(effect{N: 1, Text: "instance gets no more calls."}.listing([]string{s.Instances[at].Address}, asCode))
+	f.add(countedEffect(len(s.Instances)-1, "other instance takes", "other instances take", "over its calls and its prepared branches."))
+	return view{Title: title, Data: f}, nil
+}
+
+func removeInstance(ctx context.Context, v *pageRequest) (flash, error) {
+	at := wire.InstanceRef{Service: v.Query.Get("service"), Instance: v.Query.Get("instance")}
+	_, err := v.api.RemoveInstance(ctx, at)
+	return flash{Text: "You removed " + instanceLabel(at.Instance) + " of " + at.Service + "."}, err
+}

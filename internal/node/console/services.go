@@ -1,0 +1,117 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"html/template"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/node/findings"
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+type serviceList struct {
+	Total, Failing int
+	Rows           []serviceRow
+	Pager          pager
+}
+
+type serviceRow struct {
+	*wire.Service
+	finding *findings.Brief // the service's most severe finding, or nil
+}
+
+// serviceKinds maps the kinds of findings whose subject is a service to their badge labels.
+var serviceKinds = map[findings.Kind]string{
+	findings.ServiceSilent:     "Unresponsive",
+	findings.ServiceRefusing:   "Rejecting calls",
+	findings.Hazard:            "Hazard",
+	findings.UndoStuck:         "Undo stuck",
+	findings.NotDelivered:      "Lagging",
+	findings.MessageFailing:    "Messages failing",
+	findings.OutboxFilling:     "Outbox filling",
+	findings.BrokerUnconfirmed: "Broker unconfirmed",
+	findings.CheckFailing:      "Checks failing",
+	findings.AgentDown:         "Agent down",
+	findings.Orphan:            "Has orphans",
+	findings.CommitsLost:       "Commits lost",
+	findings.ServiceSplit:      "Split across servers",
+	findings.SweepFailing:      "Sweep failing",
+	findings.InstanceFailing:   "Instance failing",
+	findings.OperationsPending: "Operations pending",
+	findings.OperationDisabled: "Operation disabled",
+	findings.OperationUnsafe:   "Operation unsafe",
+	findings.KeyQueue:          "Long queue",
+	findings.NoKeys:            "Declares no keys",
+}
+
+// failing reports whether the latest call failed. A service that responds with 202 is working.
+func failing(h *wire.ServiceHealth) bool { return h.Failures > 0 && h.Cause != rm.InProgress }
+
+// Failing reports whether the latest call failed.
+func (s serviceRow) Failing() bool { return failing(&s.Health) }
+
+// findingLabel returns the label for the service's most severe finding, which must not be nil.
+func (s serviceRow) findingLabel() string {
+	if s.finding.Kind == findings.ServiceSilent && s.Health.Cause == rm.Slow {
+		return "Slow"
+	}
+	return serviceKinds[s.finding.Kind]
+}
+
+// state returns the service's sort rank, lowest first, and the style and label of its badge.
+func (s serviceRow) state() (rank int, class, label string) {
+	switch f := s.finding; {
+	case f != nil && f.Severity == findings.Critical:
+		return 0, "stop grave", s.findingLabel()
+	case f != nil && f.Severity == findings.Warning:
+		return 1, "warn care", s.findingLabel()
+	case s.Failing():
+		return 1, "warn care", "Failing"
+	case s.State != "active":
+		return 2, "wait", codeLabel(s.State)
+	case s.Health.Cause == rm.InProgress:
+		return 2, "run", "Working"
+	case f != nil:
+		return 2, "note", s.findingLabel()
+	case s.Health.Answered.IsZero():
+		return 4, "note", "No response yet"
+	}
+	return 3, "done", "Responding"
+}
+
+// Badge renders the service's health.
+func (s serviceRow) Badge() template.HTML {
+	_, class, label := s.state()
+	return badge(class, label)
+}
+
+func readServices(_ context.Context, v *pageRequest) (view, error) {
+	s, err := v.snapshotWith("services")
+	if err != nil {
+		return view{}, err
+	}
+	worst := map[string]*findings.Brief{}
+	for i := range s.All {
+		if f := &s.All[i]; serviceKinds[f.Kind] != "" {
+			worst[f.Subject] = cmp.Or(worst[f.Subject], f)
+		}
+	}
+	d := &serviceList{Total: len(s.Services)}
+	wanted := v.Query.Get("name")
+	var ranks [5][]serviceRow // each rank stays sorted by name, so that rows do not move on refresh
+	for i := range s.Services {
+		row := serviceRow{&s.Services[i], worst[s.Services[i].Name]}
+		if row.Failing() {
+			d.Failing++
+		}
+		if strings.Contains(strings.ToLower(row.Name), wanted) {
+			rank, _, _ := row.state()
+			ranks[rank] = append(ranks[rank], row)
+		}
+	}
+	d.Rows, d.Pager, err = pageOf(v, slices.Concat(ranks[:]...), rowsPerPage, "unhealthy first")
+	return view{Title: "Services", Data: d}, err
+}

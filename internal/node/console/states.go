@@ -1,0 +1,273 @@
+package console
+
+import (
+	"cmp"
+	"html/template"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node/findings"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// badge renders a state as a shape and a label, with the CSS classes in look. Only unhealthy states have a
+// color.
+func badge(class, label string) template.HTML {
+	return markup(`<span class="is %s">%s</span>`, class, label)
+}
+
+// codeLabel turns ROLLED_BACK and rolled_back into "Rolled back".
+func codeLabel(code string) string {
+	return capitalize(strings.ToLower(strings.ReplaceAll(code, "_", " ")))
+}
+
+// branch adds methods that describe a branch's status to wire.Branch.
+type branch struct{ *wire.Branch }
+
+// Owes reports whether the branch's service has been called and its response is still outstanding.
+func (b branch) Owes() bool {
+	if b.State == "refused" { // a branch that voted no is sent a rollback too
+		return b.Action == "" && b.Settlement == nil && b.LastError != ""
+	}
+	return slices.Contains([]string{"executing", "preparing", "committing", "rolling_back", "acting", "doubted", "undoing", "stuck"}, b.State)
+}
+
+// Fails reports whether an attempt has failed and the response is still outstanding.
+func (b branch) Fails() bool {
+	return b.Owes() && (b.LastError != "" && !b.InProgress() || b.State == "stuck" || b.State == "doubted")
+}
+
+// InProgress reports whether the service is working on an action. It relies on the HTTP status, which is the
+// only part of the error that viewers without the read-data role can see.
+func (b branch) InProgress() bool {
+	return b.State == "acting" && strings.HasPrefix(b.LastError, "status 202")
+}
+
+// Doubtful reports whether an action may have taken effect although it was refused.
+func (b branch) Doubtful() bool {
+	return b.State == "doubted" || b.openHazard() && findings.Doubtful(b.Branch)
+}
+
+// IsQueued reports whether a message waits only for earlier ones with the same order key.
+func (b branch) IsQueued() bool { return b.Queued && b.State == "waiting" }
+
+// fullName returns the branch's service, followed by its action if it is one.
+func (b branch) fullName() string {
+	if b.Action == "" {
+		return b.Service
+	}
+	return b.Service + "/" + b.Action
+}
+
+func (b branch) openHazard() bool { return b.State == "hazard" && b.Resolution == "" }
+
+// Badge renders the branch's state.
+func (b branch) Badge() template.HTML {
+	class := "off"
+	switch {
+	case b.openHazard():
+		class = "stop grave"
+	case b.State == "hazard":
+		return badge("done", "Hazard, resolved")
+	case b.Fails():
+		class = "wait grave"
+	case b.InProgress():
+		return badge("run", "In progress")
+	case b.Owes():
+		class = "run"
+	case b.IsQueued():
+		return badge("wait", "Queued")
+	case b.State == "waiting", b.State == "held", b.State == "prepared":
+		class = "wait"
+	case b.State == "committed", b.State == "done", b.State == "read_only":
+		class = "done"
+	}
+	return badge(class, codeLabel(b.State))
+}
+
+// statusSummary describes a transaction's status and the reason for it.
+type statusSummary struct {
+	*wire.Transaction
+	Badge   template.HTML
+	Why     string       // one-line summary
+	Said    string       // details, such as an error message
+	Awaited *wire.Branch // the branch whose response is outstanding, or nil
+}
+
+var hazardLabels = map[string]string{
+	"unknown":     " has no record of its branch",
+	"committed":   " committed instead of rolling back",
+	"rolled_back": " rolled back instead of committing",
+}
+
+func summarizeStatus(t *wire.Transaction) statusSummary {
+	s := statusSummary{Transaction: t}
+	if b := firstBranch(t, branch.openHazard); t.Hazard && b != nil {
+		s.Badge, s.Why, s.Said = badge("stop grave", "Hazard"), b.Service+hazardLabels[b.Hazard], b.LastError
+		if findings.Doubtful(b) {
+			s.Why = "Aborted, but " + b.Service + " may have executed its action"
+		}
+		if b == t.LocalCheck() {
+			s.Why = "Decided without the outcome of its local commit at " + b.Service
+		}
+		return s
+	}
+	class := "run"
+	s.Awaited = firstBranch(t, branch.Fails)
+	if s.Awaited != nil {
+		class, s.Said = "wait grave", s.Awaited.LastError
+	} else {
+		s.Awaited = firstBranch(t, branch.Owes)
+	}
+	decision := "Committed"
+	if t.Abort != nil {
+		decision = "Aborted"
+	}
+	switch b := s.Awaited; {
+	case t.AwaitsLocalCommit:
+		s.Why = "Waiting for its local commit at " + t.LocalCheck().Service
+	case t.WaitsFor != nil:
+		class, s.Why, s.Said = "wait", "Waiting for a key", t.WaitsFor.Key
+	case b != nil && (branch{b}).InProgress():
+		s.Why = b.Service + " is working on its action"
+	case b != nil && b.State == "doubted":
+		s.Why = "Aborted, but " + b.Service + " may have executed its action"
+	case b != nil && !t.Terminal() && b.When == "check":
+		s.Why = "Waiting for its check at " + b.Service
+	case b != nil && !t.Terminal():
+		s.Why = "Waiting for " + b.Service + " to respond"
+	case b != nil && b.Action != "" && t.Abort != nil:
+		s.Why = "Aborted, but " + b.Service + " has not undone its action"
+	case b != nil && b.Action != "":
+		s.Why = "Committed, but " + b.Service + " has not completed its action"
+	case b != nil:
+		s.Why = decision + ", but " + b.Service + " has not acknowledged it"
+	case t.Restored && t.Hazard && t.Terminal():
+		s.Badge, s.Why = badge("stop grave", "Hazard"), decision+", but the old cluster may have ended it differently"
+		return s
+	case t.Abort != nil:
+		class, s.Why, s.Said = "off", "Aborted: "+abortText(t.Abort), t.Abort.Message
+	case firstBranch(t, branch.IsQueued) != nil:
+		class, s.Why, s.Said = "wait", "Committed, with a message queued behind an earlier one", firstBranch(t, branch.IsQueued).Order
+	case t.Terminal() && firstBranch(t, func(b branch) bool { return b.State == "waiting" }) != nil:
+		class, s.Why = "done", "Committed, with actions still to run"
+	case t.Terminal():
+		class, s.Why = "done", decision
+	case t.Interactive && t.State == "active":
+		s.Why = "Waiting for its client"
+	default:
+		s.Why = "Running"
+	}
+	s.Badge = badge(class, codeLabel(t.State))
+	return s
+}
+
+func firstBranch(t *wire.Transaction, is func(branch) bool) *wire.Branch {
+	for i := range t.Branches {
+		if is(branch{&t.Branches[i]}) {
+			return &t.Branches[i]
+		}
+	}
+	return nil
+}
+
+// pendingCheck returns the check of an undecided transaction, or nil. The client's own database
+// transaction may have committed, so only the check or the client can safely abort it.
+func pendingCheck(t *wire.Transaction) *wire.Branch {
+	if t.Terminal() || t.LocalCheck() != nil && !t.AwaitsLocalCommit {
+		return nil
+	}
+	return firstBranch(t, func(b branch) bool { return b.When == "check" })
+}
+
+// Check returns the transaction's pending check, or nil.
+func (s statusSummary) Check() *wire.Branch { return pendingCheck(s.Transaction) }
+
+// Started returns when the transaction began, or when it was rolled back if it never began.
+func (s statusSummary) Started() time.Time { return cmp.Or(s.Began, s.Decided) }
+
+// Troubled returns the first few services at which the transaction is failing, has a hazard, or was aborted.
+func (s statusSummary) Troubled() []string {
+	var names []string
+	for i := range s.Branches {
+		if b := (branch{&s.Branches[i]}); b.Fails() || s.Hazard && b.openHazard() {
+			names = append(names, b.Service)
+		}
+	}
+	if len(names) == 0 && s.Abort != nil && s.Abort.Service != "" {
+		return []string{s.Abort.Service}
+	}
+	slices.Sort(names)
+	names = slices.Compact(names)
+	return names[:min(len(names), fewServices)]
+}
+
+// fewServices is the number of services that a row names.
+const fewServices = 3
+
+// OtherServices lists the first few of the transaction's services that Troubled does not, in alphabetical order.
+func (s statusSummary) OtherServices() string {
+	troubled := s.Troubled()
+	var names []string
+	for i := range s.Branches {
+		if name := s.Branches[i].Service; !slices.Contains(troubled, name) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	names = slices.Compact(names)
+	if few := fewServices - len(troubled); len(names) > few {
+		return strings.TrimSpace(strings.Join(names[:few], ", ") + " and " + number(len(names)-few) + " more")
+	}
+	return strings.Join(names, ", ")
+}
+
+// FirstKey names the transaction's first key, which identifies its row if it has no labels.
+func (s statusSummary) FirstKey() string {
+	for _, k := range s.Keys {
+		if k.Key != wire.WholeService {
+			return k.Service + "/" + k.Key
+		}
+	}
+	return ""
+}
+
+var abortReasons = []struct {
+	code  reason.Code
+	words string
+}{
+	{reason.VotedNo, "a service voted no"},
+	{reason.Timeout, "it timed out"},
+	{reason.LockTimeout, "it waited too long for a key"},
+	{reason.ClientRollback, "a rollback was requested"},
+	{reason.Deadlock, "it was a deadlock victim"},
+	{reason.Wounded, "an older transaction needed its key"},
+	{reason.TooManyWaiters, "its key had too many waiters"},
+	{reason.IdleTimeout, "its client was idle for too long"},
+	{reason.ExecuteRefused, "a service refused an operation"},
+	{reason.ExecuteConflict, "a service reported a conflict"},
+	{reason.ExecutionLost, "a service lost its work"},
+	{reason.ActionRefused, "a service refused an action"},
+	{reason.ActionFailed, "a service did not respond to an action"},
+	{reason.ActionResultUnusable, "a service returned an unusable result"},
+	{reason.CheckRefused, "its check was refused"},
+	{reason.PreparedTooLong, "it was prepared for too long"},
+}
+
+func abortText(a *wire.Abort) string {
+	for _, r := range abortReasons {
+		if r.code != a.Reason {
+			continue
+		}
+		if a.Service == "" {
+			return r.words
+		}
+		if !strings.Contains(r.words, "a service") {
+			return r.words + " at " + a.Service
+		}
+		return strings.Replace(r.words, "a service", a.Service, 1)
+	}
+	return string(a.Reason)
+}

@@ -1,0 +1,42 @@
+package driver
+
+import (
+	"context"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+)
+
+// maxBackupBytes is the most that a backup file can hold of one shard.
+const maxBackupBytes int64 = 4 << 30
+
+// BackupAt returns a snapshot of a shard that this node leads. As with log snapshots, the state is
+// captured on the shard's loop and serialized outside it.
+func (d *Driver) BackupAt(ctx context.Context, at uint32) (*txn.IndexedCapture, error) {
+	leave, err := d.oneScan(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var c *txn.Capture
+	err = d.lead(ctx, at, func(sh *shard.Shard) { c = sh.State().Capture() })
+	leave()
+	if err != nil {
+		return nil, err
+	}
+	indexed := c.Index()
+	if indexed.Size() > maxBackupBytes {
+		return nil, reason.New(reason.RequestTooLarge, "retain fewer transactions: lower --retention or --transactions-retained",
+			"the state of shard %d is larger than %d bytes", at, maxBackupBytes)
+	}
+	return indexed, ctx.Err()
+}
+
+// ReleaseAt ends the hold of a restored shard that this node leads. It is idempotent.
+func (d *Driver) ReleaseAt(ctx context.Context, at uint32) error {
+	if err := d.leads(at); err != nil {
+		return err
+	}
+	token := shard.Token(d.tokens.Add(1))
+	return asError(d.runners[at].do(ctx, token, &shard.ReleaseHold{Token: token}, &shard.Cancel{}).Err)
+}

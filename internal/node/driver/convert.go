@@ -1,0 +1,288 @@
+package driver
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+func asReason(err error) *reason.Error {
+	var e *reason.Error
+	if errors.As(err, &e) {
+		return e
+	}
+	return reason.New(reason.Internal, "", "%v", err)
+}
+
+// transaction converts a reply. A reply may carry both a view and an error, and then both are returned.
+func (d *Driver) transaction(rep *shard.Reply) (wire.Transaction, *reason.Error) {
+	return withData(rep.View, false), rep.Err
+}
+
+// result is like transaction but returns a plain error, so that success yields a nil interface.
+func (d *Driver) result(rep *shard.Reply) (wire.Transaction, error) {
+	if t, err := d.transaction(rep); err != nil {
+		return t, err
+	} else {
+		return t, nil
+	}
+}
+
+func convert(v *shard.View) wire.Transaction {
+	t := &v.Txn
+	out := wire.Transaction{
+		ID: t.ID.String(), Owner: t.Owner, State: t.ReportedStatus().String(), OnePhase: t.OnePhase, Hazard: t.Hazard() && t.Resolution == "", Replayed: v.Repeated,
+		Began: unixMs(t.BeganMs), Granted: unixMs(t.GrantedMs), Decided: unixMs(t.DecidedMs), Ended: unixMs(t.EndedMs),
+		Timeout: time.Duration(t.TimeoutMs) * time.Millisecond, Branches: make([]wire.Branch, len(t.Branches)),
+		Interactive: t.Interactive, IdleTimeout: time.Duration(t.IdleMs) * time.Millisecond, Age: unixMs(t.AgeMs), StepResults: v.StepResults,
+		Restored: t.Restored, IdempotencyKey: t.IdempotencyKey, Labels: labelsOf(t), Keys: keysOf(t), KeysOmitted: t.KeysOmitted,
+	}
+	if t.Local != nil {
+		out.Ready, out.AwaitsLocalCommit = unixMs(t.Local.ReadyMs), t.AwaitsLocalCommit()
+	}
+	if t.Abort != nil {
+		out.Abort = &wire.Abort{Reason: t.Abort.Reason, Message: t.Abort.Message, Service: t.Abort.Service, Retry: advisesRetry(t)}
+	}
+	if v.WaitKey != "" {
+		out.WaitsFor = &wire.LockWait{Key: v.WaitKey, Mode: v.WaitMode}
+		for _, id := range v.WaitsFor {
+			out.WaitsFor.For = append(out.WaitsFor.For, id.String())
+		}
+	}
+	held := t.Held() // computed once because it scans every branch
+	for i := range t.Branches {
+		b, more := &t.Branches[i], &v.Branches[i]
+		state, vote := branchState(t, b, more, held)
+		out.Branches[i] = wire.Branch{
+			ID: strconv.Itoa(i + 1), Service: b.Service, State: state, Vote: vote, Results: more.Results, Operations: b.Count,
+			Attempts: more.Attempts, LastError: more.LastError, RetryAt: unixMs(more.RetryMs), Resolution: t.Resolution,
+			FailingSince: unixMs(more.FailingMs), Queued: more.Queued, Own: b.Own,
+		}
+		switch b.Fate {
+		case txn.FateHazardUnknown:
+			out.Branches[i].Hazard = "unknown"
+		case txn.FateHazardCommitted:
+			out.Branches[i].Hazard = "committed"
+		case txn.FateHazardRolledBack:
+			out.Branches[i].Hazard = "rolled_back"
+		case txn.FateOpen, txn.FateFinishing, txn.FateDone, txn.FateReadOnly, txn.FateNeverContacted, txn.FatePosted, txn.FateDropped:
+		}
+		if b.Act != nil {
+			addAction(&out.Branches[i], b)
+		}
+		if b.Settled != nil {
+			addSettlement(&out.Branches[i], t, b)
+		}
+	}
+	return out
+}
+
+// labelsOf returns a transaction's labels, or nil if it has none.
+func labelsOf(t *txn.Txn) wire.Labels {
+	if t.Labels == "" {
+		return nil
+	}
+	return maps.Collect(t.Labels.All())
+}
+
+var lockModes = map[lock.Mode]wire.LockMode{lock.S: wire.Shared, lock.U: wire.Update, lock.X: wire.Exclusive, lock.C: wire.Commute}
+
+func keysOf(t *txn.Txn) (keys []wire.ServiceLock) {
+	for path, mode := range t.Keys.All() {
+		service, key, _ := strings.Cut(path, "/")
+		keys = append(keys, wire.ServiceLock{Service: service, DeclaredLock: wire.DeclaredLock{Key: cmp.Or(key, wire.WholeService), Mode: lockModes[mode]}})
+	}
+	return keys
+}
+
+// branchState returns the name of a branch's state, and its vote if that is known from the leader's
+// memory or implied by the decision.
+func branchState(t *txn.Txn, b *txn.Branch, more *shard.BranchView, held bool) (state, vote string) {
+	switch more.Vote {
+	case shard.VoteYes, shard.VoteNo, shard.VoteReadOnly:
+		vote = more.Vote.String()
+	case shard.Indefinite, shard.Acknowledged, shard.SaysUnknown, shard.SaysCommitted, shard.SaysRolledBack, shard.Executed, shard.Refused, shard.Conflict, shard.Lost:
+	}
+	if b.Act != nil {
+		return actionState(t, b, more, held), ""
+	}
+	committed := t.Status == txn.Committing || t.Status == txn.Committed
+	switch {
+	case b.Fate == txn.FateReadOnly:
+		return "read_only", "read_only"
+	case b.Hazard():
+		if committed {
+			vote = "yes"
+		}
+		return "hazard", vote
+	case committed && b.Fate == txn.FateFinishing:
+		return "committing", "yes"
+	case committed:
+		return "committed", "yes"
+	case b.Fate == txn.FateNeverContacted:
+		return "not_contacted", ""
+	case t.Abort != nil && t.Abort.Reason == reason.VotedNo && t.Abort.Service == b.Service:
+		return "refused", "no"
+	case b.Fate == txn.FateFinishing, t.Revoked != nil:
+		return "rolling_back", vote
+	case b.Fate == txn.FateDone:
+		return "rolled_back", vote
+	case t.Status == txn.Active && b.Contacted:
+		return "executing", ""
+	case t.Status == txn.Active:
+		return "waiting", ""
+	case vote == "yes":
+		return "prepared", vote
+	case vote == "no":
+		return "refused", vote
+	case vote == "read_only":
+		return "read_only", vote
+	}
+	return "preparing", ""
+}
+
+// actionState returns the name of the state of a branch that is an action.
+func actionState(t *txn.Txn, b *txn.Branch, more *shard.BranchView, held bool) string {
+	a := b.Act
+	undone := t.Abort != nil && a.Kind == txn.Undoable && a.Progress != txn.Refused
+	switch {
+	case b.Hazard():
+		return "hazard"
+	case b.Fate == txn.FateNeverContacted:
+		return "not_contacted"
+	case b.Fate == txn.FateDropped:
+		return "dropped"
+	case b.Fate == txn.FatePosted && held:
+		return "held"
+	case b.Fate == txn.FateFinishing && a.Progress == txn.Doubted:
+		return "doubted"
+	case b.Fate == txn.FateFinishing && more.Stuck:
+		return "stuck"
+	case b.Fate == txn.FateFinishing:
+		return "undoing"
+	case b.Fate == txn.FateDone && undone:
+		return "undone"
+	case a.Progress == txn.Refused:
+		return "refused"
+	case b.Fate == txn.FateDone && a.Kind == txn.Check && a.Progress != txn.Done:
+		return "not_contacted"
+	case b.Fate == txn.FateDone, a.Progress == txn.Done:
+		return "done"
+	case a.Progress == txn.Started, more.Calling, more.Attempts > 0:
+		return "acting"
+	}
+	return "waiting"
+}
+
+var capabilities = []struct {
+	name string
+	bit  txn.Capability
+}{{"one_phase", txn.OnePhase}, {"read_only", txn.ReadOnly}, {"list_in_doubt", txn.ListInDoubt}, {"tombstone", txn.Tombstone}}
+
+// Compile-time check that registrations and labels that pass validation fit into a record.
+const (
+	_ = uint(txn.MaxIdentityBytes - wire.MaxIdentityBytes)
+	_ = uint(txn.MaxShards - wire.MaxLockPartitions)
+	_ = uint(txn.MaxActions - wire.MaxActions)
+	_ = uint(txn.MaxResources - wire.MaxResources)
+	_ = uint(txn.MaxLabels - wire.MaxLabels)
+	_ = uint(txn.MaxLabelBytes - wire.MaxLabelBytes)
+)
+
+// service builds the registration of a spec, with the defaults filled in.
+func (d *Driver) service(spec *wire.ServiceSpec) (*txn.Service, error) {
+	if err := spec.Check(); err != nil {
+		return nil, err
+	}
+	if err := d.checkDeclarations(spec); err != nil {
+		return nil, err
+	}
+	spec.Actions = slices.Clone(spec.Actions) // the caller may share them
+	spec.RepairURLs()
+	v := &txn.Service{
+		Name: spec.Name, PrepareURL: spec.PrepareURL, CommitURL: spec.CommitURL, RollbackURL: spec.RollbackURL, StatusURL: spec.StatusURL, ExecuteURL: spec.ExecuteURL,
+		Resources: spec.Resources, RequireKeys: spec.RequireKeys, Partitions: max(spec.LockPartitions, 1), Identity: spec.Identity, Broker: spec.Broker, Isolated: spec.Isolation == "participant",
+		MaxInFlight:      uint32(spec.MaxInFlight),
+		PrepareTimeoutMs: uint32(spec.PrepareTimeout.Milliseconds()),
+		FinishTimeoutMs:  uint32(spec.FinishTimeout.Milliseconds()),
+		Actions:          serviceActions(spec.Actions),
+		InDoubtURL:       spec.InDoubtURL, VoteURL: spec.VoteURL, BatchURL: spec.BatchURL,
+		Instance: spec.Instance, Exclusive: spec.Exclusive, Operations: encodeDeclarations(spec.Declarations()),
+	}
+	if spec.Capabilities == nil {
+		v.Capabilities = txn.Tombstone
+	}
+	for _, name := range spec.Capabilities {
+		for _, c := range capabilities {
+			if c.name == name {
+				v.Capabilities |= c.bit
+			}
+		}
+	}
+	if v.MaxInFlight == 0 {
+		v.MaxInFlight = uint32(d.cfg.DefaultMaxInFlight)
+	}
+	if v.PrepareTimeoutMs == 0 {
+		v.PrepareTimeoutMs = uint32(d.cfg.DefaultPrepareTimeout.Milliseconds())
+	}
+	if v.FinishTimeoutMs == 0 {
+		v.FinishTimeoutMs = uint32(d.cfg.DefaultFinishTimeout.Milliseconds())
+	}
+	return v, nil
+}
+
+func (d *Driver) serviceResult(rep *shard.Reply) (wire.Service, error) {
+	if rep.Err != nil {
+		return wire.Service{}, rep.Err
+	}
+	if rep.Service == nil {
+		return wire.Service{}, reason.New(reason.OutcomeUnknown, "look up the service by name", "the registry changed concurrently")
+	}
+	return describeService(rep.Service), nil
+}
+
+func describeService(v *shard.ServiceView) wire.Service {
+	out := describeSettings(&v.Service)
+	describeInstances(&out, &v.Service)
+	out.OpenTransactions = v.Open
+	if v.Removed {
+		out.State = "removed"
+	}
+	return out
+}
+
+// describeSettings describes a service without its declarations and instances.
+func describeSettings(s *txn.Service) wire.Service {
+	out := wire.Service{
+		ServiceSpec: wire.ServiceSpec{
+			Name: s.Name, PrepareURL: s.PrepareURL, CommitURL: s.CommitURL, RollbackURL: s.RollbackURL, StatusURL: s.StatusURL, ExecuteURL: s.ExecuteURL,
+			Resources: s.Resources, Isolation: "coordinator", RequireKeys: s.RequireKeys, LockPartitions: max(s.Partitions, 1), MaxInFlight: int(s.MaxInFlight), Identity: s.Identity, Broker: s.Broker,
+			PrepareTimeout: time.Duration(s.PrepareTimeoutMs) * time.Millisecond, FinishTimeout: time.Duration(s.FinishTimeoutMs) * time.Millisecond,
+			Actions: describeActions(s.Actions), InDoubtURL: s.InDoubtURL, VoteURL: s.VoteURL, BatchURL: s.BatchURL, Exclusive: s.Exclusive,
+		},
+		Generation: s.Generation, State: "active", Registered: unixMs(s.RegisteredMs), Updated: unixMs(s.UpdatedMs),
+		OperationsVersion: s.Version, OperationsPending: !s.Settled(), BrokerUnconfirmed: s.BrokerUnconfirmed(),
+	}
+	if s.Isolated {
+		out.Isolation = "participant"
+	}
+	for _, c := range capabilities {
+		if s.Capabilities&c.bit != 0 {
+			out.Capabilities = append(out.Capabilities, c.name)
+		}
+	}
+	if s.Draining {
+		out.State = "draining"
+	}
+	return out
+}

@@ -1,0 +1,218 @@
+package driver
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/declare"
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// This file applies the operations that services declare: it derives locks from them, and selects the instances
+// that can run a call.
+
+// encodeDeclarations returns the form in which the log stores declarations, or nil if there are none. Equal
+// declarations have equal bytes.
+func encodeDeclarations(d wire.Declarations) []byte {
+	if d.IsZero() {
+		return nil
+	}
+	stored, _ := json.Marshal(d) //nolint:errchkjson // strings and numbers always encode
+	return stored
+}
+
+func decodeDeclarations(stored []byte) (d wire.Declarations) {
+	if len(stored) > 0 {
+		_ = json.Unmarshal(stored, &d) // encodeDeclarations wrote it
+	}
+	return d
+}
+
+// checkDeclarations rejects a registration whose declarations are invalid.
+func (d *Driver) checkDeclarations(spec *wire.ServiceSpec) error {
+	for _, a := range spec.Actions {
+		if len(a.Declaration.Locks) > 0 && a.UndoURL == "" {
+			return reason.InField(reason.New(reason.InvalidService, `add "undo", or omit the field`, "the action runs after the commit, when the transaction no longer holds locks"), "actions."+a.Name+".locks")
+		}
+	}
+	declared := spec.Declarations()
+	if d.cfg.AllowSuspectedTypos {
+		_, err := declare.Compile(declared)
+		return err
+	}
+	err := declare.Check(declared)
+	// An instance must be able to renew what an earlier release accepted, or its prepared branches could not end.
+	if e := d.registry.Load().find(spec.Name); err != nil && e != nil {
+		encoded := encodeDeclarations(declared)
+		if slices.ContainsFunc(e.service.Declarations(), func(stored []byte) bool { return bytes.Equal(stored, encoded) }) {
+			return nil
+		}
+	}
+	return err
+}
+
+// declarations is the compiled form of everything that applies to a service.
+type declarations struct {
+	rules  declare.Rules
+	stored [][]byte // the stored form of each of rules.Current
+	// unreadable is true if this version cannot compile one of them, as when a later version has stored it.
+	unreadable bool
+}
+
+func compileDeclarations(v *txn.Service) *declarations {
+	d := &declarations{stored: v.Declarations()}
+	compile := func(list [][]byte) (sets []*declare.Set) {
+		for _, stored := range list {
+			set, err := declare.Compile(decodeDeclarations(stored))
+			sets, d.unreadable = append(sets, set), d.unreadable || err != nil
+		}
+		return sets
+	}
+	d.rules = declare.Rules{Current: compile(d.stored), Retired: compile(v.Retired)}
+	return d
+}
+
+// derivation describes the locks that derive has appended for an operation.
+type derivation struct {
+	declared bool // the operation needs no others
+	covers   bool // it is declared with locks, so they cover its rows
+	commutes bool // one of them has the mode commute
+}
+
+// derive appends the locks that follow from the service's declarations.
+func (d *Driver) derive(dst []lock.Need, e *registered, op *wire.Operation, act *txn.Action, at operationRef) ([]lock.Need, derivation, *reason.Error) {
+	v := e.service
+	if v.Version == 0 {
+		return dst, derivation{}, nil
+	}
+	derived := declare.Derived{Locks: []wire.DeclaredLock{{Key: wire.WholeService}}}
+	if declared := e.declarations(); !declared.unreadable {
+		var err *reason.Error
+		if derived, err = declared.rules.Derive(op.Action, op.Payload); err != nil {
+			err.Message = at.String() + " at service \"" + v.Name + "\": " + err.Message
+			return dst, derivation{}, err.About(at.String() + ".payload")
+		}
+	}
+	if v.Isolated || act != nil && act.Kind == txn.Retriable {
+		return dst, derivation{declared: derived.Declared}, nil
+	}
+	if len(dst)+len(derived.Locks) > txn.MaxNeeds {
+		return dst, derivation{}, reason.New(reason.TooManyKeys, "split the work", "the operations have more than %d locks", txn.MaxNeeds)
+	}
+	for _, l := range derived.Locks {
+		dst = append(dst, d.need(v.Name, l))
+	}
+	return dst, derivation{declared: derived.Declared, covers: derived.Declared && len(derived.Locks) > 0, commutes: wire.Commutes(derived.Locks)}, nil
+}
+
+// firstKey returns the first key that an operation names or that its declaration derives, or "".
+func (e *registered) firstKey(op *wire.Operation) string {
+	locks := op.Locks
+	if len(locks) == 0 && e.service.Version > 0 && !e.declarations().unreadable {
+		derived, _ := e.declarations().rules.Derive(op.Action, op.Payload) // a rejected request needs no good home
+		locks = derived.Locks
+	}
+	if len(locks) == 0 {
+		return ""
+	}
+	return locks[0].Key
+}
+
+// unchangedOperations returns the operations that a pending change of the declarations does not affect.
+func (e *registered) unchangedOperations() []string {
+	if e.service.Settled() || e.level < txn.LevelUndeclared || e.declarations().unreadable {
+		return nil
+	}
+	return e.declarations().rules.Unchanged()
+}
+
+// eligible returns the names of the instances that should get a call, or nil if all may.
+func (e *registered) eligible(c *shard.Call) (names []string) {
+	all := e.service.Instances
+	if len(all) < 2 {
+		return nil
+	}
+	list := all
+	if c.Phase == shard.PhaseDo && !c.AfterCommit { // an instance without the undo may not record what that needs
+		list = prefer(list, func(o *txn.Service) bool { return o.Action(c.Action) != nil && o.Action(c.Action).UndoURL != "" })
+	}
+	if e.service.Version > 0 && len(c.Operations) > 0 {
+		list = e.declarations().choose(list, c)
+	}
+	if len(list) == len(all) {
+		return nil
+	}
+	for _, instance := range list {
+		names = append(names, cmp.Or(instance.Instance, wire.Nameless))
+	}
+	return names
+}
+
+// excuseOutdated makes a refusal retryable if the branch is open at an instance that lacks a parameter which another
+// instance declares. An open branch cannot move, but the next transaction may open its branch elsewhere.
+func (e *registered) excuseOutdated(c *rm.Call, res *rm.Result) {
+	open := c.Opened || c.Executed > 0 || c.First > 0
+	if !open || res.Kind != rm.No && res.Kind != rm.Refused || res.Lost() || e.service.Version == 0 {
+		return
+	}
+	d, holder := e.declarations(), e.service.FindInstance(storedInstanceName(res.Instance))
+	if holder == nil || len(d.stored) < 2 || d.unreadable {
+		return
+	}
+	if knows := d.forAllPayloads(&shard.Call{Operations: c.Operations}, d.rules.Knows); !knows(holder) {
+		res.Reason = rm.ExecutionLost + ": the branch was open at an instance that lacks a parameter: " + res.Reason
+	}
+}
+
+// prefer returns the instances that satisfy ok, or all of them if none does.
+func prefer(list []*txn.Service, ok func(*txn.Service) bool) []*txn.Service {
+	unfit := func(o *txn.Service) bool { return !ok(o) }
+	if !slices.ContainsFunc(list, unfit) || !slices.ContainsFunc(list, ok) {
+		return list
+	}
+	return slices.DeleteFunc(slices.Clone(list), unfit)
+}
+
+// choose narrows the instances for a call while their declarations disagree.
+func (d *declarations) choose(list []*txn.Service, c *shard.Call) []*txn.Service {
+	if len(d.stored) < 2 || d.unreadable {
+		return list
+	}
+	list = prefer(list, d.forAllPayloads(c, d.rules.Accepts))
+
+	// New work under derived locks goes to the instances whose declarations the locks were derived from. Other calls
+	// must not wait for those: they may have stopped, and the nameless instance never expires.
+	begins := !c.Opened && c.Executed == 0 && c.Phase != shard.PhaseUndo && !c.AfterCommit
+	if begins && (c.Action == "" || d.rules.HasLocks(c.Action)) {
+		list = prefer(list, func(o *txn.Service) bool { return o.SinceVersion <= c.Version })
+	}
+
+	// An instance that lacks a parameter would ignore or refuse it. That matters less than losing an open local
+	// transaction, or than waiting for the nameless instance alone.
+	if c.Action == "" && (c.Opened || c.Executed > 0 || c.First > 0) {
+		return list
+	}
+	if complete := prefer(list, d.forAllPayloads(c, d.rules.Knows)); len(complete) > 1 || complete[0].Instance != "" {
+		return complete
+	}
+	return list
+}
+
+// forAllPayloads returns whether an instance's declarations pass a test for every payload of a call. The test runs
+// once for each distinct declaration.
+func (d *declarations) forAllPayloads(c *shard.Call, test func(s *declare.Set, action string, payload []byte) bool) func(*txn.Service) bool {
+	passes := make([]bool, len(d.stored))
+	for i, set := range d.rules.Current {
+		passes[i] = !slices.ContainsFunc(c.Operations, func(payload []byte) bool { return !test(set, c.Action, payload) })
+	}
+	return func(o *txn.Service) bool {
+		return passes[slices.IndexFunc(d.stored, func(stored []byte) bool { return bytes.Equal(stored, o.Operations) })]
+	}
+}

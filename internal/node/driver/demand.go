@@ -1,0 +1,39 @@
+package driver
+
+import (
+	"slices"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+)
+
+func beginDemand(b *txn.Begin) shard.Demand {
+	d := shard.Demand{TimeoutMs: b.TimeoutMs, Foreign: b.Foreign, Lanes: make([]shard.Lane, 0, len(b.Branches))}
+	for i := range b.Branches {
+		d.Lanes = appendLane(d.Lanes, b.Branches[i].Service, b.Branches[i].Act)
+	}
+	if b.LocalIdleMs != 0 { // the check is the last branch
+		d.Decider = b.Branches[len(b.Branches)-1].Service
+	}
+	return d
+}
+
+func stepDemand(c *txn.Enlist) shard.Demand {
+	d := shard.Demand{Foreign: c.Foreign}
+	for i := range c.Ops {
+		d.Lanes = appendLane(d.Lanes, c.Branches[c.Ops[i].Branch].Service, c.Ops[i].Act)
+	}
+	return d
+}
+
+// appendLane adds the lane of an operation. A message has none, since no timeout waits for it.
+func appendLane(lanes []shard.Lane, service string, act *txn.Action) []shard.Lane {
+	l := shard.Lane{Service: service}
+	if act != nil {
+		l.Action = act.Name
+	}
+	if act != nil && act.Kind != txn.Undoable || slices.Contains(lanes, l) {
+		return lanes
+	}
+	return append(lanes, l)
+}

@@ -1,0 +1,198 @@
+package driver
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/history"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// This file passes forgotten transactions to the archive, and responds from there to requests for expired ids. A
+// request that finds no record keeps its ID_EXPIRED, so no id ever runs twice because a record is missing.
+
+// History returns the node's archive, or nil if it keeps none.
+func (d *Driver) History() *history.Store { return d.cfg.History }
+
+// forgottenTxn implements history.Source.
+type forgottenTxn txn.Txn
+
+// Record implements history.Source.
+func (f *forgottenTxn) Record(r *history.Record) {
+	t := (*txn.Txn)(f)
+	r.ID, r.Transaction, r.Work, r.NeverBegun = t.ID, convert(shard.FinalView(t)), archivedWork(shard.RecordedWork(t)), t.NeverBegun
+	r.HoldsKey, r.Digest = t.HoldsKey(), keyedDigest(t)
+}
+
+func archivedWork(w shard.Work) workHash { return workHash(w[:]) }
+
+// archive queues what the shard has forgotten. It must be called before the index or a reply shows that a
+// transaction is gone, or a request could find it in neither place.
+func (r *runner) archive(list []shard.Forgotten) {
+	store, st := r.d.cfg.History, r.sh.State()
+	if store != nil && st.Level() >= txn.LevelHistory {
+		r.knownFromMs.Store(st.NumberedFromMs())
+	} else if expired := st.ExpiredThroughMs(); expired > 0 {
+		r.knownFromMs.Store(expired + 1)
+	}
+	r.keysInUse.Store(st.KeysUsed())
+	if store == nil {
+		return
+	}
+	for _, f := range list {
+		store.Add(r.idx, f.Number, f.LogMs, (*forgottenTxn)(f.Txn))
+	}
+}
+
+// archiveRestored reports to the archive how far a restored snapshot has skipped ahead.
+func (r *runner) archiveRestored() {
+	if store, st := r.d.cfg.History, r.sh.State(); store != nil {
+		store.AdvanceTo(r.idx, st.LastForgotten(), st.LogMs())
+	}
+}
+
+// syncWithin bounds how long a snapshot waits for the archive.
+const syncWithin = time.Second
+
+// syncHistory makes the archive durable before a snapshot replaces the log entries that could rebuild it. If that
+// takes too long, a crash may leave a gap.
+func (d *Driver) syncHistory() {
+	if store := d.cfg.History; store != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), syncWithin)
+		defer cancel()
+		_ = store.Sync(ctx)
+	}
+}
+
+// coverage adds to an archive's coverage what the shard forgot without passing it to the archive.
+func (r *runner) coverage(c wire.Coverage) wire.Coverage {
+	c.Add(wire.Coverage{CompleteSince: unixMs(r.knownFromMs.Load()), Off: r.d.cfg.History == nil})
+	return c
+}
+
+// archiveStatus describes the node's archive.
+func (d *Driver) archiveStatus() *wire.Archive {
+	a := wire.Archive{Off: true}
+	if d.cfg.History != nil {
+		a = d.cfg.History.Status()
+	}
+	known := wire.Coverage{CompleteSince: a.CompleteSince}
+	for _, r := range d.runners {
+		known, a.KeysInUse = r.coverage(known), a.KeysInUse || r.keysInUse.Load()
+	}
+	if !a.Off {
+		a.CompleteSince = known.CompleteSince
+	}
+	for _, g := range a.Gaps {
+		if !g.Refilling {
+			known.Add(wire.Coverage{CompleteSince: g.Until})
+		}
+	}
+	a.KeysKnownSince = known.CompleteSince
+	return &a
+}
+
+// archivedReply computes the response to a request from the record of its transaction.
+type archivedReply func(context.Context, *history.Record) (wire.Transaction, *reason.Error)
+
+// orArchived returns a shard's response, unless that is ID_EXPIRED and the archive has the transaction.
+func (d *Driver) orArchived(ctx context.Context, id txnid.ID, t wire.Transaction, err *reason.Error, reply archivedReply) (wire.Transaction, *reason.Error) {
+	if err == nil || err.Code != reason.IDExpired {
+		return t, err
+	}
+	record, details, mayTurnUp := d.lookUp(ctx, id)
+	if record != nil {
+		return reply(ctx, record)
+	}
+	explained := *err
+	maps.Copy(details, err.Details)
+	explained.Details = details
+	if mayTurnUp {
+		explained.Hint = "the history may have its outcome later: see assent history status, then retry with the same id"
+	}
+	return t, &explained
+}
+
+// lookUp returns the record of an expired id. If there is none, it returns error details that say why, and whether
+// a later lookup may find one.
+func (d *Driver) lookUp(ctx context.Context, id txnid.ID) (record *history.Record, details map[string]string, mayTurnUp bool) {
+	if d.cfg.History == nil {
+		return nil, map[string]string{"history": "off"}, false
+	}
+	r := d.home(id)
+	record, lacks, err := d.cfg.History.Get(ctx, r.idx, id)
+	switch {
+	case err != nil:
+		return nil, map[string]string{"history": "unavailable"}, true
+	case record != nil:
+		return record, nil, false
+	}
+	details = map[string]string{"history_gaps": strconv.Itoa(len(lacks.Gaps))}
+	if since := r.coverage(lacks).CompleteSince; !since.IsZero() {
+		details["history_complete_since"] = since.Format(time.RFC3339Nano)
+	}
+	return nil, details, slices.ContainsFunc(lacks.Gaps, func(g wire.Gap) bool { return g.Refilling })
+}
+
+// The replies below follow the shard's rules for an ended transaction, including those on owners.
+
+func archivedGet(ctx context.Context, r *history.Record) (wire.Transaction, *reason.Error) {
+	if isNonOwner(ctx, r.Transaction.Owner) && !wire.CallerOf(ctx).Others {
+		return wire.Transaction{}, shard.NotOwner(r.ID)
+	}
+	return r.Transaction, nil
+}
+
+func archivedRollback(ctx context.Context, r *history.Record) (wire.Transaction, *reason.Error) {
+	if wire.CallerOf(ctx).Orphans && !r.NeverBegun {
+		return wire.Transaction{}, shard.NotOwner(r.ID)
+	}
+	t, err := archivedGet(ctx, r)
+	if err == nil && t.Abort == nil {
+		err = reason.New(reason.AlreadyCommitted, "compensate for it with a new transaction", "transaction %s is committed", r.ID)
+	}
+	return t, err
+}
+
+func archivedCommit(ctx context.Context, r *history.Record) (wire.Transaction, *reason.Error) {
+	t, err := archivedReplay(ctx, r, true)
+	if err == nil && !t.Interactive && !r.NeverBegun && t.LocalCheck() == nil {
+		return wire.Transaction{}, reason.New(reason.NotInteractive, "a one-shot transaction commits by itself", "transaction %s is not interactive", r.ID)
+	}
+	return t, err
+}
+
+func archivedSubmit(s *wire.Submission) archivedReply {
+	return func(ctx context.Context, r *history.Record) (wire.Transaction, *reason.Error) {
+		return archivedReplay(ctx, r, storedInArchive(r).matches(s))
+	}
+}
+
+func archivedBegin(check *txn.CheckBack) archivedReply {
+	return func(ctx context.Context, r *history.Record) (wire.Transaction, *reason.Error) {
+		branches := r.Transaction.Branches
+		i := slices.IndexFunc(branches, func(b wire.Branch) bool { return b.When == actionTimes[txn.Check] })
+		same := i < 0 && check == nil || i >= 0 && check != nil && branches[i].Service == check.Service && branches[i].Action == check.Action
+		return archivedReplay(ctx, r, same && r.Transaction.Interactive)
+	}
+}
+
+// archivedReplay responds to a request that repeats the transaction's id. same says whether its work matches too.
+func archivedReplay(ctx context.Context, r *history.Record, same bool) (wire.Transaction, *reason.Error) {
+	t := r.Transaction
+	switch {
+	case isNonOwner(ctx, t.Owner): // read access does not permit a replay
+		return wire.Transaction{}, shard.NotOwner(r.ID)
+	case !same && !r.NeverBegun:
+		return t, shard.OtherBody(t.ID, t.State)
+	}
+	t.Replayed = true
+	return t, nil
+}

@@ -1,0 +1,230 @@
+package driver_test
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+const orderKey = "order/4711"
+
+func keyed(id, key string) wire.Submission {
+	return wire.Submission{ID: id, IdempotencyKey: key, Operations: []wire.Operation{op("a", "k"), op("b", "k")}, Wait: wire.WaitCompleted, Timeout: time.Minute}
+}
+
+// oldIDFor is like oldID, for a transaction with an idempotency key.
+func (s *archiving) oldIDFor(key string) string {
+	s.last = s.last.Add(time.Millisecond)
+	return driver.NewIDAt(s.last).ForKey(key).String()
+}
+
+// startWithServices returns a system that retains its outcomes, and the first of its services a and b.
+func startWithServices(t *testing.T) (*system, *fake) {
+	t.Parallel()
+	s, a := startShards(t, 2, nil), newFake(t, "a")
+	s.register(a, nil)
+	s.register(newFake(t, "b"), nil)
+	return s, a
+}
+
+func TestConcurrentRequestsWithOneKeyCommitOnce(t *testing.T) {
+	s, a := startWithServices(t)
+	var prepares atomic.Int32
+	a.script(func(phase string) (int, string) {
+		if phase == "prepare" && prepares.Add(1) <= 2 {
+			return http.StatusOK, `{"vote":"no","reason":"not yet"}`
+		}
+		return http.StatusOK, `{"vote":"yes"}`
+	})
+	results := make([]wire.Transaction, 16)
+	var all sync.WaitGroup
+	for i := range results {
+		all.Go(func() {
+			var err error
+			if results[i], err = s.driver.Submit(t.Context(), keyed("", orderKey)); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	all.Wait()
+	aborted, replayed, committed := 0, 0, map[string]bool{}
+	for _, got := range results {
+		if got.Abort != nil {
+			aborted++
+			continue
+		}
+		if committed[got.ID] = true; got.Replayed {
+			replayed++
+		}
+	}
+	if aborted != 2 || replayed != 13 || len(committed) != 1 {
+		t.Errorf("got %d aborts, %d replays and the commits %v; want 2, 13 and one commit", aborted, replayed, committed)
+	}
+}
+
+func TestOpenTransactionHoldsItsIdempotencyKey(t *testing.T) {
+	s, _ := startWithServices(t)
+	begin := wire.Beginning{IdempotencyKey: orderKey, Timeout: time.Hour, IdleTimeout: time.Hour}
+	holder, err := s.driver.Begin(t.Context(), begin)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.restart()
+	s.eventually("a wait for the holder times out", func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		got, err := s.driver.Begin(ctx, begin)
+		if err == nil {
+			t.Fatalf("%s began beside the holder", got.ID)
+		}
+		return errors.Is(err, &reason.Error{Code: reason.IdempotencyKeyInUse}) && strings.Contains(err.Error(), holder.ID)
+	})
+	_, err = s.driver.Submit(t.Context(), keyed("", orderKey))
+	wantCode(t, err, reason.IdempotencyKeyConflict)
+	if got, err := s.driver.Begin(t.Context(), wire.Beginning{ID: holder.ID, IdempotencyKey: orderKey}); err != nil || got.State != "active" {
+		t.Errorf("a retry with the holder's id: got %q, %v; want it to be active", got.State, err)
+	}
+
+	var waiter sync.WaitGroup
+	defer waiter.Wait()
+	waiter.Go(func() {
+		if got, err := s.driver.Begin(t.Context(), begin); err != nil || got.ID != holder.ID || !got.Replayed {
+			t.Errorf("got %+v, %v; want a replay of %s", got, err, holder.ID)
+		}
+	})
+	if _, err := s.driver.Commit(t.Context(), holder.ID, wire.WaitCompleted); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestArchivedTransactionHoldsItsIdempotencyKey(t *testing.T) {
+	s := startArchiving(t, 2, true)
+	shop := wire.WithCaller(t.Context(), wire.Caller{Name: "shop"})
+	expiredID, abortedID := s.oldIDFor(orderKey), s.oldIDFor(orderKey)
+	_, began := s.driver.Begin(shop, wire.Beginning{ID: abortedID, IdempotencyKey: orderKey})
+	_, aborted := s.driver.Rollback(shop, abortedID)
+	s.awaitArchived(abortedID)
+	first := keyed(s.oldIDFor(orderKey), orderKey)
+	first.Operations[0].Payload = []byte(`"\u003c"`)
+	_, err := s.driver.Submit(shop, first)
+	if err := errors.Join(began, aborted, err); err != nil {
+		t.Fatal(err)
+	}
+	s.awaitArchived(first.ID)
+	s.restart()
+
+	other, err := s.driver.Submit(wire.WithCaller(t.Context(), wire.Caller{Name: "mall"}), keyed("", orderKey))
+	if err != nil || other.Replayed {
+		t.Errorf("another identity got %+v, %v; want a transaction of its own", other, err)
+	}
+	for _, when := range []string{"at first", "after a service was removed"} {
+		for _, id := range []string{"", first.ID, expiredID} {
+			retry := keyed(id, orderKey)
+			retry.Operations[0].Payload = []byte(`"<"`)
+			if got, err := s.driver.Submit(shop, retry); err != nil || got.ID != first.ID || !got.Replayed || got.IdempotencyKey != orderKey {
+				t.Errorf("%s, with the id %q: got %+v, %v; want a replay of %s", when, id, got, err, first.ID)
+			}
+		}
+		_, err = s.driver.Submit(shop, keyed("", orderKey))
+		wantCode(t, err, reason.IdempotencyKeyConflict)
+		_, _ = s.driver.DeleteService(t.Context(), "b") // fails the second time
+	}
+	if got, err := s.driver.Begin(shop, wire.Beginning{ID: abortedID, IdempotencyKey: orderKey}); err != nil || got.State != "aborted" {
+		t.Errorf("a retry of the aborted id: got %q, %v; want its own outcome", got.State, err)
+	}
+	for _, q := range []wire.SearchQuery{{IdempotencyKey: orderKey}, {LabelValue: orderKey}} {
+		if got, want := s.search(q), []string{abortedID, first.ID, other.ID}; !slices.Equal(got, want) {
+			t.Errorf("the search %+v found %v, want %v", q, got, want)
+		}
+	}
+}
+
+func TestIdempotencyKeyIsFoundWhileItIsArchived(t *testing.T) {
+	s := startArchiving(t, 1, true)
+	for i := range 20 {
+		key := "order/" + strconv.Itoa(i)
+		first := s.submit(keyed(s.oldIDFor(key), key))
+		for got := first; !got.Archived; {
+			if got = s.submit(keyed("", key)); got.ID != first.ID {
+				t.Fatalf("%s ran as %s, and again as %s", key, first.ID, got.ID)
+			}
+		}
+	}
+}
+
+func TestResolvedHazardKeepsItsIdempotencyKey(t *testing.T) {
+	s := startArchiving(t, 1, true)
+	s.a.script(func(phase string) (int, string) {
+		if phase == "prepare" {
+			return http.StatusOK, `{"vote":"no","reason":"no"}`
+		}
+		return http.StatusConflict, `{"outcome":"committed"}`
+	})
+	first := s.submit(keyed(s.oldIDFor(orderKey), orderKey))
+	_, err := s.driver.Submit(t.Context(), keyed("", orderKey))
+	wantCode(t, err, reason.IdempotencyKeyHazard)
+	if _, err := s.driver.Resolve(t.Context(), first.ID, wire.Resolution{Note: "completed by hand"}); err != nil {
+		t.Fatal(err)
+	}
+	s.awaitArchived(first.ID)
+	_, err = s.driver.Submit(t.Context(), keyed("", orderKey))
+	wantCode(t, err, reason.IdempotencyKeyHazard)
+}
+
+func TestIdempotencyKeyIsForgottenWithoutHistory(t *testing.T) {
+	s := startArchiving(t, 1, false)
+	first := s.submit(keyed(s.oldIDFor(orderKey), orderKey))
+	s.eventually("the key runs again", func() bool { return s.submit(keyed("", orderKey)).ID != first.ID })
+}
+
+func TestIdempotencyKeyMustMatchItsID(t *testing.T) {
+	s, _ := startWithServices(t)
+	_, err := s.driver.Submit(t.Context(), keyed(driver.NewID().ForKey("another").String(), orderKey))
+	wantCode(t, err, reason.InvalidField)
+
+	id := driver.NewID().ForKey(orderKey).String()
+	s.submit(keyed(id, ""))
+	_, err = s.driver.Submit(t.Context(), keyed(id, orderKey))
+	wantCode(t, err, reason.IDConflict)
+}
+
+func TestKeyedRetryMayReorderJSONMembers(t *testing.T) {
+	payment := func(id, payload string) wire.Submission {
+		s := keyed(id, orderKey)
+		s.Operations[0].Payload = []byte(payload)
+		return s
+	}
+	const first = `{"c":9007199254740993,"b":2,"a":1}`
+	retry := func(t *testing.T, d *driver.Driver, firstID string) {
+		for _, id := range []string{"", firstID} {
+			got, err := d.Submit(t.Context(), payment(id, `{"b":2,"a":1,"c":9007199254740993}`))
+			if err != nil || got.ID != firstID || !got.Replayed {
+				t.Errorf("with the id %q: got %+v, %v; want a replay", id, got, err)
+			}
+		}
+		_, err := d.Submit(t.Context(), payment("", `{"b":2,"a":1,"c":9007199254740992}`))
+		wantCode(t, err, reason.IdempotencyKeyConflict)
+	}
+	t.Run("in memory", func(t *testing.T) {
+		s, _ := startWithServices(t)
+		retry(t, s.driver, s.submit(payment("", first)).ID)
+	})
+	t.Run("archived", func(t *testing.T) {
+		s := startArchiving(t, 1, true)
+		id := s.submit(payment(s.oldIDFor(orderKey), first)).ID
+		s.awaitArchived(id)
+		s.restart()
+		retry(t, s.driver, id)
+	})
+}

@@ -1,0 +1,101 @@
+package driver
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/fault/failpoint"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// This file assigns ids to requests that have none. The node that receives a request does so before it forwards the
+// request, so that its own retries are idempotent.
+//
+// A shard validates an id's timestamp against its leader's clock and its log's time. This node's clock
+// may differ, so ids generated here are adjusted by the offset last learned from their home shard.
+
+// dates holds, per shard, how far the shard's time is ahead of this node's clock, in milliseconds.
+type dates []atomic.Int64
+
+// maxRedated limits the ids generated for one request. Several may be needed, because the home shard's
+// leader can change between attempts.
+const maxRedated = 3
+
+// SubmitWithNewID calls submit with a new id. Its home is that of the idempotency key, or else the shard of the first
+// lock key.
+func (d *Driver) SubmitWithNewID(ctx context.Context, s wire.Submission, submit func(context.Context, wire.Submission) (wire.Transaction, error)) (wire.Transaction, error) {
+	home := NewID()
+	switch {
+	case s.IdempotencyKey != "":
+		home = home.ForKey(s.IdempotencyKey)
+	case len(s.Operations) > 0:
+		home = d.nearby(home, &s.Operations[0])
+	}
+	return d.withNewID(home, func(id string) (wire.Transaction, error) {
+		s.ID = id
+		return submit(ctx, s)
+	})
+}
+
+// BeginWithNewID calls begin with a new id. Its home is that of the idempotency key, or else that of the attempt that
+// it retries, whose record holds the age.
+func (d *Driver) BeginWithNewID(ctx context.Context, b wire.Beginning, begin func(context.Context, wire.Beginning) (wire.Transaction, error)) (wire.Transaction, error) {
+	home := NewID()
+	switch {
+	case b.IdempotencyKey != "":
+		home = home.ForKey(b.IdempotencyKey)
+	case b.RetryOf != "":
+		first, err := parseID(b.RetryOf)
+		if err != nil {
+			return wire.Transaction{}, err
+		}
+		home = home.Beside(first)
+	}
+	return d.withNewID(home, func(id string) (wire.Transaction, error) {
+		b.ID = id
+		return begin(ctx, b)
+	})
+}
+
+// withNewID runs a request with a new id, whose timestamp it adjusts to the id's home. A request that is rejected for
+// that timestamp had no effect, so it is retried with an id based on the time in the rejection. (If an earlier attempt
+// may have taken effect, the error is OUTCOME_UNKNOWN instead.)
+func (d *Driver) withNewID(id txnid.ID, do func(id string) (wire.Transaction, error)) (wire.Transaction, error) {
+	ahead := &d.dates[id.Shard(d.cfg.Shards)]
+	for made := 1; ; made++ {
+		t, err := do(id.Dated(uint64(max(0, int64(id.UnixMs())+ahead.Load()))).String())
+		shardMs, rejected := rejectedAt(err)
+		if !rejected || made == maxRedated {
+			return t, err
+		}
+		id = NewID().Beside(id)
+		ahead.Store(shardMs - int64(id.UnixMs()))
+	}
+}
+
+// rejectedAt returns the shard's time from the rejection of an id's timestamp. ok is false for any other result.
+func rejectedAt(err error) (ms int64, ok bool) {
+	rejection, ok := errors.AsType[*reason.Error](err)
+	if !ok || rejection.Code != reason.IDExpired && rejection.Code != reason.IDFromFuture {
+		return 0, false
+	}
+	ms, err = strconv.ParseInt(rejection.Details[shard.TimeDetail], 10, 64)
+	return ms, err == nil
+}
+
+// NewID generates a UUIDv7 with the current time.
+func NewID() txnid.ID { return NewIDAt(time.Now().Add(failpoint.ClockAhead())) }
+
+// NewIDAt generates a UUIDv7 with the timestamp t.
+func NewIDAt(t time.Time) txnid.ID {
+	var random [10]byte
+	_, _ = rand.Read(random[:]) // never returns an error; it crashes the process instead
+	return txnid.New(uint64(t.UnixMilli()), random)
+}

@@ -1,0 +1,229 @@
+package driver
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/tidwall/btree"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// index keeps a shard's transactions in id order, by state and by service, so that the cost of a page
+// depends on its size and not on the number of retained transactions. It is maintained outside the
+// shard's loop, which only queues the changes:
+//
+//	loop --note--> news --fold--> lists <--page-- clients
+//
+// The loop queues changes before it sends responses, so a client that has received a response about a
+// transaction also finds it in the index.
+type index struct {
+	mu   sync.Mutex // guards news and anew; held only briefly, because the loop takes it
+	news []shard.Listed
+	anew bool // news starts with the shard's complete contents, which replace the lists
+
+	reading  sync.Mutex // guards the fields below; acquired before mu
+	older    func(a, b *txn.Txn) bool
+	lists    map[listName]*btree.BTreeG[*txn.Txn]
+	changing map[txnid.ID]shard.Listed // entries that may change lists: open, open hazard, or in the outbox
+	spare    []shard.Listed
+}
+
+// listName identifies one list. A transaction is in the lists for its state, in the hazard lists while
+// it has an open hazard, and in the outbox lists while it has actions in the outbox.
+type listName struct {
+	service string // empty means all services
+	state   txn.Status
+}
+
+// Pseudo-states for the lists that are not keyed by transaction state.
+const (
+	inHazard txn.Status = 0
+	inOutbox            = txn.Aborted + 1
+)
+
+// eachList calls f for each list that a transaction belongs in.
+func eachList(l *shard.Listed, f func(listName)) {
+	states := append(make([]txn.Status, 0, 3), l.Status)
+	if l.Marked {
+		states = append(states, inHazard)
+	}
+	if l.Posted {
+		states = append(states, inOutbox)
+	}
+	for _, state := range states {
+		f(listName{"", state})
+		for i := range l.Branches {
+			f(listName{l.Branches[i].Service, state})
+		}
+	}
+}
+
+const (
+	foldNews = 4 << 10 // this many queued changes trigger a background fold, even without readers
+	maxNews  = 16 * foldNews
+)
+
+func newIndex(older func(a, b *txn.Txn) bool) *index { return &index{anew: true, older: older} }
+
+func older(a, b *txn.Txn) bool { return a.ID.Less(b.ID) }
+
+// note queues changes and reports whether it is time to fold. It is called by the shard's loop.
+func (x *index) note(news []shard.Listed) bool {
+	if len(news) == 0 {
+		return false
+	}
+	x.mu.Lock()
+	before := len(x.news)
+	x.news = append(x.news, news...)
+	now := len(x.news)
+	x.mu.Unlock()
+	if now > maxNews { // the background fold is not keeping up
+		x.fold()
+	}
+	return before < foldNews && now >= foldNews
+}
+
+// reset replaces the contents of the index. It is called by the shard's loop.
+func (x *index) reset(all []shard.Listed) {
+	x.mu.Lock()
+	x.news, x.anew = all, true
+	x.mu.Unlock()
+	x.fold()
+}
+
+// fold applies the queued changes to the lists.
+func (x *index) fold() {
+	x.reading.Lock()
+	defer x.reading.Unlock()
+	x.sortIn()
+}
+
+func (x *index) sortIn() {
+	x.mu.Lock()
+	news, anew := x.news, x.anew
+	x.news, x.anew = x.spare, false
+	x.mu.Unlock()
+	if anew {
+		x.lists, x.changing = map[listName]*btree.BTreeG[*txn.Txn]{}, map[txnid.ID]shard.Listed{}
+	}
+	done := make(map[txnid.ID]struct{}, len(news))
+	for i := range slices.Backward(news) { // most changes are superseded; only a transaction's latest counts
+		l := &news[i]
+		if _, ok := done[l.ID]; !ok {
+			done[l.ID] = struct{}{}
+			x.put(l)
+		}
+	}
+	clear(news) // do not keep forgotten transactions alive
+	x.spare = nil
+	if cap(news) <= maxNews {
+		x.spare = news[:0]
+	}
+}
+
+func (x *index) put(l *shard.Listed) {
+	if old, ok := x.changing[l.ID]; ok {
+		delete(x.changing, l.ID)
+		x.remove(&old)
+	} else if l.Txn == nil {
+		x.forget(l.ID)
+	}
+	if l.Txn == nil {
+		return
+	}
+	eachList(l, func(name listName) {
+		list := x.lists[name]
+		if list == nil {
+			list = btree.NewBTreeGOptions(x.older, btree.Options{NoLocks: true})
+			x.lists[name] = list
+		}
+		list.Set(l.Txn)
+	})
+	if !l.Status.Ended() || l.Marked || l.Posted || l.Unrecorded {
+		x.changing[l.ID] = *l
+	}
+}
+
+func (x *index) remove(l *shard.Listed) {
+	eachList(l, func(name listName) {
+		list := x.lists[name]
+		if list == nil {
+			return // already removed: two branches have the same service
+		}
+		list.Delete(l.Txn)
+		if list.Len() == 0 {
+			delete(x.lists, name)
+		}
+	})
+}
+
+// forget removes an ended transaction.
+func (x *index) forget(id txnid.ID) {
+	for _, state := range []txn.Status{txn.Committed, txn.Aborted} {
+		if list := x.lists[listName{state: state}]; list != nil {
+			if t, ok := list.Get(&txn.Txn{ID: id}); ok {
+				x.remove(&shard.Listed{Txn: t, Status: state, Branches: t.Branches})
+				return
+			}
+		}
+	}
+}
+
+// page returns at most limit transactions in the given states that follow the id after, oldest or
+// newest first. The caller may read only the immutable fields of transactions that have not ended.
+func (x *index) page(service string, states []txn.Status, after txnid.ID, limit int, newestFirst bool) []*txn.Txn {
+	x.reading.Lock()
+	defer x.reading.Unlock()
+	x.sortIn()
+	var found []*txn.Txn
+	begin := &txn.Txn{ID: after}
+	for _, state := range states {
+		list := x.lists[listName{service, state}]
+		if list == nil {
+			continue
+		}
+		left := limit
+		take := func(t *txn.Txn) bool {
+			if t.ID != after {
+				found = append(found, t)
+				left--
+			}
+			return left > 0
+		}
+		switch {
+		case !newestFirst:
+			list.Ascend(begin, take)
+		case after.IsZero():
+			list.Reverse(take)
+		default:
+			list.Descend(begin, take)
+		}
+	}
+	slices.SortFunc(found, func(a, b *txn.Txn) int {
+		if a.ID.Less(b.ID) != newestFirst {
+			return -1
+		}
+		return 1
+	})
+	found = slices.CompactFunc(found, func(a, b *txn.Txn) bool { return a.ID == b.ID }) // a hazard is in two lists
+	return found[:min(limit, len(found))]
+}
+
+// open counts, for each service, the transactions that have a branch there and have not ended.
+func (x *index) open(services []string) []int {
+	x.reading.Lock()
+	defer x.reading.Unlock()
+	x.sortIn()
+	open := make([]int, len(services))
+	for i, name := range services {
+		for state := txn.Active; state <= txn.Aborted; state++ {
+			if list := x.lists[listName{name, state}]; list != nil && !state.Ended() {
+				open[i] += list.Len()
+			}
+		}
+	}
+	return open
+}

@@ -1,0 +1,327 @@
+package driver
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// Begin starts an interactive transaction, or returns the existing one with the same id or idempotency key.
+func (d *Driver) Begin(ctx context.Context, b wire.Beginning) (wire.Transaction, error) {
+	if b.ID == "" {
+		return d.BeginWithNewID(ctx, b, d.Begin)
+	}
+	c := txn.Open{TimeoutMs: millis(b.Timeout, d.cfg.InteractiveTimeout), IdleMs: millis(b.IdleTimeout, d.cfg.IdleTimeout), TraceParent: b.TraceParent}
+	var err error
+	if c.ID, err = parseID(b.ID); err != nil {
+		return wire.Transaction{}, err
+	}
+	if b.RetryOf != "" {
+		if c.RetryOf, err = parseID(b.RetryOf); err != nil {
+			return wire.Transaction{}, err
+		}
+		if c.RetryOf == c.ID {
+			return wire.Transaction{}, reason.New(reason.InvalidField, "generate a new id for the retry, and set retry_of to the aborted transaction", "retry_of refers to the transaction itself")
+		}
+		if b.IdempotencyKey != "" && c.RetryOf.ForKey(b.IdempotencyKey) != c.RetryOf {
+			return wire.Transaction{}, reason.New(reason.InvalidField, "use the same key for every attempt, or omit retry_of", "retry_of names a transaction without this idempotency key")
+		}
+		if c.RetryOf.Shard(d.cfg.Shards) != c.ID.Shard(d.cfg.Shards) {
+			return wire.Transaction{}, reason.New(reason.InvalidField, "omit the id, or copy the three digits after the version digit 7 from the id in retry_of",
+				"retry_of belongs to a different shard than the id, so the id's shard does not know its age")
+		}
+	}
+	if err := wire.CheckLabels(b.Labels); err != nil {
+		return wire.Transaction{}, err
+	}
+	c.Digest, c.Labels = beginningDigest(&b), txn.LabelsOf(b.Labels)
+	t, refused := d.sendKeyed(ctx, &keyedRequest{
+		id: c.ID, key: b.IdempotencyKey, wait: shard.WaitDefault,
+		send: func(claim shard.KeyClaim) (wire.Transaction, *reason.Error) {
+			if b.Check != nil {
+				return d.openChecked(ctx, c, b.Check, claim)
+			}
+			return d.open(ctx, &c, claim)
+		},
+		repeats: func(w storedWork) bool { return w.work == archivedWork(shard.Interactive) },
+	})
+	return t, asError(refused)
+}
+
+func (d *Driver) open(ctx context.Context, c *txn.Open, claim shard.KeyClaim) (wire.Transaction, *reason.Error) {
+	token := shard.Token(d.tokens.Add(1))
+	ev := &shard.Submit{Token: token, ID: c.ID, Digest: c.Digest, Begin: txn.AppendOpen(nil, c), Work: shard.Interactive, Wait: shard.WaitNone, RetryOf: c.RetryOf, Labels: c.Labels, Claim: claim}
+	ev.Demand.TimeoutMs = min(c.TimeoutMs, c.IdleMs)
+	rep := d.home(c.ID).do(ctx, token, ev, &shard.Cancel{ID: c.ID})
+	if rep.Err == nil && rep.View != nil && !sameCheck(&rep.View.Txn, c.Check) {
+		rep.Err = reason.New(reason.IDConflict, "retry the request unchanged; new work needs a new id", "transaction %s was begun with a different \"check\"", c.ID)
+	}
+	t, err := d.computed(&rep)
+	return d.orArchived(ctx, c.ID, t, err, archivedBegin(c.Check))
+}
+
+func millis(d, otherwise time.Duration) uint32 {
+	if d <= 0 {
+		d = otherwise
+	}
+	return uint32(min(max(d.Milliseconds(), 1), math.MaxUint32))
+}
+
+// Enlist adds a step to an interactive transaction, or finds the existing step with the same number.
+// It waits until the step's locks are held and its immediate operations have run. If the transaction
+// aborts in the meantime, Enlist returns the aborted transaction.
+func (d *Driver) Enlist(ctx context.Context, id string, s wire.Step) (wire.Transaction, error) {
+	tid, err := parseID(id)
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	t, refused := d.enlist(ctx, tid, s)
+	if refused != nil && refused.Code == reason.StepConflict {
+		given := make([][]byte, len(s.Operations))
+		for i := range s.Operations {
+			given[i] = s.Operations[i].Payload
+		}
+		for _, payloads := range respelled(given) {
+			s.Operations = slices.Clone(s.Operations)
+			for i := range payloads {
+				s.Operations[i].Payload = payloads[i]
+			}
+			if t, err := d.enlist(ctx, tid, s); err == nil || err.Code != reason.StepConflict {
+				return t, asError(err)
+			}
+		}
+	}
+	return t, asError(d.explainUpgrade(refused, s.Acts))
+}
+
+func (d *Driver) enlist(ctx context.Context, id txnid.ID, s wire.Step) (wire.Transaction, *reason.Error) {
+	digests := d.stepDigests(&s)
+	if s.Key != "" {
+		t, refused := d.enlistKeyed(ctx, id, &s, digests)
+		return forNonOwner(ctx, t, &s), refused
+	}
+	return d.enlistNumbered(ctx, id, &s, digests)
+}
+
+func (d *Driver) enlistNumbered(ctx context.Context, id txnid.ID, s *wire.Step, digests stepDigests) (wire.Transaction, *reason.Error) {
+	return d.withRegistry(ctx, s.Services, func(reg *registry) (wire.Transaction, *reason.Error) { return d.enlistOnce(ctx, reg, id, s, digests) })
+}
+
+// A keyed step is numbered by the hash of its key, in a range that clients cannot use. The first half
+// of its digest is derived from the key, so two keys with the same number can be distinguished: the
+// later key moves on to the next number in its own probe sequence. Steps are kept until the decision,
+// so every retry arrives at the same number.
+const (
+	keyedSteps     = 1 << 31
+	keyDigestBytes = 16
+	maxKeyProbes   = 16
+)
+
+func (d *Driver) enlistKeyed(ctx context.Context, id txnid.ID, s *wire.Step, digests stepDigests) (wire.Transaction, *reason.Error) {
+	key := sha256.Sum256([]byte(s.Key))
+	for i := range digests {
+		copy(digests[i][:keyDigestBytes], key[:])
+	}
+	for probe := range uint32(maxKeyProbes) {
+		s.Number = keyedStep(key, probe)
+		t, err := d.enlistNumbered(ctx, id, s, digests)
+		if err == nil || err.Code != reason.StepConflict {
+			return t, err
+		}
+		if other, err := d.stepOfOtherKey(ctx, id, s.Number, key); err != nil {
+			return t, err
+		} else if !other {
+			break
+		}
+	}
+	return wire.Transaction{}, reason.New(reason.StepConflict, "retry a step with the same body; use a new key only for new work, or the work is done twice",
+		"step %q of transaction %s was already accepted with different operations or locks", s.Key, id)
+}
+
+func keyedStep(key [32]byte, probe uint32) uint32 {
+	h := sha256.Sum256(binary.BigEndian.AppendUint32(key[:], probe))
+	return keyedSteps | binary.BigEndian.Uint32(h[:])
+}
+
+func (d *Driver) stepOfOtherKey(ctx context.Context, id txnid.ID, number uint32, key [32]byte) (other bool, refused *reason.Error) {
+	err := d.home(id).run(ctx, func(sh *shard.Shard) {
+		if t := sh.State().Get(id); t != nil {
+			step := t.FindStep(number)
+			// If the step is gone, the transaction is decided, and the next probe returns the decision.
+			other = step == nil || !bytes.Equal(step.Digest[:keyDigestBytes], key[:keyDigestBytes])
+		}
+	})
+	errors.As(err, &refused)
+	return other, refused
+}
+
+func (d *Driver) enlistOnce(ctx context.Context, reg *registry, id txnid.ID, s *wire.Step, digests stepDigests) (wire.Transaction, *reason.Error) {
+	c, locksOf, err := d.step(reg, id, s)
+	if err == nil {
+		err = d.checkStepOrder(ctx, c, s.Key != "")
+	}
+	if err != nil {
+		// Regardless of the current registry and limits, a step that is already enlisted gets its
+		// recorded result, and a decided transaction returns its decision.
+		if known, unsure := d.knownStep(ctx, id, s.Number, digests); unsure != nil {
+			return wire.Transaction{}, unsure
+		} else if !known {
+			return wire.Transaction{}, err
+		}
+		c = &txn.Enlist{ID: id, Step: s.Number}
+	}
+	c.Digest = digests[0]
+	token := shard.Token(d.tokens.Add(1))
+	ev := &shard.Enlist{Token: token, ID: id, Step: s.Number, Digest: digests[0], Also: digests[1], Enlist: txn.AppendEnlist(nil, c), Locks: c.Locks, LocksOf: locksOf, Keyed: s.Key != ""}
+	ev.Demand = stepDemand(c)
+	ev.Joins = ev.Keyed && s.HasOwn()
+	ev.Aborts = ev.Joins && len(s.Operations) == 1 && len(s.Locks) == 0 && strings.HasSuffix(s.Key, "/abort")
+	rep := d.home(id).do(ctx, token, ev, &shard.Cancel{ID: id})
+	t, err := d.computed(&rep)
+	if err == nil && rep.View != nil {
+		d.addTickets(reg, rep.View, t.StepResults)
+	}
+	wire.LimitData(&t, maxEarlierData)
+	return t, err
+}
+
+func (d *Driver) knownStep(ctx context.Context, id txnid.ID, number uint32, digests stepDigests) (known bool, unsure *reason.Error) {
+	err := d.whenRecorded(ctx, id, func(sh *shard.Shard) bool { return sh.StepUnderWay(id, number) }, func(sh *shard.Shard) {
+		if t := sh.State().Get(id); t != nil && t.Interactive {
+			step := t.FindStep(number)
+			known = t.Status.Decided() || step != nil && slices.Contains(digests[:], step.Digest)
+		}
+	})
+	if err != nil && err.Code == reason.OutcomeUnknown {
+		return false, err
+	}
+	return known, nil
+}
+
+// step computes the ENLIST record. locksOf lists the services at which the step has only locks.
+func (d *Driver) step(reg *registry, id txnid.ID, s *wire.Step) (c *txn.Enlist, locksOf []shard.Registration, refused *reason.Error) {
+	switch {
+	case s.Refusal != nil:
+		return nil, nil, s.Refusal
+	case s.Number == 0: // a keyed step has been assigned its number by now
+		return nil, nil, reason.New(reason.InvalidField, "number the steps of a transaction 1, 2, 3, …", "step: missing or 0")
+	case len(s.Operations)+len(s.Locks) == 0:
+		return nil, nil, reason.New(reason.EmptyOperations, "specify at least one operation or lock", "the step has neither operations nor locks")
+	}
+	c = &txn.Enlist{ID: id, Step: s.Number}
+	var needs []lock.Need
+	// Per service: its index in c.Branches, whether the step's own locks name it, and whether it is in locksOf.
+	enlisted, locked, listed := map[string]int{}, map[string]bool{}, map[string]bool{}
+	for i := range s.Locks {
+		locked[s.Locks[i].Service] = true
+	}
+	for i := range s.Operations {
+		op := &s.Operations[i]
+		v, err := reg.active(op.Service)
+		if err != nil {
+			return nil, nil, err
+		}
+		if err := checkOwn(s, v, operationRef{id, s, i}); err != nil {
+			return nil, nil, err
+		}
+		act, err := actionOf(&op.Operation, op.Now, v, operationRef{id, s, i})
+		if err != nil {
+			return nil, nil, err
+		}
+		executes := op.Now && act == nil
+		if executes && v.ExecuteURL == "" {
+			return nil, nil, reason.New(reason.CannotExecute, `register the service with the URL http.execute, or omit "when": the operation then runs with prepare`,
+				"service %q cannot execute operations before prepare", v.Name)
+		}
+		at, found := enlisted[v.Name]
+		if !found {
+			at = len(c.Branches)
+			enlisted[v.Name] = at
+			c.Branches = append(c.Branches, txn.EnlistBranch{Service: v.Name, Generation: v.Generation, Version: v.Version, Isolated: v.Isolated})
+		}
+		var derived derivation
+		if op.Own { // it has no payload to derive locks from
+			c.Branches[at].Own = true
+		} else if needs, derived, err = d.derive(needs, reg.find(v.Name), &op.Operation, act, operationRef{id, s, i}); err != nil {
+			return nil, nil, err
+		}
+		if derived.commutes && executes {
+			return nil, nil, reason.New(reason.CannotExecute, `omit "when": the operation then runs with prepare`,
+				`%s at service %q has a lock in the mode "commute", so it has no result and cannot run before prepare`, operationRef{id, s, i}, v.Name)
+		}
+		c.Ops = append(c.Ops, txn.EnlistOp{Branch: uint32(at), Now: executes, Payload: op.Payload, Act: act, After: op.After, Commutes: derived.commutes})
+		if len(op.Locks) == 0 && (derived.declared || locked[v.Name]) {
+			continue // its declaration, or the step's own locks, name the keys that it uses
+		}
+		if needs, err = d.needs(needs, &op.Operation, v, operationRef{id, s, i}); err != nil {
+			return nil, nil, err
+		}
+	}
+	for i := range s.Locks {
+		l := &s.Locks[i]
+		v, err := reg.active(l.Service)
+		if err != nil {
+			return nil, nil, err
+		}
+		if v.Isolated {
+			return nil, nil, reason.New(reason.InvalidField, "omit its keys: the service provides its own isolation", "service %q has isolation participant and takes no locks", v.Name)
+		}
+		if _, found := enlisted[v.Name]; !found && !listed[v.Name] {
+			listed[v.Name] = true
+			locksOf = append(locksOf, shard.Registration{Service: v.Name, Generation: v.Generation})
+		}
+		if needs, err = d.needs(needs, &wire.Operation{Service: l.Service, Locks: []wire.DeclaredLock{l.DeclaredLock}}, v, operationRef{id, s, i}); err != nil {
+			return nil, nil, err
+		}
+	}
+	needs, err := foldNeeds(needs)
+	if err != nil {
+		return nil, nil, err
+	}
+	c.Locks, c.Foreign = d.split(reg, id.Shard(d.cfg.Shards), needs)
+	return c, locksOf, nil
+}
+
+// Commit requests the commit of an interactive transaction and waits according to w.
+func (d *Driver) Commit(ctx context.Context, id string, w wire.WaitMode) (wire.Transaction, error) {
+	tid, err := parseID(id)
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	home := d.home(tid)
+	token := shard.Token(d.tokens.Add(1))
+	rep := home.reminders.around(ctx, home, tid, func() shard.Reply {
+		return home.do(ctx, token, &shard.Seal{Token: token, ID: tid, Wait: waitMode(w)}, &shard.Cancel{ID: tid})
+	})
+	t, refused := d.orArchived(ctx, tid, withData(rep.View, false), rep.Err, archivedCommit)
+	return t, asError(refused)
+}
+
+// Heartbeat reports that the client of an interactive transaction is alive.
+func (d *Driver) Heartbeat(ctx context.Context, id string) (wire.Transaction, error) {
+	tid, err := parseID(id)
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	token := shard.Token(d.tokens.Add(1))
+	rep := d.home(tid).do(ctx, token, &shard.Heartbeat{Token: token, ID: tid}, &shard.Cancel{ID: tid})
+	if rep.Err != nil && rep.Err.Code == reason.NotFound {
+		rep.Err = reason.New(reason.NotFound, "begin it with POST /v1/transactions:begin", "transaction %s not found", id)
+	}
+	t, err := d.result(&rep)
+	wire.LimitData(&t, maxEarlierData)
+	return t, err
+}

@@ -1,0 +1,621 @@
+package driver
+
+import (
+	"cmp"
+	"context"
+	"iter"
+	"slices"
+	"sort"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/history"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// The node that receives a list request queries each shard's leader and merges the results. The methods
+// whose names end in At return one shard's part, and require this node to lead that shard.
+
+// Parts provides each shard's part of a list. *Driver implements it for the shards that it leads.
+type Parts interface {
+	HistoryParts
+	Shards() uint32 // 0 if not known yet
+	TransactionsAt(ctx context.Context, at uint32, q wire.ListQuery) ([]wire.Transaction, error)
+	LocksAt(ctx context.Context, at uint32, q wire.LockQuery) ([]wire.Lock, error)
+	DeadlocksAt(ctx context.Context, at uint32) ([]wire.Deadlock, error)
+	AuditAt(ctx context.Context, at uint32, q wire.AuditQuery) ([]wire.AuditEntry, error)
+	ServicesAt(ctx context.Context, name string) ([]wire.Service, error)
+	OpenAt(ctx context.Context, at uint32, services []string) ([]wire.Use, error)
+	WakeAt(ctx context.Context, at uint32, service string, idle bool) (wire.Waking, error)
+	HeldAt(ctx context.Context, at uint32, id string) ([]string, error)
+}
+
+// Lists merges the parts of all shards into cluster-wide lists.
+type Lists struct{ Parts Parts }
+
+// merge merges the shards' sorted parts and returns up to size+1 items. The extra item indicates that
+// there is another page. Each shard is queried for roughly its share of the page, and again when that
+// is used up. part must return one item more than requested if it has more.
+func merge[T any](l Lists, size int, order func(a, b *T) int, part func(at uint32, behind *T, size int) ([]T, error)) ([]T, error) {
+	shards := l.Parts.Shards()
+	if shards == 0 {
+		return nil, wire.NotStarted()
+	}
+	share := min(size, 2*size/int(shards)+10)
+	parts := make([]struct {
+		list []T
+		last *T
+		done bool
+	}, shards)
+	var list []T
+	for len(list) <= size {
+		var first *[]T
+		for at := range parts {
+			p := &parts[at]
+			if len(p.list) == 0 && !p.done {
+				var err error
+				if p.list, err = part(uint32(at), p.last, share); err != nil {
+					return nil, err
+				}
+				p.done = len(p.list) <= share
+				if !p.done {
+					p.last = &p.list[share]
+				}
+			}
+			if len(p.list) > 0 && (first == nil || order(&p.list[0], &(*first)[0]) < 0) {
+				first = &p.list
+			}
+		}
+		if first == nil {
+			break
+		}
+		list = append(list, (*first)[0])
+		*first = (*first)[1:]
+	}
+	return list, nil
+}
+
+// Transactions lists the transactions of all shards in ascending or descending id order.
+func (l Lists) Transactions(ctx context.Context, q wire.ListQuery) (wire.TransactionPage, error) {
+	order := func(a, b *wire.Transaction) int { // canonical ids sort like their bytes
+		if q.Newest {
+			a, b = b, a
+		}
+		return cmp.Compare(a.ID, b.ID)
+	}
+	size := pageSize(q.PageSize)
+	list, err := merge(l, size, order, func(at uint32, behind *wire.Transaction, size int) ([]wire.Transaction, error) {
+		q := q
+		q.PageSize = size
+		if behind != nil {
+			q.PageToken = behind.ID
+		}
+		part, err := l.Parts.TransactionsAt(ctx, at, q)
+		last := &wire.Transaction{ID: q.PageToken}
+		for i := range part {
+			if last.ID != "" && order(last, &part[i]) >= 0 {
+				return nil, reason.New(reason.UnknownField, "omit newest_first until every node is upgraded", "the leader of shard %d runs a version that does not support newest_first", at)
+			}
+			last = &part[i]
+		}
+		return part, err
+	})
+	if err != nil {
+		return wire.TransactionPage{}, err
+	}
+	p := wire.TransactionPage{Transactions: wire.LimitPage(append([]wire.Transaction{}, list[:min(size, len(list))]...))}
+	if len(list) > size {
+		p.NextPageToken = list[size-1].ID
+	}
+	return p, nil
+}
+
+// Locks lists the held or awaited keys of all shards, in key order. The key that stands for a whole
+// service may appear in several shards.
+func (l Lists) Locks(ctx context.Context, q wire.LockQuery) (wire.LockPage, error) {
+	type placed struct {
+		wire.Lock
+		at wire.LockPlace
+	}
+	order := func(a, b *placed) int {
+		return cmp.Or(cmp.Compare(a.at.Path, b.at.Path), cmp.Compare(a.at.Shard, b.at.Shard))
+	}
+	size := pageSize(q.PageSize)
+	list, err := merge(l, size, order, func(at uint32, behind *placed, size int) ([]placed, error) {
+		q := q
+		q.PageSize = size
+		if behind != nil {
+			q.PageToken = behind.at.String()
+		}
+		part, err := l.Parts.LocksAt(ctx, at, q)
+		list := make([]placed, len(part))
+		for i, l := range part {
+			list[i] = placed{l, wire.PlaceOfLock(l.Service, l.Key, l.Shard)}
+		}
+		return list, err
+	})
+	if err != nil {
+		return wire.LockPage{}, err
+	}
+	p := wire.LockPage{Locks: []wire.Lock{}}
+	for i := range list[:min(size, len(list))] {
+		p.Locks = append(p.Locks, list[i].Lock)
+	}
+	if len(list) > size {
+		p.NextPageToken = list[size-1].at.String()
+	}
+	return p, nil
+}
+
+// Deadlocks returns the most recently broken deadlocks, newest first.
+func (l Lists) Deadlocks(ctx context.Context) ([]wire.Deadlock, error) {
+	shards := l.Parts.Shards()
+	if shards == 0 {
+		return nil, wire.NotStarted()
+	}
+	list := []wire.Deadlock{}
+	for at := range shards {
+		part, err := l.Parts.DeadlocksAt(ctx, at)
+		if err != nil {
+			return nil, err
+		}
+		list = append(list, part...)
+	}
+	sort.SliceStable(list, func(i, j int) bool { return list[i].At.After(list[j].At) })
+	return list, nil
+}
+
+// Services returns the registered services, sorted by name.
+func (l Lists) Services(ctx context.Context) ([]wire.Service, error) { return l.services(ctx, "") }
+
+// Service returns a registration.
+func (l Lists) Service(ctx context.Context, name string) (wire.Service, error) {
+	list, err := l.services(ctx, name)
+	if err != nil {
+		return wire.Service{}, err
+	}
+	if len(list) == 0 {
+		return wire.Service{}, reason.New(reason.NotFound, "register it with PUT /v1/services/"+name, "service %q is not registered", name)
+	}
+	return list[0], nil
+}
+
+func (l Lists) services(ctx context.Context, name string) ([]wire.Service, error) {
+	list, err := l.Parts.ServicesAt(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	return l.withHealth(ctx, list)
+}
+
+// withHealth adds the open transactions and health from all shards to the services.
+func (l Lists) withHealth(ctx context.Context, list []wire.Service) ([]wire.Service, error) {
+	if len(list) == 0 {
+		return list, nil
+	}
+	names := make([]string, len(list))
+	for i := range list {
+		names[i] = list[i].Name
+	}
+	shards := l.Parts.Shards()
+	uses, errs := make([][]wire.Use, shards), make([]error, shards)
+	var wg sync.WaitGroup
+	for at := range shards {
+		wg.Go(func() { uses[at], errs[at] = l.Parts.OpenAt(ctx, at, names) })
+	}
+	wg.Wait()
+	if err := cmp.Or(errs...); err != nil {
+		return nil, err
+	}
+	parts := make([]wire.Use, shards)
+	for i := range list {
+		for at := range parts {
+			parts[at] = uses[at][i]
+		}
+		list[i].Add(parts)
+	}
+	return list, nil
+}
+
+// wholeWithin bounds how long the response to a service change waits for the other shards.
+const wholeWithin = time.Second
+
+// Whole completes shard 0's response to a service change with the open transactions and health from
+// all shards. The change has already been made, possibly just as ctx expired, so if the shards do not
+// respond in time, v is returned unchanged.
+func (l Lists) Whole(ctx context.Context, v wire.Service, err error) (wire.Service, error) {
+	if err != nil || v.State == "removed" {
+		return v, err
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), wholeWithin)
+	defer cancel()
+	if now, err := l.Service(ctx, v.Name); err == nil && now.Generation == v.Generation {
+		v.OpenTransactions, v.Health = now.OpenTransactions, now.Health
+		if now.OperationsVersion == v.OperationsVersion {
+			v.Instances = now.Instances
+		}
+	}
+	return v, nil
+}
+
+// leads returns an error unless this node leads the shard, according to the loop's latest status.
+func (d *Driver) leads(at uint32) error {
+	switch {
+	case at >= d.cfg.Shards:
+		return reason.New(reason.InvalidField, "", "there is no shard %d", at)
+	case !d.runners[at].health().Leading:
+		return shard.NotLeader(at)
+	}
+	return nil
+}
+
+// lead runs f on a shard that this node leads.
+func (d *Driver) lead(ctx context.Context, at uint32, f func(*shard.Shard)) error {
+	if at >= d.cfg.Shards {
+		return reason.New(reason.InvalidField, "", "there is no shard %d", at)
+	}
+	leading := false
+	err := d.runners[at].run(ctx, func(sh *shard.Shard) {
+		leading = sh.Leading()
+		if leading {
+			f(sh)
+		}
+	})
+	if err == nil && !leading {
+		return shard.NotLeader(at)
+	}
+	return err
+}
+
+// oneScan waits until no other full scan of a shard is running. The caller must call leave when done.
+func (d *Driver) oneScan(ctx context.Context) (leave func(), err error) {
+	select {
+	case d.listing <- struct{}{}:
+		return func() { <-d.listing }, nil
+	case <-ctx.Done():
+		err := reason.New(reason.Overloaded, "try again later", "too many list requests are in progress")
+		err.RetryAfterMs = 500
+		return nil, err
+	}
+}
+
+func pageSize(size int) int {
+	if size == 0 {
+		return 100
+	}
+	return size
+}
+
+// Limits on the work done in one turn of a shard's loop, which has other requests to serve.
+const (
+	perTurn         = 64 // transactions or lock holders
+	servicesPerTurn = 512
+	keysPerTurn     = 1 << 10
+)
+
+// TransactionsAt returns one shard's part of a list, plus one extra transaction if there are more. The
+// index selects the transactions, and the shard supplies their state, including leader-only details.
+func (d *Driver) TransactionsAt(ctx context.Context, at uint32, q wire.ListQuery) ([]wire.Transaction, error) {
+	var after txnid.ID
+	if q.PageToken != "" {
+		var err error
+		if after, err = txnid.Parse(q.PageToken); err != nil {
+			return nil, wire.NotAToken(q.PageToken)
+		}
+	}
+	return d.transactionsAt(ctx, at, q, after, nil)
+}
+
+// transactionsAt is TransactionsAt for the ids that follow after. A search also passes its further filters.
+func (d *Driver) transactionsAt(ctx context.Context, at uint32, q wire.ListQuery, after txnid.ID, search *history.Filter) ([]wire.Transaction, error) {
+	states, ok := statesOf(q.State)
+	if !ok {
+		return nil, reason.InField(reason.NotOneOf(q.State, wire.ListStates...), "state")
+	}
+	// Check before reading the index: a node that only becomes leader later may have read a stale one.
+	if err := d.leads(at); err != nil {
+		return nil, err
+	}
+	if q.State == "aborting" { // some restored hazards are reported so; see txn.Txn.ReportedStatus
+		states = append(states, inHazard)
+	}
+	match := func(t *txn.Txn) bool {
+		if q.Hazard && !t.Hazard() { // avoids building the view
+			return false
+		}
+		if q.State == "aborting" || q.State == "aborted" {
+			return t.ReportedStatus().String() == q.State
+		}
+		return slices.Contains(states, t.Status) || t.Marked() && slices.Contains(states, inHazard) || t.Posted() && slices.Contains(states, inOutbox)
+	}
+	now := time.Now()
+	states, ruledOut := sieve(&q, states, now)
+	size := pageSize(q.PageSize) + 1
+	var list []wire.Transaction
+	for more := true; more && len(list) < size; { // some may have changed state since the index was read
+		limit := size - len(list)
+		if search != nil || q.OlderThan > 0 || q.Reason != "" || q.Hazard || q.State == "failing" || q.State == "restored" {
+			limit = max(limit, siftedAtOnce)
+		}
+		found := d.runners[at].index.page(q.Service, states, after, limit, q.Newest)
+		more = len(found) == limit
+		if len(found) > 0 {
+			after = found[len(found)-1].ID
+		}
+		if search != nil {
+			var beyond bool
+			found, beyond = d.runners[at].index.narrow(found, search)
+			more = more && !beyond
+		}
+		for some := range slices.Chunk(slices.DeleteFunc(found, ruledOut), perTurn) {
+			var views []*shard.View
+			if err := d.lead(ctx, at, func(sh *shard.Shard) { views = sh.Views(some, match) }); err != nil {
+				return nil, err
+			}
+			for _, v := range views {
+				if !hasActionsAsked(v, &q) {
+					continue
+				}
+				if t := convert(v); q.Admits(&t, now) && (search == nil || search.Matches(&t)) {
+					list = append(list, t)
+				}
+			}
+			if len(list) >= size {
+				return wire.LimitPage(list[:size]), nil
+			}
+		}
+		if more && ctx.Err() != nil {
+			return nil, reason.New(reason.Overloaded, "filter by state or service, or allow more time", "the list request timed out")
+		}
+	}
+	return wire.LimitPage(list), nil
+}
+
+// siftedAtOnce is how many transactions are read from the index at a time when few may match.
+const siftedAtOnce = 1 << 10
+
+// sieve filters transactions by a query's age, abort reason and restored mark, to save the shard's loop
+// that work. It reads only immutable fields: the begin time, the mark of a transaction that is listed as
+// a hazard, and the abort reason of one that is listed as aborting or aborted.
+func sieve(q *wire.ListQuery, states []txn.Status, now time.Time) (left []txn.Status, ruledOut func(*txn.Txn) bool) {
+	byReason := q.Reason != "" && !slices.Contains(states, inHazard)
+	if byReason {
+		states = slices.DeleteFunc(states, func(s txn.Status) bool { return s != txn.Aborting && s != txn.Aborted })
+	}
+	return states, func(t *txn.Txn) bool {
+		return byReason && string(t.Abort.Reason) != q.Reason || q.OlderThan > 0 && now.Sub(unixMs(t.BeganMs)) < q.OlderThan ||
+			q.State == "restored" && !t.Restored
+	}
+}
+
+// hasActionsAsked reports, for queries about actions (stuck, outbox, failing), whether the transaction
+// has a matching action at the query's service. It returns true for all other queries.
+func hasActionsAsked(v *shard.View, q *wire.ListQuery) bool {
+	if q.State != "stuck" && q.State != "outbox" && q.State != "failing" {
+		return true
+	}
+	for i := range v.Branches {
+		b := &v.Txn.Branches[i] // only an abort has compensations, and only a commit has an outbox
+		posted := b.Fate == txn.FatePosted && (q.State != "failing" || v.Branches[i].FailingMs != 0)
+		if (posted || b.Fate == txn.FateFinishing && v.Branches[i].Stuck) && (q.Service == "" || q.Service == b.Service) {
+			return true
+		}
+	}
+	return false
+}
+
+// statesOf returns the index states for a query's state name, or false if the name is unknown.
+func statesOf(name string) ([]txn.Status, bool) {
+	switch name {
+	case "":
+		return []txn.Status{txn.Active, txn.Preparing, txn.Committing, txn.Committed, txn.Aborting, txn.Aborted}, true
+	case "in_doubt":
+		return []txn.Status{txn.Committing, txn.Aborting}, true
+	case "stuck":
+		return []txn.Status{txn.Aborting}, true
+	case "outbox", "failing":
+		return []txn.Status{inOutbox}, true
+	case "hazard", "restored":
+		return []txn.Status{inHazard}, true
+	}
+	for s := txn.Active; s <= txn.Aborted; s++ {
+		if s.String() == name {
+			return []txn.Status{s}, true
+		}
+	}
+	return nil, false
+}
+
+// LocksAt returns one shard's part of a list of locks, plus one extra lock if there are more. A long
+// list is read in batches, and locks may be acquired and released in between.
+func (d *Driver) LocksAt(ctx context.Context, at uint32, q wire.LockQuery) ([]wire.Lock, error) {
+	from := ""
+	if q.PageToken != "" {
+		p, err := wire.ParseLockPlace(q.PageToken)
+		if err != nil {
+			return nil, err
+		}
+		from = p.From(at)
+	}
+	whole := q.Service // the requested key; its descendants match too
+	if q.Key != "" && q.Key != wire.WholeService {
+		whole += "/" + q.Key
+	}
+	within := func(key string) bool {
+		return whole == "" || key == whole || q.Key != wire.WholeService && strings.HasPrefix(key, whole+"/")
+	}
+	match := func(key string, waiters int) bool {
+		return (!q.Waited || waiters > 0) && (within(key) || strings.HasPrefix(whole, key+"/"))
+	}
+	leave, err := d.oneScan(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer leave()
+	size := pageSize(q.PageSize) + 1
+	var list []wire.Lock
+	for more := true; more && len(list) < size; { // some keys may have been released since they were read
+		limit := size - len(list) + lock.MaxKeySegments
+		keys, err := d.lockKeys(ctx, at, from, limit, match)
+		if err != nil {
+			return nil, err
+		}
+		more = len(keys) == limit
+		if more {
+			from = keys[limit-1] + "\x00"
+		}
+		for len(keys) > 0 {
+			err := d.lead(ctx, at, func(sh *shard.Shard) {
+				for listed := 0; listed < perTurn && len(keys) > 0; keys = keys[1:] {
+					listed++
+					l, ok := sh.State().LockAt(keys[0])
+					if !ok || !match(l.Key, len(l.Waiters)) || !within(l.Key) && !covers(&l) {
+						continue
+					}
+					service, key, _ := strings.Cut(l.Key, "/")
+					list = append(list, wire.Lock{
+						Service: service, Key: key, Shard: at, Holders: holders(sh, l.Holders, false), Waiters: holders(sh, l.Waiters, true),
+					})
+					listed += len(l.Holders) + len(l.Waiters)
+				}
+			})
+			if err != nil {
+				return nil, err
+			}
+		}
+	}
+	return list[:min(size, len(list))], nil
+}
+
+// lockKeys returns the lowest matching keys at or after from, at most limit of them. It scans the whole
+// lock table, but only keysPerTurn keys in each turn of the shard's loop.
+func (d *Driver) lockKeys(ctx context.Context, at uint32, from string, limit int, match func(key string, waiters int) bool) ([]string, error) {
+	var keys []string
+	var table *txn.State
+	next, stop := iter.Pull(func(pause func(struct{}) bool) {
+		looked := 0
+		for key, waiters := range table.EachLock {
+			if key >= from && match(key, waiters) {
+				keys = append(keys, key)
+			}
+			looked++
+			if looked%keysPerTurn == 0 && !pause(struct{}{}) {
+				return
+			}
+		}
+	})
+	defer stop()
+	for more := true; more; {
+		replaced := false
+		err := d.lead(ctx, at, func(sh *shard.Shard) {
+			if table == nil {
+				table = sh.State()
+			}
+			replaced = table != sh.State()
+			if !replaced {
+				_, more = next()
+			}
+		})
+		if err != nil {
+			return nil, err
+		}
+		if replaced { // a snapshot replaced the state, and this node became leader again
+			return nil, shard.NotLeader(at)
+		}
+		if !more || len(keys) > 4*limit {
+			slices.Sort(keys)
+			keys = keys[:min(limit, len(keys))]
+		}
+	}
+	return keys, nil
+}
+
+// covers reports whether the key is held or awaited in a mode stronger than an intention lock, so that
+// a request for a descendant key may have to wait.
+func covers(l *lock.Node) bool {
+	more := func(h lock.Holder) bool { return h.Mode != lock.IS && h.Mode != lock.IX }
+	return slices.ContainsFunc(l.Holders, more) || slices.ContainsFunc(l.Waiters, more)
+}
+
+// DeadlocksAt returns one shard's most recently broken deadlocks.
+func (d *Driver) DeadlocksAt(ctx context.Context, at uint32) ([]wire.Deadlock, error) {
+	var latest []shard.Deadlock // the elements are immutable
+	err := d.lead(ctx, at, func(sh *shard.Shard) { latest = sh.Deadlocks() })
+	list := make([]wire.Deadlock, len(latest))
+	for i, broken := range latest {
+		list[i] = wire.Deadlock{At: unixMs(broken.AtMs), Shard: at, Victim: broken.Victim.String(), Restarted: broken.Restarted}
+		for _, w := range broken.Cycle {
+			service, key, _ := strings.Cut(w.Key, "/")
+			list[i].Cycle = append(list[i].Cycle, wire.CycleWait{Transaction: w.Owner.String(), Service: service, Key: key, Mode: w.Mode.String(), WaitsFor: w.For.String()})
+		}
+	}
+	return list, err
+}
+
+// ServicesAt returns shard 0's registry sorted by name, or only the named service if name is not empty.
+// Open transactions are not filled in. It reads this node's copy of the registry, which the loop
+// updates before it responds to any change.
+func (d *Driver) ServicesAt(ctx context.Context, name string) ([]wire.Service, error) {
+	if err := d.leads(0); err != nil {
+		return nil, err
+	}
+	copied := d.registry.Load()
+	if name != "" {
+		if e := copied.find(name); e != nil {
+			list := []wire.Service{describeService(&shard.ServiceView{Service: *e.service})}
+			list[0].UnchangedOperations = e.unchangedOperations()
+			return list, d.addInstanceHealth(ctx, list)
+		}
+		return nil, nil
+	}
+	list := make([]wire.Service, 0, copied.byName.Len())
+	for _, e := range copied.byName.Scan {
+		list = append(list, describeService(&shard.ServiceView{Service: *e.service}))
+	}
+	return list, d.addInstanceHealth(ctx, list)
+}
+
+// OpenAt returns a shard's open transaction count and health for each service. The counts are computed
+// outside the shard's loop, and reading the health costs the loop very little.
+func (d *Driver) OpenAt(ctx context.Context, at uint32, services []string) ([]wire.Use, error) {
+	if err := d.leads(at); err != nil {
+		return nil, err
+	}
+	uses := make([]wire.Use, len(services))
+	for i, open := range d.runners[at].index.open(services) {
+		uses[i].Open = open
+	}
+	for from := 0; from < len(services); from += servicesPerTurn {
+		err := d.lead(ctx, at, func(sh *shard.Shard) {
+			for i := from; i < min(from+servicesPerTurn, len(services)); i++ {
+				d.addHealth(&uses[i], sh, at, services[i])
+			}
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return uses, nil
+}
+
+// holders converts lock holders or waiters, setting Since where it is known. It is not known for an
+// interactive holder, which may have acquired each key at a different time, or for a holder with
+// another home shard, whose times are kept there.
+func holders(sh *shard.Shard, list []lock.Holder, waiting bool) []wire.LockHolder {
+	out := make([]wire.LockHolder, len(list))
+	for i, h := range list {
+		out[i] = wire.LockHolder{Transaction: h.Owner.String(), Mode: h.Mode.String(), Age: unixMs(h.AtMs)}
+		if waiting {
+			out[i].Since = unixMs(sh.BlockedSinceMs(h.Owner))
+		} else if t := sh.State().Get(h.Owner); t != nil && !t.Interactive {
+			out[i].Since = unixMs(t.GrantedMs)
+		}
+	}
+	return out
+}

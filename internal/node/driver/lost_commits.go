@@ -1,0 +1,200 @@
+package driver
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/lostcommits"
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// verifying implements lostcommits.Coordinator. The leader of shard 0 verifies the services of the whole cluster.
+type verifying struct{ d *Driver }
+
+// shardLeaders reaches the leader of any shard.
+type shardLeaders interface {
+	SearchAt(ctx context.Context, at uint32, q wire.SearchQuery) (wire.SearchPart, error)
+	HorizonAt(ctx context.Context, at uint32) (lostcommits.Horizon, error)
+}
+
+func (v verifying) leaders() shardLeaders {
+	if peers := v.d.cfg.Peers; peers != nil {
+		return peers
+	}
+	return v.d
+}
+
+func (v verifying) inCharge() bool {
+	h := v.d.Shard(0)
+	return h.Leading && !h.Held && v.d.Level() >= txn.LevelLostCommits
+}
+
+func (v verifying) Services() (list []*txn.Service) {
+	if v.inCharge() {
+		for _, e := range v.d.registry.Load().byName.Scan {
+			list = append(list, e.service)
+		}
+	}
+	return list
+}
+
+func (v verifying) Service(name string) *txn.Service {
+	if e := v.d.registry.Load().find(name); e != nil && v.inCharge() {
+		return e.service
+	}
+	return nil
+}
+
+func (v verifying) Shards() uint32 { return v.d.cfg.Shards }
+
+func (v verifying) SearchAt(ctx context.Context, at uint32, q wire.SearchQuery) (wire.SearchPart, error) {
+	ctx, cancel := context.WithTimeout(ctx, sweepCallTimeout)
+	defer cancel()
+	return v.leaders().SearchAt(ctx, at, q)
+}
+
+func (v verifying) HorizonAt(ctx context.Context, at uint32) (lostcommits.Horizon, error) {
+	ctx, cancel := context.WithTimeout(ctx, sweepCallTimeout)
+	defer cancel()
+	return v.leaders().HorizonAt(ctx, at)
+}
+
+func (v verifying) Call(ctx context.Context, c *rm.Call) (rm.Result, error) {
+	return v.d.callService(ctx, c)
+}
+
+func (v verifying) Record(ctx context.Context, c *txn.Compared) error {
+	ctx, cancel := context.WithTimeout(ctx, sweepCallTimeout)
+	defer cancel()
+	token := shard.Token(v.d.tokens.Add(1))
+	if rep := v.d.runners[0].do(ctx, token, &shard.Compared{Token: token, Result: c}, &shard.Cancel{Name: c.Service}); rep.Err != nil {
+		return rep.Err
+	}
+	return ctx.Err()
+}
+
+// HorizonAt returns what this node, which must lead the shard, tells services.
+func (d *Driver) HorizonAt(ctx context.Context, at uint32) (h lostcommits.Horizon, err error) {
+	if h.Term, err = d.termForCall(ctx, at); err != nil {
+		return h, err
+	}
+	var watermark uint64
+	if err := d.lead(ctx, at, func(sh *shard.Shard) { watermark = sh.State().Watermark() }); err != nil {
+		return h, err
+	}
+	h.WatermarkMs = watermark
+	return h, nil
+}
+
+// ledService returns a service's latest state. This node must lead shard 0.
+func (d *Driver) ledService(name string) (*txn.Service, error) {
+	if err := d.leads(0); err != nil {
+		return nil, err
+	}
+	if e := d.registry.Load().find(name); e != nil {
+		return e.service, nil
+	}
+	missing := unknownError(name)
+	missing.Code = reason.NotFound
+	return nil, missing
+}
+
+// VerifyService starts a comparison of a service's commits with its database.
+func (d *Driver) VerifyService(ctx context.Context, name string) (wire.LostCommits, error) {
+	service, err := d.ledService(name)
+	switch {
+	case err != nil:
+	case d.Level() < txn.LevelLostCommits:
+		err = reason.New(reason.UpgradePending, "finish upgrading all nodes, then retry", "a node of the cluster cannot record lost commits yet")
+	case d.Shard(0).Held:
+		err = reason.New(reason.ClusterHeld, "release it first: assent cluster release", "the restored cluster calls no service while it is held")
+	case !slices.ContainsFunc(service.EachInstance(), func(instance *txn.Service) bool { return instance.StatusURL != "" }):
+		err = reason.New(reason.InvalidService, "register it with http.status", "service %q cannot be verified, because it has no status URL", name)
+	default:
+		d.verifier.Request(service)
+		return d.LostCommits(ctx, wire.LostCommitsQuery{Service: name})
+	}
+	return wire.LostCommits{}, err
+}
+
+// ResolveLostCommits closes a service's lost commits.
+func (d *Driver) ResolveLostCommits(ctx context.Context, q wire.LostCommitsResolution) (wire.LostCommits, error) {
+	if _, err := d.ledService(q.Service); err != nil {
+		return wire.LostCommits{}, err
+	}
+	token := shard.Token(d.tokens.Add(1))
+	ev := &shard.ResolveLost{Token: token, Service: q.Service, Count: uint64(q.Count), Reason: q.Reason}
+	if rep := d.runners[0].do(ctx, token, ev, &shard.Cancel{Name: q.Service}); rep.Err != nil {
+		return wire.LostCommits{}, rep.Err
+	}
+	return d.LostCommits(ctx, wire.LostCommitsQuery{Service: q.Service})
+}
+
+// A page of lost commits ends at either limit.
+const (
+	lostPerPage         = 200
+	lostBranchesPerPage = 2000
+)
+
+// LostCommits returns a page of a service's lost commits.
+func (d *Driver) LostCommits(ctx context.Context, q wire.LostCommitsQuery) (wire.LostCommits, error) {
+	// Read the comparison first. If it has ended, the registry then has its result.
+	comparison := d.verifier.Comparison(q.Service)
+	service, err := d.ledService(q.Service)
+	if err != nil {
+		return wire.LostCommits{}, err
+	}
+	stored := &service.Verification
+	if stored.Caveat != "" { // a later comparison starts from a later watermark, and would not repeat it
+		all := append(strings.Split(stored.Caveat, "\n"), comparison.Unverified...)
+		slices.Sort(all)
+		comparison.Unverified = slices.Compact(all)
+	}
+	ids, err := idsAfter(stored.Lost, q.PageToken)
+	if err != nil {
+		return wire.LostCommits{}, err
+	}
+	page := wire.LostCommits{Service: q.Service, Count: len(stored.Lost), More: stored.More, Comparison: comparison}
+	branches := 0
+	for i, id := range ids {
+		if i == lostPerPage || branches >= lostBranchesPerPage {
+			page.NextPageToken = ids[i-1].String()
+			break
+		}
+		t, err := d.sweeping.Transaction(ctx, id.String())
+		if errors.Is(err, &reason.Error{Code: reason.IDExpired}) { // it has left the history
+			t = wire.Transaction{ID: id.String(), State: "committed"}
+			if stored.IsAborted(id) {
+				t.State = "aborted"
+			}
+		} else if err != nil {
+			return wire.LostCommits{}, err
+		}
+		wire.LimitData(&t, 0)
+		branches += len(t.Branches)
+		page.Transactions = append(page.Transactions, t)
+	}
+	return page, nil
+}
+
+func idsAfter(sorted []txnid.ID, pageToken string) ([]txnid.ID, error) {
+	if pageToken == "" {
+		return sorted, nil
+	}
+	after, err := txnid.Parse(pageToken)
+	if err != nil {
+		return nil, wire.NotAToken(pageToken)
+	}
+	at, found := slices.BinarySearchFunc(sorted, after, txn.CompareIDs)
+	if found {
+		at++
+	}
+	return sorted[at:], nil
+}

@@ -1,0 +1,43 @@
+package driver
+
+import (
+	"sync"
+	"sync/atomic"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// memoryExchange passes estimates out of a shard's loop, and reports into it. It bypasses the inbox, which may be
+// full just when a report matters.
+type memoryExchange struct {
+	report atomic.Pointer[shard.Memory] // nil once the shard has it
+
+	mu  sync.Mutex
+	use wire.MemoryUse
+}
+
+// MemoryUse returns the estimate for this node's replica of a shard. It does not wait for the shard.
+func (d *Driver) MemoryUse(shard uint32) wire.MemoryUse {
+	m := &d.runners[shard].memory
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.use
+}
+
+// ReportMemory gives a shard a report, which takes effect before its next event.
+func (d *Driver) ReportMemory(to uint32, report *shard.Memory) {
+	d.runners[to].memory.report.Store(report)
+}
+
+func (r *runner) publishMemoryUse() {
+	r.memory.mu.Lock()
+	defer r.memory.mu.Unlock()
+	r.memory.use = wire.MemoryUse(r.sh.State().Memory())
+}
+
+func (r *runner) takeMemoryReport() {
+	if report := r.memory.report.Swap(nil); report != nil {
+		r.sh.Step(r.d.now(), report)
+	}
+}

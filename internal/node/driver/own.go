@@ -1,0 +1,72 @@
+package driver
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// xaVoteSuffix ends the vote URL of a service whose own branches are XA transactions. A client that knows only PostgreSQL
+// gets no ticket for it, because it would fail with an obscure SQL error.
+const xaVoteSuffix = "/xa/vote"
+
+// checkOwn rejects an operation of a step if it is an own branch that the service or the step does not allow. The
+// shard checks it against the transaction's earlier steps.
+func checkOwn(s *wire.Step, v *txn.Service, at operationRef) *reason.Error {
+	op := &s.Operations[at.index]
+	prepares := func(other wire.StepOperation) bool { return other.Service == op.Service && other.Action == "" }
+	xa := strings.HasSuffix(v.VoteURL, xaVoteSuffix)
+	switch {
+	case !op.Own:
+		return nil
+	case op.Now || op.Acts() || len(op.Payload) > 0:
+		return reason.New(reason.InvalidField, `give it only "service" and "locks"`, "%s is an own branch, whose work the client does itself", at).About(at.String())
+	case v.VoteURL == "":
+		return reason.New(reason.CannotOwn, "name a current `assent agent postgres` or `assent agent mysql` of the application's database, and check its log; "+
+			"on MariaDB, use reservations instead (docs/guides/reservations.md)",
+			"service %q has no URL http.vote, so it cannot finish own branches", v.Name).About(at.String() + ".when")
+	case xa && !op.XA:
+		return reason.New(reason.CannotOwn, "use a current Java SDK, or the Go SDK with OwnDatabase.MySQL; in other languages, call the agent's declared operations",
+			"service %q is a MySQL database, but the client requests an own branch on PostgreSQL", v.Name).About(at.String() + ".when")
+	case op.XA && !xa:
+		return reason.New(reason.CannotOwn, "name the service of the `assent agent mysql` on the application's database",
+			"the client requests an own branch on MySQL, but service %q is not a MySQL database", v.Name).About(at.String() + ".when")
+	case slices.ContainsFunc(s.Operations[:at.index], prepares), slices.ContainsFunc(s.Operations[at.index+1:], prepares):
+		return shard.OwnBranchExists(v.Name)
+	}
+	return nil
+}
+
+// ticket is the result of an own branch's step. Except for the timeout, it has the members of a call to the
+// participant, so that the client's database can make the same checks.
+type ticket struct {
+	Transaction string `json:"transaction"`
+	Cluster     string `json:"cluster"`
+	Branch      uint32 `json:"branch"`
+	Service     string `json:"service"`
+	Identity    string `json:"identity,omitzero"`
+	Term        uint64 `json:"term"`
+	Token       string `json:"token"`
+	Shard       uint32 `json:"shard"`
+	Shards      uint32 `json:"shards"`
+	TimeoutMs   int64  `json:"timeout_ms"`
+}
+
+// addTickets stores the tickets of a step's own branches in its results.
+func (d *Driver) addTickets(reg *registry, v *shard.View, results [][]byte) {
+	for _, own := range v.OwnTickets {
+		t := ticket{
+			Transaction: v.Txn.ID.String(), Cluster: d.cluster, Branch: own.Branch + 1, Service: v.Txn.Branches[own.Branch].Service,
+			Term: own.Term, Token: own.Token, Shard: v.Txn.ID.Shard(d.cfg.Shards), Shards: d.cfg.Shards, TimeoutMs: own.TimeoutMs,
+		}
+		if e := reg.find(t.Service); e != nil {
+			t.Identity = e.service.Identity
+		}
+		results[own.Operation], _ = json.Marshal(t) //nolint:errchkjson // strings and numbers always encode
+	}
+}

@@ -1,0 +1,29 @@
+package driver
+
+import (
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+func TestRecentSamplesExpireAndAreBounded(t *testing.T) {
+	var r recent[time.Duration]
+	for range 2 {
+		r.add(0, coarse(time.Second))
+	}
+	for range 98 {
+		r.add(wire.Recent/2, coarse(time.Millisecond))
+	}
+	for now, want := range map[time.Duration]time.Duration{wire.Recent - 1: time.Second, wire.Recent: time.Millisecond, 2 * wire.Recent: 0} {
+		if got, _ := percentile99(r.counts(now)); got < want || got > want+want/8 {
+			t.Errorf("at %v: %v, want %v", now, got, want)
+		}
+	}
+	for key := range time.Duration(2 * maxRecentKeys) {
+		r.add(2*wire.Recent, key)
+	}
+	if _, n := percentile99(r.counts(2 * wire.Recent)); n != maxRecentKeys {
+		t.Errorf("%d are counted", n)
+	}
+}

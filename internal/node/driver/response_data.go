@@ -1,0 +1,46 @@
+package driver
+
+import (
+	"slices"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// This file decides which payloads and results a response carries. The leader bounds them, because a
+// response that is too large for a client (32 MiB in Go) or for a call between nodes (64 MiB, in
+// base64) is lost.
+
+// Limits on the bytes of payloads and results in one response.
+const (
+	maxResponseData = 28 << 20 // a response about a single transaction
+	maxEarlierData  = 64 << 10 // in addition to a step's own results, and in a heartbeat; both are frequent
+)
+
+// addPayloads adds the payloads of the branches that need an operator. With unfinished it also
+// adds those of every branch that has not ended, and of every branch of a restored transaction.
+func addPayloads(out *wire.Transaction, t *txn.Txn, unfinished bool) {
+	marked := t.Marked()
+	for i := range t.Branches {
+		b, state := &t.Branches[i], out.Branches[i].State
+		if b.Own || i == t.LocalCheck() { // the coordinator never sees its work
+			continue
+		}
+		open := b.Fate == txn.FateOpen || b.Fate == txn.FateFinishing || b.Fate == txn.FatePosted
+		if marked && (b.Settled != nil || b.Hazard()) || state == "stuck" || state == "held" || unfinished && (open || marked && t.Restored) {
+			out.Branches[i].Payloads = slices.Concat(b.ExecuteOps, b.Ops)
+		}
+	}
+}
+
+// withData converts a view for a response about that one transaction. A nil view yields the zero value.
+func withData(v *shard.View, unfinished bool) wire.Transaction {
+	if v == nil {
+		return wire.Transaction{}
+	}
+	t := convert(v)
+	addPayloads(&t, &v.Txn, unfinished)
+	wire.LimitData(&t, maxResponseData-wire.DataBytes(t.StepResults...))
+	return t
+}

@@ -1,0 +1,44 @@
+package driver
+
+import (
+	"context"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// RetryBranch ends the backoff of one branch and waits for the attempt. If the wait ends first,
+// the attempt goes on and the result says that there is no response yet.
+func (d *Driver) RetryBranch(ctx context.Context, id, branch string) (wire.Retried, error) {
+	return d.retryBranch(ctx, id, branch, false)
+}
+
+// RepublishMessage is RetryBranch for a message that its receiver is to accept although its record has expired.
+func (d *Driver) RepublishMessage(ctx context.Context, id, branch string) (wire.Retried, error) {
+	return d.retryBranch(ctx, id, branch, true)
+}
+
+func (d *Driver) retryBranch(ctx context.Context, id, branch string, republish bool) (wire.Retried, error) {
+	tid, err := parseID(id)
+	if err != nil {
+		return wire.Retried{}, err
+	}
+	number, err := parseBranch(branch)
+	if err != nil {
+		return wire.Retried{}, err
+	}
+	wait := maxWakeWait
+	if end, ok := ctx.Deadline(); ok {
+		wait = min(wait, time.Until(end)/2) // leave time to read the transaction and respond
+	}
+	attempt, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	token := shard.Token(d.tokens.Add(1))
+	rep := d.home(tid).do(attempt, token, &shard.RetryBranch{Token: token, ID: tid, Branch: uint32(number - 1), Republish: republish}, &shard.Cancel{ID: tid})
+	if rep.Err != nil {
+		return wire.Retried{}, rep.Err
+	}
+	t, err := d.get(ctx, tid, false)
+	return wire.Retried{Transaction: t, Asked: rep.Woken.Asked, Answered: rep.Woken.Answered, Error: rep.Woken.Error}, err
+}

@@ -1,0 +1,528 @@
+package driver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/replog"
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// runner owns one shard.
+type runner struct {
+	d   *Driver
+	idx uint32
+	sh  *shard.Shard
+
+	inbox      chan request
+	applied    chan *applyBatch
+	leadership chan replog.Leadership
+	failed     chan error // a proposal failed
+	funcs      chan func(*shard.Shard)
+	proposals  chan []byte
+
+	waiting   map[shard.Token]chan shard.Reply // loop only
+	raft      replog.Leadership                // loop only: the leadership last reported by the log
+	relead    time.Time                        // loop only: when to propose LEAD again
+	published uint64                           // loop only: version of the published registry
+	endpoints uint64                           // loop only: version of the endpoint published last
+	lost      []*shard.CallDone                // loop only: calls that could not be made
+	wakeAtUs  int64                            // loop only: when the shard wants its next Tick
+	needed    needed                           // loop only
+	acts      needed                           // loop only: like needed, but for actions
+	reminders checkReminders                   // see check_reminder.go
+
+	unhashed latestCapture
+	memory   memoryExchange
+	// encoding is read-locked while a capture is hashed or persisted, which keeps its transactions in memory.
+	// Restore waits for that. Readers must not wait for the loop or the log.
+	encoding sync.RWMutex
+
+	index  *index
+	status atomic.Pointer[wire.ShardHealth]
+	newLog atomic.Bool                  // see Driver.HasNewLog
+	group  atomic.Pointer[replog.Group] // nil before Start
+
+	// knownFromMs is the timestamp of the ids from which the shard has forgotten none without archiving it.
+	knownFromMs atomic.Uint64
+	// keysInUse is true once the shard has had a transaction with an idempotency key.
+	keysInUse atomic.Bool
+}
+
+// request is an event with the channel for its reply. The channel is nil if the event has no reply.
+type request struct {
+	ev    shard.Event
+	token shard.Token
+	reply chan shard.Reply
+}
+
+type applyBatch struct {
+	entries []replog.Entry
+	done    chan error
+}
+
+const (
+	// eventsPerTurn bounds how many events the loop drains at a time before acting on them.
+	eventsPerTurn = 256
+	// With at least busyClients waiting for replies, the loop yields up to yieldsPerTurn times to
+	// gather more events.
+	busyClients   = 16
+	yieldsPerTurn = 2
+)
+
+// releadPause is how long a Raft leader waits for its LEAD record to be applied before it retries.
+const releadPause = 500 * time.Millisecond
+
+func newRunner(d *Driver, cfg shard.Config) *runner {
+	r := &runner{
+		d: d, idx: cfg.Shard, sh: shard.New(cfg), index: newIndex(older),
+		inbox:      make(chan request, d.cfg.InboxLimit),
+		applied:    make(chan *applyBatch),
+		leadership: make(chan replog.Leadership),
+		failed:     make(chan error, 1),
+		funcs:      make(chan func(*shard.Shard)),
+		proposals:  make(chan []byte, 4*cfg.MaxAppendsInFlight+16),
+		waiting:    map[shard.Token]chan shard.Reply{},
+	}
+	r.status.Store(&wire.ShardHealth{Shard: r.idx})
+	return r
+}
+
+func (r *runner) health() wire.ShardHealth { return *r.status.Load() }
+
+func (r *runner) loop() {
+	timer := time.NewTimer(time.Hour)
+	defer timer.Stop()
+	for {
+		select {
+		case b := <-r.applied:
+			r.apply(b)
+		case q := <-r.inbox:
+			r.take(q)
+			r.gather()
+		case l := <-r.leadership:
+			r.lead(l)
+		case err := <-r.failed:
+			r.proposalFailed(err)
+		case f := <-r.funcs:
+			f(r.sh)
+		case <-timer.C:
+			r.step(&shard.Tick{})
+		case <-r.d.stop:
+			r.end()
+			return
+		}
+		r.drain()
+		r.act()
+		timer.Reset(r.untilWake())
+	}
+}
+
+// drain processes the other queued events, so that a single append carries them all.
+func (r *runner) drain() {
+	for range eventsPerTurn {
+		select {
+		case q := <-r.inbox:
+			r.take(q)
+		default:
+			return
+		}
+	}
+}
+
+// gather yields to goroutines that are about to send events. Otherwise each would wake the loop for a
+// separate turn, and appends would be smaller. Unlike a timer, yielding adds no delay on an idle core.
+func (r *runner) gather() {
+	if len(r.waiting) < busyClients {
+		return
+	}
+	for range yieldsPerTurn {
+		runtime.Gosched()
+		if len(r.inbox) == 0 {
+			return
+		}
+		r.drain()
+	}
+}
+
+func (r *runner) step(ev shard.Event) {
+	r.takeMemoryReport()
+	r.sh.Step(r.d.now(), ev)
+}
+
+func (r *runner) take(q request) {
+	if q.reply != nil {
+		r.waiting[q.token] = q.reply
+	}
+	r.step(q.ev)
+}
+
+func (r *runner) apply(b *applyBatch) {
+	var err error
+	for i := range b.entries {
+		e := &b.entries[i]
+		if err = r.sh.Apply(r.d.now(), e.Index, e.Term, e.Data); err != nil {
+			err = fmt.Errorf("shard %d cannot apply its log: %w", r.idx, err)
+			break
+		}
+		failpointApplied(r.sh, e.Data)
+	}
+	r.publish()
+	r.publishMembers()
+	b.done <- err
+}
+
+func (r *runner) lead(l replog.Leadership) {
+	r.raft = l
+	if !l.Leading {
+		r.step(&shard.Follow{})
+		return
+	}
+	r.relead = time.Now().Add(releadPause)
+	r.step(&shard.Lead{Term: l.Term, Level: r.d.allKnow.Load()})
+}
+
+// proposalFailed makes the shard start over from the replicated state. The applied entries determine
+// the fate of everything that was proposed.
+func (r *runner) proposalFailed(err error) {
+	if errors.Is(err, replog.ErrClosed) {
+		r.step(&shard.Follow{})
+		r.raft.Leading = false
+		return
+	}
+	r.d.log.Warn("an append failed; re-establishing leadership", "shard", r.idx, "error", err)
+	r.step(&shard.Follow{})
+	r.relead = time.Now().Add(releadPause / 10)
+}
+
+// act carries out the effects that the shard has requested.
+func (r *runner) act() {
+	if r.raft.Leading && !r.sh.Leading() && time.Now().After(r.relead) {
+		r.lead(r.raft)
+	}
+	for {
+		rd := r.sh.Ready()
+		r.wakeAtUs = rd.WakeAtUs
+		for _, e := range rd.Entries {
+			select {
+			case r.proposals <- e:
+			default:
+				r.d.log.Error("the proposal queue is full", "shard", r.idx)
+				r.fail(replog.ErrNotAppended)
+			}
+		}
+		for i := range rd.Messages {
+			m := rd.Messages[i]
+			r.d.send(&m)
+		}
+		r.archive(rd.Forgotten)
+		r.list(rd.Listed)
+		for i := range rd.Replies {
+			r.deliverReply(&rd.Replies[i])
+		}
+		for i := range rd.Calls {
+			r.call(&rd.Calls[i])
+		}
+		for _, w := range rd.Withdrawn {
+			if w.OnlyDo {
+				r.d.caller.WithdrawDo(w.ID, w.Branch+1)
+			} else {
+				r.d.caller.Withdraw(func(c *rm.Call) bool { return c.Txn == w.ID && c.Branch == w.Branch+1 })
+			}
+		}
+		for _, c := range rd.Captures {
+			r.hash(c)
+		}
+		for i := range rd.Notices {
+			r.d.observe(r.idx, &rd.Notices[i], r.traceNotice(&rd.Notices[i]))
+		}
+		r.sh.Advance()
+		if len(r.lost) == 0 {
+			break
+		}
+		lost := r.lost
+		r.lost = nil
+		for _, d := range lost {
+			r.step(d)
+		}
+	}
+	// The next leader makes these calls itself, unless an operator ends their actions there.
+	if r.status.Load().Leading && !r.sh.Leading() {
+		r.d.caller.Withdraw(func(c *rm.Call) bool { return c.Shard == r.idx })
+	}
+	r.report()
+}
+
+// list passes changes to the index. It must be called before the corresponding replies are sent.
+func (r *runner) list(news []shard.Listed) {
+	if r.index.note(news) {
+		r.d.loops.Go(r.index.fold)
+	}
+}
+
+// post queues an event, such as a message from another shard, without blocking. If the inbox is full,
+// the event is dropped. A network could drop a message too, so its sender retransmits it.
+func (r *runner) post(ev shard.Event) {
+	select {
+	case r.inbox <- request{ev: ev}:
+	default:
+	}
+}
+
+func (r *runner) report() {
+	r.publishMemoryUse()
+	st := r.sh.State()
+	leading := r.sh.Leading()
+	r.newLog.Store(st.Booted() && st.Level() <= txn.LevelSpread)
+	old := r.status.Load()
+	h := wire.ShardHealth{Shard: r.idx, Leading: leading, Term: st.Term(), Applied: st.Applied(), Open: st.Live(), Hazards: st.Hazards(), Held: st.Held()}
+	if *old != h {
+		r.status.Store(new(h)) // copy here, so that h is not heap-allocated on every turn
+	}
+	if old.Leading != leading || leading && old.Term != h.Term {
+		r.d.signalLeadershipChange()
+	}
+}
+
+func (r *runner) untilWake() time.Duration {
+	wait := time.Hour
+	if r.wakeAtUs > 0 {
+		wait = time.Duration(r.wakeAtUs-r.d.now().MonoUs) * time.Microsecond
+	}
+	if r.raft.Leading && !r.sh.Leading() {
+		wait = min(wait, time.Until(r.relead)+time.Millisecond)
+	}
+	return max(wait, 0)
+}
+
+func (r *runner) deliverReply(rep *shard.Reply) {
+	if ch, ok := r.waiting[rep.Token]; ok {
+		delete(r.waiting, rep.Token)
+		ch <- *rep // buffered: one reply for each token
+	}
+}
+
+// call sends a request to a participant through rm.Caller. The response comes back as an event.
+func (r *runner) call(c *shard.Call) {
+	failpointCall("before-call", c.Phase)
+	done := &shard.CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term}
+	e := r.d.registry.Load().find(c.Service)
+	if e == nil {
+		done.Reason, done.Undelivered = "the service is not registered", true
+		r.lost = append(r.lost, done)
+		return
+	}
+	done.Generation, done.MaxInFlight = e.service.Generation, e.service.MaxInFlight
+	out := &rm.Call{
+		Phase: phases[c.Phase], Cluster: r.d.cluster, Service: c.Service, Identity: e.service.Identity, Generation: c.Generation, Txn: c.ID, Branch: c.Branch + 1, Attempt: c.Attempt,
+		Term: c.Term, Shard: r.idx, Shards: r.d.cfg.Shards, Token: c.Token, Forgotten: r.forgotten(c, e.service.Identity), OnePhase: c.OnePhase, Own: c.Own,
+		VerifiedRun: e.service.Verification.Run,
+		Operations:  c.Operations, Digest: c.Digest, First: c.First, Executed: c.Executed, Opened: c.Opened, Execution: c.Execution, TraceParent: c.TraceParent,
+		Action: c.Action, Result: c.Result, AfterCommit: c.AfterCommit, Timeouts: c.Timeouts, MayWait: c.MayWait,
+		Instance: c.Instance, Only: e.eligible(c), Failures: c.Failures, Inherited: c.Inherited,
+		OriginalToken: c.OriginalToken, CommittedIn: c.CommittedIn, Republish: c.Republish,
+		TimeLeft: time.Duration(c.TimeLeftUs) * time.Microsecond, Batch: c.Batch, Continues: c.Continues, Tombstone: c.Tombstone,
+	}
+	// A service with an identity keeps records, and rejects the tokens of earlier incarnations. Others only compare them.
+	if c.OriginalToken != "" && e.service.Identity == "" {
+		out.Token = c.OriginalToken
+	}
+	localCheck := c.LocalCheck
+	if localCheck {
+		r.completeLocalCheck(out)
+	}
+	traced := r.traceCall(out)
+	r.d.caller.Call(out, e.endpoint, func(res rm.Result) {
+		failpointCall("after-call", done.Phase) // the shard may have reused c by now
+		r.d.metrics.called(out, &res, traced.answered(out, &res))
+		r.d.sweeping.called(out.Service, &e.endpoint, &res)
+		e.excuseOutdated(out, &res)
+		done.Answer, done.Reason, done.Results, done.Execution = translate(out.Phase, &res), res.Reason, res.Results, res.Execution
+		done.Undelivered, done.TimedOut, done.RetryAfterUs, done.Retryable = res.Undelivered, res.TimedOut, res.RetryAfter.Microseconds(), res.Retryable
+		done.Definite, done.Resent, done.Unusable, done.Unmasked = res.Definite, res.Resent, res.Unusable, res.Unmasked
+		done.Instance, done.Unsent, done.TookUs = res.Instance, res.Unsent, res.Took.Microseconds()
+		if res.Kind == rm.Refused && res.Message != "" {
+			done.Reason += ": " + res.Message
+		}
+		if localCheck {
+			readLocalCheck(done)
+		}
+		select {
+		case r.inbox <- request{ev: done}:
+		case <-r.d.stop:
+		}
+	})
+}
+
+var phases = [...]rm.Phase{shard.PhasePrepare: rm.Prepare, shard.PhaseCommit: rm.Commit, shard.PhaseRollback: rm.Rollback, shard.PhaseExecute: rm.Execute, shard.PhaseDo: rm.Do, shard.PhaseUndo: rm.Undo, shard.PhaseValidate: rm.Validate}
+
+func translate(p rm.Phase, res *rm.Result) shard.AnswerKind {
+	switch res.Kind {
+	case rm.Yes:
+		return shard.VoteYes
+	case rm.No:
+		if res.Lost() {
+			return shard.Lost
+		}
+		return shard.VoteNo
+	case rm.ReadOnly:
+		return shard.VoteReadOnly
+	case rm.Done:
+		return shard.Acknowledged
+	case rm.Executed:
+		return shard.Executed
+	case rm.Refused:
+		switch {
+		case p.Acts(): // regardless of the reason given: an action has no open local transaction
+			return shard.Refused
+		case res.Lost():
+			return shard.Lost
+		case res.Retryable:
+			return shard.Conflict
+		}
+		return shard.Refused
+	case rm.Contradicts:
+		switch res.Outcome {
+		case rm.OutcomeUnknown:
+			return shard.SaysUnknown
+		case rm.OutcomeCommitted:
+			return shard.SaysCommitted
+		case rm.OutcomeRolledBack:
+			return shard.SaysRolledBack
+		case rm.OutcomePrepared:
+		}
+	case rm.Indefinite, rm.Known:
+	}
+	return shard.Indefinite
+}
+
+// end fails all requests that are still waiting for a reply.
+func (r *runner) end() {
+	for token, ch := range r.waiting {
+		ch <- shard.Reply{Token: token, Err: errStopping()}
+	}
+	r.waiting = nil
+	r.status.Store(&wire.ShardHealth{Shard: r.idx})
+}
+
+// do sends an event and waits for its reply. If ctx ends first, do cancels the wait in the shard and
+// returns the shard's final reply.
+func (r *runner) do(ctx context.Context, token shard.Token, ev shard.Event, cancel *shard.Cancel) shard.Reply {
+	reply := make(chan shard.Reply, 1)
+	select {
+	case r.inbox <- request{ev: withCaller(ctx, token, ev), token: token, reply: reply}:
+	case <-r.d.stop:
+		return shard.Reply{Err: errStopping()}
+	case <-ctx.Done():
+		err := reason.New(reason.Overloaded, "slow down; nothing was started", "the request did not reach its shard in time")
+		err.RetryAfterMs = 500
+		return shard.Reply{Err: err}
+	}
+	select {
+	case rep := <-reply:
+		return rep
+	case <-r.d.stop:
+	case <-ctx.Done():
+		cancel.Token = token
+		select {
+		case r.inbox <- request{ev: cancel}:
+		case <-r.d.stop:
+		}
+	}
+	select {
+	case rep := <-reply:
+		return rep
+	case <-r.d.stop:
+		select {
+		case rep := <-reply:
+			return rep
+		case <-time.After(time.Second): // the loop exited without seeing the request
+			err := errStopping()
+			err.Code = reason.OutcomeUnknown
+			return shard.Reply{Err: err}
+		}
+	}
+}
+
+// run runs f on the shard's goroutine.
+func (r *runner) run(ctx context.Context, f func(*shard.Shard)) error {
+	done := make(chan struct{})
+	select {
+	case r.funcs <- func(sh *shard.Shard) { f(sh); close(done) }:
+		<-done
+		return nil
+	case <-r.d.stop:
+		return errStopping()
+	case <-ctx.Done():
+		err := reason.New(reason.Overloaded, "try again later", "the shard did not accept the request in time")
+		err.RetryAfterMs = 500
+		return err
+	}
+}
+
+// ---- interface to the log
+
+// propose submits entries to the log in order. It may block on the log, so that the loop never has to.
+func (r *runner) propose(g replog.Group) {
+	for {
+		select {
+		case e := <-r.proposals:
+			failpointEntry("before-append", e)
+			g.Propose(e, func(err error) {
+				failpointEntry("after-append", e)
+				if err != nil {
+					r.fail(err)
+				}
+			})
+		case <-r.d.stop:
+			return
+		}
+	}
+}
+
+func (r *runner) fail(err error) {
+	select {
+	case r.failed <- err:
+	default: // one failure is enough to start over
+	}
+}
+
+func (r *runner) watch(g replog.Group) {
+	for {
+		select {
+		case l, ok := <-g.Leadership():
+			if !ok {
+				return
+			}
+			select {
+			case r.leadership <- l:
+			case <-r.d.stop:
+				return
+			}
+		case <-r.d.stop:
+			return
+		}
+	}
+}
+
+var errStopped = errors.New("node stopped")
+
+// Apply implements replog.Machine.
+func (r *runner) Apply(entries []replog.Entry) error {
+	b := &applyBatch{entries: entries, done: make(chan error, 1)}
+	select {
+	case r.applied <- b:
+		return <-b.done
+	case <-r.d.stop:
+		return errStopped
+	}
+}

@@ -1,0 +1,222 @@
+package driver
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// serviceCollector reads the health of services at scrape time.
+type serviceCollector struct{ m *Metrics }
+
+func serviceDesc(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc("assent_service_"+name, help+" Covers the shards that this node leads.", append([]string{"service"}, labels...), nil)
+}
+
+var (
+	descFailing      = serviceDesc("failing_seconds", "How long calls have been failing, after two or more failures in a row; cause is silent, or refusing (our signature or credential is rejected).", "cause")
+	descOwed         = serviceDesc("waiting_branches", "Branches waiting for a response from the service.")
+	descServiceDoubt = serviceDesc("in_doubt", "Branches whose decision the service has not acknowledged.")
+	descServiceAge   = serviceDesc("in_doubt_age_seconds", "Age of the oldest decision that the service has not acknowledged; 0 if there is none.")
+	descServiceStuck = serviceDesc("stuck_undos", "Undos that have been failing for a minute and are still being retried.")
+	descOutbox       = serviceDesc("outbox_actions", "Pending after-commit actions.")
+	descOutboxUsed   = serviceDesc("outbox_used_ratio", "How much of its limit, in actions or bytes, the fullest outbox uses.")
+	descMessages     = serviceDesc("failing_messages", "After-commit actions whose latest attempt failed.")
+	descMessagesAge  = serviceDesc("failing_message_seconds", "How long the longest-failing after-commit action has been failing; 0 if there is none.")
+	descChecksAge    = serviceDesc("failing_check_seconds", "How long the longest-failing check has been failing; 0 if there is none.")
+	descInstanceAge  = serviceDesc("failing_instance_seconds", "How long calls to the service's longest-failing instance have been failing; 0 if there is none.")
+
+	descPending = prometheus.NewDesc("assent_service_operations_pending", "1 while the latest version of the service's declared operations has not taken full effect, else 0.", []string{"service"}, nil)
+	descBroker  = prometheus.NewDesc("assent_service_broker_unconfirmed", "1 while an instance of the service has not named the service's broker, else 0.", []string{"service"}, nil)
+	descOrphans = prometheus.NewDesc("assent_service_orphans", "Prepared branches that the service lists and the sweep cannot finish. Only the leader of shard 0 counts them.", []string{"service"}, nil)
+	descSweep   = prometheus.NewDesc("assent_service_sweep_failing_seconds", "How long listing the service's prepared branches, or verifying its database, has been failing; 0 if it succeeds. Only the leader of shard 0 lists them.", []string{"service"}, nil)
+
+	descDisabled = prometheus.NewDesc("assent_service_disabled_operations", "Declared operations that the service reports it cannot run. Only the leader of shard 0 counts them.", []string{"service"}, nil)
+	descUnsafe   = prometheus.NewDesc("assent_service_unsafe_operations", "Declared operations with a mistake that can lose data. Only the leader of shard 0 counts them.", []string{"service"}, nil)
+	descLost     = prometheus.NewDesc("assent_service_lost_commits", "Unresolved commits that the service's database has lost. Only the leader of shard 0 counts them.", []string{"service"}, nil)
+	descSplit    = prometheus.NewDesc("assent_service_split_servers", "Database servers that the service's instances use, if more than one; else 0. Only the leader of shard 0 counts them.", []string{"service"}, nil)
+)
+
+// Describe implements prometheus.Collector.
+func (serviceCollector) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck, descOutbox, descOutboxUsed, descMessages, descMessagesAge, descChecksAge, descInstanceAge, descPending, descBroker, descOrphans, descSweep, descDisabled, descUnsafe, descLost, descSplit} {
+		ch <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
+	n := c.m.driver.Load()
+	if n == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), scrapeWithin)
+	defer cancel()
+	services, err := n.servicesHere(ctx)
+	if err != nil {
+		return // stopping or stuck: a missing series shows that, a wrong value would hide it
+	}
+	swept := n.SweepReport()
+	problems, unverified := n.verifier.Report()
+	lost, split := map[string]int{}, map[string]int{}
+	for _, p := range problems {
+		lost[p.Service], split[p.Service] = p.Lost, len(p.Servers)
+	}
+	unlisted := map[string]time.Time{}
+	for _, e := range slices.Concat(unverified, swept.Errors) {
+		unlisted[e.Service] = e.Since
+	}
+	disabled := map[string]int{}
+	for _, d := range swept.Disabled {
+		disabled[d.Service] = d.Count
+	}
+	unsafe := map[string]int{}
+	for _, u := range swept.Unsafe {
+		unsafe[u.Service] = u.Count
+	}
+	healthy := func(s wire.Service) bool {
+		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+s.Health.FailingChecks+swept.Counts[s.Name]+disabled[s.Name] == 0 && unlisted[s.Name].IsZero() &&
+			lost[s.Name]+split[s.Name]+unsafe[s.Name] == 0 && !s.OperationsPending && !s.BrokerUnconfirmed && n.instanceFailingSince(s.Name).IsZero()
+	}
+	if len(services) > maxShownServices {
+		services = slices.DeleteFunc(services, healthy)
+	}
+	all := make([]*serviceGauges, len(services))
+	for i, s := range services {
+		g := &serviceGauges{name: s.Name}
+		all[i] = g
+		gauge := func(d *prometheus.Desc, v float64, labels ...string) {
+			g.readings = append(g.readings, reading{d, v, labels})
+		}
+		h := &s.Health
+		var silent, refusing float64
+		switch {
+		case h.Failures < 2: // a single failure is noise
+		case h.Cause == rm.InProgress: // the service is working on a long step
+		case h.Cause == rm.RecordExpired && h.FailingMessages > 0: // only those messages fail
+		case h.Cause == rm.SignatureRefused:
+			refusing = secondsSince(h.FailingSince)
+		default:
+			silent = secondsSince(h.FailingSince)
+		}
+		g.blocking = silent+refusing > 0 && h.InFlight+h.Waiting > 0
+		gauge(descFailing, silent, "silent")
+		gauge(descFailing, refusing, "refusing")
+		gauge(descOwed, float64(h.InFlight+h.Waiting))
+		gauge(descServiceDoubt, float64(h.InDoubt))
+		gauge(descServiceAge, secondsSince(h.InDoubtSince))
+		gauge(descServiceStuck, float64(h.Stuck))
+		gauge(descOutbox, float64(h.Outbox))
+		gauge(descOutboxUsed, float64(h.OutboxPercent)/100)
+		gauge(descMessages, float64(h.FailingMessages))
+		gauge(descMessagesAge, secondsSince(h.MessagesFailingSince))
+		gauge(descChecksAge, secondsSince(h.ChecksFailingSince))
+		gauge(descInstanceAge, secondsSince(n.instanceFailingSince(s.Name)))
+		pending := 0.0
+		if s.OperationsPending {
+			pending = 1
+		}
+		gauge(descPending, pending)
+		unconfirmed := 0.0
+		if s.BrokerUnconfirmed {
+			unconfirmed = 1
+		}
+		gauge(descBroker, unconfirmed)
+		gauge(descOrphans, float64(swept.Counts[s.Name]))
+		gauge(descDisabled, float64(disabled[s.Name]))
+		gauge(descUnsafe, float64(unsafe[s.Name]))
+		gauge(descLost, float64(lost[s.Name]))
+		gauge(descSplit, float64(split[s.Name]))
+		gauge(descSweep, secondsSince(unlisted[s.Name]))
+	}
+	for _, g := range worstServices(all) {
+		for _, r := range g.readings {
+			ch <- prometheus.MustNewConstMetric(r.desc, prometheus.GaugeValue, r.value, append([]string{g.name}, r.labels...)...)
+		}
+	}
+}
+
+// servicesHere returns every service's name and health, as seen by the shards that this node leads.
+func (d *Driver) servicesHere(ctx context.Context) ([]wire.Service, error) {
+	names, known := d.registry.Load().byName.KeyValues()
+	parts := make([][]wire.Use, len(names))
+	for at := range d.cfg.Shards {
+		uses, err := d.OpenAt(ctx, at, names)
+		if err != nil && asReason(err).Code != reason.NotLeader {
+			return nil, err
+		}
+		for i := range uses {
+			parts[i] = append(parts[i], uses[i])
+		}
+	}
+	list := make([]wire.Service, len(names))
+	for i, name := range names {
+		list[i].Name, list[i].Registered = name, unixMs(known[i].service.RegisteredMs)
+		list[i].OperationsPending = !known[i].service.Settled()
+		list[i].BrokerUnconfirmed = known[i].service.BrokerUnconfirmed()
+		list[i].Add(parts[i])
+	}
+	return list, nil
+}
+
+// instanceFailingSince returns since when this node's calls to some instance of a service have been failing,
+// or the zero time if none is failing.
+func (d *Driver) instanceFailingSince(service string) (since time.Time) {
+	for _, f := range d.instanceFailures(service) { // order does not matter: the earliest wins
+		if !f.Since.IsZero() && (since.IsZero() || f.Since.Before(since)) {
+			since = f.Since
+		}
+	}
+	return since
+}
+
+// serviceGauges holds the gauges of one service. All services have the same gauges, in the same order.
+type serviceGauges struct {
+	name     string
+	readings []reading
+	blocking bool // it is failing while branches wait for it, which alerts derive from two gauges
+}
+
+type reading struct {
+	desc   *prometheus.Desc
+	value  float64 // higher is worse
+	labels []string
+}
+
+// worstServices selects at most maxShownServices. The gauges take turns to choose their worst service, so that a
+// problem that many services share cannot keep the alert for another from firing.
+func worstServices(all []*serviceGauges) (shown []*serviceGauges) {
+	if len(all) <= maxShownServices {
+		return all
+	}
+	rankings := [][]*serviceGauges{slices.DeleteFunc(slices.Clone(all), func(g *serviceGauges) bool { return !g.blocking })}
+	for i := range all[0].readings {
+		ranking := slices.DeleteFunc(slices.Clone(all), func(g *serviceGauges) bool { return g.readings[i].value == 0 })
+		slices.SortStableFunc(ranking, func(a, b *serviceGauges) int { return cmp.Compare(b.readings[i].value, a.readings[i].value) })
+		rankings = append(rankings, ranking)
+	}
+	chosen := map[*serviceGauges]bool{}
+	for rank := range maxShownServices {
+		for _, ranking := range rankings {
+			if rank < len(ranking) && !chosen[ranking[rank]] {
+				chosen[ranking[rank]] = true
+				shown = append(shown, ranking[rank])
+			}
+		}
+	}
+	return shown[:min(len(shown), maxShownServices)]
+}
+
+func secondsSince(t time.Time) float64 {
+	if t.IsZero() {
+		return 0
+	}
+	return max(time.Since(t).Seconds(), 0)
+}

@@ -1,0 +1,113 @@
+package driver_test
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/node/replog"
+	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
+	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// slowLog is a log of which one shard's appends are held up while gate is locked.
+type slowLog struct {
+	*replog.Log
+	shard uint32
+	gate  sync.Mutex
+}
+
+type slowGroup struct {
+	replog.Group
+	gate *sync.Mutex
+}
+
+func (l *slowLog) Group(at uint32) replog.Group {
+	if at != l.shard {
+		return l.Log.Group(at)
+	}
+	return slowGroup{l.Log.Group(at), &l.gate}
+}
+
+func (g slowGroup) Propose(data []byte, done func(error)) {
+	g.gate.Lock()
+	defer g.gate.Unlock()
+	g.Group.Propose(data, done)
+}
+
+func startSlow(t *testing.T, shards, slow uint32) (*system, *slowLog) {
+	t.Helper()
+	s := &system{t: t, dir: t.TempDir(), shards: shards}
+	s.driver = driver.New(driver.Config{Name: "n1", Shards: shards, Shard: shard.DefaultConfig()}, queue.New(queue.Config{}, rmhttp.New(rmhttp.Config{})), nil)
+	var machines []replog.Machine
+	for i := range shards {
+		machines = append(machines, s.driver.Machine(i))
+	}
+	log, err := replog.Open(replog.Config{Dir: s.dir, NodeID: "n1", Machines: machines, OnFatal: func(err error) { panic(err) }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.log = log
+	l := &slowLog{Log: log, shard: slow}
+	if err := s.driver.Start(l); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(s.close)
+	if err := s.driver.WaitReady(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	return s, l
+}
+
+// short returns a context that times out after ms milliseconds.
+func short(t *testing.T, ms int) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(ms)*time.Millisecond)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// A submission is retried while its first record is in flight and its service is being
+// removed. Rejecting it would wrongly imply that it had no effect.
+func TestRetryIsNotRejectedWhileItsRecordIsInFlight(t *testing.T) {
+	s, log := startSlow(t, 2, 1)
+	f := newFake(t, "f")
+	s.register(f, nil)
+	sub := wire.Submission{ID: driver.NewID().At(1, 2).String(), Operations: []wire.Operation{op("f", "k")}}
+	log.gate.Lock()
+	_, first := s.driver.Submit(short(t, 50), sub)
+	wantCode(t, first, reason.OutcomeUnknown)
+	_, _ = s.driver.DeleteService(short(t, 50), "f")
+	_, again := s.driver.Submit(short(t, 500), sub)
+	log.gate.Unlock()
+	s.eventually("it is over", func() bool {
+		r, err := s.driver.Transaction(t.Context(), sub.ID)
+		return err == nil && (r.State == "committed" || r.State == "aborted")
+	})
+	wantCode(t, again, reason.OutcomeUnknown)
+}
+
+// Likewise, a retried step must not be reported as rejected while its first record is in
+// flight.
+func TestStepRetryIsNotRejectedWhileItsRecordIsInFlight(t *testing.T) {
+	s, log := startSlow(t, 2, 1)
+	f := newFake(t, "f")
+	s.register(f, nil)
+	tx := s.begin(wire.Beginning{ID: driver.NewID().At(1, 2).String()})
+	step := wire.Step{Number: 1, Operations: []wire.StepOperation{{Operation: op("f", "k")}}}
+	log.gate.Lock()
+	_, first := s.driver.Enlist(short(t, 50), tx.ID, step)
+	wantCode(t, first, reason.OutcomeUnknown)
+	_, _ = s.driver.DeleteService(short(t, 50), "f")
+	_, again := s.driver.Enlist(short(t, 500), tx.ID, step)
+	log.gate.Unlock()
+	wantCode(t, again, reason.OutcomeUnknown)
+	s.eventually("the step is taken", func() bool {
+		r, err := s.driver.Commit(t.Context(), tx.ID, wire.WaitCompleted)
+		return err == nil && r.State == "committed" && f.count("commit") == 1
+	})
+}

@@ -1,0 +1,75 @@
+package driver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/replog"
+)
+
+// Snapshot implements replog.Machine.
+func (r *runner) Snapshot() (replog.Snapshot, error) {
+	var c *txn.Capture
+	if err := r.run(context.Background(), func(sh *shard.Shard) { c = sh.State().Capture() }); err != nil {
+		return nil, err
+	}
+	return snapshot{c, r}, nil
+}
+
+// Restore implements replog.Machine. It releases whatever refers to the old state before it decodes the new one,
+// so that the two never need memory at the same time.
+func (r *runner) Restore(from io.Reader) error {
+	r.encoding.Lock()
+	defer r.encoding.Unlock()
+	var err error
+	runErr := r.run(context.Background(), func(sh *shard.Shard) {
+		// A deposed leader must stop serving lists before its index is empty.
+		r.step(&shard.Follow{})
+		r.act()
+		r.unhashed.drop()
+		r.index.reset(nil)
+		if err = sh.RestoreFrom(chunksOf(from)); err != nil {
+			return
+		}
+		r.archiveRestored()
+		r.index.reset(sh.Listed())
+		r.published = 0
+		r.publish()
+		r.publishMembers()
+	})
+	return errors.Join(runErr, err)
+}
+
+func chunksOf(from io.Reader) txn.Source {
+	buf := make([]byte, 64<<10)
+	return func() ([]byte, error) {
+		n, err := io.ReadAtLeast(from, buf, 1)
+		if err != nil && !errors.Is(err, io.EOF) {
+			return nil, fmt.Errorf("read snapshot: %w", err)
+		}
+		return buf[:n], nil
+	}
+}
+
+type snapshot struct {
+	c *txn.Capture
+	r *runner
+}
+
+// Persist implements replog.Snapshot.
+func (s snapshot) Persist(w io.Writer) error {
+	s.r.encoding.RLock()
+	defer s.r.encoding.RUnlock()
+	s.r.d.syncHistory()
+	return s.c.Write(func(b []byte) error {
+		_, err := w.Write(b)
+		return err
+	})
+}
+
+// Release implements replog.Snapshot.
+func (s snapshot) Release() {}

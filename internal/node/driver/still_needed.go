@@ -1,0 +1,153 @@
+package driver
+
+import (
+	"context"
+	"slices"
+	"strconv"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// This file rejects a change to a service's instances if no instance would be left with a URL that some transaction
+// still has to call. The check may miss a transaction that begins meanwhile, or a concurrent change, and instances
+// expire regardless. Such a transaction loses nothing: it retries until the URL is registered again or its branch
+// is settled.
+
+// CheckRegistration returns STILL_NEEDED if a registration would drop such a URL. l must cover all shards.
+func (d *Driver) CheckRegistration(ctx context.Context, l Lists, spec wire.ServiceSpec) error {
+	old, err := d.latestService(ctx, l, spec.Name)
+	if err != nil || old == nil {
+		return err
+	}
+	put, err := d.service(&spec)
+	if err != nil {
+		return err
+	}
+	c := instanceChange{
+		before: old.Offered(), after: old.OfferedWith(put),
+		subject: "the registration omits", hint: "keep it until the transaction's branch has ended, or settle that branch",
+		mayDropLocalCheck: true,
+	}
+	return c.check(ctx, l)
+}
+
+// CheckRemoval is like CheckRegistration, for the removal of an instance.
+func (d *Driver) CheckRemoval(ctx context.Context, l Lists, at wire.InstanceRef) error {
+	old, err := d.latestService(ctx, l, at.Service)
+	if err != nil || old == nil {
+		return err
+	}
+	c := instanceChange{
+		before: old.Offered(), after: old.OfferedWithout(storedInstanceName(at.Instance)),
+		subject: "no other instance has", hint: "register another instance that has it, wait until the transaction's branch has ended, or settle that branch",
+	}
+	return c.check(ctx, l)
+}
+
+func storedInstanceName(name string) string {
+	if name == wire.Nameless {
+		return ""
+	}
+	return name
+}
+
+// latestService returns a service from this node's copy of the registry, once that has caught up with shard 0's
+// leader. It returns nil if the service is not registered.
+func (d *Driver) latestService(ctx context.Context, l Lists, name string) (*txn.Service, error) {
+	list, err := l.Parts.ServicesAt(ctx, name)
+	if err != nil || len(list) == 0 {
+		return nil, err
+	}
+	var v *txn.Service
+	caughtUp := func(reg *registry) bool {
+		e := reg.find(name)
+		if e == nil {
+			return false
+		}
+		v = e.service
+		updated := unixMs(v.UpdatedMs) // a removal leaves it unchanged
+		return updated.After(list[0].Updated) || updated.Equal(list[0].Updated) && len(v.Instances) <= len(list[0].Instances)
+	}
+	if !d.awaitRegistry(ctx, caughtUp) {
+		return nil, registryBehind()
+	}
+	return v, nil
+}
+
+// instanceChange describes what a service offers before and after a change.
+type instanceChange struct {
+	before, after *txn.Service
+	subject, hint string // for the error
+
+	// An older agent cannot offer the check of decided_by, and rejecting it would stop its whole service. It does not
+	// touch the marks, so their transactions just stay undecided.
+	mayDropLocalCheck bool
+}
+
+func (c *instanceChange) check(ctx context.Context, l Lists) error {
+	if !c.dropsAny() {
+		return nil
+	}
+	// Scan the states in the order in which transactions pass through them, so that none is missed.
+	for _, state := range []string{"active", "preparing", "in_doubt", "outbox"} {
+		q := wire.ListQuery{State: state, Service: c.before.Name, PageSize: 1000}
+		for more := true; more; more = q.PageToken != "" {
+			page, err := l.Transactions(ctx, q)
+			if err != nil {
+				return err
+			}
+			for i := range page.Transactions {
+				if err := c.strands(&page.Transactions[i]); err != nil {
+					return err
+				}
+			}
+			q.PageToken = page.NextPageToken
+		}
+	}
+	return nil
+}
+
+// strands returns an error if the transaction could not end after the change.
+func (c *instanceChange) strands(t *wire.Transaction) error {
+	over := []string{"committed", "rolled_back", "read_only", "refused", "hazard", "not_contacted", "done", "undone", "dropped"}
+	for i := range t.Branches {
+		b := &t.Branches[i]
+		if b.Service != c.before.Name || t.Terminal() && slices.Contains(over, b.State) {
+			continue
+		}
+		if c.mayDropLocalCheck && b == t.LocalCheck() {
+			continue
+		}
+		if what := c.drops(b.Action, b.When == "before_commit"); what != "" {
+			err := reason.New(reason.StillNeeded, c.hint, "%s %s, which branch %s of transaction %s still needs", c.subject, what, b.ID, t.ID)
+			if b == t.LocalCheck() {
+				err.Hint = "keep an agent that supports decided_by running until the transaction is decided"
+			}
+			err.Details = map[string]string{"service": b.Service, "id": t.ID}
+			return err
+		}
+	}
+	return nil
+}
+
+// dropsAny reports whether the change drops a URL that a transaction could need.
+func (c *instanceChange) dropsAny() bool {
+	return c.drops("", false) != "" || slices.ContainsFunc(c.before.Actions, func(a txn.ServiceAction) bool { return c.drops(a.Name, true) != "" })
+}
+
+// drops describes what the change takes from an action, or from prepared branches if action is empty. It returns ""
+// if that is nothing.
+func (c *instanceChange) drops(action string, undo bool) string {
+	switch before, after := c.before.Action(action), c.after.Action(action); {
+	case action == "" && c.before.PrepareURL != "" && c.after.PrepareURL == "":
+		return `"http"`
+	case before == nil:
+	case after == nil:
+		return "action " + strconv.Quote(action)
+	case undo && before.UndoURL != "" && after.UndoURL == "":
+		return "the undo of action " + strconv.Quote(action)
+	}
+	return ""
+}

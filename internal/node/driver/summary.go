@@ -1,0 +1,72 @@
+package driver
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// This file summarizes all services for the findings. Thousands of registrations are too large to fetch every second,
+// so a node reads its own copy of the registry, and fetches only what leaders alone know.
+
+// FailingInstances returns the instances to which this node's calls fail. It must lead shard 0.
+func (d *Driver) FailingInstances() (wire.FailingInstances, error) {
+	if err := d.leads(0); err != nil {
+		return wire.FailingInstances{}, err
+	}
+	reg := d.registry.Load()
+	failing := wire.FailingInstances{RegistryIndex: reg.index, ByService: map[string]map[string]wire.InstanceHealth{}}
+	for service := range reg.byName.Scan {
+		for instance, f := range d.instanceFailures(service) { // order does not matter: the result is a map
+			if failing.ByService[service] == nil {
+				failing.ByService[service] = map[string]wire.InstanceHealth{}
+			}
+			failing.ByService[service][instance] = wire.InstanceHealth{FailingSince: f.Since, LastError: f.Error}
+		}
+	}
+	return failing, nil
+}
+
+// instanceFailures returns the failures of this node's calls to a service, by instance.
+func (d *Driver) instanceFailures(service string) map[string]queue.Failure {
+	calls, ok := d.caller.(interface {
+		Failures(service string) map[string]queue.Failure
+	})
+	if !ok {
+		return nil
+	}
+	return calls.Failures(service)
+}
+
+// ServiceSummaries is like l.Services, but may leave declarations encoded, and omit the addresses, renewals and
+// operations of instances. failing comes from the leader of shard 0.
+func (d *Driver) ServiceSummaries(ctx context.Context, l Lists, failing wire.FailingInstances) ([]wire.Service, error) {
+	caughtUp := func(reg *registry) bool { return max(reg.index, d.Shard(0).Applied) >= failing.RegistryIndex }
+	if !d.awaitRegistry(ctx, caughtUp) {
+		return l.Services(ctx)
+	}
+	reg := d.registry.Load()
+	list := make([]wire.Service, 0, reg.byName.Len())
+	for name, e := range reg.byName.Scan {
+		list = append(list, summarize(e.service, failing.ByService[name]))
+	}
+	return l.withHealth(ctx, list)
+}
+
+func summarize(v *txn.Service, failing map[string]wire.InstanceHealth) wire.Service {
+	out := describeSettings(v)
+	out.EncodedDeclarations = v.Operations
+	out.Instances = make([]wire.Instance, len(v.Instances))
+	for i, instance := range v.Instances {
+		name := cmp.Or(instance.Instance, wire.Nameless)
+		health := failing[name]
+		out.Instances[i] = wire.Instance{
+			Name: name, Updated: unixMs(instance.UpdatedMs), Health: health,
+			Irreplaceable: !health.FailingSince.IsZero() && v.Irreplaceable(instance.Instance),
+		}
+	}
+	return out
+}

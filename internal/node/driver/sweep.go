@@ -1,0 +1,210 @@
+package driver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/node/sweep"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// The leader of shard 0 runs the sweep for the whole cluster. An orphan is ended by the leader
+// of its transaction's home shard, which alone knows the term that the participant checks.
+
+// sweeping implements sweep.Coordinator on a node.
+type sweeping struct {
+	d       *Driver
+	sweeper atomic.Pointer[sweep.Sweeper] // nil before Start
+
+	// The services to sweep in one version of the registry. Only the sweeper's loop uses them.
+	registry *registry
+	services map[string]sweep.Service
+
+	away sync.Map // by service name: the time.Time since which no call from this node has reached it
+	back chan string
+}
+
+// maxReturning bounds the queue of services that became reachable again and await an immediate sweep.
+// Services that do not fit wait for their periodic sweep.
+const maxReturning = 256
+
+// minAbsence is how long a service must have been unreachable for its return to start a sweep. An
+// overloaded service, which misses some calls and serves others, must not be swept all the time.
+const minAbsence = time.Second
+
+// sweepCallTimeout bounds the sweep's requests to shard leaders, except for rollbacks.
+const sweepCallTimeout = 10 * time.Second
+
+func (s *sweeping) start() {
+	sweeper := sweep.New(s, s.d.cluster, s.d.log)
+	s.sweeper.Store(sweeper)
+	s.d.loops.Go(func() { sweeper.Run(s.d.stop) })
+	s.d.loops.Go(s.announce)
+}
+
+// Services implements sweep.Coordinator.
+func (s *sweeping) Services() map[string]sweep.Service {
+	if h := s.d.Shard(0); !h.Leading || h.Held {
+		return nil
+	}
+	if reg := s.d.registry.Load(); reg != s.registry {
+		s.registry, s.services = reg, make(map[string]sweep.Service)
+		for name, e := range reg.byName.Scan {
+			if e.endpoint.InDoubtURL != "" {
+				s.services[name] = sweep.Service{Name: name, Generation: e.service.Generation, Version: e.endpoint.Version}
+			}
+		}
+	}
+	return s.services
+}
+
+// List implements sweep.Coordinator.
+func (s *sweeping) List(ctx context.Context, service sweep.Service, after string) (*rm.Listing, error) {
+	r, err := s.d.callService(ctx, &rm.Call{Phase: rm.List, Service: service.Name, Generation: service.Generation, Shards: s.d.cfg.Shards, After: after})
+	if err == nil && r.Listing.Verify {
+		s.d.verifier.Notify(service.Name)
+	}
+	return r.Listing, err
+}
+
+// Transaction implements sweep.Coordinator.
+func (s *sweeping) Transaction(ctx context.Context, id string) (wire.Transaction, error) {
+	ctx, cancel := context.WithTimeout(ctx, sweepCallTimeout)
+	defer cancel()
+	if peers := s.d.cfg.Peers; peers != nil {
+		return peers.Transaction(ctx, id)
+	}
+	return s.d.Transaction(ctx, id)
+}
+
+// EndOrphan implements sweep.Coordinator.
+func (s *sweeping) EndOrphan(ctx context.Context, b wire.ListedBranch) (bool, error) {
+	if peers := s.d.cfg.Peers; peers != nil {
+		return peers.EndOrphan(ctx, b)
+	}
+	return s.d.EndOrphan(ctx, b)
+}
+
+// called detects from a call's result that a service is reachable again. It does not block.
+func (s *sweeping) called(service string, e *rm.Endpoint, r *rm.Result) {
+	switch {
+	case e.InDoubtURL == "":
+	case r.Undelivered || r.TimedOut:
+		s.away.LoadOrStore(service, time.Now())
+	case r.Kind != rm.Indefinite:
+		if since, was := s.away.Load(service); was && s.away.CompareAndDelete(service, since) && time.Since(since.(time.Time)) >= minAbsence {
+			s.soon(service)
+		}
+	}
+}
+
+// soon requests a sweep of a service from any node. It does not block.
+func (s *sweeping) soon(service string) {
+	select {
+	case s.back <- service:
+	default:
+	}
+}
+
+// announce requests a sweep of each service that is reachable again, until the node stops.
+func (s *sweeping) announce() {
+	for {
+		select {
+		case service := <-s.back:
+			if s.d.cfg.Peers == nil {
+				s.d.RequestSweep(service)
+				continue
+			}
+			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+			s.d.cfg.Peers.RequestSweep(ctx, service)
+			cancel()
+		case <-s.d.stop:
+			return
+		}
+	}
+}
+
+// RequestSweep schedules a sweep of a service if this node leads shard 0. It does not block.
+func (d *Driver) RequestSweep(service string) {
+	if sweeper := d.sweeping.sweeper.Load(); sweeper != nil {
+		sweeper.Request(service)
+	}
+}
+
+// SweepReport returns the findings of the sweep. They are empty unless this node leads shard 0.
+func (d *Driver) SweepReport() sweep.Report {
+	if sweeper := d.sweeping.sweeper.Load(); sweeper != nil {
+		return sweeper.Report()
+	}
+	return sweep.Report{}
+}
+
+// EndOrphan ends a listed branch as sweep.Coordinator describes, and reports whether it
+// did. This node must lead the transaction's home shard. An unknown id is first recorded as aborted,
+// so that it can never begin. A transaction that has begun is never aborted.
+func (d *Driver) EndOrphan(ctx context.Context, b wire.ListedBranch) (bool, error) {
+	id, err := parseID(b.Transaction)
+	if err != nil {
+		return false, err
+	}
+	t, err := d.Transaction(ctx, b.Transaction)
+	if errors.Is(err, &reason.Error{Code: reason.NotFound}) {
+		t, err = d.Rollback(wire.WithCaller(ctx, wire.Caller{Orphans: true}), b.Transaction)
+	}
+	if errors.Is(err, &reason.Error{Code: reason.NotOwner}) { // it has just begun
+		return false, nil
+	}
+	var phase rm.Phase
+	switch {
+	case err != nil:
+		return false, err
+	case sweep.Abandoned(&t, b.Service, b.Branch):
+		phase = rm.Rollback
+	case b.HoldsLocks && sweep.Revived(&t, b.Service, b.Branch):
+		phase = rm.Commit
+	default:
+		return false, nil
+	}
+	call := &rm.Call{
+		Phase: phase, Service: b.Service, Generation: b.Generation,
+		Txn: id, Branch: b.Branch, Attempt: 1, Shard: id.Shard(d.cfg.Shards), Shards: d.cfg.Shards,
+	}
+	if call.Term, err = d.termForCall(ctx, call.Shard); err != nil {
+		return false, err
+	}
+	r, err := d.callService(ctx, call)
+	if err == nil && r.Kind != rm.Done {
+		err = fmt.Errorf("the service reports the branch as %s", r.Outcome)
+	}
+	return err == nil, err
+}
+
+// callService makes one call that belongs to no running transaction, and fills in its cluster and
+// identity. An indefinite result is an error.
+func (d *Driver) callService(ctx context.Context, c *rm.Call) (rm.Result, error) {
+	e := d.registry.Load().find(c.Service)
+	if e == nil || e.service.Generation != c.Generation {
+		return rm.Result{}, errors.New("the service's registration has changed")
+	}
+	if err := ctx.Err(); err != nil {
+		return rm.Result{}, err
+	}
+	c.Cluster, c.Identity = d.cluster, e.service.Identity
+	ended := make(chan rm.Result, 1)
+	d.caller.Call(c, e.endpoint, func(r rm.Result) { ended <- r })
+	select {
+	case r := <-ended:
+		if r.Kind == rm.Indefinite {
+			return r, errors.New(r.Reason)
+		}
+		return r, nil
+	case <-ctx.Done():
+		return rm.Result{}, ctx.Err()
+	}
+}

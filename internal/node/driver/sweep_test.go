@@ -1,0 +1,94 @@
+package driver_test
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// A listing is the service's claim, and must not give it power over transactions.
+func TestEndOrphanTouchesOnlyAbandonedBranches(t *testing.T) {
+	s := startShards(t, 2, nil)
+	a, b := newFake(t, "a"), newFake(t, "b")
+	s.register(a, nil)
+	s.register(b, nil)
+	open, err := s.driver.Begin(t.Context(), wire.Beginning{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	committed := s.submit(wire.Submission{Operations: []wire.Operation{op("a", "k")}, Wait: wire.WaitCompleted})
+	b.script(func(string) (int, string) { return http.StatusOK, `{"vote":"no"}` })
+	abortedAtB := s.submit(wire.Submission{Operations: []wire.Operation{op("b", "k")}, Wait: wire.WaitCompleted})
+	unknown := driver.NewID().String()
+	const generation = 1 // of the first service that was registered
+	for id, want := range map[string]string{open.ID: "active", committed.ID: "committed", abortedAtB.ID: "aborted", unknown: "aborted"} {
+		ended, err := s.driver.EndOrphan(t.Context(), wire.ListedBranch{Service: "a", Generation: generation, Transaction: id, Branch: 1})
+		if err != nil || ended != (id == unknown) || ended != (a.count("rollback "+id) == 1) {
+			t.Errorf("a transaction that is %s: %t, %v, %d rollbacks", want, ended, err, a.count("rollback "+id))
+		}
+		if got, err := s.driver.Transaction(t.Context(), id); err != nil || got.State != want {
+			t.Errorf("%s, want %s: %v", got.State, want, err)
+		}
+	}
+	if ended, err := s.driver.EndOrphan(t.Context(), wire.ListedBranch{Service: "a", Generation: generation + 1, Transaction: unknown, Branch: 1}); ended || err == nil {
+		t.Errorf("listed under another registration: %t, %v", ended, err)
+	}
+}
+
+func TestSweepRepeatsTheCommitOfABranchThatHoldsLocks(t *testing.T) {
+	t.Parallel() // it mostly waits between two listings
+	s, f := start(t, nil), newFake(t, "f")
+	s.register(f, nil)
+	id := s.submit(wire.Submission{Operations: []wire.Operation{op("f", "k")}, Wait: wire.WaitCompleted}).ID
+	cluster, _ := s.driver.HistoryID()
+	before := f.count("commit " + id)
+	listing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintf(w, `{"branches":[{"transaction":%q,"branch":1,"cluster":%q,"holds_locks":true}]}`, id, cluster)
+	}))
+	defer listing.Close()
+	s.register(f, func(spec *wire.ServiceSpec) { spec.InDoubtURL = listing.URL })
+	s.eventually("a second commit", func() bool { return f.count("commit "+id) > before })
+}
+
+func TestServiceEventsTriggerAnOrphanSweep(t *testing.T) {
+	t.Parallel() // it mostly waits for the gap between two sweeps
+	s, f := start(t, nil), newFake(t, "f")
+	var sweeps atomic.Int32
+	listing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		sweeps.Add(1)
+		fmt.Fprint(w, `{"branches":[]}`)
+	}))
+	defer listing.Close()
+	register := func() { s.register(f, func(spec *wire.ServiceSpec) { spec.InDoubtURL = listing.URL }) }
+	for i, c := range []struct {
+		what string
+		do   func()
+	}{
+		{"the registration", register},
+		{"the same registration again", register},
+		{"a wake", func() {
+			if _, err := s.driver.Wake(t.Context(), "f"); err != nil {
+				t.Fatal(err)
+			}
+		}},
+		{"its return", func() {
+			var commits atomic.Int32
+			f.script(func(phase string) (int, string) {
+				// The backoff between so many attempts adds up to more than a second.
+				if phase == "commit" && commits.Add(1) <= 30 {
+					return http.StatusMisdirectedRequest, ""
+				}
+				return http.StatusOK, `{"vote":"yes"}`
+			})
+			s.submit(wire.Submission{Operations: []wire.Operation{op("f", "k")}})
+		}},
+	} {
+		c.do()
+		s.eventually("a sweep after "+c.what, func() bool { return int(sweeps.Load()) > i })
+	}
+}

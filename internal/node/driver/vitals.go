@@ -1,0 +1,63 @@
+package driver
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// lately holds recent measurements for the vitals, since a counter does not show when it increased.
+type lately struct {
+	begun            time.Time
+	writes           recent[time.Duration]
+	refusals, noKeys recent[string]
+	overloads        recent[wire.Overload] // without their counts
+}
+
+func (l *lately) now() time.Duration { return time.Since(l.begun) }
+
+func (l *lately) noteOverload(n *shard.Notice) {
+	if n.Reason == reason.Overloaded && n.Text+n.Service != "" {
+		l.overloads.add(l.now(), wire.Overload{Cause: n.Text, Service: n.Service, Identity: n.Owner})
+	}
+}
+
+// overloadReasons are the rejection reasons that mean the node has reached a limit.
+var overloadReasons = []reason.Code{reason.Overloaded, reason.OutboxFull, reason.TooManyWaiters}
+
+// Refused observes a request that the API rejected.
+func (m *Metrics) Refused(why reason.Code) {
+	if slices.Contains(overloadReasons, why) {
+		m.overloads.WithLabelValues(string(why)).Inc()
+		m.lately.refusals.add(m.lately.now(), string(why))
+	}
+}
+
+// AddVitals adds this node's measurements to v. It does not wait for any shard.
+func (d *Driver) AddVitals(v *wire.Vitals) {
+	v.Started, v.MaxKeyWaiters, v.MaxOutboxActions = d.started, d.cfg.Shard.MaxKeyWaiters, d.cfg.Shard.MaxOutboxActions
+	for i := range v.Shards {
+		h := d.Shard(v.Shards[i].Shard)
+		v.Shards[i].Open, v.Shards[i].Hazards = h.Open, h.Hazards
+	}
+	v.History = d.archiveStatus()
+	swept := d.SweepReport()
+	v.Orphans, v.OrphanCounts, v.SweepErrors = swept.Orphans, swept.Counts, swept.Errors
+	v.DisabledOperations, v.UnsafeOperations = swept.Disabled, swept.Unsafe
+	v.DatabaseProblems, v.VerifyErrors = d.verifier.Report()
+	if d.metrics == nil {
+		return
+	}
+	l, known := &d.metrics.lately, d.registry.Load()
+	v.LogLatency, v.LogWrites = percentile99(l.writes.counts(l.now()))
+	v.Refusals, v.NoKeys = l.refusals.counts(l.now()), l.noKeys.counts(l.now())
+	for o, n := range l.overloads.counts(l.now()) {
+		o.Rejected = n
+		v.Overloads = append(v.Overloads, o)
+	}
+	maps.DeleteFunc(v.NoKeys, func(service string, _ int) bool { return known.find(service) == nil })
+}

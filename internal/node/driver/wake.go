@@ -1,0 +1,116 @@
+package driver
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// Waking a service retries its pending calls immediately, instead of waiting for their backoff to end.
+
+// maxWakeWait bounds the wait for responses. Responses that arrive later are still processed.
+const maxWakeWait = 15 * time.Second
+
+// Wake makes every shard retry its pending calls to a service. If there are none, it probes the service
+// with a status request for a nonexistent transaction.
+func (l Lists) Wake(ctx context.Context, name string) (wire.Waking, error) {
+	var w wire.Waking
+	if _, err := l.Service(ctx, name); err != nil {
+		return w, err
+	}
+	parts, errs := make([]wire.Waking, l.Parts.Shards()), make([]error, l.Parts.Shards())
+	var wg sync.WaitGroup
+	for at := range l.Parts.Shards() {
+		wg.Go(func() { parts[at], errs[at] = l.Parts.WakeAt(ctx, at, name, false) })
+	}
+	wg.Wait()
+	for _, part := range parts {
+		w.Add(part)
+	}
+	err := errors.Join(errs...)
+	if err == nil && w.Asked == 0 {
+		w, err = l.Parts.WakeAt(ctx, 0, name, true)
+	}
+	if err != nil {
+		return w, asReason(err)
+	}
+	w.Service, err = l.Service(ctx, name)
+	return w, err
+}
+
+// WakeAt makes a shard immediately retry some of its pending calls to a service, and waits for the
+// responses. With idle set, it instead probes whether a service without pending calls is reachable.
+func (d *Driver) WakeAt(ctx context.Context, at uint32, service string, idle bool) (wire.Waking, error) {
+	if at >= d.cfg.Shards {
+		return wire.Waking{}, reason.New(reason.InvalidField, "", "there is no shard %d", at)
+	}
+	wait := maxWakeWait
+	if end, ok := ctx.Deadline(); ok {
+		wait = min(wait, time.Until(end)*3/4) // leave time to return the response
+	}
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	if idle {
+		return d.askIdle(ctx, at, service)
+	}
+	if at == 0 {
+		d.verifier.Suspect(service) // SQL agents wake their service when they reach another server
+		d.RequestSweep(service)
+	}
+	token := shard.Token(d.tokens.Add(1))
+	rep := d.runners[at].do(ctx, token, &shard.Wake{Token: token, Service: service}, &shard.Cancel{})
+	if rep.Err != nil {
+		return wire.Waking{}, rep.Err
+	}
+	return wire.Waking{Asked: rep.Woken.Asked, Answered: rep.Woken.Answered, Error: rep.Woken.Error}, nil
+}
+
+func (d *Driver) askIdle(ctx context.Context, at uint32, service string) (wire.Waking, error) {
+	e := d.registry.Load().find(service)
+	if e == nil || e.endpoint.StatusURL == "" {
+		return wire.Waking{}, nil // the service has no endpoint to probe
+	}
+	call := &rm.Call{
+		Phase: rm.Status, Cluster: d.cluster, Service: service, Identity: e.service.Identity, Generation: e.service.Generation,
+		Txn: NewID().At(at, d.cfg.Shards), Branch: 1, Attempt: 1, Shard: at, Shards: d.cfg.Shards,
+	}
+	var err error
+	if call.Term, err = d.termForCall(ctx, at); err != nil {
+		return wire.Waking{}, err
+	}
+	ended := make(chan rm.Result, 1)
+	d.caller.Call(call, e.endpoint, func(r rm.Result) { ended <- r })
+	w := wire.Waking{Asked: 1}
+	select {
+	case r := <-ended:
+		if r.Kind == rm.Indefinite {
+			w.Error = r.Reason
+		} else {
+			w.Answered = 1
+		}
+		d.runners[at].post(&shard.Probed{Service: service, Error: w.Error})
+	case <-ctx.Done():
+		w.Error = "no answer yet"
+	}
+	return w, nil
+}
+
+// termForCall returns the term of a shard that this node leads, for a call that the shard does not
+// make itself. It fails while the shard is held, since no service may be called then.
+func (d *Driver) termForCall(ctx context.Context, at uint32) (uint64, error) {
+	var term uint64
+	var held bool
+	if err := d.lead(ctx, at, func(sh *shard.Shard) { term, held = sh.State().Term(), sh.State().Held() }); err != nil {
+		return 0, err
+	}
+	if held {
+		return 0, reason.New(reason.ClusterHeld, "release it with: assent cluster release", "shard %d is held after a restore, so no service is called", at)
+	}
+	return term, nil
+}

@@ -1,0 +1,36 @@
+package findings
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// A remedy must not name a command that the cluster would reject in its current state.
+
+// leaderlessCommands are the prefixes of the commands that work while a shard has no leader.
+var leaderlessCommands = []string{"assent cluster status", "assent restore", "assent secure", "assent service key", "chmod"}
+
+// deferUntilLed removes the commands that need a leader from the findings, if a shard has none.
+func (s *Snapshot) deferUntilLed(all []Finding) {
+	if !slices.ContainsFunc(s.Cluster.Shards, leaderless) {
+		return
+	}
+	for i := range all {
+		for j, w := range all[i].Ways {
+			if w.Command != "" && !slices.ContainsFunc(leaderlessCommands, func(prefix string) bool { return strings.HasPrefix(w.Command, prefix) }) {
+				all[i].Ways[j] = Way{Case: w.Case, Advice: w.Advice + " This has to wait until every shard has a leader."}
+			}
+		}
+	}
+}
+
+// nodeArgument returns how a command must refer to a member: by its name, or by its id if a replacement node has
+// the same name.
+func (s *Snapshot) nodeArgument(id, name string) string {
+	if slices.ContainsFunc(s.Cluster.Members, func(o wire.Member) bool { return o.Name == name && o.ID != id }) {
+		return id
+	}
+	return name
+}

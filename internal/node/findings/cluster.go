@@ -1,0 +1,154 @@
+package findings
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+func leaderless(s wire.ShardReplicas) bool { return s.Leader == "" }
+
+func showClusterRemedy(when, advice string) Way {
+	return Way{Case: when, Advice: advice, Command: "assent cluster status", Action: ShowCluster}
+}
+
+func (s *Snapshot) vitalsOf(member string) wire.Vitals {
+	if i := slices.IndexFunc(s.Vitals, func(v wire.Vitals) bool { return v.Member == member }); i >= 0 {
+		return s.Vitals[i]
+	}
+	return wire.Vitals{}
+}
+
+// clusterFindings returns the findings about leaders and members. A down node that votes in a leaderless shard is
+// reported as part of the NoLeader finding instead of separately.
+func (s *Snapshot) clusterFindings() (all []Finding) {
+	var missing []string
+	for _, m := range s.Cluster.Members {
+		needed := m.State == "down" && slices.ContainsFunc(s.Cluster.Shards, func(r wire.ShardReplicas) bool { return leaderless(r) && slices.Contains(r.Voters, m.ID) })
+		if needed {
+			missing = append(missing, m.Name)
+		}
+		switch {
+		case s.vitalsOf(m.ID).Diverged:
+			all = append(all, diverged(s.nodeArgument(m.ID, m.Name)))
+		case m.State == "down" && !needed:
+			all = append(all, s.nodeDown(&m))
+		}
+	}
+	switch {
+	case slices.ContainsFunc(s.Cluster.Shards, leaderless):
+		all = append(all, s.noLeader(missing))
+	case len(s.Missing) > 0 && !s.onlyIsolatedNodesMissing():
+		all = append(all, s.incomplete())
+	}
+	return append(all, s.unprotected()...)
+}
+
+func (s *Snapshot) noLeader(down []string) Finding {
+	var shards []string
+	for _, r := range s.Cluster.Shards {
+		if leaderless(r) {
+			shards = append(shards, strconv.Itoa(int(r.Shard)))
+		}
+	}
+	n := len(shards)
+	f := Finding{
+		Kind: NoLeader, Severity: Critical, Cause: fmt.Sprintf("%s %s %s no leader", plural(n, "Shard", "Shards"), joinNames(shards), plural(n, "has", "have")),
+		Affected: []Affected{
+			{Text: "Transactions on a leaderless shard cannot begin or end, and their keys stay locked."},
+			{Text: "Services, waits and hazards cannot be read, so there may be other problems."},
+		},
+		NotAffected: "No decision is lost as long as the nodes keep their data.",
+		Outlook:     "A leader is elected within seconds once a quorum of voters can reach each other.",
+	}
+	if n := len(down); n > 0 {
+		f.Cause += ": " + joinNames(down) + plural(n, " is down", " are down")
+	}
+	f.Ways = []Way{
+		showClusterRemedy("Nodes are down", "Start them with their data directories."),
+		{Case: "They are running", Advice: "Check the network between them. " + s.Cluster.Node + " may be the one that is cut off, so query another node too."},
+		{Case: "A majority is permanently gone", Advice: "Restore the cluster from a backup.", Command: "assent restore --help"},
+	}
+	return f
+}
+
+func (s *Snapshot) nodeDown(m *wire.Member) Finding {
+	target := s.nodeArgument(m.ID, m.Name)
+	f := Finding{
+		Kind: NodeDown, Severity: Warning, Subject: target, Cause: "Node " + target + " is down", Since: s.vitalsOf(m.ID).Heard,
+		NotAffected: "No decision is lost.", Outlook: "It catches up automatically when it returns.",
+		Ways: []Way{
+			showClusterRemedy("It is down", "Start it. If it is running, check its network connection."),
+			{Case: "It is permanently gone", Advice: "Add a new node, then remove " + target + ".", Command: "assent cluster remove " + target, Action: RemoveNode, Target: target},
+		},
+	}
+	if !f.Since.IsZero() {
+		f.Cause = "Node " + target + " has been down for " + s.age(f.Since)
+	}
+	shards, atQuorumLimit := 0, false
+	for _, r := range s.Cluster.Shards {
+		if !slices.Contains(r.Voters, m.ID) {
+			continue
+		}
+		up := 0
+		for _, o := range s.Cluster.Members {
+			if o.State != "down" && slices.Contains(r.Voters, o.ID) {
+				up++
+			}
+		}
+		shards, atQuorumLimit = shards+1, atQuorumLimit || up-1 <= len(r.Voters)/2
+	}
+	if shards > 0 {
+		f.Affected = []Affected{{Text: count(shards, "shard") + plural(shards, " is", " are") + " missing a replica."}}
+	}
+	if atQuorumLimit {
+		f.Affected = append(f.Affected, Affected{Text: "If one more node stops, transactions may stop too."})
+	}
+	return f
+}
+
+func diverged(node string) Finding {
+	return Finding{
+		Kind: NodeDiverged, Severity: Critical, Subject: node, Cause: "The state of node " + node + " diverged from the leader's", Outlook: needsOperator,
+		Affected: []Affected{{Text: "It halted, and its replicas cannot be trusted."}},
+		Ways: []Way{
+			{Case: "Only this node diverged", Advice: "Keep its data directory and log for a bug report. Add a node with an empty directory, then remove this one.", Command: "assent cluster remove " + node, Action: RemoveNode, Target: node},
+			showClusterRemedy("Several nodes diverged", "The leader may be the one that is wrong. Copy all data directories before you change anything."),
+		},
+	}
+}
+
+func (s *Snapshot) incomplete() Finding {
+	f := Finding{
+		Kind: Incomplete, Severity: Warning, Cause: "Some checks could not be completed",
+		Affected: []Affected{{Text: "The data on " + joinNames(s.Missing) + " is incomplete, so there may be other problems."}},
+		Outlook:  "This is temporary if a node is starting or busy, or an upgrade is in progress.",
+		Ways:     []Way{showClusterRemedy("It persists", "Query another node, and check the nodes' logs.")},
+	}
+	if slices.Contains(s.Missing, "cluster") {
+		f.Severity, f.Cause = Critical, "This node has not started yet"
+	}
+	return f
+}
+
+func (s *Snapshot) unprotected() []Finding {
+	var open []string
+	for _, m := range s.Cluster.Members {
+		if m.Protection == wire.ProtectionNone || m.Protection == wire.ProtectionUpgrading {
+			open = append(open, m.Name)
+		}
+	}
+	if len(open) == 0 {
+		return nil
+	}
+	return []Finding{{
+		Kind: Unprotected, Severity: Warning, Cause: joinNames(open) + " can be reached without TLS or without authentication", Outlook: needsOperator,
+		Affected: []Affected{{Text: "Others on the network may be able to read and end transactions."}},
+		Ways: []Way{
+			{Case: "It was never protected", Advice: "Set up certificates and authentication.", Command: "assent secure init --help"},
+			{Case: "Protection is being rolled out", Advice: "Once all clients authenticate, restart the nodes without --accept-plain."},
+		},
+	}}
+}

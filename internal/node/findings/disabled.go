@@ -1,0 +1,35 @@
+package findings
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// operationsDisabled reports the operations that services name in their listings. Two nodes may report the same
+// service during a change of leader.
+func (s *Snapshot) operationsDisabled() (all []Finding) {
+	byService := map[string]wire.DisabledOperations{}
+	for i := range s.Vitals {
+		for _, d := range s.Vitals[i].DisabledOperations {
+			byService[d.Service] = d
+		}
+	}
+	for _, service := range slices.Sorted(maps.Keys(byService)) {
+		d := byService[service]
+		all = append(all, Finding{
+			Kind: OperationDisabled, Severity: Warning, Subject: service, Said: d.Error,
+			Cause:       fmt.Sprintf("%s has disabled %s", service, count(d.Count, "operation")),
+			Affected:    []Affected{{Text: "Transactions that use " + joinNames(d.Names) + " abort."}},
+			NotAffected: "Its other operations, and its commits and rollbacks.",
+			Outlook:     "An agent enables an operation again as soon as the database accepts its statements.",
+			Ways: []Way{
+				{Case: "The database rejects a statement", Advice: "Correct the schema or the privileges, or else the agent's operations file, which it reloads."},
+				wakeRemedy(service, "You have corrected it", "Check the service again."),
+			},
+		})
+	}
+	return all
+}

@@ -1,0 +1,451 @@
+package findings
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// world is a Source: three nodes, and the services a and b.
+type world struct {
+	cluster  wire.Cluster
+	vitals   []wire.Vitals
+	a        wire.Service
+	locks    wire.LockPage
+	byState  map[string][]wire.Transaction
+	starting error
+	hangs    bool
+	asked    atomic.Int32
+}
+
+func calm() *world {
+	w := &world{byState: map[string][]wire.Transaction{}}
+	w.a.Name, w.a.OpenTransactions = "a", 1
+	ids := []string{"n1@1", "n2@2", "n3@3"}
+	w.cluster.Shards = []wire.ShardReplicas{{Leader: ids[0], Voters: ids}}
+	for _, id := range ids {
+		w.cluster.Members = append(w.cluster.Members, wire.Member{ID: id, Name: id[:2], State: "up", Protection: wire.ProtectionLoopback})
+		w.vitals = append(w.vitals, wire.Vitals{Member: id, Name: id[:2], Answered: true, Started: time.Now(), Disk: wire.Disk{Size: 1 << 40, Free: 1 << 35, MinFree: 1 << 29}})
+	}
+	return w
+}
+
+func (w *world) Cluster(context.Context) (wire.Cluster, error) {
+	w.asked.Add(1)
+	return w.cluster, w.starting
+}
+
+func (w *world) Vitals(context.Context) ([]wire.Vitals, error) { return w.vitals, nil }
+
+func (w *world) Services(context.Context) ([]wire.Service, error) {
+	return []wire.Service{w.a, {ServiceSpec: wire.ServiceSpec{Name: "b"}}}, nil
+}
+
+func (w *world) Locks(ctx context.Context, _ wire.LockQuery) (wire.LockPage, error) {
+	if w.hangs {
+		<-ctx.Done()
+	}
+	return w.locks, ctx.Err()
+}
+
+func (w *world) Transactions(_ context.Context, q wire.ListQuery) (wire.TransactionPage, error) {
+	list := slices.DeleteFunc(slices.Clone(w.byState[q.State]), func(t wire.Transaction) bool { return !q.Admits(&t, time.Now()) })
+	if len(list) > q.PageSize {
+		return wire.TransactionPage{Transactions: list[:q.PageSize], NextPageToken: "more"}, nil
+	}
+	return wire.TransactionPage{Transactions: list}, nil
+}
+
+func ago(d time.Duration) time.Time { return time.Now().Add(-d) }
+
+func (w *world) silent(d time.Duration) {
+	w.a.Health = wire.ServiceHealth{Failures: 2, FailingSince: ago(d), LastError: "connection refused", InDoubt: 212, InDoubtSince: ago(d)}
+}
+
+func (w *world) queue(service, key, holder string, waiters ...string) {
+	l := wire.Lock{Service: service, Key: key, Holders: []wire.LockHolder{{Transaction: holder}}}
+	for _, id := range waiters {
+		l.Waiters = append(l.Waiters, wire.LockHolder{Transaction: id, Since: ago(longWait)})
+	}
+	w.locks.Locks = append(w.locks.Locks, l)
+}
+
+func (w *world) has(state, id string, b wire.Branch) {
+	b.Service = "a"
+	w.byState[state] = append(w.byState[state], wire.Transaction{ID: id, Hazard: b.Hazard != "", Branches: []wire.Branch{{Service: "b", State: "committed"}, b}})
+}
+
+func (w *world) failingMessages(d time.Duration, lastError string) {
+	h := &w.a.Health
+	h.FailingMessages, h.MessagesFailingSince, h.MessageError = 3, ago(d), lastError
+}
+
+func (w *world) unlisted(d time.Duration) {
+	w.vitals[0].SweepErrors = []wire.SweepError{{Service: "a", Error: "status 404", Since: ago(d)}}
+}
+
+func (w *world) stop(i int) {
+	w.cluster.Members[i].State, w.vitals[i].Answered, w.vitals[i].Heard = "down", false, ago(3*time.Minute)
+}
+
+func (w *world) expires(in time.Duration) {
+	w.vitals[0].Certificates = []wire.Certificate{{Use: "api", Expires: ago(-90 * day)}, {Use: "peer", Expires: ago(-in)}}
+}
+
+func (w *world) failingInstance(d time.Duration, lastError string) {
+	w.a.Instances = []wire.Instance{{Name: "pod-1"}, {Name: "pod-2", Health: wire.InstanceHealth{FailingSince: ago(d), LastError: lastError}}}
+}
+
+func (w *world) pendingOperations(d time.Duration) {
+	w.a.OperationsVersion, w.a.OperationsPending, w.a.Updated = 2, true, ago(day)
+	w.a.Instances = []wire.Instance{{Name: "pod-1", Updated: ago(d)}}
+}
+
+var cases = []struct {
+	name, want, says string
+	change           func(w *world)
+}{
+	{"calm", "", "", func(*world) {}},
+	{"one failure", "", "", func(w *world) { w.silent(time.Second); w.a.Health.Failures = 1 }},
+	{"restart", "warning service_silent a", "212 transactions are waiting for a to acknowledge the decision", func(w *world) { w.silent(time.Second) }},
+	{"silent", "critical service_silent a", "a has not responded for 14 min", func(w *world) { w.silent(14 * time.Minute) }},
+	{"errors", "critical service_silent a", "only errors for 1 h 5 min", func(w *world) { w.silent(65 * time.Minute); w.a.Health.LastError = "status 500" }},
+	{"owes nothing", "notice service_silent a", "service delete a", func(w *world) { w.silent(day); w.a.Health.InDoubt, w.a.OpenTransactions = 0, 0 }},
+	{"silence explains what follows", "critical service_silent a", "At least 4 transactions are blocked", func(w *world) {
+		w.silent(time.Hour)
+		w.a.Health.Stuck, w.locks.NextPageToken = 1, "more"
+		w.has("preparing", "p", wire.Branch{})
+		w.queue("a", "k", "t3", "t1", "t2")
+		w.queue("b", "cycle", "t2", "t3")
+		w.queue("b", "prepared", "p", "t4")
+	}},
+	{"but no other queue", "critical service_silent a, warning key_queue b", "txn get h", func(w *world) { w.silent(time.Hour); w.queue("b", "k", "h", "t") }},
+	{"signature", "critical service_refusing a", "service key a", func(w *world) { w.silent(time.Hour); w.a.Health.Cause = rm.SignatureRefused }},
+	{"undo", "critical undo_stuck a", "undo 212 actions", func(w *world) { w.silent(time.Hour); w.a.Health.LastError, w.a.Health.Stuck = "status 500", 212 }},
+	{"one branch", "critical not_delivered a", "disk full", func(w *world) {
+		w.a.Health = wire.ServiceHealth{InDoubt: 1, InDoubtSince: ago(overdueAfter)}
+		w.has("in_doubt", "h", wire.Branch{State: "committing", LastError: "disk full"})
+		w.queue("a", "k", "h", "t")
+	}},
+	{"one branch that voted no", "critical not_delivered a", "disk full", func(w *world) {
+		w.a.Health = wire.ServiceHealth{InDoubt: 1, InDoubtSince: ago(overdueAfter)}
+		w.has("in_doubt", "h", wire.Branch{State: "refused", LastError: "disk full"})
+		w.queue("a", "k", "h", "t")
+	}},
+	{"settled", "warning hazard a", "1 transaction was settled", func(w *world) { w.has("hazard", "s", wire.Branch{Settlement: &wire.Settlement{}}) }},
+	{"hazard", "critical hazard a", "resolve h ", func(w *world) {
+		w.has("hazard", "s", wire.Branch{Settlement: &wire.Settlement{}})
+		w.has("hazard", "h", wire.Branch{Hazard: "unknown"})
+	}},
+	{"settled is not yet checked", "warning hazard a", "has not been checked", func(w *world) { w.has("hazard", "s", wire.Branch{Settlement: &wire.Settlement{}}) }},
+	{"hazard behind a page of settled ones", "critical hazard a", "resolve h ", func(w *world) {
+		for i := range maxHazards {
+			w.has("hazard", fmt.Sprint(i), wire.Branch{Settlement: &wire.Settlement{}})
+		}
+		w.has("hazard", "h", wire.Branch{Hazard: "unknown"})
+	}},
+	{"doubted", "critical hazard a", "Idempotency-Key h/2/do at the provider", func(w *world) { w.has("hazard", "h", wire.Branch{ID: "2", Action: "charge", Hazard: "unknown"}) }},
+	{"doubted among others", "critical hazard a", "An action's outcome is unknown", func(w *world) {
+		w.has("hazard", "g", wire.Branch{Hazard: "committed"})
+		w.has("hazard", "h", wire.Branch{ID: "2", Action: "charge", Hazard: "unknown"})
+	}},
+	{"restored", "critical restored", "1 transaction was undecided in the backup", func(w *world) {
+		w.byState["hazard"] = []wire.Transaction{{ID: "r", Hazard: true, Restored: true, Branches: []wire.Branch{
+			{Service: "a", State: "done"}, {Service: "b", State: "dropped", When: "after_commit", Settlement: &wire.Settlement{}},
+		}}}
+	}},
+	{"a hold explains what waits", "critical cluster_held", "assent cluster release", func(w *world) {
+		w.cluster.Held, w.a.Health = true, wire.ServiceHealth{InDoubt: 1, InDoubtSince: ago(day)}
+		w.queue("a", "k", "h", "t")
+	}},
+	{"a hold comes first", "critical cluster_held, critical hazard a", "", func(w *world) { w.cluster.Held = true; w.has("hazard", "h", wire.Branch{Hazard: "unknown"}) }},
+	{"slow", "critical service_silent a", "--action-timeout", func(w *world) { w.silent(time.Hour); w.a.Health.Cause = rm.Slow }},
+	{"slow, and owes nothing", "notice service_silent a", "--action-timeout", func(w *world) {
+		w.silent(time.Hour)
+		w.a.Health.Cause, w.a.Health.InDoubt, w.a.OpenTransactions = rm.Slow, 0, 0
+	}},
+	{"errors with 200", "critical service_silent a", "any_body", func(w *world) { w.silent(time.Hour); w.a.Health.Cause = rm.ErrorInBody }},
+	{"a long step", "", "", func(w *world) { w.silent(time.Hour); w.a.Health.Cause, w.a.Health.InDoubt = rm.InProgress, 0 }},
+	{"a check waits", "critical service_silent a", "1 transaction is waiting for a check", func(w *world) {
+		w.silent(time.Hour)
+		w.a.Actions = []wire.Action{{Name: "stored"}}
+		w.has("active", "c", wire.Branch{When: "check", State: "acting"})
+		w.has("active", "d", wire.Branch{When: "check", State: "waiting"})
+	}},
+	{"a message failed just now", "", "", func(w *world) { w.failingMessages(messageFailureAge-1, "status 422") }},
+	{"messages fail, others succeed", "warning message_failing a", "3 messages to a keep failing", func(w *world) { w.failingMessages(messageFailureAge, "status 422") }},
+	{"messages of a silent service", "critical service_silent a", "3 messages have not been delivered", func(w *world) { w.silent(time.Hour); w.failingMessages(time.Hour, "EOF") }},
+	{"messages beside a stuck undo", "critical undo_stuck a, warning message_failing a", "", func(w *world) { w.a.Health.Stuck = 1; w.failingMessages(time.Hour, "status 422") }},
+	{"records of messages have expired", "warning message_failing a", "before a restore", func(w *world) {
+		w.a.Health = wire.ServiceHealth{Failures: 9, FailingSince: ago(time.Hour), Cause: "RECORD_EXPIRED"}
+		w.failingMessages(time.Hour, "status 412: its id is below forgotten_below")
+	}},
+	{"an agent of an unknown broker", "warning broker_unconfirmed a", "nats:1", func(w *world) { w.a.Broker, w.a.BrokerUnconfirmed = "nats:1", true }},
+	{"an outbox below half", "", "", func(w *world) { w.a.Health.Outbox, w.a.Health.OutboxPercent = 49, 49 }},
+	{"an outbox at half", "warning outbox_filling a", "50% full", func(w *world) { w.a.Health.Outbox, w.a.Health.OutboxPercent = 50, 50 }},
+	{"a check failed just now", "", "", func(w *world) { w.a.Health.FailingChecks, w.a.Health.ChecksFailingSince = 1, ago(checkFailureAge-1) }},
+	{"checks fail, other calls succeed", "warning check_failing a", "status 500", func(w *world) {
+		w.a.Health.FailingChecks, w.a.Health.ChecksFailingSince = 2, ago(checkFailureAge)
+		w.has("active", "c", wire.Branch{When: "check", State: "acting", LastError: "status 500"})
+	}},
+	{"checks of a silent service", "critical service_silent a", "", func(w *world) {
+		w.silent(time.Hour)
+		w.a.Health.FailingChecks, w.a.Health.ChecksFailingSince = 1, ago(time.Hour)
+	}},
+	{"an agent is starting", "", "", func(w *world) {
+		w.vitals[0].AgentsDown = []wire.AgentDown{{Service: "c", Since: ago(agentStartAge - 1)}}
+	}},
+	{"agents cannot start", "warning agent_down c", "in nodes n1 and n2 has been unable to start for 1 h", func(w *world) {
+		w.vitals[0].AgentsDown = []wire.AgentDown{{Service: "c", Since: ago(time.Minute)}}
+		w.vitals[1].AgentsDown = []wire.AgentDown{{Service: "c", Since: ago(time.Hour), Error: "no such table"}}
+	}},
+	{"commits are lost", "critical commits_lost a", "their work at a is missing.", func(w *world) {
+		for i := range 2 { // the lead has just moved
+			w.vitals[i].DatabaseProblems = []wire.DatabaseProblem{{Service: "a", Lost: 5, LostSince: ago(time.Hour)}}
+		}
+	}},
+	{"instances use different servers", "critical service_split a", "Server 2 is used by two and three.", func(w *world) {
+		w.vitals[0].DatabaseProblems = []wire.DatabaseProblem{{Service: "a", Servers: [][]string{{"one"}, {"two", "three"}}}}
+	}},
+	{"the verification fails", "warning sweep_failing a", "lost commits are not reported", func(w *world) {
+		w.vitals[0].VerifyErrors = []wire.SweepError{{Service: "a", Error: "status 500", Since: ago(time.Hour)}}
+	}},
+	{"operations are disabled", "warning operation_disabled a", "Transactions that use audit and report abort.", func(w *world) {
+		for i := range 2 { // the lead has just moved
+			w.vitals[i].DisabledOperations = []wire.DisabledOperations{{Service: "a", Count: 2, Names: []string{"audit", "report"}, Error: "line 3"}}
+		}
+	}},
+	{"an operation is unsafe", "warning operation_unsafe a", "Transactions that use debit may take effect only in part", func(w *world) {
+		w.vitals[0].UnsafeOperations = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"debit"}, Error: "line 3"}}
+	}},
+	{"an orphan holds its locks", "critical orphan a", "keep their locks", func(w *world) {
+		w.vitals[0].OrphanCounts, w.vitals[0].Orphans = map[string]int{"a": 1}, []wire.Orphan{{Service: "a", HoldsLocks: true}}
+	}},
+	{"an orphan holds no locks", "critical orphan a", "reservations hold no locks", func(w *world) {
+		w.vitals[0].OrphanCounts, w.vitals[0].Orphans = map[string]int{"a": 2}, []wire.Orphan{{Service: "a", HoldsLocks: true}, {Service: "a"}}
+	}},
+	{"orphans", "critical orphan a", "Branch t/2 belongs to a committed transaction. The service's in-doubt listing has 6 more.", func(w *world) {
+		for i := range 2 { // the lead has just moved
+			w.vitals[i].OrphanCounts, w.vitals[i].Orphans = map[string]int{"a": 7}, []wire.Orphan{{Service: "a", Transaction: "t", Branch: 2, Cause: wire.OrphanCommitted}}
+		}
+	}},
+	{"a listing failed just now", "", "", func(w *world) { w.unlisted(sweepFailureAge - 1) }},
+	{"a listing fails", "warning sweep_failing a", "status 404", func(w *world) { w.unlisted(sweepFailureAge) }},
+	{"the listing of a silent service", "critical service_silent a", "", func(w *world) { w.silent(time.Hour); w.unlisted(time.Hour) }},
+	{"exposed file", "warning file_exposed n2", "--credential: pay", func(w *world) {
+		w.vitals[1].Exposed = []wire.UnusableFile{{Flag: "--credential", Why: "pay"}}
+	}},
+	{"down", "warning node_down n3", "If one more node stops", func(w *world) { w.stop(2) }},
+	{"no quorum", "critical no_leader", "Shard 0 has no leader: n2 and n3 are down", func(w *world) { w.stop(1); w.stop(2); w.cluster.Shards[0].Leader = "" }},
+	{"diverged", "critical node_diverged n2", "cluster remove n2", func(w *world) { w.stop(1); w.vitals[1].Diverged = true }},
+	{"one slow write", "", "", func(w *world) { w.vitals[0].LogWrites, w.vitals[0].LogLatency = 5, 300*time.Millisecond }},
+	{"an impaired leader explains silence", "critical node_impaired n1", "212 transactions", func(w *world) {
+		w.silent(time.Hour)
+		w.vitals[0].Impairment = &wire.Impairment{Services: []string{"a"}}
+	}},
+	{"an impaired leader may explain silence", "critical service_silent a, critical node_impaired n1", "Repair node n1", func(w *world) {
+		w.silent(time.Hour)
+		w.vitals[0].Impairment = &wire.Impairment{Services: []string{"b"}}
+	}},
+	{"an impaired follower explains nothing", "critical service_silent a, warning node_impaired n2", "n2 cannot connect to a", func(w *world) {
+		w.silent(time.Hour)
+		w.vitals[1].Impairment = &wire.Impairment{Services: []string{"a"}}
+	}},
+	{"an isolated node", "warning node_impaired n2", "cannot connect to node n2", func(w *world) {
+		w.vitals[1].Answered, w.vitals[1].Impairment = false, &wire.Impairment{Isolated: true}
+	}},
+	{"an impaired node stops", "warning node_down n2", "", func(w *world) {
+		w.stop(1)
+		w.vitals[1].Impairment = &wire.Impairment{Services: []string{"a"}}
+	}},
+	{"slow log", "warning log_slow n1", "300 ms", func(w *world) { w.vitals[0].LogWrites, w.vitals[0].LogLatency = 500, 300*time.Millisecond }},
+	{"backlogs fill the memory", "critical memory_low n2, warning memory_low n1", "Outboxes hold 300 MiB", func(w *world) {
+		w.vitals[0].Memory = wire.Memory{Budget: 500 << 20, Use: wire.MemoryUse{Outbox: 300 << 20}}
+		w.vitals[1].Memory = wire.Memory{Budget: 400 << 20, Use: wire.MemoryUse{Outbox: 300 << 20}}
+	}},
+	{"outcomes fill the memory", "critical memory_low n2", "all new work", func(w *world) {
+		w.vitals[0].Memory = wire.Memory{Budget: 400 << 20, Use: wire.MemoryUse{Retained: 300 << 20}}
+		w.vitals[1].Memory = wire.Memory{Budget: 300 << 20, Use: wire.MemoryUse{Retained: 300 << 20}}
+	}},
+	{"disks", "critical disk_low n2, warning disk_low n1", "600 MiB", func(w *world) { w.vitals[0].Disk.Free, w.vitals[1].DiskLow = 600<<20, true }},
+	{"valid", "", "", func(w *world) { w.expires(expiryWarning) }},
+	{"expires", "warning certificate_expires n1", "peer certificate of node n1 expires in 5 days", func(w *world) { w.expires(5 * day) }},
+	{"expired", "critical certificate_expires n1", "expired 2 h ago", func(w *world) { w.expires(-2 * time.Hour) }},
+	{"unusable file", "warning file_unusable n2", "--identities: line 3", func(w *world) {
+		w.vitals[1].Unusable = []wire.UnusableFile{{Flag: "--identities", Why: "line 3"}}
+	}},
+	{"never backed up", "notice backup_old", "No backup", func(w *world) { w.vitals[0].Started = ago(9 * day) }},
+	{"old backup", "warning backup_old", "3 days old", func(w *world) { w.vitals[0].Backup, w.vitals[1].Backup = ago(3*day), ago(9*day) }},
+	{"a healthy history", "", "", func(w *world) { w.vitals[0].History = &wire.Archive{Oldest: ago(time.Hour)} }},
+	{"history cannot be written", "warning history_failed n1", "no space left", func(w *world) { w.vitals[0].History = &wire.Archive{Failure: "no space left"} }},
+	{"damaged history", "warning history_failed n1", "delete /d/damaged", func(w *world) { w.vitals[0].History = &wire.Archive{Damaged: "/d/damaged"} }},
+	{"gaps", "notice history_gap n2", "lacks 12 transactions", func(w *world) {
+		w.vitals[1].History = &wire.Archive{Gaps: []wire.Gap{{Records: 5}, {Records: 7, Refilling: true}}}
+	}},
+	{"history holds two days", "", "", func(w *world) { w.vitals[0].History = &wire.Archive{Oldest: ago(2 * day), Trimmed: ago(time.Minute)} }},
+	{"short history", "notice history_short n1", "only 2 h", func(w *world) {
+		w.vitals[0].History = &wire.Archive{Oldest: ago(2 * time.Hour), Trimmed: ago(time.Minute)}
+	}},
+	{"keys are known for a day", "", "", func(w *world) { w.vitals[0].History = &wire.Archive{KeysInUse: true, MaxAge: day} }},
+	{"no history and no keys", "", "", func(w *world) { w.vitals[0].History = &wire.Archive{Off: true} }},
+	{"keys without a history", "warning idempotency_short n1", "keeps no history", func(w *world) { w.vitals[0].History = &wire.Archive{KeysInUse: true, Off: true} }},
+	{"keys after a restore", "warning idempotency_short n1", "last 2 h", func(w *world) {
+		w.vitals[0].History = &wire.Archive{KeysInUse: true, MaxAge: 7 * day, KeysKnownSince: ago(2 * time.Hour)}
+	}},
+	{"a gap blocks keys", "warning history_gap n1", "HISTORY_INCOMPLETE", func(w *world) {
+		w.vitals[0].History = &wire.Archive{KeysInUse: true, MaxAge: day, Gaps: []wire.Gap{{Records: 7, Refilling: true}}}
+	}},
+	{"overload", "warning overload", "7 were rejected with OVERLOADED", func(w *world) { w.vitals[1].Refusals = map[string]int{"OVERLOADED": 7} }},
+	{"the worst overload is named first", "warning overload", "A key of b is overloaded: 7 requests", func(w *world) {
+		w.vitals[0].Refusals = map[string]int{"OVERLOADED": 7}
+		w.vitals[0].Overloads = []wire.Overload{{Cause: "service", Service: "a", Rejected: 3}, {Cause: "key", Service: "b", Rejected: 2}}
+		w.vitals[1].Overloads = []wire.Overload{{Cause: "key", Service: "b", Rejected: 2}}
+	}},
+	{"an instance restarts", "", "", func(w *world) { w.failingInstance(time.Minute, "refused") }},
+	{"an instance fails", "warning instance_failing a", "remove-instance a pod-2", func(w *world) { w.failingInstance(time.Hour, "refused") }},
+	{"silence covers instances", "critical service_silent a", "", func(w *world) { w.silent(time.Hour); w.failingInstance(time.Hour, "refused") }},
+	{"new operations", "", "", func(w *world) { w.pendingOperations(time.Minute) }},
+	{"operations stay pending", "warning operations_pending a", "Version 2", func(w *world) { w.pendingOperations(time.Hour) }},
+	{"no keys", "notice no_keys a", "one at a time", func(w *world) { w.vitals[1].NoKeys = map[string]int{"a": 1} }},
+	{"no keys explain a queue", "warning no_keys a", "1 transaction is waiting now", func(w *world) { w.vitals[1].NoKeys = map[string]int{"a": 1}; w.queue("a", "", "h", "t") }},
+	{"longer queue first", "warning key_queue b, warning key_queue a", "for k of b", func(w *world) { w.queue("a", "k", "h", "t"); w.queue("b", "k", "h", "u", "v") }},
+	{"unprotected", "warning unprotected", "n2 can be reached", func(w *world) { w.cluster.Members[1].Protection = wire.ProtectionNone }},
+	{"a list hangs", "critical service_silent a, warning incomplete", "on waits is incomplete", func(w *world) { w.silent(time.Hour); w.hangs = true }},
+	{"a node does not tell", "warning incomplete", "on vitals is incomplete", func(w *world) { w.vitals[1].Answered = false }},
+	{"starting", "critical incomplete", "not started", func(w *world) { w.starting = wire.NotStarted() }},
+}
+
+func TestEveryKindOfProblemYieldsAFindingWithAdvice(t *testing.T) {
+	covered := ""
+	for _, c := range cases {
+		covered += c.want + " "
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := calm()
+				c.change(w)
+				s := NewCache(w).Get()
+				var got []string
+				for _, f := range s.Findings {
+					got = append(got, strings.TrimSpace(fmt.Sprintf("%s %s %s", f.Severity, f.Kind, f.Subject)))
+					if f.Cause == "" || f.Outlook == "" || len(f.Ways) == 0 {
+						t.Errorf("it leaves the reader alone: %+v", f)
+					}
+				}
+				if strings.Join(got, ", ") != c.want || !strings.Contains(fmt.Sprint(s.Findings), c.says) {
+					t.Errorf("want %q with %q: %+v", c.want, c.says, s.Findings)
+				}
+				status, _, _ := strings.Cut(c.want, " ")
+				if status == "" || status == "notice" {
+					status = "ok"
+				}
+				if s.Status() != status {
+					t.Errorf("status %s, want %s", s.Status(), status)
+				}
+			})
+		})
+	}
+	for kind := range Alerts {
+		if !strings.Contains(covered, " "+string(kind)+" ") {
+			t.Errorf("no case has %s", kind)
+		}
+	}
+}
+
+func TestRedactedFindingsOmitServiceErrorText(t *testing.T) {
+	w := calm()
+	w.failingMessages(time.Hour, "secret")
+	w.failingInstance(time.Hour, "secret")
+	w.vitals[0].SweepErrors = []wire.SweepError{{Service: "b", Error: "secret"}}
+	w.vitals[0].OrphanCounts, w.vitals[0].Orphans = map[string]int{"a": 1}, []wire.Orphan{{Service: "a", Cause: wire.OrphanRollbackFailed, Error: "secret"}}
+	s := NewCache(w).Get()
+	if redacted := fmt.Sprint(*s.Redacted(func(string, string) string { return "" })); strings.Contains(redacted, "secret") {
+		t.Errorf("the copy: %s", redacted)
+	}
+	if n := strings.Count(fmt.Sprint(*s), "secret"); n != 8 {
+		t.Errorf("the shared snapshot has %d of its 8 quotations", n)
+	}
+}
+
+func TestViewersShareASnapshot(t *testing.T) {
+	w := calm()
+	synctest.Test(t, func(t *testing.T) {
+		c := NewCache(w)
+		view := func(want int32) {
+			t.Helper()
+			var wg sync.WaitGroup
+			for range 20 {
+				wg.Go(func() { c.Get() })
+			}
+			if wg.Wait(); w.asked.Load() != want {
+				t.Errorf("%d snapshots, want %d", w.asked.Load(), want)
+			}
+		}
+		view(1)
+		time.Sleep(snapshotTTL - 1)
+		view(1)
+		time.Sleep(time.Hour)
+		view(2)
+		c.Expire()
+		view(3)
+	})
+}
+
+func TestSnapshotDoesNotWaitForALeaderlessShard(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, began := calm(), time.Now()
+		w.hangs, w.cluster.Shards[0].Leader = true, ""
+		if s := NewCache(w).Get(); !s.At.Equal(began) || !slices.Equal(s.Missing, []string{"services", "waits", "hazards"}) {
+			t.Errorf("after %v, %v are missing", s.At.Sub(began), s.Missing)
+		}
+	})
+}
+
+func TestFindingsCountQueuedMessages(t *testing.T) {
+	held := func(order string) func(*world) {
+		return func(w *world) {
+			w.byState["hazard"] = []wire.Transaction{{ID: "h", Hazard: true, Branches: []wire.Branch{
+				{Service: "b", Hazard: "rolled_back"}, {Service: "a", When: "after_commit", State: "held", Order: order},
+			}}}
+		}
+	}
+	failing := func(w *world) { w.failingMessages(time.Hour, "status 422") }
+	for name, c := range map[string]struct {
+		change func(*world)
+		queued int
+		want   bool
+	}{
+		"a message keeps failing":     {failing, 7, true},
+		"nothing waits for it":        {failing, 0, false},
+		"its service is down":         {func(w *world) { w.silent(time.Hour); failing(w) }, 7, true},
+		"a hazard holds it back":      {held("order/17"), 7, true},
+		"the held message has no key": {held(""), 7, false},
+	} {
+		w := calm()
+		c.change(w)
+		w.a.Health.QueuedMessages = c.queued
+		found := NewCache(w).Get().Findings
+		text := fmt.Sprint(found)
+		if len(found) != 1 || strings.Contains(text, "7 messages to a are queued behind") != c.want || strings.Contains(text, "frees those") != c.want {
+			t.Errorf("%s: %s", name, text)
+		}
+	}
+}
+
+func TestMessagesBehindOnePhaseCommitAreReported(t *testing.T) {
+	s := &Snapshot{Services: []wire.Service{{ServiceSpec: wire.ServiceSpec{Name: "events"}, Health: wire.ServiceHealth{QueuedMessages: 2}}}}
+	for onePhase, want := range map[bool]int{true: 1, false: 0} {
+		undecided := []wire.Transaction{{OnePhase: onePhase, Branches: []wire.Branch{{Service: "db"}, {Service: "events", Order: "k"}}}}
+		if got := s.queuedBehindOnePhase("db", undecided); len(got) != want {
+			t.Errorf("one phase %t: consequences = %+v, want %d", onePhase, got, want)
+		}
+	}
+}

@@ -1,0 +1,120 @@
+package findings
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+const (
+	// instanceFailureAge is longer than a restart, and than the time in which a dead instance expires.
+	instanceFailureAge = 3 * time.Minute
+	// pendingAge is the longest timeout of an ordinary one-shot transaction.
+	pendingAge = wire.MaxTimeout
+)
+
+// instanceFindings reports problems of single instances, and of the declarations that instances register.
+func (s *Snapshot) instanceFindings() (all []Finding) {
+	if s.Cluster.Held { // no service is called, and no version takes effect
+		return nil
+	}
+	for i := range s.Services {
+		v := &s.Services[i]
+		all = append(append(all, s.instancesFailing(v)...), s.operationsPending(v)...)
+	}
+	return all
+}
+
+// reportedAfter returns how long an instance must have been failing. One that reports the cause itself is alive, and
+// will not expire.
+func reportedAfter(h *wire.InstanceHealth) time.Duration {
+	if rm.Cause(h.LastError) == rm.Unavailable {
+		return restartGrace
+	}
+	return instanceFailureAge
+}
+
+func (s *Snapshot) instancesFailing(v *wire.Service) []Finding {
+	if failingCalls(&v.Health) { // the whole service has its own finding
+		return nil
+	}
+	var names []string
+	var first *wire.Instance // the one that has failed for longest
+	for i := range v.Instances {
+		instance := &v.Instances[i]
+		if since := instance.Health.FailingSince; !since.IsZero() && s.At.Sub(since) >= reportedAfter(&instance.Health) {
+			names = append(names, instance.Name)
+			if first == nil || since.Before(first.Health.FailingSince) {
+				first = instance
+			}
+		}
+	}
+	if first == nil {
+		return nil
+	}
+	n := len(names)
+	f := Finding{
+		Kind: InstanceFailing, Severity: Warning, Subject: v.Name, Since: first.Health.FailingSince, Said: first.Health.LastError,
+		Cause:    fmt.Sprintf("%d of %s of %s %s been failing for %s", n, count(len(v.Instances), "instance"), v.Name, plural(n, "has", "have"), s.age(first.Health.FailingSince)),
+		Affected: []Affected{{Text: "Calls to " + plural(n, "instance ", "instances ") + joinNames(names) + " fail."}},
+		Outlook:  "An instance stays registered while it renews, or if it is the nameless one or the last.",
+		Ways: []Way{
+			{Case: "It is running", Advice: "Check its log, and that the nodes can reach the address that it registers.", Command: "assent service get " + v.Name},
+			goneInstanceRemedy(v, first),
+		},
+	}
+	if rm.Cause(f.Said) == rm.Unavailable {
+		f.Outlook = "This clears when a call to the instance succeeds."
+		f.Ways[0] = Way{Case: "It cannot use its server", Advice: "Fix the cause that the last error names.", Command: "assent service get " + v.Name}
+	}
+	if n < len(v.Instances) {
+		f.NotAffected = "Calls go to the other instances."
+	}
+	return []Finding{f}
+}
+
+// goneInstanceRemedy advises removing an instance only if the coordinator would accept that.
+func goneInstanceRemedy(v *wire.Service, instance *wire.Instance) Way {
+	w := Way{Case: "It is permanently gone", Action: ShowService, Target: v.Name}
+	switch {
+	case len(v.Instances) == 1:
+		w.Advice, w.Command = "Start another instance. If the service is no longer needed, delete it.", "assent service delete "+v.Name
+	case instance.Irreplaceable && v.OpenTransactions+v.Health.Outbox > 0:
+		w.Advice = "Open transactions may need a URL that no other instance has. Start an instance with the same URLs and actions, or end those transactions. Then remove it."
+		w.Command = "assent txn list --service " + v.Name + " --oldest-first"
+	default:
+		w.Advice, w.Command = "Remove it.", "assent service remove-instance "+v.Name+" "+instance.Name
+	}
+	return w
+}
+
+func (s *Snapshot) operationsPending(v *wire.Service) []Finding {
+	if !v.OperationsPending {
+		return nil
+	}
+	changed := v.Updated // a version has no time of its own, so use that of the latest registration
+	for _, instance := range v.Instances {
+		if instance.Updated.After(changed) {
+			changed = instance.Updated
+		}
+	}
+	if s.At.Sub(changed) < pendingAge {
+		return nil
+	}
+	return []Finding{{
+		Kind: OperationsPending, Severity: Warning, Subject: v.Name,
+		Cause: fmt.Sprintf("Version %d of the operations of %s has not taken full effect", v.OperationsVersion, v.Name),
+		Affected: []Affected{
+			{Text: "Transactions also take the locks of earlier versions, so they conflict more often."},
+			{Text: "Further changes may be rejected with OPERATIONS_PENDING."},
+		},
+		NotAffected: "Isolation is preserved.",
+		Outlook:     "This clears when every shard knows the version, and the transactions that began under earlier ones have ended.",
+		Ways: []Way{
+			{Case: "An old transaction is still open", Advice: "Let it end, or roll it back.", Command: "assent txn list --service " + v.Name + " --oldest-first", Action: ShowService, Target: v.Name},
+			{Case: "A shard has no leader", Advice: "Bring its nodes back.", Command: "assent cluster status", Action: ShowCluster},
+		},
+	}}
+}

@@ -1,0 +1,53 @@
+package findings
+
+import (
+	"slices"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+const forgottenCase = "It has decided_by, and the reason RESTORED"
+
+// describeLocalCommits adapts the finding of a service's failing checks if its sample, t, has decided_by.
+func (f *Finding) describeLocalCommits(t *wire.Transaction, n int) {
+	f.Affected = []Affected{
+		transactions(n, "is", "are", "waiting for a local commit, with no timeout.", Filter{List: Transactions, Service: f.Subject, State: t.State}),
+		{Text: "Their other branches stay undecided, and keep their locks."},
+	}
+	f.NotAffected = "Transactions whose checks succeed, unless they need those locks."
+	if f.Said == wire.LocalStillOpen {
+		f.Cause = "An application keeps its local transaction open in the database of " + f.Subject
+		f.Ways = []Way{{
+			Case: "The application hangs", Advice: "Restart it, or end its session in the database. The check then decides.",
+			Command: "assent txn get " + t.ID, Action: ShowTransaction, Target: t.ID,
+		}}
+	}
+}
+
+// forceLocalRemedy is for a transaction with decided_by. Requests to commit or roll it back only call its check.
+func forceLocalRemedy(t *wire.Transaction) Way {
+	return Way{
+		Case: "The deciding database is permanently lost", Advice: "Decide each transaction by force. It becomes a hazard.",
+		Command: "assent txn settle " + t.ID + " " + t.LocalCheck().ID + " OUTCOME --force --reason TEXT", Action: ShowTransaction, Target: t.ID,
+	}
+}
+
+// lacksLocalCheck reports whether a sampled transaction waits for a check that no instance of the service has.
+func lacksLocalCheck(v *wire.Service, sample wire.TransactionPage) bool {
+	return slices.ContainsFunc(sample.Transactions, func(t wire.Transaction) bool {
+		check := t.LocalCheck()
+		if !t.AwaitsLocalCommit || check == nil || check.Service != v.Name {
+			return false
+		}
+		return !slices.ContainsFunc(v.Actions, func(a wire.Action) bool { return a.Name == check.Action })
+	})
+}
+
+// requireCurrentAgent adapts the finding of a service for which lacksLocalCheck holds.
+func (f *Finding) requireCurrentAgent() {
+	f.Severity, f.Cause = Critical, "No agent of "+f.Subject+" can check local commits"
+	f.Ways = []Way{
+		{Case: "It was rolled back to 0.5.0 or earlier", Advice: "Run a current agent until these transactions are decided. It can run beside the older one."},
+		{Case: "It is current", Advice: "Its log says why local commits are off. Correct that, and restart it."},
+	}
+}

@@ -1,0 +1,61 @@
+package findings
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+func TestPendingLocalCommitBecomesAFindingWithItsRemedy(t *testing.T) {
+	for lastError, remedy := range map[string]string{wire.LocalStillOpen: "end its session", "status 500": "settle t 2 OUTCOME --force"} {
+		pending := wire.Transaction{ID: "t", State: "preparing", AwaitsLocalCommit: true, Branches: []wire.Branch{
+			{ID: "1", Service: "bank"}, {ID: "2", Service: "shop", Action: "check", When: "check", LastError: lastError},
+		}}
+		s := Snapshot{At: time.Now(), Services: make([]wire.Service, 1)}
+		s.Services[0].Name, s.Services[0].Health = "shop", wire.ServiceHealth{FailingChecks: 1, ChecksFailingSince: s.At}
+		s.Services[0].Actions = []wire.Action{{Name: "check"}}
+		s.checks = map[string]wire.TransactionPage{"shop": {Transactions: []wire.Transaction{pending}}}
+		if early := s.checksFailing(); len(early) > 0 {
+			t.Errorf("%s: reported at once: %+v", lastError, early)
+		}
+		s.At = s.At.Add(checkFailureAge)
+		f := s.checksFailing()[0]
+		if way := f.Ways[len(f.Ways)-1]; !strings.Contains(way.Advice+way.Command, remedy) || f.Affected[0].Filter.State != "preparing" {
+			t.Errorf("%s: finding = %+v, want the remedy %q for preparing transactions", lastError, f, remedy)
+		}
+	}
+}
+
+func TestForgottenLocalCommitIsNotToBeUndone(t *testing.T) {
+	var s Snapshot
+	s.hazards.Transactions = []wire.Transaction{{ID: "t", State: "aborted", Abort: &wire.Abort{Reason: reason.Restored}, Branches: []wire.Branch{
+		{ID: "1", Service: "cards", Action: "charge", Hazard: "unknown"}, {ID: "2", Service: "shop", Action: "check", When: "check", Hazard: "unknown"},
+	}}}
+	all := s.hazardFindings()
+	if len(all) != 2 {
+		t.Fatalf("findings = %+v, want one for each service", all)
+	}
+	for _, f := range all {
+		if len(f.Ways) != 1 || f.Ways[0].Advice != wire.LocalForgottenAdvice {
+			t.Errorf("%s: remedies = %+v", f.Subject, f.Ways)
+		}
+	}
+}
+
+func TestServiceWithoutItsCheckNeedsACurrentAgent(t *testing.T) {
+	pending := wire.Transaction{ID: "t", State: "preparing", AwaitsLocalCommit: true, Branches: []wire.Branch{
+		{ID: "1", Service: "shop", Action: "check", When: "check", LastError: "no such action"},
+	}}
+	for _, failures := range []int{0, minFailures} { // other calls may succeed
+		s := Snapshot{At: time.Now(), Services: make([]wire.Service, 1)}
+		s.Services[0].Name, s.Services[0].Health = "shop", wire.ServiceHealth{FailingChecks: 1, Failures: failures}
+		s.checks = map[string]wire.TransactionPage{"shop": {Transactions: []wire.Transaction{pending}}}
+		all := append(s.checksFailing(), s.serviceFindings(&waits{})...)
+		if len(all) != 1 || !strings.Contains(all[0].Ways[0].Advice, "current agent") {
+			t.Errorf("after %d failures: findings = %+v", failures, all)
+		}
+	}
+}

@@ -1,0 +1,149 @@
+package findings
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+const (
+	slowLog        = 100 * time.Millisecond
+	minWrites      = 100 // with fewer writes, a single outlier sets the 99th percentile
+	diskReserve    = 2   // warn below this multiple of the free space at which a node rejects work
+	expiryWarning  = 14 * day
+	expiryCritical = 2 * day
+	maxBackupAge   = 2 * day
+)
+
+// nodeFindings returns the findings that are derived from the nodes' vitals.
+func (s *Snapshot) nodeFindings() (all []Finding) {
+	for i := range s.Vitals {
+		v := &s.Vitals[i]
+		all = slices.Concat(all, s.logSlow(v), diskLow(v), memoryLow(v), s.certificates(v), unusableFiles(v), exposedFiles(v), s.historyFindings(v))
+	}
+	return slices.Concat(all, s.backupOld(), s.overload())
+}
+
+func (s *Snapshot) logSlow(v *wire.Vitals) []Finding {
+	// Do not require minWrites if the latency is extreme: a disk that takes seconds completes few writes.
+	if v.LogLatency <= slowLog || v.LogWrites < minWrites && v.LogLatency <= 10*slowLog {
+		return nil
+	}
+	f := Finding{
+		Kind: LogSlow, Severity: Warning, Subject: v.Name, Cause: fmt.Sprintf("Node %s takes up to %d ms to write its log", v.Name, v.LogLatency.Milliseconds()),
+		Affected: []Affected{{Text: "Transactions that wait for its disk take longer, and hold their locks longer."}}, NotAffected: "No decision is lost.",
+		Outlook: "This clears once the disk keeps up again.",
+		Ways:    []Way{{Case: "The disk is busy", Advice: "Move other work off it, or give the node a faster one."}},
+	}
+	if len(s.Cluster.Members) > 1 {
+		node := s.nodeArgument(v.Member, v.Name)
+		f.Ways = append(f.Ways, Way{Case: "Other nodes are faster", Advice: "Move leadership to them.", Command: "assent cluster drain " + node, Action: Drain, Target: node})
+	}
+	return []Finding{f}
+}
+
+func diskLow(v *wire.Vitals) []Finding {
+	d := v.Disk
+	if !v.DiskLow && (d.Size == 0 || d.Free >= diskReserve*d.MinFree) {
+		return nil
+	}
+	f := Finding{
+		Kind: DiskLow, Severity: Warning, Subject: v.Name, Cause: "Node " + v.Name + " is running out of disk space", Outlook: needsOperator,
+		Affected: []Affected{{Text: "Below " + formatBytes(d.MinFree) + " it will reject new transactions."}}, NotAffected: "Transactions in progress, as long as any space is left.",
+		Ways: []Way{{Case: "The disk is filling up", Advice: "Enlarge it, or delete other files. Do not delete anything in the data directory."}},
+	}
+	if d.Size > 0 {
+		f.Cause = "Node " + v.Name + " has " + formatBytes(d.Free) + " of disk space left"
+	}
+	if v.DiskLow {
+		f.Severity, f.Affected[0].Text = Critical, "It is rejecting new transactions."
+	}
+	return []Finding{f}
+}
+
+// certificates reports the node's earliest-expiring certificate, if it expires soon or has expired.
+func (s *Snapshot) certificates(v *wire.Vitals) []Finding {
+	if len(v.Certificates) == 0 {
+		return nil
+	}
+	c := slices.MinFunc(v.Certificates, func(a, b wire.Certificate) int { return a.Expires.Compare(b.Expires) })
+	left, which := c.Expires.Sub(s.At), "The "+c.Use+" certificate of node "+v.Name
+	if left >= expiryWarning {
+		return nil
+	}
+	f := Finding{
+		Kind: CertificateExpires, Severity: Warning, Subject: v.Name, Cause: which + " expires in " + Span(left), Outlook: needsOperator,
+		Affected: []Affected{{Text: "After that, new connections that depend on it will fail."}},
+		Ways: []Way{
+			{Case: "Assent issued it", Advice: "Renew it, and copy the files to the node. No restart is needed.", Command: "assent secure cert FOLDER --node " + v.Name},
+			{Case: "It is a CA certificate, or was issued elsewhere", Advice: "Get a new one, and replace the file."},
+		},
+	}
+	if left < expiryCritical {
+		f.Severity = Critical
+	}
+	if left <= 0 {
+		f.Since, f.Cause, f.Affected[0].Text = c.Expires, which+" expired "+Span(-left)+" ago", "New connections that depend on it fail."
+	}
+	return []Finding{f}
+}
+
+func unusableFiles(v *wire.Vitals) []Finding {
+	if len(v.Unusable) == 0 {
+		return nil
+	}
+	f := Finding{
+		Kind: FileUnusable, Severity: Warning, Subject: v.Name, Cause: "Node " + v.Name + " cannot use some of its configured files", Outlook: needsOperator,
+		Affected: []Affected{{Text: "Revocations and renewals in these files may not have taken effect, and the node may fail to restart."}},
+		Ways:     []Way{{Case: "A file was changed", Advice: "Correct it. No restart is needed."}},
+	}
+	for _, file := range v.Unusable {
+		f.Affected = append(f.Affected, Affected{Text: file.Flag + ": " + file.Why})
+	}
+	return []Finding{f}
+}
+
+func exposedFiles(v *wire.Vitals) []Finding {
+	if len(v.Exposed) == 0 {
+		return nil
+	}
+	f := Finding{
+		Kind: FileExposed, Severity: Warning, Subject: v.Name, Cause: "Every user of node " + v.Name + "'s machine can read or change a credential file",
+		Outlook: "It stays exposed until you change its permissions.", NotAffected: "The node still uses the file.",
+		Ways: []Way{
+			{Case: "Its permissions are too open", Advice: "Restrict them. No restart is needed.", Command: "chmod o-rw FILE"},
+			{Case: "Untrusted users have access to the machine", Advice: "Replace the credential too."},
+		},
+	}
+	for _, file := range v.Exposed {
+		f.Affected = append(f.Affected, Affected{Text: file.Flag + ": " + file.Why})
+	}
+	return []Finding{f}
+}
+
+func (s *Snapshot) backupOld() []Finding {
+	var last time.Time
+	longRunning := false
+	for _, v := range s.Vitals {
+		if v.Backup.After(last) {
+			last = v.Backup
+		}
+		longRunning = longRunning || v.Answered && s.At.Sub(v.Started) > maxBackupAge
+	}
+	f := Finding{
+		Kind: BackupOld, Outlook: needsOperator, NotAffected: "Transactions run normally.",
+		Affected: []Affected{{Text: "If a majority of nodes lose their disks, any data that is not backed up is lost."}},
+		Ways:     []Way{{Case: "The backup job is missing or failing", Advice: "Take a backup now, and schedule one daily.", Command: "assent backup --out FILE"}},
+	}
+	switch {
+	case last.IsZero() && longRunning:
+		f.Severity, f.Cause = Notice, "No backup is on record"
+	case !last.IsZero() && s.At.Sub(last) > maxBackupAge:
+		f.Severity, f.Cause, f.Since = Warning, "The last backup is "+s.age(last)+" old", last
+	default:
+		return nil
+	}
+	return []Finding{f}
+}

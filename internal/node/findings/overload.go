@@ -1,0 +1,103 @@
+package findings
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// maxOverloads is the number of causes that the finding names.
+const maxOverloads = 10
+
+func (s *Snapshot) overload() []Finding {
+	total, byReason := 0, map[string]int{}
+	for _, v := range s.Vitals {
+		for why, n := range v.Refusals {
+			if n > 0 {
+				total, byReason[why] = total+n, byReason[why]+n
+			}
+		}
+	}
+	if total == 0 {
+		return nil
+	}
+	f := Finding{
+		Kind: Overload, Severity: Warning, Cause: count(total, "request") + " hit a limit in the last minute",
+		NotAffected: "Rejected requests can be retried.", Outlook: "This clears when the load drops.",
+		Ways: []Way{
+			{Case: "Work is piling up behind a service or key", Advice: "Address that finding first."},
+			{Case: "The load has increased", Advice: "Slow the clients down, or raise the limit named in their errors."},
+		},
+	}
+	for _, why := range slices.Sorted(maps.Keys(byReason)) {
+		n := byReason[why]
+		f.Affected = append(f.Affected, Affected{Text: fmt.Sprintf("%d %s rejected with %s.", n, plural(n, "was", "were"), why)})
+	}
+	s.nameOverloads(&f)
+	return []Finding{f}
+}
+
+// nameOverloads adds what is overloaded to the finding, starting with the cause of the most rejections.
+func (s *Snapshot) nameOverloads(f *Finding) {
+	rejected, remedies := map[string]int{}, map[string]Way{}
+	for i := range s.Vitals {
+		for _, o := range s.Vitals[i].Overloads {
+			what, remedy := describeOverload(&o, s.Vitals[i].Name)
+			rejected[what] += o.Rejected
+			remedies[what] = remedy
+		}
+	}
+	if len(rejected) == 0 {
+		return
+	}
+	causes := slices.SortedFunc(maps.Keys(rejected), func(a, b string) int {
+		return cmp.Or(rejected[b]-rejected[a], cmp.Compare(a, b))
+	})
+	f.Cause = causes[0] + ": " + f.Cause
+	f.Ways = nil
+	for _, what := range causes[:min(len(causes), maxOverloads)] {
+		f.Affected = append(f.Affected, Affected{Text: what + " (" + count(rejected[what], "rejection") + ")."})
+		if !slices.Contains(f.Ways, remedies[what]) {
+			f.Ways = append(f.Ways, remedies[what])
+		}
+	}
+	if more := len(causes) - maxOverloads; more > 0 {
+		f.Affected = append(f.Affected, Affected{Text: "The other rejections have " + count(more, "further cause") + "."})
+	}
+}
+
+func describeOverload(o *wire.Overload, node string) (what string, remedy Way) {
+	switch o.Cause {
+	case "service":
+		return o.Service + " is overloaded", Way{
+			Case:   "A service is overloaded",
+			Advice: "Add capacity, or raise its max_in_flight if it has some to spare. Give work that can wait a timeout of more than a minute.",
+		}
+	case "key":
+		return "A key of " + o.Service + " is overloaded", Way{
+			Case: "A key is overloaded", Advice: "Find it, and then use narrower keys or reservations.", Command: "assent locks --waited",
+		}
+	case "node":
+		return "Node " + node + " is overloaded", Way{Case: "A node is overloaded", Advice: "Give it more CPU time or a faster disk, or spread more shards over more nodes."}
+	case "memory":
+		what = "A node's memory budget is used up"
+		if o.Service != "" {
+			what = "The backlog of " + o.Service + " holds too much memory"
+		}
+		return what, Way{Case: "Memory is low", Advice: "Repair the services with a backlog, or give the nodes more memory."}
+	case "share":
+		what = "Too many transactions"
+		if o.Identity != "" {
+			what += " of identity " + strconv.Quote(o.Identity)
+		}
+		if o.Service != "" {
+			what += " at " + o.Service
+		}
+		return what + " are open", Way{Case: "Too many transactions are open", Advice: "Slow those clients down, or raise --max-open-transactions."}
+	}
+	return "Work is piling up at " + cmp.Or(o.Service, "node "+node), Way{Case: "Work is piling up", Advice: "Address the other findings first, or raise the limit named in the clients' errors."}
+}

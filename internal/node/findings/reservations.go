@@ -1,0 +1,73 @@
+package findings
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// findStuckReservation returns "ID/BRANCH" of a reservation that the service fails to end, or "" if a sample has none.
+func findStuckReservation(ctx context.Context, from Source, service string) string {
+	// On error, the finding just has less detail.
+	page, _ := from.Transactions(ctx, wire.ListQuery{Service: service, State: "in_doubt", PageSize: sampleSize})
+	for _, t := range page.Transactions {
+		for _, b := range t.Branches {
+			if b.Service == service && b.StuckReservation() {
+				return t.ID + "/" + b.ID
+			}
+		}
+	}
+	return ""
+}
+
+// reservationRemedies replace the advice to settle, after which the reservation's statements would still run.
+func reservationRemedies(service, branch string) []Way {
+	return []Way{
+		wakeRemedy(service, "The data or the schema is wrong", "Correct it, or end the session that locks the rows. Do not apply their effect by hand."),
+		{
+			Case: "A confirm or cancel is wrong", Advice: "Correct the agent's operations file, then retry the failing reservations with it. " +
+				"Leave the operation's reserve as it is.",
+			Command: "assent txn repair --service " + service, Action: Repair, Target: branch,
+		},
+		{
+			Case: "It will never succeed", Advice: "Discard the reservation. Correct its data by hand only if the response says so.",
+			Command: "assent txn discard " + branch + " --reason TEXT", Action: Repair, Target: branch,
+		},
+	}
+}
+
+func settledReservationRemedies(service string) []Way {
+	return []Way{
+		{Case: "It was settled", Advice: "Its confirm or cancel can still run. Find its branch.", Command: "assent txn list --state hazard --service " + service},
+		{Case: "Its statements should run", Advice: "Correct the agent's operations file, then retry.", Command: "assent txn repair ID/BRANCH"},
+		{Case: "You correct its data by hand", Advice: "Discard it first.", Command: "assent txn discard ID/BRANCH --reason TEXT"},
+	}
+}
+
+// operationsUnsafe reports the mistakes in agents' operations files that can lose data.
+func (s *Snapshot) operationsUnsafe() (all []Finding) {
+	byService := map[string]wire.DisabledOperations{}
+	for i := range s.Vitals {
+		for _, u := range s.Vitals[i].UnsafeOperations {
+			byService[u.Service] = u
+		}
+	}
+	for _, service := range slices.Sorted(maps.Keys(byService)) {
+		u := byService[service]
+		all = append(all, Finding{
+			Kind: OperationUnsafe, Severity: Warning, Subject: service, Said: u.Error,
+			Cause:    fmt.Sprintf("%s has %s that can lose data", service, count(u.Count, "operation")),
+			Affected: []Affected{{Text: "Transactions that use " + joinNames(u.Names) + " may take effect only in part, without any error."}},
+			Outlook:  "The agent keeps running its operations as they are written.",
+			Ways: []Way{
+				{Case: "It is a mistake", Advice: "Correct the agent's operations file, which it reloads. Then check the data that the operation has written."},
+				{Case: "A phase has nothing to do", Advice: "Say so in the file, with confirm: [] or cancel: []."},
+				wakeRemedy(service, "You have corrected it", "Check the service again."),
+			},
+		})
+	}
+	return all
+}

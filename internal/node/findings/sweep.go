@@ -1,0 +1,127 @@
+package findings
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+const (
+	maxNamedOrphans = 5
+	sweepFailureAge = time.Minute // a listing that has failed for this long has been retried several times
+)
+
+// orphanCauses maps each cause to the text that follows an orphan's name, and to its remedy.
+var orphanCauses = map[string]struct{ text, when, advice string }{
+	wire.OrphanCommitted:      {"belongs to a committed transaction.", "Its transaction committed", "Commit the branch at the service."},
+	wire.OrphanExpired:        {"belongs to a transaction whose outcome is no longer known.", "Its outcome is not known", "Compare the data of the other services, then commit or roll back the branch at this one. If applications use decided_by, run the check first (docs/guides/local-commit.md)."},
+	wire.OrphanOtherCluster:   {"was prepared by another cluster.", "Another cluster prepared it", "Get the outcome from that cluster. If that cluster is gone, compare the data and commit or roll back the branch at the service."},
+	wire.OrphanUnnamedCluster: {"does not identify its cluster.", "Its cluster is unknown", "Find out which cluster prepared it, and apply that cluster's decision at the service."},
+	wire.OrphanOtherService:   {"is another service's branch of an aborted transaction.", "It belongs to another service", "Roll it back at the service that prepared it."},
+	wire.OrphanRestored:       {"belongs to a restored transaction that the old cluster may have committed.", "Its transaction was restored", "If any other service has committed its branch, commit this one too. Otherwise roll it back. Do this before you resolve the transaction."},
+	wire.OrphanRollbackFailed: {"belongs to an aborted transaction, but its rollback fails.", "Its rollback fails", "Fix the error, or roll the branch back at the service."},
+}
+
+// sweepFindings reports what the sweep found. Only the leader of shard 0 sweeps, but two nodes may report
+// the same service during a change of leader.
+func (s *Snapshot) sweepFindings() (all []Finding) {
+	orphaned, unread := map[string]*wire.Vitals{}, map[string]wire.SweepError{}
+	unverified := map[string]wire.SweepError{}
+	for i := range s.Vitals {
+		v := &s.Vitals[i]
+		for service, n := range v.OrphanCounts {
+			if n > 0 {
+				orphaned[service] = v
+			}
+		}
+		for _, e := range v.VerifyErrors {
+			unverified[e.Service] = e
+		}
+		for _, e := range v.SweepErrors {
+			unread[e.Service] = e
+		}
+	}
+	for i := range s.Services { // a service that is down has its own finding
+		if v := &s.Services[i]; len(unread)+len(unverified) > 0 && failingCalls(&v.Health) {
+			delete(unread, v.Name)
+			delete(unverified, v.Name)
+		}
+	}
+	for _, service := range slices.Sorted(maps.Keys(orphaned)) {
+		all = append(all, orphans(service, orphaned[service]))
+	}
+	for _, service := range slices.Sorted(maps.Keys(unread)) {
+		if e := unread[service]; s.At.Sub(e.Since) >= sweepFailureAge {
+			all = append(all, s.sweepFailing(e))
+			delete(unverified, service)
+		}
+	}
+	for _, service := range slices.Sorted(maps.Keys(unverified)) {
+		all = append(all, s.verifyFailing(unverified[service]))
+	}
+	return all
+}
+
+func orphans(service string, v *wire.Vitals) Finding {
+	n := v.OrphanCounts[service]
+	f := Finding{
+		Kind: Orphan, Severity: Critical, Subject: service, Outlook: "They stay prepared until you commit them or roll them back.",
+		Cause:    fmt.Sprintf("%s holds %d prepared %s that Assent cannot finish", service, n, plural(n, "branch", "branches")),
+		Affected: []Affected{{Text: orphanEffect(service, v.Orphans)}},
+	}
+	named := 0
+	for _, o := range v.Orphans {
+		if o.Service != service {
+			continue
+		}
+		if !o.Since.IsZero() && (f.Since.IsZero() || o.Since.Before(f.Since)) {
+			f.Since = o.Since
+		}
+		if f.Said == "" {
+			f.Said = o.Error
+		}
+		cause, known := orphanCauses[o.Cause]
+		if !known { // a cause added in a later version
+			cause = orphanCauses[wire.OrphanExpired]
+			cause.text = "is an orphan: " + o.Cause + "."
+		}
+		if named < maxNamedOrphans {
+			named++
+			f.Affected = append(f.Affected, Affected{Text: fmt.Sprintf("Branch %s/%d %s", o.Transaction, o.Branch, cause.text)})
+		}
+		if remedy := (Way{Case: cause.when, Advice: cause.advice}); !slices.Contains(f.Ways, remedy) {
+			f.Ways = append(f.Ways, remedy)
+		}
+	}
+	if n > named {
+		f.Affected = append(f.Affected, Affected{Text: fmt.Sprintf("The service's in-doubt listing has %d more.", n-named)})
+	}
+	f.Ways = append(f.Ways, Way{
+		Case: "The branch is in an agent's database", Command: "assent agent finish --kind KIND --dsn-file FILE",
+		Advice: "This command lists the prepared branches. Add --commit ID/BRANCH or --rollback ID/BRANCH to finish one. " +
+			"If a reservation's statements fail, also add --operations FILE to run corrected ones, or --discard to run none.",
+	}, wakeRemedy(service, "You have finished them", "Sweep the service again."))
+	return f
+}
+
+// orphanEffect promises locks only if the service reports them for every orphan.
+func orphanEffect(service string, orphans []wire.Orphan) string {
+	if slices.ContainsFunc(orphans, func(o wire.Orphan) bool { return o.Service == service && !o.HoldsLocks }) {
+		return "Orphaned reservations hold no locks, so other transactions can change their data: keep clients away until you have finished them. " +
+			"Other kinds of branches may block work on their data."
+	}
+	return "Prepared branches keep their locks at the service, so other work on that data waits or fails."
+}
+
+func (s *Snapshot) sweepFailing(e wire.SweepError) Finding {
+	return Finding{
+		Kind: SweepFailing, Severity: Warning, Subject: e.Service, Since: e.Since, Said: e.Error,
+		Cause:       "The prepared branches of " + e.Service + " could not be listed for " + s.age(e.Since),
+		Affected:    []Affected{{Text: "A branch that stays prepared there is neither rolled back nor reported."}},
+		NotAffected: "Transactions do not depend on the listing.", Outlook: "Assent retries at least every five minutes.",
+		Ways: []Way{wakeRemedy(e.Service, "The listing fails", "Check that the service is running and that its http.in_doubt URL and signing key are correct. Then sweep it again.")},
+	}
+}

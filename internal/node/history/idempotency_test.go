@@ -1,0 +1,125 @@
+package history
+
+import (
+	"os"
+	"strconv"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+func orderKey(number uint64) string { return "order/" + strconv.FormatUint(number, 10) }
+
+// addKeyed archives samples of the identity "shop" in shard 0. Every fifth has aborted, and has released its key.
+func (f *fixture) addKeyed(first, last uint64) {
+	for n := first; n <= last; n++ {
+		r := sample(0, n)
+		r.Transaction.Owner, r.Transaction.IdempotencyKey, r.HoldsKey = "shop", orderKey(n), r.Transaction.Abort == nil
+		f.Add(0, n, r.ArchivedMs, source{r})
+	}
+	must(f.t, f.Flush(f.t.Context()))
+}
+
+func (f *fixture) findKey(owner, key string) KeyLookup {
+	f.t.Helper()
+	found, err := f.FindKey(f.t.Context(), 0, owner, key)
+	must(f.t, err)
+	return found
+}
+
+// wantHolders checks that exactly the committed samples from first to last hold their keys.
+func (f *fixture) wantHolders(when string, first, last uint64) {
+	f.t.Helper()
+	for n := uint64(1); n <= last+10; n++ {
+		found, want := f.findKey("shop", orderKey(n)), n >= first && n <= last && n%5 != 0
+		if (found.Holder != nil) != want || want && found.Holder.Number != n || found.Through != last || found.Blocked != "" {
+			f.t.Fatalf("%s: key %d: got %+v, want a holder: %t", when, n, found, want)
+		}
+		if f.findKey("mall", orderKey(n)).Holder != nil {
+			f.t.Fatalf("%s: key %d is also held for another identity", when, n)
+		}
+	}
+}
+
+func TestKeysSurviveRestartsAndDamagedIndexes(t *testing.T) {
+	f := open(t, nil)
+	f.addKeyed(1, 350)
+	f.wantHolders("at first", 1, 350)
+	f.restart(func() {})
+	f.wantHolders("after a restart", 1, 350)
+	f.restart(func() {
+		indexes := f.files(indexSuffix)
+		must(t, os.Remove(indexes[0]))
+		edit(t, indexes[1], func(b []byte) []byte {
+			b[len(b)-pageSize] ^= 1 // in the table of holders
+			return b
+		})
+	})
+	f.wantHolders("after damage", 1, 350)
+	for _, q := range []wire.SearchQuery{{IdempotencyKey: orderKey(5)}, {LabelValue: orderKey(5)}} {
+		if ids, _ := f.searchAll(q, 10); len(ids) != 1 || ids[0] != sample(0, 5).ID.String() {
+			t.Errorf("the search %+v found %v, want only sample 5", q, ids)
+		}
+	}
+}
+
+func TestKeyIsUnknownWhileAGapCanBeFilled(t *testing.T) {
+	f, other := open(t, nil), openAnother(t, nil)
+	other.addKeyed(1, 250)
+	f.addKeyed(201, 250)
+	if found := f.findKey("shop", orderKey(1)); found.Holder != nil || found.Blocked == "" {
+		t.Errorf("in a gap: got %+v, want no holder, and the key to be blocked", found)
+	}
+	if f.SetLost(0, f.Missing(0)); f.findKey("shop", orderKey(1)).Blocked != "" {
+		t.Error("a permanent gap still blocks keys")
+	}
+	f.fillFrom(other)
+	f.wantHolders("after the refill", 1, 250)
+}
+
+func TestSingleNodeWithAFullDiskBlocksKeys(t *testing.T) {
+	f := open(t, func(c *Config) { c.Refills = false })
+	f.addKeyed(1, 10)
+	for _, free := range []uint64{0, 1 << 40} {
+		f.free.Store(free)
+		f.change(f.maintain)
+		if found, want := f.findKey("shop", orderKey(1)), free == 0; (found.Blocked != "") != want || f.BlocksKeys(0) != want {
+			t.Errorf("with %d bytes free: got %+v, want it to be blocked: %t", free, found, want)
+		}
+	}
+}
+
+// With a filter of eight words, most lookups are false positives, and one deleted segment causes a rebuild.
+func TestSaturatedFilterIsCorrectAndIsRebuilt(t *testing.T) {
+	f := open(t, func(c *Config) { c.Refills = false }) // a cluster would fetch the deleted records again
+	f.change(func() { f.limits.filterWords = 8 })
+	f.addKeyed(1, 350)
+	f.wantHolders("when saturated", 1, 350)
+	f.change(func() {
+		f.expireFirst(0)
+		f.refreshKeys(0)
+		if v := f.views[0].Load(); v.keys.added != 200 || len(v.keys.words) != 8 {
+			t.Errorf("the filter has %d keys in %d words, want 200 in 8", v.keys.added, len(v.keys.words))
+		}
+	})
+	f.change(f.maintain) // which may also run by itself, at any time
+	f.wantHolders("after an expiry", 101, 350)
+}
+
+func TestKeyFilterHasFewFalsePositives(t *testing.T) {
+	const keys = 100_000
+	s := &Store{limits: limits{filterWords: keys * 16 / 64}}
+	var f *keyFilter
+	for n := range uint64(keys) {
+		f = s.addKeys(f, []uint32{term(termHolder, "shop", orderKey(n))})
+	}
+	positives := 0
+	for n := range uint64(keys) {
+		if f.mayHave(term(termHolder, "shop", orderKey(keys+n))) {
+			positives++
+		}
+	}
+	if positives > keys/150 {
+		t.Errorf("%d of %d new keys are false positives, want at most one in 150", positives, keys)
+	}
+}

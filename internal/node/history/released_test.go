@@ -1,0 +1,44 @@
+package history
+
+import (
+	"os"
+	"slices"
+	"strconv"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// Commit d9ccf9b wrote the samples 1 to 130 of shard 0: a sealed segment with its index, and an open one.
+func TestReleasedArchiveIsReadAndContinued(t *testing.T) {
+	f := open(t, nil)
+	f.restart(func() {
+		must(t, os.RemoveAll(f.config.Data))
+		must(t, os.CopyFS(f.config.Data, os.DirFS("testdata/d9ccf9b")))
+	})
+	f.lacks(130)
+	f.add(0, 131, 210)
+	f.lacks(210)
+	ids, _ := f.searchAll(wire.SearchQuery{Labels: wire.Labels{"order": "42"}}, 10)
+	if want := []string{sample(0, 42).ID.String()}; !slices.Equal(ids, want) {
+		t.Errorf("search by label = %q, want %q", ids, want)
+	}
+	for _, n := range []uint64{42, 125, 205} { // in the released index, in a new one, and in the open segment
+		ids, _ := f.searchAll(wire.SearchQuery{LabelValue: strconv.FormatUint(n, 10)}, 10)
+		if want := []string{sample(0, n).ID.String()}; !slices.Equal(ids, want) {
+			t.Errorf("search for the value %d = %q, want %q", n, ids, want)
+		}
+	}
+}
+
+// Commit 386d762 wrote the same samples with idempotency keys.
+func TestReleasedArchiveKeepsItsKeys(t *testing.T) {
+	f := open(t, nil)
+	f.restart(func() {
+		must(t, os.RemoveAll(f.config.Data))
+		must(t, os.CopyFS(f.config.Data, os.DirFS("testdata/386d762")))
+	})
+	f.wantHolders("as released", 1, 130)
+	f.addKeyed(131, 210)
+	f.wantHolders("after more records", 1, 210)
+}

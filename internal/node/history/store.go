@@ -1,0 +1,397 @@
+package history
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// DirName is the name of the archive's directory in a node's data directory.
+const DirName = "history"
+
+// The default limits.
+const (
+	DefaultMaxAge   = 7 * 24 * time.Hour
+	DefaultMaxBytes = 2 << 30
+)
+
+// Config configures a Store.
+type Config struct {
+	MaxAge   time.Duration // how long a record is kept after it was archived; must be positive
+	MaxBytes uint64        // on disk; 0 means DefaultMaxBytes
+
+	Data   string // the node's data directory
+	Shards uint32
+	// Refills is true if other nodes may be able to fill gaps. An export then waits for missing records until SetLost
+	// names them, even while this Store has no room to fetch them.
+	Refills bool
+	// MinFree is the free disk space below which the node rejects transactions. The archive leaves more than that.
+	MinFree uint64
+	// OpenFiles is how many indexes are kept open between searches.
+	OpenFiles int
+	Logger    *slog.Logger
+
+	// MaxWait bounds how long a request waits for the writer; 0 means 5 seconds.
+	MaxWait time.Duration
+
+	// FreeSpace and Now replace the disk's free space and the clock in tests.
+	FreeSpace func() (uint64, error)
+	Now       func() time.Time
+}
+
+// Source is a forgotten transaction. It is converted by the writer, so that the shard's loop does not pay for that.
+type Source interface {
+	// Record fills in all fields of r but Number and ArchivedMs.
+	Record(r *Record)
+}
+
+// The queue may exceed maxQueued transactions only for maxBurst. Later ones are dropped, and become a gap. A count
+// alone would not do: after a restart, the shards forget all that they retained at once, faster than it can be
+// written. Such a burst takes no more memory than it did in the shards.
+const (
+	maxQueued = 1 << 15
+	maxBurst  = 10 * time.Second
+)
+
+type queued struct {
+	mark
+	source Source
+}
+
+// batch is the work that has accumulated for the writer.
+type batch struct {
+	records [][]queued // by shard
+	latest  []mark     // by shard
+	count   int
+	filled  time.Time // when count reached maxQueued
+	changed bool
+	sync    bool
+	done    chan struct{} // closed when the batch is finished; nil if no request waits for that
+}
+
+// Store is a node's archive. Its methods may be called concurrently. A failure never goes beyond the Store: it
+// drops records, which become gaps, and reports the cause in Status.
+type Store struct {
+	cfg     Config
+	limits  limits
+	created time.Time              // the origin of monotonic time
+	views   []atomic.Pointer[view] // by shard; replaced only while writing is held
+
+	mu      sync.Mutex // guards next and busy; held only briefly, because the shards' loops take it
+	next    batch
+	busy    bool // the writer has taken a batch and not finished it
+	wake    chan struct{}
+	stop    chan struct{}
+	stopped sync.WaitGroup
+
+	writing   sync.Mutex // serializes all changes to files and views, and guards the fields below
+	dir       string     // empty before Start
+	closed    bool
+	openFiles int
+	clock     clockWatch
+	encoded   []byte // scratch space
+	frames    []byte
+
+	// repairing is held while a segment is out of its view to be rebuilt. An export must not skip it as a gap.
+	repairing sync.RWMutex
+
+	health   atomic.Pointer[health]
+	counters struct{ written, fetched, dropped, damaged atomic.Uint64 }
+}
+
+// health is an immutable report of a Store's problems.
+type health struct {
+	failure      string    // the latest write failed
+	full         bool      // the disk is too full to take records
+	tight        bool      // the disk is too full to fetch old records
+	trimmed      time.Time // see wire.Archive
+	damaged      string
+	damagedBytes uint64
+}
+
+// New returns a Store that queues records until Start is called.
+func New(cfg Config) *Store {
+	if cfg.MaxBytes == 0 {
+		cfg.MaxBytes = DefaultMaxBytes
+	}
+	if cfg.MaxWait == 0 {
+		cfg.MaxWait = 5 * time.Second
+	}
+	if cfg.Logger == nil {
+		cfg.Logger = slog.New(slog.DiscardHandler)
+	}
+	if cfg.Now == nil {
+		cfg.Now = time.Now
+	}
+	if cfg.FreeSpace == nil {
+		cfg.FreeSpace = func() (uint64, error) {
+			usage, err := vfs.Default.GetDiskUsage(cfg.Data)
+			return usage.AvailBytes, err
+		}
+	}
+	s := &Store{cfg: cfg, limits: limitsOf(&cfg), created: cfg.Now(), views: make([]atomic.Pointer[view], cfg.Shards), wake: make(chan struct{}, 1), stop: make(chan struct{})}
+	s.next = s.newBatch()
+	for i := range s.views {
+		s.views[i].Store(&view{})
+	}
+	s.health.Store(&health{})
+	return s
+}
+
+func (s *Store) newBatch() batch {
+	return batch{records: make([][]queued, s.cfg.Shards), latest: make([]mark, s.cfg.Shards)}
+}
+
+// Start reads the archive of a cluster's incarnation, and starts the writer. Later calls do nothing.
+func (s *Store) Start(cluster string, incarnation uint64) {
+	s.change(func() {
+		if s.dir == "" {
+			s.dir = filepath.Join(s.cfg.Data, DirName, fmt.Sprintf("%s-%d", cluster, incarnation))
+			s.stopped.Go(s.run)
+			s.load()
+			s.maintain()
+		}
+	})
+}
+
+func (s *Store) shardDir(shard uint32) string {
+	return filepath.Join(s.dir, strconv.FormatUint(uint64(shard), 10))
+}
+
+// Close writes and syncs what is queued, and closes the files. It must be called at most once.
+func (s *Store) Close() {
+	close(s.stop)
+	s.stopped.Wait()
+	s.change(func() {
+		s.closed = true
+		for i := range s.views {
+			for _, g := range s.views[i].Load().segments {
+				s.closeIndex(g)
+			}
+		}
+	})
+}
+
+// change runs f with exclusive access to the files, unless the Store is closed.
+func (s *Store) change(f func()) {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	defer func() {
+		if p := recover(); p != nil { // views are immutable, so readers still see a consistent state
+			s.report(fmt.Errorf("internal error: %v", p))
+		}
+	}()
+	if !s.closed {
+		f()
+	}
+}
+
+// Add queues a transaction that a shard has forgotten at the log time ms. It never waits.
+func (s *Store) Add(shard uint32, number, ms uint64, source Source) {
+	if !s.views[shard].Load().wants(number) { // the log is being replayed
+		return
+	}
+	s.enqueue(func(b *batch) {
+		b.latest[shard] = mark{number, ms}
+		if b.count >= maxQueued && s.cfg.Now().Sub(b.filled) > maxBurst {
+			s.counters.dropped.Add(1)
+			return
+		}
+		b.records[shard] = append(b.records[shard], queued{mark{number, ms}, source})
+		b.count++
+		if b.count == maxQueued {
+			b.filled = s.cfg.Now()
+		}
+	})
+}
+
+// AdvanceTo reports that a shard has restored a snapshot of the log time ms, by which it had forgotten the
+// transactions up to number. Those that the archive lacks become a gap.
+func (s *Store) AdvanceTo(shard uint32, number, ms uint64) {
+	s.enqueue(func(b *batch) {
+		if number > b.latest[shard].Number {
+			b.latest[shard] = mark{number, ms}
+		}
+	})
+}
+
+func (s *Store) enqueue(add func(*batch)) {
+	s.mu.Lock()
+	first := !s.next.changed
+	s.next.changed = true
+	add(&s.next)
+	s.mu.Unlock()
+	if first {
+		select {
+		case s.wake <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// Flush waits until everything that was added before is either readable or reported as a gap.
+func (s *Store) Flush(ctx context.Context) error {
+	s.mu.Lock()
+	idle := !s.busy && !s.next.changed
+	s.mu.Unlock()
+	if idle {
+		return nil
+	}
+	return s.await(ctx, false)
+}
+
+// Sync is like Flush, and also makes the records durable if it can.
+func (s *Store) Sync(ctx context.Context) error { return s.await(ctx, true) }
+
+func (s *Store) await(ctx context.Context, durable bool) error {
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.MaxWait)
+	defer cancel()
+	var done chan struct{}
+	s.enqueue(func(b *batch) {
+		if b.done == nil {
+			b.done = make(chan struct{})
+		}
+		b.sync, done = b.sync || durable, b.done
+	})
+	select {
+	case <-done:
+		return nil
+	case <-s.stop:
+		return unavailable("the node is shutting down")
+	case <-ctx.Done():
+		return unavailable("its disk is too slow")
+	}
+}
+
+func unavailable(why any) *reason.Error {
+	err := reason.New(reason.HistoryUnavailable, "try again; see assent history status", "the history cannot be read: %v", why)
+	err.RetryAfterMs = 1000
+	return err
+}
+
+// maintainEvery is the interval at which the limits and the disk's free space are checked.
+const maintainEvery = time.Second
+
+func (s *Store) run() {
+	tick := time.NewTicker(maintainEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case <-s.wake:
+			s.writeBatch()
+		case <-tick.C:
+			s.change(s.maintain)
+		case <-s.stop:
+			s.writeBatch()
+			s.change(s.sync)
+			return
+		}
+	}
+}
+
+func (s *Store) writeBatch() {
+	empty := s.newBatch()
+	s.mu.Lock()
+	b := s.next
+	s.next, s.busy = empty, true
+	s.mu.Unlock()
+	for shard, list := range b.records {
+		if len(list) > 0 {
+			s.change(func() { s.writeQueued(uint32(shard), list) })
+		}
+	}
+	s.change(func() {
+		for shard, latest := range b.latest {
+			if v := *s.views[shard].Load(); latest.Number > v.latest.Number {
+				v.latest = latest
+				s.views[shard].Store(&v)
+			}
+		}
+		if b.sync {
+			s.sync()
+		}
+	})
+	s.mu.Lock()
+	s.busy = false
+	s.mu.Unlock()
+	if b.done != nil {
+		close(b.done)
+	}
+}
+
+// setHealth changes the report. The caller holds writing.
+func (s *Store) setHealth(edit func(*health)) {
+	h := *s.health.Load()
+	edit(&h)
+	if h != *s.health.Load() {
+		s.health.Store(&h)
+	}
+}
+
+// report records the result of a write.
+func (s *Store) report(err error) {
+	s.setHealth(func(h *health) {
+		switch {
+		case err != nil && h.failure == "":
+			s.cfg.Logger.Error("the history cannot be written; only requests with an idempotency key are affected", "error", err)
+		case err == nil && h.failure != "":
+			s.cfg.Logger.Info("the history can be written again")
+		}
+		h.failure = ""
+		if err != nil {
+			h.failure = err.Error()
+		}
+	})
+}
+
+// Refills reports whether the Store accepts records from other nodes at present.
+func (s *Store) Refills() bool {
+	h := s.health.Load()
+	return s.cfg.Refills && !h.tight && h.failure == ""
+}
+
+// Status describes the archive. It does not wait for the writer.
+func (s *Store) Status() wire.Archive {
+	h := s.health.Load()
+	a := wire.Archive{MaxAge: s.cfg.MaxAge, MaxBytes: s.cfg.MaxBytes, Bytes: s.diskBytes(), Trimmed: h.trimmed, Failure: h.failure, Damaged: h.damaged}
+	if h.full {
+		a.Failure = "the disk is nearly full"
+	}
+	var all wire.Coverage
+	for shard := range s.cfg.Shards {
+		v := s.views[shard].Load()
+		all.Add(v.coverage(shard, s.cfg.Refills, time.Time{}))
+		for _, g := range v.segments {
+			a.Records += uint64(g.Count)
+			if first := unixMs(g.FirstMs); a.Oldest.IsZero() || first.Before(a.Oldest) {
+				a.Oldest = first
+			}
+		}
+	}
+	a.CompleteSince, a.Gaps = all.CompleteSince, all.Gaps
+	return a
+}
+
+// Counts are a Store's totals since it was created.
+type Counts struct {
+	Written uint64 // records from this node's replicas
+	Fetched uint64 // records from other nodes
+	Dropped uint64 // records that did not fit into the queue or could not be written
+	Damaged uint64 // segments
+}
+
+// Counts returns the totals.
+func (s *Store) Counts() Counts {
+	c := &s.counters
+	return Counts{c.written.Load(), c.fetched.Load(), c.dropped.Load(), c.damaged.Load()}
+}

@@ -1,0 +1,85 @@
+package lostcommits
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/evidence"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+const (
+	markTimeout    = 5 * time.Second // of one FindMark
+	maxMarkLookups = 64              // services at a time, of all FindMarks
+)
+
+// FindMark returns the name of one of the services whose database has the local commit of a transaction. Otherwise it
+// returns those that did not respond. An empty result proves nothing, because the local transaction may still be open.
+// Any node may call it.
+func (v *Verifier) FindMark(ctx context.Context, services []*txn.Service, id txnid.ID) (marked string, silent []string) {
+	ctx, cancel := context.WithTimeout(ctx, markTimeout)
+	defer cancel()
+	services = slices.DeleteFunc(slices.Clone(services), func(s *txn.Service) bool { return len(checkingInstances(s)) == 0 })
+	outcomes := make([]string, len(services))
+	var lookups sync.WaitGroup
+	for i, service := range services {
+		select {
+		case v.lookingUp <- struct{}{}:
+		case <-ctx.Done():
+			continue
+		}
+		lookups.Go(func() {
+			defer func() { <-v.lookingUp }()
+			outcomes[i] = v.readMark(ctx, service, id)
+		})
+	}
+	lookups.Wait()
+	for i, service := range services {
+		switch outcomes[i] {
+		case rm.OutcomeCommitted.String():
+			return service.Name, nil
+		case "":
+			silent = append(silent, service.Name)
+		}
+	}
+	return "", silent
+}
+
+// readMark returns the outcome of a transaction's mark, or "" if no instance reports it. It calls all instances at
+// once, so that one that hangs cannot use up the time.
+func (v *Verifier) readMark(ctx context.Context, service *txn.Service, id txnid.ID) string {
+	wanted := []evidence.Branch{{Transaction: id.String(), Branch: evidence.LocalCommit}}
+	instances := checkingInstances(service)
+	outcomes := make([]string, len(instances))
+	var calls sync.WaitGroup
+	for i, instance := range instances {
+		calls.Go(func() {
+			report, err := readEvidence(ctx, v.coordinator, service, []string{instance}, wanted)
+			if err == nil && len(report.Outcomes) > 0 {
+				outcomes[i] = report.Outcomes[0]
+			}
+		})
+	}
+	calls.Wait()
+	if committed := rm.OutcomeCommitted.String(); slices.Contains(outcomes, committed) {
+		return committed
+	}
+	return cmp.Or(outcomes...)
+}
+
+// checkingInstances returns the names of the instances that know local commits.
+func checkingInstances(service *txn.Service) (names []string) {
+	for _, instance := range service.EachInstance() {
+		if slices.ContainsFunc(instance.Actions, func(a txn.ServiceAction) bool { return localcommit.IsCheck(a.Name) }) {
+			names = append(names, cmp.Or(instance.Instance, wire.Nameless))
+		}
+	}
+	return names
+}

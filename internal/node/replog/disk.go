@@ -1,0 +1,332 @@
+package replog
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/assent-tx/assent/internal/fault/mutant"
+)
+
+const (
+	fileMode os.FileMode = 0o600
+	dirMode  os.FileMode = 0o700
+)
+
+// disk wraps the file system for this package and the database. It reports every failed write or sync to
+// fail and rejects all later modifications, so that no write is retried: the database would otherwise retry
+// a flush and record it twice. It also counts syncs of WAL files and keeps files private.
+type disk struct {
+	vfs.FS
+	private bool // set file modes; true for the operating system's file system
+	fail    func(error)
+	failure func() error // once it returns an error, modifications are rejected
+	fsyncs  *atomic.Uint64
+	// opening is closed when the attempt to open the database has finished. It is nil before the first
+	// attempt.
+	opening atomic.Pointer[chan struct{}]
+	started *atomic.Bool // points to Log.started; nil if there is no running log
+
+	dir     string
+	minFree uint64  // bytes that should stay free in dir
+	spares  *spares // nil if no file descriptors are reserved
+
+	reclaiming atomic.Bool // suspends WAL recycling and preallocation, even if space is available again
+}
+
+// checkWritable is called before every modification, and returns an error if the log has failed.
+func (d *disk) checkWritable() error {
+	err := d.failure()
+	if mutant.On("log-retry-failed-write") {
+		return nil
+	}
+	if ended := d.opening.Load(); err != nil && ended != nil {
+		select {
+		case <-*ended: // already open: let its background work fail, so that it can close
+			return err
+		default:
+		}
+		if errors.Is(err, ErrDamaged) {
+			// A compaction found corruption. Let the database finish opening; it is closed afterwards. The
+			// original files are preserved in originalsName.
+			return nil
+		}
+		// While opening, the database retries a failed flush forever, so block it here instead. openPebble
+		// stops waiting for it, and the process is about to exit.
+		<-*ended
+	}
+	return err
+}
+
+func (d *disk) Unwrap() vfs.FS { return d.FS }
+
+func (d *disk) reportFailure(op, name string, err error) {
+	if err != nil {
+		d.fail(fmt.Errorf("%s %s: %w", op, name, err))
+	}
+}
+
+func (d *disk) wrap(f vfs.File, name string) vfs.File {
+	return &diskFile{File: f, disk: d, name: name, wal: isWAL(name)}
+}
+
+func (d *disk) setFileMode(name string) error {
+	if !d.private {
+		return nil
+	}
+	return os.Chmod(name, fileMode)
+}
+
+// afterCreate handles the result of creating a file. If the next WAL file cannot be created, the database panics,
+// which would end the process with the wrong exit code and before it can report the cause. So once the log
+// has started, the caller instead blocks here until the process exits.
+func (d *disk) afterCreate(f vfs.File, name string, err error) (vfs.File, error) {
+	if err == nil {
+		return d.wrap(f, name), nil
+	}
+	if isWAL(name) && d.started != nil && d.started.Load() {
+		select {}
+	}
+	return nil, err
+}
+
+func (d *disk) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
+	f, err := d.open(func() (vfs.File, error) { return d.FS.Open(name, opts...) })
+	if err != nil {
+		return nil, err
+	}
+	return d.wrap(f, name), nil
+}
+
+func (d *disk) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if err := d.checkWritable(); err != nil {
+		return d.afterCreate(nil, name, err)
+	}
+	f, err := d.open(func() (vfs.File, error) { return d.FS.Create(name, category) })
+	if err == nil {
+		if err = d.setFileMode(name); err != nil {
+			_ = f.Close()
+		}
+	}
+	if err == nil && strings.HasPrefix(d.PathBase(name), "MANIFEST-") {
+		// The database next writes a marker file that names this manifest, and only then syncs the
+		// directory. Without a sync here, a crash could keep the marker but lose the manifest.
+		if err = syncDir(d, d.PathDir(name)); err != nil {
+			_ = f.Close()
+		}
+	}
+	d.reportFailure("create", name, err)
+	return d.afterCreate(f, name, err)
+}
+
+func (d *disk) OpenReadWrite(name string, category vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
+	if err := d.checkWritable(); err != nil {
+		return nil, err
+	}
+	f, err := d.open(func() (vfs.File, error) { return d.FS.OpenReadWrite(name, category, opts...) })
+	if err == nil {
+		if err = d.setFileMode(name); err != nil {
+			_ = f.Close()
+		}
+	}
+	if err != nil {
+		d.reportFailure("open", name, err)
+		return nil, err
+	}
+	return d.wrap(f, name), nil
+}
+
+func (d *disk) ReuseForWrite(oldname, newname string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if err := d.checkWritable(); err != nil {
+		return d.afterCreate(nil, newname, err)
+	}
+	if d.reclaiming.Load() || d.lowOnSpace(0) {
+		return d.replace(oldname, newname, category)
+	}
+	renamed := false
+	f, err := d.open(func() (vfs.File, error) {
+		if renamed {
+			return d.FS.OpenReadWrite(newname, category)
+		}
+		f, err := d.FS.ReuseForWrite(oldname, newname, category)
+		renamed = err != nil // the rename precedes the open, so a retry must only open
+		return f, err
+	})
+	d.reportFailure("reuse", newname, err)
+	return d.afterCreate(f, newname, err)
+}
+
+func (d *disk) OpenDir(name string) (vfs.File, error) {
+	f, err := d.open(func() (vfs.File, error) { return d.FS.OpenDir(name) })
+	if err != nil {
+		return nil, err
+	}
+	return d.wrap(f, name), nil
+}
+
+func (d *disk) Rename(oldname, newname string) error {
+	if err := d.checkWritable(); err != nil {
+		return err
+	}
+	err := d.FS.Rename(oldname, newname)
+	d.reportFailure("rename", newname, err)
+	return err
+}
+
+func (d *disk) Link(oldname, newname string) error {
+	if err := d.checkWritable(); err != nil {
+		return err
+	}
+	err := d.FS.Link(oldname, newname)
+	d.reportFailure("link", newname, err)
+	return err
+}
+
+func (d *disk) Remove(name string) error {
+	if err := d.checkWritable(); err != nil {
+		return err
+	}
+	return d.FS.Remove(name)
+}
+
+func (d *disk) MkdirAll(dir string, _ os.FileMode) error {
+	return d.FS.MkdirAll(dir, dirMode)
+}
+
+func (d *disk) Lock(name string) (io.Closer, error) {
+	c, err := d.FS.Lock(name)
+	if err == nil {
+		if err = d.setFileMode(name); err != nil {
+			_ = c.Close()
+		}
+	}
+	return c, err
+}
+
+type diskFile struct {
+	vfs.File
+	disk *disk
+	name string
+	wal  bool
+
+	// For WAL files only, which a single goroutine writes sequentially from the start.
+	written int64
+	filled  int64 // no zeros need to be written below this offset
+}
+
+// Close closes the file and reserves the freed descriptor for the log, if spares are missing.
+func (f *diskFile) Close() error {
+	err := f.File.Close()
+	f.disk.spares.fill()
+	return err
+}
+
+func (f *diskFile) Write(p []byte) (int, error) {
+	if err := f.disk.checkWritable(); err != nil {
+		return 0, err
+	}
+	n, err := f.File.Write(p)
+	f.disk.reportFailure("write", f.name, err)
+	if f.wal && err == nil {
+		err = f.zeroAhead(n)
+	}
+	return n, err
+}
+
+func (f *diskFile) WriteAt(p []byte, off int64) (int, error) {
+	if err := f.disk.checkWritable(); err != nil {
+		return 0, err
+	}
+	n, err := f.File.WriteAt(p, off)
+	f.disk.reportFailure("write", f.name, err)
+	return n, err
+}
+
+func (f *diskFile) Sync() error { return f.synced(f.File.Sync) }
+
+func (f *diskFile) SyncData() error { return f.synced(f.File.SyncData) }
+
+func (f *diskFile) synced(sync func() error) error {
+	if err := f.disk.checkWritable(); err != nil {
+		return err
+	}
+	if f.wal {
+		f.disk.fsyncs.Add(1)
+	}
+	err := sync()
+	f.disk.reportFailure("sync", f.name, err)
+	return err
+}
+
+func (f *diskFile) SyncTo(length int64) (bool, error) {
+	if err := f.disk.checkWritable(); err != nil {
+		return false, err
+	}
+	full, err := f.File.SyncTo(length)
+	f.disk.reportFailure("sync", f.name, err)
+	return full, err
+}
+
+// writeFile replaces a file atomically and durably. After a crash, the file has either its old or its new
+// content.
+func writeFile(fs vfs.FS, dir, name string, content []byte) error {
+	tmp := fs.PathJoin(dir, name+".tmp")
+	f, err := fs.Create(tmp, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	if _, err := f.Write(content); err != nil {
+		_ = f.Close()
+		return err
+	}
+	if err := f.Sync(); err != nil {
+		_ = f.Close()
+		return err
+	}
+	if err := f.Close(); err != nil {
+		return err
+	}
+	if err := fs.Rename(tmp, fs.PathJoin(dir, name)); err != nil {
+		return err
+	}
+	return syncDir(fs, dir)
+}
+
+// ReplaceFile atomically and durably replaces a small file in a data directory.
+func ReplaceFile(dir, name string, content []byte) error {
+	files := &disk{FS: vfs.Default, private: true, fail: func(error) {}, failure: func() error { return nil }, fsyncs: new(atomic.Uint64)}
+	return writeFile(files, dir, name, content)
+}
+
+func syncDir(fs vfs.FS, dir string) error {
+	d, err := fs.OpenDir(dir)
+	if err != nil {
+		return err
+	}
+	if err := d.Sync(); err != nil {
+		_ = d.Close()
+		return err
+	}
+	return d.Close()
+}
+
+func readFile(fs vfs.FS, name string, maxBytes int64) ([]byte, error) {
+	f, err := fs.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = f.Close() }()
+	content, err := io.ReadAll(io.LimitReader(f, maxBytes+1))
+	if err != nil {
+		return nil, err
+	}
+	if int64(len(content)) > maxBytes {
+		return nil, fmt.Errorf("%s: larger than %d bytes", name, maxBytes)
+	}
+	return content, nil
+}

@@ -1,0 +1,683 @@
+package replog
+
+import (
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"runtime/debug"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/cockroachdb/errors/oserror"
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/hashicorp/raft"
+
+	"github.com/assent-tx/assent/internal/fault/mutant"
+)
+
+// Log holds a node's Raft groups and their shared database.
+type Log struct {
+	cfg          Config
+	disk         *disk
+	lock         io.Closer
+	id           identity
+	db           *database
+	groups       []*group
+	epoch        time.Time
+	hasOriginals bool // originalsName holds the database's original files
+
+	witness witness
+
+	fsyncs    atomic.Uint64
+	voting    atomic.Bool // Raft goroutines may be running
+	started   atomic.Bool // Open has succeeded
+	failOnce  sync.Once
+	failErr   atomic.Pointer[error]
+	failed    chan struct{}
+	closing   chan struct{}
+	closeOnce sync.Once
+	closeErr  error
+	wg        sync.WaitGroup
+
+	floorMu   sync.Mutex
+	floorLast []floorMark
+	floorKick chan struct{}
+
+	reclaimedAtBytes uint64 // bytes written when LowSpace last reclaimed space
+	reclaimedAt      time.Duration
+}
+
+// Open claims and checks the data directory, and starts the groups. Unless Config.Founders or Config.Join is
+// set, a new directory becomes a cluster with this node as its only voter. When Open returns, the machines
+// have been restored from their snapshots. Later entries are applied once the group has a leader.
+//
+// If the directory cannot be used, Open returns a *DirError that wraps ErrForeignDirectory, ErrOtherNode,
+// ErrOtherCluster, ErrOtherShardCount, ErrNewerFormat, ErrLocked, ErrPutBack or ErrDamaged. A foreign or
+// damaged directory is either left unchanged, or its original files are preserved in originalsName.
+func Open(config Config) (*Log, error) {
+	cfg, err := config.withDefaults()
+	if err != nil {
+		return nil, err
+	}
+	l := &Log{
+		cfg: cfg, epoch: time.Now(),
+		failed: make(chan struct{}), closing: make(chan struct{}), floorKick: make(chan struct{}, 1),
+	}
+	l.disk = &disk{FS: cfg.FS, fail: l.fail, failure: l.failure, fsyncs: &l.fsyncs, started: &l.started, dir: cfg.Dir, minFree: cfg.MinFreeBytes}
+	if cfg.FS == nil {
+		l.disk.FS, l.disk.private, l.disk.spares = vfs.Default, true, &spares{}
+	}
+	if err := l.open(); err != nil {
+		l.release()
+		return nil, fmt.Errorf("open log: %w", err)
+	}
+	l.started.Store(true)
+	if err := l.failure(); err != nil {
+		return nil, errors.Join(fmt.Errorf("open log: %w", err), l.Close())
+	}
+	return l, nil
+}
+
+func (l *Log) open() error {
+	if err := makeDirectory(l.disk, l.cfg.Dir); err != nil {
+		return err
+	}
+	// Check before creating the lock file. The check is repeated under the lock.
+	err := rejectForeign(l.disk, l.cfg.Dir)
+	if err != nil {
+		return err
+	}
+	if l.lock, err = lockDirectory(l.disk, l.cfg.Dir); err != nil {
+		return err
+	}
+	if l.id, err = claimDirectory(l.disk, &l.cfg); err != nil {
+		return err
+	}
+	floor, err := readFloor(l.disk, l.cfg.Dir, len(l.cfg.Machines))
+	if err != nil {
+		return err
+	}
+	if err := l.openDatabase(floor == nil); err != nil {
+		return err
+	}
+	if l.cfg.Peers != nil {
+		if err := l.beginRun(); err != nil {
+			return err
+		}
+	}
+	snapshots := l.disk.PathJoin(l.cfg.Dir, snapshotsDir)
+	if err := l.disk.MkdirAll(snapshots, dirMode); err != nil {
+		return err
+	}
+	if err := syncDir(l.disk, l.cfg.Dir); err != nil {
+		return err
+	}
+	for shard := range l.cfg.Machines {
+		g, err := l.recoverGroup(uint32(shard), snapshots, floor)
+		if err != nil {
+			var refused *DirError
+			if errors.As(err, &refused) && errors.Is(err, ErrDamaged) && l.hasOriginals {
+				refused.Hint = originalsHint
+			}
+			return err
+		}
+		l.groups = append(l.groups, g)
+	}
+	if err := l.disk.FS.RemoveAll(l.disk.PathJoin(l.cfg.Dir, originalsName)); err != nil {
+		return err
+	}
+	// Write the floor before anything is appended: a log with entries but no floor counts as damaged.
+	if err := l.writeFloor(); err != nil {
+		return err
+	}
+	l.voting.Store(true)
+	for _, g := range l.groups {
+		if err := l.startRaft(g); err != nil {
+			return err
+		}
+	}
+	l.TakePart()
+	for _, g := range l.groups {
+		g.wg.Add(2)
+		go g.finisher()
+		go g.watchLeadership()
+		go g.takeSnapshots()
+		g.kickSnapshot()
+	}
+	l.wg.Add(2)
+	go l.watchStalls()
+	go l.maintainFloor()
+	return nil
+}
+
+// openDatabase checks the database's files and opens it. A new database is opened twice, because only its
+// second WAL file has the requested format.
+func (l *Log) openDatabase(unfinished bool) error {
+	dir := l.disk.PathJoin(l.cfg.Dir, dbName)
+	l.db = &database{log: l}
+	if _, err := hex.Decode(l.db.nonce[:], []byte(l.id.Nonce)); err != nil {
+		return err
+	}
+	if _, err := l.disk.Stat(dir); err == nil {
+		torn, err := checkDatabaseFiles(l.disk, dir, l.db.nonce)
+		if err != nil {
+			return err
+		}
+		for _, t := range torn {
+			l.cfg.Logger.Info("log: truncating an incomplete write", "file", t)
+		}
+	} else if !unfinished {
+		return damaged(l.cfg.Dir, "the directory %q is missing", dbName)
+	}
+	if unfinished {
+		db, err := l.openPebble(dir, false)
+		if err != nil {
+			return err
+		}
+		if err := db.Close(); err != nil {
+			return err
+		}
+	}
+	if err := l.keepOriginals(dir); err != nil {
+		return fmt.Errorf("preserve the original database files: %w", err)
+	}
+	var err error
+	l.db.db, err = l.openPebble(dir, true)
+	return err
+}
+
+// originalsName is a directory of hard links to the database's files as they were before it was opened. It is
+// kept until the log has passed its checks, because opening rewrites the files and missing data is detected
+// only afterwards. Links left by an earlier start are not replaced.
+const originalsName = "found"
+
+func (l *Log) keepOriginals(dir string) error {
+	found := l.disk.PathJoin(l.cfg.Dir, originalsName)
+	if _, err := l.disk.Stat(found); err == nil {
+		l.hasOriginals = true
+		return nil
+	}
+	names, err := l.disk.List(dir)
+	if err != nil {
+		return err
+	}
+	if err := l.disk.MkdirAll(found, dirMode); err != nil {
+		return err
+	}
+	for _, name := range names {
+		// Bypass l.disk: lack of support for hard links is not a disk failure.
+		err := l.disk.FS.Link(l.disk.PathJoin(dir, name), l.disk.PathJoin(found, name))
+		if errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.ENOTSUP) || errors.Is(err, syscall.EOPNOTSUPP) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+	}
+	l.hasOriginals = true
+	return nil
+}
+
+// openPebble opens the database. It gives up soon after a write fails, since Pebble may retry forever.
+func (l *Log) openPebble(dir string, mustExist bool) (*pebble.DB, error) {
+	type result struct {
+		db  *pebble.DB
+		err error
+	}
+	opened, ended := make(chan result, 1), make(chan struct{})
+	l.disk.opening.Store(&ended)
+	go func() {
+		db, err := l.tryPebble(dir, mustExist)
+		close(ended)
+		opened <- result{db, err}
+	}()
+	var r result
+	select {
+	case r = <-opened:
+	case <-l.failed:
+		select {
+		case r = <-opened:
+		case <-time.After(openFailureGrace):
+		}
+	}
+	if err := l.failure(); err != nil {
+		if r.db != nil {
+			err = errors.Join(err, r.db.Close())
+		}
+		return nil, err
+	}
+	return r.db, r.err
+}
+
+const blockCacheBytes = 8 << 20
+
+func (l *Log) tryPebble(dir string, mustExist bool) (db *pebble.DB, err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			db, err = nil, damaged(l.cfg.Dir, "the database panicked: %v", p)
+		}
+	}()
+	// Pebble charges the current memtable and a spare one to the cache. Without room beyond them, every read of an
+	// entry would load and decompress its table's index again.
+	cache := pebble.NewCache(blockCacheBytes + 2*int64(l.cfg.MemTableBytes))
+	defer cache.Unref()
+	db, err = pebble.Open(dir, &pebble.Options{
+		FS:                          l.disk,
+		FormatMajorVersion:          pebble.FormatWALSyncChunks,
+		ErrorIfNotExists:            mustExist,
+		Cache:                       cache,
+		MaxOpenFiles:                l.cfg.MaxOpenFiles,
+		MemTableSize:                l.cfg.MemTableBytes,
+		MemTableStopWritesThreshold: memTables,
+		Logger:                      dbLogger{logger: l.cfg.Logger, fail: l.fail},
+		EventListener: &pebble.EventListener{
+			BackgroundError: func(err error) {
+				if pebble.IsCorruptionError(err) {
+					err = fmt.Errorf("%w: %w", ErrDamaged, err)
+				}
+				l.fail(fmt.Errorf("log database: %w", err))
+			},
+			DataCorruption: func(info pebble.DataCorruptionInfo) {
+				l.fail(fmt.Errorf("%w: %s: %w", ErrDamaged, info.Path, info.Details))
+			},
+			FlushEnd: func(pebble.FlushInfo) { l.kickFloor() },
+		},
+	})
+	if err == nil {
+		return db, nil
+	}
+	if pebble.IsCorruptionError(err) || errors.Is(err, pebble.ErrDBDoesNotExist) || oserror.IsNotExist(err) {
+		return nil, damaged(l.cfg.Dir, "%v", err)
+	}
+	return nil, fmt.Errorf("open database: %w", err)
+}
+
+func (l *Log) recoverGroup(shard uint32, snapshots string, floor []floorMark) (*group, error) {
+	g := newGroup(l, shard)
+	var err error
+	if g.snaps, err = openSnapStore(l.disk, snapshots, shard, l.cfg.RetainSnapshots); err != nil {
+		return nil, err
+	}
+	if err := g.snaps.recover(); err != nil {
+		return nil, damaged(l.cfg.Dir, "shard %d: %v", shard, err)
+	}
+	snapshotIndex := g.snaps.index.Load()
+	g.store = &store{database: l.db, shard: shard, snaps: g.snaps}
+	g.snaps.logEnd = g.store.last.Load
+	r, err := g.store.recover(l.cfg.Dir, snapshotIndex, g.snaps.installed)
+	if err != nil {
+		return nil, err
+	}
+	g.baseBytes.Store(-int64(r.bytesAfterSnapshot))
+	g.baseEntries.Store(-int64(r.entriesAfterSnapshot))
+	g.store.appended = g.kickSnapshot
+	g.fsm = &fsmAdapter{log: l, shard: shard, machine: l.cfg.Machines[shard], snaps: g.snaps}
+	g.fsm.applied.Store(snapshotIndex)
+
+	last, term := max(g.store.last.Load(), snapshotIndex), g.store.term.Load()
+	if floor != nil {
+		if mark := floor[shard]; (last < mark.last || term < mark.term) && !mutant.On("log-no-floor-check") {
+			return nil, damaged(l.cfg.Dir, "shard %d: the log ends at entry %d, term %d, but was once durable up to entry %d, term %d",
+				shard, last, term, mark.last, mark.term)
+		}
+		return g, nil
+	}
+	if last > 1 || term > 1 {
+		return nil, damaged(l.cfg.Dir, "%s is missing although shard %d has %d entries", floorName, shard, last)
+	}
+	if last == 0 {
+		return g, l.bootstrap(g)
+	}
+	return g, nil
+}
+
+// bootstrap writes a group's initial configuration, made up of the founders. It is safe to repeat after a
+// crash at any point, and produces the same entry on every founder. A group that excludes this node stays
+// empty until a leader adds the node, as do all groups of a joining node.
+func (l *Log) bootstrap(g *group) error {
+	if l.id.Joined {
+		return nil
+	}
+	voters, learners := l.id.voters(g.shard)
+	if !slices.Contains(voters, l.id.member()) && !slices.Contains(learners, l.id.member()) {
+		return nil
+	}
+	var servers []raft.Server
+	for _, m := range voters {
+		servers = append(servers, raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(m), Address: raft.ServerAddress(m)})
+	}
+	for _, m := range learners {
+		servers = append(servers, raft.Server{Suffrage: raft.Nonvoter, ID: raft.ServerID(m), Address: raft.ServerAddress(m)})
+	}
+	if err := g.store.SetUint64(keyTerm, 1); err != nil {
+		return err
+	}
+	return g.store.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(raft.Configuration{Servers: servers})})
+}
+
+// startRaft starts a group.
+func (l *Log) startRaft(g *group) (err error) {
+	defer func() { // the Raft library panics when it cannot store its term
+		if p := recover(); p != nil {
+			_ = g.transport.Close()
+			err = fmt.Errorf("shard %d: panic while starting: %v\n%s", g.shard, p, debug.Stack())
+		}
+	}()
+	timeout := time.Duration(l.cfg.ElectionTimeoutMs) * time.Millisecond
+	rc := raft.DefaultConfig()
+	rc.LocalID = raft.ServerID(l.id.member())
+	rc.ProtocolVersion = raft.ProtocolVersionMax
+	rc.HeartbeatTimeout, rc.ElectionTimeout, rc.LeaderLeaseTimeout = timeout+electionSlack, timeout+electionSlack, timeout
+	rc.MaxAppendEntries = l.cfg.MaxBatchEntries
+	rc.BatchApplyCh = true
+	rc.TrailingLogs = l.cfg.TrailingEntries
+	rc.SnapshotInterval = 24 * time.Hour // effectively never; takeSnapshots triggers them
+	rc.SnapshotThreshold = 1 << 62
+	rc.NotifyCh = g.notify
+	rc.Logger = raftLogger(l.cfg.Logger.With("shard", g.shard), l.cfg.Peers == nil)
+	rc.NoLegacyTelemetry = true
+	rc.ShutdownOnRemove = false // a removed member idles, and may be added again
+	g.transport = l.newTransport(g.shard)
+	g.fsm.awaitsStored = g.snaps.index.Load() > 0
+	g.raft, err = raft.NewRaft(rc, g.fsm, g.store, g.store, g.snaps, g.newHeartbeatTransport())
+	if err != nil {
+		_ = g.transport.Close() // it has not been used
+		if cause := l.failure(); cause != nil {
+			return cause
+		}
+		if g.fsm.restoreErr != nil { // the file is intact, but the machine rejects it
+			return fmt.Errorf("shard %d: restore the snapshot at entry %d: %w", g.shard, g.snaps.index.Load(), g.fsm.restoreErr)
+		}
+		return fmt.Errorf("shard %d: %w", g.shard, err)
+	}
+	g.store.running.Store(true)
+	if !l.cfg.noEarlyElection {
+		g.campaignIfAlone()
+	}
+	return nil
+}
+
+// Group returns the log of one shard. It panics if there is no such shard.
+func (l *Log) Group(shard uint32) Group { return l.groups[shard] }
+
+// Shards returns the number of shards.
+func (l *Log) Shards() uint32 { return uint32(len(l.groups)) }
+
+// ClusterID returns the cluster's id, as 32 hexadecimal digits.
+func (l *Log) ClusterID() string { return l.id.Cluster }
+
+// Identity returns the identity of the data directory.
+func (l *Log) Identity() Identity { return l.id.public() }
+
+// Incarnation returns the cluster's incarnation, which starts at 1 and increases with each restore.
+func (l *Log) Incarnation() uint64 { return l.id.Incarnation }
+
+// Snapshot takes a snapshot of a shard now and truncates its log.
+func (l *Log) Snapshot(shard uint32) error {
+	if err := l.groups[shard].snapshot(); err != nil {
+		return fmt.Errorf("snapshot of shard %d: %w", shard, err)
+	}
+	return nil
+}
+
+// Failed returns a channel that is closed when the log fails. Err then returns the cause.
+func (l *Log) Failed() <-chan struct{} { return l.failed }
+
+// Err returns the error that failed the log, or nil.
+func (l *Log) Err() error { return l.failure() }
+
+func (l *Log) now() time.Duration { return time.Since(l.epoch) }
+
+func (l *Log) failure() error {
+	if p := l.failErr.Load(); p != nil {
+		return *p
+	}
+	return nil
+}
+
+// fail permanently marks the log as failed. Only the first error is kept.
+func (l *Log) fail(err error) {
+	l.failOnce.Do(func() {
+		l.failErr.Store(&err)
+		close(l.failed)
+		if !l.started.Load() {
+			return // Open returns it
+		}
+		select {
+		case <-l.closing: // Close returns it
+			return
+		default:
+		}
+		for _, g := range l.groups {
+			g.disableElections()
+		}
+		if l.cfg.OnFatal != nil {
+			go l.cfg.OnFatal(err)
+			return
+		}
+		l.cfg.Logger.Error("the log has failed; exiting so that a restart recovers the durable state", "error", err)
+		os.Exit(ExitFatal)
+	})
+}
+
+// watchStalls fails the log when a write hangs. A leader with a hung disk would otherwise remain the leader
+// forever.
+func (l *Log) watchStalls() {
+	defer l.wg.Done()
+	w := newStallWatch(time.Duration(l.cfg.AppendStallMs)*time.Millisecond, len(l.groups))
+	tick := time.NewTicker(w.interval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+		case <-l.closing:
+			return
+		case <-l.failed:
+			return
+		}
+		w.tick(l.now())
+		for i, g := range l.groups {
+			if took := w.inFlightFor(i, g.store.writing.Load()); took > w.limit {
+				l.fail(fmt.Errorf("%w: shard %d: a write is not on disk after %v", ErrAppendStalled, g.shard, took.Round(time.Millisecond)))
+			}
+		}
+	}
+}
+
+// stallWatch measures writes only in time during which this process was running. Otherwise, after the
+// process or its machine was suspended, every write in flight would look stalled although the disk is fine.
+type stallWatch struct {
+	limit, interval time.Duration
+	last, runTime   time.Duration
+	writes          []watchedWrite // by group
+}
+
+type watchedWrite struct {
+	began int64         // as in store.writing
+	since time.Duration // stallWatch.runTime when the write was first seen
+}
+
+func newStallWatch(limit time.Duration, groups int) *stallWatch {
+	return &stallWatch{limit: limit, interval: max(limit/8, time.Millisecond), writes: make([]watchedWrite, groups)}
+}
+
+// tick is called periodically with the current time. A gap between calls counts as at most 2*w.interval.
+func (w *stallWatch) tick(now time.Duration) {
+	w.runTime += min(now-w.last, 2*w.interval)
+	w.last = now
+}
+
+// inFlightFor returns how long a group's current write, identified by began, has been in flight. It returns 0 if
+// there is none.
+func (w *stallWatch) inFlightFor(group int, began int64) time.Duration {
+	s := &w.writes[group]
+	if began != s.began {
+		*s = watchedWrite{began, w.runTime}
+	}
+	if began == 0 {
+		return 0
+	}
+	return w.runTime - s.since
+}
+
+func (l *Log) kickFloor() {
+	select {
+	case l.floorKick <- struct{}{}:
+	default:
+	}
+}
+
+func (l *Log) maintainFloor() {
+	defer l.wg.Done()
+	for {
+		select {
+		case <-l.floorKick:
+		case <-l.closing:
+			return
+		case <-l.failed:
+			return
+		}
+		if err := l.writeFloor(); err != nil {
+			l.fail(fmt.Errorf("write floor: %w", err))
+		}
+	}
+}
+
+// writeFloor records how far every group is durable.
+func (l *Log) writeFloor() error {
+	l.floorMu.Lock()
+	defer l.floorMu.Unlock()
+	marks := make([]floorMark, len(l.groups))
+	for i, g := range l.groups {
+		marks[i] = floorMark{last: g.store.last.Load(), term: g.store.term.Load()}
+		if marks[i].last == 0 {
+			marks[i].last = g.snaps.index.Load()
+		}
+	}
+	if l.floorLast != nil && slices.Equal(marks, l.floorLast) {
+		return nil
+	}
+	if err := writeFile(l.disk, l.cfg.Dir, floorName, encodeFloor(marks)); err != nil {
+		return err
+	}
+	l.floorLast = marks
+	return nil
+}
+
+// Close rejects new proposals, waits up to CloseTimeoutMs for the admitted ones, stops the groups and closes
+// the database. Every done callback has run when it returns. If the log has failed, Close does not wait for
+// goroutines that hang.
+func (l *Log) Close() error {
+	l.closeOnce.Do(func() { l.closeErr = l.close() })
+	return l.closeErr
+}
+
+func (l *Log) close() error {
+	deadline := time.NewTimer(time.Duration(l.cfg.CloseTimeoutMs) * time.Millisecond)
+	defer deadline.Stop()
+	expired := false
+	wait := func(c <-chan struct{}) {
+		if expired {
+			select {
+			case <-c:
+			default:
+			}
+			return
+		}
+		select {
+		case <-c:
+		case <-deadline.C:
+			expired = true
+		}
+	}
+	for _, g := range l.groups {
+		g.drain()
+	}
+	for _, g := range l.groups {
+		wait(g.drained)
+	}
+	close(l.closing)
+	l.wg.Wait()
+	stopped := l.stopGroups()
+	grace := time.NewTimer(time.Duration(l.cfg.CloseTimeoutMs) * time.Millisecond)
+	defer grace.Stop()
+	select {
+	case <-stopped:
+	case <-grace.C:
+	}
+	for _, g := range l.groups {
+		g.abandon()
+	}
+	if err := l.failure(); err != nil {
+		select {
+		case <-stopped:
+			l.release()
+		default: // a hung disk or state machine; the process is exiting
+			go func() {
+				<-stopped
+				l.release()
+			}()
+		}
+		return fmt.Errorf("close log: it has failed: %w", err)
+	}
+	<-stopped
+	err := errors.Join(l.persistMarks(), l.writeFloor())
+	err = errors.Join(err, l.db.close(), l.lock.Close())
+	l.disk.spares.close()
+	if err != nil {
+		return fmt.Errorf("close log: %w", err)
+	}
+	return nil
+}
+
+// stopGroups shuts down all groups, and returns a channel that is closed when they have stopped.
+func (l *Log) stopGroups() <-chan struct{} {
+	var futures []raft.Future
+	for _, g := range l.groups {
+		if g.raft != nil {
+			futures = append(futures, g.raft.Shutdown())
+		}
+	}
+	for _, g := range l.groups {
+		if g.raft != nil {
+			g.transport.disconnect()
+		}
+	}
+	stopped := make(chan struct{})
+	go func() {
+		for _, f := range futures {
+			_ = f.Error() // always nil
+		}
+		for _, g := range l.groups {
+			g.wg.Wait()
+		}
+		close(stopped)
+	}()
+	return stopped
+}
+
+// release releases the resources of a failed Open or a failed log. It ignores errors, which would add nothing
+// to the original failure.
+func (l *Log) release() {
+	if !l.started.Load() {
+		close(l.closing)
+		for _, g := range l.groups {
+			if g.raft != nil {
+				_ = g.raft.Shutdown().Error()
+			}
+		}
+	}
+	if l.db != nil && l.db.db != nil {
+		_ = l.db.close()
+	}
+	if l.lock != nil {
+		_ = l.lock.Close()
+	}
+	l.disk.spares.close()
+}

@@ -1,0 +1,497 @@
+package replog
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/hashicorp/raft"
+
+	"github.com/assent-tx/assent/internal/fault/mutant"
+)
+
+// errNotFound has the exact text that the Raft library compares against.
+var errNotFound = errors.New("not found")
+
+// database is the Pebble database of all groups.
+type database struct {
+	db    *pebble.DB
+	nonce [nonceBytes]byte
+	// synced is the sequence number below which all records are on disk.
+	synced atomic.Uint64
+	log    *Log
+
+	// mu prevents reads after Close. The Raft library has a goroutine that reads periodically, and its
+	// shutdown does not wait for that goroutine.
+	mu     sync.RWMutex
+	closed bool
+}
+
+func (d *database) newBatch() (*pebble.Batch, error) {
+	b := d.db.NewBatch()
+	var buf [noteBytes]byte
+	if err := b.LogData(appendNote(buf[:0], d.nonce, d.synced.Load()), nil); err != nil {
+		return b, err
+	}
+	return b, d.log.witness.addDirtyMarks(b)
+}
+
+// put durably writes a key that belongs to no group. It may be called while the log is closing.
+func (d *database) put(key, value []byte) error {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	if d.closed {
+		return ErrClosed
+	}
+	b, err := d.newBatch()
+	if err == nil {
+		err = b.Set(key, value, nil)
+	}
+	if err == nil {
+		err = d.commit(b)
+	}
+	if err != nil {
+		return err // the failed database still owns the batch
+	}
+	return b.Close()
+}
+
+// each calls visit for every key that starts with kind followed by prefix.
+func (d *database) each(kind byte, visit func(key, value []byte) error, prefix ...byte) error {
+	low := append([]byte{kind}, prefix...)
+	high := bytes.Clone(low)
+	for i := len(high) - 1; ; i-- {
+		high[i]++
+		if high[i] != 0 {
+			break
+		}
+	}
+	it, err := d.db.NewIter(&pebble.IterOptions{LowerBound: low, UpperBound: high})
+	if err != nil {
+		return err
+	}
+	for ok := it.First(); ok; ok = it.Next() {
+		value, err := it.ValueAndErr()
+		if err == nil {
+			err = visit(it.Key(), value)
+		}
+		if err != nil {
+			return errors.Join(err, it.Close())
+		}
+	}
+	return errors.Join(it.Error(), it.Close())
+}
+
+// commit makes a batch durable before it returns. An error is fatal: the log has failed, and nothing more is
+// written.
+func (d *database) commit(b *pebble.Batch) error {
+	if err := d.log.failure(); err != nil {
+		return err
+	}
+	how := pebble.Sync
+	if mutant.On("log-skip-fsync") {
+		how = pebble.NoSync
+	}
+	if err := b.Commit(how); err != nil {
+		d.log.fail(fmt.Errorf("append: %w", err))
+		return err
+	}
+	// The database reports some errors only to its logger and then returns nil.
+	if err := d.log.failure(); err != nil && !mutant.On("log-ack-after-failure") {
+		return err
+	}
+	if seq := uint64(b.SeqNum()); seq > 0 {
+		end := seq + uint64(b.Count())
+		for {
+			old := d.synced.Load()
+			if old >= end || d.synced.CompareAndSwap(old, end) {
+				break
+			}
+		}
+	}
+	return nil
+}
+
+// close waits for reads in flight, then closes the database.
+func (d *database) close() error {
+	d.mu.Lock()
+	d.closed = true
+	d.mu.Unlock()
+	return d.db.Close()
+}
+
+// store is one group's part of the database. Entries are contiguous.
+type store struct {
+	*database
+	shard uint32
+
+	first, last atomic.Uint64 // both 0 if the log is empty
+	// writing is the start time of the write in flight, in nanoseconds since the log started (at least 1), or
+	// 0 if there is none. watchStalls reads it.
+	writing atomic.Int64
+
+	// Volume since start, in bytes and entries; read by the snapshot trigger.
+	bytes, entries atomic.Uint64
+	appended       func() // called after each append; must not block
+
+	stableMu sync.Mutex
+	stable   map[string][]byte // a copy of all stable keys
+
+	voteTerm []byte // term of a pending vote, held back until its candidate is set; guarded by stableMu
+
+	term atomic.Uint64 // Raft's current term, as stored
+
+	// running means that the Raft library has started and reads from its own goroutines.
+	running atomic.Bool
+
+	snaps *snapStore // the snapshots that the log continues from
+}
+
+// Stable keys of the Raft library.
+var (
+	keyTerm     = []byte("CurrentTerm")
+	keyVoteTerm = []byte("LastVoteTerm")
+	keyVoteFor  = []byte("LastVoteCand")
+)
+
+var (
+	_ raft.LogStore          = (*store)(nil)
+	_ raft.StableStore       = (*store)(nil)
+	_ raft.MonotonicLogStore = (*store)(nil)
+)
+
+// IsMonotonic returns true, because the log has no gaps.
+func (s *store) IsMonotonic() bool { return true }
+
+// FirstIndex returns the index of the first entry, or 0 if the log is empty.
+func (s *store) FirstIndex() (uint64, error) { return s.first.Load(), nil }
+
+// LastIndex returns the index of the last entry, or 0 if the log is empty.
+func (s *store) LastIndex() (uint64, error) { return s.last.Load(), nil }
+
+// GetLog reads one entry. It returns raft.ErrLogNotFound if the entry is not in the log.
+//
+// The last entry of the newest snapshot is returned even if it is not in the log, with its term but without
+// its data. If a leader replaces all entries of a follower whose log starts after that entry, the follower
+// must check the entry's term. The Raft library looks for it only here, so the follower would otherwise never
+// catch up.
+//
+// After a read error, GetLog blocks until the log is closed and then ends the goroutine. The library would
+// panic on the error, ending the process with the wrong exit code and before it can report the cause.
+func (s *store) GetLog(index uint64, l *raft.Log) error {
+	err := s.read(index, l)
+	if err != nil && !errors.Is(err, raft.ErrLogNotFound) && !errors.Is(err, ErrClosed) && s.running.Load() {
+		<-s.log.closing
+		runtime.Goexit()
+	}
+	return err
+}
+
+func (s *store) read(index uint64, l *raft.Log) error {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if s.closed {
+		return ErrClosed
+	}
+	if first := s.first.Load(); first == 0 || index < first || index > s.last.Load() {
+		if end := s.snaps.end.Load(); end != nil && index == end.Index && index > 1 {
+			*l = *end
+			return nil
+		}
+		return raft.ErrLogNotFound
+	}
+	key := entryKey(s.shard, index)
+	value, closer, err := s.db.Get(key)
+	if errors.Is(err, pebble.ErrNotFound) {
+		if index < s.first.Load() { // truncated concurrently
+			return raft.ErrLogNotFound
+		}
+		err = fmt.Errorf("%w: shard %d, entry %d is missing", ErrDamaged, s.shard, index)
+		s.log.fail(err)
+		return err
+	}
+	if err != nil {
+		s.log.fail(fmt.Errorf("read shard %d, entry %d: %w", s.shard, index, err))
+		return err
+	}
+	defer func() { _ = closer.Close() }()
+	if err := getEntry(key, value, l); err != nil {
+		err = fmt.Errorf("%w: shard %d, entry %d: %w", ErrDamaged, s.shard, index, err)
+		s.log.fail(err)
+		return err
+	}
+	return nil
+}
+
+// StoreLog appends one entry.
+func (s *store) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
+
+// StoreLogs appends entries in one synced write.
+func (s *store) StoreLogs(logs []*raft.Log) error {
+	if len(logs) == 0 {
+		return nil
+	}
+	began := s.begin()
+	defer s.writing.Store(0)
+	next := s.last.Load() + 1
+	if s.last.Load() == 0 {
+		next = logs[0].Index // an empty log may start at any index, following a snapshot
+	}
+	b, err := s.newBatch()
+	if err != nil {
+		return err
+	}
+	var size uint64
+	for i, l := range logs {
+		if l.Index != next+uint64(i) {
+			_ = b.Close()
+			err := fmt.Errorf("shard %d: entry %d appended where %d is next", s.shard, l.Index, next+uint64(i))
+			s.log.fail(err)
+			return err
+		}
+		n := entrySize(l)
+		op := b.SetDeferred(entryKeyBytes, n)
+		putEntryKey(op.Key, s.shard, l.Index)
+		putEntry(op.Value, op.Key, l)
+		if err := op.Finish(); err != nil {
+			_ = b.Close()
+			return err
+		}
+		size += uint64(n)
+	}
+	if err := s.commit(b); err != nil {
+		return err // the failed database still owns the batch
+	}
+	if err := b.Close(); err != nil {
+		return err
+	}
+	s.last.Store(logs[len(logs)-1].Index)
+	s.first.CompareAndSwap(0, logs[0].Index)
+	s.bytes.Add(size)
+	s.entries.Add(uint64(len(logs)))
+	if s.log.cfg.Observer.Append != nil {
+		s.log.cfg.Observer.Append(s.shard, s.log.now()-began, len(logs), int(size))
+	}
+	if s.appended != nil {
+		s.appended()
+	}
+	return nil
+}
+
+// begin marks a write as in flight and returns its start time.
+func (s *store) begin() time.Duration {
+	now := s.log.now()
+	s.writing.Store(int64(max(now, 1)))
+	return now
+}
+
+// DeleteRange removes entries at either end of the log, both bounds included.
+func (s *store) DeleteRange(low, high uint64) error {
+	first, last := s.first.Load(), s.last.Load()
+	if first == 0 || high < first || low > last || low > high {
+		return nil
+	}
+	low, high = max(low, first), min(high, last)
+	if low > first && high < last {
+		return fmt.Errorf("shard %d: removing entries %d to %d would leave a gap in %d to %d", s.shard, low, high, first, last)
+	}
+	if err := s.log.failure(); err != nil {
+		return err
+	}
+	s.begin()
+	defer s.writing.Store(0)
+	b, err := s.newBatch()
+	if err != nil {
+		return err
+	}
+	if err := b.DeleteRange(entryKey(s.shard, low), entryKey(s.shard, high+1), nil); err != nil {
+		_ = b.Close()
+		return err
+	}
+	if low > first || high == last && high > s.snaps.index.Load() {
+		// A new leader is replacing the tail, or the whole log. The floor must be lowered first.
+		if low == first {
+			s.first.Store(0)
+			s.last.Store(0)
+		} else {
+			s.last.Store(low - 1)
+		}
+		if err := s.log.writeFloor(); err != nil {
+			return err
+		}
+		if err := s.commit(b); err != nil {
+			return err
+		}
+		return b.Close()
+	}
+	// A snapshot covers this prefix, so no sync is needed. The deletion is a single batch, so a crash can
+	// only bring the prefix back as a whole.
+	switch {
+	case high == last:
+		s.first.Store(0)
+		s.last.Store(0)
+	default:
+		s.first.Store(high + 1)
+	}
+	if err := b.Commit(pebble.NoSync); err != nil {
+		s.log.fail(fmt.Errorf("truncate: %w", err))
+		return err
+	}
+	return b.Close()
+}
+
+// Get returns a stable value. For a key that was never set, it returns an error with the text "not found".
+func (s *store) Get(key []byte) ([]byte, error) {
+	s.stableMu.Lock()
+	defer s.stableMu.Unlock()
+	v, ok := s.stable[string(key)]
+	if !ok {
+		return nil, errNotFound
+	}
+	return append([]byte(nil), v...), nil
+}
+
+// Set durably stores a value. The exception is the term of a vote, which is held back and then written
+// atomically with the candidate.
+func (s *store) Set(key, value []byte) error {
+	s.stableMu.Lock()
+	defer s.stableMu.Unlock()
+	pairs := [][2][]byte{{key, value}}
+	switch {
+	case bytes.Equal(key, keyVoteTerm):
+		s.voteTerm = bytes.Clone(value)
+		return nil
+	case bytes.Equal(key, keyVoteFor) && s.voteTerm != nil:
+		pairs = append(pairs, [2][]byte{keyVoteTerm, s.voteTerm})
+		s.voteTerm = nil
+	}
+	pairs = slices.DeleteFunc(pairs, func(p [2][]byte) bool {
+		old, ok := s.stable[string(p[0])]
+		return ok && bytes.Equal(old, p[1])
+	})
+	if len(pairs) == 0 {
+		return nil
+	}
+	s.begin()
+	defer s.writing.Store(0)
+	b, err := s.newBatch()
+	for _, p := range pairs {
+		if err == nil {
+			err = b.Set(stableKey(s.shard, p[0]), p[1], nil)
+		}
+	}
+	if err == nil {
+		err = s.commit(b)
+	}
+	if err != nil {
+		return s.haltGoroutine(err)
+	}
+	for _, p := range pairs {
+		s.stable[string(p[0])] = bytes.Clone(p[1])
+		if bytes.Equal(p[0], keyTerm) && len(p[1]) == 8 {
+			s.term.Store(binary.BigEndian.Uint64(p[1]))
+		}
+	}
+	return b.Close()
+}
+
+// haltGoroutine stops a Raft goroutine whose term or vote could not be persisted, so that it neither continues
+// nor panics. The goroutine blocks until the log is closed, and then exits. During Open, before Raft is
+// started, the error is returned instead.
+func (s *store) haltGoroutine(err error) error {
+	if !s.log.voting.Load() {
+		return err
+	}
+	s.stableMu.Unlock()
+	defer s.stableMu.Lock()
+	<-s.log.closing
+	runtime.Goexit()
+	return err
+}
+
+// SetUint64 is like Set for an integer value.
+func (s *store) SetUint64(key []byte, value uint64) error {
+	return s.Set(key, binary.BigEndian.AppendUint64(nil, value))
+}
+
+// GetUint64 is like Get for an integer value.
+func (s *store) GetUint64(key []byte) (uint64, error) {
+	v, err := s.Get(key)
+	if err != nil {
+		return 0, err
+	}
+	if len(v) != 8 {
+		return 0, fmt.Errorf("stable key %q holds %d bytes, not 8", key, len(v))
+	}
+	return binary.BigEndian.Uint64(v), nil
+}
+
+// recovered is what a group's part of the database holds at start.
+type recovered struct {
+	bytesAfterSnapshot   uint64
+	entriesAfterSnapshot uint64
+}
+
+// recover reads all of the group's keys, so that corrupt blocks are found at startup rather than during
+// operation. It checks that the entries have no gap and connect to the newest snapshot.
+//
+// If the log ends before a snapshot that a leader installed, a crash interrupted the installation. The
+// snapshot then replaces the log.
+func (s *store) recover(dir string, snapshotIndex uint64, installed bool) (recovered, error) {
+	var r recovered
+	s.stable = map[string][]byte{}
+	err := s.scan(kindStable, func(key, value []byte) error {
+		s.stable[string(key[5:])] = append([]byte(nil), value...)
+		return nil
+	})
+	if err != nil {
+		return r, damaged(dir, "shard %d: %v", s.shard, err)
+	}
+	if term, err := s.GetUint64(keyTerm); err == nil {
+		s.term.Store(term)
+	}
+	var l raft.Log
+	err = s.scan(kindEntry, func(key, value []byte) error {
+		if err := getEntry(key, value, &l); err != nil {
+			return err
+		}
+		last := s.last.Load()
+		if last != 0 && l.Index != last+1 {
+			return fmt.Errorf("entries %d to %d are missing", last+1, l.Index-1)
+		}
+		if s.first.Load() == 0 {
+			s.first.Store(l.Index)
+		}
+		s.last.Store(l.Index)
+		if l.Index > snapshotIndex {
+			r.bytesAfterSnapshot += uint64(len(value))
+			r.entriesAfterSnapshot++
+		}
+		return nil
+	})
+	if err != nil {
+		return r, damaged(dir, "shard %d: %v", s.shard, err)
+	}
+	first, last := s.first.Load(), s.last.Load()
+	if installed && last != 0 && last < snapshotIndex {
+		return r, s.DeleteRange(first, last)
+	}
+	switch {
+	case first > snapshotIndex+1:
+		return r, damaged(dir, "shard %d: the log begins at entry %d, the newest snapshot ends at %d", s.shard, first, snapshotIndex)
+	case last != 0 && last < snapshotIndex:
+		return r, damaged(dir, "shard %d: the log ends at entry %d, before the newest snapshot's %d", s.shard, last, snapshotIndex)
+	}
+	return r, nil
+}
+
+func (s *store) scan(kind byte, visit func(key, value []byte) error) error {
+	return s.each(kind, visit, binary.BigEndian.AppendUint32(nil, s.shard)...)
+}

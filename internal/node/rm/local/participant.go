@@ -1,0 +1,268 @@
+package local
+
+import (
+	"context"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/evidence"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
+	"github.com/assent-tx/assent/participant"
+)
+
+// Participant adapts a participant.Resource to the coordinator's calls.
+type Participant struct {
+	service  string
+	resource participant.Resource
+	actions  participant.ActionResource // nil if the resource has none
+	log      *slog.Logger
+
+	outageLogged atomic.Int64 // Unix time
+}
+
+// New returns the Participant for a service's resource. Concurrent calls are bounded by the
+// coordinator's limit for the service. A nil logger means slog's default.
+func New(service string, r participant.Resource, log *slog.Logger) *Participant {
+	if log == nil {
+		log = slog.Default()
+	}
+	return &Participant{service: service, resource: r, actions: participant.ActionsOf(r), log: log}
+}
+
+// call dispatches a call to the resource.
+func (p *Participant) call(ctx context.Context, c *rm.Call, mayReadOnly bool) rm.Result {
+	if c.Service != p.service {
+		return indefinite("the call is for another service")
+	}
+	switch c.Phase {
+	case rm.Prepare:
+		return p.prepare(ctx, c, mayReadOnly)
+	case rm.Execute:
+		return p.execute(ctx, c)
+	case rm.Commit:
+		return p.outcome(ctx, c, participant.PhaseCommit, p.resource.Finish)
+	case rm.Rollback:
+		return p.outcome(ctx, c, participant.PhaseRollback, p.resource.Finish)
+	case rm.Status:
+		if r, can := p.resource.(agentlink.Repairer[participant.Call]); can && c.Repair != nil {
+			return p.repair(ctx, c, r)
+		}
+		if read := evidence.Of(p.resource); read != nil && c.Verify != nil {
+			return p.evidence(ctx, c, read)
+		}
+		return p.outcome(ctx, c, participant.PhaseStatus, p.resource.Status)
+	case rm.List:
+		return p.list(ctx, c.After)
+	case rm.Do, rm.Undo, rm.Validate:
+		return p.act(ctx, c)
+	}
+	return indefinite("the call has an unknown phase")
+}
+
+// voting is implemented by resources that vote on branches which applications have prepared themselves.
+type voting interface {
+	Vote(ctx context.Context, c *participant.Call) (participant.Vote, error)
+}
+
+func (p *Participant) prepare(ctx context.Context, c *rm.Call, mayReadOnly bool) rm.Result {
+	call := translateWork(c, participant.PhasePrepare)
+	call.OnePhase, call.Executed, call.MayWait = c.OnePhase, int(c.Executed), c.MayWait
+	prepare := p.resource.Prepare
+	if c.Own {
+		r, ok := p.resource.(voting)
+		if !ok {
+			return indefinite("this service has no own branches")
+		}
+		call, prepare = translate(c, participant.PhasePrepare), r.Vote
+		call.Own = true
+	}
+	v, err := prepare(ctx, call)
+	if err != nil {
+		return p.failed(call, err)
+	}
+	r, known := rm.Voted(v.Vote, &v.Reason, mayReadOnly)
+	switch {
+	case !known:
+		return indefinite(fmt.Sprintf("unknown vote %q", v.Vote))
+	case r.Kind == rm.No:
+		r.Retryable = v.Vote == "no" && v.Retryable
+		return r
+	case len(v.Results) > rm.MaxResults:
+		return rm.TooManyResults(len(v.Results))
+	}
+	return withResults(r, v.Results)
+}
+
+// executing is implemented by resources that can execute operations before prepare.
+type executing interface {
+	Execute(ctx context.Context, c *participant.Call) (participant.Execution, error)
+}
+
+func (p *Participant) execute(ctx context.Context, c *rm.Call) rm.Result {
+	r, ok := p.resource.(executing)
+	if !ok {
+		return rm.Result{Kind: rm.Refused, Reason: participant.ReasonExecuteUnsupported}
+	}
+	call := translateWork(c, participant.PhaseExecute)
+	call.First, call.Opened = int(c.First), c.Opened
+	x, err := r.Execute(ctx, call)
+	switch {
+	case err != nil:
+		return p.failed(call, err)
+	case !x.Executed:
+		return rm.Result{Kind: rm.Refused, Reason: rm.Printable(x.Reason, rm.MaxReasonBytes), Message: rm.Printable(x.Message, rm.MaxReasonBytes), Retryable: x.Retryable}
+	case len(x.Results) != len(c.Operations): // results could not be matched to operations
+		return indefinite(fmt.Sprintf("execute returned %d results for %d operations", len(x.Results), len(c.Operations)))
+	}
+	return withResults(rm.Result{Kind: rm.Executed, Execution: x.ID}, x.Results)
+}
+
+// outcome runs a commit, rollback or status call, and interprets the outcome.
+func (p *Participant) outcome(ctx context.Context, c *rm.Call, phase participant.Phase, invoke func(context.Context, *participant.Call) (participant.Outcome, error)) rm.Result {
+	call := translate(c, phase)
+	o, err := invoke(ctx, call)
+	if err != nil {
+		return p.failed(call, err)
+	}
+	outcome, known := rm.ParseOutcome(string(o))
+	switch {
+	case !known:
+		return indefinite(fmt.Sprintf("unknown outcome %q", o))
+	case c.Phase == rm.Status:
+		return rm.Result{Kind: rm.Known, Outcome: outcome}
+	}
+	return rm.Finished(c.Phase, outcome)
+}
+
+func (p *Participant) evidence(ctx context.Context, c *rm.Call, read evidence.ReadFunc) rm.Result {
+	call := translate(c, participant.PhaseStatus)
+	report, err := read(ctx, c.Identity, c.Verify.Branches)
+	if err != nil {
+		return p.failed(call, err)
+	}
+	return rm.Result{Kind: rm.Known, Evidence: &report}
+}
+
+func (p *Participant) repair(ctx context.Context, c *rm.Call, r agentlink.Repairer[participant.Call]) rm.Result {
+	call := translate(c, participant.PhaseStatus)
+	result, err := r.Repair(ctx, call, *c.Repair)
+	if err != nil {
+		return p.failed(call, err)
+	}
+	return rm.Result{Kind: rm.Known, Repair: result}
+}
+
+// list reads a page of the prepared branches. after is "TRANSACTION/BRANCH", or empty for the first page.
+func (p *Participant) list(ctx context.Context, after string) rm.Result {
+	transaction, number, _ := strings.Cut(after, "/")
+	branch, _ := strconv.ParseUint(number, 10, 32) // 0 on the first page
+	branches, err := p.resource.InDoubt(ctx, transaction, uint32(branch), rm.MaxListed)
+	if err != nil {
+		return p.failed(&participant.Call{Phase: participant.Phase(rm.List.String())}, err)
+	}
+	l := &rm.Listing{}
+	l.Verify = evidence.Of(p.resource) != nil
+	if r, has := p.resource.(interface{ DisabledOperations() map[string]string }); has {
+		l.Disabled = r.DisabledOperations()
+	}
+	if r, has := p.resource.(interface{ UnsafeOperations() map[string]string }); has {
+		l.Unsafe = r.UnsafeOperations()
+	}
+	for _, b := range branches {
+		if err := l.Add(b.Transaction, b.Branch, b.Cluster, b.SinceMs, b.AgeMs, b.HoldsLocks); err != nil {
+			return indefinite("invalid listing: " + err.Error())
+		}
+		if len(l.Branches) == rm.MaxListed {
+			l.Next = fmt.Sprintf("%s/%d", b.Transaction, b.Branch)
+		}
+	}
+	return rm.Result{Kind: rm.Known, Listing: l}
+}
+
+func indefinite(reason string) rm.Result {
+	return rm.Result{Kind: rm.Indefinite, Reason: rm.Printable(reason, rm.MaxReasonBytes)}
+}
+
+// withResults adds results to r, unless they exceed the size limit that applies over HTTP.
+func withResults(r rm.Result, results []json.RawMessage) rm.Result {
+	r.Results = values(results)
+	size := 0
+	for _, v := range r.Results {
+		size += len(v)
+	}
+	if size > rm.MaxAnswerBytes {
+		return indefinite(fmt.Sprintf("results over the limit of %d bytes", rm.MaxAnswerBytes))
+	}
+	return r
+}
+
+// values converts results to the form of rm.Result. A nil result becomes JSON null.
+func values(results []json.RawMessage) [][]byte {
+	if len(results) == 0 {
+		return nil
+	}
+	list := make([][]byte, len(results))
+	for i, r := range results {
+		list[i] = r
+		if r == nil {
+			list[i] = []byte("null")
+		}
+	}
+	return list
+}
+
+// failed logs an error and returns what the coordinator may learn of it. As over HTTP, the details of
+// an unexpected error stay in the log, because results are shown to clients.
+func (p *Participant) failed(c *participant.Call, err error) rm.Result {
+	level, message := slog.LevelError, "internal error, see the log of the service's agent"
+	cause := participant.Diagnose(err)
+	switch {
+	case cause != nil:
+		message = c.Redact(cause)
+	case errors.Is(err, participant.ErrStale), errors.Is(err, participant.ErrOverloaded):
+		level, message = slog.LevelDebug, c.Redact(err)
+	case errors.Is(err, participant.ErrCluster), errors.Is(err, participant.ErrIdentity):
+		message = err.Error()
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
+		level, message = slog.LevelWarn, "did not complete in time"
+	}
+	unavailable := errors.Is(cause, participant.ErrUnavailable)
+	if now := time.Now().Unix(); unavailable && p.outageLogged.Swap(now) == now {
+		level = slog.LevelDebug // every call fails for the same cause, so one line a second is enough
+	}
+	p.log.Log(context.Background(), level, "participant call failed", "service", p.service, "call", c.Phase, "transaction", c.Transaction, "branch", c.Branch, "error", c.Redact(err))
+	if unavailable {
+		return rm.Outage(message)
+	}
+	return indefinite(message)
+}
+
+// translateWork is translate for a call with operations.
+func translateWork(c *rm.Call, phase participant.Phase) *participant.Call {
+	call := translate(c, phase)
+	call.Count, call.Digest, call.Execution = len(c.Operations), hex.EncodeToString(c.Digest[:]), c.Execution
+	call.Operations = make([]json.RawMessage, len(c.Operations))
+	for i, payload := range c.Operations {
+		call.Operations[i] = payload
+	}
+	return call
+}
+
+func translate(c *rm.Call, phase participant.Phase) *participant.Call {
+	call := &participant.Call{
+		Phase: phase, Cluster: c.Cluster, Transaction: c.Txn.String(), Branch: c.Branch, Service: c.Service,
+		Attempt: uint64(c.Attempt), Term: c.Term, Token: c.Token, Shard: c.Shard, Shards: c.Shards, Identity: c.Identity,
+	}
+	if !c.Forgotten.IsZero() {
+		call.ForgottenBelow, call.VerifiedRun = c.Forgotten.String(), c.VerifiedRun
+	}
+	return call
+}

@@ -1,0 +1,90 @@
+// Package local lets the coordinator call participants in its own process. It follows the participant
+// contract, but bypasses HTTP.
+package local
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"sync"
+
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/node/telemetry"
+)
+
+// Transport implements queue.Transport for in-process participants. They are registered with the URLs
+// at which other nodes reach them, and a service is local as long as its URLs have a host and port that
+// was passed to Serve. It is safe for concurrent use.
+type Transport struct {
+	Tracer *telemetry.Tracer // for the participants' spans; may be nil; set it before the first call
+
+	ctx    context.Context //nolint:containedctx // ends every call at Close
+	cancel context.CancelFunc
+
+	mu     sync.RWMutex
+	served map[string]*Participant // by host as written in the URLs ("127.0.0.1:7201")
+}
+
+var _ queue.Transport = (*Transport)(nil)
+
+// NewTransport returns a Transport without participants.
+func NewTransport() *Transport {
+	ctx, cancel := context.WithCancel(context.Background())
+	return &Transport{ctx: ctx, cancel: cancel, served: make(map[string]*Participant)}
+}
+
+// Serve routes calls for a host to an in-process participant. A nil p removes the route for later calls.
+func (t *Transport) Serve(host string, p *Participant) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if p == nil {
+		delete(t.served, host)
+		return
+	}
+	t.served[host] = p
+}
+
+// Ask implements queue.Transport. The participant's context ends at the attempt's deadline. Ask waits
+// even for a participant that ignores this, since its work may still take effect. An action that is
+// registered at the participant's address, but is not one of its own, is left to the HTTP transport.
+func (t *Transport) Ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Result, handled bool) {
+	p := t.at(e.URL(c))
+	if p == nil || c.Phase.Acts() && !p.servesAction(c, e.URL(c)) {
+		return r, false
+	}
+	defer t.Tracer.Answering(c.Service, c.Phase.String(), c.TraceParent)()
+	ctx, cancel := a.Context(t.ctx)
+	defer cancel()
+	defer func() {
+		if v := recover(); v != nil { // as an HTTP server would
+			r, handled = indefinite(fmt.Sprintf("the participant panicked: %v", v)), true
+		}
+	}()
+	r = p.call(ctx, c, e.ReadOnly)
+	r.Responded, r.Identity = true, c.Identity // no other program can be in between
+	if r.Kind == rm.Indefinite && ctx.Err() != nil && t.ctx.Err() == nil && a.Hurried() == "" {
+		r = rm.TimedOut(c.Phase, a.Timeout())
+	}
+	return r, true
+}
+
+// Serves reports whether a URL is that of an in-process participant.
+func (t *Transport) Serves(target string) bool { return t.at(target) != nil }
+
+// at returns the in-process participant for a URL, or nil.
+func (t *Transport) at(target string) *Participant {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	if len(t.served) == 0 {
+		return nil
+	}
+	u, err := url.Parse(target)
+	if err != nil {
+		return nil
+	}
+	return t.served[u.Host]
+}
+
+// Close implements queue.Transport.
+func (t *Transport) Close() { t.cancel() }

@@ -1,0 +1,57 @@
+package queue
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node/rm"
+)
+
+var outage = rm.Outage("not connected")
+
+func TestStandbyTakesOverFromAnUnavailableInstance(t *testing.T) {
+	withFleet(t, true, func(t *testing.T, f *fleet, q *Queue, prepare func(int, rm.Call) (rm.Result, string)) {
+		expect := func(failures uint32, want string) {
+			t.Helper()
+			if _, called := prepare(1, rm.Call{Failures: failures}); called != want {
+				t.Errorf("after %d failures: called %q, want %q", failures, called, want)
+			}
+		}
+		f.results["a"] = outage
+		expect(0, "a")
+		expect(0, "b")
+		if failure := q.Failures("bank")["a"]; failure.Error != outage.Reason {
+			t.Errorf("failure of a = %+v, want the reason %q", failure, outage.Reason)
+		}
+		time.Sleep(2 * maxAvoidance)
+		expect(1, "b") // even if the backoff was longer than the avoidance
+
+		f.results["b"], f.results["c"] = outage, outage
+		expect(1, "b")
+		expect(1, "c")
+		expect(1, "b") // when all are unavailable, retries visit each
+		expect(2, "a")
+		expect(2, "c")
+
+		clear(f.results)
+		time.Sleep(2 * maxAvoidance)
+		expect(0, "a")
+		if failures := q.Failures("bank"); len(failures) != 0 {
+			t.Errorf("failures = %+v, want none: idle standbys would keep theirs forever", failures)
+		}
+	})
+}
+
+func TestValidationDoesNotEndAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fleet{results: map[string]rm.Result{"do": outage, "validate": {Kind: rm.Executed}}}
+		q, e := newQueue(t, Config{}, f), rm.Endpoint{MaxInFlight: 4, Exclusive: true}
+		e.Instances = []rm.Instance{{Name: "a", Endpoint: rm.Endpoint{Actions: map[string]rm.Action{"": {DoURL: "do", ValidateURL: "validate"}}}}}
+		ask(t, q, call(rm.Do), e)
+		ask(t, q, call(rm.Validate), e)
+		if _, failing := q.Failures("ledger")["a"]; !failing {
+			t.Error("a validation cleared the failure of an unavailable instance")
+		}
+	})
+}

@@ -1,0 +1,361 @@
+// Package rm defines the coordinator's calls to participants (resource managers) and their possible
+// responses, independent of the protocol. The node translates the shard's calls into Call values.
+//
+// A Caller runs each call in the background and reports exactly one Result. The Caller is implemented
+// by rm/queue, which decides when a call is sent. A transport decides how it is sent, and each protocol
+// has its own package (rm/http, rm/local). The shard is responsible for retries and backoff.
+package rm
+
+import (
+	"strings"
+	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/evidence"
+	"github.com/assent-tx/assent/internal/protocol/outcome"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// Phase is the kind of a call to a participant.
+type Phase uint8
+
+// The phases of the participant contract.
+const (
+	Prepare  Phase = iota + 1 // execute the operations and vote
+	Commit                    // make the prepared branch permanent
+	Rollback                  // undo the branch, or leave a tombstone if it is unknown
+	Status                    // report the branch's durable state
+	Execute                   // execute operations in the branch's open local transaction, before prepare
+	Do                        // run an action, which is not prepared and takes effect immediately
+	Undo                      // compensate for an action
+	List                      // list one page of the prepared branches
+	Validate                  // check an after-commit action's payload before the decision; changes nothing
+)
+
+var phaseNames = [...]string{Prepare: "prepare", Commit: "commit", Rollback: "rollback", Status: "status", Execute: "execute", Do: "do", Undo: "undo", List: "in_doubt", Validate: "validate"}
+
+func (p Phase) String() string { return phaseNames[p] }
+
+// Works reports whether the call does the work of an undecided branch. Such a call may be dropped once
+// the branch is decided.
+func (p Phase) Works() bool { return p == Prepare || p == Execute }
+
+// Acts reports whether the call is for an action. See Endpoint.Actions.
+func (p Phase) Acts() bool { return p == Do || p == Undo || p == Validate }
+
+// IdentityHeader carries Call.Identity in the request of an action, and Result.Identity in any response.
+const IdentityHeader = "Assent-Identity"
+
+// Call is one request to a participant. It must not be modified after it is passed to a Caller.
+type Call struct {
+	Phase      Phase
+	Cluster    string // 32 hexadecimal digits; identifies the cluster, independent of its nodes
+	Service    string
+	Identity   string // identifies the service's data; empty if unknown
+	Generation uint64 // of the registration that the branch is bound to
+	Txn        txnid.ID
+	Branch     uint32 // 1-based within the transaction
+	Attempt    uint32 // orders the calls of one leader, starting at 1
+	Term       uint64 // orders leaders
+	Shard      uint32
+	Shards     uint32
+	Token      string // fencing token; later grants of a key compare greater as text
+	// Forgotten is sent as forgotten_below. This shard's transactions with lower ids have ended
+	// permanently. The zero id means none.
+	Forgotten txnid.ID
+	// VerifiedRun, if not empty, is the only run of the service's server on which Forgotten applies.
+	VerifiedRun string
+	// OnePhase, in a prepare, requests an immediate commit, so a yes vote means committed. In a rollback,
+	// it means that a one-phase commit was requested, so the response decides the transaction.
+	OnePhase bool
+	// Own, in a prepare, means that the client has prepared the branch or failed to. The call has no operations and
+	// goes to Endpoint.VoteURL.
+	Own        bool
+	Operations [][]byte // prepare and execute: payloads, each compact JSON, in order
+	// Digest covers the operations: d0 = empty, di = SHA-256(d(i-1) || payload). The chain starts with
+	// the operations of earlier Execute calls.
+	Digest   [32]byte
+	First    uint32 // execute only: index of this call's first operation among the branch's executed ones
+	Executed uint32 // prepare only: number of operations that were executed earlier and are not included
+	// Execution is the participant's id for the open local transaction, from the Result of an earlier
+	// execute of the branch. It lets a participant detect that it lost that transaction, even if a late
+	// duplicate has opened another. It is at most 64 bytes, is used by execute and prepare only, and is
+	// empty if unknown.
+	Execution string
+	// Opened means that results of the branch may already have been returned to the client. If the
+	// participant does not have the branch open, it must refuse rather than start over. It is set only
+	// on a first execute without Execution, from a leader that does not know what its predecessor did.
+	Opened bool
+
+	TraceParent string // W3C trace context in the format of trace.Of; may be empty
+
+	Action string // actions only: key in Endpoint.Actions; the payload is Operations[0]
+	Result []byte // undo only: the JSON value that do returned; nil if none or unknown
+
+	AfterCommit bool // do and validate only: the action runs after the commit
+
+	// MayWait, in a prepare, means that no other branch of the transaction has voted yes, so the
+	// participant can wait out a conflict without risking a deadlock.
+	MayWait bool
+
+	After string // list only: Listing.Next of the previous page
+
+	Verify *evidence.Request // status only: requests Result.Evidence in place of the outcome; may be nil
+	Repair *outcome.Repair   // status only: requests a repair, and Result.Repair in place of the outcome; may be nil
+
+	Timeouts uint32 // earlier attempts of this call that timed out; each extends the next timeout
+
+	// Inherited means that an earlier leader may have made this call. It is scheduled like a retry.
+	Inherited bool
+	// TimeLeft is what remained of the transaction's timeout when the call was made, or 0 if the response is needed
+	// regardless. A call whose response would come too late leaves its slot to others.
+	TimeLeft time.Duration
+	// Batch means that the transaction has time to spare. Such calls may form a long queue, so they have their own.
+	Batch bool
+	// Continues means that the transaction already has work at the service. The call goes ahead of new work.
+	Continues bool
+	// Tombstone, in a rollback or an undo, means that no call of the branch is known to have been sent, and that
+	// nothing is known to wait for its keys. Unless one is in flight, this call goes behind useful work.
+	Tombstone bool
+
+	// The fields below choose among the service's instances.
+
+	Instance string   // the Result.Instance that may hold the branch, and is tried first; may be empty
+	Only     []string // the instances that declare the call's operations; nil means all
+	Failures uint32   // earlier attempts of this call that failed; each moves on to the next instance
+
+	// OriginalToken is the token that a message had before a restore, and CommittedIn the incarnation in whose backup
+	// it had committed. Either may be zero. Republish asks for delivery even if the receiver's record has expired.
+	OriginalToken string
+	CommittedIn   uint32
+	Republish     bool
+}
+
+// Kind classifies a participant's response.
+type Kind uint8
+
+// The kinds of response that a Caller reports. Anything that is not definite is Indefinite.
+const (
+	Indefinite  Kind = iota // no definite response: timeout, connection refused, 5xx, garbage, queue full
+	Yes                     // prepare: prepared and binding (one-phase: committed)
+	No                      // prepare: durably refused
+	ReadOnly                // prepare: nothing to commit, already ended
+	Done                    // commit, rollback, undo: done, or already so
+	Contradicts             // commit, rollback: the participant durably reports otherwise; see Outcome
+	Known                   // status: see Outcome. list: see Listing
+	Executed                // execute: done in the open local transaction, not durably. do: done permanently; one result, possibly nil
+	Refused                 // execute, do and validate: definitely not done; the transaction must be rolled back
+)
+
+var kindNames = [...]string{
+	Indefinite: "indefinite", Yes: "yes", No: "no", ReadOnly: "read_only", Done: "done", Contradicts: "contradicts", Known: "known",
+	Executed: "executed", Refused: "refused",
+}
+
+func (k Kind) String() string { return kindNames[k] }
+
+// Outcome is the state of a branch as its participant reports it.
+type Outcome uint8
+
+// The outcomes of the participant contract.
+const (
+	OutcomeUnknown Outcome = iota
+	OutcomePrepared
+	OutcomeCommitted
+	OutcomeRolledBack
+)
+
+var outcomeNames = [...]string{"unknown", "prepared", "committed", "rolled_back"}
+
+func (o Outcome) String() string { return outcomeNames[o] }
+
+// ParseOutcome is the inverse of String.
+func ParseOutcome(s string) (Outcome, bool) {
+	for i, name := range outcomeNames {
+		if s == name {
+			return Outcome(i), true
+		}
+	}
+	return OutcomeUnknown, false
+}
+
+// Result is the response to one Call.
+type Result struct {
+	Kind    Kind
+	Outcome Outcome // with Contradicts and Known
+	// Reason is the participant's reason with No, a description of the failure with Indefinite, and a
+	// stable code with Refused. It is at most 1,024 bytes.
+	Reason string
+	// Results holds JSON values for the waiting client, with Yes and ReadOnly. With Executed it holds
+	// one per operation, which may be null.
+	Results   [][]byte
+	Message   string        // with Refused: human-readable, at most 1,024 bytes
+	Retryable bool          // with No and Refused: the same work may succeed in a new transaction
+	Execution string        // with Executed: see Call
+	Listing   *Listing      // with Known, from a list
+	Took      time.Duration // from send to response; zero if Undelivered
+	Instance  string        // the instance that was called; empty if the service has only its nameless one
+
+	Evidence *evidence.Report // with Known, if the service supports Call.Verify; not validated
+	Repair   string           // with Known, if the service supports Call.Repair; not validated
+
+	// Responded means that a response arrived, whatever it said. Identity is the one that it echoed, if any.
+	Responded bool
+	Identity  string
+
+	// Unavailable, with Indefinite, means that the failure is not specific to this call: the instance cannot reach
+	// its server, or another program has its address.
+	Unavailable bool
+	// Undelivered, with Indefinite, means that the call certainly has not reached a participant and
+	// never will. It was not sent, or its receiver rejected it as misdirected.
+	Undelivered bool
+	// Unsent, with Undelivered, means that the call never got a slot.
+	Unsent bool
+	// Unclear, with Indefinite, means that the response had a successful status but did not follow the
+	// participant contract. A status request may resolve it.
+	Unclear bool
+	// Unknown, with Done, means that a rollback found no such branch.
+	Unknown bool
+	// TimedOut, with Indefinite, means that no response arrived within the attempt's timeout.
+	TimedOut bool
+	// RetryAfter, with Indefinite and Refused, is the delay that the service requested before the next
+	// call. The shard caps it.
+	RetryAfter time.Duration
+
+	// The fields below are about the response to a do.
+
+	// Definite, with Refused, means that the body has "refused":true, so no attempt has taken effect or
+	// ever will.
+	Definite bool
+	// Resent means that the transport sent the request twice, so the first copy may have arrived.
+	Resent bool
+	// Unusable, with Executed, means that the action succeeded but its result cannot be stored. Reason
+	// explains why.
+	Unusable bool
+	// Unmasked, with Executed, is the result to pass to the undo if secrets were masked in Results.
+	// Otherwise it is nil. It holds references in place of the secrets, which only the transport resolves.
+	Unmasked []byte
+}
+
+// The reasons for Refused that the coordinator interprets. Participants may use others.
+const (
+	// ExecutionLost means that the participant no longer has the open local transaction in which the
+	// operations were executed. It can also be the first word of a No's reason.
+	ExecutionLost = "EXECUTION_LOST"
+	// ExecutionRefused means that the service refused the operation.
+	ExecutionRefused = "EXECUTION_REFUSED"
+)
+
+// Lost reports whether the participant refused or voted no because it does not have the branch's open
+// local transaction.
+func (r *Result) Lost() bool {
+	return (r.Kind == Refused || r.Kind == No) && (r.Reason == ExecutionLost || strings.HasPrefix(r.Reason, ExecutionLost+":"))
+}
+
+// Endpoint describes where and how to reach a service. It is looked up for every attempt.
+type Endpoint struct {
+	Generation uint64
+	Version    uint64 // increases with every registration of any service; the higher version wins
+	UpdatedMs  uint64 // when this registration last changed
+	PrepareURL, CommitURL,
+	RollbackURL, StatusURL string // StatusURL may be empty
+	ExecuteURL     string        // empty if the service executes nothing before prepare
+	InDoubtURL     string        // lists the prepared branches; empty if the service is not swept
+	VoteURL        string        // empty if the service has no own branches
+	BatchURL       string        // accepts several calls in one request; may be empty
+	ReadOnly       bool          // may vote read_only
+	OnePhase       bool          // accepts one-phase prepare
+	MaxInFlight    int           // > 0
+	PrepareTimeout time.Duration // per prepare or execute attempt
+	FinishTimeout  time.Duration // per commit, rollback or status attempt
+
+	Actions map[string]Action // by name; nil if there are none
+
+	// Instances is sorted by name, and empty if the fields above describe the only instance.
+	Instances []Instance
+	Exclusive bool // calls go to one instance at a time
+}
+
+// Instance is one of the processes that serve a service. Its limits are those of the service.
+type Instance struct {
+	Name string // never empty
+	Endpoint
+}
+
+// Action describes where and how to call one action of a service.
+type Action struct {
+	DoURL, UndoURL string
+	ValidateURL    string        // empty if the action is not validated
+	Refused        []int         // HTTP statuses that mean a refusal, in addition to the usual ones
+	Done           []int         // statuses that mean success; empty means 2xx except 202
+	Undone         []int         // statuses that complete an undo, in addition to 2xx
+	Retry          []int         // statuses that are never a refusal
+	AnyBody        bool          // a successful status counts even if the body looks like an error
+	Credential     string        // name of a credential in the nodes' configuration; may be empty
+	Timeout        time.Duration // per attempt
+}
+
+// URL returns the URL for a call, or "" if the service has none for it.
+func (e *Endpoint) URL(c *Call) string {
+	switch c.Phase {
+	case Prepare:
+		if c.Own {
+			return e.VoteURL
+		}
+		return e.PrepareURL
+	case Commit:
+		return e.CommitURL
+	case Rollback:
+		return e.RollbackURL
+	case Status:
+		return e.StatusURL
+	case Execute:
+		return e.ExecuteURL
+	case Do:
+		return e.Actions[c.Action].DoURL
+	case Undo:
+		return e.Actions[c.Action].UndoURL
+	case Validate:
+		return e.Actions[c.Action].ValidateURL
+	case List:
+		return e.InDoubtURL
+	}
+	return ""
+}
+
+// Each attempt that timed out doubles the timeout of the next, within these limits. Actions get
+// more, since they cannot be rolled back without a response.
+const (
+	maxDoublings       = 2
+	maxActionDoublings = 3
+	maxExtendedTimeout = 10 * time.Minute
+)
+
+// Timeout returns how long the next attempt of a call may take.
+func (e *Endpoint) Timeout(c *Call) time.Duration {
+	base, doublings := e.FinishTimeout, min(c.Timeouts, maxDoublings)
+	switch {
+	case c.Phase.Works():
+		base = e.PrepareTimeout
+	case c.Phase.Acts():
+		base, doublings = e.Actions[c.Action].Timeout, min(c.Timeouts, maxActionDoublings)
+	}
+	return max(base, min(base<<doublings, maxExtendedTimeout))
+}
+
+// Caller sends calls to participants.
+//
+// Call never blocks and never calls done from within itself; done runs once, on
+// another goroutine, also after Close (with Indefinite).
+type Caller interface {
+	Call(c *Call, e Endpoint, done func(Result))
+	// Update reports a service's new registration. Queued calls go to the new address. In-flight calls
+	// to an old address are abandoned after a short grace period. Actions are exempt, because their
+	// response may be the only evidence of what they did.
+	Update(service string, e Endpoint)
+	// Withdraw reports as Undelivered the prepares, executes and calls of actions that match and have not been sent.
+	// match must not block or use the Caller.
+	Withdraw(match func(*Call) bool)
+	// WithdrawDo does the same for the do of one undoable action, in constant time.
+	WithdrawDo(txn txnid.ID, branch uint32)
+	Close() // ends in-flight calls, waits until every done has run
+}

@@ -1,0 +1,165 @@
+package server
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc/metadata"
+
+	assentv1 "github.com/assent-tx/assent/api/assent/v1"
+	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+const headerPayment = `{"operations":[{"service":"a","payload":{"to":9007199254740993,"amount":30}}]}`
+
+func TestIdempotencyHeaderGivesEqualSubmissionsOneKey(t *testing.T) {
+	f := &fake{}
+	s := newServer(t, f, Limits{})
+	keyOf := func(header, body string) string {
+		t.Helper()
+		w := send(t, s, http.MethodPost, "/v1/transactions", body, rest.IdempotencyHeader, header)
+		if w.Code != http.StatusOK || strings.Contains(w.Body.String(), "warnings") {
+			t.Fatalf("%s: %s", body, w.Body)
+		}
+		return f.submits[len(f.submits)-1].IdempotencyKey
+	}
+	const want = "order/4711#44b194118c0f76494affda3f14a6d5d2" // keys are stored, so this must never change
+	reordered := `{"timeout":"3s","wait":"none","operations":[{"payload":{"amount": 30, "to": 9007199254740993},"service":"a"}]}`
+	for _, body := range []string{headerPayment, reordered} {
+		if got := keyOf("order/4711", body); got != want {
+			t.Errorf("%s has the key %s, want %s", body, got, want)
+		}
+	}
+
+	keys := []string{want}
+	for _, edit := range [][2]string{
+		{"993", "992"},
+		{`"a"`, `"b"`},
+		{`"a"`, `"a","action":"charge"`},
+		{`"a"`, `"a","action":"charge","when":"after_commit"`},
+		{`"a"`, `"a","action":"charge","when":"after_commit","delay":"1h"`},
+		{`"a"`, `"a","action":"charge","when":"after_commit","order":"o"`},
+		{`"a"`, `"a","locks":[{"key":"k"}]`},
+		{`]`, `],"labels":{"line":"2"}`},
+	} {
+		keys = append(keys, keyOf("order/4711", strings.Replace(headerPayment, edit[0], edit[1], 1)))
+	}
+	long := "x" + strings.Repeat("é", 300)
+	for _, header := range []string{"order/4712", "\xff", "\xfe", long + "1", long + "2"} {
+		keys = append(keys, keyOf(header, headerPayment))
+	}
+	for i, key := range keys {
+		if err := wire.CheckIdempotencyKey(key); err != nil || slices.Contains(keys[:i], key) {
+			t.Errorf("key %d, %q, is a duplicate or invalid: %v", i, key, err)
+		}
+	}
+}
+
+func TestIdempotencyHeaderWithoutEffectGetsWarning(t *testing.T) {
+	with := func(member string) string { return "{" + member + "," + headerPayment[1:] }
+	for _, c := range []struct{ route, body, header, key, warning string }{
+		{"", headerPayment, " ", "", "is blank"},
+		{"", with(`"id":"` + someID + `"`), "k", "", "the same id"},
+		{"", with(`"idempotency_key":"other"`), "k", "other", "a different"},
+		{"", with(`"idempotency_key":"k"`), "k", "k", ""},
+		{":begin", "{}", "k", "", "on a begin"},
+		{":batch", headerPayment, "k", "", "on a batch"},
+	} {
+		f, w := &fake{}, httptest.NewRecorder()
+		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v1/transactions"+c.route, strings.NewReader(c.body))
+		r.Header.Set(rest.IdempotencyHeader, c.header)
+		newServer(t, f, Limits{}).Handler().ServeHTTP(w, r)
+		_, warnings, warned := strings.Cut(w.Body.String(), `"warnings"`)
+		if w.Code != http.StatusOK || warned != (c.warning != "") || !strings.Contains(warnings, c.warning) {
+			t.Errorf("%+v: %s", c, w.Body)
+		}
+		if len(f.submits) > 0 && f.submits[0].IdempotencyKey != c.key {
+			t.Errorf("%+v: submitted with the key %q", c, f.submits[0].IdempotencyKey)
+		}
+	}
+}
+
+func TestIdempotencyHeaderDoesNotFailSubmissionsDuringUpgrade(t *testing.T) {
+	f := &fake{submit: func(_ context.Context, s wire.Submission) (wire.Transaction, error) {
+		if s.IdempotencyKey != "" {
+			return wire.Transaction{}, reason.New(reason.UpgradePending, "", "an older node leads")
+		}
+		return wire.Transaction{ID: someID, State: "committed"}, nil
+	}}
+	w := send(t, newServer(t, f, Limits{}), http.MethodPost, "/v1/transactions", headerPayment, rest.IdempotencyHeader, "k")
+	if w.Code != http.StatusOK || !strings.Contains(w.Body.String(), warnHeaderInUpgrade) {
+		t.Error(w.Body)
+	}
+}
+
+func TestIdempotencyHeaderIsMetadataInGRPC(t *testing.T) {
+	f := &fake{}
+	s := newServer(t, f, Limits{})
+	send(t, s, http.MethodPost, "/v1/transactions", operations(`{"service":"a","payload":1}`), rest.IdempotencyHeader, "k")
+	ctx := metadata.AppendToOutgoingContext(testContext(t), "idempotency-key", "k")
+	c := assentv1.NewTransactionServiceClient(dial(t, s))
+	if _, err := c.SubmitTransaction(ctx, &assentv1.SubmitTransactionRequest{Operations: []*assentv1.Operation{{Service: "a", Payload: []byte("1")}}}); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := f.submits[1].IdempotencyKey, f.submits[0].IdempotencyKey; got != want || got == "" {
+		t.Errorf("the key is %q over gRPC, and %q over REST", got, want)
+	}
+	begun, err := c.BeginTransaction(ctx, &assentv1.BeginTransactionRequest{})
+	if !slices.Equal(begun.GetWarnings(), []string{warnHeaderOnBegin}) {
+		t.Errorf("a begin got %v, %v", begun, err)
+	}
+}
+
+func TestIdempotencyHeaderDoesNotReplayReads(t *testing.T) {
+	shared := wire.ServiceLock{Service: "a", DeclaredLock: wire.DeclaredLock{Key: "k", Mode: wire.Shared}}
+	exclusive := wire.ServiceLock{Service: "a", DeclaredLock: wire.DeclaredLock{Key: "l", Mode: wire.Exclusive}}
+	for _, c := range []struct {
+		branch           wire.Branch
+		keys             []wire.ServiceLock
+		omitted, replays bool
+	}{
+		{branch: wire.Branch{Service: "a", Vote: "read_only"}},
+		{branch: wire.Branch{Service: "a", Vote: "yes"}, keys: []wire.ServiceLock{shared}},
+		{branch: wire.Branch{Service: "a", Vote: "yes"}, keys: []wire.ServiceLock{shared}, omitted: true, replays: true},
+		{branch: wire.Branch{Service: "a", Vote: "yes"}, keys: []wire.ServiceLock{shared, exclusive}, replays: true},
+		{branch: wire.Branch{Service: "b", Vote: "yes"}, keys: []wire.ServiceLock{shared}, replays: true},
+		{branch: wire.Branch{Service: "a", Action: "charge"}, keys: []wire.ServiceLock{shared}, replays: true},
+	} {
+		f := &fake{submit: func(_ context.Context, s wire.Submission) (wire.Transaction, error) {
+			return wire.Transaction{
+				ID: someID, State: "committed", Replayed: s.IdempotencyKey != "",
+				Branches: []wire.Branch{{Vote: "read_only"}, c.branch}, Keys: c.keys, KeysOmitted: c.omitted,
+			}, nil
+		}}
+		w := send(t, newServer(t, f, Limits{}), http.MethodPost, "/v1/transactions", headerPayment, rest.IdempotencyHeader, "k")
+		if w.Code != http.StatusOK || strings.Contains(w.Body.String(), `"replayed"`) != c.replays {
+			t.Errorf("%+v: %s", c, w.Body)
+		}
+	}
+}
+
+func TestIdempotencyHeaderBecomesLabelIfItFits(t *testing.T) {
+	for header, want := range map[string]string{"order/4711": "order/4711", "\xff": "", strings.Repeat("x", wire.MaxLabelBytes): ""} {
+		f := &fake{}
+		send(t, newServer(t, f, Limits{}), http.MethodPost, "/v1/transactions", headerPayment, rest.IdempotencyHeader, header)
+		if got := f.submits[0].Labels["idempotency-header"]; got != want {
+			t.Errorf("the label is %q, want %q", got, want)
+		}
+	}
+}
+
+func TestIdempotencyHeaderCanBeTurnedOff(t *testing.T) {
+	f := &fake{}
+	s := newServer(t, f, Limits{})
+	s.noIdempotencyHeader = true
+	w := send(t, s, http.MethodPost, "/v1/transactions", headerPayment, rest.IdempotencyHeader, "k")
+	if key := f.submits[0].IdempotencyKey; key != "" || !strings.Contains(w.Body.String(), warnHeaderOff) {
+		t.Errorf("submitted with the key %q: %s", key, w.Body)
+	}
+}

@@ -1,0 +1,78 @@
+package server
+
+import (
+	"reflect"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	assentv1 "github.com/assent-tx/assent/api/assent/v1"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+func TestStatusListsAreChecked(t *testing.T) {
+	s := newServer(t, &fake{}, Limits{})
+	const undo = `"undo":"http://h/u",`
+	for fields, want := range map[string]string{
+		`"done":[200,202,303,422],"refused":[402],"retry":[409,503]`: "",
+		undo + `"undone":[400,409],"refused":[400],"retry":[409]`:    "",
+		`"done":[],"retry":[422,422]`:                                "",
+
+		`"done":[199]`:                  "INVALID_FIELD done[0]",
+		`"done":[200,500]`:              "INVALID_FIELD done[1]",
+		`"done":[429]`:                  "INVALID_FIELD done[0]",
+		`"retry":[200]`:                 "INVALID_FIELD retry[0]",
+		`"retry":[600]`:                 "INVALID_FIELD retry[0]",
+		undo + `"undone":[408]`:         "INVALID_FIELD undone[0]",
+		undo + `"undone":[503]`:         "INVALID_FIELD undone[0]",
+		`"undone":[404]`:                "INVALID_SERVICE undone",
+		`"done":[409],"refused":[409]`:  "INVALID_SERVICE done[0]",
+		`"done":[409],"retry":[409]`:    "INVALID_SERVICE retry[0]",
+		`"refused":[409],"retry":[409]`: "INVALID_SERVICE retry[0]",
+		`"any_body":"yes"`:              "INVALID_FIELD any_body",
+
+		`"done":[` + strings.Repeat("200,", 100) + `200]`: "INVALID_FIELD done",
+	} {
+		got := ""
+		if w := send(t, s, "PUT", "/v1/services/a", `{"actions":{"pay":{"do":"http://h/d",`+fields+`}}}`); w.Code != 200 {
+			e := readError(t, w).Details[0]
+			got = e.Reason + " " + strings.TrimPrefix(e.Metadata["field"], "actions.pay.")
+		}
+		if got != want {
+			t.Errorf("%.80s: %q, want %q", fields, got, want)
+		}
+	}
+}
+
+func TestResponseRulesRoundTrip(t *testing.T) {
+	f := &fake{}
+	s := newServer(t, f, Limits{})
+	const urls = `"http":{"prepare":"http://h/p","commit":"http://h/c","rollback":"http://h/r","in_doubt":"http://h/i"}`
+	const actions = `"actions":{"pay":{"do":"http://h/d","undo":"http://h/u","done":[202],"undone":[404],"retry":[422],"any_body":true}}`
+	if got := send(t, s, "PUT", "/v1/services/a", "{"+urls+","+actions+"}").Body.String(); !strings.Contains(got, urls) || !strings.Contains(got, actions) {
+		t.Errorf("over REST: %s", got)
+	}
+	put := &assentv1.PutServiceRequest{
+		Name: "a", Http: &assentv1.HttpEndpoints{Prepare: "http://h/p", Commit: "http://h/c", Rollback: "http://h/r", InDoubt: "http://h/i"},
+		Actions: map[string]*assentv1.Action{"pay": {Do: "http://h/d", Undo: "http://h/u", Done: []uint32{202}, Undone: []uint32{404}, Retry: []uint32{422}, AnyBody: true}},
+	}
+	got, err := assentv1.NewRegistryServiceClient(dial(t, s)).PutService(testContext(t), put)
+	if err != nil || !proto.Equal(got.GetHttp(), put.GetHttp()) || !proto.Equal(got.GetActions()["pay"], put.GetActions()["pay"]) {
+		t.Errorf("over gRPC: %v, %v", got, err)
+	}
+	want := wire.ServiceSpec{
+		Name: "a", PrepareURL: "http://h/p", CommitURL: "http://h/c", RollbackURL: "http://h/r", InDoubtURL: "http://h/i",
+		Actions: []wire.Action{{Name: "pay", DoURL: "http://h/d", UndoURL: "http://h/u", Done: []uint32{202}, Undone: []uint32{404}, Retry: []uint32{422}, AnyBody: true}},
+	}
+	if !reflect.DeepEqual(f.puts, []wire.ServiceSpec{want, want}) {
+		t.Errorf("the coordinator got %+v", f.puts)
+	}
+}
+
+func TestSpaceInAQueryIsEncoded(t *testing.T) {
+	w := send(t, newServer(t, &fake{}, Limits{}), "PUT", "/v1/services/a", `{"actions":{"pay":{"do":"http://h/d?why=order failed"}}}`)
+	if !strings.Contains(w.Body.String(), "?why=order%20failed") {
+		t.Error(w.Body)
+	}
+}

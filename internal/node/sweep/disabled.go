@@ -1,0 +1,37 @@
+package sweep
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// Limits on what is kept of a service's disabled operations.
+const (
+	maxDisabledNames = 16
+	maxNameBytes     = 128
+)
+
+// recordDisabled keeps the disabled and the unsafe operations that a page of a listing names.
+func (s *Sweeper) recordDisabled(service Service, page *rm.Listing) {
+	disabled, unsafe := summarize(service.Name, page.Disabled), summarize(service.Name, page.Unsafe)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if e := s.services[service.Name]; e != nil && e.service.Generation == service.Generation {
+		e.disabled, e.unsafe = disabled, unsafe
+	}
+}
+
+// summarize takes a cause for each operation.
+func summarize(service string, causes map[string]string) wire.DisabledOperations {
+	summary := wire.DisabledOperations{Service: service, Count: len(causes)}
+	for i, name := range slices.Sorted(maps.Keys(causes))[:min(len(causes), maxDisabledNames)] {
+		summary.Names = append(summary.Names, rm.Printable(name, maxNameBytes))
+		if i == 0 {
+			summary.Error = rm.Printable(causes[name], rm.MaxReasonBytes)
+		}
+	}
+	return summary
+}

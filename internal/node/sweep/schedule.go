@@ -1,0 +1,218 @@
+package sweep
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+const (
+	interval     = 5 * time.Minute // between the sweeps of a service
+	firstBackoff = 5 * time.Second // after a failed sweep; doubles up to interval
+	minGap       = 2 * time.Second // between the starts of two sweeps of a service, however often they are requested
+
+	// Each tick starts a few of the sweeps that are due. That spreads out the first round, in which
+	// all are due, and later rounds keep the spacing.
+	tick          = 250 * time.Millisecond
+	startsPerTick = 16
+	maxRunning    = 64
+
+	maxOrphansPerService = 100  // kept for reports
+	maxReported          = 1000 // limit on orphans, and on errors, in a Report
+)
+
+// Sweeper sweeps every service periodically, when it registers, and on request. It keeps its
+// findings in memory: a node that takes over starts by sweeping every service. It is safe for
+// concurrent use.
+type Sweeper struct {
+	coordinator Coordinator
+	cluster     string
+	log         *slog.Logger
+
+	mu       sync.Mutex
+	services map[string]*entry
+	running  int
+}
+
+// entry is the schedule and the findings of one service. Sweeper.mu guards it.
+type entry struct {
+	service   Service
+	due       time.Time
+	requested bool // a sweep was requested since the latest one started
+	started   time.Time
+	cancel    context.CancelFunc // nil unless a sweep is running
+	backoff   time.Duration      // zero after a sweep that left nothing to retry
+
+	orphans []wire.Orphan
+	count   int // all orphans, including those that were not kept
+	failure wire.SweepError
+
+	disabled, unsafe wire.DisabledOperations // as of the latest listing
+}
+
+// New returns a Sweeper for the cluster with the given id.
+func New(c Coordinator, cluster string, log *slog.Logger) *Sweeper {
+	return &Sweeper{coordinator: c, cluster: cluster, log: log, services: make(map[string]*entry)}
+}
+
+// Run sweeps until stop is closed, and returns when no sweep is running.
+func (s *Sweeper) Run(stop <-chan struct{}) {
+	var sweeps sync.WaitGroup
+	defer sweeps.Wait()
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	ticker := time.NewTicker(tick)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ticker.C:
+			s.startDue(ctx, &sweeps, s.coordinator.Services())
+		case <-stop:
+			return
+		}
+	}
+}
+
+// Request schedules a sweep of a service, ahead of the periodic sweeps. It does not block.
+func (s *Sweeper) Request(service string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if e := s.services[service]; e != nil { // otherwise it is due as soon as it is known
+		e.requested = true
+	}
+}
+
+func (s *Sweeper) startDue(ctx context.Context, sweeps *sync.WaitGroup, services map[string]Service) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for name, e := range s.services {
+		if current, ok := services[name]; !ok || current.Generation != e.service.Generation {
+			if e.cancel != nil {
+				e.cancel()
+			}
+			delete(s.services, name)
+		}
+	}
+	now := time.Now()
+	var requested, periodic []*entry
+	for name, service := range services {
+		e := s.services[name]
+		if e == nil {
+			e = &entry{service: service, due: now}
+			s.services[name] = e
+		}
+		if e.service != service {
+			e.service, e.requested = service, true
+		}
+		switch {
+		case e.cancel != nil:
+		case e.requested && now.Sub(e.started) >= minGap:
+			requested = append(requested, e)
+		case !now.Before(e.due):
+			periodic = append(periodic, e)
+		}
+	}
+	slices.SortFunc(requested, func(a, b *entry) int { return a.started.Compare(b.started) })
+	slices.SortFunc(periodic, func(a, b *entry) int { return a.due.Compare(b.due) })
+	// Requests come first, but a stream of them leaves room for the periodic sweeps.
+	room := min(startsPerTick, maxRunning-s.running)
+	due := append(requested[:min(len(requested), room-min(len(periodic), room/2))], periodic...)
+	for _, e := range due[:min(len(due), room)] {
+		ctx, cancel := context.WithCancel(ctx)
+		e.cancel, e.started, e.requested = cancel, now, false
+		s.running++
+		service := e.service
+		sweeps.Go(func() {
+			defer cancel()
+			orphans, complete, err := s.sweep(ctx, service)
+			s.finish(e, orphans, complete, err)
+		})
+	}
+}
+
+// finish records the result of a sweep and schedules the next.
+func (s *Sweeper) finish(e *entry, orphans []wire.Orphan, complete bool, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.running--
+	e.cancel = nil
+	if complete || len(orphans) > e.count { // a failed sweep does not prove that an orphan is gone
+		if len(orphans) > e.count {
+			s.log.Error("branches remain prepared although no transaction will end them: see assent status", "service", e.service.Name, "branches", len(orphans))
+		}
+		e.orphans, e.count = slices.Clone(orphans[:min(len(orphans), maxOrphansPerService)]), len(orphans)
+	}
+	switch {
+	case err == nil:
+		e.failure = wire.SweepError{}
+	case e.failure.Error == "":
+		e.failure = wire.SweepError{Service: e.service.Name, Since: time.Now()}
+		fallthrough
+	default:
+		e.failure.Error = rm.Printable(err.Error(), rm.MaxReasonBytes)
+	}
+	// Another service's branch is usually gone once that service has been swept.
+	transient := func(o wire.Orphan) bool {
+		return o.Error != "" || o.Cause == wire.OrphanOtherService
+	}
+	if err != nil || e.disabled.Count+e.unsafe.Count > 0 || slices.ContainsFunc(orphans, transient) {
+		e.backoff = min(max(2*e.backoff, firstBackoff), interval)
+	} else {
+		e.backoff = 0
+	}
+	e.due = time.Now().Add(cmp.Or(e.backoff, interval))
+}
+
+// Report holds the findings of the latest sweeps, sorted by service name.
+type Report struct {
+	Orphans []wire.Orphan  // capped; a branch that several services list appears once
+	Counts  map[string]int // total number of orphans, by service
+	Errors  []wire.SweepError
+
+	Disabled, Unsafe []wire.DisabledOperations
+}
+
+// Report returns the current findings. It does not wait for a sweep.
+func (s *Sweeper) Report() Report {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var withProblems []*entry
+	for _, e := range s.services {
+		if e.count > 0 || e.failure.Error != "" || e.disabled.Count+e.unsafe.Count > 0 {
+			withProblems = append(withProblems, e)
+		}
+	}
+	slices.SortFunc(withProblems, func(a, b *entry) int { return cmp.Compare(a.service.Name, b.service.Name) })
+	var r Report
+	seen := make(map[wire.ListedBranch]bool)
+	for _, e := range withProblems {
+		if e.failure.Error != "" && len(r.Errors) < maxReported {
+			r.Errors = append(r.Errors, e.failure)
+		}
+		if e.disabled.Count > 0 && len(r.Disabled) < maxReported {
+			r.Disabled = append(r.Disabled, e.disabled)
+		}
+		if e.unsafe.Count > 0 && len(r.Unsafe) < maxReported {
+			r.Unsafe = append(r.Unsafe, e.unsafe)
+		}
+		if e.count > 0 {
+			if r.Counts == nil {
+				r.Counts = make(map[string]int)
+			}
+			r.Counts[e.service.Name] = e.count
+		}
+		for _, o := range e.orphans {
+			if id := (wire.ListedBranch{Transaction: o.Transaction, Branch: o.Branch}); !seen[id] && len(r.Orphans) < maxReported {
+				seen[id] = true
+				r.Orphans = append(r.Orphans, o)
+			}
+		}
+	}
+	return r
+}

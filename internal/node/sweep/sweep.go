@@ -1,0 +1,261 @@
+// Package sweep finds branches that stay prepared at a participant although no transaction will end
+// them. It rolls back or commits those for which that is safe, and reports the others.
+//
+// sweep.go sweeps one service, and schedule.go decides when.
+// disabled.go keeps the disabled operations that listings name.
+package sweep
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// Service is a registered service that can list its prepared branches.
+type Service struct {
+	Name       string
+	Generation uint64 // changes when the name is removed and registered again
+	Version    uint64 // changes with every registration
+}
+
+// Coordinator is the sweep's interface to the cluster.
+type Coordinator interface {
+	// Services returns the services that this node should sweep, by name. It returns none unless this
+	// node is the one in charge of sweeping. The sweeper does not modify the result.
+	Services() map[string]Service
+	// List reads one page of a service's listing.
+	List(ctx context.Context, s Service, after string) (*rm.Listing, error)
+	// Transaction returns the current state of a transaction of any shard.
+	Transaction(ctx context.Context, id string) (wire.Transaction, error)
+	// EndOrphan records the abort of an unknown transaction, and then rolls back the branch if it is
+	// Abandoned. It commits one that is Revived and holds its locks. Otherwise it changes nothing and returns false.
+	EndOrphan(ctx context.Context, b wire.ListedBranch) (bool, error)
+}
+
+// Limits of one sweep of one service.
+const (
+	maxBranches = 10_000
+	maxPages    = 100
+	maxDuration = 5 * time.Minute
+
+	// confirmAfter separates the two listings in which a branch must appear.
+	confirmAfter = time.Second
+)
+
+var errTooMany = fmt.Errorf("the listing has more than %d branches or %d pages, and the rest is not examined", maxBranches, maxPages)
+
+type branchID struct {
+	txn    txnid.ID
+	number uint32
+}
+
+// suspect is a listed branch whose transaction is not open.
+type suspect struct {
+	branchID
+	verdict
+}
+
+// verdict is what a branch's transaction implies for it.
+type verdict struct {
+	open   bool   // the transaction will end the branch
+	cause  string // why it must not be rolled back; empty if it may be
+	commit bool   // it may be committed
+}
+
+// Abandoned reports whether a branch that a service lists may be rolled back there: its
+// transaction has aborted, and does not record it as another service's. The abort of a restored transaction proves
+// nothing, even after it is resolved: operators resolve those in bulk.
+func Abandoned(t *wire.Transaction, service string, branch uint32) bool {
+	return t.State == "aborted" && !t.Restored && (int64(branch) > int64(len(t.Branches)) || branch > 0 && t.Branches[branch-1].Service == service)
+}
+
+// Revived reports whether a branch that a service lists belongs to a committed transaction, so that the service has
+// lost its commit. An operator who has settled or resolved the branch may have made its changes by hand, and the
+// cluster that a restore has replaced may have aborted the transaction.
+func Revived(t *wire.Transaction, service string, branch uint32) bool {
+	if t.State != "committed" || t.Restored || branch == 0 || int64(branch) > int64(len(t.Branches)) {
+		return false
+	}
+	b := &t.Branches[branch-1]
+	handled := b.Settlement != nil || b.Resolution != ""
+	return b.Service == service && !handled && (b.State == "committed" || b.Hazard == "unknown")
+}
+
+// willEnd reports whether a restored transaction has yet to end a listed branch. It never ends one that the backup
+// lacks, so that is an orphan even while the transaction is undecided.
+func willEnd(t *wire.Transaction, service string, branch uint32) bool {
+	if !t.Ended.IsZero() || branch == 0 || int64(branch) > int64(len(t.Branches)) {
+		return false
+	}
+	b := &t.Branches[branch-1]
+	return b.Service == service && (t.Abort == nil || b.State == "rolling_back" || b.State == "refused")
+}
+
+// sweep examines a service once and returns the orphans that remain. If complete is false, there may be
+// others.
+//
+// The transactions are looked up between two listings. A transaction counts as committed only once its
+// participants have acknowledged, so a branch that is still listed after that is not a race.
+func (s *Sweeper) sweep(ctx context.Context, service Service) (orphans []wire.Orphan, complete bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, maxDuration)
+	defer cancel()
+	listed, truncated, err := s.list(ctx, service)
+	if err != nil {
+		return nil, false, err
+	}
+	// A shard without a leader must not keep the branches of other shards prepared.
+	suspects, lookupErr := s.suspects(ctx, service, listed)
+	if len(suspects) > 0 {
+		select {
+		case <-time.After(confirmAfter):
+		case <-ctx.Done():
+		}
+		if orphans, err = s.resolve(ctx, service, suspects); err != nil {
+			return nil, false, err
+		}
+	}
+	if lookupErr == nil && truncated {
+		return orphans, true, errTooMany
+	}
+	return orphans, lookupErr == nil, lookupErr
+}
+
+// list reads a service's listing, within the limits.
+func (s *Sweeper) list(ctx context.Context, service Service) (listed map[branchID]rm.Prepared, truncated bool, err error) {
+	listed = make(map[branchID]rm.Prepared)
+	after := ""
+	for range maxPages {
+		page, err := s.coordinator.List(ctx, service, after)
+		if err != nil {
+			return nil, false, err
+		}
+		if after == "" {
+			s.recordDisabled(service, page)
+		}
+		for _, b := range page.Branches {
+			if len(listed) == maxBranches {
+				return listed, true, nil
+			}
+			listed[branchID{b.Txn, b.Branch}] = b
+		}
+		after = page.Next
+		if after == "" {
+			return listed, false, nil
+		}
+	}
+	return listed, true, nil
+}
+
+// maxLookupFailures is how many failed lookups end a sweep's lookups. Each may have waited for a leader.
+const maxLookupFailures = 10
+
+// suspects returns the listed branches that no open transaction accounts for, in order. The error
+// is that of the first lookup that failed.
+func (s *Sweeper) suspects(ctx context.Context, service Service, listed map[branchID]rm.Prepared) (list []suspect, failure error) {
+	failures := 0
+	for _, id := range slices.SortedFunc(maps.Keys(listed), func(a, b branchID) int {
+		return cmp.Or(bytes.Compare(a.txn[:], b.txn[:]), cmp.Compare(a.number, b.number))
+	}) {
+		v, err := s.classify(ctx, service, listed[id])
+		switch {
+		case err != nil:
+			failure = cmp.Or(failure, fmt.Errorf("look up transaction %s: %w", id.txn, err))
+			failures++
+			if failures == maxLookupFailures {
+				return list, failure
+			}
+		case !v.open:
+			list = append(list, suspect{id, v})
+		}
+	}
+	return list, failure
+}
+
+// classify looks up a branch's transaction.
+func (s *Sweeper) classify(ctx context.Context, service Service, b rm.Prepared) (verdict, error) {
+	if b.Cluster != "" && b.Cluster != s.cluster {
+		return verdict{cause: wire.OrphanOtherCluster}, nil
+	}
+	t, err := s.coordinator.Transaction(ctx, b.Txn.String())
+	var cause string
+	var rejected *reason.Error
+	switch {
+	case errors.As(err, &rejected) && rejected.Code == reason.NotFound:
+	case errors.As(err, &rejected) && rejected.Code == reason.IDExpired:
+		cause = wire.OrphanExpired
+	case err != nil:
+		return verdict{}, err
+	case t.State == "committed":
+		// Without locks, later transactions may have changed the data, and the commit would come out of order.
+		return verdict{cause: wire.OrphanCommitted, commit: b.HoldsLocks && Revived(&t, service.Name, b.Branch)}, nil
+	case t.Restored && !willEnd(&t, service.Name, b.Branch):
+		cause = wire.OrphanRestored
+	case t.State != "aborted":
+		return verdict{open: true}, nil
+	case !Abandoned(&t, service.Name, b.Branch):
+		cause = wire.OrphanOtherService
+	}
+	if cause == "" && b.Cluster == "" {
+		cause = wire.OrphanUnnamedCluster
+	}
+	return verdict{cause: cause}, nil
+}
+
+// resolve ends the suspects that are still listed and safe to end, and returns the rest.
+func (s *Sweeper) resolve(ctx context.Context, service Service, suspects []suspect) ([]wire.Orphan, error) {
+	listed, _, err := s.list(ctx, service)
+	if err != nil {
+		return nil, err
+	}
+	failures := make(map[branchID]string) // why a branch would still be listed after its rollback or commit
+	for _, b := range suspects {
+		mayEnd := b.cause == "" || b.commit
+		if !mayEnd || listed[b.branchID].Cluster != s.cluster { // also if it is no longer listed
+			continue
+		}
+		ended, err := s.coordinator.EndOrphan(ctx, wire.ListedBranch{
+			Service: service.Name, Generation: service.Generation, Transaction: b.txn.String(), Branch: b.number, HoldsLocks: b.commit,
+		})
+		switch {
+		case err != nil:
+			failures[b.branchID] = rm.Printable(err.Error(), rm.MaxReasonBytes)
+		case ended && b.commit:
+			failures[b.branchID] = "the service acknowledged the commit, but still lists the branch"
+			s.log.Warn("committed a branch that was prepared although its transaction had committed", "service", service.Name, "transaction", b.txn.String(), "branch", b.number)
+		case ended:
+			failures[b.branchID] = "the service acknowledged the rollback, but still lists the branch"
+			s.log.Warn("rolled back a branch that was still prepared although its transaction had aborted", "service", service.Name, "transaction", b.txn.String(), "branch", b.number)
+		}
+	}
+	if len(failures) > 0 {
+		if listed, _, err = s.list(ctx, service); err != nil {
+			return nil, err
+		}
+	}
+	var orphans []wire.Orphan
+	for _, b := range suspects {
+		p, still := listed[b.branchID]
+		o := wire.Orphan{Service: service.Name, Transaction: b.txn.String(), Branch: b.number, Cause: b.cause, Since: p.Since, Error: failures[b.branchID]}
+		o.HoldsLocks = p.HoldsLocks
+		if o.Error != "" && !b.commit {
+			o.Cause = wire.OrphanRollbackFailed
+		}
+		if o.Cause == wire.OrphanOtherCluster {
+			o.Cluster = p.Cluster
+		}
+		if still && o.Cause != "" {
+			orphans = append(orphans, o)
+		}
+	}
+	return orphans, nil
+}

@@ -1,0 +1,46 @@
+package wire
+
+import (
+	"slices"
+	"time"
+	"unicode/utf8"
+
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/assent-tx/assent/internal/protocol/reason"
+)
+
+// MaxIdempotencyKeyBytes bounds an idempotency key.
+const MaxIdempotencyKeyBytes = 255
+
+// CheckIdempotencyKey rejects a key that is empty, too long or not UTF-8.
+func CheckIdempotencyKey(key string) error {
+	const field = "idempotency_key"
+	switch {
+	case key == "":
+		return reason.New(reason.InvalidField, `name the work, as in "order/4711", or omit the key`, "the idempotency key is empty").About(field)
+	case len(key) > MaxIdempotencyKeyBytes:
+		return reason.New(reason.InvalidField, "use a hash of it", "the idempotency key has %d bytes; at most %d are allowed", len(key), MaxIdempotencyKeyBytes).
+			Exceeds(field, MaxIdempotencyKeyBytes)
+	case !utf8.ValidString(key):
+		return reason.New(reason.InvalidField, "encode binary data as hexadecimal or base64", "the idempotency key is not valid UTF-8").About(field)
+	}
+	return nil
+}
+
+// CanonicalPayload returns a copy of a JSON payload with sorted members, minimal escapes and no white space. Unlike
+// RFC 8785, it leaves numbers as written, because rounding would make different amounts or ids equal. Hashes of the
+// result are stored, so it must never change. A payload that is not valid JSON is returned as it is.
+func CanonicalPayload(payload []byte) []byte {
+	v := jsontext.Value(slices.Clone(payload))
+	if v.Canonicalize(jsontext.CanonicalizeRawInts(false), jsontext.CanonicalizeRawFloats(false)) != nil {
+		return payload
+	}
+	return v
+}
+
+// KeysKeptFor returns how far back the archive knows idempotency keys, or will once it has reached MaxAge. It is 0
+// without a history.
+func (a *Archive) KeysKeptFor(now time.Time) time.Duration {
+	return min(max(now.Sub(a.KeysKnownSince), 0), a.MaxAge)
+}

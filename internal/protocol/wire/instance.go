@@ -1,0 +1,60 @@
+package wire
+
+import (
+	"strings"
+	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/reason"
+)
+
+// Nameless stands for the nameless instance of a service where a name is required, as in a URL.
+const Nameless = "-"
+
+const maxInstanceBytes = 128
+
+// Instance is one of the processes that serve a service.
+type Instance struct {
+	Name    string    `json:"Name"`    // Nameless if it registered without a name
+	Address string    `json:"Address"` // its commit URL, or that of its first action
+	Updated time.Time `json:"Updated"` // when its registration last changed
+	Renewed time.Time `json:"Renewed"` // when it last renewed with the current leader; zero if it has not
+
+	// Operations are the sorted names of the operations that it declares. Outdated is true if its declarations
+	// differ from those that the service shows.
+	Operations []string `json:"Operations"`
+	Outdated   bool     `json:"Outdated"`
+
+	Health InstanceHealth `json:"Health"`
+	// Irreplaceable is set for a failing instance if no other has one of the URLs that open transactions may need.
+	Irreplaceable bool `json:"Irreplaceable,omitzero"`
+}
+
+// InstanceHealth describes how an instance has been responding to calls.
+type InstanceHealth struct {
+	FailingSince time.Time `json:"FailingSince"` // zero if its latest call got a response, or it has had none
+	LastError    string    `json:"LastError"`
+}
+
+// InstanceRef names an instance of a service.
+type InstanceRef struct {
+	Service  string `json:"Service"`
+	Instance string `json:"Instance"` // may be Nameless
+}
+
+// CheckInstanceName rejects an invalid name. Host names, pod names and HOST:PORT are all valid.
+func CheckInstanceName(name string) error {
+	valid := func(r rune) bool {
+		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9'
+	}
+	if name == "" || len(name) > maxInstanceBytes || !valid(rune(name[0])) ||
+		strings.ContainsFunc(name, func(r rune) bool { return !valid(r) && !strings.ContainsRune("._-:", r) }) {
+		return reason.InField(reason.New(reason.InvalidService, "1 to 128 characters: letters, digits, '.', '_', '-' and ':', the first a letter or digit",
+			"%.140q is not a valid instance name", name), "instance")
+	}
+	return nil
+}
+
+// NeedsLevel9 reports whether the registration has a field that versions below log level 9 would drop.
+func (s *ServiceSpec) NeedsLevel9() bool {
+	return s.Validates() || s.Instance != "" || s.Exclusive || !s.Declarations().IsZero()
+}

@@ -1,0 +1,123 @@
+// Package agentlink is the part of the participant SDK that only the SQL agents use: reservations, groups, the fast
+// path and own branches. Package participant imports it, so its types Call and Vote are type parameters here.
+package agentlink
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+
+	"github.com/assent-tx/assent/internal/protocol/outcome"
+)
+
+// Link connects an agent to its participant. The agent's Preparer embeds it, and participant.New sets SDK.
+type Link[Call, Vote any] struct {
+	SDK          SDK[Call, Vote]
+	Reservations Reservations
+}
+
+func (l *Link[Call, Vote]) link() *Link[Call, Vote] { return l }
+
+// Of returns the Link that preparer embeds, or an unused one.
+func Of[Call, Vote any](preparer any) *Link[Call, Vote] {
+	if agent, ok := preparer.(interface{ link() *Link[Call, Vote] }); ok {
+		return agent.link()
+	}
+	return new(Link[Call, Vote])
+}
+
+// Reservations lets a participant whose database prepares branches also end and list reservations.
+type Reservations struct {
+	// End confirms or cancels the reservation with the given record. The rules for Handler.Commit apply.
+	End End
+	// Only means that the participant prepares no branch in the database, so the server need not allow that.
+	Only bool
+}
+
+// End runs the statements of a decision, given the reservation's record.
+type End = func(ctx context.Context, tx *sql.Tx, decision outcome.Kind, record json.RawMessage) error
+
+// Repairer is a resource whose reservations an operator can repair.
+type Repairer[Call any] interface {
+	// Repair takes a status call, and returns one of the results of outcome.Repair once that is durable.
+	Repair(ctx context.Context, c *Call, request outcome.Repair) (string, error)
+	// Describe returns the name and the stored arguments of each operation of a reservation, or nothing for another branch.
+	Describe(ctx context.Context, c *Call) ([]string, error)
+}
+
+// Work is the work of a prepare. It returns the results.
+type Work = func(ctx context.Context, tx *sql.Tx) ([]json.RawMessage, error)
+
+// SDK is implemented and documented by agentSDK in package participant.
+type SDK[Call, Vote any] interface {
+	FastPath[Call]
+	Repairs[Call]
+
+	AsReservation(c *Call, record json.RawMessage, reserve Work) *Call
+	StoreDefinition(ctx context.Context, version string, definition json.RawMessage) error
+	Definition(ctx context.Context, tx *sql.Tx, version string) (json.RawMessage, error)
+	CanGroup(ctx context.Context, c *Call) bool
+	NewGroup() Group[Call, Vote]
+
+	AllowOwnBranches(ctx context.Context) error
+	VoteOnOwnBranch(ctx context.Context, c *Call) (Vote, error)
+
+	AllowLocalCommits()
+}
+
+// Repairs is what a Repairer needs of the SDK.
+type Repairs[Call any] interface {
+	Repair(ctx context.Context, c *Call, request outcome.Repair, end End) (string, error)
+	ReadReservation(ctx context.Context, c *Call, read func(tx *sql.Tx, record json.RawMessage) error) error
+}
+
+// FastPath prepares and commits a branch in one round trip each.
+type FastPath[Call any] interface {
+	Script(c *Call) (Script, bool)
+	Prepared(c *Call)
+	CommitScript(c *Call) (string, bool)
+}
+
+// Statement is an SQL statement that is the same for every branch, with its parameters in text format.
+// A nil parameter is NULL.
+type Statement struct {
+	SQL    string
+	Params [][]byte
+}
+
+// Script is a branch's local transaction as a list of statements, for an agent that sends them together
+// with the work in one round trip:
+//
+//	Begin   Insert   (the work)   Settle   End
+//
+// Run them on one session, in this order, each only if the previous ones succeeded. If all succeed and
+// the command tag of End is "PREPARE TRANSACTION", the branch is prepared: call Prepared and vote yes.
+// After an error, a broken connection or another tag, the state is unknown: end the session's
+// transaction and call Prepare, which determines the state and continues from there.
+type Script struct {
+	Begin  string
+	Insert Statement // inserts the outcome row, failing if it exists, and sets the timeouts for the work
+	Settle Statement // fails if the transaction is forgotten; restores the session's role and makes End wait for the standbys
+	End    string
+}
+
+// Group provides the statements for the outcome rows of several reservations, whose calls an agent runs in one
+// local transaction at read committed:
+//
+//	BEGIN   (Rows, then the work of those calls)…   Closing   COMMIT
+//
+// The statements of Rows must change one row for each call. If they do not, undo them and the work. A call for which that
+// happens by itself, and every call of a transaction that is not known to have committed, must then go through Prepare or
+// Finish, which determine the branch's state. On MySQL the statements have no parameters.
+type Group[Call, Vote any] interface {
+	Rows(calls []Member[Call]) []Statement
+	Accept(c *Call, results []json.RawMessage) Vote
+	Refuse(c *Call, no error) Vote
+	Closing() []Statement
+}
+
+// Member is a prepare from AsReservation, or the decision of such a branch.
+type Member[Call any] struct {
+	Call       *Call
+	WasRefused bool // it is the decision of a branch that voted no
+}
