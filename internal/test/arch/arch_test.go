@@ -35,8 +35,8 @@ func TestSourceTreeFollowsArchitectureRules(t *testing.T) {
 	// These are modules of their own, which nothing here can import: they have no rings.
 	product := &Tree{Fset: tree.Fset, Dirs: maps.Clone(tree.Dirs)}
 	maps.DeleteFunc(product.Dirs, func(dir string, _ []*File) bool { return under(dir, "deploy") || under(dir, "examples/gorm") })
-	t.Run("imports", func(t *testing.T) { report(t, Imports(product, Table, Libraries)) })
-	t.Run("clock", func(t *testing.T) { report(t, Clock(product, Table)) })
+	t.Run("imports", func(t *testing.T) { report(t, Imports(product)) })
+	t.Run("clock", func(t *testing.T) { report(t, Clock(product)) })
 	t.Run("inputs", func(t *testing.T) { report(t, Inputs(product, RawInputs)) })
 	t.Run("names", func(t *testing.T) { report(t, Names(tree)) })
 	t.Run("comments", func(t *testing.T) { report(t, Comments(tree)) })
@@ -44,23 +44,25 @@ func TestSourceTreeFollowsArchitectureRules(t *testing.T) {
 	t.Run("notes", func(t *testing.T) { report(t, Notes(tree)) })
 }
 
-// The architecture page is where readers look for a package, so it must list all of them outside
-// internal/test.
-func TestArchitecturePageNamesPackages(t *testing.T) {
+// The architecture page is where readers look for a package, so its tree must have every folder.
+func TestArchitecturePageNamesFolders(t *testing.T) {
 	page, err := os.ReadFile(filepath.Join(*root, "docs", "internals", "architecture.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	var listed []string // the names in the first cell of each row
-	for line := range strings.Lines(string(page)) {
-		if row, ok := strings.CutPrefix(line, "| "); ok {
-			cell, _, _ := strings.Cut(row, " |")
-			listed = append(listed, strings.Split(cell, ", ")...)
+	_, tree, _ := strings.Cut(string(page), "```\n")
+	tree, _, _ = strings.Cut(tree, "```")
+	var listed []string
+	for line := range strings.Lines(tree) {
+		name, _, _ := strings.Cut(strings.TrimSpace(line), " ")
+		if strings.HasPrefix(line, "  ") {
+			name = "internal/" + name
 		}
+		listed = append(listed, strings.TrimSuffix(name, "/"))
 	}
-	for dir := range Table {
-		if !strings.HasPrefix(dir, "internal/test/") && !slices.Contains(listed, "`"+dir+"`") {
-			t.Errorf("docs/internals/architecture.md does not list %s: add a line to the tables under Packages", dir)
+	for folder := range Folders {
+		if !slices.ContainsFunc(listed, func(name string) bool { return name != "internal" && under(folder, name) }) {
+			t.Errorf("the tree in docs/internals/architecture.md does not have %s", folder)
 		}
 	}
 }
@@ -88,9 +90,13 @@ func TestGoModHasNoReplacesOrUndocumentedDependencies(t *testing.T) {
 
 // The pure ring is checked with types, to know what is a map or a channel.
 func TestPurePackagesAreDeterministic(t *testing.T) {
+	tree, err := Parse(*root)
+	if err != nil {
+		t.Fatal(err)
+	}
 	var pure []string
-	for dir, p := range Table {
-		if p.Ring == Pure {
+	for dir := range tree.Dirs {
+		if ringOf(dir) == Pure {
 			pure = append(pure, Module+"/"+dir)
 		}
 	}
@@ -111,28 +117,46 @@ func TestPurePackagesAreDeterministic(t *testing.T) {
 	}
 }
 
-// The table must not allow imports that violate the rings.
+// The tables must name only what exists, and must not allow a cycle between folders.
 func TestAllowedImportsRespectLayers(t *testing.T) {
-	for dir, p := range Table {
-		for _, to := range p.Imports {
-			target, ok := Table[to]
-			switch {
-			case to == "...":
-				if dir != "cmd/assent" {
-					t.Errorf("%s may import everything", dir)
-				}
-			case !ok:
-				t.Errorf("%s may import %s, which is not in the table", dir, to)
-			case p.Ring == Pure && target.Ring != Pure && to != "internal/fault/mutant":
-				t.Errorf("%s is pure and may import %s, which is not", dir, to)
-			case p.Ring == Public && target.Ring != Public && to != "internal/protocol/outcome": // the SDK's own pure core
-				t.Errorf("%s is public and may import %s, which is not", dir, to)
-			case strings.HasPrefix(to, "cmd/"):
-				t.Errorf("%s may import a command, %s", dir, to)
+	names := slices.Concat(slices.Collect(maps.Keys(Rings)), slices.Collect(maps.Keys(Layers)))
+	var visit func(route []string)
+	visit = func(route []string) {
+		for _, to := range Folders[route[len(route)-1]] {
+			if next := match(Folders, to); slices.Contains(route, next) {
+				t.Errorf("folders may import each other: %s", strings.Join(append(route, next), " -> "))
+			} else if next != "" {
+				visit(append(route, next))
 			}
 		}
-		if slices.Contains(p.Imports, "internal/node/server") && dir != "internal/node" || slices.Contains(p.Imports, "internal/test/sim") && !under(dir, "internal/test/sim") {
-			t.Errorf("%s may import the server or the simulator", dir)
+	}
+	for folder, imports := range Folders {
+		visit([]string{folder})
+		names = append(append(names, folder), imports...)
+		if slices.Contains(imports, "...") && folder != "cmd" && folder != "internal/test" {
+			t.Errorf("%s may import everything", folder)
+		}
+	}
+	for _, name := range names {
+		if _, err := os.Stat(filepath.Join(*root, strings.TrimSuffix(name, "..."))); err != nil {
+			t.Error(err)
+		}
+	}
+	for _, c := range []struct {
+		from, to string
+		allowed  bool
+	}{
+		{"internal/core/added", "internal/core/txn", true},
+		{"internal/node/added", "internal/protocol/wire", true},
+		{"internal/core/added", "internal/protocol/wire", false},
+		{"participant", "internal/protocol/wire", false},
+		{"participant", "internal/core/lock", false},
+		{"internal/node/server", "internal/node/driver", false},
+		{"internal/bench", "internal/node/server", false},
+		{"cmd/assent", "internal/test/pgtest", false},
+	} {
+		if why := forbidden(c.from, c.to); (why == "") != c.allowed {
+			t.Errorf("%s imports %s: got %q, want allowed = %t", c.from, c.to, why, c.allowed)
 		}
 	}
 	for _, p := range pureImports {
@@ -151,8 +175,8 @@ func TestRulesDetectViolations(t *testing.T) {
 		t.Fatal(err)
 	}
 	var found []Finding
-	found = append(found, Imports(tree, Table, Libraries)...)
-	found = append(found, Clock(tree, Table)...)
+	found = append(found, Imports(tree)...)
+	found = append(found, Clock(tree)...)
 	found = append(found, Names(tree)...)
 	found = append(found, Comments(tree)...)
 	found = append(found, Skips(tree)...)

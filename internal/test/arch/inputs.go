@@ -60,7 +60,7 @@ func (t *Tree) rawInputs(f *File, decl ast.Decl) (found []Finding) {
 		imported[at], uses[member{pkg, name}] = member{pkg, name}, true
 	})
 	const typed, config = Module + "/internal/text/input", Module + "/internal/config"
-	cleaned := map[ast.Expr]bool{} // functions whose result is passed directly to package typed
+	cleaned := map[ast.Expr]bool{} // functions whose result is passed directly to package input
 	ast.Inspect(decl, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.CallExpr:

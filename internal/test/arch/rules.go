@@ -1,6 +1,7 @@
 package arch
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"go/ast"
@@ -11,18 +12,31 @@ import (
 	"strings"
 )
 
-// Imports checks that every package is in the table, and that the table allows each import in its
-// non-test files.
-func Imports(t *Tree, table map[string]Package, libraries map[string][]string) (found []Finding) {
+// match returns the longest name in table that is dir or a directory above it, or "".
+func match[V any](table map[string]V, dir string) string {
+	for {
+		if _, ok := table[dir]; ok {
+			return dir
+		}
+		dir = path.Dir(dir)
+		if dir == "." {
+			return ""
+		}
+	}
+}
+
+func ringOf(dir string) Ring { return cmp.Or(Rings[match(Rings, dir)], Edge) }
+
+// Imports checks that every package is in a known folder, and that the tables allow each import in its non-test files.
+func Imports(t *Tree) (found []Finding) {
 	for _, dir := range t.sorted() {
-		if _, ok := table[dir]; !ok {
+		if match(Folders, dir) == "" {
 			found = append(found, t.finding(t.Dirs[dir][0].AST.Package,
-				"package %s is not in the table of internal/test/arch: add it with its ring and what it may import", dir))
+				"package %s is not in the table of internal/test/arch: move it into a folder, or add one with what it may import", dir))
 		}
 	}
 	t.each(false, func(f *File) {
-		row, ok := table[f.Dir]
-		if !ok {
+		if match(Folders, f.Dir) == "" {
 			return
 		}
 		for _, spec := range f.AST.Imports {
@@ -35,22 +49,42 @@ func Imports(t *Tree, table map[string]Package, libraries map[string][]string) (
 				relative, inModule = ".", true
 			}
 			if !inModule {
-				found = append(found, t.library(f, spec, p, row.Ring, libraries)...)
-				continue
-			}
-			if !slices.Contains(row.Imports, relative) && !slices.Contains(row.Imports, "...") {
-				found = append(found, t.finding(spec.Pos(), "%s may not import %s: see the table of internal/test/arch", f.Dir, relative))
+				found = append(found, t.library(f, spec, p)...)
+			} else if why := forbidden(f.Dir, relative); why != "" {
+				found = append(found, t.finding(spec.Pos(), "%s may not import %s: %s", f.Dir, relative, why))
 			}
 		}
 	})
 	return found
 }
 
-func (t *Tree) library(f *File, spec *ast.ImportSpec, p string, ring Ring, libraries map[string][]string) (found []Finding) {
-	if ring == Pure && !slices.Contains(pureImports, p) {
+// forbidden returns why one package of this module may not import another, or "" if it may.
+func forbidden(from, to string) string {
+	folder := match(Folders, from)
+	allowed := func(name string) bool { return name == "..." || under(to, name) }
+	importers, layered := Layers[to]
+	switch ring := ringOf(to); {
+	case !allowed(folder) && !slices.ContainsFunc(Folders[folder], allowed):
+		return "see Folders in internal/test/arch"
+	case layered && under(from, "internal/node") && !slices.Contains(importers, from):
+		return "see Layers in internal/test/arch"
+	case to == "internal/node/server" && from != "internal/node" && from != "cmd/assent":
+		return "start a node through internal/node"
+	case under(to, "internal/test") && !under(from, "internal/test"):
+		return "it is test support"
+	case ringOf(from) == Pure && ring != Pure && to != "internal/fault/mutant":
+		return "the pure ring imports only pure packages"
+	case ringOf(from) == Public && ring != Public && ring != Pure:
+		return "users compile it, so it imports only public and pure packages"
+	}
+	return ""
+}
+
+func (t *Tree) library(f *File, spec *ast.ImportSpec, p string) (found []Finding) {
+	if ringOf(f.Dir) == Pure && !slices.Contains(pureImports, p) {
 		return []Finding{t.finding(spec.Pos(), "the pure ring may not import %s: its inputs are values, time and randomness included", p)}
 	}
-	for prefix, dirs := range libraries {
+	for prefix, dirs := range Libraries {
 		allowed := slices.ContainsFunc(dirs, func(dir string) bool {
 			tree, all := strings.CutSuffix(dir, "/...")
 			return dir == f.Dir || all && under(f.Dir, tree)
@@ -63,9 +97,9 @@ func (t *Tree) library(f *File, spec *ast.ImportSpec, p string, ring Ring, libra
 }
 
 // Clock finds uses of the real clock outside the edges.
-func Clock(t *Tree, table map[string]Package) (found []Finding) {
+func Clock(t *Tree) (found []Finding) {
 	t.each(false, func(f *File) {
-		ring := table[f.Dir].Ring
+		ring := ringOf(f.Dir)
 		if ring == Edge || ring == Public && !slices.Contains(clockFree, f.Dir) {
 			return
 		}
