@@ -5,12 +5,12 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/node/schedule"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -18,10 +18,8 @@ const (
 	interval      = 10 * time.Second // between the checks of a service
 	shortInterval = 3 * time.Second  // while it has no verified run
 
-	tick          = 250 * time.Millisecond
-	startsPerTick = 16
-	maxRunning    = 128
-	maxComparing  = 4
+	maxRunning   = 128
+	maxComparing = 4
 
 	// Instances follow a failover at different moments, so a split is reported only once it has lasted for minSplit.
 	minSplit = 5 * time.Second
@@ -37,50 +35,35 @@ type Verifier struct {
 	log         *slog.Logger
 	comparing   chan struct{} // a semaphore
 	lookingUp   chan struct{} // likewise
+	schedule    schedule.Schedule[*entry]
 
 	mu       sync.Mutex
 	services map[uint64]*entry // by generation, which is unique among all services
-	running  int
 }
 
 // entry is the schedule of one service. Verifier.mu guards it.
 type entry struct {
+	schedule.Task
 	progress
-	name      string
-	due       time.Time
-	notified  bool               // check it even if it has never reported a run
-	suspected bool               // the next check compares even if the run is the verified one
-	requested bool               // an operator waits for the next check
-	awaited   bool               // an operator waits for the running one
-	cancel    context.CancelFunc // nil unless a check is running
+	service   *txn.Service // as of the latest tick
+	notified  bool         // check it even if it has never reported a run
+	suspected bool         // the next check compares even if the run is the verified one
+	awaited   bool         // an operator waits for the running check
 	failure   wire.SweepError
 }
 
 // New returns a Verifier. It does nothing until Run is called.
 func New(c Coordinator, log *slog.Logger) *Verifier {
-	return &Verifier{
+	v := &Verifier{
 		coordinator: c, log: log, services: map[uint64]*entry{},
 		comparing: make(chan struct{}, maxComparing), lookingUp: make(chan struct{}, maxMarkLookups),
 	}
+	v.schedule = schedule.Schedule[*entry]{MaxRunning: maxRunning, Lock: &v.mu, Entries: v.entries, Begin: v.begin}
+	return v
 }
 
 // Run checks services until stop is closed, and returns when no check is running.
-func (v *Verifier) Run(stop <-chan struct{}) {
-	var checks sync.WaitGroup
-	defer checks.Wait()
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	ticker := time.NewTicker(tick)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-			v.startDue(ctx, &checks)
-		case <-stop:
-			return
-		}
-	}
-}
+func (v *Verifier) Run(stop <-chan struct{}) { v.schedule.Run(stop) }
 
 // Notify schedules a check of a service that says that it reports its run.
 func (v *Verifier) Notify(name string) {
@@ -91,7 +74,7 @@ func (v *Verifier) Notify(name string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	e := v.entry(service)
-	e.notified, e.due = true, time.Time{}
+	e.notified, e.Due = true, time.Time{}
 }
 
 // Suspect makes the next check of a watched service compare its commits. An instance may have used another server
@@ -110,85 +93,70 @@ func (v *Verifier) Suspect(name string) {
 func (v *Verifier) Request(service *txn.Service) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.entry(service).requested = true
+	v.entry(service).Requested = true
 }
 
 func (v *Verifier) entry(service *txn.Service) *entry {
 	e := v.services[service.Generation]
 	if e == nil {
-		e = &entry{name: service.Name}
+		e = &entry{service: service}
 		v.services[service.Generation] = e
 	}
 	return e
 }
 
-// due returns the services to check, most urgent first. It drops the entries of services that are gone.
-func (v *Verifier) due() []*txn.Service {
-	var requested, periodic []*txn.Service
-	now, kept := time.Now(), 0
+// entries returns those of the services that are watched or have a reason for a check. It drops the entries of services
+// that are gone.
+func (v *Verifier) entries() (entries []*entry) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	kept := 0
 	for _, service := range v.coordinator.Services() {
 		watched := service.Verification.Run != ""
 		if !watched && v.services[service.Generation] == nil {
 			continue
 		}
 		kept++
-		switch e := v.entry(service); {
-		case e.cancel != nil:
-		case e.requested:
-			requested = append(requested, service)
-		case (watched || e.notified) && !now.Before(e.due):
-			periodic = append(periodic, service)
+		e := v.entry(service)
+		e.service = service
+		if watched || e.notified || e.Requested {
+			entries = append(entries, e)
 		}
 	}
-	slices.SortFunc(periodic, func(a, b *txn.Service) int { return v.entry(a).due.Compare(v.entry(b).due) })
 	if kept < len(v.services) {
 		v.dropRemoved()
 	}
-	return append(requested, periodic...)
+	return entries
 }
 
 func (v *Verifier) dropRemoved() {
 	for generation, e := range v.services { // order does not matter: services are independent
-		if service := v.coordinator.Service(e.name); service == nil || service.Generation != generation {
-			if e.cancel != nil {
-				e.cancel()
-			}
+		if service := v.coordinator.Service(e.service.Name); service == nil || service.Generation != generation {
+			e.Cancel()
 			delete(v.services, generation)
 		}
 	}
 }
 
-func (v *Verifier) startDue(ctx context.Context, checks *sync.WaitGroup) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	due := v.due()
-	for _, service := range due[:min(len(due), startsPerTick, maxRunning-v.running)] {
-		ctx, cancel := context.WithCancel(ctx)
-		e := v.entry(service)
-		p, requested, suspected := e.progress, e.requested, e.suspected
-		e.suspected = false
-		e.cancel, e.awaited, e.requested = cancel, requested, false
-		v.running++
-		checks.Go(func() {
-			defer cancel()
-			err := v.check(ctx, service, &p, requested || suspected)
-			if err != nil && suspected {
-				v.Suspect(service.Name)
-			}
-			v.finish(e, &p, err)
-		})
+func (v *Verifier) begin(e *entry, requested bool) schedule.Work {
+	service, p, suspected := e.service, e.progress, e.suspected
+	e.suspected = false
+	e.awaited = requested
+	return func(ctx context.Context) func() {
+		err := v.check(ctx, service, &p, requested || suspected)
+		if err != nil && suspected {
+			v.Suspect(service.Name)
+		}
+		return func() { v.finish(e, &p, err) }
 	}
 }
 
-// finish keeps the result of a check and schedules the next.
+// finish keeps the result of a check and schedules the next. v.mu must be held.
 func (v *Verifier) finish(e *entry, p *progress, err error) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	v.running--
 	now := time.Now()
-	e.progress, e.due = *p, now.Add(interval)
-	if service := v.coordinator.Service(e.name); service != nil && service.Verification.Run == txn.NoRun {
-		e.due = now.Add(shortInterval)
+	e.progress, e.Due = *p, now.Add(interval)
+	if service := v.coordinator.Service(e.service.Name); service != nil && service.Verification.Run == txn.NoRun {
+		e.Due = now.Add(shortInterval)
 	}
 	since := cmp.Or(e.failure.Since, now)
 	e.failure = wire.SweepError{}
@@ -198,9 +166,9 @@ func (v *Verifier) finish(e *entry, p *progress, err error) {
 	case e.awaited:
 		e.comparison = wire.Comparison{At: now, Error: rm.Printable(err.Error(), rm.MaxReasonBytes)}
 	case !errors.Is(err, errSplit):
-		e.failure = wire.SweepError{Service: e.name, Error: rm.Printable(err.Error(), rm.MaxReasonBytes), Since: since}
+		e.failure = wire.SweepError{Service: e.service.Name, Error: rm.Printable(err.Error(), rm.MaxReasonBytes), Since: since}
 	}
-	e.cancel, e.awaited = nil, false
+	e.awaited = false
 }
 
 // Comparison describes the latest comparison of a service.
@@ -213,7 +181,7 @@ func (v *Verifier) Comparison(name string) wire.Comparison {
 	defer v.mu.Unlock()
 	e := v.entry(service)
 	c := e.comparison
-	c.Running = e.requested || e.awaited
+	c.Running = e.Requested || e.awaited
 	return c
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/node/schedule"
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -161,7 +162,7 @@ func (w *world) verify() (c wire.Comparison) {
 	w.unlocked(func() {
 		w.verifier.Request(w.Service("db"))
 		for w.verifier.Comparison("db").Running {
-			time.Sleep(tick)
+			time.Sleep(schedule.Tick)
 		}
 		c = w.verifier.Comparison("db")
 	})

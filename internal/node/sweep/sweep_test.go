@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/node/schedule"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -121,7 +122,7 @@ func causes(s *Sweeper) string {
 	return strings.Join(list, " ")
 }
 
-const oneSweep = tick + confirmAfter
+const oneSweep = schedule.Tick + confirmAfter
 
 func TestOnlyAbandonedBranchesAreRolledBack(t *testing.T) {
 	for _, c := range []struct {
@@ -273,12 +274,12 @@ func TestSweepsRunPeriodicallyAndAfterChanges(t *testing.T) {
 			})
 		}
 		expect("at first", interval, 1, func() {})
-		expect("periodically", minGap+tick, 1, func() { w.services["bank"] = Service{Name: "bank", Version: 1} })
-		expect("registered again", tick, 1, func() {
+		expect("periodically", minGap+schedule.Tick, 1, func() { w.services["bank"] = Service{Name: "bank", Version: 1} })
+		expect("registered again", schedule.Tick, 1, func() {
 			s.Request("bank")
 			s.Request("bank")
 		})
-		expect("right after a sweep", minGap-tick, 0, func() { w.add("c2", "unknown") })
+		expect("right after a sweep", minGap-schedule.Tick, 0, func() { w.add("c2", "unknown") })
 		expect("requested", time.Minute, 2, func() { w.services = nil }) // two listings of one sweep
 		expect("not in charge", time.Hour, 0, func() {
 			if causes(s) != "" {
@@ -286,7 +287,7 @@ func TestSweepsRunPeriodicallyAndAfterChanges(t *testing.T) {
 			}
 			w.services, w.prepared = map[string]Service{"bank": {Name: "bank", Version: 1}}, nil
 		})
-		expect("in charge again", tick, 1, func() {})
+		expect("in charge again", schedule.Tick, 1, func() {})
 	})
 }
 
@@ -302,9 +303,9 @@ func TestSweepsAreSpreadOut(t *testing.T) {
 			if len(w.lists) != services {
 				t.Fatalf("%d sweeps", len(w.lists))
 			}
-			for i, at := range w.lists[startsPerTick:] {
-				if at.Sub(w.lists[i]) < tick {
-					t.Fatalf("more than %d sweeps began at %v", startsPerTick, at)
+			for i, at := range w.lists[schedule.StartsPerTick:] {
+				if at.Sub(w.lists[i]) < schedule.Tick {
+					t.Fatalf("more than %d sweeps began at %v", schedule.StartsPerTick, at)
 				}
 			}
 		})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/node/schedule"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -17,11 +18,7 @@ const (
 	firstBackoff = 5 * time.Second // after a failed sweep; doubles up to interval
 	minGap       = 2 * time.Second // between the starts of two sweeps of a service, however often they are requested
 
-	// Each tick starts a few of the sweeps that are due. That spreads out the first round, in which
-	// all are due, and later rounds keep the spacing.
-	tick          = 250 * time.Millisecond
-	startsPerTick = 16
-	maxRunning    = 64
+	maxRunning = 64
 
 	maxOrphansPerService = 100  // kept for reports
 	maxReported          = 1000 // limit on orphans, and on errors, in a Report
@@ -34,20 +31,17 @@ type Sweeper struct {
 	coordinator Coordinator
 	cluster     string
 	log         *slog.Logger
+	schedule    schedule.Schedule[*entry]
 
 	mu       sync.Mutex
 	services map[string]*entry
-	running  int
 }
 
 // entry is the schedule and the findings of one service. Sweeper.mu guards it.
 type entry struct {
-	service   Service
-	due       time.Time
-	requested bool // a sweep was requested since the latest one started
-	started   time.Time
-	cancel    context.CancelFunc // nil unless a sweep is running
-	backoff   time.Duration      // zero after a sweep that left nothing to retry
+	schedule.Task
+	service Service
+	backoff time.Duration // zero after a sweep that left nothing to retry
 
 	orphans []wire.Orphan
 	count   int // all orphans, including those that were not kept
@@ -58,90 +52,61 @@ type entry struct {
 
 // New returns a Sweeper for the cluster with the given id.
 func New(c Coordinator, cluster string, log *slog.Logger) *Sweeper {
-	return &Sweeper{coordinator: c, cluster: cluster, log: log, services: make(map[string]*entry)}
+	s := &Sweeper{coordinator: c, cluster: cluster, log: log, services: make(map[string]*entry)}
+	s.schedule = schedule.Schedule[*entry]{MaxRunning: maxRunning, MinGap: minGap, Lock: &s.mu, Entries: s.entries, Begin: s.begin}
+	return s
 }
 
 // Run sweeps until stop is closed, and returns when no sweep is running.
-func (s *Sweeper) Run(stop <-chan struct{}) {
-	var sweeps sync.WaitGroup
-	defer sweeps.Wait()
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	ticker := time.NewTicker(tick)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-			s.startDue(ctx, &sweeps, s.coordinator.Services())
-		case <-stop:
-			return
-		}
-	}
-}
+func (s *Sweeper) Run(stop <-chan struct{}) { s.schedule.Run(stop) }
 
 // Request schedules a sweep of a service, ahead of the periodic sweeps. It does not block.
 func (s *Sweeper) Request(service string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e := s.services[service]; e != nil { // otherwise it is due as soon as it is known
-		e.requested = true
+		e.Requested = true
 	}
 }
 
-func (s *Sweeper) startDue(ctx context.Context, sweeps *sync.WaitGroup, services map[string]Service) {
+// entries returns an entry for each registered service, and drops those of services that are gone.
+func (s *Sweeper) entries() []*entry {
+	services := s.coordinator.Services()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for name, e := range s.services {
 		if current, ok := services[name]; !ok || current.Generation != e.service.Generation {
-			if e.cancel != nil {
-				e.cancel()
-			}
+			e.Cancel()
 			delete(s.services, name)
 		}
 	}
 	now := time.Now()
-	var requested, periodic []*entry
+	entries := make([]*entry, 0, len(services))
 	for name, service := range services {
 		e := s.services[name]
 		if e == nil {
-			e = &entry{service: service, due: now}
+			e = &entry{service: service}
+			e.Due = now
 			s.services[name] = e
 		}
 		if e.service != service {
-			e.service, e.requested = service, true
+			e.service, e.Requested = service, true
 		}
-		switch {
-		case e.cancel != nil:
-		case e.requested && now.Sub(e.started) >= minGap:
-			requested = append(requested, e)
-		case !now.Before(e.due):
-			periodic = append(periodic, e)
-		}
+		entries = append(entries, e)
 	}
-	slices.SortFunc(requested, func(a, b *entry) int { return a.started.Compare(b.started) })
-	slices.SortFunc(periodic, func(a, b *entry) int { return a.due.Compare(b.due) })
-	// Requests come first, but a stream of them leaves room for the periodic sweeps.
-	room := min(startsPerTick, maxRunning-s.running)
-	due := append(requested[:min(len(requested), room-min(len(periodic), room/2))], periodic...)
-	for _, e := range due[:min(len(due), room)] {
-		ctx, cancel := context.WithCancel(ctx)
-		e.cancel, e.started, e.requested = cancel, now, false
-		s.running++
-		service := e.service
-		sweeps.Go(func() {
-			defer cancel()
-			orphans, complete, err := s.sweep(ctx, service)
-			s.finish(e, orphans, complete, err)
-		})
+	return entries
+}
+
+func (s *Sweeper) begin(e *entry, _ bool) schedule.Work {
+	service := e.service
+	return func(ctx context.Context) func() {
+		orphans, complete, err := s.sweep(ctx, service)
+		return func() { s.finish(e, orphans, complete, err) }
 	}
 }
 
-// finish records the result of a sweep and schedules the next.
+// finish records the result of a sweep and schedules the next. s.mu must be held.
 func (s *Sweeper) finish(e *entry, orphans []wire.Orphan, complete bool, err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.running--
-	e.cancel = nil
 	if complete || len(orphans) > e.count { // a failed sweep does not prove that an orphan is gone
 		if len(orphans) > e.count {
 			s.log.Error("branches remain prepared although no transaction will end them: see assent status", "service", e.service.Name, "branches", len(orphans))
@@ -166,7 +131,7 @@ func (s *Sweeper) finish(e *entry, orphans []wire.Orphan, complete bool, err err
 	} else {
 		e.backoff = 0
 	}
-	e.due = time.Now().Add(cmp.Or(e.backoff, interval))
+	e.Due = time.Now().Add(cmp.Or(e.backoff, interval))
 }
 
 // Report holds the findings of the latest sweeps, sorted by service name.
