@@ -16,7 +16,7 @@ import (
 	"github.com/assent-tx/assent/internal/text/input"
 )
 
-// Flags returns an option that normalizes the values of all flags with package typed. It also assigns
+// Flags returns an option that normalizes the values of all flags with package input. It also assigns
 // environment variables to the flags of `serve`: --max-keys becomes ASSENT_MAX_KEYS. databases lists the
 // kinds of database for which agents exist.
 func Flags(databases ...agent.Kind) kong.Option {

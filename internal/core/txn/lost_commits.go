@@ -9,7 +9,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
-// This file keeps what package verify has found out about a service's database. A transaction has at most one
+// This file keeps what package lostcommits has found out about a service's database. A transaction has at most one
 // prepared branch at a service, so its id identifies a lost commit.
 
 const (

@@ -10,7 +10,7 @@ import (
 	"github.com/assent-tx/assent/internal/text/input"
 )
 
-// Only this file reads a request's query and form, so that no value bypasses normalization by package typed.
+// Only this file reads a request's query and form, so that no value bypasses normalization by package input.
 
 // parameterNormalizers normalize query parameters further, after input.Form.
 var parameterNormalizers = map[string]func(string) string{
