@@ -5,7 +5,7 @@
 set -eu
 cd "$(dirname "$0")/.."
 export CGO_ENABLED=0 GOFLAGS=-trimpath
-out=$PWD/internal/test/compat/testdata/$(git rev-parse --short=7 "$1^{commit}")
+out=$PWD/internal/test/compat/testdata/$(git rev-parse --short=8 "$1^{commit}")
 mkdir -p "$out/go"
 tmp=$(mktemp -d)
 trap 'rm -rf "$tmp"' EXIT

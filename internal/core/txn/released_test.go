@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
 // level7State has every record of actions and owners, and a saga whose last action starts earlier at
@@ -48,6 +49,25 @@ func level11State(t testing.TB) *State {
 	return withEntry(t, New(0, 1), append(level11OfEach(), keyed, AppendPutService(nil, bus), AppendAcceptBroker(nil, "bus", "new"))...)
 }
 
+// level12State has local commits before and after their READY and their check, and a service with lost commits.
+func level12State(t testing.TB) *State {
+	s := withEntry(t, New(0, 1), append(level12OfEach(), AppendPutService(nil, &Service{Name: "shop"}))...)
+	generation := s.Service("shop").Generation
+	begin := func(id txnid.ID) []byte {
+		return AppendBegin(nil, &Begin{ID: id, TimeoutMs: 1000, LocalIdleMs: 500, Branches: []BeginBranch{
+			{Service: "shop", Generation: generation, Ops: [][]byte{{'1'}}},
+			{Service: "shop", Generation: generation, Ops: [][]byte{{'2'}}, Act: &Action{Name: "check", Kind: Check}},
+		}})
+	}
+	lost := &Compared{Service: "shop", Generation: generation, Run: NoRun, Caveat: "why", Lost: []txnid.ID{testID(9)}, Aborted: true}
+	s = withEntry(t, s, begin(testID(1)), begin(testID(2)), begin(testID(3)), AppendCompared(nil, lost),
+		AppendReady(nil, testID(2), nil), AppendReady(nil, testID(3), []uint32{0}), AppendChecked(nil, testID(3), LocalCommitted))
+	if !s.Get(testID(2)).Ready() || !s.Get(testID(3)).Status.Decided() || !s.Service("shop").Verification.IsAborted(testID(9)) {
+		t.Fatalf("a record was ignored:\n%s", s)
+	}
+	return s
+}
+
 func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
 	for _, release := range []struct {
 		commit, file string // the commit wrote the file
@@ -56,6 +76,7 @@ func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
 		{"02e09d7", "snapshot-v11.bin", level9State(t)},
 		{"d9ccf9b", "snapshot-v12.bin", level10State(t)},
 		{"386d762", "snapshot-v13.bin", level11State(t)},
+		{"8260a213", "snapshot-v14.bin", level12State(t)},
 	} {
 		t.Run(release.commit, func(t *testing.T) {
 			released, err := os.ReadFile("testdata/golden/" + release.file)

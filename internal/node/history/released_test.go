@@ -42,3 +42,16 @@ func TestReleasedArchiveKeepsItsKeys(t *testing.T) {
 	f.addKeyed(131, 210)
 	f.wantHolders("after more records", 1, 210)
 }
+
+// Commit 8260a213 wrote the samples 1 to 3, with a digest and the time of their READY.
+func TestReleasedArchiveKeepsDigestsAndReadyTimes(t *testing.T) {
+	f := open(t, nil)
+	f.restart(func() {
+		must(t, os.RemoveAll(f.config.Data))
+		must(t, os.CopyFS(f.config.Data, os.DirFS("testdata/8260a213")))
+	})
+	holder := f.findKey("shop", orderKey(2)).Holder
+	if holder == nil || holder.Digest != [WorkBytes]byte{2} || !holder.Transaction.Ready.Equal(sample(0, 2).Transaction.Ended) {
+		t.Errorf("holder = %+v, want sample 2 with its digest and the time of its READY", holder)
+	}
+}
