@@ -381,6 +381,7 @@ type Abort struct {
 	Message string `json:"message"`
 	Service string `json:"service,omitempty"`
 	Retry   bool   `json:"retry,omitempty"` // a conflict caused it: the same work may succeed in a new transaction
+	Code    string `json:"code,omitempty"`  // see AbortedError.Code
 }
 
 // Branch is the part of a transaction at one service, or one action. Branches are listed in the
@@ -438,6 +439,7 @@ func (t *Transaction) err() error {
 	e := &AbortedError{ID: t.ID, Unsettled: t.hazardous()}
 	if t.Abort != nil {
 		e.Reason, e.Message, e.Service, e.Retry = t.Abort.Reason, t.Abort.Message, t.Abort.Service, t.Abort.Retry
+		e.Code = t.Abort.Code
 	}
 	return e
 }

@@ -66,6 +66,9 @@ type AbortedError struct {
 	// transaction is a hazard, or Run gave up waiting for its undos. Undos may still be running
 	// even if it is false.
 	Unsettled bool
+	// Code is the stable code that the service gave its refusal, such as "insufficient". It is empty if
+	// the service gave none, or if the cause was not a refusal.
+	Code string
 }
 
 // Error implements error.

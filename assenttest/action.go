@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -181,6 +182,9 @@ func (a *Action) serve(w http.ResponseWriter, call *http.Request) {
 	case no:
 		w.WriteHeader(http.StatusUnprocessableEntity)
 		body := map[string]any{"reason": err.Error()}
+		if code := refusal.CodeOf(err); code != "" {
+			body["code"] = code
+		}
 		if stores {
 			body["refused"] = true
 		}

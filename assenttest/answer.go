@@ -12,7 +12,7 @@ import (
 
 // Answer defines how a Service or an Action responds each time it executes an operation. The result may be
 // any value that encoding/json can marshal. Errors have the same meaning as in package participant:
-// participant.No and participant.Conflict refuse, and participant.ReadOnly means that there is nothing to
+// participant.No, NoWithCode and Conflict refuse, and participant.ReadOnly means that there is nothing to
 // commit. After any other error the coordinator retries until the transaction times out.
 //
 // For commit, rollback and status, the Answer is called once per call, without a payload. Refusing a commit

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -217,7 +218,7 @@ func (r *resource) Execute(ctx context.Context, c *participant.Call) (participan
 		if retryable {
 			reason = participant.ReasonExecutionConflict
 		}
-		return participant.Execution{Reason: reason, Message: err.Error(), Retryable: retryable}, nil
+		return participant.Execution{Reason: reason, Message: err.Error(), Code: refusal.CodeOf(err), Retryable: retryable}, nil
 	}
 	if err != nil {
 		return participant.Execution{}, err
@@ -242,7 +243,7 @@ func (r *resource) Prepare(ctx context.Context, c *participant.Call) (participan
 	vote := participant.Vote{Vote: "yes", Results: results}
 	switch {
 	case no:
-		vote = participant.Vote{Vote: "no", Reason: err.Error(), Retryable: retryable}
+		vote = participant.Vote{Vote: "no", Reason: err.Error(), Code: refusal.CodeOf(err), Retryable: retryable}
 	case err != nil:
 		return vote, err
 	case !b.writes:

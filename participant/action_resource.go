@@ -135,7 +135,7 @@ func (s *sqlActions) Do(ctx context.Context, c *Call) (json.RawMessage, error) {
 	case err != nil:
 		return nil, notRefusal(err)
 	case v.Vote == "no":
-		return nil, No(v.Reason)
+		return nil, refuse(v.Reason, v.Code, false)
 	case len(v.Results) > 0:
 		return v.Results[0], nil
 	}
@@ -144,7 +144,7 @@ func (s *sqlActions) Do(ctx context.Context, c *Call) (json.RawMessage, error) {
 
 // notRefusal makes sure that an error is not taken for a refusal, which must have been stored.
 func notRefusal(err error) error {
-	if no := (*refusal)(nil); errors.As(err, &no) {
+	if no := (*refusalError)(nil); errors.As(err, &no) {
 		return errors.New(err.Error())
 	}
 	return err

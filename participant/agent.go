@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/assent-tx/assent/internal/protocol/outcome"
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/postgres"
@@ -136,7 +137,7 @@ func (g *group) Accept(c *Call, results []json.RawMessage) Vote {
 // Refuse is like Accept for a prepare whose statement and work have been undone. no is an error from No.
 func (g *group) Refuse(c *Call, no error) Vote {
 	g.voted(c)
-	call := c.as(outcome.Prepare).WithVerdict(noVote(no.Error(), false))
+	call := c.as(outcome.Prepare).WithVerdict(backend.Vote{Vote: outcome.No, Reason: no.Error(), Code: refusal.CodeOf(no)})
 	g.closing = append(g.closing, g.driver.GroupRows([]backend.Member{{Call: call}})...)
 	return Vote(call.FirstStep().Vote())
 }

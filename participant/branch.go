@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
@@ -82,28 +83,42 @@ var ReadOnly = errors.New("participant: read only") //nolint:errname,staticcheck
 // keeps track of the reads, so that SERIALIZABLE rejects other transactions that conflict with them.
 var ReadOnlyCommit = fmt.Errorf("%w, to be committed", ReadOnly) //nolint:errname,staticcheck // as above
 
-// refusal is a no vote.
-type refusal struct {
+// refusalError is a no vote.
+type refusalError struct {
 	reason    string
+	code      string
 	retryable bool
 }
 
-func (r *refusal) Error() string { return r.reason }
+func (r *refusalError) Error() string { return r.reason }
 
 // Refused lets other packages recognize a refusal, and reports whether the same work may succeed later.
-func (r *refusal) Refused() (retryable bool) { return r.retryable }
+func (r *refusalError) Refused() (retryable bool) { return r.retryable }
+
+// RefusalCode lets other packages read the code.
+func (r *refusalError) RefusalCode() string { return r.code }
 
 // No returns the error with which Prepare votes no, or Execute refuses an operation. The reason is
 // shown to the client, truncated to 1,024 bytes.
-func No(reason string) error { return refuse(reason, false) }
+func No(reason string) error { return refuse(reason, "", false) }
+
+// NoWithCode is like No, and adds a stable code for programs, which clients see as abort.code. A code has
+// 1 to 64 ASCII letters, digits, underscores, dots and hyphens. With any other code, the error is a failure
+// instead of a refusal.
+func NoWithCode(code, reason string) error {
+	if err := refusal.CheckCode(code); err != nil {
+		return fmt.Errorf("participant.NoWithCode: %w", err)
+	}
+	return refuse(reason, code, false)
+}
 
 // Conflict is like No, for a conflict with other transactions: the same work may succeed in a new
 // transaction. From Prepare it is a retryable no vote, which clients see as abort.retry.
-func Conflict(reason string) error { return refuse(reason, true) }
+func Conflict(reason string) error { return refuse(reason, "", true) }
 
-func refuse(reason string, retryable bool) error {
+func refuse(reason, code string, retryable bool) error {
 	// Not every database can store a NUL.
-	return &refusal{protocol.Clip(strings.ReplaceAll(reason, "\x00", "\uFFFD"), maxReasonBytes), retryable}
+	return &refusalError{protocol.Clip(strings.ReplaceAll(reason, "\x00", "\uFFFD"), maxReasonBytes), code, retryable}
 }
 
 const maxReasonBytes = 1024

@@ -124,6 +124,7 @@ type Vote struct {
 	// Retryable marks a no that was caused by a conflict with other transactions: the same work may
 	// succeed in a new transaction. The vote is still final for this branch.
 	Retryable bool
+	Code      string // optional in a no; see NoWithCode
 }
 
 // Outcome is the durable state of a branch.

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/internal/protocol/outcome"
+	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 	"github.com/assent-tx/assent/participant/internal/store"
 )
@@ -25,6 +26,7 @@ type Execution struct {
 	Reason    string // stable code; see the Reason constants
 	Message   string // human-readable
 	Retryable bool   // the same work may succeed in a new transaction
+	Code      string // the service's own code, if any; see NoWithCode
 }
 
 // Reasons for refusing an execute.
@@ -83,7 +85,7 @@ func (p *Participant) execution(ctx context.Context, c *Call) (Execution, error)
 	if err == nil && !x.Executed && x.Reason != ReasonBranchEnded {
 		// A refusal ends the branch durably, so that no later execute or prepare can succeed.
 		p.open.end(b)
-		err = p.refuse(ctx, c, x.Reason+": "+x.Message, x.Retryable)
+		err = p.refuse(ctx, c, backend.Vote{Vote: outcome.No, Reason: x.Reason + ": " + x.Message, Code: x.Code, Retryable: x.Retryable})
 	}
 	switch {
 	case err == nil:
@@ -97,8 +99,8 @@ func (p *Participant) execution(ctx context.Context, c *Call) (Execution, error)
 }
 
 // refuse records the refusal of an open branch, unless the branch already has a row or is forgotten.
-func (p *Participant) refuse(ctx context.Context, c *Call, reason string, retryable bool) error {
-	t, call := p.branches, c.as(outcome.Execute).WithVerdict(noVote(reason, retryable))
+func (p *Participant) refuse(ctx context.Context, c *Call, no backend.Vote) error {
+	t, call := p.branches, c.as(outcome.Execute).WithVerdict(no)
 	return t.DB.Transact(ctx, t.Bookkeeping, func(tx *sql.Tx) (bool, error) {
 		claim, err := t.Claim(ctx, tx, call)
 		return claim.Inserted && !claim.Forgotten, err
@@ -237,12 +239,14 @@ func (p *Participant) lost(c *Call, b *openBranch, err error) (Execution, error)
 
 // refusalFor returns the refusal that an error of the work implies, or nil.
 func (p *Participant) refusalFor(err error) *Execution {
-	var no *refusal
+	var no *refusalError
 	if errors.As(err, &no) {
 		if no.retryable {
 			return refusedExecution(ReasonExecutionConflict, no.reason)
 		}
-		return refusedExecution(ReasonExecutionRefused, no.reason)
+		x := refusedExecution(ReasonExecutionRefused, no.reason)
+		x.Code = no.code
+		return x
 	}
 	verdict := p.branches.RefusalReason(err)
 	switch {
@@ -305,8 +309,10 @@ func (p *Participant) endedExecution(ctx context.Context, c *Call) (*Execution, 
 	if err != nil || !step.HasRow() {
 		return nil, err
 	}
-	if code, message, _ := strings.Cut(step.Response.Reason, ": "); slices.Contains(refusals, code) {
-		return refusedExecution(code, message), nil // repeat the original refusal
+	if reason, message, _ := strings.Cut(step.Response.Reason, ": "); slices.Contains(refusals, reason) { // repeat the original refusal
+		x := refusedExecution(reason, message)
+		x.Code = step.Response.Code
+		return x, nil
 	}
 	return refusedExecution(ReasonBranchEnded, "the branch is "+step.Row.State), nil
 }

@@ -252,9 +252,10 @@ func (h *binding) call(ctx context.Context, w http.ResponseWriter, c *Call) {
 		serve.Reply(w, http.StatusOK, struct {
 			Vote      string            `json:"vote"`
 			Reason    string            `json:"reason,omitempty"`
+			Code      string            `json:"code,omitempty"`
 			Retryable bool              `json:"retryable,omitempty"`
 			Results   []json.RawMessage `json:"results,omitempty"`
-		}{v.Vote, v.Reason, v.Retryable, v.Results})
+		}{v.Vote, v.Reason, v.Code, v.Retryable, v.Results})
 	case PhaseExecute:
 		h.execute(ctx, w, c)
 	case PhaseStatus:
@@ -313,8 +314,9 @@ func (h *binding) execute(ctx context.Context, w http.ResponseWriter, c *Call) {
 			Executed  bool   `json:"executed"`
 			Reason    string `json:"reason"`
 			Message   string `json:"message,omitempty"`
+			Code      string `json:"code,omitempty"`
 			Retryable bool   `json:"retryable,omitempty"`
-		}{false, x.Reason, x.Message, x.Retryable})
+		}{false, x.Reason, x.Message, x.Code, x.Retryable})
 	}
 }
 

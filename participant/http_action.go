@@ -65,7 +65,7 @@ func (h *binding) serveAction(ctx context.Context, w http.ResponseWriter, r *htt
 	default:
 		result, err = h.actions.Do(ctx, c)
 	}
-	var no *refusal
+	var no *refusalError
 	switch {
 	case err == nil:
 		serve.Reply(w, http.StatusOK, orNull(result))
@@ -73,7 +73,8 @@ func (h *binding) serveAction(ctx context.Context, w http.ResponseWriter, r *htt
 		serve.Reply(w, http.StatusUnprocessableEntity, struct {
 			Refused bool   `json:"refused,omitempty"`
 			Reason  string `json:"reason"`
-		}{info.RefusalIsFinal(c), no.reason})
+			Code    string `json:"code,omitempty"`
+		}{info.RefusalIsFinal(c), no.reason, no.code})
 	default:
 		h.writeError(w, string(phase), c, err)
 	}

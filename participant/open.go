@@ -289,7 +289,8 @@ func (o *openBranches) expire(b *openBranch) {
 	o.end(b)
 	ctx, cancel := context.WithTimeout(context.Background(), o.p.cfg.Limits.CallTimeout)
 	defer cancel()
-	if err := o.p.refuse(ctx, c, fmt.Sprintf("%s: no call arrived for %v, this service's idle limit for open branches", ReasonExecutionLost, o.p.cfg.OpenIdle), true); err != nil {
+	reason := fmt.Sprintf("%s: no call arrived for %v, this service's idle limit for open branches", ReasonExecutionLost, o.p.cfg.OpenIdle)
+	if err := o.p.refuse(ctx, c, noVote(reason, true)); err != nil {
 		o.p.log.Warn("the end of an open branch was not recorded", "service", o.p.cfg.Service,
 			"transaction", b.key.Transaction, "branch", b.key.Branch, "error", err)
 	}

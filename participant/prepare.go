@@ -134,10 +134,10 @@ func (p *Participant) vote(ctx context.Context, tx *sql.Tx, c *Call) (v backend.
 			err = No(reason)
 		}
 	}
-	var no *refusal
+	var no *refusalError
 	switch {
 	case errors.As(err, &no):
-		return noVote(no.reason, no.retryable), true, nil
+		return backend.Vote{Vote: outcome.No, Reason: no.reason, Code: no.code, Retryable: no.retryable}, true, nil
 	case errors.Is(err, ReadOnly):
 		return backend.Vote{Vote: outcome.ReadOnly, Results: results}, !errors.Is(err, ReadOnlyCommit), nil
 	case err != nil:

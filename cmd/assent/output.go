@@ -235,6 +235,9 @@ func abortText(a *rest.Abort) string {
 	if a.Service != "" {
 		text += " by " + a.Service
 	}
+	if a.Code != "" {
+		text += " (" + quoteIfNeeded(a.Code) + ")"
+	}
 	if a.Message != "" {
 		text += ": " + quoteIfNeeded(a.Message)
 	}

@@ -23,6 +23,7 @@ import (
 type thin struct {
 	db      *sql.DB
 	service string
+	code    string   // of its refusals
 	bodies  sync.Map // the responses of the branches that it prepared
 }
 
@@ -174,7 +175,7 @@ func (p *thin) work(ctx context.Context, request, key, phase string, payloads []
 		if errors.As(err, &server) {
 			failure["sqlstate"], failure["message"] = server.Code, server.Message
 		} else if errors.Is(err, errRefused) {
-			failure["reason"] = err.Error()
+			failure["reason"], failure["code"] = err.Error(), p.code
 		}
 		r, err = callFunction(ctx, p.db, "refuse", request, encode(failure))
 	}

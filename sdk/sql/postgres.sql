@@ -9,9 +9,6 @@
 DO $install$
 BEGIN
 PERFORM pg_advisory_xact_lock(hashtext('assent_v1'));
-IF EXISTS (SELECT FROM pg_proc p JOIN pg_namespace s ON s.oid = p.pronamespace WHERE s.nspname = 'assent_v1' AND p.proname = 'await_standbys_of') THEN
-	RETURN;
-END IF;
 
 <<first_revision>>
 BEGIN
@@ -479,27 +476,6 @@ BEGIN
 		AND assent_v1.is_hex(substr(p.gid, length(prefix) + 1), 16) LIMIT 1);
 END $f$;
 
--- Repeats the vote of a branch that has a row.
-CREATE FUNCTION assent_v1.repeat_vote(c assent_v1.call) RETURNS jsonb LANGUAGE plpgsql AS $f$
-DECLARE
-	r assent_v1.outcome := assent_v1.visit_row(c);
-BEGIN
-	IF r.state = 'refused' THEN
-		RETURN assent_v1.respond_no(c, r.reason, r.results IS NOT DISTINCT FROM '["retryable"]'::bytea);
-	ELSIF r.state = 'rolled_back' THEN
-		RETURN assent_v1.respond_no(c, 'the branch was rolled back');
-	ELSIF c.mismatch IS NOT NULL THEN
-		RETURN assent_v1.respond_no(c, c.mismatch);
-	ELSIF c.action AND c.digest <> r.digest THEN -- a refusal would claim that the action had no effect
-		PERFORM assent_v1.fail('AS412', 'stale call: the action was run with a different payload');
-	ELSIF c.digest <> r.digest OR c.op_count <> r.op_count THEN
-		RETURN assent_v1.respond_no(c, 'this branch was prepared with different operations');
-	ELSIF c.one_phase <> r.one_phase THEN -- a yes would imply the wrong state, and a no would contradict the earlier vote
-		PERFORM assent_v1.fail('AS412', 'stale call: the branch was prepared with one_phase=' || r.one_phase);
-	END IF;
-	RETURN assent_v1.respond_yes(c, convert_from(r.results, 'UTF8'), CASE WHEN r.state = 'read_only' THEN 'read_only' ELSE 'yes' END);
-END $f$;
-
 -- Replies to a call that could not get the branch's row, because the branch is prepared or still running.
 CREATE FUNCTION assent_v1.repeat_prepared(c assent_v1.call) RETURNS jsonb LANGUAGE plpgsql AS $f$
 DECLARE
@@ -689,49 +665,6 @@ BEGIN
 	RETURN assent_v1.respond_yes(c, list) || jsonb_build_object('prepare', 'PREPARE TRANSACTION ' || quote_literal(assent_v1.gid(c)));
 END $f$;
 
-CREATE FUNCTION assent_v1.refuse(request text, failure text) RETURNS text LANGUAGE plpgsql AS $f$
-DECLARE
-	c assent_v1.call;
-	f jsonb;
-	code text;
-	reason text;
-	retryable boolean;
-BEGIN
-	c := assent_v1.admit(assent_v1.parse(request::jsonb, '{prepare,do,undo}'));
-	f := replace(failure, chr(92) || 'u0000', chr(92) || 'u0020')::jsonb; -- text cannot hold a NUL
-	code := coalesce(f ->> 'sqlstate', '');
-	retryable := code IN ('40001', '40P01', '55P03', '53200'); -- conflicts, and no free slot for a prepared transaction
-	IF f ->> 'reason' IS NOT NULL THEN
-		reason := f ->> 'reason';
-		retryable := coalesce((f ->> 'retryable')::boolean, false);
-	ELSIF code = 'AS006' THEN
-		reason := coalesce(f ->> 'message', code);
-	ELSIF c.action THEN
-		NULL;
-	ELSIF retryable THEN
-		reason := concat(code, ', retryable: ', f ->> 'message'); -- clients of older coordinators recognize this form
-	ELSIF code = '25P02' THEN
-		reason := 'the work''s transaction was aborted by an error that the service did not return';
-	ELSIF left(code, 2) = '23' OR code IN ('AS001', 'AS002', '0A000') THEN -- 0A000: work that cannot be prepared
-		reason := concat(f ->> 'message', ' (SQLSTATE ', code, ')');
-	END IF;
-	IF reason IS NULL OR c.phase = 'undo' THEN
-		-- The cause may contain sensitive data, so it goes only to the service's log.
-		RETURN CASE WHEN retryable THEN assent_v1.reject('AS503', 'the work conflicts with other transactions in the database and is retried')
-			ELSE assent_v1.reject('AS500', 'internal error, see the participant''s log') END;
-	END IF;
-	reason := left(reason, 1024);
-	IF c.final AND NOT assent_v1.insert_row(c, 'refused', reason, retryable) THEN -- another call won the race, and its vote stands
-		RETURN assent_v1.repeat_vote(c);
-	END IF;
-	RETURN assent_v1.respond_no(c, reason, retryable);
-EXCEPTION
-	WHEN lock_not_available THEN
-		RETURN assent_v1.repeat_prepared(c);
-	WHEN SQLSTATE 'AS000' OR data_exception OR transaction_rollback THEN
-		RETURN assent_v1.reject(SQLSTATE, SQLERRM);
-END $f$;
-
 CREATE FUNCTION assent_v1.finish(request text) RETURNS text LANGUAGE plpgsql AS $f$
 DECLARE
 	c assent_v1.call;
@@ -862,7 +795,10 @@ END first_revision;
 -- It replaces functions of the first, and keeps their interface. A role that may not do so continues with the first.
 --
 
+<<second_revision>>
 BEGIN
+EXIT second_revision WHEN EXISTS (SELECT FROM pg_proc p JOIN pg_namespace s ON s.oid = p.pronamespace WHERE s.nspname = 'assent_v1' AND p.proname = 'await_standbys_of');
+
 -- A standby shows neither prepared transactions nor what it has not replayed, so finding nothing there proves nothing.
 -- A primary that a switchover has made read-only still accepts COMMIT PREPARED, which its successor may never receive.
 CREATE OR REPLACE FUNCTION assent_v1.check_primary() RETURNS void LANGUAGE plpgsql AS $f$
@@ -935,5 +871,107 @@ GRANT EXECUTE ON ALL ROUTINES IN SCHEMA assent_v1 TO PUBLIC;
 EXCEPTION WHEN insufficient_privilege OR read_only_sql_transaction THEN
 	RAISE WARNING USING MESSAGE = 'the functions in assent_v1 are outdated, and unsafe in a failover: ' || SQLERRM,
 		HINT = 'Have their owner run the output of "assent schema postgres".';
-END;
+END second_revision;
+
+--
+-- The third revision
+--
+-- It adds the codes of refusals. A role that may not replace the functions continues without codes.
+--
+
+<<third_revision>>
+BEGIN
+EXIT third_revision WHEN EXISTS (SELECT FROM pg_proc p JOIN pg_namespace s ON s.oid = p.pronamespace WHERE s.nspname = 'assent_v1' AND p.proname = 'respond_refused');
+
+-- The response to a refusal of the work. marks is what a refused row has in results: "retryable", and then an object
+-- with the code. Either may be missing.
+CREATE FUNCTION assent_v1.respond_refused(c assent_v1.call, reason text, marks jsonb) RETURNS jsonb LANGUAGE plpgsql AS $f$
+DECLARE
+	response jsonb := assent_v1.respond_no(c, reason, coalesce(marks ->> 0 = 'retryable', false));
+BEGIN
+	IF marks -> -1 ->> 'code' IS NULL THEN
+		RETURN response;
+	END IF;
+	RETURN response || jsonb_build_object('body', ((response ->> 'body')::jsonb || (marks -> -1))::text);
+END $f$;
+
+-- Repeats the vote of a branch that has a row.
+CREATE OR REPLACE FUNCTION assent_v1.repeat_vote(c assent_v1.call) RETURNS jsonb LANGUAGE plpgsql AS $f$
+DECLARE
+	r assent_v1.outcome := assent_v1.visit_row(c);
+BEGIN
+	IF r.state = 'refused' THEN
+		RETURN assent_v1.respond_refused(c, r.reason, convert_from(r.results, 'UTF8')::jsonb);
+	ELSIF r.state = 'rolled_back' THEN
+		RETURN assent_v1.respond_no(c, 'the branch was rolled back');
+	ELSIF c.mismatch IS NOT NULL THEN
+		RETURN assent_v1.respond_no(c, c.mismatch);
+	ELSIF c.action AND c.digest <> r.digest THEN -- a refusal would claim that the action had no effect
+		PERFORM assent_v1.fail('AS412', 'stale call: the action was run with a different payload');
+	ELSIF c.digest <> r.digest OR c.op_count <> r.op_count THEN
+		RETURN assent_v1.respond_no(c, 'this branch was prepared with different operations');
+	ELSIF c.one_phase <> r.one_phase THEN -- a yes would imply the wrong state, and a no would contradict the earlier vote
+		PERFORM assent_v1.fail('AS412', 'stale call: the branch was prepared with one_phase=' || r.one_phase);
+	END IF;
+	RETURN assent_v1.respond_yes(c, convert_from(r.results, 'UTF8'), CASE WHEN r.state = 'read_only' THEN 'read_only' ELSE 'yes' END);
+END $f$;
+
+CREATE OR REPLACE FUNCTION assent_v1.refuse(request text, failure text) RETURNS text LANGUAGE plpgsql AS $f$
+DECLARE
+	c assent_v1.call;
+	f jsonb;
+	code text;
+	reason text;
+	retryable boolean;
+	marks jsonb;
+BEGIN
+	c := assent_v1.admit(assent_v1.parse(request::jsonb, '{prepare,do,undo}'));
+	f := replace(failure, chr(92) || 'u0000', chr(92) || 'u0020')::jsonb; -- text cannot hold a NUL
+	code := coalesce(f ->> 'sqlstate', '');
+	retryable := code IN ('40001', '40P01', '55P03', '53200'); -- conflicts, and no free slot for a prepared transaction
+	IF f ->> 'reason' IS NOT NULL THEN
+		reason := f ->> 'reason';
+		retryable := coalesce((f ->> 'retryable')::boolean, false);
+	ELSIF code = 'AS006' THEN
+		reason := coalesce(f ->> 'message', code);
+	ELSIF c.action THEN
+		NULL;
+	ELSIF retryable THEN
+		reason := concat(code, ', retryable: ', f ->> 'message'); -- clients of older coordinators recognize this form
+	ELSIF code = '25P02' THEN
+		reason := 'the work''s transaction was aborted by an error that the service did not return';
+	ELSIF left(code, 2) = '23' OR code IN ('AS001', 'AS002', '0A000') THEN -- 0A000: work that cannot be prepared
+		reason := concat(f ->> 'message', ' (SQLSTATE ', code, ')');
+	END IF;
+	IF reason IS NULL OR c.phase = 'undo' THEN
+		-- The cause may contain sensitive data, so it goes only to the service's log.
+		RETURN CASE WHEN retryable THEN assent_v1.reject('AS503', 'the work conflicts with other transactions in the database and is retried')
+			ELSE assent_v1.reject('AS500', 'internal error, see the participant''s log') END;
+	END IF;
+	reason := left(reason, 1024);
+	marks := CASE WHEN retryable THEN '["retryable"]' ELSE '[]' END;
+	IF c.final AND NOT assent_v1.insert_row(c, 'refused', reason, retryable) THEN -- another call won the race, and its vote stands
+		RETURN assent_v1.repeat_vote(c);
+	END IF;
+	IF jsonb_typeof(f -> 'code') = 'string' AND (f ->> 'code') COLLATE "C" ~ '^[A-Za-z0-9_.-]{1,64}$' THEN
+		marks := marks || jsonb_build_object('code', f -> 'code');
+		IF c.final AND c.action THEN
+			UPDATE assent_action o SET results = convert_to(marks::text, 'UTF8') WHERE o.txn = c.txn AND o.branch = c.branch;
+		ELSIF c.final THEN
+			UPDATE assent_outcome o SET results = convert_to(marks::text, 'UTF8') WHERE o.txn = c.txn AND o.branch = c.branch;
+		END IF;
+	END IF;
+	RETURN assent_v1.respond_refused(c, reason, marks);
+EXCEPTION
+	WHEN lock_not_available THEN
+		RETURN assent_v1.repeat_prepared(c);
+	WHEN SQLSTATE 'AS000' OR data_exception OR transaction_rollback THEN
+		RETURN assent_v1.reject(SQLSTATE, SQLERRM);
+END $f$;
+
+GRANT EXECUTE ON ALL ROUTINES IN SCHEMA assent_v1 TO PUBLIC;
+EXCEPTION WHEN insufficient_privilege OR read_only_sql_transaction THEN
+	RAISE WARNING USING MESSAGE = 'the functions in assent_v1 drop the codes of refusals: ' || SQLERRM,
+		HINT = 'Have their owner run the output of "assent schema postgres".';
+END third_revision;
 END $install$;

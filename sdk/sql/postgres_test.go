@@ -44,7 +44,7 @@ func TestSchemaSuiteOnPostgreSQL(t *testing.T) {
 		"conforms": conforms, "conforms at serializable": conformsAtSerializable, "failures": failures, "fences": fences,
 		"open branch": openBranch, "old snapshot": oldSnapshot, "forgetting": forgetting, "shares tables with Go": sharesTables,
 		"roles": roles, "listing": listing, "setup": setup, "standby": standby, "pooler": pooler,
-		"own": own, "own misuse": ownMisuse, "own roles": ownRoles,
+		"own": own, "own misuse": ownMisuse, "own roles": ownRoles, "refusal codes": refusalCodes,
 		"wait on another server": waitOnAnotherServer, "read-only primary": readOnlyPrimary, "revision": revision,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, newBank(t, server)) })

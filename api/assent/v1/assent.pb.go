@@ -4231,7 +4231,10 @@ type Abort struct {
 	// The service whose response or lock caused the abort; may be absent.
 	Service string `protobuf:"bytes,3,opt,name=service,proto3" json:"service,omitempty"`
 	// The cause was a conflict, not a refusal: the same work may succeed in a new transaction.
-	Retry         bool `protobuf:"varint,4,opt,name=retry,proto3" json:"retry,omitempty"`
+	Retry bool `protobuf:"varint,4,opt,name=retry,proto3" json:"retry,omitempty"`
+	// The code that the service gave its refusal, such as insufficient: up to 64 ASCII letters, digits,
+	// underscores, dots and hyphens. Absent if it gave none, or if the caller may not see its message.
+	Code          string `protobuf:"bytes,5,opt,name=code,proto3" json:"code,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4292,6 +4295,13 @@ func (x *Abort) GetRetry() bool {
 		return x.Retry
 	}
 	return false
+}
+
+func (x *Abort) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
 }
 
 // The part of a transaction at one service.
@@ -8155,12 +8165,13 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +
 	"\x13LockPartitionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"i\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"}\n" +
 	"\x05Abort\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x18\n" +
 	"\aservice\x18\x03 \x01(\tR\aservice\x12\x14\n" +
-	"\x05retry\x18\x04 \x01(\bR\x05retry\"\xf9\x05\n" +
+	"\x05retry\x18\x04 \x01(\bR\x05retry\x12\x12\n" +
+	"\x04code\x18\x05 \x01(\tR\x04code\"\xf9\x05\n" +
 	"\x06Branch\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12,\n" +

@@ -78,6 +78,7 @@ type response struct {
 	Outcome string            `json:"outcome"`
 	ID      string            `json:"id,omitempty"`
 	Reason  string            `json:"reason,omitempty"`
+	Code    string            `json:"code,omitempty"`
 	Service string            `json:"service,omitempty"`
 	State   string            `json:"state,omitempty"`
 	Message string            `json:"message,omitempty"`
@@ -100,7 +101,7 @@ func serve(ctx context.Context, databaseURL string, in io.Reader, out io.Writer,
 	requests, responses := json.NewDecoder(in), json.NewEncoder(out)
 	features := []string{
 		"submit", "run", "get", "labels", "order", "big_integers", "own", "join", "join_steps", "bounded_pool",
-		"idempotency_keys", "bounded_retries", "cancel", "stop_on_abort",
+		"idempotency_keys", "bounded_retries", "cancel", "stop_on_abort", "codes",
 	}
 	if err := responses.Encode(map[string][]string{"features": features}); err != nil {
 		return err
@@ -164,7 +165,7 @@ func (r *response) fail(err error) {
 	case errors.As(err, &unknown):
 		r.Outcome, r.ID = "unknown", unknown.ID
 	case errors.As(err, &aborted):
-		r.Outcome, r.ID, r.Reason, r.Service = "aborted", aborted.ID, aborted.Reason, aborted.Service
+		r.Outcome, r.ID, r.Reason, r.Service, r.Code = "aborted", aborted.ID, aborted.Reason, aborted.Service, aborted.Code
 	case errors.As(err, &rejected):
 		r.Outcome, r.Reason = "rejected", rejected.Reason
 	case errors.As(err, &replayed):

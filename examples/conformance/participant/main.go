@@ -59,7 +59,7 @@ func serve(ctx context.Context) error {
 	mux := http.NewServeMux()
 	mux.Handle("/assent/", p.Handler())
 	mux.HandleFunc("GET /features", func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprint(w, `{"features":["forget","incarnations","one_cluster","external","shared_pool"]}`)
+		fmt.Fprint(w, `{"features":["forget","incarnations","one_cluster","external","shared_pool","codes"]}`)
 	})
 	mux.HandleFunc("GET /block", func(w http.ResponseWriter, r *http.Request) {
 		if _, err := db.ExecContext(r.Context(), `DO $$ BEGIN LOCK TABLE conformance_effect IN SHARE MODE; END $$`); err != nil {
@@ -132,7 +132,7 @@ func perform(ctx context.Context, tx *sql.Tx, raw json.RawMessage) (json.RawMess
 	case "commit":
 		_ = tx.Commit()
 	default:
-		err = participant.No("refused")
+		err = participant.NoWithCode("declined", "refused")
 	}
 	return nil, err
 }

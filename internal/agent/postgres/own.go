@@ -22,11 +22,17 @@ func (d *database) allowOwnBranches(ctx context.Context) error {
 
 // warnOfOutdatedSchema warns if the agent's role could not update the functions, which SDKs in this database depend on.
 func (d *database) warnOfOutdatedSchema(ctx context.Context) {
-	var outdated bool
-	err := d.db.QueryRowContext(ctx, `SELECT coalesce(bool_and(p.proname <> 'await_standbys_of'), false)
-		FROM pg_proc p JOIN pg_namespace s ON s.oid = p.pronamespace WHERE s.nspname = 'assent_v1'`).Scan(&outdated)
-	if err == nil && outdated {
+	var unsafe, dropsCodes bool
+	err := d.db.QueryRowContext(ctx, `SELECT coalesce(bool_and(p.proname <> 'await_standbys_of'), false),
+			coalesce(bool_and(p.proname <> 'respond_refused'), false)
+		FROM pg_proc p JOIN pg_namespace s ON s.oid = p.pronamespace WHERE s.nspname = 'assent_v1'`).Scan(&unsafe, &dropsCodes)
+	switch {
+	case err != nil:
+	case unsafe:
 		d.log.Warn("the functions in assent_v1 are outdated, so Python, TypeScript and Java participants in this database can lose votes in a failover: " +
+			"have the functions' owner run the output of `assent schema postgres`")
+	case dropsCodes:
+		d.log.Warn("the functions in assent_v1 drop the codes with which Python, TypeScript and Java participants in this database refuse: " +
 			"have the functions' owner run the output of `assent schema postgres`")
 	}
 }

@@ -262,6 +262,7 @@ func parseExpectation(node *yaml.Node) (*Expectation, error) {
 	var fields struct {
 		Rows    string `yaml:"rows"`
 		Message string `yaml:"message"`
+		Code    string `yaml:"code"`
 	}
 	if err := yamlfile.DecodePart(node, `"expect"`, &fields); err != nil {
 		return nil, err
@@ -270,5 +271,5 @@ func parseExpectation(node *yaml.Node) (*Expectation, error) {
 	if err != nil || rows < 0 {
 		return nil, fmt.Errorf("line %d: expect must set rows to a number, 0 or more", node.Line)
 	}
-	return &Expectation{Rows: &rows, Message: strings.TrimSpace(fields.Message)}, nil
+	return &Expectation{Rows: &rows, Message: strings.TrimSpace(fields.Message), Code: fields.Code}, nil
 }

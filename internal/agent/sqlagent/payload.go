@@ -8,6 +8,8 @@ import (
 	"io"
 	"strings"
 	"unicode"
+
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 )
 
 // Limits of one operation.
@@ -39,8 +41,9 @@ type Statement struct {
 
 // Expectation is a condition on a statement's result. If it does not hold, the branch votes no.
 type Expectation struct {
-	Rows    *int64 `json:"rows"`    // rows changed or returned
-	Message string `json:"message"` // the reason of the no vote; optional
+	Rows    *int64 `json:"rows"`           // rows changed or returned
+	Message string `json:"message"`        // the reason of the no vote; optional
+	Code    string `json:"code,omitempty"` // its code; optional, and omitted so that older definitions keep their versions
 }
 
 // Decode parses a payload and checks its limits. Its errors are addressed to the payload's author. The result
@@ -79,6 +82,8 @@ func (op *Operation) checkLimits() error {
 			return fmt.Errorf("statements[%d].expect: rows must be set to 0 or more", i)
 		case s.Expect != nil && (len(s.Expect.Message) > maxMessageBytes || strings.ContainsFunc(s.Expect.Message, unicode.IsControl)):
 			return fmt.Errorf("statements[%d].expect: message must be one line of at most %d bytes", i, maxMessageBytes)
+		case s.Expect != nil && s.Expect.Code != "" && !refusal.ValidCode(s.Expect.Code):
+			return fmt.Errorf("statements[%d].expect: %w", i, refusal.CheckCode(s.Expect.Code))
 		}
 	}
 	return nil

@@ -7,6 +7,8 @@ import (
 	"io"
 	"strings"
 	"testing"
+
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 )
 
 func FuzzDecode(f *testing.F) {
@@ -73,4 +75,25 @@ func mustJSON(t *testing.T, v Operation) string {
 		t.Fatal(err)
 	}
 	return string(text)
+}
+
+func TestUnmetExpectationRefusesWithItsCode(t *testing.T) {
+	vote := func(expect string) error {
+		op, err := Decode([]byte(`{"statements":[{"sql":"SELECT","expect":` + expect + `}]}`))
+		if err != nil {
+			return err
+		}
+		_, err = op.Run(0, func(int, *StatementResult) error { return nil })
+		return VoteFor(err)
+	}
+	for _, c := range []struct{ expect, code, text string }{
+		{`{"rows":1,"code":"gone","message":"it is gone"}`, "gone", "it is gone"},
+		{`{"rows":1,"code":"gone"}`, "gone", "expected 1 rows, got 0"},
+		{`{"rows":1}`, "", "expected 1 rows, got 0"},
+		{`{"rows":1,"code":"it is gone"}`, "", "must be 1 to 64 ASCII letters"},
+	} {
+		if err := vote(c.expect); err == nil || refusal.CodeOf(err) != c.code || !strings.Contains(err.Error(), c.text) {
+			t.Errorf("%s: %v with the code %q, want %q with %q", c.expect, err, refusal.CodeOf(err), c.text, c.code)
+		}
+	}
 }

@@ -38,6 +38,7 @@ func (e *StatementError) Unwrap() error { return e.Err }
 type rejectedError struct {
 	class    Class
 	text     string
+	code     string
 	verbatim bool // text is the whole reason, without the statement's position
 }
 
@@ -49,12 +50,17 @@ func Reject(class Class, format string, args ...any) error {
 	return &rejectedError{class: class, text: fmt.Sprintf(format, args...)}
 }
 
+// RejectWithCode is like Reject for a refusal with a code. The message is the whole reason.
+func RejectWithCode(class Class, code, message string) error {
+	return &rejectedError{class: class, text: message, code: code, verbatim: true}
+}
+
 // unmet returns the rejection of a statement that has changed or returned another number of rows.
 func (e *Expectation) unmet(rows int64) error {
 	if e.Message != "" {
-		return &rejectedError{class: ClassExpectation, text: e.Message, verbatim: true}
+		return RejectWithCode(ClassExpectation, e.Code, e.Message)
 	}
-	return Reject(ClassExpectation, "expected %d rows, got %d", *e.Rows, rows)
+	return &rejectedError{class: ClassExpectation, text: fmt.Sprintf("expected %d rows, got %d", *e.Rows, rows), code: e.Code}
 }
 
 // VoteFor returns the no vote for an error that wraps one from Reject, and nil for any other error.
@@ -66,7 +72,7 @@ func VoteFor(err error) error {
 	if rejected.verbatim {
 		err = rejected
 	}
-	return No(rejected.class, "%v", err)
+	return NoWithCode(rejected.class, rejected.code, "%v", err)
 }
 
 // voteError is a no vote with its class.
@@ -90,6 +96,14 @@ func WithCause(err, cause error) error {
 // No is participant.No with a class.
 func No(class Class, format string, args ...any) error {
 	return &voteError{class: class, error: participant.No(fmt.Sprintf(format, args...))}
+}
+
+// NoWithCode is participant.NoWithCode with a class. The code may be empty.
+func NoWithCode(class Class, code, format string, args ...any) error {
+	if code == "" {
+		return No(class, format, args...)
+	}
+	return &voteError{class: class, error: participant.NoWithCode(code, fmt.Sprintf(format, args...))}
 }
 
 // Conflict is participant.Conflict with a class.

@@ -150,6 +150,10 @@ var basicCases = []styleCase{
 		equal(s, "the service", got.Service, shop)
 		equal(s, "the number of transactions", len(s.transactions()), 1)
 	}},
+	{name: "an abort is reported with the code of the refusal", doc: outcomesDoc, also: "codes", run: func(s *scene, y style) {
+		got := s.play(y.request(s.op(bank), s.scripted(s.op(shop), script{refuse: true})), aborted)
+		equal(s, "the code", got.Code, "declined")
+	}},
 	{name: "a rejection is reported with its reason", doc: outcomesDoc, run: func(s *scene, y style) {
 		got := s.play(y.request(s.op(bank), s.op("unregistered")), rejected)
 		equal(s, "the reason", got.Reason, "UNKNOWN_SERVICE")

@@ -121,6 +121,7 @@ type response struct {
 	Outcome string            `json:"outcome"`
 	ID      string            `json:"id"`
 	Reason  string            `json:"reason"`
+	Code    string            `json:"code"`
 	Service string            `json:"service"`
 	State   string            `json:"state"`
 	Tries   int               `json:"tries"`

@@ -186,7 +186,7 @@ func (s *services) executeLocked(c *call, r *record) string {
 	for i, p := range c.payloads {
 		results[i] = string(p)
 		if r.state != "open" || s.ledgerOfLocked(p).refuse {
-			return `{"executed":false,"reason":"EXECUTION_REFUSED","message":"refused"}`
+			return `{"executed":false,"reason":"EXECUTION_REFUSED","message":"refused","code":"declined"}`
 		}
 	}
 	if c.first == len(r.payloads) { // otherwise it is a duplicate
@@ -196,7 +196,7 @@ func (s *services) executeLocked(c *call, r *record) string {
 }
 
 func (s *services) prepareLocked(c *call, r *record) string {
-	const no = `{"vote":"no","reason":"refused"}`
+	const no = `{"vote":"no","reason":"refused","code":"declined"}`
 	switch {
 	case r.state == "rolled_back":
 		return no

@@ -27,7 +27,7 @@ func (s *Suite) ApplicationCases() []conformance.Case {
 			Run: func(t *conformance.T) { c.run(&actionEnv{&env{T: t, suite: s}, &s.target.External}) },
 		})
 	}
-	return list
+	return append(list, s.codeCases()...)
 }
 
 var externalCases = []actionCase{

@@ -37,6 +37,9 @@ type Target struct {
 	OnePhase, Execute, InDoubt, OneOpen                    bool
 	NoTerms, NoTokens, NoForget, NoStatus, VolatileResults bool
 
+	// Codes means that the payloads that refuse do so with a code.
+	Codes bool
+
 	// URLs replaces BaseURL for the routes that it has, such as "prepare", "in-doubt" and "actions/NAME/do".
 	URLs map[string]string
 	// Copy returns the URLs of a second process on the same data. It may be called concurrently.

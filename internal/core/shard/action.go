@@ -46,7 +46,7 @@ func (s *Shard) proceed(r *run) {
 			}
 		case rec.Act == nil || rec.Act.Kind != txn.Undoable || rec.Act.Progress == txn.Done || b.responded:
 		case rec.Act.Progress == txn.Refused: // an earlier leader recorded the refusal but not the abort
-			s.abortRefused(r, i, string(rec.Act.Result))
+			s.abortRefused(r, i, string(rec.Act.Result), "")
 			return
 		case rec.Act.Progress == txn.Started:
 			complete = false
@@ -104,16 +104,16 @@ func (s *Shard) callImmediateAction(r *run, i int) {
 	switch a := r.t.Branches[i].Act; {
 	case r.deciding:
 	case a.Progress == txn.Refused: // an earlier leader recorded the refusal but not the abort
-		s.abortRefused(r, i, string(a.Result))
+		s.abortRefused(r, i, string(a.Result), "")
 	case a.Progress == txn.Started && r.branches[i].idle():
 		s.call(r, i, PhaseDo)
 	}
 }
 
 // abortRefused aborts a transaction whose action or check has refused.
-func (s *Shard) abortRefused(r *run, i int, why string) {
+func (s *Shard) abortRefused(r *run, i int, why, code string) {
 	rec := &r.t.Branches[i]
-	c := txn.AbortCmd{Reason: reason.ActionRefused, Message: why, Service: rec.Service}
+	c := txn.AbortCmd{Reason: reason.ActionRefused, Message: why, Service: rec.Service, Code: code}
 	if rec.Act.Kind == txn.Check {
 		c.Reason = reason.CheckRefused
 	}
@@ -141,12 +141,14 @@ func (s *Shard) acted(r *run, i int, ev *CallDone) {
 	b.responded = true
 	b.stuckAtUs = 0
 	b.doubtUntilUs = 0
+	undecided := !r.deciding && !r.t.Status.Decided()
+	if undecided && c.Refused { // only the ABORT has the code, so a new leader must not find the ACTED without it
+		s.commandWithNext(txn.AppendActed(s.openEntry(), &c))
+		s.abortRefused(r, i, ev.Reason, ev.Code)
+		return
+	}
 	s.command(txn.AppendActed(s.openEntry(), &c))
-	switch {
-	case r.deciding || r.t.Status.Decided():
-	case c.Refused:
-		s.abortRefused(r, i, ev.Reason)
-	default:
+	if undecided {
 		s.proceed(r) // the last ACTED and the COMMIT share one append
 	}
 }

@@ -40,7 +40,7 @@ func (s *Shard) refusedInDoubt(r *run, i int, ev *CallDone) bool {
 		return false
 	}
 	if !r.deciding && !r.t.Status.Decided() {
-		s.abortRefused(r, i, ev.Reason)
+		s.abortRefused(r, i, ev.Reason, ev.Code)
 	}
 	if a.Tombstone { // its undo is safe whether or not the do has taken effect
 		s.stopAwaiting(r, i)

@@ -514,7 +514,7 @@ func (s *Shard) voted(r *run, i int, ev *CallDone) {
 		b.vote = VoteNo
 		s.proposeAbort(r, txn.AbortCmd{
 			Reason: reason.VotedNo, Message: ev.Reason, Service: r.t.Branches[i].Service, Refused: r.t.OnePhase,
-			Retryable: ev.Retryable && s.st.Level() >= txn.LevelDoubt,
+			Retryable: ev.Retryable && s.st.Level() >= txn.LevelDoubt, Code: ev.Code,
 		})
 	default:
 		s.retryLater(r, i, "responded to prepare with "+ev.Answer.String())
@@ -562,6 +562,9 @@ func (s *Shard) proposeAbort(r *run, c txn.AbortCmd) {
 		return
 	}
 	c.ID = r.t.ID
+	if s.st.Level() < txn.LevelRefusalCodes {
+		c.Code = ""
+	}
 	r.deciding = true
 	s.command(txn.AppendAbort(s.openEntry(), c))
 	for i := range r.branches { // directly after the ABORT, so that the client sees them as not contacted

@@ -67,15 +67,20 @@ func (s *Shard) openEntry() []byte {
 
 // command stores the entry from openEntry after the caller has appended one command to it.
 func (s *Shard) command(entry []byte) {
+	s.commandWithNext(entry)
+	if len(entry) >= s.cfg.MaxEntryBytes {
+		s.seal()
+	}
+}
+
+// commandWithNext is like command, but keeps even a full entry open, so that the next command is committed with this one.
+func (s *Shard) commandWithNext(entry []byte) {
 	p := &s.proposals
 	added := entry[max(len(p.open.entry), txn.HeaderBytes):]
 	s.assertTailLevel(added)
 	p.bytes += len(added)
 	p.open.entry = entry
 	p.open.commands++
-	if len(entry) >= s.cfg.MaxEntryBytes {
-		s.seal()
-	}
 }
 
 func (s *Shard) seal() {

@@ -242,6 +242,8 @@ type CallDone struct {
 	StillOpen bool
 	// Retryable, with VoteNo, means that the cause was a conflict with other transactions.
 	Retryable bool
+	// Code, with VoteNo, Refused or Conflict, is the code of the refusal. It may be empty.
+	Code string
 
 	// The fields below describe the response to a do.
 

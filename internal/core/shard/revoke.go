@@ -104,7 +104,7 @@ func (s *Shard) distrustsUnknown(b *branchRun, ev *CallDone) bool {
 
 func (s *Shard) abortRevoked(r *run) {
 	why := r.t.Revoked
-	s.proposeAbort(r, txn.AbortCmd{Reason: why.Reason, Message: why.Message, Service: why.Service, Refused: true})
+	s.proposeAbort(r, txn.AbortCmd{Reason: why.Reason, Message: why.Message, Service: why.Service, Code: why.Code, Refused: true})
 }
 
 func (s *Shard) commitRevoked(r *run) {

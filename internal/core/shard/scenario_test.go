@@ -42,7 +42,7 @@ const epochMs = 1_750_000_000_000
 //	                              unknown, committed, rolled_back, lost (indefinite), unreached,
 //	                              done, refused;
 //	                              prepare: to its last prepare, regardless of later calls
-//	       [timeout] [retry-after=MS] [retryable] [definite] [resent] [unusable] [secret] [large] [huge]
+//	       [timeout] [retry-after=MS] [retryable] [code] [definite] [resent] [unusable] [secret] [large] [huge]
 //	retry tN BRANCH               release
 //	after MS                      time passes, then a Tick
 //	wake                          time passes until the Tick that is due
@@ -388,6 +388,9 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) {
 		ev.Undelivered, ev.TimedOut = arg(2) == "unreached", d.HasArg("timeout")
 		ev.Definite, ev.Resent, ev.Unusable, ev.Retryable = d.HasArg("definite"), d.HasArg("resent"), d.HasArg("unusable"), d.HasArg("retryable")
 		ev.StillOpen = d.HasArg("open")
+		if d.HasArg("code") {
+			ev.Code = "sold_out"
+		}
 		if d.HasArg("large") {
 			ev.Results = [][]byte{make([]byte, txn.MaxActionResult)}
 		}

@@ -391,7 +391,7 @@ func (s *Shard) executed(r *run, i int, ev *CallDone) {
 		return
 	}
 	b, rec := &r.branches[i], &r.t.Branches[i]
-	abort := txn.AbortCmd{Reason: reason.ExecuteRefused, Message: ev.Reason, Service: rec.Service}
+	abort := txn.AbortCmd{Reason: reason.ExecuteRefused, Message: ev.Reason, Service: rec.Service, Code: ev.Code}
 	switch {
 	case ev.Answer == Lost:
 		abort.Reason = reason.ExecutionLost

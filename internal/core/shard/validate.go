@@ -81,7 +81,7 @@ func (s *Shard) validationDone(ev *CallDone) {
 		return
 	}
 	if (ev.Answer == Refused || mutant.On("validation-outage-aborts")) && s.mayRefuse(r) {
-		c := txn.AbortCmd{Reason: reason.ActionRefused, Message: ev.Reason, Service: t.Branches[i].Service}
+		c := txn.AbortCmd{Reason: reason.ActionRefused, Message: ev.Reason, Service: t.Branches[i].Service, Code: ev.Code}
 		c.Refused = t.OnePhase && mutant.On("validation-aborts-one-phase")
 		if c.Refused {
 			s.proposeAbort(r, c)

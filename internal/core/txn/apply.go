@@ -170,15 +170,7 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 	case kindCommit:
 		s.applyCommit(r)
 	case kindAbort, kindAbortRetryable:
-		c := AbortCmd{
-			ID:        r.id(),
-			Reason:    reason.Code(r.string()),
-			Message:   r.string(),
-			Service:   r.string(),
-			Refused:   r.bool(),
-			Retryable: k == kindAbortRetryable,
-		}
-		if r.err == nil {
+		if c := r.abort(k); r.err == nil {
 			s.applyAbort(c)
 		}
 	case kindAck:
@@ -568,7 +560,7 @@ func covers(t *Txn, c *Commit) bool {
 
 func (s *State) applyAbort(c AbortCmd) {
 	t := s.txns[c.ID]
-	abort := &Abort{Reason: c.Reason, Message: c.Message, Service: c.Service, Retryable: c.Retryable}
+	abort := &Abort{Reason: c.Reason, Message: c.Message, Service: c.Service, Retryable: c.Retryable, Code: c.Code}
 	final := t != nil && t.Status.Decided()
 	if mutant.On("second-decision-wins") {
 		final = false

@@ -228,6 +228,8 @@ type AbortCmd struct {
 	Refused bool
 	// Retryable is true if the participant voted no because of a conflict. It requires LevelDoubt.
 	Retryable bool
+	// Code is the code of the service's refusal, or empty. It requires LevelRefusalCodes.
+	Code string
 	// Audit wraps the record if an operator requested the abort, and is nil otherwise.
 	Audit *Audit
 }
@@ -441,12 +443,19 @@ func AppendAbort(dst []byte, c AbortCmd) []byte {
 	if c.Retryable {
 		k = kindAbortRetryable
 	}
-	dst = append(AppendAudited(dst, c.Audit), byte(k))
+	dst = AppendAudited(dst, c.Audit)
+	start := len(dst)
+	dst = append(dst, byte(k))
 	dst = append(dst, c.ID[:]...)
 	dst = str(dst, string(c.Reason))
 	dst = str(dst, c.Message)
 	dst = str(dst, c.Service)
-	return flag(dst, c.Refused)
+	dst = flag(dst, c.Refused)
+	var fields tail
+	if c.Code != "" {
+		fields = append(fields, field{tagAbortCode, str(nil, c.Code)})
+	}
+	return appendTail(dst, start, fields)
 }
 
 // AppendAck appends an ACK command.
@@ -721,6 +730,19 @@ func (r *reader) registered() *Service {
 		r.fail("identity too long")
 	}
 	return v
+}
+
+func (r *reader) abort(k kind) AbortCmd {
+	c := AbortCmd{
+		ID:        r.id(),
+		Reason:    reason.Code(r.string()),
+		Message:   r.string(),
+		Service:   r.string(),
+		Refused:   r.bool(),
+		Retryable: k == kindAbortRetryable,
+	}
+	r.field(tagAbortCode, func() { c.Code = r.string() })
+	return c
 }
 
 func (r *reader) forget() Forget {

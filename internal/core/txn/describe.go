@@ -88,13 +88,15 @@ func (r *reader) describe(k kind) string {
 		r.indices(nil)
 		return id.String()
 	case kindAbort, kindAbortRetryable:
-		id, why := r.id(), r.string()
-		r.string()
-		r.string()
-		if r.bool() {
-			why += " refused"
+		c := r.abort(k)
+		text := c.ID.String() + " " + string(c.Reason)
+		if c.Refused {
+			text += " refused"
 		}
-		return id.String() + " " + why
+		if c.Code != "" {
+			text += " code " + c.Code
+		}
+		return text
 	case kindAck:
 		return fmt.Sprintf("%s branch %d %s", r.id(), r.uint()+1, r.fate())
 	case kindForget:

@@ -75,7 +75,10 @@ const (
 	// LevelLocalCommit adds transactions that a local commit decides; see local_commit.go.
 	LevelLocalCommit = LevelTags
 
-	levelTop = LevelTags // the highest in this source; a binary may support less, see Level
+	// LevelRefusalCodes adds the code of a service's refusal to an abort.
+	LevelRefusalCodes = 13
+
+	levelTop = LevelRefusalCodes // the highest in this source; a binary may support less, see Level
 )
 
 // needs returns the lowest level at which a kind of record may be written.

@@ -152,7 +152,7 @@ func (s *State) chargeOf(t *Txn) charge {
 		data += len(t.IdempotencyKey) + 2*opBytes // with its entry in keyHolders
 	}
 	if t.Abort != nil {
-		data += len(t.Abort.Message) + 2*opBytes
+		data += len(t.Abort.Message) + len(t.Abort.Code) + 2*opBytes
 	}
 	for i := range t.Branches {
 		fixed += t.Branches[i].actionMemory()

@@ -26,6 +26,7 @@ import (
 //	12  labels, keys, the numbers of forgotten transactions, own branches, and vote and batch URLs
 //	13  everything in LevelRestored, LevelCommute, LevelOutbox and LevelIdempotency
 //	14  the verified runs and lost commits of services, and local commits
+//	15  the codes of refusals
 //
 // Versions 1 and 2 are read but never written. Each later version is written until the log's level allows the
 // next, so that a member running the previous release can read the snapshot and hashes the same bytes.
@@ -44,11 +45,14 @@ const (
 	snapshotVersion12 = 12
 	snapshotVersion13 = 13
 	snapshotVersion14 = 14
+	snapshotVersion15 = 15
 )
 
 // snapshotVersion returns the version that is written at a level.
 func snapshotVersion(level uint32) byte {
 	switch {
+	case level >= LevelRefusalCodes:
+		return snapshotVersion15
 	case level >= LevelLostCommits:
 		return snapshotVersion14
 	case level >= LevelRestored:
@@ -208,6 +212,9 @@ func appendTxn(dst []byte, t *Txn, level uint32, shared *sharedPayloads) []byte 
 		dst = str(dst, string(why.Reason))
 		dst = str(dst, why.Message)
 		dst = str(dst, why.Service)
+		if level >= LevelRefusalCodes {
+			dst = str(dst, why.Code)
+		}
 	}
 	dst = str(dst, t.Resolution)
 	dst = uv(dst, uint64(len(t.Branches)))
@@ -362,6 +369,9 @@ func (r *reader) txn(version byte, intern func(string) string) *Txn {
 	t.TraceParent = r.string()
 	if r.bool() {
 		why := &Abort{Reason: reason.Code(r.string()), Message: r.string(), Service: r.string()}
+		if version >= snapshotVersion15 {
+			why.Code = r.string()
+		}
 		if t.Status == Preparing {
 			t.Revoked = why
 		} else {

@@ -27,6 +27,7 @@ const (
 	tagForgetSagas tag = iota + 1
 	tagBeginLocal
 	tagComparedAborted
+	tagAbortCode
 )
 
 // tags has the record that each field belongs to, as in kindNames, and the level that it requires. Wrappers such
@@ -38,6 +39,7 @@ var tags = map[tag]struct {
 	tagForgetSagas:     {"FORGET", LevelTags},
 	tagBeginLocal:      {"BEGIN", LevelLocalCommit},
 	tagComparedAborted: {"COMPARED", LevelLocalCommit},
+	tagAbortCode:       {"ABORT", LevelRefusalCodes},
 }
 
 type field struct {

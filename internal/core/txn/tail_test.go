@@ -13,6 +13,10 @@ func level12OfEach() [][]byte {
 	return [][]byte{AppendLevel(nil, LevelTags), AppendForget(nil, Forget{Count: 1, Sagas: 300})}
 }
 
+func level13OfEach() [][]byte {
+	return [][]byte{AppendLevel(nil, LevelRefusalCodes), AppendAbort(nil, AbortCmd{Code: "sold_out"})}
+}
+
 func TestTailEncodingIsPinned(t *testing.T) {
 	for _, c := range []struct {
 		forget Forget

@@ -140,6 +140,7 @@ type Abort struct {
 	Reason  reason.Code
 	Message string // at most MaxMessageBytes
 	Service string // may be empty
+	Code    string // of the service's refusal; may be empty
 	// Retryable is true if the participant voted no because of a conflict with other transactions.
 	Retryable bool
 }

@@ -51,7 +51,7 @@ func convert(v *shard.View) wire.Transaction {
 		out.Ready, out.AwaitsLocalCommit = unixMs(t.Local.ReadyMs), t.AwaitsLocalCommit()
 	}
 	if t.Abort != nil {
-		out.Abort = &wire.Abort{Reason: t.Abort.Reason, Message: t.Abort.Message, Service: t.Abort.Service, Retry: advisesRetry(t)}
+		out.Abort = &wire.Abort{Reason: t.Abort.Reason, Message: t.Abort.Message, Service: t.Abort.Service, Retry: advisesRetry(t), Code: t.Abort.Code}
 	}
 	if v.WaitKey != "" {
 		out.WaitsFor = &wire.LockWait{Key: v.WaitKey, Mode: v.WaitMode}

@@ -350,6 +350,7 @@ func (r *runner) call(c *shard.Call) {
 		done.Undelivered, done.TimedOut, done.RetryAfterUs, done.Retryable = res.Undelivered, res.TimedOut, res.RetryAfter.Microseconds(), res.Retryable
 		done.Definite, done.Resent, done.Unusable, done.Unmasked = res.Definite, res.Resent, res.Unusable, res.Unmasked
 		done.Instance, done.Unsent, done.TookUs = res.Instance, res.Unsent, res.Took.Microseconds()
+		done.Code = res.Code
 		if res.Kind == rm.Refused && res.Message != "" {
 			done.Reason += ": " + res.Message
 		}

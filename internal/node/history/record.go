@@ -175,6 +175,7 @@ func (r *Record) appendTo(dst []byte) []byte {
 			e.text(2, a.Message)
 			e.text(3, a.Service)
 			e.uint(4, protowire.EncodeBool(a.Retry))
+			e.text(5, a.Code)
 		})
 	}
 	return e.b
@@ -232,8 +233,8 @@ func (d *decoder) each(b []byte, visit func(protowire.Number, value)) {
 	}
 }
 
-// tuple returns the fields 1 to 4 of a small message, indexed by their numbers.
-func (d *decoder) tuple(b []byte) (fields [5]value) {
+// tuple returns the fields 1 to 5 of a small message, indexed by their numbers.
+func (d *decoder) tuple(b []byte) (fields [6]value) {
 	d.each(b, func(field protowire.Number, v value) {
 		if int(field) < len(fields) {
 			fields[field] = v
@@ -309,7 +310,9 @@ func decodeRecord(b []byte) (*Record, error) {
 			t.Labels[d.text(f[1])] = d.text(f[2])
 		case fieldAbort:
 			f := d.tuple(v.bytes)
-			t.Abort = &wire.Abort{Reason: reason.Code(d.text(f[1])), Message: d.text(f[2]), Service: d.text(f[3]), Retry: f[4].uint != 0}
+			t.Abort = &wire.Abort{
+				Reason: reason.Code(d.text(f[1])), Message: d.text(f[2]), Service: d.text(f[3]), Retry: f[4].uint != 0, Code: d.text(f[5]),
+			}
 		default:
 		}
 	})

@@ -62,3 +62,11 @@ func FuzzDecodeRecord(f *testing.F) {
 		}
 	})
 }
+
+func TestRecordKeepsTheCodeOfARefusal(t *testing.T) {
+	r := sample(0, 5)
+	r.Transaction.Abort.Code = "sold_out"
+	if got, err := decodeRecord(r.appendTo(nil)); err != nil || *got.Transaction.Abort != *r.Transaction.Abort {
+		t.Errorf("decoded %+v, %v; want the abort %+v", got, err, r.Transaction.Abort)
+	}
+}

@@ -189,6 +189,7 @@ type Result struct {
 	// one per operation, which may be null.
 	Results   [][]byte
 	Message   string        // with Refused: human-readable, at most 1,024 bytes
+	Code      string        // with No and Refused: the service's own code, if it has sent a valid one
 	Retryable bool          // with No and Refused: the same work may succeed in a new transaction
 	Execution string        // with Executed: see Call
 	Listing   *Listing      // with Known, from a list

@@ -72,7 +72,7 @@ func newIndiscreet() *indiscreet {
 	data, b := []byte(`"`+canary+`-data"`), &c.t.Branches[0]
 	b.Results, b.Payloads, b.Result, b.LastError = [][]byte{data}, [][]byte{data}, data, "status 500: "+canary
 	c.t.Owner, c.t.Abort.Message, c.s.Health.LastError, c.t.StepResults = "shop", canary, canary, [][]byte{[]byte(`"of the step"`)}
-	c.s.Health.MessageError = canary
+	c.s.Health.MessageError, c.t.Abort.Code = canary, canary
 	return c
 }
 

@@ -45,3 +45,11 @@ func TestGRPCRetryAndReleaseReachTheCoordinator(t *testing.T) {
 		t.Errorf("the coordinator got: %s", calls)
 	}
 }
+
+func TestBothAPIsShowTheCodeOfARefusal(t *testing.T) {
+	tx := fullTransaction()
+	tx.Abort.Code = "sold_out"
+	if overREST, overGRPC := oneTransactionJSON(&tx).Abort.Code, transactionProto(&tx).GetAbort().GetCode(); overREST != "sold_out" || overGRPC != "sold_out" {
+		t.Errorf("the code is %q over REST, and %q over gRPC", overREST, overGRPC)
+	}
+}

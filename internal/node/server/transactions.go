@@ -391,8 +391,8 @@ func transactionJSON(t *wire.Transaction, depth int) rest.Transaction {
 	for i, k := range t.Keys {
 		out.Keys[i] = rest.ServiceLockBody{Service: k.Service, Key: k.Key, Mode: k.Mode.Name()}
 	}
-	if t.Abort != nil {
-		out.Abort = &rest.Abort{Reason: string(t.Abort.Reason), Message: t.Abort.Message, Service: t.Abort.Service, Retry: t.Abort.Retry}
+	if a := t.Abort; a != nil {
+		out.Abort = &rest.Abort{Reason: string(a.Reason), Message: a.Message, Service: a.Service, Retry: a.Retry, Code: a.Code}
 	}
 	if w := t.WaitsFor; w != nil {
 		out.WaitsFor = &rest.LockWait{Key: w.Key, Mode: w.Mode, For: w.For}
@@ -439,8 +439,8 @@ func transactionProto(t *wire.Transaction) *assentv1.Transaction {
 	if t.Timeout != 0 {
 		out.Timeout = durationpb.New(t.Timeout)
 	}
-	if t.Abort != nil {
-		out.Abort = &assentv1.Abort{Reason: string(t.Abort.Reason), Message: utf8Only(t.Abort.Message), Service: t.Abort.Service, Retry: t.Abort.Retry}
+	if a := t.Abort; a != nil {
+		out.Abort = &assentv1.Abort{Reason: string(a.Reason), Message: utf8Only(a.Message), Service: a.Service, Retry: a.Retry, Code: a.Code}
 	}
 	if w := t.WaitsFor; w != nil {
 		out.WaitsFor = &assentv1.LockWait{Key: w.Key, Mode: w.Mode, For: w.For}

@@ -39,6 +39,7 @@ type Call struct {
 type Response struct {
 	Value     string
 	Reason    string // of a No
+	Code      string
 	Retryable bool
 }
 
@@ -86,7 +87,7 @@ func begin(c Call) Step {
 	case c.Verdict.Value == No && c.Retried:
 		return Step{Response: c.Verdict}
 	case c.Verdict.Value == No:
-		s.Row.Reason, s.Row.Retryable = c.Verdict.Reason, c.Verdict.Retryable
+		s.Row.Reason, s.Row.Code, s.Row.Retryable = c.Verdict.Reason, c.Verdict.Code, c.Verdict.Retryable
 	case c.Verdict.Value == ReadOnly:
 		s.Row.State = ReadOnly
 	case c.Mismatch != "":
@@ -161,7 +162,7 @@ func (r Row) vote() Response {
 	case ReadOnly:
 		return Response{Value: ReadOnly}
 	case Refused:
-		return Response{No, r.Reason, r.Retryable}
+		return Response{No, r.Reason, r.Code, r.Retryable}
 	}
 	return no("the branch was rolled back")
 }

@@ -35,6 +35,7 @@ type Row struct {
 	Stamp // the highest seen
 	Content
 	Reason    string // of a refusal
+	Code      string // of a refusal; may be empty
 	Retryable bool   // the refusal was caused by a conflict
 }
 

@@ -157,6 +157,7 @@ type Abort struct {
 	Message string      `json:"Message"`
 	Service string      `json:"Service"`        // the service whose response or lock caused it; may be empty
 	Retry   bool        `json:"Retry,omitzero"` // a conflict caused it: the client should run the same work in a new transaction
+	Code    string      `json:"Code,omitzero"`  // of the service's refusal; may be empty
 }
 
 // Branch is the part of a transaction at one service.

@@ -50,7 +50,7 @@ operations:
       - {sql: "UPDATE account SET held = held + $1 WHERE id = $2", args: [amount, account]}
       - sql: UPDATE account SET balance = balance - $1 WHERE id = $2 AND held < 500 -- a comment
         args: [amount, account]
-        expect: {rows: 1, message: over the limit}
+        expect: {rows: 1, message: over the limit, code: limit}
     confirm:
       - {sql: "UPDATE account SET held = held - $1 WHERE id = $2", args: [amount, account], expect: {rows: 1}}
     cancel:

@@ -24,6 +24,7 @@ type cases map[string]func(*testing.T, *database)
 var commonCases = cases{
 	"conformance":                          conformance,
 	"refusals change no other result":      refusalsChangeNoOtherResult,
+	"a refusal keeps its code":             refusalKeepsItsCode,
 	"duplicates at two instances":          duplicatesAtTwoInstances,
 	"a branch ends under its own file":     branchEndsUnderItsOwnFile,
 	"a retry uses the current file":        retryUsesCurrentFile,
@@ -147,6 +148,16 @@ func refusalsChangeNoOtherResult(_ *testing.T, d *database) {
 		d.expectAccount(2, 100, 0)
 	})
 	in.expectInDoubt(0)
+}
+
+// The first vote comes from a group, the second from the row that it has written.
+func refusalKeepsItsCode(t *testing.T, d *database) {
+	in, c := d.start(bank), prepare(debit(1, 500))
+	for range 2 {
+		if v, err := retried(t, c, in.Prepare); err != nil || v.Code != "limit" {
+			t.Errorf("vote = %+v, %v; want the code limit", v, err)
+		}
+	}
 }
 
 func duplicatesAtTwoInstances(t *testing.T, d *database) {

@@ -123,7 +123,7 @@ type Call struct {
 
 // WithVerdict returns a copy of the call whose work has voted v, and has been rolled back.
 func (c Call) WithVerdict(v Vote) *Call {
-	c.Verdict = outcome.Response{Value: v.Vote, Reason: v.Reason, Retryable: v.Retryable}
+	c.Verdict = outcome.Response{Value: v.Vote, Reason: v.Reason, Code: v.Code, Retryable: v.Retryable}
 	c.Results = v.Results
 	return &c
 }
@@ -139,6 +139,7 @@ type Vote struct {
 	Vote, Reason string
 	Results      []json.RawMessage
 	Retryable    bool
+	Code         string
 }
 
 // InDoubt converts to participant.InDoubt.

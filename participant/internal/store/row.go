@@ -15,8 +15,8 @@ import (
 // Row is an outcome row.
 //
 // The table's columns never change, because older versions share it and its role may not be allowed to
-// alter it. So two fields are stored in columns that older versions ignore in that state: the cluster
-// of a prepared row in reason, and retryable of a refused row in results.
+// alter it. So some fields are stored in columns that older versions ignore in that state: the cluster
+// of a prepared row in reason, and retryable and the code of a refused row in results.
 type Row struct {
 	outcome.Row
 	Operations []json.RawMessage
@@ -32,8 +32,39 @@ func (r *Row) ReasonColumn() string {
 	return r.Reason
 }
 
-// retryableMark is the only element of results in the row of a retryable refusal.
+// The results of a refused row are retryableMark and a codeMark, in that order and each only if it applies.
 const retryableMark = `"retryable"`
+
+type codeMark struct {
+	Code string `json:"code"`
+}
+
+// resultsColumn returns the elements of the results column.
+func (r *Row) resultsColumn() (list []json.RawMessage) {
+	if !r.Retryable && r.Code == "" {
+		return r.Results
+	}
+	if r.Retryable {
+		list = append(list, json.RawMessage(retryableMark))
+	}
+	if r.Code != "" {
+		mark, _ := json.Marshal(codeMark{r.Code}) //nolint:errchkjson // a string always encodes
+		list = append(list, mark)
+	}
+	return list
+}
+
+// readMarks reverses resultsColumn for a refused row.
+func (r *Row) readMarks() {
+	for _, element := range r.Results {
+		var mark codeMark
+		if string(element) == retryableMark {
+			r.Retryable = true
+		} else if json.Unmarshal(element, &mark) == nil {
+			r.Code = mark.Code
+		}
+	}
+}
 
 // Columns returns the values that Queries.Settle assigns. list is Dialect.List.
 func (r *Row) Columns(list func([]byte) any) ([]any, error) {
@@ -41,10 +72,7 @@ func (r *Row) Columns(list func([]byte) any) ([]any, error) {
 	if err != nil {
 		return nil, err
 	}
-	results, err := EncodeList(r.Results)
-	if r.Retryable {
-		results = []byte("[" + retryableMark + "]")
-	}
+	results, err := EncodeList(r.resultsColumn())
 	return []any{
 		r.State, r.Digest, int64(r.OpCount), r.OnePhase, r.Token, int64(r.Term),
 		list(operations), list(results), r.ReasonColumn(), time.Now().UnixMilli(),
@@ -98,7 +126,9 @@ func ReadRow(ctx context.Context, q Querier, query string, key protocol.BranchKe
 	if r.Results, err = DecodeList(results); err != nil {
 		return nil, err
 	}
-	r.Retryable = r.State == outcome.Refused && len(r.Results) == 1 && string(r.Results[0]) == retryableMark
+	if r.State == outcome.Refused {
+		r.readMarks()
+	}
 	return &r, nil
 }
 

@@ -2,6 +2,7 @@ package rmhttp
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 )
 
 // An action is called like any HTTP API: the body is the user's payload, and the coordinator's metadata
@@ -87,7 +89,7 @@ func (a *actionReading) read(p rm.Phase) rm.Result {
 	if p != rm.Undo && slices.Contains(a.Retry, a.status) {
 		success = false
 	} else if p != rm.Undo && a.refuses() {
-		return refusal(a.status, shown)
+		return refusedAction(a.status, shown)
 	}
 	switch {
 	case p == rm.Validate && successful(a.status): // only a refusal matters, so the body is ignored
@@ -207,9 +209,9 @@ func saysRefused(body []byte) bool {
 	}) && refused != nil && *refused
 }
 
-// refusal returns a Refused result with the reason and message from the body. It understands the
+// refusedAction returns a Refused result with the reason, code and message from the body. It understands the
 // participant contract, RFC 9457, and the common {"error": {"code": …, "message": …}}.
-func refusal(status int, body []byte) rm.Result {
+func refusedAction(status int, body []byte) rm.Result {
 	texts := map[string]string{}
 	take := func(prefix string) func(name, value []byte) error {
 		return func(name, value []byte) error {
@@ -234,6 +236,7 @@ func refusal(status int, body []byte) rm.Result {
 		return ""
 	}
 	r := rm.Result{Kind: rm.Refused, Definite: saysRefused(body), Reason: first("reason", "code", "error.code"), Message: first("message", "error.message", "error", "detail", "title")}
+	r.Code = cmp.Or(refusal.Accept(texts["code"]), refusal.Accept(texts["error.code"]))
 	if r.Reason == "" {
 		r.Reason, r.Message = r.Message, ""
 	}

@@ -6,12 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"unicode/utf8"
+
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 )
 
 // answer holds the response fields that the participant contract defines. A nil field was absent.
 type answer struct {
 	vote, outcome, reason, message, execution *string
 	executed, retryable                       *bool
+	code                                      string   // empty if it is invalid
 	results                                   [][]byte // raw; they alias the body
 }
 
@@ -41,6 +44,10 @@ func parseResponseBody(body []byte) (answer, error) {
 			return onceBool(&a.executed, "executed", value)
 		case "retryable":
 			return onceBool(&a.retryable, "retryable", value)
+		case "code": // some services send another kind of code, such as a number, which must not void their vote
+			if value[0] == '"' {
+				a.code = refusal.Accept(unquote(value))
+			}
 		case "results":
 			if value[0] != '[' {
 				return errors.New("results: not a list")

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/internal/protocol/trace"
 	"github.com/assent-tx/assent/participant"
 )
@@ -49,15 +50,15 @@ func (p *Participant) act(ctx context.Context, c *rm.Call) rm.Result {
 	default:
 		result, err = p.actions.Do(ctx, call)
 	}
-	var refusal interface {
+	var no interface {
 		error
 		Refused() (retryable bool)
 	}
 	switch {
-	case errors.As(err, &refusal):
+	case errors.As(err, &no):
 		return rm.Result{
-			Kind: rm.Refused, Reason: cmp.Or(rm.Printable(refusal.Error(), rm.MaxReasonBytes), "refused"),
-			Definite: p.actions.Actions()[c.Action].RefusalIsFinal(call),
+			Kind: rm.Refused, Reason: cmp.Or(rm.Printable(no.Error(), rm.MaxReasonBytes), "refused"),
+			Code: refusal.CodeOf(err), Definite: p.actions.Actions()[c.Action].RefusalIsFinal(call),
 		}
 	case err != nil:
 		return p.failed(call, err)

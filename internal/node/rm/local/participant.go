@@ -14,6 +14,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/evidence"
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/participant"
 )
@@ -93,7 +94,9 @@ func (p *Participant) prepare(ctx context.Context, c *rm.Call, mayReadOnly bool)
 	case !known:
 		return indefinite(fmt.Sprintf("unknown vote %q", v.Vote))
 	case r.Kind == rm.No:
-		r.Retryable = v.Vote == "no" && v.Retryable
+		if v.Vote == "no" {
+			r.Code, r.Retryable = refusal.Accept(v.Code), v.Retryable
+		}
 		return r
 	case len(v.Results) > rm.MaxResults:
 		return rm.TooManyResults(len(v.Results))
@@ -118,7 +121,10 @@ func (p *Participant) execute(ctx context.Context, c *rm.Call) rm.Result {
 	case err != nil:
 		return p.failed(call, err)
 	case !x.Executed:
-		return rm.Result{Kind: rm.Refused, Reason: rm.Printable(x.Reason, rm.MaxReasonBytes), Message: rm.Printable(x.Message, rm.MaxReasonBytes), Retryable: x.Retryable}
+		return rm.Result{
+			Kind: rm.Refused, Reason: rm.Printable(x.Reason, rm.MaxReasonBytes), Message: rm.Printable(x.Message, rm.MaxReasonBytes),
+			Code: refusal.Accept(x.Code), Retryable: x.Retryable,
+		}
 	case len(x.Results) != len(c.Operations): // results could not be matched to operations
 		return indefinite(fmt.Sprintf("execute returned %d results for %d operations", len(x.Results), len(c.Operations)))
 	}

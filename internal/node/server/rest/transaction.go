@@ -100,6 +100,7 @@ type Abort struct {
 	Message string `json:"message"`
 	Service string `json:"service,omitzero"`
 	Retry   bool   `json:"retry,omitzero"`
+	Code    string `json:"code,omitzero"`
 }
 
 // Branch is the part of a transaction at one service.
