@@ -53,7 +53,8 @@ func agentCommands(databases config.Databases) (commands kong.Plugins) {
 // agentDatabaseCmd is `assent agent postgres`, or the equivalent command for another database.
 type agentDatabaseCmd struct {
 	agent.Settings
-	CheckOnly checkFlag `name:"check" only:"operations" help:"Check --operations against the database and exit, without changing anything. Warnings count as errors. Needs no --service and no coordinator."`
+	CheckOnly checkFlag `name:"check" only:"operations" help:"Check --operations against the database and exit, without changing anything. Needs no --service and no coordinator."`
+	Strict    bool      `only:"operations" help:"With --check, also fail if the cancel of an example does not restore a number, or if a rehearsal can do harm."`
 	LogFormat string    `default:"text" enum:"text,json" help:"Log format: text or json."`
 	LogLevel  string    `default:"info" enum:"debug,info,warn,error" help:"Log level: debug, info, warn or error."`
 
@@ -69,7 +70,10 @@ func (c *agentDatabaseCmd) Run(ctx context.Context, std *streams) error {
 	defer stop()
 	log := newLogger(std.err, c.LogFormat, c.LogLevel)
 	if database, ok := c.Database.(agent.OperationsChecker); ok && bool(c.CheckOnly) {
-		return checkOperations(ctx, std, database, log)
+		return checkOperations(ctx, std, database, c.Strict, log)
+	}
+	if c.Strict {
+		return errors.New("--strict applies only to a check: add --check")
 	}
 	guard, err := agentGuard(c.AllowHost, log)
 	if err != nil {

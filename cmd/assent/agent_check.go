@@ -22,15 +22,23 @@ func (checkFlag) BeforeApply(parsed *kong.Context) error {
 }
 
 // checkOperations is `assent agent postgres --check`, or the same for another database.
-func checkOperations(ctx context.Context, std *streams, database agent.OperationsChecker, log *slog.Logger) error {
+func checkOperations(ctx context.Context, std *streams, database agent.OperationsChecker, strict bool, log *slog.Logger) error {
 	report, err := database.CheckOperations(ctx, log)
 	for _, problem := range report.Problems {
 		fmt.Fprintln(std.out, report.File+": "+problem)
 	}
+	for _, warning := range report.Warnings {
+		fmt.Fprintln(std.out, report.File+": warning: "+warning)
+	}
+	if strict {
+		for _, note := range report.Notes {
+			fmt.Fprintln(std.err, report.File+": note: "+note)
+		}
+	}
 	switch {
 	case err != nil:
 		return err
-	case len(report.Problems) > 0:
+	case len(report.Problems) > 0, strict && len(report.Warnings) > 0:
 		return fmt.Errorf("%s did not pass the check", report.File)
 	}
 	fmt.Fprintf(std.out, "%s is valid\n", report.File)

@@ -41,6 +41,15 @@ func TestAgentCheckValidatesOperationsWithoutWriting(t *testing.T) {
 					}
 				}
 			}
+			if err := os.WriteFile(path, fmt.Appendf(nil, valid+reserving, 1, 1), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			for flag, passes := range map[string]bool{"--strict=false": true, "--strict": false} {
+				code, out, _ := assent(t, "", "agent", kind, "--check", flag, "--operations", path, "--dsn", d.dsn)
+				if (code == 0) != passes || !strings.Contains(out, "warning: line 6: operation hold: the example's cancel leaves counter.n at 6") {
+					t.Errorf("with %s: exit code %d, output %q", flag, code, out)
+				}
+			}
 			if code, _, errText := assent(t, "", "agent", kind, "--check", "--dsn", d.dsn); code == 0 || !strings.Contains(errText, "add --operations") {
 				t.Errorf("without a file: exit code %d, output %q", code, errText)
 			}

@@ -43,7 +43,9 @@ type OperationsChecker interface {
 // OperationsReport is the result of checking an operations file.
 type OperationsReport struct {
 	File     string
-	Problems []string // errors and warnings
+	Problems []string // what fails any check
+	Warnings []string // what fails only a strict one
+	Notes    []string // what a strict check has left untested
 }
 
 // Environment is what an agent provides to its database.

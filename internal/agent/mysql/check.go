@@ -62,10 +62,10 @@ func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (repor
 	d := newDatabase(c, &sessions, log)
 	defer d.closeConnections()
 	examples := sqlagent.ExampleRunner{
-		DB: d.db, Run: d.runExample,
+		DB: d.db, Run: d.runExample, Columns: writtenColumns,
 		Configure: fmt.Sprintf(`SET innodb_lock_wait_timeout = %[1]d, lock_wait_timeout = %[1]d`, lockTimeout/time.Second),
 	}
-	if report, err = s.CheckFile(ctx, sqlagent.MySQL, d.statementCheck(lockTimeout), examples); err != nil {
+	if report, err = s.CheckFile(ctx, sqlagent.MySQL, d.statementCheck(lockTimeout), examples, d.writtenTables); err != nil {
 		return report, agent.Redact(fmt.Errorf("%w%s", err, startupHint(err)), config.Passwd)
 	}
 	for table := range d.worker.engines.keyless.Range {

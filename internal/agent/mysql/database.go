@@ -87,7 +87,8 @@ func (d *database) start(ctx context.Context, s *sqlagent.Sessions, lockTimeout 
 	config := s.Config(env, d.db)
 	config.PoolSize = d.db.Stats().MaxOpenConnections // a hard limit: no application shares this pool
 	config.Dialect, config.Preparer, config.LockTimeout = participant.MySQLPrepared(), d.worker, lockTimeout
-	d.reservations = sqlagent.NewReservations(env, &d.worker.Link, d.worker.catalog, &engine{worker: d.worker, groups: d.groups}, d.worker.metrics)
+	e := &engine{worker: d.worker, groups: d.groups, tables: d.writtenTables, lockTimeout: lockTimeout}
+	d.reservations = sqlagent.NewReservations(env, &d.worker.Link, d.worker.catalog, e, d.worker.metrics)
 	if d.Participant, err = participant.New(ctx, config); err != nil {
 		return err
 	}

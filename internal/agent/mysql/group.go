@@ -24,9 +24,16 @@ const (
 
 // engine implements sqlagent.Engine.
 type engine struct {
-	worker     *worker
-	groups     *sql.DB  // one connection
-	configured *session // the last session that RunGroup has set up
+	worker      *worker
+	groups      *sql.DB  // one connection
+	configured  *session // the last session that RunGroup has set up
+	tables      sqlagent.TablesFunc
+	lockTimeout time.Duration
+}
+
+// Tables implements sqlagent.Engine.
+func (e *engine) Tables(ctx context.Context, s *sqlagent.Statement) ([]sqlagent.Table, error) {
+	return e.tables(ctx, s)
 }
 
 // MayDefer implements sqlagent.Engine.
@@ -69,6 +76,9 @@ func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, locks sqlagent.KeyLoc
 		results, err = e.worker.run(ctx, s, &participant.Branch{}, operations)
 		return err
 	})
+	if errors.Is(err, errStatementTimeout) && steps[0].Optional && e.lockTimeout >= e.worker.killer.timeout { // every lock wait ends this way
+		return nil, sqlagent.Conflict(sqlagent.ClassLockTimeout, "%v", err)
+	}
 	return results, sqlagent.WithCause(classify(err), err)
 }
 

@@ -84,7 +84,7 @@ func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (repor
 	}
 	defer d.pool.Close()
 	examples := sqlagent.ExampleRunner{
-		DB: stdlib.OpenDBFromPool(d.pool), Run: runExample,
+		DB: stdlib.OpenDBFromPool(d.pool), Run: runExample, Columns: writtenColumns, Reset: resetRole + "; " + resetSettings,
 		Configure: fmt.Sprintf(`SET LOCAL lock_timeout = %d`, max(s.complete().LockTimeout.Milliseconds(), 1)),
 	}
 	defer examples.DB.Close()
@@ -94,7 +94,7 @@ func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (repor
 			return fmt.Errorf("%w%s", err, poolerHint(err))
 		}
 		return nil
-	}, examples)
+	}, examples, d.writtenTables)
 }
 
 // runExample runs statements that have passed the check.

@@ -98,7 +98,8 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 	cfg := s.Config(env, d.db)
 	d.worker = &worker{metrics: d.metrics, catalog: d.catalog}
 	cfg.Dialect, cfg.Preparer = participant.PostgreSQLPrepared(), d.worker
-	d.reservations = sqlagent.NewReservations(env, &d.worker.Link, d.catalog, &engine{worker: d.worker, groups: d.groups}, d.metrics.Metrics)
+	e := &engine{worker: d.worker, groups: d.groups, tables: d.writtenTables, lockTimeout: s.LockTimeout, statementTimeout: s.StatementTimeout}
+	d.reservations = sqlagent.NewReservations(env, &d.worker.Link, d.catalog, e, d.metrics.Metrics)
 	if d.catalog == nil { // it may only be there to check local commits, and the server itself refuses any prepare
 		d.worker.Reservations.Only = true
 	}

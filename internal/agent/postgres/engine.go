@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -16,6 +17,27 @@ type engine struct {
 	worker *worker
 	groups *pgxpool.Pool // one connection
 	schema schemaCache
+	tables sqlagent.TablesFunc
+
+	lockTimeout, statementTimeout time.Duration
+}
+
+// Tables implements sqlagent.Engine.
+func (e *engine) Tables(ctx context.Context, s *sqlagent.Statement) ([]sqlagent.Table, error) {
+	return e.tables(ctx, s)
+}
+
+// optionalLockWait is how long an optional rehearsal waits for a lock. Other calls for its keys wait as long.
+const optionalLockWait = 100 * time.Millisecond
+
+// freshSettings returns the statements for a step that resets the settings. The end of the rehearsal undoes them.
+func (e *engine) freshSettings(step sqlagent.Step) string {
+	lockTimeout := e.lockTimeout
+	if step.Optional {
+		lockTimeout = min(lockTimeout, optionalLockWait, e.statementTimeout/2)
+	}
+	return fmt.Sprintf(`%s; %s; SET client_encoding = 'UTF8'; SET LOCAL lock_timeout = %d; SET LOCAL statement_timeout = %d`,
+		resetRole, resetSettings, max(lockTimeout.Milliseconds(), 1), max(e.statementTimeout.Milliseconds(), 1))
 }
 
 // MayDefer implements sqlagent.Engine.
@@ -43,6 +65,11 @@ func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, locks sqlagent.KeyLoc
 			}
 			if results[i], err = runStep(ctx, conn, step); err != nil {
 				return err
+			}
+			if step.ResetsSettings {
+				if err := pg.Exec(ctx, e.freshSettings(step)).Close(); err != nil {
+					return err
+				}
 			}
 		}
 		return pg.Exec(ctx, endWork).Close()

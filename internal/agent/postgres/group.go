@@ -151,6 +151,7 @@ func (tx *groupTx) try(ctx context.Context, rows []agentlink.Statement, work []*
 					tx.send(p, step.Statements[i].SQL, args[0])
 					args = args[1:]
 				}
+				tx.sendAll(p, afterStep(step))
 			}
 			tx.sendAll(p, tx.facts.after(w))
 		}
@@ -298,6 +299,9 @@ func (tx *groupTx) readWork(p *pgconn.Pipeline, w *sqlagent.Work) (err error) {
 			}
 			return readResult(rows, r)
 		})
+		if err == nil {
+			_, err = skipResults(p, len(afterStep(w.Steps[i])))
+		}
 	}
 	if err == nil {
 		_, err = skipResults(p, len(tx.facts.after(w)))

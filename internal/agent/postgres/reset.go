@@ -16,6 +16,9 @@ const needsReset = "assent to clean"
 
 const resetTimeout = 10 * time.Second
 
+// resetRole restores what RESET ALL leaves as it is.
+const resetRole = `RESET SESSION AUTHORIZATION; RESET ROLE`
+
 // resetSession resets a session to its initial state before it is reused. If it returns false, the pool closes the
 // connection.
 func resetSession(conn *pgx.Conn) bool {
@@ -26,7 +29,7 @@ func resetSession(conn *pgx.Conn) bool {
 	delete(pg.CustomData(), needsReset)
 	ctx, cancel := context.WithTimeout(context.Background(), resetTimeout)
 	defer cancel()
-	return pg.Exec(ctx, `RESET SESSION AUTHORIZATION; RESET ROLE; RESET ALL; CLOSE ALL; UNLISTEN *; SELECT pg_advisory_unlock_all(); DISCARD TEMP`).Close() == nil
+	return pg.Exec(ctx, resetRole+`; RESET ALL; CLOSE ALL; UNLISTEN *; SELECT pg_advisory_unlock_all(); DISCARD TEMP`).Close() == nil
 }
 
 // dropTemporaryObjects drops temporary objects at the end of a transaction that commits in one phase. Behind a pooler,

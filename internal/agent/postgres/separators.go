@@ -38,6 +38,14 @@ func (f schemaFacts) forgetsKeysAt(steps []sqlagent.Step, i int) bool {
 	return beginsPhase && (!f.keepsKeys || slices.ContainsFunc(steps, sqlagent.Step.ReadsGeneratedKey))
 }
 
+// afterStep returns the statements that follow a step in a group.
+func afterStep(step sqlagent.Step) []string {
+	if step.ResetsSettings {
+		return resetOnly
+	}
+	return nil
+}
+
 // after returns the statements that end a call's work in a group as a commit would.
 func (f schemaFacts) after(w *sqlagent.Work) []string {
 	switch {

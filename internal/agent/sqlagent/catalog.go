@@ -46,6 +46,7 @@ type Catalog struct {
 	versions  atomic.Pointer[versions]
 	valid     prometheus.Gauge
 
+	noRehearsals bool        // the value of --no-rehearsals
 	onlyReserves bool        // every operation of the first file reserves, so the server may not allow prepared transactions
 	reserves     atomic.Bool // an operation of some file has reserved
 	groupMetrics groupMetrics
@@ -111,8 +112,8 @@ func (c *Catalog) Start(ctx context.Context, branches participant.Resource) erro
 func loadCatalog(s *Sessions, env *agent.Environment, dialect Dialect, check CheckFunc) (*Catalog, error) {
 	c := &Catalog{
 		isolation: s.Isolation,
-		lenient:   s.AllowSuspectedTypos,
-		path:      s.Operations, dialect: dialect, allowSQL: s.AllowSQL, check: check, register: env.SyncRegistration, pending: env.OperationsPending,
+		lenient:   s.AllowSuspectedTypos, noRehearsals: s.NoRehearsals,
+		path: s.Operations, dialect: dialect, allowSQL: s.AllowSQL, check: check, register: env.SyncRegistration, pending: env.OperationsPending,
 		log: env.Logger.With("service", env.Service), fetchUnchanged: env.UnchangedOperations, requestSweep: env.RequestSweep,
 		valid: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "assent_agent_operations_file_valid", Help: "0 while the operations file has an error and the agent keeps its previous contents, otherwise 1.",

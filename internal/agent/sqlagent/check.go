@@ -55,7 +55,7 @@ func (s *templateStatement) check(ctx context.Context, operation string, check C
 }
 
 // CheckFile implements --check: it reports the file's warnings, every statement that the server rejects, and every example that fails.
-func (s *Sessions) CheckFile(ctx context.Context, dialect Dialect, check CheckFunc, examples ExampleRunner) (agent.OperationsReport, error) {
+func (s *Sessions) CheckFile(ctx context.Context, dialect Dialect, check CheckFunc, examples ExampleRunner, tables TablesFunc) (agent.OperationsReport, error) {
 	if s.Operations == "" {
 		return agent.OperationsReport{}, errors.New("--check needs a file: add --operations")
 	}
@@ -76,16 +76,56 @@ func (s *Sessions) CheckFile(ctx context.Context, dialect Dialect, check CheckFu
 				report.Problems = append(report.Problems, err.Error())
 			}
 		}
-		if t.example == nil || len(report.Problems) > earlier {
+		if len(report.Problems) > earlier {
 			continue
 		}
-		if err := examples.check(ctx, t.example); errors.Is(err, ErrUnchecked) {
+		c := fileCheck{Examples: examples, Tables: tables, dialect: dialect, noRehearsals: s.NoRehearsals}
+		if err := c.checkEffects(ctx, name, t, &report); err != nil {
 			return report, err
-		} else if err != nil {
-			report.Problems = append(report.Problems, fmt.Sprintf("line %d: operation %s: %v", t.example.line, name, err))
 		}
 	}
 	return report, nil
+}
+
+// fileCheck is the part of --check that looks at what statements do.
+type fileCheck struct {
+	Examples     ExampleRunner
+	Tables       TablesFunc
+	dialect      Dialect
+	noRehearsals bool
+}
+
+// checkEffects adds to the report of an operation whose statements the server has accepted.
+func (c *fileCheck) checkEffects(ctx context.Context, name string, t *template, report *agent.OperationsReport) error {
+	looking, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	warnings, err := c.rehearsalWarnings(looking, name, t)
+	if err != nil {
+		warnings = append(warnings, fmt.Sprintf("cannot look up the tables of operation %s: %v", name, err))
+	}
+	report.Warnings = append(report.Warnings, warnings...)
+	if t.example == nil {
+		if t.handWritten && len(t.definition.Cancel) > 0 {
+			report.Notes = append(report.Notes, fmt.Sprintf("operation %s has no example, so its cancel is not tested", name))
+		}
+		return nil
+	}
+	at := fmt.Sprintf("line %d: operation %s: ", t.example.line, name)
+	if err := c.Examples.check(ctx, t.example); errors.Is(err, ErrUnchecked) {
+		return err
+	} else if err != nil {
+		report.Problems = append(report.Problems, at+err.Error())
+		return nil
+	}
+	if !t.handWritten {
+		return nil
+	}
+	if difference, err := c.compareNumbers(ctx, t.example); err != nil {
+		report.Warnings = append(report.Warnings, at+"cannot compare the numbers of the example: "+err.Error())
+	} else if difference != "" {
+		report.Warnings = append(report.Warnings, at+"the example's cancel "+difference+": correct the cancel, or list the column in may_differ")
+	}
+	return nil
 }
 
 // checkAtStart checks the file unless branches are prepared, and reports whether it has passed.

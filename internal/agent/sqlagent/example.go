@@ -51,6 +51,8 @@ type ExampleRunner struct {
 	// Run leaves deferred constraints unchecked, because they may need the other operations of a branch.
 	Run       func(ctx context.Context, tx *sql.Tx, op *Operation) error
 	Configure string // the statement that bounds a transaction's lock waits
+	Reset     string // the statement that restores a new transaction's role and settings; empty if nothing can change them
+	Columns   ColumnsFunc
 }
 
 // examplePhase is the work under one key of an operation.
@@ -72,17 +74,31 @@ func (r ExampleRunner) check(ctx context.Context, e *example) error {
 }
 
 func (r ExampleRunner) run(ctx context.Context, e *example, phases ...examplePhase) error {
+	return r.transact(ctx, sql.LevelReadCommitted, func(ctx context.Context, tx *sql.Tx) error { return r.runPhases(ctx, tx, e, phases...) })
+}
+
+// transact calls f with a local transaction, and rolls that back.
+func (r ExampleRunner) transact(ctx context.Context, isolation sql.IsolationLevel, f func(context.Context, *sql.Tx) error) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	tx, err := r.DB.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	tx, err := r.DB.BeginTx(ctx, &sql.TxOptions{Isolation: isolation})
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrUnchecked, err)
 	}
 	defer tx.Rollback() //nolint:errcheck // a broken connection rolls back too
-	if _, err := tx.ExecContext(ctx, r.Configure); err != nil {
-		return fmt.Errorf("%w: %w", ErrUnchecked, err)
-	}
-	for _, phase := range phases {
+	return f(ctx, tx)
+}
+
+// runPhases runs each phase under the settings that its own transaction would have.
+func (r ExampleRunner) runPhases(ctx context.Context, tx *sql.Tx, e *example, phases ...examplePhase) error {
+	for i, phase := range phases {
+		setup := r.Configure
+		if i > 0 && r.Reset != "" {
+			setup = r.Reset + "; " + setup
+		}
+		if _, err := tx.ExecContext(ctx, setup); err != nil {
+			return fmt.Errorf("%w: %w", ErrUnchecked, err)
+		}
 		op := e.args.bind(phase.statements)
 		op.key = phase.key
 		if err := r.Run(ctx, tx, op); err != nil {

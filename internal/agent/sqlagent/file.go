@@ -16,7 +16,7 @@ import (
 // maxFileBytes limits the size of an operations file.
 const maxFileBytes = 1 << 20
 
-// operationsFile is the contents of --operations, by the name of each operation. Only template.disabled changes.
+// operationsFile is the contents of --operations, by the name of each operation. Only template.disabled and template.checks change.
 type operationsFile map[string]*template
 
 // template is a declared operation.
@@ -31,6 +31,11 @@ type template struct {
 	deriveLocks func(declare.Payload) ([]wire.DeclaredLock, error) // nil unless the operation reserves
 	example     *example                                           // may be nil
 	risk        string                                             // the first warning about a mistake that can lose data, or empty
+
+	handWritten bool     // it has a reserve, confirm or cancel from the file, to which the fields below apply
+	rehearse    *bool    // nil unless the file says
+	mayDiffer   []string // the columns that a cancel need not restore
+	checks      checkCache
 }
 
 // templateStatement is a statement of the file. Its JSON is part of a stored definition.
@@ -42,6 +47,7 @@ type templateStatement struct {
 	line   int
 
 	readsGeneratedKey bool
+	settings          []string // see settingsOf
 }
 
 // arguments has what the database gets for each parameter.
@@ -66,8 +72,9 @@ func (a arguments) bind(statements []templateStatement) *Operation {
 // invocation is a declared operation with its arguments.
 type invocation struct {
 	*template
-	args  arguments
-	locks []wire.DeclaredLock // in every spelling; only of an operation that reserves
+	args   arguments
+	locks  []wire.DeclaredLock // in every spelling; only of an operation that reserves
+	policy rehearsalPolicy
 }
 
 // countReserving returns the number of operations that reserve.
@@ -115,7 +122,7 @@ func (f operationsFile) expand(name string, payload declare.Payload) (invocation
 		return invocation{template: t, args: values}, nil
 	}
 	locks, err := t.deriveLocks(payload)
-	return invocation{t, values, locks}, err
+	return invocation{template: t, args: values, locks: locks}, err
 }
 
 // sameDeclaration reports whether the coordinator derives the same locks for both. nil equals nothing.

@@ -48,7 +48,7 @@ func (p *parser) warnAboutMistakes(t *template, name string, line int, given giv
 	case given.cancel:
 	case slices.ContainsFunc(t.statements, p.writes):
 		p.warnOfLoss(line, "operation %s has no cancel, so what reserve writes "+addCancel, name)
-	case !reads && slices.ContainsFunc(t.statements, p.callsRoutine):
+	case !reads && slices.ContainsFunc(t.statements, p.dialect.callsRoutine):
 		p.warnOfLoss(line, "operation %s has no cancel, so whatever the function in reserve writes "+addCancel, name)
 	}
 }
@@ -62,9 +62,9 @@ func (p *parser) warnOfLoss(line int, format string, args ...any) {
 func (p *parser) writes(s templateStatement) bool { return writingClause.Match(p.dialect.code(s.SQL)) }
 
 // callsRoutine reports whether a statement begins with a call of the user's own routine, as SELECT hold($1) does.
-func (p *parser) callsRoutine(s templateStatement) bool {
+func (d Dialect) callsRoutine(s templateStatement) bool {
 	unquoted := quotedName.ReplaceAllString(s.SQL, "name")
-	match := routineCall.FindSubmatch(p.dialect.code(unquoted))
+	match := routineCall.FindSubmatch(d.code(unquoted))
 	return match != nil && !builtIn.Match(match[1])
 }
 

@@ -16,6 +16,10 @@ func TestForgottenPartsAreWarnedAbout(t *testing.T) {
 		{`params: {n: integer}, reserve: [{sql: SELECT 1}], confirm: []`, "nothing uses the parameter n", false},
 		{`params: {n: number}, statements: [{sql: SELECT $1, args: [n]}]`, "without a scale", true},
 		{`reserve: [{sql: DELETE FROM t}]`, "has no cancel", true},
+		{`reserve: [{sql: "SELECT set_config('role', 'a', true)"}], cancel: [{sql: SELECT 1}]`, "lacks the set_config('role'", true},
+		{`reserve: [{sql: "SELECT set_config(lower('A.b'), '', true)"}], confirm: [{sql: SELECT 1}]`, "lacks the set_config of", true},
+		{`reserve: [{sql: "SELECT set_config('A.b', '', true)"}], confirm: [{sql: "SELECT set_config('a.B', '', true)"}]`, "", false},
+		{`reserve: [{sql: "SELECT set_config('lock_timeout', '9', true), 'set_config('"}], confirm: [{sql: SELECT 1}]`, "", false},
 		{`reserve: [{sql: INSERT INTO t VALUES ($1), args: [assent.transaction]}], cancel: []`, "has no confirm", true},
 		{`reserve: [{sql: INSERT INTO t VALUES ($1), args: [assent.transaction]}], cancel: [], confirm: []`, "", false},
 		{`reserve: [{sql: DELETE FROM t}], cancel: []`, "", false},
@@ -47,6 +51,18 @@ func TestInvalidExampleIsRejectedWithItsLine(t *testing.T) {
 	for _, example := range []string{"{}", "{id: 0}", "{id: 1, other: 2}", "{op: b, id: 1}", "[{id: 1}]", "null"} {
 		if _, _, err := parseFile([]byte(file+example), PostgreSQL); err == nil || !strings.HasPrefix(err.Error(), "line 5: ") {
 			t.Errorf("%s: error = %v, want one for line 5", example, err)
+		}
+	}
+}
+
+func TestMisusedRehearseIsRejectedWithItsLine(t *testing.T) {
+	for _, fields := range []string{
+		"rehearse: never, confirm: [{sql: SELECT 1}]", "rehearse: , confirm: [{sql: SELECT 1}]",
+		"rehearse: false, statements: [{sql: SELECT 1}]", "may_differ: [n], statements: [{sql: SELECT 1}]",
+	} {
+		_, _, err := parseFile([]byte("operations:\n a: {"+fields+"}"), PostgreSQL)
+		if err == nil || !strings.HasPrefix(err.Error(), "line 2: rehearse ") {
+			t.Errorf("%s: error = %v", fields, err)
 		}
 	}
 }

@@ -99,6 +99,8 @@ func (p *parser) operation(name, node *yaml.Node) (*template, error) {
 		Confirm    []yaml.Node `yaml:"confirm"`
 		Cancel     []yaml.Node `yaml:"cancel"`
 		Example    yaml.Node   `yaml:"example"`
+		Rehearse   yaml.Node   `yaml:"rehearse"`
+		MayDiffer  []string    `yaml:"may_differ"`
 	}
 	if err := yamlfile.DecodePart(node, fmt.Sprintf("operation %.64q", name.Value), &fields); err != nil {
 		return nil, err
@@ -159,6 +161,13 @@ func (p *parser) operation(name, node *yaml.Node) (*template, error) {
 		if err := cmp.Or(p.checkPhases(t), t.definition.seal()); err != nil {
 			return nil, err
 		}
+		t.handWritten, t.mayDiffer = true, fields.MayDiffer
+		p.warnAboutSettings(t, name.Value)
+	} else if !fields.Rehearse.IsZero() || fields.MayDiffer != nil {
+		return nil, fmt.Errorf("line %d: rehearse and may_differ need reserve, confirm or cancel: remove them from %s", name.Line, name.Value)
+	}
+	if t.rehearse, err = parseRehearse(&fields.Rehearse); err != nil {
+		return nil, err
 	}
 	p.warnAboutMistakes(t, name.Value, name.Line, givenPhases{fields.Reserve != nil, fields.Confirm != nil, fields.Cancel != nil})
 	return t, t.setExample(name.Value, &fields.Example)
@@ -238,6 +247,7 @@ func (p *parser) statement(node *yaml.Node, params map[string]string) (s templat
 		return s, err
 	}
 	s.readsGeneratedKey = readsGeneratedKey.MatchString(s.SQL)
+	s.settings = p.dialect.settingsOf(s.SQL)
 	for _, name := range fields.Args {
 		kind, declared := declare.ParseType(cmp.Or(params[name], identityTypes[name]))
 		if !declared && strings.HasPrefix(name, "assent.") {
@@ -272,4 +282,11 @@ func parseExpectation(node *yaml.Node) (*Expectation, error) {
 		return nil, fmt.Errorf("line %d: expect must set rows to a number, 0 or more", node.Line)
 	}
 	return &Expectation{Rows: &rows, Message: strings.TrimSpace(fields.Message), Code: fields.Code}, nil
+}
+
+func parseRehearse(node *yaml.Node) (rehearse *bool, err error) {
+	if !node.IsZero() && (node.Decode(&rehearse) != nil || rehearse == nil) {
+		return nil, fmt.Errorf("line %d: rehearse must be true or false", node.Line)
+	}
+	return rehearse, nil
 }

@@ -26,7 +26,8 @@ const (
 type Operation struct {
 	Statements []Statement `json:"statements"`
 
-	key string // how errors name the list; empty for "statements"
+	key    string // how errors name the list; empty for "statements"
+	advice string // what errors end with; may be empty
 }
 
 // Statement is one SQL statement with the values of its placeholders.

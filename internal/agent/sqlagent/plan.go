@@ -65,6 +65,10 @@ type Step struct {
 	NeedsRows bool
 	// Control marks the agent's own statements around a rehearsal, which a file could not have.
 	Control bool
+	// ResetsSettings marks a control step after which the engine must restore the role and the settings of a new phase.
+	ResetsSettings bool
+	// Optional marks the step that begins a rehearsal of values, which is abandoned if it meets a lock.
+	Optional bool
 
 	source    []templateStatement
 	rehearsed bool              // a later step undoes it

@@ -1,6 +1,9 @@
 package sqlagent
 
 import (
+	"context"
+	"database/sql"
+	"errors"
 	"slices"
 	"strings"
 
@@ -30,41 +33,94 @@ func rehearse(steps []Step) []Step {
 	return steps
 }
 
+// wrongRefusal is the advice in a refusal that a rehearsal of values has caused.
+const wrongRefusal = "this was a rehearsal: if the statement would succeed after the decision, add rehearse: false to its operation"
+
 // prepareSteps returns reserveSteps with the rehearsals that the branch needs.
 func (p plan) prepareSteps(onePhase, mayDefer bool) []Step {
 	steps := p.reserveSteps(onePhase)
 	dependent := p.dependsOnOwnConfirm()
 	if dependent {
-		steps = append(rehearse(p.sequentialSteps()), steps...)
+		steps = append(rehearse(p.sequentialSteps(onePhase)), steps...)
 	}
 	if onePhase { // its confirms precede the vote anyway
 		return steps
 	}
-	var endOfPhase []Step
-	if mayDefer {
-		endOfPhase = []Step{{Operation: checkDeferred, Control: true}}
-	}
 	for _, phase := range decisions {
 		// One confirm can break the expectation of the next, which sequentialSteps leaves unchecked.
 		strict := dependent && phase == participant.PhaseCommit
-		if !strict && !slices.ContainsFunc(p, func(in invocation) bool { return !in.isProven(phase) }) {
+		if !strict && !slices.ContainsFunc(p, func(in invocation) bool { return in.needsRehearsal(phase) }) {
 			continue
 		}
-		trial := p.trialSteps(phase, strict)
-		for i := range trial {
-			trial[i].proves = phase
+		if mayDefer { // or the rehearsal would be blamed for what the reserves have done
+			steps = append(steps, Step{Operation: checkDeferred, Control: true})
 		}
-		steps = slices.Concat(steps, endOfPhase, rehearse(append(trial, endOfPhase...)))
+		steps = append(steps, p.decisionRehearsal(phase, strict, mayDefer)...)
 	}
 	return steps
 }
 
+// decisionRehearsal returns the rehearsal of a decision. Unless strict is set, it only tests values.
+func (p plan) decisionRehearsal(phase participant.Phase, strict, mayDefer bool) []Step {
+	trial := slices.DeleteFunc(p.trialSteps(phase, strict), func(s Step) bool { return !strict && p[s.Index].policy == rehearseNever })
+	advice := ""
+	if !strict && slices.ContainsFunc(trial, func(s Step) bool { return p[s.Index].handWritten }) {
+		advice = wrongRefusal
+	}
+	for i := range trial {
+		trial[i].proves = phase
+		if p[trial[i].Index].handWritten {
+			trial[i].advice = advice
+		}
+	}
+	if mayDefer {
+		trial = append(trial, Step{Operation: &Operation{Statements: checkDeferred.Statements, advice: advice}, Control: true})
+	}
+	trial = rehearse(trial)
+	trial[0].ResetsSettings = true
+	trial[0].Optional = !strict
+	return trial
+}
+
+// runPrepare runs the steps of a prepare alone. A rehearsal of values that only meets a lock has found nothing wrong, and
+// the lock may be that of another branch of the same transaction. It is undone, and proves nothing.
+func (r *Reservations) runPrepare(ctx context.Context, tx *sql.Tx, locks KeyLocks, steps []Step) (results []Result, err error) {
+	for len(steps) > 0 {
+		part := steps
+		if next := slices.IndexFunc(steps[1:], func(s Step) bool { return s.Optional }); next >= 0 {
+			part = steps[:1+next]
+		}
+		more, err := r.engine.RunAlone(ctx, tx, locks, part)
+		if no, isVote := errors.AsType[*voteError](err); isVote && no.class == ClassLockTimeout && part[0].Optional {
+			// This fails if the server has rolled back more than the statement.
+			if _, undoing := r.engine.RunAlone(ctx, tx, nil, []Step{{Operation: undoRehearsal, Control: true}}); undoing == nil {
+				more, err = slices.Repeat([]Result{{missed: true}}, len(part)), nil
+			}
+		}
+		if err != nil {
+			return nil, err
+		}
+		results, steps, locks = append(results, more...), steps[len(part):], nil
+	}
+	return results, nil
+}
+
 // sequentialSteps returns the work of the operations as if each committed before the next began. The confirms have
 // no expectations, because they may rely on the later reserves.
-func (p plan) sequentialSteps() (steps []Step) {
+func (p plan) sequentialSteps(onePhase bool) (steps []Step) {
 	confirms := p.trialSteps(participant.PhaseCommit, false)
+	// In one phase, the confirms really run under the settings of the reserves.
+	separate := !onePhase && slices.ContainsFunc(p, func(in invocation) bool { return len(settingsIn(in.allStatements)) > 0 })
+	var ofReserves, ofConfirms settingSteps
 	for i, reserve := range p.reserveSteps(false) {
-		steps = append(steps, reserve, confirms[i])
+		if !separate {
+			steps = append(steps, reserve, confirms[i])
+			continue
+		}
+		steps = append(steps, ofReserves.before(reserve)...)
+		steps = append(steps, ofConfirms.before(confirms[i])...)
+		ofReserves.add(p[i], reserve)
+		ofConfirms.add(p[i], confirms[i])
 	}
 	return steps
 }

@@ -146,13 +146,23 @@ func hashReserve(statements []templateStatement) string {
 	return hex.EncodeToString(hash.Sum(nil)[:8])
 }
 
-// spareArguments returns the numbers and UUIDs among the arguments. A reservation stores them even if its confirm and
-// cancel do not use them, because a corrected one may. Other values can be large.
+// maxSpareBytes is enough for the name of a tenant or a role.
+const maxSpareBytes = 256
+
+// spareArguments returns the numbers and UUIDs among the arguments, and those from which the reserve makes its settings.
+// A reservation stores them even if its confirm and cancel do not use them, because a corrected one may. Other values can be large.
 func (in invocation) spareArguments() arguments {
 	spare := arguments{}
 	for i := range in.params {
 		if p := &in.params[i]; !p.List && (p.Name == "integer" || p.Name == "number" || p.Name == "uuid") {
 			spare[p.name] = in.args[p.name]
+		}
+	}
+	for _, s := range in.statements {
+		for _, name := range s.Params {
+			if len(s.settings) > 0 && len(in.args[name]) <= maxSpareBytes {
+				spare[name] = in.args[name]
+			}
 		}
 	}
 	return spare

@@ -33,6 +33,8 @@ type Engine interface {
 	RunGroup(ctx context.Context, f func(GroupTx) error) error
 	// MayDefer reports whether the database may have deferrable constraints.
 	MayDefer() bool
+	// Tables is a TablesFunc.
+	Tables(ctx context.Context, s *Statement) ([]Table, error)
 }
 
 // Reservations runs the branches whose operations reserve.
@@ -89,6 +91,9 @@ func (r *Reservations) Prepare(ctx context.Context, c *participant.Call) (v part
 	if p == nil && unfit == nil {
 		return v, false, nil
 	}
+	if !c.OnePhase {
+		r.setPolicies(ctx, p)
+	}
 	steps := p.prepareSteps(c.OnePhase, r.engine.MayDefer())
 	c = r.link.SDK.AsReservation(c, p.record(), func(ctx context.Context, tx *sql.Tx) ([]json.RawMessage, error) {
 		// Only now is it known that the branch has no earlier vote, which would stand even if the file has changed.
@@ -97,7 +102,7 @@ func (r *Reservations) Prepare(ctx context.Context, c *participant.Call) (v part
 			err = r.awaitRows(ctx, tx, p.reserveSteps(c.OnePhase))
 		}
 		if err == nil {
-			results, err = r.engine.RunAlone(ctx, tx, p.keyLocks(), steps)
+			results, err = r.runPrepare(ctx, tx, p.keyLocks(), steps)
 		}
 		r.metrics.CountVote(err, false)
 		if err != nil {

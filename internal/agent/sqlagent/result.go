@@ -2,6 +2,7 @@ package sqlagent
 
 import (
 	"encoding/json"
+	"fmt"
 	"slices"
 )
 
@@ -38,6 +39,9 @@ func (op *Operation) run(index int, encode bool, execute func(statement int, r *
 		err := execute(i, r)
 		if err == nil && s.Expect != nil && r.RowCount != *s.Expect.Rows {
 			err = s.Expect.unmet(r.RowCount)
+		}
+		if err != nil && op.advice != "" {
+			err = fmt.Errorf("%w; %s", err, op.advice)
 		}
 		if err != nil {
 			return Result{}, &StatementError{Operation: index, Statement: i, Err: err, key: op.key}

@@ -16,6 +16,7 @@ type Sessions struct {
 	AllowSQL   bool   `name:"allow-sql" help:"Accept SQL from clients even though --operations is set."`
 
 	AllowSuspectedTypos bool `help:"Only warn about SQL that YAML has changed, and about locks that look mistyped. For such locks, the nodes need this flag too."`
+	NoRehearsals        bool `help:"Do not rehearse a hand-written confirm or cancel before the vote, unless its operation has rehearse: true or shares a key with another of its branch."`
 
 	Isolation        string        `group:"database" enum:"auto,serializable,repeatable read,read committed" default:"auto" help:"Isolation level for branches that run entirely during prepare: serializable, repeatable read or read committed. auto is read committed if only declared operations are accepted, and otherwise serializable. A branch that executes before prepare uses read committed."`
 	MaxConnections   int           `group:"database" default:"32" help:"Maximum number of database connections for branches; at least 2 on PostgreSQL, and 4 on MySQL."`

@@ -152,20 +152,27 @@ type instance struct {
 	stop     func()
 }
 
+// write stores an operations file in the database's dialect, and returns its path.
+func (d *database) write(file string) string {
+	if d.kind == "mysql" {
+		file = regexp.MustCompile(`\$\d`).ReplaceAllString(file, "?")
+	}
+	path := filepath.Join(d.t.TempDir(), "operations.yaml")
+	must(d.t, os.WriteFile(path, []byte(file), 0o600))
+	return path
+}
+
 // start starts an agent. Without a file, it is like the one of `assent agent finish`.
 func (d *database) start(file string, flags ...string) *instance {
 	t := d.t
 	t.Helper()
 	coordinator := porttest.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintf(w, `{"cluster":%q}`, cluster) }))
 	t.Cleanup(coordinator.Close)
-	if d.kind == "mysql" {
-		file = regexp.MustCompile(`\$\d`).ReplaceAllString(file, "?")
+	if file != "" {
+		flags = append(flags, "--operations="+d.write(file))
 	}
-	if path := filepath.Join(t.TempDir(), "operations.yaml"); file != "" {
-		must(t, os.WriteFile(path, []byte(file), 0o600))
-		flags = append(flags, "--operations="+path)
-	}
-	flags = append(flags, "--service=bank", "--dsn="+d.dsn, "--coordinator="+coordinator.URL, "--lock-timeout=5m", "--statement-timeout=5m", "--max-connections=8", "--orphan-after=1h")
+	flags = append([]string{"--lock-timeout=5m", "--statement-timeout=5m"}, flags...)
+	flags = append(flags, "--service=bank", "--dsn="+d.dsn, "--coordinator="+coordinator.URL, "--max-connections=8", "--orphan-after=1h")
 	settings, err := config.Databases{postgres.Kind(), mysql.Kind()}.Agent(d.kind, flags...)
 	must(t, err)
 	settings.FinishOnly = file == ""

@@ -44,6 +44,7 @@ var commonCases = cases{
 func (s server) run(t *testing.T, more cases) {
 	all := maps.Clone(commonCases)
 	maps.Copy(all, ledgerCases)
+	maps.Copy(all, rehearsalCases)
 	maps.Copy(all, more)
 	for name, run := range all {
 		t.Run(name, func(t *testing.T) { run(t, s(t)) })
@@ -51,6 +52,7 @@ func (s server) run(t *testing.T, more cases) {
 }
 
 var postgresCases = cases{
+	"phases have their own settings":   phasesRunUnderTheirOwnSettings,
 	"settings stay in their branch":    settingsStayInTheirBranch,
 	"a slow operation avoids groups":   slowOperationAvoidsGroups,
 	"deferred constraints":             deferredConstraints,

@@ -1,0 +1,169 @@
+package sqlagent
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/participant"
+)
+
+// This file decides whether an operation's values are rehearsed. It has no say about operations that share a key.
+
+// rehearsalPolicy is when the confirm and cancel of an operation are rehearsed.
+type rehearsalPolicy uint8
+
+const (
+	rehearseUnproven rehearsalPolicy = iota // see provenValues
+	rehearseNever
+	rehearseEveryConfirm // and a cancel that is unproven
+)
+
+const (
+	// checkLifetime is how soon a migration that adds a CHECK is noticed.
+	checkLifetime = 10 * time.Second
+	// checkPatience bounds how long a prepare waits for the catalog.
+	checkPatience = time.Second
+)
+
+// checkCache remembers whether an operation's confirm may violate a CHECK.
+type checkCache struct {
+	mu        sync.Mutex
+	unchecked bool // false until the catalog has said so
+	readAt    time.Time
+}
+
+// setPolicies sets the rehearsal policy of each operation of a prepare.
+func (r *Reservations) setPolicies(ctx context.Context, p plan) {
+	for i, in := range p {
+		switch {
+		case !in.handWritten:
+		case !in.allowsRehearsals(r.catalog.noRehearsals):
+			p[i].policy = rehearseNever
+		case in.isExclusive() && in.confirmMeetsCheck(ctx, r.catalog.dialect, r.engine.Tables):
+			p[i].policy = rehearseEveryConfirm
+		}
+	}
+}
+
+func (t *template) allowsRehearsals(offByDefault bool) bool {
+	if t.rehearse != nil {
+		return *t.rehearse
+	}
+	return !offByDefault
+}
+
+// isExclusive reports whether the operation has an exclusive key. Only then does a rehearsal see the rows as the confirm will.
+func (t *template) isExclusive() bool {
+	return len(t.Locks) == 0 || slices.ContainsFunc(t.Locks, func(l wire.DeclaredLock) bool { return l.Mode == wire.Exclusive })
+}
+
+// confirmMeetsCheck reports whether the confirm may update a table with a CHECK. Whether it passes then depends on the row,
+// so earlier rehearsals prove nothing.
+func (t *template) confirmMeetsCheck(ctx context.Context, dialect Dialect, lookUp TablesFunc) bool {
+	c := &t.checks
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if time.Since(c.readAt) < checkLifetime {
+		return !c.unchecked
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), checkPatience) // other calls wait for the result
+	defer cancel()
+	if checked, err := updatesCheckedTable(ctx, dialect, lookUp, t.definition.Confirm); err == nil { // or the last result stands
+		c.unchecked = !checked
+	}
+	c.readAt = time.Now()
+	return !c.unchecked
+}
+
+func updatesCheckedTable(ctx context.Context, dialect Dialect, lookUp TablesFunc, statements []templateStatement) (bool, error) {
+	for _, s := range statements {
+		if dialect.callsRoutine(s) { // which tables it writes is unknown
+			return true, nil
+		}
+		tables, err := s.tables(ctx, lookUp)
+		if err != nil {
+			return false, err
+		}
+		if slices.ContainsFunc(tables, func(t Table) bool { return t.Updates && t.HasCheck || t.hasHiddenEffects() }) {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// needsRehearsal reports whether a decision must be rehearsed with the operation's values.
+func (in invocation) needsRehearsal(phase participant.Phase) bool {
+	if in.policy == rehearseEveryConfirm && phase == participant.PhaseCommit {
+		return true
+	}
+	return in.policy != rehearseNever && !in.isProven(phase)
+}
+
+// rehearsalWarnings returns, for each decision, the first way in which rehearsing it can do harm. An operation that sets
+// rehearse has made its choice.
+func (c *fileCheck) rehearsalWarnings(ctx context.Context, name string, t *template) (warnings []string, err error) {
+	if !t.handWritten || t.rehearse != nil || c.noRehearsals {
+		return nil, nil
+	}
+	for _, phase := range decisions {
+		statements, key := t.definition.ending(phase)
+		for _, s := range statements {
+			tables, err := s.tables(ctx, c.Tables)
+			if err != nil {
+				return warnings, err
+			}
+			if harm := c.dialect.rehearsalHarm(s, tables); harm != "" {
+				const advice = "add rehearse: false to the operation, or rehearse: true if that does not matter"
+				warnings = append(warnings, fmt.Sprintf("line %d: the %s of %s %s: %s", s.line, key, name, harm, advice))
+				break
+			}
+		}
+	}
+	return warnings, nil
+}
+
+var (
+	drawsNumber = regexp.MustCompile(`(?i)\b(?:nextval|next\s+value\s+for)\b`)
+	assignments = regexp.MustCompile(`(?is)\bset\b.*?(?:\bwhere\b|$)`)
+)
+
+// rehearsalHarm describes how rehearsing a statement can leave gaps or refuse wrongly, or returns "".
+func (d Dialect) rehearsalHarm(s templateStatement, tables []Table) string {
+	const (
+		gaps    = "each rehearsal leaves a gap in its numbers"
+		refuses = "a rehearsal refuses if it depends on another branch's rows"
+		either  = "a rehearsal may leave gaps in sequences, or refuse if it depends on another branch's rows"
+	)
+	switch {
+	case drawsNumber.Match(d.code(s.SQL)):
+		return "draws from a sequence, so " + gaps
+	case d.callsRoutine(s):
+		return "calls a function, so " + either
+	}
+	assigned := strings.ToLower(assignments.FindString(s.SQL))
+	isAssigned := func(column string) bool { return containsName(assigned, strings.ToLower(column)) }
+	for _, t := range tables {
+		refers := t.Inserts && len(t.ForeignKeys) > 0 || t.Updates && slices.ContainsFunc(t.ForeignKeys, isAssigned)
+		switch draws := t.Inserts && t.HasSequence; {
+		case draws && refers:
+			return fmt.Sprintf("inserts into %q, which has a sequence and a foreign key, so %s", t.Name, either)
+		case draws:
+			return fmt.Sprintf("inserts into %q, which has a sequence, so %s", t.Name, gaps)
+		case refers, t.Deletes && t.Referenced:
+			return fmt.Sprintf("writes %q under a foreign key, so %s", t.Name, refuses)
+		case t.hasHiddenEffects():
+			return fmt.Sprintf("writes %q, which has a trigger or is a view, so %s", t.Name, either)
+		}
+	}
+	return ""
+}
+
+func containsName(sql, name string) bool {
+	return regexp.MustCompile(`(?:^|[^\pL\d_])` + regexp.QuoteMeta(name) + `(?:$|[^\pL\d_])`).MatchString(sql)
+}
