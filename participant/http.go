@@ -357,6 +357,7 @@ func (h *binding) inDoubt(ctx context.Context, w http.ResponseWriter, r *http.Re
 
 		Disabled map[string]string `json:"disabled_operations,omitempty"`
 		Unsafe   map[string]string `json:"unsafe_operations,omitempty"`
+		Starved  bool              `json:"checks_starved,omitempty"`
 		Verify   bool              `json:"verify,omitempty"`
 	}{Service: h.service, Identity: identityOf(h.resource), Branches: append([]InDoubt{}, list...)}
 	page.Verify = evidence.Of(h.resource) != nil
@@ -365,6 +366,9 @@ func (h *binding) inDoubt(ctx context.Context, w http.ResponseWriter, r *http.Re
 	}
 	if r, has := h.resource.(interface{ UnsafeOperations() map[string]string }); has {
 		page.Unsafe = r.UnsafeOperations()
+	}
+	if r, has := h.resource.(interface{ ChecksStarved() bool }); has {
+		page.Starved = r.ChecksStarved()
 	}
 	for i := range page.Branches {
 		if b := &page.Branches[i]; b.AgeMs == 0 && b.SinceMs > 0 {

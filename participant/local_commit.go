@@ -10,7 +10,8 @@ import (
 
 // AllowLocalCommits makes the participant serve and register the check of transactions with decided_by. Call it at most
 // once, before anything is served. The objects of package localcommit must exist.
-func (a *agentSDK) AllowLocalCommits() {
+func (a *agentSDK) AllowLocalCommits(watch func(context.Context) (done func())) {
+	a.p.watchCheck = watch
 	a.p.decisions = a.StartDecisions(a.p.actions.Backend, a.p.cfg.ForgetInterval)
 }
 
@@ -25,6 +26,10 @@ func (l localCheck) Do(ctx context.Context, c *Call) (json.RawMessage, error) {
 	var request localcommit.Request
 	if err := json.Unmarshal(c.Operations[0], &request); err != nil {
 		return nil, fmt.Errorf("decode the payload of the check: %w", err)
+	}
+	if l.p.watchCheck != nil {
+		done := l.p.watchCheck(ctx)
+		defer done()
 	}
 	call := *c
 	call.VerifiedRun = request.VerifiedRun

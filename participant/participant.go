@@ -33,7 +33,8 @@ type Participant struct {
 	shares       *pool.Shares
 	incarnations fence.Incarnations
 	agent        *agentSDK
-	decisions    *backend.Decisions // nil unless an agent checks local commits
+	decisions    *backend.Decisions                  // nil unless an agent checks local commits
+	watchCheck   func(context.Context) (done func()) // see AllowLocalCommits
 }
 
 // table is a table of outcome rows, and the calls that are working on them.

@@ -99,6 +99,13 @@ groups:
           summary: "A check at {{ $labels.service }} keeps failing"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckfailing
 
+      - alert: AssentCheckStarved
+        expr: max by (job, cluster, service) (assent_service_checks_starved) > 0
+        labels: {severity: warning, finding: check_starved}
+        annotations:
+          summary: "The checks of {{ $labels.service }} wait for a connection from a pooler"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckstarved
+
       - alert: AssentAgentDown
         expr: max by (job, cluster, service) (assent_node_agent_down_seconds) >= 15
         for: 1m

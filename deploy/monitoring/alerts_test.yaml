@@ -725,6 +725,21 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckfailing
       - {alertname: AssentCheckFailing, eval_time: 6m, exp_alerts: []}
 
+  - name: checks starve behind a pooler
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_checks_starved{cluster="a", instance="a1", service="shop"}', values: 1x1 0}
+      - {series: 'assent_service_checks_starved{cluster="b", instance="b1", service="shop"}', values: 0x2}
+    alert_rule_test:
+      - alertname: AssentCheckStarved
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: check_starved, severity: warning, service: shop}
+            exp_annotations:
+              summary: "The checks of shop wait for a connection from a pooler"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckstarved
+      - {alertname: AssentCheckStarved, eval_time: 2m, exp_alerts: []}
+
   - name: an agent cannot start
     interval: 1m
     input_series:

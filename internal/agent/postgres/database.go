@@ -36,6 +36,7 @@ type database struct {
 	reservations *sqlagent.Reservations
 
 	stallChecks *rate.Limiter // see stalled.go
+	pooler      *poolerWatch
 }
 
 var _ agent.Database = (*database)(nil)
@@ -74,13 +75,15 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 	conf.AfterRelease = resetSession
 	primary := new(primaryFinder)
 	conf.BeforeConnect = primary.beforeConnect
+	pooler := &poolerWatch{requestSweep: env.RequestSweep}
+	conf.AfterConnect = pooler.afterConnect
 	pool, err := pgxpool.NewWithConfig(ctx, conf)
 	if err != nil {
 		return nil, err
 	}
 	d := &database{
 		db: stdlib.OpenDBFromPool(pool), pool: pool, primary: primary, metrics: newMetrics(env.Metrics), log: log,
-		stallChecks: rate.NewLimiter(rate.Every(stallCheckInterval), 1),
+		stallChecks: rate.NewLimiter(rate.Every(stallCheckInterval), 1), pooler: pooler,
 	}
 	primary.Start(ctx, env, agent.ProbeAfter, d.probe)
 	single := conf.Copy()

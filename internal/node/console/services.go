@@ -42,6 +42,7 @@ var serviceKinds = map[findings.Kind]string{
 	findings.InstanceFailing:   "Instance failing",
 	findings.OperationsPending: "Operations pending",
 	findings.OperationDisabled: "Operation disabled",
+	findings.CheckStarved:      "Checks starved",
 	findings.OperationUnsafe:   "Operation unsafe",
 	findings.KeyQueue:          "Long queue",
 	findings.NoKeys:            "Declares no keys",

@@ -40,13 +40,15 @@ var (
 
 	descDisabled = prometheus.NewDesc("assent_service_disabled_operations", "Declared operations that the service reports it cannot run. Only the leader of shard 0 counts them.", []string{"service"}, nil)
 	descUnsafe   = prometheus.NewDesc("assent_service_unsafe_operations", "Declared operations with a mistake that can lose data. Only the leader of shard 0 counts them.", []string{"service"}, nil)
-	descLost     = prometheus.NewDesc("assent_service_lost_commits", "Unresolved commits that the service's database has lost. Only the leader of shard 0 counts them.", []string{"service"}, nil)
-	descSplit    = prometheus.NewDesc("assent_service_split_servers", "Database servers that the service's instances use, if more than one; else 0. Only the leader of shard 0 counts them.", []string{"service"}, nil)
+	descStarved  = prometheus.NewDesc("assent_service_checks_starved",
+		"1 if a check has recently got no connection from a pooler, else 0. Only the leader of shard 0 reports it.", []string{"service"}, nil)
+	descLost  = prometheus.NewDesc("assent_service_lost_commits", "Unresolved commits that the service's database has lost. Only the leader of shard 0 counts them.", []string{"service"}, nil)
+	descSplit = prometheus.NewDesc("assent_service_split_servers", "Database servers that the service's instances use, if more than one; else 0. Only the leader of shard 0 counts them.", []string{"service"}, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (serviceCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck, descOutbox, descOutboxUsed, descMessages, descMessagesAge, descChecksAge, descInstanceAge, descPending, descBroker, descOrphans, descSweep, descDisabled, descUnsafe, descLost, descSplit} {
+	for _, d := range []*prometheus.Desc{descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck, descOutbox, descOutboxUsed, descMessages, descMessagesAge, descChecksAge, descInstanceAge, descPending, descBroker, descOrphans, descSweep, descDisabled, descUnsafe, descStarved, descLost, descSplit} {
 		ch <- d
 	}
 }
@@ -81,9 +83,13 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, u := range swept.Unsafe {
 		unsafe[u.Service] = u.Count
 	}
+	starved := map[string]int{}
+	for _, service := range swept.Starved {
+		starved[service] = 1
+	}
 	healthy := func(s wire.Service) bool {
 		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+s.Health.FailingChecks+swept.Counts[s.Name]+disabled[s.Name] == 0 && unlisted[s.Name].IsZero() &&
-			lost[s.Name]+split[s.Name]+unsafe[s.Name] == 0 && !s.OperationsPending && !s.BrokerUnconfirmed && n.instanceFailingSince(s.Name).IsZero()
+			lost[s.Name]+split[s.Name]+unsafe[s.Name]+starved[s.Name] == 0 && !s.OperationsPending && !s.BrokerUnconfirmed && n.instanceFailingSince(s.Name).IsZero()
 	}
 	if len(services) > maxShownServices {
 		services = slices.DeleteFunc(services, healthy)
@@ -132,6 +138,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descOrphans, float64(swept.Counts[s.Name]))
 		gauge(descDisabled, float64(disabled[s.Name]))
 		gauge(descUnsafe, float64(unsafe[s.Name]))
+		gauge(descStarved, float64(starved[s.Name]))
 		gauge(descLost, float64(lost[s.Name]))
 		gauge(descSplit, float64(split[s.Name]))
 		gauge(descSweep, secondsSince(unlisted[s.Name]))

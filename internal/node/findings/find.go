@@ -14,7 +14,7 @@ var severityRank = map[Severity]int{Critical: 2, Warning: 1}
 func (s *Snapshot) find() []Finding {
 	w := newWaits(s.Waits)
 	all := s.serviceFindings(w) // must precede queueFindings, which skips the queues that these findings explain
-	all = slices.Concat(all, s.queueFindings(w), s.instanceFindings(), s.agentsDown(), s.checksFailing(), s.sweepFindings(), s.operationsDisabled(), s.operationsUnsafe(), s.hazardFindings(), s.restored(), s.clusterFindings(), s.nodeFindings())
+	all = slices.Concat(all, s.queueFindings(w), s.instanceFindings(), s.agentsDown(), s.checksFailing(), s.checksStarved(), s.sweepFindings(), s.operationsDisabled(), s.operationsUnsafe(), s.hazardFindings(), s.restored(), s.clusterFindings(), s.nodeFindings())
 	all = append(all, s.databaseProblems()...)
 	all = s.withImpairedNodes(all)
 	slices.SortStableFunc(all, func(a, b Finding) int {

@@ -227,6 +227,9 @@ var cases = []struct {
 	{"an operation is unsafe", "warning operation_unsafe a", "Transactions that use debit may take effect only in part", func(w *world) {
 		w.vitals[0].UnsafeOperations = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"debit"}, Error: "line 3"}}
 	}},
+	{"checks starve behind a pooler", "warning check_starved a", "can fill the pool", func(w *world) {
+		w.vitals[0].StarvedChecks = []string{"a"}
+	}},
 	{"an orphan holds its locks", "critical orphan a", "keep their locks", func(w *world) {
 		w.vitals[0].OrphanCounts, w.vitals[0].Orphans = map[string]int{"a": 1}, []wire.Orphan{{Service: "a", HoldsLocks: true}}
 	}},

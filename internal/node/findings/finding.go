@@ -30,6 +30,7 @@ const (
 	OutboxFilling      Kind = "outbox_filling"
 	BrokerUnconfirmed  Kind = "broker_unconfirmed"
 	CheckFailing       Kind = "check_failing"
+	CheckStarved       Kind = "check_starved"
 	AgentDown          Kind = "agent_down"
 	Orphan             Kind = "orphan"
 	CommitsLost        Kind = "commits_lost"
@@ -77,6 +78,7 @@ var Alerts = map[Kind]string{
 	OutboxFilling:      "AssentOutboxFilling",
 	BrokerUnconfirmed:  "AssentBrokerUnconfirmed",
 	CheckFailing:       "AssentCheckFailing",
+	CheckStarved:       "AssentCheckStarved",
 	AgentDown:          "AssentAgentDown",
 	Orphan:             "AssentOrphanedBranch",
 	CommitsLost:        "AssentCommitsLost",

@@ -51,3 +51,26 @@ func (f *Finding) requireCurrentAgent() {
 		{Case: "It is current", Advice: "Its log says why local commits are off. Correct that, and restart it."},
 	}
 }
+
+// checksStarved reports the agents that say in their listings that a pooler keeps their checks waiting.
+func (s *Snapshot) checksStarved() (all []Finding) {
+	var services []string
+	for i := range s.Vitals {
+		services = append(services, s.Vitals[i].StarvedChecks...)
+	}
+	slices.Sort(services)
+	for _, service := range slices.Compact(services) {
+		all = append(all, Finding{
+			Kind: CheckStarved, Severity: Warning, Subject: service,
+			Cause:       "The checks of " + service + " wait for a connection from a pooler",
+			Affected:    []Affected{{Text: "Local commits keep their locks, and those that wait for them can fill the pool until they time out."}},
+			NotAffected: "No decision is lost.",
+			Outlook:     "The agent reports this for 10 minutes after it last happened.",
+			Ways: []Way{
+				{Case: "The agent shares the application's pool", Advice: "Connect it directly to the database, or give it a pool of its own."},
+				{Case: "It has its own pool", Advice: "Make that pool larger, and check that the pooler can reach the database."},
+			},
+		})
+	}
+	return all
+}

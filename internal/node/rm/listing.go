@@ -20,6 +20,8 @@ type Listing struct {
 	Disabled map[string]string
 	// Unsafe likewise has a warning for each operation that can lose data.
 	Unsafe map[string]string
+	// ChecksStarved means that a check of a local commit has recently got no connection from a pooler.
+	ChecksStarved bool
 }
 
 // Prepared is a listed branch.

@@ -14,13 +14,14 @@ const (
 	maxNameBytes     = 128
 )
 
-// recordDisabled keeps the disabled and the unsafe operations that a page of a listing names.
+// recordDisabled keeps the disabled and the unsafe operations that a page of a listing names, and whether checks starve.
 func (s *Sweeper) recordDisabled(service Service, page *rm.Listing) {
 	disabled, unsafe := summarize(service.Name, page.Disabled), summarize(service.Name, page.Unsafe)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e := s.services[service.Name]; e != nil && e.service.Generation == service.Generation {
 		e.disabled, e.unsafe = disabled, unsafe
+		e.starved = page.ChecksStarved
 	}
 }
 

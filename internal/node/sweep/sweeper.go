@@ -48,6 +48,7 @@ type entry struct {
 	failure wire.SweepError
 
 	disabled, unsafe wire.DisabledOperations // as of the latest listing
+	starved          bool                    // likewise
 }
 
 // New returns a Sweeper for the cluster with the given id.
@@ -141,6 +142,7 @@ type Report struct {
 	Errors  []wire.SweepError
 
 	Disabled, Unsafe []wire.DisabledOperations
+	Starved          []string // the services whose checks get no connection from a pooler
 }
 
 // Report returns the current findings. It does not wait for a sweep.
@@ -149,7 +151,7 @@ func (s *Sweeper) Report() Report {
 	defer s.mu.Unlock()
 	var withProblems []*entry
 	for _, e := range s.services {
-		if e.count > 0 || e.failure.Error != "" || e.disabled.Count+e.unsafe.Count > 0 {
+		if e.count > 0 || e.failure.Error != "" || e.disabled.Count+e.unsafe.Count > 0 || e.starved {
 			withProblems = append(withProblems, e)
 		}
 	}
@@ -165,6 +167,9 @@ func (s *Sweeper) Report() Report {
 		}
 		if e.unsafe.Count > 0 && len(r.Unsafe) < maxReported {
 			r.Unsafe = append(r.Unsafe, e.unsafe)
+		}
+		if e.starved && len(r.Starved) < maxReported {
+			r.Starved = append(r.Starved, e.service.Name)
 		}
 		if e.count > 0 {
 			if r.Counts == nil {

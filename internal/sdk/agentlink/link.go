@@ -62,7 +62,8 @@ type SDK[Call, Vote any] interface {
 	AllowOwnBranches(ctx context.Context) error
 	VoteOnOwnBranch(ctx context.Context, c *Call) (Vote, error)
 
-	AllowLocalCommits()
+	// watch, which may be nil, is called at the start of each check.
+	AllowLocalCommits(watch func(context.Context) (done func()))
 }
 
 // Repairs is what a Repairer needs of the SDK.

@@ -43,6 +43,7 @@ func decodeListing(c *rm.Call, status int, body []byte) rm.Result {
 
 		Disabled map[string]string `json:"disabled_operations"`
 		Unsafe   map[string]string `json:"unsafe_operations"`
+		Starved  bool              `json:"checks_starved"`
 		Verify   bool              `json:"verify"`
 	}
 	var branches []struct {
@@ -61,7 +62,7 @@ func decodeListing(c *rm.Call, status int, body []byte) rm.Result {
 	case page.Identity != "" && c.Identity != "" && page.Identity != c.Identity:
 		return indefinite("http.in_doubt lists the branches of a database other than the registered one", nil)
 	}
-	l := &rm.Listing{Next: page.Next, Disabled: page.Disabled, Unsafe: page.Unsafe, Verify: page.Verify}
+	l := &rm.Listing{Next: page.Next, Disabled: page.Disabled, Unsafe: page.Unsafe, ChecksStarved: page.Starved, Verify: page.Verify}
 	for _, b := range branches {
 		if err := l.Add(b.Transaction, b.Branch, b.Cluster, b.SinceMs, b.AgeMs, b.HoldsLocks); err != nil {
 			return indefinite("invalid listing from http.in_doubt: "+err.Error(), nil)

@@ -182,6 +182,9 @@ func (p *Participant) list(ctx context.Context, after string) rm.Result {
 	if r, has := p.resource.(interface{ UnsafeOperations() map[string]string }); has {
 		l.Unsafe = r.UnsafeOperations()
 	}
+	if r, has := p.resource.(interface{ ChecksStarved() bool }); has {
+		l.ChecksStarved = r.ChecksStarved()
+	}
 	for _, b := range branches {
 		if err := l.Add(b.Transaction, b.Branch, b.Cluster, b.SinceMs, b.AgeMs, b.HoldsLocks); err != nil {
 			return indefinite("invalid listing: " + err.Error())
