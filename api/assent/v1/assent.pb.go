@@ -225,6 +225,67 @@ func (WaitMode) EnumDescriptor() ([]byte, []int) {
 	return file_assent_v1_assent_proto_rawDescGZIP(), []int{2}
 }
 
+// The states of an idempotency key.
+type KeyState int32
+
+const (
+	// Never returned.
+	KeyState_KEY_STATE_UNSPECIFIED KeyState = 0
+	// A transaction with the key has committed.
+	KeyState_KEY_STATE_COMMITTED KeyState = 1
+	// Every known transaction with the key has aborted, and the key is free.
+	KeyState_KEY_STATE_ABORTED KeyState = 2
+	// Only part of the work may have taken effect, or a restore has hidden the outcome.
+	KeyState_KEY_STATE_HAZARD KeyState = 3
+	// No transaction has had the key since known_since. An earlier one may have committed.
+	KeyState_KEY_STATE_NO_RECORD KeyState = 4
+)
+
+// Enum value maps for KeyState.
+var (
+	KeyState_name = map[int32]string{
+		0: "KEY_STATE_UNSPECIFIED",
+		1: "KEY_STATE_COMMITTED",
+		2: "KEY_STATE_ABORTED",
+		3: "KEY_STATE_HAZARD",
+		4: "KEY_STATE_NO_RECORD",
+	}
+	KeyState_value = map[string]int32{
+		"KEY_STATE_UNSPECIFIED": 0,
+		"KEY_STATE_COMMITTED":   1,
+		"KEY_STATE_ABORTED":     2,
+		"KEY_STATE_HAZARD":      3,
+		"KEY_STATE_NO_RECORD":   4,
+	}
+)
+
+func (x KeyState) Enum() *KeyState {
+	p := new(KeyState)
+	*p = x
+	return p
+}
+
+func (x KeyState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (KeyState) Descriptor() protoreflect.EnumDescriptor {
+	return file_assent_v1_assent_proto_enumTypes[3].Descriptor()
+}
+
+func (KeyState) Type() protoreflect.EnumType {
+	return &file_assent_v1_assent_proto_enumTypes[3]
+}
+
+func (x KeyState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use KeyState.Descriptor instead.
+func (KeyState) EnumDescriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{3}
+}
+
 // The states of a node's archive.
 type HistoryState int32
 
@@ -274,11 +335,11 @@ func (x HistoryState) String() string {
 }
 
 func (HistoryState) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[3].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[4].Descriptor()
 }
 
 func (HistoryState) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[3]
+	return &file_assent_v1_assent_proto_enumTypes[4]
 }
 
 func (x HistoryState) Number() protoreflect.EnumNumber {
@@ -287,7 +348,7 @@ func (x HistoryState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HistoryState.Descriptor instead.
 func (HistoryState) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{3}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{4}
 }
 
 // What to do with the actions that a hazard holds back.
@@ -327,11 +388,11 @@ func (x AfterCommit) String() string {
 }
 
 func (AfterCommit) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[4].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[5].Descriptor()
 }
 
 func (AfterCommit) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[4]
+	return &file_assent_v1_assent_proto_enumTypes[5]
 }
 
 func (x AfterCommit) Number() protoreflect.EnumNumber {
@@ -340,7 +401,7 @@ func (x AfterCommit) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AfterCommit.Descriptor instead.
 func (AfterCommit) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{4}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{5}
 }
 
 // The states of a transaction.
@@ -396,11 +457,11 @@ func (x TransactionState) String() string {
 }
 
 func (TransactionState) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[5].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[6].Descriptor()
 }
 
 func (TransactionState) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[5]
+	return &file_assent_v1_assent_proto_enumTypes[6]
 }
 
 func (x TransactionState) Number() protoreflect.EnumNumber {
@@ -409,7 +470,7 @@ func (x TransactionState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TransactionState.Descriptor instead.
 func (TransactionState) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{5}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{6}
 }
 
 // The states of a branch.
@@ -522,11 +583,11 @@ func (x BranchState) String() string {
 }
 
 func (BranchState) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[6].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[7].Descriptor()
 }
 
 func (BranchState) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[6]
+	return &file_assent_v1_assent_proto_enumTypes[7]
 }
 
 func (x BranchState) Number() protoreflect.EnumNumber {
@@ -535,7 +596,7 @@ func (x BranchState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use BranchState.Descriptor instead.
 func (BranchState) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{6}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{7}
 }
 
 // A participant's response to prepare.
@@ -579,11 +640,11 @@ func (x Vote) String() string {
 }
 
 func (Vote) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[7].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[8].Descriptor()
 }
 
 func (Vote) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[7]
+	return &file_assent_v1_assent_proto_enumTypes[8]
 }
 
 func (x Vote) Number() protoreflect.EnumNumber {
@@ -592,7 +653,7 @@ func (x Vote) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Vote.Descriptor instead.
 func (Vote) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{7}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{8}
 }
 
 // The outcome of a branch, according to its participant.
@@ -644,11 +705,11 @@ func (x Outcome) String() string {
 }
 
 func (Outcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[8].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[9].Descriptor()
 }
 
 func (Outcome) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[8]
+	return &file_assent_v1_assent_proto_enumTypes[9]
 }
 
 func (x Outcome) Number() protoreflect.EnumNumber {
@@ -657,7 +718,7 @@ func (x Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Outcome.Descriptor instead.
 func (Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{8}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{9}
 }
 
 // What a participant can do beyond prepare, commit and rollback.
@@ -706,11 +767,11 @@ func (x Capability) String() string {
 }
 
 func (Capability) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[9].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[10].Descriptor()
 }
 
 func (Capability) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[9]
+	return &file_assent_v1_assent_proto_enumTypes[10]
 }
 
 func (x Capability) Number() protoreflect.EnumNumber {
@@ -719,7 +780,7 @@ func (x Capability) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Capability.Descriptor instead.
 func (Capability) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{9}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{10}
 }
 
 // Which side isolates the transactions at a service.
@@ -759,11 +820,11 @@ func (x Isolation) String() string {
 }
 
 func (Isolation) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[10].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[11].Descriptor()
 }
 
 func (Isolation) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[10]
+	return &file_assent_v1_assent_proto_enumTypes[11]
 }
 
 func (x Isolation) Number() protoreflect.EnumNumber {
@@ -772,7 +833,7 @@ func (x Isolation) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Isolation.Descriptor instead.
 func (Isolation) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{10}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{11}
 }
 
 // Whether a service accepts new transactions.
@@ -816,11 +877,11 @@ func (x ServiceState) String() string {
 }
 
 func (ServiceState) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[11].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[12].Descriptor()
 }
 
 func (ServiceState) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[11]
+	return &file_assent_v1_assent_proto_enumTypes[12]
 }
 
 func (x ServiceState) Number() protoreflect.EnumNumber {
@@ -829,7 +890,7 @@ func (x ServiceState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ServiceState.Descriptor instead.
 func (ServiceState) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{11}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{12}
 }
 
 // The states of a node.
@@ -873,11 +934,11 @@ func (x NodeState) String() string {
 }
 
 func (NodeState) Descriptor() protoreflect.EnumDescriptor {
-	return file_assent_v1_assent_proto_enumTypes[12].Descriptor()
+	return file_assent_v1_assent_proto_enumTypes[13].Descriptor()
 }
 
 func (NodeState) Type() protoreflect.EnumType {
-	return &file_assent_v1_assent_proto_enumTypes[12]
+	return &file_assent_v1_assent_proto_enumTypes[13]
 }
 
 func (x NodeState) Number() protoreflect.EnumNumber {
@@ -886,7 +947,7 @@ func (x NodeState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NodeState.Descriptor instead.
 func (NodeState) EnumDescriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{12}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{13}
 }
 
 // A one-shot transaction.
@@ -1013,7 +1074,10 @@ type DecidedBy struct {
 	// The service of that database's PostgreSQL or MySQL agent.
 	Service string `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
 	// Keys of that service to lock until the decision. Absent: none.
-	Locks         []*Lock `protobuf:"bytes,2,rep,name=locks,proto3" json:"locks,omitempty"`
+	Locks []*Lock `protobuf:"bytes,2,rep,name=locks,proto3" json:"locks,omitempty"`
+	// Do not wait for a service that must vote and is known to be down. The submission is then
+	// rejected with OVERLOADED, or aborts with TIMEOUT.
+	FailFast      bool `protobuf:"varint,3,opt,name=fail_fast,proto3" json:"fail_fast,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1060,6 +1124,13 @@ func (x *DecidedBy) GetLocks() []*Lock {
 		return x.Locks
 	}
 	return nil
+}
+
+func (x *DecidedBy) GetFailFast() bool {
+	if x != nil {
+		return x.FailFast
+	}
+	return false
 }
 
 // What makes a local transaction decide.
@@ -2585,6 +2656,117 @@ func (x *GetTransactionRequest) GetId() string {
 	return ""
 }
 
+// Names one of the caller's idempotency keys.
+type GetKeyOutcomeRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 1 to 255 bytes of UTF-8.
+	IdempotencyKey string `protobuf:"bytes,1,opt,name=idempotency_key,proto3" json:"idempotency_key,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *GetKeyOutcomeRequest) Reset() {
+	*x = GetKeyOutcomeRequest{}
+	mi := &file_assent_v1_assent_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetKeyOutcomeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetKeyOutcomeRequest) ProtoMessage() {}
+
+func (x *GetKeyOutcomeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetKeyOutcomeRequest.ProtoReflect.Descriptor instead.
+func (*GetKeyOutcomeRequest) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *GetKeyOutcomeRequest) GetIdempotencyKey() string {
+	if x != nil {
+		return x.IdempotencyKey
+	}
+	return ""
+}
+
+// What became of an idempotency key.
+type KeyOutcome struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The result of all known transactions with the key.
+	State KeyState `protobuf:"varint,1,opt,name=state,proto3,enum=assent.v1.KeyState" json:"state,omitempty"`
+	// The transaction that has committed or has the hazard, or else the latest one. Absent if there
+	// is no record.
+	Transaction *Transaction `protobuf:"bytes,2,opt,name=transaction,proto3" json:"transaction,omitempty"`
+	// The keys of transactions before this time may be forgotten.
+	KnownSince    *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=known_since,proto3" json:"known_since,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyOutcome) Reset() {
+	*x = KeyOutcome{}
+	mi := &file_assent_v1_assent_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyOutcome) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyOutcome) ProtoMessage() {}
+
+func (x *KeyOutcome) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyOutcome.ProtoReflect.Descriptor instead.
+func (*KeyOutcome) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *KeyOutcome) GetState() KeyState {
+	if x != nil {
+		return x.State
+	}
+	return KeyState_KEY_STATE_UNSPECIFIED
+}
+
+func (x *KeyOutcome) GetTransaction() *Transaction {
+	if x != nil {
+		return x.Transaction
+	}
+	return nil
+}
+
+func (x *KeyOutcome) GetKnownSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.KnownSince
+	}
+	return nil
+}
+
 // Selects transactions.
 type ListTransactionsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2630,7 +2812,7 @@ type ListTransactionsRequest struct {
 
 func (x *ListTransactionsRequest) Reset() {
 	*x = ListTransactionsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[23]
+	mi := &file_assent_v1_assent_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2642,7 +2824,7 @@ func (x *ListTransactionsRequest) String() string {
 func (*ListTransactionsRequest) ProtoMessage() {}
 
 func (x *ListTransactionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[23]
+	mi := &file_assent_v1_assent_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2655,7 +2837,7 @@ func (x *ListTransactionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTransactionsRequest.ProtoReflect.Descriptor instead.
 func (*ListTransactionsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{23}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListTransactionsRequest) GetState() string {
@@ -2772,7 +2954,7 @@ type ListTransactionsResponse struct {
 
 func (x *ListTransactionsResponse) Reset() {
 	*x = ListTransactionsResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[24]
+	mi := &file_assent_v1_assent_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2784,7 +2966,7 @@ func (x *ListTransactionsResponse) String() string {
 func (*ListTransactionsResponse) ProtoMessage() {}
 
 func (x *ListTransactionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[24]
+	mi := &file_assent_v1_assent_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2797,7 +2979,7 @@ func (x *ListTransactionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTransactionsResponse.ProtoReflect.Descriptor instead.
 func (*ListTransactionsResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{24}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListTransactionsResponse) GetTransactions() []*Transaction {
@@ -2837,7 +3019,7 @@ type HistoryCoverage struct {
 
 func (x *HistoryCoverage) Reset() {
 	*x = HistoryCoverage{}
-	mi := &file_assent_v1_assent_proto_msgTypes[25]
+	mi := &file_assent_v1_assent_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2849,7 +3031,7 @@ func (x *HistoryCoverage) String() string {
 func (*HistoryCoverage) ProtoMessage() {}
 
 func (x *HistoryCoverage) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[25]
+	mi := &file_assent_v1_assent_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2862,7 +3044,7 @@ func (x *HistoryCoverage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryCoverage.ProtoReflect.Descriptor instead.
 func (*HistoryCoverage) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{25}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *HistoryCoverage) GetCompleteSince() *timestamppb.Timestamp {
@@ -2911,7 +3093,7 @@ type HistoryGap struct {
 
 func (x *HistoryGap) Reset() {
 	*x = HistoryGap{}
-	mi := &file_assent_v1_assent_proto_msgTypes[26]
+	mi := &file_assent_v1_assent_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2923,7 +3105,7 @@ func (x *HistoryGap) String() string {
 func (*HistoryGap) ProtoMessage() {}
 
 func (x *HistoryGap) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[26]
+	mi := &file_assent_v1_assent_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2936,7 +3118,7 @@ func (x *HistoryGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryGap.ProtoReflect.Descriptor instead.
 func (*HistoryGap) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{26}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *HistoryGap) GetShard() uint32 {
@@ -3008,7 +3190,7 @@ type ExportHistoryRequest struct {
 
 func (x *ExportHistoryRequest) Reset() {
 	*x = ExportHistoryRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[27]
+	mi := &file_assent_v1_assent_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3020,7 +3202,7 @@ func (x *ExportHistoryRequest) String() string {
 func (*ExportHistoryRequest) ProtoMessage() {}
 
 func (x *ExportHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[27]
+	mi := &file_assent_v1_assent_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3033,7 +3215,7 @@ func (x *ExportHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportHistoryRequest.ProtoReflect.Descriptor instead.
 func (*ExportHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{27}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ExportHistoryRequest) GetCursor() string {
@@ -3069,7 +3251,7 @@ type ExportHistoryResponse struct {
 
 func (x *ExportHistoryResponse) Reset() {
 	*x = ExportHistoryResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[28]
+	mi := &file_assent_v1_assent_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3081,7 +3263,7 @@ func (x *ExportHistoryResponse) String() string {
 func (*ExportHistoryResponse) ProtoMessage() {}
 
 func (x *ExportHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[28]
+	mi := &file_assent_v1_assent_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3094,7 +3276,7 @@ func (x *ExportHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportHistoryResponse.ProtoReflect.Descriptor instead.
 func (*ExportHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{28}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ExportHistoryResponse) GetTransactions() []*Transaction {
@@ -3141,7 +3323,7 @@ type GetHistoryStatusRequest struct {
 
 func (x *GetHistoryStatusRequest) Reset() {
 	*x = GetHistoryStatusRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[29]
+	mi := &file_assent_v1_assent_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3153,7 +3335,7 @@ func (x *GetHistoryStatusRequest) String() string {
 func (*GetHistoryStatusRequest) ProtoMessage() {}
 
 func (x *GetHistoryStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[29]
+	mi := &file_assent_v1_assent_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3166,7 +3348,7 @@ func (x *GetHistoryStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryStatusRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{29}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{31}
 }
 
 // The state of the archives.
@@ -3180,7 +3362,7 @@ type HistoryStatus struct {
 
 func (x *HistoryStatus) Reset() {
 	*x = HistoryStatus{}
-	mi := &file_assent_v1_assent_proto_msgTypes[30]
+	mi := &file_assent_v1_assent_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3192,7 +3374,7 @@ func (x *HistoryStatus) String() string {
 func (*HistoryStatus) ProtoMessage() {}
 
 func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[30]
+	mi := &file_assent_v1_assent_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3205,7 +3387,7 @@ func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryStatus.ProtoReflect.Descriptor instead.
 func (*HistoryStatus) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{30}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *HistoryStatus) GetNodes() []*NodeHistory {
@@ -3253,7 +3435,7 @@ type NodeHistory struct {
 
 func (x *NodeHistory) Reset() {
 	*x = NodeHistory{}
-	mi := &file_assent_v1_assent_proto_msgTypes[31]
+	mi := &file_assent_v1_assent_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3265,7 +3447,7 @@ func (x *NodeHistory) String() string {
 func (*NodeHistory) ProtoMessage() {}
 
 func (x *NodeHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[31]
+	mi := &file_assent_v1_assent_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3278,7 +3460,7 @@ func (x *NodeHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeHistory.ProtoReflect.Descriptor instead.
 func (*NodeHistory) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{31}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *NodeHistory) GetId() string {
@@ -3390,7 +3572,7 @@ type RollbackTransactionRequest struct {
 
 func (x *RollbackTransactionRequest) Reset() {
 	*x = RollbackTransactionRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[32]
+	mi := &file_assent_v1_assent_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3402,7 +3584,7 @@ func (x *RollbackTransactionRequest) String() string {
 func (*RollbackTransactionRequest) ProtoMessage() {}
 
 func (x *RollbackTransactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[32]
+	mi := &file_assent_v1_assent_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3415,7 +3597,7 @@ func (x *RollbackTransactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackTransactionRequest.ProtoReflect.Descriptor instead.
 func (*RollbackTransactionRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{32}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RollbackTransactionRequest) GetId() string {
@@ -3440,7 +3622,7 @@ type ResolveTransactionRequest struct {
 
 func (x *ResolveTransactionRequest) Reset() {
 	*x = ResolveTransactionRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[33]
+	mi := &file_assent_v1_assent_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3452,7 +3634,7 @@ func (x *ResolveTransactionRequest) String() string {
 func (*ResolveTransactionRequest) ProtoMessage() {}
 
 func (x *ResolveTransactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[33]
+	mi := &file_assent_v1_assent_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3465,7 +3647,7 @@ func (x *ResolveTransactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveTransactionRequest.ProtoReflect.Descriptor instead.
 func (*ResolveTransactionRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{33}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ResolveTransactionRequest) GetId() string {
@@ -3511,7 +3693,7 @@ type SettleBranchRequest struct {
 
 func (x *SettleBranchRequest) Reset() {
 	*x = SettleBranchRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[34]
+	mi := &file_assent_v1_assent_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3523,7 +3705,7 @@ func (x *SettleBranchRequest) String() string {
 func (*SettleBranchRequest) ProtoMessage() {}
 
 func (x *SettleBranchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[34]
+	mi := &file_assent_v1_assent_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3536,7 +3718,7 @@ func (x *SettleBranchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleBranchRequest.ProtoReflect.Descriptor instead.
 func (*SettleBranchRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{34}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *SettleBranchRequest) GetId() string {
@@ -3594,7 +3776,7 @@ type RetryBranchRequest struct {
 
 func (x *RetryBranchRequest) Reset() {
 	*x = RetryBranchRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[35]
+	mi := &file_assent_v1_assent_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3606,7 +3788,7 @@ func (x *RetryBranchRequest) String() string {
 func (*RetryBranchRequest) ProtoMessage() {}
 
 func (x *RetryBranchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[35]
+	mi := &file_assent_v1_assent_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3619,7 +3801,7 @@ func (x *RetryBranchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryBranchRequest.ProtoReflect.Descriptor instead.
 func (*RetryBranchRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{35}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RetryBranchRequest) GetId() string {
@@ -3649,7 +3831,7 @@ type RepublishMessageRequest struct {
 
 func (x *RepublishMessageRequest) Reset() {
 	*x = RepublishMessageRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[36]
+	mi := &file_assent_v1_assent_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3661,7 +3843,7 @@ func (x *RepublishMessageRequest) String() string {
 func (*RepublishMessageRequest) ProtoMessage() {}
 
 func (x *RepublishMessageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[36]
+	mi := &file_assent_v1_assent_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3674,7 +3856,7 @@ func (x *RepublishMessageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepublishMessageRequest.ProtoReflect.Descriptor instead.
 func (*RepublishMessageRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{36}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RepublishMessageRequest) GetId() string {
@@ -3711,7 +3893,7 @@ type RepairReservationRequest struct {
 
 func (x *RepairReservationRequest) Reset() {
 	*x = RepairReservationRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[37]
+	mi := &file_assent_v1_assent_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3723,7 +3905,7 @@ func (x *RepairReservationRequest) String() string {
 func (*RepairReservationRequest) ProtoMessage() {}
 
 func (x *RepairReservationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[37]
+	mi := &file_assent_v1_assent_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3736,7 +3918,7 @@ func (x *RepairReservationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairReservationRequest.ProtoReflect.Descriptor instead.
 func (*RepairReservationRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{37}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RepairReservationRequest) GetId() string {
@@ -3790,7 +3972,7 @@ type RepairReservationResponse struct {
 
 func (x *RepairReservationResponse) Reset() {
 	*x = RepairReservationResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[38]
+	mi := &file_assent_v1_assent_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3802,7 +3984,7 @@ func (x *RepairReservationResponse) String() string {
 func (*RepairReservationResponse) ProtoMessage() {}
 
 func (x *RepairReservationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[38]
+	mi := &file_assent_v1_assent_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3815,7 +3997,7 @@ func (x *RepairReservationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairReservationResponse.ProtoReflect.Descriptor instead.
 func (*RepairReservationResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{38}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RepairReservationResponse) GetTransaction() *Transaction {
@@ -3856,7 +4038,7 @@ type RetryBranchResponse struct {
 
 func (x *RetryBranchResponse) Reset() {
 	*x = RetryBranchResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[39]
+	mi := &file_assent_v1_assent_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3868,7 +4050,7 @@ func (x *RetryBranchResponse) String() string {
 func (*RetryBranchResponse) ProtoMessage() {}
 
 func (x *RetryBranchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[39]
+	mi := &file_assent_v1_assent_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3881,7 +4063,7 @@ func (x *RetryBranchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryBranchResponse.ProtoReflect.Descriptor instead.
 func (*RetryBranchResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{39}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RetryBranchResponse) GetTransaction() *Transaction {
@@ -3987,7 +4169,7 @@ type Transaction struct {
 
 func (x *Transaction) Reset() {
 	*x = Transaction{}
-	mi := &file_assent_v1_assent_proto_msgTypes[40]
+	mi := &file_assent_v1_assent_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3999,7 +4181,7 @@ func (x *Transaction) String() string {
 func (*Transaction) ProtoMessage() {}
 
 func (x *Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[40]
+	mi := &file_assent_v1_assent_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4012,7 +4194,7 @@ func (x *Transaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transaction.ProtoReflect.Descriptor instead.
 func (*Transaction) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{40}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Transaction) GetId() string {
@@ -4241,7 +4423,7 @@ type Abort struct {
 
 func (x *Abort) Reset() {
 	*x = Abort{}
-	mi := &file_assent_v1_assent_proto_msgTypes[41]
+	mi := &file_assent_v1_assent_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4253,7 +4435,7 @@ func (x *Abort) String() string {
 func (*Abort) ProtoMessage() {}
 
 func (x *Abort) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[41]
+	mi := &file_assent_v1_assent_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4266,7 +4448,7 @@ func (x *Abort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Abort.ProtoReflect.Descriptor instead.
 func (*Abort) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{41}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Abort) GetReason() string {
@@ -4364,7 +4546,7 @@ type Branch struct {
 
 func (x *Branch) Reset() {
 	*x = Branch{}
-	mi := &file_assent_v1_assent_proto_msgTypes[42]
+	mi := &file_assent_v1_assent_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4376,7 +4558,7 @@ func (x *Branch) String() string {
 func (*Branch) ProtoMessage() {}
 
 func (x *Branch) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[42]
+	mi := &file_assent_v1_assent_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4389,7 +4571,7 @@ func (x *Branch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Branch.ProtoReflect.Descriptor instead.
 func (*Branch) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{42}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Branch) GetId() string {
@@ -4561,7 +4743,7 @@ type Settlement struct {
 
 func (x *Settlement) Reset() {
 	*x = Settlement{}
-	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	mi := &file_assent_v1_assent_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4573,7 +4755,7 @@ func (x *Settlement) String() string {
 func (*Settlement) ProtoMessage() {}
 
 func (x *Settlement) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	mi := &file_assent_v1_assent_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4586,7 +4768,7 @@ func (x *Settlement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settlement.ProtoReflect.Descriptor instead.
 func (*Settlement) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{43}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Settlement) GetOutcome() Outcome {
@@ -4625,7 +4807,7 @@ type LockWait struct {
 
 func (x *LockWait) Reset() {
 	*x = LockWait{}
-	mi := &file_assent_v1_assent_proto_msgTypes[44]
+	mi := &file_assent_v1_assent_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4637,7 +4819,7 @@ func (x *LockWait) String() string {
 func (*LockWait) ProtoMessage() {}
 
 func (x *LockWait) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[44]
+	mi := &file_assent_v1_assent_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4650,7 +4832,7 @@ func (x *LockWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockWait.ProtoReflect.Descriptor instead.
 func (*LockWait) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{44}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *LockWait) GetKey() string {
@@ -4719,7 +4901,7 @@ type PutServiceRequest struct {
 
 func (x *PutServiceRequest) Reset() {
 	*x = PutServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[45]
+	mi := &file_assent_v1_assent_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4731,7 +4913,7 @@ func (x *PutServiceRequest) String() string {
 func (*PutServiceRequest) ProtoMessage() {}
 
 func (x *PutServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[45]
+	mi := &file_assent_v1_assent_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4744,7 +4926,7 @@ func (x *PutServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutServiceRequest.ProtoReflect.Descriptor instead.
 func (*PutServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{45}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *PutServiceRequest) GetName() string {
@@ -4860,7 +5042,7 @@ type Declaration struct {
 
 func (x *Declaration) Reset() {
 	*x = Declaration{}
-	mi := &file_assent_v1_assent_proto_msgTypes[46]
+	mi := &file_assent_v1_assent_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4872,7 +5054,7 @@ func (x *Declaration) String() string {
 func (*Declaration) ProtoMessage() {}
 
 func (x *Declaration) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[46]
+	mi := &file_assent_v1_assent_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4885,7 +5067,7 @@ func (x *Declaration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Declaration.ProtoReflect.Descriptor instead.
 func (*Declaration) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{46}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Declaration) GetParams() map[string]string {
@@ -4941,7 +5123,7 @@ type Action struct {
 
 func (x *Action) Reset() {
 	*x = Action{}
-	mi := &file_assent_v1_assent_proto_msgTypes[47]
+	mi := &file_assent_v1_assent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4953,7 +5135,7 @@ func (x *Action) String() string {
 func (*Action) ProtoMessage() {}
 
 func (x *Action) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[47]
+	mi := &file_assent_v1_assent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4966,7 +5148,7 @@ func (x *Action) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Action.ProtoReflect.Descriptor instead.
 func (*Action) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{47}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Action) GetDo() string {
@@ -5086,7 +5268,7 @@ type HttpEndpoints struct {
 
 func (x *HttpEndpoints) Reset() {
 	*x = HttpEndpoints{}
-	mi := &file_assent_v1_assent_proto_msgTypes[48]
+	mi := &file_assent_v1_assent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5098,7 +5280,7 @@ func (x *HttpEndpoints) String() string {
 func (*HttpEndpoints) ProtoMessage() {}
 
 func (x *HttpEndpoints) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[48]
+	mi := &file_assent_v1_assent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5111,7 +5293,7 @@ func (x *HttpEndpoints) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HttpEndpoints.ProtoReflect.Descriptor instead.
 func (*HttpEndpoints) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{48}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *HttpEndpoints) GetPrepare() string {
@@ -5185,7 +5367,7 @@ type ServiceLimits struct {
 
 func (x *ServiceLimits) Reset() {
 	*x = ServiceLimits{}
-	mi := &file_assent_v1_assent_proto_msgTypes[49]
+	mi := &file_assent_v1_assent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5197,7 +5379,7 @@ func (x *ServiceLimits) String() string {
 func (*ServiceLimits) ProtoMessage() {}
 
 func (x *ServiceLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[49]
+	mi := &file_assent_v1_assent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5210,7 +5392,7 @@ func (x *ServiceLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceLimits.ProtoReflect.Descriptor instead.
 func (*ServiceLimits) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{49}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ServiceLimits) GetMaxInFlight() uint32 {
@@ -5291,7 +5473,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_assent_v1_assent_proto_msgTypes[50]
+	mi := &file_assent_v1_assent_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5303,7 +5485,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[50]
+	mi := &file_assent_v1_assent_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5316,7 +5498,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{50}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Service) GetName() string {
@@ -5503,7 +5685,7 @@ type Instance struct {
 
 func (x *Instance) Reset() {
 	*x = Instance{}
-	mi := &file_assent_v1_assent_proto_msgTypes[51]
+	mi := &file_assent_v1_assent_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5515,7 +5697,7 @@ func (x *Instance) String() string {
 func (*Instance) ProtoMessage() {}
 
 func (x *Instance) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[51]
+	mi := &file_assent_v1_assent_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5528,7 +5710,7 @@ func (x *Instance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Instance.ProtoReflect.Descriptor instead.
 func (*Instance) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{51}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Instance) GetName() string {
@@ -5593,7 +5775,7 @@ type InstanceHealth struct {
 
 func (x *InstanceHealth) Reset() {
 	*x = InstanceHealth{}
-	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	mi := &file_assent_v1_assent_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5605,7 +5787,7 @@ func (x *InstanceHealth) String() string {
 func (*InstanceHealth) ProtoMessage() {}
 
 func (x *InstanceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	mi := &file_assent_v1_assent_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5618,7 +5800,7 @@ func (x *InstanceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstanceHealth.ProtoReflect.Descriptor instead.
 func (*InstanceHealth) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{52}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *InstanceHealth) GetFailingSince() *timestamppb.Timestamp {
@@ -5648,7 +5830,7 @@ type RenewInstanceRequest struct {
 
 func (x *RenewInstanceRequest) Reset() {
 	*x = RenewInstanceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	mi := &file_assent_v1_assent_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5660,7 +5842,7 @@ func (x *RenewInstanceRequest) String() string {
 func (*RenewInstanceRequest) ProtoMessage() {}
 
 func (x *RenewInstanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	mi := &file_assent_v1_assent_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5673,7 +5855,7 @@ func (x *RenewInstanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewInstanceRequest.ProtoReflect.Descriptor instead.
 func (*RenewInstanceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{53}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RenewInstanceRequest) GetName() string {
@@ -5701,7 +5883,7 @@ type RenewInstanceResponse struct {
 
 func (x *RenewInstanceResponse) Reset() {
 	*x = RenewInstanceResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	mi := &file_assent_v1_assent_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5713,7 +5895,7 @@ func (x *RenewInstanceResponse) String() string {
 func (*RenewInstanceResponse) ProtoMessage() {}
 
 func (x *RenewInstanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	mi := &file_assent_v1_assent_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5726,7 +5908,7 @@ func (x *RenewInstanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewInstanceResponse.ProtoReflect.Descriptor instead.
 func (*RenewInstanceResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{54}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RenewInstanceResponse) GetRenewAfter() *durationpb.Duration {
@@ -5751,7 +5933,7 @@ type AcceptBrokerRequest struct {
 
 func (x *AcceptBrokerRequest) Reset() {
 	*x = AcceptBrokerRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	mi := &file_assent_v1_assent_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5763,7 +5945,7 @@ func (x *AcceptBrokerRequest) String() string {
 func (*AcceptBrokerRequest) ProtoMessage() {}
 
 func (x *AcceptBrokerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	mi := &file_assent_v1_assent_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5776,7 +5958,7 @@ func (x *AcceptBrokerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptBrokerRequest.ProtoReflect.Descriptor instead.
 func (*AcceptBrokerRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{55}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *AcceptBrokerRequest) GetName() string {
@@ -5811,7 +5993,7 @@ type VerifyServiceRequest struct {
 
 func (x *VerifyServiceRequest) Reset() {
 	*x = VerifyServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[56]
+	mi := &file_assent_v1_assent_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5823,7 +6005,7 @@ func (x *VerifyServiceRequest) String() string {
 func (*VerifyServiceRequest) ProtoMessage() {}
 
 func (x *VerifyServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[56]
+	mi := &file_assent_v1_assent_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5836,7 +6018,7 @@ func (x *VerifyServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyServiceRequest.ProtoReflect.Descriptor instead.
 func (*VerifyServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{56}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *VerifyServiceRequest) GetName() string {
@@ -5859,7 +6041,7 @@ type ListLostCommitsRequest struct {
 
 func (x *ListLostCommitsRequest) Reset() {
 	*x = ListLostCommitsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[57]
+	mi := &file_assent_v1_assent_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5871,7 +6053,7 @@ func (x *ListLostCommitsRequest) String() string {
 func (*ListLostCommitsRequest) ProtoMessage() {}
 
 func (x *ListLostCommitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[57]
+	mi := &file_assent_v1_assent_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5884,7 +6066,7 @@ func (x *ListLostCommitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLostCommitsRequest.ProtoReflect.Descriptor instead.
 func (*ListLostCommitsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{57}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ListLostCommitsRequest) GetName() string {
@@ -5916,7 +6098,7 @@ type ResolveLostCommitsRequest struct {
 
 func (x *ResolveLostCommitsRequest) Reset() {
 	*x = ResolveLostCommitsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[58]
+	mi := &file_assent_v1_assent_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5928,7 +6110,7 @@ func (x *ResolveLostCommitsRequest) String() string {
 func (*ResolveLostCommitsRequest) ProtoMessage() {}
 
 func (x *ResolveLostCommitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[58]
+	mi := &file_assent_v1_assent_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5941,7 +6123,7 @@ func (x *ResolveLostCommitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveLostCommitsRequest.ProtoReflect.Descriptor instead.
 func (*ResolveLostCommitsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{58}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ResolveLostCommitsRequest) GetName() string {
@@ -5996,7 +6178,7 @@ type LostCommits struct {
 
 func (x *LostCommits) Reset() {
 	*x = LostCommits{}
-	mi := &file_assent_v1_assent_proto_msgTypes[59]
+	mi := &file_assent_v1_assent_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6008,7 +6190,7 @@ func (x *LostCommits) String() string {
 func (*LostCommits) ProtoMessage() {}
 
 func (x *LostCommits) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[59]
+	mi := &file_assent_v1_assent_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6021,7 +6203,7 @@ func (x *LostCommits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostCommits.ProtoReflect.Descriptor instead.
 func (*LostCommits) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{59}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *LostCommits) GetService() string {
@@ -6114,7 +6296,7 @@ type RemoveInstanceRequest struct {
 
 func (x *RemoveInstanceRequest) Reset() {
 	*x = RemoveInstanceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[60]
+	mi := &file_assent_v1_assent_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6126,7 +6308,7 @@ func (x *RemoveInstanceRequest) String() string {
 func (*RemoveInstanceRequest) ProtoMessage() {}
 
 func (x *RemoveInstanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[60]
+	mi := &file_assent_v1_assent_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6139,7 +6321,7 @@ func (x *RemoveInstanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveInstanceRequest.ProtoReflect.Descriptor instead.
 func (*RemoveInstanceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{60}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RemoveInstanceRequest) GetName() string {
@@ -6198,7 +6380,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_assent_v1_assent_proto_msgTypes[61]
+	mi := &file_assent_v1_assent_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6210,7 +6392,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[61]
+	mi := &file_assent_v1_assent_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6223,7 +6405,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{61}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ServiceHealth) GetAnsweredAt() *timestamppb.Timestamp {
@@ -6335,7 +6517,7 @@ type GetServiceRequest struct {
 
 func (x *GetServiceRequest) Reset() {
 	*x = GetServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[62]
+	mi := &file_assent_v1_assent_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6347,7 +6529,7 @@ func (x *GetServiceRequest) String() string {
 func (*GetServiceRequest) ProtoMessage() {}
 
 func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[62]
+	mi := &file_assent_v1_assent_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6360,7 +6542,7 @@ func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceRequest.ProtoReflect.Descriptor instead.
 func (*GetServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{62}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *GetServiceRequest) GetName() string {
@@ -6381,7 +6563,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[63]
+	mi := &file_assent_v1_assent_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6393,7 +6575,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[63]
+	mi := &file_assent_v1_assent_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6406,7 +6588,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{63}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListServicesRequest) GetPageToken() string {
@@ -6429,7 +6611,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[64]
+	mi := &file_assent_v1_assent_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6441,7 +6623,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[64]
+	mi := &file_assent_v1_assent_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6454,7 +6636,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{64}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListServicesResponse) GetServices() []*Service {
@@ -6482,7 +6664,7 @@ type WakeServiceRequest struct {
 
 func (x *WakeServiceRequest) Reset() {
 	*x = WakeServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[65]
+	mi := &file_assent_v1_assent_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6494,7 +6676,7 @@ func (x *WakeServiceRequest) String() string {
 func (*WakeServiceRequest) ProtoMessage() {}
 
 func (x *WakeServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[65]
+	mi := &file_assent_v1_assent_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6507,7 +6689,7 @@ func (x *WakeServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeServiceRequest.ProtoReflect.Descriptor instead.
 func (*WakeServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{65}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *WakeServiceRequest) GetName() string {
@@ -6534,7 +6716,7 @@ type WakeServiceResponse struct {
 
 func (x *WakeServiceResponse) Reset() {
 	*x = WakeServiceResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[66]
+	mi := &file_assent_v1_assent_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6546,7 +6728,7 @@ func (x *WakeServiceResponse) String() string {
 func (*WakeServiceResponse) ProtoMessage() {}
 
 func (x *WakeServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[66]
+	mi := &file_assent_v1_assent_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6559,7 +6741,7 @@ func (x *WakeServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeServiceResponse.ProtoReflect.Descriptor instead.
 func (*WakeServiceResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{66}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *WakeServiceResponse) GetService() *Service {
@@ -6601,7 +6783,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[67]
+	mi := &file_assent_v1_assent_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6613,7 +6795,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[67]
+	mi := &file_assent_v1_assent_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6626,7 +6808,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{67}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *DeleteServiceRequest) GetName() string {
@@ -6645,7 +6827,7 @@ type GetClusterRequest struct {
 
 func (x *GetClusterRequest) Reset() {
 	*x = GetClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[68]
+	mi := &file_assent_v1_assent_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6657,7 +6839,7 @@ func (x *GetClusterRequest) String() string {
 func (*GetClusterRequest) ProtoMessage() {}
 
 func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[68]
+	mi := &file_assent_v1_assent_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6670,7 +6852,7 @@ func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{68}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{70}
 }
 
 // Names the node to drain.
@@ -6684,7 +6866,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[69]
+	mi := &file_assent_v1_assent_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6696,7 +6878,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[69]
+	mi := &file_assent_v1_assent_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6709,7 +6891,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{69}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *DrainNodeRequest) GetName() string {
@@ -6730,7 +6912,7 @@ type UndrainNodeRequest struct {
 
 func (x *UndrainNodeRequest) Reset() {
 	*x = UndrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[70]
+	mi := &file_assent_v1_assent_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6742,7 +6924,7 @@ func (x *UndrainNodeRequest) String() string {
 func (*UndrainNodeRequest) ProtoMessage() {}
 
 func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[70]
+	mi := &file_assent_v1_assent_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6755,7 +6937,7 @@ func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*UndrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{70}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *UndrainNodeRequest) GetName() string {
@@ -6776,7 +6958,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[71]
+	mi := &file_assent_v1_assent_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6788,7 +6970,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[71]
+	mi := &file_assent_v1_assent_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6801,7 +6983,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{71}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RemoveNodeRequest) GetName() string {
@@ -6822,7 +7004,7 @@ type SetReplicasRequest struct {
 
 func (x *SetReplicasRequest) Reset() {
 	*x = SetReplicasRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[72]
+	mi := &file_assent_v1_assent_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6834,7 +7016,7 @@ func (x *SetReplicasRequest) String() string {
 func (*SetReplicasRequest) ProtoMessage() {}
 
 func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[72]
+	mi := &file_assent_v1_assent_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6847,7 +7029,7 @@ func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicasRequest.ProtoReflect.Descriptor instead.
 func (*SetReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{72}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *SetReplicasRequest) GetReplicas() uint32 {
@@ -6870,7 +7052,7 @@ type TransferShardRequest struct {
 
 func (x *TransferShardRequest) Reset() {
 	*x = TransferShardRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[73]
+	mi := &file_assent_v1_assent_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6882,7 +7064,7 @@ func (x *TransferShardRequest) String() string {
 func (*TransferShardRequest) ProtoMessage() {}
 
 func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[73]
+	mi := &file_assent_v1_assent_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6895,7 +7077,7 @@ func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferShardRequest.ProtoReflect.Descriptor instead.
 func (*TransferShardRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{73}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *TransferShardRequest) GetShard() uint32 {
@@ -6921,7 +7103,7 @@ type ReleaseClusterRequest struct {
 
 func (x *ReleaseClusterRequest) Reset() {
 	*x = ReleaseClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[74]
+	mi := &file_assent_v1_assent_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6933,7 +7115,7 @@ func (x *ReleaseClusterRequest) String() string {
 func (*ReleaseClusterRequest) ProtoMessage() {}
 
 func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[74]
+	mi := &file_assent_v1_assent_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6946,7 +7128,7 @@ func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseClusterRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{74}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{76}
 }
 
 // The nodes that form one coordinator.
@@ -6974,7 +7156,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_assent_v1_assent_proto_msgTypes[75]
+	mi := &file_assent_v1_assent_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6986,7 +7168,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[75]
+	mi := &file_assent_v1_assent_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6999,7 +7181,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{75}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Cluster) GetCluster() string {
@@ -7089,7 +7271,7 @@ type ClusterNode struct {
 
 func (x *ClusterNode) Reset() {
 	*x = ClusterNode{}
-	mi := &file_assent_v1_assent_proto_msgTypes[76]
+	mi := &file_assent_v1_assent_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7101,7 +7283,7 @@ func (x *ClusterNode) String() string {
 func (*ClusterNode) ProtoMessage() {}
 
 func (x *ClusterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[76]
+	mi := &file_assent_v1_assent_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7114,7 +7296,7 @@ func (x *ClusterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterNode.ProtoReflect.Descriptor instead.
 func (*ClusterNode) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{76}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ClusterNode) GetId() string {
@@ -7206,7 +7388,7 @@ type ShardPlacement struct {
 
 func (x *ShardPlacement) Reset() {
 	*x = ShardPlacement{}
-	mi := &file_assent_v1_assent_proto_msgTypes[77]
+	mi := &file_assent_v1_assent_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7218,7 +7400,7 @@ func (x *ShardPlacement) String() string {
 func (*ShardPlacement) ProtoMessage() {}
 
 func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[77]
+	mi := &file_assent_v1_assent_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7231,7 +7413,7 @@ func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPlacement.ProtoReflect.Descriptor instead.
 func (*ShardPlacement) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{77}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ShardPlacement) GetShard() uint32 {
@@ -7282,7 +7464,7 @@ type ListAuditEntriesRequest struct {
 
 func (x *ListAuditEntriesRequest) Reset() {
 	*x = ListAuditEntriesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[78]
+	mi := &file_assent_v1_assent_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7294,7 +7476,7 @@ func (x *ListAuditEntriesRequest) String() string {
 func (*ListAuditEntriesRequest) ProtoMessage() {}
 
 func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[78]
+	mi := &file_assent_v1_assent_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7307,7 +7489,7 @@ func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{78}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListAuditEntriesRequest) GetPageSize() int32 {
@@ -7337,7 +7519,7 @@ type ListAuditEntriesResponse struct {
 
 func (x *ListAuditEntriesResponse) Reset() {
 	*x = ListAuditEntriesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[79]
+	mi := &file_assent_v1_assent_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7349,7 +7531,7 @@ func (x *ListAuditEntriesResponse) String() string {
 func (*ListAuditEntriesResponse) ProtoMessage() {}
 
 func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[79]
+	mi := &file_assent_v1_assent_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7362,7 +7544,7 @@ func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesResponse.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{79}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListAuditEntriesResponse) GetEntries() []*AuditEntry {
@@ -7401,7 +7583,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_assent_v1_assent_proto_msgTypes[80]
+	mi := &file_assent_v1_assent_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7413,7 +7595,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[80]
+	mi := &file_assent_v1_assent_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7426,7 +7608,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{80}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *AuditEntry) GetAt() *timestamppb.Timestamp {
@@ -7480,7 +7662,7 @@ type ListFindingsRequest struct {
 
 func (x *ListFindingsRequest) Reset() {
 	*x = ListFindingsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[81]
+	mi := &file_assent_v1_assent_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7492,7 +7674,7 @@ func (x *ListFindingsRequest) String() string {
 func (*ListFindingsRequest) ProtoMessage() {}
 
 func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[81]
+	mi := &file_assent_v1_assent_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7505,7 +7687,7 @@ func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsRequest.ProtoReflect.Descriptor instead.
 func (*ListFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{81}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{83}
 }
 
 // The cluster's problems, as one node sees them.
@@ -7528,7 +7710,7 @@ type ListFindingsResponse struct {
 
 func (x *ListFindingsResponse) Reset() {
 	*x = ListFindingsResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[82]
+	mi := &file_assent_v1_assent_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7540,7 +7722,7 @@ func (x *ListFindingsResponse) String() string {
 func (*ListFindingsResponse) ProtoMessage() {}
 
 func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[82]
+	mi := &file_assent_v1_assent_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7553,7 +7735,7 @@ func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsResponse.ProtoReflect.Descriptor instead.
 func (*ListFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{82}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ListFindingsResponse) GetStatus() string {
@@ -7624,7 +7806,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_assent_v1_assent_proto_msgTypes[83]
+	mi := &file_assent_v1_assent_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7636,7 +7818,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[83]
+	mi := &file_assent_v1_assent_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7649,7 +7831,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{83}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Finding) GetKind() string {
@@ -7751,7 +7933,7 @@ type Affected struct {
 
 func (x *Affected) Reset() {
 	*x = Affected{}
-	mi := &file_assent_v1_assent_proto_msgTypes[84]
+	mi := &file_assent_v1_assent_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7763,7 +7945,7 @@ func (x *Affected) String() string {
 func (*Affected) ProtoMessage() {}
 
 func (x *Affected) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[84]
+	mi := &file_assent_v1_assent_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7776,7 +7958,7 @@ func (x *Affected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Affected.ProtoReflect.Descriptor instead.
 func (*Affected) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{84}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Affected) GetCount() uint32 {
@@ -7822,7 +8004,7 @@ type WayOut struct {
 
 func (x *WayOut) Reset() {
 	*x = WayOut{}
-	mi := &file_assent_v1_assent_proto_msgTypes[85]
+	mi := &file_assent_v1_assent_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7834,7 +8016,7 @@ func (x *WayOut) String() string {
 func (*WayOut) ProtoMessage() {}
 
 func (x *WayOut) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[85]
+	mi := &file_assent_v1_assent_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7847,7 +8029,7 @@ func (x *WayOut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WayOut.ProtoReflect.Descriptor instead.
 func (*WayOut) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{85}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *WayOut) GetCase() string {
@@ -7906,10 +8088,11 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x12\n" +
-	"\x10_idempotency_key\"L\n" +
+	"\x10_idempotency_key\"j\n" +
 	"\tDecidedBy\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
-	"\x05locks\x18\x02 \x03(\v2\x0f.assent.v1.LockR\x05locks\"\x18\n" +
+	"\x05locks\x18\x02 \x03(\v2\x0f.assent.v1.LockR\x05locks\x12\x1c\n" +
+	"\tfail_fast\x18\x03 \x01(\bR\tfail_fast\"\x18\n" +
 	"\x04Mark\x12\x10\n" +
 	"\x03sql\x18\x01 \x01(\tR\x03sql\"\xa7\x03\n" +
 	"\x17BeginTransactionRequest\x12\x0e\n" +
@@ -8019,7 +8202,14 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
 	"\x04mode\x18\x02 \x01(\x0e2\x13.assent.v1.LockModeR\x04mode\"'\n" +
 	"\x15GetTransactionRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xa8\x03\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"@\n" +
+	"\x14GetKeyOutcomeRequest\x12(\n" +
+	"\x0fidempotency_key\x18\x01 \x01(\tR\x0fidempotency_key\"\xaf\x01\n" +
+	"\n" +
+	"KeyOutcome\x12)\n" +
+	"\x05state\x18\x01 \x01(\x0e2\x13.assent.v1.KeyStateR\x05state\x128\n" +
+	"\vtransaction\x18\x02 \x01(\v2\x16.assent.v1.TransactionR\vtransaction\x12<\n" +
+	"\vknown_since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\vknown_since\"\xa8\x03\n" +
 	"\x17ListTransactionsRequest\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x1c\n" +
@@ -8514,7 +8704,13 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x15WAIT_MODE_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11WAIT_MODE_DECIDED\x10\x01\x12\x17\n" +
 	"\x13WAIT_MODE_COMPLETED\x10\x02\x12\x12\n" +
-	"\x0eWAIT_MODE_NONE\x10\x03*\xb2\x01\n" +
+	"\x0eWAIT_MODE_NONE\x10\x03*\x84\x01\n" +
+	"\bKeyState\x12\x19\n" +
+	"\x15KEY_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
+	"\x13KEY_STATE_COMMITTED\x10\x01\x12\x15\n" +
+	"\x11KEY_STATE_ABORTED\x10\x02\x12\x14\n" +
+	"\x10KEY_STATE_HAZARD\x10\x03\x12\x17\n" +
+	"\x13KEY_STATE_NO_RECORD\x10\x04*\xb2\x01\n" +
 	"\fHistoryState\x12\x1d\n" +
 	"\x19HISTORY_STATE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10HISTORY_STATE_OK\x10\x01\x12\x18\n" +
@@ -8589,7 +8785,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x16NODE_STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rNODE_STATE_UP\x10\x01\x12\x13\n" +
 	"\x0fNODE_STATE_DOWN\x10\x02\x12\x16\n" +
-	"\x12NODE_STATE_LEAVING\x10\x032\xa2\x11\n" +
+	"\x12NODE_STATE_LEAVING\x10\x032\x8d\x12\n" +
 	"\x12TransactionService\x12m\n" +
 	"\x11SubmitTransaction\x12#.assent.v1.SubmitTransactionRequest\x1a\x16.assent.v1.Transaction\"\x1b\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/transactions\x12q\n" +
 	"\x10BeginTransaction\x12\".assent.v1.BeginTransactionRequest\x1a\x16.assent.v1.Transaction\"!\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/transactions:begin\x12\x88\x01\n" +
@@ -8599,7 +8795,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x14HeartbeatTransaction\x12&.assent.v1.HeartbeatTransactionRequest\x1a\x16.assent.v1.Transaction\"'\x82\xd3\xe4\x93\x02!\"\x1f/v1/transactions/{id}/heartbeat\x12Y\n" +
 	"\tListLocks\x12\x1b.assent.v1.ListLocksRequest\x1a\x1c.assent.v1.ListLocksResponse\"\x11\x82\xd3\xe4\x93\x02\v\x12\t/v1/locks\x12i\n" +
 	"\rListDeadlocks\x12\x1f.assent.v1.ListDeadlocksRequest\x1a .assent.v1.ListDeadlocksResponse\"\x15\x82\xd3\xe4\x93\x02\x0f\x12\r/v1/deadlocks\x12i\n" +
-	"\x0eGetTransaction\x12 .assent.v1.GetTransactionRequest\x1a\x16.assent.v1.Transaction\"\x1d\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/transactions/{id}\x12u\n" +
+	"\x0eGetTransaction\x12 .assent.v1.GetTransactionRequest\x1a\x16.assent.v1.Transaction\"\x1d\x82\xd3\xe4\x93\x02\x17\x12\x15/v1/transactions/{id}\x12i\n" +
+	"\rGetKeyOutcome\x12\x1f.assent.v1.GetKeyOutcomeRequest\x1a\x15.assent.v1.KeyOutcome\" \x82\xd3\xe4\x93\x02\x1a\x12\x18/v1/transactions:outcome\x12u\n" +
 	"\x10ListTransactions\x12\".assent.v1.ListTransactionsRequest\x1a#.assent.v1.ListTransactionsResponse\"\x18\x82\xd3\xe4\x93\x02\x12\x12\x10/v1/transactions\x12g\n" +
 	"\rExportHistory\x12\x1f.assent.v1.ExportHistoryRequest\x1a .assent.v1.ExportHistoryResponse\"\x13\x82\xd3\xe4\x93\x02\r\x12\v/v1/history\x12l\n" +
 	"\x10GetHistoryStatus\x12\".assent.v1.GetHistoryStatusRequest\x1a\x18.assent.v1.HistoryStatus\"\x1a\x82\xd3\xe4\x93\x02\x14\x12\x12/v1/history/status\x12|\n" +
@@ -8648,337 +8845,345 @@ func file_assent_v1_assent_proto_rawDescGZIP() []byte {
 	return file_assent_v1_assent_proto_rawDescData
 }
 
-var file_assent_v1_assent_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 96)
+var file_assent_v1_assent_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
+var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 98)
 var file_assent_v1_assent_proto_goTypes = []any{
 	(When)(0),                           // 0: assent.v1.When
 	(LockMode)(0),                       // 1: assent.v1.LockMode
 	(WaitMode)(0),                       // 2: assent.v1.WaitMode
-	(HistoryState)(0),                   // 3: assent.v1.HistoryState
-	(AfterCommit)(0),                    // 4: assent.v1.AfterCommit
-	(TransactionState)(0),               // 5: assent.v1.TransactionState
-	(BranchState)(0),                    // 6: assent.v1.BranchState
-	(Vote)(0),                           // 7: assent.v1.Vote
-	(Outcome)(0),                        // 8: assent.v1.Outcome
-	(Capability)(0),                     // 9: assent.v1.Capability
-	(Isolation)(0),                      // 10: assent.v1.Isolation
-	(ServiceState)(0),                   // 11: assent.v1.ServiceState
-	(NodeState)(0),                      // 12: assent.v1.NodeState
-	(*SubmitTransactionRequest)(nil),    // 13: assent.v1.SubmitTransactionRequest
-	(*DecidedBy)(nil),                   // 14: assent.v1.DecidedBy
-	(*Mark)(nil),                        // 15: assent.v1.Mark
-	(*BeginTransactionRequest)(nil),     // 16: assent.v1.BeginTransactionRequest
-	(*Check)(nil),                       // 17: assent.v1.Check
-	(*EnlistOperationsRequest)(nil),     // 18: assent.v1.EnlistOperationsRequest
-	(*StepOperation)(nil),               // 19: assent.v1.StepOperation
-	(*ServiceLock)(nil),                 // 20: assent.v1.ServiceLock
-	(*EnlistOperationsResponse)(nil),    // 21: assent.v1.EnlistOperationsResponse
-	(*AcquireLocksRequest)(nil),         // 22: assent.v1.AcquireLocksRequest
-	(*CommitTransactionRequest)(nil),    // 23: assent.v1.CommitTransactionRequest
-	(*HeartbeatTransactionRequest)(nil), // 24: assent.v1.HeartbeatTransactionRequest
-	(*ListLocksRequest)(nil),            // 25: assent.v1.ListLocksRequest
-	(*ListLocksResponse)(nil),           // 26: assent.v1.ListLocksResponse
-	(*LockInfo)(nil),                    // 27: assent.v1.LockInfo
-	(*LockOwner)(nil),                   // 28: assent.v1.LockOwner
-	(*ListDeadlocksRequest)(nil),        // 29: assent.v1.ListDeadlocksRequest
-	(*ListDeadlocksResponse)(nil),       // 30: assent.v1.ListDeadlocksResponse
-	(*Deadlock)(nil),                    // 31: assent.v1.Deadlock
-	(*DeadlockWait)(nil),                // 32: assent.v1.DeadlockWait
-	(*Operation)(nil),                   // 33: assent.v1.Operation
-	(*Lock)(nil),                        // 34: assent.v1.Lock
-	(*GetTransactionRequest)(nil),       // 35: assent.v1.GetTransactionRequest
-	(*ListTransactionsRequest)(nil),     // 36: assent.v1.ListTransactionsRequest
-	(*ListTransactionsResponse)(nil),    // 37: assent.v1.ListTransactionsResponse
-	(*HistoryCoverage)(nil),             // 38: assent.v1.HistoryCoverage
-	(*HistoryGap)(nil),                  // 39: assent.v1.HistoryGap
-	(*ExportHistoryRequest)(nil),        // 40: assent.v1.ExportHistoryRequest
-	(*ExportHistoryResponse)(nil),       // 41: assent.v1.ExportHistoryResponse
-	(*GetHistoryStatusRequest)(nil),     // 42: assent.v1.GetHistoryStatusRequest
-	(*HistoryStatus)(nil),               // 43: assent.v1.HistoryStatus
-	(*NodeHistory)(nil),                 // 44: assent.v1.NodeHistory
-	(*RollbackTransactionRequest)(nil),  // 45: assent.v1.RollbackTransactionRequest
-	(*ResolveTransactionRequest)(nil),   // 46: assent.v1.ResolveTransactionRequest
-	(*SettleBranchRequest)(nil),         // 47: assent.v1.SettleBranchRequest
-	(*RetryBranchRequest)(nil),          // 48: assent.v1.RetryBranchRequest
-	(*RepublishMessageRequest)(nil),     // 49: assent.v1.RepublishMessageRequest
-	(*RepairReservationRequest)(nil),    // 50: assent.v1.RepairReservationRequest
-	(*RepairReservationResponse)(nil),   // 51: assent.v1.RepairReservationResponse
-	(*RetryBranchResponse)(nil),         // 52: assent.v1.RetryBranchResponse
-	(*Transaction)(nil),                 // 53: assent.v1.Transaction
-	(*Abort)(nil),                       // 54: assent.v1.Abort
-	(*Branch)(nil),                      // 55: assent.v1.Branch
-	(*Settlement)(nil),                  // 56: assent.v1.Settlement
-	(*LockWait)(nil),                    // 57: assent.v1.LockWait
-	(*PutServiceRequest)(nil),           // 58: assent.v1.PutServiceRequest
-	(*Declaration)(nil),                 // 59: assent.v1.Declaration
-	(*Action)(nil),                      // 60: assent.v1.Action
-	(*HttpEndpoints)(nil),               // 61: assent.v1.HttpEndpoints
-	(*ServiceLimits)(nil),               // 62: assent.v1.ServiceLimits
-	(*Service)(nil),                     // 63: assent.v1.Service
-	(*Instance)(nil),                    // 64: assent.v1.Instance
-	(*InstanceHealth)(nil),              // 65: assent.v1.InstanceHealth
-	(*RenewInstanceRequest)(nil),        // 66: assent.v1.RenewInstanceRequest
-	(*RenewInstanceResponse)(nil),       // 67: assent.v1.RenewInstanceResponse
-	(*AcceptBrokerRequest)(nil),         // 68: assent.v1.AcceptBrokerRequest
-	(*VerifyServiceRequest)(nil),        // 69: assent.v1.VerifyServiceRequest
-	(*ListLostCommitsRequest)(nil),      // 70: assent.v1.ListLostCommitsRequest
-	(*ResolveLostCommitsRequest)(nil),   // 71: assent.v1.ResolveLostCommitsRequest
-	(*LostCommits)(nil),                 // 72: assent.v1.LostCommits
-	(*RemoveInstanceRequest)(nil),       // 73: assent.v1.RemoveInstanceRequest
-	(*ServiceHealth)(nil),               // 74: assent.v1.ServiceHealth
-	(*GetServiceRequest)(nil),           // 75: assent.v1.GetServiceRequest
-	(*ListServicesRequest)(nil),         // 76: assent.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),        // 77: assent.v1.ListServicesResponse
-	(*WakeServiceRequest)(nil),          // 78: assent.v1.WakeServiceRequest
-	(*WakeServiceResponse)(nil),         // 79: assent.v1.WakeServiceResponse
-	(*DeleteServiceRequest)(nil),        // 80: assent.v1.DeleteServiceRequest
-	(*GetClusterRequest)(nil),           // 81: assent.v1.GetClusterRequest
-	(*DrainNodeRequest)(nil),            // 82: assent.v1.DrainNodeRequest
-	(*UndrainNodeRequest)(nil),          // 83: assent.v1.UndrainNodeRequest
-	(*RemoveNodeRequest)(nil),           // 84: assent.v1.RemoveNodeRequest
-	(*SetReplicasRequest)(nil),          // 85: assent.v1.SetReplicasRequest
-	(*TransferShardRequest)(nil),        // 86: assent.v1.TransferShardRequest
-	(*ReleaseClusterRequest)(nil),       // 87: assent.v1.ReleaseClusterRequest
-	(*Cluster)(nil),                     // 88: assent.v1.Cluster
-	(*ClusterNode)(nil),                 // 89: assent.v1.ClusterNode
-	(*ShardPlacement)(nil),              // 90: assent.v1.ShardPlacement
-	(*ListAuditEntriesRequest)(nil),     // 91: assent.v1.ListAuditEntriesRequest
-	(*ListAuditEntriesResponse)(nil),    // 92: assent.v1.ListAuditEntriesResponse
-	(*AuditEntry)(nil),                  // 93: assent.v1.AuditEntry
-	(*ListFindingsRequest)(nil),         // 94: assent.v1.ListFindingsRequest
-	(*ListFindingsResponse)(nil),        // 95: assent.v1.ListFindingsResponse
-	(*Finding)(nil),                     // 96: assent.v1.Finding
-	(*Affected)(nil),                    // 97: assent.v1.Affected
-	(*WayOut)(nil),                      // 98: assent.v1.WayOut
-	nil,                                 // 99: assent.v1.SubmitTransactionRequest.LabelsEntry
-	nil,                                 // 100: assent.v1.BeginTransactionRequest.LabelsEntry
-	nil,                                 // 101: assent.v1.Transaction.LabelsEntry
-	nil,                                 // 102: assent.v1.Transaction.LockPartitionsEntry
-	nil,                                 // 103: assent.v1.PutServiceRequest.ActionsEntry
-	nil,                                 // 104: assent.v1.PutServiceRequest.OperationsEntry
-	nil,                                 // 105: assent.v1.Declaration.ParamsEntry
-	nil,                                 // 106: assent.v1.Action.ParamsEntry
-	nil,                                 // 107: assent.v1.Service.ActionsEntry
-	nil,                                 // 108: assent.v1.Service.OperationsEntry
-	(*durationpb.Duration)(nil),         // 109: google.protobuf.Duration
-	(*structpb.ListValue)(nil),          // 110: google.protobuf.ListValue
-	(*timestamppb.Timestamp)(nil),       // 111: google.protobuf.Timestamp
+	(KeyState)(0),                       // 3: assent.v1.KeyState
+	(HistoryState)(0),                   // 4: assent.v1.HistoryState
+	(AfterCommit)(0),                    // 5: assent.v1.AfterCommit
+	(TransactionState)(0),               // 6: assent.v1.TransactionState
+	(BranchState)(0),                    // 7: assent.v1.BranchState
+	(Vote)(0),                           // 8: assent.v1.Vote
+	(Outcome)(0),                        // 9: assent.v1.Outcome
+	(Capability)(0),                     // 10: assent.v1.Capability
+	(Isolation)(0),                      // 11: assent.v1.Isolation
+	(ServiceState)(0),                   // 12: assent.v1.ServiceState
+	(NodeState)(0),                      // 13: assent.v1.NodeState
+	(*SubmitTransactionRequest)(nil),    // 14: assent.v1.SubmitTransactionRequest
+	(*DecidedBy)(nil),                   // 15: assent.v1.DecidedBy
+	(*Mark)(nil),                        // 16: assent.v1.Mark
+	(*BeginTransactionRequest)(nil),     // 17: assent.v1.BeginTransactionRequest
+	(*Check)(nil),                       // 18: assent.v1.Check
+	(*EnlistOperationsRequest)(nil),     // 19: assent.v1.EnlistOperationsRequest
+	(*StepOperation)(nil),               // 20: assent.v1.StepOperation
+	(*ServiceLock)(nil),                 // 21: assent.v1.ServiceLock
+	(*EnlistOperationsResponse)(nil),    // 22: assent.v1.EnlistOperationsResponse
+	(*AcquireLocksRequest)(nil),         // 23: assent.v1.AcquireLocksRequest
+	(*CommitTransactionRequest)(nil),    // 24: assent.v1.CommitTransactionRequest
+	(*HeartbeatTransactionRequest)(nil), // 25: assent.v1.HeartbeatTransactionRequest
+	(*ListLocksRequest)(nil),            // 26: assent.v1.ListLocksRequest
+	(*ListLocksResponse)(nil),           // 27: assent.v1.ListLocksResponse
+	(*LockInfo)(nil),                    // 28: assent.v1.LockInfo
+	(*LockOwner)(nil),                   // 29: assent.v1.LockOwner
+	(*ListDeadlocksRequest)(nil),        // 30: assent.v1.ListDeadlocksRequest
+	(*ListDeadlocksResponse)(nil),       // 31: assent.v1.ListDeadlocksResponse
+	(*Deadlock)(nil),                    // 32: assent.v1.Deadlock
+	(*DeadlockWait)(nil),                // 33: assent.v1.DeadlockWait
+	(*Operation)(nil),                   // 34: assent.v1.Operation
+	(*Lock)(nil),                        // 35: assent.v1.Lock
+	(*GetTransactionRequest)(nil),       // 36: assent.v1.GetTransactionRequest
+	(*GetKeyOutcomeRequest)(nil),        // 37: assent.v1.GetKeyOutcomeRequest
+	(*KeyOutcome)(nil),                  // 38: assent.v1.KeyOutcome
+	(*ListTransactionsRequest)(nil),     // 39: assent.v1.ListTransactionsRequest
+	(*ListTransactionsResponse)(nil),    // 40: assent.v1.ListTransactionsResponse
+	(*HistoryCoverage)(nil),             // 41: assent.v1.HistoryCoverage
+	(*HistoryGap)(nil),                  // 42: assent.v1.HistoryGap
+	(*ExportHistoryRequest)(nil),        // 43: assent.v1.ExportHistoryRequest
+	(*ExportHistoryResponse)(nil),       // 44: assent.v1.ExportHistoryResponse
+	(*GetHistoryStatusRequest)(nil),     // 45: assent.v1.GetHistoryStatusRequest
+	(*HistoryStatus)(nil),               // 46: assent.v1.HistoryStatus
+	(*NodeHistory)(nil),                 // 47: assent.v1.NodeHistory
+	(*RollbackTransactionRequest)(nil),  // 48: assent.v1.RollbackTransactionRequest
+	(*ResolveTransactionRequest)(nil),   // 49: assent.v1.ResolveTransactionRequest
+	(*SettleBranchRequest)(nil),         // 50: assent.v1.SettleBranchRequest
+	(*RetryBranchRequest)(nil),          // 51: assent.v1.RetryBranchRequest
+	(*RepublishMessageRequest)(nil),     // 52: assent.v1.RepublishMessageRequest
+	(*RepairReservationRequest)(nil),    // 53: assent.v1.RepairReservationRequest
+	(*RepairReservationResponse)(nil),   // 54: assent.v1.RepairReservationResponse
+	(*RetryBranchResponse)(nil),         // 55: assent.v1.RetryBranchResponse
+	(*Transaction)(nil),                 // 56: assent.v1.Transaction
+	(*Abort)(nil),                       // 57: assent.v1.Abort
+	(*Branch)(nil),                      // 58: assent.v1.Branch
+	(*Settlement)(nil),                  // 59: assent.v1.Settlement
+	(*LockWait)(nil),                    // 60: assent.v1.LockWait
+	(*PutServiceRequest)(nil),           // 61: assent.v1.PutServiceRequest
+	(*Declaration)(nil),                 // 62: assent.v1.Declaration
+	(*Action)(nil),                      // 63: assent.v1.Action
+	(*HttpEndpoints)(nil),               // 64: assent.v1.HttpEndpoints
+	(*ServiceLimits)(nil),               // 65: assent.v1.ServiceLimits
+	(*Service)(nil),                     // 66: assent.v1.Service
+	(*Instance)(nil),                    // 67: assent.v1.Instance
+	(*InstanceHealth)(nil),              // 68: assent.v1.InstanceHealth
+	(*RenewInstanceRequest)(nil),        // 69: assent.v1.RenewInstanceRequest
+	(*RenewInstanceResponse)(nil),       // 70: assent.v1.RenewInstanceResponse
+	(*AcceptBrokerRequest)(nil),         // 71: assent.v1.AcceptBrokerRequest
+	(*VerifyServiceRequest)(nil),        // 72: assent.v1.VerifyServiceRequest
+	(*ListLostCommitsRequest)(nil),      // 73: assent.v1.ListLostCommitsRequest
+	(*ResolveLostCommitsRequest)(nil),   // 74: assent.v1.ResolveLostCommitsRequest
+	(*LostCommits)(nil),                 // 75: assent.v1.LostCommits
+	(*RemoveInstanceRequest)(nil),       // 76: assent.v1.RemoveInstanceRequest
+	(*ServiceHealth)(nil),               // 77: assent.v1.ServiceHealth
+	(*GetServiceRequest)(nil),           // 78: assent.v1.GetServiceRequest
+	(*ListServicesRequest)(nil),         // 79: assent.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),        // 80: assent.v1.ListServicesResponse
+	(*WakeServiceRequest)(nil),          // 81: assent.v1.WakeServiceRequest
+	(*WakeServiceResponse)(nil),         // 82: assent.v1.WakeServiceResponse
+	(*DeleteServiceRequest)(nil),        // 83: assent.v1.DeleteServiceRequest
+	(*GetClusterRequest)(nil),           // 84: assent.v1.GetClusterRequest
+	(*DrainNodeRequest)(nil),            // 85: assent.v1.DrainNodeRequest
+	(*UndrainNodeRequest)(nil),          // 86: assent.v1.UndrainNodeRequest
+	(*RemoveNodeRequest)(nil),           // 87: assent.v1.RemoveNodeRequest
+	(*SetReplicasRequest)(nil),          // 88: assent.v1.SetReplicasRequest
+	(*TransferShardRequest)(nil),        // 89: assent.v1.TransferShardRequest
+	(*ReleaseClusterRequest)(nil),       // 90: assent.v1.ReleaseClusterRequest
+	(*Cluster)(nil),                     // 91: assent.v1.Cluster
+	(*ClusterNode)(nil),                 // 92: assent.v1.ClusterNode
+	(*ShardPlacement)(nil),              // 93: assent.v1.ShardPlacement
+	(*ListAuditEntriesRequest)(nil),     // 94: assent.v1.ListAuditEntriesRequest
+	(*ListAuditEntriesResponse)(nil),    // 95: assent.v1.ListAuditEntriesResponse
+	(*AuditEntry)(nil),                  // 96: assent.v1.AuditEntry
+	(*ListFindingsRequest)(nil),         // 97: assent.v1.ListFindingsRequest
+	(*ListFindingsResponse)(nil),        // 98: assent.v1.ListFindingsResponse
+	(*Finding)(nil),                     // 99: assent.v1.Finding
+	(*Affected)(nil),                    // 100: assent.v1.Affected
+	(*WayOut)(nil),                      // 101: assent.v1.WayOut
+	nil,                                 // 102: assent.v1.SubmitTransactionRequest.LabelsEntry
+	nil,                                 // 103: assent.v1.BeginTransactionRequest.LabelsEntry
+	nil,                                 // 104: assent.v1.Transaction.LabelsEntry
+	nil,                                 // 105: assent.v1.Transaction.LockPartitionsEntry
+	nil,                                 // 106: assent.v1.PutServiceRequest.ActionsEntry
+	nil,                                 // 107: assent.v1.PutServiceRequest.OperationsEntry
+	nil,                                 // 108: assent.v1.Declaration.ParamsEntry
+	nil,                                 // 109: assent.v1.Action.ParamsEntry
+	nil,                                 // 110: assent.v1.Service.ActionsEntry
+	nil,                                 // 111: assent.v1.Service.OperationsEntry
+	(*durationpb.Duration)(nil),         // 112: google.protobuf.Duration
+	(*structpb.ListValue)(nil),          // 113: google.protobuf.ListValue
+	(*timestamppb.Timestamp)(nil),       // 114: google.protobuf.Timestamp
 }
 var file_assent_v1_assent_proto_depIdxs = []int32{
-	33,  // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
-	109, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	34,  // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
+	112, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
 	2,   // 2: assent.v1.SubmitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	99,  // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
-	14,  // 4: assent.v1.SubmitTransactionRequest.decided_by:type_name -> assent.v1.DecidedBy
-	109, // 5: assent.v1.SubmitTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
-	34,  // 6: assent.v1.DecidedBy.locks:type_name -> assent.v1.Lock
-	109, // 7: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
-	109, // 8: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
-	17,  // 9: assent.v1.BeginTransactionRequest.check:type_name -> assent.v1.Check
-	100, // 10: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
-	19,  // 11: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
-	20,  // 12: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
-	34,  // 13: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
+	102, // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
+	15,  // 4: assent.v1.SubmitTransactionRequest.decided_by:type_name -> assent.v1.DecidedBy
+	112, // 5: assent.v1.SubmitTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	35,  // 6: assent.v1.DecidedBy.locks:type_name -> assent.v1.Lock
+	112, // 7: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	112, // 8: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	18,  // 9: assent.v1.BeginTransactionRequest.check:type_name -> assent.v1.Check
+	103, // 10: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
+	20,  // 11: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
+	21,  // 12: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
+	35,  // 13: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
 	0,   // 14: assent.v1.StepOperation.when:type_name -> assent.v1.When
-	110, // 15: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
-	109, // 16: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
+	113, // 15: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
+	112, // 16: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
 	1,   // 17: assent.v1.ServiceLock.mode:type_name -> assent.v1.LockMode
-	53,  // 18: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
-	20,  // 19: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
+	56,  // 18: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
+	21,  // 19: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
 	2,   // 20: assent.v1.CommitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	27,  // 21: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
-	28,  // 22: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
-	28,  // 23: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
-	111, // 24: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
-	111, // 25: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
-	31,  // 26: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
-	111, // 27: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
-	32,  // 28: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
-	34,  // 29: assent.v1.Operation.locks:type_name -> assent.v1.Lock
+	28,  // 21: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
+	29,  // 22: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
+	29,  // 23: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
+	114, // 24: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
+	114, // 25: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
+	32,  // 26: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
+	114, // 27: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
+	33,  // 28: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
+	35,  // 29: assent.v1.Operation.locks:type_name -> assent.v1.Lock
 	0,   // 30: assent.v1.Operation.when:type_name -> assent.v1.When
-	110, // 31: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
-	109, // 32: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
+	113, // 31: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
+	112, // 32: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
 	1,   // 33: assent.v1.Lock.mode:type_name -> assent.v1.LockMode
-	109, // 34: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
-	53,  // 35: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
-	38,  // 36: assent.v1.ListTransactionsResponse.history:type_name -> assent.v1.HistoryCoverage
-	111, // 37: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
-	39,  // 38: assent.v1.HistoryCoverage.gaps:type_name -> assent.v1.HistoryGap
-	111, // 39: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
-	111, // 40: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
-	53,  // 41: assent.v1.ExportHistoryResponse.transactions:type_name -> assent.v1.Transaction
-	39,  // 42: assent.v1.ExportHistoryResponse.skipped:type_name -> assent.v1.HistoryGap
-	38,  // 43: assent.v1.ExportHistoryResponse.history:type_name -> assent.v1.HistoryCoverage
-	44,  // 44: assent.v1.HistoryStatus.nodes:type_name -> assent.v1.NodeHistory
-	3,   // 45: assent.v1.NodeHistory.state:type_name -> assent.v1.HistoryState
-	109, // 46: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
-	111, // 47: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
-	111, // 48: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
-	111, // 49: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
-	39,  // 50: assent.v1.NodeHistory.gaps:type_name -> assent.v1.HistoryGap
-	111, // 51: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
-	4,   // 52: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
-	8,   // 53: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
-	53,  // 54: assent.v1.RepairReservationResponse.transaction:type_name -> assent.v1.Transaction
-	53,  // 55: assent.v1.RetryBranchResponse.transaction:type_name -> assent.v1.Transaction
-	5,   // 56: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
-	54,  // 57: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
-	55,  // 58: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
-	109, // 59: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
-	57,  // 60: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
-	111, // 61: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
-	111, // 62: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
-	111, // 63: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
-	111, // 64: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
-	109, // 65: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
-	111, // 66: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
-	101, // 67: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
-	20,  // 68: assent.v1.Transaction.keys:type_name -> assent.v1.ServiceLock
-	102, // 69: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
-	111, // 70: assent.v1.Transaction.ready_at:type_name -> google.protobuf.Timestamp
-	15,  // 71: assent.v1.Transaction.mark:type_name -> assent.v1.Mark
-	6,   // 72: assent.v1.Branch.state:type_name -> assent.v1.BranchState
-	7,   // 73: assent.v1.Branch.vote:type_name -> assent.v1.Vote
-	8,   // 74: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
-	111, // 75: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
-	56,  // 76: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
-	0,   // 77: assent.v1.Branch.when:type_name -> assent.v1.When
-	111, // 78: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
-	8,   // 79: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
-	111, // 80: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
-	61,  // 81: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
-	9,   // 82: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
-	10,  // 83: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
-	62,  // 84: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
-	103, // 85: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
-	104, // 86: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
-	105, // 87: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
-	34,  // 88: assent.v1.Declaration.locks:type_name -> assent.v1.Lock
-	109, // 89: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
-	106, // 90: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
-	34,  // 91: assent.v1.Action.locks:type_name -> assent.v1.Lock
-	109, // 92: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
-	109, // 93: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
-	61,  // 94: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
-	9,   // 95: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
-	10,  // 96: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
-	62,  // 97: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
-	11,  // 98: assent.v1.Service.state:type_name -> assent.v1.ServiceState
-	111, // 99: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
-	111, // 100: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
-	74,  // 101: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
-	107, // 102: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
-	64,  // 103: assent.v1.Service.instances:type_name -> assent.v1.Instance
-	108, // 104: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
-	111, // 105: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
-	111, // 106: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
-	65,  // 107: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
-	111, // 108: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	109, // 109: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
-	53,  // 110: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
-	111, // 111: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
-	111, // 112: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
-	111, // 113: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	111, // 114: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
-	111, // 115: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
-	63,  // 116: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
-	63,  // 117: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
-	89,  // 118: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
-	90,  // 119: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
-	12,  // 120: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
-	93,  // 121: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
-	111, // 122: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
-	111, // 123: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
-	96,  // 124: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
-	111, // 125: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
-	97,  // 126: assent.v1.Finding.affected:type_name -> assent.v1.Affected
-	111, // 127: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
-	98,  // 128: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
-	60,  // 129: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
-	59,  // 130: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
-	60,  // 131: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
-	59,  // 132: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
-	13,  // 133: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
-	16,  // 134: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
-	18,  // 135: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
-	22,  // 136: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
-	23,  // 137: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
-	24,  // 138: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
-	25,  // 139: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
-	29,  // 140: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
-	35,  // 141: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
-	36,  // 142: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
-	40,  // 143: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
-	42,  // 144: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
-	45,  // 145: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
-	46,  // 146: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
-	47,  // 147: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
-	48,  // 148: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
-	49,  // 149: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
-	50,  // 150: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
-	58,  // 151: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
-	75,  // 152: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
-	76,  // 153: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
-	80,  // 154: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
-	78,  // 155: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
-	66,  // 156: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
-	73,  // 157: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
-	68,  // 158: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
-	69,  // 159: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
-	70,  // 160: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
-	71,  // 161: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
-	81,  // 162: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
-	82,  // 163: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
-	83,  // 164: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
-	84,  // 165: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
-	85,  // 166: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
-	86,  // 167: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
-	87,  // 168: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
-	91,  // 169: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
-	94,  // 170: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
-	53,  // 171: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
-	53,  // 172: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
-	21,  // 173: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
-	53,  // 174: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
-	53,  // 175: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
-	53,  // 176: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
-	26,  // 177: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
-	30,  // 178: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
-	53,  // 179: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
-	37,  // 180: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
-	41,  // 181: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
-	43,  // 182: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
-	53,  // 183: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
-	53,  // 184: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
-	53,  // 185: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
-	52,  // 186: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
-	52,  // 187: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
-	51,  // 188: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
-	63,  // 189: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
-	63,  // 190: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
-	77,  // 191: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
-	63,  // 192: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
-	79,  // 193: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
-	67,  // 194: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
-	63,  // 195: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
-	63,  // 196: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
-	72,  // 197: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
-	72,  // 198: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
-	72,  // 199: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
-	88,  // 200: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
-	88,  // 201: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
-	88,  // 202: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
-	88,  // 203: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
-	88,  // 204: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
-	88,  // 205: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
-	88,  // 206: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
-	92,  // 207: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
-	95,  // 208: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
-	171, // [171:209] is the sub-list for method output_type
-	133, // [133:171] is the sub-list for method input_type
-	133, // [133:133] is the sub-list for extension type_name
-	133, // [133:133] is the sub-list for extension extendee
-	0,   // [0:133] is the sub-list for field type_name
+	3,   // 34: assent.v1.KeyOutcome.state:type_name -> assent.v1.KeyState
+	56,  // 35: assent.v1.KeyOutcome.transaction:type_name -> assent.v1.Transaction
+	114, // 36: assent.v1.KeyOutcome.known_since:type_name -> google.protobuf.Timestamp
+	112, // 37: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
+	56,  // 38: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
+	41,  // 39: assent.v1.ListTransactionsResponse.history:type_name -> assent.v1.HistoryCoverage
+	114, // 40: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
+	42,  // 41: assent.v1.HistoryCoverage.gaps:type_name -> assent.v1.HistoryGap
+	114, // 42: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
+	114, // 43: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	56,  // 44: assent.v1.ExportHistoryResponse.transactions:type_name -> assent.v1.Transaction
+	42,  // 45: assent.v1.ExportHistoryResponse.skipped:type_name -> assent.v1.HistoryGap
+	41,  // 46: assent.v1.ExportHistoryResponse.history:type_name -> assent.v1.HistoryCoverage
+	47,  // 47: assent.v1.HistoryStatus.nodes:type_name -> assent.v1.NodeHistory
+	4,   // 48: assent.v1.NodeHistory.state:type_name -> assent.v1.HistoryState
+	112, // 49: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
+	114, // 50: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
+	114, // 51: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
+	114, // 52: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
+	42,  // 53: assent.v1.NodeHistory.gaps:type_name -> assent.v1.HistoryGap
+	114, // 54: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
+	5,   // 55: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
+	9,   // 56: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
+	56,  // 57: assent.v1.RepairReservationResponse.transaction:type_name -> assent.v1.Transaction
+	56,  // 58: assent.v1.RetryBranchResponse.transaction:type_name -> assent.v1.Transaction
+	6,   // 59: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
+	57,  // 60: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
+	58,  // 61: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
+	112, // 62: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
+	60,  // 63: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
+	114, // 64: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
+	114, // 65: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
+	114, // 66: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
+	114, // 67: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
+	112, // 68: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
+	114, // 69: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
+	104, // 70: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
+	21,  // 71: assent.v1.Transaction.keys:type_name -> assent.v1.ServiceLock
+	105, // 72: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
+	114, // 73: assent.v1.Transaction.ready_at:type_name -> google.protobuf.Timestamp
+	16,  // 74: assent.v1.Transaction.mark:type_name -> assent.v1.Mark
+	7,   // 75: assent.v1.Branch.state:type_name -> assent.v1.BranchState
+	8,   // 76: assent.v1.Branch.vote:type_name -> assent.v1.Vote
+	9,   // 77: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
+	114, // 78: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
+	59,  // 79: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
+	0,   // 80: assent.v1.Branch.when:type_name -> assent.v1.When
+	114, // 81: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
+	9,   // 82: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
+	114, // 83: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
+	64,  // 84: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
+	10,  // 85: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
+	11,  // 86: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
+	65,  // 87: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
+	106, // 88: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
+	107, // 89: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
+	108, // 90: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
+	35,  // 91: assent.v1.Declaration.locks:type_name -> assent.v1.Lock
+	112, // 92: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
+	109, // 93: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
+	35,  // 94: assent.v1.Action.locks:type_name -> assent.v1.Lock
+	112, // 95: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
+	112, // 96: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
+	64,  // 97: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
+	10,  // 98: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
+	11,  // 99: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
+	65,  // 100: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
+	12,  // 101: assent.v1.Service.state:type_name -> assent.v1.ServiceState
+	114, // 102: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
+	114, // 103: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
+	77,  // 104: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
+	110, // 105: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
+	67,  // 106: assent.v1.Service.instances:type_name -> assent.v1.Instance
+	111, // 107: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
+	114, // 108: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
+	114, // 109: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
+	68,  // 110: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
+	114, // 111: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	112, // 112: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
+	56,  // 113: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
+	114, // 114: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
+	114, // 115: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
+	114, // 116: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	114, // 117: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
+	114, // 118: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
+	66,  // 119: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
+	66,  // 120: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
+	92,  // 121: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
+	93,  // 122: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
+	13,  // 123: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
+	96,  // 124: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
+	114, // 125: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
+	114, // 126: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
+	99,  // 127: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
+	114, // 128: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
+	100, // 129: assent.v1.Finding.affected:type_name -> assent.v1.Affected
+	114, // 130: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
+	101, // 131: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
+	63,  // 132: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
+	62,  // 133: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
+	63,  // 134: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
+	62,  // 135: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
+	14,  // 136: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
+	17,  // 137: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
+	19,  // 138: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
+	23,  // 139: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
+	24,  // 140: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
+	25,  // 141: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
+	26,  // 142: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
+	30,  // 143: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
+	36,  // 144: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
+	37,  // 145: assent.v1.TransactionService.GetKeyOutcome:input_type -> assent.v1.GetKeyOutcomeRequest
+	39,  // 146: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
+	43,  // 147: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
+	45,  // 148: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
+	48,  // 149: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
+	49,  // 150: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
+	50,  // 151: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
+	51,  // 152: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
+	52,  // 153: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
+	53,  // 154: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
+	61,  // 155: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
+	78,  // 156: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
+	79,  // 157: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
+	83,  // 158: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
+	81,  // 159: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
+	69,  // 160: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
+	76,  // 161: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
+	71,  // 162: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
+	72,  // 163: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
+	73,  // 164: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
+	74,  // 165: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
+	84,  // 166: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
+	85,  // 167: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
+	86,  // 168: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
+	87,  // 169: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
+	88,  // 170: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
+	89,  // 171: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
+	90,  // 172: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
+	94,  // 173: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
+	97,  // 174: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
+	56,  // 175: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
+	56,  // 176: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
+	22,  // 177: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
+	56,  // 178: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
+	56,  // 179: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
+	56,  // 180: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
+	27,  // 181: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
+	31,  // 182: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
+	56,  // 183: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
+	38,  // 184: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
+	40,  // 185: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
+	44,  // 186: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
+	46,  // 187: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
+	56,  // 188: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
+	56,  // 189: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
+	56,  // 190: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
+	55,  // 191: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
+	55,  // 192: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
+	54,  // 193: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
+	66,  // 194: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
+	66,  // 195: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
+	80,  // 196: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
+	66,  // 197: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
+	82,  // 198: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
+	70,  // 199: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
+	66,  // 200: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
+	66,  // 201: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
+	75,  // 202: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
+	75,  // 203: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
+	75,  // 204: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
+	91,  // 205: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
+	91,  // 206: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
+	91,  // 207: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
+	91,  // 208: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
+	91,  // 209: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
+	91,  // 210: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
+	91,  // 211: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
+	95,  // 212: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
+	98,  // 213: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
+	175, // [175:214] is the sub-list for method output_type
+	136, // [136:175] is the sub-list for method input_type
+	136, // [136:136] is the sub-list for extension type_name
+	136, // [136:136] is the sub-list for extension extendee
+	0,   // [0:136] is the sub-list for field type_name
 }
 
 func init() { file_assent_v1_assent_proto_init() }
@@ -8993,8 +9198,8 @@ func file_assent_v1_assent_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_assent_v1_assent_proto_rawDesc), len(file_assent_v1_assent_proto_rawDesc)),
-			NumEnums:      13,
-			NumMessages:   96,
+			NumEnums:      14,
+			NumMessages:   98,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

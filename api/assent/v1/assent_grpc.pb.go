@@ -36,6 +36,7 @@ const (
 	TransactionService_ListLocks_FullMethodName            = "/assent.v1.TransactionService/ListLocks"
 	TransactionService_ListDeadlocks_FullMethodName        = "/assent.v1.TransactionService/ListDeadlocks"
 	TransactionService_GetTransaction_FullMethodName       = "/assent.v1.TransactionService/GetTransaction"
+	TransactionService_GetKeyOutcome_FullMethodName        = "/assent.v1.TransactionService/GetKeyOutcome"
 	TransactionService_ListTransactions_FullMethodName     = "/assent.v1.TransactionService/ListTransactions"
 	TransactionService_ExportHistory_FullMethodName        = "/assent.v1.TransactionService/ExportHistory"
 	TransactionService_GetHistoryStatus_FullMethodName     = "/assent.v1.TransactionService/GetHistoryStatus"
@@ -85,6 +86,9 @@ type TransactionServiceClient interface {
 	ListDeadlocks(ctx context.Context, in *ListDeadlocksRequest, opts ...grpc.CallOption) (*ListDeadlocksResponse, error)
 	// Get the state of a transaction, which may be archived.
 	GetTransaction(ctx context.Context, in *GetTransactionRequest, opts ...grpc.CallOption) (*Transaction, error)
+	// Get what became of one of the caller's idempotency keys. While a transaction with the key is
+	// open, the call waits. If it runs out of time, it fails with IDEMPOTENCY_KEY_IN_USE.
+	GetKeyOutcome(ctx context.Context, in *GetKeyOutcomeRequest, opts ...grpc.CallOption) (*KeyOutcome, error)
 	// List open and retained transactions, sorted by id. With a filter on labels, key, time or the end
 	// of the id, the list includes archived transactions.
 	ListTransactions(ctx context.Context, in *ListTransactionsRequest, opts ...grpc.CallOption) (*ListTransactionsResponse, error)
@@ -223,6 +227,16 @@ func (c *transactionServiceClient) GetTransaction(ctx context.Context, in *GetTr
 	return out, nil
 }
 
+func (c *transactionServiceClient) GetKeyOutcome(ctx context.Context, in *GetKeyOutcomeRequest, opts ...grpc.CallOption) (*KeyOutcome, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(KeyOutcome)
+	err := c.cc.Invoke(ctx, TransactionService_GetKeyOutcome_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *transactionServiceClient) ListTransactions(ctx context.Context, in *ListTransactionsRequest, opts ...grpc.CallOption) (*ListTransactionsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListTransactionsResponse)
@@ -351,6 +365,9 @@ type TransactionServiceServer interface {
 	ListDeadlocks(context.Context, *ListDeadlocksRequest) (*ListDeadlocksResponse, error)
 	// Get the state of a transaction, which may be archived.
 	GetTransaction(context.Context, *GetTransactionRequest) (*Transaction, error)
+	// Get what became of one of the caller's idempotency keys. While a transaction with the key is
+	// open, the call waits. If it runs out of time, it fails with IDEMPOTENCY_KEY_IN_USE.
+	GetKeyOutcome(context.Context, *GetKeyOutcomeRequest) (*KeyOutcome, error)
 	// List open and retained transactions, sorted by id. With a filter on labels, key, time or the end
 	// of the id, the list includes archived transactions.
 	ListTransactions(context.Context, *ListTransactionsRequest) (*ListTransactionsResponse, error)
@@ -425,6 +442,9 @@ func (UnimplementedTransactionServiceServer) ListDeadlocks(context.Context, *Lis
 }
 func (UnimplementedTransactionServiceServer) GetTransaction(context.Context, *GetTransactionRequest) (*Transaction, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetTransaction not implemented")
+}
+func (UnimplementedTransactionServiceServer) GetKeyOutcome(context.Context, *GetKeyOutcomeRequest) (*KeyOutcome, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetKeyOutcome not implemented")
 }
 func (UnimplementedTransactionServiceServer) ListTransactions(context.Context, *ListTransactionsRequest) (*ListTransactionsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListTransactions not implemented")
@@ -636,6 +656,24 @@ func _TransactionService_GetTransaction_Handler(srv interface{}, ctx context.Con
 	return interceptor(ctx, in, info, handler)
 }
 
+func _TransactionService_GetKeyOutcome_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetKeyOutcomeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TransactionServiceServer).GetKeyOutcome(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: TransactionService_GetKeyOutcome_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TransactionServiceServer).GetKeyOutcome(ctx, req.(*GetKeyOutcomeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _TransactionService_ListTransactions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListTransactionsRequest)
 	if err := dec(in); err != nil {
@@ -840,6 +878,10 @@ var TransactionService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetTransaction",
 			Handler:    _TransactionService_GetTransaction_Handler,
+		},
+		{
+			MethodName: "GetKeyOutcome",
+			Handler:    _TransactionService_GetKeyOutcome_Handler,
 		},
 		{
 			MethodName: "ListTransactions",

@@ -23,6 +23,7 @@ type Demand struct {
 	Lanes     []Lane         // the calls before the decision, each lane once
 	Foreign   []txn.LockPart // the locks at other shards
 	Decider   string         // the service in decided_by, or empty
+	FailFast  bool           // see fail_fast.go
 }
 
 // Lane identifies the calls to one action of a service, or to its prepared branches if Action is empty.
@@ -35,6 +36,8 @@ const (
 	CauseNode    = "node"
 	CauseShare   = "share"  // see shares.go
 	CauseMemory  = "memory" // see memory.go
+
+	CauseServiceDown = "service_down"
 )
 
 const (
@@ -197,6 +200,9 @@ func (w *newWork) prepares() bool {
 // accepted, so it must be the last check.
 func (s *Shard) admitWork(w *newWork) *reason.Error {
 	if err := s.checkDecider(w.Decider); err != nil {
+		return err
+	}
+	if err := s.admitVoters(w.Demand); err != nil {
 		return err
 	}
 	if err := s.checkShares(w); err != nil {

@@ -46,7 +46,7 @@ func (s *Shard) checkDecider(service string) *reason.Error {
 	}
 	err := reason.New(reason.Overloaded, "make sure that its agent is running and supports decided_by; see assent status",
 		"service %q is failing to check local commits", service)
-	err.Details = map[string]string{"service": service}
+	err.Details = map[string]string{"cause": CauseServiceDown, "service": service}
 	err.RetryAfterMs = 1000
 	return err
 }

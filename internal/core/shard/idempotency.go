@@ -1,6 +1,8 @@
 package shard
 
 import (
+	"cmp"
+
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/fault/mutant"
 	"github.com/assent-tx/assent/internal/protocol/reason"
@@ -69,7 +71,7 @@ func (s *Shard) admitKey(ev *Submit) bool {
 	case s.st.Expired(ev.ID): // the id's own outcome may be in the archive, and takes precedence
 		s.reject(ev.Token, rejection(reason.IDExpired, ""))
 	case s.st.KeyHolder(s.caller.Name, ev.Claim.Key) != nil, ev.Claim.AbsentBelow <= s.forgottenKeys.last(ev.ID):
-		s.reject(ev.Token, rejection(reason.IdempotencyKeyInUse, ""))
+		s.reject(ev.Token, cmp.Or(s.checkKeyWait(ev), rejection(reason.IdempotencyKeyInUse, "")))
 	default:
 		return true
 	}

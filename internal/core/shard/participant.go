@@ -75,6 +75,9 @@ type participant struct {
 	// nextProbeUs is 0 unless a validation has timed out, and the service has not responded to a validation or
 	// accepted a message since. Meanwhile validations are skipped, except for a probe at that time.
 	nextProbeUs int64
+	// voterProbeAtUs is 0 unless a transaction with fail_fast has given up on the service since its latest response.
+	// Others are rejected until that time.
+	voterProbeAtUs int64
 	// window is the latest window of a queue for first attempts. It outlives the queue, which is removed when empty.
 	window int
 }
@@ -243,6 +246,7 @@ func (s *Shard) markResponsive(service string) {
 		p.respondedUs = s.now.MonoUs
 		p.failures = 0
 		p.failingUs = 0
+		p.voterProbeAtUs = 0
 		p.lastError = ""
 		s.wakeWaiting(p, s.cfg.RecoveryWakeups)
 	}

@@ -111,7 +111,7 @@ func (s *Shard) submit(ev *Submit) {
 	if !s.admit(ev.Token) {
 		return
 	}
-	w := waiter{token: ev.Token, kind: waitSubmit, mode: ev.Wait, digest: ev.Digest, work: ev.Work}
+	w := waiter{token: ev.Token, kind: waitSubmit, mode: ev.Wait, digest: ev.Digest, work: ev.Work, failFast: ev.Demand.FailFast}
 	t := s.st.Get(ev.ID)
 	if mutant.On("begin-beats-abort-record") && t != nil && t.NeverBegun {
 		t = nil

@@ -40,6 +40,8 @@ type run struct {
 	// deadlineUs is when the transaction times out unless it is decided. lockDeadlineUs is when the current
 	// lock wait times out, or 0 if lock waits have no limit of their own.
 	deadlineUs, lockDeadlineUs int64
+	// voterCheckAtUs is when a transaction with fail_fast next looks at its voters, or 0.
+	voterCheckAtUs int64
 	// beganUs is when this leader first saw the transaction, and decidedUs when it first saw the decision.
 	beganUs, decidedUs int64
 

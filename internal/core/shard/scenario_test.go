@@ -489,6 +489,11 @@ func (s *scenario) parse(t *testing.T, d *datadriven.TestData, from int, b *txn.
 			b.Branches = append(b.Branches, txn.BeginBranch{Service: d.CmdArgs[i].Vals[0], Generation: 1, Ops: [][]byte{[]byte(`null`)}, Act: check})
 			b.LocalIdleMs = 5000
 			ev.Demand.Decider = d.CmdArgs[i].Vals[0]
+		case name == "key":
+			ev.Claim = KeyClaim{Key: d.CmdArgs[i].Vals[0], AbsentBelow: 1}
+		case name == "fail-fast":
+			ev.Demand.FailFast = true
+			ev.Demand.Lanes = []Lane{{Service: b.Branches[0].Service}}
 		case name == "validated":
 			b.Branches[len(b.Branches)-1].Act.Validate = true
 		case name == "now":

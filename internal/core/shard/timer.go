@@ -20,6 +20,7 @@ const (
 	stuckBranch    = -5 // the time after which an action is stuck
 	validateBranch = -6 // the time after which a validation passes
 	timeLeftBranch = -7 // the next check of whether a waiter still has time to use its key
+	votersBranch   = -8 // the next check of whether a voter is down
 )
 
 // timer is the retry of a branch or, if branch is one of the constants above, a deadline of a transaction.
@@ -115,6 +116,8 @@ func (r *run) awaits(t timer) bool {
 		return r.lockDeadlineUs == t.atUs && r.waitsForLocks()
 	case timeLeftBranch:
 		return r.keys != nil && r.keys.checkUs == t.atUs && !r.t.Status.Decided()
+	case votersBranch:
+		return r.voterCheckAtUs == t.atUs
 	case idleBranch:
 		return r.idleCheckUs == t.atUs && (r.t.Status == txn.Active || r.t.AwaitsLocalCommit())
 	case preparedBranch:
@@ -147,6 +150,10 @@ func (s *Shard) fireTimers() {
 		case t.branch == timeLeftBranch:
 			if r.awaits(t) {
 				s.checkTimeLeft(r)
+			}
+		case t.branch == votersBranch:
+			if r.awaits(t) {
+				s.checkVoters(r)
 			}
 		case t.branch == preparedBranch:
 			if r.awaits(t) && !r.deciding {

@@ -54,6 +54,8 @@ type waiter struct {
 	token Token
 	kind  waitKind
 	mode  WaitMode // for a submission, a seal or an AwaitHolder
+	// failFast is true for a submission with fail_fast. The log does not record that, but a retry repeats it.
+	failFast bool
 
 	// digest and work identify a submission, and digest and step identify a step. They are used to check that
 	// the recorded transaction matches the request.
@@ -172,6 +174,9 @@ func (s *Shard) attach(t *txn.Txn, w waiter) {
 	}
 	r.waiters = append(r.waiters, w)
 	s.requests.waiting++
+	if w.failFast {
+		s.watchVoters(r)
+	}
 }
 
 func (s *Shard) respondToWaiters(r *run) {

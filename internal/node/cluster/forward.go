@@ -49,6 +49,7 @@ var (
 	rollbackCall    = driverCall("rollback", (*driver.Driver).Rollback).clientWrite().ownerVariant()
 	heartbeatCall   = driverCall("heartbeat", (*driver.Driver).Heartbeat)
 	transactionCall = driverCall("transaction", (*driver.Driver).Transaction)
+	keyOutcomeCall  = driverCall("key-outcome", (*driver.Driver).KeyOutcome)
 	resolveCall     = driverCall("resolve", func(d *driver.Driver, ctx context.Context, q resolve) (wire.Transaction, error) {
 		return d.Resolve(ctx, q.ID, q.Resolution)
 	}).clientWrite().variant(withActions, func(q *resolve) bool { return q.AfterCommit != "" })
@@ -225,6 +226,11 @@ func (c *Cluster) Transaction(ctx context.Context, id string) (wire.Transaction,
 	t, err := transactionCall.atHome(ctx, c, id, id)
 	c.addQueueHeads(ctx, &t)
 	return t, err
+}
+
+// KeyOutcome reports what became of one of the caller's idempotency keys.
+func (c *Cluster) KeyOutcome(ctx context.Context, key string) (wire.KeyOutcome, error) {
+	return keyOutcomeCall.atHome(ctx, c, driver.NewID().ForKey(key).String(), key)
 }
 
 // Rollback aborts a transaction that is not decided.

@@ -72,14 +72,15 @@ func TestLeaderWithoutHistoryRejectsSearches(t *testing.T) {
 	w := newWorld(t, 1)
 	for _, name := range []string{"n1", "n2", "n3"} {
 		m := w.add(name)
-		m.change, m.lacks = archives, []string{"search", "export", "history-holdings", "history-records"}
+		m.change, m.lacks = archives, []string{"search", "export", "history-holdings", "history-records", "key-outcome"}
 	}
 	w.startAll()
 	w.await("a follower's requests are rejected", func() bool {
 		at := w.other(w.leader(0))
 		_, search := repeated(t, func(ctx context.Context) (wire.SearchPage, error) { return at.Search(ctx, wire.SearchQuery{Key: "k"}) })
 		_, export := at.ExportHistory(t.Context(), wire.ExportQuery{})
-		return code(search) == reason.UpgradePending && code(export) == reason.UpgradePending
+		_, outcome := at.KeyOutcome(t.Context(), "order-0")
+		return code(search) == reason.UpgradePending && code(export) == reason.UpgradePending && code(outcome) == reason.UpgradePending
 	})
 	gone := w.other(w.leader(0))
 	gone.stop()

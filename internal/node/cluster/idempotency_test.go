@@ -49,6 +49,12 @@ func TestIdempotencyKeyCommitsOnceAcrossNodesAndFailover(t *testing.T) {
 		race(at, 3)
 	}
 	all.Wait()
+	for _, at := range nodes {
+		got, err := repeated(t, func(ctx context.Context) (wire.KeyOutcome, error) { return at.KeyOutcome(ctx, "order-0") })
+		if id, _ := first.Load(0); err != nil || got.State != wire.KeyCommitted || got.Transaction.ID != id {
+			t.Errorf("the key's outcome at %s: got %+v, %v; want the commit of %s", at.name, got, err, id)
+		}
+	}
 	leader := w.leader(0)
 	for _, at := range nodes {
 		if at != leader {
@@ -89,6 +95,9 @@ func TestLeaderWithAHistoryGapRejectsIdempotencyKeys(t *testing.T) {
 	w.await("n2 leads", func() bool { return next.leads(0) })
 	if _, err := submitKeyed(t, next, "order-0", time.Now()); code(err) != reason.HistoryIncomplete {
 		t.Fatalf("with a gap: got %v, want HISTORY_INCOMPLETE", err)
+	}
+	if _, err := next.KeyOutcome(t.Context(), "order-0"); code(err) != reason.HistoryIncomplete {
+		t.Fatalf("the key's outcome with a gap: got %v, want HISTORY_INCOMPLETE", err)
 	}
 	w.submit(next, transfer(driver.NewID().String(), 1, 2, 1))
 

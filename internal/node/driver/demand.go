@@ -5,15 +5,17 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-func beginDemand(b *txn.Begin) shard.Demand {
+func beginDemand(b *txn.Begin, s *wire.Submission) shard.Demand {
 	d := shard.Demand{TimeoutMs: b.TimeoutMs, Foreign: b.Foreign, Lanes: make([]shard.Lane, 0, len(b.Branches))}
 	for i := range b.Branches {
 		d.Lanes = appendLane(d.Lanes, b.Branches[i].Service, b.Branches[i].Act)
 	}
 	if b.LocalIdleMs != 0 { // the check is the last branch
 		d.Decider = b.Branches[len(b.Branches)-1].Service
+		d.FailFast = s.DecidedBy.FailFast
 	}
 	return d
 }

@@ -49,6 +49,9 @@ func (d *Driver) sendKeyed(ctx context.Context, q *keyedRequest) (wire.Transacti
 		if archived != nil {
 			return fromHolder(archived.Transaction, true, q.repeats(storedInArchive(archived)))
 		}
+		if rejected.Details["cause"] == shard.CauseServiceDown { // a holder would be waiting for that service
+			return t, rejected
+		}
 		switch holder, same, err := d.awaitHolder(ctx, q); {
 		case err != nil:
 			return wire.Transaction{}, err
@@ -165,9 +168,16 @@ func fromHolder(t wire.Transaction, permanent, same bool) (wire.Transaction, *re
 		t.Replayed = true
 		return t, nil
 	default:
-		err = reason.New(reason.IdempotencyKeyInUse, "retry the same request; it runs only if that transaction aborts", "transaction %s has this idempotency key, and is still %s", t.ID, t.State)
-		err.RetryAfterMs = 200
+		return wire.Transaction{}, keyInUse(&t)
 	}
 	err.Details = map[string]string{"holder": t.ID}
 	return wire.Transaction{}, err
+}
+
+func keyInUse(holder *wire.Transaction) *reason.Error {
+	err := reason.New(reason.IdempotencyKeyInUse, "retry the same request; it runs only if that transaction aborts",
+		"transaction %s has this idempotency key, and is still %s", holder.ID, holder.State)
+	err.Details = map[string]string{"holder": holder.ID}
+	err.RetryAfterMs = 200
+	return err
 }

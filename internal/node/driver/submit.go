@@ -85,7 +85,7 @@ func (d *Driver) submitOnce(ctx context.Context, reg *registry, id txnid.ID, s *
 		return wire.Transaction{}, err
 	}
 	token := shard.Token(d.tokens.Add(1))
-	rep := r.do(ctx, token, &shard.Submit{Token: token, ID: id, Digest: b.Digest, Work: shard.WorkOf(b.Branches), Begin: txn.AppendBegin(make([]byte, 0, 640), b), Locks: b.Locks, Demand: beginDemand(b), Wait: wait, Labels: txn.LabelsOf(s.Labels), Claim: claim}, &shard.Cancel{ID: id})
+	rep := r.do(ctx, token, &shard.Submit{Token: token, ID: id, Digest: b.Digest, Work: shard.WorkOf(b.Branches), Begin: txn.AppendBegin(make([]byte, 0, 640), b), Locks: b.Locks, Demand: beginDemand(b, s), Wait: wait, Labels: txn.LabelsOf(s.Labels), Claim: claim}, &shard.Cancel{ID: id})
 	t, err := d.computed(&rep)
 	if err != nil {
 		return d.orArchived(ctx, id, t, err, archivedSubmit(s))

@@ -419,6 +419,13 @@ func (f *fake) Search(context.Context, wire.SearchQuery) (wire.SearchPage, error
 	}, nil
 }
 
+func (f *fake) KeyOutcome(_ context.Context, key string) (wire.KeyOutcome, error) {
+	if key == "unused" {
+		return wire.KeyOutcome{State: wire.KeyNoRecord, KnownSince: time.Unix(0, 0)}, nil
+	}
+	return wire.KeyOutcome{State: wire.KeyCommitted, Transaction: new(archivedTransaction()), KnownSince: someTime}, nil
+}
+
 func (f *fake) ExportHistory(context.Context, wire.ExportQuery) (wire.ExportPage, error) {
 	return wire.ExportPage{Records: []wire.Transaction{archivedTransaction()}, Cursor: "next", More: true, Skipped: []wire.Gap{{First: 1, Last: 2, Records: 2, Until: someTime, Expired: true}}}, nil
 }

@@ -376,6 +376,11 @@ func (r *recorder) Search(ctx context.Context, q wire.SearchQuery) (wire.SearchP
 	return page, r.record("Search", q)
 }
 
+func (r *recorder) KeyOutcome(ctx context.Context, key string) (wire.KeyOutcome, error) {
+	o, _ := r.fake.KeyOutcome(ctx, key)
+	return o, r.record("KeyOutcome", key)
+}
+
 func (r *recorder) ExportHistory(ctx context.Context, q wire.ExportQuery) (wire.ExportPage, error) {
 	page, _ := r.fake.ExportHistory(ctx, q)
 	return page, r.record("ExportHistory", q)

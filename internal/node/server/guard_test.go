@@ -113,6 +113,11 @@ func (c *indiscreet) Search(context.Context, wire.SearchQuery) (wire.SearchPage,
 	return wire.SearchPage{TransactionPage: wire.TransactionPage{Transactions: []wire.Transaction{c.t}}}, nil
 }
 
+func (c *indiscreet) KeyOutcome(ctx context.Context, _ string) (wire.KeyOutcome, error) {
+	c.caller = wire.CallerOf(ctx)
+	return wire.KeyOutcome{State: wire.KeyAborted, Transaction: &c.t}, nil
+}
+
 func (c *indiscreet) ExportHistory(context.Context, wire.ExportQuery) (wire.ExportPage, error) {
 	return wire.ExportPage{Records: []wire.Transaction{c.t}}, nil
 }
@@ -234,6 +239,7 @@ func TestAccessToOtherCallersTransactionsIsRestricted(t *testing.T) {
 		{Name: "register", Orphans: true}: post + "/rollback",
 		{Name: "operate", Others: true}:   post + "/rollback",
 		{Name: "admin"}:                   post + "/commit",
+		{Name: "shop"}:                    "GET /v1/transactions:outcome?idempotency_key=k",
 	} {
 		want.Reason = "zu spät+"
 		if s.expect(t, 200, want.Name, request, "", rest.ReasonHeader, "zu%20sp%C3%A4t+"); f.caller != want {

@@ -19,7 +19,7 @@ func readDecidedBy(m *assentv1.SubmitTransactionRequest, b *rest.SubmitBody) (er
 	if err := noUnknown(by, "decided_by"); err != nil {
 		return err
 	}
-	b.DecidedBy = &rest.DecidedByBody{Service: by.GetService()}
+	b.DecidedBy = &rest.DecidedByBody{Service: by.GetService(), FailFast: by.GetFailFast()}
 	b.DecidedBy.Locks, err = lockBodies(by.GetLocks(), "decided_by")
 	return err
 }
@@ -41,7 +41,7 @@ func (l *Limits) addDecidedBy(b *rest.SubmitBody, s *wire.Submission) error {
 	if err != nil {
 		return err
 	}
-	s.DecidedBy = &wire.DecidedBy{Service: b.DecidedBy.Service, IdleTimeout: idle}
+	s.DecidedBy = &wire.DecidedBy{Service: b.DecidedBy.Service, IdleTimeout: idle, FailFast: b.DecidedBy.FailFast}
 	for i, body := range b.DecidedBy.Locks {
 		declared, err := declaredLock(body, fmt.Sprintf("decided_by.locks[%d]", i))
 		if err != nil {

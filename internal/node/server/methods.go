@@ -16,6 +16,7 @@ import (
 // transaction is known to be durable, and otherwise reason.OutcomeUnknown with the transaction's id.
 type Coordinator interface { //nolint:interfacebloat // one interface for each subject
 	transactionCoordinator
+	keyCoordinator
 	historyCoordinator
 	stepCoordinator
 	settleCoordinator
@@ -51,8 +52,8 @@ func (m *method) reads() bool { return m.verb == http.MethodGet }
 
 // methods lists all requests. It drives the REST routes, the gRPC services and the tests.
 var methods = slices.Concat(
-	transactionMethods, batchMethods, historyMethods, stepMethods, settleMethods, lockMethods, serviceMethods, instanceMethods,
-	lostCommitsMethods, clusterMethods, findingMethods, auditMethods, backupMethods, healthMethods,
+	transactionMethods, batchMethods, keyMethods, historyMethods, stepMethods, settleMethods, lockMethods, serviceMethods,
+	instanceMethods, lostCommitsMethods, clusterMethods, findingMethods, auditMethods, backupMethods, healthMethods,
 )
 
 // libraryCalls holds the rules for the standard gRPC services that are not in the proto file.

@@ -49,6 +49,7 @@ var (
 	afterCommits      = newRESTEnum[assentv1.AfterCommit]("AfterCommit", assentv1.AfterCommit_name)
 	serviceStates     = newRESTEnum[assentv1.ServiceState]("ServiceState", assentv1.ServiceState_name)
 	historyStates     = newRESTEnum[assentv1.HistoryState]("HistoryState", assentv1.HistoryState_name)
+	keyStates         = newRESTEnum[assentv1.KeyState]("KeyState", assentv1.KeyState_name)
 	nodeStates        = newRESTEnum[assentv1.NodeState]("NodeState", assentv1.NodeState_name)
 )
 

@@ -27,6 +27,8 @@ func fit(response any) {
 		fitTransaction(m.GetTransaction(), maxMessageBytes-maxFrameBytes-len(m.GetResult())-len(m.GetError()))
 	case *assentv1.RetryBranchResponse:
 		fitTransaction(m.GetTransaction(), maxMessageBytes-maxFrameBytes-len(m.GetError()))
+	case *assentv1.KeyOutcome:
+		fitTransaction(m.GetTransaction(), maxMessageBytes-maxFrameBytes)
 	case *assentv1.ListTransactionsResponse:
 		history := proto.Size(m.GetHistory())
 		for _, t := range m.GetTransactions() {

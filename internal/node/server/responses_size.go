@@ -20,6 +20,10 @@ func sizeOf(response any) int64 {
 		return int64(sizeOfTransaction(a.Transaction))
 	case *rest.Repaired:
 		return int64(sizeOfTransaction(a.Transaction))
+	case *rest.KeyOutcome:
+		if a.Transaction != nil {
+			return int64(sizeOfTransaction(a.Transaction))
+		}
 	case *rest.TransactionList:
 		return int64(sizeOfTransactions(a.Transactions) + sizeOfCoverage(a.History))
 	case *rest.HistoryPage:

@@ -44,3 +44,21 @@ func CanonicalPayload(payload []byte) []byte {
 func (a *Archive) KeysKeptFor(now time.Time) time.Duration {
 	return min(max(now.Sub(a.KeysKnownSince), 0), a.MaxAge)
 }
+
+// KeyOutcome is what became of an idempotency key.
+type KeyOutcome struct {
+	State       KeyState     `json:"State"`
+	Transaction *Transaction `json:"Transaction,omitzero"` // the holder, or else the latest attempt; nil with KeyNoRecord
+	KnownSince  time.Time    `json:"KnownSince"`           // earlier keys may be forgotten
+}
+
+// KeyState is the result of all known transactions with an idempotency key.
+type KeyState string
+
+// The states of a key, as the API names them.
+const (
+	KeyCommitted KeyState = "committed"
+	KeyAborted   KeyState = "aborted"
+	KeyHazard    KeyState = "hazard"
+	KeyNoRecord  KeyState = "no_record"
+)

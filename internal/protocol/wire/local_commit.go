@@ -11,6 +11,8 @@ type DecidedBy struct {
 	Service     string         `json:"Service"`
 	Locks       []DeclaredLock `json:"Locks,omitempty"`
 	IdleTimeout time.Duration  `json:"IdleTimeout,omitzero"` // from the mark until the check; 0 means the default
+	// FailFast gives up on a voter that is down. An older leader drops it, and waits for the timeout.
+	FailFast bool `json:"FailFast,omitzero"`
 }
 
 // LocalStillOpen is the LastError of a check that has found the local transaction open.

@@ -127,6 +127,11 @@ var bodies = map[string]struct {
 		IdempotencyKey string `json:"idempotency_key"`
 	}{}, nil},
 
+	"KeyOutcome": {KeyOutcome{}, nil},
+	"GetKeyOutcomeRequest": {struct {
+		IdempotencyKey string `json:"idempotency_key"`
+	}{}, nil},
+
 	"HistoryCoverage":         {HistoryCoverage{}, nil},
 	"HistoryGap":              {HistoryGap{}, nil},
 	"ExportHistoryResponse":   {HistoryPage{}, nil},

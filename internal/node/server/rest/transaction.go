@@ -18,8 +18,16 @@ type SubmitBody struct {
 
 // DecidedByBody names the database whose local commit decides a submission.
 type DecidedByBody struct {
-	Service string     `json:"service"`
-	Locks   []LockBody `json:"locks,omitempty"`
+	Service  string     `json:"service"`
+	Locks    []LockBody `json:"locks,omitempty"`
+	FailFast bool       `json:"fail_fast,omitzero"`
+}
+
+// KeyOutcome is the response to GET /v1/transactions:outcome.
+type KeyOutcome struct {
+	State       string       `json:"state"`
+	Transaction *Transaction `json:"transaction,omitzero"`
+	KnownSince  Time         `json:"known_since"`
 }
 
 // Mark is the statement that the client runs in that local transaction.

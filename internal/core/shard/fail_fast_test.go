@@ -1,0 +1,50 @@
+package shard
+
+import "testing"
+
+// voterFailing returns a shard whose service a has failed t1's prepare, and goes on failing for 6 s.
+func voterFailing(t *testing.T, options string) play {
+	t.Helper()
+	p := newPlay(t, scenarioDefaults()).do("submit t1 a X a/k decided-by=db timeout=600000 %s; answer t1 0 lost", options)
+	p.do("after 4000; answer t1 0 lost").lacks("ABORT")
+	return p.do("after 2000")
+}
+
+func TestFailFastGivesUpOnAVoterThatIsDown(t *testing.T) {
+	p := voterFailing(t, "fail-fast").shows("ABORT t1")
+	p.do("submit t2 a decided-by=db fail-fast").shows("OVERLOADED")
+	p.do("submit t3 a decided-by=db timeout=600000").shows("BEGIN t3")
+	p.do("submit t4 b follows=a decided-by=db timeout=600000 fail-fast; answer t4 0 yes").shows("with the mark")
+
+	p.do("after 3000; submit t5 a decided-by=db fail-fast").shows("BEGIN t5") // the probe
+	p.do("submit t6 a decided-by=db fail-fast").shows("OVERLOADED")
+	p.do("after 500").shows("ABORT t5").lacks("ABORT t3")
+
+	p.do("answer t1 0 rolled_back; submit t7 a decided-by=db fail-fast").shows("BEGIN t7")
+	p.do("after 500").lacks("ABORT t7")
+}
+
+func TestLocalCommitIsPatientByDefault(t *testing.T) {
+	voterFailing(t, "").lacks("ABORT")
+}
+
+func TestFailFastDoesNotWaitBehindALockAtAVoterThatIsDown(t *testing.T) {
+	voterFailing(t, "").do("submit t2 a X a/k decided-by=db fail-fast; after 500").shows("ABORT t2")
+}
+
+func TestFailFastWaitsForASlowCallWhileAnotherFails(t *testing.T) {
+	p := voterFailing(t, "")
+	p.do("submit t2 a decided-by=db timeout=600000 fail-fast; after 8000").lacks("ABORT")
+	p.do("answer t2 0 yes").shows("with the mark")
+}
+
+func TestFailFastNeverAbortsAfterTheMark(t *testing.T) {
+	p := newPlay(t, scenarioDefaults()).do("submit t1 a decided-by=db timeout=600000 fail-fast; answer t1 0 yes")
+	p.do("submit t2 a decided-by=db timeout=600000 fail-fast; answer t2 0 lost; after 6000").shows("ABORT t2").lacks("ABORT t1")
+}
+
+func TestFailFastDoesNotWaitForAKeyDuringAnOutage(t *testing.T) {
+	p := voterFailing(t, "key=order")
+	p.do("submit t2 a decided-by=db key=order").shows("IDEMPOTENCY_KEY_IN_USE")
+	p.do("submit t3 a decided-by=db key=order fail-fast").shows("OVERLOADED")
+}

@@ -1,0 +1,106 @@
+package driver
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// KeyOutcome reports what became of one of the caller's idempotency keys. It waits while a transaction with the key
+// is open, and returns IDEMPOTENCY_KEY_IN_USE if ctx ends first.
+func (d *Driver) KeyOutcome(ctx context.Context, key string) (wire.KeyOutcome, error) {
+	q := &keyedRequest{id: NewID().ForKey(key), key: key, wait: shard.WaitDecided, repeats: func(storedWork) bool { return true }}
+	for {
+		t, err := d.decisiveAttempt(ctx, q)
+		if err != nil {
+			return wire.KeyOutcome{}, err
+		}
+		if state := keyState(t); state != "" {
+			return wire.KeyOutcome{State: state, Transaction: t, KnownSince: d.keysKnownSince()}, nil
+		}
+		if ctx.Err() != nil {
+			open := keyInUse(t)
+			open.Hint = "ask again: the outcome is not known yet"
+			return wire.KeyOutcome{}, open
+		}
+	}
+}
+
+// decisiveAttempt returns the transaction that holds a key, or else the latest that has released it, or nil.
+func (d *Driver) decisiveAttempt(ctx context.Context, q *keyedRequest) (*wire.Transaction, error) {
+	switch holder, _, err := d.awaitHolder(ctx, q); {
+	case err != nil:
+		return nil, err
+	case holder != nil:
+		return new(withData(holder, false)), nil
+	}
+	// The response about an unknown id takes a round through the log, so a deposed leader gets no further.
+	if _, err := d.get(ctx, NewID().Beside(q.id), false); err != nil && asReason(err).Code != reason.NotFound {
+		return nil, err
+	}
+	switch _, archived, incomplete := d.lookUpKey(ctx, q); {
+	case incomplete != nil:
+		return nil, incomplete
+	case archived != nil:
+		return &archived.Transaction, nil
+	}
+	return d.searchAttempts(ctx, q)
+}
+
+// searchAttempts is the slow part of decisiveAttempt: only holders are indexed by their key. It also finds a holder
+// that has just begun, or has just moved to the archive.
+func (d *Driver) searchAttempts(ctx context.Context, q *keyedRequest) (latest *wire.Transaction, _ error) {
+	search := wire.SearchQuery{ListQuery: wire.ListQuery{Newest: true}, IdempotencyKey: q.key}
+	for {
+		part, err := d.SearchAt(ctx, d.home(q.id).idx, search)
+		if err != nil {
+			return nil, err
+		}
+		for i := range part.Transactions {
+			switch t := &part.Transactions[i]; {
+			case t.Owner != wire.CallerOf(ctx).Name:
+			case keyState(t) != wire.KeyAborted:
+				return t, nil
+			case latest == nil:
+				latest = t
+			}
+		}
+		if part.Through == "" {
+			return latest, nil
+		}
+		search.PageToken = part.Through
+	}
+}
+
+// keyState returns the state that a transaction, which may be nil, gives its key. It is empty while the transaction
+// is open.
+func keyState(t *wire.Transaction) wire.KeyState {
+	switch {
+	case t == nil:
+		return wire.KeyNoRecord
+	case t.Hazard:
+		return wire.KeyHazard
+	case t.State == txn.Committing.String(), t.State == txn.Committed.String():
+		return wire.KeyCommitted
+	case t.Abort == nil:
+		return ""
+	case t.Restored, slices.ContainsFunc(t.Branches, func(b wire.Branch) bool { return b.Hazard != "" }):
+		return wire.KeyHazard // even if it is resolved: the operator may have completed the work by hand
+	case t.State == txn.Aborted.String():
+		return wire.KeyAborted
+	}
+	return "" // an undo may still fail
+}
+
+// keysKnownSince is the Unix epoch if this node has forgotten no key.
+func (d *Driver) keysKnownSince() time.Time {
+	if since := d.archiveStatus().KeysKnownSince; !since.IsZero() {
+		return since
+	}
+	return time.Unix(0, 0).UTC()
+}
