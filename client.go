@@ -14,6 +14,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
@@ -51,6 +52,10 @@ type Config struct {
 	// LenientJoins keeps a Join that fails before it calls its function, as with ErrAlreadyJoined, from aborting the
 	// transaction. A caller that ignores the failure may then commit without that work.
 	LenientJoins bool
+	// FailFast makes Commit and RunLocal fail at once during a known outage of the coordinator, the deciding agent or a
+	// service that must vote. An outage is known after 5 s. Without it, each call waits and holds its database
+	// connection, which can exhaust the application's pool.
+	FailFast bool
 }
 
 // Credentials hold an API token or a client certificate, and the CAs that verify the coordinator.
@@ -68,6 +73,11 @@ type Client struct {
 	retries *retryBudget
 
 	lenientJoins bool
+
+	failFast bool
+	breaker  *breaker
+	// onPostgreSQL has a bool for each service whose database has run a mark.
+	onPostgreSQL *sync.Map
 }
 
 // New returns a client without connecting to any node. The caller must Close it.
@@ -82,6 +92,9 @@ func New(cfg Config) (*Client, error) {
 	c := &Client{clock: new(clock), nodes: nodes, log: cfg.Logger, trace: &tracer{cfg.Trace}, homes: new(home.Picker), batch: !cfg.DisableBatching}
 	c.retries = newRetryBudget()
 	c.lenientJoins = cfg.LenientJoins
+	c.failFast = cfg.FailFast
+	c.breaker = new(breaker)
+	c.onPostgreSQL = new(sync.Map)
 	if c.log == nil {
 		c.log = slog.New(slog.DiscardHandler)
 	}

@@ -6,12 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"reflect"
+	"strings"
 	"time"
+
+	"github.com/assent-tx/assent/internal/sdk/home"
+	"github.com/assent-tx/assent/internal/sdk/unconfirmed"
 )
 
 // This file lets the application's own COMMIT decide a submission:
 //
-//	submit with decided_by --> run the mark --> COMMIT --> request the commit, which calls the agent's check
+//	check deferred constraints --> submit with decided_by --> BeforeCommit --> run the mark --> COMMIT
+//	                                             request the commit, which calls the agent's check <--+
 //
 // A failure before COMMIT rolls the local transaction back, so nothing can commit. After that only the check knows.
 
@@ -25,21 +31,34 @@ type LocalTx struct {
 	// IdleTimeout is how long the other services wait for an application that has died. 0 means the coordinator's
 	// default, 10 s.
 	IdleTimeout time.Duration
+	// BeforeCommit, if set, gets the results of the operations, and can store them in the local transaction. Keys are
+	// held and the idle timeout runs meanwhile, so it should write only rows that the transaction has already locked.
+	// The whole transaction fails if it returns an error, calls Add or undoes earlier work.
+	BeforeCommit func(ctx context.Context, prepared *Transaction) error
 
 	Exec     func(ctx context.Context, statement string) error // the statement differs each time, so do not cache it
 	Commit   func(context.Context) error
 	Rollback func(context.Context) error
+	// Query is optional, and returns the value of a query with one row and one column. With it, Commit checks
+	// PostgreSQL's deferred constraints before it submits. RunLocal requires it.
+	Query func(ctx context.Context, statement string) (string, error)
 
 	savepoint bool
+	// ownExec is a built-in adapter's original Exec. A program that wraps Exec may expect to see only the mark.
+	ownExec func(ctx context.Context, statement string) error
 }
 
 // Local adapts a transaction of database/sql, or of a library on top of it.
 func Local(service string, tx *sql.Tx, locks ...Lock) LocalTx {
+	exec := func(ctx context.Context, statement string) error {
+		_, err := tx.ExecContext(ctx, statement)
+		return err
+	}
 	return LocalTx{
-		Service: service, Locks: locks,
-		Exec: func(ctx context.Context, statement string) error {
-			_, err := tx.ExecContext(ctx, statement)
-			return err
+		Service: service, Locks: locks, Exec: exec, ownExec: exec,
+		Query: func(ctx context.Context, statement string) (value string, err error) {
+			err = tx.QueryRowContext(ctx, statement).Scan(&value)
+			return value, err
 		},
 		Commit:   func(context.Context) error { return tx.Commit() },
 		Rollback: func(context.Context) error { return tx.Rollback() },
@@ -55,14 +74,31 @@ type pgxTx[Tag any] interface {
 
 // LocalPgx adapts a pgx.Tx.
 func LocalPgx[Tag any](service string, tx pgxTx[Tag], locks ...Lock) LocalTx {
+	exec := func(ctx context.Context, statement string) error {
+		_, err := tx.Exec(ctx, statement)
+		return err
+	}
 	return LocalTx{
-		Service: service, Locks: locks, Commit: tx.Commit, Rollback: tx.Rollback,
-		Exec: func(ctx context.Context, statement string) error {
-			_, err := tx.Exec(ctx, statement)
-			return err
-		},
+		Service: service, Locks: locks, Exec: exec, ownExec: exec, Commit: tx.Commit, Rollback: tx.Rollback, Query: pgxQuery(tx),
 		// pgx has no method that reports this. An undetected savepoint is safe, but Commit waits until its context ends.
 		savepoint: fmt.Sprintf("%T", tx) == "*pgx.dbSimulatedNestedTx",
+	}
+}
+
+// pgxQuery returns nil if tx has no QueryRow. That method returns a type of pgx, which no interface here can name.
+func pgxQuery(tx any) func(context.Context, string) (string, error) {
+	queryRow := reflect.ValueOf(tx).MethodByName("QueryRow")
+	if !queryRow.IsValid() {
+		return nil
+	}
+	return func(ctx context.Context, statement string) (value string, err error) {
+		result := queryRow.Call([]reflect.Value{reflect.ValueOf(ctx), reflect.ValueOf(statement)})[0]
+		row, ok := reflect.TypeAssert[interface{ Scan(...any) error }](result)
+		if !ok {
+			return "", fmt.Errorf("QueryRow of %T returns no row to scan", tx)
+		}
+		err = row.Scan(&value)
+		return value, err
 	}
 }
 
@@ -95,24 +131,36 @@ func (e *LocalCommitLostError) Permanent() bool { return true }
 //
 // Commit may continue for a few seconds after ctx has ended, to release the other services.
 func (c *Client) Commit(ctx context.Context, local LocalTx, s Submission) (*Transaction, error) {
+	call, err := c.newLocalCall(local, s)
+	if err != nil {
+		return nil, err
+	}
+	return call.commit(ctx)
+}
+
+func (c *Client) newLocalCall(local LocalTx, s Submission) (*localCall, error) {
 	if local.Exec == nil || local.Commit == nil || local.Rollback == nil {
 		return nil, errors.New("assent: a LocalTx needs Exec, Commit and Rollback")
 	}
-	call := &localCall{c: c, local: local, submission: s}
-	t, err := call.mark(ctx)
+	return &localCall{c: c, local: local, submission: s, added: &additions{local: &local}}, nil
+}
+
+func (l *localCall) commit(ctx context.Context) (*Transaction, error) {
+	t, err := l.mark(ctx)
 	switch {
-	case call.undecided && err != nil:
-		return nil, call.release(ctx, err)
+	case l.undecided && err != nil:
+		return nil, l.release(ctx, err)
 	case err != nil:
 		return t, err
 	case t.Committed():
-		return nil, call.replay(ctx, t)
+		return nil, l.replay(ctx, t)
 	}
-	commitErr := local.Commit(ctx)
+	commitErr := l.local.Commit(ctx)
 	if commitErr != nil {
-		call.rollBackLocal(ctx) // a COMMIT that was never sent leaves it open
+		l.rollBackLocal(ctx) // a COMMIT that was never sent leaves it open
+		ctx = unconfirmed.Mark(ctx)
 	}
-	t, err = call.outcome(ctx)
+	t, err = l.outcome(ctx)
 	switch {
 	case err != nil && commitErr != nil: // as text, or a retry loop might take the database's error for a rollback
 		return t, fmt.Errorf("%w; the local COMMIT returned: %s", err, commitErr.Error())
@@ -124,18 +172,20 @@ func (c *Client) Commit(ctx context.Context, local LocalTx, s Submission) (*Tran
 	return t, fmt.Errorf("assent: local COMMIT: %w; %w", commitErr, t.err())
 }
 
-// localCall is one call of Client.Commit.
+// localCall is one call of Client.Commit or Client.RunLocal.
 type localCall struct {
 	c          *Client
 	local      LocalTx
 	submission Submission
+	added      *additions
 	id         string
 	undecided  bool // the coordinator may be waiting for this call
 }
 
 type decidedBy struct {
-	Service string `json:"service"`
-	Locks   []Lock `json:"locks,omitempty"`
+	Service  string `json:"service"`
+	Locks    []Lock `json:"locks,omitempty"`
+	FailFast bool   `json:"fail_fast,omitempty"`
 }
 
 // mark submits the operations and runs the mark. Unless the mark has run, it rolls the local transaction back, and
@@ -147,11 +197,11 @@ func (l *localCall) mark(ctx context.Context) (*Transaction, error) {
 			l.rollBackLocal(ctx)
 		}
 	}()
-	if l.local.savepoint {
-		return nil, errors.New("assent: a nested transaction cannot decide: pass the outermost one to Commit")
-	}
-	if err := checkKey(l.submission.IdempotencyKey); err != nil {
+	if err := l.checkInput(); err != nil {
 		return nil, err
+	}
+	if err := l.checkConstraints(ctx); err != nil {
+		return nil, fmt.Errorf("assent: %w", err)
 	}
 	got, err := l.submit(ctx)
 	if err != nil {
@@ -164,23 +214,80 @@ func (l *localCall) mark(ctx context.Context) (*Transaction, error) {
 	if got.Mark.SQL == "" {
 		return nil, fmt.Errorf("the coordinator issued no mark: %s", t.waits())
 	}
+	if err := l.beforeCommit(ctx, *t); err != nil {
+		return nil, err
+	}
 	if err := l.local.Exec(ctx, got.Mark.SQL); err != nil {
 		return nil, fmt.Errorf("run the mark for the database of service %q: %w", l.local.Service, err)
 	}
 	marked = true
+	if l.local.Query != nil && strings.Contains(got.Mark.SQL, "assent") { // a Recorder's mark is for any database
+		l.c.onPostgreSQL.Store(l.local.Service, strings.HasPrefix(got.Mark.SQL, "SELECT"))
+	}
 	return t, nil
+}
+
+func (l *localCall) checkInput() error {
+	if l.local.savepoint {
+		return errors.New("assent: a nested transaction cannot decide: pass the outermost one to Commit")
+	}
+	return checkKey(l.submission.IdempotencyKey)
+}
+
+// onPostgreSQL asks the database until one of the service's marks has shown its dialect. It requires Query.
+func (l *localCall) onPostgreSQL(ctx context.Context) bool {
+	if known, ok := l.c.onPostgreSQL.Load(l.local.Service); ok {
+		return known == true
+	}
+	version, _ := l.local.Query(ctx, `SELECT version()`) // if the transaction has failed, so will its next statement
+	return strings.HasPrefix(version, "PostgreSQL")
+}
+
+// checkConstraints keeps COMMIT from taking row locks while keys are held, and from failing after an action has run.
+func (l *localCall) checkConstraints(ctx context.Context) error {
+	if l.local.Query == nil || !l.onPostgreSQL(ctx) {
+		return nil
+	}
+	exec := l.local.ownExec
+	if exec == nil {
+		exec = l.local.Exec
+	}
+	if err := exec(ctx, `SET CONSTRAINTS ALL IMMEDIATE`); err != nil {
+		return fmt.Errorf("check the deferred constraints: %w", err)
+	}
+	return nil
+}
+
+// beforeCommit calls LocalTx.BeforeCommit. Its savepoint is gone if the callback has undone any earlier work.
+func (l *localCall) beforeCommit(ctx context.Context, prepared Transaction) error {
+	if l.local.BeforeCommit == nil {
+		return nil
+	}
+	if err := l.local.Exec(ctx, `SAVEPOINT assent_submitted`); err != nil {
+		return fmt.Errorf("set a savepoint for BeforeCommit: %w", err)
+	}
+	if err := l.local.BeforeCommit(context.WithValue(ctx, additionsKey{}, l.added), &prepared); err != nil {
+		return fmt.Errorf("BeforeCommit: %w", err)
+	}
+	if err := l.added.close(); err != nil {
+		return fmt.Errorf("BeforeCommit: %w", err)
+	}
+	if err := l.local.Exec(ctx, `RELEASE SAVEPOINT assent_submitted`); err != nil {
+		return fmt.Errorf("BeforeCommit has undone earlier work, or has ignored an error: %w", err)
+	}
+	return l.checkConstraints(ctx)
 }
 
 // submit sends the submission, and sets id and undecided.
 func (l *localCall) submit(ctx context.Context) (*submitted, error) {
 	body, keys := l.c.submitBody(l.submission)
-	body.DecidedBy = &decidedBy{Service: l.local.Service, Locks: l.local.Locks}
+	body.DecidedBy = &decidedBy{Service: l.local.Service, Locks: l.local.Locks, FailFast: l.c.failFast}
 	body.Wait = "decided" // an abort must not keep the local rows locked while it completes
 	if l.local.IdleTimeout != 0 {
 		body.IdleTimeout = l.local.IdleTimeout.String()
 	}
 	l.id = body.ID
-	got, err := l.c.submit(ctx, newTransaction, body, keys)
+	got, arrived, err := l.send(ctx, body, keys)
 	if err == nil {
 		l.undecided = !got.Committed() && !got.Aborted()
 		return got, nil
@@ -188,11 +295,24 @@ func (l *localCall) submit(ctx context.Context) (*submitted, error) {
 	if l.submission.ID == "" && l.c.clock.learn(l.id, err) {
 		return l.submit(ctx)
 	}
-	l.undecided = errors.As(unknown(l.id, err, nil), new(*UnknownOutcomeError))
+	l.undecided = arrived
 	if later, ok := errors.AsType[*retryRejectedError](err); ok { // without its mark, no earlier attempt can commit
 		return nil, later.refused
 	}
 	return nil, err
+}
+
+// send also reports whether a submission that has failed may have arrived.
+func (l *localCall) send(ctx context.Context, body *submitBody, keys []home.Key) (got *submitted, arrived bool, err error) {
+	if !l.c.failFast {
+		got, err = l.c.submit(ctx, newTransaction, body, keys)
+		return got, err != nil && errors.As(unknown(l.id, err, nil), new(*UnknownOutcomeError)), err
+	}
+	fast := &fastSubmission{c: l.c}
+	if got, err = fast.send(ctx, body); err == nil {
+		got, err = l.c.acceptResponse(body, keys, got)
+	}
+	return got, fast.arrived, err
 }
 
 func (l *localCall) rollBackLocal(ctx context.Context) {

@@ -235,17 +235,22 @@ func (c *Client) submitBody(s Submission) (*submitBody, []home.Key) {
 
 const submitPath = "/v1/transactions"
 
-// submit sends a submission, and learns from the response how the locks of keys are partitioned.
+// submit sends a submission.
 func (c *Client) submit(ctx context.Context, work newWork, body *submitBody, keys []home.Key) (*submitted, error) {
 	var answer submitted
 	if err := c.callAdding(ctx, work, body.ID, body.Key, http.MethodPost, submitPath, body, &answer); err != nil {
 		return nil, err
 	}
+	return c.acceptResponse(body, keys, &answer)
+}
+
+// acceptResponse checks that a response belongs to the submission, and learns from it how the locks of keys are partitioned.
+func (c *Client) acceptResponse(body *submitBody, keys []home.Key, answer *submitted) (*submitted, error) {
 	if answer.ID != body.ID && !answer.replays(body.Key) {
 		return nil, errUnexpectedResponse
 	}
 	c.homes.Learn(keys, answer.Partitions)
-	return &answer, nil
+	return answer, nil
 }
 
 // lockedKeys returns the keys that the operations are known to lock.

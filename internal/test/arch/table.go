@@ -24,7 +24,7 @@ var Folders = map[string][]string{
 	"discovery":   {"internal/protocol", "internal/text"},
 	"participant": {"discovery", "internal/protocol", "internal/sdk", "internal/text"},
 	"sdk":         {},
-	"assenttest":  {".", "participant", "internal/agent", "internal/node", "internal/protocol"},
+	"assenttest":  {".", "participant", "internal/agent", "internal/node", "internal/protocol", "internal/sdk"},
 	"rm/rmtest":   {"participant", "internal/conformance", "internal/node/rm", "internal/protocol"},
 	"examples":    {".", "discovery", "participant"},
 

@@ -6,8 +6,11 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"os"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -16,19 +19,41 @@ import (
 	"github.com/assent-tx/assent"
 )
 
+func newClient() (*assent.Client, error) {
+	return assent.New(assent.Config{FailFast: true}) // an outage must not use up the database's connections
+}
+
 func placeOrder(ctx context.Context, client *assent.Client, db *sql.DB, id string, price int) error {
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = tx.Rollback() }()
-	if _, err := tx.ExecContext(ctx, `INSERT INTO orders (id) VALUES ($1)`, id); err != nil {
-		return err
+	err = tx.QueryRowContext(ctx, `INSERT INTO orders (id) VALUES ($1) ON CONFLICT DO NOTHING RETURNING id`, id).Scan(&id)
+	if err != nil {
+		return err // sql.ErrNoRows for a duplicate
 	}
-	_, err = client.Commit(ctx, assent.Local("shop-db", tx), assent.Submission{Operations: []assent.Operation{
-		{Service: "bank", Payload: map[string]any{"op": "debit", "account": 1, "amount": price}},
-	}})
+	_, err = client.Commit(ctx, assent.Local("shop-db", tx), assent.Submission{
+		IdempotencyKey: new("order/" + id),
+		Operations:     []assent.Operation{{Service: "bank", Payload: map[string]any{"op": "debit", "account": 1, "amount": price}}},
+	})
 	return err
+}
+
+func checkOut(ctx context.Context, client *assent.Client, db *sql.DB, id string, price int) (string, error) {
+	switch err := placeOrder(ctx, client, db, id, price); {
+	case err == nil:
+		return "placed", nil
+	case !errors.Is(err, sql.ErrNoRows):
+		return "", err
+	}
+	switch outcome, err := client.Outcome(ctx, "order/"+id); {
+	case err != nil:
+		return "", err
+	case outcome.State != assent.KeyCommitted:
+		return "", fmt.Errorf("order %s is stored, but its payment is %s", id, outcome.State)
+	}
+	return "already placed", nil
 }
 
 func (s *system) guideOrder(t *testing.T) {
@@ -36,11 +61,31 @@ func (s *system) guideOrder(t *testing.T) {
 	check(t, err)
 	source, err := os.ReadFile("postgres_test.go")
 	check(t, err)
-	first, _, _ := strings.Cut(strings.Split(string(guide), "```go\n")[1], "```")
-	if !strings.Contains(string(source), first) {
-		t.Errorf("the guide's first example is not in this file:\n%s", first)
+	for _, block := range strings.Split(string(guide), "```go\n")[1:3] {
+		if example, _, _ := strings.Cut(block, "```"); !strings.Contains(string(source), example) {
+			t.Errorf("this example of the guide is not in this file:\n%s", example)
+		}
 	}
-	check(t, placeOrder(t.Context(), s.Client, s.db, "4711", 4711))
+	configured, err := newClient()
+	check(t, err)
+	configured.Close()
+
+	client, db := s.failFastClient(t), s.open(t, "app", "shop")
+	results := make([]string, 3)
+	var clicks sync.WaitGroup
+	for i := range results {
+		clicks.Go(func() {
+			var err error
+			if results[i], err = checkOut(t.Context(), client, db, "4711", 4711); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	clicks.Wait()
+	slices.Sort(results)
+	if want := []string{"already placed", "already placed", "placed"}; !slices.Equal(results, want) {
+		t.Errorf("the clicks got %q, want %q", results, want)
+	}
 	s.want(t, "4711", 1, 1)
 }
 
@@ -65,9 +110,27 @@ func (s *system) nativePgx(t *testing.T) {
 	s.want(t, order, 1, 1)
 }
 
+const violateDeferred = `CREATE TEMP TABLE seat (n int UNIQUE INITIALLY DEFERRED); INSERT INTO seat VALUES (1), (1)`
+
+func (s *system) deferredConstraint(t *testing.T) {
+	for _, client := range []*assent.Client{s.failFastClient(t), s.Client} { // only the latter knows the dialect
+		for _, begin := range s.adapters(t) {
+			local, order := begin(), assent.NewID()
+			check(t, local.Exec(t.Context(), violateDeferred))
+			submission := payment(order)
+			submission.ID = assent.NewID()
+			_, err := client.Commit(t.Context(), local, submission)
+			wantError(t, err, "23505")
+			_, err = client.Get(t.Context(), submission.ID)
+			wantError(t, err, "NOT_FOUND")
+		}
+	}
+}
+
 func (s *system) rejectedCommit(t *testing.T) {
 	local, order := s.order(t)
-	check(t, local.Exec(t.Context(), `CREATE TEMP TABLE seat (n int UNIQUE INITIALLY DEFERRED); INSERT INTO seat VALUES (1), (1)`))
+	local.Query = nil // as in a hand-written adapter
+	check(t, local.Exec(t.Context(), violateDeferred))
 	_, err := s.Client.Commit(t.Context(), local, payment(order))
 	wantKind(t, err, "aborted")
 	if cause, ok := errors.AsType[*pgconn.PgError](err); !ok || cause.Code != "23505" {

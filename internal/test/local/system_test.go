@@ -72,6 +72,9 @@ func TestPostgreSQLLocalCommits(t *testing.T) {
 	t.Run("the guide's order is paid", s.guideOrder)
 	t.Run("native pgx commits, but not in a savepoint", s.nativePgx)
 	t.Run("a COMMIT that the server rejects aborts", s.rejectedCommit)
+	t.Run("a deferred constraint fails before anything is submitted", s.deferredConstraint)
+	t.Run("an order does not wait for a voter that is down", s.voterOutage)
+	t.Run("a check that starves behind a pooler is a finding", func(t *testing.T) { s.starvedCheck(t, pg) })
 	t.Run("a prepare on a default server votes no", s.prepareVotesNo)
 	t.Run("a mark names a wrong search path", s.wrongSearchPath)
 	t.Run("the guide's manual check decides like the agent's", s.checks.manualCheck)
@@ -101,6 +104,7 @@ func TestMySQLLocalCommits(t *testing.T) {
 
 		grantApp: []string{
 			`GRANT SELECT ON assent_watermark TO app`, `GRANT INSERT ON assent_v1_decision TO app`, `GRANT EXECUTE ON PROCEDURE assent_v1_mark TO app`,
+			`GRANT CREATE TEMPORARY TABLES ON shop.* TO app`, // only for RunLocal
 		},
 		grantAgent: []string{`GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE ON shop.* TO agent`},
 		uninstall:  []string{`DROP PROCEDURE assent_v1_mark`, `DROP TABLE assent_v1_decision`},
@@ -132,6 +136,7 @@ type system struct {
 	db        *sql.DB // a pool of one connection, so that a transaction that is left open blocks the next
 	stopAgent func()
 	checks    *checks
+	agentLog  lockedBuffer
 }
 
 func start(t *testing.T, on *server) *system {
@@ -161,6 +166,10 @@ func (s *system) run(t *testing.T) {
 	t.Run("a confirm that hangs does not hide the commit", s.hangingConfirm)
 	t.Run("a panic rolls the order back", s.panics)
 	t.Run("locks are held until the decision", s.locks)
+	t.Run("added operations survive exactly as their local work does", s.randomSavepoints)
+	t.Run("a failure in RunLocal stores nothing", s.failedRuns)
+	t.Run("BeforeCommit stores a result", s.storesResult)
+	t.Run("BeforeCommit cannot change what was submitted", s.misusedCallback)
 	t.Run("verify lists a lost local commit", s.lostCommit)
 	t.Run("verify names an abort whose local transaction has committed", s.wrongAbort)
 	t.Run("an upgraded agent starts without the right to create", s.upgradedAgent)
@@ -204,7 +213,7 @@ func (s *system) startAgent(t *testing.T, service string) (stop func()) {
 	t.Cleanup(cancel)
 	settings := &agent.Settings{Service: service, Listen: "127.0.0.1:0", Coordinator: s.URL, Database: s.settings(s.dsn("agent", "shop"))}
 	a, err := agent.Start(ctx, settings, &agent.Process{
-		Registry: prometheus.NewRegistry(), Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
+		Registry: prometheus.NewRegistry(), Logger: slog.New(slog.NewTextHandler(io.MultiWriter(t.Output(), &s.agentLog), nil)),
 		Guard: func(h http.Handler, _ string) http.Handler { return h },
 	})
 	check(t, err)

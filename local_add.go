@@ -1,0 +1,182 @@
+package assent
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+)
+
+// RunLocal calls f, and then commits like Commit. f does its work in the local transaction, and any code that gets f's
+// context can call Add. If f returns an error or panics, the local transaction is rolled back.
+//
+// The operations of s come first. If there are no operations at all, only the local transaction commits, and s is not
+// submitted. On MySQL and MariaDB, the application needs the privilege CREATE TEMPORARY TABLES.
+func (c *Client) RunLocal(ctx context.Context, local LocalTx, s Submission, f func(context.Context) error) error {
+	call, err := c.newLocalCall(local, s)
+	if err != nil {
+		return err
+	}
+	if err := call.collect(ctx, f); err != nil {
+		return err
+	}
+	if len(call.submission.Operations) > 0 {
+		_, err := call.commit(ctx)
+		return err
+	}
+	if err := local.Commit(ctx); err != nil {
+		call.rollBackLocal(ctx)
+		return fmt.Errorf("assent: local COMMIT: %w", err)
+	}
+	return nil
+}
+
+// Add adds operations to the transaction of the RunLocal that ctx belongs to. They are submitted if, and only if, the
+// local work around this call survives: a rollback to an earlier savepoint drops them too. Add runs statements in the
+// local transaction, so close any rows first. If it fails, the whole transaction fails.
+func Add(ctx context.Context, operations ...Operation) error {
+	a, ok := ctx.Value(additionsKey{}).(*additions)
+	if !ok {
+		return errors.New("assent: Add needs the context that RunLocal passes to its function")
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.err == nil {
+		a.err = a.add(ctx, operations)
+	}
+	return a.err
+}
+
+type additionsKey struct{}
+
+// additions holds the operations of the calls of Add. The database counts those calls, so a rollback to a savepoint
+// lowers the count however it is made. It can undo only the latest calls, so the count tells which ones have survived.
+type additions struct {
+	local   *LocalTx
+	counter *transactionalCounter
+
+	mu    sync.Mutex
+	calls [][]Operation
+	open  bool  // Add is allowed
+	err   error // of the first Add that failed
+}
+
+// transactionalCounter has the statements for a number that is part of the local transaction. read fails if begin has
+// been undone.
+type transactionalCounter struct {
+	begin, end  []string
+	read, write string // write is a format
+}
+
+var (
+	postgresCounter = &transactionalCounter{
+		begin: []string{`SET LOCAL assent.added = 0`},
+		read:  `SELECT current_setting('assent.added')`,
+		write: `SET LOCAL assent.added = %d`,
+	}
+	// MySQL's variables ignore rollbacks. The table outlasts the transaction, so end leaves it empty.
+	mysqlCounter = &transactionalCounter{
+		begin: []string{
+			`CREATE TEMPORARY TABLE IF NOT EXISTS assent_added (id INT PRIMARY KEY, n INT NOT NULL) /*! ENGINE = InnoDB */`,
+			`REPLACE INTO assent_added VALUES (1, 0)`,
+		},
+		read:  `SELECT n FROM assent_added`,
+		write: `UPDATE assent_added SET n = %d WHERE id = 1`,
+		end:   []string{`DELETE FROM assent_added WHERE id = 1`},
+	}
+)
+
+// collect calls f, and appends the operations that survive to the submission. Unless it succeeds, it rolls back.
+func (l *localCall) collect(ctx context.Context, f func(context.Context) error) error {
+	collected := false
+	defer func() { // also if f panics
+		if !collected {
+			_ = l.added.close() // there is an earlier error
+			l.rollBackLocal(ctx)
+		}
+	}()
+	if err := l.checkInput(); err != nil {
+		return err
+	}
+	if l.local.Query == nil {
+		return errors.New("assent: RunLocal needs a LocalTx with Query")
+	}
+	a := l.added
+	a.counter = mysqlCounter
+	if l.onPostgreSQL(ctx) {
+		a.counter = postgresCounter
+	}
+	if err := a.exec(ctx, a.counter.begin); err != nil {
+		return err
+	}
+	a.open = true
+	if err := f(context.WithValue(ctx, additionsKey{}, a)); err != nil {
+		return err
+	}
+	if err := a.close(); err != nil {
+		return err
+	}
+	if err := a.dropUndone(ctx); err != nil {
+		return err
+	}
+	if err := a.exec(ctx, a.counter.end); err != nil {
+		return err
+	}
+	l.submission.Operations = slices.Concat(l.submission.Operations, slices.Concat(a.calls...))
+	collected = true
+	return nil
+}
+
+func (a *additions) add(ctx context.Context, operations []Operation) error {
+	if !a.open {
+		return errors.New("assent: Add is too late: the operations are complete once the function of RunLocal has returned")
+	}
+	operations = slices.Clone(operations)
+	for i := range operations { // the caller may reuse what they refer to
+		op := &operations[i]
+		payload, err := encode(op.Payload)
+		if err != nil {
+			return fmt.Errorf("assent: %w", err)
+		}
+		op.Payload, op.Locks, op.After = json.RawMessage(payload), slices.Clone(op.Locks), slices.Clone(op.After)
+	}
+	if err := a.dropUndone(ctx); err != nil {
+		return err
+	}
+	a.calls = append(a.calls, operations)
+	return a.exec(ctx, []string{fmt.Sprintf(a.counter.write, len(a.calls))})
+}
+
+// dropUndone removes the calls that the database no longer counts.
+func (a *additions) dropUndone(ctx context.Context) error {
+	text, err := a.local.Query(ctx, a.counter.read)
+	if err != nil {
+		return fmt.Errorf("assent: read which operations the local transaction has kept: %w", err)
+	}
+	n, err := strconv.Atoi(text)
+	if err != nil || n < 0 || n > len(a.calls) {
+		return errors.New("assent: the local transaction has lost count of its operations: do not end it or reset its settings inside RunLocal")
+	}
+	a.calls = a.calls[:n]
+	return nil
+}
+
+func (a *additions) exec(ctx context.Context, statements []string) error {
+	for _, statement := range statements {
+		if err := a.local.Exec(ctx, statement); err != nil {
+			return fmt.Errorf("assent: count the operations in the local transaction: %w", err)
+		}
+	}
+	return nil
+}
+
+// close rejects further calls of Add, and returns the error of any that has failed.
+func (a *additions) close() error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.open = false
+	return a.err
+}
