@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -35,8 +36,8 @@ func (s *shop) handleOrder(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), orderTimeout)
 	defer cancel()
 	err = s.place(ctx, o)
-	if errors.Is(err, errAlreadyStored) {
-		err = s.earlierResult(ctx, o)
+	if errors.Is(err, sql.ErrNoRows) {
+		err = s.whyNotInserted(ctx, o)
 	}
 	status, text := responseFor(err)
 	if status >= http.StatusInternalServerError {
@@ -81,8 +82,9 @@ func responseFor(err error) (status int, text string) {
 		return http.StatusUnprocessableEntity, err.Error()
 	case aborted && slices.Contains(refusals, abort.Message):
 		return http.StatusUnprocessableEntity, abort.Message
-	case errors.Is(err, errNeedsOperator),
-		errors.As(err, new(*assent.LocalCommitLostError)),
+	case errors.Is(err, errUnconfirmed),
+		errors.As(err, new(*assent.LocalCommitLostError)), // stored, but not paid
+		errors.As(err, new(*assent.ReplayedError)),        // paid, but the database has lost the order
 		aborted && abort.Reason == assent.ReasonVotedNo && !abort.Retryable(),
 		rejected && rejection.Permanent(),
 		sqlFailed && sqlError.Code == insufficientPrivilege:

@@ -43,7 +43,7 @@ func run() error {
 		return fmt.Errorf("check the database of SHOP_DSN: %w", err)
 	}
 
-	client, err := assent.New(assent.Config{}) // reads ASSENT_ENDPOINTS
+	client, err := assent.New(assent.Config{FailFast: true}) // reads ASSENT_ENDPOINTS; an outage must not use up the pool
 	if err != nil {
 		return err
 	}
