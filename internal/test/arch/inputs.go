@@ -141,6 +141,7 @@ var RawInputs = map[string]string{
 
 	"examples/patterns":            "uses only what users can import",
 	"examples/shop":                "uses only what users can import",
+	"assenttest":                   "its Recorder reads only what the Go client writes",
 	"examples/stripe":              "uses only what users can import",
 	"internal/test/arch":           "test tool",
 	"internal/bench":               "reads /proc, and passes the environment on",
