@@ -24,6 +24,7 @@ keys='internal/test/sim/keys|^TestSeeds$|-seeds=199'
 local_commit='internal/test/sim/order|^TestSeedsFollowTheLocalCommit$|-seeds=199'
 order='internal/test/sim/order|^TestSeeds$|-seeds=299'
 search='internal/test/sim/exhaust|^TestSearch$/^actions|'
+declared='internal/test/reservations|^TestDeclaredChangesOnPostgres$/^serial_model$|'
 table="
 abort-told-before-applied    |$sim
 aborted-do-is-sent           |internal/test/overload|^TestQueuedActionOfAnAbortedSagaIsNeverSent$|
@@ -35,6 +36,8 @@ begin-beats-abort-record     |$sim
 commit-on-first-yes          |$sim
 commit-sent-before-applied   |$sim
 completed-at-first-ack       |$sim
+derived-cancel-is-no-inverse |$declared
+derived-lock-always-commutes |$declared
 divergence-ignored           |internal/core/shard|^TestDivergedReplicaHalts$|
 drain-admits                 |$sim
 end-at-first-ack             |$sim

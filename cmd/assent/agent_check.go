@@ -24,6 +24,7 @@ func (checkFlag) BeforeApply(parsed *kong.Context) error {
 // checkOperations is `assent agent postgres --check`, or the same for another database.
 func checkOperations(ctx context.Context, std *streams, database agent.OperationsChecker, strict bool, log *slog.Logger) error {
 	report, err := database.CheckOperations(ctx, log)
+	fmt.Fprint(std.out, report.Derived)
 	for _, problem := range report.Problems {
 		fmt.Fprintln(std.out, report.File+": "+problem)
 	}

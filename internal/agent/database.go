@@ -46,6 +46,7 @@ type OperationsReport struct {
 	Problems []string // what fails any check
 	Warnings []string // what fails only a strict one
 	Notes    []string // what a strict check has left untested
+	Derived  string   // an operations file with the reservations that were derived from declared changes; may be empty
 }
 
 // Environment is what an agent provides to its database.

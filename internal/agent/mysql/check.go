@@ -15,31 +15,38 @@ import (
 // statementCheck returns the agent's sqlagent.CheckFunc. Preparing a statement makes the server check its syntax, its
 // names and the account's privileges.
 func (d *database) statementCheck(lockTimeout time.Duration) sqlagent.CheckFunc {
-	limit := fmt.Sprintf(`SET @assent_lock_wait_timeout = @@session.lock_wait_timeout, @@session.lock_wait_timeout = %d`, lockTimeout/time.Second)
-	const restore = `SET @@session.lock_wait_timeout = @assent_lock_wait_timeout`
 	return func(ctx context.Context, source *sqlagent.Statement) error {
 		st, err := parseStatement(source)
 		if err != nil {
 			return err
 		}
-		connected := false
-		err = onSession(ctx, d.db, func(s *session) error {
-			if err := s.exec(ctx, limit); err != nil {
-				return err
-			}
-			connected = true
-			defer func() { s.tainted = s.exec(ctx, restore) != nil || s.tainted }()
+		return d.inspectSchema(ctx, lockTimeout, func(s *session) error {
 			prepared, err := s.PrepareContext(ctx, source.SQL)
 			if err != nil {
 				return err
 			}
 			return errors.Join(prepared.Close(), d.worker.engines.check(ctx, s, st.targets))
 		})
-		if err != nil && (!connected || !rejectsStatement(err)) {
-			return fmt.Errorf("%w: %w", sqlagent.ErrUnchecked, err)
-		}
-		return err
 	}
+}
+
+// inspectSchema runs f with bounded waits for tables. It wraps sqlagent.ErrUnchecked in an error that may pass by itself.
+func (d *database) inspectSchema(ctx context.Context, lockTimeout time.Duration, f func(*session) error) error {
+	limit := fmt.Sprintf(`SET @assent_lock_wait_timeout = @@session.lock_wait_timeout, @@session.lock_wait_timeout = %d`, lockTimeout/time.Second)
+	const restore = `SET @@session.lock_wait_timeout = @assent_lock_wait_timeout`
+	connected := false
+	err := onSession(ctx, d.db, func(s *session) error {
+		if err := s.exec(ctx, limit); err != nil {
+			return err
+		}
+		connected = true
+		defer func() { s.tainted = s.exec(ctx, restore) != nil || s.tainted }()
+		return f(s)
+	})
+	if err != nil && (!connected || !rejectsStatement(err)) {
+		return fmt.Errorf("%w: %w", sqlagent.ErrUnchecked, err)
+	}
+	return err
 }
 
 // rejectsStatement reports whether a branch would get a no vote that is not retryable for err.
@@ -65,7 +72,8 @@ func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (repor
 		DB: d.db, Run: d.runExample, Columns: writtenColumns,
 		Configure: fmt.Sprintf(`SET innodb_lock_wait_timeout = %[1]d, lock_wait_timeout = %[1]d`, lockTimeout/time.Second),
 	}
-	if report, err = s.CheckFile(ctx, sqlagent.MySQL, d.statementCheck(lockTimeout), examples, d.writtenTables); err != nil {
+	report, err = s.CheckFile(ctx, sqlagent.MySQL, d.statementCheck(lockTimeout), d.tableReader(lockTimeout), examples, d.writtenTables)
+	if err != nil {
 		return report, agent.Redact(fmt.Errorf("%w%s", err, startupHint(err)), config.Passwd)
 	}
 	for table := range d.worker.engines.keyless.Range {

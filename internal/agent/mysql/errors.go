@@ -38,6 +38,7 @@ const (
 	codeInterrupted        = 1317
 	codeDefinitionChanged  = 1412
 	codeXADeadlock         = 1614
+	codeTableSkipped       = 1684 // a warning of information_schema
 	codeNotTransactional   = 1785 // MySQL's enforce_gtid_consistency
 	codeReadOnlyTxn        = 1792
 	codeReadOnlyMode       = 1836

@@ -22,6 +22,11 @@ import (
 // deadlocks, exhausted resources, lock timeouts, cancellations and failures of the server.
 var inconclusive = []string{"08", "40", "53", lockNotAvailable, "55006", "57", "58", "F0", "XX"}
 
+func isInconclusive(err error) bool {
+	state := sqlState(err)
+	return err != nil && (len(state) < 2 || slices.Contains(inconclusive, state[:2]) || slices.Contains(inconclusive, state))
+}
+
 // statementCheck returns the agent's sqlagent.CheckFunc. The server parses the statement and resolves its names.
 func (d *database) statementCheck(lockTimeout time.Duration) sqlagent.CheckFunc {
 	return func(ctx context.Context, s *sqlagent.Statement) error {
@@ -34,8 +39,8 @@ func (d *database) statementCheck(lockTimeout time.Duration) sqlagent.CheckFunc 
 		}
 		defer conn.Release()
 		placeholders, err := countPlaceholders(ctx, conn.Conn().PgConn(), s.SQL, lockTimeout)
-		switch state := sqlState(err); {
-		case err != nil && (len(state) < 2 || slices.Contains(inconclusive, state[:2]) || slices.Contains(inconclusive, state)):
+		switch {
+		case isInconclusive(err):
 			return fmt.Errorf("%w: %w", sqlagent.ErrUnchecked, err)
 		case err == nil && placeholders != len(s.Args):
 			return fmt.Errorf("it has %d placeholders and %d args", placeholders, len(s.Args))
@@ -94,7 +99,7 @@ func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (repor
 			return fmt.Errorf("%w%s", err, poolerHint(err))
 		}
 		return nil
-	}, examples, d.writtenTables)
+	}, d.tableReader(s.complete().LockTimeout), examples, d.writtenTables)
 }
 
 // runExample runs statements that have passed the check.

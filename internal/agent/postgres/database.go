@@ -89,7 +89,7 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 	single := conf.Copy()
 	single.MinConns, single.MinIdleConns, single.MaxConns, single.AfterRelease = 0, 0, 1, nil
 	if d.groups, err = pgxpool.NewWithConfig(ctx, single); err == nil {
-		d.catalog, err = s.OpenCatalog(env, sqlagent.PostgreSQL, d.statementCheck(s.LockTimeout))
+		d.catalog, err = s.OpenCatalog(env, sqlagent.PostgreSQL, d.statementCheck(s.LockTimeout), d.tableReader(s.LockTimeout))
 	}
 	if err == nil {
 		err = pool.Ping(ctx) // or the SDK would take the search for the primary for a lock wait

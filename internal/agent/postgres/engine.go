@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -49,7 +50,11 @@ const endWork = checkConstraints + "; " + deferConstraints + "; " + discardTempo
 // RunAlone implements sqlagent.Engine.
 func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, locks sqlagent.KeyLocks, steps []sqlagent.Step) ([]sqlagent.Result, error) {
 	results := make([]sqlagent.Result, len(steps))
-	err := onSession(ctx, tx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+	use := onCleanSession
+	if slices.ContainsFunc(steps, sqlagent.Step.NeedsReset) {
+		use = onSession
+	}
+	err := use(ctx, tx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		pg := conn.PgConn()
 		if len(locks) > 0 {
 			if _, err := pg.ExecParams(ctx, lockKeys, lockArguments(locks), nil, nil, nil).Close(); err != nil {

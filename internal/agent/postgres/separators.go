@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -12,7 +13,8 @@ import (
 )
 
 // The statements here keep the calls that share a session apart, as if each had its own. Some are left out in a database
-// whose schema cannot need them. The settings are always reset, because any function or trigger can change them.
+// whose schema cannot need them. The settings are reset after all hand-written SQL, because any function or trigger can
+// change them.
 
 // forgetKeys makes currval and lastval fail instead of returning a key that earlier work has generated in the session.
 // It also wastes the values that the session has cached, so where sequences cache any, it precedes only work that
@@ -20,6 +22,7 @@ import (
 const forgetKeys = `DISCARD SEQUENCES`
 
 var (
+	checkOnly     = []string{checkConstraints, deferConstraints}
 	resetOnly     = []string{resetSettings, groupSettings}
 	checkAndReset = []string{checkConstraints, deferConstraints, resetSettings, groupSettings}
 )
@@ -35,7 +38,13 @@ type schemaFacts struct {
 // forgetsKeysAt reports whether forgetKeys must precede steps[i], as the first of a phase or of its rehearsal.
 func (f schemaFacts) forgetsKeysAt(steps []sqlagent.Step, i int) bool {
 	beginsPhase := !steps[i].Control && (i == 0 || steps[i-1].Control)
-	return beginsPhase && (!f.keepsKeys || slices.ContainsFunc(steps, sqlagent.Step.ReadsGeneratedKey))
+	return beginsPhase && slices.ContainsFunc(steps, mayReadKeys) && (!f.keepsKeys || slices.ContainsFunc(steps, sqlagent.Step.ReadsGeneratedKey))
+}
+
+// mayReadKeys is false for declared changes that run neither a trigger nor a column's default.
+func mayReadKeys(step sqlagent.Step) bool {
+	inserts := func(s sqlagent.Statement) bool { return strings.HasPrefix(s.SQL, "INSERT") }
+	return !step.Control && (!step.Contained || slices.ContainsFunc(step.Statements, inserts))
 }
 
 // afterStep returns the statements that follow a step in a group.
@@ -48,13 +57,16 @@ func afterStep(step sqlagent.Step) []string {
 
 // after returns the statements that end a call's work in a group as a commit would.
 func (f schemaFacts) after(w *sqlagent.Work) []string {
-	switch {
-	case !slices.ContainsFunc(w.Steps, func(step sqlagent.Step) bool { return len(step.Statements) > 0 }):
-		return nil
-	case f.noDeferrable:
+	check := !f.noDeferrable && slices.ContainsFunc(w.Steps, func(step sqlagent.Step) bool { return len(step.Statements) > 0 })
+	switch reset := slices.ContainsFunc(w.Steps, sqlagent.Step.NeedsReset); {
+	case check && reset:
+		return checkAndReset
+	case check:
+		return checkOnly
+	case reset:
 		return resetOnly
 	}
-	return checkAndReset
+	return nil
 }
 
 const (

@@ -31,6 +31,14 @@ func (w *worker) run(ctx context.Context, tx *sql.Tx, operations []*sqlagent.Ope
 // onSession runs f with the pgx connection of a local transaction, within a single driver call. This bypasses
 // database/sql, whose conversion to Go values does not always preserve what the server sent.
 func onSession(ctx context.Context, tx *sql.Tx, f func(ctx context.Context, conn *pgx.Conn) error) error {
+	return onCleanSession(ctx, tx, func(ctx context.Context, conn *pgx.Conn) error {
+		conn.PgConn().CustomData()[needsReset] = true
+		return f(ctx, conn)
+	})
+}
+
+// onCleanSession is onSession for statements after which the session needs no reset.
+func onCleanSession(ctx context.Context, tx *sql.Tx, f func(ctx context.Context, conn *pgx.Conn) error) error {
 	s := &session{f: f}
 	if _, err := tx.ExecContext(ctx, "", s); !s.called {
 		return err
@@ -50,7 +58,6 @@ var errNothingToSend = errors.New("nothing left to send")
 // RewriteQuery implements pgx.QueryRewriter.
 func (s *session) RewriteQuery(ctx context.Context, conn *pgx.Conn, _ string, _ []any) (string, []any, error) {
 	s.called = true
-	conn.PgConn().CustomData()[needsReset] = true
 	s.err = s.f(ctx, conn)
 	return "", nil, errNothingToSend
 }

@@ -40,10 +40,12 @@ type Catalog struct {
 	allowSQL  bool
 	isolation string // the value of --isolation
 	check     CheckFunc
+	readTable SchemaFunc
 	register  func(context.Context) error // returns once the change is no longer pending
 	pending   func(context.Context) (bool, error)
 	log       *slog.Logger
 	versions  atomic.Pointer[versions]
+	rederived atomic.Pointer[rederived] // see migrations.go
 	valid     prometheus.Gauge
 
 	noRehearsals bool        // the value of --no-rehearsals
@@ -72,11 +74,15 @@ type versions struct {
 }
 
 // OpenCatalog loads the operations file. It returns nil if there is no file.
-func (s *Sessions) OpenCatalog(env *agent.Environment, dialect Dialect, check CheckFunc) (*Catalog, error) {
+func (s *Sessions) OpenCatalog(env *agent.Environment, dialect Dialect, check CheckFunc, readTable SchemaFunc) (*Catalog, error) {
 	if s.Operations == "" {
 		return nil, nil //nolint:nilnil // a nil Catalog is valid
 	}
-	return loadCatalog(s, env, dialect, check)
+	c, err := loadCatalog(s, env, dialect, check)
+	if err == nil {
+		c.readTable = readTable
+	}
+	return c, err
 }
 
 // Start checks the file against the database that holds branches, and watches it until Close. It fails for a
@@ -85,14 +91,16 @@ func (c *Catalog) Start(ctx context.Context, branches participant.Resource) erro
 	if c == nil {
 		return nil
 	}
+	c.deriveAtStart(ctx)
 	passed, err := c.checkAtStart(ctx, branches)
 	if err != nil {
 		return err
 	}
 	ctx, c.stop = context.WithCancel(context.WithoutCancel(ctx))
 	if first := c.versions.Load().current; !passed {
-		c.watching.Go(func() { c.checkUntilPassed(ctx, first) })
+		c.watching.Go(func() { c.checkUntilPassed(ctx, first.handWritten()) })
 	}
+	c.watching.Go(func() { c.followMigrations(ctx) })
 	c.watching.Go(func() {
 		if c.apply(ctx) != nil {
 			return // canceled, or the agent stops because it cannot register
@@ -103,6 +111,7 @@ func (c *Catalog) Start(ctx context.Context, branches participant.Resource) erro
 				return
 			case <-time.After(watchInterval):
 				c.poll(ctx)
+				c.installRederived(ctx)
 			}
 		}
 	})
@@ -190,6 +199,9 @@ func (c *Catalog) reload(ctx context.Context, text []byte) error {
 	if err == nil {
 		err = c.checkFile(ctx, file)
 	}
+	if err == nil {
+		file, err = c.deriver().deriveAll(ctx, file)
+	}
 	if err != nil {
 		return err
 	}
@@ -199,17 +211,25 @@ func (c *Catalog) reload(ctx context.Context, text []byte) error {
 	c.reserves.CompareAndSwap(false, file.countReserving() > 0)
 	c.logWarnings(warnings)
 	c.warnAboutIsolation(file)
-	before := c.versions.Swap(&versions{current: file, previous: c.versions.Load().current})
 	c.log.Info("the operations file has changed; it takes effect once the coordinator has applied it", "file", c.path)
-	if err := c.apply(ctx); err != nil {
-		if ctx.Err() == nil { // otherwise the coordinator may have the new declarations
-			c.versions.Store(before)
+	if err := c.install(ctx, file); err != nil {
+		if ctx.Err() == nil {
 			c.rejected = text
 		}
 		return fmt.Errorf("register the operations: %w", err)
 	}
 	c.loaded, c.rejected = text, nil
 	return nil
+}
+
+// install replaces the current file, unless the coordinator rejects the new one.
+func (c *Catalog) install(ctx context.Context, file operationsFile) error {
+	before := c.versions.Swap(&versions{current: file, previous: c.versions.Load().current})
+	err := c.apply(ctx)
+	if err != nil && ctx.Err() == nil { // otherwise the coordinator may have the new declarations
+		c.versions.Store(before)
+	}
+	return err
 }
 
 // apply registers the current file, waits until the change is no longer pending, and then switches to the file.
@@ -219,7 +239,7 @@ func (c *Catalog) apply(ctx context.Context) error {
 	}
 	file := c.versions.Load().current
 	before := c.versions.Swap(&versions{current: file, settled: true})
-	if len(file.risks())+len(before.previous.risks()) > 0 {
+	if len(file.risks())+len(before.previous.risks()) > 0 || file.hasMisfits() || before.previous.hasMisfits() {
 		c.requestSweep(ctx)
 	}
 	c.log.Info("the operations file is in effect", "file", c.path, "operations", len(file))
@@ -262,14 +282,16 @@ func (c *Catalog) Resolve(ctx context.Context, transaction string, payload []byt
 // invoke returns the version of a declared operation that may run now. Its errors are like those of Resolve.
 func (c *Catalog) invoke(ctx context.Context, name string, fields declare.Payload, index int) (invocation, error) {
 	orVote := func(in invocation, err error) (invocation, error) {
-		if err != nil {
+		if err != nil && !errors.Is(err, errOutdated) {
 			err = No(ClassPayload, "operations[%d]: %v", index, err)
 		}
 		return in, err
 	}
 	v := c.versions.Load()
 	if t := v.current[name]; t != nil {
-		if cause := t.disabled.Load(); cause != nil {
+		if cause := t.disabled.Load(); cause != nil && t.isDerived() {
+			return invocation{}, No(ClassStatement, "operations[%d]: %s is disabled, because it does not fit the database: %s", index, name, *cause)
+		} else if cause != nil {
 			return invocation{}, No(ClassStatement, "operations[%d]: %s is disabled, because the database rejects one of its statements: %s", index, name, *cause)
 		}
 	}

@@ -30,7 +30,7 @@ var ErrUnchecked = errors.New("the statement could not be checked")
 func (c *Catalog) checkFile(ctx context.Context, file operationsFile) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	for _, name := range slices.Sorted(maps.Keys(file)) {
+	for _, name := range slices.Sorted(maps.Keys(file.handWritten())) {
 		if err := c.checkOperation(ctx, name, file[name]); err != nil {
 			return fmt.Errorf("--operations %s: %w", c.path, err)
 		}
@@ -55,13 +55,18 @@ func (s *templateStatement) check(ctx context.Context, operation string, check C
 }
 
 // CheckFile implements --check: it reports the file's warnings, every statement that the server rejects, and every example that fails.
-func (s *Sessions) CheckFile(ctx context.Context, dialect Dialect, check CheckFunc, examples ExampleRunner, tables TablesFunc) (agent.OperationsReport, error) {
+func (s *Sessions) CheckFile(
+	ctx context.Context, dialect Dialect, check CheckFunc, readTable SchemaFunc, examples ExampleRunner, tables TablesFunc,
+) (agent.OperationsReport, error) {
 	if s.Operations == "" {
 		return agent.OperationsReport{}, errors.New("--check needs a file: add --operations")
 	}
 	file, err := s.readFile(dialect)
 	report := agent.OperationsReport{File: s.Operations, Problems: file.warnings}
 	if err != nil {
+		return report, err
+	}
+	if file.operations, err = (deriver{dialect, readTable, check}).deriveForReport(ctx, file.operations, &report); err != nil {
 		return report, err
 	}
 	for _, name := range slices.Sorted(maps.Keys(file.operations)) {
@@ -184,7 +189,8 @@ func (c *Catalog) checkRemaining(ctx context.Context, remaining operationsFile) 
 	}
 }
 
-// DisabledOperations returns the cause for each operation that has a statement which the server rejects.
+// DisabledOperations returns the cause for each operation that has a statement which the server rejects, or that does
+// not fit the catalog.
 func (c *Catalog) DisabledOperations() map[string]string {
 	if c == nil {
 		return nil

@@ -36,6 +36,8 @@ type template struct {
 	rehearse    *bool    // nil unless the file says
 	mayDiffer   []string // the columns that a cancel need not restore
 	checks      checkCache
+
+	derived *derivation // nil unless the operation consists of declared changes
 }
 
 // templateStatement is a statement of the file. Its JSON is part of a stored definition.
@@ -48,6 +50,7 @@ type templateStatement struct {
 
 	readsGeneratedKey bool
 	settings          []string // see settingsOf
+	silent            bool     // see Statement
 }
 
 // arguments has what the database gets for each parameter.
@@ -64,7 +67,7 @@ func (a arguments) bind(statements []templateStatement) *Operation {
 				args[j] = json.RawMessage(null)
 			}
 		}
-		op.Statements[i] = Statement{SQL: s.SQL, Args: args, Expect: s.Expect, Lists: s.Lists}
+		op.Statements[i] = Statement{SQL: s.SQL, Args: args, Expect: s.Expect, Lists: s.Lists, silent: s.silent}
 	}
 	return op
 }
@@ -102,6 +105,9 @@ func (f operationsFile) expand(name string, payload declare.Payload) (invocation
 	t := f[name]
 	if t == nil {
 		return invocation{}, fmt.Errorf("%.64q is not an operation of this service, which has: %s", name, f.names())
+	}
+	if t.isOutdated() {
+		return invocation{}, errOutdated
 	}
 	values := make(arguments, len(t.Params))
 	for i := range t.params {

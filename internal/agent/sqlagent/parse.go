@@ -10,6 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
 	"github.com/assent-tx/assent/internal/declare"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/text/yamlfile"
@@ -49,17 +50,16 @@ func parseText(text []byte, dialect Dialect, lenient bool) (file operationsFile,
 		return nil, nil, errors.New(`it declares no operations: list them under "operations:"`)
 	}
 	p := &parser{dialect: dialect, lenient: lenient, source: yamlfile.NewSource(text)}
-	file, all := operationsFile{}, map[string]wire.Declaration{}
+	file = operationsFile{}
 	for _, entry := range entries {
 		t, err := p.operation(entry.Key, entry.Value)
 		if err != nil {
 			return nil, nil, err
 		}
 		t.risk, p.risk = p.risk, ""
-		file[entry.Key.Value], all[entry.Key.Value] = t, t.Declaration
+		file[entry.Key.Value] = t
 	}
-	_, err = declare.Compile(wire.Declarations{Operations: all}) // the limits of the whole file
-	return file, p.warnings, err
+	return file, p.warnings, file.checkLimits()
 }
 
 // checkDeclaration validates the parameters and locks of one operation.
@@ -91,6 +91,9 @@ func (p *parser) warn(line int, format string, args ...any) {
 }
 
 func (p *parser) operation(name, node *yaml.Node) (*template, error) {
+	if change.IsDeclared(node) {
+		return p.declaredChanges(name, node)
+	}
 	var fields struct {
 		Params     yaml.Node   `yaml:"params"`
 		Locks      []yaml.Node `yaml:"locks"`

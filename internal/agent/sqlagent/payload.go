@@ -38,6 +38,8 @@ type Statement struct {
 
 	// Lists marks the arguments that are declared as lists. It is nil unless the statement is from a file.
 	Lists []bool `json:"-"`
+
+	silent bool // the operation's result leaves it out
 }
 
 // Expectation is a condition on a statement's result. If it does not hold, the branch votes no.

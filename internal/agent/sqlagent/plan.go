@@ -69,11 +69,16 @@ type Step struct {
 	ResetsSettings bool
 	// Optional marks the step that begins a rehearsal of values, which is abandoned if it meets a lock.
 	Optional bool
+	// Contained is true if the statements cannot change a setting of their session.
+	Contained bool
 
 	source    []templateStatement
 	rehearsed bool              // a later step undoes it
 	proves    participant.Phase // the decision that it rehearses as that will run, if any
 }
+
+// NeedsReset reports whether the session must be reset after the step.
+func (s Step) NeedsReset() bool { return len(s.Statements) > 0 && !s.Contained && !s.Control }
 
 // ReadsGeneratedKey reports whether the text of a statement asks the session for the last key that it has generated.
 func (s Step) ReadsGeneratedKey() bool {
@@ -150,9 +155,9 @@ func (p plan) record() json.RawMessage {
 func (p plan) reserveSteps(onePhase bool) []Step {
 	steps := make([]Step, len(p))
 	for i, in := range p {
-		// With commute, rows would show the reservations of other transactions.
-		steps[i] = Step{Operation: in.args.bind(in.statements), Index: i, NeedsRows: !in.commutes(), source: in.statements}
+		steps[i] = Step{Operation: in.args.bind(in.statements), Index: i, NeedsRows: in.hasResult(), source: in.statements}
 		steps[i].key = "reserve"
+		steps[i].Contained = in.isContained()
 	}
 	if onePhase {
 		return slices.Concat(steps, p.endSteps(participant.PhaseCommit))
@@ -167,6 +172,7 @@ func (p plan) endSteps(phase participant.Phase) []Step {
 		statements, key := in.definition.ending(phase)
 		steps[i] = Step{Operation: in.args.bind(statements), Index: i, source: statements}
 		steps[i].key = key
+		steps[i].Contained = in.isContained()
 	}
 	if phase == participant.PhaseRollback {
 		slices.Reverse(steps)
@@ -178,7 +184,7 @@ func (p plan) endSteps(phase participant.Phase) []Step {
 func (p plan) voteResults(steps []Step, results []Result) []json.RawMessage {
 	results = results[slices.IndexFunc(steps, func(s Step) bool { return !s.rehearsed }):]
 	for i, in := range p {
-		if in.commutes() {
+		if !in.hasResult() {
 			results[i] = Result{Encoded: json.RawMessage(null)}
 		}
 	}
@@ -219,6 +225,10 @@ func (in invocation) keys(params []string) (keys []string) {
 }
 
 func (t *template) reserves() bool { return t != nil && t.definition != nil }
+
+// hasResult reports whether the client gets the rows of the reserve. With commute, they would show the reservations of
+// other transactions.
+func (t *template) hasResult() bool { return !t.commutes() && (!t.isDerived() || t.derived.Reads != 0) }
 
 func (t *template) commutes() bool {
 	return slices.ContainsFunc(t.Locks, func(l wire.DeclaredLock) bool { return l.Mode == wire.Commute })

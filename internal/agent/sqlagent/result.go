@@ -35,7 +35,7 @@ func (op *Operation) run(index int, encode bool, execute func(statement int, r *
 	bytes, hasRows := 0, false
 	for i, s := range op.Statements {
 		r := &results[i]
-		r.bytes, r.countOnly = bytes, !encode
+		r.bytes, r.countOnly = bytes, !encode || s.silent
 		err := execute(i, r)
 		if err == nil && s.Expect != nil && r.RowCount != *s.Expect.Rows {
 			err = s.Expect.unmet(r.RowCount)
@@ -53,6 +53,7 @@ func (op *Operation) run(index int, encode bool, execute func(statement int, r *
 	if !encode {
 		return Result{missed: missed}, nil
 	}
+	results = slices.DeleteFunc(results, func(r StatementResult) bool { return r.countOnly })
 	encoded, err := json.Marshal(struct {
 		Statements []StatementResult `json:"statements"`
 	}{results})

@@ -103,7 +103,7 @@ func postgresServer(t *testing.T, pooled bool, settings ...string) server {
 
 func mysqlServer(t *testing.T) server {
 	s := mysqltest.Start(t, mysqltest.Options{})
-	must(t, s.SQL(t.Context(), "mysql", "CREATE USER app@'127.0.0.1'", "GRANT CREATE, SELECT, INSERT, UPDATE, DELETE ON *.* TO app@'127.0.0.1'"))
+	must(t, s.SQL(t.Context(), "mysql", "CREATE USER app@'127.0.0.1'", "GRANT CREATE, SELECT, INSERT, UPDATE, DELETE, TRIGGER ON *.* TO app@'127.0.0.1'"))
 	return func(t *testing.T) *database {
 		name := s.Database(t)
 		return (&database{t, "mysql", strings.Replace(s.DSN(name), "root", "app", 1), s.Open(t, name)}).withAccounts()
@@ -162,19 +162,25 @@ func (d *database) write(file string) string {
 	return path
 }
 
+// settings returns those of an agent with a file, which may be empty.
+func (d *database) settings(file string, flags ...string) *agent.Settings {
+	d.t.Helper()
+	defaults := []string{"--service=bank", "--dsn=" + d.dsn, "--lock-timeout=5m", "--statement-timeout=5m", "--max-connections=8", "--orphan-after=1h"}
+	if file != "" {
+		defaults = append(defaults, "--operations="+d.write(file))
+	}
+	settings, err := config.Databases{postgres.Kind(), mysql.Kind()}.Agent(d.kind, append(defaults, flags...)...)
+	must(d.t, err)
+	return settings
+}
+
 // start starts an agent. Without a file, it is like the one of `assent agent finish`.
 func (d *database) start(file string, flags ...string) *instance {
 	t := d.t
 	t.Helper()
 	coordinator := porttest.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintf(w, `{"cluster":%q}`, cluster) }))
 	t.Cleanup(coordinator.Close)
-	if file != "" {
-		flags = append(flags, "--operations="+d.write(file))
-	}
-	flags = append([]string{"--lock-timeout=5m", "--statement-timeout=5m"}, flags...)
-	flags = append(flags, "--service=bank", "--dsn="+d.dsn, "--coordinator="+coordinator.URL, "--max-connections=8", "--orphan-after=1h")
-	settings, err := config.Databases{postgres.Kind(), mysql.Kind()}.Agent(d.kind, flags...)
-	must(t, err)
+	settings := d.settings(file, append([]string{"--coordinator=" + coordinator.URL}, flags...)...)
 	settings.FinishOnly = file == ""
 	registry := prometheus.NewRegistry()
 	a, err := agent.Open(t.Context(), settings, "http://agent.test", registry, slog.New(slog.DiscardHandler))

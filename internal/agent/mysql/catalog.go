@@ -1,0 +1,255 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
+	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
+)
+
+// tableReader returns the agent's sqlagent.SchemaFunc.
+func (d *database) tableReader(lockTimeout time.Duration) sqlagent.SchemaFunc {
+	return func(ctx context.Context, name change.TableName) (table *change.Table, err error) {
+		err = d.inspectSchema(ctx, lockTimeout, func(s *session) error {
+			r := &tableReading{session: s}
+			if err := r.read(ctx, name); err != nil {
+				return err
+			}
+			table = r.table
+			return nil
+		})
+		return table, err
+	}
+}
+
+// tableReading collects a table's description from information_schema.
+type tableReading struct {
+	*session
+	table        *change.Table // nil if there is none
+	schema, name string        // as literals
+}
+
+func (r *tableReading) read(ctx context.Context, name change.TableName) error {
+	if err := r.find(ctx, name); err != nil || r.table == nil || r.table.Unusable != "" {
+		return err
+	}
+	for _, read := range []func(context.Context) error{r.readColumns, r.readIndexes, r.readChecks, r.readForeignKeys, r.readTriggers} {
+		if err := read(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// rows runs a query in which {schema} and {table} stand for the table's names. MariaDB only warns about a table that it
+// could not open, and leaves out its rows.
+func (r *tableReading) rows(ctx context.Context, query string) ([][]string, error) {
+	rows, err := r.query(ctx, strings.NewReplacer("{schema}", r.schema, "{table}", r.name).Replace(query))
+	if err != nil || !r.mariaDB {
+		return rows, err
+	}
+	warnings, err := r.query(ctx, `SHOW WARNINGS`)
+	for _, w := range warnings {
+		if w[1] == strconv.Itoa(codeLockTimeout) || w[1] == strconv.Itoa(codeTableSkipped) {
+			return nil, fmt.Errorf("read the catalog: %s", w[2])
+		}
+	}
+	return rows, err
+}
+
+func (r *tableReading) find(ctx context.Context, name change.TableName) error {
+	r.schema = string(appendString(nil, []byte(cmp.Or(name.Schema, r.session.schema))))
+	r.name = string(appendString(nil, []byte(name.Name)))
+	rows, err := r.rows(ctx, `SELECT table_schema, table_name, table_type, engine FROM information_schema.tables
+		WHERE table_schema = {schema} AND table_name = {table}`)
+	if err != nil || len(rows) == 0 {
+		return err
+	}
+	r.table = &change.Table{Schema: rows[0][0], Name: rows[0][1]}
+	switch kind, engine := rows[0][2], rows[0][3]; {
+	case kind == "SYSTEM VERSIONED":
+		r.table.Unusable = "is system-versioned, so its history would show canceled work: use an operation with statements"
+	case kind != "BASE TABLE":
+		r.table.Unusable = "is a view or another relation without constraints of its own: name the table behind it"
+	case !strings.EqualFold(engine, "InnoDB"):
+		r.table.Unusable = "has the engine " + engine + ", which cannot roll back: convert it with ALTER TABLE … ENGINE=InnoDB"
+	}
+	return nil
+}
+
+var (
+	integerBits = map[string]int{"tinyint": 8, "smallint": 16, "mediumint": 24, "int": 32, "bigint": 64}
+	columnKinds = map[string]change.Kind{
+		"decimal": change.Decimal, "float": change.Float, "double": change.Float, "uuid": change.UUID, "json": change.JSON,
+		"char": change.Text, "varchar": change.Text, "enum": change.Text,
+		"tinytext": change.Text, "text": change.Text, "mediumtext": change.Text, "longtext": change.Text,
+		"date": change.Date, "datetime": change.Timestamp, "timestamp": change.Timestamp,
+	}
+)
+
+func (r *tableReading) readColumns(ctx context.Context) error {
+	rows, err := r.rows(ctx, `SELECT column_name, column_type, data_type, numeric_precision, numeric_scale, character_maximum_length,
+			is_nullable, IF(column_default IS NULL OR column_default = 'NULL' AND is_nullable = 'YES', '', 'default'), extra, generation_expression
+		FROM information_schema.columns WHERE table_schema = {schema} AND table_name = {table} ORDER BY ordinal_position`)
+	for _, row := range rows {
+		dataType, generation := row[2], row[9]
+		c := change.Column{Name: row[0], Type: row[1], Kind: cmp.Or(columnKinds[dataType], change.Other)}
+		c.Nullable = row[6] == "YES"
+		c.HasDefault = row[7] != "" || strings.Contains(row[8], "auto_increment")
+		c.Generated = generation != ""
+		switch {
+		case c.Type == "tinyint(1)":
+			c.Kind = change.Boolean
+		case integerBits[dataType] > 0:
+			c.Kind, c.Bits = change.Integer, integerBits[dataType]
+		case c.Kind == change.Decimal:
+			c.Precision, _ = strconv.Atoi(row[3])
+			c.Scale, _ = strconv.Atoi(row[4])
+		case dataType == "char", dataType == "varchar":
+			c.Length, _ = strconv.Atoi(row[5])
+		}
+		c.Unsigned = c.Kind != change.Text && strings.Contains(c.Type, " unsigned")
+		r.table.Columns = append(r.table.Columns, c)
+		if c.Generated {
+			r.constrain(change.Generation, c.Name).Expression = r.unescape(generation)
+		}
+	}
+	return err
+}
+
+// constrain returns the table's last constraint, after adding one unless that has the given kind and name.
+func (r *tableReading) constrain(kind change.ConstraintKind, name string) *change.Constraint {
+	all := &r.table.Constraints
+	if n := len(*all); n == 0 || (*all)[n-1].Kind != kind || (*all)[n-1].Name != name {
+		*all = append(*all, change.Constraint{Name: name, Kind: kind})
+	}
+	return &(*all)[len(*all)-1]
+}
+
+// unescape undoes the extra level of escapes with which MySQL stores an expression. It also stores each byte of its UTF-8
+// as a character of Latin-1.
+func (r *tableReading) unescape(expression string) string {
+	if r.mariaDB {
+		return expression
+	}
+	var encoded []byte
+	for _, c := range expression {
+		encoded = append(encoded, byte(c)) //nolint:gosec // used only if every character fits
+	}
+	if utf8.Valid(encoded) && !strings.ContainsFunc(expression, func(c rune) bool { return c > unicode.MaxLatin1 }) {
+		expression = string(encoded)
+	}
+	return strings.NewReplacer(`\\`, `\`, `\'`, `'`).Replace(expression)
+}
+
+func (r *tableReading) readIndexes(ctx context.Context) error {
+	expression := "expression"
+	if r.mariaDB {
+		expression = "NULL"
+	}
+	rows, err := r.rows(ctx, `SELECT index_name, column_name, `+expression+` FROM information_schema.statistics
+		WHERE table_schema = {schema} AND table_name = {table} AND non_unique = 0 ORDER BY index_name <> 'PRIMARY', index_name, seq_in_index`)
+	for _, row := range rows {
+		if index := r.constrain(change.Unique, row[0]); row[1] != "" {
+			index.Columns = append(index.Columns, row[1])
+		} else {
+			index.Expression += " " + r.unescape(row[2])
+		}
+	}
+	for _, c := range r.table.Constraints {
+		if c.Kind == change.Unique && c.Expression == "" {
+			r.table.Keys = append(r.table.Keys, c.Columns)
+		}
+	}
+	return err
+}
+
+func (r *tableReading) readChecks(ctx context.Context) error {
+	query := `SELECT c.constraint_name, c.check_clause FROM information_schema.table_constraints t
+		JOIN information_schema.check_constraints c ON c.constraint_schema = t.constraint_schema AND c.constraint_name = t.constraint_name
+		WHERE t.table_schema = {schema} AND t.table_name = {table} AND t.constraint_type = 'CHECK' AND t.enforced = 'YES' ORDER BY 1`
+	if r.mariaDB {
+		query = `SELECT constraint_name, check_clause FROM information_schema.check_constraints
+			WHERE constraint_schema = {schema} AND table_name = {table} ORDER BY 1, 2`
+	}
+	rows, err := r.rows(ctx, query)
+	for _, row := range rows { // on MariaDB, that of a column and that of the table can have the same name
+		r.table.Constraints = append(r.table.Constraints, change.Constraint{Name: row[0], Kind: change.Check, Expression: r.unescape(row[1])})
+		for i, c := range r.table.Columns {
+			if r.mariaDB && row[1] == "json_valid(`"+c.Name+"`)" { // its JSON is text with this constraint
+				r.table.Columns[i].Kind = change.JSON
+			}
+		}
+	}
+	return err
+}
+
+func (r *tableReading) readForeignKeys(ctx context.Context) error {
+	outgoing, err := r.rows(ctx, `SELECT constraint_name, column_name FROM information_schema.key_column_usage
+		WHERE table_schema = {schema} AND table_name = {table} AND referenced_table_name IS NOT NULL ORDER BY 1, ordinal_position`)
+	if err != nil {
+		return err
+	}
+	for _, row := range outgoing {
+		key := r.constrain(change.ForeignKey, row[0])
+		key.Columns = append(key.Columns, row[1])
+	}
+	incoming, err := r.rows(ctx, `SELECT constraint_name, referenced_column_name FROM information_schema.key_column_usage
+		WHERE referenced_table_schema = {schema} AND referenced_table_name = {table} ORDER BY 1, ordinal_position`)
+	for _, row := range incoming {
+		key := r.constrain(change.Reference, row[0])
+		key.Columns = append(key.Columns, row[1])
+	}
+	return err
+}
+
+func (r *tableReading) readTriggers(ctx context.Context) error {
+	rows, err := r.rows(ctx, `SELECT trigger_name, event_manipulation FROM information_schema.triggers
+		WHERE event_object_schema = {schema} AND event_object_table = {table} ORDER BY 1`)
+	for _, row := range rows {
+		r.table.Triggers = append(r.table.Triggers, change.Trigger{
+			Name: row[0], OnUpdate: strings.Contains(row[1], "UPDATE"), OnInsertOrDelete: row[1] != "UPDATE",
+		})
+	}
+	if err != nil || len(rows) > 0 || r.mariaDB { // MariaDB lists them for any account that may write the table
+		return err
+	}
+	grants, err := r.query(ctx, `SHOW GRANTS`) // unlike information_schema, it includes those of active roles
+	r.table.HidesTriggers = !slices.ContainsFunc(grants, func(row []string) bool { return grantsTrigger(row[0], r.table) })
+	return err
+}
+
+const grantedName = "(\\*|`(?:[^`]|``)+`|\"(?:[^\"]|\"\")+\"|[^.\\s]+)"
+
+var triggerGrant = regexp.MustCompile(`^GRANT (?:ALL PRIVILEGES|(?:.*, )?TRIGGER(?:, .*)?) ON ` + grantedName + `\.` + grantedName + ` TO `)
+
+// grantsTrigger reports whether a line of SHOW GRANTS gives the privilege TRIGGER on a table.
+func grantsTrigger(grant string, table *change.Table) bool {
+	match := triggerGrant.FindStringSubmatch(grant)
+	if match == nil {
+		return false
+	}
+	schema, name := unquoteName(match[1]), unquoteName(match[2])
+	if match[2] != "*" {
+		return schema == table.Schema && name == table.Name
+	}
+	like := strings.NewReplacer(`\\_`, "_", `\\%`, "%", "_", ".", "%", ".*").Replace(regexp.QuoteMeta(schema))
+	matched, _ := regexp.MatchString("^"+like+"$", table.Schema) // QuoteMeta has made the pattern valid
+	return matched || match[1] == "*"
+}
+
+func unquoteName(text string) string {
+	if quote := text[:1]; quote == "`" || quote == `"` {
+		return strings.ReplaceAll(text[1:len(text)-1], quote+quote, quote)
+	}
+	return text
+}

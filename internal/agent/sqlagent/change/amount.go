@@ -1,0 +1,128 @@
+package change
+
+import (
+	"fmt"
+	"math/big"
+)
+
+// Every open give, and the cancel of every open take, may yet add to a column. So a reserve demands room below the
+// type's limit for openChanges of the largest amount, which by default is the upper half of the type.
+const openChanges = 1000
+
+// A decimal type without limits is treated as if it had these.
+const (
+	assumedPrecision = 48
+	assumedScale     = 18
+)
+
+func power(base, exponent int) *big.Rat {
+	n := new(big.Rat).SetInt(new(big.Int).Exp(big.NewInt(int64(base)), big.NewInt(int64(max(exponent, -exponent))), nil))
+	if exponent < 0 {
+		return n.Inv(n)
+	}
+	return n
+}
+
+func times(n *big.Rat, numerator, denominator int64) *big.Rat {
+	return new(big.Rat).Mul(n, big.NewRat(numerator, denominator))
+}
+
+func format(n *big.Rat) string {
+	places, _ := n.FloatPrec() // exact, because all numbers here are decimal
+	return n.FloatString(places)
+}
+
+// digits returns the precision and scale of an exact number. The precision of an Integer is 0.
+func (c *Column) digits() (precision, scale int) {
+	if c.Kind == Decimal && c.Precision == 0 {
+		return assumedPrecision, assumedScale
+	}
+	return c.Precision, c.Scale
+}
+
+// unit returns the smallest positive value of an exact number.
+func (c *Column) unit() *big.Rat {
+	_, scale := c.digits()
+	return power(10, -scale)
+}
+
+// limits returns the lowest and the highest value of an exact number.
+func (c *Column) limits() (lowest, highest *big.Rat) {
+	precision, scale := c.digits()
+	beyond := power(10, precision-scale)
+	if c.Kind == Integer {
+		beyond = power(2, c.Bits-1)
+	}
+	if c.Kind == Integer && c.Unsigned {
+		beyond = power(2, c.Bits)
+	}
+	highest = new(big.Rat).Sub(beyond, c.unit())
+	switch {
+	case c.Unsigned:
+		return new(big.Rat), highest
+	case c.Kind == Integer:
+		return times(beyond, -1, 1), highest
+	}
+	return times(highest, -1, 1), highest
+}
+
+// roundDown returns the highest value of the column that is not above n, which must not be negative.
+func (c *Column) roundDown(n *big.Rat) *big.Rat {
+	units := new(big.Rat).Quo(n, c.unit())
+	units.SetInt(new(big.Int).Quo(units.Num(), units.Denom()))
+	return units.Mul(units, c.unit())
+}
+
+// half returns half of the column's highest value.
+func (c *Column) half() *big.Rat {
+	_, highest := c.limits()
+	return c.roundDown(times(highest, 1, 2))
+}
+
+// boundAmount sets the largest amount of a take or give.
+func (ch *change) boundAmount() error {
+	if !ch.counts() {
+		return nil
+	}
+	column, largest := ch.column, ch.maxAmount
+	if _, scale := column.digits(); scale < 0 {
+		return fmt.Errorf("%s has the type %s, which would round an amount: use a scale of 0 or more", column.Name, column.Type)
+	}
+	if ch.amount.param == "" {
+		largest = parseNumber(ch.amount.text)
+	}
+	if largest == nil {
+		largest = column.roundDown(times(column.half(), 1, openChanges))
+	}
+	if largest.Sign() == 0 { // the type is too small to commute in any case
+		largest = column.half()
+	}
+	if largest.Cmp(column.half()) > 0 || column.roundDown(largest).Cmp(largest) != 0 {
+		return fmt.Errorf("an amount of %s does not fit %s, of type %s: use a multiple of %s up to %s, or widen the column",
+			format(largest), column.Name, column.Type, format(column.unit()), format(column.half()))
+	}
+	ch.largest = largest
+	return nil
+}
+
+// crowds reports whether openChanges of the change's largest amount need more than half of the type.
+func (ch *change) crowds() bool { return times(ch.largest, openChanges, 1).Cmp(ch.column.half()) > 0 }
+
+// ceiling returns the highest value of the column at which a take or give may reserve.
+func (c *compiler) ceiling(ch *change) *big.Rat {
+	room := new(big.Rat)
+	for _, other := range c.onTable(ch.table) {
+		if other.largest == nil || other.column.Name != ch.column.Name {
+			continue
+		}
+		needed := times(other.largest, openChanges, 1)
+		if other.crowds() { // its key is exclusive
+			needed = other.largest
+		}
+		if needed.Cmp(room) > 0 {
+			room = needed
+		}
+	}
+	_, highest := ch.column.limits()
+	return highest.Sub(highest, room)
+}

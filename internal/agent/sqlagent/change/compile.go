@@ -1,0 +1,158 @@
+package change
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+)
+
+// Dialect is a server's SQL.
+type Dialect int
+
+// The dialects.
+const (
+	PostgreSQL Dialect = iota
+	MySQL
+)
+
+// ErrUnread means that Compile was not given one of an operation's tables.
+var ErrUnread = errors.New("its table has not been read")
+
+// File is the input of Compile.
+type File struct {
+	Dialect    Dialect
+	Operations []*Operation // in the order of the file
+	// Tables has nil for a table that does not exist, and no entry for one that could not be read.
+	Tables map[TableName]*Table
+	// CommuteKeys has the lock templates that hand-written operations hold in the mode commute.
+	CommuteKeys []string
+}
+
+// Derived is the result for one operation.
+type Derived struct {
+	// YAML is an entry under "operations:" with the same effect. Its comments explain the locks and bounds.
+	YAML string
+	// Contained is true if no trigger runs, so that the statements leave nothing behind in their session.
+	Contained bool
+	// Reads has a bit for each statement of the reserve that is a read. The others' results mean nothing to a client.
+	Reads uint64
+	Err   error // names the line; the other fields are then empty
+}
+
+// Compile derives each operation, by its name. One that is rejected does not affect the others' results.
+func Compile(f File) map[string]Derived {
+	c := &compiler{File: f}
+	failed := map[*Operation]error{}
+	each := func(step func(*change) error) {
+		for _, ch := range c.changes {
+			if failed[ch.operation] != nil {
+				continue
+			}
+			if err := step(ch); err != nil {
+				failed[ch.operation] = ch.operation.errorf(ch.line, "%w", err)
+			}
+		}
+	}
+	for _, op := range f.Operations {
+		for _, d := range op.changes {
+			ch, err := c.resolve(op, d)
+			if err != nil {
+				failed[op] = cmp.Or(failed[op], op.errorf(d.line, "%w", err))
+				continue
+			}
+			c.changes = append(c.changes, ch)
+		}
+	}
+	each(c.chooseInsertKey)
+	each(c.agreeOnKey)
+	each(c.check)
+	each((*change).boundAmount)
+	results := map[string]Derived{}
+	for _, op := range f.Operations {
+		results[op.Name] = Derived{Err: failed[op]}
+		if failed[op] == nil {
+			results[op.Name] = c.derive(op)
+		}
+	}
+	return results
+}
+
+type compiler struct {
+	File
+	// changes includes those of rejected operations, so that the locks of the others do not change when a migration
+	// disables one.
+	changes []*change
+}
+
+// onTable returns the file's changes of a table.
+func (c *compiler) onTable(t *Table) []*change {
+	return slices.DeleteFunc(slices.Clone(c.changes), func(ch *change) bool { return !ch.table.is(t) })
+}
+
+// chooseInsertKey chooses the key by which a cancel deletes the row. It prefers the one that the table's other changes use.
+func (c *compiler) chooseInsertKey(ch *change) error {
+	if ch.verb != insert {
+		return nil
+	}
+	var candidates [][]string
+	for _, other := range c.onTable(ch.table) {
+		if other.key != nil {
+			candidates = append(candidates, namesOf(other.key))
+		}
+	}
+	for _, names := range append(candidates, ch.table.Keys...) {
+		key := selectFields(ch.values, names)
+		if key != nil && !slices.ContainsFunc(key, func(f field) bool { return f.Nullable || !f.isComparable() }) {
+			ch.key = key
+			return nil
+		}
+	}
+	return fmt.Errorf("values includes no NOT NULL unique key of %s, so a cancel could not find the row: "+
+		"add the columns of one (%s), or write the phases by hand", ch.table.Name, cmp.Or(ch.table.listKeys(), "it has none"))
+}
+
+// agreeOnKey gives all changes of a table the key of the first, in its order. A row under two keys would not be isolated.
+func (c *compiler) agreeOnKey(ch *change) error {
+	changes := c.onTable(ch.table)
+	at := slices.IndexFunc(changes, func(other *change) bool { return other.verb != insert })
+	if at < 0 {
+		at = slices.IndexFunc(changes, func(other *change) bool { return other.key != nil })
+	}
+	first := changes[at]
+	names := namesOf(first.key)
+	if !sameSet(names, namesOf(ch.key)) {
+		return fmt.Errorf("it identifies a row of %s by %s, but %s in line %d does by %s, so their locks would not conflict: use one key for both",
+			ch.table.Name, listOf(namesOf(ch.key)), first.operation.Name, first.line, listOf(names))
+	}
+	ch.key = selectFields(ch.key, names)
+	return nil
+}
+
+// derive builds an operation whose changes have passed all checks.
+func (c *compiler) derive(op *Operation) Derived {
+	r := &reservation{name: op.Name}
+	derived := Derived{Contained: true}
+	for _, ch := range c.changes {
+		if ch.operation != op {
+			continue
+		}
+		if err := r.addParams(ch); err != nil {
+			return Derived{Err: op.errorf(ch.line, "%w", err)}
+		}
+		r.addLock(c.lock(ch))
+		phases := c.phases(ch, r)
+		r.reserve = append(r.reserve, phases.reserve...)
+		r.confirm = append(r.confirm, phases.confirm...)
+		r.cancel = append(phases.cancel, r.cancel...)
+		derived.Contained = derived.Contained && len(ch.sideEffects()) == 0
+		if ch.verb == read {
+			derived.Reads |= 1 << (len(r.reserve) - 1)
+		}
+	}
+	var err error
+	if derived.YAML, err = r.render(); err != nil {
+		return Derived{Err: op.errorf(op.Line, "%w", err)}
+	}
+	return derived
+}

@@ -1,0 +1,23 @@
+// Package change compiles declared changes, such as {take: account.balance, by: customer}, to reservations. It does no I/O.
+//
+//	operations file ──Parse──► Operation ──┐
+//	                                       ├──Compile──► Derived: the YAML of a hand-written reservation
+//	database's catalog ──────► Table ──────┘
+//
+// The worst case goes into the real column: take early, give late, and undo by the opposite change. A journal of pending
+// changes would be invisible to the application's own SQL, and restoring the old value would overwrite other writers.
+//
+// A confirm or cancel must not fail, so Compile rejects whatever could make it fail. When in doubt, it rejects.
+//
+//	parse.go, name.go   what the file says
+//	table.go            what the catalog says
+//	expression.go       which columns a constraint uses, and whether it is a lower bound
+//	compile.go          the order of the steps, and what the operations of a file must agree on
+//	resolve.go          from names to columns
+//	rules.go            what is rejected
+//	amount.go           the bounds of an amount
+//	locks.go            keys and their modes
+//	params.go           parameters from the types of columns
+//	phases.go, sql.go   the statements
+//	render.go           the YAML
+package change

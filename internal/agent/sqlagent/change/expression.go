@@ -1,0 +1,168 @@
+package change
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// This file reads expressions as the servers print them. What it does not recognize is not a lower bound.
+
+type token struct {
+	text   string // without quotes
+	quote  byte   // 0 if it has none
+	isName bool
+}
+
+func (t token) is(words ...string) bool {
+	return t.quote == 0 && slices.ContainsFunc(words, func(w string) bool { return strings.EqualFold(w, t.text) })
+}
+
+type expression []token
+
+const otherTokens = `|"(?:[^"]|"")*"|` + "`(?:[^`]|``)*`" + `|\d+(?:\.\d+)?|[\w$[:^ascii:]]+|::|[<>=!]+|\S`
+
+var tokenPatterns = map[Dialect]*regexp.Regexp{
+	PostgreSQL: regexp.MustCompile(`'(?:[^']|'')*'` + otherTokens),
+	MySQL:      regexp.MustCompile(`'(?s:[^'\\]|\\.|'')*'` + otherTokens),
+}
+
+var bareName = regexp.MustCompile(`^[A-Za-z_[:^ascii:]]`)
+
+func (d Dialect) tokenize(text string) (e expression) {
+	for _, text := range tokenPatterns[d].FindAllString(text, -1) {
+		t := token{text: text, isName: bareName.MatchString(text)}
+		if quote := text[:1]; len(text) > 1 && strings.Contains("'\"`", quote) {
+			t = token{strings.ReplaceAll(text[1:len(text)-1], quote+quote, quote), text[0], quote != "'"}
+		}
+		e = append(e, t)
+	}
+	return e
+}
+
+// mentions reports whether the expression may use a column.
+func (e expression) mentions(column string) bool {
+	for i, t := range e {
+		wholeRow := t.is("*") && i > 0 && e[i-1].is(".")
+		if t.isName && strings.EqualFold(t.text, column) || wholeRow || t.is("'", `"`, "`") {
+			return true
+		}
+	}
+	return false
+}
+
+// outside returns the positions of the given words outside parentheses.
+func (e expression) outside(words ...string) (positions []int) {
+	depth := 0
+	for i, t := range e {
+		if t.is(")") {
+			depth--
+		}
+		if depth == 0 && t.is(words...) {
+			positions = append(positions, i)
+		}
+		if t.is("(") {
+			depth++
+		}
+	}
+	return positions
+}
+
+func (e expression) split(word string) (parts []expression) {
+	from := 0
+	for _, at := range e.outside(word) {
+		parts, from = append(parts, e[from:at]), at+1
+	}
+	return append(parts, e[from:])
+}
+
+// bare removes the parentheses around the expression, and the given casts.
+func (e expression) bare(casts ...string) expression {
+	for {
+		switch n := len(e); {
+		case n > 2 && e[n-2].is("::") && e[n-1].is(casts...):
+			e = e[:n-2]
+		case n > 2 && e[0].is("(") && slices.Equal(e.outside(")"), []int{n - 1}):
+			e = e[1 : n-1]
+		default:
+			return e
+		}
+	}
+}
+
+// name returns the column that the expression consists of, or "". The servers add these casts themselves.
+func (e expression) name() string {
+	if e = e.bare("numeric", "bigint"); len(e) == 1 && e[0].isName {
+		return e[0].text
+	}
+	return ""
+}
+
+// number returns the number that the expression consists of, or "".
+func (e expression) number() string {
+	switch e = e.bare("numeric", "bigint", "integer"); {
+	case len(e) == 1 && !e[0].isName && decimalNumber.MatchString(e[0].text):
+		return e[0].text
+	case len(e) > 1 && e[0].is("-"):
+		if n := e[1:].number(); n != "" && n[0] != '-' {
+			return "-" + n
+		}
+	}
+	return ""
+}
+
+// lowerBound is a number or a column that a value must not fall below.
+type lowerBound struct {
+	number, column string
+	strict         bool // the value must not reach it either
+}
+
+// lowerBounds reports whether a condition that holds still does after the column has grown. It also returns those of
+// its bounds that always apply and are simple.
+func (e expression) lowerBounds(column string) (bounds []lowerBound, ok bool) {
+	if e = e.bare(); !e.mentions(column) {
+		return nil, true
+	}
+	if len(e.outside("CASE", "XOR", "BETWEEN")) > 0 { // splitting at AND and OR would misread these
+		return nil, false
+	}
+	for _, word := range []string{"OR", "AND"} {
+		parts := e.split(word)
+		if len(parts) == 1 {
+			continue
+		}
+		for _, part := range parts {
+			more, ok := part.lowerBounds(column)
+			if !ok {
+				return nil, false
+			}
+			if word == "AND" {
+				bounds = append(bounds, more...)
+			}
+		}
+		return bounds, true
+	}
+	return e.comparison(column)
+}
+
+// comparison is lowerBounds for a condition without AND and OR.
+func (e expression) comparison(column string) (bounds []lowerBound, ok bool) {
+	at := e.outside("<", "<=", ">", ">=", "=", "<>", "!=", "<=>", "IS", "IN", "LIKE")
+	if len(at) != 1 {
+		return nil, false
+	}
+	larger, operator, smaller := e[:at[0]], e[at[0]], e[at[0]+1:]
+	if operator.is("<", "<=") {
+		larger, smaller = smaller, larger
+	}
+	if !strings.EqualFold(larger.name(), column) || smaller.mentions(column) || len(e.outside("NOT", "!")) > 0 && !operator.is("IS") {
+		return nil, false
+	}
+	if operator.is("IS") {
+		return nil, e[len(e)-1].is("NULL")
+	}
+	if b := (lowerBound{smaller.number(), smaller.name(), operator.is("<", ">")}); b.number != "" || b.column != "" {
+		bounds = append(bounds, b)
+	}
+	return bounds, operator.is("<", "<=", ">", ">=")
+}

@@ -1,0 +1,244 @@
+package change
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/fault/mutant"
+)
+
+// The codes of refusals. Clients compare them, so they must not change.
+const (
+	codeNotFound     = "not_found"
+	codeCondition    = "condition_failed"
+	codeNull         = "null_value"
+	codeOverflow     = "overflow"
+	codeInsufficient = "insufficient"
+	codeTaken        = "taken"
+	codeDuplicate    = "duplicate"
+	codeInvalid      = "invalid_value"
+)
+
+type phases struct{ reserve, confirm, cancel []statement }
+
+// writer builds the statements of one change.
+//
+// A statement has one refusal, so a reserve first tests each cause with a query. Its write repeats the tests, because
+// another program may change the row in between.
+type writer struct {
+	Dialect
+	*change
+	phases
+	tests []string // the conditions that the row has passed so far, apart from its key
+}
+
+func (c *compiler) phases(ch *change, r *reservation) phases {
+	w := &writer{Dialect: c.Dialect, change: ch}
+	w.requireISODates()
+	switch ch.verb {
+	case take, give:
+		ceiling := format(c.ceiling(ch))
+		if !ch.crowds() {
+			r.note("While %s is at most %s, its type has room for %d open changes.", ch.column.Name, ceiling, openChanges)
+		}
+		w.count(ceiling)
+	case claim:
+		w.claim()
+	case insert:
+		w.insert()
+	case read:
+		w.require("SELECT "+w.quote(ch.column.Name)+" FROM "+w.qualified(ch.table)+w.where(ch.key), w.notFound())
+	}
+	return w.phases
+}
+
+func (w *writer) notFound() refusal { return refusal{codeNotFound, "no such " + w.table.Name} }
+
+func (w *writer) where(key []field, more ...string) string {
+	var conditions []string
+	for _, f := range key {
+		conditions = append(conditions, w.equals(f.Column, operand{param: f.param}))
+	}
+	return " WHERE " + strings.Join(append(conditions, more...), " AND ")
+}
+
+func (w *writer) query(key []field, more ...string) string {
+	return "SELECT 1 FROM " + w.qualified(w.table) + w.where(key, more...)
+}
+
+func (w *writer) update(assignments []string, more ...string) string {
+	return "UPDATE " + w.qualified(w.table) + " SET " + strings.Join(assignments, ", ") + w.where(w.key, more...)
+}
+
+// require adds a statement to the reserve.
+func (w *writer) require(text string, otherwise refusal) {
+	w.reserve = append(w.reserve, w.statement(text, otherwise))
+}
+
+// test refuses unless the row meets a condition.
+func (w *writer) test(condition string, otherwise refusal) {
+	w.require(w.query(w.key, condition), otherwise)
+	w.tests = append(w.tests, condition)
+}
+
+// testRow refuses unless the row exists and meets the change's conditions.
+func (w *writer) testRow() {
+	w.require(w.query(w.key), w.notFound())
+	for _, t := range w.conditions {
+		w.test(w.equals(t.Column, operand{constant: t.value}), refusal{codeCondition, "the condition on " + t.Name + " does not hold"})
+	}
+}
+
+// requireISODates admits one spelling of each date that identifies something. Another would have another lock key, and
+// one such as "today" would not mean the same in every phase.
+func (w *writer) requireISODates() {
+	const pattern = "'^[0-9]{4}-[0-9]{2}-[0-9]{2}$'"
+	fields := slices.Clone(w.key)
+	if w.verb == claim && w.to.param != "" {
+		fields = append(fields, field{w.column, w.to.param})
+	}
+	for _, f := range fields {
+		if f.Kind != Date {
+			continue
+		}
+		text := "SELECT 1 WHERE CAST(" + argument(f.param) + " AS text) ~ " + pattern
+		if w.Dialect == MySQL {
+			text = "SELECT 1 FROM DUAL WHERE " + argument(f.param) + " REGEXP " + pattern
+		}
+		w.require(text, refusal{codeInvalid, f.param + " must be a date such as 2030-12-31"})
+	}
+}
+
+func (w *writer) now() string {
+	if w.Dialect == MySQL {
+		return "CURRENT_TIMESTAMP(6)"
+	}
+	return "CURRENT_TIMESTAMP"
+}
+
+// confirmWith sets the confirm to the given assignments and those of touch, if there are any.
+func (w *writer) confirmWith(assignments ...string) {
+	for _, column := range w.touch {
+		assignments = append(assignments, w.quote(column.Name)+" = "+w.now())
+	}
+	if len(assignments) > 0 {
+		w.confirm = []statement{w.statement(w.update(assignments), refusal{})}
+	}
+}
+
+func (w *writer) cancelWith(text string) { w.cancel = []statement{w.statement(text, refusal{})} }
+
+// count builds a take or a give.
+func (w *writer) count(ceiling string) {
+	name, amount := w.quote(w.column.Name), w.value(w.column, w.amount)
+	add, subtract := name+" = "+name+" + "+amount, name+" = "+name+" - "+amount
+	w.testRow()
+	for _, column := range []*Column{w.column, w.minColumn} {
+		if column != nil && column.Nullable {
+			w.test(w.quote(column.Name)+" IS NOT NULL", refusal{codeNull, column.Name + " is NULL"})
+		}
+	}
+	w.test(name+" <= "+ceiling, refusal{codeOverflow, w.column.Name + " is too close to the limit of its type"})
+	if w.verb == give {
+		w.confirmWith(add)
+		return
+	}
+	w.require(w.update([]string{subtract}, append(w.tests, w.leavesEnough(amount)...)...), refusal{codeInsufficient, "insufficient " + w.column.Name})
+	w.confirmWith()
+	if mutant.On("derived-cancel-is-no-inverse") {
+		add = name + " = " + name + " + 1"
+	}
+	w.cancelWith(w.update([]string{add}))
+}
+
+// leavesEnough returns the conditions under which a take keeps its minimum. They include the table's own bounds, so that
+// those refuse with the same code. The amount is added to the bound, because a difference may not fit an unsigned type.
+func (w *writer) leavesEnough(amount string) (conditions []string) {
+	bounds := append([]lowerBound{w.minimum()}, w.bounds...)
+	if w.column.Unsigned {
+		bounds = append(bounds, lowerBound{number: "0"})
+	}
+	for _, b := range bounds {
+		floor, operator := b.number, " >= "
+		column, _ := w.table.column(b.column)
+		if b.number == "" && column == nil {
+			continue
+		}
+		if b.number == "" {
+			floor = w.quote(column.Name)
+		}
+		if b.strict {
+			operator = " > "
+		}
+		condition := w.quote(w.column.Name) + operator + w.sum(floor, amount)
+		if b != w.minimum() && b.number == "" && column.Nullable { // NULL passes a constraint
+			condition = "(" + floor + " IS NULL OR " + condition + ")"
+		}
+		if !slices.Contains(conditions, condition) {
+			conditions = append(conditions, condition)
+		}
+	}
+	return conditions
+}
+
+func (w *writer) sum(floor, amount string) string {
+	switch {
+	case floor == "0":
+		return amount
+	case w.Dialect == PostgreSQL: // otherwise the amount would have the type of floor
+		return "CAST(" + floor + " AS numeric) + " + amount
+	}
+	return floor + " + " + amount
+}
+
+// requireStored refuses unless the cancel will find what the reserve has written. MySQL converts some values silently,
+// and a trigger can change any.
+func (w *writer) requireStored(more ...string) {
+	if w.Dialect == MySQL || len(w.sideEffects()) > 0 {
+		w.require(w.query(w.key, more...), refusal{codeInvalid, w.table.Name + " would store another value than the one given"})
+	}
+}
+
+func (w *writer) claim() {
+	name, from := w.quote(w.column.Name), operand{constant: w.from}
+	ours := w.equals(w.column, w.to)
+	w.testRow()
+	set := w.update([]string{name + " = " + w.value(w.column, w.to)}, append(w.tests, w.equals(w.column, from))...)
+	w.require(set, refusal{codeTaken, "the " + w.table.Name + " is taken"})
+	w.requireStored(ours)
+	w.confirmWith()
+	w.cancelWith(w.update([]string{name + " = CASE WHEN " + ours + " THEN " + w.value(w.column, from) + " ELSE " + name + " END"}))
+}
+
+func (w *writer) insert() {
+	var names, values []string
+	for _, f := range w.values {
+		names = append(names, w.quote(f.Name))
+		values = append(values, argument(f.param))
+	}
+	for _, column := range w.touch { // not in the confirm, because the column may be NOT NULL
+		names = append(names, w.quote(column.Name))
+		values = append(values, w.now())
+	}
+	text := "INSERT INTO " + w.qualified(w.table) + " (" + strings.Join(names, ", ") + ") VALUES (" + strings.Join(values, ", ") + ")"
+	duplicate := refusal{codeDuplicate, "the " + w.table.Name + " already exists"}
+	if w.Dialect == PostgreSQL && !w.table.DefersUnique {
+		text += " ON CONFLICT DO NOTHING"
+	} else {
+		w.requireAbsent(duplicate)
+	}
+	w.require(text, duplicate)
+	w.requireStored()
+	w.cancelWith("DELETE FROM " + w.qualified(w.table) + w.where(w.key))
+}
+
+// requireAbsent refuses if a row has one of the unique keys that the insert fills.
+func (w *writer) requireAbsent(otherwise refusal) {
+	for _, names := range w.table.Keys {
+		if key := selectFields(w.values, names); key != nil {
+			s := w.statement(w.query(key), otherwise)
+			s.rows = 0
+			w.reserve = append(w.reserve, s)
+		}
+	}
+}

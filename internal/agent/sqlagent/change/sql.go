@@ -1,0 +1,87 @@
+package change
+
+import (
+	"encoding/hex"
+	"strconv"
+	"strings"
+)
+
+// Names and constants reach a statement only through quote and literal, and a client's values only as arguments.
+
+var booleans = map[string]string{"true": "TRUE", "1": "TRUE", "false": "FALSE", "0": "FALSE"}
+
+func (d Dialect) quote(name string) string {
+	mark := `"`
+	if d == MySQL {
+		mark = "`"
+	}
+	return mark + strings.ReplaceAll(name, mark, mark+mark) + mark
+}
+
+// qualified includes the schema, so that no setting of the session can select another table.
+func (d Dialect) qualified(t *Table) string { return d.quote(t.Schema) + "." + d.quote(t.Name) }
+
+// literal returns a constant that the column admits. It means the same whether or not backslashes are escapes.
+func (d Dialect) literal(c *Column, value constant) string {
+	quoted := "'" + strings.ReplaceAll(value.text, "'", "''") + "'"
+	switch {
+	case !value.set:
+		return "NULL"
+	case c.isExactNumber():
+		return format(parseNumber(value.text))
+	case c.Kind == Boolean:
+		return booleans[strings.ToLower(value.text)]
+	case !strings.Contains(value.text, `\`):
+		return quoted
+	case d == MySQL:
+		return "_utf8mb4 X'" + hex.EncodeToString([]byte(value.text)) + "'"
+	}
+	return "E" + strings.ReplaceAll(quoted, `\`, `\\`)
+}
+
+// argumentMark surrounds a parameter's name in a statement that is being built. No name or constant can contain it.
+const argumentMark = "\x00"
+
+func argument(param string) string { return argumentMark + param + argumentMark }
+
+// value returns an operand for a column.
+func (d Dialect) value(c *Column, o operand) string {
+	if o.param != "" {
+		return argument(o.param)
+	}
+	return d.literal(c, o.constant)
+}
+
+// equals returns the condition that a column has a value, which may be NULL.
+func (d Dialect) equals(c *Column, o operand) string {
+	if o.param == "" && !o.set {
+		return d.quote(c.Name) + " IS NULL"
+	}
+	return d.quote(c.Name) + " = " + d.value(c, o)
+}
+
+// statement is a statement that must change or return a number of rows.
+type statement struct {
+	sql  string
+	args []string
+	rows int
+	refusal
+}
+
+// refusal is what a reserve answers if a statement has another number of rows.
+type refusal struct{ code, message string }
+
+// statement replaces the arguments in text with placeholders. It expects one row.
+func (d Dialect) statement(text string, otherwise refusal) statement {
+	s := statement{rows: 1, refusal: otherwise}
+	parts := strings.Split(text, argumentMark)
+	for i := 1; i < len(parts); i += 2 {
+		s.args = append(s.args, parts[i])
+		parts[i] = "?"
+		if d == PostgreSQL {
+			parts[i] = "$" + strconv.Itoa(len(s.args))
+		}
+	}
+	s.sql = strings.Join(parts, "")
+	return s
+}

@@ -1,0 +1,151 @@
+package change
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/text/input"
+)
+
+// TableName is a table as the file names it. Schema may be empty.
+type TableName struct{ Schema, Name string }
+
+func (n TableName) String() string {
+	if n.Schema == "" {
+		return n.Name
+	}
+	return n.Schema + "." + n.Name
+}
+
+// Table is what a database's catalog says about a table.
+type Table struct {
+	Schema, Name string
+	// Unusable says why no change can be declared on it, and what to do instead. The other fields may then be empty.
+	Unusable string
+
+	Columns     []Column
+	Keys        [][]string // the unique keys that hold for every row at all times, with the primary key first
+	Constraints []Constraint
+	Triggers    []Trigger
+
+	HidesTriggers bool // the account may not list them
+	DefersUnique  bool // a unique or exclusion constraint is deferrable
+}
+
+// Kind is a family of column types.
+type Kind string
+
+// The kinds of columns.
+const (
+	Integer   Kind = "integer"
+	Decimal   Kind = "decimal"
+	Float     Kind = "float"
+	Text      Kind = "text" // including enums
+	UUID      Kind = "uuid"
+	Boolean   Kind = "boolean"
+	Date      Kind = "date"
+	Timestamp Kind = "timestamp"
+	JSON      Kind = "json"
+	Other     Kind = "other"
+)
+
+// Column is a column of a table.
+type Column struct {
+	Name string
+	Type string // as the server writes it
+	Kind Kind
+
+	Bits             int // of an Integer
+	Unsigned         bool
+	Precision, Scale int // of a Decimal; the precision is 0 if it is unlimited
+	Length           int // of a Text, in characters; 0 if it is unlimited
+
+	Nullable   bool
+	HasDefault bool
+	Generated  bool // only the server may write it
+}
+
+// ConstraintKind says what a Constraint demands. Errors show it.
+type ConstraintKind string
+
+// The kinds of constraints.
+const (
+	Unique     ConstraintKind = "unique index" // or an exclusion constraint
+	Check      ConstraintKind = "check constraint"
+	Domain     ConstraintKind = "domain constraint" // its expression calls the column VALUE
+	ForeignKey ConstraintKind = "foreign key"
+	Reference  ConstraintKind = "incoming foreign key"
+	Generation ConstraintKind = "generated column"
+)
+
+// Constraint is anything that can make a write fail because of a column's new value.
+type Constraint struct {
+	Name       string
+	Kind       ConstraintKind
+	Columns    []string // beside those in Expression
+	Expression string   // as the server prints it
+	Unverified bool     // existing rows may violate it
+}
+
+// Trigger is an enabled trigger of the application.
+type Trigger struct {
+	Name                       string
+	OnUpdate, OnInsertOrDelete bool
+}
+
+// column finds a column by its exact name, or else regardless of letter case.
+func (t *Table) column(name string) (*Column, error) {
+	var names []string
+	var similar []*Column
+	for i := range t.Columns {
+		c := &t.Columns[i]
+		if c.Name == name {
+			return c, nil
+		}
+		if strings.EqualFold(c.Name, name) {
+			similar = append(similar, c)
+		}
+		names = append(names, c.Name)
+	}
+	if len(similar) == 1 {
+		return similar[0], nil
+	}
+	return nil, fmt.Errorf("table %s has no column %.64q (did you mean %q?)", t.Name, name, input.Nearest(name, names))
+}
+
+func (t *Table) is(other *Table) bool { return t.Schema == other.Schema && t.Name == other.Name }
+
+// hasKey reports whether the columns are a unique key, in any order.
+func (t *Table) hasKey(columns []string) bool {
+	return slices.ContainsFunc(t.Keys, func(key []string) bool { return sameSet(key, columns) })
+}
+
+// listKeys lists the unique keys as a file would write them.
+func (t *Table) listKeys() string {
+	list := make([]string, len(t.Keys))
+	for i, key := range t.Keys {
+		list[i] = listOf(key)
+	}
+	return strings.Join(list, " or ")
+}
+
+func listOf(names []string) string {
+	if len(names) == 1 {
+		return names[0]
+	}
+	return "[" + strings.Join(names, ", ") + "]"
+}
+
+func sameSet(a, b []string) bool { return len(a) == len(b) && containsAll(a, b) }
+
+func containsAll(set, members []string) bool {
+	return !slices.ContainsFunc(members, func(m string) bool { return !slices.Contains(set, m) })
+}
+
+func (c *Column) isExactNumber() bool { return c.Kind == Integer || c.Kind == Decimal }
+
+// isComparable reports whether a value that was stored in the column is found again by the same value.
+func (c *Column) isComparable() bool {
+	return c.isExactNumber() || slices.Contains([]Kind{Text, UUID, Boolean, Date}, c.Kind)
+}

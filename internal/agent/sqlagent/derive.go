@@ -1,0 +1,226 @@
+package sqlagent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
+	"github.com/assent-tx/assent/internal/declare"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/participant"
+)
+
+// An operation of declared changes depends on the database's catalog, so the parser leaves a placeholder for it. The
+// package change then writes the reservation that the user could have written, and the same parser reads that.
+
+// SchemaFunc reads a table from the database's catalog. It returns nil if there is none. Like a CheckFunc, it must bound
+// its lock waits, and wrap ErrUnchecked in an error that says nothing about the table.
+type SchemaFunc func(ctx context.Context, name change.TableName) (*change.Table, error)
+
+// derivation is the origin of a template of declared changes.
+type derivation struct {
+	source *change.Operation
+	change.Derived
+	// outdated is set while the template does not fit the catalog, or a better one has yet to take effect.
+	outdated atomic.Bool
+}
+
+var errOutdated = fmt.Errorf("%w: the agent is deriving the operation from the database's catalog", participant.ErrOverloaded)
+
+// declaredChanges reads an operation of declared changes.
+func (p *parser) declaredChanges(name, node *yaml.Node) (*template, error) {
+	source, err := change.Parse(name, node)
+	if err != nil {
+		return nil, err
+	}
+	t := placeholder(source)
+	if err := p.checkDeclaration(name, t.Declaration); err != nil {
+		return nil, fmt.Errorf("line %d: %w", name.Line, err)
+	}
+	return t, nil
+}
+
+// placeholder returns a template that never runs. It has a lock only because a call would otherwise lock the whole service.
+func placeholder(source *change.Operation) *template {
+	t := &template{definition: &definition{Name: source.Name}, derived: &derivation{source: source}}
+	t.Declaration = wire.Declaration{Params: map[string]string{}, Locks: []wire.DeclaredLock{{Key: "assent-disabled", Mode: wire.Shared}}}
+	t.derived.outdated.Store(true)
+	return t
+}
+
+func (t *template) isDerived() bool { return t != nil && t.derived != nil }
+
+func (t *template) isOutdated() bool { return t.isDerived() && t.derived.outdated.Load() }
+
+// isContained reports whether the operation's statements leave nothing behind in their session.
+func (t *template) isContained() bool { return t.isDerived() && t.derived.Contained && !t.isOutdated() }
+
+// sources returns the operations of declared changes, in the order of the file.
+func (f operationsFile) sources() (sources []*change.Operation) {
+	for _, t := range f {
+		if t.isDerived() {
+			sources = append(sources, t.derived.source)
+		}
+	}
+	slices.SortFunc(sources, func(a, b *change.Operation) int {
+		return cmp.Or(cmp.Compare(a.Line, b.Line), cmp.Compare(a.Name, b.Name))
+	})
+	return sources
+}
+
+// handWritten returns the other operations.
+func (f operationsFile) handWritten() operationsFile {
+	rest := maps.Clone(f)
+	maps.DeleteFunc(rest, func(_ string, t *template) bool { return t.isDerived() })
+	return rest
+}
+
+// deriver derives templates from a database's catalog.
+type deriver struct {
+	dialect   Dialect
+	readTable SchemaFunc
+	check     CheckFunc
+}
+
+// derive returns a copy of file with templates that fit the catalog. An operation that has a problem keeps its template,
+// and so does one that has not changed. A problem wraps ErrUnchecked if it may pass by itself.
+func (d deriver) derive(ctx context.Context, file operationsFile) (derived operationsFile, problems map[string]error) {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	in := change.File{Dialect: change.PostgreSQL, Operations: file.sources()}
+	if d.dialect == MySQL {
+		in.Dialect = change.MySQL
+	}
+	for _, t := range file.handWritten() {
+		for _, lock := range t.Locks {
+			if lock.Mode == wire.Commute {
+				in.CommuteKeys = append(in.CommuteKeys, lock.Key)
+			}
+		}
+	}
+	var unread error
+	in.Tables, unread = d.readTables(ctx, in.Operations)
+	derived, problems = maps.Clone(file), map[string]error{}
+	for name, result := range change.Compile(in) {
+		switch old := file[name].derived; {
+		case errors.Is(result.Err, change.ErrUnread):
+			problems[name] = fmt.Errorf("%w: %w", result.Err, unread)
+		case result.Err != nil:
+			problems[name] = result.Err
+		case result != old.Derived:
+			if t, err := d.template(ctx, old.source, result); err != nil {
+				problems[name] = err
+			} else {
+				derived[name] = t
+			}
+		}
+	}
+	return derived, problems
+}
+
+// readTables reads the tables of the operations. If one cannot be read, it also leaves out those that may be the same
+// table under another name, because a lock mode depends on all changes of a table.
+func (d deriver) readTables(ctx context.Context, operations []*change.Operation) (tables map[change.TableName]*change.Table, failure error) {
+	tables = map[change.TableName]*change.Table{}
+	unread := map[string]bool{}
+	for _, op := range operations {
+		for _, name := range op.Tables() {
+			if _, known := tables[name]; known || unread[strings.ToLower(name.Name)] {
+				continue
+			}
+			table, err := d.readTable(ctx, name)
+			if errors.Is(err, ErrUnchecked) {
+				unread[strings.ToLower(name.Name)], failure = true, err
+			} else if err != nil {
+				table = &change.Table{Unusable: "cannot be read from the catalog: " + err.Error()}
+			}
+			tables[name] = table
+		}
+	}
+	maps.DeleteFunc(tables, func(name change.TableName, _ *change.Table) bool { return unread[strings.ToLower(name.Name)] })
+	return tables, failure
+}
+
+// template parses what was derived, and has the server check its statements.
+func (d deriver) template(ctx context.Context, source *change.Operation, result change.Derived) (*template, error) {
+	file, _, err := parseText([]byte(asFile(result.YAML)), d.dialect, true)
+	if err != nil {
+		return nil, fmt.Errorf("line %d: operation %s: in the reservation that was derived from it: %w", source.Line, source.Name, err)
+	}
+	t := file[source.Name]
+	t.derived = &derivation{source: source, Derived: result}
+	t.handWritten = false
+	// The catalog bounds the values, so each phase is rehearsed only until it has passed once.
+	t.definition.proven.required = nil
+	for i := range t.allStatements {
+		s := &t.allStatements[i]
+		s.line = source.Line
+		s.silent = result.Reads&(1<<i) == 0
+		if err := s.check(ctx, source.Name, d.check); err != nil {
+			return nil, err
+		}
+	}
+	if source.Example != nil {
+		err = t.setExample(source.Name, source.Example)
+	}
+	return t, err
+}
+
+// asFile returns an operations file with the given entries.
+func asFile(entries string) string {
+	text := "operations:\n"
+	for line := range strings.Lines(entries) {
+		text += "  " + line
+	}
+	return text
+}
+
+// deriveAll is derive for a file that must have no problem. It returns the first.
+func (d deriver) deriveAll(ctx context.Context, file operationsFile) (operationsFile, error) {
+	derived, problems := d.derive(ctx, file)
+	for _, source := range file.sources() {
+		if err := problems[source.Name]; err != nil {
+			return nil, err
+		}
+	}
+	return derived, derived.checkLimits()
+}
+
+// checkLimits applies the limits of the whole file.
+func (f operationsFile) checkLimits() error {
+	all := map[string]wire.Declaration{}
+	for name, t := range f {
+		all[name] = t.Declaration
+	}
+	_, err := declare.Compile(wire.Declarations{Operations: all})
+	return err
+}
+
+// deriveForReport is derive for --check. It adds the problems and what was derived to the report.
+func (d deriver) deriveForReport(ctx context.Context, file operationsFile, report *agent.OperationsReport) (operationsFile, error) {
+	derived, problems := d.derive(ctx, file)
+	entries := ""
+	for _, source := range derived.sources() {
+		switch problem := problems[source.Name]; {
+		case errors.Is(problem, ErrUnchecked):
+			return nil, problem
+		case problem != nil:
+			report.Problems = append(report.Problems, problem.Error())
+		default:
+			entries += derived[source.Name].derived.YAML
+		}
+	}
+	if entries != "" {
+		report.Derived = asFile(entries)
+	}
+	return derived, derived.checkLimits()
+}

@@ -1,0 +1,116 @@
+package sqlagent
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
+	"github.com/assent-tx/assent/participant"
+)
+
+// A migration can invalidate what was derived from the catalog, but must never stop the agent. So the agent derives its
+// file again and again. An operation that no longer fits is disabled. One that comes out differently replaces the old
+// like a change of the file, and its calls are retried until then.
+
+const (
+	minDeriveInterval = 2 * time.Second
+	maxDeriveInterval = 30 * time.Second
+	// derivePause is how many times longer than a reading of the catalog the pause after it lasts.
+	derivePause = 20
+)
+
+// rederived is a file that should replace the current one of base.
+type rederived struct {
+	base *versions
+	file operationsFile
+}
+
+// deriveAtStart replaces the placeholders of the first file, before that is registered.
+func (c *Catalog) deriveAtStart(ctx context.Context) {
+	file, problems := c.deriver().derive(ctx, c.versions.Load().current)
+	c.versions.Store(&versions{current: file})
+	c.markMisfits(file, file, problems)
+}
+
+func (c *Catalog) deriver() deriver { return deriver{c.dialect, c.readTable, c.check} }
+
+// followMigrations runs apart from the goroutine that watches the file, which may wait long for the coordinator.
+func (c *Catalog) followMigrations(ctx context.Context) {
+	for pause := minDeriveInterval; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(pause):
+		}
+		began := time.Now()
+		conclusive := c.rederive(ctx)
+		pause = minDeriveInterval
+		if conclusive { // otherwise it may have waited for a migration, whose result is about to matter
+			pause = min(max(pause, derivePause*time.Since(began)), maxDeriveInterval)
+		}
+	}
+}
+
+// rederive compares the current file with the catalog, and reports whether it could read all of that.
+func (c *Catalog) rederive(ctx context.Context) (conclusive bool) {
+	base := c.versions.Load()
+	file, problems := c.deriver().derive(ctx, base.current)
+	if c.markMisfits(base.current, file, problems) {
+		c.requestSweep(ctx)
+	}
+	if !maps.Equal(file, base.current) {
+		c.rederived.Store(&rederived{base, file})
+	}
+	for _, problem := range problems {
+		if errors.Is(problem, ErrUnchecked) {
+			return false
+		}
+	}
+	return true
+}
+
+// markMisfits marks the templates of a file according to a result of derive. It reports whether it has disabled or
+// enabled any.
+func (c *Catalog) markMisfits(file, derived operationsFile, problems map[string]error) (changed bool) {
+	for _, source := range file.sources() {
+		t, problem := file[source.Name], problems[source.Name]
+		if errors.Is(problem, ErrUnchecked) {
+			c.log.Debug("an operation could not be derived; will retry", "file", c.path, "error", problem)
+			continue
+		}
+		t.derived.outdated.Store(problem != nil || derived[source.Name] != t)
+		if problem == nil {
+			if t.disabled.Swap(nil) != nil {
+				changed = true
+				c.log.Info("an operation is enabled again", "file", c.path, "operation", source.Name)
+			}
+			continue
+		}
+		cause := participant.No(problem.Error()).Error() // No truncates the text to the limit of a reason
+		if before := t.disabled.Swap(&cause); before == nil || *before != cause {
+			changed = true
+			c.log.Error("an operation is disabled until the file or the database is corrected", "file", c.path, "error", problem)
+		}
+	}
+	return changed
+}
+
+// hasMisfits reports whether markMisfits has disabled an operation.
+func (f operationsFile) hasMisfits() bool {
+	return slices.ContainsFunc(f.sources(), func(source *change.Operation) bool { return f[source.Name].disabled.Load() != nil })
+}
+
+// installRederived switches to the latest result of rederive, unless the file has been replaced since.
+func (c *Catalog) installRederived(ctx context.Context) {
+	next := c.rederived.Swap(nil)
+	if next == nil || next.base != c.versions.Load() {
+		return
+	}
+	c.log.Info("a table has changed; the operations derived from it take effect once the coordinator has applied them", "file", c.path)
+	if err := c.install(ctx, next.file); err != nil && ctx.Err() == nil {
+		c.log.Error("cannot register the operations that were derived again; will retry", "file", c.path, "error", err)
+	}
+}

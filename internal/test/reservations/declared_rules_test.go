@@ -1,0 +1,129 @@
+//go:build integration
+
+package reservations
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// rule is a table, a declaration on it, and a part of the error. @ stands for the table's name.
+type rule struct {
+	columns     string // after the primary key, id
+	more        string // statements, separated by semicolons
+	declaration string
+	want        string // empty if it must be accepted
+}
+
+const (
+	takeN     = "take: @.n, by: id"
+	claimN    = "claim: @.n, by: id"
+	insertID  = "insert: @, values: id"
+	notABound = "is not just a lower bound"
+)
+
+var commonRules = []rule{
+	{"n int", "", "take: @.m, by: id", `has no column "m" (did you mean "n"?)`},
+	{"n int", "", "take: no_@.n, by: id", "there is no table"},
+	{"n int", "CREATE VIEW v@ AS SELECT * FROM @", "read: v@.n, by: id", "is a view"},
+	{"n int", "", "take: @.n, by: n", "n is not a unique key of @: write by: id"},
+	{"n int, at timestamp(3) NOT NULL UNIQUE", "", "take: @.n, by: at", "cannot be locked reliably"},
+	{"n double precision", "", takeN, "use an integer or decimal column"},
+	{"n smallint", "", takeN + ", max_amount: 20000", "up to 16383"},
+	{"n int", "", takeN + ", amount: 0.5", "a multiple of 1"},
+	{"n int CHECK (n <= 300)", "", takeN, notABound},
+	{"n int CHECK (n BETWEEN 0 AND 300)", "", "give: @.n, by: id", notABound},
+	{"n int CHECK (n >= 0 AND n <> 13)", "", takeN, notABound},
+	{"n int CHECK (NOT (n >= 300))", "", takeN, notABound},
+	{"n int, m int, CHECK (m >= n)", "", takeN, notABound},
+	{"n int, m int, CHECK (n + m >= 0)", "", takeN, notABound},
+	{"n int, s varchar(9), CHECK (s <> 'it''s' OR n < 5)", "", takeN, notABound},
+	{"größe int CHECK (größe < 5)", "", "take: @.größe, by: id", notABound},
+	{"n int, m int, CHECK (n >= m AND m >= 0 AND m < 9)", "", takeN, ""},
+	{"n numeric(12,2) CHECK (n > -100.5), CHECK (-200 <= n)", "", takeN, ""},
+	{"n bigint CHECK (n IS NULL OR n >= -5), s varchar(9) CHECK (s <> 'n')", "", takeN, ""},
+	{"n int UNIQUE", "", takeN, "the unique index"},
+	{"n int, FOREIGN KEY (n) REFERENCES account (id)", "", takeN, "the foreign key"},
+	{"n int, twice int GENERATED ALWAYS AS (2 * n) STORED", "", takeN, "the generated column twice uses n"},
+	{"n int, twice int GENERATED ALWAYS AS (2 * n) STORED", "", "take: @.twice, by: id", "twice is generated"},
+	{"n int", "", takeN + `, if: "n > (SELECT 1)"`, "if takes no SQL"},
+	{"n int, m int", "", takeN + ", if: m", "for a boolean column"},
+	{"n int, m int", "", takeN + ", if: {m: 1; DROP TABLE account}", "is not a value of m"},
+	{"n int, m int", "", takeN + ", touch: m", "name a timestamp or date column"},
+	{"n int, at date UNIQUE", "", takeN + ", touch: at", "remove it from touch"},
+	{"n int", "", "claim: @.id, by: id, from: 1, to: 2", "setting it back could fail"},
+	{"n int, m int, UNIQUE (m, n)", "", claimN, "setting it back could fail"},
+	{"n int, m int, CHECK (n IS NOT NULL OR m = 0)", "", claimN, "setting it back could fail"},
+	{"n int CHECK (n < 9), FOREIGN KEY (n) REFERENCES account (id)", "", claimN, ""},
+	{"n int NOT NULL", "", claimN, "give the value of a free row"},
+	{"n int", "", "changes: [{" + takeN + "}, {" + claimN + "}]", "also changes n"},
+	{"n int, m int NOT NULL UNIQUE", "", "changes: [{" + takeN + "}, {read: @.n, by: m}]", "use one key for both"},
+	{"n int, m int", "", "changes: [{give: @.m, by: id}, {" + takeN + ", min: m}]", "put it before that change"},
+	{"n int UNIQUE", "", "insert: @, values: n", "no NOT NULL unique key"},
+	{"n int NOT NULL", "", insertID, "n is NOT NULL and has no default"},
+	{"n int", "CREATE TABLE c@ (p int, CONSTRAINT f@ FOREIGN KEY (p) REFERENCES @ (id))", insertID, "add acknowledge: [f@]"},
+	{"n int", "CREATE TABLE c@ (p int, CONSTRAINT f@ FOREIGN KEY (p) REFERENCES @ (id))", insertID + ", acknowledge: f@", ""},
+	{"n int", "CREATE TABLE c@ (p int, CONSTRAINT f@ FOREIGN KEY (p) REFERENCES @ (id))", takeN, ""},
+	{"n int", "TRIGGER UPDATE", takeN, "add acknowledge: [g@]"},
+	{"n int", "TRIGGER UPDATE", takeN + ", acknowledge: another", "add acknowledge: [g@]"},
+	{"n int", "TRIGGER UPDATE", takeN + ", acknowledge: [g@]", ""},
+	{"n int", "TRIGGER UPDATE", "read: @.n, by: id", ""},
+	{"n int", "TRIGGER DELETE", insertID, "add acknowledge: [g@]"},
+	{"n int", "TRIGGER DELETE", takeN, ""},
+}
+
+var postgresRules = []rule{
+	{"n int", "ALTER TABLE @ ENABLE ROW LEVEL SECURITY", takeN, "row-level security"},
+	{"n int", "CREATE RULE r AS ON UPDATE TO @ DO INSTEAD NOTHING", takeN, "has a rule"},
+	{"n int", "CREATE TABLE c@ () INHERITS (@)", takeN, "is inherited"},
+	{"n int, m int", "ALTER TABLE @ ADD CHECK (m > 0) NOT VALID", takeN, "run VALIDATE CONSTRAINT"},
+	{"n int, m int", "CREATE UNIQUE INDEX ON @ (m) WHERE n IS NULL", claimN, "setting it back could fail"},
+	{"n text", "CREATE UNIQUE INDEX ON @ (lower(n))", claimN, "setting it back could fail"},
+	{"n int, m int", "CREATE UNIQUE INDEX ON @ (m) WHERE m > 0", "take: @.n, by: m", "is not a unique key"},
+	{"n int, m int", "CREATE UNIQUE INDEX ON @ (m) INCLUDE (n)", "take: @.n, by: m", ""},
+	{"n int, EXCLUDE (n WITH =)", "", takeN, "the unique index"},
+	{"m int", "CREATE DOMAIN d@ AS int CHECK (VALUE < 9); CREATE DOMAIN e@ AS d@; ALTER TABLE @ ADD n e@", takeN, notABound},
+	{"m int", "CREATE DOMAIN d@ AS numeric(9,2) CHECK (VALUE >= 0); ALTER TABLE @ ADD n d@", takeN, ""},
+	{"n int", "CREATE FUNCTION f@(@) RETURNS boolean LANGUAGE sql AS 'SELECT true'; ALTER TABLE @ ADD CHECK (f@(@))", takeN, notABound},
+	{"n numeric", "", takeN, ""},
+	{"n numeric(9,-2)", "", takeN, "would round an amount"},
+	{"n money", "", takeN, "use an integer or decimal column"},
+	{"n int", "CREATE TABLE p@ (LIKE @ INCLUDING ALL) PARTITION BY HASH (id); " +
+		"CREATE TABLE q@ PARTITION OF p@ (CHECK (n < 9)) FOR VALUES WITH (MODULUS 1, REMAINDER 0)", "take: p@.n, by: id", notABound},
+}
+
+var mysqlRules = []rule{
+	{"n int", "ALTER TABLE @ ENGINE = MyISAM", takeN, "ENGINE=InnoDB"},
+	{"n tinyint(1)", "", takeN, "use an integer or decimal column"},
+	{"n bigint unsigned", "", takeN, ""},
+}
+
+// rejections checks all rules in one file, so it also shows that an operation's problem does not affect the others.
+func rejections(t *testing.T, d *database) {
+	rules := slices.Concat(commonRules, map[string][]rule{"postgres": postgresRules, "mysql": mysqlRules}[d.kind])
+	file := "operations:\n"
+	for i := range rules {
+		named := strings.NewReplacer("@", fmt.Sprint("t", i)).Replace
+		r := &rules[i]
+		r.declaration, r.want = named(r.declaration), named(r.want)
+		d.exec(named("CREATE TABLE @ (id int PRIMARY KEY, " + r.columns + ")"))
+		if event, isTrigger := strings.CutPrefix(r.more, "TRIGGER "); isTrigger {
+			d.addTrigger(named("g@"), event, named("@"))
+		} else if r.more != "" {
+			d.exec(strings.Split(named(r.more), "; ")...)
+		}
+		file += fmt.Sprintf("  op%d: {%s}\n", i, r.declaration)
+	}
+	problems := d.check(file).Problems
+	for i, r := range rules {
+		got, prefix := "", fmt.Sprintf("line %d: operation op%d: ", i+2, i)
+		if at := slices.IndexFunc(problems, func(p string) bool { return strings.HasPrefix(p, prefix) }); at >= 0 {
+			got = problems[at]
+		}
+		if !strings.Contains(got, r.want) || r.want == "" && got != "" {
+			t.Errorf("{%s} on (%s) %s: got %q, want %q", r.declaration, r.columns, r.more, got, r.want)
+		}
+	}
+}
