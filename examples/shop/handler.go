@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"net/http"
 	"regexp"
-	"slices"
 	"strconv"
 	"time"
 
@@ -24,8 +23,11 @@ const insufficientPrivilege = "42501" // a SQLSTATE
 
 var validName = regexp.MustCompile(`^[A-Za-z0-9_-]{1,64}$`)
 
-// refusals are the messages of payments.yaml and stock.yaml. Others may quote a database's error, so customers do not see them.
-var refusals = []string{"insufficient funds", "not enough in stock"}
+// refusals has what customers are told for the code with which a service refuses. Its message may quote a database's error.
+var refusals = map[string]map[string]string{
+	"payments": {"insufficient": "insufficient funds", "not_found": "no such account"},
+	"stock":    {"insufficient": "not enough in stock", "not_found": "not enough in stock"},
+}
 
 func (s *shop) handleOrder(w http.ResponseWriter, r *http.Request) {
 	o, err := parseOrder(r)
@@ -80,8 +82,8 @@ func responseFor(err error) (status int, text string) {
 		return http.StatusConflict, err.Error()
 	case errors.Is(err, errNoSuchItem):
 		return http.StatusUnprocessableEntity, err.Error()
-	case aborted && slices.Contains(refusals, abort.Message):
-		return http.StatusUnprocessableEntity, abort.Message
+	case aborted && refusals[abort.Service][abort.Code] != "":
+		return http.StatusUnprocessableEntity, refusals[abort.Service][abort.Code]
 	case errors.Is(err, errUnconfirmed),
 		errors.As(err, new(*assent.LocalCommitLostError)), // stored, but not paid
 		errors.As(err, new(*assent.ReplayedError)),        // paid, but the database has lost the order

@@ -77,8 +77,8 @@ func TestShopRunsAsTheReadmeSays(t *testing.T) {
 	awaitOutput(t, show+" -At", ""+
 		"alice|1|book|1|30\nbob|1|pen|1|5\n"+ // orders
 		"alice|1|30\nbob|1|5\n"+ // receipts
-		"alice|70|0\nbob|95|0\n"+ // accounts
-		"book|9|0\npen|0|0\n") // stock
+		"alice|70\nbob|95\n"+ // accounts
+		"book|9\npen|0\n") // stock
 
 	psql, _, _ := strings.Cut(show, " -f ")
 	t.Run("an order without its payment is not reported as placed", func(t *testing.T) {

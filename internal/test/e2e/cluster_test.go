@@ -437,7 +437,7 @@ func newCaller(urls []string, within time.Duration) *caller {
 
 type outcome struct {
 	State string
-	Abort *struct{ Reason, Message, Service string }
+	Abort *struct{ Reason, Message, Service, Code string }
 }
 
 // submit returns once the transaction is decided. It starts with node *at, and sets *at to the

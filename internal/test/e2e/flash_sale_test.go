@@ -26,37 +26,10 @@ const (
 	salePrice   = 30
 	saleFunds   = 100 // enough for a repeated debit to succeed and be noticed; every fifth buyer has nothing
 	saleClients = 64
+	saleTip     = 1_000_000 // what another program adds to the merchant's account 0; more than all purchases
 )
 
-// salePayments is the guide's account recipe for MySQL. The merchant has the account 0.
-const salePayments = `
-operations:
-  debit:
-    params: {account: integer, amount: integer}
-    locks: [{key: "account/{account}", mode: commute}]
-    reserve:
-      - sql: UPDATE account SET balance = balance - ?, held = held + ? WHERE id = ? AND balance >= ?
-        args: [amount, amount, account, amount]
-        expect: {rows: 1, message: insufficient funds}
-    confirm:
-      - {sql: "UPDATE account SET held = held - ? WHERE id = ?", args: [amount, account], expect: {rows: 1}}
-    cancel:
-      - {sql: "UPDATE account SET balance = balance + ?, held = held - ? WHERE id = ?", args: [amount, amount, account], expect: {rows: 1}}
-  credit:
-    params: {account: integer, amount: integer}
-    locks: [{key: "account/{account}", mode: commute}]
-    reserve:
-      - {sql: "SELECT 1 FROM account WHERE id = ?", args: [account], expect: {rows: 1, message: no such account}}
-    confirm:
-      - {sql: "UPDATE account SET balance = balance + ? WHERE id = ?", args: [amount, account], expect: {rows: 1}}
-  balance:
-    params: {account: integer}
-    locks: [{key: "account/{account}", mode: shared}]
-    reserve:
-      - {sql: "SELECT balance, held FROM account WHERE id = ?", args: [account]}
-`
-
-// flashSale has its stock in PostgreSQL and its payments in MariaDB, each behind two agents.
+// flashSale has its stock in PostgreSQL and its payments in MariaDB, each behind two agents with the guide's declared changes.
 type flashSale struct {
 	*cluster
 	stock    *pgtest.Cluster
@@ -70,7 +43,7 @@ type flashSale struct {
 }
 
 // TestFlashSaleNeverOversellsDespiteCrashes sells one hot item while each server, agent and node is killed twice: once while stock remains, and
-// once later. Nothing is oversold, nothing stays held, and no reader sees a reservation or half of a purchase.
+// once later. Nothing is oversold, no other program's write is lost, and no reader sees a reservation or half of a purchase.
 func TestFlashSaleNeverOversellsDespiteCrashes(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Minute)
 	defer cancel()
@@ -91,6 +64,14 @@ func TestFlashSaleNeverOversellsDespiteCrashes(t *testing.T) {
 			}
 		})
 	}
+	payments := s.payments.Open(t, s.database)
+	readers.all.Go(func() {
+		for reading.Err() == nil {
+			// A kill may hide the outcome, so the statement counts its own successes.
+			_, _ = payments.ExecContext(ctx, "UPDATE account SET balance = balance + ?, tips = tips + 1 WHERE id = 0", saleTip)
+			time.Sleep(rand.N(50 * time.Millisecond))
+		}
+	})
 
 	// The kills follow the number of admitted buyers, not the time, so they meet open purchases on any machine.
 	var buyers sync.WaitGroup
@@ -148,8 +129,8 @@ func openFlashSale(ctx context.Context, t *testing.T) *flashSale {
 	for id := range accounts {
 		accounts[id] = fmt.Sprintf("(%d, %d, 0)", id, min(id%5, 1)*saleFunds)
 	}
-	schema, _ = reservationRecipe(t, "account")
-	s.database = s.payments.Database(t, schema, "INSERT INTO account VALUES "+strings.Join(accounts, ","))
+	schema, salePayments := reservationRecipe(t, "account")
+	s.database = s.payments.Database(t, schema, "ALTER TABLE account ADD tips int NOT NULL", "INSERT INTO account VALUES "+strings.Join(accounts, ","))
 	for range 2 {
 		s.agents = append(s.agents,
 			startDeclaredAgent(t, s.dir, "postgres", "stock", s.stock.DSN("postgres"), operations, s.balance),
@@ -227,9 +208,9 @@ func (s *flashSale) buy(ctx context.Context, buyer int) error {
 		case strings.HasPrefix(o.State, "commit"):
 			s.bought[buyer] = true
 			s.sold.Add(1)
-		case strings.Contains(o.Abort.Message, "sold out"):
+		case o.Abort.Code == "insufficient" && o.Abort.Service == "stock":
 			s.soldOut.Add(1)
-		case strings.Contains(o.Abort.Message, "insufficient funds"):
+		case o.Abort.Code == "insufficient":
 			if s.unpaid.Add(1); buyer%5 != 0 {
 				return fmt.Errorf("buyer %d has funds, but the payment was refused", buyer)
 			}
@@ -241,7 +222,7 @@ func (s *flashSale) buy(ctx context.Context, buyer int) error {
 	}
 }
 
-// read checks in one transaction that nothing is held, and that the merchant was paid for exactly the missing items.
+// read checks in one transaction that the merchant was paid for exactly the missing items.
 func (s *flashSale) read(ctx context.Context) error {
 	reported := int(s.sold.Load())
 	done, err := s.client.Submit(ctx, assent.Submission{Operations: []assent.Operation{
@@ -262,7 +243,7 @@ func (s *flashSale) read(ctx context.Context) error {
 		return err
 	}
 	sold := saleItems - item.Available
-	if item.Held != 0 || sold < reported || sold > saleItems || merchant.Balance != sold*salePrice {
+	if sold < reported || sold > saleItems || merchant.Balance%saleTip != sold*salePrice {
 		return fmt.Errorf("after %d purchases, transaction %s read the item %+v and the merchant %+v", reported, done.ID, item, merchant)
 	}
 	if s.reads.Add(1); sold > 0 && sold < saleItems {
@@ -285,11 +266,12 @@ func (s *flashSale) audit(ctx context.Context) {
 			owners, balances = append(owners, fmt.Sprint(buyer)), append(balances, fmt.Sprint(buyer, ":", saleFunds-salePrice))
 		}
 	}
-	expectRows(ctx, t, s.stock, "postgres", "SELECT available, held FROM item", "0|0")
+	expectRows(ctx, t, s.stock, "postgres", "SELECT available FROM item", "0")
 	expectRows(ctx, t, s.stock, "postgres", "SELECT buyer FROM sale ORDER BY buyer", strings.Join(owners, "\n"))
-	changed := fmt.Sprintf("SELECT concat(id, ':', balance) FROM account WHERE balance <> least(mod(id, 5), 1) * %d ORDER BY id", saleFunds)
+	changed := fmt.Sprintf("SELECT concat(id, ':', balance - tips * %d) FROM account WHERE balance <> least(mod(id, 5), 1) * %d ORDER BY id",
+		saleTip, saleFunds)
 	expectRows(ctx, t, s.payments, s.database, changed, strings.Join(balances, "\n"))
-	expectRows(ctx, t, s.payments, s.database, "SELECT id FROM account WHERE held <> 0", "")
+	expectRows(ctx, t, s.payments, s.database, "SELECT id FROM account WHERE tips > 0", "0")
 	const open = "SELECT txn FROM assent_outcome WHERE state = 'prepared'"
 	expectRows(ctx, t, s.stock, "postgres", open, "")
 	expectRows(ctx, t, s.payments, s.database, open, "")

@@ -102,7 +102,7 @@ func TestReservationsGuide(t *testing.T) {
 
 	t.Run("account", func(t *testing.T) {
 		post(ctx, t, proc, "/v1/transactions", blocks(t, reservationsGuide, "json", "debit")[0])
-		refuses(t, "insufficient funds", unpaid(declaredCall("merchants", `{"op":"credit","account":1,"amount":30}`))...)
+		refuses(t, "insufficient balance", unpaid(declaredCall("merchants", `{"op":"credit","account":1,"amount":30}`))...)
 		payment, unknown := debit(1), declaredCall("merchants", `{"op":"credit","account":9,"amount":30}`)
 		payment.Name, unknown.After = "first", []string{"first"}
 		refuses(t, "no such account", payment, unknown)
@@ -121,16 +121,16 @@ func TestReservationsGuide(t *testing.T) {
 	t.Run("sale", func(t *testing.T) {
 		const buy = `{"op":"buy","item":1,"buyer":%d}`
 		stock := declaredCall("stock", `{"op":"stock","item":1}`)
-		refuses(t, "insufficient funds", unpaid(declaredCall("stock", buy, 2))...)
+		refuses(t, "insufficient balance", unpaid(declaredCall("stock", buy, 2))...)
 		reads(t, stock, recipeRow{Available: 1})
 		commits(t, declaredCall("stock", buy, 3), debit(3))
-		refuses(t, "sold out", declaredCall("stock", buy, 3), debit(3))
+		refuses(t, "insufficient available", declaredCall("stock", buy, 3), debit(3))
 		reads(t, stock, recipeRow{})
 		reads(t, balance("customers", 3), recipeRow{Balance: 70})
 		expectRows(ctx, t, server, "stock", "SELECT buyer FROM sale", "3")
 	})
 	t.Run("seats", func(t *testing.T) {
-		refuses(t, "insufficient funds", unpaid(book("12A", "first"))...)
+		refuses(t, "insufficient balance", unpaid(book("12A", "first"))...)
 		commits(t, book("12A", "second"), debit(4))
 		refuses(t, "the seat is taken", book("12A", "third"), debit(4))
 		reads(t, balance("customers", 4), recipeRow{Balance: 70})
@@ -167,7 +167,8 @@ func TestReservationsGuide(t *testing.T) {
 // reservationRecipe returns the schema and the operations file of the guide's recipe for a table.
 func reservationRecipe(t *testing.T, table string) (schema, operations string) {
 	t.Helper()
-	return blocks(t, reservationsGuide, "sql", "CREATE TABLE "+table)[0], blocks(t, reservationsGuide, "yaml", table+"/{")[0]
+	holds := map[string]string{"account": "account.balance", "item": "item.available", "seat": "seat/{", "wallet": "wallet/{"}[table]
+	return blocks(t, reservationsGuide, "sql", "CREATE TABLE "+table)[0], blocks(t, reservationsGuide, "yaml", holds)[0]
 }
 
 // startDeclaredAgent starts an agent with an operations file, and kills it when the test ends.
@@ -200,7 +201,7 @@ func ledgerEntry(op string, wallet, amount int) assent.Operation {
 }
 
 // recipeRow is the result of the guide's operations balance and stock.
-type recipeRow struct{ Balance, Available, Held int }
+type recipeRow struct{ Balance, Available int }
 
 func recipeRowOf(b assent.Branch) (recipeRow, error) {
 	var result struct{ Statements []struct{ Rows []recipeRow } }

@@ -29,8 +29,15 @@ func commuteAfterUpgrade(t *testing.T, r *release) {
 	c := newMixedCluster(ctx, t, versions, "--shards", "1")
 	node := c.Nodes[0]
 	server := pgtest.Start(t, "max_prepared_transactions = 0")
-	schema, operations := reservationRecipe(t, "account")
-	operations = strings.ReplaceAll(operations, "min: 1,", "default: 5, min: 1,")
+	schema, _ := reservationRecipe(t, "account")
+	const operations = `
+operations:
+  debit:
+    params: {account: integer, amount: {type: integer, default: 5}}
+    locks: [{key: "account/{account}", mode: commute}]
+    reserve: [{sql: "UPDATE account SET balance = balance - $1 WHERE id = $2", args: [amount, account]}]
+    cancel: [{sql: "UPDATE account SET balance = balance + $1 WHERE id = $2", args: [amount, account]}]
+`
 	expectRows(ctx, t, server, "postgres", schema+"INSERT INTO account VALUES (1, 100)", "")
 	client, err := assent.New(assent.Config{Endpoints: []string{node.URL}})
 	if err != nil {
@@ -69,7 +76,7 @@ func commuteAfterUpgrade(t *testing.T, r *release) {
 			}
 			balance -= amount
 		}
-		expectRows(ctx, t, server, "postgres", "SELECT balance FROM account WHERE held = 0", fmt.Sprint(balance))
+		expectRows(ctx, t, server, "postgres", "SELECT balance FROM account", fmt.Sprint(balance))
 	}
 	awaitWarnings()
 	debitsIn("exclusive")
