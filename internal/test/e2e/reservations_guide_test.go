@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -94,7 +95,8 @@ func TestReservationsGuide(t *testing.T) {
 		}
 		file := filepath.Join(t.TempDir(), "operations.yaml")
 		replaceFile(t, file, operations)
-		command(ctx, t, build(t), "valid", "agent", "postgres", "--check", "--dsn", server.DSN(service), "--operations", file)
+		want := map[string]string{"account": `SET "balance" = "balance" - $1`}[table] // what was derived
+		command(ctx, t, build(t), cmp.Or(want, "valid"), "agent", "postgres", "--check", "--strict", "--dsn", server.DSN(service), "--operations", file)
 	}
 	checkExamples(t, "customers", "account")
 	checkExamples(t, "stock", "item")

@@ -144,7 +144,7 @@ func verbs(_ *testing.T, d *database) {
 func printedFormCanBePasted(t *testing.T, d *database) {
 	d.withCards()
 	report := d.check(everyVerb)
-	if pasted := d.check(report.Derived); len(report.Problems)+len(pasted.Problems) > 0 || pasted.Derived != "" {
+	if pasted := d.check(report.Derived); len(report.Problems)+len(report.Warnings)+len(pasted.Problems) > 0 || pasted.Derived != "" {
 		t.Fatalf("the file has the problems %q, and what was derived has %q:\n%s", report.Problems, pasted.Problems, report.Derived)
 	}
 	exerciseVerbs(d, d.start(report.Derived))
@@ -255,7 +255,7 @@ func giveIsSeenByLaterTake(_ *testing.T, d *database) {
 operations:
   allocate: {give: account.held, by: id}
   pick: {take: account.balance, by: id, min: held}
-`)
+`, "--no-rehearsals")
 	const allocate = `{"op":"allocate","id":1,"amount":60}`
 	in.rollBack(in.accepts(allocate, `{"op":"pick","id":1,"amount":40}`))
 	in.refuses("insufficient", allocate, `{"op":"pick","id":1,"amount":41}`)
@@ -275,7 +275,7 @@ func roleThatMayNotUpdate(t *testing.T, d *database) {
 		}
 		d.dsn = strings.Replace(d.dsn, "app", role, 1)
 	}
-	in := d.start(declaredBank)
+	in := d.start(declaredBank, "--no-rehearsals")
 	for range 2 {
 		in.vote(prepare(credit(1, 5)), "no .*denied")
 	}
