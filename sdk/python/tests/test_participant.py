@@ -2,6 +2,7 @@
 
 import io
 import os
+import pickle
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from decimal import Decimal
@@ -13,6 +14,7 @@ from sqlalchemy import create_engine, text
 from support import eventually, query, registered, wsgi_server
 
 from assent_tx import Aborted, Client, Lock, Operation, Participant, Refusal, Rejected, UsageError, current_call, new_id
+from assent_tx._errors import wire_refusal
 from assent_tx.sqlalchemy import SQLAlchemy
 
 LOCAL = "http://127.0.0.1:1"  # never registered or called
@@ -39,7 +41,7 @@ def instance(name, engine, endpoints, **options):
 
         @service.operation
         def refuse(db, payload):
-            raise Refusal("not today")
+            raise Refusal("not today", code="closed")
 
         @service.operation
         def nest(db, payload):
@@ -111,9 +113,28 @@ def test_an_undo_gets_the_result(plain, notes):
         assert tx.act("notes", "book", {"text": "a"}) == {"text": "receipt", "price": 0}
         tx.defer("notes", {"op": "refuse"})
 
-    with pytest.raises(Aborted, match="not today"):
+    with pytest.raises(Aborted, match="not today") as aborted:
         plain.run(work)
+    assert pickle.loads(pickle.dumps(aborted.value)).code == "closed"
+    assert plain.get(aborted.value.id).abort.code == "closed"
     eventually(lambda: notes() == ["a", "undone a receipt"])
+
+
+@pytest.mark.parametrize("code", ["", "two words", "x" * 65, "line\n", 402])
+def test_a_refusal_rejects_an_invalid_code(code):
+    with pytest.raises(ValueError, match="must match"):
+        Refusal("no", code=code)
+
+
+@pytest.mark.parametrize(("own", "sent"), [("declined", {"code": "declined"}), (402, {})])
+def test_a_subclass_of_refusal_keeps_its_own_code(own, sent):
+    class Declined(Refusal):
+        def __init__(self):
+            self.code = own
+            super().__init__("no")
+
+    assert Declined().code == own
+    assert wire_refusal(Declined()) == {"reason": "no", **sent}
 
 
 @pytest.mark.usefixtures("plain")

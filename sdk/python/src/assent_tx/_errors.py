@@ -1,10 +1,13 @@
 """The exceptions. They can be pickled, so they survive task queues and process pools."""
 
+import re
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from ._model import Transaction
+
+_CODE = re.compile(r"[A-Za-z0-9_.-]{1,64}")
 
 
 class AssentError(Exception):
@@ -15,12 +18,21 @@ class Aborted(AssentError):
     """The transaction did not commit, and never will.
 
     `reason` is an abort reason of the coordinator, or `STEP_UNANSWERED` if the client gave up on a step. `retry` means
-    that the same work may succeed in a new transaction.
+    that the same work may succeed in a new transaction. `code` is the refusing service's name for the cause, if any.
     """
 
-    def __init__(self, id: str, reason: str, message: str = "", service: str | None = None, retry: bool = False):
-        super().__init__(id, reason, message, service, retry)
+    def __init__(
+        self,
+        id: str,
+        reason: str,
+        message: str = "",
+        service: str | None = None,
+        retry: bool = False,
+        code: str | None = None,
+    ):
+        super().__init__(id, reason, message, service, retry)  # a pickle restores the code as an attribute
         self.id, self.reason, self.message, self.service, self.retry = id, reason, message, service, retry
+        self.code = code
 
     def __str__(self) -> str:
         where = f" at {self.service}" if self.service else ""
@@ -100,9 +112,25 @@ class AlreadyJoined(UsageError):
 class Refusal(Exception):
     """Raise it in a handler to abort the transaction. The client sees `reason`.
 
-    With `retryable`, the client of an operation runs its transaction again.
+    With `retryable`, the client of an operation runs its transaction again. `code` is a stable name for programs, such
+    as "insufficient". It has 1 to 64 ASCII letters, digits, underscores, dots and hyphens.
     """
 
-    def __init__(self, reason: str, *, retryable: bool = False):
+    code: str | None = None
+
+    def __init__(self, reason: str, *, retryable: bool = False, code: str | None = None):
+        if code is not None and not _is_code(code):
+            raise ValueError(f"a refusal's code must match {_CODE.pattern}, but it is {code!r}")
         super().__init__(reason)
         self.reason, self.retryable = reason, retryable
+        if code is not None:  # a subclass may have its own
+            self.code = code
+
+
+def _is_code(value: object) -> bool:
+    return isinstance(value, str) and bool(_CODE.fullmatch(value))
+
+
+def wire_refusal(refusal: Refusal) -> dict[str, str]:
+    code = {"code": refusal.code} if refusal.code and _is_code(refusal.code) else {}
+    return {"reason": str(refusal.reason), **code}

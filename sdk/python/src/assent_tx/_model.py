@@ -156,9 +156,8 @@ def abort_of(view: View) -> Aborted | None:
     if view.get("state") not in ABORTED:
         return None
     why = view.get("abort") or {}
-    return Aborted(
-        view["id"], why.get("reason", ""), why.get("message", ""), why.get("service"), bool(why.get("retry"))
-    )
+    reason, message = why.get("reason", ""), why.get("message", "")
+    return Aborted(view["id"], reason, message, why.get("service"), bool(why.get("retry")), why.get("code") or None)
 
 
 def transaction_of(view: View, replayed: bool = False) -> Transaction:

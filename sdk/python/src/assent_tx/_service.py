@@ -13,7 +13,7 @@ from urllib.parse import parse_qsl
 
 from . import _json
 from ._database import EARLY_HOOKS, Database, Hook, inside, invoke, run_hooks, server_error
-from ._errors import Refusal, UsageError
+from ._errors import Refusal, UsageError, wire_refusal
 from ._fractions import Fractions, current_fractions
 from ._handlers import Action, Call, ExternalAction, ExternalCall, Handler, serving
 from ._io import Coro, watch_forks
@@ -265,7 +265,7 @@ class Service:
         except Exception as error:
             # Without "refused":true, because nothing is stored and an earlier attempt may still take effect.
             if phase == "do" and isinstance(error, Refusal):
-                return Response(422, _json.dumps({"reason": str(error.reason)}))
+                return Response(422, _json.dumps(wire_refusal(error)))
             log.exception("%s failed at %s", self._name, call.idempotency_key)
             raise HTTPError(500, "internal error, see the participant's log") from None
 
@@ -281,7 +281,7 @@ class Service:
             action._phases["do"].convert(payload)
             await self._invoke(context, handler, handler.convert(payload))
         except Refusal as refusal:
-            return Response(422, _json.dumps({"reason": refusal.reason}))
+            return Response(422, _json.dumps(wire_refusal(refusal)))
         return Response(200, b"{}")
 
     async def _invoke(self, context: Call, handler: Handler, *arguments: Any) -> Any:
@@ -363,7 +363,7 @@ class Service:
 
     async def _refuse(self, request: str, what: str, error: Exception) -> View:
         if isinstance(error, Refusal):
-            failure: View = {"reason": str(error.reason), "retryable": error.retryable}
+            failure: View = {**wire_refusal(error), "retryable": error.retryable}
         else:
             failure = dict(zip(("sqlstate", "message"), server_error(error), strict=True))
         reply = await self._call("refuse", request, _text(failure))

@@ -102,7 +102,7 @@ class Request:
             outcome = {Aborted: "aborted", Rejected: "rejected", OutcomeUnknown: "unknown"}.get(type(error), "thrown")
             self.response |= {"outcome": outcome, "message": f"{type(error).__name__}: {error}"}
             self.response |= {
-                name: getattr(error, name) for name in ("id", "reason", "service") if hasattr(error, name)
+                name: getattr(error, name) for name in ("id", "reason", "service", "code") if hasattr(error, name)
             }
         with output:
             print(json.dumps(self.response, default=float), flush=True)
@@ -148,6 +148,7 @@ async def main_async():
 
 
 features = [
+    "codes",
     "submit",
     "run",
     "get",

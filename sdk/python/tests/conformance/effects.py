@@ -18,7 +18,7 @@ def check(payload):
     if not isinstance(payload.get("marker"), str):
         raise Refusal("the marker is not a string")
     if payload["op"] == "refuse":
-        raise Refusal("refused on request")
+        raise Refusal("refused on request", code="declined")
 
 
 def finish(payload):
