@@ -1,7 +1,10 @@
 """Idempotency keys in the decorator, and values that the conformance suite cannot send."""
 
+import asyncio
 import pickle
+import uuid
 from collections.abc import Callable
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
@@ -9,7 +12,7 @@ from sqlalchemy import text
 from sqlalchemy.orm import Session
 from support import wsgi_server
 
-from assent_tx import Client, OutcomeUnknown, Rejected, Replayed, Tx, UsageError
+from assent_tx import AsyncClient, Client, KeyOutcome, OutcomeUnknown, Rejected, Replayed, Tx, UsageError
 
 
 def write(tx: Tx[Session], note: str) -> str:
@@ -61,3 +64,28 @@ def test_decorator_rejects_a_constant_key(client: Client[Session]) -> None:
     constant: Any = "note/{note}"
     with pytest.raises(UsageError, match="all calls would share it"):
         client.transactional(idempotency_key=constant)(write)
+
+
+def test_outcome_of_a_key(client: Client[Session], endpoints: list[str], notes: Callable[[], list[str]]) -> None:
+    async def with_asyncio() -> KeyOutcome:
+        async with AsyncClient[Any](endpoints) as other:
+            return await other.outcome(key, deadline=120)
+
+    def ask_while_open(tx: Tx[Session]) -> str:
+        with pytest.raises(Rejected, match=r"IDEMPOTENCY_KEY_IN_USE|UNAVAILABLE"):  # the latter on a slow machine
+            client.outcome(key, deadline=0.5)
+        return write(tx, "a")
+
+    key = f"cart/{uuid.uuid4()} ?&#+%é"
+    unknown = client.outcome(key, deadline=120)
+    assert (unknown.state, unknown.transaction) == ("no_record", None)
+    assert unknown.known_since <= datetime.now(UTC)
+    with pytest.raises(ZeroDivisionError):
+        client.run(lambda _: 1 / 0, idempotency_key=key)
+    assert client.outcome(key, deadline=120).state == "aborted"
+    id = client.run(ask_while_open, idempotency_key=key)
+    known = asyncio.run(with_asyncio())
+    assert known.transaction
+    assert (known.state, known.transaction.id) == ("committed", id)
+    with pytest.raises(Rejected, match="idempotency key must be"):
+        client.outcome("")

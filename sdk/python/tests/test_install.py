@@ -83,6 +83,11 @@ def test_wheel_runs_the_guide(tmp_path):
             run("python", "own.py", cwd=tmp_path, env=env)
             eventually(lambda: query(shop, "SELECT price FROM orders") == [75])
             eventually(lambda: query(url, "SELECT balance FROM account") == [25])
+            clicks = "from checkout import checkout; print(checkout(50, 10), checkout(50, 10), sep=', ')"
+            assert run("python", "-c", clicks, cwd=tmp_path, env=env) == "placed, already placed\n"
+            run("python", "-c", "import test_shop; test_shop.test_place()", cwd=tmp_path, env=env)
+            assert query(shop, "SELECT price FROM orders ORDER BY 1") == [10, 20, 75]
+            eventually(lambda: query(url, "SELECT balance FROM account") == [15])
             run("python", "pay.py", cwd=tmp_path, env=env | {"PROVIDER_URL": env["ASSENT_URL"]})  # only declares
         finally:
             os.killpg(servers.pid, signal.SIGKILL)

@@ -4,16 +4,16 @@ import asyncio
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, TypeAlias
 
 import pytest
+from local_commits import BOTH, LONG, NOTHING, Note, Stored, django_insert, guide_example, pay
 from sqlalchemy import Engine, event, text
-from sqlalchemy.exc import DBAPIError, IntegrityError
+from sqlalchemy.exc import DBAPIError
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
-from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, scoped_session, sessionmaker
-from support import driver_url, query, temporary_database
+from sqlalchemy.orm import Session, scoped_session, sessionmaker
+from support import driver_url
 
 from assent_tx import (
     Aborted,
@@ -30,49 +30,7 @@ from assent_tx import (
 from assent_tx._nodes import Nodes, Unanswered
 from assent_tx.sqlalchemy import async_commit, commit
 
-LONG: Any = {"timeout": 600, "idle_timeout": 600, "deadline": 120}  # no timeout can end a transaction for the SDK
-NOTHING: tuple[list[str], list[str]] = ([], [])
-BOTH = (["order"], ["paid"])
-
-Stored: TypeAlias = Callable[[], tuple[list[str], list[str]]]
 Place: TypeAlias = Callable[..., Any]
-
-
-class Base(DeclarativeBase): ...
-
-
-class Note(Base):
-    __tablename__ = "note"
-    text: Mapped[str] = mapped_column(primary_key=True)
-
-
-def pay(note: str = "paid") -> Operation:
-    return Operation("till", {"op": "add", "text": note})
-
-
-@pytest.fixture(scope="module")
-def till(assent_coordinator: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    operations = tmp_path_factory.mktemp("till") / "till.yaml"
-    operations.write_text(
-        "operations: {add: {params: {text: string}, locks: [notes],"
-        " statements: [{sql: 'INSERT INTO note VALUES ($1)', args: [text]}]}}"
-    )
-    with temporary_database() as url:
-        query(url, "CREATE TABLE note (text text CHECK (text <> 'refused'))")
-        assent_coordinator.start_agent("till", url, "--operations", str(operations))
-        yield url
-
-
-@pytest.fixture
-def stored(till: str, notes: Callable[[], list[str]]) -> Stored:
-    """Returns the notes of both databases, once their transactions have ended."""
-    query(till, "TRUNCATE note")
-
-    def read() -> tuple[list[str], list[str]]:
-        query(till, "DO $$ BEGIN SET LOCAL lock_timeout = '120s'; LOCK note; END $$")
-        return notes(), query(till, "SELECT text FROM note")
-
-    return read
 
 
 @pytest.fixture
@@ -80,13 +38,6 @@ def session(engine: Engine, stored: Stored) -> Iterator[Session]:
     with Session(engine) as session:
         session.add(Note(text="order"))
         yield session
-
-
-def django_insert(note: str) -> None:
-    from django.db import connection
-
-    with connection.cursor() as cursor:
-        cursor.execute("INSERT INTO note VALUES (%s)", [note])
 
 
 @pytest.fixture(params=["sqlalchemy", "asyncpg", "django"])
@@ -178,9 +129,8 @@ def test_rejection_after_commit_is_unknown(place: Place, stored: Stored, monkeyp
 
 
 def test_failed_commit_raises_the_error_of_the_database(client: Client[Any], session: Session, stored: Stored) -> None:
-    session.execute(text("CREATE TEMPORARY TABLE late (n int UNIQUE INITIALLY DEFERRED)"))
-    session.execute(text("INSERT INTO late VALUES (1), (1)"))
-    with pytest.raises(IntegrityError):
+    session.execute(text("DECLARE late CURSOR WITH HOLD FOR SELECT 1 / n FROM generate_series(0, 0) n"))
+    with pytest.raises(DBAPIError, match="division by zero"):
         commit(client, session, "shop-db", [pay()], **LONG)
     assert stored() == NOTHING
 
@@ -194,7 +144,7 @@ def test_check_overrules_an_error_after_commit(client: Client[Any], session: Ses
 def test_commit_without_its_mark_is_reported(client: Client[Any], session: Session, stored: Stored) -> None:
     session.flush()
     session.execute(text("SAVEPOINT unmarked"))
-    event.listen(session, "before_commit", lambda _: session.execute(text("ROLLBACK TO unmarked")))
+    event.listen(session.connection(), "commit", lambda connection: connection.exec_driver_sql("ROLLBACK TO unmarked"))
     with pytest.raises(LocalCommitLost):
         commit(client, session, "shop-db", [pay()], **LONG)
     assert stored() == (["order"], [])
@@ -258,11 +208,9 @@ def test_django_savepoints_and_hooks_work_as_usual(client: Client[Any], stored: 
 
 @pytest.mark.usefixtures("django_database")
 def test_django_example_of_the_guide(client: Client[Any], stored: Stored) -> None:
-    guide = (Path(__file__).parents[3] / "docs/guides/python.md").read_text()
-    example: dict[str, Any] = {}
-    exec(guide.partition("# orders.py")[2].partition("```")[0], example)
+    example = guide_example("orders.py")
     example.update(assent=client, Operation=lambda *_: pay())
-    example["place"](SimpleNamespace(price=70, save=lambda: django_insert("order")))
+    example["place"](SimpleNamespace(cart_id=uuid.uuid4(), price=70, save=lambda: django_insert("order")))
     assert stored() == BOTH
 
 

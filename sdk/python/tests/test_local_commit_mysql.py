@@ -2,19 +2,18 @@
 
 import os
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeAlias
 
-import pymysql
 import pytest
-from sqlalchemy import Engine, create_engine, make_url, text
+from local_commits import LONG
+from sqlalchemy import Engine, text
 from sqlalchemy.orm import Session
 
 from assent_tx import Client, Operation
 from assent_tx.sqlalchemy import commit
 
-LONG: Any = {"timeout": 600, "idle_timeout": 600, "deadline": 120}
 PAY = Operation("shop-db", {"statements": [{"sql": "INSERT INTO note VALUES (gen_random_uuid())"}]})
 
 Execute: TypeAlias = Callable[[str], object]
@@ -25,15 +24,9 @@ def new_order() -> str:
     return f"INSERT INTO orders VALUES ('{uuid.uuid4()}')"
 
 
-@pytest.fixture(scope="module")
-def maria(assent_coordinator: Any) -> Iterator[Engine]:
-    url = os.environ["ASSENT_TEST_MARIADB_DSN"]
-    assent_coordinator.start_agent("maria", url)
-    engine = create_engine(make_url(url).set(drivername="mysql+pymysql"))
-    with engine.begin() as connection:
-        connection.exec_driver_sql("CREATE TABLE IF NOT EXISTS orders (id varchar(36) PRIMARY KEY)")
-    yield engine
-    engine.dispose()
+@pytest.fixture(scope="module", autouse=True)
+def agent(assent_coordinator: Any) -> None:
+    assent_coordinator.start_agent("maria", os.environ["ASSENT_TEST_MARIADB_DSN"])
 
 
 @pytest.fixture
@@ -48,8 +41,8 @@ def with_sqlalchemy(client: Client[Any], maria: Engine) -> Callable[[Work], None
 
 
 @pytest.fixture
-def with_django(client: Client[Any], maria: Engine, django_database: None) -> Iterator[Callable[[Work], None]]:
-    from django.db import ConnectionHandler, connections
+def with_django(client: Client[Any], django_maria: None) -> Callable[[Work], None]:
+    from django.db import connections
 
     from assent_tx.django import atomic
 
@@ -58,14 +51,7 @@ def with_django(client: Client[Any], maria: Engine, django_database: None) -> It
             submission.add(PAY)
             work(cursor.execute)
 
-    pymysql.install_as_MySQLdb()
-    url = maria.url
-    address = {"NAME": url.database, "USER": url.username, "PASSWORD": url.password, "HOST": url.host, "PORT": url.port}
-    settings = {"default": {}, "maria": {"ENGINE": "django.db.backends.mysql", **address}}
-    connections["maria"] = ConnectionHandler(settings)["maria"]
-    yield place
-    connections["maria"].close()
-    del connections["maria"]
+    return place
 
 
 @pytest.mark.parametrize("way", ["with_sqlalchemy", "with_django"])

@@ -18,7 +18,7 @@ from ._errors import (
 )
 from ._handlers import Action, Call, ExternalAction, ExternalCall, current_call
 from ._ids import new_id
-from ._model import Branch, Lock, Operation, Transaction, exclusive, shared, update
+from ._model import Branch, KeyOutcome, Lock, Operation, Transaction, exclusive, shared, update
 from ._participant import Participant
 from ._tx import AsyncTx, Tx
 
@@ -34,6 +34,7 @@ __all__ = [
     "Client",
     "ExternalAction",
     "ExternalCall",
+    "KeyOutcome",
     "LocalCommitLost",
     "Lock",
     "NoTransaction",

@@ -9,7 +9,8 @@ from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack, 
 from ._database import DB, Database
 from ._errors import UsageError
 from ._io import IO, AsyncIO, BlockingIO, Coro, block
-from ._model import Duration, Locks, Operation, Transaction, lock_list
+from ._local_commit import LocalCommit
+from ._model import Duration, KeyOutcome, Locks, Operation, Transaction, lock_list
 from ._nodes import Nodes
 from ._protocol import KeyedRunOptions, Labels, Protocol, RunOptions, SubmitOptions, Trace, check_options
 from ._settings import Settings
@@ -31,6 +32,7 @@ class _BaseClient(Generic[DB]):
         tls: ssl.SSLContext | None = None,
         trace: Trace | None = None,
         lenient_joins: bool = False,
+        fail_fast: bool = False,
     ):
         """Create a client, without connecting. It may be shared by threads or tasks, and survives a fork.
 
@@ -43,10 +45,13 @@ class _BaseClient(Generic[DB]):
             trace: Adds the W3C trace context to a dict, as `opentelemetry.propagate.inject` does.
             lenient_joins: A join that fails before it calls its function, as with `AlreadyJoined`, does not abort the
                 transaction. A caller that ignores the failure may then commit without that work.
+            fail_fast: Once the coordinator, the deciding agent or a service that must vote has been down for 5 s, local
+                commits raise `Rejected` at once. By default they keep their connection and retry until their deadline.
         """
         settings = Settings(endpoints, token, tls)
         self._io = self._io_class(settings.tls)
-        self._protocol = Protocol(Nodes(settings, self._io), own, trace, lenient_joins)
+        self._protocol = Protocol(Nodes(settings, self._io), own, trace, lenient_joins, fail_fast)
+        self._local_commit: Callable[..., LocalCommit] = functools.partial(LocalCommit, self._protocol)
 
     def _decorate(
         self,
@@ -153,6 +158,13 @@ class Client(_BaseClient[DB]):
         """Look up a transaction. `NOT_FOUND` does not prove that it will never begin: `rollback` settles that."""
         return block(self._protocol.get(id, deadline))
 
+    def outcome(self, idempotency_key: str, *, deadline: Duration = 20) -> KeyOutcome:
+        """Report what became of an idempotency key, and wait while a transaction with that key is open.
+
+        If it is still open at the deadline, raise `Rejected` with `IDEMPOTENCY_KEY_IN_USE`.
+        """
+        return block(self._protocol.outcome(idempotency_key, deadline))
+
     def rollback(self, id: str, *, deadline: Duration = 10) -> Transaction:
         """Abort a transaction, even one that has not begun. If it has committed, raise `Rejected`."""
         return block(self._protocol.rollback(id, deadline))
@@ -226,6 +238,10 @@ class AsyncClient(_BaseClient[DB]):
     async def get(self, id: str, *, deadline: Duration = 10) -> Transaction:
         """See `Client.get`."""
         return await self._protocol.get(id, deadline)
+
+    async def outcome(self, idempotency_key: str, *, deadline: Duration = 20) -> KeyOutcome:
+        """See `Client.outcome`."""
+        return await self._protocol.outcome(idempotency_key, deadline)
 
     async def rollback(self, id: str, *, deadline: Duration = 10) -> Transaction:
         """See `Client.rollback`."""

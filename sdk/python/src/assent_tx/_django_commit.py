@@ -1,48 +1,75 @@
 """Local commits for Django."""
 
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
-from dataclasses import replace
-from typing import Any, Unpack
+import threading
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from typing import Any, TypeVar, Unpack
 
-from django.db import DEFAULT_DB_ALIAS, connections, transaction
+from django.core.exceptions import SynchronousOnlyOperation
+from django.db import DEFAULT_DB_ALIAS, Error, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from . import _json
+from ._added import Added, Addition, BeforeCommit, rolls_back_to_savepoint, snapshot
 from ._client import Client
 from ._errors import OutcomeUnknown, UsageError
-from ._io import block
-from ._local_commit import CommitOptions, commit_local
-from ._model import Operation, Transaction, lock_list
+from ._io import Coro, block
+from ._local_commit import CommitOptions, needs_submission
+from ._model import Operation, Transaction
 from ._protocol import check_options
+from ._recorder import Recorder
 
+T = TypeVar("T")
 
-class _Added(list[Operation]):
-    """Operations in the form of a commit hook, because Django discards the hooks of a savepoint that rolls back."""
+_ROLLED_BACK = "the block is rolled back, because it ignored an error or called set_rollback(True)"
+_HAS_SESSION_STATE = (
+    "SELECT EXISTS (SELECT FROM pg_cursors WHERE is_holdable)"
+    " OR EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid())"
+)
 
-    def __call__(self) -> None:
-        """Do nothing: `atomic` submits them before the commit."""
-
-
-def _snapshot(op: Operation) -> Operation:
-    """Copy an operation, because the application may reuse its objects before the block ends."""
-    return replace(op, payload=_json.loads(_json.dumps(op.payload)), locks=lock_list(op.locks))
+_blocks: dict[BaseDatabaseWrapper, "_Block"] = {}  # those that are open
 
 
 class Submission:
-    """The operations that commit with an `atomic` block."""
+    """The operations that commit with an `atomic` block. A savepoint that rolls back undoes the calls inside it."""
 
     def __init__(self, using: str):
         self.transaction: Transaction | None = None
         """The committed transaction, once a block with operations has ended."""
         self._connection = connections[using]
-        self._open = True
 
     def add(self, *operations: Operation) -> None:
-        """Add operations, which are sent when the block ends. An inner block that rolls back discards its own."""
-        if not self._open:
+        """Add operations, which are sent when the block ends."""
+        self._add(Addition(snapshot(operations)))
+
+    def before_commit(self, callback: BeforeCommit) -> None:
+        """Have a function called with the transaction and its results, after the submission and before the COMMIT.
+
+        Keys are held meanwhile, so it should write only rows that the block has already locked. The whole transaction
+        fails if it raises, adds an operation or undoes earlier work. Without a submission, it is not called.
+        """
+        self._add(Addition(before_commit=callback))
+
+    def set_options(self, **options: Unpack[CommitOptions]) -> None:
+        """Set options that the code which opened the block does not know, such as a view's idempotency key."""
+        check_options(options, CommitOptions)
+        self._add(Addition(options=options))
+
+    def _add(self, addition: Addition) -> None:
+        current = _blocks.get(self._connection)
+        if not current or current.submission is not self:
             raise UsageError("an operation was added after its atomic block had ended")
-        self._connection.on_commit(_Added(map(_snapshot, operations)))
+        current.add(addition)
+
+
+def current_submission(using: str = DEFAULT_DB_ALIAS) -> Submission:
+    """Return the submission of the `atomic` block that this thread has open on the database `using`."""
+    if current := _blocks.get(connections[using]):
+        return current.submission
+    raise UsageError(
+        f"no local commit is open on the database {using!r}: "
+        "call this inside assent_tx.django.atomic, or in a view under the middleware AtomicRequests"
+    )
 
 
 @contextmanager
@@ -54,6 +81,9 @@ def atomic(
     `service` is the name of the agent that serves the database `using`. A block without operations commits by itself,
     unless it has `idempotency_key` or `locks`, which need at least one.
 
+    Inside another such block it is a savepoint, takes no options, and yields the outer block's submission. Inside
+    Django's `TestCase`, where nothing can commit, it submits nothing.
+
     The work may have committed after `OutcomeUnknown`, `LocalCommitLost` or an interruption, and has committed if an
     `on_commit` hook raises. Any other exception, including `Replayed`, means that it is rolled back.
     """
@@ -61,59 +91,149 @@ def atomic(
     connection = connections[using]
     if not isinstance(client, Client):
         raise UsageError("Django's transactions are synchronous, so atomic needs a Client")
-    if connection.in_atomic_block or not connection.get_autocommit():
-        raise UsageError(
-            "only the outermost transaction can decide: leave Django's atomic(), use non_atomic_requests with "
-            "ATOMIC_REQUESTS, and use TransactionTestCase in tests"
-        )
-    submission = Submission(using)
+    if outer := _blocks.get(connection):
+        if options or service != outer.service:
+            raise UsageError(
+                f"only the outermost block can decide, so an inner one must name the service {outer.service!r} "
+                "and no options: use set_options() on the submission"
+            )
+        with transaction.atomic(using):
+            yield outer.submission
+        return
+    client = _client_for(connection, client)
     with ExitStack() as outermost:
-        outermost.enter_context(transaction.atomic(using, durable=True))
-        local = _DecidingBlock(connection, outermost)
-        try:
-            yield submission
-        finally:
-            submission._open = False
-        operations = [op for hook in connection.run_on_commit if isinstance(hook[1], _Added) for op in hook[1]]
-        if not operations and not options.keys() & {"idempotency_key", "locks"}:
+        local = _Block(connection, service, outermost, releases=client._protocol.fail_fast)
+        yield local.submission
+        if not needs_submission(options, local.seal()):
             return
         try:
-            submission.transaction = block(commit_local(client._protocol, local, service, operations, options))
+            local.submission.transaction = block(client._local_commit(local, service, options).run())
         except OutcomeUnknown:
-            if local.committed:
-                local.run_hooks()
+            local.run_hooks()
             raise
         local.run_hooks()
 
 
-class _DecidingBlock:
-    def __init__(self, connection: BaseDatabaseWrapper, outermost: ExitStack):
-        self._connection, self._outermost = connection, outermost
+def _client_for(connection: Any, client: Client[Any]) -> Client[Any]:
+    """Check that a block can own the transaction, or that the one around it is a test's."""
+    if not connection.in_atomic_block and connection.get_autocommit():
+        return client
+    # Django's own durable blocks read this flag, which only TestCase sets.
+    of_test_case = [getattr(each, "_from_testcase", False) for each in connection.atomic_blocks]
+    if of_test_case and of_test_case[-1]:
+        return client if isinstance(client, Recorder) else Recorder()
+    if isinstance(client, Recorder) and not any(of_test_case):
+        return client
+    raise UsageError(
+        "only the outermost transaction can decide: leave Django's atomic(), "
+        "or add the middleware AtomicRequests if you use ATOMIC_REQUESTS"
+    )
+
+
+class _Block:
+    """An open `atomic` block, until `outermost` is closed."""
+
+    def __init__(self, connection: BaseDatabaseWrapper, service: str, outermost: ExitStack, *, releases: bool):
+        self._connection, self.service, self._outermost = connection, service, outermost
+        self._releases = releases
+        self.submission = Submission(connection.alias)
+        self.added = Added(connection.vendor)
+        self._thread = threading.get_ident()
+        self._waiting: deque[Addition] = deque()  # they came after the latest statement, and have left no trace yet
+        self._is_tracing = False
         self._hooks: list[Any] = []
-        self.committed = False
+
+        outermost.enter_context(transaction.atomic(connection.alias))
+        _blocks[connection] = self
+        outermost.callback(_blocks.pop, connection)
+        connection.execute_wrappers.append(self._follow)
+        outermost.callback(connection.execute_wrappers.remove, self._follow)
         if connection.vendor == "mysql":  # the mark requires it, as proof that no deadlock has rolled the block back
-            with connection.cursor() as cursor:
-                cursor.execute("SAVEPOINT assent_begun")
+            self.execute("SAVEPOINT assent_begun")
 
-    async def flush(self) -> None:
+    def add(self, addition: Addition) -> None:
+        """If the caller cannot use the connection, the addition leaves its trace before the next statement."""
+        self.added.check_open()
+        self._waiting.append(addition)
+        if threading.get_ident() == self._thread:
+            with suppress(SynchronousOnlyOperation):
+                self._trace()
+
+    def _trace(self) -> None:
+        if self._is_tracing or self._connection.needs_rollback:
+            return
+        self._is_tracing = True
+        try:
+            while self._waiting:
+                self.added.add(self.execute, self._waiting[0])
+                self._waiting.popleft()
+        finally:
+            self._is_tracing = False
+
+    def _follow(self, execute: Callable[..., Any], sql: Any, *arguments: Any) -> Any:
+        statement = sql if isinstance(sql, str) else ""
+        undone = len(self._waiting) if self._waiting and rolls_back_to_savepoint(statement) else 0
+        if not undone:  # an aborted transaction accepts no trace before its rollback
+            self._trace()
+        result = execute(sql, *arguments)
+        for _ in range(undone):
+            self._waiting.popleft()
+        self.added.follow(statement)
+        return result
+
+    def seal(self) -> list[Addition]:
+        doomed = self._connection.needs_rollback
+        self._connection.needs_rollback = False  # the rollback is an error only if operations are lost with it
+        try:
+            self._trace()
+            return self.added.seal(self.execute)
+        except Error as error:
+            if doomed:
+                raise UsageError(_ROLLED_BACK) from error
+            raise
+        finally:
+            self._connection.needs_rollback = doomed
+
+    async def run(self, function: Callable[[], T]) -> T:
+        return function()
+
+    def flush(self) -> None:
         if self._connection.needs_rollback:
-            raise UsageError("the block is rolled back, because it ignored an error or called set_rollback(True)")
+            raise UsageError(_ROLLED_BACK)
 
-    async def execute(self, statement: str) -> None:
+    def execute(self, statement: str) -> Sequence[Sequence[Any]]:
         with self._connection.cursor() as cursor:
             cursor.execute(statement)
+            return cursor.fetchall() if cursor.description else []
 
-    async def commit(self) -> None:
+    async def commit(self, prepare: Callable[[], Coro[None]], *, rehearsal: bool) -> None:
+        await prepare()
+        if rehearsal and self._connection.savepoint_ids:  # the hooks belong to the test's transaction
+            self._outermost.close()
+            return
         # The hooks run later, because the other services keep their locks until the commit is requested.
-        self._hooks, self._connection.run_on_commit = self._connection.run_on_commit, []
+        hooks, self._connection.run_on_commit = self._connection.run_on_commit, []
         self._outermost.close()
-        self.committed = True
+        self._hooks = hooks
+        self._release()
 
     async def rollback(self) -> None:
-        if self._connection.in_atomic_block:
+        if _blocks.get(self._connection) is self:
             self._connection.set_rollback(True)
         self._outermost.close()
+        self._release()
+
+    def _release(self) -> None:
+        """Return the connection to its pool, where Django would keep it while the thread waits for the coordinator."""
+        if not self._releases or not getattr(self._connection, "pool", None) or self._connection.connection is None:
+            return
+        with suppress(Error):  # it then stays until the request ends
+            ((is_needed,),) = self.execute(_HAS_SESSION_STATE)
+            if not is_needed:
+                self._connection.close()
 
     def run_hooks(self) -> None:
-        self._connection.run_on_commit = self._hooks
-        self._connection.run_and_clear_commit_hooks()
+        """Run the `on_commit` hooks, if the block has committed."""
+        if self._hooks:
+            self._connection.run_on_commit = self._hooks
+            self._connection.run_and_clear_commit_hooks()

@@ -1,16 +1,22 @@
 """Lets the application's own COMMIT decide a submission.
 
-    flush --> submit with decided_by --> run the mark --> COMMIT --> request the commit, which calls the agent's check
+    flush --> submit with decided_by --> callbacks, flush --> run the mark --> COMMIT --> request the commit
 
-A failure before COMMIT rolls the local transaction back, so nothing can commit. After that only the check knows.
+The commit request calls the agent's check. A failure before COMMIT rolls the local transaction back, so nothing can
+commit. After that only the check knows.
+
+Only the callbacks may do local work after the submission. The transaction then holds Assent's keys, so a wait for a row
+could be a deadlock that nobody detects.
 """
 
 import typing
-from collections.abc import Iterable
-from typing import TypedDict
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, TypedDict, TypeVar
 
-from ._database import check_outside
-from ._errors import Aborted, LocalCommitLost, OutcomeUnknown, Rejected, Replayed
+from ._added import Added, Addition, BeforeCommit
+from ._database import check_outside, invoke
+from ._errors import Aborted, LocalCommitLost, OutcomeUnknown, Rejected, Replayed, UsageError
+from ._io import Coro
 from ._model import (
     Duration,
     Locks,
@@ -28,6 +34,8 @@ from ._nodes import Scope, Unanswered
 from ._protocol import Labels, Protocol, check_options
 from ._settings import log
 from ._tx import Attempt
+
+T = TypeVar("T")
 
 _CHECK_WAIT = 10.0  # the least time that the check gets, even after the deadline
 
@@ -49,60 +57,173 @@ class CommitOptions(TypedDict, total=False):
 class Deciding(typing.Protocol):
     """An open, outermost transaction in the application's database."""
 
-    async def flush(self) -> None: ...
+    added: Added
 
-    async def execute(self, statement: str) -> None: ...
+    async def run(self, function: Callable[[], T]) -> T:
+        """Call a function that uses `flush` or `execute`."""
 
-    async def commit(self) -> None: ...
+    def flush(self) -> None: ...
+
+    def execute(self, statement: str) -> Sequence[Sequence[Any]]: ...
+
+    async def commit(self, prepare: Callable[[], Coro[None]], *, rehearsal: bool) -> None:
+        """Commit, and call `prepare` after the ORM's own hooks. A rehearsal may be inside a test's transaction."""
 
     async def rollback(self) -> None:
         """End the transaction if it is still open."""
 
 
-async def commit_local(
-    protocol: Protocol, local: Deciding, service: str, operations: Iterable[Operation], options: CommitOptions
-) -> Transaction:
-    """Commit a local transaction and the operations atomically. It always ends the local transaction."""
-    try:
-        check_options(options, CommitOptions)
-        check_outside()
-        await local.flush()
-        scope, fields = protocol.submission(operations, options)
-        fields |= present(
-            decided_by=present(service=service, locks=wire_locks(options.get("locks", ()))),
+def merge_options(options: CommitOptions, additions: Iterable[Addition]) -> dict[str, Any]:
+    merged: dict[str, Any] = dict(options)
+    for addition in additions:
+        for name, value in addition.options.items():
+            if merged.setdefault(name, value) != value:
+                raise UsageError(f"the transaction was given two different values for {name}")
+    return merged
+
+
+def needs_submission(options: CommitOptions, additions: Sequence[Addition]) -> bool:
+    keyed = merge_options(options, additions).keys() & {"idempotency_key", "locks"}
+    return bool(keyed) or any(addition.operations for addition in additions)
+
+
+class LocalCommit:
+    """Commits a local transaction and its operations atomically."""
+
+    _rehearsal = False
+    _scope: Scope
+    _fields: View
+
+    def __init__(self, protocol: Protocol, local: Deciding, service: str, options: CommitOptions):
+        self._protocol, self._local, self._service, self._options = protocol, local, service, options
+        self._may_be_open = False  # at the coordinator
+        self._marked = False
+
+    async def run(self, *, optional: bool = False) -> Transaction | None:
+        """End the local transaction. If the submission is `optional` and empty, commit without it, and return None."""
+        try:
+            check_options(self._options, CommitOptions)
+            check_outside()
+            await self._local.commit(lambda: self._prepare(optional), rehearsal=self._rehearsal)
+        except BaseException as error:
+            if self._marked and isinstance(error, Exception):
+                await self._roll_back()  # the check waits while the transaction is open
+                return await self._decide(error)
+            await self._abandon(error)
+            raise
+        return await self._decide(None) if self._marked else None
+
+    async def _prepare(self, optional: bool) -> None:
+        local = self._local
+        await local.run(local.flush)
+        additions = await local.run(lambda: local.added.seal(local.execute))
+        if optional and not needs_submission(self._options, additions):
+            return
+        await self._check_constraints()
+        operations = [op for addition in additions for op in addition.operations]
+        view = await self._submit(operations, merge_options(self._options, additions))
+        if callbacks := [addition.before_commit for addition in additions if addition.before_commit]:
+            await self._call(callbacks, transaction_of(view))
+        await self._mark(view)
+        self._marked = True
+
+    async def _execute(self, statement: str) -> None:
+        await self._local.run(lambda: self._local.execute(statement))
+
+    async def _check_constraints(self) -> None:
+        if self._local.added.dialect == "postgresql":
+            await self._execute("SET CONSTRAINTS ALL IMMEDIATE")
+
+    async def _submit(self, operations: list[Operation], options: dict[str, Any]) -> View:
+        self._scope, self._fields = self._protocol.submission(operations, options)
+        self._fields |= present(
+            decided_by=present(service=self._service, locks=wire_locks(options.get("locks", ()))),
             idle_timeout=wire_duration(options.get("idle_timeout")),
             wait="decided",  # an abort must not keep the local rows locked while it completes
         )
-    except BaseException:
-        await _roll_back(protocol, local)
-        raise
-    await _mark(protocol, local, scope, fields)
-    return await _decide(protocol, local, scope, fields["id"])
-
-
-async def _roll_back(protocol: Protocol, local: Deciding) -> None:
-    try:
-        await protocol.nodes.io.shield(local.rollback())
-    except Exception as error:  # the transaction ends with its connection
-        log.debug("cannot roll back the local transaction: %s", error)
-
-
-async def _mark(protocol: Protocol, local: Deciding, scope: Scope, fields: View) -> None:
-    try:
-        view = await protocol.open(scope, "/v1/transactions", fields, None, _is_ready_or_decided)
-        if not view.get("mark"):
-            raise _why_no_mark(view, fields["id"])
-        await local.execute(view["mark"]["sql"])
-    except BaseException as error:
+        self._may_be_open = True
         try:
-            await _roll_back(protocol, local)
-        finally:
-            # Unlike a commit request, a rollback also stops a submission that is still on its way.
-            if scope.sent and not isinstance(error, Aborted | Rejected | Replayed):
-                await Attempt(protocol.nodes, scope, fields["id"]).send_last("rollback")
-        if isinstance(error, Unanswered):  # it cannot commit without its mark
+            view = await (self._send_failing_fast() if self._protocol.fail_fast else self._send())
+        except Rejected:
+            self._may_be_open = False
+            raise
+        except Unanswered as error:  # it cannot commit without its mark
             raise error.rejection from None
-        raise
+        if not view.get("mark"):
+            self._may_be_open = False
+            raise _why_no_mark(view, self._fields["id"])
+        return view
+
+    async def _send(self, id: str | None = None) -> View:
+        return await self._protocol.open(self._scope, "/v1/transactions", self._fields, id, _is_ready_or_decided)
+
+    async def _send_failing_fast(self) -> View:
+        with self._protocol.nodes.breaker.admit() as self._scope.fail_fast:
+            self._fields["decided_by"]["fail_fast"] = True
+            try:
+                return await self._send()
+            except (Rejected, Unanswered) as error:
+                unanswered = isinstance(error, Unanswered)
+                if (error.rejection if isinstance(error, Unanswered) else error).reason != "UNKNOWN_FIELD":
+                    raise
+            del self._fields["decided_by"]["fail_fast"]  # for a node of an older version
+            try:
+                return await self._send(self._fields["id"] if unanswered else None)
+            except Rejected as error:
+                if unanswered:
+                    raise Unanswered(str(error), error) from None
+                raise
+
+    async def _call(self, callbacks: list[BeforeCommit], transaction: Transaction) -> None:
+        await self._execute("SAVEPOINT assent_submitted")
+        for callback in callbacks:
+            await invoke(self._protocol.nodes.io.is_async, callback, transaction)
+        await self._local.run(self._local.flush)
+        self._local.added.check_complete()
+        try:
+            await self._execute("RELEASE SAVEPOINT assent_submitted")
+        except Exception as error:
+            raise UsageError("before_commit has undone earlier work or ignored an error: all is rolled back") from error
+        await self._check_constraints()
+
+    async def _mark(self, view: View) -> None:
+        self._local.added.check_complete()
+        await self._execute(view["mark"]["sql"])
+
+    async def _roll_back(self) -> None:
+        try:
+            await self._protocol.nodes.io.shield(self._local.rollback())
+        except Exception as error:  # the transaction ends with its connection
+            log.debug("cannot roll back the local transaction: %s", error)
+
+    async def _abandon(self, error: BaseException) -> None:
+        try:
+            await self._roll_back()
+        finally:
+            if self._may_be_open and self._scope.sent:
+                id = self._fields["id"]
+                if self._marked:
+                    error.add_note(f"the local COMMIT of transaction {id} was interrupted, and its outcome is unknown")
+                # Unlike a commit request, a rollback also stops a submission that is still on its way.
+                await Attempt(self._protocol.nodes, self._scope, id).send_last("commit" if self._marked else "rollback")
+
+    async def _decide(self, failure: Exception | None) -> Transaction:
+        id = self._fields["id"]
+        attempt = Attempt(self._protocol.nodes, self._scope.within(max(self._scope.remaining(), _CHECK_WAIT)), id)
+        try:
+            await attempt.commit()
+        except (OutcomeUnknown, Rejected) as error:
+            raise OutcomeUnknown(id, f"the operations will follow the local COMMIT: {error.message}") from failure
+        except Aborted as abort:
+            if failure is None:
+                raise LocalCommitLost(id, str(abort)) from None
+        if failure and attempt.abort():
+            raise failure
+        if failure:
+            message = "transaction %s has committed, although its local commit raised an exception"
+            log.error(message, id, exc_info=failure)
+        assert attempt.view
+        return transaction_of(attempt.view)
 
 
 def _is_ready_or_decided(view: View) -> bool:
@@ -113,34 +234,3 @@ def _why_no_mark(view: View, id: str) -> Exception:
     if view["id"] != id:
         return Replayed(transaction_of(view, replayed=True))
     return abort_of(view) or OutcomeUnknown(id, "an operator has committed it, but its local work is rolled back")
-
-
-async def _decide(protocol: Protocol, local: Deciding, scope: Scope, id: str) -> Transaction:
-    failure: Exception | None = None
-    try:
-        await local.commit()
-    except Exception as error:
-        failure = error
-        await _roll_back(protocol, local)  # the check waits while the transaction is open
-    except BaseException as error:
-        error.add_note(f"the local COMMIT of transaction {id} was interrupted, and its outcome is unknown")
-        try:
-            await _roll_back(protocol, local)
-        finally:
-            await Attempt(protocol.nodes, scope, id).send_last("commit")
-        raise
-
-    attempt = Attempt(protocol.nodes, scope.within(max(scope.remaining(), _CHECK_WAIT)), id)
-    try:
-        await attempt.commit()
-    except (OutcomeUnknown, Rejected) as error:
-        raise OutcomeUnknown(id, f"the operations will follow the local COMMIT: {error.message}") from failure
-    except Aborted as abort:
-        if failure is None:
-            raise LocalCommitLost(id, str(abort)) from None
-    if failure and attempt.abort():
-        raise failure
-    if failure:
-        log.error("transaction %s has committed, although its local commit raised an exception", id, exc_info=failure)
-    assert attempt.view
-    return transaction_of(attempt.view)

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Any, Literal, TypeAlias
 
 from ._errors import Aborted
@@ -131,6 +131,18 @@ class Transaction:
     def aborted(self) -> bool:
         """Whether the decision is to abort."""
         return self.state in ABORTED
+
+
+@dataclass(frozen=True, slots=True)
+class KeyOutcome:
+    """What became of an idempotency key."""
+
+    state: str
+    """One of committed, aborted, hazard and no_record. Keys expire, so no_record does not prove that nothing ran."""
+    transaction: Transaction | None
+    """The one that committed, the latest that aborted, or the hazard."""
+    known_since: datetime
+    """The keys of transactions that ended before this time may be forgotten."""
 
 
 View: TypeAlias = dict[str, Any]

@@ -10,6 +10,7 @@ from typing import Any
 import httpx2
 
 from . import _json
+from ._breaker import Admitted, Breaker
 from ._errors import Rejected, UsageError
 from ._idempotency import replays
 from ._io import IO, BlockingIO, in_thread
@@ -58,6 +59,8 @@ class Scope:
     """How long a node may hold a request. A long wait becomes a series of requests."""
     sent: bool = False
     """Whether a request may have reached a node."""
+    fail_fast: Admitted | None = None
+    """Set while a submission is sent that must not wait for an outage to end."""
 
     def within(self, seconds: float) -> "Scope":
         return Scope(time.monotonic() + seconds, self.headers, self.cluster)
@@ -77,6 +80,7 @@ class _Failure:
     move: bool = True  # use the next node
     silent: bool = False
     held: bool = False  # the node held the request for as long as it was allowed to
+    alive: bool = False  # the coordinator is working, although the request has not succeeded
     wait: float = 0
     margin: float = 0  # how much time must be left for a retry
 
@@ -90,6 +94,7 @@ class Nodes:
         self._cluster: str | None = None
         self._clusters: dict[str, str] = {}  # by endpoint; absent if it must be asked
         self._budget = RetryBudget()
+        self.breaker = Breaker(len(self._urls))
         self._next_health_check = 0.0
 
     async def request(
@@ -112,9 +117,11 @@ class Nodes:
         """
         taken, backoff, patience = False, 0.01, _PATIENCE
         failure = _Failure("the deadline has passed")
-        overload = OverloadRetries(self._budget, adds)
+        overload = OverloadRetries(self._budget, adds, fail_fast=bool(scope.fail_fast))
         while (remaining := scope.remaining()) > 0:
             timeout = min(patience, remaining)
+            if scope.fail_fast:
+                timeout = min(timeout, scope.fail_fast.begin_attempt())
             if self._cluster is None:
                 await self._identify(timeout)
             index, cluster = self._index, scope.cluster or self._cluster
@@ -125,6 +132,8 @@ class Nodes:
             except BaseException:  # such as a cancellation, or a time limit that a signal handler raises
                 self._suspect(index)
                 raise
+            if scope.fail_fast and (not isinstance(outcome, _Failure) or outcome.alive):
+                scope.fail_fast.responded()
             if not isinstance(outcome, _Failure):
                 scope.cluster = cluster
                 if adds:
@@ -138,6 +147,9 @@ class Nodes:
                 self._suspect(index)
             elif failure.move and self._index == index:
                 self._index = (index + 1) % len(self._urls)
+            if scope.fail_fast and not failure.alive and (outage := scope.fail_fast.failed(failure.message)):
+                failure.rejection = outage
+                break
             if failure.silent:
                 patience = min(patience * 1.5, 30)
             pause = max(failure.wait, random.uniform(backoff / 2, backoff))
@@ -223,16 +235,19 @@ class Nodes:
             return failure
         view = _object(response.content)
         if response.status_code != 200:
+            failure = _failure_of(url, response, view)
             for detail in _details(view):  # a request that times out reports the state, which may be enough
-                if response.status_code == 504 and until and detail.get("id") == id and until(detail):
-                    return detail
-            return _failure_of(url, response, view)
+                if response.status_code == 504 and until and detail.get("id") == id:
+                    if until(detail):
+                        return detail
+                    failure.alive = True
+            return failure
         about = view.get("transaction", view)
         requested = not id or (isinstance(about, dict) and about.get("id") == id) or replays(view, key)
         if not responder or not view or not requested:
             return _Failure(f"the response from {url} is not the coordinator's", taken=True)
         if until and not until(view):
-            return _Failure(f"the transaction is still {view.get('state')}", taken=True, move=False)
+            return _Failure(f"the transaction is still {view.get('state')}", taken=True, move=False, alive=True)
         return view
 
     async def _send(
@@ -317,6 +332,7 @@ def _failure_of(url: str, response: httpx2.Response, body: View) -> _Failure:
     if reason := info.get("reason"):
         failure.rejection = Rejected(reason, body.get("message", ""), info.get("metadata"))
         failure.held = status == 504
+        failure.alive = status < 500
         failure.message = str(failure.rejection)
         failure.taken = status >= 500 and reason not in _NEVER_ACCEPTED
     failure.retry = status in (408, 425, 429) or reason == "STEP_PENDING" or (status >= 500 and reason != "INTERNAL")

@@ -55,9 +55,10 @@ class RetryBudget:
 class OverloadRetries:
     """Paces the retries of one request."""
 
-    def __init__(self, budget: RetryBudget, work: NewWork | None):
+    def __init__(self, budget: RetryBudget, work: NewWork | None, *, fail_fast: bool = False):
         self._budget = budget
         self._work = work
+        self._fail_fast = fail_fast
         self._backoff = 0.0
         self._waited = 0.0
 
@@ -71,13 +72,16 @@ class OverloadRetries:
         """Return the delay before the next attempt, or None to give up.
 
         A request that may have been accepted is not given up, because only a retry can reveal its outcome.
+        A local commit that fails fast is the exception: it cannot commit without its mark.
         """
+        if self._fail_fast and rejected.metadata.get("cause") == "service_down":
+            return None
         self._backoff = max(retry_after, _MIN_BACKOFF, min(2 * self._backoff, _MAX_BACKOFF))
         delay = self._backoff * random.uniform(1, 1.5)
-        if maybe_accepted:
+        if maybe_accepted and not self._fail_fast:
             return delay
         too_late = remaining < delay + _MARGIN
-        held_too_long = self._work == "step" and self._waited >= _MAX_STEP_BACKOFF
+        held_too_long = (self._work == "step" or self._fail_fast) and self._waited >= _MAX_STEP_BACKOFF
         if too_late or held_too_long or not self._budget.spend(rejected.metadata.get("service", "")):
             return None
         self._waited += delay

@@ -5,7 +5,9 @@ import random
 import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
+from datetime import datetime
 from typing import Any, Literal, TypeAlias, TypedDict
+from urllib.parse import quote
 
 from . import _json
 from ._database import Database, check_outside, inside, invoke
@@ -14,6 +16,7 @@ from ._idempotency import key_of
 from ._ids import ID, id_at
 from ._model import (
     Duration,
+    KeyOutcome,
     Locks,
     Operation,
     Transaction,
@@ -75,9 +78,12 @@ def check_options(options: Mapping[str, object], known: type) -> None:
 
 
 class Protocol:
-    def __init__(self, nodes: Nodes, own: Database[Any] | None, trace: Trace | None, lenient_joins: bool):
+    def __init__(
+        self, nodes: Nodes, own: Database[Any] | None, trace: Trace | None, lenient_joins: bool, fail_fast: bool
+    ):
         self.nodes, self._io, self._own, self._trace = nodes, nodes.io, own, trace
         self._lenient_joins = lenient_joins
+        self.fail_fast = fail_fast
         self._clock_offset = 0.0  # how far the coordinator is ahead
         if own and own.is_async != self._io.is_async:
             raise UsageError(f"{type(own).__name__} needs {'AsyncClient' if own.is_async else 'Client'}")
@@ -178,6 +184,16 @@ class Protocol:
             return transaction_of(await Attempt(self.nodes, self._scope(deadline), _checked(id)).request(""))
         except Unanswered as error:
             raise error.rejection from None
+
+    async def outcome(self, key: str, deadline: Duration) -> KeyOutcome:
+        key_of({"idempotency_key": key})
+        path = f"/v1/transactions:outcome?idempotency_key={quote(key, safe='')}"
+        try:
+            view = await self.nodes.request(self._scope(deadline), "GET", path)
+        except Unanswered as error:
+            raise error.rejection from None
+        transaction = transaction_of(view["transaction"]) if view.get("transaction") else None
+        return KeyOutcome(view["state"], transaction, datetime.fromisoformat(view["known_since"]))
 
     async def rollback(self, id: str, deadline: Duration) -> Transaction:
         try:

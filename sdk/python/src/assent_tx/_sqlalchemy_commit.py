@@ -1,99 +1,299 @@
 """Local commits for SQLAlchemy's sessions."""
 
-from collections.abc import Callable, Iterable
-from typing import Any, Unpack
+import functools
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, TypeAlias, TypeVar, Unpack, overload
+from weakref import WeakKeyDictionary
 
-from sqlalchemy import Connection
+from sqlalchemy import Connection, Engine, RootTransaction, event
 from sqlalchemy.ext.asyncio import AsyncSession, async_scoped_session
 from sqlalchemy.orm import Session, scoped_session
-from sqlalchemy.util import greenlet_spawn
+from sqlalchemy.util import await_only, greenlet_spawn
 
+from ._added import Added, Addition, BeforeCommit, snapshot
 from ._client import AsyncClient, Client
+from ._database import check_outside
 from ._errors import UsageError
-from ._io import block
-from ._local_commit import CommitOptions, commit_local
+from ._io import Coro, block
+from ._local_commit import CommitOptions
 from ._model import Operation, Transaction
 
-_MISMATCH = "use commit with a Client and a Session, and async_commit with an AsyncClient and an AsyncSession"
+T = TypeVar("T")
+AnySession: TypeAlias = Session | scoped_session[Any]
+AnyAsyncSession: TypeAlias = AsyncSession | async_scoped_session[Any]
+
+_MAX_FLUSHES = 100
+_OMITTED: Iterable[Operation] = iter(())  # None must stay an error, or a missing list would commit without its payment
+_MISMATCH = "use commit and add with a Client and a Session, and async_commit and async_add with their async forms"
+
+_added: WeakKeyDictionary[RootTransaction, Added] = WeakKeyDictionary()
+_unawaited: WeakKeyDictionary[Session, int] = WeakKeyDictionary()  # counts the calls of async_add
+
+
+@overload
+def commit(
+    client: Client[Any],
+    session: AnySession,
+    service: str,
+    operations: Iterable[Operation],
+    *,
+    before_commit: BeforeCommit | None = None,
+    bind_arguments: dict[str, Any] | None = None,
+    **options: Unpack[CommitOptions],
+) -> Transaction: ...
+
+
+@overload
+def commit(
+    client: Client[Any],
+    session: AnySession,
+    service: str,
+    *,
+    before_commit: BeforeCommit | None = None,
+    bind_arguments: dict[str, Any] | None = None,
+    **options: Unpack[CommitOptions],
+) -> Transaction | None: ...
 
 
 def commit(
     client: Client[Any],
-    session: Session | scoped_session[Any],
+    session: AnySession,
     service: str,
-    operations: Iterable[Operation],
+    operations: Iterable[Operation] = _OMITTED,
     *,
+    before_commit: BeforeCommit | None = None,
     bind_arguments: dict[str, Any] | None = None,
     **options: Unpack[CommitOptions],
-) -> Transaction:
+) -> Transaction | None:
     """Commit the session and the operations atomically. Call it in place of `session.commit()`.
+
+    `operations` follow those of `add`. If you omit them and none was added, the session commits by itself and the
+    result is None, unless there is an `idempotency_key` or `locks`, which need at least one operation.
 
     `service` is the name of the agent that serves the session's database. If the session has several binds,
     `bind_arguments` selects that database, as in `Session.connection`. The other binds are not included.
     On MySQL and MariaDB, the session must run `SAVEPOINT assent_begun` before its first write.
 
+    `before_commit` is called with the transaction and its results, after the submission. Keys are held meanwhile, so it
+    should write only rows that the session has already locked. The whole transaction fails if it raises, adds an
+    operation or undoes earlier work.
+
     The work may have committed after `OutcomeUnknown`, `LocalCommitLost` or an interruption. Any other exception,
     including `Replayed`, means that it is rolled back. It is never retried.
     """
-    current = session() if isinstance(session, scoped_session) else session
-    if not isinstance(client, Client) or not isinstance(current, Session):
+    if not isinstance(client, Client):
         raise UsageError(_MISMATCH)
-    local = _DecidingSession(current, bind_arguments, is_async=False)
-    return block(commit_local(client._protocol, local, service, operations, options))
+    local = _DecidingSession(_unscoped(session), bind_arguments, operations, before_commit, is_async=False)
+    return block(client._local_commit(local, service, options).run(optional=operations is _OMITTED))
+
+
+@overload
+async def async_commit(
+    client: AsyncClient[Any],
+    session: AnyAsyncSession,
+    service: str,
+    operations: Iterable[Operation],
+    *,
+    before_commit: BeforeCommit | None = None,
+    bind_arguments: dict[str, Any] | None = None,
+    **options: Unpack[CommitOptions],
+) -> Transaction: ...
+
+
+@overload
+async def async_commit(
+    client: AsyncClient[Any],
+    session: AnyAsyncSession,
+    service: str,
+    *,
+    before_commit: BeforeCommit | None = None,
+    bind_arguments: dict[str, Any] | None = None,
+    **options: Unpack[CommitOptions],
+) -> Transaction | None: ...
 
 
 async def async_commit(
     client: AsyncClient[Any],
-    session: AsyncSession | async_scoped_session[Any],
+    session: AnyAsyncSession,
     service: str,
-    operations: Iterable[Operation],
+    operations: Iterable[Operation] = _OMITTED,
     *,
+    before_commit: BeforeCommit | None = None,
     bind_arguments: dict[str, Any] | None = None,
     **options: Unpack[CommitOptions],
-) -> Transaction:
-    """Like `commit`, for asyncio."""
-    current = session() if isinstance(session, async_scoped_session) else session
-    if not isinstance(client, AsyncClient) or not isinstance(current, AsyncSession):
+) -> Transaction | None:
+    """Like `commit`, for asyncio. `before_commit` may be an async function."""
+    if not isinstance(client, AsyncClient):
         raise UsageError(_MISMATCH)
-    local = _DecidingSession(current.sync_session, bind_arguments, is_async=True)
-    return await commit_local(client._protocol, local, service, operations, options)
+    local = _DecidingSession(_sync_session(session), bind_arguments, operations, before_commit, is_async=True)
+    return await client._local_commit(local, service, options).run(optional=operations is _OMITTED)
+
+
+def add(
+    session: AnySession,
+    *operations: Operation,
+    before_commit: BeforeCommit | None = None,
+    bind_arguments: dict[str, Any] | None = None,
+) -> None:
+    """Flush the session, and add operations to its transaction. A savepoint that rolls back undoes the call.
+
+    `commit` then submits them, and `session.commit()` fails. The keyword arguments are those of `commit`.
+    """
+    _add(_unscoped(session), Addition(snapshot(operations), before_commit), bind_arguments)
+
+
+def async_add(
+    session: AnyAsyncSession,
+    *operations: Operation,
+    before_commit: BeforeCommit | None = None,
+    bind_arguments: dict[str, Any] | None = None,
+) -> Coro[None]:
+    """Like `add`, for asyncio. If it is not awaited, `async_commit` fails."""
+    current, addition = _sync_session(session), Addition(snapshot(operations), before_commit)
+    _unawaited[current] = _unawaited.get(current, 0) + 1
+
+    async def run() -> None:
+        try:
+            await greenlet_spawn(_add, current, addition, bind_arguments)
+        finally:
+            _unawaited[current] = max(0, _unawaited.get(current, 0) - 1)
+
+    return run()
+
+
+def flush_all(session: Session) -> None:
+    for _ in range(_MAX_FLUSHES):  # as in commit(), because a flush hook may make further changes
+        session.flush()
+        if not (session.new or session.dirty or session.deleted):
+            return
+    raise UsageError(f"a flush hook still changes the session after {_MAX_FLUSHES} flushes")
+
+
+def _unscoped(session: AnySession) -> Session:
+    current = session() if isinstance(session, scoped_session) else session
+    if not isinstance(current, Session):
+        raise UsageError(_MISMATCH)
+    return current
+
+
+def _sync_session(session: AnyAsyncSession) -> Session:
+    current = session() if isinstance(session, async_scoped_session) else session
+    if not isinstance(current, AsyncSession):
+        raise UsageError(_MISMATCH)
+    return current.sync_session
+
+
+def _add(session: Session, addition: Addition, bind_arguments: dict[str, Any] | None) -> None:
+    check_outside()  # a branch is prepared without a commit, which would lose the operations
+    if session.twophase:
+        raise UsageError("operations cannot be added to a session with twophase=True: pass them to commit")
+    connection = session.connection(dict(bind_arguments or {}))
+    added = _added_to(connection)
+    added.check_open()
+    if not session._flushing:  # a savepoint in plain SQL must undo the pending objects along with the operations
+        session.flush()
+    added.add(functools.partial(_execute, connection), addition)
+
+
+def _execute(connection: Connection, statement: str) -> Sequence[Sequence[Any]]:
+    with connection.exec_driver_sql(statement) as result:
+        return result.all() if result.returns_rows else []
+
+
+def _added_to(connection: Connection) -> Added:
+    transaction = connection.get_transaction()
+    assert transaction
+    if transaction not in _added:
+        _added[transaction] = Added(connection.dialect.name)
+    return _added[transaction]
+
+
+def _find(connection: Connection) -> Added | None:
+    transaction = connection.get_transaction()
+    return _added.get(transaction) if transaction else None
+
+
+# These listen to all engines, because early versions of SQLAlchemy 2.0 cannot listen to every kind of connection.
+@event.listens_for(Engine, "after_cursor_execute")
+def _follow(connection: Connection, _: object, statement: str, *__: object) -> None:
+    if added := _find(connection):
+        added.follow(statement)
+
+
+@event.listens_for(Engine, "commit")
+def _reject_unsubmitted(connection: Connection) -> None:
+    added = _find(connection)
+    if not added:
+        return
+    try:
+        submitted = added.sealed is not None
+        if submitted or any(addition.operations for addition in added.seal(functools.partial(_execute, connection))):
+            raise UsageError("the transaction has operations, so only assent_tx.sqlalchemy.commit can commit it")
+    except BaseException:
+        connection.connection.rollback()  # SQLAlchemy assumes that a failed commit has ended the transaction
+        raise
 
 
 class _DecidingSession:
-    _connection: Connection  # set by flush
+    added: Added  # set by commit, like _connection
 
-    def __init__(self, session: Session, bind_arguments: dict[str, Any] | None, *, is_async: bool):
+    def __init__(
+        self,
+        session: Session,
+        bind_arguments: dict[str, Any] | None,
+        operations: Iterable[Operation],
+        before_commit: BeforeCommit | None,
+        *,
+        is_async: bool,
+    ):
         self._session, self._bind_arguments, self._is_async = session, dict(bind_arguments or {}), is_async
+        self._operations, self._before_commit = operations, before_commit
 
-    async def _run(self, function: Callable[[], object]) -> None:
-        if self._is_async:
-            await greenlet_spawn(function)
-        else:
-            function()
+    async def run(self, function: Callable[[], T]) -> T:
+        return await greenlet_spawn(function) if self._is_async else function()
 
-    async def flush(self) -> None:
-        def run() -> None:
-            if self._session.in_nested_transaction():
-                raise UsageError("a savepoint cannot decide: leave begin_nested() before you commit")
-            if not self._session.in_transaction():  # the operations would commit without the work that they belong to
-                raise UsageError("the session has no open transaction: after a failed commit, repeat its work too")
-            self._session.flush()
-            self._connection = self._session.connection(self._bind_arguments)
+    def flush(self) -> None:
+        flush_all(self._session)
 
-        await self._run(run)
+    def execute(self, statement: str) -> Sequence[Sequence[Any]]:
+        return _execute(self._connection, statement)
 
-    async def execute(self, statement: str) -> None:
-        await self._run(lambda: self._connection.exec_driver_sql(statement).close())
+    async def commit(self, prepare: Callable[[], Coro[None]], *, rehearsal: bool) -> None:
+        await self.run(lambda: self._commit(prepare, rehearsal))
 
-    async def commit(self) -> None:
-        def run() -> None:
-            outermost = self._connection.get_transaction()
-            self._session.commit()
-            if outermost and outermost.is_active:  # SQLAlchemy has no public way to find this out earlier
-                outermost.rollback()
-                raise UsageError("the session cannot decide, because it has joined the transaction of its connection")
+    def _commit(self, prepare: Callable[[], Coro[None]], rehearsal: bool) -> None:
+        session = self._session
+        self._check_usable()
+        session.flush()
+        self._connection = session.connection(self._bind_arguments)
+        outermost = self._connection.get_transaction()
+        assert outermost
+        self.added = _added_to(self._connection)
+        self.added.last = Addition(list(self._operations), self._before_commit)
 
-        await self._run(run)
+        def last_listener(_: Session) -> None:  # the application's listeners may write, so they must come first
+            if not session.in_nested_transaction():
+                (await_only if self._is_async else block)(prepare())
+                del _added[outermost]  # allows the commit
+
+        event.listen(session, "before_commit", last_listener)
+        try:
+            session.commit()
+        finally:
+            event.remove(session, "before_commit", last_listener)
+            _added.pop(outermost, None)
+        if outermost.is_active and not rehearsal:  # SQLAlchemy has no public way to find this out earlier
+            outermost.rollback()
+            raise UsageError("the session cannot decide, because it has joined the transaction of its connection")
+
+    def _check_usable(self) -> None:
+        if _unawaited.pop(self._session, 0):
+            raise UsageError("async_add() was not awaited, so the work is rolled back")
+        if self._session.in_nested_transaction():
+            raise UsageError("a savepoint cannot decide: leave begin_nested() before you commit")
+        # The operations would commit without the work that they belong to.
+        if self._operations is not _OMITTED and not self._session.in_transaction():
+            raise UsageError("the session has no open transaction: after a failed commit, repeat its work too")
 
     async def rollback(self) -> None:
         def run() -> None:
@@ -102,4 +302,4 @@ class _DecidingSession:
             except Exception:  # as after a listener's exception in commit()
                 self._session.close()
 
-        await self._run(run)
+        await self.run(run)

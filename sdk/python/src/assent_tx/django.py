@@ -16,13 +16,14 @@ from django.views.decorators.csrf import csrf_exempt
 from ._admission import Admission, admission_for
 from ._checkout import Wait, in_thread
 from ._database import Database, Hook, Local, SwallowedError, check_open, is_standby
-from ._django_commit import Submission, atomic
+from ._django_commit import Submission, atomic, current_submission
+from ._django_requests import AtomicRequests
 from ._errors import UsageError
 from ._io import watch_forks
 from ._schema import SUPPORTED
 from ._web import MAX_BODY, Request, Response
 
-__all__ = ["Django", "Submission", "atomic"]
+__all__ = ["AtomicRequests", "Django", "Submission", "atomic", "current_submission"]
 
 
 def _call(connection: BaseDatabaseWrapper, function: str, *arguments: str | None) -> str:

@@ -20,15 +20,14 @@ from ._database import DB, EARLY_HOOKS, Database, Hook, Local, SwallowedError, W
 from ._errors import UsageError
 from ._io import spawn, watch_forks
 from ._schema import SUPPORTED
-from ._sqlalchemy_commit import async_commit, commit
+from ._sqlalchemy_commit import add, async_add, async_commit, commit, flush_all
 from ._sqlalchemy_pool import DedicatedPool
 from ._stop import finish_cancellation
 
-__all__ = ["AsyncSQLAlchemy", "SQLAlchemy", "async_commit", "commit"]
+__all__ = ["AsyncSQLAlchemy", "SQLAlchemy", "add", "async_add", "async_commit", "commit"]
 
 T = TypeVar("T")
 
-_MAX_FLUSHES = 100
 _CANCEL_WAIT = 5.0
 # These versions may return a branch's connection to the pool without autocommit, so later writes would be lost.
 _FORGETS_AUTOCOMMIT = __version__ in {f"2.0.{patch}" for patch in range(22)}
@@ -308,12 +307,8 @@ class _Local(Local[DB]):
             for listener in list(session.dispatch.before_commit):
                 if listener is not _reject_early_hooks:
                     listener(session)
-            for _ in range(_MAX_FLUSHES):  # as in commit(), because a flush hook may make further changes
-                session.flush()
-                if not (session.new or session.dirty or session.deleted):
-                    session.flushed = True
-                    return
-            raise UsageError(f"a flush hook still changes the session after {_MAX_FLUSHES} flushes")
+            flush_all(session)
+            session.flushed = True
 
         await self._run(flush)
         del _working[self._connection]

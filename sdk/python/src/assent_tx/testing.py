@@ -1,4 +1,4 @@
-"""A real coordinator for tests. With pytest, use the session fixture `assent_coordinator`."""
+"""A recorder for unit tests, and a real coordinator for the others, which pytest offers as `assent_coordinator`."""
 
 import json
 import os
@@ -14,9 +14,10 @@ from typing import Self
 import httpx2
 
 from ._errors import UsageError
+from ._recorder import AsyncRecorder, Recorded, Recorder
 from ._settings import env
 
-__all__ = ["Coordinator"]
+__all__ = ["AsyncRecorder", "Coordinator", "Recorded", "Recorder"]
 
 
 class Coordinator:

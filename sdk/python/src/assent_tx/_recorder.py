@@ -1,0 +1,132 @@
+"""Clients for unit tests, which record local commits instead of submitting them."""
+
+import functools
+import ssl
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Any, NoReturn
+
+from ._added import SETTING, snapshot
+from ._client import AsyncClient, Client, _BaseClient
+from ._errors import Aborted, Refusal, Rejected, Replayed, UsageError
+from ._idempotency import key_of
+from ._ids import new_id
+from ._io import IO
+from ._local_commit import CommitOptions, Deciding, LocalCommit
+from ._model import Duration, KeyOutcome, Operation, Transaction, View, transaction_of
+from ._nodes import Nodes
+from ._protocol import Protocol
+
+
+@dataclass(frozen=True, slots=True)
+class Recorded:
+    """What a local commit would have submitted."""
+
+    service: str
+    operations: Sequence[Operation]
+    idempotency_key: str | None
+    labels: Mapping[str, str]
+
+
+class _NoNodes(Nodes):
+    def __init__(self, io: IO):
+        self.io = io
+
+    async def request(self, *_: Any, **__: Any) -> NoReturn:
+        raise UsageError("a recorder supports only local commits and outcome(): use assent_tx.testing.Coordinator")
+
+
+class _Recording(Protocol):
+    def __init__(self, io: IO, respond: Callable[[Operation], Any] | None):
+        super().__init__(_NoNodes(io), None, None, lenient_joins=False, fail_fast=False)
+        self.respond = respond or (lambda _: None)
+        self.submissions: list[Recorded] = []
+        self.by_key: dict[str | None, tuple[Recorded, View]] = {}
+        self._since = datetime.now(UTC)
+
+    async def outcome(self, key: str, deadline: Duration) -> KeyOutcome:
+        if holder := self.by_key.get(key_of({"idempotency_key": key})):
+            return KeyOutcome("committed", transaction_of(holder[1]), self._since)
+        return KeyOutcome("no_record", None, self._since)
+
+
+class _Rehearsal(LocalCommit):
+    _rehearsal = True
+
+    def __init__(self, recording: _Recording, local: Deciding, service: str, options: CommitOptions):
+        super().__init__(recording, local, service, options)
+        self._recording = recording
+
+    async def _check_constraints(self) -> None:
+        if self._local.added.dialect == "postgresql":  # the test's transaction must go on deferring them
+            await self._execute("SAVEPOINT assent_checked")
+            await super()._check_constraints()
+            await self._execute("ROLLBACK TO SAVEPOINT assent_checked")
+
+    async def _submit(self, operations: list[Operation], options: dict[str, Any]) -> View:
+        key = key_of(options)
+        if not operations:
+            raise Rejected("EMPTY_OPERATIONS", "the transaction has no operations", {"field": "operations"})
+        self._recorded = Recorded(self._service, snapshot(operations), key, dict(options.get("labels") or {}))
+        if holder := self._recording.by_key.get(key):
+            if holder[0].operations != self._recorded.operations:
+                raise Rejected("IDEMPOTENCY_KEY_CONFLICT", f"the key {key!r} was used with other operations")
+            raise Replayed(transaction_of(holder[1], replayed=True))
+        self._view: View = {"id": new_id(), "state": "preparing", "idempotency_key": key}
+        self._view |= {"labels": self._recorded.labels, "branches": self._branches()}
+        return self._view
+
+    def _branches(self) -> list[View]:
+        """Return one branch for each action, and one for all other operations of a service."""
+        branches: dict[object, View] = {}
+        for index, op in enumerate(self._recorded.operations):
+            try:
+                result = None if op.when == "after_commit" else self._recording.respond(op)
+            except Refusal as refusal:
+                reason = "ACTION_REFUSED" if op.action else "VOTED_NO"
+                id = self._view["id"]
+                raise Aborted(id, reason, refusal.reason, op.service, refusal.retryable, refusal.code) from None
+            if op.action:
+                branches[index] = {"service": op.service, "state": "done", "action": op.action, "result": result}
+            else:
+                branch = branches.setdefault(op.service, {"service": op.service, "state": "prepared", "results": []})
+                branch["results"].append(result)
+        return list(branches.values())
+
+    async def _mark(self, view: View) -> None:
+        self._local.added.check_complete()
+        if self._local.added.dialect == "postgresql":  # the next block of the test numbers its additions from 0 again
+            await self._execute(f"SET LOCAL {SETTING} = ''")
+
+    async def _decide(self, failure: Exception | None) -> Transaction:
+        if failure:
+            raise failure
+        view = self._view | {"state": "committed"}
+        self._recording.submissions.append(self._recorded)
+        if self._recorded.idempotency_key:
+            self._recording.by_key[self._recorded.idempotency_key] = self._recorded, view
+        return transaction_of(view)
+
+
+class _BaseRecorder(_BaseClient[Any]):
+    submissions: list[Recorded]
+    """Those of the local transactions that have committed, in order."""
+
+    def __init__(self, respond: Callable[[Operation], Any] | None = None):
+        """`respond` returns an operation's result for `before_commit`, or raises `Refusal` to abort the transaction."""
+        self._io = self._io_class(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+        self._protocol = _Recording(self._io, respond)
+        self._local_commit = functools.partial(_Rehearsal, self._protocol)
+        self.submissions = self._protocol.submissions
+
+
+class Recorder(_BaseRecorder, Client[Any]):
+    """Replaces a `Client` in a unit test. It contacts nothing, and records what local commits would have submitted.
+
+    The local work runs and commits as usual, also inside the test's own transaction. A repeated key raises `Replayed`.
+    """
+
+
+class AsyncRecorder(_BaseRecorder, AsyncClient[Any]):
+    """Like `Recorder`, in place of an `AsyncClient`."""
