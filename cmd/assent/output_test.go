@@ -136,3 +136,10 @@ func TestDiscardNamesTheRoleThatSeesItsOperations(t *testing.T) {
 		t.Errorf("%q is missing from:\n%s", want, &out)
 	}
 }
+
+func TestAbortShowsTheCodeOfItsRefusal(t *testing.T) {
+	got := abortText(&rest.Abort{Reason: "VOTED_NO", Service: "bank", Code: "insufficient", Message: "declined"})
+	if want := "VOTED_NO by bank (insufficient): declined"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
