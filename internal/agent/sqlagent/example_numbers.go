@@ -49,7 +49,8 @@ func (c *fileCheck) compareNumbers(ctx context.Context, e *example) (difference 
 		if _, err := tx.ExecContext(ctx, `SAVEPOINT assent_example`); err != nil {
 			return err
 		}
-		if err := c.Examples.runPhases(ctx, tx, e, examplePhase{"reserve", e.statements}, examplePhase{"cancel", e.definition.Cancel}); err != nil {
+		reserve, cancel := examplePhase{"reserve", e.statements}, examplePhase{"cancel", e.definition.Cancel}
+		if err := c.Examples.runPhases(ctx, tx, e, reserve, cancel); err != nil {
 			return err
 		}
 		columns, err := c.Examples.Columns(ctx, tx, named, indirect)

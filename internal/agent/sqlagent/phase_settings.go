@@ -13,7 +13,8 @@ var (
 	setConfig   = regexp.MustCompile(`(?i)\bset_config\s*\(`)
 	settingName = regexp.MustCompile(`^\s*'([^']+)'\s*,`)
 	// tuning matches the settings that cannot change which rows a statement writes.
-	tuning = regexp.MustCompile(`^(?:\w+_timeout|\w+_cost|\w*work_mem|(?:enable|jit|log|max_parallel)\w*|plan_cache_mode|application_name|synchronous_commit)$`)
+	tuning = regexp.MustCompile(`^(?:\w+_timeout|\w+_cost|\w*work_mem|(?:enable|jit|log|max_parallel)\w*|` +
+		`plan_cache_mode|application_name|synchronous_commit)$`)
 )
 
 // settingsOf returns the names that a statement passes to set_config. A name is empty if it is not a literal.

@@ -22,8 +22,9 @@ type Table struct {
 type TablesFunc func(ctx context.Context, s *Statement) ([]Table, error)
 
 var (
-	writtenName = regexp.MustCompile(`(?i)\b(insert\s+into|update|delete\s+from|merge\s+into)\s+(?:only\s+)?([\pL\d_$]+(?:\s*\.\s*[\pL\d_$]+)?)`)
-	upsert      = regexp.MustCompile(`(?i)\bdo\s+update\b`)
+	writtenName = regexp.MustCompile(`(?i)\b(insert\s+into|update|delete\s+from|merge\s+into)\s+(?:only\s+)?` +
+		`([\pL\d_$]+(?:\s*\.\s*[\pL\d_$]+)?)`)
+	upsert = regexp.MustCompile(`(?i)\bdo\s+update\b`)
 	// triggerEffect matches a trigger that does more than fill in columns of its row.
 	triggerEffect = regexp.MustCompile(`(?i)\b(?:insert\s+into|update\s+\S+\s+set|delete\s+from|nextval|raise|signal|perform|call)\b`)
 )
