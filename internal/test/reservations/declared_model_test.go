@@ -215,9 +215,16 @@ func (m *model) drawFile(table, codes string, lowest int) string {
 		second.min, second.minCol = first.min, first.minCol
 	}
 	m.operations = [][]step{
-		{first}, {second}, {{verb: "give", ifOpen: m.chance(3)}}, {{verb: "give"}}, {{verb: "read"}},
-		{{verb: "switch"}}, {{verb: "switch", opens: true}}, {{verb: "switch", opens: true}},
-		{second, {verb: "insert"}}, {{verb: "claim", ifOpen: m.chance(2)}, {verb: "give"}},
+		{first},
+		{second},
+		{{verb: "give", ifOpen: m.chance(3)}},
+		{{verb: "give"}},
+		{{verb: "read"}},
+		{{verb: "switch"}},
+		{{verb: "switch", opens: true}},
+		{{verb: "switch", opens: true}},
+		{second, {verb: "insert"}},
+		{{verb: "claim", ifOpen: m.chance(2)}, {verb: "give"}},
 	}
 	if m.chance(2) {
 		m.operations = append(m.operations, []step{{verb: "give", column: 1}}, []step{{verb: "take", column: 1}})

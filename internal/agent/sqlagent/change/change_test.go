@@ -14,9 +14,14 @@ import (
 var stock = &Table{
 	Schema: "public", Name: "stock", Keys: [][]string{{"site", "item"}},
 	Columns: []Column{
-		{Name: "site", Kind: Integer, Bits: 32}, {Name: "item", Kind: Text, Length: 8},
-		{Name: "quantity", Kind: Integer, Bits: 32}, {Name: "allocated", Kind: Integer, Bits: 32}, {Name: "tiny", Kind: Integer, Bits: 8},
-		{Name: "active", Kind: Boolean}, {Name: "seen", Kind: Timestamp, Nullable: true}, {Name: "op", Kind: Text, Nullable: true},
+		{Name: "site", Kind: Integer, Bits: 32},
+		{Name: "item", Kind: Text, Length: 8},
+		{Name: "quantity", Kind: Integer, Bits: 32},
+		{Name: "allocated", Kind: Integer, Bits: 32},
+		{Name: "tiny", Kind: Integer, Bits: 8},
+		{Name: "active", Kind: Boolean},
+		{Name: "seen", Kind: Timestamp, Nullable: true},
+		{Name: "op", Kind: Text, Nullable: true},
 	},
 }
 
@@ -110,7 +115,7 @@ func TestLockModes(t *testing.T) {
 
 func TestErrorsNameLineCauseAndRemedy(t *testing.T) {
 	for text, want := range map[string]string{
-		"a:\n  by: id\n  tkae: stock.quantity":                     `line 3: operation a: "tkae" is not a verb (did you mean "take"?)`,
+		"a:\n  by: id\n  tame: stock.quantity":                     `line 3: operation a: "tame" is not a verb (did you mean "take"?)`,
 		"a: {by: id}":                                              "the change has no verb: use take,",
 		"a: {take: quantity, KEY}":                                 "write table.column or schema.table.column",
 		"a: {take: 'stock.\"quantity', KEY}":                       "write table.column",

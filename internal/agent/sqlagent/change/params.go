@@ -113,7 +113,7 @@ func (c *Column) admit(value constant) error {
 	if !value.set {
 		return nil
 	}
-	fits := false
+	var fits bool
 	switch c.Kind {
 	case Integer, Decimal:
 		lowest, highest := c.limits()

@@ -25,7 +25,7 @@ type Table struct {
 	Unusable string
 
 	Columns     []Column
-	Keys        [][]string // the unique keys that hold for every row at all times, with the primary key first
+	Keys        [][]string // the unique keys that cover every row, with the primary key first
 	Constraints []Constraint
 	Triggers    []Trigger
 
