@@ -52,6 +52,8 @@ func TestDeclaredChangesOnPostgres(t *testing.T) {
 	})
 }
 
+func TestDeclaredChangesBehindPgBouncer(t *testing.T) { verbs(t, postgresServer(t, true)(t)) }
+
 func TestDeclaredChangesOnMySQL(t *testing.T) {
 	mysqlServer(t).runDeclared(t, cases{"triggers are never overlooked": triggersAreNeverOverlooked})
 }
@@ -216,13 +218,14 @@ operations:
 }
 
 func amountsAreBounded(_ *testing.T, d *database) {
-	d.exec("CREATE TABLE tank (id int PRIMARY KEY, level smallint NOT NULL CHECK (level > 10), price numeric(12,2) NOT NULL)",
-		"INSERT INTO tank VALUES (1, 16767, 1), (2, 12, 1)")
+	d.exec("CREATE TABLE tank (id int PRIMARY KEY, level smallint NOT NULL CHECK (level > 10), price numeric(12,2) NOT NULL, spare smallint)",
+		"INSERT INTO tank VALUES (1, 16767, 1, 0), (2, 12, 1, 0)")
 	in := d.start(`
 operations:
   fill: {give: tank.level, by: id}
   drain: {take: tank.level, by: id, amount: 1}
   pay: {take: tank.price, by: id, amount: price}
+  flood: {changes: [{give: tank.spare, by: id, max_amount: 10000}, {give: tank.spare, by: id, max_amount: 10000}]}
 `)
 	for payload, want := range map[string]string{
 		`{"op":"fill","id":1,"amount":0}`:   "must be at least 1",
@@ -240,6 +243,9 @@ operations:
 	in.commit(second)
 	in.commit(in.accepts(drain))
 	in.refuses("insufficient", drain) // by the table's own bound
+	const flood = `{"op":"flood","id":1,"amount":10000}`
+	in.commit(in.accepts(flood))
+	in.refuses("overflow", flood)
 }
 
 func dateHasOneSpelling(_ *testing.T, d *database) {

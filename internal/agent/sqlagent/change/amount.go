@@ -116,8 +116,8 @@ func (c *compiler) ceiling(ch *change) *big.Rat {
 			continue
 		}
 		needed := times(other.largest, openChanges, 1)
-		if other.crowds() { // its key is exclusive
-			needed = other.largest
+		if other.crowds() {
+			needed = c.addedAlone(other)
 		}
 		if needed.Cmp(room) > 0 {
 			room = needed
@@ -125,4 +125,17 @@ func (c *compiler) ceiling(ch *change) *big.Rat {
 	}
 	_, highest := ch.column.limits()
 	return highest.Sub(highest, room)
+}
+
+// addedAlone returns the most that the operation of a change can add to its column. With an exclusive key, nothing else
+// is open, and a rehearsal covers the other operations of its branch.
+func (c *compiler) addedAlone(ch *change) *big.Rat {
+	sum := new(big.Rat).Set(ch.largest)
+	for _, other := range c.onTable(ch.table) {
+		bothGive := ch.verb == give && other.verb == give && other.largest != nil
+		if bothGive && other != ch && other.operation == ch.operation && other.column.Name == ch.column.Name {
+			sum.Add(sum, other.largest)
+		}
+	}
+	return sum
 }
