@@ -3,6 +3,7 @@
 set -eu
 : "${ASSENT_BIN:?the assent binary}" "${ASSENT_TEST_DSN:?the URL of a disposable PostgreSQL server}"
 : "${ASSENT_TEST_UNPREPARED_DSN:?the URL of a disposable server with max_prepared_transactions = 0}"
+: "${ASSENT_TEST_MARIADB_DSN:?the mysql:// URL of a disposable MariaDB database}"
 cd "$(dirname "$0")"
 scripts/prepare.sh
 node_modules/.bin/oxlint --deny-warnings src test scripts

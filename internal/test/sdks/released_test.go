@@ -24,7 +24,7 @@ func TestReleasedSDK(t *testing.T) {
 				checkout := t.TempDir()
 				git(t, "../../..", "clone", "--quiet", "--shared", "--no-checkout", ".", checkout)
 				git(t, checkout, "checkout", "--quiet", "--detach", release)
-				runScriptAt(t, filepath.Join(checkout, "sdk", language, "test.sh"), testEnv(t, language))
+				runScriptAt(t, filepath.Join(checkout, "sdk", language, "test.sh"), testEnv(t))
 			})
 		}
 	}

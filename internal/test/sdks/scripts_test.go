@@ -21,13 +21,10 @@ func scriptEnv(t testing.TB) []string {
 }
 
 // testEnv is scriptEnv with the servers on which own branches cannot work.
-func testEnv(t *testing.T, language string) []string {
+func testEnv(t *testing.T) []string {
 	unprepared := pgtest.Start(t, "max_prepared_transactions = 0")
 	env := append(scriptEnv(t), "ASSENT_TEST_UNPREPARED_DSN="+unprepared.DSN("postgres"))
-	if language == "java" || language == "python" {
-		env = append(env, "ASSENT_TEST_MARIADB_DSN="+emptyDatabase(t, mysqltest.Start(t, mysqltest.Options{})))
-	}
-	return env
+	return append(env, "ASSENT_TEST_MARIADB_DSN="+emptyDatabase(t, mysqltest.Start(t, mysqltest.Options{})))
 }
 
 // emptyDatabase returns the mysql:// URL of a new database.
@@ -40,7 +37,7 @@ func TestSDK(t *testing.T) {
 	for _, language := range languages {
 		t.Run(language, func(t *testing.T) {
 			t.Parallel() // much of the time goes to downloads and to the timeouts of conformance cases
-			runScript(t, language, "test.sh", testEnv(t, language))
+			runScript(t, language, "test.sh", testEnv(t))
 		})
 	}
 }

@@ -75,6 +75,9 @@ function compare(old, now, flow, path) {
   if (old.isIntersectionType() && now.isIntersectionType() && old.getTypes().length === now.getTypes().length) {
     return pairwise(old.getTypes(), now.getTypes(), flow, path);
   }
+  // A value that the SDK provides may gain members, as an array does in an intersection.
+  if (flow === OUT && now.isIntersectionType() && now.getTypes().some((part) => compare(old, part, flow, path).length === 0))
+    return [];
   if (isNamed(old) && isNamed(now)) {
     const [from, to] = [source, target].map((type) => type.getSymbol()?.name);
     const same = generic(old).id === generic(now).id || (from === "Array" && to === "ReadonlyArray");

@@ -1,5 +1,6 @@
+import { Breaker, coordinatorDown, type Passage } from "./breaker.js";
 import { backoffMs } from "./deadline.js";
-import { OutcomeUnknown, Rejected, UsageError } from "./errors.js";
+import { messageOf, OutcomeUnknown, Rejected, UsageError } from "./errors.js";
 import { isObject, stringify } from "./json.js";
 import { Nodes, PATIENCE_MS, type Scope } from "./nodes.js";
 import { type NewWork, OverloadRetries, RetryBudget } from "./overload.js";
@@ -36,6 +37,8 @@ export interface Call<T> {
   /** The idempotency key in the body. */
   key?: string;
   adds?: NewWork;
+  /** Whether to give up during an outage. Only for a request that cannot commit by itself. */
+  failFast?: boolean;
   /** Called before the call fails, if an attempt may have been accepted. */
   onUnanswered?(): Promise<unknown>;
   /** Returns the call's value from the body of a 200, or undefined to repeat the request. */
@@ -46,6 +49,7 @@ export interface Call<T> {
 export class Api {
   readonly #nodes: Nodes;
   readonly #budget = new RetryBudget();
+  readonly #breaker = new Breaker();
   #closed = false;
 
   constructor(options: ConnectionOptions) {
@@ -54,13 +58,28 @@ export class Api {
 
   async call<T>(scope: Scope, call: Call<T>): Promise<T> {
     if (this.#closed) throw new UsageError("the client is closed");
+    const passage = call.failFast ? this.#breaker.enter(this.#nodes.count) : undefined;
+    try {
+      return await this.#retry(scope, call, passage);
+    } finally {
+      passage?.leave();
+    }
+  }
+
+  async #retry<T>(scope: Scope, call: Call<T>, passage: Passage | undefined): Promise<T> {
     const request = { method: call.method ?? "POST", path: call.path, body: call.body && stringify(call.body) };
-    const overload = new OverloadRetries(this.#budget, call.adds);
+    const overload = new OverloadRetries(this.#budget, call.adds, call.failFast);
     let maybeAccepted = false;
     let silences = 0;
     let last: Rejected | string = "the call was canceled or its deadline had passed";
     for (let attempt = 1; !scope.deadline.passed && !this.#closed; attempt++) {
-      const response = await this.#nodes.send(request, scope, silences);
+      const deadline = passage ? passage.admit(scope.deadline) : scope.deadline;
+      if (!deadline) {
+        last = coordinatorDown(attempt === 1 ? undefined : messageOf(last));
+        break;
+      }
+      const response = await this.#nodes.send(request, scope, silences, deadline);
+      passage?.report("status" in response && response.status < 500);
       let delayMs = 0;
       if ("wrongCluster" in response) {
         last = new Rejected("WRONG_CLUSTER", response.wrongCluster);
@@ -99,7 +118,7 @@ export class Api {
           delayMs = pacedMs;
         }
       }
-      await scope.deadline.sleep(Math.max(delayMs, backoffMs(attempt, MAX_BACKOFF_MS)));
+      if (!passage?.isProbe) await scope.deadline.sleep(Math.max(delayMs, backoffMs(attempt, MAX_BACKOFF_MS)));
     }
     if (maybeAccepted) await call.onUnanswered?.();
     const why = typeof last === "string" ? last : last.message;

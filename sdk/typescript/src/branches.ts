@@ -1,5 +1,5 @@
 import { type Connection, type Database, explain, install, serverError } from "./database.js";
-import { messageOf, Refusal } from "./errors.js";
+import { encodeRefusal, messageOf, Refusal } from "./errors.js";
 import { stringify } from "./json.js";
 import { Lanes } from "./lanes.js";
 import { type Answer, HttpError } from "./routes.js";
@@ -117,8 +117,7 @@ export class Branches<Db> {
     } catch (error) {
       if (cached) this.#forget(branch);
       const server = serverError(error);
-      const failure =
-        error instanceof Refusal ? { reason: error.message.toWellFormed(), retryable: error.retryable } : (server ?? {});
+      const failure = error instanceof Refusal ? { ...encodeRefusal(error), retryable: error.retryable } : (server ?? {});
       let refused: Reply | undefined;
       try {
         await connection.query("ROLLBACK");

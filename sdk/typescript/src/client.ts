@@ -3,15 +3,16 @@ import { Attempt, COMPLETION_MS } from "./attempt.js";
 import { type Database, serverError } from "./database.js";
 import { backoffMs, Deadline } from "./deadline.js";
 import { Aborted, OutcomeUnknown, Rejected, Replayed, UsageError } from "./errors.js";
-import { asHolder, awaitHolder, keyOf } from "./idempotency.js";
+import { asHolder, awaitHolder, checkKey, type KeyOutcome, keyOf, lookUpKey } from "./idempotency.js";
 import { Ids } from "./ids.js";
 import { Joined } from "./joined.js";
 import type { Local } from "./local.js";
-import { LocalCommit, type LocalWork } from "./local-commit.js";
+import { commitArguments, LocalCommit, type LocalWork } from "./local-commit.js";
 import { assertOutside, inside } from "./nesting.js";
 import type { Scope } from "./nodes.js";
 import { MaybePrepared, OwnBranches } from "./own.js";
 import type { ConnectionOptions } from "./settings.js";
+import { Submission } from "./submission.js";
 import {
   duration,
   encodeLocks,
@@ -36,6 +37,11 @@ export interface AssentOptions<Db> extends ConnectionOptions {
   own?: Database<Db>;
   /** A join that fails before its work starts, as a second one does, does not abort. The caller may commit without that work. */
   lenientJoins?: boolean;
+  /**
+   * Makes `commit` throw `Rejected` at once while the coordinator, the deciding agent or a service that must vote has been
+   * down for 5 seconds. By default, each call waits until its deadline, and holds its connection meanwhile.
+   */
+  failFast?: boolean;
   /** Adds the current W3C trace context. With OpenTelemetry: `(headers) => propagation.inject(context.active(), headers)`. */
   trace?: (headers: Record<string, string>) => void;
 }
@@ -83,6 +89,11 @@ export interface CommitOptions extends RunOptions {
   locks?: readonly Lock[];
 }
 
+export interface OutcomeOptions extends CallOptions {
+  /** How long to wait for a transaction that is still open. Default: 20 seconds. */
+  timeoutMs?: number;
+}
+
 export interface OwnOptions extends CallOptions {
   /** The keys that the own branch locks. `["/"]` is the whole database. */
   locks: readonly Lock[];
@@ -100,12 +111,14 @@ export class Assent<Db = never> {
   readonly #own: OwnBranches<Db> | undefined;
   readonly #trace: AssentOptions<Db>["trace"];
   readonly #lenientJoins: boolean;
+  readonly #failFast: boolean;
 
   constructor(options: AssentOptions<Db> = {}) {
     this.#api = new Api(options);
     this.#own = options.own && new OwnBranches(options.own);
     this.#trace = options.trace;
     this.#lenientJoins = options.lenientJoins ?? false;
+    this.#failFast = options.failFast ?? false;
   }
 
   /**
@@ -167,10 +180,7 @@ export class Assent<Db = never> {
     second: CommitOptions | LocalWork<LocalDb, T>,
     third?: LocalWork<LocalDb, T>,
   ): Promise<T> {
-    const options = typeof second === "function" ? {} : second;
-    const work = typeof second === "function" ? second : third;
-    if (!local?.service || typeof local.execute !== "function" || typeof work !== "function")
-      throw new UsageError('commit needs a database and a function, as in commit(localPg("shop-db", pool), work)');
+    const { options, work } = commitArguments<CommitOptions, LocalDb, T>(local, second, third);
     assertOutside();
     const { locks, timeoutMs, idleTimeoutMs, tries = TRIES, labels, wait, signal } = options;
     const fields = {
@@ -183,11 +193,11 @@ export class Assent<Db = never> {
     const newScope = (): Scope => this.#scope((timeoutMs ?? SUBMIT_TIMEOUT_MS) + GRACE_MS, options);
     for (let tried = 1; ; tried++) {
       signal?.throwIfAborted();
-      const attempt = new LocalCommit(this.#api, this.#ids, { fields, wait, newScope });
+      const submission = new Submission(this.#api, this.#ids, { fields, wait, failFast: this.#failFast, signal, newScope });
       try {
-        return await attempt.run(local, work);
+        return await new LocalCommit(local, submission).run(work);
       } catch (error) {
-        if (tried >= tries || !(await attempt.mayRetry())) throw error;
+        if (tried >= tries || !(await submission.mayRetry())) throw error;
       }
       await new Deadline(Infinity, signal).sleep(backoffMs(tried - 1, 25));
     }
@@ -289,6 +299,16 @@ export class Assent<Db = never> {
   /** Returns the state of a transaction. It throws `Rejected` with `NOT_FOUND` or `ID_EXPIRED` if there is no record of it. */
   async get(id: string, options: CallOptions = {}): Promise<Transaction> {
     return this.#api.get(this.#scope(GRACE_MS, options), id);
+  }
+
+  /**
+   * Returns what became of an idempotency key, and waits while a transaction with that key is open.
+   *
+   * @throws {Rejected} with `IDEMPOTENCY_KEY_IN_USE` if it stays open.
+   */
+  async outcome(idempotencyKey: string, options: OutcomeOptions = {}): Promise<KeyOutcome> {
+    const scope = this.#scope(options.timeoutMs ?? SUBMIT_TIMEOUT_MS + GRACE_MS, options);
+    return lookUpKey(this.#api, scope, checkKey(idempotencyKey));
   }
 
   /** Aborts an undecided transaction, or ensures that it never begins. It throws `Rejected` with `ALREADY_COMMITTED` if it is too late. */

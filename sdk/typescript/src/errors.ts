@@ -6,16 +6,19 @@ export class Aborted extends Error {
   readonly id: string;
   /** A stable code, such as `VOTED_NO`. */
   readonly reason: string;
+  /** The refusing service's own stable code, such as `insufficient`, if it gave one. */
+  readonly code: string | undefined;
   /** The service that caused the abort, if one did. */
   readonly service: string | undefined;
   /** Whether the same work may succeed in a new transaction. */
   readonly retry: boolean;
 
   constructor(id: string, abort: Abort | undefined, options?: ErrorOptions) {
-    const { reason = "UNSPECIFIED", message = "", service, retry = false } = abort ?? {};
+    const { reason = "UNSPECIFIED", message = "", code, service, retry = false } = abort ?? {};
     super(`transaction ${id} aborted: ${reason}${service ? ` at ${service}` : ""}${message && `: ${message}`}`, options);
     this.id = id;
     this.reason = reason;
+    this.code = code;
     this.service = service;
     this.retry = retry;
   }
@@ -84,16 +87,30 @@ export class LocalCommitLost extends Error {
   }
 }
 
-/** Throw this from an operation or an action to abort its transaction. The client sees the message. */
+const REFUSAL_CODE = /^[\w.-]{1,64}$/;
+
+/** Throw this from an operation or an action to abort its transaction. The client sees the message and the code. */
 export class Refusal extends Error {
   override readonly name = "Refusal";
   /** Whether the client should run its function again. It applies to operations only. */
   readonly retryable: boolean;
+  /** The client's `Aborted.code`. A subclass may use this name for another type, so only a string is sent. */
+  declare readonly code?: unknown;
 
-  constructor(message: string, options?: ErrorOptions & { retryable?: boolean }) {
+  constructor(message: string, options?: ErrorOptions & { retryable?: boolean; code?: string }) {
     super(message, options);
     this.retryable = options?.retryable ?? false;
+    const code = options?.code;
+    if (code === undefined) return;
+    if (typeof code !== "string" || !REFUSAL_CODE.test(code))
+      throw new UsageError('the code of a refusal must be 1 to 64 ASCII letters, digits, "_", "." or "-", as in "insufficient"');
+    this.code = code;
   }
+}
+
+/** Returns the members that describe a refusal in the participant protocol. */
+export function encodeRefusal({ message, code }: Refusal): { reason: string; code?: string } {
+  return { reason: message.toWellFormed(), code: typeof code === "string" && REFUSAL_CODE.test(code) ? code : undefined };
 }
 
 /** The SDK was called or configured incorrectly. The message says how. */

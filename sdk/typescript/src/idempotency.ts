@@ -6,12 +6,39 @@ import { isCommitted, type Transaction } from "./transaction.js";
 
 const MAX_KEY_BYTES = 255;
 
+/** What became of the transactions with an idempotency key. */
+export interface KeyOutcome {
+  /**
+   * After `aborted`, the key is free. After `hazard`, part of the work may have taken effect. Keys expire, so `no_record`
+   * does not mean that the work was never done.
+   */
+  state: "committed" | "aborted" | "hazard" | "no_record" | (string & {});
+  /** The transaction that the state describes, unless there is no record. */
+  transaction?: Transaction;
+  /** The keys of transactions that ended before this may be forgotten. */
+  knownSince: Date;
+}
+
+export function lookUpKey(api: Api, scope: Scope, key: string): Promise<KeyOutcome> {
+  return api.call(scope, {
+    method: "GET",
+    path: `/v1/transactions:outcome?idempotency_key=${encodeURIComponent(key)}`,
+    accept: ({ state, transaction, known_since: since }) =>
+      typeof state === "string" && typeof since === "string"
+        ? { state, transaction: transaction as Transaction | undefined, knownSince: new Date(since) }
+        : undefined,
+  });
+}
+
 /** Returns the key among the options. Even `undefined` is invalid, because a missing value must not turn the protection off. */
 export function keyOf(options: object): string | undefined {
   const misspelled = Object.keys(options).find((name) => name !== "idempotencyKey" && /^idemp/i.test(name));
   if (misspelled) throw new UsageError(`there is no option ${misspelled}: use idempotencyKey`);
   if (!("idempotencyKey" in options)) return undefined;
-  const key = options.idempotencyKey;
+  return checkKey(options.idempotencyKey);
+}
+
+export function checkKey(key: unknown): string {
   if (typeof key === "string" && key && key.isWellFormed() && Buffer.byteLength(key) <= MAX_KEY_BYTES) return key;
   throw new Rejected("INVALID_FIELD", `an idempotency key must be a string of 1 to ${MAX_KEY_BYTES} bytes of UTF-8`, {
     field: "idempotency_key",

@@ -1,9 +1,11 @@
+export { currentOperations, type Operations } from "./additions.js";
 export {
   Assent,
   type AssentOptions,
   type CallOptions,
   type CommitOptions,
   type IncomingHeaders,
+  type OutcomeOptions,
   type OwnOptions,
   type RunOptions,
   type SubmitOptions,
@@ -21,9 +23,11 @@ export type {
   Schema,
   TypeSettings,
 } from "./handlers.js";
+export type { KeyOutcome } from "./idempotency.js";
 export { newId } from "./ids.js";
 export type { AsJson } from "./json.js";
-export { type Local, localDrizzle, localPg, localPrisma } from "./local.js";
+export { localKnex } from "./knex.js";
+export { type Local, localDrizzle, localPg, localPrisma, type Tracking } from "./local.js";
 export { participant, type Participant, type ParticipantOptions } from "./participant.js";
 export type { ConnectionOptions } from "./settings.js";
 export {

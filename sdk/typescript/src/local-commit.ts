@@ -1,87 +1,67 @@
 // Lets the application's own COMMIT decide a submission:
 //
-//   local work --> submit with decided_by --> run the mark --> COMMIT --> request the commit, which calls the agent's check
+//   local work --> submit with decided_by --> callbacks --> run the mark --> COMMIT --> request the commit (the agent's check)
 //
 // A failure before COMMIT rolls the local transaction back, so nothing can commit. After that, only the check knows.
-import { type Api, asTransaction } from "./api.js";
-import { Attempt, COMPLETION_MS } from "./attempt.js";
-import { Deadline } from "./deadline.js";
-import { Aborted, LocalCommitLost, messageOf, OutcomeUnknown, Rejected, Replayed, UsageError } from "./errors.js";
-import { asHolder, awaitHolder } from "./idempotency.js";
-import type { Ids } from "./ids.js";
-import { isObject, parse, stringify } from "./json.js";
-import type { Local } from "./local.js";
+// This file has the local side. See submission.ts for the coordinator's, and savepoints.ts for what a rollback drops.
+import { Additions, type Operations } from "./additions.js";
+import { UsageError } from "./errors.js";
+import type { Dialect, Local } from "./local.js";
 import { inside } from "./nesting.js";
-import type { Scope } from "./nodes.js";
-import { encodeOperation, isAborted, isDecided, type Operation, type Transaction } from "./transaction.js";
+import { hasCode, MysqlRecords, PostgresRecords, type Records } from "./records.js";
+import { followSavepoints } from "./savepoints.js";
+import type { Operation, Transaction } from "./transaction.js";
 
-const CHECK_MS = 20_000;
+/** MySQL's error for a savepoint in a prepared statement. */
+const CANNOT_PREPARE = "1295";
 
-export type LocalWork<Db, T> = (db: Db, operations: Operation[]) => T | PromiseLike<T>;
+export type LocalWork<Db, T> = (db: Db, operations: Operations<Db>) => T | PromiseLike<T>;
 
-export interface LocalRequest {
-  /** The submission, without its id and operations. */
-  fields: { idempotency_key?: string; decided_by: { service: string; locks?: object[] } };
-  wait: "decided" | undefined;
-  /** Starts the deadline, which must not include the local work. */
-  newScope(): Scope;
+/** The other side of one local transaction: the coordinator, or a test's recorder. */
+export interface Decider {
+  /** Whether the local transaction may be a savepoint in a test's transaction, whose settings must not change. */
+  readonly isTest: boolean;
+  /** Returns whether anything needs a submission. */
+  isNeeded(operations: Operation[]): boolean;
+  /** Returns once the operations are ready. */
+  submit(operations: Operation[]): Promise<{ transaction: Transaction; mark?: string }>;
+  /** Follows a local rollback, and returns the caller's error. */
+  release(error: unknown): Promise<unknown>;
+  /** Follows the COMMIT, and throws unless it took effect. One that reported a `failure` may still have. */
+  confirm(failure: { error: unknown } | undefined): Promise<void>;
 }
 
-const markOf = (t: Transaction): string | undefined => (t as { mark?: { sql?: string } }).mark?.sql;
-
-function rejectLateOperation(): never {
-  throw new UsageError("an operation was added after its function had returned, and will not run: add the missing await");
+/** Returns the arguments of `commit`, whose options may be left out. */
+export function commitArguments<Options extends object, Db, T>(
+  local: Local<Db>,
+  second: Options | LocalWork<Db, T>,
+  third: LocalWork<Db, T> | undefined,
+): { options: Partial<Options>; work: LocalWork<Db, T> } {
+  const work = typeof second === "function" ? (second as LocalWork<Db, T>) : third;
+  if (!local?.service || typeof local.execute !== "function" || typeof work !== "function")
+    throw new UsageError('commit needs a database and a function, as in commit(localPg("shop-db", pool), work)');
+  return { options: typeof second === "function" ? {} : second, work };
 }
 
-/** Returns an array that stores copies, because the application may reuse its objects before they are submitted. */
-function newOperationList(): Operation[] {
-  return new Proxy<Operation[]>([], {
-    set: (list, name, value: unknown) => Reflect.set(list, name, isObject(value) ? parse(stringify(value)) : value),
-  });
-}
-
-/** Returns a handle whose nested transactions drop their operations when they roll back. */
-function followSavepoints<Db>(db: Db, method: string | undefined, operations: Operation[]): Db {
-  if (!method) return db;
-  const handle = db as Db & object;
-  const nest: unknown = Reflect.get(handle, method);
-  if (typeof nest !== "function") return db;
-  const nested = async (work: unknown, ...options: unknown[]): Promise<unknown> => {
-    const count = operations.length;
-    const followed =
-      typeof work === "function" ? (inner: Db): unknown => work(followSavepoints(inner, method, operations)) : work;
-    try {
-      return await nest.call(db, followed, ...options);
-    } catch (error) {
-      operations.splice(count);
-      throw error;
-    }
-  };
-  return new Proxy(handle, { get: (target, name) => (name === method ? nested : Reflect.get(target, name)) });
-}
-
-/** One local transaction and its submission. Neither its id nor its mark is ever used in another. */
-export class LocalCommit {
-  readonly #api: Api;
-  readonly #ids: Ids;
-  readonly #request: LocalRequest;
-  /** Set once the coordinator may know the submission. */
-  #sent: { id: string; scope: Scope; response?: Transaction } | undefined;
+/** One local transaction. Neither its submission nor its mark is ever used in another. */
+export class LocalCommit<Db> {
+  readonly #local: Local<Db>;
+  readonly #decider: Decider;
   #marked = false;
 
-  constructor(api: Api, ids: Ids, request: LocalRequest) {
-    this.#api = api;
-    this.#ids = ids;
-    this.#request = request;
+  constructor(local: Local<Db>, decider: Decider) {
+    this.#local = local;
+    this.#decider = decider;
   }
 
-  async run<Db, T>(local: Local<Db>, work: LocalWork<Db, T>): Promise<T> {
+  async run<T>(work: LocalWork<Db, T>): Promise<T> {
+    const dialect = await this.#dialect();
     let performed: Promise<T> | undefined;
     let failure: { error: unknown } | undefined;
     try {
-      await local.transaction(async (db) => {
+      await this.#local.transaction(async (db) => {
         if (performed) throw new UsageError("transaction must call its function only once: retry the whole commit instead");
-        performed = this.#perform(local, db, work);
+        performed = this.#perform(db, dialect, work);
         await performed;
       });
     } catch (error) {
@@ -90,80 +70,77 @@ export class LocalCommit {
     if (!performed) throw failure?.error ?? new UsageError("transaction must call its function");
     // The requests below wait for the local transaction, which has ended by now.
     const value = await performed.catch(async (error: unknown) => {
-      throw await this.#release(error);
+      throw await this.#decider.release(error);
     });
-    if (this.#marked) await this.#confirm(failure);
+    if (this.#marked) await this.#decider.confirm(failure);
     else if (failure) throw failure.error;
     return value;
   }
 
-  /** Returns whether the submission lost a conflict, once its actions are undone. */
-  async mayRetry(): Promise<boolean> {
-    if (!this.#sent?.response?.abort?.retry) return false;
-    const { id, scope, response } = this.#sent;
-    return new Attempt(this.#api, scope, id).undone(response);
+  async #dialect(): Promise<Dialect | undefined> {
+    const { tracking } = this.#local;
+    if (!tracking) return undefined;
+    const dialect = await tracking.dialect?.();
+    if ((dialect !== "postgres" && dialect !== "mysql") || typeof tracking.query !== "function")
+      throw new UsageError('tracking needs the methods query and dialect, which returns "postgres" or "mysql"');
+    return dialect;
   }
 
-  async #perform<Db, T>(local: Local<Db>, db: Db, work: LocalWork<Db, T>): Promise<T> {
-    const operations = newOperationList();
-    const value = await inside(`on ${local.service}`, () =>
-      work(followSavepoints(db, local.nestedMethod, operations), operations),
-    );
-    await local.flush?.(db);
-    Object.freeze(Object.defineProperty(operations, "push", { value: rejectLateOperation }));
-    const { fields, newScope } = this.#request;
-    const scope = newScope();
-    scope.deadline.signal?.throwIfAborted();
-    if (operations.length === 0 && !fields.idempotency_key && !fields.decided_by.locks?.length) return value;
-    const mark = await this.#ids.use(fields.idempotency_key, undefined, (id) => this.#submit(scope, id, operations));
-    await local.execute(db, mark);
-    this.#marked = true;
-    return value;
-  }
-
-  /** Returns the mark. */
-  async #submit(scope: Scope, id: string, operations: Operation[]): Promise<string> {
-    const { fields } = this.#request;
-    const key = fields.idempotency_key;
-    const response = await this.#api.call(scope, {
-      path: "/v1/transactions",
-      adds: "transaction",
-      body: { id, operations: operations.map(encodeOperation), wait: "decided", ...fields },
-      key,
-      onUnanswered: async () => (this.#sent = { id, scope }),
-      accept: (body) => asHolder(body, id, key) ?? asTransaction(body, id, (t) => isDecided(t) || Boolean(markOf(t))),
-    });
-    this.#sent = { id, scope, response };
-    if (response.id !== id) throw new Replayed(response);
-    if (isAborted(response)) throw new Aborted(id, response.abort);
-    if (isDecided(response)) throw new OutcomeUnknown(id, "an operator has committed it, but its local work is rolled back");
-    return markOf(response)!;
-  }
-
-  /** Follows a local rollback, so that the other services need not wait for the idle timeout. It returns the caller's error. */
-  async #release(error: unknown): Promise<unknown> {
-    if (!this.#sent) return error;
-    const { id, scope, response } = this.#sent;
-    if (error instanceof Replayed && !this.#request.wait) {
-      const deadline = new Deadline(COMPLETION_MS, scope.deadline.signal);
-      return new Replayed(await awaitHolder(this.#api, { ...scope, deadline }, error.transaction));
-    }
-    if (!response || !isDecided(response)) await new Attempt(this.#api, scope, id).sendLast("rollback");
-    if (error instanceof Rejected && error.reason === "OUTCOME_UNKNOWN")
-      return new Aborted(id, { reason: "CLIENT_ROLLBACK", message: "the mark did not arrive in time" }, { cause: error });
-    return error;
-  }
-
-  /** Throws unless the check finds the commit. A COMMIT that reported a `failure` may still have succeeded. */
-  async #confirm(failure: { error: unknown } | undefined): Promise<void> {
-    const { id, scope } = this.#sent!;
-    const deadline = new Deadline(CHECK_MS); // without the signal: it is too late to cancel
+  async #perform<T>(db: Db, dialect: Dialect | undefined, work: LocalWork<Db, T>): Promise<T> {
+    const local = this.#local;
+    const query = (statement: string): PromiseLike<object[]> => local.tracking!.query(db, statement);
+    const records =
+      dialect &&
+      (dialect === "postgres" ? new PostgresRecords(query) : new MysqlRecords(query, !local.tracking?.lacksSavepoints?.()));
+    const additions = new Additions<Db>(records);
+    const call = <Result>(code: () => Result | PromiseLike<Result>): Promise<Result> =>
+      inside(`on ${local.service}`, () => additions.around(code));
+    const { handle, unwatch } = await followSavepoints(local, db, additions, records);
     try {
-      await new Attempt(this.#api, { ...scope, deadline }, id).commit(this.#request.wait);
+      await records?.begin();
+      const value = await call(() => work(handle, additions.operations));
+      await additions.around(() => local.flush?.(db));
+      const operations = await additions.close();
+      if (!this.#decider.isNeeded(operations)) return value;
+      await this.#checkConstraints(db, records);
+      const { transaction, mark } = await this.#decider.submit(operations);
+      if (additions.hasCallbacks)
+        await this.#keepingEarlierWork(db, () =>
+          call(() => additions.runCallbacks(transaction, handle, () => local.flush?.(db))),
+        );
+      if (mark) await local.execute(db, mark);
+      this.#marked = true;
+      return value;
     } catch (error) {
-      if (error instanceof Aborted) throw failure ? failure.error : new LocalCommitLost(id, error.message);
-      const local = failure ? `failed with "${messageOf(failure.error)}"` : "succeeded";
-      throw new OutcomeUnknown(id, `the local COMMIT ${local}, and the check has not responded: ${messageOf(error)}`);
+      await additions.abandon();
+      throw error;
+    } finally {
+      unwatch?.();
+    }
+  }
+
+  async #checkConstraints(db: Db, records: Records | undefined): Promise<void> {
+    if (!this.#decider.isTest || !(records instanceof PostgresRecords)) return records?.checkConstraints();
+    await this.#local.execute(db, "SAVEPOINT assent_constraints");
+    await records.checkConstraints();
+    await this.#local.execute(db, "ROLLBACK TO SAVEPOINT assent_constraints");
+  }
+
+  /** Fails if `work` rolls back to an earlier savepoint or ends the transaction, since either removes this savepoint. */
+  async #keepingEarlierWork(db: Db, work: () => Promise<void>): Promise<void> {
+    try {
+      await this.#local.execute(db, "SAVEPOINT assent_submitted");
+    } catch (error) {
+      if (!hasCode(error, CANNOT_PREPARE)) throw error;
+      return work(); // the application cannot roll back to one either, and the mark notices an ended transaction
+    }
+    await work();
+    try {
+      await this.#local.execute(db, "RELEASE SAVEPOINT assent_submitted");
+    } catch (cause) {
+      throw new UsageError("beforeCommit has undone earlier work, or ignored an SQL error, so the transaction is rolled back", {
+        cause,
+      });
     }
   }
 }

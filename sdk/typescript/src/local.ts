@@ -1,8 +1,31 @@
 // Ordinary transactions of the common libraries. Their types are structural, so that none of them is imported.
+import type { Additions } from "./additions.js";
 import { ignore } from "./deadline.js";
 import { UsageError } from "./errors.js";
 
-/** The application's database, for `commit`. Use `localPg`, `localDrizzle` or `localPrisma`, or write the methods yourself. */
+export type Dialect = "postgres" | "mysql";
+
+/** Lets the database say which operations have survived its savepoints, and check deferred constraints before the submission. */
+export interface Tracking<Db> {
+  /** Called before each transaction begins. MariaDB counts as `mysql`. */
+  dialect(): Dialect | PromiseLike<Dialect>;
+  /** Runs a statement without parameters, and returns its rows. It must reach the server before any that is started later. */
+  query(db: Db, statement: string): PromiseLike<object[]>;
+  /**
+   * Runs before the application's work, and returns the driver's connection if the handle has one.
+   *
+   * @internal
+   */
+  attach?(db: Db, additions: Additions<Db>): unknown;
+  /**
+   * Whether `query` cannot set a savepoint. MySQL cannot prepare that statement, and Prisma prepares all.
+   *
+   * @internal
+   */
+  lacksSavepoints?(): boolean;
+}
+
+/** The application's database, for `commit`. Use an adapter such as `localPg`, or write the methods yourself. */
 export interface Local<Db> {
   /** The `--service` of the database's PostgreSQL or MySQL agent. */
   readonly service: string;
@@ -14,6 +37,8 @@ export interface Local<Db> {
   readonly nestedMethod?: string;
   /** Sends the writes that the ORM has buffered, if it does that. */
   flush?(db: Db): PromiseLike<unknown>;
+  /** Without this, only `nestedMethod` is followed, and its calls must not overlap. */
+  readonly tracking?: Tracking<Db>;
 }
 
 interface PgClient {
@@ -49,7 +74,28 @@ export function localPg<Client extends PgClient>(service: string, pool: PgPool<C
       client.off("error", ignore);
     }
   }
-  return { service, transaction, execute: (client, statement) => client.query(statement) };
+  return {
+    service,
+    transaction,
+    execute: (client, statement) => client.query(statement),
+    tracking: {
+      dialect: () => "postgres",
+      query: (client, statement) => client.query(statement).then(rowsOf),
+      attach: (client) => client,
+    },
+  };
+}
+
+/** Most drivers return an object with the rows. mysql2 returns them beside their columns, and Postgres.js alone. */
+function rowsOf(result: unknown): object[] {
+  if (!Array.isArray(result)) return (result as { rows?: object[] }).rows ?? [];
+  return Array.isArray(result[0]) ? result[0] : result;
+}
+
+/** The parts of a Drizzle handle that its drivers share. */
+interface DrizzleParts {
+  dialect?: { escapeName(name: string): string };
+  session?: { client?: unknown };
 }
 
 /** Runs transactions with Drizzle's `transaction`, which gets `config`. */
@@ -62,13 +108,34 @@ export function localDrizzle<Db extends { execute(statement: string): PromiseLik
     throw new UsageError("localDrizzle needs a service name and the database itself: a nested transaction cannot decide");
   const isSingleConnection = ["connectionParameters", "beginTransaction"].some((member) => member in (db.$client ?? {})); // pg, mysql2
   if (isSingleConnection) throw new UsageError("localDrizzle needs a pool, or concurrent calls would commit each other's work");
+  const isMysql = (db as unknown as DrizzleParts).dialect?.escapeName("a") === "`a`";
   return {
     service,
     nestedMethod: "transaction",
     transaction: (work) => db.transaction(work, config),
     // Drizzle's own message only repeats the statement.
     execute: (tx, statement) => tx.execute(statement).then(ignore, (error: Error) => Promise.reject(error.cause ?? error)),
+    tracking: {
+      dialect: () => (isMysql ? "mysql" : "postgres"),
+      query: (tx, statement) => tx.execute(statement).then(rowsOf),
+      attach: (tx) => (tx as DrizzleParts).session?.client,
+    },
   };
+}
+
+interface PrismaQueries {
+  $queryRawUnsafe(statement: string): PromiseLike<object[]>;
+}
+
+const prismaVersions = new WeakMap<object, string>();
+
+/** A Prisma client does not reveal its provider, so this asks the server once. Only PostgreSQL's version starts with a name. */
+async function versionOf(prisma: PrismaQueries): Promise<string> {
+  if (!prismaVersions.has(prisma)) {
+    const [row = {}] = await prisma.$queryRawUnsafe("SELECT version()");
+    prismaVersions.set(prisma, String(Object.values(row)[0]));
+  }
+  return prismaVersions.get(prisma)!;
 }
 
 /** Runs transactions with Prisma's `$transaction`, which gets `options`. Its `timeout` includes the wait for the other services. */
@@ -84,5 +151,10 @@ export function localPrisma<Db extends { $executeRawUnsafe(statement: string): P
     nestedMethod: "$transaction",
     transaction: (work) => prisma.$transaction(work, options),
     execute: (tx, statement) => tx.$executeRawUnsafe(statement),
+    tracking: {
+      dialect: async () => (/^\d/.test(await versionOf(prisma as unknown as PrismaQueries)) ? "mysql" : "postgres"),
+      lacksSavepoints: () => !prismaVersions.get(prisma)?.includes("MariaDB"),
+      query: (tx, statement) => (tx as unknown as PrismaQueries).$queryRawUnsafe(statement).then(rowsOf), // `then` sends it
+    },
   };
 }

@@ -46,27 +46,36 @@ export class Nodes {
     this.#nodes = this.#settings.endpoints().map((url) => ({ url }));
   }
 
+  get count(): number {
+    return this.#nodes.length;
+  }
+
   /** Makes one attempt. `silences` counts the earlier attempts that timed out, each of which extends the wait. */
-  async send(request: HttpRequest, scope: Scope, silences: number): Promise<HttpResponse | Failure | WrongCluster> {
+  async send(
+    request: HttpRequest,
+    scope: Scope,
+    silences: number,
+    deadline = scope.deadline,
+  ): Promise<HttpResponse | Failure | WrongCluster> {
     const patienceMs = PATIENCE_MS * (1 + silences);
     if (!scope.cluster && !this.#cluster) {
       this.#survey ??= this.#findCluster(patienceMs).finally(() => (this.#survey = undefined));
-      const problem = await scope.deadline.race(this.#survey);
+      const problem = await deadline.race(this.#survey);
       if (!this.#cluster) return problem ?? { failure: "no endpoint responded", sent: false };
     }
     const cluster = (scope.cluster ??= this.#cluster!);
     const node = this.#nodes[this.#current]!;
-    const unreachable = node.cluster === cluster ? undefined : await this.#identify(node, patienceMs, scope.deadline);
+    const unreachable = node.cluster === cluster ? undefined : await this.#identify(node, patienceMs, deadline);
     if (node.cluster !== cluster) return this.#skip(node, cluster, unreachable);
 
     const headers: Record<string, string> = { ...scope.trace, "assent-cluster": cluster, "assent-timeout": HOLD };
     const token = this.#settings.token();
     if (token) headers.authorization = `Bearer ${token}`;
     if (request.body !== undefined) headers["content-type"] = "application/json";
-    const shortDeadline = scope.deadline.remainingMs < patienceMs;
-    const response = await this.#transport.send(node.url, { ...request, headers }, patienceMs, scope.deadline);
+    const shortDeadline = deadline.remainingMs < patienceMs;
+    const response = await this.#transport.send(node.url, { ...request, headers }, patienceMs, deadline);
     if ("failure" in response) {
-      if (response.silent && (shortDeadline || scope.deadline.passed)) this.#suspect(node).catch(ignore);
+      if (response.silent && (shortDeadline || deadline.passed)) this.#suspect(node).catch(ignore);
       else this.#leave(node);
       return response;
     }

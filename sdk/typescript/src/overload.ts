@@ -45,12 +45,14 @@ export class RetryBudget {
 export class OverloadRetries {
   readonly #budget: RetryBudget;
   readonly #work: NewWork | undefined;
+  readonly #failsFast: boolean;
   #backoffMs = 0;
   #waitedMs = 0;
 
-  constructor(budget: RetryBudget, work: NewWork | undefined) {
+  constructor(budget: RetryBudget, work: NewWork | undefined, failsFast = false) {
     this.#budget = budget;
     this.#work = work;
+    this.#failsFast = failsFast;
   }
 
   /** A step that is rejected without a service is exempt: it may only be waiting for its transaction's other steps. */
@@ -61,12 +63,15 @@ export class OverloadRetries {
 
   /**
    * Returns the delay before the next attempt, or undefined to give up. A request that may have been accepted is not
-   * given up, because only a retry can reveal its outcome.
+   * given up, because only a retry can reveal its outcome. That does not apply to a local commit that fails fast, which
+   * cannot commit without its mark.
    */
   next(deadline: Deadline, rejected: Rejected, retryAfterMs: number, maybeAccepted: boolean): number | undefined {
     this.#backoffMs = Math.max(retryAfterMs, MIN_BACKOFF_MS, Math.min(2 * this.#backoffMs, MAX_BACKOFF_MS));
     const delayMs = this.#backoffMs * (1 + Math.random() / 2);
-    if (maybeAccepted) return delayMs;
+    if (maybeAccepted && !this.#failsFast) return delayMs;
+    if (this.#failsFast && (rejected.details.cause === "service_down" || this.#waitedMs + delayMs > MAX_STEP_BACKOFF_MS))
+      return undefined;
     const tooLate = deadline.remainingMs < delayMs + MARGIN_MS;
     const heldTooLong = this.#work === "step" && this.#waitedMs >= MAX_STEP_BACKOFF_MS;
     if (tooLate || heldTooLong || !this.#budget.spend(rejected.details.service ?? "")) return undefined;

@@ -1,6 +1,6 @@
 import { createHash } from "node:crypto";
 import type { Branches, Setup } from "./branches.js";
-import { Refusal } from "./errors.js";
+import { encodeRefusal, Refusal } from "./errors.js";
 import { type Action, type Call, type ExternalDefinition, type Handlers, validate } from "./handlers.js";
 import { isObject, members, parse, split, stringify } from "./json.js";
 import { inside } from "./nesting.js";
@@ -154,7 +154,7 @@ async function callExternal(
   } catch (error) {
     if (phase !== "do" || !(error instanceof Refusal)) throw error;
     // Without `refused`, which would promise that no earlier attempt can still take effect.
-    return { status: 422, body: stringify({ reason: error.message.toWellFormed() }) };
+    return { status: 422, body: stringify(encodeRefusal(error)) };
   }
 }
 
@@ -165,7 +165,7 @@ async function validateAction<Db>(action: Action<Db>, payload: unknown): Promise
     return { status: 200, body: "{}" };
   } catch (error) {
     if (!(error instanceof Refusal)) throw error;
-    return { status: 422, body: stringify({ reason: error.message }) };
+    return { status: 422, body: stringify(encodeRefusal(error)) };
   }
 }
 

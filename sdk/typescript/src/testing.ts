@@ -6,6 +6,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Deadline, ignore } from "./deadline.js";
 import { env } from "./settings.js";
 
+export { type RecordedSubmission, Recorder } from "./recorder.js";
+
 const START_MS = 60_000;
 const MAX_LOG_CHARACTERS = 64 << 10;
 
@@ -18,7 +20,7 @@ export interface CoordinatorOptions {
 
 export interface TestCoordinator extends AsyncDisposable {
   readonly url: string;
-  /** Starts `assent agent postgres`, which own branches need, and waits until it is registered. */
+  /** Starts `assent agent postgres`, or `mysql` for a `mysql://` URL, and waits until it is registered. */
   startAgent(service: string, dsn: string): Promise<void>;
   /** Stops the coordinator and its agents, and deletes its data. */
   stop(): Promise<void>;
@@ -75,7 +77,8 @@ export async function startCoordinator({
       return address && (await get(`http://${address}/readyz`)) && `http://${address}`;
     });
     async function startAgent(service: string, dsn: string): Promise<void> {
-      await start(["agent", "postgres", `--service=${service}`, `--coordinator=${url}`], { ASSENT_AGENT_DSN: dsn }, () =>
+      const kind = dsn.startsWith("mysql://") ? "mysql" : "postgres";
+      await start(["agent", kind, `--service=${service}`, `--coordinator=${url}`], { ASSENT_AGENT_DSN: dsn }, () =>
         get(`${url}/v1/services/${service}`),
       );
     }

@@ -44,6 +44,8 @@ export interface Transaction {
 export interface Abort {
   reason: string;
   message?: string;
+  /** The refusing service's own stable code. */
+  code?: string;
   service?: string;
   retry?: boolean;
 }

@@ -2,20 +2,21 @@
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { after, before, describe, test } from "node:test";
-import { Assent, localDrizzle, localPg, localPrisma, participant, Refusal } from "@assent-tx/sdk";
+import { Assent, currentOperations, localDrizzle, localKnex, localPg, localPrisma, participant, Refusal } from "@assent-tx/sdk";
 import { fromPg } from "@assent-tx/sdk/pg";
 import { startCoordinator } from "@assent-tx/sdk/testing";
 import { PrismaPg } from "@prisma/adapter-pg";
 import { drizzle } from "drizzle-orm/node-postgres";
+import Knex from "knex";
 import { Client } from "pg";
 import { z } from "zod";
 import { PrismaClient } from "./prisma/dist/generated/prisma/client.js";
-import { createDatabase, listen, lossyProxy, until } from "./support.js";
+import { createDatabase, listen, lossyProxy, serverUrl, until } from "./support.js";
 
 const LONG = { timeoutMs: 240_000, idleTimeoutMs: 240_000 };
 const ORDERS = "CREATE TABLE orders (id text, price int UNIQUE DEFERRABLE INITIALLY DEFERRED)";
 const locals = {};
-let shop, bank, coordinator, server, service, assent;
+let shop, bank, coordinator, server, service, assent, knex;
 
 before(async () => {
   shop = await createDatabase(ORDERS, { max: 1 });
@@ -25,14 +26,17 @@ before(async () => {
   server = await listen();
   service = participant("bank", fromPg(bank.pool), { url: server.url, coordinator: { endpoints: coordinator.url } });
   service.operation("pay", z.any(), async (db, { id, refuse }) => {
-    if (refuse) throw new Refusal(refuse, { retryable: refuse === "conflict" });
+    if (refuse) throw new Refusal(refuse, { retryable: refuse === "conflict", code: "declined" });
     await db.query("INSERT INTO payments VALUES ($1)", [id]);
+    return `charge/${id}`;
   });
   server.server.on("request", service.node);
   await service.register();
   assent = new Assent({ endpoints: coordinator.url });
   locals.pg = localPg("shop-db", shop.pool);
   locals.Drizzle = localDrizzle("shop-db", drizzle(shop.pool));
+  knex = Knex({ client: "pg", connection: shop.dsn, pool: { min: 0, max: 1 } });
+  locals.Knex = localKnex("shop-db", knex);
   const prisma = new PrismaClient({ adapter: new PrismaPg(shop.pool) });
   locals.Prisma = localPrisma("shop-db", prisma, { maxWait: 240_000, timeout: 240_000 });
 });
@@ -42,6 +46,7 @@ after(async () => {
   await service.close();
   await coordinator.stop();
   server.close();
+  await knex.destroy();
   await Promise.all([shop.drop(), bank.drop()]);
 });
 
@@ -68,7 +73,10 @@ async function assertFails(local, options, error) {
   await assertCounts(id, 0);
 }
 
-for (const name of ["pg", "Drizzle", "Prisma"]) {
+const violate = (local, db) => local.execute(db, "INSERT INTO orders VALUES ('a', 1), ('b', 1)");
+const isUniqueViolation = (error) => /unique/i.test(error.message + error.cause?.message);
+
+for (const name of ["pg", "Drizzle", "Prisma", "Knex"]) {
   void describe(`with ${name}`, () => {
     test("an order commits with its payment, and a duplicate is rolled back", async () => {
       const id = randomUUID();
@@ -78,7 +86,11 @@ for (const name of ["pg", "Drizzle", "Prisma"]) {
     });
 
     test("a refusal rolls the order back", () =>
-      assertFails(locals[name], { also: (_db, payload) => (payload.refuse = "no funds") }, { reason: "VOTED_NO" }));
+      assertFails(
+        locals[name],
+        { also: (_db, payload) => (payload.refuse = "no funds") },
+        { reason: "VOTED_NO", code: "declined" },
+      ));
 
     test("a conflict repeats the local work", async () => {
       const id = randomUUID();
@@ -87,21 +99,32 @@ for (const name of ["pg", "Drizzle", "Prisma"]) {
       await assertCounts(id, 1);
     });
 
-    test("a failed COMMIT releases the payment", () =>
+    test("a deferred constraint fails before the submission", () =>
       assertFails(
         locals[name],
-        { also: (db) => locals[name].execute(db, "INSERT INTO orders VALUES ('a', 1), ('b', 1)") },
-        (error) => /unique/i.test(error.message + error.cause?.message),
+        { also: (db, payload) => violate(locals[name], db).then(() => (payload.refuse = "submitted")) },
+        isUniqueViolation,
       ));
 
+    test("a callback stores a result in the same transaction", async () => {
+      const id = randomUUID();
+      const store = ({ branches, mark }, db) => {
+        assert.equal(mark, undefined);
+        return locals[name].execute(db, `INSERT INTO orders VALUES ('${branches[0].results[0]}')`);
+      };
+      await order(locals[name], id, { also: () => currentOperations().beforeCommit(store) });
+      await assertCounts(id, 1);
+      await assertCounts(`charge/${id}`, 1, 0);
+    });
+
     test("a nested transaction cannot decide", () => {
-      const adapt = { pg: localPg, Drizzle: localDrizzle, Prisma: localPrisma }[name];
+      const adapt = { pg: localPg, Drizzle: localDrizzle, Prisma: localPrisma, Knex: localKnex }[name];
       return assertFails(locals[name], { also: (db) => adapt("shop-db", db) }, { name: "UsageError" });
     });
   });
 }
 
-for (const [name, nest] of Object.entries({ Drizzle: "transaction", Prisma: "$transaction" })) {
+for (const [name, nest] of Object.entries({ Drizzle: "transaction", Prisma: "$transaction", Knex: "transaction" })) {
   test(`a nested transaction of ${name} takes its operations with it when it rolls back`, async () => {
     const [kept, undone] = [randomUUID(), randomUUID()];
     await assent.commit(locals[name], LONG, async (db, operations) => {
@@ -123,10 +146,60 @@ for (const [name, nest] of Object.entries({ Drizzle: "transaction", Prisma: "$tr
   });
 }
 
+test("a failed COMMIT releases the payment", () =>
+  assertFails({ ...locals.pg, tracking: undefined }, { also: (db) => violate(locals.pg, db) }, isUniqueViolation));
+
+test("a callback that fails, or adds anything, rolls everything back", async () => {
+  const withCallback = (callback) => ({ also: () => currentOperations().beforeCommit(callback) });
+  await assertFails(
+    locals.pg,
+    withCallback(() => Promise.reject(new RangeError())),
+    RangeError,
+  );
+  for (const add of [(operations) => operations.push({ service: "bank" }), (operations) => operations.beforeCommit(() => {})]) {
+    await assertFails(
+      locals.pg,
+      withCallback(() => assert.throws(() => add(currentOperations()))),
+      /cannot add/,
+    );
+  }
+  assert.throws(currentOperations, /no open local commit/);
+});
+
+test("the outcome of a key waits for its open transaction", async () => {
+  const id = randomUUID();
+  const unknown = await assent.outcome(id);
+  assert.equal(unknown.state, "no_record");
+  assert.ok(unknown.knownSince <= new Date());
+  await assert.rejects(order(locals.pg, id, { also: (_db, payload) => (payload.refuse = "no funds") }));
+  assert.equal((await assent.outcome(id)).state, "aborted");
+
+  let outcome;
+  async function lookUp() {
+    outcome = assent.outcome(id, LONG);
+    await assert.rejects(assent.outcome(id, { timeoutMs: 4000 }), { name: "Rejected" });
+  }
+  await order(locals.pg, id, { also: () => currentOperations().beforeCommit(lookUp) });
+  assert.equal((await outcome).state, "committed");
+  assert.equal((await outcome).transaction.idempotency_key, id);
+  await assert.rejects(assent.outcome(""), { reason: "INVALID_FIELD" });
+});
+
+test("MariaDB decides with Knex", async (t) => {
+  const url = serverUrl("ASSENT_TEST_MARIADB_DSN");
+  const maria = Knex({ client: "mysql2", connection: url });
+  t.after(() => maria.destroy());
+  await maria.raw("CREATE OR REPLACE TABLE orders (id text)");
+  await coordinator.startAgent("maria", url);
+  await order(localKnex("maria", maria), "maria");
+  assert.deepEqual(await maria("orders").pluck("id"), ["maria"]);
+  await assertCounts("maria", 0, 1);
+});
+
 test("a mistake names its cause, and commits nothing", async () => {
   assert.throws(() => localDrizzle("shop-db", drizzle(new Client(shop.dsn))), /needs a pool/);
-  await assertFails(locals.Drizzle, { also: (db) => db.execute("ROLLBACK") }, /outside a transaction/);
-  await assertFails(locals.pg, { also: (db) => db.query("ROLLBACK") }, { code: "AS011" });
+  await assertFails(locals.Drizzle, { also: (db) => db.execute("ROLLBACK") }, /ended early/);
+  await assertFails({ ...locals.pg, tracking: undefined }, { also: (db) => db.query("ROLLBACK") }, { code: "AS011" });
   await assertFails(locals.pg, { also: (db) => db.query("SELECT 1/0").catch(() => {}) }, { code: "25P02" });
   await assertFails(locals.pg, { also: () => order(locals.pg, "inner") }, /cannot begin inside/);
   await assertFails(localPg("shop-db", bank.pool), {}, /assent_local/);

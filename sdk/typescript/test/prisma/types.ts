@@ -1,6 +1,8 @@
-// This file is only compiled: it checks the types of the Prisma handle.
-import { Assent, localPg, localPrisma, participant } from "@assent-tx/sdk";
+// This file is only compiled: it checks the types of the Prisma and Knex handles.
+import { Assent, localKnex, localPg, localPrisma, participant } from "@assent-tx/sdk";
 import { AssentPrismaPg, fromPrisma } from "@assent-tx/sdk/prisma";
+import { Recorder } from "@assent-tx/sdk/testing";
+import knex from "knex";
 import { Pool } from "pg";
 import { z } from "zod";
 import { type Prisma, PrismaClient } from "./generated/prisma/client.js";
@@ -28,3 +30,14 @@ void new Assent().commit(
   async (db) => (await db.order.findFirstOrThrow()).free satisfies boolean,
 );
 void new Assent().commit(localPg("shop-db", new Pool()), async (db) => (await db.query<{ n: number }>("SELECT $1 n", [1])).rows);
+
+const recorder: Assent = new Recorder();
+void recorder.commit(
+  localKnex("shop-db", knex({ client: "pg" }), { isolationLevel: "serializable" }),
+  async (trx, operations) => {
+    // @ts-expect-error -- the handle has a type
+    trx.missing();
+    operations.beforeCommit(({ id }, db) => db("orders").update({ id }));
+    return trx.isCompleted() satisfies boolean;
+  },
+);

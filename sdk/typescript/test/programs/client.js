@@ -54,8 +54,8 @@ async function call(assent, request, progress, signal) {
 }
 
 function describe(error) {
-  const { id, reason, service, message } = error;
-  if (error instanceof Aborted) return { outcome: "aborted", id, reason, service, message };
+  const { id, reason, code, service, message } = error;
+  if (error instanceof Aborted) return { outcome: "aborted", id, reason, code, service, message };
   if (error instanceof Replayed) return { outcome: "replayed", id: error.transaction.id };
   if (error instanceof Rejected) return { outcome: "rejected", reason, message };
   return error instanceof OutcomeUnknown ? { outcome: "unknown", id, message } : { outcome: "thrown", message };
@@ -78,6 +78,7 @@ console.log(
       "bounded_retries",
       "cancel",
       "stop_on_abort",
+      "codes",
     ],
   }),
 );

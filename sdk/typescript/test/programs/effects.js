@@ -45,7 +45,7 @@ export const { database, insert, execute } = await adapters[process.argv[2]]();
 /** What each operation does after it has added its effect. */
 export const operations = {
   add: (_db, payload) => payload,
-  refuse: () => Promise.reject(new Refusal("refused")),
+  refuse: () => Promise.reject(new Refusal("refused", { code: "declined" })),
   throw: () => Promise.reject(new Error("failed")),
   slow: (_db, { ms }) => sleep(ms),
   violate: (db, { marker }) => insert(db, marker, 0),

@@ -12,7 +12,7 @@ for (const name of Object.keys(operations)) service.operation(name, schema, perf
 service.action("add", schema, perform, {
   undo: (db, { marker }) => insert(db, marker, -1),
   validate({ op }) {
-    if (op === "refuse") throw new Refusal("refused");
+    if (op === "refuse") throw new Refusal("refused", { code: "declined" });
   },
 });
 service.externalAction(
@@ -33,7 +33,9 @@ service.externalAction(
 createServer(async (request, response) => {
   if (request.url.startsWith("/assent/")) return service.node(request, response);
   if (request.url === "/features")
-    return response.end(JSON.stringify({ features: ["forget", "incarnations", "one_cluster", "external", "shared_pool"] }));
+    return response.end(
+      JSON.stringify({ features: ["forget", "incarnations", "one_cluster", "external", "shared_pool", "codes"] }),
+    );
   if (request.url === "/block") {
     await pool.query("DO $$ BEGIN LOCK TABLE conformance_effect IN SHARE MODE; END $$");
     return response.end();

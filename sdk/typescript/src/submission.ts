@@ -1,0 +1,114 @@
+// The coordinator's side of one local commit. See local-commit.ts for the whole flow.
+import { type Api, asTransaction } from "./api.js";
+import { Attempt, COMPLETION_MS } from "./attempt.js";
+import { Deadline } from "./deadline.js";
+import { Aborted, LocalCommitLost, messageOf, OutcomeUnknown, Rejected, Replayed } from "./errors.js";
+import { asHolder, awaitHolder } from "./idempotency.js";
+import type { Ids } from "./ids.js";
+import type { Decider } from "./local-commit.js";
+import type { Scope } from "./nodes.js";
+import { encodeOperation, isAborted, isDecided, type Operation, type Transaction } from "./transaction.js";
+
+const CHECK_MS = 20_000;
+
+export interface LocalRequest {
+  /** The submission, without its id and operations. */
+  fields: { idempotency_key?: string; decided_by: { service: string; locks?: object[] } };
+  wait: "decided" | undefined;
+  failFast: boolean;
+  signal: AbortSignal | undefined;
+  /** Starts the deadline, which must not include the local work. */
+  newScope(): Scope;
+}
+
+const markOf = (t: Transaction): string | undefined => (t as { mark?: { sql?: string } }).mark?.sql;
+
+export class Submission implements Decider {
+  readonly isTest = false;
+  readonly #api: Api;
+  readonly #ids: Ids;
+  readonly #request: LocalRequest;
+  /** Set once the coordinator may know the submission. */
+  #sent: { id: string; scope: Scope; response?: Transaction } | undefined;
+
+  constructor(api: Api, ids: Ids, request: LocalRequest) {
+    this.#api = api;
+    this.#ids = ids;
+    this.#request = request;
+  }
+
+  isNeeded(operations: Operation[]): boolean {
+    const { fields, signal } = this.#request;
+    signal?.throwIfAborted();
+    return operations.length > 0 || Boolean(fields.idempotency_key) || Boolean(fields.decided_by.locks?.length);
+  }
+
+  async submit(operations: Operation[]): Promise<{ transaction: Transaction; mark: string }> {
+    const scope = this.#request.newScope();
+    return this.#ids.use(this.#request.fields.idempotency_key, undefined, async (id) => {
+      const response = await this.#send(scope, id, operations);
+      this.#sent = { id, scope, response };
+      if (response.id !== id) throw new Replayed(response);
+      if (isAborted(response)) throw new Aborted(id, response.abort);
+      if (isDecided(response)) throw new OutcomeUnknown(id, "an operator has committed it, but its local work is rolled back");
+      // A callback may store the transaction, and a mark must never be stored.
+      const { mark: _, ...transaction } = response as Transaction & { mark: unknown };
+      return { transaction, mark: markOf(response)! };
+    });
+  }
+
+  async #send(scope: Scope, id: string, operations: Operation[]): Promise<Transaction> {
+    const { fields, failFast } = this.#request;
+    const key = fields.idempotency_key;
+    const send = (decidedBy: object): Promise<Transaction> =>
+      this.#api.call(scope, {
+        path: "/v1/transactions",
+        adds: "transaction",
+        body: { id, operations: operations.map(encodeOperation), wait: "decided", ...fields, decided_by: decidedBy },
+        key,
+        failFast,
+        onUnanswered: async () => (this.#sent = { id, scope }),
+        accept: (body) => asHolder(body, id, key) ?? asTransaction(body, id, (t) => isDecided(t) || Boolean(markOf(t))),
+      });
+    if (!failFast) return send(fields.decided_by);
+    try {
+      return await send({ ...fields.decided_by, fail_fast: true });
+    } catch (error) {
+      if (error instanceof Rejected && error.reason === "UNKNOWN_FIELD") return send(fields.decided_by); // an older node
+      throw error;
+    }
+  }
+
+  /** Returns whether the submission lost a conflict, once its actions are undone. */
+  async mayRetry(): Promise<boolean> {
+    if (!this.#sent?.response?.abort?.retry) return false;
+    const { id, scope, response } = this.#sent;
+    return new Attempt(this.#api, scope, id).undone(response);
+  }
+
+  /** Spares the other services the wait for the idle timeout. */
+  async release(error: unknown): Promise<unknown> {
+    if (!this.#sent) return error;
+    const { id, scope, response } = this.#sent;
+    if (error instanceof Replayed && !this.#request.wait) {
+      const deadline = new Deadline(COMPLETION_MS, scope.deadline.signal);
+      return new Replayed(await awaitHolder(this.#api, { ...scope, deadline }, error.transaction));
+    }
+    if (!response || !isDecided(response)) await new Attempt(this.#api, scope, id).sendLast("rollback");
+    if (error instanceof Rejected && error.reason === "OUTCOME_UNKNOWN")
+      return new Aborted(id, { reason: "CLIENT_ROLLBACK", message: "the mark did not arrive in time" }, { cause: error });
+    return error;
+  }
+
+  async confirm(failure: { error: unknown } | undefined): Promise<void> {
+    const { id, scope } = this.#sent!;
+    const deadline = new Deadline(CHECK_MS); // without the signal: it is too late to cancel
+    try {
+      await new Attempt(this.#api, { ...scope, deadline }, id).commit(this.#request.wait);
+    } catch (error) {
+      if (error instanceof Aborted) throw failure ? failure.error : new LocalCommitLost(id, error.message);
+      const local = failure ? `failed with "${messageOf(failure.error)}"` : "succeeded";
+      throw new OutcomeUnknown(id, `the local COMMIT ${local}, and the check has not responded: ${messageOf(error)}`);
+    }
+  }
+}
