@@ -52,7 +52,8 @@ func NewRecorder(t testing.TB) *Recorder {
 	mux.HandleFunc("/", func(w http.ResponseWriter, q *http.Request) {
 		reject(w, http.StatusNotFound, assent.ReasonNotFound, "a Recorder does not serve "+q.URL.Path+": use assenttest.Start")
 	})
-	client, err := assent.New(assent.Config{Endpoints: []string{"http://recorder.invalid"}, HTTPClient: &http.Client{Transport: inProcess{mux}}})
+	transport := &http.Client{Transport: inProcess{mux}}
+	client, err := assent.New(assent.Config{Endpoints: []string{"http://recorder.invalid"}, HTTPClient: transport})
 	if err != nil {
 		t.Fatalf("assenttest: %v", err)
 	}
@@ -112,7 +113,7 @@ func (r *Recorder) begin(w http.ResponseWriter, t *recorded) bool {
 			r.byKey[t.IdempotencyKey] = t
 		}
 	case earlier.ID != t.ID && !sameOperations(earlier.submission, t.submission):
-		reject(w, http.StatusConflict, assent.ReasonIdempotencyKeyConflict, "transaction "+earlier.ID+" has this idempotency key and different operations")
+		reject(w, http.StatusConflict, assent.ReasonIdempotencyKeyConflict, "this idempotency key has different operations")
 	case earlier.ID != t.ID && !earlier.Committed():
 		rejectOpenKey(w)
 	default:

@@ -2,12 +2,14 @@ package assenttest_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"testing"
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/assenttest"
+	"github.com/assent-tx/assent/participant"
 )
 
 // localWork is a transaction that only records how it has ended.
@@ -53,10 +55,11 @@ func TestRecorderListsACommitOnce(t *testing.T) {
 		results = fmt.Sprintf("%s", prepared.Branches[0].Results)
 		return nil
 	}
-	if _, err := r.Client.Commit(t.Context(), local, debit("order/1", 30)); err != nil || first.ended != "committed" || results != `["receipt"]` {
+	_, err := r.Client.Commit(t.Context(), local, debit("order/1", 30))
+	if err != nil || first.ended != "committed" || results != `["receipt"]` {
 		t.Errorf("the order is %s with the results %s: %v", first.ended, results, err)
 	}
-	_, err := r.Client.Commit(t.Context(), second.tx(), debit("order/1", 30))
+	_, err = r.Client.Commit(t.Context(), second.tx(), debit("order/1", 30))
 	if !errors.As(err, new(*assent.ReplayedError)) || second.ended != "rolled back" {
 		t.Errorf("its duplicate is %s: %v", second.ended, err)
 	}
@@ -65,7 +68,8 @@ func TestRecorderListsACommitOnce(t *testing.T) {
 		t.Errorf("other work with its key: %v", err)
 	}
 	wantKeyState(t, r, "order/1", assent.KeyCommitted)
-	if got := r.Submissions(); len(got) != 1 || *got[0].IdempotencyKey != "order/1" || fmt.Sprintf("%s", got[0].Operations[0].Payload) != "30" {
+	got := r.Submissions()
+	if len(got) != 1 || *got[0].IdempotencyKey != "order/1" || fmt.Sprintf("%s", got[0].Operations[0].Payload) != "30" {
 		t.Errorf("the submissions are %+v", got)
 	}
 }
@@ -77,10 +81,12 @@ func TestRecorderOmitsWhatDoesNotCommit(t *testing.T) {
 		t.Errorf("a failed COMMIT: %v", err)
 	}
 
-	r.Answer("bank", assenttest.No("insufficient funds"))
+	r.Answer("bank", func(context.Context, json.RawMessage) (any, error) {
+		return nil, participant.NoWithCode("insufficient", "insufficient funds")
+	})
 	var refused localWork
 	_, err := r.Client.Commit(t.Context(), refused.tx(), debit("order/1", 30))
-	if abort, ok := errors.AsType[*assent.AbortedError](err); !ok || abort.Message != "insufficient funds" || refused.ended != "rolled back" {
+	if abort, ok := errors.AsType[*assent.AbortedError](err); !ok || abort.Code != "insufficient" || refused.ended != "rolled back" {
 		t.Errorf("a refused order is %s: %v", refused.ended, err)
 	}
 	wantKeyState(t, r, "order/1", assent.KeyAborted)

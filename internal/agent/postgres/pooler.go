@@ -69,7 +69,8 @@ func (d *database) detectStarvation(ctx context.Context) {
 	known := d.ChecksStarved()
 	d.pooler.starvedAt.Store(new(time.Now()))
 	if !known {
-		d.log.Warn("the check of a local commit gets no server connection from the pooler: connect the agent directly, or give it a pool of its own")
+		d.log.Warn("the check of a local commit gets no server connection from the pooler: " +
+			"connect the agent directly, or give it a pool of its own")
 		d.pooler.requestSweep(ctx)
 	}
 }

@@ -86,10 +86,20 @@ func (s *Shard) watchVoters(r *run) {
 	}
 }
 
-// checkVoters aborts a transaction with fail_fast that waits for a service that is down.
+// checkVoters aborts a transaction with fail_fast that needs a voter or a deciding agent that is down.
 func (s *Shard) checkVoters(r *run) {
 	r.voterCheckAtUs = 0
 	if r.t.Status.Decided() || r.t.MayBeMarked() || r.deciding {
+		return
+	}
+	giveUp := func(i int) {
+		c := txn.AbortCmd{Reason: reason.Timeout}
+		r.blame(&c, i, "fail_fast does not wait for the unresponsive service ")
+		s.proposeAbort(r, c)
+	}
+	// It may be waiting for a lock that only another transaction's check can release.
+	if check := r.t.LocalCheck(); check >= 0 && s.checkDecider(r.t.Branches[check].Service) != nil {
+		giveUp(check)
 		return
 	}
 	nowUs := s.now.MonoUs
@@ -102,9 +112,7 @@ func (s *Shard) checkVoters(r *run) {
 		affected := r.branches[i].failures > 0 || r.waitsForLocks()
 		if p.knownDown(nowUs) || affected && p.inOutage(nowUs) {
 			p.voterProbeAtUs = nowUs + voterProbeUs
-			c := txn.AbortCmd{Reason: reason.Timeout}
-			r.blame(&c, i, "fail_fast does not wait for the unresponsive service ")
-			s.proposeAbort(r, c)
+			giveUp(i)
 			return
 		}
 	}

@@ -48,3 +48,9 @@ func TestFailFastDoesNotWaitForAKeyDuringAnOutage(t *testing.T) {
 	p.do("submit t2 a decided-by=db key=order").shows("IDEMPOTENCY_KEY_IN_USE")
 	p.do("submit t3 a decided-by=db key=order fail-fast").shows("OVERLOADED")
 }
+
+func TestFailFastDoesNotWaitBehindACheckThatKeepsFailing(t *testing.T) {
+	p := marked(t).do("seal t1; answer t1 2 lost; submit t2 a X db/k decided-by=db timeout=600000 fail-fast")
+	p.do("after 4000; answer t1 2 lost; after 500").lacks("ABORT")
+	p.do("after 2000; answer t1 2 lost; after 500").shows("ABORT t2").lacks("ABORT t1")
+}

@@ -52,7 +52,9 @@ func newShaky(t *testing.T, failFast bool, f fault) *shaky {
 		}
 		return w.Result(), nil
 	})
-	s.Client = connect(t, assent.Config{Endpoints: []string{"http://127.0.0.1:1"}, HTTPClient: &http.Client{Transport: network}, FailFast: failFast})
+	s.Client = connect(t, assent.Config{
+		Endpoints: []string{"http://127.0.0.1:1"}, HTTPClient: &http.Client{Transport: network}, FailFast: failFast,
+	})
 	return s
 }
 

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/assent-tx/assent"
 	"github.com/assent-tx/assent/assenttest"
@@ -45,8 +46,7 @@ func (s *system) voterOutage(t *testing.T) {
 	for _, key := range []string{"first", ""} { // the former stays in use until the service responds
 		eventually(t, "an order is not a probe", func() bool {
 			_, err := place(cmp.Or(key, assent.NewID()), vote)
-			rejected, ok := errors.AsType[*assent.Error](err)
-			return ok && rejected.Details["cause"] == "service_down" && rejected.Details["service"] == "down"
+			return isDown(err, "down")
 		})
 	}
 	_, err = place("message", assent.Operation{Service: "down", Action: "send", Payload: 1})
@@ -57,6 +57,35 @@ func (s *system) voterOutage(t *testing.T) {
 		_, err := place(assent.NewID(), vote)
 		return err == nil
 	})
+}
+
+func isDown(err error, service string) bool {
+	rejected, ok := errors.AsType[*assent.Error](err)
+	return ok && rejected.Details["cause"] == "service_down" && rejected.Details["service"] == service
+}
+
+func (s *system) deciderOutage(t *testing.T) {
+	client := s.failFastClient(t)
+	s.startAgent(t, "stopped")()
+	var stored []string
+	eventually(t, "an order is rejected", func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		local, order := s.order(t)
+		local.Service = "stopped"
+		commit := local.Commit
+		local.Commit = func(ctx context.Context) error {
+			defer cancel() // nobody can check it yet
+			stored = append(stored, order)
+			return commit(ctx)
+		}
+		_, err := client.Commit(ctx, local, payment(order))
+		return isDown(err, "stopped")
+	})
+	s.startAgent(t, "stopped")
+	for _, order := range stored {
+		s.want(t, order, 1, 1)
+	}
 }
 
 func (s *system) starvedCheck(t *testing.T, pg *pgtest.Cluster) {

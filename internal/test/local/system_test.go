@@ -74,6 +74,7 @@ func TestPostgreSQLLocalCommits(t *testing.T) {
 	t.Run("a COMMIT that the server rejects aborts", s.rejectedCommit)
 	t.Run("a deferred constraint fails before anything is submitted", s.deferredConstraint)
 	t.Run("an order does not wait for a voter that is down", s.voterOutage)
+	t.Run("orders are rejected while their agent is down", s.deciderOutage)
 	t.Run("a check that starves behind a pooler is a finding", func(t *testing.T) { s.starvedCheck(t, pg) })
 	t.Run("a prepare on a default server votes no", s.prepareVotesNo)
 	t.Run("a mark names a wrong search path", s.wrongSearchPath)
