@@ -16,7 +16,7 @@ class Bank {
   @AssentOperation(locks = "accounts/{account}")
   public void debit(Debit d) {
     if (accounts.withdraw(d.account(), d.amount()) == 0) {
-      throw new Refusal("insufficient funds");
+      throw Refusal.withCode("insufficient", "insufficient funds");
     }
   }
 

@@ -17,7 +17,7 @@ public class Shop {
           context.getBean(Checkout.class).place(id, 1, 70, "ada@example.com");
           System.out.println("order " + id + ": committed");
         } catch (AbortedException e) {
-          System.out.println("order " + id + ": " + e.reason());
+          System.out.println("order " + id + ": " + e.reason() + ", " + e.code());
         }
       }
       long orders = context.getBean(OrderRepository.class).count();

@@ -8,6 +8,7 @@ public final class AbortedException extends AssentException {
 
   private final String id;
   private final String reason;
+  private final @Nullable String code;
   private final @Nullable String service;
   private final boolean retryable;
 
@@ -16,6 +17,7 @@ public final class AbortedException extends AssentException {
         + ": " + abort.message(), null);
     this.id = id;
     this.reason = abort.reason();
+    this.code = abort.code();
     this.service = abort.service();
     this.retryable = abort.retry();
   }
@@ -27,6 +29,11 @@ public final class AbortedException extends AssentException {
   /** Returns the stable reason, such as {@code VOTED_NO}. */
   public String reason() {
     return reason;
+  }
+
+  /** Returns the refusing service's own stable code, such as {@code insufficient}, if it gave one. */
+  public @Nullable String code() {
+    return code;
   }
 
   /** Returns whether the same work may succeed in a new transaction, as after a conflict. */

@@ -2,7 +2,9 @@ package io.github.assenttx;
 
 import java.lang.System.Logger;
 import java.net.URI;
+import java.net.URLEncoder;
 import java.net.http.HttpClient;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.sql.Connection;
 import java.sql.SQLException;
@@ -13,6 +15,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.Supplier;
+import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -36,6 +39,9 @@ public final class Assent {
   private final Payloads payloads;
   private final @Nullable OwnDatabase own;
   private final boolean lenientJoins;
+  private final boolean failFast;
+  private final boolean trackSavepoints;
+  private final @Nullable Recorder recorder;
   private final Ids ids = new Ids();
 
   /** The function of a transaction that returns a value. */
@@ -50,6 +56,12 @@ public final class Assent {
     void run(Tx tx) throws E;
   }
 
+  /** The function of a local commit. */
+  @FunctionalInterface
+  public interface LocalFunction<T extends @Nullable Object, E extends Throwable> {
+    T call(Connection db, Operations operations) throws E, SQLException;
+  }
+
   private Assent(Builder builder, Nodes nodes, @Nullable Supplier<String> token) {
     this.nodes = nodes;
     this.token = token;
@@ -57,6 +69,9 @@ public final class Assent {
     this.payloads = new Payloads(builder.codec);
     this.own = builder.own;
     this.lenientJoins = builder.lenientJoins;
+    this.failFast = builder.failFast;
+    this.trackSavepoints = builder.trackSavepoints;
+    this.recorder = builder.recorder;
   }
 
   /** Returns a builder whose defaults come from the environment: {@code ASSENT_URL}, {@code ASSENT_TOKEN} and so on. */
@@ -78,11 +93,11 @@ public final class Assent {
     if (!options.locks.isEmpty()) {
       throw new IllegalArgumentException("a submission has no own branch: give the locks to its operations");
     }
-    return Transaction.of(send(session(null), options, operations, null, options.nextDeadline(SUBMIT_TIMEOUT)));
+    return Transaction.of(send(session(null), NewWork.TRANSACTION, options, operations, null, options.nextDeadline(SUBMIT_TIMEOUT)));
   }
 
   /** Sends a submission until it has committed or, with {@code decidedBy}, until it has a mark. */
-  Json send(Session session, TxOptions options, List<Operation> operations, @Nullable Json decidedBy, Deadline deadline) {
+  Json send(Session session, NewWork work, TxOptions options, List<Operation> operations, @Nullable Json decidedBy, Deadline deadline) {
     boolean local = decidedBy != null;
     boolean keyed = options.idempotencyKey != null;
     List<Json> encoded = operations.stream().map(op -> keyed ? op.encodeSorted(payloads) : op.encode(payloads)).toList();
@@ -92,7 +107,7 @@ public final class Assent {
           "idempotency_key", options.idempotencyKey, "decided_by", decidedBy, "idle_timeout", local ? options.idleTimeout : null,
           "wait", local ? "decided" : null); // an abort must not keep the local rows locked while it completes
       try {
-        Json response = session.call(NewWork.TRANSACTION, "POST", "/v1/transactions", body, deadline,
+        Json response = session.call(work, "POST", "/v1/transactions", body, deadline,
             view -> Session.describes(view, id) ? Transaction.isDecided(view) || local && view.get("mark").isObject()
                 : IdempotencyKeys.replays(view, options.idempotencyKey));
         if (!Session.describes(response, id)) {
@@ -149,9 +164,23 @@ public final class Assent {
     return local.committed();
   }
 
+  /**
+   * Runs a function in a new local transaction, commits that atomically with the operations that it adds, and returns its result. Any
+   * exception rolls the transaction back, and the function is never repeated. The connection is released right after the COMMIT.
+   *
+   * @param service the name of the agent on the database
+   * @throws LocalCommitLostException if the agent does not find the commit that the database has confirmed
+   */
+  public <T extends @Nullable Object, E extends Throwable> T commit(String service, DataSource source, LocalFunction<T, E> work)
+      throws E, SQLException {
+    return new JdbcCommit(this, service, source).run(work);
+  }
+
   /** Returns the steps of {@link #commit}, for a framework that commits the connection itself. */
   public LocalCommit localCommit(String service, Connection connection) {
-    return new LocalCommit(this, payloads, service, connection);
+    Decider decider = recorder == null ? new CoordinatorDecider(this, service, failFast)
+        : new RecordingDecider(recorder, payloads, service, newId());
+    return new LocalCommit(decider, payloads, service, connection, trackSavepoints, failFast);
   }
 
   public <E extends Throwable> void run(Task<E> task) throws E {
@@ -273,7 +302,7 @@ public final class Assent {
 
   /** Returns whether any endpoint is ready for transactions. It waits up to two seconds for each. */
   public boolean isReady() {
-    return nodes.anyReady();
+    return recorder != null || nodes.anyReady();
   }
 
   /** Looks up a transaction. If the coordinator has no record of it, the request is rejected with NOT_FOUND or ID_EXPIRED. */
@@ -282,6 +311,27 @@ public final class Assent {
       return session(null).get(Ids.check(id), Deadline.after(LOOKUP_TIMEOUT));
     } catch (NoResponseException e) {
       throw new OutcomeUnknownException(id, e);
+    }
+  }
+
+  /**
+   * Returns what became of an idempotency key. It waits up to 20 seconds while a transaction with that key is open, and is then rejected
+   * with IDEMPOTENCY_KEY_IN_USE.
+   */
+  public KeyOutcome outcome(String idempotencyKey) {
+    return outcome(idempotencyKey, LOOKUP_TIMEOUT);
+  }
+
+  public KeyOutcome outcome(String idempotencyKey, Duration timeout) {
+    String key = IdempotencyKeys.check(idempotencyKey);
+    if (recorder != null) {
+      return recorder.outcome(key);
+    }
+    String path = "/v1/transactions:outcome?idempotency_key=" + URLEncoder.encode(key, StandardCharsets.UTF_8);
+    try {
+      return KeyOutcome.of(session(null).call("GET", path, null, Deadline.after(timeout), view -> !view.get("known_since").isNull()));
+    } catch (NoResponseException e) {
+      throw new AssentException("cannot look up the idempotency key: " + e.getMessage(), null);
     }
   }
 
@@ -295,6 +345,9 @@ public final class Assent {
   }
 
   Session session(@Nullable String cluster) {
+    if (recorder != null) {
+      throw new IllegalStateException("a client with a Recorder supports only local commits and outcome: use a TestCoordinator");
+    }
     Map<String, String> context = new HashMap<>(trace.get());
     context.keySet().retainAll(Set.of("traceparent", "tracestate"));
     return new Session(nodes, token, context, cluster);
@@ -314,6 +367,9 @@ public final class Assent {
     private @Nullable Codec codec;
     private @Nullable OwnDatabase own;
     private boolean lenientJoins;
+    private boolean failFast;
+    private boolean trackSavepoints = true;
+    private @Nullable Recorder recorder;
     private Supplier<Map<String, String>> trace = Map::of;
 
     private Builder() {}
@@ -356,6 +412,27 @@ public final class Assent {
      */
     public Builder lenientJoins(boolean lenient) {
       lenientJoins = lenient;
+      return this;
+    }
+
+    /**
+     * Makes local commits throw {@link RejectedException} at once while the coordinator, the deciding agent or a service that must vote has
+     * been down for 5 seconds. By default, each waits until its deadline, and holds its connection meanwhile.
+     */
+    public Builder failFast(boolean value) {
+      failFast = value;
+      return this;
+    }
+
+    /** With false, {@link Operations} follow only the savepoints of Spring and JDBC, and do not ask the database about plain SQL. */
+    public Builder trackSavepoints(boolean value) {
+      trackSavepoints = value;
+      return this;
+    }
+
+    /** For unit tests: local commits go to the recorder instead of a coordinator, so that their operations never run. */
+    public Builder recorder(Recorder value) {
+      recorder = value;
       return this;
     }
 

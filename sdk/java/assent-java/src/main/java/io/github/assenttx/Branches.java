@@ -125,7 +125,7 @@ final class Branches {
   private static Json describe(Exception failure) {
     Refusal refusal = Sql.cause(failure, Refusal.class, any -> true);
     if (refusal != null) {
-      return Json.object("reason", refusal.getMessage(), "retryable", refusal.isRetryable());
+      return Json.object("reason", refusal.getMessage(), "retryable", refusal.isRetryable(), "code", refusal.refusalCode());
     }
     // The message of a batch has the statement and its parameters, which clients must not see. Its cause is the server's error.
     SQLException error = Sql.cause(failure, SQLException.class, e -> e.getSQLState() != null && !(e instanceof BatchUpdateException));

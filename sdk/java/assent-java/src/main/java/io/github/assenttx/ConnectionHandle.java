@@ -5,21 +5,29 @@ import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.sql.Savepoint;
 import java.sql.Statement;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 
-/** The user's view of a branch's connection. It cannot end the transaction, and stops working when the branch's work has ended. */
+/** The user's view of a transaction's connection. It cannot end the transaction, and stops working when the work has ended. */
 final class ConnectionHandle {
-  private static final String ENDING = "the work of a branch must not commit, roll back or enable autocommit: return or throw instead";
+  private static final String ENDING = "the function must not commit, roll back or enable autocommit: return or throw instead";
 
   private final Connection connection;
   private final Connection proxy;
+  private final @Nullable Operations operations;
   private volatile boolean revoked;
   private volatile boolean touched;
 
   ConnectionHandle(Connection connection) {
+    this(connection, null);
+  }
+
+  /** Reports the connection's savepoints to a local commit's operations. */
+  ConnectionHandle(Connection connection, @Nullable Operations operations) {
     this.connection = connection;
+    this.operations = operations;
     this.proxy = wrap(Connection.class, connection);
   }
 
@@ -56,7 +64,7 @@ final class ConnectionHandle {
       if (name.equals("isClosed")) {
         return true;
       }
-      throw new SQLException("the work of the branch has ended, so its connection can no longer be used", "08003");
+      throw new SQLException("the function has ended, so its connection can no longer be used", "08003");
     }
     if (name.equals("commit") || name.equals("rollback") && arguments.length == 0
         || name.equals("setAutoCommit") && Boolean.TRUE.equals(arguments[0])) {
@@ -68,6 +76,11 @@ final class ConnectionHandle {
     }
     try {
       Object result = method.invoke(target, arguments);
+      if (operations != null && result instanceof Savepoint) {
+        operations.savepoint(result);
+      } else if (operations != null && name.equals("rollback")) {
+        operations.rollBackTo(arguments[0]);
+      }
       return result != null && Statement.class.isAssignableFrom(method.getReturnType()) ? wrap(method.getReturnType(), result) : result;
     } catch (InvocationTargetException e) {
       throw Objects.requireNonNullElse(e.getCause(), e);

@@ -10,6 +10,10 @@ record Deadline(long nanos) {
     return new Deadline(System.nanoTime() + duration.toNanos());
   }
 
+  Deadline orEarlier(Deadline other) {
+    return nanos - other.nanos < 0 ? this : other;
+  }
+
   long millisLeft() {
     return Thread.currentThread().isInterrupted() ? 0 : Math.max(0, TimeUnit.NANOSECONDS.toMillis(nanos - System.nanoTime()));
   }

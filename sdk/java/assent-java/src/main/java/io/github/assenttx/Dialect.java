@@ -15,6 +15,11 @@ enum Dialect {
     return product.contains("MariaDB") ? MARIADB : product.startsWith("MySQL") ? MYSQL : POSTGRESQL;
   }
 
+  /** Returns false for the other databases that {@link #of} takes for PostgreSQL, such as a unit test's H2. */
+  static boolean isPostgres(Connection connection) throws SQLException {
+    return connection.getMetaData().getDatabaseProductName().equals("PostgreSQL");
+  }
+
   void checkOwnBranches() {
     if (this == MARIADB) {
       throw new AssentException("MariaDB does not support own branches, because it can confirm a commit from another session without "

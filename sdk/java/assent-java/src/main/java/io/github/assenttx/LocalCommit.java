@@ -3,7 +3,9 @@ package io.github.assenttx;
 import java.lang.System.Logger.Level;
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.time.Duration;
 import java.util.List;
+import java.util.Objects;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -17,21 +19,26 @@ import org.jspecify.annotations.Nullable;
  * </pre>
  */
 public final class LocalCommit {
-  private final Assent assent;
+  private final Decider decider;
   private final Payloads payloads;
-  private final Session session;
   private final String service;
   private final Connection connection;
+  private final Operations added;
+  private final boolean failFast;
+  private @Nullable Duration defaultDeadline;
+  private @Nullable Deadline limit;
+  /** Set by the submission. */
   private @Nullable Deadline deadline;
-  /** Set once the coordinator may be waiting for this commit. */
-  private @Nullable String id;
+  private boolean prepared;
+  private boolean detached;
 
-  LocalCommit(Assent assent, Payloads payloads, String service, Connection connection) {
-    this.assent = assent;
+  LocalCommit(Decider decider, Payloads payloads, String service, Connection connection, boolean asksDatabase, boolean failFast) {
+    this.decider = decider;
     this.payloads = payloads;
-    this.session = assent.session(null);
     this.service = service;
     this.connection = connection;
+    this.added = new Operations(connection, payloads, asksDatabase);
+    this.failFast = failFast;
   }
 
   /** Returns a copy of an operation that later changes to its payload do not affect. */
@@ -39,8 +46,56 @@ public final class LocalCommit {
     return operation.withEncodedPayload(payloads);
   }
 
+  /** Returns what {@link #markAdded} submits. */
+  public Operations operations() {
+    return added;
+  }
+
+  /** Reports a new savepoint. On MySQL and MariaDB, the database alone cannot always say what a rollback to it has undone. */
+  public void savepoint(Object savepoint) {
+    added.savepoint(savepoint);
+  }
+
+  /** Reports a rollback to a savepoint. */
+  public void savepointRollback(Object savepoint) {
+    added.rollBackTo(savepoint);
+  }
+
+  /**
+   * Applies a framework's time limits to the submission. After the COMMIT, they would only hide its outcome.
+   *
+   * @param fallback applies unless the options have a {@link TxOptions#deadline}
+   * @param timeLeft what is left of the local transaction's own timeout
+   */
+  public void limit(@Nullable Duration fallback, @Nullable Duration timeLeft) {
+    defaultDeadline = fallback;
+    limit = timeLeft == null ? null : Deadline.after(timeLeft);
+  }
+
   /** Submits the operations, and writes the mark once they are ready. It must be the last work of the outermost local transaction. */
   public void mark(TxOptions options, List<Operation> operations) throws SQLException {
+    writeMark(submit(options, operations));
+  }
+
+  /**
+   * Like {@link #mark}, for the {@link #operations} that have survived. Their callbacks run before the mark, followed by {@code flush}.
+   * If nothing is left to submit, it returns false, and the local transaction needs no further steps.
+   */
+  public boolean markAdded(Runnable flush) throws SQLException {
+    List<Operation> operations = added.close();
+    TxOptions options = added.options();
+    if (operations.isEmpty() && options == null) {
+      return false;
+    }
+    Json response = submit(Objects.requireNonNullElse(options, TxOptions.defaults()), operations);
+    if (!added.callbacks().isEmpty()) {
+      runCallbacks(Transaction.of(response), flush);
+    }
+    writeMark(response);
+    return true;
+  }
+
+  private Json submit(TxOptions options, List<Operation> operations) throws SQLException {
     if (deadline != null) {
       throw new IllegalStateException("a local commit can be marked only once");
     }
@@ -52,40 +107,60 @@ public final class LocalCommit {
       throw new IllegalStateException("the connection is in autocommit mode, so its writes have committed on their own: "
           + "call setAutoCommit(false) before them");
     }
+    if (Dialect.isPostgres(connection)) { // at COMMIT, the checks would take their locks after the other services have taken theirs
+      Sql.execute(connection, "SET CONSTRAINTS ALL IMMEDIATE");
+    }
     deadline = options.nextDeadline(Assent.SUBMIT_TIMEOUT);
-    String statement = submit(options, operations, deadline);
+    Deadline until = options.deadline == null && defaultDeadline != null ? Deadline.after(defaultDeadline) : deadline;
+    Json response = decider.submit(options, operations, limit == null ? until : until.orEarlier(limit));
+    prepared = true;
+    return response;
+  }
+
+  /** A rollback to an earlier savepoint removes this one, and so does the end of the transaction. */
+  private void runCallbacks(Transaction transaction, Runnable flush) throws SQLException {
+    Sql.execute(connection, "SAVEPOINT assent_submitted");
+    for (Operations.Callback callback : added.callbacks()) {
+      callback.accept(transaction);
+    }
+    flush.run();
+    added.checkUnchanged();
     try {
-      Sql.execute(connection, statement);
+      Sql.execute(connection, "RELEASE SAVEPOINT assent_submitted");
+    } catch (SQLException e) {
+      throw new SQLException("beforeCommit has undone earlier work, or ignored an SQL error: " + Sql.message(e), "AS011", e);
+    }
+  }
+
+  private void writeMark(Json response) throws SQLException {
+    if (!response.get("mark").isObject()) { // from a recorder
+      return;
+    }
+    try {
+      Sql.execute(connection, response.get("mark").get("sql").string());
     } catch (SQLException e) {
       boolean foreign = String.valueOf(e.getSQLState()).matches("AS010|3F000|42883|42000");
       String hint = foreign ? ": check that the agent of " + service + " uses this database" : "";
+      String id = response.get("id").string();
       throw new SQLException("cannot write the mark of transaction " + id + ": " + Sql.message(e) + hint, e.getSQLState(), e);
     }
   }
 
-  private String submit(TxOptions options, List<Operation> operations, Deadline until) {
-    Json decidedBy = Json.object("service", service, "locks", Lock.encode(options.locks, null));
-    Json response;
-    try {
-      response = assent.send(session, options, operations, decidedBy, until);
-    } catch (OutcomeUnknownException e) { // without its mark, it cannot commit
-      id = e.id();
-      throw new AssentException("transaction " + id + " is rolled back, because it got no mark: " + e.why, null);
+  /**
+   * Declares that the connection is about to be released, so that the remaining steps neither use it nor hurry for its sake. If the
+   * transaction has not committed, it rolls that back first.
+   */
+  public void detach(boolean committed) {
+    if (!committed) {
+      endLocalTransaction();
     }
-    id = response.get("id").string();
-    String statement = response.get("mark").get("sql").string();
-    if (statement.isEmpty()) { // only an operator can force that
-      throw new OutcomeUnknownException(id, new NoResponseException("it was decided without its local work, which is rolled back"));
-    }
-    return statement;
+    detached = true;
   }
 
   /** Rolls back the local transaction, and releases the other services. Call it if COMMIT was never sent. */
   public void rollBack() {
     endLocalTransaction();
-    if (id != null) {
-      session.postDetached(id, "/rollback", Json.object());
-    }
+    decider.release();
   }
 
   /**
@@ -95,7 +170,7 @@ public final class LocalCommit {
    * @throws OutcomeUnknownException if the agent has not confirmed it in time
    */
   public Transaction committed() {
-    Transaction outcome = requestCheck("; the local COMMIT succeeded, and the operations will follow it");
+    Transaction outcome = requestCheck(true);
     if (outcome.isAborted()) {
       throw new LocalCommitLostException(outcome);
     }
@@ -109,7 +184,7 @@ public final class LocalCommit {
    */
   public Transaction commitFailed() {
     endLocalTransaction();
-    return requestCheck("; the local COMMIT reported an error, and the operations will follow its true outcome");
+    return requestCheck(false);
   }
 
   /**
@@ -124,22 +199,20 @@ public final class LocalCommit {
     }
   }
 
-  private Transaction requestCheck(String advice) {
-    if (id == null || deadline == null) {
+  /** A caller that fails fast and still holds its connection waits only as long as a failover takes. */
+  private Transaction requestCheck(boolean succeeded) {
+    if (!prepared || deadline == null) {
       throw new IllegalStateException("the local commit has no mark");
     }
-    try {
-      return session.decide(id, "/v1/transactions/" + id + "/commit", Json.object(), deadline);
-    } catch (NoResponseException | RuntimeException e) {
-      session.postDetached(id, "/commit", Json.object("wait", "none"));
-      throw new OutcomeUnknownException(id, e, advice);
-    }
+    return decider.check(succeeded, failFast && !detached ? deadline.orEarlier(Deadline.after(Breaker.OUTAGE)) : deadline);
   }
 
   /** The agent's check waits for as long as the local transaction is open. */
   private void endLocalTransaction() {
     try {
-      connection.rollback();
+      if (!detached) {
+        connection.rollback();
+      }
     } catch (SQLException | RuntimeException e) {
       Assent.LOG.log(Level.DEBUG, "the local transaction has already ended, or ends with its connection", e);
     }

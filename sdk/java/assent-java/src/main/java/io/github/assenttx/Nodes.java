@@ -31,6 +31,7 @@ final class Nodes {
   private final Map<URI, String> clusters = new ConcurrentHashMap<>();
   private final AtomicInteger current = new AtomicInteger();
   private final RetryBudget retryBudget = new RetryBudget();
+  private final Breaker breaker = new Breaker();
   private String cluster = "";
   private long nextProbeNanos = System.nanoTime();
 
@@ -45,6 +46,10 @@ final class Nodes {
 
   RetryBudget retryBudget() {
     return retryBudget;
+  }
+
+  Breaker breaker() {
+    return breaker;
   }
 
   URI current() {

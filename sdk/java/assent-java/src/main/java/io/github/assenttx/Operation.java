@@ -42,6 +42,20 @@ public final class Operation {
     return afterCommit().with("delay", delay);
   }
 
+  public String service() {
+    return String.valueOf(fields.get("service"));
+  }
+
+  /** Returns null for a prepared operation. */
+  public @Nullable String actionName() {
+    return (String) fields.get("action");
+  }
+
+  /** Returns the payload. Once the operation has been added to a transaction, that is its {@link Json}. */
+  public Object payload() {
+    return payload;
+  }
+
   Operation with(String field, @Nullable Object value) {
     if (value == null) {
       return this;

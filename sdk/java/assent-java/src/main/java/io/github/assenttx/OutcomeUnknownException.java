@@ -1,5 +1,7 @@
 package io.github.assenttx;
 
+import org.jspecify.annotations.Nullable;
+
 /**
  * The transaction may have committed. If the call had an idempotency key, repeat it. Otherwise look it up with {@link Assent#get}, and do
  * not repeat its work under another id.
@@ -10,6 +12,8 @@ public final class OutcomeUnknownException extends AssentException {
   private final String id;
   /** The message of the cause. */
   final String why;
+  /** Why a submission that fails fast was given up. */
+  final transient @Nullable RejectedException rejection;
 
   OutcomeUnknownException(String id, Exception cause) {
     this(id, cause, "");
@@ -20,12 +24,14 @@ public final class OutcomeUnknownException extends AssentException {
     super("the outcome of transaction " + id + " is unknown: " + cause.getMessage() + advice, null);
     this.id = id;
     this.why = String.valueOf(cause.getMessage());
+    this.rejection = cause instanceof NoResponseException unanswered ? unanswered.rejection : null;
   }
 
   OutcomeUnknownException(Transaction committed) {
     super("transaction " + committed.id() + " has committed, although its local COMMIT reported an error", null);
     this.id = committed.id();
     this.why = "";
+    this.rejection = null;
   }
 
   public String id() {

@@ -24,18 +24,22 @@ final class OverloadRetries {
 
   /** A step that is rejected without a service is exempt: it may only be waiting for its transaction's other steps. */
   boolean applies(String reason, String service) {
-    return reason.equals("OVERLOADED") && (work == NewWork.TRANSACTION || work == NewWork.STEP && !service.isEmpty());
+    return reason.equals("OVERLOADED") && work != NewWork.NONE && (work != NewWork.STEP || !service.isEmpty());
   }
 
   /**
    * Returns the milliseconds until the next attempt, or nothing to give up. A request that may have been accepted is not given up,
-   * because only a retry can reveal its outcome.
+   * because only a retry can reveal its outcome. That does not apply to one that fails fast.
    */
-  OptionalLong next(Deadline deadline, String service, long retryAfterMillis, boolean maybeAccepted) {
+  OptionalLong next(Deadline deadline, String service, String cause, long retryAfterMillis, boolean maybeAccepted) {
     long doubled = Math.min(2 * backoffMillis, MAX_BACKOFF_MILLIS);
     backoffMillis = Math.max(Math.max(retryAfterMillis, MIN_BACKOFF_MILLIS), doubled);
     long delay = backoffMillis + ThreadLocalRandom.current().nextLong(backoffMillis / 2);
-    if (maybeAccepted) {
+    boolean failsFast = work == NewWork.FAILING_FAST;
+    if (failsFast && (cause.equals("service_down") || waitedMillis + delay > MAX_STEP_BACKOFF_MILLIS)) {
+      return OptionalLong.empty();
+    }
+    if (maybeAccepted && !failsFast) {
       return OptionalLong.of(delay);
     }
     boolean tooLate = deadline.millisLeft() < delay + MARGIN_MILLIS;

@@ -193,11 +193,15 @@ final class Routes {
     } catch (Exception e) {
       Refusal refusal = undo ? null : Sql.cause(e, Refusal.class, any -> true);
       if (refusal != null) { // without "refused": nothing is stored, so an earlier attempt may still take effect
-        return new Participant.Response(422, Json.object("reason", refusal.getMessage()).toString());
+        return refuse(refusal);
       }
       Assent.LOG.log(Level.ERROR, "the external call " + String.join("/", key) + " failed, and will be retried", e);
       throw new Denial(500, "internal error, see the participant's log");
     }
+  }
+
+  private static Participant.Response refuse(Refusal refusal) {
+    return new Participant.Response(422, Json.object("reason", refusal.getMessage(), "code", refusal.refusalCode()).toString());
   }
 
   private Participant.Response validate(Participant.Request request, String name, Handler<?> handler, Json payload) throws Denial {
@@ -207,7 +211,7 @@ final class Routes {
       service.validations().getOrDefault(name, (json, payloads) -> {}).accept(payload, service.payloads());
       return new Participant.Response(200, "{}");
     } catch (Refusal refusal) {
-      return new Participant.Response(422, Json.object("reason", refusal.getMessage()).toString());
+      return refuse(refusal);
     } catch (RuntimeException e) {
       Assent.LOG.log(Level.ERROR, "the validation of " + name + " failed", e);
       throw new Denial(500, "internal error, see the participant's log");

@@ -99,7 +99,12 @@ final class Session {
   /** Sends a request that may add work, which is given up under overload. */
   Json call(NewWork work, String method, String path, @Nullable Json body, Deadline deadline, Predicate<Json> wanted)
       throws NoResponseException {
-    Attempts attempts = new Attempts(work, method, path, body, wanted);
+    try (Breaker.Passage passage = work == NewWork.FAILING_FAST ? nodes.breaker().enter(nodes.size()) : null) {
+      return retry(work, new Attempts(work, passage, method, path, body, wanted), deadline);
+    }
+  }
+
+  private Json retry(NewWork work, Attempts attempts, Deadline deadline) throws NoResponseException {
     long backoff = FIRST_BACKOFF_MILLIS;
     for (int n = 1; !deadline.hasPassed(); n++) {
       Deadline held = Deadline.after(Duration.ofMillis(MAX_BACKOFF_MILLIS));
@@ -113,7 +118,9 @@ final class Session {
       if (held.hasPassed()) { // the attempt was a wait, for example for a lock
         backoff = FIRST_BACKOFF_MILLIS;
       }
-      deadline.sleep(Math.max(attempts.retryAfterMillis, ThreadLocalRandom.current().nextLong(backoff / 2, backoff + 1)));
+      if (attempts.passage == null || !attempts.passage.isProbe()) {
+        deadline.sleep(Math.max(attempts.retryAfterMillis, ThreadLocalRandom.current().nextLong(backoff / 2, backoff + 1)));
+      }
       if (n % nodes.size() == 0) {
         backoff = Math.min(2 * backoff, MAX_BACKOFF_MILLIS);
       }
@@ -124,6 +131,7 @@ final class Session {
 
   /** What the attempts of one request have shown so far. */
   private final class Attempts {
+    private final Breaker.@Nullable Passage passage;
     private final String method;
     private final String path;
     private final @Nullable Json body;
@@ -134,7 +142,8 @@ final class Session {
     private long retryAfterMillis;
     private String last = "no attempt";
 
-    Attempts(NewWork work, String method, String path, @Nullable Json body, Predicate<Json> wanted) {
+    Attempts(NewWork work, Breaker.@Nullable Passage passage, String method, String path, @Nullable Json body, Predicate<Json> wanted) {
+      this.passage = passage;
       this.method = method;
       this.path = path;
       this.body = body;
@@ -144,8 +153,13 @@ final class Session {
 
     /** Makes an attempt, and returns null if another is needed. */
     @Nullable Json next(Deadline deadline) throws NoResponseException {
+      long allowed = passage == null ? waitMillis : Math.min(waitMillis, passage.admit());
+      if (allowed <= 0) {
+        throw giveUp(Breaker.rejection(last));
+      }
       URI url = nodes.current();
-      long wait = Math.max(1, Math.min(waitMillis, deadline.millisLeft()));
+      long wait = Math.max(1, Math.min(allowed, deadline.millisLeft()));
+      boolean alive = false;
       boolean sent = false;
       retryAfterMillis = 0;
       try {
@@ -160,7 +174,9 @@ final class Session {
           return null;
         }
         sent = true;
-        return read(url, expected, nodes.send(request(url, expected, wait), wait), deadline);
+        HttpResponse<byte[]> response = nodes.send(request(url, expected, wait), wait);
+        alive = response.statusCode() < 500;
+        return read(url, expected, response, deadline);
       } catch (IOException e) {
         maybeAccepted |= sent && !(e instanceof ConnectException || e instanceof HttpConnectTimeoutException);
         if (e instanceof HttpTimeoutException) {
@@ -177,8 +193,20 @@ final class Session {
         maybeAccepted |= sent;
         nodes.suspect(url);
         Thread.currentThread().interrupt(); // which ends the deadline
+      } finally {
+        if (passage != null) {
+          passage.report(alive);
+        }
       }
       return null;
+    }
+
+    /** Throws the rejection, or returns it in an exception that says that an attempt may have been accepted. */
+    private NoResponseException giveUp(RejectedException rejection) {
+      if (!maybeAccepted) {
+        throw rejection;
+      }
+      return new NoResponseException(rejection);
     }
 
     private void skipForeign(URI url, String expected) throws NoResponseException {
@@ -237,8 +265,8 @@ final class Session {
       long requestedMillis = requestedDelayMillis(response, json);
       String service = info.get("metadata").get("service").string();
       if (overload.applies(reason, service)) {
-        retryAfterMillis = overload.next(deadline, service, requestedMillis, maybeAccepted)
-            .orElseThrow(() -> new RejectedException(reason, message, info.get("metadata").strings()));
+        retryAfterMillis = overload.next(deadline, service, info.get("metadata").get("cause").string(), requestedMillis, maybeAccepted)
+            .orElseThrow(() -> giveUp(new RejectedException(reason, message, info.get("metadata").strings())));
         return null;
       }
       // An attempt that the deadline cuts off would turn this rejection into an unknown outcome.

@@ -6,7 +6,9 @@ import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.Statement;
+import java.util.ArrayList;
 import java.util.Collections;
+import java.util.List;
 import java.util.function.Predicate;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
@@ -48,6 +50,20 @@ final class Sql {
     try (Statement statement = connection.createStatement()) {
       statement.setEscapeProcessing(false);
       statement.execute(sql);
+    }
+  }
+
+  /** Returns the rows of a query that has two columns. One other statement may precede it. */
+  static List<List<String>> rows(Connection connection, String sql) throws SQLException {
+    try (Statement statement = connection.createStatement()) {
+      if (!statement.execute(sql)) {
+        statement.getMoreResults();
+      }
+      List<List<String>> rows = new ArrayList<>();
+      for (ResultSet row = statement.getResultSet(); row.next(); ) {
+        rows.add(List.of(row.getString(1), row.getString(2)));
+      }
+      return rows;
     }
   }
 

@@ -8,8 +8,17 @@ import org.jspecify.annotations.Nullable;
 /** The coordinator's view of a transaction. States are strings, because later versions may add some. */
 public record Transaction(String id, String state, @Nullable Abort abort, List<Branch> branches, Map<String, String> labels,
     boolean hazard) {
-  /** Why a transaction aborted. With {@code retry}, the same work may succeed in a new transaction. */
-  public record Abort(String reason, String message, @Nullable String service, boolean retry) {}
+  /**
+   * Why a transaction aborted.
+   *
+   * @param retry whether the same work may succeed in a new transaction
+   * @param code the refusing service's own stable code, if it gave one
+   */
+  public record Abort(String reason, String message, @Nullable String service, boolean retry, @Nullable String code) {
+    public Abort(String reason, String message, @Nullable String service, boolean retry) {
+      this(reason, message, service, retry, null);
+    }
+  }
 
   /** The part of a transaction at one service, or one action. {@code results} are best effort. */
   public record Branch(String service, String state, String when, List<Json> results) {
@@ -46,7 +55,8 @@ public record Transaction(String id, String state, @Nullable Abort abort, List<B
   static Transaction of(Json view) {
     Json why = view.get("abort");
     Abort abort = why.isNull() ? null : new Abort(why.get("reason").string(), why.get("message").string(),
-        why.get("service").isNull() ? null : why.get("service").string(), why.get("retry").isTrue());
+        why.get("service").isNull() ? null : why.get("service").string(), why.get("retry").isTrue(),
+        why.get("code").isNull() ? null : why.get("code").string());
     List<Branch> branches = view.get("branches").elements().stream()
         .map(b -> new Branch(b.get("service").string(), b.get("state").string(), b.get("when").string(),
             b.get("result").isNull() ? List.copyOf(b.get("results").elements()) : List.of(b.get("result"))))

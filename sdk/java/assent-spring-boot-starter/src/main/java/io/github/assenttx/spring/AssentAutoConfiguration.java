@@ -51,7 +51,8 @@ public class AssentAutoConfiguration {
   @Bean
   @ConditionalOnMissingBean
   Assent assent(AssentProperties properties, ObjectProvider<Database> database, Codec codec, ObjectProvider<AssentCustomizer> customizers) {
-    Assent.Builder builder = Assent.builder().codec(codec).lenientJoins(properties.legacy());
+    Assent.Builder builder = Assent.builder().codec(codec).lenientJoins(properties.legacy())
+        .failFast(properties.failFast()).trackSavepoints(properties.trackSavepoints());
     if (!properties.endpoints().isEmpty()) {
       builder.endpoints(properties.endpoints().toArray(String[]::new));
     }
@@ -91,7 +92,7 @@ public class AssentAutoConfiguration {
     }
     String service = Objects.requireNonNull(properties.decidedBy());
     List<TransactionExecutionListener> listeners = new ArrayList<>(configurable.getTransactionExecutionListeners()); // may be immutable
-    listeners.add(new LocalCommitListener(assent, service, source, cacheCheck(beans, source, properties)));
+    listeners.add(new LocalCommitListener(assent, service, source, properties.deadline(), cacheCheck(beans, source, properties)));
     configurable.setTransactionExecutionListeners(listeners);
     return new LocalCommits();
   }
@@ -113,6 +114,13 @@ public class AssentAutoConfiguration {
   @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
   static Advisor assentAdvisor(ConfigurableListableBeanFactory beans) {
     return AssentInterceptor.advisor(new AssentInterceptor(beans));
+  }
+
+  @Bean
+  @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+  @ConditionalOnProperty("assent.decided-by")
+  static Advisor assentOutcomeAdvisor(BeanFactory beans) {
+    return OutcomeWait.advisor(beans);
   }
 
   @Bean

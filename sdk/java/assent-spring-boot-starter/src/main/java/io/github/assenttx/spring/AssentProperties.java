@@ -15,17 +15,19 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param own Service name of the agent on the application's database, for own branches.
  * @param poolSize Size of the connection pool, if it cannot be detected.
  * @param isolation Isolation level of branches.
- * @param deadline When an annotated method gives up, over all tries. By default, each try gets its timeout plus 10 seconds.
+ * @param deadline When an annotated method or a submission gives up. By default, each try gets its timeout plus 10 seconds.
  * @param unjoinedRequests What to do if a request names a transaction, and succeeds without joining it.
  * @param participant Settings of the annotated operations and actions.
  * @param compatibility Set to 0.4 for the behavior of that release, where later ones differ.
  * @param decidedBy Service name of the agent on the application's database, for local commits.
+ * @param failFast Whether local commits fail at once during an outage, instead of holding their connections.
+ * @param trackSavepoints Whether to ask the database which operations have survived savepoints in plain SQL.
  */
 @ConfigurationProperties("assent")
 public record AssentProperties(@DefaultValue("true") boolean enabled, @DefaultValue List<String> endpoints, @Nullable String own,
     @Nullable Integer poolSize, @DefaultValue("READ_COMMITTED") Database.Isolation isolation, @Nullable Duration deadline,
     @DefaultValue("WARN") Unjoined unjoinedRequests, @DefaultValue Service participant, @Nullable String compatibility,
-    @Nullable String decidedBy) {
+    @Nullable String decidedBy, boolean failFast, @DefaultValue("true") boolean trackSavepoints) {
   /** Rejects an unknown release. */
   public AssentProperties {
     if (compatibility != null && !compatibility.isEmpty() && !compatibility.matches("0\\.[45](\\.0)?")) {

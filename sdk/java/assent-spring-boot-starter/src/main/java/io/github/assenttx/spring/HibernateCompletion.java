@@ -9,8 +9,8 @@ import org.springframework.orm.jpa.vendor.HibernateJpaDialect;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /**
- * Runs the work that Hibernate defers to its own commit, which comes too late for a branch. That includes the version checks and
- * increments of the optimistic lock modes. This class needs Hibernate and Spring ORM.
+ * Runs the work that Hibernate defers to its own commit, which comes too late for a branch or a mark. That includes the version checks
+ * and increments of the optimistic lock modes. This class needs Hibernate and Spring ORM.
  */
 final class HibernateCompletion {
   private HibernateCompletion() {}

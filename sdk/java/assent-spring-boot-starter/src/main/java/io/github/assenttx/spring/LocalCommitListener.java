@@ -2,20 +2,21 @@ package io.github.assenttx.spring;
 
 import io.github.assenttx.Assent;
 import java.sql.SQLException;
+import java.time.Duration;
 import java.util.Collections;
+import java.util.IdentityHashMap;
 import java.util.Map;
+import java.util.Set;
 import java.util.WeakHashMap;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
-import org.springframework.dao.DataAccessException;
-import org.springframework.jdbc.UncategorizedSQLException;
 import org.springframework.jdbc.datasource.ConnectionHolder;
-import org.springframework.jdbc.support.SQLStateSQLExceptionTranslator;
 import org.springframework.transaction.TransactionException;
 import org.springframework.transaction.TransactionExecution;
 import org.springframework.transaction.TransactionExecutionListener;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.UnexpectedRollbackException;
+import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /**
@@ -26,15 +27,17 @@ final class LocalCommitListener implements TransactionExecutionListener {
   private final Assent assent;
   private final String service;
   private final DataSource source;
+  private final @Nullable Duration deadline;
   private final Runnable cacheCheck;
   private final RollbackDetector detector = new RollbackDetector();
   /** Spring drops a transaction's synchronizations before it reports the end. The keys are weak, because it does not on every path. */
   private final Map<TransactionExecution, PendingCommit> committing = Collections.synchronizedMap(new WeakHashMap<>());
 
-  LocalCommitListener(Assent assent, String service, DataSource source, Runnable cacheCheck) {
+  LocalCommitListener(Assent assent, String service, DataSource source, @Nullable Duration deadline, Runnable cacheCheck) {
     this.assent = assent;
     this.service = service;
     this.source = source;
+    this.deadline = deadline;
     this.cacheCheck = cacheCheck;
   }
 
@@ -44,8 +47,8 @@ final class LocalCommitListener implements TransactionExecutionListener {
     if (canDecide && TransactionSynchronizationManager.isSynchronizationActive()
         && TransactionSynchronizationManager.getResource(source) instanceof ConnectionHolder holder) {
       detector.begin(holder);
-      PendingCommit pending = new PendingCommit(() -> assent.localCommit(service, holder.getConnection()), holder, detector);
-      TransactionSynchronizationManager.registerSynchronization(pending);
+      TransactionSynchronizationManager.registerSynchronization(
+          new PendingCommit(() -> assent.localCommit(service, holder.getConnection()), holder, detector, OutcomeWait.claim(transaction)));
     }
   }
 
@@ -63,8 +66,7 @@ final class LocalCommitListener implements TransactionExecutionListener {
     try {
       flushAndMark((TransactionStatus) transaction, pending);
     } catch (SQLException e) {
-      DataAccessException translated = new SQLStateSQLExceptionTranslator().translate("local commit", null, e);
-      throw translated == null ? new UncategorizedSQLException("local commit", null, e) : translated;
+      throw LocalCommits.translate(e);
     } catch (TransactionException e) { // the manager would take it for a failed COMMIT, and not roll back
       pending.throwAfterRollback(e);
       throw new IllegalStateException(e.getMessage(), e);
@@ -72,13 +74,27 @@ final class LocalCommitListener implements TransactionExecutionListener {
   }
 
   private void flushAndMark(TransactionStatus status, PendingCommit pending) throws SQLException {
+    Set<TransactionSynchronization> done = Collections.newSetFromMap(new IdentityHashMap<>());
+    done.addAll(TransactionSynchronizationManager.getSynchronizations());
+    flush(status);
+    pending.mark(deadline, () -> {
+      for (int known = -1; known < done.size(); ) { // a callback may register hooks, as MyBatis does for its batches
+        known = done.size();
+        TransactionSynchronizationManager.getSynchronizations().stream().filter(done::add).forEachOrdered(hook -> hook.beforeCommit(false));
+      }
+      flush(status);
+    });
+  }
+
+  private void flush(TransactionStatus status) {
     if (status.isRollbackOnly()) {
       throw new UnexpectedRollbackException("the transaction is rolled back, because it is marked as rollback-only");
     }
     cacheCheck.run();
     status.flush();
-    pending.close();
-    pending.mark();
+    if (SpringTransaction.HAS_HIBERNATE) {
+      HibernateCompletion.run();
+    }
   }
 
   @Override

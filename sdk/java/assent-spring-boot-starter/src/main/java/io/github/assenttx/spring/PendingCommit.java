@@ -1,15 +1,11 @@
 package io.github.assenttx.spring;
 
 import io.github.assenttx.LocalCommit;
-import io.github.assenttx.Operation;
-import io.github.assenttx.TxOptions;
+import io.github.assenttx.Operations;
 import java.sql.SQLException;
-import java.util.ArrayList;
+import java.time.Duration;
 import java.util.List;
-import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
-import java.util.WeakHashMap;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
@@ -24,20 +20,18 @@ final class PendingCommit implements TransactionSynchronization {
   private final SingletonSupplier<LocalCommit> local;
   private final ConnectionHolder connection;
   private final RollbackDetector detector;
-  private final List<Operation> operations = new ArrayList<>();
-  private final Map<Object, Savepoint> savepoints = new WeakHashMap<>();
-  private @Nullable TxOptions options;
+  private final @Nullable OutcomeWait wait;
+  private boolean used;
   private boolean closed;
   private boolean submitted;
   private boolean marked;
   private @Nullable RuntimeException failure;
 
-  private record Savepoint(int operations, @Nullable TxOptions options) {}
-
-  PendingCommit(Supplier<LocalCommit> local, ConnectionHolder connection, RollbackDetector detector) {
+  PendingCommit(Supplier<LocalCommit> local, ConnectionHolder connection, RollbackDetector detector, @Nullable OutcomeWait wait) {
     this.local = SingletonSupplier.of(local);
     this.connection = connection;
     this.detector = detector;
+    this.wait = wait;
   }
 
   static Optional<PendingCommit> find() {
@@ -48,9 +42,11 @@ final class PendingCommit implements TransactionSynchronization {
         .filter(PendingCommit.class::isInstance).map(PendingCommit.class::cast).findAny();
   }
 
-  static PendingCommit current() {
-    return find().filter(pending -> !pending.closed).orElseThrow(() -> new IllegalStateException("LocalCommits needs an open, writable "
-        + "@Transactional of the primary manager and DataSource, and assent.enabled. In an own branch, use Tx.current() instead"));
+  static Operations current() {
+    PendingCommit pending = find().filter(found -> !found.closed).orElseThrow(() -> new IllegalStateException("LocalCommits needs an open, "
+        + "writable @Transactional of the primary manager and DataSource, and assent.enabled. In an own branch, use Tx.current() instead"));
+    pending.used = true;
+    return pending.local.obtain().operations();
   }
 
   /** Removes the current one from a branch's local transaction, whose commit decides nothing. */
@@ -65,19 +61,8 @@ final class PendingCommit implements TransactionSynchronization {
     }
   }
 
-  void add(List<Operation> more) {
-    operations.addAll(more.stream().map(local.obtain()::snapshot).toList());
-  }
-
-  void setOptions(TxOptions value) {
-    if (options != null && options != value) {
-      throw new IllegalStateException("this transaction already has options: add further operations without them");
-    }
-    options = value;
-  }
-
   boolean isEmpty() {
-    return operations.isEmpty() && options == null;
+    return !used;
   }
 
   /** Rejects further operations, which would never be submitted. */
@@ -85,10 +70,16 @@ final class PendingCommit implements TransactionSynchronization {
     closed = true;
   }
 
-  void mark() throws SQLException {
-    submitted = true;
-    local.obtain().mark(Objects.requireNonNullElse(options, TxOptions.defaults()), operations);
-    marked = true;
+  /** Spring's own timeout also bounds the submission. */
+  void mark(@Nullable Duration deadline, Runnable flush) throws SQLException {
+    try {
+      local.obtain().limit(deadline, connection.hasTimeout() ? Duration.ofMillis(connection.getTimeToLiveInMillis()) : null);
+      submitted = true;
+      marked = local.obtain().markAdded(flush);
+      submitted = marked;
+    } finally {
+      close();
+    }
   }
 
   /** Sets the exception that the caller gets in place of the one that causes the rollback. */
@@ -111,38 +102,47 @@ final class PendingCommit implements TransactionSynchronization {
 
   @Override
   public void savepoint(Object savepoint) {
-    savepoints.put(savepoint, new Savepoint(operations.size(), options));
+    local.obtain().savepoint(savepoint);
   }
 
   @Override
   public void savepointRollback(Object savepoint) {
-    Savepoint earlier = savepoints.get(savepoint);
-    if (earlier != null) {
-      operations.subList(earlier.operations(), operations.size()).clear();
-      options = earlier.options();
-    }
+    local.obtain().savepointRollback(savepoint);
   }
 
   @Override
   public void afterCommit() {
-    finish(LocalCommit::committed);
+    finish(true, LocalCommit::committed);
   }
 
   /** Spring may report a rollback after a COMMIT whose response was lost, so only the agent's check counts. */
   @Override
   public void afterCompletion(int status) {
     if (status != STATUS_COMMITTED) {
-      finish(marked ? LocalCommit::confirmRollback : LocalCommit::rollBack);
+      finish(false, marked ? LocalCommit::confirmRollback : LocalCommit::rollBack);
     }
   }
 
-  private void finish(Consumer<LocalCommit> step) {
+  /** Hooks that wait for the commit run after the outcome is known, and Spring keeps the connection for them. */
+  private void finish(boolean committed, Consumer<LocalCommit> step) {
+    if (!submitted) {
+      return;
+    }
+    LocalCommit commit = local.obtain();
+    if (wait != null && !(committed && hasAfterCommitHooks())) {
+      commit.detach(committed);
+      wait.defer(() -> step.accept(commit));
+      return;
+    }
     try {
-      if (submitted) {
-        step.accept(local.obtain());
-      }
+      step.accept(commit);
     } catch (RuntimeException e) {
       failure = e;
     }
+  }
+
+  private boolean hasAfterCommitHooks() {
+    return TransactionSynchronizationManager.getSynchronizations().stream()
+        .anyMatch(hook -> hook != this && SpringTransaction.awaitsCommit(hook));
   }
 }

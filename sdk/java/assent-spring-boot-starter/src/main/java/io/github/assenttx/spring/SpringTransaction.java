@@ -31,7 +31,7 @@ import org.springframework.util.ReflectionUtils;
 final class SpringTransaction implements LocalTransaction {
   /** Suspends a completed transaction whose hooks are running. Work that took part in that one would never commit. */
   private static final TransactionDefinition SEPARATE = new DefaultTransactionDefinition(TransactionDefinition.PROPAGATION_REQUIRES_NEW);
-  private static final boolean HAS_HIBERNATE = AssentAutoConfiguration.isPresent("org.hibernate.Session")
+  static final boolean HAS_HIBERNATE = AssentAutoConfiguration.isPresent("org.hibernate.Session")
       && AssentAutoConfiguration.isPresent("org.springframework.orm.jpa.EntityManagerHolder");
 
   private final PlatformTransactionManager manager;
@@ -136,7 +136,7 @@ final class SpringTransaction implements LocalTransaction {
     }
   }
 
-  private static boolean awaitsCommit(TransactionSynchronization hook) {
+  static boolean awaitsCommit(TransactionSynchronization hook) {
     Field field = ReflectionUtils.findField(hook.getClass(), "listener", TransactionalApplicationListener.class);
     if (field != null) { // a @TransactionalEventListener, whose phase is not exposed
       ReflectionUtils.makeAccessible(field);

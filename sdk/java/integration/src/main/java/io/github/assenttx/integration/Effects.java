@@ -16,7 +16,7 @@ import javax.sql.DataSource;
 /** The operations of docs/reference/conformance.md, on top of an adapter's way to write. */
 interface Effects {
   ObjectMapper MAPPER = new ObjectMapper().enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS);
-  String FEATURES = "{\"features\":[\"forget\",\"incarnations\",\"one_cluster\",\"external\",\"shared_pool\"]}";
+  String FEATURES = "{\"features\":[\"forget\",\"incarnations\",\"one_cluster\",\"external\",\"shared_pool\",\"codes\"]}";
 
   void insert(Connection db, String marker, int amount) throws SQLException;
 
@@ -45,7 +45,7 @@ interface Effects {
           // Ignoring the error is the point of these operations.
         }
       }
-      default -> throw new Refusal("refused");
+      default -> throw Refusal.withCode("declined", "refused");
     }
     return payload;
   }
@@ -60,7 +60,7 @@ interface Effects {
     return switch (charge.op()) {
       case "add" -> new Charged(call.idempotencyKey(), charge.marker());
       case "throw" -> throw new IOException("out of order");
-      default -> throw new Refusal("refused");
+      default -> throw Refusal.withCode("declined", "refused");
     };
   }
 

@@ -29,7 +29,7 @@ public final class JdbcProgram implements Effects {
         .externalUndo("charge", Charge.class, Effects::refund)
         .validate("add", Map.class, payload -> {
           if ("refuse".equals(payload.get("op"))) {
-            throw new Refusal("refused");
+            throw Refusal.withCode("declined", "refused");
           }
         });
     for (String op : List.of("add", "refuse", "throw", "slow", "violate", "conflict", "swallow", "commit")) {

@@ -118,7 +118,7 @@ public class SpringProgram implements Effects {
     @AssentValidate("add")
     void validate(Json payload) throws IOException {
       if (MAPPER.readTree(payload.toString()).path("op").asText().equals("refuse")) {
-        throw new Refusal("refused");
+        throw Refusal.withCode("declined", "refused");
       }
     }
 

@@ -15,6 +15,7 @@ import java.time.Duration;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
+import java.util.function.Consumer;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLParameters;
 
@@ -23,6 +24,8 @@ final class InterruptingClient extends HttpClient implements AssentCustomizer {
   private final HttpClient http = HttpClient.newBuilder().version(Version.HTTP_1_1).build();
   private volatile Thread victim;
   private int stepsLeft;
+  /** Sees each request before it is sent. */
+  volatile Consumer<HttpRequest> observer = request -> {};
 
   @Override
   public void customize(Assent.Builder builder) {
@@ -47,6 +50,7 @@ final class InterruptingClient extends HttpClient implements AssentCustomizer {
 
   @Override
   public <T> HttpResponse<T> send(HttpRequest request, BodyHandler<T> handler) throws IOException, InterruptedException {
+    observer.accept(request);
     step();
     HttpResponse<T> response = http.send(request, handler);
     step();

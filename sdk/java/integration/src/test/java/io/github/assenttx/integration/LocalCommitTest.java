@@ -11,11 +11,13 @@ import io.github.assenttx.AbortedException;
 import io.github.assenttx.Assent;
 import io.github.assenttx.AssentException;
 import io.github.assenttx.Database;
+import io.github.assenttx.KeyOutcome;
 import io.github.assenttx.Listener;
 import io.github.assenttx.LocalCommitLostException;
 import io.github.assenttx.Operation;
 import io.github.assenttx.OutcomeUnknownException;
 import io.github.assenttx.Participant;
+import io.github.assenttx.Refusal;
 import io.github.assenttx.Registration;
 import io.github.assenttx.RejectedException;
 import io.github.assenttx.ReplayedException;
@@ -25,15 +27,21 @@ import io.github.assenttx.spring.AssentTransactional;
 import io.github.assenttx.spring.LocalCommits;
 import jakarta.persistence.Entity;
 import jakarta.persistence.EntityManager;
+import jakarta.persistence.EntityManagerFactory;
 import jakarta.persistence.Id;
+import jakarta.persistence.LockModeType;
 import jakarta.persistence.PersistenceContext;
+import jakarta.persistence.Version;
 import java.net.InetSocketAddress;
 import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.SQLException;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
 import javax.sql.DataSource;
 import org.aopalliance.intercept.MethodInterceptor;
@@ -59,6 +67,7 @@ import org.springframework.dao.DataIntegrityViolationException;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.jdbc.support.JdbcTransactionManager;
+import org.springframework.orm.jpa.EntityManagerHolder;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.UnexpectedRollbackException;
@@ -73,6 +82,7 @@ class LocalCommitTest {
   private static final TxOptions PATIENT = TxOptions.defaults().timeout(Duration.ofMinutes(10)).idleTimeout(Duration.ofMinutes(10));
   /** Replaces the next COMMIT of the shop. */
   private static final AtomicReference<ThrowingConsumer<Connection>> NEXT_COMMIT = new AtomicReference<>();
+  private static final AtomicInteger OPEN_CONNECTIONS = new AtomicInteger();
 
   private static Servers servers;
   private static Postgres bank;
@@ -93,6 +103,7 @@ class LocalCommitTest {
     @Id
     long id;
     long price;
+    String charge;
 
     Purchase() {}
 
@@ -102,15 +113,24 @@ class LocalCommitTest {
     }
   }
 
+  @Entity(name = "shelf")
+  static class Shelf {
+    @Id
+    long id;
+    @Version
+    long version;
+  }
+
   @EnableAutoConfiguration
   static class Checkout {
     @PersistenceContext
     private EntityManager entities;
 
-    @Transactional
+    @Transactional(rollbackFor = Exception.class)
     public void place(long id, int account, long price) {
       entities.persist(new Purchase(id, price));
-      commits.add(Operation.of("bank", new Debit(account, price)),
+      commits.add(TxOptions.defaults().idempotencyKey("purchase/" + id),
+          Operation.of("bank", new Debit(account, price)),
           Operation.action("bank", "receipt", new Receipt(id)).afterCommit());
     }
 
@@ -130,7 +150,11 @@ class LocalCommitTest {
         @Override
         public Connection getConnection() throws SQLException {
           ProxyFactory proxy = new ProxyFactory(super.getConnection());
+          OPEN_CONNECTIONS.incrementAndGet();
           proxy.addAdvice((MethodInterceptor) call -> {
+            if (call.getMethod().getName().equals("close")) {
+              OPEN_CONNECTIONS.decrementAndGet();
+            }
             if (!call.getMethod().getName().equals("commit") || NEXT_COMMIT.get() == null) {
               return call.proceed();
             }
@@ -169,11 +193,19 @@ class LocalCommitTest {
 
   @BeforeAll
   static void start() throws Exception {
-    servers = new Servers("CREATE TABLE purchase (id bigint PRIMARY KEY, price bigint)");
+    servers = new Servers("CREATE TABLE purchase (id bigint PRIMARY KEY, price bigint, charge text UNIQUE DEFERRABLE INITIALLY DEFERRED);"
+        + "CREATE TABLE shelf (id bigint PRIMARY KEY, version bigint); INSERT INTO shelf VALUES (1, 0)");
     bank = servers.createDatabase("CREATE TABLE debit (amount bigint CHECK (amount < 1000)); CREATE TABLE receipt (id bigint)");
     bankPool = bank.pool(4);
     Participant participant = Participant.builder("bank", Database.of(bankPool))
         .operation("debit", Debit.class, (call, debit) -> Postgres.update(call.db(), "INSERT INTO debit VALUES (?)", debit.amount()))
+        .actionWithResult("charge", String.class, (call, card) -> {
+          if (card.equals("stolen")) {
+            throw Refusal.withCode("declined", "card declined");
+          }
+          return "charge-1";
+        })
+        .undo("charge", String.class, (call, card) -> {})
         .action("receipt", Receipt.class, (call, receipt) -> Postgres.update(call.db(), "INSERT INTO receipt VALUES (?)", receipt.order()))
         .build();
     listener = participant.listen(new InetSocketAddress("127.0.0.1", 0), "/assent");
@@ -217,9 +249,98 @@ class LocalCommitTest {
     assertEquals(List.of(amounts), bank.query("SELECT amount FROM debit ORDER BY 1"));
   }
 
+  private static String placeOnce(long id, int account, long price) {
+    try {
+      checkout.place(id, account, price);
+      return "placed";
+    } catch (DataIntegrityViolationException e) {
+      if (assent.outcome("purchase/" + id).state() == KeyOutcome.State.COMMITTED) {
+        return "already placed";
+      }
+      throw e;
+    }
+  }
+
+  private static void charge(String card) {
+    checkout.run(() -> {
+      Purchase purchase = context.getBean(EntityManager.class).merge(new Purchase(1, 0));
+      commits.add(Operation.action("bank", "charge", card));
+      commits.beforeCommit(transaction -> purchase.charge = transaction.branches().get(0).results().get(0).toString());
+    });
+  }
+
+  @Test
+  void callbackStoresAResultAndARefusalHasItsCode() throws Exception {
+    assertEquals("declined", assertThrows(AbortedException.class, () -> charge("stolen")).code());
+    charge("valid");
+    assertEquals(List.of("\"charge-1\""), servers.database.query("SELECT charge FROM purchase"));
+  }
+
+  @Test
+  void deferredConstraintFailsBeforeTheSubmission() throws Exception {
+    assertThrows(DataIntegrityViolationException.class, () -> checkout.run(() -> {
+      context.getBean(JdbcTemplate.class).update("INSERT INTO purchase VALUES (1, 1, 'same'), (2, 2, 'same')");
+      commits.add(PATIENT, debit(1000)); // which the bank would refuse
+    }));
+    audit();
+  }
+
+  @Test
+  void forcedVersionIncrementPrecedesTheSubmission() throws Exception {
+    checkout.run(() -> {
+      context.getBean(EntityManager.class).find(Shelf.class, 1, LockModeType.OPTIMISTIC_FORCE_INCREMENT);
+      commits.add(PATIENT, Operation.action("bank", "charge", "valid"));
+    });
+    assertEquals(List.of("1"), servers.database.query("SELECT version FROM shelf"));
+  }
+
+  @Test
+  void plainSavepointUnderJpaDropsItsOperations() throws Exception {
+    checkout.run(() -> {
+      buy(1);
+      context.getBean(JdbcTemplate.class).execute("SAVEPOINT s");
+      buy(2);
+      context.getBean(JdbcTemplate.class).execute("ROLLBACK TO s");
+    });
+    audit("1");
+  }
+
+  @Test
+  void noConnectionIsHeldDuringTheCheckEvenWithOpenInView() throws Exception {
+    List<Integer> held = new ArrayList<>();
+    InterruptingClient http = context.getBean(InterruptingClient.class);
+    EntityManagerFactory factory = context.getBean(EntityManagerFactory.class);
+    http.observer = request -> {
+      if (request.uri().getPath().endsWith("/commit")) {
+        held.add(OPEN_CONNECTIONS.get());
+      }
+    };
+    try (EntityManager view = factory.createEntityManager()) {
+      Way.SPRING.place(PATIENT, 1);
+      TransactionSynchronizationManager.bindResource(factory, new EntityManagerHolder(view));
+      Way.SPRING.place(PATIENT, 2);
+      assertEquals(2, view.createQuery("FROM purchase", Purchase.class).getResultList().size());
+    } finally {
+      TransactionSynchronizationManager.unbindResourceIfPossible(factory);
+      http.observer = request -> {};
+    }
+    assertEquals(List.of(0), held.stream().distinct().toList());
+    audit("1", "2");
+  }
+
   @Test
   void examplesOfTheGuideCommit() throws Exception {
-    checkout.place(1, 1, 70);
+    assertEquals("placed", placeOnce(1, 1, 70));
+    assertEquals("already placed", placeOnce(1, 1, 70));
+    assertEquals(KeyOutcome.State.NO_RECORD, assent.outcome("purchase/ä +&2").state());
+    DataSource dataSource = context.getBean(DataSource.class);
+    int rows = assent.commit("shop-db", dataSource, (db, operations) -> {
+      operations.add(TxOptions.defaults().idempotencyKey("purchase/3"), Operation.of("bank", new Debit(1, 20)));
+      try (PreparedStatement insert = db.prepareStatement("INSERT INTO purchase VALUES (3, 20)")) {
+        return insert.executeUpdate();
+      }
+    });
+    assertEquals(1, rows);
     try (Connection connection = context.getBean(DataSource.class).getConnection()) {
       connection.setAutoCommit(false);
       try (PreparedStatement insert = connection.prepareStatement("INSERT INTO purchase VALUES (2, 30)")) {
@@ -227,8 +348,7 @@ class LocalCommitTest {
       }
       assent.commit("shop-db", connection, Operation.of("bank", new Debit(1, 30)));
     }
-    assertThrows(DataIntegrityViolationException.class, () -> checkout.place(1, 1, 70));
-    audit("30", "70");
+    audit("20", "30", "70");
     Await.equal(List.of("1"), () -> bank.query("SELECT id FROM receipt"));
   }
 
@@ -329,9 +449,14 @@ class LocalCommitTest {
 
   /** Starts an application with local commits, but without JPA and own branches. */
   static ConfigurableApplicationContext withJdbc(DataSource source, String service, String coordinator) {
+    return withJdbc(source, service, coordinator, Map.of());
+  }
+
+  static ConfigurableApplicationContext withJdbc(DataSource source, String service, String coordinator, Map<String, Object> more) {
+    Map<String, Object> settings = new HashMap<>(more);
+    settings.putAll(Map.of("assent.decided-by", service, "assent.endpoints", coordinator));
     AnnotationConfigApplicationContext plain = new AnnotationConfigApplicationContext();
-    plain.getEnvironment().getPropertySources()
-        .addFirst(new MapPropertySource("test", Map.of("assent.decided-by", service, "assent.endpoints", coordinator)));
+    plain.getEnvironment().getPropertySources().addFirst(new MapPropertySource("test", settings));
     plain.getBeanFactory().registerSingleton("source", source);
     plain.getBeanFactory().registerSingleton("manager", new JdbcTransactionManager(source));
     plain.register(AssentAutoConfiguration.class);

@@ -1,0 +1,100 @@
+package io.github.assenttx;
+
+import java.time.Duration;
+import java.util.Map;
+import java.util.concurrent.TimeUnit;
+import org.jspecify.annotations.Nullable;
+
+/** Remembers that the coordinator is down, so that local commits need not hold their connections while they find out. */
+final class Breaker {
+  /** Longer than a failover or a quick restart. */
+  static final Duration OUTAGE = Duration.ofSeconds(5);
+  private static final Duration PROBE = Duration.ofSeconds(3);
+  private static final Duration PROBE_INTERVAL = Duration.ofSeconds(1);
+
+  /** When the earliest attempt began that no sign of life has followed. */
+  private @Nullable Long silentSinceNanos;
+  private long lastAttemptNanos;
+  private long nextProbeNanos = System.nanoTime();
+  private boolean down;
+  private boolean probing;
+
+  /** Starts a call. During an outage, one call at a time is the probe, and tries each of the nodes once. */
+  synchronized Passage enter(int nodes) {
+    boolean probe = down && !probing && System.nanoTime() - nextProbeNanos >= 0;
+    probing |= probe;
+    return new Passage(probe, nodes);
+  }
+
+  static RejectedException rejection(String last) {
+    return new RejectedException("NOT_READY", "the coordinator has not responded for 5 s; last: " + last,
+        Map.of("cause", "coordinator_down", "hint", "retry later; this call has committed nothing"));
+  }
+
+  /** Returns how much longer the coordinator may stay silent. Short calls add up, unless a long pause separates them. */
+  private long patienceMillis() {
+    if (down) {
+      return 0;
+    }
+    long now = System.nanoTime();
+    long since = silentSinceNanos == null || now - lastAttemptNanos > OUTAGE.toNanos() ? now : silentSinceNanos;
+    silentSinceNanos = since;
+    lastAttemptNanos = now;
+    long millis = TimeUnit.NANOSECONDS.toMillis(since + OUTAGE.toNanos() - now);
+    down = millis <= 0;
+    return millis;
+  }
+
+  /** The attempts of one call. */
+  final class Passage implements AutoCloseable {
+    private final Deadline probeDeadline = Deadline.after(PROBE);
+    private boolean probe;
+    private int attemptsLeft;
+
+    private Passage(boolean probe, int nodes) {
+      this.probe = probe;
+      this.attemptsLeft = nodes;
+    }
+
+    /** Returns whether the next attempt must follow without a backoff. */
+    boolean isProbe() {
+      return probe;
+    }
+
+    /** Returns how long the next attempt may take. If that is not positive, the call must give up. */
+    long admit() {
+      synchronized (Breaker.this) {
+        if (!down) {
+          close();
+        }
+        if (!probe) {
+          return patienceMillis();
+        }
+        return attemptsLeft-- > 0 ? probeDeadline.millisLeft() : 0;
+      }
+    }
+
+    /** Reports an attempt's end. Any status below 500 is a sign of life. */
+    void report(boolean alive) {
+      synchronized (Breaker.this) {
+        lastAttemptNanos = System.nanoTime();
+        if (alive) {
+          silentSinceNanos = null;
+          down = false;
+          close();
+        }
+      }
+    }
+
+    @Override
+    public void close() {
+      synchronized (Breaker.this) {
+        if (probe) {
+          probe = false;
+          probing = false;
+          nextProbeNanos = System.nanoTime() + PROBE_INTERVAL.toNanos();
+        }
+      }
+    }
+  }
+}

@@ -1,0 +1,19 @@
+package io.github.assenttx;
+
+import java.util.List;
+
+/** The other side of one local commit: the coordinator, or a test's {@link Recorder}. */
+interface Decider {
+  /** Returns the transaction once its operations are ready, with its mark if it needs one. */
+  Json submit(TxOptions options, List<Operation> operations, Deadline deadline);
+
+  /** Follows a local rollback. */
+  void release();
+
+  /**
+   * Follows the COMMIT, and returns the decided transaction.
+   *
+   * @param succeeded whether the database has confirmed the COMMIT, which may have taken effect either way
+   */
+  Transaction check(boolean succeeded, Deadline deadline);
+}

@@ -1,0 +1,82 @@
+package io.github.assenttx;
+
+import java.lang.System.Logger.Level;
+import java.sql.Connection;
+import java.sql.SQLException;
+import javax.sql.DataSource;
+import org.jspecify.annotations.Nullable;
+
+/** A local commit on a connection of its own, which returns to its pool before the coordinator is asked for the outcome. */
+final class JdbcCommit {
+  private final JdbcTransaction transaction;
+  private final Connection connection;
+  private final LocalCommit local;
+  private boolean marked;
+
+  JdbcCommit(Assent assent, String service, DataSource source) throws SQLException {
+    transaction = JdbcTransaction.begin(source);
+    connection = transaction.connection();
+    try {
+      local = assent.localCommit(service, connection);
+    } catch (RuntimeException e) {
+      release();
+      throw e;
+    }
+  }
+
+  <T extends @Nullable Object, E extends Throwable> T run(Assent.LocalFunction<T, E> work) throws E, SQLException {
+    T value;
+    try {
+      value = perform(work);
+    } catch (Throwable failure) {
+      local.detach(false);
+      release();
+      local.rollBack();
+      throw failure;
+    }
+    try {
+      connection.commit();
+    } catch (SQLException | RuntimeException failure) {
+      local.detach(false);
+      release();
+      if (!marked || local.commitFailed().isAborted()) {
+        throw failure;
+      }
+      return value;
+    }
+    local.detach(true);
+    release();
+    if (marked) {
+      local.committed();
+    }
+    return value;
+  }
+
+  private <T extends @Nullable Object, E extends Throwable> T perform(Assent.LocalFunction<T, E> work) throws E, SQLException {
+    if (Dialect.of(connection) != Dialect.POSTGRESQL) {
+      Sql.execute(connection, "SAVEPOINT assent_begun");
+    }
+    ConnectionHandle handle = new ConnectionHandle(connection, local.operations());
+    Operations outer = Operations.find();
+    Operations.setCurrent(local.operations());
+    try {
+      T value = work.call(handle.proxy(), local.operations());
+      handle.checkUntouched();
+      marked = local.markAdded(() -> {});
+      handle.checkUntouched();
+      return value;
+    } finally {
+      handle.revoke();
+      Operations.setCurrent(outer);
+    }
+  }
+
+  /** The transaction has ended by now, so a failure here says nothing about its outcome. */
+  private void release() {
+    try {
+      transaction.end(LocalTransaction.End.ROLLBACK);
+    } catch (SQLException | RuntimeException e) {
+      Assent.LOG.log(Level.DEBUG, "cannot reset the connection of a local commit", e);
+    }
+  }
+}

@@ -1,0 +1,83 @@
+package io.github.assenttx;
+
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.function.Function;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * Takes the place of the coordinator in a unit test: see {@link Assent.Builder#recorder}. The local work really commits, but its operations
+ * are only recorded.
+ */
+public final class Recorder {
+  private final Instant createdAt = Instant.now();
+  private final List<Submission> submissions = new ArrayList<>();
+  private final Map<String, Json> holders = new HashMap<>();
+  private Function<Operation, @Nullable Object> results = operation -> null;
+  private Transaction.@Nullable Abort refusal;
+
+  /**
+   * What a local commit would have submitted.
+   *
+   * @param service the deciding service
+   */
+  public record Submission(String service, List<Operation> operations, @Nullable String idempotencyKey, Map<String, String> labels) {}
+
+  /** Returns a recorder without submissions. */
+  public Recorder() {}
+
+  /** Returns the submissions of the local transactions that have committed, in order. */
+  public synchronized List<Submission> submissions() {
+    return List.copyOf(submissions);
+  }
+
+  /** Sets the source of each operation's result, for {@link Operations#beforeCommit}. By default, all results are null. */
+  public synchronized void results(Function<Operation, @Nullable Object> resultOf) {
+    results = resultOf;
+  }
+
+  /** Makes the next submission abort as if the service had refused it. */
+  public synchronized void refuseNext(String service, Refusal reason) {
+    refusal = new Transaction.Abort("VOTED_NO", String.valueOf(reason.getMessage()), service, reason.isRetryable(), reason.refusalCode());
+  }
+
+  /** Returns the transaction as the coordinator would report it. There, a service's operations share a branch. */
+  synchronized Json prepare(String id, Submission submission, Payloads payloads) {
+    Json holder = holders.get(submission.idempotencyKey);
+    if (holder != null) {
+      throw new ReplayedException(holder);
+    }
+    Transaction.Abort abort = refusal;
+    refusal = null;
+    if (abort != null) {
+      throw new AbortedException(id, abort);
+    }
+    Map<Object, List<Operation>> groups = new LinkedHashMap<>();
+    for (Operation operation : submission.operations) {
+      groups.computeIfAbsent(operation.actionName() == null ? operation.service() : operation, key -> new ArrayList<>()).add(operation);
+    }
+    List<Json> branches = groups.values().stream().map(group -> Json.object("service", group.get(0).service(), "state", "prepared",
+        "results", group.stream().map(operation -> payloads.encode(results.apply(operation))).toList())).toList();
+    return Json.object("id", id, "state", "preparing", "branches", branches, "labels", submission.labels);
+  }
+
+  synchronized Transaction commit(Submission submission, Json prepared) {
+    Json committed = Json.object("id", prepared.get("id"), "state", "committed", "branches", prepared.get("branches"),
+        "labels", submission.labels, "idempotency_key", submission.idempotencyKey);
+    submissions.add(submission);
+    if (submission.idempotencyKey != null) {
+      holders.put(submission.idempotencyKey, committed);
+    }
+    return Transaction.of(committed);
+  }
+
+  synchronized KeyOutcome outcome(String key) {
+    Json holder = holders.get(key);
+    return holder == null ? new KeyOutcome(KeyOutcome.State.NO_RECORD, null, createdAt)
+        : new KeyOutcome(KeyOutcome.State.COMMITTED, Transaction.of(holder), createdAt);
+  }
+}
