@@ -5,6 +5,7 @@ import java.lang.reflect.Method;
 import java.util.List;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
+import org.apache.commons.logging.LogFactory;
 import org.hibernate.engine.spi.SessionImplementor;
 import org.jspecify.annotations.Nullable;
 import org.springframework.aop.Advisor;
@@ -85,8 +86,12 @@ final class OutcomeWait {
     if (request == null) {
       return;
     }
-    if (SpringTransaction.HAS_HIBERNATE) {
-      OpenSessions.disconnect();
+    try {
+      if (SpringTransaction.HAS_HIBERNATE) {
+        OpenSessions.disconnect();
+      }
+    } catch (RuntimeException e) { // the caller would take it for a failure of the transaction, which has ended
+      LogFactory.getLog(OutcomeWait.class).debug("cannot release the connection of an open session", e);
     }
     request.run();
   }
