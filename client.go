@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 	"github.com/assent-tx/assent/internal/sdk/home"
 )
 
@@ -133,6 +134,8 @@ const (
 	responseTimeout = 20 * time.Second
 )
 
+var retries = backoff.Of(initialBackoff, maxBackoff)
+
 // noResponseError means that the context ended before the outcome of the request was known.
 // It includes the last response as text only, because an *Error in the chain would mean that
 // nothing was changed.
@@ -229,7 +232,7 @@ func (c *Client) retry(ctx context.Context, work newWork, key *string, r *discov
 		if !sleep(ctx, wait) {
 			return &noResponseError{fmt.Errorf("%w; last: %s", ended(ctx), last), false, unaccepted}
 		}
-		pause = min(2*pause, maxBackoff)
+		pause = retries.Next(pause)
 	}
 }
 

@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 )
 
 // This file sends the submission of a local commit with Config.FailFast. The coordinator reports services that are
@@ -97,7 +99,8 @@ type fastSubmission struct {
 func (f *fastSubmission) send(ctx context.Context, body *submitBody) (*submitted, error) {
 	f.overload = overloadRetries{budget: f.c.retries, work: newTransaction}
 	f.heardAt = time.Now()
-	for pause := initialBackoff; ; pause = min(2*pause, unreadyBackoff) {
+	policy := backoff.Of(initialBackoff, unreadyBackoff)
+	for pause := policy.First; ; pause = policy.Next(pause) {
 		got, after, err := f.attempt(ctx, body)
 		switch {
 		case err == nil && (got.Mark.SQL != "" || got.Committed() || got.Aborted()):

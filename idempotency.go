@@ -83,7 +83,7 @@ func (c *Client) awaitHolder(ctx context.Context, t *Transaction, u until) (*Tra
 		ctx, cancel = context.WithTimeout(ctx, seenWithin)
 		defer cancel()
 	}
-	for pause := initialBackoff; u != untilDecided && t.State != "committed"; pause = min(2*pause, maxBackoff) {
+	for pause := retries.First; u != untilDecided && t.State != "committed"; pause = retries.Next(pause) {
 		sleep(ctx, pause)
 		switch now, err := c.Get(ctx, t.ID); {
 		case err == nil:

@@ -370,7 +370,7 @@ func (l *localCall) outcome(ctx context.Context) (*Transaction, error) {
 		body.Wait = "completed"
 	}
 	var reported *Transaction
-	for pause := initialBackoff; ; pause = min(2*pause, maxBackoff) {
+	for pause := retries.First; ; pause = retries.Next(pause) {
 		t, err := l.c.transactionCallWithin(within, seenWithin, l.id, http.MethodPost, submitPath+"/"+l.id+"/commit", body)
 		switch {
 		case reported != nil && reported.Committed() && forgotten(err):

@@ -6,6 +6,8 @@ import (
 	mathrand "math/rand/v2"
 	"sync"
 	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 )
 
 // This file bounds the retries of requests that are rejected with OVERLOADED. All SDKs follow the same rule,
@@ -88,7 +90,7 @@ func (o *overloadRetries) applies(rejected *Error) bool {
 // next returns the delay before the next attempt, or a negative one to give up. A request that may have been
 // accepted is not given up, because only a retry can reveal its outcome.
 func (o *overloadRetries) next(ctx context.Context, service string, retryAfter time.Duration, maybeAccepted bool) time.Duration {
-	o.backoff = max(retryAfter, minOverloadBackoff, min(2*o.backoff, maxOverloadBackoff))
+	o.backoff = max(retryAfter, backoff.Of(minOverloadBackoff, maxOverloadBackoff).Next(o.backoff))
 	delay := o.backoff + mathrand.N(o.backoff/2)
 	if maybeAccepted {
 		return delay

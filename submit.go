@@ -122,7 +122,7 @@ func (c *Client) decide(ctx context.Context, s Submission) (*Transaction, error)
 	body, keys := c.submitBody(s)
 	accepted := false
 	var reported *Transaction
-	for pause := initialBackoff; ; pause = min(2*pause, maxBackoff) {
+	for pause := retries.First; ; pause = retries.Next(pause) {
 		work := newTransaction
 		if accepted {
 			work = noNewWork

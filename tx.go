@@ -294,7 +294,7 @@ func (tx *Tx) commit(ctx context.Context) error {
 		wait = "decided"
 	}
 	var reported *Transaction
-	for pause := initialBackoff; ; pause = min(2*pause, maxBackoff) {
+	for pause := retries.First; ; pause = retries.Next(pause) {
 		t, err := tx.requestCommit(ctx, wait)
 		if !accepted && errors.As(err, new(*noResponseError)) {
 			tx.resendCommit(ctx)
@@ -353,7 +353,7 @@ func (tx *Tx) complete(ctx context.Context) error {
 		}
 		return nil
 	}
-	for pause := initialBackoff; ; pause = min(2*pause, maxBackoff) {
+	for pause := retries.First; ; pause = retries.Next(pause) {
 		now, err := tx.requestCommit(ctx, "completed")
 		var none *noResponseError
 		switch {

@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"slices"
 	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 )
 
 // An abort is reported at the decision, while the coordinator is still undoing the transaction's
@@ -28,7 +30,8 @@ func (tx *Tx) awaitUndone(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, undoTimeout)
 	defer cancel()
 	t := tx.atAbort.Load()
-	for pause := initialBackoff; ; pause = min(2*pause, maxUndoBackoff) {
+	policy := backoff.Of(initialBackoff, maxUndoBackoff)
+	for pause := policy.First; ; pause = policy.Next(pause) {
 		switch {
 		case t == nil: // the abort was reported by another service's step
 		case t.hazardous():

@@ -15,6 +15,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 )
 
 // Batching replaces only the HTTP exchange of an attempt. Choosing a node, failover, and the checks of the
@@ -212,7 +214,7 @@ func (n *Nodes) probeBatches(e *endpoint, cluster string) {
 		q.backoff = 0
 		return
 	}
-	q.backoff = min(max(2*q.backoff, time.Second), unbatchedFor)
+	q.backoff = backoff.Of(time.Second, unbatchedFor).Next(q.backoff)
 	q.pausedTill = time.Now().Add(q.backoff)
 }
 

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 )
 
 // Nodes tracks the known nodes of one coordinator cluster. It is safe for concurrent use.
@@ -502,9 +504,9 @@ func (n *Nodes) markFailedLocked(e *endpoint, err error) {
 	if e.failures == 0 {
 		n.log.Debug("assent: skipping a node", "node", e.name, "error", err)
 	}
-	backoff := min(minBackoff<<min(e.failures, 10), maxBackoff)
+	delay := backoff.Of(minBackoff, maxBackoff).After(e.failures)
 	e.failures++
-	e.until = now.Add(backoff/2 + rand.N(backoff/2))
+	e.until = now.Add(backoff.Jitter(delay, rand.Uint64()))
 	n.stale = true
 	n.reseed = n.reseed || e.seed
 	if n.current == e {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 	"github.com/assent-tx/assent/participant/internal/registry"
 )
 
@@ -127,9 +128,10 @@ func (g *Registrar) Sync(ctx context.Context) error {
 		return ctx.Err()
 	}
 	reply := <-request.reply // Run gives up when either context ends
-	for backoff := registry.InitialBackoff; reply.pending; backoff = min(2*backoff, time.Second) {
+	policy := backoff.Of(registry.InitialBackoff, time.Second)
+	for delay := policy.First; reply.pending; delay = policy.Next(delay) {
 		select {
-		case <-time.After(backoff):
+		case <-time.After(delay):
 		case <-ctx.Done():
 			return ctx.Err()
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
@@ -129,7 +130,8 @@ func (c *client) send(ctx context.Context, r *discovery.Request) (response *disc
 	defer nodes.Close()
 	until, first := time.Now().Add(c.flags.RetryFor), true
 	maybeAccepted := false // whether any attempt may have been accepted
-	for backoff := 50 * time.Millisecond; ; backoff = min(2*backoff, time.Second) {
+	policy := backoff.Of(50*time.Millisecond, time.Second)
+	for delay := policy.First; ; delay = policy.Next(delay) {
 		response, err := sendOnce(ctx, nodes, r)
 		var refused *rejection
 		errors.As(err, &refused)
@@ -145,7 +147,7 @@ func (c *client) send(ctx context.Context, r *discovery.Request) (response *disc
 			return response, nodes.Cluster(), nil
 		}
 		maybeAccepted = maybeAccepted || r.MaybeTaken() || errors.Is(err, errNoReason) || refused != nil && !refused.Untaken()
-		wait := backoff/2 + rand.N(backoff/2)
+		wait := backoff.Jitter(delay, rand.Uint64())
 		if refused != nil && refused.Status == http.StatusTooManyRequests {
 			wait = max(wait, refused.RetryAfter)
 		}

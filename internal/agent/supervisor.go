@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 )
 
 const (
@@ -50,7 +52,7 @@ func (v *Supervisor) Outage() (outage Outage, down bool) {
 func (v *Supervisor) Run(ctx context.Context, p Process, attach func(*Server) (detach func())) {
 	p.onUnreachable = func(err error) { v.recordError(err) }
 	v.beginOutage()
-	for backoff := time.Duration(0); ; {
+	for delay := time.Duration(0); ; {
 		served, err := v.runOnce(ctx, p, attach)
 		if ctx.Err() != nil {
 			if err != nil && !errors.Is(err, context.Canceled) {
@@ -60,14 +62,14 @@ func (v *Supervisor) Run(ctx context.Context, p Process, attach func(*Server) (d
 		}
 		if served >= stableAfter {
 			v.beginOutage()
-			backoff = 0
+			delay = 0
 		}
 		if err != nil && v.recordError(err) {
 			p.Logger.Error("agent failed; retrying", "service", v.settings.Service, "error", err)
 		}
-		backoff = min(max(2*backoff, openRetryDelay), maxRestartBackoff)
+		delay = backoff.Of(openRetryDelay, maxRestartBackoff).Next(delay)
 		select {
-		case <-time.After(backoff):
+		case <-time.After(delay):
 		case <-ctx.Done():
 			return
 		}

@@ -14,6 +14,8 @@ import (
 	"net/http"
 	"slices"
 	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 )
 
 // NewID returns a UUIDv7 with the given time.
@@ -57,11 +59,12 @@ func ServeOn(l net.Listener, h http.Handler) (url string, stop func()) {
 // result of done.
 func Poll(timeout time.Duration, done func() bool) bool {
 	deadline := time.Now().Add(timeout)
-	for backoff := 4 * time.Millisecond; !done(); backoff = min(2*backoff, 200*time.Millisecond) {
+	policy := backoff.Of(4*time.Millisecond, 200*time.Millisecond)
+	for delay := policy.First; !done(); delay = policy.Next(delay) {
 		if time.Now().After(deadline) {
 			return false
 		}
-		time.Sleep(backoff)
+		time.Sleep(delay)
 	}
 	return true
 }

@@ -329,7 +329,7 @@ func (l *lane) readThrough(ctx context.Context, end int64) error {
 }
 
 func (l *lane) backOff() {
-	l.notBefore = time.Now().Add(backoff(l.failedOpens+l.fencings, maxLaneBackoff))
+	l.notBefore = time.Now().Add(retryDelay(l.failedOpens+l.fencings, maxLaneBackoff))
 }
 
 func (l *lane) closeSession() {

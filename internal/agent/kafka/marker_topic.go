@@ -25,7 +25,7 @@ func (ts *topics) openMarkerTopic(ctx context.Context) error {
 			return err
 		}
 		for attempt := 1; err != nil && attempt < 8; attempt++ { // the brokers learn of it asynchronously
-			if !sleep(ctx, backoff(attempt, time.Second)) {
+			if !sleep(ctx, retryDelay(attempt, time.Second)) {
 				return ctx.Err()
 			}
 			t, err = ts.lookup(ctx, ts.marker)

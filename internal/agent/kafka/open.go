@@ -113,7 +113,7 @@ func findCoordinator(ctx context.Context, client *kgo.Client, id string) (err er
 	for attempt := 1; ; attempt++ {
 		err = kadm.NewClient(client).FindTxnCoordinators(ctx, id).Error()
 		// A new cluster creates its transaction log on the first request.
-		if !errors.Is(err, kerr.CoordinatorNotAvailable) || attempt == 6 || !sleep(ctx, backoff(attempt, time.Second)) {
+		if !errors.Is(err, kerr.CoordinatorNotAvailable) || attempt == 6 || !sleep(ctx, retryDelay(attempt, time.Second)) {
 			break
 		}
 	}

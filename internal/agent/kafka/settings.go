@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 )
 
 // Kind describes the command `assent agent kafka`.
@@ -128,7 +129,7 @@ func (s *Settings) options(t *target, log *slog.Logger) ([]kgo.Opt, error) {
 		kgo.SeedBrokers(t.Hosts...), kgo.ClientID("assent"), kgo.DisableClientMetrics(),
 		// Fail within a call's timeout. The lanes and the coordinator do the long-term retrying.
 		kgo.DialTimeout(3 * time.Second), kgo.RequestRetries(4), kgo.MetadataMinAge(100 * time.Millisecond),
-		kgo.RetryBackoffFn(func(failures int) time.Duration { return backoff(failures, time.Second) }),
+		kgo.RetryBackoffFn(func(failures int) time.Duration { return retryDelay(failures, time.Second) }),
 	}
 	if t.tls {
 		config, err := s.TLS(log)
@@ -146,8 +147,7 @@ func (s *Settings) options(t *target, log *slog.Logger) ([]kgo.Opt, error) {
 	return append(opts, s.clientOptions...), nil
 }
 
-// backoff returns a random delay that grows with the number of consecutive failures, up to limit.
-func backoff(failures int, limit time.Duration) time.Duration {
-	d := min(25*time.Millisecond<<min(failures, 10), limit)
-	return d/2 + rand.N(d/2)
+// retryDelay returns a random delay that grows with the number of consecutive failures, up to limit.
+func retryDelay(failures int, limit time.Duration) time.Duration {
+	return backoff.Jitter(backoff.Of(25*time.Millisecond, limit).After(failures), rand.Uint64())
 }

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/assent-tx/assent/internal/agent/publish"
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -126,11 +127,12 @@ func (c *client) watch(ctx context.Context, conn *connection) {
 // reconnect returns a new connection, or nil when ctx is done.
 func (c *client) reconnect(ctx context.Context) *connection {
 	warning := rate.Sometimes{Interval: 30 * time.Second}
-	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+	policy := backoff.Of(minBackoff, maxBackoff)
+	for delay := policy.First; ; delay = policy.Next(delay) {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(backoff):
+		case <-time.After(delay):
 		}
 		conn, err := c.dial(ctx)
 		c.set(conn, err)

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
@@ -107,7 +108,8 @@ func (l *Load) transfer(ctx context.Context, client *http.Client) error {
 	if err != nil {
 		return err
 	}
-	for pause := 5 * time.Millisecond; ; pause = min(2*pause, 250*time.Millisecond) {
+	policy := backoff.Of(5*time.Millisecond, 250*time.Millisecond)
+	for pause := policy.First; ; pause = policy.Next(pause) {
 		state, err := l.submit(ctx, client, body)
 		switch {
 		case errors.Is(err, errExpired) && time.Since(made) >= youngestExpired:

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/cluster/peer"
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -74,7 +75,8 @@ func (k *leaderCall[Q, A]) at(ctx context.Context, c *Cluster, shard uint32, req
 	}
 	var leaderDeadline time.Time // when to stop waiting for a leader
 	maybeExecuted := false       // an attempt may have been executed
-	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+	policy := backoff.Of(minBackoff, maxBackoff)
+	for delay := policy.First; ; delay = policy.Next(delay) {
 		changed := c.changes()
 		leader := c.leader(shard)
 		var err error
@@ -104,11 +106,11 @@ func (k *leaderCall[Q, A]) at(ctx context.Context, c *Cluster, shard uint32, req
 		if ctx.Err() != nil || now.After(leaderDeadline) || c.ctx.Err() != nil || c.cfg.Port == nil && r.driver.Stopping() {
 			return response, c.finalError(shard, leader, maybeExecuted, err)
 		}
-		timer := time.NewTimer(backoff/2 + rand.N(backoff/2))
+		timer := time.NewTimer(backoff.Jitter(delay, rand.Uint64()))
 		select {
 		case <-timer.C:
 		case <-changed:
-			backoff = minBackoff
+			delay = minBackoff
 		case <-ctx.Done():
 		case <-c.ctx.Done():
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/schedule"
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -128,7 +129,7 @@ func (s *Sweeper) finish(e *entry, orphans []wire.Orphan, complete bool, err err
 		return o.Error != "" || o.Cause == wire.OrphanOtherService
 	}
 	if err != nil || e.disabled.Count+e.unsafe.Count > 0 || slices.ContainsFunc(orphans, transient) {
-		e.backoff = min(max(2*e.backoff, firstBackoff), interval)
+		e.backoff = backoff.Of(firstBackoff, interval).Next(e.backoff)
 	} else {
 		e.backoff = 0
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/publish"
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -162,7 +163,8 @@ func Eventually(t testing.TB, f func() error) {
 func retry(ctx context.Context, f func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	for backoff := 10 * time.Millisecond; ; backoff = min(2*backoff, 500*time.Millisecond) {
+	policy := backoff.Of(10*time.Millisecond, 500*time.Millisecond)
+	for delay := policy.First; ; delay = policy.Next(delay) {
 		err := f()
 		if err == nil {
 			return nil
@@ -170,7 +172,7 @@ func retry(ctx context.Context, f func() error) error {
 		select {
 		case <-ctx.Done():
 			return err
-		case <-time.After(backoff):
+		case <-time.After(delay):
 		}
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 )
 
 // startTimeout allows for crash recovery, or for a JVM, on a heavily loaded machine.
@@ -42,7 +44,8 @@ func (p *Process) Start(ctx context.Context, ready func(context.Context) error) 
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	name := filepath.Base(p.Command[0])
-	for backoff := 10 * time.Millisecond; ; backoff = min(2*backoff, 100*time.Millisecond) {
+	policy := backoff.Of(10*time.Millisecond, 100*time.Millisecond)
+	for delay := policy.First; ; delay = policy.Next(delay) {
 		err := ready(ctx)
 		if err == nil {
 			return nil
@@ -52,7 +55,7 @@ func (p *Process) Start(ctx context.Context, ready func(context.Context) error) 
 			return fmt.Errorf("%s %w; its log ends:\n%s", name, ErrExited, p.Log())
 		case <-ctx.Done():
 			return fmt.Errorf("%s is not ready: %w: %w; its log ends:\n%s", name, ctx.Err(), err, p.Log())
-		case <-time.After(backoff):
+		case <-time.After(delay):
 		}
 	}
 }

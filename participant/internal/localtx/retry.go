@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 	"github.com/assent-tx/assent/participant/internal/store"
 )
@@ -21,7 +22,7 @@ const (
 
 // Retry runs f, and retries it with backoff after a retryable error, up to maxAttempts attempts.
 func (db *DB) Retry(ctx context.Context, maxAttempts int, f func() error) error {
-	backoff := InitialBackoff
+	delay := InitialBackoff
 	for attempt := 1; ; attempt++ {
 		err := f()
 		switch {
@@ -34,16 +35,16 @@ func (db *DB) Retry(ctx context.Context, maxAttempts int, f func() error) error 
 		case attempt == maxAttempts:
 			return fmt.Errorf("%w: the database was busy %d times: %w", protocol.ErrOverloaded, attempt, err)
 		}
-		if ended := SleepBackoff(ctx, &backoff); ended != nil {
+		if ended := SleepBackoff(ctx, &delay); ended != nil {
 			return fmt.Errorf("%w; the database was busy: %w", ended, err)
 		}
 	}
 }
 
 // SleepBackoff sleeps before a retry, with jitter, and doubles the backoff.
-func SleepBackoff(ctx context.Context, backoff *time.Duration) error {
-	timer := time.NewTimer(*backoff/2 + rand.N(*backoff))
-	*backoff = min(2**backoff, maxBackoff)
+func SleepBackoff(ctx context.Context, delay *time.Duration) error {
+	timer := time.NewTimer(*delay/2 + rand.N(*delay))
+	*delay = backoff.Of(InitialBackoff, maxBackoff).Next(*delay)
 	select {
 	case <-timer.C:
 		return nil

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
@@ -89,7 +90,8 @@ func (r *Request) readAcceptance(response *discovery.Answer) (Acceptance, error)
 // Retry calls attempt with backoff until it succeeds, ctx ends or giveUp returns true. It logs each new rejection.
 func Retry(ctx context.Context, nodes *discovery.Nodes, service string, giveUp func(error) bool, attempt func() (Acceptance, error)) (Acceptance, error) {
 	logged := ""
-	for backoff := InitialBackoff; ; backoff = min(2*backoff, maxBackoff) {
+	policy := backoff.Of(InitialBackoff, maxBackoff)
+	for delay := policy.First; ; delay = policy.Next(delay) {
 		accepted, err := attempt()
 		if err == nil {
 			return accepted, nil
@@ -102,7 +104,7 @@ func Retry(ctx context.Context, nodes *discovery.Nodes, service string, giveUp f
 			logged = rejected.text
 			nodes.Logger().WarnContext(ctx, "assent: the service is not registered yet", "service", service, "error", logged)
 		}
-		timer := time.NewTimer(backoff/2 + rand.N(backoff/2))
+		timer := time.NewTimer(backoff.Jitter(delay, rand.Uint64()))
 		select {
 		case <-timer.C:
 		case <-ctx.Done():

@@ -8,6 +8,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 )
 
 // This node dials two streams to each member, which all shards share. Votes and heartbeats have their own,
@@ -115,7 +117,7 @@ func (l *link) dial(ctx context.Context, h hello) (*conn, error) {
 		return c.(*conn), nil //nolint:forcetypeassert // dialMember returns a *conn
 	}
 	if !errors.Is(err, errNoStreams) && !errors.Is(err, errShardRefused) && (retry || l.failure == nil) { // concurrent failures count once
-		l.failure, l.backoff = err, min(max(2*l.backoff, minDialBackoff), maxDialBackoff)
+		l.failure, l.backoff = err, backoff.Of(minDialBackoff, maxDialBackoff).Next(l.backoff)
 		l.retryAt = time.Now().Add(l.backoff - rand.N(l.backoff/4))
 	}
 	return nil, err

@@ -15,6 +15,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 	"github.com/assent-tx/assent/internal/protocol/batch"
 )
 
@@ -284,7 +285,7 @@ func (b *batcher) extendPause() {
 	if now.Sub(b.probeAt) > maxPause {
 		b.pause = 0
 	}
-	b.pause = min(max(2*b.pause, minPause), maxPause)
+	b.pause = backoff.Of(minPause, maxPause).Next(b.pause)
 	b.probeAt = now.Add(b.pause)
 }
 
