@@ -40,6 +40,7 @@ func Open(ctx context.Context, s *Settings, baseURL string, registerer prometheu
 	if err != nil {
 		return nil, err
 	}
+	log = slog.New(limitRepeats(log.Handler()))
 	if slices.Contains(s.Blank, "operations") {
 		log.Warn("the setting operations is blank, so the agent runs any SQL that clients send: name a file, or remove the setting", "service", s.Service)
 	}

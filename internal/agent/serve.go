@@ -76,7 +76,7 @@ func Start(ctx context.Context, s *Settings, p *Process) (*Server, error) {
 		// An action is canceled with its call, so allow for the longest timeout of a retry.
 		limits.CallTimeout = maxTimeoutGrowth * agent.settings.ActionTimeout
 	}
-	served, err := s.Trust().Handler(s.Service, agent.resource, limits, p.Logger)
+	served, err := s.Trust().Handler(s.Service, agent.resource, limits, slog.New(limitRepeats(p.Logger.Handler())))
 	if err != nil {
 		agent.Close()
 		return nil, errors.Join(err, l.Close())
