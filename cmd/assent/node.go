@@ -70,6 +70,7 @@ func (c *serveCmd) shard() shard.Config {
 	}
 	s.MaxOpenTransactions = c.MaxOpenTransactions
 	s.MaxWaitingRequests = c.MaxWaitingRequests
+	s.NoWaitingTimeRule = c.NoWaitingTimeRule
 	s.MaxKeyWaiters = c.MaxKeyWaiters
 	s.MaxLockWaitUs = c.MaxLockWait.Microseconds()
 	s.MaxPreparedUs = c.MaxPreparedTime.Microseconds()

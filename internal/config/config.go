@@ -86,6 +86,7 @@ type Serve struct {
 	MaxOpenTransactions  int           `group:"transactions" default:"20000" help:"Maximum number of open transactions, excluding those waiting for a service to respond; more are rejected."`
 	MaxOperations        int           `group:"transactions" default:"64" help:"Maximum number of operations in a one-shot transaction or in one step."`
 	MaxKeys              int           `group:"transactions" default:"256" help:"Maximum number of keys that a one-shot transaction or one step declares."`
+	NoWaitingTimeRule    bool          `group:"transactions" help:"Accept new work however long it would wait for a service, a key or the log. The other limits still apply."`
 	MaxKeyWaiters        int           `group:"transactions" default:"1000" help:"Maximum number of transactions waiting for one key; more are rejected, unless they are older than those waiting."`
 	MaxLockWait          time.Duration `group:"transactions" default:"0s" help:"How long a one-shot transaction or one step may wait for locks before it is aborted; 0 means until its timeout."`
 

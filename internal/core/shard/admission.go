@@ -4,13 +4,14 @@ import (
 	"iter"
 	"math/bits"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/lock"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/fault/mutant"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
-// This file rejects new work that would wait too long for its timeout, before the work is logged. Otherwise every
+// This file applies the waiting-time rule of package flow to new work, before the work is logged. Without the rule, every
 // transaction under overload would reach the front of a queue just as it expires, and none would commit.
 //
 // The leader has a backlog for each queue that its transactions wait in. A service has several, since one of its
@@ -29,32 +30,16 @@ type Demand struct {
 // Lane identifies the calls to one action of a service, or to its prepared branches if Action is empty.
 type Lane struct{ Service, Action string }
 
-// The values of the detail "cause" in a rejection say what is overloaded.
-const (
-	CauseService = "service"
-	CauseKey     = "key"
-	CauseNode    = "node"
-	CauseShare   = "share"  // see shares.go
-	CauseMemory  = "memory" // see memory.go
-
-	CauseServiceDown = "service_down"
-)
-
 const (
 	// A transaction waits for its node several times: for each record and each response.
 	nodeWaits = 4
-	// The first step of an interactive transaction leaves time for others, and gets this fraction of what is left.
-	// Later steps get half as much again, because their rejection wastes the earlier ones.
-	firstStepDivisor, laterStepDivisor = 6, 4
 	// A submission with a longer timeout than this is part of a batch. Its calls have their own queue.
 	batchTimeoutMs = 60_000
-
-	minRetryAfterMs, maxRetryAfterMs = 200, 5000
 )
 
 // queueID identifies a backlog.
 type queueID struct {
-	cause string
+	limit *flow.Limit
 	name  string // of the service or the key
 
 	// The fields below keep apart the calls to a service that may wait for different times.
@@ -71,30 +56,34 @@ func serviceQueue(l Lane, timeoutMs uint32, continues bool) queueID {
 	if timeoutMs > batchTimeoutMs {
 		timeouts++ // never shared with calls that are not part of a batch
 	}
-	return queueID{cause: CauseService, name: l.Service, action: l.Action, timeouts: timeouts, continues: continues}
+	return queueID{limit: flow.ServiceWait, name: l.Service, action: l.Action, timeouts: timeouts, continues: continues}
 }
 
 // backlogs holds the leader's backlogs.
 type backlogs struct {
-	byQueue map[queueID]*backlog
+	byQueue map[queueID]*flow.Backlog
 	// pruneAt is the size of byQueue at which idle backlogs are next removed.
 	pruneAt int
 }
 
-func (s *Shard) backlog(q queueID) *backlog {
+func (s *Shard) backlog(q queueID) *flow.Backlog {
 	all := &s.backlogs
 	if b := all.byQueue[q]; b != nil {
 		return b
 	}
 	if len(all.byQueue) >= all.pruneAt {
 		for other, b := range all.byQueue { // order does not matter: the entries are independent
-			if b.length == 0 && !b.overloaded(s.now.MonoUs) {
+			if b.Idle(s.now.MonoUs) {
 				delete(all.byQueue, other)
 			}
 		}
 		all.pruneAt = 1024 + 2*len(all.byQueue)
 	}
-	b := &backlog{isLog: q.cause == CauseNode}
+	passes := int64(1)
+	if q.limit == flow.LogWait {
+		passes = nodeWaits
+	}
+	b := flow.NewBacklog(passes)
 	all.byQueue[q] = b
 	return b
 }
@@ -108,11 +97,11 @@ type newWork struct {
 }
 
 // userOf returns the user that the work counts as in a queue. All services share the node.
-func (w *newWork) userOf(q queueID) user {
-	if q.cause == CauseNode && len(w.Lanes) > 0 {
-		return user{w.owner, w.Lanes[0].Service}
+func (w *newWork) userOf(q queueID) flow.User {
+	if q.limit == flow.LogWait && len(w.Lanes) > 0 {
+		return flow.User{Owner: w.owner, Service: w.Lanes[0].Service}
 	}
-	return user{owner: w.owner}
+	return flow.User{Owner: w.owner}
 }
 
 // queues iterates over the queues in which the work would join the back.
@@ -132,7 +121,7 @@ func (w *newWork) queues() iter.Seq[queueID] {
 		}
 		keys := func(needs []lock.Need) bool {
 			for _, n := range needs {
-				if !yield(queueID{cause: CauseKey, name: n.Key}) {
+				if !yield(queueID{limit: flow.KeyWait, name: n.Key}) {
 					return false
 				}
 			}
@@ -144,7 +133,7 @@ func (w *newWork) queues() iter.Seq[queueID] {
 			}
 		}
 		if keys(w.locks) && w.run == nil {
-			yield(queueID{cause: CauseNode})
+			yield(queueID{limit: flow.LogWait})
 		}
 	}
 }
@@ -170,31 +159,15 @@ func (r *run) lane(i int) Lane {
 	return Lane{b.Service, b.Act.Name}
 }
 
-// budgetUs returns the time against which the wait of new work in a queue is judged.
-func (s *Shard) budgetUs(w *newWork, q queueID) int64 {
-	us := int64(w.TimeoutMs) * 1000
-	switch {
-	case w.run != nil && len(w.run.t.Steps) > 0:
-		us = (w.run.deadlineUs - s.now.MonoUs) / laterStepDivisor
-	case w.run != nil:
-		us = (w.run.deadlineUs - s.now.MonoUs) / firstStepDivisor
-	case q.cause == CauseNode:
-		us /= nodeWaits
+// in describes the work for the backlog of a queue.
+func (w *newWork) in(q queueID) flow.Work {
+	if w.run != nil {
+		return flow.Work{User: w.userOf(q), TimeoutUs: w.run.timeoutUs()}
 	}
-	if q.action != "" && s.cfg.MaxPreparedUs > 0 && w.prepares() {
-		us = min(us, s.cfg.MaxPreparedUs)
-	}
-	return max(us, 0)
+	return flow.Work{User: w.userOf(q), TimeoutUs: int64(w.TimeoutMs) * 1000}
 }
 
-func (w *newWork) prepares() bool {
-	for _, l := range w.Lanes {
-		if l.Action == "" {
-			return true
-		}
-	}
-	return false
-}
+func (r *run) timeoutUs() int64 { return int64(r.t.TimeoutMs) * 1000 }
 
 // admitWork returns an error if new work must be rejected for its share or its wait. Otherwise it counts the work as
 // accepted, so it must be the last check.
@@ -208,66 +181,67 @@ func (s *Shard) admitWork(w *newWork) *reason.Error {
 	if err := s.checkShares(w); err != nil {
 		return err
 	}
-	if w.TimeoutMs == 0 && w.run == nil || mutant.On("admission-ignores-waiting") {
-		s.shares.add(w)
+	if err := s.checkWaits(w); err != nil {
+		return err
+	}
+	s.shares.add(w)
+	return nil
+}
+
+// checkWaits returns an error if a queue rejects the work, and otherwise reports the work to the overloaded queues.
+func (s *Shard) checkWaits(w *newWork) *reason.Error {
+	if w.TimeoutMs == 0 && w.run == nil || s.cfg.NoWaitingTimeRule || mutant.On("admission-ignores-waiting") {
 		return nil
 	}
 	nowUs := s.now.MonoUs
 	paced := false
 	for q := range w.queues() {
 		b := s.backlogs.byQueue[q]
-		if b == nil || len(b.periods) == 0 {
+		if b == nil || !b.Moving() || q.limit == flow.KeyWait && w.run.overtakesAt(q.name) {
 			continue
 		}
-		if q.cause == CauseKey && w.run.overtakesAt(q.name) {
-			continue
+		work := w.in(q)
+		if q.continues { // the first calls that are waiting will come here too
+			first := q
+			first.continues = false
+			work.Ahead = s.backlogs.byQueue[first].Len()
 		}
-		if waitUs, limitUs := b.judge(nowUs, s.budgetUs(w, q), w.userOf(q)); waitUs > limitUs {
-			return overloaded(s.culprit(q, b), waitUs/1000, limitUs/1000)
+		if v := b.Judge(nowUs, work); v.Rejects() {
+			return s.rejectWait(q, b, v)
 		}
-		paced = paced || b.overloaded(nowUs)
+		paced = paced || b.Overloaded(nowUs)
 	}
-	if paced {
-		for q := range w.queues() {
-			if b := s.backlogs.byQueue[q]; b != nil {
-				b.accepted(nowUs, s.budgetUs(w, q))
-			}
+	if !paced {
+		return nil
+	}
+	for q := range w.queues() {
+		if b := s.backlogs.byQueue[q]; b != nil {
+			b.Accepted(nowUs, w.in(q))
 		}
 	}
-	s.shares.add(w)
 	return nil
 }
 
-// culprit returns the queue to blame for the wait in another. A node without CPU time also slows its calls to healthy services.
-func (s *Shard) culprit(q queueID, b *backlog) queueID {
-	id := queueID{cause: CauseNode}
-	if node := s.backlogs.byQueue[id]; node != nil && len(node.periods) > 0 && nodeWaits*node.waitUs > b.waitUs {
-		return id
+// rejectWait returns the rejection for the wait in a queue, which names its cause. A node without CPU time also slows its
+// calls to healthy services. A service that is down keeps its keys locked.
+func (s *Shard) rejectWait(q queueID, b *flow.Backlog, v flow.Verdict) *reason.Error {
+	node := s.backlogs.byQueue[queueID{limit: flow.LogWait}]
+	if q.limit == flow.LogWait || node != nil && node.Delays(b) {
+		return flow.LogWait.RejectWait(flow.User{}, "the coordinator", v)
 	}
-	return q
+	service := q.name
+	if q.limit == flow.KeyWait {
+		service = lock.Service(q.name)
+	}
+	return s.unlessDown(service, q.limit.RejectWait(flow.User{Service: service}, q.name, v))
 }
 
-func overloaded(q queueID, waitMs, limitMs int64) *reason.Error {
-	const (
-		wait  = " is overloaded: new work would wait about %d ms, and this transaction's timeout allows %d ms"
-		retry = "retry later, or set a longer timeout if the work can wait; "
-	)
-	var err *reason.Error
-	details := map[string]string{"cause": q.cause}
-	switch q.cause {
-	case CauseService:
-		err = reason.New(reason.Overloaded, retry+"transactions that do not use the service are not affected",
-			"service %q"+wait, q.name, waitMs, limitMs)
-		details["service"] = q.name
-	case CauseKey:
-		err = reason.New(reason.Overloaded, retry+"finer-grained keys or reservations allow more throughput",
-			"the lock on %q"+wait, q.name, waitMs, limitMs)
-		details["service"] = lock.Service(q.name)
-	default:
-		err = reason.New(reason.Overloaded, retry+"the node needs more CPU time or a faster disk", "the coordinator"+wait, waitMs, limitMs)
+// unlessDown returns err, the rejection for a limit that a service's work has reached. If the service is down, then that is
+// the cause, and not the load.
+func (s *Shard) unlessDown(service string, err *reason.Error) *reason.Error {
+	if p := s.participants.byService[service]; p != nil && p.health.Down() {
+		return flow.ServiceDown(err, service)
 	}
-	err.Details = details
-	err.RetryAfterMs = uint32(min(max(waitMs-limitMs, minRetryAfterMs), maxRetryAfterMs))
 	return err
 }
 
@@ -276,28 +250,48 @@ func (s *Shard) scheduleCall(r *run, i int, c *Call) {
 	b := &r.branches[i]
 	switch c.Phase {
 	case PhaseRollback, PhaseUndo:
-		b.place.leave()
-		untouched := !b.sent && i >= r.inheritedBranches && !r.t.Branches[i].Own
-		c.Tombstone = untouched && !s.st.Contended(r.t.ID, c.Service)
+		idle := !b.sent || !b.mayHaveWorked && b.place.Shed()
+		b.place.Leave()
+		untouched := idle && i >= r.inheritedBranches && !r.t.Branches[i].Own
+		c.Tombstone = untouched && !b.blocksOthers && !s.st.Contended(r.t.ID, c.Service)
+		b.tombstone = c.Tombstone
 	case PhaseExecute, PhasePrepare, PhaseDo:
 		if r.t.Status.Decided() || r.isCheck(i) {
-			b.place.leave()
+			b.place.Leave()
 			return
 		}
 		c.TimeLeftUs = max(r.deadlineUs-s.now.MonoUs, 0)
 		c.Batch = r.isBatch()
-		c.Continues = c.Own || r.sentTo(c.Service)
-		if b.place.in == nil {
-			b.place = s.backlog(serviceQueue(r.lane(i), r.t.TimeoutMs, c.Continues)).enter(s.now.MonoUs)
+		c.Continues = c.Own || r.hasWorkAt(c.Service)
+		if b.place.In() == nil {
+			b.place = s.backlog(serviceQueue(r.lane(i), r.t.TimeoutMs, c.Continues)).Enter(s.now.MonoUs)
+		}
+		c.Small = b.place.In().IsSmall(flow.User{Owner: r.t.Owner})
+		if !c.Continues && b.place.In().Moving() && !s.cfg.NoWaitingTimeRule {
+			c.ReserveUs = flow.ReserveUs(r.timeoutUs())
 		}
 	case PhaseCommit, PhaseValidate:
 	}
 }
 
-// sentTo reports whether a call of the transaction has already had its turn at a service.
-func (r *run) sentTo(service string) bool {
+// hurryTombstones handles the news that another transaction waits for a key of this one. A rollback that has been waiting
+// with a low priority is then sent again with the usual one. r may be nil.
+func (s *Shard) hurryTombstones(r *run) {
+	if r == nil || !r.t.Status.Decided() || s.now.MonoUs-r.decidedUs < s.cfg.ResendUs {
+		return
+	}
 	for i := range r.branches {
-		if r.branches[i].sent && r.t.Branches[i].Service == service {
+		if b := &r.branches[i]; b.tombstone && b.calling && b.phase == PhaseRollback && !b.retrying {
+			b.blocksOthers = true
+			s.call(r, i, PhaseRollback)
+		}
+	}
+}
+
+// hasWorkAt reports whether the transaction may already hold connections or locks at a service.
+func (r *run) hasWorkAt(service string) bool {
+	for i := range r.branches {
+		if r.branches[i].mayHaveWorked && r.t.Branches[i].Service == service {
 			return true
 		}
 	}
@@ -310,32 +304,60 @@ func (s *Shard) callEnded(r *run, ev *CallDone) {
 	b := &r.branches[ev.Branch]
 	switch {
 	case ev.Answer != Indefinite && b.sent:
-		b.place.served(s.now.MonoUs, s.now.MonoUs-b.place.enteredUs)
+		s.served(r, &b.place, s.now.MonoUs-b.place.EnteredUs())
 	case ev.Answer != Indefinite:
-		b.place.served(s.now.MonoUs, ev.TookUs)
+		s.served(r, &b.place, ev.TookUs)
 	case !ev.TimedOut && !ev.Unsent:
-		b.place.fail()
+		b.place.Fail()
 	}
 	b.sent = b.sent || !ev.Unsent
+	b.mayHaveWorked = b.mayHaveWorked || ev.Answer != Indefinite || ev.TimedOut
+}
+
+// served ends a transaction's wait in a queue. See flow.Place.Served.
+func (s *Shard) served(r *run, p *flow.Place, latencyUs int64) {
+	r.waits.Add(s.now.MonoUs, p)
+	p.Served(s.now.MonoUs, latencyUs)
+}
+
+// reportWaits handles the decision of a transaction, which shows whether a queue has made it late.
+func (s *Shard) reportWaits(r *run) {
+	for i := range r.branches {
+		r.waits.Add(s.now.MonoUs, &r.branches[i].place)
+	}
+	s.endKeyWaits(r)
+	how := flow.Committed
+	if r.t.Abort != nil {
+		how = flow.Aborted
+		switch r.t.Abort.Reason {
+		case reason.Timeout, reason.LockTimeout, reason.IdleTimeout, reason.PreparedTooLong:
+			how = flow.Expired
+		}
+	}
+	r.waits.Decided(s.now.MonoUs-r.arrivedUs, r.timeoutUs(), how)
 }
 
 func (r *run) isBatch() bool { return !r.t.Interactive && r.t.TimeoutMs > batchTimeoutMs }
 
 // beginning is a new transaction's place in the node's backlog.
 type beginning struct {
-	place
-	user user
+	flow.Place
+	user flow.User
 }
 
 // awaitRecord tracks the wait of a new transaction for its first record, which has just been queued.
 func (s *Shard) awaitRecord(ev *Submit, w *newWork) {
-	q := queueID{cause: CauseNode}
-	s.beginning[ev.ID] = beginning{s.backlog(q).enter(s.now.MonoUs), w.userOf(q)}
+	q := queueID{limit: flow.LogWait}
+	s.beginning[ev.ID] = beginning{s.backlog(q).Enter(s.now.MonoUs), w.userOf(q)}
 }
 
 // recorded ends that wait, whatever the record's effect.
 func (s *Shard) recorded(e *txn.Effect) {
 	p := s.beginning[e.ID]
-	p.served(s.now.MonoUs, s.now.MonoUs-p.enteredUs)
+	if r := s.runs[e.ID]; r != nil && p.In() != nil && e.Kind == txn.EffectBegan {
+		r.arrivedUs = p.EnteredUs()
+		r.waits.Add(s.now.MonoUs, &p.Place)
+	}
+	p.Served(s.now.MonoUs, s.now.MonoUs-p.EnteredUs())
 	delete(s.beginning, e.ID)
 }

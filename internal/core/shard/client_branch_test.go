@@ -58,7 +58,7 @@ func TestBlockedRollbackIsNotAFailureOfTheService(t *testing.T) {
 	}
 	fail := func() int {
 		d.step(&CallDone{ID: id, Branch: 1, Phase: PhaseRollback, Attempt: d.s.runs[id].branches[1].attempt, Term: 1, Reason: "busy"})
-		return d.s.participants.byService["db"].failures
+		return d.s.participants.byService["db"].health.Failures
 	}
 	if n := fail(); n != 0 {
 		t.Errorf("%d failures before the timeout", n)

@@ -33,8 +33,8 @@ func (s *Shard) effect(e *txn.Effect) {
 	}
 	switch e.Kind {
 	case txn.EffectBegan:
-		s.recorded(e)
 		s.began(e.Txn)
+		s.recorded(e)
 	case txn.EffectBeginRepeated:
 		s.recorded(e)
 		s.attachAll(e.Txn)
@@ -241,7 +241,7 @@ func (s *Shard) decided(t *txn.Txn) {
 		r = s.newRun(t)
 	}
 	r.decidedUs = s.now.MonoUs
-	s.endKeyWaits(r)
+	s.reportWaits(r)
 	if t.Abort != nil { // the log itself aborts the victims of wounds
 		s.withdrawUnsent(r)
 	}

@@ -416,8 +416,8 @@ type Call struct {
 	MayWait bool
 
 	// These fields affect only when the call gets a slot; see rm.Call. TimeLeftUs is 0 if there is no deadline.
-	TimeLeftUs                  int64
-	Batch, Continues, Tombstone bool
+	TimeLeftUs, ReserveUs              int64
+	Batch, Small, Continues, Tombstone bool
 
 	// These fields are for a message from a backup; see txn.Txn.OriginalToken, txn.Txn.CommittedIn and RetryBranch.
 	OriginalToken string

@@ -1,6 +1,7 @@
 package shard
 
 import (
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
@@ -8,15 +9,13 @@ import (
 // The client of a local commit holds a database connection until it has the mark. With fail_fast it does not wait for
 // a voter that is down:
 //
-//	the service fails for voterOutageUs --> a transaction that waits for it aborts --> new ones are rejected
+//	the service has failed for a while  --> a transaction that waits for it aborts --> new ones are rejected
 //	                                                          ^                                |
 //	                                                          +--- one is admitted as a probe -+
 //
 // Failures alone reject nothing, because they may all belong to one bad message or undo. Any response ends the outage.
 
 const (
-	// voterOutageUs is how long a service must fail before a transaction gives up on it. A restart is shorter.
-	voterOutageUs = 5_000_000
 	// voterCheckUs is the interval at which a transaction looks at its voters, and so how long a probe lasts.
 	voterCheckUs = 500_000
 	// voterProbeUs is the interval between probes.
@@ -25,12 +24,12 @@ const (
 
 // inOutage reports whether the service owes a response, and has only failed for a while. p may be nil.
 func (p *participant) inOutage(nowUs int64) bool {
-	return p != nil && p.awaited > 0 && p.failures > 0 && nowUs-p.failingUs >= voterOutageUs
+	return p != nil && p.awaited > 0 && p.health.DownSince(nowUs)
 }
 
 // knownDown reports whether a transaction has recently given up on the service. p may be nil.
 func (p *participant) knownDown(nowUs int64) bool {
-	return p != nil && p.voterProbeAtUs != 0 && nowUs < p.voterProbeAtUs+voterProbeUs
+	return p != nil && p.voting.Failing() && p.voting.Avoided(nowUs-voterProbeUs)
 }
 
 // admitVoters rejects a submission with fail_fast if one of its voters is down, unless a probe is due.
@@ -40,13 +39,13 @@ func (s *Shard) admitVoters(d *Demand) *reason.Error {
 	}
 	nowUs := s.now.MonoUs
 	for _, l := range d.Lanes {
-		if p := s.participants.byService[l.Service]; p.knownDown(nowUs) && nowUs < p.voterProbeAtUs {
+		if p := s.participants.byService[l.Service]; p.knownDown(nowUs) && p.voting.Avoided(nowUs) {
 			return voterDown(l.Service)
 		}
 	}
 	for _, l := range d.Lanes {
 		if p := s.participants.byService[l.Service]; p.knownDown(nowUs) {
-			p.voterProbeAtUs = nowUs + voterProbeUs
+			p.voting.Avoid(nowUs + voterProbeUs)
 		}
 	}
 	return nil
@@ -71,11 +70,7 @@ func (s *Shard) checkKeyWait(ev *Submit) *reason.Error {
 }
 
 func voterDown(service string) *reason.Error {
-	err := reason.New(reason.Overloaded, "retry later, and make sure that the service is running; see assent status",
-		"service %q is not responding", service)
-	err.Details = map[string]string{"cause": CauseServiceDown, "service": service}
-	err.RetryAfterMs = 1000
-	return err
+	return flow.VoterDown.RejectFor(flow.User{Service: service}, service)
 }
 
 // watchVoters starts the timer for the next checkVoters, unless it is running.
@@ -111,7 +106,8 @@ func (s *Shard) checkVoters(r *run) {
 		// A call that is only slow may still succeed. A lock's holder may need the service's response to end.
 		affected := r.branches[i].failures > 0 || r.waitsForLocks()
 		if p.knownDown(nowUs) || affected && p.inOutage(nowUs) {
-			p.voterProbeAtUs = nowUs + voterProbeUs
+			p.voting.Failed(nowUs, p.health.LastError)
+			p.voting.Avoid(nowUs + voterProbeUs)
 			giveUp(i)
 			return
 		}

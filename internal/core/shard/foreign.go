@@ -166,7 +166,7 @@ func (s *Shard) nextResendUs() int64 {
 		dueUs = min(dueUs, s.foreign.resends[0].atUs)
 	}
 	if s.ordering.due.Len() > 0 {
-		dueUs = min(dueUs, s.ordering.due.items[0].atUs)
+		dueUs = min(dueUs, s.ordering.due.Items[0].atUs)
 	}
 	for _, queue := range s.foreign.sweeps {
 		if len(queue) > 0 {
@@ -235,7 +235,11 @@ func (s *Shard) message(m *Message) {
 			p.waitKey = m.Key
 			p.waitMode = m.Mode
 			p.waitsBehind = m.Behind
-			s.awaitKey(s.runs[m.ID], &p.wait, m.Key)
+			mode, known := lock.ParseMode(m.Mode)
+			if !known {
+				mode = lock.X
+			}
+			s.awaitKey(s.runs[m.ID], &p.wait, lock.Need{Key: m.Key, Mode: mode})
 		}
 	case MessageRefused:
 		if r := s.runs[m.ID]; s.partOf(m) != nil && !r.deciding {
@@ -474,6 +478,9 @@ func (s *Shard) handleInquiry(m *Message) {
 	default:
 		s.releaseReady(t)
 		s.reportStuck(m)
+		if m.Waiting {
+			s.hurryTombstones(s.runs[m.ID])
+		}
 	}
 }
 

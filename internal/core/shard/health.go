@@ -1,6 +1,9 @@
 package shard
 
-import "cmp"
+import (
+	"cmp"
+	"slices"
+)
 
 // Health summarizes this leader's calls to a service. Times are in Unix ms by the leader's clock.
 type Health struct {
@@ -34,8 +37,8 @@ const maxRetriesExamined = 100
 func (s *Shard) Health(service string) Health {
 	p := cmp.Or(s.participants.byService[service], &participant{})
 	h := Health{
-		AnsweredMs: s.wallMs(p.respondedUs), Failures: p.failures,
-		FailingMs: s.wallMs(p.failingUs), FailedMs: s.wallMs(p.failedUs), LastError: p.lastError,
+		AnsweredMs: s.wallMs(p.health.RespondedUs), Failures: p.health.Failures,
+		FailingMs: s.wallMs(p.health.FailingUs), FailedMs: s.wallMs(p.health.FailedUs), LastError: p.health.LastError,
 		Asked: p.awaited - p.paused, Paused: p.paused, InDoubt: p.inDoubt.count, InDoubtMs: p.inDoubt.oldestMs(), Stuck: p.stuck,
 		QueuedMessages: s.st.QueuedAt(service), FailingChecks: p.checks.byTime.count, ChecksFailingMs: p.checks.byTime.oldestMs(),
 	}
@@ -45,7 +48,11 @@ func (s *Shard) Health(service string) Health {
 	h.OutboxPercent = int(max(byCount, byBytes))
 	s.addFailingMessages(&h, service)
 	next := int64(0)
-	for _, w := range p.queue[:min(len(p.queue), maxRetriesExamined)] {
+	examined := slices.Clone(p.queue[:min(len(p.queue), maxRetriesExamined)])
+	for e := p.apart.Front(); e != nil && len(examined) < 2*maxRetriesExamined; e = e.Next() {
+		examined = append(examined, e.Value.(ref)) //nolint:forcetypeassert // the list holds nothing else
+	}
+	for _, w := range examined {
 		r := s.runs[w.id]
 		if r == nil {
 			continue
@@ -83,7 +90,7 @@ func (s *Shard) probed(ev *Probed) {
 	switch {
 	case !s.leading:
 	case ev.Error != "":
-		s.participant(ev.Service).failed(s.now.MonoUs, ev.Error)
+		s.participant(ev.Service).health.Failed(s.now.MonoUs, ev.Error)
 	default:
 		s.participant(ev.Service)
 		s.markResponsive(ev.Service)

@@ -3,6 +3,8 @@ package shard
 import (
 	"strings"
 
+	"github.com/assent-tx/assent/internal/core/flow"
+	"github.com/assent-tx/assent/internal/core/lock"
 	"github.com/assent-tx/assent/internal/fault/mutant"
 )
 
@@ -10,12 +12,12 @@ import (
 // queue shortly before its timeout. Keys go to the oldest waiter, so in a long queue each would otherwise get the
 // key just in time to abort, and hold it during its rollback.
 
-// handOffUs allows for an abort to reach the shard that keeps the key.
-const handOffUs = 20_000
+// minTimeCheckUs ends the checks of a waiter, each of which halves its remaining time.
+const minTimeCheckUs = 20_000
 
 // keyWait is a transaction's wait for a key at one shard.
 type keyWait struct {
-	place
+	flow.Place
 	key string
 }
 
@@ -25,7 +27,7 @@ type keyWaits struct {
 	// checkUs is when the transaction's remaining time is next checked, or 0.
 	checkUs int64
 	// granted is the backlog of the latest key that it got after a wait, at grantedUs.
-	granted   *backlog
+	granted   *flow.Backlog
 	grantedUs int64
 }
 
@@ -35,7 +37,7 @@ func (s *Shard) noteLocalWait(r *run) {
 		return
 	}
 	if need, _, waits := s.st.Waiting(r.t.ID, 0); waits {
-		s.awaitKey(r, &r.keyWaits().here, need.Key)
+		s.awaitKey(r, &r.keyWaits().here, need)
 	}
 }
 
@@ -47,13 +49,18 @@ func (r *run) keyWaits() *keyWaits {
 }
 
 // awaitKey records that a transaction waits for a key. It is idempotent.
-func (s *Shard) awaitKey(r *run, w *keyWait, key string) {
-	if w.in != nil && w.key == key {
+func (s *Shard) awaitKey(r *run, w *keyWait, need lock.Need) {
+	if w.In() != nil && w.key == need.Key {
 		return
 	}
-	w.served(s.now.MonoUs, 0) // it has moved on from an earlier key
-	w.place = s.backlog(queueID{cause: CauseKey, name: key}).enter(s.now.MonoUs)
-	w.key = key
+	s.served(r, &w.Place, 0) // it has moved on from an earlier key
+	b := s.backlog(queueID{limit: flow.KeyWait, name: need.Key})
+	if lock.Compatible(need.Mode, need.Mode) {
+		w.Place = b.Join(s.now.MonoUs, need.Mode.String())
+	} else {
+		w.Place = b.Enter(s.now.MonoUs)
+	}
+	w.key = need.Key
 	if r.keyWaits().checkUs == 0 {
 		s.scheduleTimeCheck(r, (r.deadlineUs-s.now.MonoUs)/2)
 	}
@@ -61,10 +68,10 @@ func (s *Shard) awaitKey(r *run, w *keyWait, key string) {
 
 // keyGranted ends a wait, if there is one.
 func (s *Shard) keyGranted(r *run, w *keyWait) {
-	if w.in != nil {
-		r.keys.granted = w.in
+	if w.In() != nil {
+		r.keys.granted = w.In()
 		r.keys.grantedUs = s.now.MonoUs
-		w.served(s.now.MonoUs, 0)
+		s.served(r, &w.Place, 0)
 	}
 }
 
@@ -91,16 +98,17 @@ func (s *Shard) endKeyWaits(r *run) {
 		return
 	}
 	for _, w := range r.allKeyWaits() {
-		w.leave()
+		r.waits.Add(s.now.MonoUs, &w.Place)
+		w.Leave()
 	}
 	if b := r.keys.granted; b != nil && r.t.Abort == nil {
-		b.useUs = movingAverage(b.useUs, s.now.MonoUs-r.keys.grantedUs)
+		b.Used(s.now.MonoUs - r.keys.grantedUs)
 	}
 }
 
 // scheduleTimeCheck schedules checkTimeLeft for when the transaction has leftUs left.
 func (s *Shard) scheduleTimeCheck(r *run, leftUs int64) {
-	if leftUs >= handOffUs {
+	if leftUs >= minTimeCheckUs {
 		r.keys.checkUs = r.deadlineUs - leftUs
 		s.startTimer(timer{atUs: r.keys.checkUs, id: r.t.ID, branch: timeLeftBranch})
 	}
@@ -110,14 +118,14 @@ func (s *Shard) scheduleTimeCheck(r *run, leftUs int64) {
 func (s *Shard) checkTimeLeft(r *run) {
 	s.noteLocalWait(r) // the lock table does not report a move from one key to the next
 	r.keys.checkUs = 0
-	if r.deciding || !r.waitsForLocks() || mutant.On("key-goes-to-expiring-waiter") {
+	if r.deciding || !r.waitsForLocks() || s.cfg.NoWaitingTimeRule || mutant.On("key-goes-to-expiring-waiter") {
 		return
 	}
 	neededUs := int64(0)
 	for _, w := range r.allKeyWaits() {
 		// A holder or two say little about the next, so the queue must have been seen to move.
-		if w.in != nil && len(w.in.periods) > 0 && max(w.in.length, s.st.LockQueue(w.key)) > 1 {
-			neededUs = max(neededUs, w.in.useUs*3/2+handOffUs)
+		if b := w.In(); b != nil && b.Moving() && max(b.Len(), s.st.LockQueue(w.key)) > 1 {
+			neededUs = max(neededUs, b.NeededUs(r.timeoutUs()))
 		}
 	}
 	leftUs := r.deadlineUs - s.now.MonoUs

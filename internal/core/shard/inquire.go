@@ -69,7 +69,7 @@ func (s *Shard) fireSweeps() {
 			next := (*queue)[0]
 			*queue = (*queue)[1:]
 			if w, exists := s.foreign.watches[next.id]; exists && w.sweepUs == next.atUs {
-				s.inquire(next.id, s.cfg.ResendUs)
+				s.inquire(next.id, s.cfg.ResendUs, false)
 				following := min(round+1, sweepRounds-1)
 				s.sweepAt(next.id, following, s.foreign.watches[next.id], s.now.MonoUs+s.cfg.SweepUs<<following)
 			}
@@ -88,15 +88,16 @@ func (s *Shard) sweepService(name string) {
 	asked := 0
 	n, _ := s.st.LockAt(name) // every holder of one of the service's keys has an intention lock here
 	for _, h := range n.Holders {
-		if asked < maxDrainInquiries && s.inquire(h.Owner, s.cfg.SweepUs) {
+		if asked < maxDrainInquiries && s.inquire(h.Owner, s.cfg.SweepUs, false) {
 			asked++
 		}
 	}
 }
 
 // inquire asks a claim's home whether the transaction has ended, and reports whether it sent the inquiry. It
-// sends none within minIntervalUs of the previous one, since one inquiry serves all waiters.
-func (s *Shard) inquire(id txnid.ID, minIntervalUs int64) bool {
+// sends none within minIntervalUs of the previous one, since one inquiry serves all waiters. blocks says that
+// there is a waiter.
+func (s *Shard) inquire(id txnid.ID, minIntervalUs int64, blocks bool) bool {
 	w, exists := s.foreign.watches[id]
 	home := id.Shard(s.cfg.Shards)
 	if !exists || s.now.MonoUs-w.inquiredUs < minIntervalUs || s.foreign.links[home].unreachable {
@@ -107,13 +108,16 @@ func (s *Shard) inquire(id txnid.ID, minIntervalUs int64) bool {
 	}
 	w.inquiredUs = s.now.MonoUs
 	s.foreign.watches[id] = w
-	s.send(Message{Kind: MessageInquire, To: home, ID: id})
+	s.send(Message{Kind: MessageInquire, To: home, ID: id, Waiting: blocks})
 	return true
 }
 
 // scheduleInquiry schedules inquiries about the transactions of other homes that block a waiter. For a
 // reservation it also looks for stuck blockers, now and with each inquiry. A single shard does only that.
 func (s *Shard) scheduleInquiry(id txnid.ID) {
+	if _, behind, _ := s.st.Waiting(id, 1); len(behind) > 0 { // a blocker of this home needs no inquiry
+		s.hurryTombstones(s.runs[behind[0]])
+	}
 	reserves := s.waitsToReserve(id)
 	if reserves {
 		s.unblockReservation(id)
@@ -132,7 +136,7 @@ func (s *Shard) inquireAboutBlockers(id txnid.ID) {
 		return
 	}
 	for _, b := range behind {
-		s.inquire(b, s.cfg.ResendUs)
+		s.inquire(b, s.cfg.ResendUs, true)
 	}
 	s.scheduleInquiry(id)
 }

@@ -3,6 +3,7 @@ package shard
 import (
 	"strconv"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/fault/mutant"
 	"github.com/assent-tx/assent/internal/protocol/reason"
@@ -65,7 +66,7 @@ func newLeadership(shards uint32) leadership {
 			services: map[string][]serviceWaiter{}, removals: map[string][]Token{},
 		},
 		participants: participants{byService: map[string]*participant{}},
-		backlogs:     backlogs{byQueue: map[queueID]*backlog{}},
+		backlogs:     backlogs{byQueue: map[queueID]*flow.Backlog{}},
 		reminders:    map[string]*reminders{},
 		drains: drains{
 			services: map[string]struct{}{}, removing: map[string]struct{}{}, proposed: map[string]struct{}{},

@@ -4,6 +4,7 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/lock"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/protocol/reason"
@@ -44,56 +45,6 @@ func TestIdentityCannotTakeTheLastPlacesThroughManyServices(t *testing.T) {
 	}
 	if err := admit("shop", "unused"); err != nil {
 		t.Errorf("another identity: %v", err)
-	}
-}
-
-func TestTimeForWaitingDependsOnTheWork(t *testing.T) {
-	s := New(DefaultConfig())
-	prepared, action := Lane{Service: "bank"}, Lane{Service: "hotel", Action: "book"}
-	submission := func(lanes ...Lane) *newWork {
-		return &newWork{Demand: &Demand{TimeoutMs: 60_000, Lanes: lanes}}
-	}
-	step := func(earlier int) *newWork {
-		return &newWork{Demand: &Demand{}, run: &run{t: &txn.Txn{Steps: make([]txn.Step, earlier)}, deadlineUs: 60_000_000}}
-	}
-	atBank, atHotel := serviceQueue(prepared, 60_000, false), serviceQueue(action, 60_000, false)
-	for _, c := range []struct {
-		name    string
-		work    *newWork
-		queue   queueID
-		seconds int64
-	}{
-		{"a prepared operation", submission(prepared, action), atBank, 60},
-		{"an action beside it", submission(prepared, action), atHotel, 5},
-		{"an action alone", submission(action), atHotel, 60},
-		{"the log", submission(prepared), queueID{cause: CauseNode}, 15},
-		{"a first step", step(0), atBank, 10},
-		{"a later step", step(1), atBank, 15},
-	} {
-		if got := s.budgetUs(c.work, c.queue); got != c.seconds*1_000_000 {
-			t.Errorf("%s: got %d us, want %d s", c.name, got, c.seconds)
-		}
-	}
-}
-
-func TestAcceptableWaitDependsOnTheQueue(t *testing.T) {
-	const budgetUs = 3_000_000
-	growing := period{entered: 100, served: 10}
-	for _, c := range []struct {
-		name    string
-		queue   backlog
-		percent int64
-	}{
-		{"steady", backlog{}, 80},
-		{"growing", backlog{current: growing}, 50},
-		{"after rejecting similar work", backlog{overloadedUntilUs: 1, overloadedBudgetUs: budgetUs / 3}, 10},
-		{"after rejecting far more urgent work", backlog{overloadedUntilUs: 1, overloadedBudgetUs: budgetUs/3 - 1}, 80},
-		{"slow when idle", backlog{current: growing, baseUs: budgetUs / 2}, 75},
-		{"very slow when idle", backlog{current: growing, baseUs: budgetUs}, 80},
-	} {
-		if got := c.queue.limitUs(0, budgetUs, user{}); got != budgetUs*c.percent/100 {
-			t.Errorf("%s: got %d us, want %d%% of %d", c.name, got, c.percent, budgetUs)
-		}
 	}
 }
 
@@ -162,10 +113,45 @@ func TestRequestsThatEndTransactionsAreRejectedAtTwiceTheLimit(t *testing.T) {
 	}
 }
 
+// overflow fills a backlog with transactions that have a timeout of 10 s, and lets a few a second through until most are late.
+func overflow(b *flow.Backlog, nowUs int64) {
+	places := make([]flow.Place, 200)
+	for i := range places {
+		places[i] = b.Enter(nowUs)
+	}
+	for i := range places[:40] {
+		waitedUs := int64(i+1) * 250_000
+		var w flow.Waits
+		w.Add(nowUs+waitedUs, &places[i])
+		places[i].Served(nowUs+waitedUs, 0)
+		w.Decided(waitedUs, 10_000_000, flow.Committed)
+	}
+}
+
+func TestWaitIsBlamedOnItsCause(t *testing.T) {
+	bank := Lane{Service: "bank"}
+	for want, cause := range map[flow.Cause]func(*Shard){
+		flow.CauseService: func(*Shard) {},
+		flow.CauseNode:    func(s *Shard) { overflow(s.backlog(queueID{limit: flow.LogWait}), s.now.MonoUs) },
+		flow.CauseServiceDown: func(s *Shard) {
+			s.participant("bank").health.Failed(1, "refused")
+			s.participant("bank").health.Failed(6_000_000, "refused")
+		},
+	} {
+		s := newSteady(t, 1).s
+		overflow(s.backlog(serviceQueue(bank, 10_000, false)), s.now.MonoUs)
+		cause(s)
+		err := s.admitWork(&newWork{Demand: &Demand{TimeoutMs: 10_000, Lanes: []Lane{bank}}})
+		if err == nil || err.Code != reason.Overloaded || err.Details["cause"] != string(want) {
+			t.Errorf("got %#v, want OVERLOADED with the cause %s", err, want)
+		}
+	}
+}
+
 func TestStepIsNotRejectedForAQueueThatItOvertakes(t *testing.T) {
 	const key = "bank/accounts/1"
 	bank := Lane{Service: "bank"}
-	atBank, atKey := serviceQueue(bank, 0, false), queueID{cause: CauseKey, name: key}
+	atBank, atKey := serviceQueue(bank, 10_000, false), queueID{limit: flow.KeyWait, name: key}
 	holding := func(held string) *txn.Txn {
 		return &txn.Txn{Keys: txn.Keys(append([]byte{byte(lock.X), byte(len(held))}, held...))}
 	}
@@ -185,8 +171,8 @@ func TestStepIsNotRejectedForAQueueThatItOvertakes(t *testing.T) {
 		{"is a retry, at a service", &txn.Txn{AgeMs: 1, BeganMs: 2}, atBank, false},
 	} {
 		s := newSteady(t, 1).s
-		slow := period{served: 1, tookUs: 1_000_000}
-		*s.backlog(c.overloaded) = backlog{length: 100, waitUs: 100_000_000, periods: []period{slow, slow}}
+		c.txn.TimeoutMs = 10_000
+		overflow(s.backlog(c.overloaded), s.now.MonoUs)
 		err := s.admitWork(&newWork{
 			Demand: &Demand{Lanes: []Lane{bank}}, locks: []lock.Need{{Key: key, Mode: lock.X}},
 			run: &run{t: c.txn, deadlineUs: s.now.MonoUs + 10_000_000},

@@ -3,6 +3,7 @@ package shard
 import (
 	"math"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
@@ -96,13 +97,10 @@ func (s *Shard) memoryFull(command []byte) *reason.Error {
 		if unfinished+retained < n.BudgetBytes {
 			continue
 		}
-		hint := "slow down, let unfinished work end, or give the node more memory; see assent status"
+		err := flow.Memory.Reject(n.Name, n.BudgetBytes)
 		if s.keysNeedRetention() {
-			hint = "enable --history on every node, so that idempotency keys can move to disk, or give the node more memory"
+			err.Hint = "enable --history on every node, so that idempotency keys can move to disk, or give the node more memory"
 		}
-		err := reason.New(reason.Overloaded, hint, "node %s has used its memory budget of %d bytes", n.Name, n.BudgetBytes)
-		err.Details = map[string]string{"cause": CauseMemory}
-		err.RetryAfterMs = 1000
 		return err
 	}
 	return nil
@@ -111,19 +109,14 @@ func (s *Shard) memoryFull(command []byte) *reason.Error {
 // exceedsMemoryShare returns an error if a command has work for a service that holds more than its share. In all
 // shards together, that is half as much as is still free, so each service that fails leaves room for the others.
 func (s *Shard) exceedsMemoryShare(command []byte, n *NodeMemory, freeBytes int64) *reason.Error {
-	share := max(freeBytes, 0) / 2 / int64(s.cfg.Shards)
+	memory := flow.Pool{Free: freeBytes / 2 / int64(s.cfg.Shards)}
 	services := append(txn.CommandServices(command), txn.CommandUndoServices(command)...)
 	for _, m := range txn.CommandMail(command) {
 		services = append(services, m.Service)
 	}
 	for _, service := range services {
-		if held := s.st.MemoryAt(service); held > share {
-			err := reason.New(reason.Overloaded, "make sure that the service responds, or give the node more memory; see assent status",
-				"node %s is low on memory, and unfinished work for service %q holds %d bytes in shard %d",
-				n.Name, service, held, s.cfg.Shard)
-			err.Details = map[string]string{"cause": CauseMemory, "service": service}
-			err.RetryAfterMs = 1000
-			return err
+		if held := s.st.MemoryAt(service); !memory.Allows(held) {
+			return flow.MemoryShare.RejectFor(flow.User{Service: service}, n.Name, service, held, s.cfg.Shard)
 		}
 	}
 	return nil

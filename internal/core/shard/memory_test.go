@@ -45,7 +45,7 @@ func (d *steady) fillMemory(kind txn.ActionKind, services ...string) *reason.Err
 	d.t.Helper()
 	for range 10_000 {
 		if err := d.offer(d.newActions(kind, 2000, services...)); err != nil {
-			if err.Code != reason.Overloaded || err.RetryAfterMs == 0 || err.Details["cause"] != CauseMemory {
+			if err.Code != reason.Overloaded || err.RetryAfterMs == 0 || err.Details["cause"] != "memory" {
 				d.t.Fatalf("rejected with %+v", err)
 			}
 			return err

@@ -18,7 +18,7 @@ const (
 	MessageRelease                            // home: release Service's keys, or the wait if Waiting, or else all
 	MessageReleased                           // lock shard: the release is done
 	MessageGiveWay                            // lock shard: the older Behind waits in Mode for Request's Key; Text
-	MessageInquire                            // lock shard: has the transaction ended?
+	MessageInquire                            // lock shard: has the transaction ended? If Waiting, it blocks another
 	MessageDrain                              // registry: accept no new work for Service's Generation
 	MessageDrained                            // other shard: the drain is recorded; Open transactions remain
 	MessageReserve                            // home: join the order queues Keys, or move back to the ticket Token
@@ -64,7 +64,7 @@ type Message struct {
 	Needs      []lock.Need `json:"Needs"`      // ask: the folded lock set, in key order
 	Token      uint64      `json:"Token"`      // granted: the fencing token; release: the sender's grant counter
 	Service    string      `json:"Service"`    // the service concerned; in release and released, empty means all
-	Waiting    bool        `json:"Waiting"`    // release, released, refused: about the wait; MessageGiveWay: a deadlock victim
+	Waiting    bool        `json:"Waiting"`    // release, released, refused, inquire: about a wait; MessageGiveWay: a deadlock victim
 	Key        string      `json:"Key"`        // blocked, give way: the key, including its service
 	Mode       string      `json:"Mode"`       // blocked, give way: a name that lock.ParseMode accepts
 	Behind     []txnid.ID  `json:"Behind"`     // blocked: some of the blockers; give way: the older transaction

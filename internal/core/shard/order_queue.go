@@ -4,6 +4,7 @@ import (
 	"container/heap"
 	"slices"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/fault/mutant"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
@@ -24,7 +25,7 @@ type ordering struct {
 	turns map[turn]uint64
 	// heads has the queues of this shard whose head has another home, and due orders them by time.
 	heads map[string]*announcement
-	due   indexedHeap[*announcement, byAnnounceTime]
+	due   flow.Heap[*announcement, byAnnounceTime]
 }
 
 type turn struct {
@@ -42,9 +43,11 @@ type announcement struct {
 
 type byAnnounceTime struct{}
 
-func (byAnnounceTime) index(a *announcement) *int { return &a.index }
+// Index implements flow.HeapOrder.
+func (byAnnounceTime) Index(a *announcement) *int { return &a.index }
 
-func (byAnnounceTime) less(a, b *announcement) bool {
+// Less implements flow.HeapOrder.
+func (byAnnounceTime) Less(a, b *announcement) bool {
 	return a.atUs < b.atUs || a.atUs == b.atUs && a.key < b.key
 }
 
@@ -274,8 +277,8 @@ func (s *Shard) announceAll(match func(home uint32) bool) {
 }
 
 func (s *Shard) fireAnnouncements() {
-	for due := &s.ordering.due; due.Len() > 0 && due.items[0].atUs <= s.now.MonoUs; {
-		a := due.items[0]
+	for due := &s.ordering.due; due.Len() > 0 && due.Items[0].atUs <= s.now.MonoUs; {
+		a := due.Items[0]
 		head := s.st.OrderHead(a.key)
 		// A later effect of the same entry may have changed the head.
 		foreignHead := head != nil && head.ID.Shard(s.cfg.Shards) != s.cfg.Shard

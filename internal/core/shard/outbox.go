@@ -1,10 +1,10 @@
 package shard
 
 import (
-	"container/heap"
 	"container/list"
 	"slices"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/fault/mutant"
 	"github.com/assent-tx/assent/internal/protocol/reason"
@@ -24,7 +24,7 @@ type outbox struct {
 	messages map[ref]*pending
 	queues   map[string][]*sendQueue // by service; at most one queue for each queueName
 	// due has exactly the queues whose atUs is set, earliest first.
-	due indexedHeap[*sendQueue, byWakeTime]
+	due flow.Heap[*sendQueue, byWakeTime]
 	// failing has, by service, the messages that have failed, in order of their first failure. No list is
 	// empty.
 	failing map[string]*list.List
@@ -46,7 +46,7 @@ func (s *Shard) queueMessages(t *txn.Txn) {
 		if b.Fate != txn.FatePosted || s.outbox.messages[at] != nil || !s.hasTurn(t, b) || t.WaitsForPosted(i) {
 			continue
 		}
-		m := &pending{ref: at, atUs: s.now.MonoUs + s.delayUs(t, i)}
+		m := &pending{ref: at, Retry: flow.Retry{DueUs: s.now.MonoUs + s.delayUs(t, i), Txn: t.ID, Branch: i}}
 		s.outbox.messages[at] = m
 		q := s.outbox.enqueue(m, queueName{b.Service, b.Act.Name, firstAttempts})
 		if q.size() == 1 { // the queue is new; starting small would split every burst into several batches
@@ -66,7 +66,7 @@ func (s *Shard) delayUs(t *txn.Txn, i int) int64 {
 // holds it back.
 func (s *Shard) callMessage(m *pending, overtakes bool) {
 	q := m.queue
-	q.take(m)
+	q.messages.Remove(m)
 	t := s.st.Get(m.id)
 	if t == nil || t.Branches[m.branch].Fate != txn.FatePosted || t.Held() {
 		s.outbox.forget(m, q.service) // resolving the hazard posts it again
@@ -87,7 +87,7 @@ func (s *Shard) callMessage(m *pending, overtakes bool) {
 		Phase: PhaseDo, Service: b.Service, Generation: b.Generation, ID: t.ID, Branch: uint32(m.branch), Attempt: m.attempt, Term: s.term,
 		Token: s.st.FencingToken(t, m.branch), Forgotten: s.st.ForgottenActions(b.Service),
 		TraceParent: t.TraceParent, Operations: b.Ops, Action: b.Act.Name,
-		AfterCommit: true, Failures: m.failures, Timeouts: m.timeouts,
+		AfterCommit: true, Failures: m.Failures, Timeouts: m.timeouts,
 		OriginalToken: t.OriginalToken(m.branch), CommittedIn: t.CommittedIn, Republish: m.republish,
 	})
 }
@@ -121,12 +121,12 @@ func (s *Shard) delivery(ev *CallDone) {
 		s.deliver(q)
 		return
 	}
-	p.respondedUs = s.now.MonoUs
-	p.nextProbeUs = 0
+	p.health.Responded(s.now.MonoUs)
+	p.validations.Responded(s.now.MonoUs)
 	s.command(txn.AppendActed(s.openEntry(), &txn.Acted{ID: ev.ID, Branch: ev.Branch}))
 	s.deliver(q)
-	if again := s.outbox.queue(queueName{q.service, q.action, retries}); again != nil && again.unreachable > 0 {
-		again.unreachable = 0
+	if again := s.outbox.queue(queueName{q.service, q.action, retries}); again != nil && again.connecting.Failing() {
+		again.connecting = flow.Health{}
 		again.pausedUs = 0
 		again.window = minWindow
 		s.deliver(again)
@@ -140,8 +140,8 @@ func (s *Shard) retryMessage(m *pending, q *sendQueue, ev *CallDone) *sendQueue 
 		m.lastError = ev.Reason + " (a message cannot be refused, so it is retried)"
 	}
 	m.notBeforeUs = s.notBeforeUs(ev)
-	m.atUs = max(s.now.MonoUs+s.messageBackoff(m.failures, m), m.notBeforeUs)
-	m.failures++
+	m.DueUs = max(s.now.MonoUs+s.messageBackoff(int(m.Failures), m), m.notBeforeUs)
+	m.Failures++
 	if m.failing == nil {
 		if s.outbox.failing[q.service] == nil {
 			s.outbox.failing[q.service] = list.New()
@@ -149,8 +149,8 @@ func (s *Shard) retryMessage(m *pending, q *sendQueue, ev *CallDone) *sendQueue 
 		m.failingUs = max(s.now.MonoUs, 1)
 		m.failing = s.outbox.failing[q.service].PushBack(m)
 	}
-	s.participant(q.service).failed(s.now.MonoUs, m.lastError)
-	s.notice(Notice{Kind: NoticeRetry, ID: ev.ID, Service: q.service, Phase: PhaseDo, Text: m.lastError, N: int(m.failures)})
+	s.participant(q.service).health.Failed(s.now.MonoUs, m.lastError)
+	s.notice(Notice{Kind: NoticeRetry, ID: ev.ID, Service: q.service, Phase: PhaseDo, Text: m.lastError, N: int(m.Failures)})
 	kind := retries
 	if ev.TimedOut {
 		kind = retriesAfterTimeout
@@ -200,7 +200,7 @@ func (s *Shard) viewMessages(v *View) {
 		b.Calling = m.calling
 		b.FailingMs = s.wallMs(m.failingUs)
 		if !m.calling && m.queue != nil {
-			b.RetryMs = s.wallMs(max(m.atUs, m.queue.pausedUs))
+			b.RetryMs = s.wallMs(max(m.DueUs, m.queue.pausedUs))
 		}
 	}
 }
@@ -250,7 +250,7 @@ func (s *Shard) stalled(t *txn.Txn, at ref) bool {
 	if t.WaitsForPosted(at.branch) || !s.hasTurn(t, b) || s.delayUs(t, at.branch) > 0 {
 		return true
 	}
-	if m := s.outbox.messages[at]; m != nil && m.failures > 0 {
+	if m := s.outbox.messages[at]; m != nil && m.Failures > 0 {
 		return true
 	}
 	return slices.ContainsFunc(s.outbox.queues[b.Service], func(q *sendQueue) bool { return q.action == b.Act.Name && q.paced })
@@ -261,10 +261,10 @@ func (s *Shard) stalled(t *txn.Txn, at ref) bool {
 func (s *Shard) wakeMessages(service string) {
 	for _, q := range slices.Clone(s.outbox.queues[service]) { // deliver removes empty queues from the slice
 		q.pausedUs = 0
-		if q.kind != firstAttempts && q.waiting.Len() > 0 {
-			m := q.waiting.items[0]
-			m.atUs = max(min(m.atUs, s.now.MonoUs), m.notBeforeUs)
-			heap.Fix(&q.waiting, 0)
+		if m, ok := q.messages.Upcoming(); ok && q.kind != firstAttempts {
+			q.messages.Remove(m)
+			m.DueUs = max(min(m.DueUs, s.now.MonoUs), m.notBeforeUs)
+			q.messages.Add(m)
 		}
 		s.deliver(q)
 	}
@@ -284,13 +284,7 @@ func (s *Shard) fullOutbox(command []byte) *reason.Error {
 		if actions == 0 || actions+m.Actions <= s.cfg.MaxOutboxActions && bytes+m.Bytes <= s.cfg.MaxOutboxBytes {
 			continue
 		}
-		err := reason.New(reason.OutboxFull,
-			"make sure that the service responds, or settle the actions that should not run; "+
-				"transactions that do not use it are not affected",
-			"%d after-commit actions (%d bytes) are pending for service %q", actions, bytes, m.Service)
-		err.Details = map[string]string{"service": m.Service}
-		err.RetryAfterMs = 1000
-		return err
+		return s.unlessDown(m.Service, flow.Outbox.RejectFor(flow.User{Service: m.Service}, actions, bytes, m.Service))
 	}
 	return nil
 }

@@ -6,7 +6,9 @@ import (
 	"container/list"
 	"slices"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 )
 
 // This file decides when messages are sent. A failure may concern one message, such as a bad address, or
@@ -54,12 +56,8 @@ type pending struct {
 	// queue is the queue in which the message waits, or whose slot its call occupies. It is nil once the
 	// message's ACTED or SETTLE has been proposed.
 	queue *sendQueue
-	// atUs is when the message is due. A waiting message is in queue.oldest and queue.likeliest if due is
-	// true, and in queue.waiting otherwise. index has its positions in those heaps. A message whose call is
-	// in flight is in no heap.
-	atUs  int64
-	due   bool
-	index [2]int
+	// Retry is in queue.messages, unless a call is in flight.
+	flow.Retry
 	// notBeforeUs is the end of the service's Retry-After, which only an operator overrides.
 	notBeforeUs int64
 
@@ -69,8 +67,8 @@ type pending struct {
 	republish          bool   // see RetryBranch.Republish
 	attempt            uint32 // number of the latest call; responses to other calls are ignored
 
-	attempts, failures, timeouts uint32
-	lastError                    string
+	attempts, timeouts uint32
+	lastError          string
 	// failingUs is when the message first failed, and failing is its element in outbox.failing. Both are zero
 	// until then.
 	failingUs int64
@@ -81,17 +79,14 @@ type pending struct {
 // calls in flight.
 type sendQueue struct {
 	queueName
-	waiting indexedHeap[*pending, byDueTime] // messages that are not due yet
-	// oldest and likeliest both hold exactly the messages that are due, in different orders.
-	oldest    indexedHeap[*pending, byDueTime]
-	likeliest indexedHeap[*pending, byLikelihood]
+	messages flow.Retries[*pending]
 
 	// calls is the number of calls in flight. No call starts while calls >= window, unless it overtakes.
 	// calls may exceed window after the window has shrunk.
 	calls, window int
-	paced         bool   // the latest call failed, or this retry queue is new
-	unreachable   uint32 // consecutive calls that could not connect; 0 for first attempts
-	pausedUs      int64  // only overtaking calls may start before this time
+	paced         bool        // the latest call failed, or this retry queue is new
+	connecting    flow.Health // failing while calls cannot connect; never for first attempts
+	pausedUs      int64       // only overtaking calls may start before this time
 
 	overtaking     int   // overtaking calls in flight; not counted in calls
 	credits        int   // how many more overtaking calls may start immediately
@@ -101,29 +96,13 @@ type sendQueue struct {
 	index int   // position in outbox.due
 }
 
-// These types define the orders of the heaps.
-type (
-	byDueTime    struct{}
-	byLikelihood struct{}
-	byWakeTime   struct{}
-)
+type byWakeTime struct{}
 
-func (byDueTime) index(m *pending) *int    { return &m.index[0] }
-func (byLikelihood) index(m *pending) *int { return &m.index[1] }
-func (byWakeTime) index(q *sendQueue) *int { return &q.index }
+// Index implements flow.HeapOrder.
+func (byWakeTime) Index(q *sendQueue) *int { return &q.index }
 
-func (byDueTime) less(a, b *pending) bool {
-	return timer{a.atUs, a.id, a.branch}.before(timer{b.atUs, b.id, b.branch})
-}
-
-func (byLikelihood) less(a, b *pending) bool {
-	if a.failures != b.failures {
-		return a.failures < b.failures
-	}
-	return timer{0, b.id, b.branch}.before(timer{0, a.id, a.branch})
-}
-
-func (byWakeTime) less(a, b *sendQueue) bool {
+// Less implements flow.HeapOrder.
+func (byWakeTime) Less(a, b *sendQueue) bool {
 	return cmp.Or(
 		cmp.Compare(a.atUs, b.atUs),
 		cmp.Compare(a.service, b.service),
@@ -151,30 +130,19 @@ func (o *outbox) enqueue(m *pending, name queueName) *sendQueue {
 		o.queues[name.service] = append(o.queues[name.service], q)
 	}
 	m.queue = q
-	m.due = false
-	heap.Push(&q.waiting, m)
+	q.messages.Add(m)
 	return q
 }
 
 // size returns the number of messages that wait in the queue or occupy its slots.
-func (q *sendQueue) size() int { return q.waiting.Len() + q.oldest.Len() + q.calls + q.overtaking }
-
-// take removes a message from its queue's heaps.
-func (q *sendQueue) take(m *pending) {
-	if !m.due {
-		heap.Remove(&q.waiting, m.index[0])
-		return
-	}
-	heap.Remove(&q.oldest, m.index[0])
-	heap.Remove(&q.likeliest, m.index[1])
-}
+func (q *sendQueue) size() int { return q.messages.Len() + q.calls + q.overtaking }
 
 // leave detaches a message from its queue, and frees the slot of its call.
 func (m *pending) leave() *sendQueue {
 	q := m.queue
 	switch {
 	case !m.calling:
-		q.take(m)
+		q.messages.Remove(m)
 	case m.overtakes:
 		q.overtaking--
 	default:
@@ -190,7 +158,7 @@ const never = int64(1) << 62
 
 // nextCallUs returns when the oldest due message may be sent, or never.
 func (q *sendQueue) nextCallUs() int64 {
-	if q.oldest.Len() == 0 || q.calls >= q.window {
+	if q.messages.Due() == 0 || q.calls >= q.window {
 		return never
 	}
 	return q.pausedUs
@@ -198,16 +166,16 @@ func (q *sendQueue) nextCallUs() int64 {
 
 // nextOvertakingUs returns when a message may overtake the oldest due one, or never.
 func (q *sendQueue) nextOvertakingUs(nowUs int64) int64 {
-	down := q.unreachable > 0 && q.calls == 0
-	if q.oldest.Len() == 0 || q.overtaking >= maxOvertaking || down || mutant.On("bad-messages-go-first") {
+	down := q.connecting.Failing() && q.calls == 0
+	if q.messages.Due() == 0 || q.overtaking >= maxOvertaking || down || mutant.On("bad-messages-go-first") {
 		return never
 	}
-	behindUs := q.oldest.items[0].atUs + overtakeUs
+	behindUs := q.messages.Oldest().DueUs + overtakeUs
 	if q.credits > 0 {
 		return behindUs
 	}
 	// A backlog that hangs for long would otherwise take every slot, and leave none for new messages.
-	if q.overtaking >= minWindow && nowUs-q.likeliest.items[0].atUs > recentUs {
+	if q.overtaking >= minWindow && nowUs-q.messages.Likeliest().DueUs > recentUs {
 		return never
 	}
 	return max(behindUs, q.nextOvertakeUs)
@@ -216,26 +184,20 @@ func (q *sendQueue) nextOvertakingUs(nowUs int64) int64 {
 // deliver starts every call that the queue may start now, and schedules the next ones.
 func (s *Shard) deliver(q *sendQueue) {
 	now := s.now.MonoUs
-	for q.waiting.Len() > 0 && q.waiting.items[0].atUs <= now {
-		m := q.waiting.items[0]
-		q.take(m)
-		m.due = true
-		heap.Push(&q.oldest, m)
-		heap.Push(&q.likeliest, m)
-	}
+	q.messages.Advance(now)
 	for q.nextCallUs() <= now {
-		s.callMessage(q.oldest.items[0], false)
+		s.callMessage(q.messages.Oldest(), false)
 		if q.paced {
 			q.pausedUs = now + failingPaceUs
 		}
-		if q.unreachable > 0 { // other messages overtake this probe only if it hangs
+		if q.connecting.Failing() { // other messages overtake this probe only if it hangs
 			q.nextOvertakeUs = now + overtakeUs
 		}
 	}
 	for q.nextOvertakingUs(now) <= now {
 		q.credits = max(q.credits-1, 0)
 		q.nextOvertakeUs = now + overtakeUs
-		s.callMessage(q.likeliest.items[0], true)
+		s.callMessage(q.messages.Likeliest(), true)
 	}
 	s.outbox.schedule(q, now)
 }
@@ -248,8 +210,8 @@ func (o *outbox) schedule(q *sendQueue, nowUs int64) {
 		q.atUs = 0
 	}
 	next := min(q.nextCallUs(), q.nextOvertakingUs(nowUs))
-	if q.waiting.Len() > 0 {
-		next = min(next, q.waiting.items[0].atUs)
+	if m, ok := q.messages.Upcoming(); ok {
+		next = min(next, m.DueUs)
 	}
 	if next != never {
 		q.atUs = next
@@ -276,14 +238,14 @@ func (s *Shard) adapt(q *sendQueue, m *pending, ev *CallDone, succeeded bool) {
 	switch {
 	case ev.Undelivered && q.kind != firstAttempts:
 		q.window = 1
-		q.pausedUs = s.now.MonoUs + s.messageBackoff(q.unreachable, m)
-		q.unreachable++
+		q.pausedUs = s.now.MonoUs + s.messageBackoff(q.connecting.Failures, m)
+		q.connecting.Failed(s.now.MonoUs, ev.Reason)
 	case ev.Undelivered, ev.TimedOut:
 		q.window = minWindow
-		q.unreachable = 0
+		q.connecting = flow.Health{}
 	default:
 		q.window = min(max(2*q.window, minWindow), s.windowLimit(q, ev))
-		q.unreachable = 0
+		q.connecting = flow.Health{}
 	}
 }
 
@@ -298,16 +260,13 @@ func (s *Shard) windowLimit(q *sendQueue, ev *CallDone) int {
 
 // messageBackoff returns an exponential backoff with jitter. Its limit leaves time for the wait in the
 // queue, so that a message is retried as often as a decision is.
-func (s *Shard) messageBackoff(failures uint32, m *pending) int64 {
-	us := s.cfg.MaxFinishBackoffUs * 4 / 5
-	if failures < 20 {
-		us = min(us, s.cfg.FinishBackoffUs<<failures)
-	}
-	return us/2 + int64(spread(m.id, uint32(m.branch), m.attempt)%uint64(us/2+1))
+func (s *Shard) messageBackoff(failures int, m *pending) int64 {
+	us := backoff.Of(s.cfg.FinishBackoffUs, s.cfg.MaxFinishBackoffUs*4/5).After(failures)
+	return backoff.Jitter(us, spread(m.id, uint32(m.branch), m.attempt))
 }
 
 func (s *Shard) fireOutbox() {
-	for due := &s.outbox.due; due.Len() > 0 && due.items[0].atUs <= s.now.MonoUs; {
-		s.deliver(due.items[0])
+	for due := &s.outbox.due; due.Len() > 0 && due.Items[0].atUs <= s.now.MonoUs; {
+		s.deliver(due.Items[0])
 	}
 }

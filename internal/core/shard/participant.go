@@ -1,7 +1,11 @@
 package shard
 
 import (
+	"container/list"
+
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
@@ -35,6 +39,9 @@ const (
 	maxRetries = 64
 	// urgentRetries is how many retries of an undecided action are exempt from maxRetries.
 	urgentRetries = 6
+	// A prepare or an execute often fails because of a row lock, which any other response may have released. Such responses
+	// trigger up to conflictRetries of its retries.
+	conflictRetries = 32
 )
 
 // participants holds the leader's state for the services that it has called.
@@ -64,20 +71,15 @@ type participant struct {
 	// activeUs is the later of the last definite response and the time when awaited last rose from 0.
 	activeUs int64
 
-	// respondedUs is the time of the latest definite response, or 0 if there was none.
-	respondedUs int64
-	// failures is the number of calls that have failed since then. failingUs and failedUs are when the first
-	// and the latest of them failed, and lastError describes the latest.
-	failures            int
-	failingUs, failedUs int64
-	lastError           string
+	// apart has the branches in backoff that a response has skipped, because they fail for a reason of their own.
+	apart list.List
 
-	// nextProbeUs is 0 unless a validation has timed out, and the service has not responded to a validation or
-	// accepted a message since. Meanwhile validations are skipped, except for a probe at that time.
-	nextProbeUs int64
-	// voterProbeAtUs is 0 unless a transaction with fail_fast has given up on the service since its latest response.
-	// Others are rejected until that time.
-	voterProbeAtUs int64
+	health flow.Health
+	// validations is failing if one has timed out, and the service has not responded to a validation or accepted a
+	// message since. Meanwhile validations are skipped, except for probes.
+	validations flow.Health
+	// voting is failing if a transaction with fail_fast has given up on the service since its latest response.
+	voting flow.Health
 	// window is the latest window of a queue for first attempts. It outlives the queue, which is removed when empty.
 	window int
 }
@@ -139,7 +141,7 @@ func (s *Shard) stopAwaiting(r *run, i int) {
 	}
 	b.unpause()
 	b.returned()
-	b.place.leave()
+	b.place.Leave()
 	if b.inDoubtMs != 0 {
 		b.awaiting.inDoubt.add(b.inDoubtMs, -1)
 		b.inDoubtMs = 0
@@ -199,6 +201,10 @@ func (b *branchRun) unpause() {
 		b.retryAtUs = 0
 		b.awaiting.paused--
 	}
+	if b.apart != nil {
+		b.awaiting.apart.Remove(b.apart)
+		b.apart = nil
+	}
 }
 
 // returned frees the retry slot of the branch's call, if it has one.
@@ -214,7 +220,7 @@ func (p *participant) pace() int64 { return int64(p.paused) * retryPaceUs }
 
 // spread returns a backoff between us/2 and us. The jitter keeps branches from retrying in lockstep.
 func (s *Shard) spread(r *run, i int, us int64) int64 {
-	return us/2 + int64(spread(r.t.ID, uint32(i), r.branches[i].attempt)%uint64(us/2+1))
+	return backoff.Jitter(us, spread(r.t.ID, uint32(i), r.branches[i].attempt))
 }
 
 // beforeDeadline reports whether a branch's call is an execute or a prepare that the transaction's timeout bounds.
@@ -243,37 +249,24 @@ func (s *Shard) retryInTurn(r *run, i int) {
 func (s *Shard) markResponsive(service string) {
 	if p := s.participants.byService[service]; p != nil {
 		p.activeUs = s.now.MonoUs
-		p.respondedUs = s.now.MonoUs
-		p.failures = 0
-		p.failingUs = 0
-		p.voterProbeAtUs = 0
-		p.lastError = ""
-		s.wakeWaiting(p, s.cfg.RecoveryWakeups)
+		p.health.Responded(s.now.MonoUs)
+		p.voting.Responded(s.now.MonoUs)
+		s.wakeWaiting(p, s.cfg.RecoveryWakeups, s.nextAfterOutage)
 	}
-}
-
-// failed records a failed probe, or a call that must be retried because it got no usable response.
-func (p *participant) failed(nowUs int64, why string) {
-	p.failures++
-	if p.failures == 1 {
-		p.failingUs = max(nowUs, 1)
-	}
-	p.failedUs = nowUs
-	p.lastError = why
 }
 
 // wakeService immediately retries up to n branches and some messages of a service that is reported to be
 // back.
 func (s *Shard) wakeService(service string, n int) {
 	if p := s.participants.byService[service]; p != nil {
-		s.wakeWaiting(p, n)
+		s.wakeWaiting(p, n, s.nextWaiting)
 	}
 	s.wakeMessages(service)
 }
 
-func (s *Shard) wakeWaiting(p *participant, n int) {
+func (s *Shard) wakeWaiting(p *participant, n int, next func(*participant) (*run, int)) {
 	for ; n > 0 && p.retries < maxRetries; n-- {
-		r, i := s.nextWaiting(p)
+		r, i := next(p)
 		if r == nil {
 			return
 		}
@@ -284,6 +277,34 @@ func (s *Shard) wakeWaiting(p *participant, n int) {
 // nextWaiting dequeues the branch that has been in backoff the longest and may be retried early. It returns
 // nil if there is none.
 func (s *Shard) nextWaiting(p *participant) (*run, int) {
+	if p.apart.Len() == 0 {
+		return s.nextQueued(p)
+	}
+	next := p.apart.Remove(p.apart.Front()).(ref) //nolint:forcetypeassert // the list holds nothing else
+	r := s.runs[next.id]
+	r.branches[next.branch].apart = nil
+	return r, next.branch
+}
+
+// nextAfterOutage is like nextWaiting, but skips the branches that have failed while the service responded to others.
+// One more response says nothing about those, so they keep their backoff.
+func (s *Shard) nextAfterOutage(p *participant) (*run, int) {
+	for {
+		r, i := s.nextQueued(p)
+		if r == nil {
+			return nil, 0
+		}
+		b := &r.branches[i]
+		if !b.failsAlone || s.beforeDeadline(r, i) && b.failures <= conflictRetries {
+			return r, i
+		}
+		if b.apart == nil {
+			b.apart = p.apart.PushBack(ref{r.t.ID, i})
+		}
+	}
+}
+
+func (s *Shard) nextQueued(p *participant) (*run, int) {
 	for len(p.queue) > 0 {
 		next := p.queue[0]
 		p.queue = p.queue[1:]
@@ -308,9 +329,7 @@ func (s *Shard) full() *reason.Error {
 	} else if open+len(s.unrecorded) < limit {
 		return nil
 	}
-	err := reason.New(reason.Overloaded, "slow down, or raise --max-open-transactions", "%d transactions are open", open)
-	err.RetryAfterMs = 500
-	return err
+	return flow.OpenTransactions.Reject(open)
 }
 
 // backlogFull returns an error if a command has work for a participant that owes more responses than its
@@ -322,19 +341,13 @@ func (s *Shard) backlogFull(command []byte) *reason.Error {
 	}
 	for _, service := range txn.CommandServices(command) {
 		p := s.participants.byService[service]
-		if p == nil || p.awaited < max(free, 1) {
+		if p == nil || (flow.Pool{Free: int64(free)}).Allows(int64(p.awaited)) {
 			continue
 		}
 		if s.now.MonoUs-p.activeUs < s.cfg.MaxFinishBackoffUs && p.awaited < s.cfg.MaxOpenTransactions/minShare {
 			continue
 		}
-		err := reason.New(reason.Overloaded,
-			"make sure that the service responds: calls are retried until it does, and new work is then accepted; "+
-				"transactions that do not use it are not affected",
-			"service %q has yet to respond for %d transactions", service, p.awaited)
-		err.Details = map[string]string{"service": service}
-		err.RetryAfterMs = 1000
-		return err
+		return s.unlessDown(service, flow.AwaitedResponses.RejectFor(flow.User{Service: service}, service, p.awaited))
 	}
 	return nil
 }
@@ -347,13 +360,7 @@ func (s *Shard) undoStorageFull(command []byte) *reason.Error {
 	}
 	for _, service := range txn.CommandUndoServices(command) {
 		if bytes := s.st.UndoBytesAt(service); bytes >= s.cfg.MaxUndoBytes {
-			err := reason.New(reason.Overloaded,
-				"make sure that the service responds, and resolve its hazards; transactions without its actions are not affected",
-				"%d bytes of payloads and results are kept for unfinished actions of service %q; the limit is %d",
-				bytes, service, s.cfg.MaxUndoBytes)
-			err.Details = map[string]string{"service": service}
-			err.RetryAfterMs = 1000
-			return err
+			return s.unlessDown(service, flow.UndoBytes.RejectFor(flow.User{Service: service}, bytes, service, s.cfg.MaxUndoBytes))
 		}
 	}
 	return nil

@@ -134,6 +134,31 @@ func TestBacklogOfManyUnresponsiveParticipantsIsBounded(t *testing.T) {
 	}
 }
 
+func TestHealthyParticipantHasSeveralCallsBesideThousandsOfDeadOnes(t *testing.T) {
+	d := newSteady(t, 1)
+	d.s.cfg.MaxOpenTransactions = 1_000
+	for n := range unresponsiveShare * 1_000 {
+		d.submit(d.id(n, 0, 1), nil, fmt.Sprintf("silent-%d", n))
+	}
+	for n := range 5 {
+		if r := d.submit(d.id(10_000+n, 0, 1), nil, "other"); r.Err != nil {
+			t.Errorf("call %d: %v", n+1, r.Err)
+		}
+	}
+}
+
+func TestFirstRetriesOfAnActionDoNotWaitForOtherRetries(t *testing.T) {
+	d := newSteady(t, 1)
+	d.step(d.newActions(txn.Undoable, 1, "hotel"))
+	d.s.participant("hotel").retries = maxRetries
+	d.answer("hotel")
+	d.fail()
+	d.pass(100)
+	if len(d.calls) != 1 {
+		t.Errorf("%d calls after the backoff, want the retry", len(d.calls))
+	}
+}
+
 // The cost of handling a call to an unresponsive branch does not depend on the number of
 // branches per transaction.
 func TestUnresponsiveCallCostIsIndependentOfBranchCount(t *testing.T) {

@@ -86,7 +86,7 @@ func (s *Shard) printMessages(b *strings.Builder) {
 		for i := range s.st.Get(id).Branches {
 			if m := s.outbox.messages[ref{id, i}]; m != nil {
 				fmt.Fprintf(b, "message %s [%d #%d] calling=%t failures=%d done=%t\n",
-					id, i+1, m.attempt, m.calling, m.failures, m.queue == nil)
+					id, i+1, m.attempt, m.calling, m.Failures, m.queue == nil)
 			}
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/lock"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/fault/mutant"
@@ -97,10 +98,7 @@ func (s *Shard) admitUpTo(token Token, limit int) bool {
 	case !s.leading:
 		s.reject(token, NotLeader(s.cfg.Shard))
 	case s.requests.waiting >= limit:
-		err := reason.New(reason.Overloaded, "slow down, or raise --max-waiting-requests",
-			"%d requests are waiting for a response", s.requests.waiting)
-		err.RetryAfterMs = 200
-		s.reject(token, err)
+		s.reject(token, flow.ShardRequests.Reject(s.requests.waiting))
 	default:
 		return true
 	}
@@ -138,10 +136,7 @@ func (s *Shard) submit(ev *Submit) {
 	case ev.Labels != "" && s.st.Level() < txn.LevelHistory:
 		err = upgradePending(txn.LevelHistory, s.st.Level())
 	case s.lowSpace:
-		err = reason.New(reason.Overloaded,
-			"free up space on the data directory's disk, or lower --min-free-space; open transactions continue meanwhile",
-			"the disk of shard %d's leader is nearly full", s.cfg.Shard)
-		err.RetryAfterMs = 1000
+		err = flow.DiskSpace.Reject(s.cfg.Shard)
 	default:
 		if err = s.full(); err == nil {
 			err = s.checkLevel(ev.Begin)
@@ -201,20 +196,14 @@ func (s *Shard) checkRetryOf(id txnid.ID) *reason.Error {
 // fullQueue returns an error if the log's backlog or the queue of a key has no room for new work.
 func (s *Shard) fullQueue(id txnid.ID, locks []lock.Need) *reason.Error {
 	if s.proposals.bytes >= s.cfg.MaxPendingBytes {
-		err := reason.New(reason.Overloaded, "slow down; the disk cannot keep up",
-			"%d bytes are waiting to be written to the log", s.proposals.bytes)
-		err.RetryAfterMs = 500
-		return err
+		return flow.PendingBytes.Reject(s.proposals.bytes)
 	}
 	age := uint64(math.MaxUint64) // a new transaction is the youngest
 	if t := s.st.Get(id); t != nil {
 		age = t.AgeMs
 	}
 	if key, waiting := s.overfull(id, age, locks); waiting > 0 {
-		err := reason.New(reason.TooManyWaiters, "slow down, declare finer-grained keys, or raise --max-key-waiters",
-			"%d transactions are waiting for the lock on %q", waiting, key)
-		err.RetryAfterMs = 500
-		return err
+		return flow.KeyWaiters.RejectFor(flow.User{Service: lock.Service(key)}, waiting, key)
 	}
 	return nil
 }

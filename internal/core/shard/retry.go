@@ -3,6 +3,7 @@ package shard
 import (
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/backoff"
 )
 
 // This file retries the calls of open transactions. Messages are retried in outbox_queue.go.
@@ -32,14 +33,11 @@ func (s *Shard) retryLater(r *run, i int, why string) {
 		return
 	}
 	b := &r.branches[i]
-	first, most := s.cfg.FinishBackoffUs, s.cfg.MaxFinishBackoffUs
+	policy := backoff.Of(s.cfg.FinishBackoffUs, s.cfg.MaxFinishBackoffUs)
 	if s.beforeDeadline(r, i) {
-		first, most = s.cfg.PrepareBackoffUs, s.cfg.MaxPrepareBackoffUs
+		policy = backoff.Of(s.cfg.PrepareBackoffUs, s.cfg.MaxPrepareBackoffUs)
 	}
-	pause := most
-	if b.failures < 20 {
-		pause = min(most, first<<b.failures)
-	}
+	pause := policy.After(int(b.failures))
 	b.failures++
 	b.lastError = why
 	if b.execution == "" || b.phase != PhaseExecute && b.phase != PhasePrepare {
@@ -57,11 +55,13 @@ func (s *Shard) retryLater(r *run, i int, why string) {
 		return
 	}
 	p := s.awaitResponse(r, i)
+	b.failsAlone = b.failures > 1 && p.health.RespondedUs > b.failedUs
+	b.failedUs = s.now.MonoUs
 	if r.isCheck(i) && !r.t.Status.Decided() {
 		p.checks.add(r.t.ID, s.now.WallMs)
 	}
 	if b.sent && !b.stillOpen && !s.clientMayBlock(r, i) { // a wait for a slot is not the service's failure
-		p.failed(s.now.MonoUs, why)
+		p.health.Failed(s.now.MonoUs, why)
 	}
 	pause = max(s.spread(r, i, max(pause, p.pace())), b.notBeforeUs-s.now.MonoUs)
 	if b.doubtUntilUs > s.now.MonoUs { // the last attempt is made when the time is up, if Retry-After allows it

@@ -1,6 +1,9 @@
 package shard
 
 import (
+	"container/list"
+
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/fault/mutant"
 )
@@ -44,6 +47,9 @@ type run struct {
 	voterCheckAtUs int64
 	// beganUs is when this leader first saw the transaction, and decidedUs when it first saw the decision.
 	beganUs, decidedUs int64
+	// arrivedUs is when this leader received the transaction, or else took it over. waits has its longest wait since.
+	arrivedUs int64
+	waits     flow.Waits
 
 	// parts holds the state of the transaction's lock requests at other shards, by shard. A shard that is
 	// missing has not responded yet.
@@ -87,6 +93,11 @@ type branchRun struct {
 	// queued is true while the branch is in its participant's queue. The entry may outlast the backoff, and
 	// is then dropped when it reaches the front.
 	queued bool
+	// failsAlone is true if the service has responded to other calls between this branch's last two failures, the latest of
+	// which was at failedUs. apart is its element in awaiting.apart, or nil.
+	failsAlone bool
+	failedUs   int64
+	apart      *list.Element
 	// failures is the number of failed calls in this phase since the last definite response. lastError
 	// describes the latest of them.
 	failures  uint32
@@ -104,9 +115,12 @@ type branchRun struct {
 	// inDoubtMs is the time of the decision while the branch is counted in awaiting.inDoubt, and otherwise 0.
 	inDoubtMs uint64
 	// place is the current call's entry in its service's backlog, if it has one. sent is true once a call has ended
-	// after it got a slot. Both serve only admission and scheduling.
-	place place
-	sent  bool
+	// after it got a slot, and mayHaveWorked once one has had a definite response or timed out, rather than an error.
+	// They serve only admission and scheduling.
+	place               flow.Place
+	sent, mayHaveWorked bool
+	// tombstone is true if the latest rollback has a low priority. blocksOthers is set once a waiter has made it urgent.
+	tombstone, blocksOthers bool
 
 	// results came with the response to prepare, which is vote. For an action, they hold the result of do.
 	results [][]byte
@@ -165,6 +179,7 @@ func (b *branchRun) votedYes() bool { return b.vote == VoteYes || b.vote == Vote
 
 func (s *Shard) newRun(t *txn.Txn) *run {
 	r := &run{t: t, branches: make([]branchRun, len(t.Branches)), beganUs: s.now.MonoUs, decidedUs: s.now.MonoUs}
+	r.arrivedUs = s.now.MonoUs
 	r.acts = t.Acts()
 	for i := range t.Branches { // the replicated state drops results at the commit, before the client has them
 		if a := t.Branches[i].Act; a != nil && a.Progress == txn.Done && a.Result != nil {

@@ -84,7 +84,7 @@ func (s *Shard) settleBranch(ev *Settle) {
 // service last responded. It also returns one if the branch has just acknowledged.
 func (s *Shard) isResponsive(r *run, branch int) *reason.Error {
 	service := r.t.Branches[branch].Service
-	if p := s.participants.byService[service]; p != nil && p.failingUs > 0 && r.branches[branch].ackedFate == 0 {
+	if p := s.participants.byService[service]; p != nil && p.health.FailingUs > 0 && r.branches[branch].ackedFate == 0 {
 		return nil
 	}
 	return stillResponsive(service)

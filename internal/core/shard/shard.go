@@ -27,7 +27,7 @@
 //	inputs and outputs    shard, events, entry (group commit), effect (applied records), timer, clock
 //	leadership            lead, new_leader, level, hold (after a restore), verify (state hashes)
 //	requests              request, wait, step, work (recognizing a retry), idempotency, caller (ownership)
-//	overload              admission, backlog (predicted waits), hot_key, shares (of the open transactions), memory
+//	overload              admission, hot_key, shares (of the open transactions), memory; package flow has their rules
 //	open transactions     run, retry, one_phase, revoke, client_branch (own branches), local_commit (decided_by)
 //	ended transactions    results, retention, list
 //	actions               action, action_delivery (whether an attempt may have arrived), undo
@@ -36,7 +36,7 @@
 //	participants' health  participant, health, unacknowledged (decisions in doubt), failing_checks
 //	the registry          service, instance, declaration, broker, drain, member
 //	operators             settle, remind, wake, audit
-//	helpers               deterministic, heap, print
+//	helpers               deterministic, print
 package shard
 
 import (
@@ -54,6 +54,8 @@ type Config struct {
 	Node          string
 	Cluster       [16]byte // written to the log by the first leader of a new cluster
 	Incarnation   uint32
+
+	NoWaitingTimeRule bool // work is neither rejected for its predicted wait, nor aborted before its timeout
 
 	MaxOpenTransactions   int    // limit on open transactions that wait for no participant; see participant.go
 	MaxKeyWaiters         int    // limit on the waiters for one key; older transactions may still join the queue

@@ -4,32 +4,23 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
-// This file keeps the last places for open transactions from those who already have many. Near the limit, a user
-// may have only as many as remain free, so the largest is rejected first, and each leaves some for the next.
+// This file applies the fair-share rule of package flow to the places for open transactions.
 //
 // At first a user is one identity at one service, so that a flood affects neither the identity's other services nor
 // the service's other clients. Closer to the limit, each identity and each service also counts as a whole.
 
-const (
-	// These fractions of MaxOpenTransactions are the free places at which the two rules start to apply.
-	pairReserveDivisor  = 8
-	totalReserveDivisor = 16
-
-	// recountUs is how often the open transactions are counted while places are scarce.
-	recountUs = 500_000
-)
-
-// user is an identity at a service. Either may be empty: without authentication, and before the first operation.
-type user struct{ owner, service string }
+// recountUs is how often the open transactions are counted while places are scarce.
+const recountUs = 500_000
 
 // shares counts the open transactions at countedUs, and those accepted since. It is empty far from the limit.
 type shares struct {
-	byUser             map[user]int
-	byOwner, byService map[string]int
+	byUser             map[flow.User]int64
+	byOwner, byService map[string]int64
 	countedUs          int64
 }
 
@@ -59,13 +50,14 @@ func (c *shares) add(w *newWork) {
 
 func (c *shares) addAt(owner string, services []string) {
 	for _, service := range services {
-		c.byUser[user{owner, service}]++
+		c.byUser[flow.User{Owner: owner, Service: service}]++
 		c.byService[service]++
 	}
 }
 
 func (s *Shard) countShares() {
-	c := shares{byUser: map[user]int{}, byOwner: map[string]int{}, byService: map[string]int{}, countedUs: s.now.MonoUs}
+	c := shares{byUser: map[flow.User]int64{}, byOwner: map[string]int64{}, byService: map[string]int64{}}
+	c.countedUs = s.now.MonoUs
 	var services []string
 	for _, r := range s.runs { // order does not matter: sums
 		services = services[:0]
@@ -82,8 +74,8 @@ func (s *Shard) countShares() {
 		c.addAt(r.t.Owner, slices.Compact(services))
 	}
 	for _, p := range s.beginning { // order does not matter: sums
-		c.byOwner[p.user.owner]++
-		c.addAt(p.user.owner, []string{p.user.service})
+		c.byOwner[p.user.Owner]++
+		c.addAt(p.user.Owner, []string{p.user.Service})
 	}
 	s.shares = c
 }
@@ -97,43 +89,36 @@ func (s *Shard) checkShares(w *newWork) *reason.Error {
 		s.shares = shares{}
 	}
 	// A transaction with a branch has been judged already, and rejecting its steps would only keep it open longer.
-	if max(free, 0) >= limit/pairReserveDivisor || w.run != nil && len(w.run.t.Branches) > 0 {
+	places := flow.Places(int64(limit), int64(free))
+	if !places.Scarce() || w.run != nil && len(w.run.t.Branches) > 0 {
 		return nil
 	}
 	if s.shares.byUser == nil {
 		s.countShares()
 	}
-	totals := free < limit/totalReserveDivisor
-	allowed := max(free, 1)
+	totals := flow.Pool{Free: places.Free, Reserve: max(places.Reserve/2, 1)}
 	for _, service := range w.newServices() {
-		u := user{w.owner, service}
-		if open := s.shares.byUser[u]; open >= allowed {
-			return overShare(u, open)
+		u := flow.User{Owner: w.owner, Service: service}
+		if open := s.shares.byUser[u]; !places.Allows(open) {
+			return s.overShare(u, open)
 		}
-		if open := s.shares.byService[service]; totals && service != "" && open >= allowed {
-			return overShare(user{service: service}, open)
+		if open := s.shares.byService[service]; service != "" && !totals.Allows(open) {
+			return s.overShare(flow.User{Service: service}, open)
 		}
 	}
-	if open := s.shares.byOwner[w.owner]; totals && w.owner != "" && w.run == nil && open >= allowed {
-		return overShare(user{owner: w.owner}, open)
+	if open := s.shares.byOwner[w.owner]; w.owner != "" && w.run == nil && !totals.Allows(open) {
+		return s.overShare(flow.User{Owner: w.owner}, open)
 	}
 	return nil
 }
 
-func overShare(u user, open int) *reason.Error {
+func (s *Shard) overShare(u flow.User, open int64) *reason.Error {
 	whose := ""
-	details := map[string]string{"cause": CauseShare}
-	if u.owner != "" {
-		whose += " of identity " + strconv.Quote(u.owner)
-		details["identity"] = u.owner
+	if u.Owner != "" {
+		whose += " of identity " + strconv.Quote(u.Owner)
 	}
-	if u.service != "" {
-		whose += " at service " + strconv.Quote(u.service)
-		details["service"] = u.service
+	if u.Service != "" {
+		whose += " at service " + strconv.Quote(u.Service)
 	}
-	err := reason.New(reason.Overloaded, "slow down, or raise --max-open-transactions",
-		"%d transactions%s are open, and the remaining places are reserved for others", open, whose)
-	err.Details = details
-	err.RetryAfterMs = 500
-	return err
+	return s.unlessDown(u.Service, flow.OpenShare.RejectFor(u, open, whose))
 }

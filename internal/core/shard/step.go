@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/lock"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/fault/mutant"
@@ -46,10 +47,7 @@ func (s *Shard) enlist(ev *Enlist) {
 		}
 		if t.StepPending || len(s.requests.steps[ev.ID]) > 0 {
 			if len(r.heldSteps) >= maxHeldSteps {
-				err := reason.New(reason.Overloaded, "wait for a step's response before sending the next step",
-					"%d steps of the transaction are waiting", len(r.heldSteps))
-				err.RetryAfterMs = 100
-				s.reject(ev.Token, err)
+				s.reject(ev.Token, flow.HeldSteps.Reject(len(r.heldSteps)))
 				return
 			}
 			r.heldSteps = append(r.heldSteps, ev)

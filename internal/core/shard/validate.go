@@ -49,13 +49,13 @@ func (s *Shard) validate(r *run, i int) {
 	}
 	b.validationStarted = true
 	switch p := s.participant(rec.Service); {
-	case p.nextProbeUs == 0:
+	case !p.validations.Failing():
 		b.validateUntilUs = s.now.MonoUs + ValidationUs
 		s.startTimer(timer{atUs: b.validateUntilUs, id: r.t.ID, branch: validateBranch})
-	case p.nextProbeUs > s.now.MonoUs:
+	case p.validations.Avoided(s.now.MonoUs):
 		return
 	default: // the transaction does not wait for this call, which only finds out whether the service is back
-		p.nextProbeUs = s.now.MonoUs + ValidationUs
+		p.validations.Avoid(s.now.MonoUs + ValidationUs)
 	}
 	s.thisTerm.lastAttempt++
 	s.out.Calls = append(s.out.Calls, Call{
@@ -74,7 +74,7 @@ func (s *Shard) validationDone(ev *CallDone) {
 		return
 	}
 	if ev.Answer != Indefinite {
-		s.participant(t.Branches[i].Service).nextProbeUs = 0
+		s.participant(t.Branches[i].Service).validations.Responded(s.now.MonoUs)
 	}
 	r := s.runs[ev.ID]
 	if r == nil || r.branches[i].validateUntilUs == 0 || r.deciding || t.Status.Decided() {
@@ -113,7 +113,7 @@ func (s *Shard) validationsTimedOut(r *run) {
 	for i := range r.branches {
 		if b := &r.branches[i]; b.validateUntilUs != 0 && b.validateUntilUs <= s.now.MonoUs {
 			b.validateUntilUs = 0
-			s.participant(r.t.Branches[i].Service).nextProbeUs = s.now.MonoUs
+			s.participant(r.t.Branches[i].Service).validations.Failed(s.now.MonoUs, "timeout")
 		}
 	}
 	s.validationPassed(r)

@@ -3,6 +3,7 @@ package shard
 import (
 	"slices"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
@@ -82,11 +83,7 @@ func (s *Shard) admitWake(token Token) bool {
 	if len(s.requests.wakes) < maxWakes {
 		return true
 	}
-	err := reason.New(reason.Overloaded,
-		"one request is enough: the service's first response wakes everything that is waiting for it",
-		"%d requests are waiting for services to respond", len(s.requests.wakes))
-	err.RetryAfterMs = 1000
-	s.reject(token, err)
+	s.reject(token, flow.Wakes.Reject(len(s.requests.wakes)))
 	return false
 }
 
@@ -112,11 +109,11 @@ func (s *Shard) retryBranch(ev *RetryBranch) {
 		}
 		attempt, calling = b.attempt, b.calling
 	} else if m := s.outbox.messages[at]; m != nil {
-		if ev.Republish && m.failures > 0 && !m.republish {
+		if ev.Republish && m.Failures > 0 && !m.republish {
 			m.republish = true
 			s.auditRepublish(t, at.branch)
 		}
-		if q := m.queue; q != nil && !m.calling && m.failures > 0 {
+		if q := m.queue; q != nil && !m.calling && m.Failures > 0 {
 			s.callMessage(m, true)
 			s.outbox.schedule(q, s.now.MonoUs)
 		}

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/protocol/reason"
@@ -61,9 +62,7 @@ func (k *snapshotStore) claim(id string) error {
 }
 
 func backupInProgress() *reason.Error {
-	e := reason.New(reason.Overloaded, "run one backup at a time; an abandoned backup expires after "+backupRetention.String(), "another backup is in progress")
-	e.RetryAfterMs = 5000
-	return e
+	return flow.Backups.Reject()
 }
 
 func (k *snapshotStore) touch() {

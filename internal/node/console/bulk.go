@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
@@ -34,7 +35,7 @@ func (v *pageRequest) forEach(ctx context.Context, targets []string, t *flash, d
 		failures[i].ID = id
 		g.Go(func() error {
 			if ctx.Err() != nil {
-				failures[i].Problem = reason.New(reason.Overloaded, "try again", "the request timed out before reaching this transaction")
+				failures[i].Problem = flow.BulkTime.Reject()
 			} else if err := do(id, branch); err != nil {
 				failures[i].Problem, _ = v.gate.Explain(err)
 			}

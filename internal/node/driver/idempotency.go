@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/history"
@@ -49,7 +50,7 @@ func (d *Driver) sendKeyed(ctx context.Context, q *keyedRequest) (wire.Transacti
 		if archived != nil {
 			return fromHolder(archived.Transaction, true, q.repeats(storedInArchive(archived)))
 		}
-		if rejected.Details["cause"] == shard.CauseServiceDown { // a holder would be waiting for that service
+		if rejected.Details["cause"] == string(flow.CauseServiceDown) { // a holder would be waiting for that service
 			return t, rejected
 		}
 		switch holder, same, err := d.awaitHolder(ctx, q); {

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/lock"
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
@@ -279,9 +280,7 @@ func (d *Driver) oneScan(ctx context.Context) (leave func(), err error) {
 	case d.listing <- struct{}{}:
 		return func() { <-d.listing }, nil
 	case <-ctx.Done():
-		err := reason.New(reason.Overloaded, "try again later", "too many list requests are in progress")
-		err.RetryAfterMs = 500
-		return nil, err
+		return nil, flow.Lists.Reject()
 	}
 }
 
@@ -371,7 +370,7 @@ func (d *Driver) transactionsAt(ctx context.Context, at uint32, q wire.ListQuery
 			}
 		}
 		if more && ctx.Err() != nil {
-			return nil, reason.New(reason.Overloaded, "filter by state or service, or allow more time", "the list request timed out")
+			return nil, flow.ListTime.Reject()
 		}
 	}
 	return wire.LimitPage(list), nil

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/replog"
@@ -330,7 +331,8 @@ func (r *runner) call(c *shard.Call) {
 		Action: c.Action, Result: c.Result, AfterCommit: c.AfterCommit, Timeouts: c.Timeouts, MayWait: c.MayWait,
 		Instance: c.Instance, Only: e.eligible(c), Failures: c.Failures, Inherited: c.Inherited,
 		OriginalToken: c.OriginalToken, CommittedIn: c.CommittedIn, Republish: c.Republish,
-		TimeLeft: time.Duration(c.TimeLeftUs) * time.Microsecond, Batch: c.Batch, Continues: c.Continues, Tombstone: c.Tombstone,
+		TimeLeft: time.Duration(c.TimeLeftUs) * time.Microsecond, Reserve: time.Duration(c.ReserveUs) * time.Microsecond,
+		Batch: c.Batch, Small: c.Small, Continues: c.Continues, Tombstone: c.Tombstone,
 	}
 	// A service with an identity keeps records, and rejects the tokens of earlier incarnations. Others only compare them.
 	if c.OriginalToken != "" && e.service.Identity == "" {
@@ -424,9 +426,7 @@ func (r *runner) do(ctx context.Context, token shard.Token, ev shard.Event, canc
 	case <-r.d.stop:
 		return shard.Reply{Err: errStopping()}
 	case <-ctx.Done():
-		err := reason.New(reason.Overloaded, "slow down; nothing was started", "the request did not reach its shard in time")
-		err.RetryAfterMs = 500
-		return shard.Reply{Err: err}
+		return shard.Reply{Err: flow.ShardInbox.Reject()}
 	}
 	select {
 	case rep := <-reply:
@@ -464,9 +464,7 @@ func (r *runner) run(ctx context.Context, f func(*shard.Shard)) error {
 	case <-r.d.stop:
 		return errStopping()
 	case <-ctx.Done():
-		err := reason.New(reason.Overloaded, "try again later", "the shard did not accept the request in time")
-		err.RetryAfterMs = 500
-		return err
+		return flow.ShardInbox.Reject()
 	}
 }
 

@@ -21,7 +21,7 @@ type lately struct {
 func (l *lately) now() time.Duration { return time.Since(l.begun) }
 
 func (l *lately) noteOverload(n *shard.Notice) {
-	if n.Reason == reason.Overloaded && n.Text+n.Service != "" {
+	if slices.Contains(overloadReasons, n.Reason) && n.Text != "" {
 		l.overloads.add(l.now(), wire.Overload{Cause: n.Text, Service: n.Service, Identity: n.Owner})
 	}
 }

@@ -313,6 +313,10 @@ var cases = []struct {
 		w.vitals[0].Overloads = []wire.Overload{{Cause: "service", Service: "a", Rejected: 3}, {Cause: "key", Service: "b", Rejected: 2}}
 		w.vitals[1].Overloads = []wire.Overload{{Cause: "key", Service: "b", Rejected: 2}}
 	}},
+	{"a service that is down is not overloaded", "warning overload", "a is down: 7 requests", func(w *world) {
+		w.vitals[0].Refusals = map[string]int{"OVERLOADED": 7}
+		w.vitals[0].Overloads = []wire.Overload{{Cause: "service_down", Service: "a", Rejected: 7}}
+	}},
 	{"an instance restarts", "", "", func(w *world) { w.failingInstance(time.Minute, "refused") }},
 	{"an instance fails", "warning instance_failing a", "remove-instance a pod-2", func(w *world) { w.failingInstance(time.Hour, "refused") }},
 	{"silence covers instances", "critical service_silent a", "", func(w *world) { w.silent(time.Hour); w.failingInstance(time.Hour, "refused") }},

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -58,6 +59,9 @@ func (s *Snapshot) nameOverloads(f *Finding) {
 		return cmp.Or(rejected[b]-rejected[a], cmp.Compare(a, b))
 	})
 	f.Cause = causes[0] + ": " + f.Cause
+	if remedies[causes[0]] == serviceDownRemedy {
+		f.Outlook = "This clears when the service responds again."
+	}
 	f.Ways = nil
 	for _, what := range causes[:min(len(causes), maxOverloads)] {
 		f.Affected = append(f.Affected, Affected{Text: what + " (" + count(rejected[what], "rejection") + ")."})
@@ -70,26 +74,40 @@ func (s *Snapshot) nameOverloads(f *Finding) {
 	}
 }
 
+var serviceDownRemedy = Way{Case: "A service is down", Advice: "Start or repair it, or its agent. Less load would not help."}
+
 func describeOverload(o *wire.Overload, node string) (what string, remedy Way) {
-	switch o.Cause {
-	case "service":
+	switch flow.Cause(o.Cause) {
+	case flow.CauseServiceDown:
+		return o.Service + " is down", serviceDownRemedy
+	case flow.CauseBacklog:
+		return o.Service + " has too much unfinished work", Way{
+			Case: "A service is behind", Advice: "Address its other findings first, or raise the limit named in the clients' errors.",
+		}
+	case flow.CauseDisk:
+		return "The disk of node " + node + " is nearly full", Way{Case: "A disk is nearly full", Advice: "Free up space, or lower --min-free-space."}
+	case flow.CauseRequests:
+		return "Too many requests are waiting at node " + node, Way{
+			Case: "Too many requests are waiting", Advice: "Slow the clients down, or raise the limit named in their errors.",
+		}
+	case flow.CauseService:
 		return o.Service + " is overloaded", Way{
 			Case:   "A service is overloaded",
 			Advice: "Add capacity, or raise its max_in_flight if it has some to spare. Give work that can wait a timeout of more than a minute.",
 		}
-	case "key":
+	case flow.CauseKey:
 		return "A key of " + o.Service + " is overloaded", Way{
 			Case: "A key is overloaded", Advice: "Find it, and then use narrower keys or reservations.", Command: "assent locks --waited",
 		}
-	case "node":
+	case flow.CauseNode:
 		return "Node " + node + " is overloaded", Way{Case: "A node is overloaded", Advice: "Give it more CPU time or a faster disk, or spread more shards over more nodes."}
-	case "memory":
+	case flow.CauseMemory:
 		what = "A node's memory budget is used up"
 		if o.Service != "" {
 			what = "The backlog of " + o.Service + " holds too much memory"
 		}
 		return what, Way{Case: "Memory is low", Advice: "Repair the services with a backlog, or give the nodes more memory."}
-	case "share":
+	case flow.CauseShare, flow.CauseOpen:
 		what = "Too many transactions"
 		if o.Identity != "" {
 			what += " of identity " + strconv.Quote(o.Identity)
@@ -99,5 +117,6 @@ func describeOverload(o *wire.Overload, node string) (what string, remedy Way) {
 		}
 		return what + " are open", Way{Case: "Too many transactions are open", Advice: "Slow those clients down, or raise --max-open-transactions."}
 	}
+	// Older nodes name no cause for most limits.
 	return "Work is piling up at " + cmp.Or(o.Service, "node "+node), Way{Case: "Work is piling up", Advice: "Address the other findings first, or raise the limit named in the clients' errors."}
 }

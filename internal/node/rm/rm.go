@@ -109,11 +109,15 @@ type Call struct {
 	// TimeLeft is what remained of the transaction's timeout when the call was made, or 0 if the response is needed
 	// regardless. A call whose response would come too late leaves its slot to others.
 	TimeLeft time.Duration
+	// Reserve is how much of its timeout the transaction needs for the call to be worth a slot under overload.
+	Reserve time.Duration
 	// Batch means that the transaction has time to spare. Such calls may form a long queue, so they have their own.
 	Batch bool
+	// Small means that the transaction's identity sends little. Such calls do not wait behind a flood of others.
+	Small bool
 	// Continues means that the transaction already has work at the service. The call goes ahead of new work.
 	Continues bool
-	// Tombstone, in a rollback or an undo, means that no call of the branch is known to have been sent, and that
+	// Tombstone, in a rollback or an undo, means that no call of the branch is known to have done any work, and that
 	// nothing is known to wait for its keys. Unless one is in flight, this call goes behind useful work.
 	Tombstone bool
 

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
@@ -100,9 +101,9 @@ func (a *admission) enter(w workClass, bytes int64) (leave func(), err error) {
 		notReady.RetryAfterMs = 1000
 		err = notReady
 	case requests > limit:
-		err = reason.New(reason.Overloaded, "try again later, with fewer concurrent requests", "%d requests are in progress", requests-1)
+		err = flow.Requests.Reject(requests - 1)
 	case w != query && held > heldLimit && (w == submission || bytes > smallBytes):
-		err = reason.New(reason.Overloaded, "try again later", "the bodies of requests in progress hold %d bytes", held-bytes)
+		err = flow.RequestBytes.Reject(held - bytes)
 	}
 	if err != nil {
 		leave()
@@ -116,13 +117,14 @@ func (a *admission) enter(w workClass, bytes int64) (leave func(), err error) {
 func (a *admission) hold(w workClass, connections int64) (leave func(), err error) {
 	held, limit := a.connections.Add(connections), int64(a.limits.MaxConnections)
 	leave = func() { a.connections.Add(-connections) }
-	if w == submission && connections > 0 && held > limit-limit/8 {
+	if w == submission && connections > 0 && held > a.limits.connectionsForNewWork() {
 		leave()
-		return nil, reason.New(reason.Overloaded, "try again later, with fewer concurrent requests, or use gRPC, where they share a connection; the coordinator's open file limit bounds its connections",
-			"%d of %d connections have a request in progress", held-1, limit)
+		return nil, flow.Connections.Reject(held-1, limit)
 	}
 	return leave, nil
 }
+
+func (l *Limits) connectionsForNewWork() int64 { return int64(l.MaxConnections - l.MaxConnections/8) }
 
 // deadline returns a context that expires slightly before the client's timeout, so that a response
 // with the current state arrives in time. 0 means that the client set no timeout.

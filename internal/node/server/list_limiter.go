@@ -3,8 +3,8 @@ package server
 import (
 	"context"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/node/findings"
-	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -28,7 +28,7 @@ func (p *listLimiter) acquire(ctx context.Context) (leave func(), err error) {
 	case p.slots <- struct{}{}:
 		return func() { <-p.slots }, nil
 	case <-ctx.Done():
-		return nil, reason.New(reason.Overloaded, "try again later", "too many list requests are in progress")
+		return nil, flow.Lists.Reject()
 	}
 }
 

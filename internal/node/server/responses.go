@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/listen"
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/reason"
@@ -95,7 +96,7 @@ func (a *responseBudget) wait(ctx context.Context, size int64) error {
 	}
 	err := a.readCapacity.Acquire(waitCtx, size)
 	if err != nil && ctx.Err() == nil {
-		return reason.New(reason.Overloaded, "try again later, or request less: a smaller page_size, one service or state", "responses that other clients have not read yet hold %d bytes", a.readBytes.Load())
+		return flow.ResponseBytes.Reject(a.readBytes.Load())
 	}
 	return err
 }

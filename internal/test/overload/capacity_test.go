@@ -41,7 +41,10 @@ type bottleneck struct {
 	capacity             float64
 }
 
-const shedding = "service responds with errors"
+const (
+	shedding  = "service responds with errors"
+	cheapStep = "prepare after a cheap step"
+)
 
 var bottlenecks = []bottleneck{
 	{"queue in the node", submits(transfer), 8, 16, 200 * ms, 100 * ms, 8 / 0.3},
@@ -50,7 +53,7 @@ var bottlenecks = []bottleneck{
 	{shedding, submits(transfer), 8, 128, 200 * ms, 100 * ms, 8 / 0.3},
 	{"steps", takesSteps(transfer), 8, 16, 100 * ms, 100 * ms, 8 / 0.3},
 	{"steps queue in the service", takesSteps(transfer), 8, 128, 100 * ms, 100 * ms, 8 / 0.3},
-	{"prepare after a cheap step", takesSteps(readAndWrite), 8, 128, 200 * ms, 100 * ms, 8 / 0.3},
+	{cheapStep, takesSteps(readAndWrite), 8, 128, 200 * ms, 100 * ms, 8 / 0.3},
 	{"sagas", submits(saga("bank", "stock", "bank")), 8, 16, 300 * ms, 300 * ms, 8 / 0.3},
 	{"sagas queue in the service", submits(saga("bank", "stock", "bank")), 8, 128, 300 * ms, 300 * ms, 8 / 0.3},
 	{"sagas return to the service", submits(saga("stock", "stock", "stock")), 8, 128, 100 * ms, 100 * ms, 8 / 0.3},
@@ -84,9 +87,13 @@ func TestThreefoldLoadCommitsNearCapacity(t *testing.T) { testSustainedOverload(
 
 func testSustainedOverload(t *testing.T, factor float64) {
 	eachBottleneck(t, func(t *testing.T, b *bottleneck, w *world, _ *service) {
+		from := 25.0
+		if b.name == cheapStep && factor > 3 { // the service must first roll back every transaction that has had its step
+			from = 40
+		}
 		l := w.offer(b.client, phase{60, factor * b.capacity})
 		t.Logf("%v; latency up to %.1f s", l, l.slowest(40))
-		if share := l.rate(25, 60) / b.capacity; share < 0.9 {
+		if share := l.rate(from, 60) / b.capacity; share < 0.9 {
 			t.Errorf("%.2f of the capacity commits", share)
 		}
 	})
@@ -96,16 +103,18 @@ func TestNormalLoadCommitsSoonAfterABurst(t *testing.T) {
 	eachBottleneck(t, func(t *testing.T, b *bottleneck, w *world, _ *service) {
 		normal := 0.7 * b.capacity
 		l := w.offer(b.client, phase{5, normal}, phase{15, 3 * b.capacity}, phase{25, normal})
-		t.Logf("%v; latency up to %.1f s", l, l.slowest(25))
-		recovery := 5.0
-		if b.name == shedding { // its last rejection comes 1 to 7 s after the burst, and differs between runs
-			recovery = 10
+		t.Logf("%v; the last was sent %.1f s after the burst; latency up to %.1f s", l, l.lastFailure()-20, l.slowest(25))
+		// Work that was accepted before the first transactions were late may wait for its whole timeout of 10 s. If some of
+		// it has queued inside the service, it must then be undone.
+		recovery := 10.0
+		if b.workers > 0 && b.maxInFlight > 2*b.workers {
+			recovery = 15
 		}
 		if failed := l.failures(20 + recovery); len(failed) > 0 {
 			t.Errorf("failures from %.0f s after the burst: %v", recovery, failed)
 		}
-		if l.slowest(25) > 4 {
-			t.Error("the burst's queue has not drained 5 s after it")
+		if l.slowest(15+recovery) > 4 {
+			t.Errorf("the burst's queue has not drained %.0f s after it", recovery-5)
 		}
 	})
 }

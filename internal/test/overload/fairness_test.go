@@ -12,6 +12,9 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
+// untilOverflow is how long a threefold load takes to make transactions late, with some to spare.
+const untilOverflow = 14 * time.Second
+
 func busyService() *service {
 	return &service{workers: 8, maxInFlight: 16, work: 200 * ms, finish: 100 * ms}
 }
@@ -122,7 +125,7 @@ func TestRetriesOfAcceptedWorkAreNotRejected(t *testing.T) {
 			}
 		}
 		w.offer(submits(at("stock", "")), phase{20, 80})
-		time.Sleep(4 * time.Second) // the queue has overflowed, and accepts nothing while it drains
+		time.Sleep(untilOverflow) // the queue has overflowed, and accepts nothing while it drains
 		for _, s := range []wire.Submission{byID, byKey} {
 			if got, err := w.driver.Submit(t.Context(), s); err != nil || !got.Replayed {
 				t.Errorf("retry: %+v, %v", got, err)
@@ -149,8 +152,8 @@ func TestForgottenIDIsNotTakenForNewWork(t *testing.T) {
 		s := wire.Submission{Operations: at("stock", "old")(0)}
 		s.ID = w.begin(0, s.Operations...)
 		time.Sleep(time.Minute)
-		w.offer(submits(at("stock", "")), phase{10, 80})
-		time.Sleep(4 * time.Second)
+		w.offer(submits(at("stock", "")), phase{20, 80})
+		time.Sleep(untilOverflow)
 		if got := outcome(w.driver.Submit(t.Context(), s)); got != string(reason.IDExpired) {
 			t.Error(got)
 		}
@@ -161,9 +164,9 @@ func TestStepThatAbortsAFailedJoinIsNotRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		w.register("stock", busyService())
-		w.offer(takesSteps(at("stock", "")), phase{10, 80})
-		time.Sleep(4 * time.Second)
-		begun, err := w.driver.Begin(t.Context(), wire.Beginning{})
+		w.offer(takesSteps(at("stock", "")), phase{20, 80})
+		time.Sleep(untilOverflow)
+		begun, err := w.driver.Begin(t.Context(), wire.Beginning{Timeout: 10 * time.Second})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -182,7 +185,7 @@ func TestVitalsNameTheOverloadedService(t *testing.T) {
 		w := newWorld(t, 2)
 		w.register("bank", &service{})
 		w.register("stock", busyService())
-		rejected := w.offer(submits(transfer), phase{10, 80}).failures(0)[overloaded]
+		rejected := w.offer(submits(transfer), phase{20, 80}).failures(0)[overloaded]
 		var v wire.Vitals
 		w.driver.AddVitals(&v)
 		if want := (wire.Overload{Cause: "service", Service: "stock", Rejected: rejected}); len(v.Overloads) != 1 || v.Overloads[0] != want {

@@ -41,9 +41,11 @@ func submitsWithin(timeout time.Duration, ops operations) client {
 }
 
 // takesSteps executes each operation in a step of its own, but leaves a second one at a service to the prepare.
-func takesSteps(ops operations) client {
+func takesSteps(ops operations) client { return takesStepsWithin(10*time.Second, ops) }
+
+func takesStepsWithin(timeout time.Duration, ops operations) client {
 	return func(ctx context.Context, w *world, n int) (wire.Transaction, error) {
-		begun, err := w.driver.Begin(ctx, wire.Beginning{ID: w.newID()})
+		begun, err := w.driver.Begin(ctx, wire.Beginning{ID: w.newID(), Timeout: timeout})
 		if err != nil {
 			return begun, err
 		}
@@ -99,31 +101,55 @@ type load struct {
 // there is no leader.
 func (w *world) offer(c client, phases ...phase) *load {
 	l, began, dice := &load{}, time.Now(), rand.New(rand.NewPCG(1, uint64(phases[0].rate)))
-	run := func(n int) {
-		r := result{sent: time.Since(began).Seconds(), outcome: outcome(c(w.t.Context(), w, n))}
-		for r.outcome == string(reason.NotLeader) {
-			time.Sleep(100 * time.Millisecond)
-			r.outcome = outcome(c(w.t.Context(), w, n))
-		}
-		r.ended = time.Since(began).Seconds()
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.results = append(l.results, r)
-	}
 	l.Go(func() {
 		count, end := 0, 0.0
 		for _, p := range phases {
 			end += p.seconds
+			if p.rate == 0 {
+				time.Sleep(time.Until(began.Add(time.Duration(end * float64(time.Second)))))
+				continue
+			}
 			for time.Since(began).Seconds() < end && w.t.Context().Err() == nil {
 				n := count
 				count++
-				l.Go(func() { run(n) })
+				l.Go(func() { l.run(w, c, n, began) })
 				time.Sleep(time.Duration(dice.ExpFloat64() / p.rate * float64(time.Second)))
 			}
 		}
 	})
 	w.running.Go(l.Wait)
 	return l
+}
+
+// employ starts workers, one after the other, that each wait for a response before they send their next transaction.
+func (w *world) employ(c client, workers int, seconds float64) *load {
+	l, began := &load{}, time.Now()
+	for worker := range workers {
+		l.Go(func() {
+			time.Sleep(time.Duration(worker) * 20 * time.Millisecond)
+			for n := worker; time.Since(began).Seconds() < seconds && w.t.Context().Err() == nil; n += workers {
+				if l.run(w, c, n, began) != committed {
+					time.Sleep(500 * time.Millisecond)
+				}
+			}
+		})
+	}
+	w.running.Go(l.Wait)
+	return l
+}
+
+// run runs one transaction, and returns its outcome.
+func (l *load) run(w *world, c client, n int, began time.Time) string {
+	r := result{sent: time.Since(began).Seconds(), outcome: outcome(c(w.t.Context(), w, n))}
+	for r.outcome == string(reason.NotLeader) {
+		time.Sleep(100 * time.Millisecond)
+		r.outcome = outcome(c(w.t.Context(), w, n))
+	}
+	r.ended = time.Since(began).Seconds()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.results = append(l.results, r)
+	return r.outcome
 }
 
 // rate returns the commits a second between two times. Like the other queries, it waits for the load to end.
@@ -148,6 +174,17 @@ func (l *load) failures(from float64) map[string]int {
 		}
 	}
 	return counts
+}
+
+// lastFailure returns when the last transaction that did not commit was sent.
+func (l *load) lastFailure() (seconds float64) {
+	l.Wait()
+	for _, r := range l.results {
+		if r.outcome != committed {
+			seconds = max(seconds, r.sent)
+		}
+	}
+	return seconds
 }
 
 // slowest returns the longest latency of the transactions that were sent at or after a time.

@@ -81,6 +81,73 @@ func TestRollbacksOfUnsentBranchesDoNotDisplaceUsefulCalls(t *testing.T) {
 	})
 }
 
+func TestUnsentBranchDoesNotKeepItsKeyFromAWaiter(t *testing.T) {
+	for _, shards := range []uint32{1, 4} {
+		t.Run(fmt.Sprint(shards, " shards"), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, shards)
+				w.register("stock", &service{workers: 8, maxInFlight: 16, work: time.Second, finish: time.Second})
+				for n := range 300 {
+					w.begin(500*ms, op("stock", n))
+				}
+				time.Sleep(5 * time.Second)
+				for n := 292; n < 300; n++ {
+					if got := outcome(submits(at("stock", ""))(t.Context(), w, n)); got != committed {
+						t.Fatalf("key %d: %s", n, got)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestBranchThatFailsAloneKeepsItsBackoff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		stock := w.register("stock", &service{})
+		w.register("bank", &service{})
+		busy := w.offer(submits(at("stock", "")), phase{60, 20})
+		stuck := w.begin(time.Minute, op("stock", "stuck"), op("bank", "stuck"))
+		stock.change(func() { stock.cannotCommit = stuck })
+		failing := w.begin(time.Minute, taking(-1, op("stock", "failing")))
+		busy.Wait()
+		if commits, prepares := len(stock.received(stuck)), len(stock.received(failing)); commits < 5 || commits > 25 || prepares > 150 {
+			t.Errorf("beside 1,200 transactions in a minute, a commit was sent %d times, and a prepare %d times", commits, prepares)
+		}
+		stock.change(func() { stock.cannotCommit = "" })
+		if _, err := w.driver.WakeAt(t.Context(), 0, "stock", false); err != nil {
+			t.Fatal(err)
+		}
+		if got := w.get(stuck).State; got != committed {
+			t.Errorf("after an operator's wake, the transaction is %s", got)
+		}
+	})
+}
+
+func TestPrepareThatMeetsARowLockIsRetriedSoonAfterItsRelease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		stock := w.register("stock", &service{})
+		w.offer(submits(at("stock", "")), phase{2, 20})
+		id := w.begin(time.Minute, taking(-1, op("stock", "conflicts")))
+		time.Sleep(time.Second)
+		if attempts := len(stock.received(id)); attempts < 15 {
+			t.Errorf("beside the responses for 20 other transactions, the prepare was sent %d times", attempts)
+		}
+	})
+}
+
+func TestTransactionsDoNotStartTooLateForTheirSecondCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		w.register("bank", &service{})
+		w.register("stock", &service{workers: 8, maxInFlight: 16, work: 100 * ms, finish: 100 * ms})
+		if l := w.offer(takesSteps(transfer), phase{16, 160}); l.rate(12, 15) < 20 {
+			t.Errorf("while the first flood expires, %.0f of 27 a second commit", l.rate(12, 15))
+		}
+	})
+}
+
 func TestHotKeySkipsWaitersWithoutTimeToUseIt(t *testing.T) {
 	for _, shards := range []uint32{1, 4} {
 		t.Run(fmt.Sprint(shards, " shards"), func(t *testing.T) {

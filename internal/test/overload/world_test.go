@@ -113,10 +113,11 @@ type service struct {
 	work, finish         time.Duration // the cost of an execute, prepare or do, and of any other call
 	sheds                bool          // it responds with an error to work that would have to wait long
 
-	mu     sync.Mutex
-	down   bool
-	freeAt []time.Time // for each worker
-	calls  map[txnid.ID][]rm.Phase
+	mu           sync.Mutex
+	down         bool
+	cannotCommit string      // a transaction whose commit fails
+	freeAt       []time.Time // for each worker
+	calls        map[txnid.ID][]rm.Phase
 }
 
 func (w *world) register(name string, s *service) *service {
@@ -148,6 +149,9 @@ func (s *service) accept(c *rm.Call) (time.Duration, bool) {
 		return 0, false
 	}
 	s.calls[c.Txn] = append(s.calls[c.Txn], c.Phase)
+	if c.Phase == rm.Commit && s.cannotCommit != "" && c.Txn.String() == s.cannotCommit {
+		return 0, false
+	}
 	if len(c.Operations) > 0 {
 		if d, err := strconv.ParseInt(string(c.Operations[0]), 10, 64); err == nil { // see taking
 			return time.Duration(d), d >= 0

@@ -10,8 +10,8 @@
 // end transactions. Retries have their own queues and a bounded share of the slots, so that calls which
 // keep failing cannot starve first attempts. All shards of a node share a service's queues.
 //
-// Under overload, slots go to the calls that can still lead to a commit; see the classes in service.go.
-// latency.go keeps calls from piling up inside a service.
+// Package flow decides which call gets a free slot, and keeps calls from piling up inside a service. This package
+// adds the goroutines, the clock and the transports.
 //
 // A service's actions have a separate queue and slots, with some reserved for undo. After-commit actions
 // (messages) have a third set. Among those, messages that have timed out before have the lowest priority

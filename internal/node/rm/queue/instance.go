@@ -5,33 +5,30 @@ import (
 	"slices"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/node/rm"
 )
 
 // This file spreads the calls of a service over its instances. They share the service's data, so any of them
 // can take any call, with one exception: only the instance that holds an open local transaction can continue it.
 
-// An instance whose call failed is avoided for as long as it has been failing, within these limits.
-const (
-	minAvoidance = 250 * time.Millisecond
-	maxAvoidance = 8 * time.Second
-)
-
 // Failure describes an instance whose latest call failed.
 type Failure struct {
 	Since time.Time
 	Error string
+}
 
-	avoidance   time.Duration
-	until       time.Time // other instances are preferred until then
-	unavailable bool      // see rm.Result
+// instanceHealth exists while an instance's latest call has failed.
+type instanceHealth struct {
+	flow.Health
+	unavailable bool // see rm.Result
 }
 
 // avoidedBy reports whether a call prefers other instances. Otherwise it finds out whether this one is back.
-func (f *Failure) avoidedBy(c *rm.Call, now time.Time) bool {
+func (f *instanceHealth) avoidedBy(c *rm.Call, nowUs int64) bool {
 	// A validation may succeed from a cache, which proves nothing. A retry's backoff may be longer than the
 	// avoidance, so every other retry must skip the instance, or the call might never reach another.
-	return now.Before(f.until) || f.unavailable && (c.Phase == rm.Validate || c.Failures%2 == 1)
+	return f.Avoided(nowUs) || f.unavailable && (c.Phase == rm.Validate || c.Failures%2 == 1)
 }
 
 // Failures returns the failing instances of a service, by name.
@@ -40,7 +37,7 @@ func (q *Queue) Failures(service string) map[string]Failure {
 	defer q.mu.Unlock()
 	failures := make(map[string]Failure, len(q.failures[service]))
 	for name, f := range q.failures[service] { // order does not matter: the result is a map
-		failures[name] = *f
+		failures[name] = Failure{Since: q.began.Add(time.Duration(f.FailingUs-1) * time.Microsecond), Error: f.LastError}
 	}
 	return failures
 }
@@ -95,7 +92,7 @@ func (q *Queue) candidates(j *job) []*rm.Instance {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	failures, now := q.failures[c.Service], time.Now()
+	failures, now := q.failures[c.Service], q.nowUs()
 	var avoided []*rm.Instance
 	list = slices.DeleteFunc(list, func(in *rm.Instance) bool {
 		f := failures[in.Name]
@@ -118,7 +115,7 @@ func (q *Queue) candidates(j *job) []*rm.Instance {
 		list = slices.Insert(slices.Delete(list, at, at+1), 0, holder)
 	}
 	if f := failures[list[0].Name]; f != nil && c.Verify == nil && !f.avoidedBy(c, now) {
-		f.until = now.Add(f.avoidance) // this call finds out whether it is back, and others keep away meanwhile
+		f.Probe(now) // this call finds out whether it is back, and others keep away meanwhile
 	}
 	return list
 }
@@ -148,16 +145,17 @@ func (q *Queue) observe(j *job, instance string, r *rm.Result) {
 		}
 		return
 	}
-	now := time.Now()
 	if f == nil {
 		if q.failures[service] == nil {
-			q.failures[service] = map[string]*Failure{}
+			q.failures[service] = map[string]*instanceHealth{}
 		}
-		f = &Failure{Since: now}
+		f = &instanceHealth{}
 		q.failures[service][instance] = f
 	}
-	f.Error, f.avoidance = r.Reason, min(max(now.Sub(f.Since), minAvoidance), maxAvoidance)
-	f.until, f.unavailable = now.Add(f.avoidance), r.Unavailable
+	now := q.nowUs()
+	f.Failed(now, r.Reason)
+	f.Probe(now)
+	f.unavailable = r.Unavailable
 }
 
 // recovered clears an instance's failure. q.mu must be held.

@@ -77,7 +77,7 @@ func TestCallsAreSpreadOverHealthyInstances(t *testing.T) {
 			t.Errorf("b got %d calls while it was down, and the failures are %v", calls, q.Failures("bank"))
 		}
 		delete(f.results, "b")
-		time.Sleep(maxAvoidance)
+		time.Sleep(longestAvoidance)
 		if calls := count("b"); calls != 10 || len(q.Failures("bank")) > 0 {
 			t.Errorf("b got %d calls after its return, and the failures are %v", calls, q.Failures("bank"))
 		}

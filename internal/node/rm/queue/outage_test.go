@@ -24,7 +24,7 @@ func TestStandbyTakesOverFromAnUnavailableInstance(t *testing.T) {
 		if failure := q.Failures("bank")["a"]; failure.Error != outage.Reason {
 			t.Errorf("failure of a = %+v, want the reason %q", failure, outage.Reason)
 		}
-		time.Sleep(2 * maxAvoidance)
+		time.Sleep(2 * longestAvoidance)
 		expect(1, "b") // even if the backoff was longer than the avoidance
 
 		f.results["b"], f.results["c"] = outage, outage
@@ -35,7 +35,7 @@ func TestStandbyTakesOverFromAnUnavailableInstance(t *testing.T) {
 		expect(2, "c")
 
 		clear(f.results)
-		time.Sleep(2 * maxAvoidance)
+		time.Sleep(2 * longestAvoidance)
 		expect(0, "a")
 		if failures := q.Failures("bank"); len(failures) != 0 {
 			t.Errorf("failures = %+v, want none: idle standbys would keep theirs forever", failures)
@@ -55,3 +55,6 @@ func TestValidationDoesNotEndAnOutage(t *testing.T) {
 		}
 	})
 }
+
+// longestAvoidance is how long calls keep away from a failing instance at most; see flow.Health.Probe.
+const longestAvoidance = 8 * time.Second

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
@@ -27,6 +28,7 @@ type Queue struct {
 	cfg        Config
 	transports []Transport // the first one that reaches a service is used
 	echoes     echoes
+	began      time.Time // package flow counts from here
 
 	mu        sync.Mutex // guards the fields below; never held while calling a transport or done
 	closed    bool
@@ -38,7 +40,7 @@ type Queue struct {
 	running   int               // workers plus reportRejected; not a WaitGroup, whose Add must not race with Wait
 	ended     sync.Cond         // signaled when running drops to zero
 
-	failures map[string]map[string]*Failure // by service and instance; no inner map is empty
+	failures map[string]map[string]*instanceHealth // by service and instance; no inner map is empty
 }
 
 // maxIdleWorkers bounds the workers that are kept for reuse, along with their grown stacks. Calls arrive
@@ -56,15 +58,21 @@ func New(cfg Config, transports ...Transport) *Queue {
 	if cfg.MaxWaitingFinishes <= 0 {
 		cfg.MaxWaitingFinishes = 100_000
 	}
-	q := &Queue{cfg: cfg, transports: transports, services: make(map[lane]*service), undecided: make(map[branch]*job), failures: make(map[string]map[string]*Failure)}
+	q := &Queue{
+		cfg: cfg, transports: transports, began: time.Now(),
+		services: map[lane]*service{}, undecided: map[branch]*job{}, failures: map[string]map[string]*instanceHealth{},
+	}
 	q.ended.L = &q.mu
 	q.echoes.renewed, q.echoes.byService = cfg.Renewed, make(map[string]map[source]*echo)
 	return q
 }
 
+// nowUs returns the time for package flow, which is never 0.
+func (q *Queue) nowUs() int64 { return time.Since(q.began).Microseconds() + 1 }
+
 // Call queues c and returns immediately. done runs exactly once, on another goroutine.
 func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
-	j := &job{call: c, done: done, class: classOf(c)}
+	j := newJob(c, done, q.nowUs())
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.closed {
@@ -76,7 +84,7 @@ func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 		s = &service{active: make(map[*job]struct{})}
 		q.services[laneOf(c)] = s
 	}
-	j.service, j.latency = s, s.latencyOf(j)
+	j.service = s
 	s.register(e)
 	switch {
 	case precedesDecision(c):
@@ -85,15 +93,14 @@ func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 		q.supersede(j)
 	}
 	switch {
-	case s.waiting() == 0 && s.hasRoomFor(j):
+	case s.MayStart(j):
 		q.start(j)
-	case c.Phase.Works() && s.queues[j.class].len() >= q.cfg.MaxWaitingPrepares:
+	case c.Phase.Works() && s.Waiting(j.Class) >= q.cfg.MaxWaitingPrepares:
 		q.reject(j, "too many prepare calls of this service are waiting")
-	case !c.Phase.Works() && s.queues[j.class].len() >= q.cfg.MaxWaitingFinishes:
+	case !c.Phase.Works() && s.Waiting(j.Class) >= q.cfg.MaxWaitingFinishes:
 		q.reject(j, "too many calls of this service are waiting")
 	default:
-		j.queued = time.Now()
-		s.queues[j.class].push(j)
+		s.Add(j)
 		q.startWaiting(s) // the limit may have been raised, or a reserved slot may be free
 	}
 }
@@ -107,8 +114,8 @@ func (q *Queue) supersede(j *job) {
 	if earlier == nil {
 		return
 	}
-	if earlier.started && j.class == tombstone {
-		j.class = finishing
+	if earlier.started && j.Class == flow.Tombstone {
+		j.Class = flow.Finishing
 	}
 	if earlier.call.Phase.Works() {
 		earlier.void = true
@@ -142,15 +149,13 @@ func (q *Queue) Withdraw(match func(*rm.Call) bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for l, s := range q.services { // order does not matter: each call is reported by itself
-		for k := range classes {
-			for range s.queues[k].len() { // a full rotation keeps the order
-				if j := s.queues[k].pop(); (l.acts || j.call.Phase.Works()) && match(j.call) {
-					q.reject(j, withdrawn)
-				} else {
-					s.queues[k].push(j)
-				}
+		s.Remove(func(j *job) bool {
+			matches := (l.acts || j.call.Phase.Works()) && match(j.call)
+			if matches {
+				q.reject(j, withdrawn)
 			}
-		}
+			return matches
+		})
 	}
 }
 
@@ -192,16 +197,16 @@ func (q *Queue) start(j *job) {
 // unsent, and their callers decide whether to retry. q.mu must be held.
 func (q *Queue) pop(s *service) (*job, bool) {
 	for {
-		j, ok := s.pop()
+		j, ok := s.Next()
 		switch {
 		case !ok:
 			return nil, false
 		case j.why != "": // already withdrawn
 		case j.void:
 			q.reject(j, "the transaction was decided before the call was sent")
-		case s.tooLate(j):
+		case s.TooLate(q.nowUs(), j):
 			q.reject(j, "waited for a free call slot of this service until too little of the timeout was left")
-		case s.stale(j):
+		case s.stale(q.nowUs(), j):
 			q.reject(j, "waited longer than the prepare timeout for a free call slot of this service")
 		default:
 			return j, true
@@ -252,7 +257,7 @@ func (q *Queue) next(finished *job, r *rm.Result, worker chan *job) (*job, bool)
 		q.startWaiting(s) // retries may have earned another slot
 		return j, true
 	}
-	if s.idle() && q.services[laneOf(finished.call)] == s {
+	if s.Idle() && q.services[laneOf(finished.call)] == s {
 		delete(q.services, laneOf(finished.call))
 	}
 	if q.closed || len(q.idle) >= maxIdleWorkers {
@@ -310,11 +315,10 @@ func (q *Queue) Close() {
 	q.mu.Lock()
 	q.closed = true
 	for name, s := range q.services {
-		for k := range classes {
-			for s.queues[k].len() > 0 {
-				q.reject(s.queues[k].pop(), "the coordinator is shutting down")
-			}
-		}
+		s.Remove(func(j *job) bool {
+			q.reject(j, "the coordinator is shutting down")
+			return true
+		})
 		delete(q.services, name)
 	}
 	for _, worker := range q.idle {

@@ -193,10 +193,10 @@ func TestPrepareThatWaitedTooLongIsNotSent(t *testing.T) {
 		finished, late, inTime := make(chan rm.Result, 1), make(chan rm.Result, 1), make(chan rm.Result, 1)
 		q.Call(ofBranch(3, rm.Commit), e, func(r rm.Result) { finished <- r })
 		q.Call(call(rm.Prepare), e, func(r rm.Result) { late <- r })
-		time.Sleep(time.Second + 1)
+		time.Sleep(time.Second + time.Microsecond)
 		q.Call(call(rm.Prepare), e, func(r rm.Result) { inTime <- r })
 		g.release()
-		if r := receive(t, finished); r.Kind != rm.Done || r.Took != time.Second+1 {
+		if r := receive(t, finished); r.Kind != rm.Done || r.Took != time.Second+time.Microsecond {
 			t.Errorf("result = %+v, want Done after just over a second", r)
 		}
 		if r := receive(t, late); r.Kind != rm.Indefinite || !r.Undelivered || !strings.Contains(r.Reason, "waited longer") {
@@ -304,32 +304,6 @@ func checkForgotten(t *testing.T, q *Queue) {
 	defer q.mu.Unlock()
 	if len(q.services) != 0 || len(q.undecided) != 0 {
 		t.Errorf("%d services and %d prepares still have state", len(q.services), len(q.undecided))
-	}
-}
-
-func TestFIFO(t *testing.T) {
-	var f fifo
-	next, want := 0, 0
-	for round := range 1000 {
-		for range round % 7 {
-			f.push(&job{call: &rm.Call{Attempt: uint32(next)}})
-			next++
-		}
-		for range min(round%5, f.len()) {
-			if got := int(f.pop().call.Attempt); got != want {
-				t.Fatalf("popped %d, want %d", got, want)
-			}
-			want++
-		}
-		if f.len() != next-want {
-			t.Fatalf("length %d, want %d", f.len(), next-want)
-		}
-	}
-	for f.len() > 0 {
-		if got := int(f.pop().call.Attempt); got != want {
-			t.Fatalf("popped %d, want %d", got, want)
-		}
-		want++
 	}
 }
 

@@ -1,0 +1,106 @@
+package flow
+
+import (
+	"bytes"
+	"cmp"
+	"container/heap"
+
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// Retry is what Retries knows about a call. Users embed it, and must not change it while the call is in a Retries.
+type Retry struct {
+	DueUs    int64
+	Failures uint32
+	// Txn and Branch order the calls that are otherwise equal.
+	Txn    txnid.ID
+	Branch int
+
+	index [2]int // positions in the heaps
+}
+
+func (r *Retry) retry() *Retry { return r }
+
+func (r *Retry) compareAge(other *Retry) int {
+	return cmp.Or(bytes.Compare(r.Txn[:], other.Txn[:]), cmp.Compare(r.Branch, other.Branch))
+}
+
+// Retried is a pointer to a struct that embeds Retry.
+type Retried interface{ retry() *Retry }
+
+// Retries schedules calls that may fail again. A failure may concern one call or the whole service, and the response
+// rarely says which. So it offers two of the calls that are due: the oldest, so that none starves, and the one that is
+// most likely to succeed, so that it does not wait behind all that keep failing.
+type Retries[T Retried] struct {
+	waiting Heap[T, byDueTime[T]] // the calls that are not due yet
+	// oldest and likeliest both hold exactly the calls that are due, in different orders.
+	oldest    Heap[T, byDueTime[T]]
+	likeliest Heap[T, byLikelihood[T]]
+}
+
+// notDue in index[1] marks a call in Retries.waiting.
+const notDue = -1
+
+// Add adds a call, which is due once Advance has reached its DueUs.
+func (q *Retries[T]) Add(call T) {
+	call.retry().index[1] = notDue
+	heap.Push(&q.waiting, call)
+}
+
+// Advance makes the calls up to a time due.
+func (q *Retries[T]) Advance(nowUs int64) {
+	for q.waiting.Len() > 0 && q.waiting.Items[0].retry().DueUs <= nowUs {
+		call := heap.Pop(&q.waiting)
+		heap.Push(&q.oldest, call)
+		heap.Push(&q.likeliest, call)
+	}
+}
+
+// Remove removes a call that was added.
+func (q *Retries[T]) Remove(call T) {
+	r := call.retry()
+	if r.index[1] == notDue {
+		heap.Remove(&q.waiting, r.index[0])
+		return
+	}
+	heap.Remove(&q.oldest, r.index[0])
+	heap.Remove(&q.likeliest, r.index[1])
+}
+
+// Len returns the number of calls.
+func (q *Retries[T]) Len() int { return q.waiting.Len() + q.Due() }
+
+// Due returns the number of calls that are due.
+func (q *Retries[T]) Due() int { return q.oldest.Len() }
+
+// Oldest returns the call that has been due the longest. There must be one.
+func (q *Retries[T]) Oldest() T { return q.oldest.Items[0] }
+
+// Likeliest returns the newest of the due calls with the fewest failures. There must be one.
+func (q *Retries[T]) Likeliest() T { return q.likeliest.Items[0] }
+
+// Upcoming returns the call that becomes due next, if there is one.
+func (q *Retries[T]) Upcoming() (call T, ok bool) {
+	if q.waiting.Len() == 0 {
+		return call, false
+	}
+	return q.waiting.Items[0], true
+}
+
+type (
+	byDueTime[T Retried]    struct{}
+	byLikelihood[T Retried] struct{}
+)
+
+func (byDueTime[T]) Index(call T) *int    { return &call.retry().index[0] }
+func (byLikelihood[T]) Index(call T) *int { return &call.retry().index[1] }
+
+func (byDueTime[T]) Less(x, y T) bool {
+	a, b := x.retry(), y.retry()
+	return a.DueUs < b.DueUs || a.DueUs == b.DueUs && a.compareAge(b) < 0
+}
+
+func (byLikelihood[T]) Less(x, y T) bool {
+	a, b := x.retry(), y.retry()
+	return cmp.Or(cmp.Compare(a.Failures, b.Failures), b.compareAge(a), cmp.Compare(b.DueUs, a.DueUs)) < 0
+}
