@@ -520,7 +520,7 @@ func TestFullDiskTransfersLeadership(t *testing.T) {
 	w.await("another node leads", func() bool {
 		for _, m := range w.members {
 			if m != full && m.leads(0) {
-				return true
+				return !full.leads(0) // until it has learned of its successor, it rejects the work itself
 			}
 		}
 		return false
