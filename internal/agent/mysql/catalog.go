@@ -42,8 +42,13 @@ func (r *tableReading) read(ctx context.Context, name change.TableName) error {
 	if err := r.find(ctx, name); err != nil || r.table == nil || r.table.Unusable != "" {
 		return err
 	}
-	for _, read := range []func(context.Context) error{r.readColumns, r.readIndexes, r.readChecks, r.readForeignKeys, r.readTriggers} {
-		if err := read(ctx); err != nil {
+	steps := []func(context.Context) error{r.requireAllColumns, r.readColumns, r.readIndexes, r.readChecks, r.readForeignKeys, r.readTriggers}
+	for _, read := range steps {
+		switch err := read(ctx); {
+		case hasCode(err, codeTableAccessDenied, codeColumnAccessDenied):
+			r.table.Unusable = "may have constraints that the agent's account cannot see: grant it SELECT on the whole table"
+			return nil
+		case err != nil:
 			return err
 		}
 	}
@@ -174,22 +179,36 @@ func (r *tableReading) readIndexes(ctx context.Context) error {
 }
 
 func (r *tableReading) readChecks(ctx context.Context) error {
-	query := `SELECT c.constraint_name, c.check_clause FROM information_schema.table_constraints t
-		JOIN information_schema.check_constraints c ON c.constraint_schema = t.constraint_schema AND c.constraint_name = t.constraint_name
-		WHERE t.table_schema = {schema} AND t.table_name = {table} AND t.constraint_type = 'CHECK' AND t.enforced = 'YES' ORDER BY 1`
 	if r.mariaDB {
-		query = `SELECT constraint_name, check_clause FROM information_schema.check_constraints
-			WHERE constraint_schema = {schema} AND table_name = {table} ORDER BY 1, 2`
+		return r.readMariaDBChecks(ctx)
 	}
-	rows, err := r.rows(ctx, query)
-	for _, row := range rows { // on MariaDB, that of a column and that of the table can have the same name
+	rows, err := r.rows(ctx, `SELECT c.constraint_name, c.check_clause FROM information_schema.table_constraints t
+		JOIN information_schema.check_constraints c ON c.constraint_schema = t.constraint_schema AND c.constraint_name = t.constraint_name
+		WHERE t.table_schema = {schema} AND t.table_name = {table} AND t.constraint_type = 'CHECK' AND t.enforced = 'YES' ORDER BY 1`)
+	for _, row := range rows {
 		r.table.Constraints = append(r.table.Constraints, change.Constraint{Name: row[0], Kind: change.Check, Expression: r.unescape(row[1])})
-		for i, c := range r.table.Columns {
-			if r.mariaDB && row[1] == "json_valid(`"+c.Name+"`)" { // its JSON is text with this constraint
-				r.table.Columns[i].Kind = change.JSON
-			}
+	}
+	return err
+}
+
+func (r *tableReading) readMariaDBChecks(ctx context.Context) error {
+	checks, err := r.mariaDBChecks(ctx, r.table.Schema, r.table.Name)
+	r.table.Constraints = append(r.table.Constraints, checks...)
+	for i, c := range r.table.Columns {
+		makesJSON := func(check change.Constraint) bool { return check.Expression == "json_valid(`"+c.Name+"`)" }
+		if slices.ContainsFunc(checks, makesJSON) { // its JSON is text with this constraint
+			r.table.Columns[i].Kind = change.JSON
 		}
 	}
+	return err
+}
+
+// requireAllColumns fails if information_schema would hide a column, which may be generated from one that is changed.
+func (r *tableReading) requireAllColumns(ctx context.Context) error {
+	if r.mariaDB { // mariaDBChecks fails then
+		return nil
+	}
+	_, err := r.query(ctx, "SELECT * FROM "+quoteTable(r.table.Schema, r.table.Name)+" LIMIT 0")
 	return err
 }
 

@@ -27,6 +27,7 @@ const (
 	codeUnknownDatabase    = 1049
 	codeShutdown           = 1053
 	codeTableAccessDenied  = 1142
+	codeColumnAccessDenied = 1143
 	codeEngineUnsupported  = 1178 // SAVEPOINT after any use of an Aria table
 	codeUnknownVariable    = 1193
 	codeIncompleteRollback = 1196

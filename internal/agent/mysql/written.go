@@ -80,6 +80,13 @@ func (s *session) describeTarget(ctx context.Context, written target) (t sqlagen
 			}
 		}
 	}
+	if s.mariaDB && exists && t.Updates && !t.IsView && !t.HasCheck {
+		checks, err := s.mariaDBChecks(ctx, t.Schema, t.Name)
+		if err != nil && !hasCode(err, codeTableAccessDenied) { // information_schema does list them for such an account
+			return t, false, err
+		}
+		t.HasCheck = len(checks) > 0
+	}
 	return t, exists, nil
 }
 
