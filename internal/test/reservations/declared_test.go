@@ -22,6 +22,8 @@ var declaredCases = cases{
 	"names and values stay text":           namesAndValuesStayText,
 	"amounts are bounded":                  amountsAreBounded,
 	"a date has one spelling":              dateHasOneSpelling,
+	"a claim never leaves its row free":    claimNeverLeavesItsRowFree,
+	"a time keeps its offset":              timeKeepsItsOffset,
 	"a give is seen by a later take":       giveIsSeenByLaterTake,
 	"a role that may not update":           roleThatMayNotUpdate,
 	"beside hand-written phases":           besideHandWrittenPhases,
@@ -55,7 +57,10 @@ func TestDeclaredChangesOnPostgres(t *testing.T) {
 func TestDeclaredChangesBehindPgBouncer(t *testing.T) { verbs(t, postgresServer(t, true)(t)) }
 
 func TestDeclaredChangesOnMySQL(t *testing.T) {
-	mysqlServer(t).runDeclared(t, cases{"triggers are never overlooked": triggersAreNeverOverlooked})
+	mysqlServer(t).runDeclared(t, cases{
+		"triggers are never overlooked":    triggersAreNeverOverlooked,
+		"constraints are never overlooked": constraintsAreNeverOverlooked,
+	})
 }
 
 func (d *database) quote(name string) string {
@@ -256,6 +261,31 @@ func dateHasOneSpelling(_ *testing.T, d *database) {
 	d.expect("SELECT count(*) FROM booking", "0")
 }
 
+func claimNeverLeavesItsRowFree(_ *testing.T, d *database) {
+	d.exec("CREATE TABLE seat (id int PRIMARY KEY, guest char(9) NOT NULL)", "INSERT INTO seat VALUES (1, '')")
+	in := d.start(`operations: {book: {claim: seat.guest, by: id, from: ""}}`)
+	in.refuses("invalid_value", `{"op":"book","id":1,"guest":""}`)
+	in.refuses("invalid_value", `{"op":"book","id":1,"guest":" "}`)
+	in.commit(in.accepts(`{"op":"book","id":1,"guest":"Ada"}`))
+}
+
+func timeKeepsItsOffset(_ *testing.T, d *database) {
+	d.exec("CREATE TABLE visit (id int PRIMARY KEY, at " + d.either("timestamp(3)", "datetime(3)") + ")")
+	in := d.start("operations: {plan: {insert: visit, values: [id, at]}}")
+	plan := func(at string) string { return `{"op":"plan","id":1,"at":` + at + `}` }
+	for _, at := range []string{`null`, `"2030-01-02"`, `"2030-01-02 10:00"`, `"2030-01-02T10:00:00.000Z"`, `"2030-01-02T10:00:00+00:00"`} {
+		in.rollBack(in.accepts(plan(at)))
+	}
+	if d.kind == "postgres" {
+		for _, at := range []string{`"2030-01-02T10:00:00+02:00"`, `"2030-01-02 10:00:00.5 -0030"`, `"2030-01-02 10:00+10"`} {
+			in.refuses("invalid_value", plan(at))
+		}
+		return
+	}
+	in.commit(in.accepts(plan(`"2030-01-02T10:00:00+02:00"`)))
+	d.expect("SELECT hour(convert_tz(at, @@time_zone, '+00:00')) FROM visit", "8")
+}
+
 func giveIsSeenByLaterTake(_ *testing.T, d *database) {
 	in := d.start(`
 operations:
@@ -397,4 +427,37 @@ func triggersAreNeverOverlooked(t *testing.T, d *database) {
 	if problems := d.check(declaredBank).Problems; len(problems) > 0 {
 		t.Error(problems)
 	}
+}
+
+// What information_schema shows depends on the level at which privileges were granted.
+func constraintsAreNeverOverlooked(t *testing.T, d *database) {
+	d.exec("CREATE TABLE wallet (id int PRIMARY KEY, note text COMMENT 'it''s no CHECK (n < 5), (', n int CHECK (n >= 0), capped int, "+
+		"CONSTRAINT `the cap` CHECK (note <> 'a''), b' AND capped <= 100))", "INSERT INTO wallet VALUES (1, '', 0, 0)",
+		"CREATE TABLE pair (id int PRIMARY KEY, n int, twice tinyint AS (2 * n) STORED)")
+	d.start(declaredBank).stop() // creates the agent's tables
+	role := "r" + strings.ToLower(rand.Text()[:10])
+	account := role + "@'127.0.0.1'"
+	d.exec("CREATE USER "+account, "GRANT SELECT (id, n), UPDATE (n) ON pair TO "+account)
+	for _, table := range []string{"account", "wallet", "assent_outcome", "assent_watermark", "assent_cluster"} {
+		d.exec("GRANT SELECT, INSERT, UPDATE, DELETE, TRIGGER ON " + table + " TO " + account)
+	}
+	d.dsn = strings.Replace(d.dsn, "app", role, 1)
+	problems := d.check(`
+operations:
+  a: {give: wallet.capped, by: id}
+  b: {give: wallet.n, by: id}
+  c: {give: pair.n, by: id}
+`).Problems
+	if len(problems) != 2 || !strings.Contains(problems[0], "the cap is not just") || !strings.Contains(problems[1], "SELECT on the whole table") {
+		t.Errorf("got %q, want a and c rejected", problems)
+	}
+
+	in := d.start(bank + `
+  fill:
+    locks: [wallet]
+    reserve: [{sql: "SELECT 1"}]
+    confirm: [{sql: "UPDATE wallet SET capped = capped + 60"}]
+`)
+	in.commit(in.accepts(`{"op":"fill"}`))
+	in.vote(prepare(`{"op":"fill"}`), "no .*the cap")
 }

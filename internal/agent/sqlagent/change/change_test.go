@@ -116,6 +116,7 @@ func TestLockModes(t *testing.T) {
 func TestErrorsNameLineCauseAndRemedy(t *testing.T) {
 	for text, want := range map[string]string{
 		"a:\n  by: id\n  tame: stock.quantity":                     `line 3: operation a: "tame" is not a verb (did you mean "take"?)`,
+		"a: {take: stock.quantity, KEY, by: id}":                   `"by" is already declared in line`,
 		"a: {by: id}":                                              "the change has no verb: use take,",
 		"a: {take: quantity, KEY}":                                 "write table.column or schema.table.column",
 		"a: {take: 'stock.\"quantity', KEY}":                       "write table.column",

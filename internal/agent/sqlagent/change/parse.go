@@ -102,7 +102,12 @@ func (o *Operation) Tables() (names []TableName) {
 
 // IsDeclared reports whether an operation is meant to consist of declared changes, even if its verb is misspelled.
 func IsDeclared(node *yaml.Node) bool {
-	entries, _ := yamlfile.Entries(node, "an operation") // the parser of hand-written operations reports the error
+	entries, err := yamlfile.Entries(node, "an operation")
+	if mapping := yamlfile.Resolve(node); err != nil && mapping.Kind == yaml.MappingNode { // either parser reports the error
+		for pair := range slices.Chunk(mapping.Content, 2) {
+			entries = append(entries, yamlfile.Entry{Key: pair[0], Value: pair[1]})
+		}
+	}
 	return slices.ContainsFunc(entries, func(e yamlfile.Entry) bool {
 		return options[e.Key.Value] != nil || slices.Contains([]string{"changes", "by", "values"}, e.Key.Value)
 	})

@@ -109,6 +109,15 @@ func (w *writer) requireISODates() {
 	}
 }
 
+// requireNoOffset refuses a time whose offset from UTC PostgreSQL would silently ignore. The MySQL agent converts it.
+func (w *writer) requireNoOffset(f field) {
+	const pattern = "':[0-9.]+ *[+-][0:]*[1-9]'"
+	if w.Dialect == PostgreSQL && f.Kind == Timestamp && strings.HasSuffix(f.Type, "without time zone") {
+		text := "SELECT 1 WHERE (CAST(" + argument(f.param) + " AS text) ~ " + pattern + ") IS NOT TRUE"
+		w.require(text, refusal{codeInvalid, f.param + " must have no offset from UTC, because its column has no time zone"})
+	}
+}
+
 func (w *writer) now() string {
 	if w.Dialect == MySQL {
 		return "CURRENT_TIMESTAMP(6)"
@@ -206,6 +215,9 @@ func (w *writer) claim() {
 	set := w.update([]string{name + " = " + w.value(w.column, w.to)}, append(w.tests, w.equals(w.column, from))...)
 	w.require(set, refusal{codeTaken, "the " + w.table.Name + " is taken"})
 	w.requireStored(ours)
+	if w.to.param != "" && w.from.set { // only the column's collation can tell whether the two are equal
+		w.require(w.query(w.key, name+" <> "+w.value(w.column, from)), refusal{codeInvalid, w.to.param + " must not be the value of a free row"})
+	}
 	w.confirmWith()
 	w.cancelWith(w.update([]string{name + " = CASE WHEN " + ours + " THEN " + w.value(w.column, from) + " ELSE " + name + " END"}))
 }
@@ -215,6 +227,7 @@ func (w *writer) insert() {
 	for _, f := range w.values {
 		names = append(names, w.quote(f.Name))
 		values = append(values, argument(f.param))
+		w.requireNoOffset(f)
 	}
 	for _, column := range w.touch { // not in the confirm, because the column may be NOT NULL
 		names = append(names, w.quote(column.Name))
