@@ -9,9 +9,9 @@ import (
 func TestDelayDoublesUpToItsLimit(t *testing.T) {
 	p := Of(10*time.Millisecond, 50*time.Millisecond)
 	var delay time.Duration
-	for failures, ms := range []time.Duration{10, 20, 40, 50, 50} {
+	for failures, ms := range []int{10, 20, 40, 50, 50} {
 		delay = p.Next(delay)
-		if want := ms * time.Millisecond; delay != want || p.After(failures) != want {
+		if want := time.Duration(ms) * time.Millisecond; delay != want || p.After(failures) != want {
 			t.Errorf("after %d failures: Next = %v, After = %v, want %v", failures, delay, p.After(failures), want)
 		}
 	}
