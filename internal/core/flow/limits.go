@@ -92,7 +92,7 @@ var (
 		Hint:    responds + ": calls are retried until it does, and new work is then accepted; " + othersContinue,
 	})
 	serviceDown = define(Limit{
-		What: "any limit on a service's work, if its calls have failed for 5 s. The reason is that limit's", Default: "-",
+		What: "any limit on a service's work except memory, if its calls have failed for 5 s. The reason is that limit's", Default: "-",
 		Cause: CauseServiceDown, RetryAfterMs: 1000,
 		Message: "the calls to service %q keep failing, and no more work can wait for it",
 		Hint:    "start or repair the service; see assent status. Transactions that do not use it are not affected",

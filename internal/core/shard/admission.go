@@ -20,7 +20,7 @@ import (
 // Demand describes what a request will wait for, so that the shard need not decode its command. A request without
 // one is not judged by waiting time.
 type Demand struct {
-	TimeoutMs uint32         // of a new transaction; a step has what is left of it
+	TimeoutMs uint32         // of a new transaction; a step has its transaction's
 	Lanes     []Lane         // the calls before the decision, each lane once
 	Foreign   []txn.LockPart // the locks at other shards
 	Decider   string         // the service in decided_by, or empty

@@ -435,6 +435,9 @@ func (s *Shard) callDone(ev *CallDone) {
 	}
 	b.calling = false
 	b.returned()
+	if ev.Answer != Indefinite {
+		s.markRepaired(r, int(ev.Branch))
+	}
 	s.callEnded(r, ev)
 	b.notBeforeUs = s.notBeforeUs(ev)
 	if ev.TimedOut {

@@ -148,6 +148,35 @@ func TestWaitIsBlamedOnItsCause(t *testing.T) {
 	}
 }
 
+func TestFullKeyQueueIsBlamedOnAServiceThatIsDown(t *testing.T) {
+	d := newSteady(t, 1)
+	d.s.cfg.MaxKeyWaiters = 2
+	locks := lock.Fold([]lock.Need{{Key: "bank/accounts/1", Mode: lock.X}})
+	n := 0
+	submit := func() *reason.Error {
+		n++
+		b := txn.Begin{ID: d.id(n, 0, 1), TimeoutMs: 60_000, Locks: locks}
+		b.Branches = []txn.BeginBranch{{Service: "bank", Generation: 1, Ops: [][]byte{[]byte(`1`)}}}
+		d.step(&Submit{Token: Token(n), ID: b.ID, Begin: txn.AppendBegin(nil, &b), Locks: locks, Wait: WaitNone})
+		return d.replies[Token(n)].Err
+	}
+	for range 1 + d.s.cfg.MaxKeyWaiters {
+		if err := submit(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, want := range []flow.Cause{flow.CauseKey, flow.CauseServiceDown} {
+		if err := submit(); err == nil || err.Code != reason.TooManyWaiters || err.Details["cause"] != string(want) {
+			t.Errorf("got %#v, want TOO_MANY_WAITERS with the cause %s", err, want)
+		}
+		for range 70 {
+			d.answer("bank")
+			d.fail()
+			d.pass(100)
+		}
+	}
+}
+
 func TestStepIsNotRejectedForAQueueThatItOvertakes(t *testing.T) {
 	const key = "bank/accounts/1"
 	bank := Lane{Service: "bank"}

@@ -71,7 +71,8 @@ type participant struct {
 	// activeUs is the later of the last definite response and the time when awaited last rose from 0.
 	activeUs int64
 
-	// apart has the branches in backoff that a response has skipped, because they fail for a reason of their own.
+	// apart has the branches in backoff that a response has skipped, because they fail for a reason of their own. Those
+	// whose latest retry was early are at the back.
 	apart list.List
 
 	health flow.Health
@@ -236,6 +237,7 @@ func (s *Shard) retryInTurn(r *run, i int) {
 	// The first retries of an undecided action do not wait for those of other transactions. Later ones do,
 	// since a saga may be open for weeks.
 	b := &r.branches[i]
+	b.retriedFromApart = false
 	earlyRetry := b.phase == PhaseDo && !r.t.Status.Decided() && b.failures <= urgentRetries
 	urgent := s.beforeDeadline(r, i) || earlyRetry
 	if p := b.awaiting; p.retries >= maxRetries/2 && !urgent {
@@ -252,6 +254,14 @@ func (s *Shard) markResponsive(service string) {
 		p.health.Responded(s.now.MonoUs)
 		p.voting.Responded(s.now.MonoUs)
 		s.wakeWaiting(p, s.cfg.RecoveryWakeups, s.nextAfterOutage)
+	}
+}
+
+// markRepaired handles the first definite response for a branch that has failed beside the responses to others. Those
+// that fail in the same way may share its cause, such as a locked table, so a few of them are retried too.
+func (s *Shard) markRepaired(r *run, i int) {
+	if b := &r.branches[i]; b.awaiting != nil && b.failsAlone && b.failures > 1 && !s.beforeDeadline(r, i) {
+		s.wakeWaiting(b.awaiting, s.cfg.RecoveryWakeups, s.nextAfterRepair)
 	}
 }
 
@@ -274,16 +284,35 @@ func (s *Shard) wakeWaiting(p *participant, n int, next func(*participant) (*run
 	}
 }
 
-// nextWaiting dequeues the branch that has been in backoff the longest and may be retried early. It returns
-// nil if there is none.
+// nextWaiting dequeues a branch in backoff that may be retried early: one that fails alone, or else the one that has
+// waited longest. It returns nil if there is none.
 func (s *Shard) nextWaiting(p *participant) (*run, int) {
 	if p.apart.Len() == 0 {
 		return s.nextQueued(p)
 	}
-	next := p.apart.Remove(p.apart.Front()).(ref) //nolint:forcetypeassert // the list holds nothing else
-	r := s.runs[next.id]
-	r.branches[next.branch].apart = nil
-	return r, next.branch
+	r, i := s.firstApart(p)
+	b := &r.branches[i]
+	p.apart.Remove(b.apart)
+	b.apart = nil
+	b.retriedFromApart = true
+	return r, i
+}
+
+func (s *Shard) firstApart(p *participant) (*run, int) {
+	first := p.apart.Front().Value.(ref) //nolint:forcetypeassert // the list holds nothing else
+	return s.runs[first.id], first.branch
+}
+
+// nextAfterRepair is like nextWaiting, but only for the branches that fail alone. It ends at most every other backoff of a
+// branch, so one that is stuck is not retried whenever another recovers.
+func (s *Shard) nextAfterRepair(p *participant) (*run, int) {
+	if p.apart.Len() == 0 {
+		return nil, 0
+	}
+	if r, i := s.firstApart(p); r.branches[i].retriedFromApart {
+		return nil, 0
+	}
+	return s.nextWaiting(p)
 }
 
 // nextAfterOutage is like nextWaiting, but skips the branches that have failed while the service responded to others.
@@ -298,8 +327,12 @@ func (s *Shard) nextAfterOutage(p *participant) (*run, int) {
 		if !b.failsAlone || s.beforeDeadline(r, i) && b.failures <= conflictRetries {
 			return r, i
 		}
-		if b.apart == nil {
+		switch {
+		case b.apart != nil:
+		case b.retriedFromApart:
 			b.apart = p.apart.PushBack(ref{r.t.ID, i})
+		default:
+			b.apart = p.apart.PushFront(ref{r.t.ID, i})
 		}
 	}
 }

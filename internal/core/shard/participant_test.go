@@ -134,6 +134,66 @@ func TestBacklogOfManyUnresponsiveParticipantsIsBounded(t *testing.T) {
 	}
 }
 
+// A service's commits fail for a while, for example at a locked table, although it responds to other calls.
+func TestBacklogThatFailedBesideResponsesDrainsAfterItsRepair(t *testing.T) {
+	const backlog = 2_000
+	d := newSteady(t, 1)
+	broken, commits := map[txnid.ID]bool{}, map[txnid.ID]int{}
+	respond := func() {
+		for len(d.calls) > 0 {
+			c := d.calls[0]
+			d.calls = d.calls[1:]
+			if c.Phase == PhaseCommit && c.Service == "bank" && broken[c.ID] {
+				commits[c.ID]++
+				d.hung = append(d.hung, c)
+			} else {
+				d.answerCall(&c)
+			}
+		}
+		d.fail()
+	}
+	n := 0
+	submit := func(fails bool) txnid.ID {
+		n++
+		id := d.id(n, 0, 1)
+		broken[id] = fails
+		d.submit(id, nil, "bank", "shop")
+		respond()
+		return id
+	}
+	run := func(ms int) {
+		for ; ms > 0; ms -= 100 {
+			submit(false)
+			d.pass(100)
+		}
+	}
+	stuck := submit(true)
+	for range backlog {
+		submit(true)
+	}
+	run(30_000)
+
+	broken = map[txnid.ID]bool{stuck: true}
+	run(2_000)
+	if got := d.s.Health("bank").InDoubt; got != 1 {
+		t.Errorf("2 s after the repair, %d of %d commits are in doubt, want only the stuck one", got, backlog+1)
+	}
+
+	// Commits that succeed after a few failures do not keep ending the backoff of the stuck one.
+	commits[stuck] = 0
+	for range 100 {
+		flaky := submit(true)
+		for commits[flaky] < 2 {
+			run(100)
+		}
+		delete(broken, flaky)
+		run(400)
+	}
+	if commits[stuck] > 30 {
+		t.Errorf("beside 100 commits that recovered, the stuck one was sent %d times", commits[stuck])
+	}
+}
+
 func TestHealthyParticipantHasSeveralCallsBesideThousandsOfDeadOnes(t *testing.T) {
 	d := newSteady(t, 1)
 	d.s.cfg.MaxOpenTransactions = 1_000

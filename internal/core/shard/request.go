@@ -203,7 +203,8 @@ func (s *Shard) fullQueue(id txnid.ID, locks []lock.Need) *reason.Error {
 		age = t.AgeMs
 	}
 	if key, waiting := s.overfull(id, age, locks); waiting > 0 {
-		return flow.KeyWaiters.RejectFor(flow.User{Service: lock.Service(key)}, waiting, key)
+		service := lock.Service(key)
+		return s.unlessDown(service, flow.KeyWaiters.RejectFor(flow.User{Service: service}, waiting, key))
 	}
 	return nil
 }

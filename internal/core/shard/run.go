@@ -98,6 +98,8 @@ type branchRun struct {
 	failsAlone bool
 	failedUs   int64
 	apart      *list.Element
+	// retriedFromApart is true if its latest retry was taken from that list, before its backoff had ended.
+	retriedFromApart bool
 	// failures is the number of failed calls in this phase since the last definite response. lastError
 	// describes the latest of them.
 	failures  uint32
