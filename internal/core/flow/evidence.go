@@ -57,6 +57,14 @@ func (w *Waits) Add(nowUs int64, p *Place) {
 	}
 }
 
+// Excuse is called instead of Decided if the transaction has waited for the end of an outage. The outage has also made
+// those before it late, so their evidence is dropped, unless the queue is already overloaded.
+func (w *Waits) Excuse(nowUs int64) {
+	if b := w.longest; b != nil && !b.Overloaded(nowUs) {
+		b.evidence = evidence{}
+	}
+}
+
 // Ending is how a transaction's wait for its decision has ended.
 type Ending uint8
 

@@ -326,6 +326,10 @@ func (s *Shard) reportWaits(r *run) {
 		r.waits.Add(s.now.MonoUs, &r.branches[i].place)
 	}
 	s.endKeyWaits(r)
+	if s.outlastedOutage(r) {
+		r.waits.Excuse(s.now.MonoUs)
+		return
+	}
 	how := flow.Committed
 	if r.t.Abort != nil {
 		how = flow.Aborted
@@ -335,6 +339,16 @@ func (s *Shard) reportWaits(r *run) {
 		}
 	}
 	r.waits.Decided(s.now.MonoUs-r.arrivedUs, r.timeoutUs(), how)
+}
+
+// outlastedOutage reports whether one of a transaction's services has come back since the transaction arrived.
+func (s *Shard) outlastedOutage(r *run) bool {
+	for i := range r.t.Branches {
+		if p := s.participants.byService[r.t.Branches[i].Service]; p != nil && p.backUs > r.arrivedUs {
+			return true
+		}
+	}
+	return false
 }
 
 func (r *run) isBatch() bool { return !r.t.Interactive && r.t.TimeoutMs > batchTimeoutMs }

@@ -75,6 +75,8 @@ func (s *Shard) recordResponse(ev *CallDone) {
 	s.wokenCallDone(service, ev)
 	if ev.Answer != Indefinite {
 		s.markResponsive(service)
+	} else if p := s.participants.byService[service]; p != nil && !ev.Unsent {
+		p.timesOut = ev.TimedOut
 	}
 }
 

@@ -76,6 +76,10 @@ type participant struct {
 	apart list.List
 
 	health flow.Health
+	// timesOut is true if the latest call that failed has timed out. The service may then be flooded rather than down.
+	timesOut bool
+	// backUs is when the service last responded after an outage with errors, or 0.
+	backUs int64
 	// validations is failing if one has timed out, and the service has not responded to a validation or accepted a
 	// message since. Meanwhile validations are skipped, except for probes.
 	validations flow.Health
@@ -251,6 +255,9 @@ func (s *Shard) retryInTurn(r *run, i int) {
 func (s *Shard) markResponsive(service string) {
 	if p := s.participants.byService[service]; p != nil {
 		p.activeUs = s.now.MonoUs
+		if p.health.Down() && !p.timesOut {
+			p.backUs = s.now.MonoUs
+		}
 		p.health.Responded(s.now.MonoUs)
 		p.voting.Responded(s.now.MonoUs)
 		s.wakeWaiting(p, s.cfg.RecoveryWakeups, s.nextAfterOutage)

@@ -247,3 +247,23 @@ func TestLatenessThatAQueueHasNotCausedIsNoEvidence(t *testing.T) {
 		})
 	}
 }
+
+// Transactions that expire during an outage, or wait for its end, do not show that the service has too much work.
+// A flood that lasts through the outage is still rejected.
+func TestOutageIsNoEvidence(t *testing.T) {
+	b := &bottlenecks[0]
+	for _, factor := range []float64{0.5, 3} {
+		synctest.Test(t, func(t *testing.T) {
+			w, stock := b.start(t, 1)
+			l := w.offer(b.client, phase{55, factor * b.capacity})
+			time.Sleep(4 * time.Second)
+			stock.change(func() { stock.down = true })
+			time.Sleep(15 * time.Second)
+			stock.change(func() { stock.down = false })
+			rejected := l.failures(19)[overloaded] > 0
+			if rejected != (factor > 1) || l.rate(45, 55) < 0.8*min(factor, 1)*b.capacity {
+				t.Errorf("at %.1f times the capacity: %v", factor, l)
+			}
+		})
+	}
+}
