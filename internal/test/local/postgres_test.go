@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -17,6 +18,9 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/assenttest"
+	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/agent/postgres"
 )
 
 func newClient() (*assent.Client, error) {
@@ -70,13 +74,14 @@ func (s *system) guideOrder(t *testing.T) {
 	check(t, err)
 	configured.Close()
 
-	client, db := s.failFastClient(t), s.open(t, "app", "shop")
+	s = s.withDeclaredBank(t, string(guide))
+	client, db := s.failFastClient(t), s.open(t, s.admin, "guide_shop")
 	results := make([]string, 3)
 	var clicks sync.WaitGroup
 	for i := range results {
 		clicks.Go(func() {
 			var err error
-			if results[i], err = checkOut(t.Context(), client, db, "4711", 4711); err != nil {
+			if results[i], err = checkOut(t.Context(), client, db, "4711", 70); err != nil {
 				t.Error(err)
 			}
 		})
@@ -86,7 +91,29 @@ func (s *system) guideOrder(t *testing.T) {
 	if want := []string{"already placed", "already placed", "placed"}; !slices.Equal(results, want) {
 		t.Errorf("the clicks got %q, want %q", results, want)
 	}
-	s.want(t, "4711", 1, 1)
+	_, err = checkOut(t.Context(), client, db, "4712", 70)
+	wantError(t, err, "insufficient balance")
+	orders, balance := s.sql(t, "guide_shop", `SELECT id FROM orders`), s.sql(t, "guide_bank", `SELECT balance FROM account`)
+	if orders != "4711" || balance != "30" {
+		t.Errorf("the orders are %q and the balance is %s, want 4711 and 30", orders, balance)
+	}
+}
+
+// withDeclaredBank returns another system on the same server, whose bank is an agent with the guide's operations file.
+func (s *system) withDeclaredBank(t *testing.T, guide string) *system {
+	_, operations, _ := strings.Cut(guide, "```yaml\n")
+	operations, _, _ = strings.Cut(operations, "```")
+	bank := &postgres.Settings{Connection: agent.Connection{DSN: s.dsn(s.admin, "guide_bank")}}
+	bank.Operations = filepath.Join(t.TempDir(), "bank.yaml")
+	check(t, os.WriteFile(bank.Operations, []byte(operations), 0o600))
+	s.sql(t, s.adminDatabase, `CREATE DATABASE guide_shop`, `CREATE DATABASE guide_bank`)
+	s.sql(t, "guide_shop", `CREATE TABLE orders (id text PRIMARY KEY)`)
+	s.sql(t, "guide_bank", `CREATE TABLE account (id int PRIMARY KEY, balance bigint NOT NULL)`, `INSERT INTO account VALUES (1, 100)`)
+
+	other := &system{server: s.server, Coordinator: assenttest.Start(t)}
+	other.startAgentOf(t, "shop-db", s.settings(s.dsn(s.admin, "guide_shop")))
+	other.startAgentOf(t, "bank", bank)
+	return other
 }
 
 func (s *system) nativePgx(t *testing.T) {

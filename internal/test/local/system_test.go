@@ -210,9 +210,13 @@ func (s *server) openAgent(t *testing.T, service, database string) *agent.Agent 
 
 // startAgent returns once an agent of the shop has registered.
 func (s *system) startAgent(t *testing.T, service string) (stop func()) {
+	return s.startAgentOf(t, service, s.settings(s.dsn("agent", "shop")))
+}
+
+func (s *system) startAgentOf(t *testing.T, service string, database agent.Opener) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	t.Cleanup(cancel)
-	settings := &agent.Settings{Service: service, Listen: "127.0.0.1:0", Coordinator: s.URL, Database: s.settings(s.dsn("agent", "shop"))}
+	settings := &agent.Settings{Service: service, Listen: "127.0.0.1:0", Coordinator: s.URL, Database: database}
 	a, err := agent.Start(ctx, settings, &agent.Process{
 		Registry: prometheus.NewRegistry(), Logger: slog.New(slog.NewTextHandler(io.MultiWriter(t.Output(), &s.agentLog), nil)),
 		Guard: func(h http.Handler, _ string) http.Handler { return h },

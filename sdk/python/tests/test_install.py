@@ -51,8 +51,8 @@ def test_wheel_runs_the_guide(tmp_path):
     port, bank, mail = free_ports(3)
     guide = (ROOT / "docs/guides/python.md").read_text()
     guide = re.sub("800[12]", lambda match: str(bank if match[0] == "8001" else mail), guide)
-    blocks = {kind: re.findall(rf"```{kind}\n(.*?)```", guide, re.DOTALL) for kind in ("sh", "python", "text")}
-    for code in blocks["python"]:
+    blocks = {kind: re.findall(rf"```{kind}\n(.*?)```", guide, re.DOTALL) for kind in ("sh", "python", "yaml", "text")}
+    for code in blocks["python"] + blocks["yaml"]:
         (tmp_path / code.split()[1]).write_text(code)
     pip_install, start = blocks["sh"]
 
@@ -61,11 +61,21 @@ def test_wheel_runs_the_guide(tmp_path):
     commands = install(tmp_path, *shlex.split(pip_install.replace("./sdk/python", str(wheel)))[2:])
     (commands / "assent").symlink_to(Path(os.environ["ASSENT_BIN"]).absolute())
 
+    start = start.replace("assent serve", f"assent serve --http 127.0.0.1:{port} --grpc ''")
+    follow_guide(tmp_path, commands, port, start, blocks["text"])
+
+    (participant,) = re.findall("`(uvicorn bank:.*?)`", guide)
+    start, replaced = re.subn(".*--service bank.*", f"{participant} &", start)
+    assert replaced == 1
+    shutil.rmtree(tmp_path / "data")
+    follow_guide(tmp_path, commands, port, start, blocks["text"])
+
+
+def follow_guide(tmp_path, commands, port, start, output):
     with temporary_database() as url, temporary_database() as shop:
         env = {name: value for name, value in os.environ.items() if not name.startswith("ASSENT_")}
         env |= {"PATH": f"{commands}:{env['PATH']}", "DATABASE_URL": url, "ASSENT_URL": f"http://127.0.0.1:{port}"}
         env["SHOP_URL"] = shop
-        start = start.replace("assent serve", f"assent serve --http 127.0.0.1:{port} --grpc ''")
         servers = subprocess.Popen(["sh", "-ec", start + "wait"], cwd=tmp_path, env=env, start_new_session=True)
 
         def registered():
@@ -75,7 +85,7 @@ def test_wheel_runs_the_guide(tmp_path):
 
         try:
             eventually(registered)
-            assert [run("python", "shop.py", cwd=tmp_path, env=env)] == blocks["text"]
+            assert [run("python", "shop.py", cwd=tmp_path, env=env)] == output
             eventually(lambda: query(url, "SELECT email FROM receipt") == ["ada@example.com"])
             eventually(lambda: not query(url, "SELECT gid FROM pg_prepared_xacts WHERE database = current_database()"))
             assert query(shop, "SELECT id FROM orders") == [1]

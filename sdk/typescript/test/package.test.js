@@ -4,7 +4,7 @@ import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
 import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { dirname, join } from "node:path";
+import { dirname, join, resolve } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
@@ -49,25 +49,35 @@ test("the guide's example works with the tarball", async (t) => {
     "prisma.config.ts",
   ]);
 
-  const [shop, bank] = await Promise.all(blocks("sql").map((schema) => createDatabase(schema)));
-  defer(bank.drop, shop.drop);
-  const coordinator = await startCoordinator();
-  defer(coordinator.stop);
-  await coordinator.startAgent("shop-db", shop.dsn);
+  /** Runs both shops against new databases, and the bank that `command` starts. */
+  async function runShops([command, ...args], more) {
+    const [shop, bank] = await Promise.all(blocks("sql").map((schema) => createDatabase(schema)));
+    defer(bank.drop, shop.drop);
+    const coordinator = await startCoordinator();
+    defer(coordinator.stop);
+    await coordinator.startAgent("shop-db", shop.dsn);
+    const env = { ASSENT_URL: coordinator.url, ASSENT_AGENT_DSN: bank.dsn, BANK_DSN: bank.dsn, SHOP_DSN: shop.dsn, ...more };
+    const service = spawn(command, args, { cwd, env, stdio: ["ignore", "ignore", "inherit"] });
+    const exited = once(service, "exit");
+    defer(() => service.kill("SIGKILL") && exited);
+    await until(async () => (await fetch(`${coordinator.url}/v1/services/bank`)).ok);
+
+    assert.equal((await run([process.execPath, "shop.js"], env)).stdout, blocks("text")[0]);
+    assert.equal((await run([process.execPath, "prisma-shop.js"], env)).stdout, blocks("text")[1]);
+    await until(async () => (await bank.prepared()).length + (await shop.prepared()).length === 0);
+    assert.equal(await bank.value("SELECT balance FROM account"), "65");
+    assert.equal(await shop.value("SELECT string_agg(id, ',' ORDER BY id) FROM orders"), "book,pen");
+    return env;
+  }
+
+  writeFileSync(join(cwd, "bank.yaml"), blocks("yaml")[0]);
+  const agent = commands.find((words) => words.includes("bank.yaml"));
+  const env = await runShops([resolve(process.env.ASSENT_BIN), ...agent.slice(agent.indexOf("agent"))]);
+
   const other = await listen();
   defer(other.close);
-  const env = { ASSENT_URL: coordinator.url, BANK_DSN: bank.dsn, SHOP_DSN: shop.dsn, PORT: other.port };
   // While another server has the port, the bank must fail instead of registering that address.
-  await assert.rejects(run([process.execPath, "bank.js"], env), /EADDRINUSE/);
+  await assert.rejects(run([process.execPath, "bank.js"], { ...env, PORT: other.port }), /EADDRINUSE/);
   other.close();
-  const service = spawn(process.execPath, ["bank.js"], { cwd, env, stdio: ["ignore", "ignore", "inherit"] });
-  const exited = once(service, "exit");
-  defer(() => service.kill("SIGKILL") && exited);
-  await until(async () => (await fetch(`${coordinator.url}/v1/services/bank`)).ok);
-
-  assert.equal((await run([process.execPath, "shop.js"], env)).stdout, blocks("text")[0]);
-  assert.equal((await run([process.execPath, "prisma-shop.js"], env)).stdout, blocks("text")[1]);
-  await until(async () => (await bank.prepared()).length + (await shop.prepared()).length === 0);
-  assert.equal(await bank.value("SELECT balance FROM account"), "65");
-  assert.equal(await shop.value("SELECT string_agg(id, ',' ORDER BY id) FROM orders"), "book,pen");
+  await runShops([process.execPath, "bank.js"], { PORT: other.port });
 });
