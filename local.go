@@ -40,7 +40,7 @@ type LocalTx struct {
 	Commit   func(context.Context) error
 	Rollback func(context.Context) error
 	// Query is optional, and returns the value of a query with one row and one column. With it, Commit checks
-	// PostgreSQL's deferred constraints before it submits. RunLocal requires it.
+	// PostgreSQL's deferred constraints before it submits. Set it to nil to leave them to COMMIT. RunLocal requires it.
 	Query func(ctx context.Context, statement string) (string, error)
 
 	savepoint bool
@@ -234,25 +234,35 @@ func (l *localCall) checkInput() error {
 	return checkKey(l.submission.IdempotencyKey)
 }
 
+// byDialect returns a statement that only PostgreSQL reads as postgres, because only its comments nest.
+func byDialect(postgres, other string) string { return "/* /* */ " + other + " -- */ " + postgres }
+
 // onPostgreSQL asks the database until one of the service's marks has shown its dialect. It requires Query.
 func (l *localCall) onPostgreSQL(ctx context.Context) bool {
 	if known, ok := l.c.onPostgreSQL.Load(l.local.Service); ok {
 		return known == true
 	}
-	version, _ := l.local.Query(ctx, `SELECT version()`) // if the transaction has failed, so will its next statement
-	return strings.HasPrefix(version, "PostgreSQL")
+	// Unlike SELECT, SHOW may precede SET TRANSACTION. If the transaction has failed, so will its next statement.
+	version, _ := l.local.Query(ctx, byDialect(`SHOW server_version_num`, `SELECT ''`))
+	return version != ""
 }
 
 // checkConstraints keeps COMMIT from taking row locks while keys are held, and from failing after an action has run.
+// It does not call Query, which may prepare its statement. That fails behind some poolers.
 func (l *localCall) checkConstraints(ctx context.Context) error {
-	if l.local.Query == nil || !l.onPostgreSQL(ctx) {
+	onPostgreSQL, known := l.c.onPostgreSQL.Load(l.local.Service)
+	if l.local.Query == nil || onPostgreSQL == false {
 		return nil
+	}
+	statement := `SET CONSTRAINTS ALL IMMEDIATE`
+	if !known {
+		statement = byDialect(statement, `SELECT 1`)
 	}
 	exec := l.local.ownExec
 	if exec == nil {
 		exec = l.local.Exec
 	}
-	if err := exec(ctx, `SET CONSTRAINTS ALL IMMEDIATE`); err != nil {
+	if err := exec(ctx, statement); err != nil {
 		return fmt.Errorf("check the deferred constraints: %w", err)
 	}
 	return nil

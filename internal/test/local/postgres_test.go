@@ -14,6 +14,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -21,6 +22,7 @@ import (
 	"github.com/assent-tx/assent/assenttest"
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/postgres"
+	"github.com/assent-tx/assent/internal/test/pgtest"
 )
 
 func newClient() (*assent.Client, error) {
@@ -152,6 +154,68 @@ func (s *system) deferredConstraint(t *testing.T) {
 			wantError(t, err, "NOT_FOUND")
 		}
 	}
+}
+
+// unpreparedStatements commits behind a pooler whose one server connection has the prepared statements of all clients.
+func (s *system) unpreparedStatements(t *testing.T, pg *pgtest.Cluster) {
+	dsn := pg.Bouncer(t, "pool_mode = transaction", "default_pool_size = 1").DSN("shop")
+	for range 2 {
+		conn, err := pgx.Connect(t.Context(), dsn)
+		check(t, err)
+		t.Cleanup(func() { _ = conn.Close(context.WithoutCancel(t.Context())) })
+		tx, err := conn.Begin(t.Context())
+		check(t, err)
+		local, order := assent.LocalPgx("shop-db", tx), assent.NewID()
+		check(t, local.Exec(t.Context(), insertOrder(order)))
+		_, err = s.failFastClient(t).Commit(t.Context(), local, payment(order))
+		check(t, err)
+		s.want(t, order, 1, 1)
+	}
+}
+
+// narrowTx implements only the methods that Commit needs. Any other panics.
+type narrowTx struct {
+	pgx.Tx
+	local assent.LocalTx
+}
+
+func (n narrowTx) Exec(ctx context.Context, statement string, _ ...any) (pgconn.CommandTag, error) {
+	return pgconn.CommandTag{}, n.local.Exec(ctx, statement)
+}
+func (n narrowTx) Commit(ctx context.Context) error   { return n.local.Commit(ctx) }
+func (n narrowTx) Rollback(ctx context.Context) error { return n.local.Rollback(ctx) }
+
+func (s *system) handWrittenAdapters(t *testing.T) {
+	local, order := s.order(t)
+	_, err := s.failFastClient(t).Commit(t.Context(), assent.LocalPgx("shop-db", narrowTx{local: local}), payment(order))
+	check(t, err)
+	s.want(t, order, 1, 1)
+
+	local, order = s.order(t)
+	check(t, local.Exec(t.Context(), strings.ReplaceAll(violateDeferred, "seat", "late_seat")))
+	late := local
+	late.Query = nil
+	late.Commit = func(ctx context.Context) error {
+		return errors.Join(local.Exec(ctx, `DELETE FROM late_seat`), local.Commit(ctx))
+	}
+	_, err = s.Client.Commit(t.Context(), late, payment(order))
+	check(t, err)
+	s.want(t, order, 1, 1)
+}
+
+func (s *system) settingsInRunLocal(t *testing.T) {
+	local, order := s.adapters(t)[0](), assent.NewID()
+	check(t, s.failFastClient(t).RunLocal(t.Context(), local, payment(order), func(ctx context.Context) error {
+		return errors.Join(local.Exec(ctx, `SET TRANSACTION ISOLATION LEVEL REPEATABLE READ`), local.Exec(ctx, insertOrder(order)))
+	}))
+	s.want(t, order, 1, 1)
+
+	local, order = s.order(t)
+	err := s.Client.RunLocal(t.Context(), local, assent.Submission{}, func(ctx context.Context) error {
+		return errors.Join(assent.Add(ctx, payment(order).Operations...), local.Exec(ctx, `DO $$ BEGIN RESET ALL; END $$`))
+	})
+	wantError(t, err, "lost count")
+	s.want(t, order, 0, 0)
 }
 
 func (s *system) rejectedCommit(t *testing.T) {
