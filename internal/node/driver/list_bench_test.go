@@ -17,7 +17,7 @@ import (
 )
 
 // BenchmarkLists compares listing with 1,000 and 100,000 retained transactions, and throughput
-// with and without two clients that list continuously. It reports ratios within one run.
+// with and without two clients that list continuously, or 64 that ask for an unknown key's outcome. It reports ratios within one run.
 func BenchmarkLists(b *testing.B) {
 	n := driver.New(driver.Config{Name: "n1", Shard: shard.DefaultConfig()}, queue.New(queue.Config{}, rmhttp.New(rmhttp.Config{})), nil)
 	log, err := replog.Open(replog.Config{Dir: b.TempDir(), NodeID: "n1", Machines: []replog.Machine{n.Machine(0)}})
@@ -66,17 +66,21 @@ func BenchmarkLists(b *testing.B) {
 		b.ReportMetric(float64(many)/float64(few[name]), fmt.Sprintf("%s:100000/1000", name))
 	}
 	alone := median(times, end)
-	ctx, stop := context.WithCancel(b.Context())
-	var listing sync.WaitGroup
-	for range 2 {
-		listing.Go(func() {
-			for ctx.Err() == nil {
-				_, _ = n.Transactions(ctx, wire.ListQuery{PageSize: 100}) // fails when this ends
-			}
-		})
+	beside := func(clients int, read func(context.Context)) float64 {
+		ctx, stop := context.WithCancel(b.Context())
+		var reading sync.WaitGroup
+		defer reading.Wait()
+		defer stop()
+		for range clients {
+			reading.Go(func() {
+				for ctx.Err() == nil {
+					read(ctx) // fails when this ends
+				}
+			})
+		}
+		return float64(median(times, end)) / float64(alone)
 	}
-	beside := median(times, end)
-	stop()
-	listing.Wait()
-	b.ReportMetric(float64(beside)/float64(alone), "beside_lists/alone")
+	b.ReportMetric(beside(2, func(ctx context.Context) { _, _ = n.Transactions(ctx, wire.ListQuery{PageSize: 100}) }), "beside_lists/alone")
+	b.ReportMetric(beside(64, func(ctx context.Context) { _, _ = n.KeyOutcome(ctx, "unknown") }), "beside_outcomes/alone")
+	b.Log(alone, median(20, func() error { _, err := n.KeyOutcome(b.Context(), "unknown"); return err }))
 }
