@@ -84,11 +84,33 @@ def compare_functions(old, new):
     if ("async" in old.labels) != ("async" in new.labels):
         yield f"{old.path}: changed between def and async def"
     if str(old.returns) != "None":
-        yield from (f"{old.path}: may now return {value}" for value in misfits(new.returns, old.returns))
+        returns = signature_for(old, new).returns
+        yield from (f"{old.path}: may now return {value}" for value in misfits(returns, old.returns))
     for parameter in old.parameters:
         if parameter.name in new.parameters:
             for value in misfits(parameter.annotation, new.parameters[parameter.name].annotation):
                 yield f"{old.path}({parameter.name}): no longer accepts {value}"
+
+
+def signature_for(old, new):
+    """Type checkers choose the first overload that fits. If that accepts all released calls, it gives their type."""
+    if old.overloads or not new.overloads:
+        return new
+    first = new.overloads[0]
+    named = [each for each in first.parameters if each.kind is not griffe.ParameterKind.var_keyword]
+    has_options = len(named) < len(first.parameters)
+    for before in old.parameters:
+        is_option = has_options and before.kind is griffe.ParameterKind.keyword_only
+        if before.name not in first.parameters and not is_option:
+            return new
+    return first if all(accepts_calls(each, old) for each in named) else new
+
+
+def accepts_calls(parameter, old):
+    if parameter.name not in old.parameters:
+        return not parameter.required
+    before = old.parameters[parameter.name]
+    return (before.required or not parameter.required) and not misfits(before.annotation, parameter.annotation)
 
 
 def misfits(source, target):

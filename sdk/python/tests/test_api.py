@@ -15,7 +15,7 @@ assent_tx = "assent_tx._pytest"
     "src/assent_tx/_client.py": """
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import Literal, TypeAlias, TypedDict, Unpack
+from typing import Literal, TypeAlias, TypedDict, Unpack, overload
 
 Duration: TypeAlias = float | str
 
@@ -37,6 +37,13 @@ class Client(_Base):
 """,
 }
 
+GET = "def get(self, deadline: Duration = 10) -> Lock: ..."
+OPTIONAL_GET = "def get(self, deadline: Duration = 10, *, optional: bool = False) -> Lock | None: ..."
+
+
+def overloads(*signatures):
+    return "".join(f"@overload\n    {each}\n    " for each in signatures) + OPTIONAL_GET
+
 
 def compare(directory, old, new):
     assert any(old in text for text in RELEASE.values())
@@ -57,6 +64,7 @@ def compare(directory, old, new):
         ("float | str", "float | str | None"),
         ("Sequence[Lock]", "Iterable[Lock | str]"),
         ("_Base", "_Renamed"),
+        (GET, overloads(GET, OPTIONAL_GET)),
     ],
 )
 def test_compatible_change_passes(tmp_path, old, new):
@@ -67,6 +75,7 @@ def test_compatible_change_passes(tmp_path, old, new):
     ("old", "new", "report"),
     [
         ("'Client', 'Lock'", "'Client'", "Lock: no longer exported"),
+        (GET, overloads(GET.replace(" = 10", ""), OPTIONAL_GET), "Client.get: may now return None"),
         ("def get", "def fetch", "Client.get: public object was removed"),
         ("def get", "async def get", "Client.get: changed between def and async def"),
         ("self.url", "self.address", ".url: public object was removed"),
