@@ -79,6 +79,16 @@ def test_deferred_constraint_fails_before_the_submission(place: Place, stored: S
     assert stored() == NOTHING
 
 
+def test_late_constraints_see_what_follows_the_submission(endpoints: list[str], engine: Engine, stored: Stored) -> None:
+    with Client(endpoints, late_constraints=True) as client, Session(engine) as session:
+        session.add(Note(text="order"))
+        session.execute(text("CREATE TEMPORARY TABLE seat (n int UNIQUE INITIALLY DEFERRED)"))
+        session.execute(text("INSERT INTO seat VALUES (1), (1)"))
+        event.listen(session.connection(), "commit", lambda connection: connection.exec_driver_sql("DELETE FROM seat"))
+        commit(client, session, "shop-db", [pay()], **LONG)
+    assert stored() == BOTH
+
+
 def test_callbacks_store_results(place: Place, stored: Stored) -> None:
     def work(local: Local) -> None:
         def store(transaction: Transaction) -> None:

@@ -291,15 +291,33 @@ def test_hidden_savepoints_on_mysql(released: bool, expected: list[str] | None, 
     assert [op.payload["text"] for each in recorder.submissions for op in each.operations] == (expected or [])
 
 
-@pytest.mark.parametrize(("statement", "message"), [("ROLLBACK", "transaction ended"), ("RESET ALL", "erased")])
-def test_lost_record_fails(statement: str, message: str, client: Client[Any], engine: Engine, stored: Stored) -> None:
+@pytest.mark.parametrize(
+    ("statements", "message"), [(["ROLLBACK"], "transaction ended"), (["RESET ALL", "CLOSE ALL"], "erased")]
+)
+def test_lost_record_fails(
+    statements: list[str], message: str, client: Client[Any], engine: Engine, stored: Stored
+) -> None:
     with Session(engine) as session:
         session.add(Note(text="order"))
         add(session, pay())
-        session.execute(text(statement))
+        for statement in statements:
+            session.execute(text(statement))
         with pytest.raises(UsageError, match=message):
             commit(client, session, "shop-db", **LONG)
     assert stored() == NOTHING
+
+
+@pytest.mark.parametrize("statement", ["RESET ALL", "CLOSE ALL"])
+def test_hidden_cleanup_loses_nothing(statement: str, client: Client[Any], engine: Engine, stored: Stored) -> None:
+    with Session(engine) as session, closing(session.connection().connection.cursor()) as hidden:
+        session.add(Note(text="order"))
+        add(session, pay())
+        hidden.execute("SAVEPOINT hidden")
+        add(session, pay("undone"))
+        hidden.execute("ROLLBACK TO hidden")
+        hidden.execute(statement)
+        commit(client, session, "shop-db", **LONG)
+    assert stored() == BOTH
 
 
 @pytest.mark.usefixtures("django_database")

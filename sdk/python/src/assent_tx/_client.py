@@ -12,7 +12,7 @@ from ._io import IO, AsyncIO, BlockingIO, Coro, block
 from ._local_commit import LocalCommit
 from ._model import Duration, KeyOutcome, Locks, Operation, Transaction, lock_list
 from ._nodes import Nodes
-from ._protocol import KeyedRunOptions, Labels, Protocol, RunOptions, SubmitOptions, Trace, check_options
+from ._protocol import KeyedRunOptions, Labels, LocalSettings, Protocol, RunOptions, SubmitOptions, Trace, check_options
 from ._settings import Settings
 from ._tx import AsyncTx, Tx
 
@@ -33,6 +33,8 @@ class _BaseClient(Generic[DB]):
         trace: Trace | None = None,
         lenient_joins: bool = False,
         fail_fast: bool = False,
+        late_constraints: bool = False,
+        untraced_additions: bool = False,
     ):
         """Create a client, without connecting. It may be shared by threads or tasks, and survives a fork.
 
@@ -47,10 +49,15 @@ class _BaseClient(Generic[DB]):
                 transaction. A caller that ignores the failure may then commit without that work.
             fail_fast: Once the coordinator, the deciding agent or a service that must vote has been down for 5 s, local
                 commits raise `Rejected` at once. By default they keep their connection and retry until their deadline.
+            late_constraints: A local commit checks PostgreSQL's deferred constraints only at COMMIT, after the
+                submission. Two of them can then wait for each other until they time out.
+            untraced_additions: In Django, adding an operation runs no statement. Only an `atomic` block that rolls back
+                then discards it, so it is submitted even if another kind of rollback has undone the work around it.
         """
         settings = Settings(endpoints, token, tls)
         self._io = self._io_class(settings.tls)
-        self._protocol = Protocol(Nodes(settings, self._io), own, trace, lenient_joins, fail_fast)
+        local = LocalSettings(fail_fast, late_constraints, untraced_additions)
+        self._protocol = Protocol(Nodes(settings, self._io), own, trace, lenient_joins, local)
         self._local_commit: Callable[..., LocalCommit] = functools.partial(LocalCommit, self._protocol)
 
     def _decorate(

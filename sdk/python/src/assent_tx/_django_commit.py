@@ -10,14 +10,15 @@ from django.core.exceptions import SynchronousOnlyOperation
 from django.db import DEFAULT_DB_ALIAS, Error, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ._added import Added, Addition, BeforeCommit, rolls_back_to_savepoint, snapshot
+from ._added import Added, Addition, BeforeCommit, snapshot
 from ._client import Client
 from ._errors import OutcomeUnknown, UsageError
 from ._io import Coro, block
 from ._local_commit import CommitOptions, needs_submission
 from ._model import Operation, Transaction
-from ._protocol import check_options
+from ._protocol import LocalSettings, check_options
 from ._recorder import Recorder
+from ._traces import Execute, Traces, rolls_back_to_savepoint, traces_for
 
 T = TypeVar("T")
 
@@ -26,6 +27,7 @@ _HAS_SESSION_STATE = (
     "SELECT EXISTS (SELECT FROM pg_cursors WHERE is_holdable)"
     " OR EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid())"
 )
+_BUSY_OR_FAILED = (1, 3)  # libpq's PQTRANS_ACTIVE, as during a COPY, and PQTRANS_INERROR
 
 _blocks: dict[BaseDatabaseWrapper, "_Block"] = {}  # those that are open
 
@@ -102,7 +104,7 @@ def atomic(
         return
     client = _client_for(connection, client)
     with ExitStack() as outermost:
-        local = _Block(connection, service, outermost, releases=client._protocol.fail_fast)
+        local = _Block(connection, service, outermost, client._protocol.local)
         yield local.submission
         if not needs_submission(options, local.seal()):
             return
@@ -130,14 +132,35 @@ def _client_for(connection: Any, client: Client[Any]) -> Client[Any]:
     )
 
 
+class _Hooks(Traces):
+    """For `untraced_additions`. Django discards the commit hooks of an `atomic` block that rolls back."""
+
+    def __init__(self, connection: BaseDatabaseWrapper):
+        super().__init__()
+        self._connection = connection
+        self._numbers: dict[object, int] = {}
+
+    def leave(self, execute: Execute, number: int) -> None:
+        def hook() -> None:
+            """Only its presence matters."""
+
+        self._numbers[hook] = number
+        self._connection.on_commit(hook)
+
+    def find(self, execute: Execute, count: int) -> set[int]:
+        left = {id(hook[1]) for hook in self._connection.run_on_commit}
+        return {number for hook, number in self._numbers.items() if id(hook) in left}
+
+
 class _Block:
     """An open `atomic` block, until `outermost` is closed."""
 
-    def __init__(self, connection: BaseDatabaseWrapper, service: str, outermost: ExitStack, *, releases: bool):
+    def __init__(self, connection: BaseDatabaseWrapper, service: str, outermost: ExitStack, settings: LocalSettings):
         self._connection, self.service, self._outermost = connection, service, outermost
-        self._releases = releases
+        self._settings = settings
         self.submission = Submission(connection.alias)
-        self.added = Added(connection.vendor)
+        traces = _Hooks(connection) if settings.untraced_additions else traces_for(connection.vendor, from_start=True)
+        self.added = Added(connection.vendor, traces)
         self._thread = threading.get_ident()
         self._waiting: deque[Addition] = deque()  # they came after the latest statement, and have left no trace yet
         self._is_tracing = False
@@ -150,14 +173,25 @@ class _Block:
         outermost.callback(connection.execute_wrappers.remove, self._follow)
         if connection.vendor == "mysql":  # the mark requires it, as proof that no deadlock has rolled the block back
             self.execute("SAVEPOINT assent_begun")
+        traces.begin(self.execute)
 
     def add(self, addition: Addition) -> None:
         """If the caller cannot use the connection, the addition leaves its trace before the next statement."""
+        if self._settings.untraced_additions:
+            self.added.add(self.execute, addition)
+            return
         self.added.check_open()
         self._waiting.append(addition)
-        if threading.get_ident() == self._thread:
+        if threading.get_ident() == self._thread and self._accepts_statements():
             with suppress(SynchronousOnlyOperation):
                 self._trace()
+
+    def _accepts_statements(self) -> bool:
+        driver = self._connection.connection
+        if self._connection.vendor == "postgresql":
+            return driver.info.transaction_status not in _BUSY_OR_FAILED
+        # PyMySQL would discard the unread rows of a streaming cursor, and has no public way to detect one.
+        return not getattr(getattr(driver, "_result", None), "unbuffered_active", False)
 
     def _trace(self) -> None:
         if self._is_tracing or self._connection.needs_rollback:
@@ -225,7 +259,8 @@ class _Block:
 
     def _release(self) -> None:
         """Return the connection to its pool, where Django would keep it while the thread waits for the coordinator."""
-        if not self._releases or not getattr(self._connection, "pool", None) or self._connection.connection is None:
+        pool = self._settings.fail_fast and getattr(self._connection, "pool", None)
+        if not pool or self._connection.connection is None:
             return
         with suppress(Error):  # it then stays until the request ends
             ((is_needed,),) = self.execute(_HAS_SESSION_STATE)

@@ -131,7 +131,7 @@ class LocalCommit:
         await self._local.run(lambda: self._local.execute(statement))
 
     async def _check_constraints(self) -> None:
-        if self._local.added.dialect == "postgresql":
+        if self._local.added.dialect == "postgresql" and not self._protocol.local.late_constraints:
             await self._execute("SET CONSTRAINTS ALL IMMEDIATE")
 
     async def _submit(self, operations: list[Operation], options: dict[str, Any]) -> View:
@@ -143,7 +143,7 @@ class LocalCommit:
         )
         self._may_be_open = True
         try:
-            view = await (self._send_failing_fast() if self._protocol.fail_fast else self._send())
+            view = await (self._send_failing_fast() if self._protocol.local.fail_fast else self._send())
         except Rejected:
             self._may_be_open = False
             raise

@@ -5,6 +5,7 @@ import random
 import time
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
+from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Literal, TypeAlias, TypedDict
 from urllib.parse import quote
@@ -77,13 +78,22 @@ def check_options(options: Mapping[str, object], known: type) -> None:
         raise TypeError(f"unexpected keyword argument {min(unknown)!r}")
 
 
+@dataclass(frozen=True, slots=True)
+class LocalSettings:
+    """The client's options for local commits."""
+
+    fail_fast: bool = False
+    late_constraints: bool = False
+    untraced_additions: bool = False
+
+
 class Protocol:
     def __init__(
-        self, nodes: Nodes, own: Database[Any] | None, trace: Trace | None, lenient_joins: bool, fail_fast: bool
+        self, nodes: Nodes, own: Database[Any] | None, trace: Trace | None, lenient_joins: bool, local: LocalSettings
     ):
         self.nodes, self._io, self._own, self._trace = nodes, nodes.io, own, trace
         self._lenient_joins = lenient_joins
-        self.fail_fast = fail_fast
+        self.local = local
         self._clock_offset = 0.0  # how far the coordinator is ahead
         if own and own.is_async != self._io.is_async:
             raise UsageError(f"{type(own).__name__} needs {'AsyncClient' if own.is_async else 'Client'}")

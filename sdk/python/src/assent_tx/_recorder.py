@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any, NoReturn
 
-from ._added import SETTING, snapshot
+from ._added import snapshot
 from ._client import AsyncClient, Client, _BaseClient
 from ._errors import Aborted, Refusal, Rejected, Replayed, UsageError
 from ._idempotency import key_of
@@ -16,7 +16,7 @@ from ._io import IO
 from ._local_commit import CommitOptions, Deciding, LocalCommit
 from ._model import Duration, KeyOutcome, Operation, Transaction, View, transaction_of
 from ._nodes import Nodes
-from ._protocol import Protocol
+from ._protocol import LocalSettings, Protocol
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +39,7 @@ class _NoNodes(Nodes):
 
 class _Recording(Protocol):
     def __init__(self, io: IO, respond: Callable[[Operation], Any] | None):
-        super().__init__(_NoNodes(io), None, None, lenient_joins=False, fail_fast=False)
+        super().__init__(_NoNodes(io), None, None, lenient_joins=False, local=LocalSettings())
         self.respond = respond or (lambda _: None)
         self.submissions: list[Recorded] = []
         self.by_key: dict[str | None, tuple[Recorded, View]] = {}
@@ -96,8 +96,6 @@ class _Rehearsal(LocalCommit):
 
     async def _mark(self, view: View) -> None:
         self._local.added.check_complete()
-        if self._local.added.dialect == "postgresql":  # the next block of the test numbers its additions from 0 again
-            await self._execute(f"SET LOCAL {SETTING} = ''")
 
     async def _decide(self, failure: Exception | None) -> Transaction:
         if failure:

@@ -17,6 +17,7 @@ from ._errors import UsageError
 from ._io import Coro, block
 from ._local_commit import CommitOptions
 from ._model import Operation, Transaction
+from ._traces import traces_for
 
 T = TypeVar("T")
 AnySession: TypeAlias = Session | scoped_session[Any]
@@ -204,7 +205,8 @@ def _added_to(connection: Connection) -> Added:
     transaction = connection.get_transaction()
     assert transaction
     if transaction not in _added:
-        _added[transaction] = Added(connection.dialect.name)
+        dialect = connection.dialect.name
+        _added[transaction] = Added(dialect, traces_for(dialect, from_start=False))
     return _added[transaction]
 
 

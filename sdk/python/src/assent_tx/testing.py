@@ -78,8 +78,9 @@ class Coordinator:
                 process = subprocess.Popen(command, env=inherited | variables, stdout=output, stderr=output)
             try:
                 deadline = time.monotonic() + self._timeout
-                while not ready(text := log.read_text(errors="replace")):
+                while not ready(log.read_text(errors="replace")):
                     if process.poll() is not None or time.monotonic() > deadline:
+                        text = log.read_text(errors="replace")  # it may have logged the cause just now
                         raise RuntimeError(f"assent {arguments[0]} did not start:\n{text}")
                     time.sleep(0.05)
                 yield

@@ -1,0 +1,122 @@
+"""What else a program may do with its connection inside Django's `atomic`, on PostgreSQL."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, TypeAlias
+
+import pytest
+from local_commits import BOTH, LONG, NOTHING, Stored, django_execute, django_insert, pay
+
+from assent_tx import Client, UsageError
+
+pytestmark = pytest.mark.usefixtures("django_database")
+
+Step: TypeAlias = str | Callable[[Any], object]
+
+ORDER = "INSERT INTO note VALUES ('order')"
+TOUCH = "UPDATE note SET text = text"  # the mark needs a write in its own transaction
+SERIALIZABLE = "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE"
+HIDDEN_RESET = "DO $$ BEGIN EXECUTE 'RESET ' || 'ALL'; END $$"
+
+
+def add(submission: Any) -> None:
+    submission.add(pay())
+
+
+def add_and_undo(submission: Any) -> None:
+    from django.db import transaction
+
+    with suppress(KeyError), transaction.atomic():
+        submission.add(pay("undone"))
+        raise KeyError
+
+
+def add_after_error(submission: Any) -> None:
+    from django.db import DataError, transaction
+
+    with suppress(DataError), transaction.atomic():
+        try:
+            django_execute("SELECT 1 / 0")
+        finally:
+            submission.add(pay("undone"))
+
+
+def add_during_copy(submission: Any) -> None:
+    from django.db import connection
+
+    with connection.cursor() as cursor, cursor.copy("COPY note FROM STDIN") as copy:
+        copy.write_row(["order"])
+        submission.add(pay())
+
+
+def on_driver(statement: str) -> Step:
+    def run(_: object) -> None:
+        from django.db import connection
+
+        connection.connection.execute(statement)
+
+    return run
+
+
+def place(client: Client[Any], steps: list[Step]) -> None:
+    from assent_tx.django import atomic
+
+    with atomic(client, "shop-db", **LONG) as submission:
+        for step in steps:
+            django_execute(step) if isinstance(step, str) else step(submission)
+
+
+HARMLESS: dict[str, list[Step]] = {
+    "isolation": [add, SERIALIZABLE, ORDER],
+    "isolation after other work": ["SET LOCAL lock_timeout = '60s'", add, add_and_undo, SERIALIZABLE, ORDER],
+    "commit": [ORDER, add, "COMMIT", TOUCH],
+    "commit of later work": [add, ORDER, "commit;", TOUCH],
+    "hidden commit": [ORDER, add, on_driver("COMMIT"), TOUCH],
+    "rollback first": [ORDER, "ROLLBACK", add_and_undo, ORDER, add],
+    "reset": [add, ORDER, "RESET ALL"],
+    "reset among savepoints": [ORDER, add_and_undo, add, "RESET ALL", add_and_undo],
+    "reset first": [HIDDEN_RESET, add_and_undo, add, ORDER],
+    "reset in a function": [ORDER, add, HIDDEN_RESET],
+    "reset on the driver": [ORDER, add, on_driver("RESET ALL"), add_and_undo],
+    "error": [ORDER, add, add_after_error],
+    "copy": [add_during_copy],
+}
+
+DOUBTFUL: dict[str, list[Step]] = {
+    "rollback": [add, ORDER, "ROLLBACK", "RESET ALL", ORDER],
+    "hidden rollback": [ORDER, add, on_driver("ROLLBACK"), ORDER, add_and_undo],
+    "hidden reset before any write": [add, HIDDEN_RESET, ORDER],
+    "reset and a hidden savepoint": [ORDER, add, "RESET ALL", on_driver("SAVEPOINT s"), "ROLLBACK TO s"],
+}
+
+
+@pytest.mark.parametrize("name", HARMLESS)
+def test_order_is_paid(name: str, client: Client[Any], stored: Stored) -> None:
+    place(client, HARMLESS[name])
+    assert stored() == BOTH
+
+
+@pytest.mark.parametrize("name", DOUBTFUL)
+def test_doubt_fails_unless_additions_are_untraced(
+    name: str, client: Client[Any], endpoints: list[str], stored: Stored
+) -> None:
+    with pytest.raises(UsageError, match="untraced_additions"):
+        place(client, DOUBTFUL[name])
+    assert stored() == NOTHING
+    with Client(endpoints, untraced_additions=True) as untraced:
+        place(untraced, DOUBTFUL[name])
+    assert stored() == BOTH
+
+
+def test_untraced_additions_run_no_statement(endpoints: list[str], stored: Stored) -> None:
+    from django.db import connection
+    from django.test.utils import CaptureQueriesContext
+
+    from assent_tx.django import atomic
+
+    with Client(endpoints, untraced_additions=True) as client, atomic(client, "shop-db", **LONG) as submission:
+        with CaptureQueriesContext(connection) as queries:
+            add(submission)
+        assert len(queries) == 0
+        django_insert("order")
+    assert stored() == BOTH
