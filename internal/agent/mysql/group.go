@@ -20,6 +20,8 @@ const (
 	groupPatience = 100 * time.Millisecond
 	callPatience  = 2 * time.Millisecond   // more for each call
 	lockPatience  = 200 * time.Millisecond // for key locks, which the group of another instance may hold
+	// lookupPatience is for looking up tables, which takes several round trips and waits for no row.
+	lookupPatience = time.Second
 )
 
 // engine implements sqlagent.Engine.
@@ -156,15 +158,14 @@ func (tx *groupTx) Try(ctx context.Context, rows []agentlink.Statement, work []*
 	if !joinable && len(work) > 1 {
 		return errNotJoinable
 	}
+	if err := tx.checkEngines(ctx, slices.Concat(operations...)); err != nil {
+		return err
+	}
 	savepoint := tx.nextSavepoint()
 	var failure error
 	sent := false
 	tx.killer.timeout = groupPatience + time.Duration(len(work))*callPatience
 	err := tx.killer.limit(ctx, tx.session, func(ctx context.Context) error {
-		failure = tx.worker.checkEngines(ctx, tx.session, slices.Concat(operations...))
-		if failure != nil {
-			return errors.New(failure.Error()) // as above
-		}
 		begin := tx.begin + savepoint + "; " + forgetKey
 		tx.begin, sent = "", true
 		switch {
@@ -191,6 +192,22 @@ func (tx *groupTx) Try(ctx context.Context, rows []agentlink.Statement, work []*
 		return errors.Join(sqlagent.ErrBlocked, failure)
 	case errors.As(err, &inStatement) && (sqlagent.VoteFor(err) != nil || violatesConstraint(err)):
 		return classify(err)
+	}
+	return err
+}
+
+// checkEngines has its own time limit, or a distant server's lookups would make a call seem blocked.
+func (tx *groupTx) checkEngines(ctx context.Context, operations []*operation) error {
+	var failure error
+	tx.killer.timeout = lookupPatience
+	err := tx.killer.limit(ctx, tx.session, func(ctx context.Context) error {
+		if failure = tx.worker.checkEngines(ctx, tx.session, operations); failure != nil {
+			return errors.New(failure.Error()) // it is no vote, because the branch may have an earlier one
+		}
+		return nil
+	})
+	if errors.Is(err, errStatementTimeout) {
+		return errors.Join(sqlagent.ErrBlocked, failure)
 	}
 	return err
 }

@@ -190,6 +190,7 @@ func setResults(work []*sqlagent.Work, next func(call, step, statement int, r *s
 		for step := range w.Steps {
 			w.Results[step], err = w.Steps[step].Run(func(statement int, r *sqlagent.StatementResult) error { return next(call, step, statement, r) })
 			if err != nil {
+				w.Failed = true
 				return err
 			}
 		}

@@ -164,6 +164,7 @@ func (tx *groupTx) try(ctx context.Context, rows []agentlink.Statement, work []*
 		}
 		for _, w := range work {
 			if err := tx.readWork(p, w); err != nil {
+				w.Failed = true
 				return err
 			}
 		}

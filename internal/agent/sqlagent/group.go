@@ -24,6 +24,10 @@ const (
 	maxMemberBytes = 32 << 10
 	// maxBlockedMembers bounds how often one group waits for a lock. Its remaining calls then run alone.
 	maxBlockedMembers = 3
+	// maxRuns bounds how often one group runs a call. It allows for halving a full group down to single calls.
+	maxRuns = 8
+	// refusalStreak is the number of refusals in a row after which the next prepare is expected to be refused too.
+	refusalStreak = 3
 	// groupTimeout detects a dead connection.
 	groupTimeout = 5 * time.Second
 
@@ -40,6 +44,7 @@ type GroupTx interface {
 	// Try runs the statements for the outcome rows and then the work, in as few round trips as it can, and sets the work's
 	// results. The error is ErrRowState unless those statements change one row for each Work. Nothing that one changes in
 	// the session may reach the next. After an error it undoes all of this work, but not that of earlier calls of Try.
+	// It marks the Work that has failed, if it can tell.
 	//
 	// For a single Work, the error wraps ErrBlocked if it would have had to wait, and is from No if the statements refuse
 	// the branch as they would alone.
@@ -59,6 +64,7 @@ var (
 type Work struct {
 	Steps   []Step
 	Results []Result // of each step
+	Failed  bool     // it probably caused the error of Try; this only guides what is tried next
 }
 
 // member is a call on its way through a group. The group owns it from when it is queued until left is closed.
@@ -95,7 +101,7 @@ type groups struct {
 	stop    context.CancelFunc
 	running sync.WaitGroup
 
-	refusing bool // the last group that had prepares refused one
+	refusals int // prepares that were refused since one was last accepted
 }
 
 type groupMetrics struct{ groups, grouped, alone prometheus.Counter }
@@ -204,20 +210,13 @@ func (g *groups) commit(ctx context.Context, members []*member) {
 	slices.SortStableFunc(members, func(a, b *member) int { return slices.CompareFunc(a.keys, b.keys, compareKeys) })
 	var run groupRun
 	err := g.engine.RunGroup(ctx, func(tx GroupTx) error {
-		run = groupRun{script: g.sdk.NewGroup(), blocked: &g.blocked}
+		run = groupRun{script: g.sdk.NewGroup(), blocked: &g.blocked, refusals: g.refusals}
 		rest, err := run.lock(ctx, tx, members)
 		if err != nil {
 			return err
 		}
-		for len(rest) > 0 {
-			n := len(rest)
-			if next := slices.IndexFunc(rest, (*member).prepares); g.refusing && next >= 0 { // trying them together would be wasted
-				n = max(next, 1)
-			}
-			if err := run.try(ctx, tx, rest[:n]); err != nil {
-				return err
-			}
-			rest = rest[n:]
+		if err := run.tryAll(ctx, tx, rest, maxRuns); err != nil {
+			return err
 		}
 		return tx.Commit(ctx, run.script.Closing())
 	})
@@ -230,9 +229,7 @@ func (g *groups) commit(ctx context.Context, members []*member) {
 			m.done = true
 		}
 	}
-	if slices.ContainsFunc(members, (*member).prepares) {
-		g.refusing = slices.ContainsFunc(members, func(m *member) bool { return m.refusal != nil })
-	}
+	g.refusals = run.refusals
 	for _, m := range members {
 		close(m.left)
 	}
@@ -244,6 +241,7 @@ type groupRun struct {
 	blocked  *blockedKeys
 	finished []*member // their results hold if the group commits
 	waits    int
+	refusals int // see groups
 }
 
 // ready returns the candidates that can run now, and postpones the others.
@@ -287,9 +285,44 @@ func (r *groupRun) lock(ctx context.Context, tx GroupTx, candidates []*member) (
 	return locked, nil
 }
 
-// try runs members together. If that fails, it runs each by itself, so none runs more than twice, and none sees the
-// work of one that has failed.
-func (r *groupRun) try(ctx context.Context, tx GroupTx, candidates []*member) error {
+// tryAll runs members in order, in as few requests as it can, and none more often than runs.
+func (r *groupRun) tryAll(ctx context.Context, tx GroupTx, members []*member, runs int) error {
+	for len(members) > 0 {
+		n := min(len(members), 1<<(runs-1)) // so that a call has its last run to itself
+		// If an item is sold out, for example, trying prepares together is wasted. The first yes ends this.
+		if next := slices.IndexFunc(members[:n], (*member).prepares); r.refusals >= refusalStreak && next >= 0 {
+			n = max(next, 1)
+		}
+		if err := r.try(ctx, tx, members[:n], runs); err != nil {
+			return err
+		}
+		members = members[n:]
+	}
+	return nil
+}
+
+// retry runs members again that have failed together with err. The one that has failed runs by itself, between the
+// others, so that a refusal costs a few round trips whatever the size of its group.
+func (r *groupRun) retry(ctx context.Context, tx GroupTx, members []*member, runs int, err error) error {
+	if errors.Is(err, ErrBlocked) { // every part with the blocked call would wait again
+		return r.tryAll(ctx, tx, members, 1)
+	}
+	half := len(members) / 2
+	parts := [][]*member{members[:half], members[half:]}
+	if i := slices.IndexFunc(members, func(m *member) bool { return m.Failed }); i >= 0 {
+		parts = [][]*member{members[:i], members[i : i+1], members[i+1:]}
+	}
+	for _, part := range parts {
+		if err := r.tryAll(ctx, tx, part, runs); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// try runs members together. If that fails, all their work is undone, so none sees the work of one that has failed.
+// Only a call that has run by itself is refused.
+func (r *groupRun) try(ctx context.Context, tx GroupTx, candidates []*member, runs int) error {
 	members := r.ready(candidates)
 	if len(members) == 0 {
 		return nil
@@ -297,6 +330,7 @@ func (r *groupRun) try(ctx context.Context, tx GroupTx, candidates []*member) er
 	work := make([]*Work, len(members))
 	calls := make([]agentlink.Member[participant.Call], len(members))
 	for i, m := range members {
+		m.Failed = false
 		work[i] = &m.Work
 		calls[i] = agentlink.Member[participant.Call]{Call: m.call, WasRefused: m.wasRefused}
 	}
@@ -306,17 +340,14 @@ func (r *groupRun) try(ctx context.Context, tx GroupTx, candidates []*member) er
 		for _, m := range members {
 			if m.prepares() {
 				m.vote = r.script.Accept(m.call, m.plan.voteResults(m.Steps, m.Results))
+				r.refusals = 0
 			}
 		}
 		r.finished = append(r.finished, members...)
 	case errors.Is(err, ErrGroupLost):
 		return err
 	case len(members) > 1:
-		for i := range members {
-			if err := r.try(ctx, tx, members[i:i+1]); err != nil {
-				return err
-			}
-		}
+		return r.retry(ctx, tx, members, runs-1, err)
 	case errors.Is(err, ErrBlocked):
 		r.waits++
 		keys := m.keysOf(err)
@@ -327,6 +358,7 @@ func (r *groupRun) try(ctx context.Context, tx GroupTx, candidates []*member) er
 	case errors.As(err, &no) && m.prepares():
 		m.vote, m.refusal = r.script.Refuse(m.call, no), no
 		r.finished = append(r.finished, m)
+		r.refusals++
 	}
 	return nil
 }

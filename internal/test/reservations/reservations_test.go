@@ -24,6 +24,7 @@ type cases map[string]func(*testing.T, *database)
 var commonCases = cases{
 	"conformance":                          conformance,
 	"refusals change no other result":      refusalsChangeNoOtherResult,
+	"refusals cost few round trips":        refusalsCostFewRoundTrips,
 	"a refusal keeps its code":             refusalKeepsItsCode,
 	"duplicates at two instances":          duplicatesAtTwoInstances,
 	"a branch ends under its own file":     branchEndsUnderItsOwnFile,
@@ -76,7 +77,7 @@ func TestReservationSuiteOnMySQL(t *testing.T) {
 	s := mysqlServer(t)
 	var hasSequences bool
 	must(t, s(t).db.QueryRow("SELECT version() LIKE '%MariaDB%'").Scan(&hasSequences))
-	more := cases{}
+	more := cases{"a slow table lookup blocks no call": slowTableLookupBlocksNoCall}
 	if hasSequences {
 		more["sequence values stay in their branch"] = sequenceValuesStayInTheirBranch
 	}

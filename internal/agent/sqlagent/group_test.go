@@ -1,0 +1,127 @@
+package sqlagent
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
+	"github.com/assent-tx/assent/participant"
+)
+
+// fakeGroup is a group's transaction and its script. It fails a request that has one of the failing calls.
+type fakeGroup struct {
+	GroupTx
+	agentlink.Group[participant.Call, participant.Vote]
+	err      error
+	marks    bool // it can tell which call has failed
+	failing  map[*Work]bool
+	runs     map[*Work]int
+	kept     []*Work
+	requests int
+}
+
+func (f *fakeGroup) Try(_ context.Context, _ []agentlink.Statement, work []*Work) error {
+	f.requests++
+	for _, w := range work {
+		f.runs[w]++
+	}
+	if i := slices.IndexFunc(work, func(w *Work) bool { return f.failing[w] }); i >= 0 {
+		work[i].Failed = f.marks
+		return f.err
+	}
+	f.kept = append(f.kept, work...)
+	return nil
+}
+
+func (*fakeGroup) Rows([]agentlink.Member[participant.Call]) []agentlink.Statement { return nil }
+
+func (*fakeGroup) Accept(*participant.Call, []json.RawMessage) participant.Vote {
+	return participant.Vote{Vote: "yes"}
+}
+
+func (*fakeGroup) Refuse(*participant.Call, error) participant.Vote {
+	return participant.Vote{Vote: "no"}
+}
+
+// run runs a full group of prepares after a number of refusals in a row. It checks what must hold whichever calls fail.
+func (f *fakeGroup) run(t *testing.T, refusals int, fails func(i int) bool) {
+	t.Helper()
+	f.failing, f.runs = map[*Work]bool{}, map[*Work]int{}
+	var members []*member
+	var want []*Work
+	for i := range maxGroupCalls {
+		m := &member{call: &participant.Call{Phase: participant.PhasePrepare}, Work: Work{Steps: []Step{{}}, Results: []Result{{}}}}
+		members = append(members, m)
+		f.failing[&m.Work] = fails(i)
+		if !f.failing[&m.Work] {
+			want = append(want, &m.Work)
+		}
+	}
+	r := groupRun{script: f, blocked: &blockedKeys{}, refusals: refusals}
+	if err := r.tryAll(t.Context(), f, members, maxRuns); err != nil {
+		t.Fatal(err)
+	}
+	if !slices.Equal(f.kept, want) {
+		t.Error("the group did not keep the work of exactly the other calls, in order")
+	}
+	for i, m := range members {
+		vote := "yes"
+		if f.failing[&m.Work] {
+			vote = "" // it runs alone
+			if no := (*voteError)(nil); errors.As(f.err, &no) {
+				vote = "no"
+			}
+		}
+		if m.vote.Vote != vote {
+			t.Fatalf("call %d has the vote %q, want %q", i, m.vote.Vote, vote)
+		}
+		if f.runs[&m.Work] > maxRuns {
+			t.Fatalf("call %d ran %d times", i, f.runs[&m.Work])
+		}
+	}
+}
+
+func TestRequestsOfGroup(t *testing.T) {
+	at := func(positions ...int) func(int) bool {
+		return func(i int) bool { return slices.Contains(positions, i) }
+	}
+	all, no := func(int) bool { return true }, No(ClassStatement, "declined")
+	for name, c := range map[string]struct {
+		group    fakeGroup
+		refusals int
+		fails    func(int) bool
+		want     int
+	}{
+		"no refusal":              {fakeGroup{}, 0, at(), 1},
+		"after a refusal":         {fakeGroup{}, 1, at(), 1},
+		"one refusal":             {fakeGroup{err: no, marks: true}, 0, at(20), 4},
+		"three refusals":          {fakeGroup{err: no, marks: true}, 0, at(10, 35, 50), 10},
+		"an unidentified refusal": {fakeGroup{err: no}, 0, at(20), 13},
+		"sold out":                {fakeGroup{err: no, marks: true}, 0, all, maxGroupCalls + refusalStreak},
+		"still sold out":          {fakeGroup{err: no, marks: true}, refusalStreak, all, maxGroupCalls},
+		"no longer sold out":      {fakeGroup{}, refusalStreak, at(), 2},
+		"a locked row":            {fakeGroup{err: ErrBlocked}, 0, at(20), 1 + maxGroupCalls},
+		"a duplicate":             {fakeGroup{err: ErrRowState}, 0, at(20), 13},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c.group.run(t, c.refusals, c.fails)
+			if c.group.requests != c.want {
+				t.Errorf("%d requests, want %d", c.group.requests, c.want)
+			}
+		})
+	}
+}
+
+func TestGroupBoundsRunsOfCall(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	for percent := range 100 {
+		for _, marks := range []bool{false, true} {
+			f := fakeGroup{err: No(ClassStatement, "declined"), marks: marks}
+			f.run(t, 0, func(int) bool { return random.IntN(100) < percent })
+		}
+	}
+}

@@ -1,0 +1,85 @@
+//go:build integration
+
+package reservations
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"math"
+	"regexp"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/test/proxytest"
+)
+
+// intercept puts a proxy between later agents and the server. It calls onRequest with the first chunk of each request.
+func (d *database) intercept(onRequest func(chunk []byte)) {
+	address := regexp.MustCompile(`127\.0\.0\.1:\d+`).FindString(d.dsn)
+	proxy := proxytest.Intercept(d.t, address, func(context.Context, io.Writer) proxytest.Filter {
+		var sending atomic.Bool
+		return func(toServer bool, chunk []byte) proxytest.Verdict {
+			if wasSending := sending.Swap(toServer); toServer && !wasSending {
+				onRequest(chunk)
+			}
+			return proxytest.Forward
+		}
+	})
+	d.dsn = strings.Replace(d.dsn, address, proxy.Address, 1)
+}
+
+func refusalsCostFewRoundTrips(t *testing.T, d *database) {
+	const calls, limit = 60, 45
+	var requests atomic.Int64
+	d.intercept(func([]byte) { requests.Add(1) })
+	d.exec("UPDATE account SET balance = 100000")
+	in := d.start(bank + "  take: {take: account.balance, by: id}\n")
+	for name, c := range map[string]struct{ covered, declined string }{
+		"written by hand": {debit(1, 0), debit(1, 600)},
+		"declared":        {`{"op":"take","id":1,"amount":1}`, `{"op":"take","id":1,"amount":200000}`},
+	} {
+		// Some rounds also prepare statements, overlap with background work, or form small groups.
+		fewest := int64(math.MaxInt64)
+		for round := 0; round < 30 && fewest > limit; round++ {
+			before := requests.Load()
+			concurrently(calls, func(i int) {
+				if i%20 == 10 {
+					in.vote(prepare(c.declined), "no")
+				} else {
+					in.accepts(c.covered)
+				}
+			})
+			fewest = min(fewest, requests.Load()-before)
+		}
+		t.Logf("%s: %d round trips", name, fewest)
+		if fewest > limit {
+			t.Errorf("%s: %d calls with 3 refusals took %d round trips, want at most %d", name, calls, fewest, limit)
+		}
+	}
+}
+
+// A distant server needs longer for the lookup than a group waits for a locked row.
+func slowTableLookupBlocksNoCall(t *testing.T, d *database) {
+	var distant atomic.Bool
+	var lookups atomic.Int64
+	d.intercept(func(chunk []byte) {
+		if distant.Load() && bytes.Contains(chunk, []byte("SELECT table_type, engine FROM information_schema.tables")) {
+			lookups.Add(1)
+			time.Sleep(150 * time.Millisecond)
+		}
+	})
+	in := d.start(bank)
+	distant.Store(true)
+	// A lookup is due every few seconds. On a busy machine, its call may be too slow for a group anyway.
+	for deadline, tick := time.Now().Add(patience), time.Tick(100*time.Millisecond); time.Now().Before(deadline) && !t.Failed(); <-tick {
+		alone, before := in.counter("group_fallbacks"), lookups.Load()
+		in.accepts(debit(1, 0))
+		if lookups.Load() > before && in.counter("group_fallbacks") == alone {
+			return
+		}
+	}
+	t.Errorf("after %d lookups, no call with a lookup has stayed in its group", lookups.Load())
+}
