@@ -12,12 +12,12 @@ public final class AbortedException extends AssentException {
   private final @Nullable String service;
   private final boolean retryable;
 
-  AbortedException(String id, Transaction.Abort abort) {
+  AbortedException(String id, Transaction.Abort abort, @Nullable String code) {
     super("transaction " + id + " is aborted: " + abort.reason() + (abort.service() == null ? "" : " at " + abort.service())
         + ": " + abort.message(), null);
     this.id = id;
     this.reason = abort.reason();
-    this.code = abort.code();
+    this.code = code;
     this.service = abort.service();
     this.retryable = abort.retry();
   }

@@ -115,7 +115,7 @@ public final class Assent {
         }
         Transaction transaction = Transaction.of(response);
         if (transaction.isAborted()) {
-          throw transaction.toException();
+          throw transaction.toException(Transaction.refusalCode(response));
         }
         return response;
       } catch (NoResponseException e) {
@@ -229,7 +229,7 @@ public final class Assent {
         // The function may have seen the conflict only as the failure of a service that it called.
         if (tries == options.tries || !options.repeatable.getAsBoolean()
             || !attempt.awaitUndos(aborted, options.deadline == null ? null : deadline)) {
-          AbortedException abort = aborted.toException();
+          AbortedException abort = attempt.abortOf(aborted);
           abort.addSuppressed(failure);
           throw abort;
         }
@@ -307,8 +307,17 @@ public final class Assent {
 
   /** Looks up a transaction. If the coordinator has no record of it, the request is rejected with NOT_FOUND or ID_EXPIRED. */
   public Transaction get(String id) {
+    return Transaction.of(view(id));
+  }
+
+  /** Looks up a transaction like {@link #get}, and returns the {@linkplain AbortedException#code code} of its refusal, if it has one. */
+  public @Nullable String refusalCode(String id) {
+    return Transaction.refusalCode(view(id));
+  }
+
+  private Json view(String id) {
     try {
-      return session(null).get(Ids.check(id), Deadline.after(LOOKUP_TIMEOUT));
+      return session(null).view(Ids.check(id), Deadline.after(LOOKUP_TIMEOUT));
     } catch (NoResponseException e) {
       throw new OutcomeUnknownException(id, e);
     }

@@ -36,6 +36,8 @@ final class Attempt {
   /** Set once a step is given up. The transaction must then not commit, because load would decide which steps it has. */
   private volatile @Nullable RejectedException overloaded;
   private volatile @Nullable Transaction aborted;
+  /** Set before {@link #aborted}. */
+  private volatile @Nullable String refusalCode;
   private volatile @Nullable Canceler runningCanceler;
   private boolean maybeCommitted;
   private boolean watching;
@@ -106,7 +108,7 @@ final class Attempt {
         throw failure;
       }
       Transaction known = aborted;
-      AssentException reason = known == null ? pastDeadline() : known.toException();
+      AssentException reason = known == null ? pastDeadline() : abortOf(known);
       reason.addSuppressed(failure);
       throw reason;
     } finally {
@@ -228,8 +230,7 @@ final class Attempt {
   /** Returns whether the transaction is known to take no more steps. */
   private boolean hasEnded() {
     try {
-      Transaction view = session.get(id, Deadline.after(LOOKUP_TIMEOUT));
-      noteAbort(view);
+      Transaction view = noteAbort(session.view(id, Deadline.after(LOOKUP_TIMEOUT)));
       return !view.state().equals("active");
     } catch (NoResponseException | AssentException e) {
       return aborted != null || isForgotten(e);
@@ -243,12 +244,12 @@ final class Attempt {
 
   private AssentException explainEnd(SQLException cause) {
     try {
-      noteAbort(session.get(id, Deadline.after(ROLLBACK_TIMEOUT)));
+      noteAbort(session.view(id, Deadline.after(ROLLBACK_TIMEOUT)));
     } catch (NoResponseException | AssentException e) {
       cause.addSuppressed(e);
     }
     Transaction known = aborted;
-    return known == null ? new AssentException(Sql.message(cause), cause) : known.toException();
+    return known == null ? new AssentException(Sql.message(cause), cause) : abortOf(known);
   }
 
   private void flush(LocalWork local) {
@@ -279,7 +280,7 @@ final class Attempt {
     maybeCommitted = true;
     Transaction decided;
     try {
-      decided = session.decide(id, "/v1/transactions/" + id + "/commit", Json.object(), deadline);
+      decided = noteAbort(session.decide(id, "/v1/transactions/" + id + "/commit", Json.object(), deadline));
     } catch (NoResponseException e) {
       if (deadline.hasPassed()) {
         session.postDetached(id, "/commit", Json.object("wait", "none"));
@@ -290,11 +291,10 @@ final class Attempt {
       throw maybeCommitted ? new OutcomeUnknownException(id, e) : e;
     }
     if (decided.isAborted()) {
-      noteAbort(decided);
       if (local != null) {
         local.decided(false);
       }
-      throw decided.toException();
+      throw abortOf(decided);
     }
     if (!decided.state().equals("committed")) {
       try {
@@ -337,7 +337,7 @@ final class Attempt {
     }
     boolean interrupted = Thread.interrupted();
     try {
-      noteAbort(Transaction.of(session.post(id, "/rollback", Json.object(), Deadline.after(ROLLBACK_TIMEOUT))));
+      noteAbort(session.post(id, "/rollback", Json.object(), Deadline.after(ROLLBACK_TIMEOUT)));
     } catch (NoResponseException | AssentException e) {
       cause.addSuppressed(new AssentException("the rollback of " + id + " failed, so it is left to time out: " + e.getMessage(), null));
     } finally {
@@ -384,9 +384,7 @@ final class Attempt {
           r -> Session.describes(view.apply(r), id));
       String state = view.apply(response).get("state").string();
       if (Transaction.isAborted(state)) {
-        Transaction transaction = Transaction.of(view.apply(response));
-        noteAbort(transaction);
-        throw transaction.toException();
+        throw abortOf(noteAbort(view.apply(response)));
       }
       if (!state.equals("active")) {
         throw poison("the transaction is " + state);
@@ -441,7 +439,7 @@ final class Attempt {
   private void checkHealthy() {
     Transaction known = aborted;
     if (known != null) {
-      throw known.toException();
+      throw abortOf(known);
     }
     RejectedException rejected = overloaded;
     if (rejected != null) {
@@ -453,15 +451,24 @@ final class Attempt {
     }
   }
 
-  private void noteAbort(Transaction view) {
-    if (view.isAborted()) {
-      aborted = view;
+  /** Returns the transaction that a response describes. */
+  private Transaction noteAbort(Json view) {
+    Transaction transaction = Transaction.of(view);
+    if (transaction.isAborted()) {
+      refusalCode = Transaction.refusalCode(view);
+      aborted = transaction;
     }
+    return transaction;
+  }
+
+  /** Returns the exception for an abort that this attempt has noted. */
+  AbortedException abortOf(Transaction known) {
+    return known.toException(refusalCode);
   }
 
   private void heartbeat(Duration idleTimeout) {
     try {
-      noteAbort(Transaction.of(session.post(id, "/heartbeat", Json.object(), Deadline.after(idleTimeout))));
+      noteAbort(session.post(id, "/heartbeat", Json.object(), Deadline.after(idleTimeout)));
     } catch (NoResponseException | AssentException e) {
       Assent.LOG.log(Level.DEBUG, () -> "a heartbeat of transaction " + id + " failed: " + e.getMessage());
     }

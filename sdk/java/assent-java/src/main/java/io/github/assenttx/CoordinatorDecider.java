@@ -64,7 +64,7 @@ final class CoordinatorDecider implements Decider {
   public Transaction check(boolean succeeded, Deadline deadline) {
     String known = Objects.requireNonNull(id);
     try {
-      return session.decide(known, "/v1/transactions/" + known + "/commit", Json.object(), deadline);
+      return Transaction.of(session.decide(known, "/v1/transactions/" + known + "/commit", Json.object(), deadline));
     } catch (NoResponseException | RuntimeException e) {
       session.postDetached(known, "/commit", Json.object("wait", "none"));
       throw new OutcomeUnknownException(known, e, succeeded ? "; the local COMMIT succeeded, and the operations will follow it"

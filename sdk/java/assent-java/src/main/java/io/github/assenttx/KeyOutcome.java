@@ -7,9 +7,10 @@ import org.jspecify.annotations.Nullable;
  * What became of the transactions with an idempotency key.
  *
  * @param transaction the one that the state describes, unless there is no record
+ * @param refusalCode the code with which a service has refused that transaction, if it gave one
  * @param knownSince the keys of transactions that ended before this may be forgotten
  */
-public record KeyOutcome(State state, @Nullable Transaction transaction, Instant knownSince) {
+public record KeyOutcome(State state, @Nullable Transaction transaction, @Nullable String refusalCode, Instant knownSince) {
   /** The state of a key. */
   public enum State {
     /** A transaction with the key has committed. */
@@ -34,6 +35,7 @@ public record KeyOutcome(State state, @Nullable Transaction transaction, Instant
     };
     Json transaction = view.get("transaction");
     Instant knownSince = Instant.parse(view.get("known_since").string());
-    return new KeyOutcome(state, transaction.isNull() ? null : Transaction.of(transaction), knownSince);
+    String code = Transaction.refusalCode(transaction);
+    return new KeyOutcome(state, transaction.isNull() ? null : Transaction.of(transaction), code, knownSince);
   }
 }

@@ -11,7 +11,8 @@ public final class LocalCommitLostException extends RuntimeException {
   private final String id;
 
   LocalCommitLostException(Transaction aborted) {
-    super("the local COMMIT succeeded, but " + aborted.toException().getMessage() + "; check the local rows before you repeat the work");
+    super("the local COMMIT succeeded, but " + aborted.toException(null).getMessage()
+        + "; check the local rows before you repeat the work");
     this.id = aborted.id();
   }
 

@@ -18,7 +18,7 @@ public final class Recorder {
   private final List<Submission> submissions = new ArrayList<>();
   private final Map<String, Json> holders = new HashMap<>();
   private Function<Operation, @Nullable Object> results = operation -> null;
-  private Transaction.@Nullable Abort refusal;
+  private @Nullable Function<String, AbortedException> refusal;
 
   /**
    * What a local commit would have submitted.
@@ -42,7 +42,8 @@ public final class Recorder {
 
   /** Makes the next submission abort as if the service had refused it. */
   public synchronized void refuseNext(String service, Refusal reason) {
-    refusal = new Transaction.Abort("VOTED_NO", String.valueOf(reason.getMessage()), service, reason.isRetryable(), reason.refusalCode());
+    Transaction.Abort abort = new Transaction.Abort("VOTED_NO", String.valueOf(reason.getMessage()), service, reason.isRetryable());
+    refusal = id -> new AbortedException(id, abort, reason.refusalCode());
   }
 
   /** Returns the transaction as the coordinator would report it. There, a service's operations share a branch. */
@@ -51,10 +52,10 @@ public final class Recorder {
     if (holder != null) {
       throw new ReplayedException(holder);
     }
-    Transaction.Abort abort = refusal;
+    Function<String, AbortedException> abort = refusal;
     refusal = null;
     if (abort != null) {
-      throw new AbortedException(id, abort);
+      throw abort.apply(id);
     }
     Map<Object, List<Operation>> groups = new LinkedHashMap<>();
     for (Operation operation : submission.operations) {
@@ -77,7 +78,7 @@ public final class Recorder {
 
   synchronized KeyOutcome outcome(String key) {
     Json holder = holders.get(key);
-    return holder == null ? new KeyOutcome(KeyOutcome.State.NO_RECORD, null, createdAt)
-        : new KeyOutcome(KeyOutcome.State.COMMITTED, Transaction.of(holder), createdAt);
+    return holder == null ? new KeyOutcome(KeyOutcome.State.NO_RECORD, null, null, createdAt)
+        : new KeyOutcome(KeyOutcome.State.COMMITTED, Transaction.of(holder), null, createdAt);
   }
 }

@@ -75,12 +75,17 @@ final class Session {
   }
 
   Transaction get(String id, Deadline deadline) throws NoResponseException {
-    return Transaction.of(call("GET", "/v1/transactions/" + id, null, deadline, view -> describes(view, id)));
+    return Transaction.of(view(id, deadline));
+  }
+
+  /** Like {@link #get}, with the members that {@link Transaction} leaves out. */
+  Json view(String id, Deadline deadline) throws NoResponseException {
+    return call("GET", "/v1/transactions/" + id, null, deadline, view -> describes(view, id));
   }
 
   /** Posts a commit until the transaction is decided. */
-  Transaction decide(String id, String path, Json body, Deadline deadline) throws NoResponseException {
-    return Transaction.of(call("POST", path, body, deadline, view -> describes(view, id) && Transaction.isDecided(view)));
+  Json decide(String id, String path, Json body, Deadline deadline) throws NoResponseException {
+    return call("POST", path, body, deadline, view -> describes(view, id) && Transaction.isDecided(view));
   }
 
   static boolean describes(Json view, String id) {

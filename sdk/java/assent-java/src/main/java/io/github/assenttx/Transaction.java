@@ -12,13 +12,8 @@ public record Transaction(String id, String state, @Nullable Abort abort, List<B
    * Why a transaction aborted.
    *
    * @param retry whether the same work may succeed in a new transaction
-   * @param code the refusing service's own stable code, if it gave one
    */
-  public record Abort(String reason, String message, @Nullable String service, boolean retry, @Nullable String code) {
-    public Abort(String reason, String message, @Nullable String service, boolean retry) {
-      this(reason, message, service, retry, null);
-    }
-  }
+  public record Abort(String reason, String message, @Nullable String service, boolean retry) {}
 
   /** The part of a transaction at one service, or one action. {@code results} are best effort. */
   public record Branch(String service, String state, String when, List<Json> results) {
@@ -48,15 +43,20 @@ public record Transaction(String id, String state, @Nullable Abort abort, List<B
     return branches.stream().anyMatch(branch -> branch.service.equals(service) && branch.state.equals(branchState));
   }
 
-  AbortedException toException() {
-    return new AbortedException(id, abort == null ? new Abort("", "", null, false) : abort);
+  AbortedException toException(@Nullable String code) {
+    return new AbortedException(id, abort == null ? new Abort("", "", null, false) : abort, code);
+  }
+
+  /** The code is no component of {@link Abort}, because a further one would break record patterns. */
+  static @Nullable String refusalCode(Json view) {
+    Json code = view.get("abort").get("code");
+    return code.isNull() ? null : code.string();
   }
 
   static Transaction of(Json view) {
     Json why = view.get("abort");
     Abort abort = why.isNull() ? null : new Abort(why.get("reason").string(), why.get("message").string(),
-        why.get("service").isNull() ? null : why.get("service").string(), why.get("retry").isTrue(),
-        why.get("code").isNull() ? null : why.get("code").string());
+        why.get("service").isNull() ? null : why.get("service").string(), why.get("retry").isTrue());
     List<Branch> branches = view.get("branches").elements().stream()
         .map(b -> new Branch(b.get("service").string(), b.get("state").string(), b.get("when").string(),
             b.get("result").isNull() ? List.copyOf(b.get("results").elements()) : List.of(b.get("result"))))

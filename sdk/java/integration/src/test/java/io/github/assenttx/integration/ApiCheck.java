@@ -37,8 +37,8 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
 /**
  * Prints each change between two sets of jars that could break a program. The SDK itself must not be on the class path.
  *
- * <p>japicmp compares classes and their members. It knows neither the defaults of annotations nor Spring's properties, so those are
- * compared by reflection.
+ * <p>japicmp compares classes and their members. It knows nothing of the components of records, the defaults of annotations or Spring's
+ * properties, so those are compared by reflection.
  */
 public final class ApiCheck {
   private ApiCheck() {}
@@ -80,6 +80,12 @@ public final class ApiCheck {
         if (old.hasAnnotation(ConfigurationProperties.class.getName())) {
           compareFacts(properties(oldLoader.loadClass(name)), properties(newLoader.loadClass(name)), found);
         }
+        // Spring alone builds the records of properties, which change with every new one.
+        boolean isForSpring = outermost.hasAnnotation(ConfigurationProperties.class.getName());
+        if (!isForSpring && "java.lang.Record".equals(old.getClassFile().getSuperclass())
+            && !components(oldLoader.loadClass(name)).equals(components(newLoader.loadClass(name)))) {
+          found.add(name + ": RECORD_COMPONENTS_CHANGED");
+        }
         report(name, type, found);
         type.getInterfaces().forEach(i -> report(name + " implements " + i.getFullyQualifiedName(), i, found));
         report(name + " superclass", type.getSuperclass(), found);
@@ -87,13 +93,17 @@ public final class ApiCheck {
         if (!old.isAnnotation()) {
           type.getMethods().forEach(method -> report(name + "." + method.getName() + parameters(method), method, found));
         }
-        // Spring calls the constructors of these records, which change with every new property.
-        if (!outermost.hasAnnotation(ConfigurationProperties.class.getName())) {
+        if (!isForSpring) {
           type.getConstructors().forEach(constructor -> report(name + parameters(constructor), constructor, found));
         }
       }
     }
     return found;
+  }
+
+  /** A record pattern must name exactly these, in this order. */
+  private static List<String> components(Class<?> type) {
+    return type.isRecord() ? Stream.of(type.getRecordComponents()).map(RecordComponent::toString).toList() : List.of();
   }
 
   private static List<JApiCmpArchive> archives(List<Path> jars) {

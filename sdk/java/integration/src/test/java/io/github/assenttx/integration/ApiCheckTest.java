@@ -19,6 +19,7 @@ class ApiCheckTest {
         public static final class Gone {}
         public interface Codec { String encode(Object value); }
         public record Lock(String key) {}
+        public record Range(int from, int to) {}
         public @interface Retry { int tries() default 10; String name() default ""; }
         public void run(List<String> keys) {}
         public List<String> ids() { return null; }
@@ -46,7 +47,7 @@ class ApiCheckTest {
         "encode(Object value);", "encode(Object value); default void added() {}",
         "Sdk(int internal)", "Sdk(long internal)",
         "int tries()", "boolean added() default true; int tries()",
-        "record Lock(String key) {", "record Lock(String key, int added) { public Lock(String key) { this(key, 0); }",
+        "record Lock(String key) {", "record Lock(String key) { public int added() { return 0; }",
         "Integer poolSize", "String added, Integer poolSize",
         "String path", "String path, boolean added")));
   }
@@ -61,6 +62,7 @@ class ApiCheckTest {
         "Sdk$Codec.added(): METHOD_ADDED_TO_INTERFACE",
         "Sdk$Gone: CLASS_REMOVED",
         "Sdk$Lock(java.lang.String): CONSTRUCTOR_REMOVED",
+        "Sdk$Lock: RECORD_COMPONENTS_CHANGED",
         "Sdk.close(): METHOD_LESS_ACCESSIBLE",
         "Sdk.ids(): METHOD_RETURN_TYPE_GENERICS_CHANGED",
         "Sdk.run(java.util.List): METHOD_PARAMETER_GENERICS_CHANGED",
@@ -73,6 +75,14 @@ class ApiCheckTest {
         "List<String> ids", "List<Long> ids",
         "List<String> keys", "List<Long> keys",
         "\"/a\"", "\"/b\"")));
+  }
+
+  /** A record pattern names every component in order, and all of them count for equality. */
+  @Test
+  void reportsChangedComponentsOfARecordThatKeepsItsConstructor() throws Exception {
+    assertEquals(List.of("Sdk$Lock: RECORD_COMPONENTS_CHANGED", "Sdk$Range: RECORD_COMPONENTS_CHANGED"), incompatibilities(Map.of(
+        "record Lock(String key) {", "record Lock(String key, int added) { public Lock(String key) { this(key, 0); }",
+        "int from, int to", "int to, int from")));
   }
 
   private List<String> incompatibilities(Map<String, String> edits) throws Exception {
