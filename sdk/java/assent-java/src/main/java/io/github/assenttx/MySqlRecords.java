@@ -46,8 +46,8 @@ final class MySqlRecords implements Records {
       if (then.unreportedRollbacks == now.unreportedRollbacks || release("assent_added_" + record)) {
         found.addFirst(record);
       } else if (then.releases != now.releases) {
-        throw new SQLException("cannot tell whether a rollback to a savepoint has undone an operation: use Spring's or JDBC's savepoints "
-            + "instead of plain SQL, or add operations only after RELEASE SAVEPOINT", "AS011");
+        throw new SQLException("cannot tell whether a rollback to a savepoint has undone an operation: use Spring's savepoints or those "
+            + "of the DataSource's connection instead of plain SQL, or add operations only after RELEASE SAVEPOINT", "AS011");
       }
     }
     if (found.size() < candidates.size()) { // a lost transaction has lost its records too, and no mark may follow

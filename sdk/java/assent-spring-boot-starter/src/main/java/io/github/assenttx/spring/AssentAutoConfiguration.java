@@ -92,7 +92,8 @@ public class AssentAutoConfiguration {
     }
     String service = Objects.requireNonNull(properties.decidedBy());
     List<TransactionExecutionListener> listeners = new ArrayList<>(configurable.getTransactionExecutionListeners()); // may be immutable
-    listeners.add(new LocalCommitListener(assent, service, source, properties.deadline(), cacheCheck(beans, source, properties)));
+    BoundConnections connections = new BoundConnections(source, manager, properties.failFast());
+    listeners.add(new LocalCommitListener(assent, service, connections, properties, cacheCheck(beans, source, properties)));
     configurable.setTransactionExecutionListeners(listeners);
     return new LocalCommits();
   }
@@ -114,13 +115,6 @@ public class AssentAutoConfiguration {
   @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
   static Advisor assentAdvisor(ConfigurableListableBeanFactory beans) {
     return AssentInterceptor.advisor(new AssentInterceptor(beans));
-  }
-
-  @Bean
-  @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
-  @ConditionalOnProperty("assent.decided-by")
-  static Advisor assentOutcomeAdvisor(BeanFactory beans) {
-    return OutcomeWait.advisor(beans);
   }
 
   @Bean

@@ -2,15 +2,12 @@ package io.github.assenttx.spring;
 
 import io.github.assenttx.Assent;
 import java.sql.SQLException;
-import java.time.Duration;
 import java.util.Collections;
 import java.util.IdentityHashMap;
 import java.util.Map;
 import java.util.Set;
 import java.util.WeakHashMap;
-import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
-import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.transaction.TransactionException;
 import org.springframework.transaction.TransactionExecution;
 import org.springframework.transaction.TransactionExecutionListener;
@@ -26,30 +23,47 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 final class LocalCommitListener implements TransactionExecutionListener {
   private final Assent assent;
   private final String service;
-  private final DataSource source;
-  private final @Nullable Duration deadline;
+  private final BoundConnections connections;
+  private final AssentProperties properties;
   private final Runnable cacheCheck;
   private final RollbackDetector detector = new RollbackDetector();
   /** Spring drops a transaction's synchronizations before it reports the end. The keys are weak, because it does not on every path. */
   private final Map<TransactionExecution, PendingCommit> committing = Collections.synchronizedMap(new WeakHashMap<>());
 
-  LocalCommitListener(Assent assent, String service, DataSource source, @Nullable Duration deadline, Runnable cacheCheck) {
+  LocalCommitListener(Assent assent, String service, BoundConnections connections, AssentProperties properties, Runnable cacheCheck) {
     this.assent = assent;
     this.service = service;
-    this.source = source;
-    this.deadline = deadline;
+    this.connections = connections;
+    this.properties = properties;
     this.cacheCheck = cacheCheck;
   }
 
   @Override
-  public void afterBegin(TransactionExecution transaction, @Nullable Throwable failure) {
-    boolean canDecide = failure == null && transaction.isNewTransaction() && !transaction.isReadOnly();
-    if (canDecide && TransactionSynchronizationManager.isSynchronizationActive()
-        && TransactionSynchronizationManager.getResource(source) instanceof ConnectionHolder holder) {
-      detector.begin(holder);
-      TransactionSynchronizationManager.registerSynchronization(
-          new PendingCommit(() -> assent.localCommit(service, holder.getConnection()), holder, detector, OutcomeWait.claim(transaction)));
+  public void beforeBegin(TransactionExecution transaction) {
+    if (canDecide(transaction)) {
+      connections.beforeBegin(transaction);
     }
+  }
+
+  @Override
+  public void afterBegin(TransactionExecution transaction, @Nullable Throwable failure) {
+    if (failure != null || !canDecide(transaction) || !TransactionSynchronizationManager.isSynchronizationActive()) {
+      return;
+    }
+    BoundConnection connection = connections.find(transaction);
+    if (connection == null) {
+      return;
+    }
+    detector.begin(connection.holder());
+    PendingCommit pending = new PendingCommit(() -> assent.localCommit(service, connection.use()), connection, detector);
+    if (detector.isOnMySql() && properties.trackSavepoints()) {
+      pending.followJdbcSavepoints();
+    }
+    TransactionSynchronizationManager.registerSynchronization(pending);
+  }
+
+  private static boolean canDecide(TransactionExecution transaction) {
+    return transaction.isNewTransaction() && !transaction.isReadOnly();
   }
 
   @Override
@@ -77,7 +91,7 @@ final class LocalCommitListener implements TransactionExecutionListener {
     Set<TransactionSynchronization> done = Collections.newSetFromMap(new IdentityHashMap<>());
     done.addAll(TransactionSynchronizationManager.getSynchronizations());
     flush(status);
-    pending.mark(deadline, () -> {
+    pending.mark(properties.deadline(), () -> {
       for (int known = -1; known < done.size(); ) { // a callback may register hooks, as MyBatis does for its batches
         known = done.size();
         TransactionSynchronizationManager.getSynchronizations().stream().filter(done::add).forEachOrdered(hook -> hook.beforeCommit(false));

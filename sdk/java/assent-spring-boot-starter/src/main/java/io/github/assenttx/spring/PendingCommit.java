@@ -3,6 +3,7 @@ package io.github.assenttx.spring;
 import io.github.assenttx.LocalCommit;
 import io.github.assenttx.Operations;
 import java.sql.SQLException;
+import java.sql.Savepoint;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
@@ -18,20 +19,19 @@ import org.springframework.util.function.SingletonSupplier;
 final class PendingCommit implements TransactionSynchronization {
   /** Lazy, because most transactions add no operations, and Hibernate may not have connected yet. */
   private final SingletonSupplier<LocalCommit> local;
-  private final ConnectionHolder connection;
+  private final BoundConnection connection;
   private final RollbackDetector detector;
-  private final @Nullable OutcomeWait wait;
+  private boolean wrapped;
   private boolean used;
   private boolean closed;
   private boolean submitted;
   private boolean marked;
   private @Nullable RuntimeException failure;
 
-  PendingCommit(Supplier<LocalCommit> local, ConnectionHolder connection, RollbackDetector detector, @Nullable OutcomeWait wait) {
+  PendingCommit(Supplier<LocalCommit> local, BoundConnection connection, RollbackDetector detector) {
     this.local = SingletonSupplier.of(local);
     this.connection = connection;
     this.detector = detector;
-    this.wait = wait;
   }
 
   static Optional<PendingCommit> find() {
@@ -53,12 +53,18 @@ final class PendingCommit implements TransactionSynchronization {
   static void detach() {
     PendingCommit pending = find().orElse(null);
     if (pending != null) {
-      pending.detector.withdraw(pending.connection);
+      pending.connection.unwrap();
+      pending.detector.withdraw(pending.connection.holder());
       List<TransactionSynchronization> hooks = TransactionSynchronizationManager.getSynchronizations();
       TransactionSynchronizationManager.clearSynchronization();
       TransactionSynchronizationManager.initSynchronization();
       hooks.stream().filter(hook -> !(hook instanceof PendingCommit)).forEach(TransactionSynchronizationManager::registerSynchronization);
     }
+  }
+
+  /** Also follows the savepoints that the application sets on the connection itself. */
+  void followJdbcSavepoints() {
+    wrapped = connection.wrap(target -> ReportedSavepoints.wrap(target, local::obtain));
   }
 
   boolean isEmpty() {
@@ -73,7 +79,8 @@ final class PendingCommit implements TransactionSynchronization {
   /** Spring's own timeout also bounds the submission. */
   void mark(@Nullable Duration deadline, Runnable flush) throws SQLException {
     try {
-      local.obtain().limit(deadline, connection.hasTimeout() ? Duration.ofMillis(connection.getTimeToLiveInMillis()) : null);
+      ConnectionHolder holder = connection.holder();
+      local.obtain().limit(deadline, holder.hasTimeout() ? Duration.ofMillis(holder.getTimeToLiveInMillis()) : null);
       submitted = true;
       marked = local.obtain().markAdded(flush);
       submitted = marked;
@@ -107,7 +114,9 @@ final class PendingCommit implements TransactionSynchronization {
 
   @Override
   public void savepointRollback(Object savepoint) {
-    local.obtain().savepointRollback(savepoint);
+    if (!(wrapped && savepoint instanceof Savepoint)) { // each rollback must be reported exactly once
+      local.obtain().savepointRollback(savepoint);
+    }
   }
 
   @Override
@@ -123,26 +132,20 @@ final class PendingCommit implements TransactionSynchronization {
     }
   }
 
-  /** Hooks that wait for the commit run after the outcome is known, and Spring keeps the connection for them. */
+  /** The application's hooks and aspects must see the outcome, so the wait for it cannot follow the manager's own cleanup. */
   private void finish(boolean committed, Consumer<LocalCommit> step) {
     if (!submitted) {
       return;
     }
     LocalCommit commit = local.obtain();
-    if (wait != null && !(committed && hasAfterCommitHooks())) {
+    if (connection.canRelease()) {
       commit.detach(committed);
-      wait.defer(() -> step.accept(commit));
-      return;
+      connection.release();
     }
     try {
       step.accept(commit);
     } catch (RuntimeException e) {
       failure = e;
     }
-  }
-
-  private boolean hasAfterCommitHooks() {
-    return TransactionSynchronizationManager.getSynchronizations().stream()
-        .anyMatch(hook -> hook != this && SpringTransaction.awaitsCommit(hook));
   }
 }

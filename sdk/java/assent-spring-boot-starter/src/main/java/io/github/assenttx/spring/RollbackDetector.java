@@ -23,6 +23,11 @@ final class RollbackDetector {
     }
   }
 
+  /** Returns whether {@link #begin} has found MySQL or MariaDB. */
+  boolean isOnMySql() {
+    return Boolean.TRUE.equals(needed);
+  }
+
   /** Undoes {@link #begin}, because an XA transaction cannot start inside another transaction. */
   void withdraw(ConnectionHolder holder) {
     try {
@@ -36,7 +41,7 @@ final class RollbackDetector {
     if (needed == null) {
       needed = holder.getConnection().getMetaData().getDatabaseProductName().matches("MySQL.*|MariaDB.*");
     }
-    if (Boolean.TRUE.equals(needed)) {
+    if (isOnMySql()) {
       try (Statement statement = holder.getConnection().createStatement()) {
         statement.execute(sql);
       }

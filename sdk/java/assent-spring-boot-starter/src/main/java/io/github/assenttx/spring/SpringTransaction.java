@@ -136,7 +136,7 @@ final class SpringTransaction implements LocalTransaction {
     }
   }
 
-  static boolean awaitsCommit(TransactionSynchronization hook) {
+  private static boolean awaitsCommit(TransactionSynchronization hook) {
     Field field = ReflectionUtils.findField(hook.getClass(), "listener", TransactionalApplicationListener.class);
     if (field != null) { // a @TransactionalEventListener, whose phase is not exposed
       ReflectionUtils.makeAccessible(field);

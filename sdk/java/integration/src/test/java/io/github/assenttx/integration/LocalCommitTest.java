@@ -43,8 +43,12 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.LongConsumer;
 import javax.sql.DataSource;
 import org.aopalliance.intercept.MethodInterceptor;
+import org.aspectj.lang.ProceedingJoinPoint;
+import org.aspectj.lang.annotation.Around;
+import org.aspectj.lang.annotation.Aspect;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.BeforeEach;
@@ -62,7 +66,10 @@ import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.core.NestedExceptionUtils;
+import org.springframework.core.Ordered;
+import org.springframework.core.annotation.Order;
 import org.springframework.core.env.MapPropertySource;
+import org.springframework.dao.DataAccessException;
 import org.springframework.dao.DataIntegrityViolationException;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
@@ -70,6 +77,7 @@ import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.orm.jpa.EntityManagerHolder;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionException;
 import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.support.TransactionSynchronization;
@@ -139,6 +147,11 @@ class LocalCommitTest {
       work.run();
     }
 
+    @Transactional
+    public void runWithRetry(Runnable work) {
+      work.run();
+    }
+
     @AssentTransactional
     public void runInOwnBranch(Runnable work) {
       work.run();
@@ -164,6 +177,20 @@ class LocalCommitTest {
           return (Connection) proxy.getProxy();
         }
       };
+    }
+  }
+
+  /** Has the usual order of an aspect that must surround the transaction. */
+  @Aspect
+  @Order(Ordered.LOWEST_PRECEDENCE - 1)
+  static class Retry {
+    @Around("execution(* io.github.assenttx.integration..*.runWithRetry(..))")
+    Object once(ProceedingJoinPoint call) throws Throwable {
+      try {
+        return call.proceed();
+      } catch (DataAccessException | TransactionException e) {
+        return call.proceed();
+      }
     }
   }
 
@@ -210,12 +237,16 @@ class LocalCommitTest {
         .build();
     listener = participant.listen(new InetSocketAddress("127.0.0.1", 0), "/assent");
     registration = participant.register(servers.coordinator.client().build(), listener.url());
-    context = new SpringApplicationBuilder(Checkout.class, InterruptingClient.class).bannerMode(Banner.Mode.OFF)
-        .web(WebApplicationType.NONE).properties("logging.level.root=error", "spring.flyway.enabled=false",
-            "assent.endpoints=" + servers.coordinator.url(), "assent.decided-by=shop-db", "assent.own=shop-db").run();
+    context = withJpa();
     assent = context.getBean(Assent.class);
     commits = context.getBean(LocalCommits.class);
     checkout = context.getBean(Checkout.class);
+  }
+
+  private static ConfigurableApplicationContext withJpa(String... settings) {
+    return new SpringApplicationBuilder(Checkout.class, InterruptingClient.class, Retry.class).bannerMode(Banner.Mode.OFF)
+        .web(WebApplicationType.NONE).properties(settings).properties("logging.level.root=error", "spring.flyway.enabled=false",
+            "assent.endpoints=" + servers.coordinator.url(), "assent.decided-by=shop-db", "assent.own=shop-db").run();
   }
 
   @AfterAll
@@ -271,7 +302,12 @@ class LocalCommitTest {
 
   @Test
   void callbackStoresAResultAndARefusalHasItsCode() throws Exception {
-    assertEquals("declined", assertThrows(AbortedException.class, () -> charge("stolen")).code());
+    AbortedException refused = assertThrows(AbortedException.class, () -> charge("stolen"));
+    assertEquals("declined", refused.code());
+    assertEquals("declined", assent.refusalCode(refused.id()));
+    assertThrows(AbortedException.class,
+        () -> assent.submit(PATIENT.idempotencyKey("stolen"), List.of(Operation.action("bank", "charge", "stolen"))));
+    assertEquals("declined", assent.outcome("stolen").refusalCode());
     charge("valid");
     assertEquals(List.of("\"charge-1\""), servers.database.query("SELECT charge FROM purchase"));
   }
@@ -306,26 +342,54 @@ class LocalCommitTest {
   }
 
   @Test
-  void noConnectionIsHeldDuringTheCheckEvenWithOpenInView() throws Exception {
+  void failFastHoldsNoConnectionDuringTheCheckEvenWithOpenInViewAndHooks() throws Exception {
     List<Integer> held = new ArrayList<>();
-    InterruptingClient http = context.getBean(InterruptingClient.class);
-    EntityManagerFactory factory = context.getBean(EntityManagerFactory.class);
-    http.observer = request -> {
-      if (request.uri().getPath().endsWith("/commit")) {
-        held.add(OPEN_CONNECTIONS.get());
+    List<Integer> seenByHooks = new ArrayList<>();
+    try (ConfigurableApplicationContext hurried = withJpa("assent.fail-fast=true")) {
+      hurried.getBean(InterruptingClient.class).observer = request -> {
+        if (request.uri().getPath().endsWith("/commit")) {
+          held.add(OPEN_CONNECTIONS.get());
+        }
+      };
+      JdbcTemplate sql = hurried.getBean(JdbcTemplate.class);
+      LongConsumer order = price -> {
+        sql.update("INSERT INTO purchase VALUES (?, ?)", price, price);
+        hurried.getBean(LocalCommits.class).add(PATIENT, debit(price));
+        TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+          @Override
+          public void afterCommit() {
+            seenByHooks.add(sql.queryForObject("SELECT count(*) FROM purchase", Integer.class));
+          }
+        });
+      };
+      TransactionTemplate template = new TransactionTemplate(hurried.getBean(PlatformTransactionManager.class));
+      template.setIsolationLevel(TransactionDefinition.ISOLATION_REPEATABLE_READ);
+      template.executeWithoutResult(status -> order.accept(1));
+
+      EntityManagerFactory factory = hurried.getBean(EntityManagerFactory.class);
+      try (EntityManager view = factory.createEntityManager()) {
+        TransactionSynchronizationManager.bindResource(factory, new EntityManagerHolder(view));
+        hurried.getBean(Checkout.class).run(() -> order.accept(2));
+        assertEquals(2, view.createQuery("FROM purchase", Purchase.class).getResultList().size());
+      } finally {
+        TransactionSynchronizationManager.unbindResourceIfPossible(factory);
       }
-    };
-    try (EntityManager view = factory.createEntityManager()) {
-      Way.SPRING.place(PATIENT, 1);
-      TransactionSynchronizationManager.bindResource(factory, new EntityManagerHolder(view));
-      Way.SPRING.place(PATIENT, 2);
-      assertEquals(2, view.createQuery("FROM purchase", Purchase.class).getResultList().size());
-    } finally {
-      TransactionSynchronizationManager.unbindResourceIfPossible(factory);
-      http.observer = request -> {};
     }
     assertEquals(List.of(0), held.stream().distinct().toList());
+    assertEquals(List.of(1, 2), seenByHooks);
+    assertEquals(0, OPEN_CONNECTIONS.get());
     audit("1", "2");
+  }
+
+  @Test
+  void retryAspectDoesNotRepeatACommitWhoseResponseIsLost() throws Exception {
+    NEXT_COMMIT.set(connection -> {
+      connection.commit();
+      throw new SQLException("the network is down", "08006");
+    });
+    AtomicInteger price = new AtomicInteger();
+    failure(OutcomeUnknownException.class, "has committed", () -> checkout.runWithRetry(() -> buy(price.incrementAndGet())));
+    audit("1");
   }
 
   @Test

@@ -18,6 +18,7 @@ import io.github.assenttx.TxOptions;
 import io.github.assenttx.spring.LocalCommits;
 import java.io.IOException;
 import java.net.InetSocketAddress;
+import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.Iterator;
@@ -25,11 +26,18 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.Function;
+import javax.sql.DataSource;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.DelegatingDataSource;
+import org.springframework.jdbc.datasource.SingleConnectionDataSource;
 import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
 
 /** Tests local commits during an outage. A scripted node stands in for the coordinator. */
@@ -148,6 +156,50 @@ class OutageTest {
         : marked(submission);
     orderInSpring(Map.of(), -1);
     assertThrows(RejectedException.class, () -> orderInSpring(Map.of("assent.fail-fast", true), -1));
+  }
+
+  @Test
+  void springReleasesTheConnectionBeforeTheCheckAndHooksGetAnother() {
+    submissions = OutageTest::marked;
+    Runnable hook = () -> log.add("hook " + new JdbcTemplate(pool).queryForObject("SELECT 7", Integer.class));
+    orderWithHook(pool, true, hook);
+    orderWithHook(pool, false, hook);
+    assertEquals(List.of("transactions 1", "commit 0", "hook 7", "transactions 1", "commit 1", "hook 7"), log);
+    assertEquals(0, pool.getHikariPoolMXBean().getActiveConnections());
+  }
+
+  @Test
+  void springReleasesTheConnectionBeforeARollbackRequest() throws Exception {
+    Iterator<Reply> replies = List.of(new Reply(502, "{}"), rejection(429, "OVERLOADED", "service_down")).iterator();
+    submissions = submission -> replies.next();
+    assertThrows(RejectedException.class, () -> orderWithHook(pool, true, () -> log.add("hook")));
+    Await.equal(List.of("transactions 1", "transactions 1", "rollback 0"), () -> log);
+  }
+
+  @Test
+  void releasedConnectionHasItsEarlierSettingsEvenIfThePoolResetsNothing() throws SQLException {
+    submissions = OutageTest::marked;
+    try (Connection connection = pool.getConnection()) {
+      orderWithHook(new DelegatingDataSource(new SingleConnectionDataSource(connection, true)), true, () -> {});
+      assertTrue(connection.getAutoCommit());
+      assertEquals(Connection.TRANSACTION_READ_COMMITTED, connection.getTransactionIsolation());
+    }
+  }
+
+  private void orderWithHook(DataSource source, boolean failFast, Runnable afterCommit) {
+    try (ConfigurableApplicationContext context = LocalCommitTest.withJdbc(source, "shop-db", url, Map.of("assent.fail-fast", failFast))) {
+      TransactionTemplate template = new TransactionTemplate(context.getBean(PlatformTransactionManager.class));
+      template.setIsolationLevel(TransactionDefinition.ISOLATION_SERIALIZABLE);
+      template.executeWithoutResult(status -> {
+        context.getBean(LocalCommits.class).add(PATIENT, Operation.of("bank", 1));
+        TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+          @Override
+          public void afterCommit() {
+            afterCommit.run();
+          }
+        });
+      });
+    }
   }
 
   @Test

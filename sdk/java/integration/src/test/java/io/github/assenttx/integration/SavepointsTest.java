@@ -27,11 +27,14 @@ import java.util.List;
 import java.util.Map;
 import java.util.Random;
 import java.util.UUID;
+import java.util.function.Function;
 import java.util.stream.IntStream;
+import javax.sql.DataSource;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.core.env.MapPropertySource;
@@ -39,8 +42,16 @@ import org.springframework.dao.DataAccessException;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.jdbc.support.JdbcTransactionManager;
+import org.springframework.orm.jpa.JpaTransactionManager;
+import org.springframework.orm.jpa.LocalContainerEntityManagerFactoryBean;
+import org.springframework.orm.jpa.persistenceunit.PersistenceManagedTypes;
+import org.springframework.orm.jpa.vendor.HibernateJpaVendorAdapter;
+import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.UnexpectedRollbackException;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
 
 /** An operation is submitted if and only if the work around it survives. A {@link Recorder} stands in for the coordinator. */
@@ -67,16 +78,20 @@ class SavepointsTest {
     final Recorder recorder = new Recorder();
     final AnnotationConfigApplicationContext context = new AnnotationConfigApplicationContext();
     final HikariDataSource pool;
-    final JdbcTransactionManager manager;
+    final PlatformTransactionManager manager;
     final boolean spring;
 
     Shop(String server, boolean spring, boolean track) {
+      this(server, spring, Map.of("assent.track-savepoints", track), JdbcTransactionManager::new);
+    }
+
+    Shop(String server, boolean spring, Map<String, Object> settings, Function<DataSource, PlatformTransactionManager> managerOf) {
       this.spring = spring;
       pool = Postgres.fromVariable(server).pool(4);
-      manager = new JdbcTransactionManager(pool);
+      manager = managerOf.apply(pool);
       new JdbcTemplate(pool).execute("CREATE TABLE " + table + " (n int PRIMARY KEY)");
-      context.getEnvironment().getPropertySources()
-          .addFirst(new MapPropertySource("test", Map.of("assent.decided-by", "shop-db", "assent.track-savepoints", track)));
+      context.getEnvironment().getPropertySources().addFirst(new MapPropertySource("service", Map.of("assent.decided-by", "shop-db")));
+      context.getEnvironment().getPropertySources().addFirst(new MapPropertySource("test", settings));
       context.getBeanFactory().registerSingleton("source", pool);
       context.getBeanFactory().registerSingleton("manager", manager);
       context.registerBean(Recorder.class, () -> recorder);
@@ -269,6 +284,70 @@ class SavepointsTest {
       assertEquals(List.of(0, 1), shop.audit());
       failure(IllegalStateException.class, "no open local commit", Operations::current);
     }
+  }
+
+  @ParameterizedTest
+  @CsvSource({POSTGRES + ",true", POSTGRES + ",false", MARIADB + ",true", MARIADB + ",false"})
+  void jdbcSavepointForEachItemKeepsTheOthers(String server, boolean spring) throws SQLException {
+    try (Shop shop = new Shop(server, spring, true)) {
+      shop.commit(SavepointsTest::addItemsWithADuplicate);
+      assertEquals(List.of(1, 2), shop.audit());
+    }
+  }
+
+  private static void addItemsWithADuplicate(Session session) throws SQLException {
+    for (int item : List.of(1, 1, 2)) {
+      Savepoint savepoint = session.db.setSavepoint();
+      try {
+        session.add(item);
+        session.db.releaseSavepoint(savepoint);
+      } catch (SQLException duplicate) {
+        session.db.rollback(savepoint);
+      }
+    }
+  }
+
+  @ParameterizedTest
+  @ValueSource(booleans = {false, true})
+  void wrappedConnectionIsSuspendedAndReleasedLikeAnyOther(boolean jpa) {
+    try (Shop shop = new Shop(MARIADB, true, Map.of("assent.fail-fast", true), jpa ? SavepointsTest::jpa : JdbcTransactionManager::new)) {
+      JdbcTemplate sql = new JdbcTemplate(shop.pool);
+      TransactionTemplate template = new TransactionTemplate(shop.manager);
+      List<Integer> held = new ArrayList<>();
+      template.executeWithoutResult(status -> {
+        shop.inSpring(TransactionDefinition.PROPAGATION_REQUIRES_NEW, session -> session.add(3));
+        sql.execute((Connection db) -> {
+          addItemsWithADuplicate(new Session(shop, db, status));
+          return null;
+        });
+        TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+          @Override
+          public void afterCommit() {
+            held.add(shop.pool.getHikariPoolMXBean().getActiveConnections());
+            sql.execute("SELECT 1");
+          }
+        });
+      });
+      assertThrows(UnexpectedRollbackException.class, () -> template.executeWithoutResult(status ->
+          shop.inSpring(TransactionDefinition.PROPAGATION_REQUIRED, session -> {
+            session.add(4);
+            session.status.setRollbackOnly();
+          })));
+      held.add(shop.pool.getHikariPoolMXBean().getActiveConnections());
+      assertEquals(List.of(0, 0), held);
+      assertEquals(List.of(1, 2, 3), shop.audit());
+    }
+  }
+
+  private static PlatformTransactionManager jpa(DataSource source) {
+    LocalContainerEntityManagerFactoryBean factory = new LocalContainerEntityManagerFactoryBean();
+    factory.setDataSource(source);
+    factory.setManagedTypes(PersistenceManagedTypes.of());
+    factory.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
+    factory.setJpaPropertyMap(
+        Map.of("hibernate.dialect", "org.hibernate.dialect.MariaDBDialect", "hibernate.boot.allow_jdbc_metadata_access", false));
+    factory.afterPropertiesSet();
+    return new JpaTransactionManager(factory.getObject());
   }
 
   @Test

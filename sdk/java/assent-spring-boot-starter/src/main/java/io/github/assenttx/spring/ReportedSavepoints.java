@@ -1,0 +1,52 @@
+package io.github.assenttx.spring;
+
+import io.github.assenttx.LocalCommit;
+import java.lang.reflect.InvocationHandler;
+import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.Method;
+import java.lang.reflect.Proxy;
+import java.sql.Connection;
+import java.sql.Savepoint;
+import java.util.Objects;
+import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
+import org.springframework.jdbc.datasource.ConnectionProxy;
+
+/** Reports a connection's JDBC savepoints to its local commit, because MySQL and MariaDB cannot always say what they have undone. */
+final class ReportedSavepoints implements InvocationHandler {
+  private final Connection target;
+  private final Supplier<LocalCommit> local;
+
+  private ReportedSavepoints(Connection target, Supplier<LocalCommit> local) {
+    this.target = target;
+    this.local = local;
+  }
+
+  /** As a {@link ConnectionProxy}, it lets Spring recognize the target as the transaction's connection, which must stay open. */
+  static Connection wrap(Connection target, Supplier<LocalCommit> local) {
+    return (Connection) Proxy.newProxyInstance(ConnectionProxy.class.getClassLoader(), new Class<?>[] {ConnectionProxy.class},
+        new ReportedSavepoints(target, local));
+  }
+
+  @Override
+  public @Nullable Object invoke(Object proxy, Method method, Object @Nullable [] arguments) throws Throwable {
+    if (method.getName().equals("getTargetConnection")) {
+      return target;
+    }
+    if (method.getName().equals("equals") && arguments != null) {
+      return proxy == arguments[0];
+    }
+    Object result;
+    try {
+      result = method.invoke(target, arguments);
+    } catch (InvocationTargetException e) {
+      throw Objects.requireNonNullElse(e.getCause(), e);
+    }
+    if (result instanceof Savepoint) {
+      local.get().savepoint(result);
+    } else if (method.getName().equals("rollback") && arguments != null) {
+      local.get().savepointRollback(arguments[0]);
+    }
+    return result;
+  }
+}
