@@ -75,9 +75,7 @@ function compare(old, now, flow, path) {
   if (old.isIntersectionType() && now.isIntersectionType() && old.getTypes().length === now.getTypes().length) {
     return pairwise(old.getTypes(), now.getTypes(), flow, path);
   }
-  // A value that the SDK provides may gain members, as an array does in an intersection.
-  if (flow === OUT && now.isIntersectionType() && now.getTypes().some((part) => compare(old, part, flow, path).length === 0))
-    return [];
+  if (flow === OUT && now.isIntersectionType() && onlyAddsMembers(old, now, path)) return [];
   if (isNamed(old) && isNamed(now)) {
     const [from, to] = [source, target].map((type) => type.getSymbol()?.name);
     const same = generic(old).id === generic(now).id || (from === "Array" && to === "ReadonlyArray");
@@ -88,6 +86,15 @@ function compare(old, now, flow, path) {
   }
   if (hasMembers(old) && hasMembers(now) && !(isForeign(old) && isForeign(now))) return compareMembers(old, now, flow, path);
   return checker.isTypeAssignableTo(source, target) ? [] : [changed(old, now, path)];
+}
+
+// A value that the SDK provides may gain members. But a part that repeats an old member can narrow what a program may write.
+function onlyAddsMembers(old, intersection, path) {
+  const parts = intersection.getTypes();
+  const kept = parts.find((part) => compare(old, part, OUT, path).length === 0);
+  const oldMembers = members(old);
+  const isNew = (part) => part.isObjectType() && [...members(part).keys()].every((name) => !oldMembers.has(name));
+  return kept !== undefined && parts.every((part) => part === kept || isNew(part));
 }
 
 const compared = new Map();

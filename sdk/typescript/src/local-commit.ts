@@ -95,7 +95,7 @@ export class LocalCommit<Db> {
     const additions = new Additions<Db>(records);
     const call = <Result>(code: () => Result | PromiseLike<Result>): Promise<Result> =>
       inside(`on ${local.service}`, () => additions.around(code));
-    const { handle, unwatch } = await followSavepoints(local, db, additions, records);
+    const { handle, cancelNested, unwatch } = await followSavepoints(local, db, additions, records);
     try {
       await records?.begin();
       const value = await call(() => work(handle, additions.operations));
@@ -113,6 +113,7 @@ export class LocalCommit<Db> {
       return value;
     } catch (error) {
       await additions.abandon();
+      await cancelNested?.();
       throw error;
     } finally {
       unwatch?.();

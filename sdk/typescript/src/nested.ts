@@ -18,13 +18,16 @@ export class Nested {
     this.#parent = all.current;
   }
 
-  /** Calls the function, once the savepoint exists. */
-  run<T>(work: () => T): T {
+  /** Calls the function, once the savepoint exists. A query that it returns is sent only when it is awaited, so that counts too. */
+  run(work: () => unknown): unknown {
     for (const other of this.#all.open) {
       if (other.hasStarted && !this.isInside(other)) this.isMixed = other.isMixed = true;
     }
     this.hasStarted = true;
-    return running.run(this, work);
+    return running.run(this, () => {
+      const result = work() as Partial<PromiseLike<unknown>> | undefined;
+      return typeof result?.then === "function" ? new Promise((resolve, reject) => void result.then!(resolve, reject)) : result;
+    });
   }
 
   /** Follows the release of the savepoint, or the rollback to it. */

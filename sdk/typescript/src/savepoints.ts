@@ -1,12 +1,16 @@
 // Connects an ORM's handle to the additions of its local transaction, so that they follow its savepoints.
 import type { Additions } from "./additions.js";
 import type { Local } from "./local.js";
+import { NestedCalls } from "./nested-calls.js";
 import type { Records } from "./records.js";
 import { type Method, Statements } from "./statements.js";
 
-/** The handle for the application, and the function to call before its connection is released. */
 interface Followed<Db> {
+  /** The handle for the application. */
   handle: Db;
+  /** Rolls back the nested transactions that are still open. Call it before the outermost one rolls back. */
+  cancelNested?(): Promise<void>;
+  /** Call it before the connection is released. */
   unwatch?(): void;
 }
 
@@ -23,6 +27,7 @@ export async function followSavepoints<Db>(
   const statements = new Statements(additions.nested, records);
   const connection = (await tracking?.attach?.(db, additions)) as { query: Method } | undefined;
   const unwatch = typeof connection?.query === "function" ? statements.watchConnection(connection) : undefined;
+  const calls = new NestedCalls();
   let savepoints = 0;
 
   /** Runs a function in a savepoint. The ORM's own statements for that could overtake the records. */
@@ -31,20 +36,22 @@ export async function followSavepoints<Db>(
     work: (inner: Db) => unknown,
   ): Promise<unknown> => {
     const nested = additions.nested.call();
+    const call = calls.add(nested);
     const savepoint = `nested ${++savepoints}`;
     const start = async (inner: Db): Promise<unknown> => {
       if (!unwatch) records.noteSavepoint(savepoint, false);
       try {
-        return await nested.run(() => work(follow(inner)));
+        return await call.unlessCanceled(() => nested.run(() => work(follow(inner))));
       } catch (error) {
         additions.undo(nested);
+        await calls.cancelInside(nested);
         throw error;
       } finally {
         await records.drain();
       }
     };
     try {
-      await records.drain();
+      await call.unlessCanceled(() => records.drain());
       return await nest(start);
     } catch (error) {
       additions.undo(nested);
@@ -52,6 +59,7 @@ export async function followSavepoints<Db>(
       throw error;
     } finally {
       nested.end();
+      call.end();
     }
   };
 
@@ -71,7 +79,7 @@ export async function followSavepoints<Db>(
       },
     });
   }
-  return { handle: method ? follow(db) : db, unwatch };
+  return { handle: method ? follow(db) : db, cancelNested: () => calls.cancelInside(undefined), unwatch };
 }
 
 /** Prisma would run a batch in a new transaction, which commits by itself. */

@@ -18,6 +18,8 @@ export declare class Client<Db = never> {
   close(): void;
 }
 export declare function newId(): string;
+export declare function collect(work: (list: string[]) => void): void;
+export declare function send(list: string[]): void;
 export type Stored<T> = T extends Date ? string : T;
 export declare function store<T>(value: T): Stored<T>;
 `;
@@ -50,6 +52,7 @@ test("the API check accepts additions", (t) => {
     ['state: "done"', 'state: "done"; added: number'],
     ["db: Db, id: string", "db: Db, id: string, attempt: number"],
     ["close(): void", "close(force?: boolean): boolean; added(): void"],
+    ["(list: string[]) =>", "(list: string[] & { added(): void }) =>"],
   ];
   assert.deepEqual(incompatibilities(t, edits), []);
 });
@@ -78,6 +81,16 @@ test("the API check reports each breaking change", (t) => {
     "index.newId(prefix): now required",
     "index.store(): changed from Stored<T> to Stored<T>",
   ]);
+});
+
+test("the API check accepts an intersection only if the SDK provides it, and it just adds members", (t) => {
+  for (const [from, to] of [
+    ["(list: string[]) =>", "(list: string[] & { length: 1 }) =>"],
+    ["(list: string[]) =>", "(list: readonly string[] & { added(): void }) =>"],
+    ["send(list: string[])", "send(list: string[] & { added(): void })"],
+  ]) {
+    assert.notDeepEqual(incompatibilities(t, [[from, to]]), [], to);
+  }
 });
 
 test("the API check reports a removed entry point", (t) => {

@@ -233,6 +233,54 @@ test("a task that outlives its failed nested transaction is dropped with it, unl
   assert.match((await audit("PostgreSQL", local, work(writeLater))).message, /other tasks/);
 });
 
+for (const [server, orm] of Object.keys(ADAPTERS).flatMap((name) => ["Drizzle", "Knex"].map((one) => [name, one]))) {
+  test(`a nested function of ${orm} on ${server} can return a query that is sent only when it is awaited`, async () => {
+    const lazily = (db, n) => (orm === "Knex" ? db.raw(insert(n)) : db.execute(insert(n)));
+    const stored = await audit(server, locals[server][orm], async (db) => {
+      for (const n of [1, 1, 2]) {
+        await db
+          .transaction((inner) => lazily(inner, n))
+          .then(
+            () => charge(n),
+            () => {},
+          );
+      }
+    });
+    assert.deepEqual(stored, [1, 2]);
+  });
+}
+
+// Prisma would apply the rollback to the open savepoint instead, and then commit in place of its release.
+for (const server of Object.keys(ADAPTERS)) {
+  test(`a failure beside an open nested transaction of Prisma on ${server} undoes all of its work`, async () => {
+    const local = locals[server].Prisma;
+    const siblings = (db) => Promise.all([1, 2].map((n) => db.$transaction((inner) => add(local, inner, n))));
+    assert.match((await audit(server, local, siblings)).message, /Concurrent nested/);
+
+    const stragglers = [];
+    const failBesideNested = async (db) => {
+      await add(local, db, 2);
+      let finish;
+      await new Promise((started) => {
+        const nested = db.$transaction(() => new Promise((resolve) => started((finish = resolve))));
+        stragglers.push(() => Promise.allSettled([nested, finish()]));
+        nested.catch(() => {});
+      });
+      await undo();
+    };
+    assert.ok((await audit(server, local, failBesideNested)) instanceof Undo);
+    await stragglers.pop()();
+    assert.deepEqual(await servers[server]("SELECT n FROM typescript_line"), []);
+
+    const stored = await audit(server, local, async (db) => {
+      await add(local, db, 1);
+      await db.$transaction(failBesideNested).catch(expectUndo);
+      await stragglers.pop()();
+    });
+    assert.deepEqual(stored, [1]);
+  });
+}
+
 test("a batch on Prisma's handle stays in the transaction", async () => {
   const error = await audit("PostgreSQL", locals.PostgreSQL.Prisma, async (tx) => {
     await tx.$transaction([tx.$executeRawUnsafe(insert(1))]);
