@@ -41,6 +41,7 @@ public final class Assent {
   private final boolean lenientJoins;
   private final boolean failFast;
   private final boolean trackSavepoints;
+  private final boolean lateConstraints;
   private final @Nullable Recorder recorder;
   private final Ids ids = new Ids();
 
@@ -71,6 +72,7 @@ public final class Assent {
     this.lenientJoins = builder.lenientJoins;
     this.failFast = builder.failFast;
     this.trackSavepoints = builder.trackSavepoints;
+    this.lateConstraints = builder.lateConstraints;
     this.recorder = builder.recorder;
   }
 
@@ -180,7 +182,7 @@ public final class Assent {
   public LocalCommit localCommit(String service, Connection connection) {
     Decider decider = recorder == null ? new CoordinatorDecider(this, service, failFast)
         : new RecordingDecider(recorder, payloads, service, newId());
-    return new LocalCommit(decider, payloads, service, connection, trackSavepoints, failFast);
+    return new LocalCommit(decider, payloads, service, connection, trackSavepoints, failFast, lateConstraints);
   }
 
   public <E extends Throwable> void run(Task<E> task) throws E {
@@ -378,6 +380,7 @@ public final class Assent {
     private boolean lenientJoins;
     private boolean failFast;
     private boolean trackSavepoints = true;
+    private boolean lateConstraints;
     private @Nullable Recorder recorder;
     private Supplier<Map<String, String>> trace = Map::of;
 
@@ -436,6 +439,12 @@ public final class Assent {
     /** With false, {@link Operations} follow only the savepoints of Spring and JDBC, and do not ask the database about plain SQL. */
     public Builder trackSavepoints(boolean value) {
       trackSavepoints = value;
+      return this;
+    }
+
+    /** With true, PostgreSQL checks a local commit's deferred constraints only at its COMMIT, where they can cause a deadlock. */
+    public Builder lateConstraints(boolean value) {
+      lateConstraints = value;
       return this;
     }
 

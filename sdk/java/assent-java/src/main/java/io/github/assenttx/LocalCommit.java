@@ -25,6 +25,7 @@ public final class LocalCommit {
   private final Connection connection;
   private final Operations added;
   private final boolean failFast;
+  private final boolean lateConstraints;
   private @Nullable Duration defaultDeadline;
   private @Nullable Deadline limit;
   /** Set by the submission. */
@@ -32,13 +33,15 @@ public final class LocalCommit {
   private boolean prepared;
   private boolean detached;
 
-  LocalCommit(Decider decider, Payloads payloads, String service, Connection connection, boolean asksDatabase, boolean failFast) {
+  LocalCommit(Decider decider, Payloads payloads, String service, Connection connection, boolean asksDatabase, boolean failFast,
+      boolean lateConstraints) {
     this.decider = decider;
     this.payloads = payloads;
     this.service = service;
     this.connection = connection;
     this.added = new Operations(connection, payloads, asksDatabase);
     this.failFast = failFast;
+    this.lateConstraints = lateConstraints;
   }
 
   /** Returns a copy of an operation that later changes to its payload do not affect. */
@@ -107,7 +110,8 @@ public final class LocalCommit {
       throw new IllegalStateException("the connection is in autocommit mode, so its writes have committed on their own: "
           + "call setAutoCommit(false) before them");
     }
-    if (Dialect.isPostgres(connection)) { // at COMMIT, the checks would take their locks after the other services have taken theirs
+    // At COMMIT, the checks would take their locks after the other services have taken theirs.
+    if (!lateConstraints && Dialect.isPostgres(connection)) {
       Sql.execute(connection, "SET CONSTRAINTS ALL IMMEDIATE");
     }
     deadline = options.nextDeadline(Assent.SUBMIT_TIMEOUT);

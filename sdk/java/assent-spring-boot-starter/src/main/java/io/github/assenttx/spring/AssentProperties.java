@@ -22,12 +22,13 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param decidedBy Service name of the agent on the application's database, for local commits.
  * @param failFast Whether local commits fail at once during an outage, instead of holding their connections.
  * @param trackSavepoints Whether to ask the database which operations have survived savepoints in plain SQL.
+ * @param lateConstraints Whether PostgreSQL checks a local commit's deferred constraints only at its COMMIT.
  */
 @ConfigurationProperties("assent")
 public record AssentProperties(@DefaultValue("true") boolean enabled, @DefaultValue List<String> endpoints, @Nullable String own,
     @Nullable Integer poolSize, @DefaultValue("READ_COMMITTED") Database.Isolation isolation, @Nullable Duration deadline,
     @DefaultValue("WARN") Unjoined unjoinedRequests, @DefaultValue Service participant, @Nullable String compatibility,
-    @Nullable String decidedBy, boolean failFast, @DefaultValue("true") boolean trackSavepoints) {
+    @Nullable String decidedBy, boolean failFast, @DefaultValue("true") boolean trackSavepoints, boolean lateConstraints) {
   /** Rejects an unknown release. */
   public AssentProperties {
     if (compatibility != null && !compatibility.isEmpty() && !compatibility.matches("0\\.[45](\\.0)?")) {

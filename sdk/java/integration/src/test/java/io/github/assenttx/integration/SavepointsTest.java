@@ -350,6 +350,25 @@ class SavepointsTest {
     return new JpaTransactionManager(factory.getObject());
   }
 
+  @ParameterizedTest
+  @ValueSource(booleans = {false, true})
+  void deferredConstraintIsCheckedBeforeTheSubmissionUnlessThatIsTurnedOff(boolean late) throws SQLException {
+    try (Shop shop = new Shop(POSTGRES, true, Map.of("assent.late-constraints", late), JdbcTransactionManager::new)) {
+      new JdbcTemplate(shop.pool).execute("ALTER TABLE " + shop.table + " ADD tag int DEFAULT 0 UNIQUE DEFERRABLE INITIALLY DEFERRED");
+      Work satisfiedLate = session -> {
+        session.add(1);
+        session.add(2);
+        session.beforeCommit(transaction -> session.sql("UPDATE " + shop.table + " SET tag = n"));
+      };
+      if (late) {
+        shop.commit(satisfiedLate);
+      } else {
+        assertThrows(DataAccessException.class, () -> shop.commit(satisfiedLate));
+      }
+      assertEquals(late ? List.of(1, 2) : List.of(), shop.audit());
+    }
+  }
+
   @Test
   void withoutTrackingTheDatabaseIsNotAsked() throws SQLException {
     try (Shop shop = new Shop(MARIADB, true, false)) {
