@@ -276,7 +276,7 @@ func (b *Backlog) Judge(nowUs int64, w Work) Verdict {
 func (b *Backlog) limitUs(nowUs int64, w Work) (us int64, applies bool) {
 	e := &b.evidence
 	if mutant.On("admission-needs-no-evidence") {
-		*e = evidence{timeoutUs: w.TimeoutUs, affordableUs: w.TimeoutUs}
+		*e = evidence{timeoutUs: w.TimeoutUs, affordableUs: w.TimeoutUs / 2}
 	}
 	switch {
 	case !e.concerns(w.TimeoutUs) || b.IsSmall(w.User):
