@@ -182,8 +182,11 @@ func (b *Backlog) measure(nowUs, waitedUs int64) {
 		return
 	}
 	b.waitUs = b.current.waitedUs / b.current.served
-	// A service's own latency is no queue. The rate is then that of the arrivals, and says nothing about the capacity.
-	if b.waitUs > withMargin(b.baseUs) {
+	// A service's own latency is no queue. The rate is then that of the arrivals, and shows only that the capacity is
+	// no lower. That still corrects a rate that is too low, and would keep the queue too short ever to be measured again.
+	queueing := b.waitUs > withMargin(b.baseUs)
+	faster := b.current.tookUs < b.current.served*b.costUs()
+	if queueing || faster && b.Overloaded(nowUs) {
 		b.periods = append(b.periods[max(len(b.periods)+1-keptPeriods, 0):], b.current)
 	} else if !b.Overloaded(nowUs) {
 		b.periods = b.periods[:0]
