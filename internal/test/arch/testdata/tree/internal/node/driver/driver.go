@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/raft" // want "internal/node/driver may not import github.com/hashicorp/raft"
 
-	"github.com/assent-tx/assent"                 // want "internal/node/driver may not import \."
+	"github.com/assent-tx/assent"                      // want "internal/node/driver may not import \."
 	"github.com/assent-tx/assent/internal/node/server" // want "internal/node/driver may not import internal/node/server"
 )
 
