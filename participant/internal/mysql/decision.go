@@ -4,8 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"fmt"
-	"strings"
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/participant/internal/backend"
@@ -14,10 +12,8 @@ import (
 
 func (d driver) DecisionTable() backend.DecisionTable {
 	return backend.DecisionTable{
-		Action: localcommit.MySQLCheck, Check: d.checkDecision, Remove: removeDecisions,
+		Action: localcommit.MySQLCheck, Check: d.checkDecision,
 		Committed: `SELECT txn FROM assent_v1_decision WHERE committed AND ` + store.AmongMany,
-		Find: `SELECT txn FROM assent_v1_decision WHERE txn >= ? AND txn < ? AND scope = ?
-			AND CONV(SUBSTRING(txn, 16, 3), 16, 10) % ? = ? ORDER BY txn LIMIT ?`,
 	}
 }
 
@@ -57,15 +53,4 @@ func (d driver) insertRefusal(ctx context.Context, tx *sql.Tx, transaction strin
 		return "", err
 	}
 	return d.B.Unmarked(ctx, tx, transaction)
-}
-
-// removeDecisions uses a join for the reasons given in Remove: a scan would wait for the marks of open transactions.
-func removeDecisions(ctx context.Context, tx *sql.Tx, transactions []string) error {
-	keys := make([]string, len(transactions))
-	for i, transaction := range transactions {
-		keys[i] = fmt.Sprintf("SELECT X'%x' AS txn", transaction)
-	}
-	_, err := tx.ExecContext(ctx, `/*M! SET STATEMENT sql_safe_updates = 0 FOR */ DELETE /*+ SET_VAR(sql_safe_updates = OFF) */ d
-		FROM (`+strings.Join(keys, " UNION ALL ")+`) k STRAIGHT_JOIN assent_v1_decision d FORCE INDEX (PRIMARY) ON d.txn = k.txn`)
-	return err
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"strings"
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/participant/internal/backend"
@@ -13,10 +12,8 @@ import (
 
 func (d driver) DecisionTable() backend.DecisionTable {
 	return backend.DecisionTable{
-		Action: localcommit.PostgreSQLCheck, Check: d.checkDecision, Remove: removeDecisions,
+		Action: localcommit.PostgreSQLCheck, Check: d.checkDecision,
 		Committed: numbered(`SELECT txn FROM assent_local.decision WHERE committed AND ` + store.AmongMany),
-		Find: `SELECT txn FROM assent_local.decision WHERE txn >= $1 AND txn < $2
-			AND CASE WHEN scope = $3 THEN ('x' || substr(txn, 16, 3))::bit(12)::int % $4 = $5 END ORDER BY txn LIMIT $6`,
 	}
 }
 
@@ -54,9 +51,4 @@ func (d driver) insertRefusal(ctx context.Context, transaction string) (result l
 		return result == localcommit.RolledBack, err
 	})
 	return result, err
-}
-
-func removeDecisions(ctx context.Context, tx *sql.Tx, transactions []string) error {
-	_, err := tx.ExecContext(ctx, `DELETE FROM assent_local.decision WHERE txn = ANY (string_to_array($1, ','))`, strings.Join(transactions, ","))
-	return err
 }

@@ -1,0 +1,29 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"strings"
+
+	"github.com/assent-tx/assent/participant/internal/backend"
+)
+
+func (d driver) DecisionCleanup() backend.DecisionCleanup {
+	return backend.DecisionCleanup{
+		Find: `SELECT txn FROM assent_v1_decision WHERE txn >= ? AND txn < ? AND scope = ?
+			AND CONV(SUBSTRING(txn, 16, 3), 16, 10) % ? = ? ORDER BY txn LIMIT ?`,
+		Remove: removeDecisions,
+	}
+}
+
+// removeDecisions uses a join for the reasons given in Remove: a scan would wait for the marks of open transactions.
+func removeDecisions(ctx context.Context, tx *sql.Tx, transactions []string) error {
+	keys := make([]string, len(transactions))
+	for i, transaction := range transactions {
+		keys[i] = fmt.Sprintf("SELECT X'%x' AS txn", transaction)
+	}
+	_, err := tx.ExecContext(ctx, `/*M! SET STATEMENT sql_safe_updates = 0 FOR */ DELETE /*+ SET_VAR(sql_safe_updates = OFF) */ d
+		FROM (`+strings.Join(keys, " UNION ALL ")+`) k STRAIGHT_JOIN assent_v1_decision d FORCE INDEX (PRIMARY) ON d.txn = k.txn`)
+	return err
+}
