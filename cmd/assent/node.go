@@ -34,7 +34,7 @@ func (c *serveCmd) nodeConfig(hosts *server.Hosts, files *watchedFiles, registry
 		return node.Config{}, err
 	}
 	return node.Config{
-		Data: c.Data, Name: c.Node, Shards: c.Shards, Founders: initialMembers, Join: c.Join,
+		Data: c.Data, Name: c.Node, Zone: c.Zone, Shards: c.Shards, Founders: initialMembers, Join: c.Join,
 		HTTP: c.HTTP, GRPC: c.GRPC, Peer: c.Peer, AdvertiseHTTP: c.AdvertiseHTTP, AdvertiseGRPC: c.AdvertiseGRPC, AdvertisePeer: c.AdvertisePeer,
 		Protection: c.protection(), DropAuthentication: c.DropAuthentication, Registry: registry, Logger: log,
 		API: server.Config{

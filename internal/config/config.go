@@ -21,6 +21,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/protocol/zone"
 	"github.com/assent-tx/assent/internal/text/input"
 )
 
@@ -53,6 +54,7 @@ type Serve struct {
 
 	Data   string `required:"" placeholder:"DIR" help:"Directory for the log and snapshots; created if missing. Only one process may use it."`
 	Node   string `default:"node-1" help:"Permanent name of this node; stored in the data directory."`
+	Zone   string `placeholder:"NAME" help:"Zone in which this node runs, such as eu-west-1a. A cluster spreads each shard's voters over its zones."`
 	Shards uint32 `placeholder:"N" help:"Number of shards that transactions and locks are spread over; after the first start, only 'assent restore --shards' changes it (default: the stored number, or 1)."`
 	HTTP   string `name:"http" default:"127.0.0.1:7070" placeholder:"ADDR" help:"Address of the REST API, /healthz, /readyz and /metrics (default ${default})."`
 	GRPC   string `name:"grpc" default:"127.0.0.1:7071" placeholder:"ADDR" help:"Address of the gRPC API (default ${default}); empty disables it."`
@@ -319,6 +321,9 @@ func (s *Serve) Validate() error {
 	}
 	if strings.ContainsAny(s.Node, "/@=;,# ") { // checked here, where errors mask passwords: it may be a misplaced DSN
 		return fmt.Errorf("--node is %q: use letters, digits, '-', '_' and '.'", s.Node)
+	}
+	if err := zone.Check(s.Zone); err != nil {
+		return fmt.Errorf("--zone: %w", err)
 	}
 	if err := s.validateCluster(); err != nil {
 		return err

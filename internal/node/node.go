@@ -36,6 +36,7 @@ import (
 type Config struct {
 	Data string // directory of the log; created if absent
 	Name string // permanent name of the node, recorded in the directory
+	Zone string // where the node runs, as accepted by package zone; empty if unknown
 
 	// These fields select the cluster that a node with a new directory bootstraps or joins.
 	Shards   uint32            // 0 means 1, or the cluster's count; any other value must match the cluster
