@@ -6,11 +6,13 @@ import (
 	"fmt"
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 )
 
 // AllowLocalCommits makes the participant serve and register the check of transactions with decided_by. Call it at most
 // once, before anything is served. The objects of package localcommit must exist.
-func (a *agentSDK) AllowLocalCommits(watch func(context.Context) (done func())) {
+func (a *agentSDK) AllowLocalCommits(watch func(context.Context) (done func()), query agentlink.Query) {
+	a.p.checker = a.p.actions.NewChecker(query)
 	a.p.watchCheck = watch
 	a.p.decisions = a.StartDecisions(a.p.actions.Backend, a.p.cfg.ForgetInterval)
 }
@@ -35,7 +37,7 @@ func (l localCheck) Do(ctx context.Context, c *Call) (json.RawMessage, error) {
 	call.VerifiedRun = request.VerifiedRun
 	return carryChecked(ctx, l.p, &call, func(ctx context.Context) (json.RawMessage, error) {
 		l.p.decisions.Observe(c.home(), localcommit.Scope(l.p.cfg.Service, c.Token), c.ForgottenBelow, call.VerifiedRun)
-		result, err := l.p.decisions.Check(ctx, c.Transaction)
+		result, err := l.p.checker.Check(ctx, c.Transaction)
 		return json.RawMessage(result), err
 	})
 }

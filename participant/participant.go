@@ -34,6 +34,7 @@ type Participant struct {
 	incarnations fence.Incarnations
 	agent        *agentSDK
 	decisions    *backend.Decisions                  // nil unless an agent checks local commits
+	checker      *backend.Checker                    // likewise
 	watchCheck   func(context.Context) (done func()) // see AllowLocalCommits
 }
 

@@ -15,7 +15,7 @@ func (d *database) allowLocalCommits(ctx context.Context) error {
 	defer cancel()
 	switch err := d.installMark(within); {
 	case err == nil:
-		d.worker.SDK.AllowLocalCommits(nil)
+		d.worker.SDK.AllowLocalCommits(nil, nil)
 		d.localCommits = true
 	case within.Err() == nil && unreachable(err):
 		return err

@@ -71,6 +71,7 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 	configureSessions(conn, readOnlyCondition)
 	conn.ConnectTimeout = cmp.Or(conn.ConnectTimeout, connectTimeout)
 	conf.MaxConns = int32(s.MaxConnections) //nolint:gosec // complete has bounded it
+	conf.ShouldPing = shouldPing
 	conf.MaxConnIdleTime = 5 * time.Minute
 	conf.AfterRelease = resetSession
 	primary := new(primaryFinder)

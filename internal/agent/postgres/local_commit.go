@@ -14,7 +14,7 @@ var errNoDecisionPrivileges = errors.New("the role may not read and write assent
 func (d *database) allowLocalCommits(ctx context.Context) error {
 	switch err := d.installMark(ctx); {
 	case err == nil:
-		d.worker.SDK.AllowLocalCommits(d.watchCheck)
+		d.worker.SDK.AllowLocalCommits(d.watchCheck, d.queryMarks)
 	case errors.Is(err, errNoDecisionPrivileges), sqlState(err) != "" && !unreachable(err):
 		d.log.Info("local commits are off: if you need decided_by, have an administrator run the output of `assent schema postgres --role ROLE`, "+
 			"and restart the agent", "error", err)

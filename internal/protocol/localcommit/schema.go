@@ -9,8 +9,8 @@ var PostgreSQLSchema string
 
 // The names on MySQL begin with assent_v1_, because released SDKs hide only those from migration tools.
 
-// MySQLTable creates the table on MySQL and MariaDB. scope is NULL in a row that says no, which is never deleted. Each
-// check increments the column checks, because only a transaction that writes waits for the log and the replica.
+// MySQLTable creates the table on MySQL and MariaDB. scope is NULL in a row that says no, which is never deleted. Only
+// the checks of version 0.6.0 use the column checks.
 const MySQLTable = `CREATE TABLE IF NOT EXISTS assent_v1_decision (
 	txn       VARBINARY(36) NOT NULL PRIMARY KEY,
 	committed BOOLEAN       NOT NULL,

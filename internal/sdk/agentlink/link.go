@@ -62,9 +62,13 @@ type SDK[Call, Vote any] interface {
 	AllowOwnBranches(ctx context.Context) error
 	VoteOnOwnBranch(ctx context.Context, c *Call) (Vote, error)
 
-	// watch, which may be nil, is called at the start of each check.
-	AllowLocalCommits(watch func(context.Context) (done func()))
+	// watch, which may be nil, is called at the start of each check. Only PostgreSQL needs query.
+	AllowLocalCommits(watch func(context.Context) (done func()), query Query)
 }
+
+// Query runs statements in one local transaction and one round trip, as prepared statements where possible. It may run
+// them twice. Once the transaction has committed, it returns the rows of the last statement in text format.
+type Query = func(ctx context.Context, statements ...Statement) (rows [][][]byte, err error)
 
 // Repairs is what a Repairer needs of the SDK.
 type Repairs[Call any] interface {

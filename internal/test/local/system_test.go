@@ -79,6 +79,8 @@ func TestPostgreSQLLocalCommits(t *testing.T) {
 	t.Run("an order does not wait for a voter that is down", s.voterOutage)
 	t.Run("orders are rejected while their agent is down", s.deciderOutage)
 	t.Run("a check that starves behind a pooler is a finding", func(t *testing.T) { s.starvedCheck(t, pg) })
+	t.Run("checks work behind a pooler", func(t *testing.T) { s.checks.behindPooler(t, pg) })
+	t.Run("the check uses the key whatever the statistics say", s.checks.usesTheKey)
 	t.Run("a prepare on a default server votes no", s.prepareVotesNo)
 	t.Run("a mark names a wrong search path", s.wrongSearchPath)
 	t.Run("the guide's manual check decides like the agent's", s.checks.manualCheck)
@@ -122,6 +124,7 @@ func TestMySQLLocalCommits(t *testing.T) {
 	t.Run("an ignored deadlock pays nothing", s.ignoredDeadlock)
 	t.Run("a commit that is repeated without its work pays nothing", s.repeatedCommit)
 	t.Run("an agent that lacks a privilege offers no check", s.missingPrivilege)
+	t.Run("checks work with one statement in each request", s.checks.withoutMultiStatements)
 	t.Run("a sweep recreates the procedure", func(t *testing.T) {
 		s.sql(t, "checks", `DROP PROCEDURE assent_v1_mark`)
 		check(t, s.checks.sweep(t.Context()))
@@ -180,6 +183,8 @@ func (s *system) run(t *testing.T) {
 
 	t.Run("marks and checks follow the transition table", s.checks.transitions)
 	t.Run("a check does not wait for an open transaction", s.checks.openTransaction)
+	t.Run("concurrent checks each get their own result", s.checks.concurrentChecks)
+	t.Run("a committed order's check takes one round trip", s.checks.roundTrips)
 	t.Run("a late mark fails at every isolation level", s.checks.lateMark)
 	t.Run("a second mark undoes the first", s.checks.secondMark)
 	t.Run("racing marks and checks agree", s.checks.races)

@@ -3,11 +3,13 @@ package backend
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/outcome"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 	"github.com/assent-tx/assent/participant/internal/store"
 )
@@ -15,12 +17,17 @@ import (
 // DecisionTable is one database's access to the rows of local commits; see package localcommit.
 type DecisionTable struct {
 	Action string
-	// Check returns what a transaction's row says, once the standbys have that row. If there is none, it inserts one
-	// that says no. It does not wait for an open local transaction.
-	Check func(ctx context.Context, transaction string) (localcommit.Result, error)
+	// Confirm returns the committed rows of some transactions, once they are durable on the server that showed them and
+	// on its standbys. It takes one round trip, and waits for no open local transaction.
+	Confirm func(ctx context.Context, query agentlink.Query, transactions []string) (Marks, error)
+	// Refuse inserts the row that says no, unless there is a row. It soon fails with a lock timeout if a mark is open.
+	Refuse func(ctx context.Context, tx *sql.Tx, transaction string) (inserted bool, err error)
 	// Committed selects those of evidence.MaxBranches ids whose rows say yes.
 	Committed string
 }
+
+// Marks tells, for each transaction that has a row, whether that says yes.
+type Marks map[string]bool
 
 // decisionDriver is the Driver of a database that has an agent.
 type decisionDriver interface{ DecisionTable() DecisionTable }
@@ -37,16 +44,80 @@ func (b *Backend) readLocalCommits(ctx context.Context, s store.Querier, ids []a
 	})
 }
 
-// Unmarked returns the result of a check that has inserted its row, in a transaction at read committed. If that is
-// Forgotten, the row must be rolled back.
-func (b *Backend) Unmarked(ctx context.Context, tx *sql.Tx, transaction string) (localcommit.Result, error) {
-	var watermark sql.NullString
-	err := tx.QueryRowContext(ctx, b.Queries.ReadForgottenAction, b.FirstScope, int64(protocol.RandA(transaction))).Scan(&watermark)
-	switch {
+// Checker checks local commits. It is safe for concurrent use.
+//
+//	the group's lookup ──► a row ──► its result
+//	        │ none                        ▲
+//	        └─► alone: insert a no ───────┴── the next group's lookup
+//	                 └─► open, or forgotten
+//
+// Every yes and no comes from a lookup, so it is confirmed by the server that shows it.
+type Checker struct {
+	b      *Backend
+	table  DecisionTable
+	groups checkGroups
+}
+
+// NewChecker returns the checker of an SQL agent whose backend for actions is b.
+func (b *Backend) NewChecker(query agentlink.Query) *Checker {
+	c := &Checker{b: b, table: b.Driver.(decisionDriver).DecisionTable()}
+	c.groups.lookUp = func(ctx context.Context, transactions []string) (marks Marks, err error) {
+		err = b.DB.Retry(ctx, b.Bookkeeping.MaxAttempts, func() (err error) {
+			marks, err = c.table.Confirm(ctx, query, transactions)
+			return err
+		})
+		return marks, err
+	}
+	return c
+}
+
+// Check returns what a transaction's row says. If there is none, it inserts one that says no.
+func (c *Checker) Check(ctx context.Context, transaction string) (localcommit.Result, error) {
+	if result, err := c.confirm(ctx, transaction); !errors.Is(err, store.ErrUnconfirmed) {
+		return result, err
+	}
+	if result, err := c.refuse(ctx, transaction); err != nil || result != "" {
+		return result, err
+	}
+	return c.confirm(ctx, transaction) // the client may have committed meanwhile
+}
+
+// confirm returns store.ErrUnconfirmed if there is no row.
+func (c *Checker) confirm(ctx context.Context, transaction string) (localcommit.Result, error) {
+	marks, err := c.groups.find(ctx, transaction)
+	switch committed, found := marks[transaction]; {
 	case err != nil:
-		return "", fmt.Errorf("read watermark: %w", err)
-	case transaction < watermark.String:
-		return localcommit.Forgotten, nil
+		return "", err
+	case !found:
+		return "", store.ErrUnconfirmed
+	case committed:
+		return localcommit.Committed, nil
 	}
 	return localcommit.RolledBack, nil
+}
+
+// refuse returns Open, Forgotten, or nothing if the transaction now has a row.
+func (c *Checker) refuse(ctx context.Context, transaction string) (result localcommit.Result, err error) {
+	b := c.b
+	err = b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (commit bool, err error) {
+		inserted, err := c.table.Refuse(ctx, tx, transaction)
+		if b.Dialect.LockTimeout(err) {
+			result = localcommit.Open
+			return false, nil
+		}
+		if err != nil || !inserted {
+			return false, err
+		}
+		var watermark sql.NullString
+		err = tx.QueryRowContext(ctx, b.Queries.ReadForgottenAction, b.FirstScope, int64(protocol.RandA(transaction))).Scan(&watermark)
+		if err != nil {
+			return false, fmt.Errorf("read watermark: %w", err)
+		}
+		if transaction < watermark.String {
+			result = localcommit.Forgotten
+			return false, nil
+		}
+		return true, nil
+	})
+	return result, err
 }

@@ -4,53 +4,54 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
 func (d driver) DecisionTable() backend.DecisionTable {
 	return backend.DecisionTable{
-		Action: localcommit.MySQLCheck, Check: d.checkDecision,
+		Action: localcommit.MySQLCheck, Confirm: d.confirmMarks, Refuse: insertRefusal,
 		Committed: `SELECT txn FROM assent_v1_decision WHERE committed AND ` + store.AmongMany,
 	}
 }
 
-// checkDecision writes the row that it reports. Its commit then waits until that server's log and replica have the row.
-func (d driver) checkDecision(ctx context.Context, transaction string) (result localcommit.Result, err error) {
-	err = d.B.DB.Transact(ctx, d.B.Bookkeeping, func(tx *sql.Tx) (commit bool, err error) {
-		result, err = d.writeDecision(ctx, tx, transaction)
-		if IsLockTimeout(err) {
-			result, err = localcommit.Open, nil
-		}
-		return result == localcommit.Committed || result == localcommit.RolledBack, err
-	})
-	return result, err
-}
-
-func (d driver) writeDecision(ctx context.Context, tx *sql.Tx, transaction string) (localcommit.Result, error) {
-	var committed bool
-	err := tx.QueryRowContext(ctx, `SELECT committed FROM assent_v1_decision WHERE txn = ? FOR UPDATE NOWAIT`, transaction).Scan(&committed)
-	if errors.Is(err, sql.ErrNoRows) {
-		return d.insertRefusal(ctx, tx, transaction)
+// confirmMarks reads without locks, so no open mark delays it. It then writes a row of its own, because InnoDB shows a
+// commit before it has synced it, and only a transaction that writes waits for the log and the replica.
+func (d driver) confirmMarks(ctx context.Context, _ agentlink.Query, transactions []string) (_ backend.Marks, err error) {
+	query := []byte(`SELECT txn, committed FROM assent_v1_decision FORCE INDEX (PRIMARY) WHERE txn IN (`)
+	for _, transaction := range transactions {
+		query = append(appendLiteral(query, transaction), ',')
 	}
+	query[len(query)-1] = ')'
+
+	t, err := d.server.Begin(ctx, sql.LevelReadCommitted, d.B.MinIdle, "")
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	_, err = tx.ExecContext(ctx, `UPDATE assent_v1_decision SET checks = checks + 1 WHERE txn = ?`, transaction)
-	if committed {
-		return localcommit.Committed, err
+	defer func() { t.End(ctx, err) }()
+	marks := make(backend.Marks, len(transactions))
+	var transaction string
+	var committed bool
+	err = t.readAndCommit(ctx, string(query), []any{&transaction, &committed}, func() { marks[transaction] = committed }, writeToLog)
+	if err != nil {
+		return nil, fmt.Errorf("look for marks: %w", err)
 	}
-	return localcommit.RolledBack, err
+	return marks, nil
 }
 
-func (d driver) insertRefusal(ctx context.Context, tx *sql.Tx, transaction string) (localcommit.Result, error) {
-	switch _, err := tx.ExecContext(ctx, `INSERT INTO assent_v1_decision (txn, committed) VALUES (?, FALSE)`, transaction); {
-	case IsError(err, duplicateKey):
-		return "", store.ErrRaced
-	case err != nil:
-		return "", err
+// insertRefusal looks for a lock first, because the insert would wait for at least a second.
+func insertRefusal(ctx context.Context, tx *sql.Tx, transaction string) (inserted bool, err error) {
+	err = tx.QueryRowContext(ctx, `SELECT 1 FROM assent_v1_decision WHERE txn = ? FOR UPDATE NOWAIT`, transaction).Scan(new(int))
+	if !errors.Is(err, sql.ErrNoRows) {
+		return false, err
 	}
-	return d.B.Unmarked(ctx, tx, transaction)
+	_, err = tx.ExecContext(ctx, `INSERT INTO assent_v1_decision (txn, committed) VALUES (?, FALSE)`, transaction)
+	if IsError(err, duplicateKey) {
+		return false, nil
+	}
+	return err == nil, err
 }

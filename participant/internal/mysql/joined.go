@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/assent-tx/assent/participant/internal/store"
@@ -121,4 +122,44 @@ func (t *Tx) StartWith(ctx context.Context, query string, args, results []any) (
 		return false, rejected
 	}
 	return true, err
+}
+
+// readAndCommit is a whole transaction from Begin: a query as in store.ForEachRow, further statements, and the commit.
+// A bare transaction takes one request. The rows count only if there is no error.
+func (t *Tx) readAndCommit(ctx context.Context, query string, columns []any, visit func(), statements []string) error {
+	if !t.bare {
+		err := store.ForEachRow(ctx, t.SQL, query, nil, columns, visit)
+		for i := 0; i < len(statements) && err == nil; i++ {
+			err = t.exec(ctx, statements[i])
+		}
+		if err != nil {
+			return err
+		}
+		return t.Commit(ctx)
+	}
+	request := slices.Concat([]string{t.pending.statements, query}, statements, []string{"COMMIT", t.restore})
+	err := t.queryJoined(ctx, strings.Join(request, "; "), columns, visit)
+	t.state, t.restored = txEnded, true
+	if err != nil {
+		t.state = txUncertain
+	}
+	return t.started(ctx, err)
+}
+
+// queryJoined runs a request in which one statement returns rows, and waits for those that follow it.
+func (t *Tx) queryJoined(ctx context.Context, request string, columns []any, visit func()) error {
+	rows, err := t.SQL.QueryContext(ctx, request)
+	if err != nil {
+		return err
+	}
+	defer rows.Close()
+	for more := true; more; more = rows.NextResultSet() { // Close would wait too, but could not be canceled
+		for rows.Next() {
+			if err := rows.Scan(columns...); err != nil {
+				return err
+			}
+			visit()
+		}
+	}
+	return rows.Err()
 }

@@ -26,6 +26,14 @@ func (m *Server) earlyPrepareCondition() string {
 	return `(@@global.rpl_semi_sync_master_enabled AND @@global.rpl_semi_sync_master_wait_point = 'AFTER_COMMIT')`
 }
 
+// writeToLog makes a commit wait for the log and the replica, which only a transaction that has changed a row does. Each
+// session uses its own row, so that the waits overlap. These rows must not be next to the watermarks, because a
+// serializable mark locks the gaps around those.
+var writeToLog = []string{
+	fmt.Sprintf(`INSERT INTO assent_watermark (shards, shard, forgotten) VALUES (%d, CONNECTION_ID(), '')`, store.ReplicaWaitRows),
+	fmt.Sprintf(`DELETE FROM assent_watermark WHERE shards = %d AND shard = CONNECTION_ID()`, store.ReplicaWaitRows),
+}
+
 // awaitReplicaAtCommit makes the commit of tx wait until a semi-synchronous replica, if there is one, has all that
 // tx has seen.
 func awaitReplicaAtCommit(ctx context.Context, tx *sql.Tx) error {
@@ -36,13 +44,8 @@ func awaitReplicaAtCommit(ctx context.Context, tx *sql.Tx) error {
 	if errors.Is(err, sql.ErrNoRows) {
 		return nil
 	}
-	// Only a transaction that has changed a row waits. Each session uses its own, so that the waits overlap.
-	// These rows must not be next to the watermarks, because a serializable mark locks the gaps around those.
-	if err == nil {
-		_, err = tx.ExecContext(ctx, `INSERT INTO assent_watermark (shards, shard, forgotten) VALUES (?, CONNECTION_ID(), '')`, store.ReplicaWaitRows)
-	}
-	if err == nil {
-		_, err = tx.ExecContext(ctx, `DELETE FROM assent_watermark WHERE shards = ? AND shard = CONNECTION_ID()`, store.ReplicaWaitRows)
+	for i := 0; i < len(writeToLog) && err == nil; i++ {
+		_, err = tx.ExecContext(ctx, writeToLog[i])
 	}
 	if err != nil {
 		return fmt.Errorf("wait for the replica: %w", err)

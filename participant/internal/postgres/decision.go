@@ -4,51 +4,47 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
+	"strings"
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
-func (d driver) DecisionTable() backend.DecisionTable {
+func (driver) DecisionTable() backend.DecisionTable {
 	return backend.DecisionTable{
-		Action: localcommit.PostgreSQLCheck, Check: d.checkDecision,
+		Action: localcommit.PostgreSQLCheck, Confirm: confirmMarks, Refuse: insertRefusal,
 		Committed: numbered(`SELECT txn FROM assent_local.decision WHERE committed AND ` + store.AmongMany),
 	}
 }
 
-// checkDecision takes one statement if the client has committed. Every yes and no comes from confirm, so the server that
-// shows the row is the one that waits for its standbys.
-func (d driver) checkDecision(ctx context.Context, transaction string) (localcommit.Result, error) {
-	const says = `EXISTS (SELECT FROM assent_local.decision WHERE txn = $1 AND committed = $2)`
-	if err := d.confirm(ctx, says, transaction, true); !errors.Is(err, store.ErrUnconfirmed) {
-		return localcommit.Committed, err
+// planOnce makes the server plan a prepared statement only once. That plan uses the keys even if the tables were
+// empty when it was made.
+const planOnce = `SELECT set_config('plan_cache_mode', 'force_generic_plan', true), set_config('enable_seqscan', 'off', true)`
+
+// readMarks is one statement, so the server that shows the rows is the one that waits for its standbys.
+const readMarks = `SELECT txn, committed FROM assent_local.decision
+	WHERE txn = ANY (string_to_array($1, ',')) AND (SELECT count(*) FROM (` + replicated + `) locked) >= 0`
+
+func confirmMarks(ctx context.Context, query agentlink.Query, transactions []string) (backend.Marks, error) {
+	rows, err := query(ctx, bind(planOnce), bind(readMarks, strings.Join(transactions, ",")))
+	if err != nil {
+		return nil, fmt.Errorf("look for marks: %w", err)
 	}
-	result, err := d.insertRefusal(ctx, transaction)
-	if err != nil || result == localcommit.Open || result == localcommit.Forgotten {
-		return result, err
+	marks := make(backend.Marks, len(rows))
+	for _, row := range rows {
+		marks[string(row[0])] = string(row[1]) == "t"
 	}
-	if err := d.confirm(ctx, says, transaction, false); !errors.Is(err, store.ErrUnconfirmed) {
-		return localcommit.RolledBack, err
-	}
-	return localcommit.Committed, d.confirm(ctx, says, transaction, true) // the client has committed meanwhile
+	return marks, nil
 }
 
-// insertRefusal inserts the row that says no. The result is empty if the transaction already has a row.
-func (d driver) insertRefusal(ctx context.Context, transaction string) (result localcommit.Result, err error) {
-	insert := `INSERT INTO assent_local.decision (txn, committed) SELECT $1::text, FALSE FROM ` + setLockTimeout(duplicateWait) + `
-		ON CONFLICT DO NOTHING RETURNING TRUE`
-	err = d.B.DB.Transact(ctx, d.B.Bookkeeping, func(tx *sql.Tx) (commit bool, err error) {
-		err = tx.QueryRowContext(ctx, insert, transaction).Scan(new(bool))
-		switch {
-		case err == nil:
-			result, err = d.B.Unmarked(ctx, tx, transaction)
-		case errors.Is(err, sql.ErrNoRows):
-			result, err = "", nil
-		case SQLState(err) == lockNotAvailable:
-			result, err = localcommit.Open, nil
-		}
-		return result == localcommit.RolledBack, err
-	})
-	return result, err
+func insertRefusal(ctx context.Context, tx *sql.Tx, transaction string) (inserted bool, err error) {
+	err = tx.QueryRowContext(ctx, `INSERT INTO assent_local.decision (txn, committed) SELECT $1::text, FALSE FROM `+setLockTimeout(duplicateWait)+`
+		ON CONFLICT (txn) DO NOTHING RETURNING TRUE`, transaction).Scan(&inserted)
+	if errors.Is(err, sql.ErrNoRows) {
+		return false, nil
+	}
+	return inserted, err
 }
