@@ -178,6 +178,7 @@ deploy)
 	ln -sf kubernetes/1.34.3/bin/helm "$root/bin/helm"
 	;;
 servers)
+	install_conda servers/postgresql-18 postgresql=18
 	install_conda servers/mysql-8.4 mysql-server=8.4
 	install_conda servers/mysql-9 mysql-server=9.6
 	install_conda servers/valkey valkey-server=9.1

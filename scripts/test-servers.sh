@@ -9,7 +9,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 servers=$PWD/bin/servers
-all=(mysql-8.4 mysql-9 valkey rabbitmq-4 kafka-3.9 mariadb brokers audits)
+all=(postgresql-18 mysql-8.4 mysql-9 valkey rabbitmq-4 kafka-3.9 mariadb brokers audits)
 
 # run reports a failure and goes on, so that one run shows all of them. The long runs must not be cached.
 failed=()
@@ -28,6 +28,13 @@ run_tagged() {
 
 run_part() {
 	case $part in
+	postgresql-18)
+		local -x ASSENT_TEST_POSTGRESQL=$servers/$part/bin
+		run ./internal/test/pgtest ./internal/agent/postgres ./internal/test/transitiontest
+		run ./participant ./internal/test/reservations ./internal/test/local ./internal/test/own -skip MySQL
+		run ./internal/declare -run WithServer
+		run -tags integration,deep ./internal/test/e2e -run '^Test(DatabaseFailover|DatabaseRestore|LocalCommitsStayAtomic)/postgres'
+		;;
 	mysql-8.4 | mysql-9)
 		local -x ASSENT_TEST_MYSQL=$servers/$part
 		run ./internal/test/mysqltest ./internal/agent/mysql ./internal/test/transitiontest

@@ -19,6 +19,9 @@ import (
 	"github.com/assent-tx/assent/internal/testbed/localserver"
 )
 
+// ProgramsVariable names the directory of the server's programs. Without it, the newest installed server is used.
+const ProgramsVariable = "ASSENT_TEST_POSTGRESQL"
+
 // Cluster is one PostgreSQL server and its data. It listens on a loopback port and on a Unix socket in its
 // own directory. Any client can connect as the superuser "postgres" without a password.
 type Cluster struct {
@@ -72,7 +75,7 @@ func create(settings []string) (*Cluster, error) {
 
 // allocate configures a new server, without creating its data directory.
 func allocate() (*Cluster, error) {
-	server, err := localserver.NewPostgreSQL(localserver.Options{})
+	server, err := localserver.NewPostgreSQL(localserver.Options{Location: os.Getenv(ProgramsVariable)})
 	if err != nil {
 		return nil, fmt.Errorf("%w: run `make deps`, or install Debian's package postgresql", err)
 	}
