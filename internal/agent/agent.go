@@ -95,6 +95,9 @@ func (a *Agent) attach(backend Backend, registerer prometheus.Registerer) error 
 	if a.resource == nil {
 		return errors.New("the backend has neither prepared branches nor actions")
 	}
+	if connection, ok := a.settings.Database.(interface{ certificateCollectors() []prometheus.Collector }); ok {
+		collectors = append(collectors, connection.certificateCollectors()...)
+	}
 	for _, c := range collectors {
 		if err := registerer.Register(c); err != nil {
 			return err

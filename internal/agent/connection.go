@@ -8,6 +8,8 @@ import (
 	"log/slog"
 	"strings"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/assent-tx/assent/internal/text/input"
 )
 
@@ -15,7 +17,7 @@ import (
 // contain the DSN.
 type Connection struct {
 	DSN     string `name:"dsn" env:"ASSENT_AGENT_DSN" placeholder:"DSN" help:"Connection string. Other users can read it on the command line: use the environment or --dsn-file."`
-	DSNFile string `name:"dsn-file" type:"path" placeholder:"FILE" help:"File that contains only the DSN."`
+	DSNFile string `name:"dsn-file" type:"path" placeholder:"FILE" help:"File that contains only the DSN. Its password is read again for each new connection."`
 	DSNCA   string `name:"dsn-ca" placeholder:"FILE" help:"CA that issued the server's certificate (PEM); turns on TLS (default: the system's CAs)."`
 	DSNCert string `name:"dsn-cert" placeholder:"FILE" help:"Client certificate to present to the server (PEM); turns on TLS and requires --dsn-key."`
 	DSNKey  string `name:"dsn-key" placeholder:"FILE" help:"Private key of --dsn-cert (PEM)."`
@@ -56,6 +58,24 @@ func (c *Connection) ReadDSN() (string, error) {
 		return "", fmt.Errorf("--dsn-file: %s contains no DSN: the file must contain only the DSN", c.DSNFile)
 	}
 	return strings.Join(lines, "\n"), nil
+}
+
+// certificateCollectors returns a gauge of the expiry of --dsn-cert. Only the database sees that certificate, so no
+// node can report it.
+func (c *Connection) certificateCollectors() []prometheus.Collector {
+	if c.DSNCert == "" {
+		return nil
+	}
+	return []prometheus.Collector{prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "assent_agent_certificate_expiry_timestamp_seconds", ConstLabels: prometheus.Labels{"use": "dsn"},
+		Help: "Unix time at which --dsn-cert expires; 0 if it cannot be read.",
+	}, func() float64 {
+		cert, err := input.AnyKeyPair(c.DSNCert, c.DSNKey)
+		if err != nil {
+			return 0
+		}
+		return float64(cert.Leaf.NotAfter.Unix())
+	})}
 }
 
 // UsesTLS reports whether a flag names a file for TLS. The agent must then use TLS, whatever the DSN says.

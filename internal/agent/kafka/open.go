@@ -45,7 +45,8 @@ func (b backend) Registration(baseURL string) participant.Registration {
 }
 
 func (s *Settings) open(ctx context.Context, env *agent.Environment) (*broker, error) {
-	t, err := s.parse()
+	log := env.Logger.With("service", env.Service)
+	t, err := s.parse(log)
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +54,6 @@ func (s *Settings) open(ctx context.Context, env *agent.Environment) (*broker, e
 	if err := checkTopicName(marker); err != nil {
 		return nil, fmt.Errorf("set --marker-topic: %w", err)
 	}
-	log := env.Logger.With("service", env.Service)
 	options, err := s.options(t, log)
 	if err != nil {
 		return nil, err

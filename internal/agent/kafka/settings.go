@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -58,7 +59,7 @@ func (s *Settings) Validate() error {
 			return fmt.Errorf("--marker-topic: %w", err)
 		}
 	}
-	_, err := s.parse()
+	_, err := s.parse(nil)
 	return err
 }
 
@@ -73,12 +74,17 @@ type target struct {
 // misplaced password is not looked up as a host.
 var bootstrapServers = regexp.MustCompile(`^(?:bootstrap[.-]servers\s*=\s*)?((?:(?:[\w.-]+|\[[^]]+\]):\d+(?:\s*,\s*)?)+(?:\?.*)?)$`)
 
-func (s *Settings) parse() (*target, error) {
+func (s *Settings) parseDSN() (*agent.URL, error) {
 	dsn, err := s.ReadDSN()
 	if err != nil {
 		return nil, err
 	}
-	u, err := agent.ParseURL(bootstrapServers.ReplaceAllString(agent.CleanDSN(dsn), "kafka://$1"), "9092", "kafka")
+	return agent.ParseURL(bootstrapServers.ReplaceAllString(agent.CleanDSN(dsn), "kafka://$1"), "9092", "kafka")
+}
+
+// parse returns the DSN's target. log may be nil.
+func (s *Settings) parse(log *slog.Logger) (*target, error) {
+	u, err := s.parseDSN()
 	if err != nil {
 		return nil, err
 	}
@@ -102,6 +108,10 @@ func (s *Settings) parse() (*target, error) {
 		return nil, errors.New("the DSN's tls must be true or false")
 	}
 	const mechanisms = "sasl=scram-sha-512, sasl=scram-sha-256 or sasl=plain"
+	password := s.WatchURL(u, s.parseDSN, log)
+	scramAuth := func(context.Context) (scram.Auth, error) {
+		return scram.Auth{User: u.User, Pass: password.Fresh()}, nil
+	}
 	switch strings.ReplaceAll(strings.ToLower(u.Query.Get("sasl")), "_", "-") {
 	case "":
 		if u.User != "" || u.Password != "" {
@@ -109,11 +119,13 @@ func (s *Settings) parse() (*target, error) {
 		}
 		return t, nil
 	case "plain":
-		t.sasl = plain.Auth{User: u.User, Pass: u.Password}.AsMechanism()
+		t.sasl = plain.Plain(func(context.Context) (plain.Auth, error) {
+			return plain.Auth{User: u.User, Pass: password.Fresh()}, nil
+		})
 	case "scram-sha-256":
-		t.sasl = scram.Auth{User: u.User, Pass: u.Password}.AsSha256Mechanism()
+		t.sasl = scram.Sha256(scramAuth)
 	case "scram-sha-512":
-		t.sasl = scram.Auth{User: u.User, Pass: u.Password}.AsSha512Mechanism()
+		t.sasl = scram.Sha512(scramAuth)
 	default:
 		return nil, errors.New("the DSN's SASL mechanism is not supported: use " + mechanisms)
 	}

@@ -33,7 +33,7 @@ func TestSettingsAreParsedAndValidated(t *testing.T) {
 		{"kafka://u:secret@k1?sasl=scram_sha_256&tls=false", "k1:9092", "SCRAM-SHA-256", false},
 		{"kafka://u:secret@k1?sasl=plain", "k1:9092", "PLAIN", false},
 	} {
-		got, err := (&Settings{Connection: agent.Connection{DSN: c.dsn}}).parse()
+		got, err := (&Settings{Connection: agent.Connection{DSN: c.dsn}}).parse(nil)
 		if err != nil {
 			t.Errorf("%s: %v", c.dsn, err)
 		} else if strings.Join(got.Hosts, " ") != c.hosts || got.tls != c.tls || (got.sasl == nil) != (c.sasl == "") || got.sasl != nil && got.sasl.Name() != c.sasl {

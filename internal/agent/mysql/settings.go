@@ -1,6 +1,7 @@
 package mysql
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -65,11 +66,7 @@ func (s *Settings) Validate() error {
 // driverConfig returns the driver's configuration. Only the address, the account, TLS and session variables come
 // from the DSN, because the agent's guarantees depend on the other options.
 func (s *Settings) driverConfig(service string, log *slog.Logger) (*gomysql.Config, error) {
-	text, err := s.ReadDSN()
-	if err != nil {
-		return nil, err
-	}
-	d, err := parseDSN(text)
+	d, err := s.readDSN()
 	if err != nil {
 		return nil, err
 	}
@@ -93,5 +90,28 @@ func (s *Settings) driverConfig(service string, log *slog.Logger) (*gomysql.Conf
 	c.MultiStatements = !s.NoMultiStatements // for the agent's own statements; see session.checkSingle
 	c.Params = d.variables
 	c.Params["autocommit"] = "1"
-	return c, c.Apply(gomysql.Charset("utf8mb4", d.collation))
+	password := s.WatchPassword(d.login(), func() (agent.Login, error) {
+		latest, err := s.readDSN()
+		if err != nil {
+			return agent.Login{}, err
+		}
+		return latest.login(), nil
+	}, log)
+	refresh := gomysql.BeforeConnect(func(_ context.Context, c *gomysql.Config) error {
+		c.Passwd = password.Fresh()
+		return nil
+	})
+	return c, c.Apply(gomysql.Charset("utf8mb4", d.collation), refresh)
+}
+
+func (s *Settings) readDSN() (*dsn, error) {
+	text, err := s.ReadDSN()
+	if err != nil {
+		return nil, err
+	}
+	return parseDSN(text)
+}
+
+func (d *dsn) login() agent.Login {
+	return agent.Login{Account: d.user + "@" + d.address, Password: d.password}
 }

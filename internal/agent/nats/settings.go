@@ -79,7 +79,7 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 	return p, nil
 }
 
-func (s *Settings) target(log *slog.Logger) (*target, error) {
+func (s *Settings) parseDSN() (*agent.URL, error) {
 	dsn, err := s.ReadDSN()
 	if err != nil {
 		return nil, err
@@ -88,7 +88,11 @@ func (s *Settings) target(log *slog.Logger) (*target, error) {
 	if !strings.Contains(dsn, "://") {
 		dsn = "nats://" + dsn // as NATS clients do
 	}
-	u, err := publish.ParseURLs(dsn, "4222", "nats", "tls")
+	return publish.ParseURLs(dsn, "4222", "nats", "tls")
+}
+
+func (s *Settings) target(log *slog.Logger) (*target, error) {
+	u, err := s.parseDSN()
 	if err != nil {
 		return nil, err
 	}
@@ -124,13 +128,13 @@ func (s *Settings) target(log *slog.Logger) (*target, error) {
 		}
 		t.options = append(t.options, nats.Secure(config))
 	}
-	authentication, err := s.authentication(u)
+	authentication, err := s.authentication(u, s.WatchURL(u, s.parseDSN, log))
 	t.options = append(t.options, authentication)
 	return t, err
 }
 
 // authentication returns the option that identifies the agent.
-func (s *Settings) authentication(u *agent.URL) (nats.Option, error) {
+func (s *Settings) authentication(u *agent.URL, password *agent.Password) (nats.Option, error) {
 	switch inDSN := u.User+u.Password != ""; {
 	case s.NKey != "" && (s.Creds != "" || inDSN):
 		return nil, errors.New("--nkey cannot be combined with --creds or with credentials in the DSN: use only one")
@@ -145,17 +149,17 @@ func (s *Settings) authentication(u *agent.URL) (nats.Option, error) {
 		}
 		// An auth callout takes a password or token together with a credentials file.
 		return func(o *nats.Options) error {
-			return errors.Join(nats.UserCredentials(s.Creds)(o), userinfo(u)(o))
+			return errors.Join(nats.UserCredentials(s.Creds)(o), userinfo(u, password)(o))
 		}, nil
 	}
-	return userinfo(u), nil
+	return userinfo(u, password), nil
 }
 
-func userinfo(u *agent.URL) nats.Option {
+func userinfo(u *agent.URL, password *agent.Password) nats.Option {
 	if u.Password == "" {
-		return nats.Token(u.User)
+		return nats.TokenHandler(password.Fresh)
 	}
-	return nats.UserInfo(u.User, u.Password)
+	return nats.UserInfoHandler(func() (string, string) { return u.User, password.Fresh() })
 }
 
 // checkSeedFile checks that a file contains a user's NKey seed.

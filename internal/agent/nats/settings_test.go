@@ -48,6 +48,12 @@ func TestCommonDSNFormsAreParsed(t *testing.T) {
 		for _, option := range target.options {
 			must(t, option(&o))
 		}
+		if o.UserInfo != nil {
+			o.User, o.Password = o.UserInfo()
+		}
+		if o.TokenHandler != nil {
+			o.Token = o.TokenHandler()
+		}
 		if got := (parsed{target.servers, o.User, o.Password, o.Token, target.domain, o.InboxPrefix, o.Secure, o.TLSHandshakeFirst}); got != want {
 			t.Errorf("%s:\n got %+v\nwant %+v", text, got, want)
 		}

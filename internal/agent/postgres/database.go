@@ -74,7 +74,7 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 	conf.ShouldPing = shouldPing
 	conf.MaxConnIdleTime = 5 * time.Minute
 	conf.AfterRelease = resetSession
-	primary := new(primaryFinder)
+	primary := &primaryFinder{password: s.watchPassword(&conn.Config, log)}
 	conf.BeforeConnect = primary.beforeConnect
 	pooler := &poolerWatch{requestSweep: env.RequestSweep}
 	conf.AfterConnect = pooler.afterConnect

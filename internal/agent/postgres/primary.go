@@ -26,6 +26,7 @@ const (
 // worked last, or every connection would first wait for a silent host.
 type primaryFinder struct {
 	agent.Watchdog
+	password  *agent.Password
 	latest    atomic.Pointer[net.TCPAddr]
 	addresses sync.Map // by host name: the []string that it last resolved to
 }
@@ -33,6 +34,7 @@ type primaryFinder struct {
 // beforeConnect adapts the configuration of one connection.
 func (f *primaryFinder) beforeConnect(_ context.Context, c *pgx.ConnConfig) error {
 	f.preferLatest(c)
+	c.Password = f.password.Fresh()
 	dial := c.DialFunc
 	var established atomic.Bool // from then on, pgx dials only to cancel
 	c.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {

@@ -9,6 +9,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/assent-tx/assent/internal/agent"
@@ -86,6 +87,25 @@ func (s *Settings) pool(log *slog.Logger) (*pgxpool.Config, error) {
 		return nil, errors.New("the DSN cannot be parsed" + causeOf(err) + ": use postgres://user:password@host:port/database?sslmode=verify-full, or parameters such as host=… user=… dbname=…")
 	}
 	return conf, s.useClientCertificate(&conf.ConnConfig.Config, log)
+}
+
+// watchPassword returns the password for new connections. It also follows PostgreSQL's own password file.
+func (s *Settings) watchPassword(first *pgconn.Config, log *slog.Logger) *agent.Password {
+	return s.WatchPassword(loginOf(first), func() (agent.Login, error) {
+		conf, err := s.pool(nil)
+		if err != nil {
+			return agent.Login{}, err
+		}
+		return loginOf(&conf.ConnConfig.Config), nil
+	}, log)
+}
+
+func loginOf(c *pgconn.Config) agent.Login {
+	account := fmt.Sprintf("%s@%s:%d", c.User, c.Host, c.Port)
+	for _, f := range c.Fallbacks {
+		account += fmt.Sprintf(",%s:%d", f.Host, f.Port)
+	}
+	return agent.Login{Account: account, Password: c.Password}
 }
 
 // causeOf returns the driver's reason for rejecting a DSN if it is one of the known messages that contain no

@@ -77,6 +77,9 @@ func dial(ctx context.Context, t *target, host, name string, maxChannels int, se
 		stream = secure
 	}
 	config := t.config
+	if plain, ok := config.SASL[0].(*amqp.PlainAuth); ok && t.password != nil {
+		config.SASL = []amqp.Authentication{&amqp.PlainAuth{Username: plain.Username, Password: t.password.Fresh()}}
+	}
 	config.Properties = amqp.NewConnectionProperties()
 	config.Properties.SetClientConnectionName(name)
 	keep := context.AfterFunc(ctx, func() { _ = socket.Close() })

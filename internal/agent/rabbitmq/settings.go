@@ -52,6 +52,7 @@ type target struct {
 	tls            *tls.Config
 	connectTimeout time.Duration // per host
 	config         amqp.Config
+	password       *agent.Password // nil if the DSN has none
 }
 
 // Validate implements agent.Opener.
@@ -79,12 +80,15 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 
 // target parses the DSN, whose parameters are those of RabbitMQ's URI specification.
 func (s *Settings) target(log *slog.Logger) (*target, error) {
-	dsn, err := s.ReadDSN()
-	if err != nil {
-		return nil, err
+	port := "5672"
+	parse := func() (*agent.URL, error) {
+		dsn, err := s.ReadDSN()
+		if err != nil {
+			return nil, err
+		}
+		return publish.ParseURLs(agent.CleanDSN(dsn), port, "amqp", "amqps")
 	}
-	dsn = agent.CleanDSN(dsn)
-	u, err := publish.ParseURLs(dsn, "5672", "amqp", "amqps")
+	u, err := parse()
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +101,8 @@ func (s *Settings) target(log *slog.Logger) (*target, error) {
 	}
 	t := &target{config: amqp.Config{Vhost: cmp.Or(u.Path, "/"), Locale: "en_US"}}
 	if u.Scheme == "amqps" || files.UsesTLS() || files.DSNKey != "" || u.Query.Has("verify") || u.Query.Has("server_name_indication") {
-		if u, err = publish.ParseURLs(dsn, "5671", "amqp", "amqps"); err != nil {
+		port = "5671"
+		if u, err = parse(); err != nil {
 			return nil, err
 		}
 		if cmp.Or(u.Query.Get("verify"), "verify_peer") != "verify_peer" {
@@ -109,6 +114,9 @@ func (s *Settings) target(log *slog.Logger) (*target, error) {
 		t.tls.ServerName = u.Query.Get("server_name_indication")
 	}
 	t.name, t.hosts = u.String(), u.Hosts
+	if u.Password != "" {
+		t.password = s.WatchURL(u, parse, log)
+	}
 
 	heartbeat, heartbeatErr := number(u, "heartbeat", 10, math.MaxUint16)
 	timeout, timeoutErr := number(u, "connection_timeout", 10_000, math.MaxInt32)

@@ -29,6 +29,7 @@ type database struct {
 	pipeline        *pipeline
 	fence           *participant.Fence
 	watchdog        *agent.Watchdog
+	password        *agent.Password
 	metrics         *metrics
 	log             *slog.Logger
 }
@@ -51,8 +52,9 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 	}
 	options.OnConnect = func(ctx context.Context, conn *goredis.Conn) error { return checkServer(ctx, conn, s.TrustSettings) }
 	watchdog := watchConnections(options)
+	password := s.watchPassword(options, log)
 	d := &database{
-		service: env.Service, prefix: cmp.Or(s.Prefix, defaultPrefix), watchdog: watchdog,
+		service: env.Service, prefix: cmp.Or(s.Prefix, defaultPrefix), watchdog: watchdog, password: password,
 		client: goredis.NewClient(options), metrics: newMetrics(env.Metrics), log: log,
 	}
 	d.Source = evidence.NewSource(d.readEvidence)
@@ -119,7 +121,7 @@ func (d *database) openError(err error, usesTLS bool) error {
 }
 
 // redact hides the password, which a server that does not know the command HELLO repeats in its error.
-func (d *database) redact(err error) error { return agent.Redact(err, d.client.Options().Password) }
+func (d *database) redact(err error) error { return d.password.Redact(err) }
 
 // Identity returns the identity of the data, for the registration and the in-doubt listing.
 func (d *database) Identity() string { return d.fence.Identity() }

@@ -135,6 +135,23 @@ func (s *Settings) clientOptions(log *slog.Logger) (*goredis.Options, error) {
 	return o, err
 }
 
+// watchPassword makes a client with these options read the password again for each new connection.
+func (s *Settings) watchPassword(o *goredis.Options, log *slog.Logger) *agent.Password {
+	password := s.WatchPassword(loginOf(o), func() (agent.Login, error) {
+		latest, err := s.clientOptions(nil)
+		if err != nil {
+			return agent.Login{}, err
+		}
+		return loginOf(latest), nil
+	}, log)
+	o.CredentialsProvider = func() (string, string) { return o.Username, password.Fresh() }
+	return password
+}
+
+func loginOf(o *goredis.Options) agent.Login {
+	return agent.Login{Account: o.Username + "@" + o.Addr, Password: o.Password}
+}
+
 func databaseNumber(inPath, inQuery string) (int, error) {
 	if inPath != "" && inQuery != "" {
 		return 0, errors.New("the DSN specifies the database twice, in its path and with db=")

@@ -1,0 +1,93 @@
+package agent
+
+import (
+	"errors"
+	"log/slog"
+	"os"
+	"sync"
+)
+
+// Login is what a DSN says about authentication.
+type Login struct {
+	// Account names the user and the servers that Password is for. It is only compared.
+	Account  string
+	Password string
+}
+
+// Password is the password for an agent's next connection. Another program may rotate it in the DSN's file, so the
+// DSN is read again for each connection. It is safe for concurrent use.
+type Password struct {
+	read func() (Login, error) // nil if the DSN cannot be read again
+	log  *slog.Logger
+
+	mu      sync.Mutex
+	login   Login
+	trouble string // the latest problem that was logged
+}
+
+// A password is never sent to a server or used for a user that it was not written for. The account itself stays,
+// because on PostgreSQL only the role that prepared a transaction can commit it.
+var errOtherAccount = errors.New("the DSN now names another user or server: restart the agent to use it")
+
+// WatchPassword returns a Password that begins with first. read parses the DSN again, and its errors must not
+// contain the password. log may be nil.
+func (c *Connection) WatchPassword(first Login, read func() (Login, error), log *slog.Logger) *Password {
+	if log == nil {
+		log = slog.New(slog.DiscardHandler)
+	}
+	if info, err := os.Stat(c.DSNFile); err == nil && !info.Mode().IsRegular() {
+		read = nil // reading a pipe again would block
+	}
+	return &Password{read: read, log: log.With("file", c.DSNFile), login: first}
+}
+
+// Fresh returns the password that the DSN has now. If the DSN is unusable, it returns the last good one.
+func (p *Password) Fresh() string {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.read == nil {
+		return p.login.Password
+	}
+	login, err := p.read()
+	if err == nil && login.Account != p.login.Account {
+		err = errOtherAccount
+	}
+	if err != nil {
+		if err.Error() != p.trouble {
+			p.log.Warn("cannot reload the password; keeping the previous one", "error", err)
+		}
+		p.trouble = err.Error()
+		return p.login.Password
+	}
+	if login != p.login {
+		p.log.Info("the password has changed; new connections use it")
+	}
+	p.login, p.trouble = login, ""
+	return login.Password
+}
+
+// Redact hides the latest password in the text of err.
+func (p *Password) Redact(err error) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return Redact(err, p.login.Password)
+}
+
+// WatchURL is WatchPassword for a DSN that is a URL.
+func (c *Connection) WatchURL(first *URL, parse func() (*URL, error), log *slog.Logger) *Password {
+	return c.WatchPassword(first.login(), func() (Login, error) {
+		u, err := parse()
+		if err != nil {
+			return Login{}, err
+		}
+		return u.login(), nil
+	}, log)
+}
+
+// login takes a user name without a password for a token.
+func (u *URL) login() Login {
+	if u.Password == "" {
+		return Login{Account: u.String(), Password: u.User}
+	}
+	return Login{Account: u.User + "@" + u.String(), Password: u.Password}
+}
