@@ -38,10 +38,11 @@ var (
 	descHistoryDropped = prometheus.NewDesc("assent_history_dropped_total", "Records of this node's log that could not be archived.", nil, nil)
 	descHistoryDamaged = prometheus.NewDesc("assent_history_damaged_files_total", "Files of the history that were found damaged or missing.", nil, nil)
 	descKeysKept       = prometheus.NewDesc("assent_idempotency_window_seconds", "How far back this node's history knows idempotency keys; absent unless keys are in use.", nil, nil)
+	descKeyFilters     = prometheus.NewDesc("assent_idempotency_filter_bytes", "Memory for the filters of idempotency keys: used, and needed for fast lookups.", []string{"kind"}, nil)
 
 	historyDescs = []*prometheus.Desc{
 		descHistoryBytes, descHistoryRecords, descHistoryMissing, descHistoryFailed, descHistoryOldest, descHistoryTrimmed,
-		descHistoryStored, descHistoryDropped, descHistoryDamaged, descKeysKept,
+		descHistoryStored, descHistoryDropped, descHistoryDamaged, descKeysKept, descKeyFilters,
 	}
 )
 
@@ -69,6 +70,8 @@ func collectHistory(ch chan<- prometheus.Metric, a *wire.Archive, counts history
 	send(descHistoryFailed, prometheus.GaugeValue, failed)
 	send(descHistoryOldest, prometheus.GaugeValue, uint64(max(a.Oldest.Unix(), 0)))
 	send(descHistoryTrimmed, prometheus.GaugeValue, uint64(max(a.Trimmed.Unix(), 0)))
+	ch <- prometheus.MustNewConstMetric(descKeyFilters, prometheus.GaugeValue, float64(a.FilterBytes), "used")
+	ch <- prometheus.MustNewConstMetric(descKeyFilters, prometheus.GaugeValue, float64(a.FilterBytesNeeded), "needed")
 	send(descHistoryStored, prometheus.CounterValue, counts.Written, "log")
 	send(descHistoryStored, prometheus.CounterValue, counts.Fetched, "peer")
 	send(descHistoryDropped, prometheus.CounterValue, counts.Dropped)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/assent-tx/assent/internal/node/history"
 	"github.com/assent-tx/assent/internal/node/server"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -16,6 +17,8 @@ const (
 	baseMemory = 128 << 20
 	// minBudget lets a node work even if its limit is too low to be kept.
 	minBudget = 16 << 20
+	// The filters of idempotency keys may take this fraction of the budget, beyond their part of baseMemory.
+	filterShare = 4
 )
 
 // divideMemory derives the limits that are not set from MemoryBytes. It raises none above its default.
@@ -26,6 +29,7 @@ func (c *Config) divideMemory() {
 	}
 	c.Cluster.MemoryLimitBytes = limit
 	c.Cluster.MemoryBudgetBytes = max((limit-baseMemory)/2, minBudget)
+	c.History.MaxFilterBytes = history.BaseFilterBytes + c.Cluster.MemoryBudgetBytes/filterShare
 
 	// The log has two memtables, and up to five while its disk is behind.
 	memTable := min(max(limit/32, 4<<20), 64<<20)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/history"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -32,15 +33,25 @@ func (c *Cluster) watchMemory() {
 	}
 }
 
+// memoryBudget returns what the filters of idempotency keys leave of the node's budget.
+func (c *Cluster) memoryBudget(r *running) int64 {
+	store := r.driver.History()
+	if store == nil || c.cfg.MemoryBudgetBytes == 0 {
+		return c.cfg.MemoryBudgetBytes
+	}
+	used, _ := store.FilterBytes()
+	return c.cfg.MemoryBudgetBytes - max(used-history.BaseFilterBytes, 0)
+}
+
 // ownMemory returns this node's memory, as the leaders count it.
 func (c *Cluster) ownMemory(r *running) wire.Memory {
 	_, members := c.memoryNeeds(r)
-	return wire.Memory{Limit: c.cfg.MemoryLimitBytes, Budget: c.cfg.MemoryBudgetBytes, Use: wire.MemoryUse(members[c.self.Member].Use)}
+	return wire.Memory{Limit: c.cfg.MemoryLimitBytes, Budget: c.memoryBudget(r), Use: wire.MemoryUse(members[c.self.Member].Use)}
 }
 
 // memoryNeeds calls sumMemory with the latest status of every member, including those that are down.
 func (c *Cluster) memoryNeeds(r *running) ([]shardStatus, map[string]*shard.NodeMemory) {
-	own := status{Member: c.self.Member, MemoryBudget: c.cfg.MemoryBudgetBytes, NoHistory: r.driver.History() == nil}
+	own := status{Member: c.self.Member, MemoryBudget: c.memoryBudget(r), NoHistory: r.driver.History() == nil}
 	for i := range r.driver.Shards() {
 		g := r.log.Group(i)
 		own.Shards = append(own.Shards, shardStatus{Shard: i, Applied: g.Stats().AppliedIndex, Members: g.Members(), Memory: r.driver.MemoryUse(i)})

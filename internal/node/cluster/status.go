@@ -31,7 +31,7 @@ func (c *Cluster) ownStatus(r *running) status {
 	s := status{Member: c.self.Member, Level: txn.Level, Closing: c.closing.Load(), Low: r.driver.LowSpace(), Replicas: c.configuredReplicas(r), Protection: c.self.Protection}
 	s.Reaches, s.Led = c.relayInfo()
 	s.Places, s.Notes = c.advertisedAddresses(r), c.gossip.read()
-	s.MemoryBudget, s.NoHistory = c.cfg.MemoryBudgetBytes, r.driver.History() == nil
+	s.MemoryBudget, s.NoHistory = c.memoryBudget(r), r.driver.History() == nil
 	s.Probes, s.Faults = true, c.foundFaults()
 	impaired := c.impaired(c.self.Member)
 	for i := range r.driver.Shards() {

@@ -29,5 +29,5 @@
 //	search.go   lookups and searches
 //	copy.go     reading records by number, for exports and other nodes
 //
-// idempotency.go finds the holder of an idempotency key.
+// idempotency.go finds the holder of an idempotency key, and key_filter.go proves most keys to be new.
 package history

@@ -32,7 +32,7 @@ func (s *Store) maintain() {
 		if trusted {
 			s.expire(shard, expiredMs)
 		}
-		s.refreshKeys(shard)
+		s.dropFilters(shard)
 	}
 	s.trim()
 	s.yieldSpace()

@@ -89,37 +89,53 @@ func TestSingleNodeWithAFullDiskBlocksKeys(t *testing.T) {
 	}
 }
 
-// With a filter of eight words, most lookups are false positives, and one deleted segment causes a rebuild.
-func TestSaturatedFilterIsCorrectAndIsRebuilt(t *testing.T) {
-	f := open(t, func(c *Config) { c.Refills = false }) // a cluster would fetch the deleted records again
-	f.change(func() { f.limits.filterWords = 8 })
+// With a block or two for 128 records, most lookups are false positives.
+func TestShrunkFiltersAreCorrectAndExpire(t *testing.T) {
+	f := open(t, func(c *Config) {
+		c.Refills = false // a cluster would fetch the deleted records again
+		c.MaxFilterBytes = 4 * blockBytes
+	})
+	f.change(func() { f.limits.filterRange = 128 })
 	f.addKeyed(1, 350)
-	f.wantHolders("when saturated", 1, 350)
+	f.wantHolders("when shrunk", 1, 350)
+	if used, needed := f.FilterBytes(); used > 4*blockBytes || needed != 12*blockBytes {
+		t.Errorf("the filters use %d bytes and need %d, want at most 4 blocks of 12", used, needed)
+	}
 	f.change(func() {
 		f.expireFirst(0)
-		f.refreshKeys(0)
-		if v := f.views[0].Load(); v.keys.added != 200 || len(v.keys.words) != 8 {
-			t.Errorf("the filter has %d keys in %d words, want 200 in 8", v.keys.added, len(v.keys.words))
-		}
+		f.expireFirst(0)
 	})
 	f.change(f.maintain) // which may also run by itself, at any time
-	f.wantHolders("after an expiry", 101, 350)
+	if _, needed := f.FilterBytes(); needed != 8*blockBytes {
+		t.Errorf("after an expiry, the filters need %d bytes, want 8 blocks", needed)
+	}
+	f.wantHolders("after an expiry", 201, 350)
 }
 
-func TestKeyFilterHasFewFalsePositives(t *testing.T) {
-	const keys = 100_000
-	s := &Store{limits: limits{filterWords: keys * 16 / 64}}
-	var f *keyFilter
-	for n := range uint64(keys) {
-		f = s.addKeys(f, []uint32{term(termHolder, "shop", orderKey(n))})
+// The share of segments that a new key has to read must not grow with the history.
+func TestNewKeysReadFewSegmentsOfALongHistory(t *testing.T) {
+	const shards, segments, perSegment, lookups = 256, 2000, 256, 2000
+	s := New(Config{Shards: shards})
+	var v view
+	for i := range uint64(segments) {
+		g := &segment{summary: summary{First: 1 + i*perSegment, Count: perSegment}}
+		var terms []uint32
+		for n := g.First; n <= g.last(); n++ {
+			terms = append(terms, term(termHolder, "shop", orderKey(n)))
+		}
+		s.noteKeys(0, g, terms)
+		v.segments = append(v.segments, g)
 	}
-	positives := 0
-	for n := range uint64(keys) {
-		if f.mayHave(term(termHolder, "shop", orderKey(keys+n))) {
-			positives++
+	read := 0
+	for n := range uint64(lookups) {
+		for _, number := range s.views[0].Load().keys.rangesWith(term(termHolder, "mall", orderKey(n))) {
+			read += len(s.segmentsIn(&v, number))
 		}
 	}
-	if positives > keys/150 {
-		t.Errorf("%d of %d new keys are false positives, want at most one in 150", positives, keys)
+	if read == 0 || read > 3*lookups {
+		t.Errorf("%d new keys read %d segments, want some, and at most 3 of the %d for each", lookups, read, segments)
+	}
+	if used, _ := s.FilterBytes(); used > 2*segments*perSegment {
+		t.Errorf("the filters use %d bytes, want at most 2 for each record", used)
 	}
 }

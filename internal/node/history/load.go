@@ -77,7 +77,7 @@ func (s *Store) loadSealed(shard uint32, g *segment) bool {
 		return false
 	}
 	if s.fits(shard, g) {
-		s.noteKeys(shard, holders)
+		s.noteKeys(shard, g, holders)
 		s.addSealed(shard, g)
 	} else {
 		s.removeFiles(g)
@@ -142,7 +142,7 @@ func (s *Store) rebuild(shard uint32, old *segment) *segment {
 	case !s.fits(shard, g):
 		s.removeFiles(g)
 	default: // a crash may have left part of a frame at the end, which the next append overwrites
-		s.noteKeys(shard, g.holders)
+		s.noteKeys(shard, g, g.holders)
 		s.views[shard].Store(s.views[shard].Load().with(g))
 		return g
 	}

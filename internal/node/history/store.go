@@ -25,10 +25,17 @@ const (
 	DefaultMaxBytes = 2 << 30
 )
 
+// BaseFilterBytes is about what the filters of idempotency keys need for DefaultMaxBytes.
+const BaseFilterBytes = 16 << 20
+
 // Config configures a Store.
 type Config struct {
 	MaxAge   time.Duration // how long a record is kept after it was archived; must be positive
 	MaxBytes uint64        // on disk; 0 means DefaultMaxBytes
+
+	// MaxFilterBytes limits the memory for the filters of idempotency keys; 0 means no limit. At the limit, lookups
+	// read more from the disk, and their results stay the same.
+	MaxFilterBytes int64
 
 	Data   string // the node's data directory
 	Shards uint32
@@ -378,6 +385,7 @@ func (s *Store) Status() wire.Archive {
 			}
 		}
 	}
+	a.FilterBytes, a.FilterBytesNeeded = s.FilterBytes()
 	a.CompleteSince, a.Gaps = all.CompleteSince, all.Gaps
 	return a
 }

@@ -23,7 +23,7 @@ type view struct {
 	latest   mark       // the latest record that the replica has forgotten; never below the floor or a segment
 	segments []*segment // sorted, disjoint and above the floor
 	lost     []Range    // missing records that no other node could supply
-	keys     *keyFilter // has at least the idempotency keys that the segments hold
+	keys     keyFilters // have at least the idempotency keys that the segments hold
 }
 
 // find returns the index of the first segment that ends at or after a number, and whether it has that number.

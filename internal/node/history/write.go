@@ -13,7 +13,7 @@ type limits struct {
 	spanMs uint64 // between the archiving of its first and its last record
 	write  int    // bytes in one write
 
-	filterWords int // the size of one shard's keyFilter
+	filterRange uint64 // how many record numbers share a keyFilter
 }
 
 const (
@@ -31,7 +31,7 @@ func limitsOf(cfg *Config) limits {
 	return limits{
 		memory: max(indexMemory/int(cfg.Shards), 16<<10), bytes: uint32(bytes),
 		spanMs: uint64(cfg.MaxAge.Milliseconds()) / segmentsPerAge, write: int(min(bytes, 256<<10)),
-		filterWords: filterBytes / 8 / int(cfg.Shards),
+		filterRange: filterRange(cfg.Shards),
 	}
 }
 
@@ -143,7 +143,7 @@ func (a *appender) flush() {
 	switch {
 	case a.err == nil:
 		g.written, g.synced = time.Now(), false
-		a.noteKeys(a.shard, g.holders[had.Holders:])
+		a.noteKeys(a.shard, g, g.holders[had.Holders:])
 		a.views[a.shard].Store(a.views[a.shard].Load().with(g))
 		a.stored += uint64(g.Count - had.Count)
 		a.trim()

@@ -182,6 +182,9 @@ type Archive struct {
 	// forgotten the keys of transactions before KeysKnownSince, which is zero if it has forgotten none.
 	KeysInUse      bool      `json:"KeysInUse,omitzero"`
 	KeysKnownSince time.Time `json:"KeysKnownSince,omitzero"`
+	// FilterBytes is the memory that proves keys to be new. It is below FilterBytesNeeded if the node is short of memory.
+	FilterBytes       int64 `json:"FilterBytes,omitzero"`
+	FilterBytesNeeded int64 `json:"FilterBytesNeeded,omitzero"`
 
 	// Trimmed is when records were last deleted before MaxAge, because of MaxBytes or a full disk.
 	Trimmed time.Time `json:"Trimmed,omitzero"`

@@ -45,6 +45,18 @@ func (a *Archive) KeysKeptFor(now time.Time) time.Duration {
 	return min(max(now.Sub(a.KeysKnownSince), 0), a.MaxAge)
 }
 
+// minGrowthSample is the shortest history from which its growth is estimated.
+const minGrowthSample = 10 * time.Minute
+
+// KeysExpectedFor is KeysKeptFor, or less if MaxBytes holds a shorter time at the rate at which the archive has grown.
+func (a *Archive) KeysExpectedFor(now time.Time) time.Duration {
+	kept, sample := a.KeysKeptFor(now), now.Sub(a.Oldest)
+	if a.Oldest.IsZero() || a.Bytes == 0 || sample < minGrowthSample {
+		return kept
+	}
+	return time.Duration(min(float64(kept), float64(sample)*float64(a.MaxBytes)/float64(a.Bytes)))
+}
+
 // KeyOutcome is what became of an idempotency key.
 type KeyOutcome struct {
 	State       KeyState     `json:"State"`
