@@ -15,7 +15,9 @@ import (
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/node/auth/pki"
 	"github.com/assent-tx/assent/internal/node/cluster/peer"
+	"github.com/assent-tx/assent/internal/node/expiry"
 	"github.com/assent-tx/assent/internal/node/server"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/text/input"
 )
 
@@ -29,12 +31,16 @@ type certificates struct {
 	// be accepted as a node's.
 	nonPeerCAs map[string]func() *pki.Bundle
 	expiries   map[string]func() time.Time // by use
+	presented  *expiry.Watch
 }
 
 // addTLS configures TLS for the node's API, its calls to services and its peer port.
 func addTLS(node *node.Config, settings *config.Serve, files *watchedFiles) error {
-	c := &certificates{settings, files, map[string]func() *pki.Bundle{}, map[string]func() time.Time{}}
-	node.Cluster.Certificates = c.expiries
+	c := &certificates{settings, files, map[string]func() *pki.Bundle{}, map[string]func() time.Time{}, new(expiry.Watch)}
+	node.Cluster.Certificates, node.Cluster.Presented, node.Calls.Expiries = c.expiries, c.presented, c.presented
+	for _, use := range []string{wire.ServiceCertificate, wire.ClientCertificate} {
+		c.registry.MustRegister(presentedGauge{c.presented, use})
+	}
 	if err := c.api(&node.API); err != nil {
 		return err
 	}
@@ -52,7 +58,7 @@ func (c *certificates) api(api *server.Config) error {
 	if err != nil {
 		return err
 	}
-	api.TLS = &server.TLS{Certificate: own, AcceptPlain: c.AcceptPlain}
+	api.TLS = &server.TLS{Certificate: own, AcceptPlain: c.AcceptPlain, Expiries: c.presented}
 	if c.ClientCA == "" {
 		return nil
 	}
@@ -211,13 +217,39 @@ func (c *certificates) bundle(flag, file string) (func() *pki.Bundle, error) {
 
 // watchExpiry exports a certificate's expiry time as a metric and in the node's vitals. An expired
 // certificate does not prevent startup: the node can do the rest of its work, and picks up the renewal.
-func (c *certificates) watchExpiry(use, file string, expiry func() time.Time) {
-	c.expiries[use] = expiry
-	if at := expiry(); time.Now().After(at) {
+func (c *certificates) watchExpiry(use, file string, expires func() time.Time) {
+	c.expiries[use] = expires
+	if at := expires(); time.Now().After(at) {
 		c.log.Warn("a certificate has expired", "file", file, "at", at, "hint", "renew it (assent secure cert); no restart is needed")
 	}
-	c.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "assent_certificate_expiry_timestamp_seconds", ConstLabels: prometheus.Labels{"use": use},
-		Help: "Unix time at which a certificate in use expires; for a CA file, the earliest expiry.",
-	}, func() float64 { return float64(expiry().Unix()) }))
+	options := prometheus.GaugeOpts{Name: expiryMetric, Help: expiryHelp, ConstLabels: prometheus.Labels{"use": use}}
+	c.registry.MustRegister(prometheus.NewGaugeFunc(options, func() float64 { return float64(expires().Unix()) }))
+}
+
+const (
+	expiryMetric = "assent_certificate_expiry_timestamp_seconds"
+	expiryHelp   = "Unix time at which a certificate in use expires; for a CA file, services or clients, the earliest expiry."
+)
+
+// presentedGauge exports the earliest expiry among the certificates of services or of clients, while one is due.
+type presentedGauge struct {
+	watch *expiry.Watch
+	use   string
+}
+
+func (g presentedGauge) desc() *prometheus.Desc {
+	return prometheus.NewDesc(expiryMetric, expiryHelp, nil, prometheus.Labels{"use": g.use})
+}
+
+// Describe implements prometheus.Collector.
+func (g presentedGauge) Describe(ch chan<- *prometheus.Desc) { ch <- g.desc() }
+
+// Collect implements prometheus.Collector.
+func (g presentedGauge) Collect(ch chan<- prometheus.Metric) {
+	for _, c := range g.watch.Due(time.Now()) {
+		if c.Use == g.use {
+			ch <- prometheus.MustNewConstMetric(g.desc(), prometheus.GaugeValue, float64(c.Expires.Unix()))
+			return
+		}
+	}
 }

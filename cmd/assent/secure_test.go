@@ -231,6 +231,23 @@ func TestPeerPortAcceptsOnlyNodeCertificates(t *testing.T) {
 	}
 }
 
+func TestAClientCertificateIsReportedBeforeItExpires(t *testing.T) {
+	s := newSecured(t)
+	s.serve()
+	const gauge = `assent_certificate_expiry_timestamp_seconds{use="client"}`
+	s.expect("a certificate for two years", "https", s.pair("clients/shop"), 200)
+	if _, metrics := s.get("https", "/metrics", s.token, nil); strings.Contains(metrics, gauge) {
+		t.Errorf("a certificate for two years is reported")
+	}
+	s.run("secure", "cert", s.dir, "--client", "shop="+pki.Names(s.pair("clients/shop").Leaf)[0], "--valid-for", "1h")
+	s.expect("a certificate for an hour", "https", s.pair("clients/shop"), 200)
+	_, metrics := s.get("https", "/metrics", s.token, nil)
+	_, list := s.get("https", "/v1/findings", s.token, nil)
+	if !strings.Contains(metrics, gauge) || !strings.Contains(list, "The certificate of client shop expires in") {
+		t.Errorf("a certificate for an hour is not in both the metrics and the findings: %s", list)
+	}
+}
+
 func TestNodeCertificateRenewalNeedsNoRestart(t *testing.T) {
 	s := newSecured(t)
 	s.serve()

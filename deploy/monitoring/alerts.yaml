@@ -283,17 +283,17 @@ groups:
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentmemorylow
 
       - alert: AssentCertificateExpires
-        expr: assent_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        expr: (assent_certificate_expiry_timestamp_seconds or assent_agent_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
         labels: {severity: warning, finding: certificate_expires}
         annotations:
-          summary: "The {{ $labels.use }} certificate of {{ $labels.instance }} is valid for less than 14 more days"
+          summary: "The {{ $labels.use }} certificate in use at {{ $labels.instance }} is valid for less than 14 more days"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcertificateexpires
 
       - alert: AssentCertificateExpires
-        expr: assent_certificate_expiry_timestamp_seconds - time() < 2 * 86400
+        expr: (assent_certificate_expiry_timestamp_seconds or assent_agent_certificate_expiry_timestamp_seconds) - time() < 2 * 86400
         labels: {severity: critical, finding: certificate_expires}
         annotations:
-          summary: "The {{ $labels.use }} certificate of {{ $labels.instance }} is valid for less than 2 more days"
+          summary: "The {{ $labels.use }} certificate in use at {{ $labels.instance }} is valid for less than 2 more days"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcertificateexpires
 
       - alert: AssentFileUnusable
@@ -363,6 +363,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} knows idempotency keys for less than a day"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentidempotencyshort
+
+      - alert: AssentIdempotencySlow
+        expr: assent_idempotency_filter_bytes{kind="used"} / ignoring (kind) assent_idempotency_filter_bytes{kind="needed"} < 0.75
+        for: 15m
+        labels: {severity: warning, finding: idempotency_slow}
+        annotations:
+          summary: "{{ $labels.instance }} has too little memory for its idempotency keys"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentidempotencyslow
 
       - alert: AssentOverloaded
         expr: sum by (job, cluster, reason) (rate(assent_overload_refusals_total[2m])) > 0

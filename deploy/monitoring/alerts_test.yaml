@@ -410,6 +410,23 @@ tests:
               summary: "a1 knows idempotency keys for less than a day"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentidempotencyshort
 
+  - name: one node lacks memory for its idempotency keys, and another has no keys
+    interval: 1m
+    input_series:
+      - {series: 'assent_idempotency_filter_bytes{cluster="a", instance="a1", kind="used"}', values: 50x20}
+      - {series: 'assent_idempotency_filter_bytes{cluster="a", instance="a1", kind="needed"}', values: 100x20}
+      - {series: 'assent_idempotency_filter_bytes{cluster="a", instance="a2", kind="used"}', values: 0x20}
+      - {series: 'assent_idempotency_filter_bytes{cluster="a", instance="a2", kind="needed"}', values: 0x20}
+    alert_rule_test:
+      - {alertname: AssentIdempotencySlow, eval_time: 0m, exp_alerts: []}
+      - alertname: AssentIdempotencySlow
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: idempotency_slow, severity: warning, instance: a1}
+            exp_annotations:
+              summary: "a1 has too little memory for its idempotency keys"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentidempotencyslow
+
   - name: a certificate is about to expire, and is renewed
     interval: 1m
     input_series:
@@ -421,18 +438,18 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: a, finding: certificate_expires, severity: warning, instance: a1, use: api}
             exp_annotations:
-              summary: "The api certificate of a1 is valid for less than 14 more days"
+              summary: "The api certificate in use at a1 is valid for less than 14 more days"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcertificateexpires
       - alertname: AssentCertificateExpires
         eval_time: 2m
         exp_alerts:
           - exp_labels: {cluster: a, finding: certificate_expires, severity: warning, instance: a1, use: api}
             exp_annotations:
-              summary: "The api certificate of a1 is valid for less than 14 more days"
+              summary: "The api certificate in use at a1 is valid for less than 14 more days"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcertificateexpires
           - exp_labels: {cluster: a, finding: certificate_expires, severity: critical, instance: a1, use: api}
             exp_annotations:
-              summary: "The api certificate of a1 is valid for less than 2 more days"
+              summary: "The api certificate in use at a1 is valid for less than 2 more days"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcertificateexpires
       - {alertname: AssentCertificateExpires, eval_time: 3m, exp_alerts: []}
 

@@ -7703,7 +7703,10 @@ type ListFindingsResponse struct {
 	Findings []*Finding `protobuf:"bytes,4,rep,name=findings,proto3" json:"findings,omitempty"`
 	// The parts that could not be read: cluster, vitals, services, waits or hazards. If there are
 	// any, status is not ok.
-	Missing       []string `protobuf:"bytes,5,rep,name=missing,proto3" json:"missing,omitempty"`
+	Missing []string `protobuf:"bytes,5,rep,name=missing,proto3" json:"missing,omitempty"`
+	// How long idempotency keys are kept at the present load, on the node that keeps them for the
+	// shortest time. It is absent unless a history has keys.
+	KeysKeptFor   *durationpb.Duration `protobuf:"bytes,6,opt,name=keys_kept_for,proto3" json:"keys_kept_for,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7769,6 +7772,13 @@ func (x *ListFindingsResponse) GetFindings() []*Finding {
 func (x *ListFindingsResponse) GetMissing() []string {
 	if x != nil {
 		return x.Missing
+	}
+	return nil
+}
+
+func (x *ListFindingsResponse) GetKeysKeptFor() *durationpb.Duration {
+	if x != nil {
+		return x.KeysKeptFor
 	}
 	return nil
 }
@@ -8654,13 +8664,14 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x06detail\x18\x04 \x01(\tR\x06detail\x12\x0e\n" +
 	"\x02by\x18\x05 \x01(\tR\x02by\x12\x16\n" +
 	"\x06reason\x18\x06 \x01(\tR\x06reason\"\x15\n" +
-	"\x13ListFindingsRequest\"\xb8\x01\n" +
+	"\x13ListFindingsRequest\"\xf9\x01\n" +
 	"\x14ListFindingsResponse\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\tR\x06status\x12*\n" +
 	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x12\n" +
 	"\x04node\x18\x03 \x01(\tR\x04node\x12.\n" +
 	"\bfindings\x18\x04 \x03(\v2\x12.assent.v1.FindingR\bfindings\x12\x18\n" +
-	"\amissing\x18\x05 \x03(\tR\amissing\"\x97\x03\n" +
+	"\amissing\x18\x05 \x03(\tR\amissing\x12?\n" +
+	"\rkeys_kept_for\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\rkeys_kept_for\"\x97\x03\n" +
 	"\aFinding\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1a\n" +
 	"\bseverity\x18\x02 \x01(\tR\bseverity\x12\x18\n" +
@@ -9093,97 +9104,98 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	114, // 125: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
 	114, // 126: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
 	99,  // 127: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
-	114, // 128: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
-	100, // 129: assent.v1.Finding.affected:type_name -> assent.v1.Affected
-	114, // 130: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
-	101, // 131: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
-	63,  // 132: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
-	62,  // 133: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
-	63,  // 134: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
-	62,  // 135: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
-	14,  // 136: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
-	17,  // 137: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
-	19,  // 138: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
-	23,  // 139: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
-	24,  // 140: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
-	25,  // 141: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
-	26,  // 142: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
-	30,  // 143: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
-	36,  // 144: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
-	37,  // 145: assent.v1.TransactionService.GetKeyOutcome:input_type -> assent.v1.GetKeyOutcomeRequest
-	39,  // 146: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
-	43,  // 147: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
-	45,  // 148: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
-	48,  // 149: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
-	49,  // 150: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
-	50,  // 151: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
-	51,  // 152: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
-	52,  // 153: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
-	53,  // 154: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
-	61,  // 155: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
-	78,  // 156: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
-	79,  // 157: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
-	83,  // 158: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
-	81,  // 159: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
-	69,  // 160: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
-	76,  // 161: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
-	71,  // 162: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
-	72,  // 163: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
-	73,  // 164: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
-	74,  // 165: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
-	84,  // 166: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
-	85,  // 167: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
-	86,  // 168: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
-	87,  // 169: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
-	88,  // 170: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
-	89,  // 171: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
-	90,  // 172: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
-	94,  // 173: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
-	97,  // 174: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
-	56,  // 175: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
-	56,  // 176: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
-	22,  // 177: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
-	56,  // 178: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
-	56,  // 179: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
-	56,  // 180: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
-	27,  // 181: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
-	31,  // 182: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
-	56,  // 183: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
-	38,  // 184: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
-	40,  // 185: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
-	44,  // 186: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
-	46,  // 187: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
-	56,  // 188: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
-	56,  // 189: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
-	56,  // 190: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
-	55,  // 191: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
-	55,  // 192: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
-	54,  // 193: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
-	66,  // 194: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
-	66,  // 195: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
-	80,  // 196: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
-	66,  // 197: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
-	82,  // 198: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
-	70,  // 199: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
-	66,  // 200: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
-	66,  // 201: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
-	75,  // 202: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
-	75,  // 203: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
-	75,  // 204: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
-	91,  // 205: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
-	91,  // 206: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
-	91,  // 207: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
-	91,  // 208: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
-	91,  // 209: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
-	91,  // 210: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
-	91,  // 211: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
-	95,  // 212: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
-	98,  // 213: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
-	175, // [175:214] is the sub-list for method output_type
-	136, // [136:175] is the sub-list for method input_type
-	136, // [136:136] is the sub-list for extension type_name
-	136, // [136:136] is the sub-list for extension extendee
-	0,   // [0:136] is the sub-list for field type_name
+	112, // 128: assent.v1.ListFindingsResponse.keys_kept_for:type_name -> google.protobuf.Duration
+	114, // 129: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
+	100, // 130: assent.v1.Finding.affected:type_name -> assent.v1.Affected
+	114, // 131: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
+	101, // 132: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
+	63,  // 133: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
+	62,  // 134: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
+	63,  // 135: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
+	62,  // 136: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
+	14,  // 137: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
+	17,  // 138: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
+	19,  // 139: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
+	23,  // 140: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
+	24,  // 141: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
+	25,  // 142: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
+	26,  // 143: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
+	30,  // 144: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
+	36,  // 145: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
+	37,  // 146: assent.v1.TransactionService.GetKeyOutcome:input_type -> assent.v1.GetKeyOutcomeRequest
+	39,  // 147: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
+	43,  // 148: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
+	45,  // 149: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
+	48,  // 150: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
+	49,  // 151: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
+	50,  // 152: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
+	51,  // 153: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
+	52,  // 154: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
+	53,  // 155: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
+	61,  // 156: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
+	78,  // 157: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
+	79,  // 158: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
+	83,  // 159: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
+	81,  // 160: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
+	69,  // 161: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
+	76,  // 162: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
+	71,  // 163: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
+	72,  // 164: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
+	73,  // 165: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
+	74,  // 166: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
+	84,  // 167: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
+	85,  // 168: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
+	86,  // 169: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
+	87,  // 170: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
+	88,  // 171: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
+	89,  // 172: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
+	90,  // 173: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
+	94,  // 174: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
+	97,  // 175: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
+	56,  // 176: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
+	56,  // 177: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
+	22,  // 178: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
+	56,  // 179: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
+	56,  // 180: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
+	56,  // 181: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
+	27,  // 182: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
+	31,  // 183: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
+	56,  // 184: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
+	38,  // 185: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
+	40,  // 186: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
+	44,  // 187: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
+	46,  // 188: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
+	56,  // 189: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
+	56,  // 190: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
+	56,  // 191: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
+	55,  // 192: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
+	55,  // 193: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
+	54,  // 194: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
+	66,  // 195: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
+	66,  // 196: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
+	80,  // 197: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
+	66,  // 198: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
+	82,  // 199: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
+	70,  // 200: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
+	66,  // 201: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
+	66,  // 202: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
+	75,  // 203: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
+	75,  // 204: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
+	75,  // 205: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
+	91,  // 206: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
+	91,  // 207: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
+	91,  // 208: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
+	91,  // 209: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
+	91,  // 210: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
+	91,  // 211: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
+	91,  // 212: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
+	95,  // 213: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
+	98,  // 214: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
+	176, // [176:215] is the sub-list for method output_type
+	137, // [137:176] is the sub-list for method input_type
+	137, // [137:137] is the sub-list for extension type_name
+	137, // [137:137] is the sub-list for extension extendee
+	0,   // [0:137] is the sub-list for field type_name
 }
 
 func init() { file_assent_v1_assent_proto_init() }

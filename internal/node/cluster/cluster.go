@@ -50,6 +50,7 @@ import (
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/node/cluster/peer"
 	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/node/expiry"
 	"github.com/assent-tx/assent/internal/node/replog"
 	"github.com/assent-tx/assent/internal/node/rm/reach"
 	"github.com/assent-tx/assent/internal/protocol/reason"
@@ -87,6 +88,8 @@ type Config struct {
 	FailoverChecked func(result string)
 	// Certificates return the expiry times of this node's certificates, keyed by use.
 	Certificates map[string]func() time.Time
+	// Presented has the certificates of services and clients that are about to expire. It may be nil.
+	Presented *expiry.Watch
 	// Files report problems with the files named in this node's settings, keyed by flag.
 	Files map[string]func() error
 	// Exposed reports, by flag, a file with a secret that every user of the machine can read.

@@ -62,6 +62,7 @@ func (c *Cluster) OwnVitals() (wire.Vitals, error) {
 	for _, use := range slices.Sorted(maps.Keys(c.cfg.Certificates)) {
 		v.Certificates = append(v.Certificates, wire.Certificate{Use: use, Expires: c.cfg.Certificates[use]()})
 	}
+	v.Presented = c.cfg.Presented.Due(time.Now())
 	v.Unusable, v.Exposed = failingFiles(c.cfg.Files), failingFiles(c.cfg.Exposed)
 	if c.cfg.AgentsDown != nil {
 		v.AgentsDown = c.cfg.AgentsDown()

@@ -101,6 +101,10 @@ func (w *world) expires(in time.Duration) {
 	w.vitals[0].Certificates = []wire.Certificate{{Use: "api", Expires: ago(-90 * day)}, {Use: "peer", Expires: ago(-in)}}
 }
 
+func (w *world) keyFilters(used, needed int64) {
+	w.vitals[0].History = &wire.Archive{KeysInUse: true, MaxAge: day, FilterBytes: used, FilterBytesNeeded: needed}
+}
+
 func (w *world) failingInstance(d time.Duration, lastError string) {
 	w.a.Instances = []wire.Instance{{Name: "pod-1"}, {Name: "pod-2", Health: wire.InstanceHealth{FailingSince: ago(d), LastError: lastError}}}
 }
@@ -283,6 +287,15 @@ var cases = []struct {
 	{"valid", "", "", func(w *world) { w.expires(expiryWarning) }},
 	{"expires", "warning certificate_expires n1", "peer certificate of node n1 expires in 5 days", func(w *world) { w.expires(5 * day) }},
 	{"expired", "critical certificate_expires n1", "expired 2 h ago", func(w *world) { w.expires(-2 * time.Hour) }},
+	{"a service's certificate", "warning certificate_expires service a", "service a at b:1 expires in 3 days", func(w *world) {
+		w.vitals[0].Presented = []wire.PresentedCertificate{{Use: "service", Holder: "a", Address: "a:1", Expires: ago(-5 * day)}}
+		w.vitals[1].Presented = []wire.PresentedCertificate{{Use: "service", Holder: "a", Address: "b:1", Expires: ago(-3 * day)}}
+	}},
+	{"a client's certificate", "critical certificate_expires client shop", "client shop expires in 2 h", func(w *world) {
+		w.vitals[1].Presented = []wire.PresentedCertificate{{Use: "client", Holder: "shop", Expires: ago(-2 * time.Hour)}}
+	}},
+	{"filters are nearly whole", "", "", func(w *world) { w.keyFilters(90<<20, 100<<20) }},
+	{"filters lack memory", "warning idempotency_slow n1", "50 MiB of the 100 MiB", func(w *world) { w.keyFilters(50<<20, 100<<20) }},
 	{"unusable file", "warning file_unusable n2", "--identities: line 3", func(w *world) {
 		w.vitals[1].Unusable = []wire.UnusableFile{{Flag: "--identities", Why: "line 3"}}
 	}},

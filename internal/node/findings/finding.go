@@ -57,6 +57,7 @@ const (
 	HistoryGap         Kind = "history_gap"
 	HistoryShort       Kind = "history_short"
 	KeysShort          Kind = "idempotency_short"
+	KeysSlow           Kind = "idempotency_slow"
 	Overload           Kind = "overload"
 	KeyQueue           Kind = "key_queue"
 	NoKeys             Kind = "no_keys"
@@ -105,6 +106,7 @@ var Alerts = map[Kind]string{
 	HistoryGap:         "AssentHistoryGap",
 	HistoryShort:       "AssentHistoryShort",
 	KeysShort:          "AssentIdempotencyShort",
+	KeysSlow:           "AssentIdempotencySlow",
 	Overload:           "AssentOverloaded",
 	KeyQueue:           "AssentKeyQueueLong",
 	NoKeys:             "AssentServiceDeclaresNoKeys",

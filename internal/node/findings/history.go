@@ -1,8 +1,10 @@
 package findings
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -27,7 +29,41 @@ func (s *Snapshot) historyFindings(v *wire.Vitals) []Finding {
 			f.Affected = append(f.Affected, Affected{Text: "Requests with a new idempotency key get HISTORY_INCOMPLETE, unless another node can lead their shard."})
 		}
 	}
-	return append(list, s.keysShort(v)...)
+	return slices.Concat(list, s.keysShort(v), keysSlow(v))
+}
+
+// KeysKeptFor returns the shortest time for which a node keeps idempotency keys at the present load. It is 0 if no
+// node has a history of keys.
+func (s *Snapshot) KeysKeptFor() (shortest time.Duration) {
+	for i := range s.Vitals {
+		a := s.Vitals[i].History
+		if a == nil || a.Off || !a.KeysInUse {
+			continue
+		}
+		kept := max(a.KeysExpectedFor(s.At).Truncate(time.Second), time.Second)
+		shortest = min(cmp.Or(shortest, kept), kept)
+	}
+	return shortest
+}
+
+// keysSlow reports filters that have lost a quarter of their size. About half of them have then been halved, and have
+// 25 times the false positives.
+func keysSlow(v *wire.Vitals) []Finding {
+	a := v.History
+	if 4*a.FilterBytes >= 3*a.FilterBytesNeeded {
+		return nil
+	}
+	return []Finding{{
+		Kind: KeysSlow, Severity: Warning, Subject: v.Name,
+		Cause: fmt.Sprintf("Node %s has %s of the %s of memory that its idempotency keys need",
+			v.Name, formatBytes(uint64(a.FilterBytes)), formatBytes(uint64(a.FilterBytesNeeded))),
+		Affected:    []Affected{{Text: "While it leads, each request with a new key reads many files of the history."}},
+		NotAffected: "Every key is still found.", Outlook: needsOperator,
+		Ways: []Way{
+			{Case: "The node can get more memory", Advice: "Raise its limit by eight times what is missing, and restart it."},
+			{Case: "Keys need not be kept so long", Advice: "Lower --history or --history-bytes, and restart the node."},
+		},
+	}}
 }
 
 func (s *Snapshot) keysShort(v *wire.Vitals) []Finding {

@@ -9,12 +9,10 @@ import (
 )
 
 const (
-	slowLog        = 100 * time.Millisecond
-	minWrites      = 100 // with fewer writes, a single outlier sets the 99th percentile
-	diskReserve    = 2   // warn below this multiple of the free space at which a node rejects work
-	expiryWarning  = 14 * day
-	expiryCritical = 2 * day
-	maxBackupAge   = 2 * day
+	slowLog      = 100 * time.Millisecond
+	minWrites    = 100 // with fewer writes, a single outlier sets the 99th percentile
+	diskReserve  = 2   // warn below this multiple of the free space at which a node rejects work
+	maxBackupAge = 2 * day
 )
 
 // nodeFindings returns the findings that are derived from the nodes' vitals.
@@ -23,7 +21,7 @@ func (s *Snapshot) nodeFindings() (all []Finding) {
 		v := &s.Vitals[i]
 		all = slices.Concat(all, s.logSlow(v), diskLow(v), memoryLow(v), s.certificates(v), unusableFiles(v), exposedFiles(v), s.historyFindings(v))
 	}
-	return slices.Concat(all, s.backupOld(), s.overload())
+	return slices.Concat(all, s.presentedCertificates(), s.backupOld(), s.overload())
 }
 
 func (s *Snapshot) logSlow(v *wire.Vitals) []Finding {
@@ -59,33 +57,6 @@ func diskLow(v *wire.Vitals) []Finding {
 	}
 	if v.DiskLow {
 		f.Severity, f.Affected[0].Text = Critical, "It is rejecting new transactions."
-	}
-	return []Finding{f}
-}
-
-// certificates reports the node's earliest-expiring certificate, if it expires soon or has expired.
-func (s *Snapshot) certificates(v *wire.Vitals) []Finding {
-	if len(v.Certificates) == 0 {
-		return nil
-	}
-	c := slices.MinFunc(v.Certificates, func(a, b wire.Certificate) int { return a.Expires.Compare(b.Expires) })
-	left, which := c.Expires.Sub(s.At), "The "+c.Use+" certificate of node "+v.Name
-	if left >= expiryWarning {
-		return nil
-	}
-	f := Finding{
-		Kind: CertificateExpires, Severity: Warning, Subject: v.Name, Cause: which + " expires in " + Span(left), Outlook: needsOperator,
-		Affected: []Affected{{Text: "After that, new connections that depend on it will fail."}},
-		Ways: []Way{
-			{Case: "Assent issued it", Advice: "Renew it, and copy the files to the node. No restart is needed.", Command: "assent secure cert FOLDER --node " + v.Name},
-			{Case: "It is a CA certificate, or was issued elsewhere", Advice: "Get a new one, and replace the file."},
-		},
-	}
-	if left < expiryCritical {
-		f.Severity = Critical
-	}
-	if left <= 0 {
-		f.Since, f.Cause, f.Affected[0].Text = c.Expires, which+" expired "+Span(-left)+" ago", "New connections that depend on it fail."
 	}
 	return []Finding{f}
 }

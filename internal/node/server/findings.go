@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"net/url"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
 	"github.com/assent-tx/assent/internal/node/auth/access"
 	"github.com/assent-tx/assent/internal/node/findings"
@@ -37,6 +39,7 @@ func (g *guard) Snapshot(ctx context.Context) (*findings.Snapshot, error) {
 
 func findingsJSON(snapshot *findings.Snapshot) *rest.FindingList {
 	out := &rest.FindingList{Status: snapshot.Status(), At: rest.TimeOf(snapshot.At), Node: snapshot.Cluster.Node, Findings: []rest.Finding{}, Missing: snapshot.Missing}
+	out.KeysKeptFor = rest.NonZero(snapshot.KeysKeptFor())
 	for _, f := range snapshot.Findings {
 		one := rest.Finding{
 			Kind: string(f.Kind), Severity: string(f.Severity), Subject: f.Subject, Cause: f.Cause, Since: rest.TimeOf(f.Since), Said: utf8Only(f.Said),
@@ -55,6 +58,9 @@ func findingsJSON(snapshot *findings.Snapshot) *rest.FindingList {
 
 func findingsProto(snapshot *findings.Snapshot) *assentv1.ListFindingsResponse {
 	out := &assentv1.ListFindingsResponse{Status: snapshot.Status(), At: timestamp(snapshot.At), Node: snapshot.Cluster.Node, Missing: snapshot.Missing}
+	if kept := snapshot.KeysKeptFor(); kept > 0 {
+		out.KeysKeptFor = durationpb.New(kept)
+	}
 	for _, f := range snapshot.Findings {
 		one := &assentv1.Finding{
 			Kind: string(f.Kind), Severity: string(f.Severity), Subject: f.Subject, Cause: f.Cause, Since: timestamp(f.Since), Said: utf8Only(f.Said),

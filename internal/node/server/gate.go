@@ -12,6 +12,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/auth/access"
 	"github.com/assent-tx/assent/internal/node/auth/login"
+	"github.com/assent-tx/assent/internal/node/expiry"
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -125,6 +126,9 @@ func (s *Server) identify(ctx context.Context, v sender, r rule) (*access.Identi
 		return nil, ids.Untrusted(v.tls.PeerCertificates[0])
 	}
 	identity, err := ids.Certificate(v.tls.PeerCertificates[0])
+	if err == nil {
+		s.tls.Expiries.Saw(time.Now(), expiry.Holder{Use: wire.ClientCertificate, Name: identity.Name}, "", expiry.Of(v.tls.VerifiedChains))
+	}
 	if err != nil && r.allowAnonymous {
 		return anonymous, nil // a client withholds its token until it has identified the cluster
 	}

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/assent-tx/assent/internal/listen"
+	"github.com/assent-tx/assent/internal/node/expiry"
 )
 
 // TLS configures TLS for both protocols. Its functions are called for each handshake.
@@ -27,6 +28,7 @@ type TLS struct {
 	Certificate       func() *tls.Certificate
 	ClientAuthorities func() *x509.CertPool // client CAs; nil means that no client certificate is requested
 	AcceptPlain       bool                  // also serve plaintext connections
+	Expiries          *expiry.Watch         // is told the certificates that authenticate clients; may be nil
 }
 
 // The ALPN protocols. REST uses only HTTP/1.1, because its limits assume one request per connection at a time.

@@ -34,6 +34,8 @@ type Vitals struct {
 	Refusals     map[string]int `json:"Refusals"`         // recent API rejections at a limit, by reason: OVERLOADED, OUTBOX_FULL, TOO_MANY_WAITERS
 	NoKeys       map[string]int `json:"NoKeys"`           // recent operations without keys, by service
 
+	Presented []PresentedCertificate `json:"Presented,omitzero"` // earliest first; the list is capped
+
 	Overloads []Overload `json:"Overloads,omitzero"` // of the shards that it leads, in no order
 
 	// The findings of the sweep. Only the leader of shard 0 has any. The lists are capped.
@@ -80,6 +82,20 @@ type Certificate struct {
 	Use     string    `json:"Use"` // api, peer, participant, client-ca, peer-ca or participant-ca
 	Expires time.Time `json:"Expires"`
 }
+
+// PresentedCertificate is the certificate of a service or a client that is about to expire, or has expired.
+type PresentedCertificate struct {
+	Use     string    `json:"Use"`              // ServiceCertificate or ClientCertificate
+	Holder  string    `json:"Holder"`           // the name of the service, or the client's identity
+	Address string    `json:"Address,omitzero"` // of a service
+	Expires time.Time `json:"Expires"`
+}
+
+// The uses of a PresentedCertificate.
+const (
+	ServiceCertificate = "service"
+	ClientCertificate  = "client"
+)
 
 // DisabledOperations are the declared operations that a service reports it cannot run.
 type DisabledOperations struct {

@@ -222,6 +222,7 @@ func (b *callBatch) send() {
 
 	rest := outcome{err: err}
 	if err == nil {
+		t.watchCertificate(resp.conn, &b.req)
 		if err = checkStream(resp); err != nil {
 			// Such a response says nothing about any call. Most likely the route is gone, as after a downgrade.
 			b.Leave()

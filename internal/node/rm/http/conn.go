@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/node/expiry"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
 )
@@ -54,6 +55,8 @@ type conn struct {
 	br   *bufio.Reader
 	bw   *bufio.Writer
 	used time.Time // when it became idle
+
+	certificate expiry.Certificate // the service's
 }
 
 // link is an established connection with its TLS and proxy layers.
@@ -347,7 +350,7 @@ func (p *pool) dial(ctx context.Context, u *url.URL) (*conn, error) {
 		}
 		return nil, err
 	}
-	c.link = *made
+	c.link, c.certificate = *made, certificateOf(made, u)
 	c.br, c.bw = bufio.NewReaderSize(c, connReadBytes), bufio.NewWriterSize(made, connWriteBytes)
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -16,6 +16,7 @@ type outgoing struct {
 	url           *url.URL // shared; never modified
 	names, values []string // header lines; names are canonical
 	body          []byte
+	service       string
 	get           bool // otherwise it is a POST
 }
 

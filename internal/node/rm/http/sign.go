@@ -32,7 +32,7 @@ func (t *Transport) sign(r *outgoing, c *rm.Call) bool {
 // newBatchRequest returns the signed request for a batch or a probe.
 func (t *Transport) newBatchRequest(service string, u *url.URL, body []byte) outgoing {
 	r := outgoing{
-		url: u, body: body,
+		url: u, body: body, service: service,
 		names: []string{"Content-Type", "User-Agent", "Accept-Encoding"}, values: []string{batch.ContentType, userAgent, "identity"},
 	}
 	if t.signingKeys != nil {

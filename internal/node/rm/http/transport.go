@@ -19,6 +19,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/assent-tx/assent/internal/node/expiry"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
 	"github.com/assent-tx/assent/internal/protocol/signature"
@@ -32,6 +33,8 @@ type Config struct {
 	TLS             *tls.Config   // for https endpoints; nil means the system's roots
 
 	Authorities func() *x509.CertPool // if not nil, called per connection for CAs that replace TLS.RootCAs
+
+	Expiries *expiry.Watch // is told the services' certificates; may be nil
 
 	Lookup func(ctx context.Context, host string) ([]string, error) // resolves a host name. Default: the system's resolver
 
@@ -86,6 +89,9 @@ type Transport struct {
 	urls       map[string]*url.URL     // parsed once; at most maxParsedURLs
 	batchers   map[batcherKey]*batcher // likewise
 	background sync.WaitGroup          // batches and probes; grows only under mu, before ctx ends
+
+	rechecked      map[target]bool // see mayRecheck
+	recheckedSince time.Time
 }
 
 const maxParsedURLs = 4096
@@ -142,6 +148,7 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 	}
 	req := newRequest(u, c, encode(c))
 	defer req.free()
+	req.service = c.Service
 	action := e.Actions[c.Action]
 	credential, err := t.authorize(req, action.Credential)
 	if err != nil {
@@ -285,6 +292,7 @@ func (t *Transport) roundTrip(a *queue.Attempt, req *outgoing, buf *bytes.Buffer
 	if err != nil {
 		return nil, nil, err
 	}
+	t.watchCertificate(resp.conn, req)
 	cut = resp.readBody(buf)
 	a.Leave() // must precede reuse of the connection
 	if cut == nil && buf.Len() <= rm.MaxAnswerBytes {

@@ -7,6 +7,8 @@ type FindingList struct {
 	Node     string    `json:"node,omitzero"`
 	Findings []Finding `json:"findings"`
 	Missing  []string  `json:"missing,omitempty"`
+
+	KeysKeptFor Duration `json:"keys_kept_for,omitzero"`
 }
 
 // Finding is one root cause with all its consequences.

@@ -1,0 +1,78 @@
+package findings
+
+import (
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+const (
+	expiryWarning  = 14 * day
+	expiryCritical = 2 * day
+)
+
+// certificates reports the node's earliest-expiring certificate, if it expires soon or has expired.
+func (s *Snapshot) certificates(v *wire.Vitals) []Finding {
+	if len(v.Certificates) == 0 {
+		return nil
+	}
+	c := slices.MinFunc(v.Certificates, func(a, b wire.Certificate) int { return a.Expires.Compare(b.Expires) })
+	if c.Expires.Sub(s.At) >= expiryWarning {
+		return nil
+	}
+	f := s.expiring(v.Name, "The "+c.Use+" certificate of node "+v.Name, c.Expires)
+	f.Ways = renewals("the node", "--node "+v.Name)
+	return []Finding{f}
+}
+
+// presentedCertificates reports each service and client whose certificate is about to expire, as any node has seen it.
+func (s *Snapshot) presentedCertificates() (all []Finding) {
+	var seen []wire.PresentedCertificate
+	for i := range s.Vitals {
+		seen = append(seen, s.Vitals[i].Presented...)
+	}
+	slices.SortStableFunc(seen, func(a, b wire.PresentedCertificate) int { return a.Expires.Compare(b.Expires) })
+	reported := map[string]bool{}
+	for _, c := range seen {
+		subject := c.Use + " " + c.Holder
+		if reported[subject] {
+			continue
+		}
+		reported[subject] = true
+		which, flag := "The certificate of "+subject, "--client NAME=SUBJECT"
+		if c.Use == wire.ServiceCertificate {
+			which, flag = which+" at "+c.Address, "--service "+c.Holder+"=HOST"
+		}
+		f := s.expiring(subject, which, c.Expires)
+		f.Ways = renewals("each instance", flag)
+		f.Outlook = "This clears about a minute after its last use, once the " + c.Use + " has connected with a new one."
+		all = append(all, f)
+	}
+	return all
+}
+
+func (s *Snapshot) expiring(subject, which string, expires time.Time) Finding {
+	left := expires.Sub(s.At)
+	f := Finding{
+		Kind: CertificateExpires, Severity: Warning, Subject: subject, Cause: which + " expires in " + Span(left), Outlook: needsOperator,
+		Affected: []Affected{{Text: "After that, new connections that depend on it will fail."}},
+	}
+	if left < expiryCritical {
+		f.Severity = Critical
+	}
+	if left <= 0 {
+		f.Since, f.Cause, f.Affected[0].Text = expires, which+" expired "+Span(-left)+" ago", "New connections that depend on it fail."
+	}
+	return f
+}
+
+func renewals(where, flag string) []Way {
+	return []Way{
+		{
+			Case: "Assent issued it", Advice: "Renew it, and copy the files to " + where + ". No restart is needed.",
+			Command: "assent secure cert FOLDER " + flag,
+		},
+		{Case: "It is a CA certificate, or was issued elsewhere", Advice: "Get a new one, and replace the file."},
+	}
+}
