@@ -80,7 +80,7 @@ metadata:
     app.kubernetes.io/name: assent
     app.kubernetes.io/instance: "assent"
   annotations:
-    checksum/pod: "4be5c82608055db8d64d52261fbbab9e300db180825447ab8fbaf085a2115d16"
+    checksum/pod: "f8b0e9b570429c9cb085f6b14e8b98b22a4578ccca85b50d8867ecb2cf5dae93"
 spec:
   replicas: 3
   serviceName: assent-nodes
@@ -117,6 +117,14 @@ spec:
                   app.kubernetes.io/instance: assent
                   app.kubernetes.io/name: assent
               topologyKey: kubernetes.io/hostname
+      topologySpreadConstraints:
+      - labelSelector:
+          matchLabels:
+            app.kubernetes.io/instance: assent
+            app.kubernetes.io/name: assent
+        maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: ScheduleAnyway
       containers:
         - name: assent
           image: "assent:latest"
@@ -153,6 +161,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: ASSENT_ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - name: GOMEMLIMIT
               value: 819MiB
           ports:

@@ -116,7 +116,7 @@ func TestPlainManifestsAreThoseOfTheChart(t *testing.T) {
 	if *update {
 		text, err := helm(t, "template", "assent", chart)
 		check(t, err)
-		head := "# Three nodes. They need a Secret and an image: see " + chart + "/README.md.\n# Made from the chart by: " + command + "\n"
+		head := "# Three nodes. They need a Secret and an image: see " + chart + "/README.md.\n# Generated from the chart by: " + command + "\n"
 		check(t, os.WriteFile("assent.yaml", []byte(head+text), 0o644))
 	}
 	plain, err := os.ReadFile("assent.yaml")
@@ -144,7 +144,7 @@ func TestValuesReachTheManifests(t *testing.T) {
 		"anti-affinity":     maps.Equal(apart.LabelSelector.MatchLabels, template.Labels),
 		"disruption budget": maps.Equal(m.budget.Spec.Selector.MatchLabels, template.Labels) && m.budget.Spec.MaxUnavailable.IntValue() == 1,
 		"scheduling":        len(pod.NodeSelector) == 1 && len(pod.Tolerations) == 1 && len(pod.TopologySpreadConstraints) == 1,
-		"extras":            len(template.Annotations) == 2 && len(c.Env) == 4 && len(c.VolumeMounts) == 4 && len(pod.Volumes) == 3,
+		"extras":            len(template.Annotations) == 2 && len(c.Env) == 5 && len(c.VolumeMounts) == 4 && len(pod.Volumes) == 3,
 	} {
 		if !holds {
 			t.Error("does not match the values:", what)

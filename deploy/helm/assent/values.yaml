@@ -29,6 +29,7 @@ agents: {}
 #    podAnnotations: {}
 #    nodeSelector: {}
 #    tolerations: []
+#    topologySpreadConstraints: []
 
 # Time for in-flight requests when a pod terminates. The grace period is derived from it.
 shutdownSeconds: 10
@@ -59,7 +60,7 @@ unsafeUpgradeRevision: 0
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []
-topologySpreadConstraints: []
+topologySpreadConstraints: [] # the chart adds one for zones, unless these have one; see "Zones" in README.md
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []

@@ -72,3 +72,30 @@ app.kubernetes.io/component: {{ .service | quote }}
 - --operations=/etc/assent/operations/operations.yaml
 {{- end }}
 {{- end }}
+
+{{/*
+The given topology spread constraints, plus one for zones unless they have their own. It is only a preference: a
+requirement would leave a pod pending if its machine has no zone label, or its volume is in a zone that is already full.
+*/}}
+{{- define "assent.spread" -}}
+{{- $key := "topology.kubernetes.io/zone" -}}
+{{- $constraints := .constraints | default list -}}
+{{- $zoned := false -}}
+{{- range $constraints -}}
+  {{- $zoned = or $zoned (eq (.topologyKey | default "") $key) -}}
+{{- end -}}
+{{- if not $zoned -}}
+  {{- $selector := dict "matchLabels" (fromYaml .labels) -}}
+  {{- $constraints = append $constraints (dict "maxSkew" 1 "topologyKey" $key "whenUnsatisfiable" "ScheduleAnyway" "labelSelector" $selector) -}}
+{{- end -}}
+{{- dict "topologySpreadConstraints" $constraints | toYaml -}}
+{{- end }}
+
+{{/*
+From 1.35 on, Kubernetes copies this label from the machine to the pod. Without it the variable is blank, which counts as
+unset. A variable also suits older images, which would reject the flag.
+*/}}
+{{- define "assent.zoneEnv" -}}
+- name: ASSENT_ZONE
+  valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+{{- end }}

@@ -31,7 +31,8 @@ spec:
       {{- end }}
       {{ .Values.antiAffinity }}DuringSchedulingIgnoredDuringExecution:
         {{- list $apart | toYaml | nindent 8 }}
-  {{- range $key, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "topologySpreadConstraints" }}
+  {{- include "assent.spread" (dict "constraints" .Values.topologySpreadConstraints "labels" (include "assent.labels" .)) | nindent 2 }}
+  {{- range $key, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" }}
   {{- if $value }}
   {{- dict $key $value | toYaml | nindent 2 }}
   {{- end }}
@@ -47,6 +48,7 @@ spec:
           valueFrom: {fieldRef: {fieldPath: metadata.name}}
         - name: POD_NAMESPACE
           valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+        {{- include "assent.zoneEnv" . | nindent 8 }}
         - name: GOMEMLIMIT
           value: {{ include "assent.goMemoryLimit" . }}
         {{- with .Values.extraEnv }}

@@ -78,6 +78,8 @@ spec:
                 labelSelector:
                   matchLabels:
                     {{- include "assent.agentLabels" $scope | nindent 20 }}
+      {{- $labels := include "assent.agentLabels" $scope }}
+      {{- include "assent.spread" (dict "constraints" $agent.topologySpreadConstraints "labels" $labels) | nindent 6 }}
       {{- range $key, $value := merge (pick $agent "nodeSelector" "tolerations") (pick $.Values "imagePullSecrets") }}
       {{- if $value }}
       {{- dict $key $value | toYaml | nindent 6 }}
@@ -102,6 +104,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            {{- include "assent.zoneEnv" . | nindent 12 }}
           ports:
             - {name: https, containerPort: 7081}
           # An agent responds only once it has reached its server. A liveness probe would restart it while it waits.
