@@ -33,6 +33,8 @@ admission-needs-no-evidence  |internal/test/overload|^TestWorkThatFinishesInTime
 key-goes-to-expiring-waiter  |internal/test/overload|^TestHotKeySkipsWaitersWithoutTimeToUseIt$|
 apply-reads-unreplicated     |$sim
 apply-reads-unreplicated     |internal/core/shard|^TestReplicasAgreeOnTheStateHash$|
+balancing-ignores-zones      |internal/node/cluster/placement|^TestZonesHoldThroughChurn$|
+balancing-ignores-zones      |internal/test/sim/cluster|^TestZones$|-seeds=29
 begin-beats-abort-record     |$sim
 commit-on-first-yes          |$sim
 commit-sent-before-applied   |$sim

@@ -59,7 +59,14 @@ func clusterText(out io.Writer, c *rest.Cluster) {
 		fmt.Fprint(out, "HELD after a restore: no service is called, and no transaction begins or is decided.\n"+
 			"Once the old cluster has stopped: assent cluster release\n\n")
 	}
-	w := table(out, "NODE", "STATE", "LEADS", "REPLICAS", "HTTP", "GRPC", "PEER", "ID", "PROTECTION")
+	if c.Warning != "" {
+		fmt.Fprintf(out, "%s\n\n", c.Warning)
+	}
+	headings := []string{"NODE", "STATE", "LEADS", "REPLICAS", "HTTP", "GRPC", "PEER", "ID", "PROTECTION"}
+	if hasZones(c) {
+		headings = append(headings, "ZONE")
+	}
+	w := table(out, headings...)
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
 		leads, replicas := shardsOf(c, n.ID)
@@ -67,7 +74,15 @@ func clusterText(out io.Writer, c *rest.Cluster) {
 		if n.Draining {
 			state += ", draining"
 		}
-		row(w, quoteIfNeeded(n.Name), state, leads, replicas, quoteIfNeeded(n.HTTP), quoteIfNeeded(n.GRPC), quoteIfNeeded(n.Peer), quoteIfNeeded(n.ID), quoteIfNeeded(n.Protection))
+		zone := quoteIfNeeded(n.Zone)
+		if n.PreferredLeader {
+			zone += " (leader zone)"
+		}
+		cells := []string{
+			quoteIfNeeded(n.Name), state, leads, replicas, quoteIfNeeded(n.HTTP), quoteIfNeeded(n.GRPC), quoteIfNeeded(n.Peer),
+			quoteIfNeeded(n.ID), quoteIfNeeded(n.Protection), zone,
+		}
+		row(w, cells[:len(headings)]...)
 	}
 	_ = w.Flush() // writes to a buffer, so it cannot fail
 	fmt.Fprintln(out)
@@ -90,6 +105,10 @@ func clusterText(out io.Writer, c *rest.Cluster) {
 		row(w, fmt.Sprint(p.Shard), leader, fmt.Sprint(p.Term), namesOf(c, p.Voters), namesOf(c, p.Learners))
 	}
 	_ = w.Flush() // writes to a buffer, so it cannot fail
+}
+
+func hasZones(c *rest.Cluster) bool {
+	return slices.ContainsFunc(c.Nodes, func(n rest.ClusterNode) bool { return n.Zone != "" })
 }
 
 func votersText(n uint32) string {
@@ -187,13 +206,17 @@ func (c *clusterAddCmd) Run(ctx context.Context, std *streams) error {
 	if c.Output == "json" {
 		return show(&c.clientFlags, std.out, response, clusterText)
 	}
-	_, err = fmt.Fprintf(std.out, `assent serve --node %s --data DIR --http HOST:PORT --grpc HOST:PORT --peer HOST:PORT --join %s
+	zone := ""
+	if hasZones(v) {
+		zone = " --zone ZONE"
+	}
+	_, err = fmt.Fprintf(std.out, `assent serve --node %s%s --data DIR --http HOST:PORT --grpc HOST:PORT --peer HOST:PORT --join %s
 
 DIR must be new and empty. HOST is where other nodes and clients reach the new node. If the
 nodes of this cluster have --peer-cert, --peer-key and --peer-ca, so must the new one. Then:
 
   assent cluster status
-`, quoteIfNeeded(name), quoteIfNeeded(join[0]))
+`, quoteIfNeeded(name), zone, quoteIfNeeded(join[0]))
 	return err
 }
 
@@ -361,6 +384,12 @@ type clusterTransferCmd struct {
 	reasonFlag
 	Shard uint32 `arg:"" help:"Shard number."`
 	To    string `placeholder:"NAME" help:"Voter of the shard that becomes its leader (default: any other voter)."`
+}
+
+// Help is shown by --help.
+func (*clusterTransferCmd) Help() string {
+	return `The balancer keeps leaders evenly spread, and inside --leader-zones if the nodes set that. The output
+says so if it will undo the transfer.`
 }
 
 // Run transfers the leadership of the shard.

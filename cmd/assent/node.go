@@ -42,7 +42,7 @@ func (c *serveCmd) nodeConfig(hosts *server.Hosts, files *watchedFiles, registry
 			NoConsole: c.NoConsole, NoIdempotencyHeader: c.NoIdempotencyHeader,
 		},
 		Calls:   rmhttp.Config{AllowedNetworks: c.AllowNetwork, Credentials: credentials, SigningKeys: keys, Proxy: proxy},
-		Cluster: cluster.Config{Replicas: c.Replicas, Files: files.loadErrors, Exposed: files.exposed},
+		Cluster: cluster.Config{Replicas: c.Replicas, LeaderZones: c.LeaderZones, Files: files.loadErrors, Exposed: files.exposed},
 		Node: driver.Config{
 			Shard: c.shard(), DefaultMaxInFlight: c.MaxInFlight, DefaultPrepareTimeout: c.PrepareTimeout, DefaultFinishTimeout: c.FinishTimeout,
 			AllowSuspectedTypos: c.AllowSuspectedTypos,

@@ -228,6 +228,23 @@ groups:
           summary: "{{ $labels.instance }} is cut off from services or from other nodes"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodeimpaired
 
+      - alert: AssentZoneHoldsQuorum
+        # A cluster that is entirely in one zone is probably meant to be.
+        expr: max by (job, cluster) (assent_shards_needing_one_zone and assent_zones > 1) > 0
+        for: 15m
+        labels: {severity: warning, finding: zone_holds_quorum}
+        annotations:
+          summary: "The loss of one zone would stop {{ $value }} of the shards"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentzoneholdsquorum
+
+      - alert: AssentZoneSettings
+        expr: max by (job, cluster) (assent_zone_settings_wrong) > 0
+        for: 30m
+        labels: {severity: warning, finding: zone_settings}
+        annotations:
+          summary: "The nodes' --zone or --leader-zones do not match"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentzonesettings
+
       - alert: AssentReplicaDiverged
         expr: max by (job, cluster, node) (assent_member_diverged) > 0
         labels: {severity: critical, finding: node_diverged}

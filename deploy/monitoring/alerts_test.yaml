@@ -824,6 +824,40 @@ tests:
       - {alertname: AssentRestoredUnresolved, eval_time: 2m, exp_alerts: []}
       - {alertname: AssentHazardOpen, eval_time: 1m, exp_alerts: []}
 
+  - name: a shard that needs one zone, unless the cluster has no other
+    interval: 1m
+    input_series:
+      - {series: 'assent_shards_needing_one_zone{cluster="a", instance="a1"}', values: 2x15 0}
+      - {series: 'assent_zones{cluster="a", instance="a1"}', values: 2x16}
+      - {series: 'assent_shards_needing_one_zone{cluster="b", instance="b1"}', values: 2x16}
+      - {series: 'assent_zones{cluster="b", instance="b1"}', values: 1x16}
+    alert_rule_test:
+      - {alertname: AssentZoneHoldsQuorum, eval_time: 14m, exp_alerts: []}
+      - alertname: AssentZoneHoldsQuorum
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: zone_holds_quorum, severity: warning}
+            exp_annotations:
+              summary: "The loss of one zone would stop 2 of the shards"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentzoneholdsquorum
+      - {alertname: AssentZoneHoldsQuorum, eval_time: 16m, exp_alerts: []}
+
+  - name: zone settings that still differ after a rolling restart
+    interval: 1m
+    input_series:
+      - {series: 'assent_zone_settings_wrong{cluster="a", instance="a1"}', values: 1x30 0}
+      - {series: 'assent_zone_settings_wrong{cluster="b", instance="b1"}', values: 1x20 0x10}
+    alert_rule_test:
+      - {alertname: AssentZoneSettings, eval_time: 29m, exp_alerts: []}
+      - alertname: AssentZoneSettings
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: zone_settings, severity: warning}
+            exp_annotations:
+              summary: "The nodes' --zone or --leader-zones do not match"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentzonesettings
+      - {alertname: AssentZoneSettings, eval_time: 31m, exp_alerts: []}
+
   - name: an exposed file
     interval: 1m
     input_series:

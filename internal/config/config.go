@@ -71,6 +71,7 @@ type Serve struct {
 	Cluster         []string      `group:"cluster" placeholder:"NAME=HOST:PORT" help:"All nodes of a new cluster, including this one, by their --node and --peer; must be the same on every node. Only needed at the first start."`
 	Join            string        `group:"cluster" placeholder:"HOST:PORT" help:"Join the cluster of the node with this --peer address. Only needed at the first start. With --cluster, the node joins unless it is listed there and the cluster does not exist yet."`
 	Replicas        int           `group:"cluster" placeholder:"N" help:"Voters per shard in a new cluster: 3 tolerate one failure, 5 tolerate two (default 3). To change it later, use assent cluster replicas."`
+	LeaderZones     []string      `group:"cluster" placeholder:"ZONE" help:"Zones whose nodes should lead the shards, separated by commas; use the same on every node. Other nodes hold replicas, and lead only if these cannot (default: all nodes lead)."`
 	ElectionTimeout time.Duration `group:"cluster" default:"500ms" help:"How long a leader may be silent before a new one is elected; randomized up to twice this value."`
 	AcceptOldData   bool          `group:"cluster" name:"accept-old-data" help:"Participate with a data directory that was reverted to an earlier state. Whatever this node acknowledged since then is lost, unless another node has it."`
 	AdvertiseHTTP   string        `group:"cluster" name:"advertise-http" placeholder:"URL" help:"URL at which clients reach the REST API (default: http:// or https:// plus --http, unless that is on loopback and other nodes are not)."`
@@ -324,6 +325,11 @@ func (s *Serve) Validate() error {
 	}
 	if err := zone.Check(s.Zone); err != nil {
 		return fmt.Errorf("--zone: %w", err)
+	}
+	for _, name := range s.LeaderZones {
+		if err := zone.Check(name); err != nil {
+			return fmt.Errorf("--leader-zones: %w", err)
+		}
 	}
 	if err := s.validateCluster(); err != nil {
 		return err

@@ -76,7 +76,7 @@ func (c *Config) scheme() string {
 
 // announce computes the addresses that this node advertises.
 func announce(c *Config, l *listeners, member string) (cluster.Self, error) {
-	self := cluster.Self{Member: member, Name: c.Name, HTTP: c.AdvertiseHTTP, GRPC: c.AdvertiseGRPC, Protection: c.Protection}
+	self := cluster.Self{Member: member, Name: c.Name, Zone: c.Zone, HTTP: c.AdvertiseHTTP, GRPC: c.AdvertiseGRPC, Protection: c.Protection}
 	http := func() string {
 		if l.http == nil {
 			return ""

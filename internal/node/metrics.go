@@ -45,6 +45,7 @@ func (collector) Describe(ch chan<- *prometheus.Desc) {
 		ch <- d
 	}
 	describeMemory(ch)
+	describeZones(ch)
 	for _, d := range historyDescs {
 		ch <- d
 	}
@@ -88,6 +89,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descAgentDown, d.Seconds(), service)
 	}
 	collectMemory(ch, v.Memory)
+	c.collectZones(ch)
 	collectKeys(ch, v.History)
 	if c.m.history != nil {
 		collectHistory(ch, v.History, c.m.history.Counts())

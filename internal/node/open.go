@@ -123,6 +123,7 @@ func (m *Node) logConfig(f cluster.Founding) replog.Config {
 	c := m.cfg.Log
 	c.Dir, c.NodeID, c.Logger = m.cfg.Data, m.cfg.Name, m.cfg.Logger
 	c.ClusterID, c.Incarnation, c.Founders, c.Replicas, c.Join = f.Cluster, f.Incarnation, f.Founders, f.Replicas, f.Join
+	c.Voters = f.Voters
 	c.Observer = replog.Observer{Append: m.metrics.Appended, Snapshot: m.metrics.Snapshotted}
 	c.MaxOpenFiles = m.files.tables
 	if end := c.OnFatal; end != nil {

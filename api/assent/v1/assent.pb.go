@@ -7149,7 +7149,9 @@ type Cluster struct {
 	// The target number of voters per shard, if there are enough nodes.
 	Replicas uint32 `protobuf:"varint,7,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	// The cluster was restored with --hold, and at least one shard has not been released.
-	Held          bool `protobuf:"varint,8,opt,name=held,proto3" json:"held,omitempty"`
+	Held bool `protobuf:"varint,8,opt,name=held,proto3" json:"held,omitempty"`
+	// Only in the response to a transfer: a sentence that says why the balancer will undo it.
+	Warning       string `protobuf:"bytes,9,opt,name=warning,proto3" json:"warning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7240,6 +7242,13 @@ func (x *Cluster) GetHeld() bool {
 	return false
 }
 
+func (x *Cluster) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
+}
+
 // A node of the cluster.
 type ClusterNode struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -7264,9 +7273,13 @@ type ClusterNode struct {
 	UnreachableAt []string `protobuf:"bytes,9,rep,name=unreachable_at,proto3" json:"unreachable_at,omitempty"`
 	// How its ports are protected: full, loopback, upgrading or none. Absent: it has not reported
 	// that.
-	Protection    string `protobuf:"bytes,10,opt,name=protection,proto3" json:"protection,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Protection string `protobuf:"bytes,10,opt,name=protection,proto3" json:"protection,omitempty"`
+	// The zone given with --zone. Absent: it has none, or has not reported it.
+	Zone string `protobuf:"bytes,11,opt,name=zone,proto3" json:"zone,omitempty"`
+	// Its zone is among the --leader-zones, so it leads in preference to other nodes.
+	PreferredLeader bool `protobuf:"varint,12,opt,name=preferred_leader,proto3" json:"preferred_leader,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ClusterNode) Reset() {
@@ -7367,6 +7380,20 @@ func (x *ClusterNode) GetProtection() string {
 		return x.Protection
 	}
 	return ""
+}
+
+func (x *ClusterNode) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
+func (x *ClusterNode) GetPreferredLeader() bool {
+	if x != nil {
+		return x.PreferredLeader
+	}
+	return false
 }
 
 // The replicas of a shard.
@@ -8618,7 +8645,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x14TransferShardRequest\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\"\x17\n" +
-	"\x15ReleaseClusterRequest\"\x88\x02\n" +
+	"\x15ReleaseClusterRequest\"\xa2\x02\n" +
 	"\aCluster\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x12\n" +
@@ -8627,7 +8654,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x05nodes\x18\x05 \x03(\v2\x16.assent.v1.ClusterNodeR\x05nodes\x127\n" +
 	"\tplacement\x18\x06 \x03(\v2\x19.assent.v1.ShardPlacementR\tplacement\x12\x1a\n" +
 	"\breplicas\x18\a \x01(\rR\breplicas\x12\x12\n" +
-	"\x04held\x18\b \x01(\bR\x04held\"\x93\x02\n" +
+	"\x04held\x18\b \x01(\bR\x04held\x12\x18\n" +
+	"\awarning\x18\t \x01(\tR\awarning\"\xd3\x02\n" +
 	"\vClusterNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -8641,7 +8669,9 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\n" +
 	"protection\x18\n" +
 	" \x01(\tR\n" +
-	"protection\"\x86\x01\n" +
+	"protection\x12\x12\n" +
+	"\x04zone\x18\v \x01(\tR\x04zone\x12*\n" +
+	"\x10preferred_leader\x18\f \x01(\bR\x10preferred_leader\"\x86\x01\n" +
 	"\x0eShardPlacement\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +

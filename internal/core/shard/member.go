@@ -49,7 +49,11 @@ func (s *Shard) putMember(ev *PutMember) {
 		return
 	}
 	a := s.audit(txn.Audit{Deed: ev.Deed, Subject: ev.Member.ID})
-	s.proposeMember(ev.Token, txn.AppendPutMember(txn.AppendAudited(nil, a), ev.Member))
+	m := *ev.Member
+	if s.st.Level() < txn.LevelZones { // the member registers again after the upgrade
+		m.Zone = ""
+	}
+	s.proposeMember(ev.Token, txn.AppendPutMember(txn.AppendAudited(nil, a), &m))
 }
 
 func (s *Shard) removeMember(ev *RemoveMember) {

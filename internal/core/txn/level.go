@@ -77,6 +77,8 @@ const (
 
 	// LevelRefusalCodes adds the code of a service's refusal to an abort.
 	LevelRefusalCodes = 13
+	// LevelZones adds the zone of a member.
+	LevelZones = LevelRefusalCodes
 
 	levelTop = LevelRefusalCodes // the highest in this source; a binary may support less, see Level
 )

@@ -8,6 +8,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/fault/mutant"
 	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/zone"
 )
 
 // Shard 0 stores the cluster's members, their addresses, and the placement: which members should vote in which
@@ -34,6 +35,8 @@ type Member struct {
 	Leaving   bool   `json:"Leaving"`  // it is to give up its replicas and then be removed
 	JoinedMs  uint64 `json:"JoinedMs"` // Apply sets this and UpdatedMs from State.NowMs
 	UpdatedMs uint64 `json:"UpdatedMs"`
+
+	Zone string `json:"Zone,omitempty"` // empty if unknown; requires LevelZones
 }
 
 // Valid reports whether the required fields are set, and all strings are valid UTF-8 within their limits.
@@ -47,6 +50,7 @@ func (m *Member) Valid() bool {
 		{m.Peer, MaxAddressBytes},
 		{m.HTTP, MaxAddressBytes},
 		{m.GRPC, MaxAddressBytes},
+		{m.Zone, zone.MaxNameBytes},
 	} {
 		if len(text.s) > text.most || !utf8.ValidString(text.s) {
 			return false
@@ -186,7 +190,11 @@ func (s *State) applyReplicas(n uint32) {
 
 // AppendPutMember appends a PUT_MEMBER command. Apply sets the member's times.
 func AppendPutMember(dst []byte, m *Member) []byte {
-	return appendMember(append(dst, byte(kindPutMember)), m)
+	var fields tail
+	if m.Zone != "" {
+		fields = append(fields, field{tagMemberZone, str(nil, m.Zone)})
+	}
+	return appendTail(appendMember(append(dst, byte(kindPutMember)), m), len(dst), fields)
 }
 
 // AppendRemoveMember appends a REMOVE_MEMBER command.
@@ -220,7 +228,7 @@ func appendPlace(dst []byte, shard uint32, voters []string) []byte {
 }
 
 func (r *reader) member() *Member {
-	return &Member{
+	m := &Member{
 		ID:       r.string(),
 		Name:     r.string(),
 		Peer:     r.string(),
@@ -230,6 +238,8 @@ func (r *reader) member() *Member {
 		Draining: r.bool(),
 		Leaving:  r.bool(),
 	}
+	r.field(tagMemberZone, func() { m.Zone = r.string() })
+	return m
 }
 
 func (r *reader) place() Place {
@@ -244,6 +254,9 @@ func (s *State) appendMembers(dst []byte) []byte {
 	dst = uv(uv(dst, s.membersChangedAt), uint64(len(s.members)))
 	for _, m := range s.Members() {
 		dst = uv(uv(appendMember(dst, m), m.JoinedMs), m.UpdatedMs)
+		if s.level >= LevelZones {
+			dst = str(dst, m.Zone)
+		}
 	}
 	shards := s.placed()
 	dst = uv(dst, uint64(len(shards)))
@@ -261,6 +274,9 @@ func (s *State) restoreMembers(version byte, r *reader) {
 	for n := r.count(MaxMembers, "members"); n > 0 && r.err == nil; n-- {
 		m := r.member()
 		m.JoinedMs, m.UpdatedMs = r.uint(), r.uint()
+		if version >= snapshotVersion15 {
+			m.Zone = r.string()
+		}
 		s.members[m.ID] = m
 	}
 	for n := r.count(MaxShards, "placed shards"); n > 0 && r.err == nil; n-- {
@@ -277,6 +293,9 @@ func (s *State) restoreMembers(version byte, r *reader) {
 func (s *State) printMembers(b *strings.Builder) {
 	for _, m := range s.Members() {
 		fmt.Fprintf(b, "member %s name=%s level=%d peer=%s http=%s grpc=%s", m.ID, m.Name, m.Level, m.Peer, m.HTTP, m.GRPC)
+		if m.Zone != "" {
+			b.WriteString(" zone=" + m.Zone)
+		}
 		if m.Draining {
 			b.WriteString(" draining")
 		}

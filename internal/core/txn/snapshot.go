@@ -26,7 +26,7 @@ import (
 //	12  labels, keys, the numbers of forgotten transactions, own branches, and vote and batch URLs
 //	13  everything in LevelRestored, LevelCommute, LevelOutbox and LevelIdempotency
 //	14  the verified runs and lost commits of services, and local commits
-//	15  the codes of refusals
+//	15  the codes of refusals, and the zones of members
 //
 // Versions 1 and 2 are read but never written. Each later version is written until the log's level allows the
 // next, so that a member running the previous release can read the snapshot and hashes the same bytes.

@@ -28,6 +28,7 @@ const (
 	tagBeginLocal
 	tagComparedAborted
 	tagAbortCode
+	tagMemberZone
 )
 
 // tags has the record that each field belongs to, as in kindNames, and the level that it requires. Wrappers such
@@ -40,6 +41,7 @@ var tags = map[tag]struct {
 	tagBeginLocal:      {"BEGIN", LevelLocalCommit},
 	tagComparedAborted: {"COMPARED", LevelLocalCommit},
 	tagAbortCode:       {"ABORT", LevelRefusalCodes},
+	tagMemberZone:      {"PUT_MEMBER", LevelZones},
 }
 
 type field struct {

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/cluster/placement"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/protocol/zone"
 )
 
 // The leader of shard 0 periodically examines the whole cluster and takes the next steps that package
@@ -85,6 +87,7 @@ func (c *Cluster) view(r *running) (v placement.View, behind map[uint32]bool, ok
 	members := c.members(r)
 	v = placement.View{Replicas: c.replicas(r), Registry: 0}
 	statuses := map[string]status{c.self.Member: c.ownStatus(r)}
+	preferred := c.preferredLeaders(members)
 	for _, m := range members {
 		s, up := c.statusOf(m.ID)
 		if m.ID == c.self.Member {
@@ -92,7 +95,10 @@ func (c *Cluster) view(r *running) (v placement.View, behind map[uint32]bool, ok
 		} else if up {
 			statuses[m.ID] = s
 		}
-		v.Members = append(v.Members, placement.Member{ID: m.ID, Up: up && !c.dead(m.ID), Draining: m.Draining || s.Closing || s.Low, Gone: m.Leaving})
+		v.Members = append(v.Members, placement.Member{
+			ID: m.ID, Up: up && !c.dead(m.ID), Draining: m.Draining || s.Closing || s.Low, Gone: m.Leaving,
+			Zone: zone.Key(c.zoneOf(m)), Preferred: preferred[m.ID],
+		})
 	}
 	known := func(id string) bool {
 		return slices.ContainsFunc(v.Members, func(m placement.Member) bool { return m.ID == id })
@@ -252,7 +258,8 @@ func (c *Cluster) RemoveMember(ctx context.Context, name string) (wire.Cluster, 
 }
 
 // TransferShard transfers leadership of a shard to the voter to, or to any other voter if to is empty. It
-// returns once this node learns of the new leader, or after waiting for transferWait.
+// returns once this node learns of the new leader, or after waiting for transferWait. The result has a warning if
+// the balancer will undo the transfer.
 func (c *Cluster) TransferShard(ctx context.Context, shard uint32, to string) (wire.Cluster, error) {
 	r := c.running.Load()
 	if r == nil {
@@ -268,18 +275,36 @@ func (c *Cluster) TransferShard(ctx context.Context, shard uint32, to string) (w
 		}
 		to = m.ID
 	}
+	v, _, complete := c.view(r) // the statuses are incomplete just after a transfer
+	if err := c.transfer(ctx, r, shard, to); err != nil {
+		return wire.Cluster{}, err
+	}
+	out, err := c.Cluster(ctx)
+	if err != nil {
+		return out, err
+	}
+	if !complete {
+		v, _, complete = c.view(r)
+	}
+	if complete {
+		out.Warning = transferWarning(v, shard, cmp.Or(to, out.Shards[shard].Leader))
+	}
+	return out, nil
+}
+
+func (c *Cluster) transfer(ctx context.Context, r *running, shard uint32, to string) error {
 	before := c.leader(shard)
 	if to != "" && before == to {
-		return c.Cluster(ctx)
+		return nil
 	}
 	_, term := c.reportedLeaderAndTerm(shard)
 	term = max(term, r.driver.Shard(shard).Term)
 	if err := c.change(ctx, change{shard, "transfer", to}); err != nil {
 		var rejection *reason.Error
 		if errors.As(err, &rejection) && rejection.Code != reason.Internal {
-			return wire.Cluster{}, rejection
+			return rejection
 		}
-		return wire.Cluster{}, reason.New(reason.NotReady, "see assent cluster status: the node must be up and a voter of the shard", "leadership of shard %d was not transferred: %v", shard, err)
+		return reason.New(reason.NotReady, "see assent cluster status: the node must be up and a voter of the shard", "leadership of shard %d was not transferred: %v", shard, err)
 	}
 	c.auditTransfer(ctx, shard, term, to)
 	timeout := time.NewTimer(transferWait)
@@ -291,15 +316,15 @@ func (c *Cluster) TransferShard(ctx context.Context, shard uint32, to string) (w
 			now = c.self.Member
 		}
 		if now != "" && now != before && (to == "" || now == to) {
-			return c.Cluster(ctx)
+			return nil
 		}
 		select {
 		case <-changed:
 		case <-time.After(20 * time.Millisecond): // poll, since this node may itself be the new leader
 		case <-timeout.C:
-			return c.Cluster(ctx)
+			return nil
 		case <-ctx.Done():
-			return c.Cluster(ctx)
+			return nil
 		}
 	}
 }

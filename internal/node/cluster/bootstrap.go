@@ -38,7 +38,7 @@ func (c *Cluster) Introduce(f Founding) {
 func (c *Cluster) handleHello(context.Context, peer.Caller, []byte) ([]byte, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return encode(helloResponse{c.self.Name, c.self.Member, c.founding}), nil
+	return encode(helloResponse{c.self.Name, c.self.Member, c.founding, c.self.Zone}), nil
 }
 
 const bootstrapRetryInterval = 100 * time.Millisecond
@@ -58,10 +58,12 @@ func (c *Cluster) Form(ctx context.Context, founders map[string]string, want Fou
 	loggedAt := time.Now()
 	for {
 		ids := map[string]string{c.self.Name: c.self.Member}
+		zones := make([]string, len(names))
 		var silent []string
 		results := c.hellos(ctx, names, founders)
 		for i, name := range names {
 			if name == c.self.Name {
+				zones[i] = c.self.Zone
 				continue
 			}
 			h, err := results[i].helloResponse, results[i].err
@@ -80,7 +82,7 @@ func (c *Cluster) Form(ctx context.Context, founders map[string]string, want Fou
 			default:
 				return h.Founding, nil
 			}
-			ids[name] = h.Member
+			ids[name], zones[i] = h.Member, h.Zone
 		}
 		if len(ids) == len(names) && c.self.Name == names[0] {
 			if c.existsAtHint(ctx) {
@@ -90,6 +92,7 @@ func (c *Cluster) Form(ctx context.Context, founders map[string]string, want Fou
 			for _, name := range names {
 				want.Founders = append(want.Founders, ids[name])
 			}
+			want.Voters = c.foundingVoters(&want, zones)
 			return want, nil
 		}
 		if time.Since(loggedAt) > 5*time.Second && len(silent) > 0 {
@@ -161,6 +164,7 @@ func (c *Cluster) hello(ctx context.Context, address string) (helloResponse, err
 // permanently rejected, or ctx is done. The port must already be serving.
 func (c *Cluster) Join(ctx context.Context, address string) (Founding, error) {
 	own := txn.Member{ID: c.self.Member, Name: c.self.Name, Peer: c.self.Peer, HTTP: c.self.HTTP, GRPC: c.self.GRPC, Level: txn.Level}
+	own.Zone = c.self.Zone
 	loggedAt := time.Now()
 	for {
 		var a callResponse[Founding]
@@ -260,5 +264,8 @@ func (c *Cluster) register(ctx context.Context, d *driver.Driver, m *txn.Member)
 
 // Founded returns the cluster information recorded in a data directory's identity.
 func Founded(id replog.Identity) Founding {
-	return Founding{Cluster: id.Cluster, Incarnation: id.Incarnation, Shards: id.Shards, Founders: id.Founders, Replicas: id.Replicas, Join: id.Joined}
+	return Founding{
+		Cluster: id.Cluster, Incarnation: id.Incarnation, Shards: id.Shards,
+		Founders: id.Founders, Replicas: id.Replicas, Voters: id.Voters, Join: id.Joined,
+	}
 }

@@ -28,6 +28,7 @@
 //	announce.go  the address that this node advertises
 //	search.go    finding members whose addresses have changed
 //	replicas.go  the number of voters per shard
+//	zones.go     the members' zones, and where leaders should be
 //	backup.go    collecting a snapshot of every shard
 //	hold.go      releasing a restored cluster from its hold
 //	audit.go     the audit trail of operator actions
@@ -64,6 +65,9 @@ type Config struct {
 	Port     *peer.Port // nil for a standalone node
 	Hint     string     // possible address of some node of the cluster (--join); may be empty
 	Replicas int        // voters per shard until the cluster records a number; 0 means unset
+
+	// LeaderZones are the zones whose members should lead. If no member names any, all members lead alike.
+	LeaderZones []string
 
 	// Services observes the calls to services and probes them. It is required with Port.
 	Services *reach.Monitor
@@ -107,6 +111,7 @@ type Config struct {
 type Self struct {
 	Member string // member id, which is tied to the data directory
 	Name   string
+	Zone   string // empty if unknown
 	Peer   string // host:port between nodes
 	HTTP   string // base URL of the REST API
 	GRPC   string // host:port

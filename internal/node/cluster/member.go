@@ -119,6 +119,9 @@ func (c *Cluster) own(list []*txn.Member) txn.Member {
 		own = *list[i]
 	}
 	own.Name, own.Peer, own.HTTP, own.GRPC, own.Level = c.self.Name, c.self.Peer, c.self.HTTP, c.self.GRPC, txn.Level
+	if r := c.running.Load(); r != nil && r.driver.Level() >= txn.LevelZones { // an earlier level would never match
+		own.Zone = c.self.Zone
+	}
 	return own
 }
 
@@ -254,9 +257,9 @@ func (c *Cluster) transferLeadership(of uint32, to string) (bool, error) {
 	return false, err
 }
 
-// transferTargets returns the voters that can take over a shard that this node leads, most up to date first and
-// impaired ones last. It includes only live voters, because the Raft library rejects proposals while it waits for
-// the target.
+// transferTargets returns the voters that can take over a shard that this node leads, preferred ones first and
+// impaired ones last, and otherwise the most up to date first. It includes only live voters, because the Raft library
+// rejects proposals while it waits for the target.
 func (c *Cluster) transferTargets(r *running, of uint32) []string {
 	g := r.log.Group(of)
 	last := g.Stats().LastIndex
@@ -275,15 +278,19 @@ func (c *Cluster) transferTargets(r *running, of uint32) []string {
 		list = append(list, m.Member)
 	}
 	slices.SortStableFunc(list, func(a, b string) int { return cmp.Compare(applied[b], applied[a]) })
-	var healthy, impaired []string
+	preferred := c.preferredLeaders(c.members(r))
+	var first, healthy, impaired []string
 	for _, member := range list {
-		if c.impaired(member) {
+		switch {
+		case c.impaired(member):
 			impaired = append(impaired, member)
-		} else {
+		case preferred[member]:
+			first = append(first, member)
+		default:
 			healthy = append(healthy, member)
 		}
 	}
-	return append(healthy, impaired...)
+	return slices.Concat(first, healthy, impaired)
 }
 
 // maxTargetLag is how many entries a voter may lag, as of its last status, and still be a transfer target.
@@ -333,12 +340,14 @@ func (c *Cluster) Cluster(context.Context) (wire.Cluster, error) {
 		table, _ = r.driver.Members()
 	}
 	members, missing := c.withReplicas(r, table), c.missing(r)
+	preferred := c.preferredLeaders(members)
 	for _, m := range members {
 		if m.ID == c.self.Member && c.released.Load() { // its copy of the table ends before the record of its removal
 			continue
 		}
 		v := wire.Member{ID: m.ID, Name: m.Name, Peer: m.Peer, HTTP: m.HTTP, GRPC: m.GRPC, State: "down", Draining: m.Draining, Level: m.Level}
 		s, up := c.statusOf(m.ID)
+		v.Zone, v.LeaderZones, v.PreferredLeader = c.zoneOf(m), c.leaderZonesOf(m.ID), preferred[m.ID]
 		v.Protection = s.Protection
 		if m.ID == c.self.Member {
 			v.Protection = c.self.Protection

@@ -79,6 +79,9 @@ type status struct {
 	Protection string `json:"protection,omitempty"`
 	Notes      notes  `json:"notes,omitzero"`
 
+	Zone        string   `json:"zone,omitempty"`
+	LeaderZones []string `json:"leader_zones,omitempty"`
+
 	MemoryBudget int64 `json:"memory_budget,omitempty"` // in bytes; see memory.go
 	NoHistory    bool  `json:"no_history,omitempty"`
 
@@ -158,6 +161,7 @@ type Founding struct {
 	Replicas    int           `json:"Replicas"`
 	Join        bool          `json:"Join"`
 	Members     []*txn.Member `json:"Members"` // gives a joining node their addresses
+	Voters      [][]int       `json:"Voters,omitempty"`
 }
 
 // helloResponse is the response to hello, which is sent to any caller.
@@ -165,4 +169,5 @@ type helloResponse struct {
 	Name     string   `json:"name"`
 	Member   string   `json:"member"`
 	Founding Founding `json:"founding"` // Cluster is empty if the node has none yet
+	Zone     string   `json:"zone,omitempty"`
 }

@@ -16,7 +16,8 @@ type clusterDetail struct {
 	Nodes            []*nodeRow
 	Shards           []shardRow
 	Down, Leaderless int
-	Fragile          int // degraded shards that lose their quorum if one more voter fails
+	Fragile          int  // degraded shards that lose their quorum if one more voter fails
+	Zoned            bool // some node has a zone
 	Backup           time.Time
 	Pager            pager
 }
@@ -58,6 +59,7 @@ func readCluster(_ context.Context, v *pageRequest) (view, error) {
 		if n.Vitals.Backup.After(d.Backup) {
 			d.Backup = n.Vitals.Backup
 		}
+		d.Zoned = d.Zoned || n.Zone != ""
 		d.Nodes = append(d.Nodes, n)
 	}
 	var led, leaderless []shardRow

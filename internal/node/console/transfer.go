@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"strings"
 
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
@@ -52,8 +53,9 @@ func transfer(ctx context.Context, v *pageRequest) (flash, error) {
 		return flash{}, err
 	}
 	to, err := v.answerTo(q)
-	if err == nil {
-		_, err = v.api.TransferShard(ctx, shard, to)
+	if err != nil {
+		return flash{}, err
 	}
-	return flash{Text: fmt.Sprintf("You transferred leadership of shard %d to %s.", shard, to)}, err
+	after, err := v.api.TransferShard(ctx, shard, to)
+	return flash{Text: strings.TrimSpace(fmt.Sprintf("You transferred leadership of shard %d to %s. %s", shard, to, after.Warning))}, err
 }

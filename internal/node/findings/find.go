@@ -16,6 +16,7 @@ func (s *Snapshot) find() []Finding {
 	all := s.serviceFindings(w) // must precede queueFindings, which skips the queues that these findings explain
 	all = slices.Concat(all, s.queueFindings(w), s.instanceFindings(), s.agentsDown(), s.checksFailing(), s.checksStarved(), s.sweepFindings(), s.operationsDisabled(), s.operationsUnsafe(), s.hazardFindings(), s.restored(), s.clusterFindings(), s.nodeFindings())
 	all = append(all, s.databaseProblems()...)
+	all = append(all, s.zoneFindings()...)
 	all = s.withImpairedNodes(all)
 	slices.SortStableFunc(all, func(a, b Finding) int {
 		return cmp.Or(severityRank[b.Severity]-severityRank[a.Severity], b.HeldUp()-a.HeldUp(), cmp.Or(a.Since, s.At).Compare(cmp.Or(b.Since, s.At)))

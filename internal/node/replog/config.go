@@ -24,6 +24,9 @@ type Config struct {
 	// that many founders, counting from the k-th. A new directory records both.
 	Founders []string
 	Replicas int
+	// Voters, if not empty, overrides that rule: shard k starts with the founders whose indexes are in
+	// Voters[k % len(Voters)]. It must be the same on each node.
+	Voters [][]int
 	// Join makes a new directory wait to be added to the existing cluster ClusterID, instead of
 	// bootstrapping a new one.
 	Join bool

@@ -44,6 +44,7 @@ type identity struct {
 	// joined an existing cluster (Joined).
 	Founders []string `json:"founders,omitempty"`
 	Replicas int      `json:"replicas,omitempty"` // voters per group at bootstrap
+	Voters   [][]int  `json:"voters,omitempty"`   // see Config.Voters
 	Joined   bool     `json:"joined,omitempty"`
 	// Authenticated is true if the directory was restored from a cluster that required authentication.
 	Authenticated bool `json:"authenticated,omitempty"`
@@ -61,6 +62,7 @@ type Identity struct {
 	Shards      uint32
 	Founders    []string // the members that bootstrapped the cluster; empty if alone or Joined
 	Replicas    int
+	Voters      [][]int
 	Joined      bool
 	// Authenticated is true if the directory was restored from a cluster that required authentication.
 	Authenticated bool
@@ -76,7 +78,7 @@ func (id *identity) member() string {
 func (id *identity) public() Identity {
 	return Identity{
 		Node: id.Node, Member: id.member(), Cluster: id.Cluster, Incarnation: id.Incarnation, Shards: id.Shards,
-		Founders: id.Founders, Replicas: id.Replicas, Joined: id.Joined, Authenticated: id.Authenticated,
+		Founders: id.Founders, Replicas: id.Replicas, Voters: id.Voters, Joined: id.Joined, Authenticated: id.Authenticated,
 	}
 }
 
@@ -92,9 +94,13 @@ func (id *identity) voters(shard uint32) (voters, learners []string) {
 		replicas = n
 	}
 	for i := range n {
-		m := id.Founders[(int(shard)+i)%n]
-		switch {
-		case i < replicas:
+		at := (int(shard) + i) % n
+		votes := i < replicas
+		if len(id.Voters) > 0 {
+			votes = slices.Contains(id.Voters[int(shard)%len(id.Voters)], at)
+		}
+		switch m := id.Founders[at]; {
+		case votes:
 			voters = append(voters, m)
 		case shard == 0:
 			learners = append(learners, m)
@@ -213,7 +219,7 @@ func claimDirectory(disk vfs.FS, cfg *Config) (identity, error) {
 		if cfg.Incarnation > 0 {
 			id.Incarnation = cfg.Incarnation
 		}
-		id.Founders, id.Replicas, id.Joined = cfg.Founders, cfg.Replicas, cfg.Join
+		id.Founders, id.Replicas, id.Voters, id.Joined = cfg.Founders, cfg.Replicas, cfg.Voters, cfg.Join
 		if id.Cluster == "" {
 			id.Cluster = randomHex(16)
 		}

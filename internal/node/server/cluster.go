@@ -138,11 +138,15 @@ func checkMemberName(name, field string) error {
 func clusterJSON(c *wire.Cluster) *rest.Cluster {
 	out := &rest.Cluster{
 		Cluster: c.ID, Incarnation: c.Incarnation, Node: c.Node, Shards: uint32(len(c.Shards)), Replicas: uint32(c.Replicas), Held: c.Held,
-		Nodes: make([]rest.ClusterNode, len(c.Members)), Placement: make([]rest.ShardPlacement, len(c.Shards)),
+		Warning: c.Warning,
+		Nodes:   make([]rest.ClusterNode, len(c.Members)), Placement: make([]rest.ShardPlacement, len(c.Shards)),
 	}
 	for i := range c.Members {
 		m := &c.Members[i]
-		out.Nodes[i] = rest.ClusterNode{ID: m.ID, Name: m.Name, Peer: m.Peer, HTTP: m.HTTP, GRPC: m.GRPC, State: m.State, Draining: m.Draining, Level: m.Level, UnreachableAt: m.UnreachableAt, Protection: m.Protection}
+		out.Nodes[i] = rest.ClusterNode{
+			ID: m.ID, Name: m.Name, Peer: m.Peer, HTTP: m.HTTP, GRPC: m.GRPC, State: m.State, Draining: m.Draining, Level: m.Level,
+			UnreachableAt: m.UnreachableAt, Protection: m.Protection, Zone: m.Zone, PreferredLeader: m.PreferredLeader,
+		}
 	}
 	for i := range c.Shards {
 		p := &c.Shards[i]
@@ -161,10 +165,12 @@ func list(names []string) []string {
 
 func clusterProto(c *wire.Cluster) *assentv1.Cluster {
 	out := &assentv1.Cluster{Cluster: c.ID, Incarnation: c.Incarnation, Node: c.Node, Shards: uint32(len(c.Shards)), Replicas: uint32(c.Replicas), Held: c.Held}
+	out.Warning = c.Warning
 	for i := range c.Members {
 		m := &c.Members[i]
 		out.Nodes = append(out.Nodes, &assentv1.ClusterNode{
-			Id: m.ID, Name: m.Name, Peer: m.Peer, Http: m.HTTP, Grpc: m.GRPC, State: nodeStates.values[m.State], Draining: m.Draining, Level: m.Level, UnreachableAt: m.UnreachableAt, Protection: m.Protection,
+			Id: m.ID, Name: m.Name, Peer: m.Peer, Http: m.HTTP, Grpc: m.GRPC, State: nodeStates.values[m.State], Draining: m.Draining,
+			Level: m.Level, UnreachableAt: m.UnreachableAt, Protection: m.Protection, Zone: m.Zone, PreferredLeader: m.PreferredLeader,
 		})
 	}
 	for i := range c.Shards {

@@ -30,6 +30,8 @@ type Cluster struct {
 	Shards      []ShardReplicas
 	Members     []Member
 	Held        bool // restored with --hold, and at least one shard has not been released
+	// Warning is set only in the response to a transfer, if the balancer will undo it.
+	Warning string `json:",omitzero"`
 }
 
 // Member is a node of the cluster.
@@ -46,6 +48,10 @@ type Member struct {
 	UnreachableAt []string
 	// Protection is full, loopback, upgrading or none. It is empty if the node has not reported it.
 	Protection string
+
+	Zone            string   `json:",omitzero"` // as the node spells it; empty if unknown
+	LeaderZones     []string `json:",omitzero"` // its --leader-zones
+	PreferredLeader bool     `json:",omitzero"` // some node's LeaderZones include its zone
 }
 
 // ShardReplicas lists the replicas of a shard.

@@ -58,7 +58,10 @@ var Folders = map[string][]string{
 	},
 	"internal/test":     {"..."},
 	"internal/test/sim": {"internal/core", "internal/fault", "internal/protocol", "internal/test/check"},
-	"scripts":           {"internal/bench"},
+	"internal/test/sim/cluster": {
+		"internal/core", "internal/fault", "internal/node/cluster/placement", "internal/protocol", "internal/test/check", "internal/test/sim",
+	},
+	"scripts": {"internal/bench"},
 }
 
 // Rings assigns the ring of each folder, and of the packages that differ from their folder. All others are Edge.

@@ -11,6 +11,7 @@ type Voter struct {
 	Isolated    bool     // other members cannot connect to it
 	Unreachable []string // what it cannot connect to although another member can; without duplicates
 	Probes      bool     // false if its version cannot probe, so that Unreachable is unknown
+	Preferred   bool     // as in Member
 	Leads       int      // the number of shards that it leads
 }
 
@@ -26,6 +27,7 @@ func Handover(leader Voter, candidates []Voter) string {
 		return cmp.Or(
 			cmp.Compare(len(a.Unreachable), len(b.Unreachable)),
 			-compareBool(a.Probes, b.Probes),
+			-compareBool(a.Preferred, b.Preferred),
 			cmp.Compare(a.Leads, b.Leads),
 		)
 	}).ID

@@ -1,5 +1,6 @@
 // Package placement plans a cluster's next membership and leadership changes. Its goals are that every shard
-// has its voters on nodes that are staying, that replicas and leaders are spread evenly, and that little moves.
+// has its voters on nodes that are staying and in different zones, that preferred nodes lead, that replicas and
+// leaders are spread evenly, and that little moves.
 //
 //	view (members, current replicas, desired voters) -> Next -> steps
 //	steps are executed in any order, or fail -> a new view -> Next -> ... -> no steps: settled
@@ -32,6 +33,9 @@ type Member struct {
 	Up       bool // it has been heard from recently
 	Draining bool // it is to lead nothing and get no new replicas, but keeps those that it has
 	Gone     bool // an operator has removed it, so it is to hold no replicas
+
+	Zone      string // in the form of zone.Key; empty if unknown
+	Preferred bool   // an operator wants leaders in its zone
 }
 
 // Shard is the current and the desired placement of one shard.
@@ -106,16 +110,18 @@ type plan struct {
 	wanted  map[string]int // per member, the number of shards that want it as a voter
 	leading map[string]int // per member, the number of shards that it leads
 	steps   []Step
+
+	preferredQuorum int // how many of a shard's voters should be preferred; 0 if no member is
 }
 
-// Next returns the steps to execute now. It returns none if the cluster is settled or has to wait for a member.
-// The view's members and shards must be sorted by id.
-func Next(v View) []Step {
+func newPlan(v View) *plan {
 	p := &plan{v: v, members: map[string]Member{}, wanted: map[string]int{}, leading: map[string]int{}}
 	for _, m := range v.Members {
 		p.members[m.ID] = m
+		if m.Preferred {
+			p.preferredQuorum = v.Replicas/2 + 1
+		}
 	}
-	busy := map[uint32]bool{} // shards that already have a step, or are waiting
 	for i := range v.Shards {
 		s := &v.Shards[i]
 		for _, id := range s.wants() {
@@ -125,6 +131,14 @@ func Next(v View) []Step {
 			p.leading[s.Leader]++
 		}
 	}
+	return p
+}
+
+// Next returns the steps to execute now. It returns none if the cluster is settled or has to wait for a member.
+// The view's members and shards must be sorted by id.
+func Next(v View) []Step {
+	p := newPlan(v)
+	busy := map[uint32]bool{} // shards that already have a step, or are waiting
 	settled := true
 	for i := range v.Shards {
 		s := &v.Shards[i]
@@ -142,6 +156,8 @@ func Next(v View) []Step {
 			// rebalancing of other shards.
 			settled = settled && len(s.Voters) <= len(s.Want) &&
 				!slices.ContainsFunc(without(s.Want, s.Voters), func(id string) bool { return p.members[id].Up })
+		} else if p.correct(s) {
+			busy[s.ID], settled = true, false
 		}
 	}
 	if settled {
@@ -187,15 +203,15 @@ func (p *plan) repair(s *Shard) []string {
 		m, ok := p.members[id]
 		return !ok || m.Gone
 	})
-	for len(want) > size { // drop the most loaded member first, and the leader last
+	for len(want) > size { // keep the best layout; then drop the most loaded member first, and the leader last
 		i := p.pick(want, func(a, b string) int {
-			return cmp.Or(compareBool(a == s.Leader, b == s.Leader), -cmp.Compare(p.wanted[a], p.wanted[b]))
+			return cmp.Or(p.compareRemoving(want, a, b), compareBool(a == s.Leader, b == s.Leader), -cmp.Compare(p.wanted[a], p.wanted[b]))
 		})
 		p.wanted[want[i]]--
 		want = slices.Delete(want, i, i+1)
 	}
 	for len(want) < size {
-		id := p.emptiest(func(id string) bool { return !slices.Contains(want, id) }, s)
+		id := p.newVoter(s, want)
 		if id == "" {
 			break // no eligible member is up
 		}
@@ -210,24 +226,35 @@ func (p *plan) repair(s *Shard) []string {
 	if len(want) == 0 || len(want) < len(now) && len(want) < size {
 		return now // keep the current voters, even gone ones, rather than shrink the group
 	}
+	if p.awaitsSaferMember(s, want) {
+		for _, id := range without(want, now) {
+			p.wanted[id]--
+		}
+		return now
+	}
 	return want
 }
 
-// emptiest returns the least loaded member that satisfies ok and may take a new replica, or "" if there is
-// none. On a tie it prefers a current voter of the shard.
-func (p *plan) emptiest(ok func(string) bool, s *Shard) string {
-	var free []string
+// available returns the members that may take a new replica or a leadership.
+func (p *plan) available() (ids []string) {
 	for _, m := range p.v.Members {
-		if m.Up && !m.Draining && !m.Gone && ok(m.ID) {
-			free = append(free, m.ID)
+		if m.Up && !m.Draining && !m.Gone {
+			ids = append(ids, m.ID)
 		}
 	}
+	return ids
+}
+
+// newVoter returns the member to add to a shard's desired voters, or "" if none is available. The layout decides, and
+// then the load. On a tie it prefers a current voter of the shard.
+func (p *plan) newVoter(s *Shard, want []string) string {
+	free := without(p.available(), want)
 	if len(free) == 0 {
 		return ""
 	}
 	has := func(id string) bool { return slices.Contains(s.Voters, id) }
 	return free[p.pick(free, func(a, b string) int {
-		return cmp.Or(cmp.Compare(p.wanted[a], p.wanted[b]), -compareBool(has(a), has(b)))
+		return cmp.Or(p.compareAdding(want, a, b), cmp.Compare(p.wanted[a], p.wanted[b]), -compareBool(has(a), has(b)))
 	})]
 }
 
@@ -292,10 +319,12 @@ func (p *plan) converge(s *Shard) Step {
 }
 
 // shrink returns the step that removes one of the extra voters, or nil if it has to wait. It picks a voter that
-// is down first, and the leader last, after transferring leadership away from it.
+// is down first, and then one that leaves the best layout. Otherwise it picks the leader last, after transferring
+// leadership away from it.
 func (p *plan) shrink(s *Shard, extra []string) Step {
+	up := func(id string) bool { return p.members[id].Up || id == s.Leader }
 	id := extra[p.pick(extra, func(a, b string) int {
-		return cmp.Or(compareBool(a == s.Leader, b == s.Leader), compareBool(p.members[a].Up, p.members[b].Up))
+		return cmp.Or(compareBool(up(a), up(b)), p.compareRemoving(s.Voters, a, b), compareBool(a == s.Leader, b == s.Leader))
 	})]
 	if id == s.Leader {
 		if to := p.successor(s); to != "" {
@@ -325,7 +354,8 @@ func (p *plan) survives(voters []string) bool {
 	return 2*up > len(voters)
 }
 
-// successors returns the desired voters that could take over as the shard's leader.
+// successors returns the desired voters that could take over as the shard's leader. If a preferred member can lead,
+// no other is among them.
 func (p *plan) successors(s *Shard) (able []string) {
 	for _, id := range s.Voters {
 		if slices.Contains(s.Unfit, id) && !p.mustHandOver(s) {
@@ -334,6 +364,10 @@ func (p *plan) successors(s *Shard) (able []string) {
 		if m := p.members[id]; id != s.Leader && m.Up && !m.Draining && !m.Gone && slices.Contains(s.Want, id) && slices.Contains(s.CaughtUp, id) {
 			able = append(able, id)
 		}
+	}
+	favored := slices.DeleteFunc(slices.Clone(able), func(id string) bool { return !p.favored(s, id) })
+	if len(favored) > 0 || p.favored(s, s.Leader) && !p.mustHandOver(s) {
+		return favored
 	}
 	return able
 }
@@ -348,23 +382,27 @@ func (p *plan) successor(s *Shard) string {
 }
 
 // spread moves replicas from the most loaded members to the least loaded, until their counts differ by at most
-// one.
+// one, or the zones allow no further move.
 func (p *plan) spread(busy map[uint32]bool) {
 	for range p.v.Shards {
-		var able []string
-		for _, m := range p.v.Members {
-			if m.Up && !m.Draining && !m.Gone {
-				able = append(able, m.ID)
-			}
-		}
-		if len(able) < 2 {
-			return
-		}
-		least := able[p.pick(able, func(a, b string) int { return cmp.Compare(p.wanted[a], p.wanted[b]) })]
-		if !p.move(busy, able, least) {
+		if !slices.ContainsFunc(p.emptiestOfEachZone(), func(to string) bool { return p.move(busy, p.available(), to) }) {
 			return
 		}
 	}
+}
+
+// emptiestOfEachZone returns the least loaded available member of each zone, in ascending order of load.
+func (p *plan) emptiestOfEachZone() (emptiest []string) {
+	able := p.available()
+	slices.SortStableFunc(able, func(a, b string) int { return cmp.Compare(p.wanted[a], p.wanted[b]) })
+	seen := map[string]bool{}
+	for _, id := range able {
+		if zone := p.members[id].Zone; !seen[zone] {
+			seen[zone] = true
+			emptiest = append(emptiest, id)
+		}
+	}
+	return emptiest
 }
 
 // move moves one replica to the member to, from a member that has at least two more. It reports whether it
@@ -378,7 +416,7 @@ func (p *plan) move(busy map[uint32]bool, able []string, to string) bool {
 		var give *Shard // preferably a shard that from does not lead
 		for i := range p.v.Shards {
 			s := &p.v.Shards[i]
-			if busy[s.ID] || !slices.Contains(s.Want, from) || slices.Contains(s.Want, to) {
+			if busy[s.ID] || !slices.Contains(s.Want, from) || slices.Contains(s.Want, to) || !p.mayMove(s.Want, from, to) {
 				continue
 			}
 			if give == nil || give.Leader == from && s.Leader != from {
@@ -388,26 +426,27 @@ func (p *plan) move(busy map[uint32]bool, able []string, to string) bool {
 		if give == nil {
 			continue
 		}
-		want := append(without(give.Want, []string{from}), to)
-		slices.Sort(want)
-		p.wanted[from]--
-		p.wanted[to]++
+		p.replace(give, from, to)
 		busy[give.ID] = true
-		p.add(Place{give.ID, want})
 		return true
 	}
 	return false
 }
 
-// lead moves leadership away from members that are draining or gone, and then from the members that lead the
+// replace records that a shard wants the voter to instead of from.
+func (p *plan) replace(s *Shard, from, to string) {
+	p.wanted[from]--
+	p.wanted[to]++
+	p.add(Place{s.ID, replaced(s.Want, from, to)})
+}
+
+// lead moves leadership away from members that should not have it, and then from the members that lead the
 // most shards to those that lead the fewest.
 func (p *plan) lead(busy map[uint32]bool) {
 	for i := range p.v.Shards {
 		s := &p.v.Shards[i]
-		if m := p.members[s.Leader]; !busy[s.ID] && s.Leader != "" && (m.Draining || m.Gone || slices.Contains(s.Unfit, s.Leader)) {
-			if to := p.successor(s); to != "" {
-				p.transfer(busy, s, to)
-			}
+		if !busy[s.ID] && p.objection(s) != NoObjection {
+			p.transfer(busy, s, p.successor(s))
 		}
 	}
 	for range p.v.Shards {
@@ -438,12 +477,7 @@ type hop struct {
 // shards. The two need not share a shard: the first hands a shard to an intermediate member, which hands a
 // different shard to the next. Without such chains, every pair could be balanced while the cluster is not.
 func (p *plan) relieve(busy map[uint32]bool) []hop {
-	var from []string
-	for _, m := range p.v.Members {
-		if m.Up && !m.Draining && !m.Gone {
-			from = append(from, m.ID)
-		}
-	}
+	from := p.available()
 	slices.SortStableFunc(from, func(a, b string) int { return -cmp.Compare(p.leading[a], p.leading[b]) })
 	for _, id := range from {
 		if p.leading[id] < p.leading[from[len(from)-1]]+2 {

@@ -10,6 +10,7 @@ type Cluster struct {
 	Nodes       []ClusterNode    `json:"nodes"`
 	Placement   []ShardPlacement `json:"placement"`
 	Held        bool             `json:"held,omitzero"`
+	Warning     string           `json:"warning,omitzero"` // after a transfer that the balancer will undo
 }
 
 // ClusterNode is a node of the cluster.
@@ -23,8 +24,10 @@ type ClusterNode struct {
 	Draining bool   `json:"draining"`
 	Level    uint32 `json:"level"`
 	// UnreachableAt lists the addresses at which the responding node fails to reach this node.
-	UnreachableAt []string `json:"unreachable_at,omitzero"`
-	Protection    string   `json:"protection,omitzero"` // full, loopback, upgrading or none
+	UnreachableAt   []string `json:"unreachable_at,omitzero"`
+	Protection      string   `json:"protection,omitzero"` // full, loopback, upgrading or none
+	Zone            string   `json:"zone,omitzero"`
+	PreferredLeader bool     `json:"preferred_leader,omitzero"`
 }
 
 // ShardPlacement lists the replicas of a shard.

@@ -34,19 +34,26 @@ func build(w *sessions.World, asks bool) *Cluster {
 		c.opt.Retained = 100_000
 		c.opt.ClockMs = 20_000 // ids are generated once and never replaced, so limit clock skew
 	}
-	founders := c.opt.Nodes
-	for range founders {
+	c.found(func(shard int) (voters []int) {
+		for i := range min(c.opt.Replicas, c.opt.Nodes) {
+			voters = append(voters, (shard+i)%c.opt.Nodes)
+		}
+		return voters
+	})
+	return c
+}
+
+// found creates the initial nodes and the shards with their first voters, and starts the nodes and the faults.
+func (c *Cluster) found(voters func(shard int) []int) {
+	for range c.opt.Nodes {
 		c.addNode()
 	}
-	for s := range w.Options().Shards {
+	for s := range c.w.Options().Shards {
 		g := newGroup(c, s)
 		c.groups = append(c.groups, g)
 	}
 	for s, g := range c.groups {
-		cfg := &config{}
-		for i := range min(c.opt.Replicas, founders) {
-			cfg.voters = append(cfg.voters, (s+i)%founders)
-		}
+		cfg := &config{voters: voters(s)}
 		slices.Sort(cfg.voters)
 		for _, id := range cfg.voters {
 			c.nodes[id].reps[s] = newReplica(c.nodes[id], g, cfg)
@@ -59,7 +66,6 @@ func build(w *sessions.World, asks bool) *Cluster {
 		n.start()
 	}
 	c.startFaults()
-	return c
 }
 
 func (c *Cluster) addNode() *node {

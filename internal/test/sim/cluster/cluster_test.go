@@ -24,6 +24,9 @@ func TestCommuteLocksStaySerializable(t *testing.T) {
 	}).MustMeet(sessions.Commuted, sessions.Spread)
 }
 
+// No move crowds a zone, and every shard continues while any one zone is cut off.
+func TestZones(t *testing.T) { sim.Seeds(t, 30, RunZones).MustMeet(zoneSituations...) }
+
 // The same seed produces the same run.
 func TestSameSeed(t *testing.T) { sim.SameSeed(t, 16, Run) }
 

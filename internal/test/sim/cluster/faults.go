@@ -179,18 +179,23 @@ func (c *Cluster) members(onlyGone bool) {
 	}
 }
 
-func (g *group) member(r *replica, onlyGone bool) {
-	c, w, cfg := g.c, g.c.w, r.config()
+// mayReconfigure reports whether it is safe for the leader r to change the shard's members now.
+func (g *group) mayReconfigure(r *replica) bool {
 	if !r.mayChange() {
-		return
+		return false
 	}
 	// A voter with an older configuration does not vote for a node that is not a voter in it. If that
 	// voter is needed for a quorum two changes later, no leader can ever be elected. So wait until every
 	// remaining voter has the latest configuration.
-	for _, id := range cfg.voters {
-		if !c.nodes[id].gone && r.match[id] < r.configs[len(r.configs)-1].index {
-			return
-		}
+	return !slices.ContainsFunc(r.config().voters, func(id int) bool {
+		return !g.c.nodes[id].gone && r.match[id] < r.configs[len(r.configs)-1].index
+	})
+}
+
+func (g *group) member(r *replica, onlyGone bool) {
+	c, w, cfg := g.c, g.c.w, r.config()
+	if !g.mayReconfigure(r) {
+		return
 	}
 	for _, id := range cfg.others(r.n.id) {
 		if c.nodes[id].gone {

@@ -1,0 +1,105 @@
+package cluster_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/node/findings"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// addZoned adds nodes whose zone is the first letter of their name.
+func (w *world) addZoned(names string, change func(*node.Config)) (last *machine) {
+	for name := range strings.FieldsSeq(names) {
+		last = w.add(name)
+		last.change = func(c *node.Config) {
+			if c.Zone = name[:1]; change != nil {
+				change(c)
+			}
+		}
+	}
+	return last
+}
+
+// spreadOverZones reports whether, in the view of m, every shard has a leader and one voter in each of the zones a, b and c.
+func (m *machine) spreadOverZones() bool {
+	v, err := m.Cluster(m.t.Context())
+	return err == nil && !slices.ContainsFunc(v.Shards, func(s wire.ShardReplicas) bool {
+		zones := ""
+		for _, id := range slices.Sorted(slices.Values(s.Voters)) {
+			zones += id[:1]
+		}
+		return zones != "abc" || s.Leader == ""
+	})
+}
+
+func (m *machine) hasFinding(kind findings.Kind) bool {
+	return slices.ContainsFunc(findings.NewCache(m).Get().Findings, func(f findings.Finding) bool { return f.Kind == kind })
+}
+
+func TestFoundersSpreadEveryShardOverZones(t *testing.T) {
+	w := newWorld(t, 5)
+	w.addZoned("a1 a2 b1 c1", func(c *node.Config) { c.Cluster.BalanceEvery = time.Hour })
+	w.startAll()
+	a1, a2, b1 := w.members[0], w.members[1], w.members[2]
+	w.await("every shard has a voter in each zone", b1.spreadOverZones)
+
+	w.await("the zones are in the log", func() bool {
+		members, _ := b1.Driver.Members()
+		return len(members) == 4 && members[0].Zone == "a" && members[1].Zone == "a"
+	})
+	a1.stop()
+	a2.stop()
+	w.restart(b1)
+	w.await("every shard has a leader without zone a", func() bool { return b1.Health().Ready })
+	w.await("a restarted node knows the zone of one that is down", func() bool {
+		v, err := b1.Cluster(t.Context())
+		return err == nil && v.Members[0].Zone == "a"
+	})
+}
+
+func TestZonesThatAreSetLaterCorrectTheShards(t *testing.T) {
+	w := newWorld(t, 2)
+	w.found("a1", "a2", "b1")
+	b1 := w.members[2]
+	for i, m := range w.members {
+		m.change = func(c *node.Config) { c.Zone = m.name[:1] }
+		w.restart(m)
+		w.awaitAllReady()
+		if i == 0 {
+			w.await("the missing zones are reported", func() bool { return b1.hasFinding(findings.ZoneSettings) })
+		}
+	}
+	w.await("the risk is reported", func() bool {
+		return b1.hasFinding(findings.ZoneHoldsQuorum) && b1.gauge("assent_shards_needing_one_zone") == 2
+	})
+	if err := w.addZoned("c1", nil).start(0, nil, b1.peer); err != nil {
+		t.Fatal(err)
+	}
+	w.await("the remedy has worked", func() bool {
+		return b1.spreadOverZones() && !b1.hasFinding(findings.ZoneHoldsQuorum) && !b1.hasFinding(findings.ZoneSettings)
+	})
+}
+
+func TestLeadersStayInTheLeaderZones(t *testing.T) {
+	w := newWorld(t, 3)
+	w.addZoned("a1 b1 c1", func(c *node.Config) { c.Cluster.LeaderZones = []string{"A"} })
+	w.startAll()
+	a1, b1, c1 := w.members[0], w.members[1], w.members[2]
+	allAtA1 := func() bool { return a1.leads(0) && a1.leads(1) && a1.leads(2) }
+	w.await("a1 leads every shard", allAtA1)
+	w.await("a transfer warns that it will be undone", func() bool {
+		v, err := b1.TransferShard(t.Context(), 1, "c1")
+		return err == nil && strings.Contains(v.Warning, "outside --leader-zones")
+	})
+	w.await("the transfer is undone", allAtA1)
+	a1.stop()
+	w.await("the others lead", func() bool {
+		return !slices.ContainsFunc([]uint32{0, 1, 2}, func(shard uint32) bool { return !b1.leads(shard) && !c1.leads(shard) })
+	})
+	w.restart(a1)
+	w.await("the leaders return", allAtA1)
+}
