@@ -6,13 +6,19 @@ import (
 	"github.com/assent-tx/assent/internal/core/txn"
 )
 
-// This file batches commands into log entries. It implements group commit without a timer: a batch is closed
-// as soon as an append slot is free.
+// This file batches commands into log entries. It implements group commit: a batch collects commands until
+// the rules in pace.go let it be proposed.
 
 // batch is a sequence of commands that are appended to the log as one entry.
 type batch struct {
 	entry    []byte
 	commands int // number of commands in entry
+}
+
+// proposal is an entry that is in flight.
+type proposal struct {
+	entry []byte
+	atUs  int64 // when it was proposed
 }
 
 // proposals holds a leader's commands and entries from when they are created until they are applied.
@@ -21,7 +27,7 @@ type proposals struct {
 	// one of the two is set, and nothing else is proposed while one is.
 	lead, leadInFlight []byte
 
-	// Commands are appended to open. When open is full or an append slot is free, it moves to the end of
+	// Commands are appended to open. When open is full or may be proposed, it moves to the end of
 	// sealed, whose batches are proposed in order. bytes is the size of the commands in both, without headers.
 	open   batch
 	sealed []batch
@@ -40,12 +46,22 @@ type proposals struct {
 	// inFlight has the entries that are proposed but not yet applied, in log order. There are at most
 	// MaxAppendsInFlight. applyingOwn is true while Apply handles the entry that it has just removed from the
 	// front.
-	inFlight    [][]byte
+	inFlight    []proposal
 	applyingOwn bool
+
+	// tookUs estimates how long an entry is in flight. It is 0 until one has been applied.
+	tookUs int64
 
 	// proposed and applied count this leadership's entries, excluding the LEAD entry. Outside Apply,
 	// proposed - applied == len(inFlight).
 	proposed, applied uint64
+}
+
+func (p *proposals) bytesInFlight() (bytes int) {
+	for i := range p.inFlight {
+		bytes += len(p.inFlight[i].entry)
+	}
+	return bytes
 }
 
 // flushLazy makes the lazy commands, if any, due immediately, because something waits for one of them.
@@ -58,7 +74,7 @@ func (s *Shard) openEntry() []byte {
 	if len(open.entry) == 0 {
 		size := 4096
 		if inFlight := s.proposals.inFlight; len(inFlight) > 0 { // under load, entries have similar sizes
-			size = max(size, min(len(inFlight[0])*5/4, 64<<10))
+			size = max(size, min(len(inFlight[0].entry)*5/4, 64<<10))
 		}
 		open.entry = make([]byte, txn.HeaderBytes, size)
 	}
@@ -117,7 +133,7 @@ func (s *Shard) fillEntries() {
 	if !s.leading {
 		return
 	}
-	for s.mayPropose() && s.hasEntry() {
+	for s.nextEntryUs() <= s.now.MonoUs {
 		if len(p.sealed) == 0 {
 			s.openEntry()
 			s.seal()
@@ -131,20 +147,10 @@ func (s *Shard) fillEntries() {
 		p.lazy = batch{entry: p.lazy.entry[:0]}
 		p.lazyUrgent = false
 		p.wantEntry = false
-		p.inFlight = append(p.inFlight, next.entry)
+		p.inFlight = append(p.inFlight, proposal{next.entry, s.now.MonoUs})
 		p.proposed++
 		s.propose(next)
 	}
-}
-
-// mayPropose reports whether another entry may be proposed now. An append costs about the same whatever
-// its size, so a small entry waits for those in flight and collects more commands meanwhile.
-func (s *Shard) mayPropose() bool {
-	p := &s.proposals
-	if len(p.inFlight) == 0 {
-		return true
-	}
-	return len(p.inFlight) < s.cfg.MaxAppendsInFlight && (len(p.sealed) > 0 || p.open.commands >= s.cfg.OverlapCommands)
 }
 
 func (s *Shard) propose(b batch) {
@@ -153,15 +159,16 @@ func (s *Shard) propose(b batch) {
 	s.notice(Notice{Kind: NoticeProposed, N: b.commands, Bytes: len(b.entry)})
 }
 
-func (s *Shard) hasEntry() bool {
+// entryDueUs returns the time from which there is something to propose, or never.
+func (s *Shard) entryDueUs() int64 {
 	p := &s.proposals
-	if len(p.sealed) > 0 || p.open.commands > 0 || p.wantEntry {
-		return true
+	switch {
+	case len(p.sealed) > 0 || p.open.commands > 0 || p.wantEntry:
+		return 0
+	case len(p.lazy.entry) == 0:
+		return never
+	case p.lazyUrgent || len(p.lazy.entry) >= s.cfg.MaxEntryBytes:
+		return 0
 	}
-	return len(p.lazy.entry) > 0 && s.lazyIsDue()
-}
-
-func (s *Shard) lazyIsDue() bool {
-	p := &s.proposals
-	return p.lazyUrgent || len(p.lazy.entry) >= s.cfg.MaxEntryBytes || s.now.MonoUs >= p.lazySinceUs+s.cfg.AckLingerUs
+	return p.lazySinceUs + s.cfg.AckLingerUs
 }

@@ -293,6 +293,10 @@ type Space struct{ Low bool }
 // Follow reports that leadership is lost, or that a proposal failed.
 type Follow struct{}
 
+// Distance reports the network's round trip between this node and a quorum, without any time for disks or queues.
+// It is 0 for a sole voter, and if it is unknown. It affects only when entries are proposed.
+type Distance struct{ RoundTripUs int64 }
+
 // Tick reports that time has passed.
 type Tick struct{}
 
@@ -313,6 +317,7 @@ func (*CallDone) event()      {}
 func (*Lead) event()          {}
 func (*RaiseLevel) event()    {}
 func (*Space) event()         {}
+func (*Distance) event()      {}
 func (*Follow) event()        {}
 func (*Tick) event()          {}
 

@@ -139,7 +139,7 @@ func TestNoTickWhileAppendsAreFull(t *testing.T) {
 	d.step(&Lead{Term: 1})
 	d.apply(1)
 	d.s.cfg.OverlapCommands = 0
-	for i := range d.s.cfg.MaxAppendsInFlight {
+	for i := range d.s.cfg.OverlapAppends {
 		d.step(&Get{Token: Token(i + 1), ID: txnid.New(1_750_000_000_000, [10]byte{byte(i)})})
 	}
 	d.s.lazyAck(txn.Ack{ID: txnid.New(1_750_000_000_000, [10]byte{1}), Fate: txn.FateDone})
@@ -149,7 +149,7 @@ func TestNoTickWhileAppendsAreFull(t *testing.T) {
 		t.Fatalf("wants a Tick at %d although it had one at %d", wake, d.nowUs)
 	}
 	d.apply(1)
-	if len(d.entries) != d.s.cfg.MaxAppendsInFlight {
+	if len(d.entries) != d.s.cfg.OverlapAppends {
 		t.Fatalf("the acknowledgement was not proposed when an append was free: %d in flight", len(d.entries))
 	}
 }
@@ -336,7 +336,7 @@ func TestEntryOfALaterTermDeposesTheLeader(t *testing.T) {
 
 // No leader state carries over from one leadership to the next.
 func TestLeaderStateIsReset(t *testing.T) {
-	outlast := []string{"cfg", "st", "now", "term", "thisTerm", "lowSpace", "memory", "marks", "deadlocks", "effects", "out"}
+	outlast := []string{"cfg", "st", "now", "term", "thisTerm", "travelUs", "lowSpace", "memory", "marks", "deadlocks", "effects", "out"}
 	shard := reflect.TypeFor[Shard]()
 	for i := range shard.NumField() {
 		if f := shard.Field(i); f.Name != "leadership" && !slices.Contains(outlast, f.Name) {

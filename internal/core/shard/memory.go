@@ -124,9 +124,5 @@ func (s *Shard) exceedsMemoryShare(command []byte, n *NodeMemory, freeBytes int6
 
 // proposedMemory estimates the work that is accepted, but not yet applied.
 func (s *Shard) proposedMemory() int64 {
-	bytes := s.proposals.bytes
-	for _, entry := range s.proposals.inFlight {
-		bytes += len(entry)
-	}
-	return txn.ProposedMemory(bytes, len(s.unrecorded))
+	return txn.ProposedMemory(s.proposals.bytes+s.proposals.bytesInFlight(), len(s.unrecorded))
 }

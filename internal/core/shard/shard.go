@@ -24,7 +24,7 @@
 //
 // The files, by subject:
 //
-//	inputs and outputs    shard, events, entry (group commit), effect (applied records), timer, clock
+//	inputs and outputs    shard, events, entry (group commit), pace, effect (applied records), timer, clock
 //	leadership            lead, new_leader, level, hold (after a restore), verify (state hashes)
 //	requests              request, wait, step, work (recognizing a retry), idempotency, caller (ownership)
 //	overload              admission, hot_key, shares (of the open transactions), memory; package flow has their rules
@@ -62,7 +62,8 @@ type Config struct {
 	MaxLockWaitUs         int64  // limit on the lock wait of a one-shot transaction or of a step; 0 means none
 	MaxWaitingRequests    int    // limit on pending requests; doubled for those that end transactions
 	MaxAppendsInFlight    int    // limit on entries that are proposed but not yet applied
-	OverlapCommands       int    // an entry with fewer commands waits until earlier entries are applied
+	OverlapAppends        int    // how many of those may be proposed without pacing; see pace.go
+	OverlapCommands       int    // an entry with fewer commands is always paced
 	MaxEntryBytes         int    // size at which an entry is closed; its last command may exceed it
 	MaxPendingBytes       int    // limit on commands that wait to be proposed; new work is rejected beyond it
 	MaxResultBytes        int    // limit on the participants' results that are kept for ended transactions
@@ -98,7 +99,8 @@ func DefaultConfig() Config {
 		MaxOpenTransactions:   20_000,
 		MaxKeyWaiters:         1_000,
 		MaxWaitingRequests:    50_000,
-		MaxAppendsInFlight:    3,
+		MaxAppendsInFlight:    24,
+		OverlapAppends:        3,
 		OverlapCommands:       16,
 		MaxEntryBytes:         256 << 10,
 		MaxPendingBytes:       64 << 20,
@@ -148,6 +150,7 @@ type Shard struct {
 	leadership
 
 	// The fields below outlive a leadership: they describe this process, not the log.
+	travelUs  int64      // the network's round trip to a quorum, as last reported
 	lowSpace  bool       // the disk is nearly full
 	memory    Memory     // the latest report
 	marks     timeMarks  // maps this process's monotonic clock to log time
@@ -282,6 +285,8 @@ func (s *Shard) take(ev Event) {
 		s.raiseLevel(ev.Level)
 	case *Space:
 		s.lowSpace = ev.Low
+	case *Distance:
+		s.travelUs = ev.RoundTripUs
 	case *Memory:
 		s.setMemory(ev)
 	case *Follow:
@@ -332,7 +337,7 @@ func (s *Shard) Apply(now Time, index, term uint64, entry []byte) error {
 // one, the earlier proposals were lost. The outcome of their requests is then unknown, and the leader steps
 // down.
 func (s *Shard) arrived(entry []byte) bool {
-	i := slices.IndexFunc(s.proposals.inFlight, func(e []byte) bool { return bytes.Equal(e, entry) })
+	i := slices.IndexFunc(s.proposals.inFlight, func(p proposal) bool { return bytes.Equal(p.entry, entry) })
 	switch {
 	case i < 0: // an earlier leader's entry, or a duplicate
 		return false
@@ -340,6 +345,7 @@ func (s *Shard) arrived(entry []byte) bool {
 		s.follow()
 		return false
 	}
+	s.proposals.observe(s.now.MonoUs - s.proposals.inFlight[0].atUs)
 	s.proposals.inFlight = slices.Delete(s.proposals.inFlight, 0, 1)
 	return true
 }

@@ -279,8 +279,5 @@ func (s *Shard) nextWakeUs() int64 {
 	if s.outbox.due.Len() > 0 {
 		dueUs = min(dueUs, s.outbox.due.Items[0].atUs)
 	}
-	if len(s.proposals.lazy.entry) > 0 && s.mayPropose() { // otherwise they are proposed after the next Apply
-		dueUs = min(dueUs, s.proposals.lazySinceUs+s.cfg.AckLingerUs)
-	}
-	return dueUs
+	return min(dueUs, s.nextEntryUs())
 }

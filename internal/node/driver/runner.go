@@ -83,6 +83,9 @@ const (
 // releadPause is how long a Raft leader waits for its LEAD record to be applied before it retries.
 const releadPause = 500 * time.Millisecond
 
+// distanceEvery is how often a leader that appends entries reads the round trip to its quorum.
+const distanceEvery = 100 * time.Millisecond
+
 func newRunner(d *Driver, cfg shard.Config) *runner {
 	r := &runner{
 		d: d, idx: cfg.Shard, sh: shard.New(cfg), index: newIndex(older),
@@ -471,10 +474,16 @@ func (r *runner) run(ctx context.Context, f func(*shard.Shard)) error {
 // ---- interface to the log
 
 // propose submits entries to the log in order. It may block on the log, so that the loop never has to.
+// It also keeps the shard informed of the distance to its quorum, which matters only while there are entries.
 func (r *runner) propose(g replog.Group) {
+	var measured time.Time
 	for {
 		select {
 		case e := <-r.proposals:
+			if time.Since(measured) >= distanceEvery {
+				measured = time.Now()
+				r.post(&shard.Distance{RoundTripUs: g.RoundTrip().Microseconds()})
+			}
 			failpointEntry("before-append", e)
 			g.Propose(e, func(err error) {
 				failpointEntry("after-append", e)

@@ -2,6 +2,7 @@ package driver_test
 
 import (
 	"context"
+	"regexp"
 	"sync"
 	"testing"
 	"time"
@@ -20,27 +21,36 @@ type slowLog struct {
 	*replog.Log
 	shard uint32
 	gate  sync.Mutex
+
+	roundTrip time.Duration // what that shard's group reports
 }
 
 type slowGroup struct {
 	replog.Group
-	gate *sync.Mutex
+	log *slowLog
 }
 
 func (l *slowLog) Group(at uint32) replog.Group {
 	if at != l.shard {
 		return l.Log.Group(at)
 	}
-	return slowGroup{l.Log.Group(at), &l.gate}
+	return slowGroup{l.Log.Group(at), l}
 }
 
 func (g slowGroup) Propose(data []byte, done func(error)) {
-	g.gate.Lock()
-	defer g.gate.Unlock()
+	g.log.gate.Lock()
+	defer g.log.gate.Unlock()
 	g.Group.Propose(data, done)
 }
 
+func (g slowGroup) RoundTrip() time.Duration { return g.log.roundTrip }
+
 func startSlow(t *testing.T, shards, slow uint32) (*system, *slowLog) {
+	t.Helper()
+	return startDistant(t, shards, slow, 0)
+}
+
+func startDistant(t *testing.T, shards, slow uint32, roundTrip time.Duration) (*system, *slowLog) {
 	t.Helper()
 	s := &system{t: t, dir: t.TempDir(), shards: shards}
 	s.driver = driver.New(driver.Config{Name: "n1", Shards: shards, Shard: shard.DefaultConfig()}, queue.New(queue.Config{}, rmhttp.New(rmhttp.Config{})), nil)
@@ -53,7 +63,7 @@ func startSlow(t *testing.T, shards, slow uint32) (*system, *slowLog) {
 		t.Fatal(err)
 	}
 	s.log = log
-	l := &slowLog{Log: log, shard: slow}
+	l := &slowLog{Log: log, shard: slow, roundTrip: roundTrip}
 	if err := s.driver.Start(l); err != nil {
 		t.Fatal(err)
 	}
@@ -69,6 +79,20 @@ func short(t *testing.T, ms int) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(ms)*time.Millisecond)
 	t.Cleanup(cancel)
 	return ctx
+}
+
+// The driver passes the log's round trip on to the shard, which then does not wait for the entries in flight.
+func TestEntriesOverlapBetweenDistantNodes(t *testing.T) {
+	s, log := startDistant(t, 1, 0, 2*time.Second)
+	s.register(newFake(t, "f"), nil)
+	log.gate.Lock()
+	defer log.gate.Unlock()
+	inFlight := regexp.MustCompile(`; ([4-9]|\d\d) appends in flight`)
+	s.eventually("more than three entries are in flight", func() bool {
+		sub := wire.Submission{ID: driver.NewID().String(), Operations: []wire.Operation{op("f", "k")}}
+		_, _ = s.driver.Submit(short(t, 50), sub) // its entry cannot be applied
+		return inFlight.MatchString(s.driver.DescribeHome(t.Context(), sub.ID))
+	})
 }
 
 // A submission is retried while its first record is in flight and its service is being

@@ -89,14 +89,6 @@ func splitEntries(m *raft.AppendEntriesRequest, limit int) (first, rest *raft.Ap
 	return &piece, &next
 }
 
-// recentSizes holds the sizes of the latest messages on a connection, newest first. Up to three can be in flight:
-// a pipeline accepts the next message while two are unacknowledged.
-type recentSizes [3]int
-
-func (r *recentSizes) begin() { *r = recentSizes{0, r[0], r[1]} }
-
-func (r *recentSizes) bytes() int { return r[0] + r[1] + r[2] }
-
 // pacedConn is a connection that extends the Raft library's deadlines by the time needed to transmit the messages
 // in flight.
 type pacedConn struct {
@@ -104,7 +96,8 @@ type pacedConn struct {
 	pace *linkEstimate
 
 	mu          sync.Mutex
-	sent        recentSizes
+	sent        messageSizes
+	awaiting    bool      // the wait for the response to sent[0] has begun
 	begun       time.Time // start of the current exchange; zero when pipelining
 	read, write time.Time // the deadlines as set by the library
 }
@@ -113,7 +106,8 @@ type pacedConn struct {
 func (c *pacedConn) SetDeadline(t time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.sent, c.begun, c.read, c.write = recentSizes{}, time.Now(), t, t
+	c.sent, c.awaiting = append(c.sent[:0], 0), true
+	c.begun, c.read, c.write = time.Now(), t, t
 	return c.applyDeadlines()
 }
 
@@ -121,22 +115,27 @@ func (c *pacedConn) SetDeadline(t time.Time) error {
 func (c *pacedConn) SetWriteDeadline(t time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.sent.begin()
+	c.sent = append(c.sent, 0)
 	c.begun, c.write = time.Time{}, t
 	return c.applyDeadlines()
 }
 
-// SetReadDeadline marks the start of the wait for a response.
+// SetReadDeadline marks the start of the wait for a response, which shows that the one before has arrived.
 func (c *pacedConn) SetReadDeadline(t time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.read = t
+	if c.awaiting {
+		c.sent.dropOldest()
+	}
+	c.awaiting, c.read = true, t
 	return c.applyDeadlines()
 }
 
 func (c *pacedConn) Write(p []byte) (int, error) {
 	c.mu.Lock()
-	c.sent[0] += len(p)
+	if n := len(c.sent); n > 0 {
+		c.sent[n-1] += len(p)
+	}
 	err := c.applyDeadlines()
 	c.mu.Unlock()
 	if err != nil {

@@ -77,6 +77,9 @@ type Group interface {
 	Leader() string
 	// Members returns the group's members as known to this node, or none if it has no replica.
 	Members() []Replica
+	// RoundTrip returns the network's round trip from the leader to the nearest quorum, without the time of any
+	// disk. It returns 0 for a sole voter, and while no quorum responds to this node's heartbeats.
+	RoundTrip() time.Duration
 	// AddLearner adds a member that receives the log but does not vote. Promote makes it a voter, Demote
 	// makes it a learner again, and Remove removes it. Transfer transfers leadership to a voter.
 	//

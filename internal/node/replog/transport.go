@@ -17,10 +17,6 @@ import (
 // proportion to their size.
 const peerTimeout = 2 * time.Second
 
-// pipelineTimeout limits how long a full pipeline may block the next message. Each of the two messages in
-// flight may take peerTimeout.
-const pipelineTimeout = 2*peerTimeout + time.Second
-
 // bulkBytes is the size from which entries that are sent outside a pipeline count as bulk data.
 const bulkBytes = 64 << 10
 
@@ -56,6 +52,7 @@ type transport struct {
 	participating atomic.Bool // set by Log.TakePart; until then, no connection is accepted or dialed
 
 	paces        sync.Map      // *linkEstimate by raft.ServerID
+	distances    sync.Map      // *distance by raft.ServerID
 	stuckAfter   time.Duration // a pipeline that blocks for this long is closed
 	mu           sync.Mutex
 	pipelines    map[*pipeline]struct{}
@@ -75,6 +72,7 @@ func (l *Log) newTransport(shard uint32) *transport {
 		open := func(listener net.Listener, class trafficClass) raft.Transport {
 			return raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 				Stream: streams{listener, l.cfg.Peers, shard, class, t}, MaxPool: maxIdleConns, Timeout: peerTimeout, Logger: logger,
+				MaxRPCsInFlight: libraryWindow,
 			})
 		}
 		t.Transport, t.urgent, t.bulk = open(listener, classEntries), open(newIdleListener(listener), classUrgent), open(newIdleListener(listener), classBulk)
@@ -200,65 +198,6 @@ func (t *transport) pace(member raft.ServerID) *linkEstimate {
 	return p.(*linkEstimate)
 }
 
-// pipeline guards the Raft library's pipeline, which can get stuck. Its sender waits for capacity without a
-// timeout, even if the goroutine that consumes responses has exited after seeing a higher term. The sender
-// and its heartbeats would then run forever, and block the group's shutdown.
-type pipeline struct {
-	raft.AppendPipeline
-	transport *transport
-	pace      *linkEstimate
-	sent      recentSizes
-}
-
-// AppendEntriesPipeline implements raft.Transport.
-func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
-	p, err := t.Transport.AppendEntriesPipeline(id, target)
-	if err != nil {
-		return nil, err
-	}
-	guarded := &pipeline{AppendPipeline: p, transport: t, pace: t.pace(id)}
-	t.mu.Lock()
-	t.pipelines[guarded] = struct{}{}
-	t.mu.Unlock()
-	select {
-	case <-t.disconnected:
-		_ = guarded.Close()
-	default:
-	}
-	return guarded, nil
-}
-
-// AppendEntries implements raft.AppendPipeline. It returns only the last chunk's future. That is enough,
-// because the library tracks progress from each chunk's own response.
-func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	for {
-		first, rest := splitEntries(args, p.pace.chunkSize())
-		if rest == nil {
-			return p.send(first, resp)
-		}
-		if _, err := p.send(first, new(raft.AppendEntriesResponse)); err != nil {
-			return nil, err
-		}
-		args = rest
-	}
-}
-
-func (p *pipeline) send(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	p.sent.begin()
-	p.sent[0] = entryBytes(args)
-	stuck := time.AfterFunc(p.transport.stuckAfter+p.pace.transmitTime(p.sent.bytes()), func() { _ = p.Close() })
-	defer stuck.Stop()
-	return p.AppendPipeline.AppendEntries(args, resp)
-}
-
-// Close implements raft.AppendPipeline. It may be called twice.
-func (p *pipeline) Close() error {
-	p.transport.mu.Lock()
-	delete(p.transport.pipelines, p)
-	p.transport.mu.Unlock()
-	return p.AppendPipeline.Close()
-}
-
 // disconnect closes all pipelines and stops the retries to unreachable peers. It is called when the group shuts
 // down.
 func (t *transport) disconnect() {
@@ -294,7 +233,7 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 		*args = *first
 		switch {
 		case isHeartbeat(args):
-			return t.urgent.AppendEntries(id, target, args, resp)
+			return t.heartbeat(id, target, args, resp)
 		case entryBytes(args) >= bulkBytes:
 			return t.bulk.AppendEntries(id, target, args, resp)
 		}

@@ -14,7 +14,7 @@ import (
 // hang.
 func TestStuckPipelineDoesNotHangTheSender(t *testing.T) {
 	open := func() *raft.NetworkTransport {
-		n, err := raft.NewTCPTransport("127.0.0.1:0", nil, 1, peerTimeout, nil)
+		n, err := raft.NewTCPTransportWithConfig("127.0.0.1:0", nil, &raft.NetworkTransportConfig{Timeout: peerTimeout, MaxRPCsInFlight: libraryWindow})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -70,6 +70,11 @@ func (r *replica) start() {
 	cfg.Node, cfg.Cluster, cfg.Incarnation = r.n.String(), [16]byte{1}, 1
 	cfg.MaxAppendsInFlight = 1 + c.w.IntN(3)
 	cfg.OverlapCommands = c.w.IntN(3)
+	distant := c.w.Seed%4 == 3
+	if distant {
+		cfg.MaxAppendsInFlight *= 8
+		cfg.OverlapCommands *= 8
+	}
 	cfg.RetainedTransactions = c.opt.Retained
 	cfg.MaxLockWaitUs = c.opt.LockWaitUs
 	cfg.ForgetBatch = 8
@@ -79,6 +84,9 @@ func (r *replica) start() {
 	cfg.HashCheckIntervalUs, cfg.HashCheckEntries = 500_000, 20
 	r.lose()
 	r.sh = shard.New(cfg)
+	if distant { // the mean of two one-way delays
+		r.sh.Step(r.n.time(), &shard.Distance{RoundTripUs: 100 + c.opt.DelayUs})
+	}
 	r.applied, r.applying, r.restoring, r.fromDisk = 0, false, false, false
 	r.word, r.lead, r.acted, r.wakeUs = word{}, nil, false, 0
 	r.waiting = map[shard.Token]*request{}
@@ -191,6 +199,9 @@ func (r *replica) deposed() {
 // propose queues an entry for the log, preserving order.
 func (r *replica) propose(data []byte) {
 	r.lead.n++
+	if r.sh.Leading() && r.lead.n-r.lead.seen > uint64(shard.DefaultConfig().OverlapAppends) {
+		r.g.c.w.Hit(Paced)
+	}
 	r.queue = append(r.queue, rec{kind: recData, data: append([]byte(nil), data...), by: r.lead, ordinal: r.lead.n, atUs: r.n.mono()})
 	r.drainQueue()
 }

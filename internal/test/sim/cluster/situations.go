@@ -23,6 +23,7 @@ var (
 	PreVoteRefused            = situations.New("pre-vote rejected while a leader is active")
 	RemovedNotHeard           = situations.New("vote requested by a non-member")
 	NonVoterNotElected        = situations.New("vote requested by a node not known as a voter")
+	Paced                     = situations.New("entry paced behind several others in flight")
 	ProposalFailed            = situations.New("proposal failed")
 	ProposalDoubled           = situations.New("proposal appended again in a later term")
 	CommittedAfterDeposed     = situations.New("proposal committed after its leader was deposed")

@@ -41,6 +41,7 @@ func newHome(w *world, idx, shards uint32) *home {
 	cfg.MaxEntryBytes = w.opt.EntryBytes
 	cfg.MaxResultBytes = []int{20, 1 << 20}[w.IntN(2)]
 	cfg.MaxAppendsInFlight, cfg.OverlapCommands = 1+w.IntN(4), int(w.Seed%3)
+	cfg.OverlapAppends = cfg.MaxAppendsInFlight
 	cfg.MaxPendingBytes = []int{300, 64 << 20, 64 << 20}[w.IntN(3)]
 	cfg.RecoveryWakeups = w.IntN(3)
 	cfg.HashCheckIntervalUs = []int64{0, 100_000, 2_000_000}[w.Seed%3]

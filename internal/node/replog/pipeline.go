@@ -1,0 +1,166 @@
+package replog
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// A pipeline's window is the number of messages that may await a response. A follower syncs once for each message,
+// and the entries that arrive while the window is full share the next one. So a near follower gets minWindow. A
+// distant one gets one more for each windowStep of its round trip, since most of its messages are on the network.
+const (
+	minWindow  = 2
+	maxWindow  = 32
+	windowStep = 250 * time.Microsecond
+	// libraryWindow is large enough that the Raft library's own limit never blocks the sender.
+	libraryWindow = maxWindow + 2
+)
+
+// pipelineTimeout limits how long a full pipeline waits for one response, on top of the time for its bytes. The
+// connection's own deadline normally expires first.
+const pipelineTimeout = 2*peerTimeout + time.Second
+
+// pipeline limits the messages in flight to one follower, in number and in bytes.
+//
+// It also guards the Raft library's pipeline, which can get stuck. That one waits for capacity without a timeout,
+// even if the goroutine that consumes responses has exited after seeing a higher term. The sender and its
+// heartbeats would then run forever, and block the group's shutdown.
+type pipeline struct {
+	raft.AppendPipeline
+	transport *transport
+	pace      *linkEstimate
+	distance  *distance
+
+	responses chan raft.AppendFuture
+	freed     chan struct{} // signaled after each response
+	closed    chan struct{}
+	closeOnce sync.Once
+
+	mu       sync.Mutex
+	inFlight messageSizes
+}
+
+// messageSizes holds the sizes of the messages that await a response, oldest first.
+type messageSizes []int
+
+func (m messageSizes) bytes() (sum int) {
+	for _, size := range m {
+		sum += size
+	}
+	return sum
+}
+
+func (m *messageSizes) dropOldest() { *m = slices.Delete(*m, 0, min(1, len(*m))) }
+
+// AppendEntriesPipeline implements raft.Transport.
+func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
+	inner, err := t.Transport.AppendEntriesPipeline(id, target)
+	if err != nil {
+		return nil, err
+	}
+	p := &pipeline{
+		AppendPipeline: inner, transport: t, pace: t.pace(id), distance: t.distance(id),
+		responses: make(chan raft.AppendFuture, maxWindow), freed: make(chan struct{}, 1), closed: make(chan struct{}),
+	}
+	go p.receive()
+	t.mu.Lock()
+	t.pipelines[p] = struct{}{}
+	t.mu.Unlock()
+	select {
+	case <-t.disconnected:
+		_ = p.Close()
+	default:
+	}
+	return p, nil
+}
+
+// AppendEntries implements raft.AppendPipeline. It returns only the last chunk's future. That is enough,
+// because the library tracks progress from each chunk's own response.
+func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	for {
+		first, rest := splitEntries(args, p.pace.chunkSize())
+		if rest == nil {
+			return p.send(first, resp)
+		}
+		if _, err := p.send(first, new(raft.AppendEntriesResponse)); err != nil {
+			return nil, err
+		}
+		args = rest
+	}
+}
+
+// send sends one message, and then waits until there is room for another. Waiting first would hold back a message
+// that is already built, and so cannot take the entries that arrive meanwhile.
+func (p *pipeline) send(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	p.mu.Lock()
+	p.inFlight = append(p.inFlight, entryBytes(args))
+	p.mu.Unlock()
+	future, err := p.AppendPipeline.AppendEntries(args, resp)
+	if err != nil {
+		return nil, err
+	}
+	return future, p.awaitRoom()
+}
+
+func (p *pipeline) awaitRoom() error {
+	for {
+		p.mu.Lock()
+		messages, bytes := len(p.inFlight), p.inFlight.bytes()
+		p.mu.Unlock()
+		if messages < minWindow || messages < p.window() && bytes < p.pace.chunkSize() {
+			return nil
+		}
+		select {
+		case <-p.freed:
+		case <-p.closed:
+			return raft.ErrPipelineShutdown
+		case <-time.After(p.transport.stuckAfter + p.pace.transmitTime(bytes)):
+			_ = p.Close()
+			return raft.ErrPipelineShutdown
+		}
+	}
+}
+
+func (p *pipeline) window() int {
+	trip, _ := p.distance.roundTrip()
+	return min(minWindow+int(trip/windowStep), maxWindow)
+}
+
+// receive counts the responses, and passes them on to the library.
+func (p *pipeline) receive() {
+	for {
+		var future raft.AppendFuture
+		select {
+		case future = <-p.AppendPipeline.Consumer():
+		case <-p.closed:
+			return
+		}
+		p.mu.Lock()
+		p.inFlight.dropOldest()
+		p.mu.Unlock()
+		select {
+		case p.freed <- struct{}{}:
+		default:
+		}
+		select {
+		case p.responses <- future:
+		case <-p.closed:
+			return
+		}
+	}
+}
+
+// Consumer implements raft.AppendPipeline.
+func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.responses }
+
+// Close implements raft.AppendPipeline. It may be called twice.
+func (p *pipeline) Close() error {
+	p.transport.mu.Lock()
+	delete(p.transport.pipelines, p)
+	p.transport.mu.Unlock()
+	p.closeOnce.Do(func() { close(p.closed) })
+	return p.AppendPipeline.Close()
+}
