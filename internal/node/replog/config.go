@@ -73,6 +73,9 @@ type Config struct {
 	SnapshotAfterEntries uint64
 	// TrailingEntries is how many entries stay in the log when a snapshot truncates it. Default 1,024.
 	TrailingEntries uint64
+	// MaxCatchUpBytes limits the entries that a group keeps for a follower that catches up from a snapshot.
+	// Default 1 GiB, or 16 times SnapshotAfterBytes if that is more.
+	MaxCatchUpBytes int64
 	// RetainSnapshots is how many snapshots of a group are kept. Default 2.
 	RetainSnapshots int
 	// MemTableBytes is the size of the database's memtable. It is also roughly the size of a write-ahead
@@ -148,6 +151,9 @@ func (c *Config) withDefaults() (Config, error) {
 	}
 	if d.TrailingEntries == 0 {
 		d.TrailingEntries = 1024
+	}
+	if d.MaxCatchUpBytes == 0 {
+		d.MaxCatchUpBytes = max(1<<30, 16*d.SnapshotAfterBytes)
 	}
 	if d.MemTableBytes == 0 {
 		d.MemTableBytes = 64 << 20

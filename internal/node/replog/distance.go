@@ -47,7 +47,9 @@ func (t *transport) distance(member raft.ServerID) *distance {
 }
 
 // heartbeat sends a heartbeat, and measures its round trip.
-func (t *transport) heartbeat(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *transport) heartbeat(
+	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	began := time.Now()
 	err := t.urgent.AppendEntries(id, target, args, resp)
 	t.distance(id).record(time.Since(began), err)

@@ -24,6 +24,7 @@ type group struct {
 	raft  *raft.Raft
 
 	transport *transport
+	catchUps  *catchUps
 	notify    chan bool // leadership changes from the Raft library, in order
 
 	transferMu       sync.Mutex           // held during a leadership transfer
@@ -74,6 +75,7 @@ func newGroup(l *Log, shard uint32) *group {
 		leadership: make(chan Leadership, 1),
 		snapKick:   make(chan struct{}, 1),
 	}
+	g.catchUps = &catchUps{group: g, followers: map[raft.ServerID]*catchUp{}}
 	g.hasCapacity = sync.NewCond(&g.mu)
 	return g
 }

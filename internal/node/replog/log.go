@@ -317,6 +317,7 @@ func (l *Log) recoverGroup(shard uint32, snapshots string, floor []floorMark) (*
 	g.baseBytes.Store(-int64(r.bytesAfterSnapshot))
 	g.baseEntries.Store(-int64(r.entriesAfterSnapshot))
 	g.store.appended = g.kickSnapshot
+	g.store.limitTruncation = g.catchUps.limitTruncation
 	g.fsm = &fsmAdapter{log: l, shard: shard, machine: l.cfg.Machines[shard], snaps: g.snaps}
 	g.fsm.applied.Store(snapshotIndex)
 
@@ -383,7 +384,7 @@ func (l *Log) startRaft(g *group) (err error) {
 	rc.Logger = raftLogger(l.cfg.Logger.With("shard", g.shard), l.cfg.Peers == nil)
 	rc.NoLegacyTelemetry = true
 	rc.ShutdownOnRemove = false // a removed member idles, and may be added again
-	g.transport = l.newTransport(g.shard)
+	g.transport = l.newTransport(g.shard, g.catchUps)
 	g.fsm.awaitsStored = g.snaps.index.Load() > 0
 	g.raft, err = raft.NewRaft(rc, g.fsm, g.store, g.store, g.snaps, g.newHeartbeatTransport())
 	if err != nil {

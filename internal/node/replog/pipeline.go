@@ -31,6 +31,7 @@ const pipelineTimeout = 2*peerTimeout + time.Second
 type pipeline struct {
 	raft.AppendPipeline
 	transport *transport
+	member    raft.ServerID
 	pace      *linkEstimate
 	distance  *distance
 
@@ -62,7 +63,7 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 		return nil, err
 	}
 	p := &pipeline{
-		AppendPipeline: inner, transport: t, pace: t.pace(id), distance: t.distance(id),
+		AppendPipeline: inner, transport: t, member: id, pace: t.pace(id), distance: t.distance(id),
 		responses: make(chan raft.AppendFuture, maxWindow), freed: make(chan struct{}, 1), closed: make(chan struct{}),
 	}
 	go p.receive()
@@ -138,6 +139,7 @@ func (p *pipeline) receive() {
 		case <-p.closed:
 			return
 		}
+		p.transport.catchUps.responded(p.member, future.Request(), future.Response())
 		p.mu.Lock()
 		p.inFlight.dropOldest()
 		p.mu.Unlock()

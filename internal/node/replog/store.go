@@ -141,6 +141,9 @@ type store struct {
 	bytes, entries atomic.Uint64
 	appended       func() // called after each append; must not block
 
+	// limitTruncation, if set, lowers the last index of a prefix that is about to be removed.
+	limitTruncation func(high uint64) uint64
+
 	stableMu sync.Mutex
 	stable   map[string][]byte // a copy of all stable keys
 
@@ -292,7 +295,8 @@ func (s *store) begin() time.Duration {
 	return now
 }
 
-// DeleteRange removes entries at either end of the log, both bounds included.
+// DeleteRange removes entries at either end of the log, both bounds included. It may remove less of a prefix that
+// leaves entries behind, which is how the Raft library truncates the log after a local snapshot.
 func (s *store) DeleteRange(low, high uint64) error {
 	first, last := s.first.Load(), s.last.Load()
 	if first == 0 || high < first || low > last || low > high {
@@ -301,6 +305,11 @@ func (s *store) DeleteRange(low, high uint64) error {
 	low, high = max(low, first), min(high, last)
 	if low > first && high < last {
 		return fmt.Errorf("shard %d: removing entries %d to %d would leave a gap in %d to %d", s.shard, low, high, first, last)
+	}
+	if high < last && s.limitTruncation != nil {
+		if high = s.limitTruncation(high); high < low {
+			return nil
+		}
 	}
 	if err := s.log.failure(); err != nil {
 		return err

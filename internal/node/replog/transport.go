@@ -51,6 +51,8 @@ type transport struct {
 
 	participating atomic.Bool // set by Log.TakePart; until then, no connection is accepted or dialed
 
+	catchUps *catchUps // is told of the followers' progress
+
 	paces        sync.Map      // *linkEstimate by raft.ServerID
 	distances    sync.Map      // *distance by raft.ServerID
 	stuckAfter   time.Duration // a pipeline that blocks for this long is closed
@@ -59,10 +61,10 @@ type transport struct {
 	disconnected chan struct{} // closed when the group shuts down
 }
 
-func (l *Log) newTransport(shard uint32) *transport {
+func (l *Log) newTransport(shard uint32, catchUps *catchUps) *transport {
 	t := &transport{
 		self: raft.ServerAddress(l.id.member()), rpcs: make(chan raft.RPC), closed: make(chan struct{}),
-		stuckAfter: pipelineTimeout, pipelines: map[*pipeline]struct{}{}, disconnected: make(chan struct{}),
+		stuckAfter: pipelineTimeout, pipelines: map[*pipeline]struct{}{}, disconnected: make(chan struct{}), catchUps: catchUps,
 	}
 	if l.cfg.Peers == nil {
 		_, t.Transport = raft.NewInmemTransport(t.self)
@@ -162,7 +164,12 @@ func (t *transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 	if pool, ok := t.bulk.(*raft.NetworkTransport); ok {
 		pool.CloseStreams() // a pooled connection may be stale, and data cannot be read twice
 	}
-	return t.bulk.InstallSnapshot(id, target, args, resp, data)
+	t.catchUps.begin(id, args)
+	err := t.bulk.InstallSnapshot(id, target, args, resp, data)
+	if err != nil || !resp.Success {
+		t.catchUps.abandon(id)
+	}
+	return err
 }
 
 // retryIfStale retries an exchange that failed because a pooled connection was already closed. Such a
@@ -228,6 +235,16 @@ func (t *transport) disconnect() {
 // Only the first chunk of a large request is sent, and args is truncated to match. The library reads args
 // afterwards to see what was sent, and sends the rest next.
 func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	err := t.appendEntries(id, target, args, resp)
+	if err == nil {
+		t.catchUps.responded(id, args, resp)
+	}
+	return err
+}
+
+func (t *transport) appendEntries(
+	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	send := func() error {
 		first, _ := splitEntries(args, t.pace(id).chunkSize())
 		*args = *first
