@@ -105,6 +105,7 @@ func clusterText(out io.Writer, c *rest.Cluster) {
 		row(w, fmt.Sprint(p.Shard), leader, fmt.Sprint(p.Term), namesOf(c, p.Voters), namesOf(c, p.Learners))
 	}
 	_ = w.Flush() // writes to a buffer, so it cannot fail
+	laggingText(out, c)
 }
 
 func hasZones(c *rest.Cluster) bool {

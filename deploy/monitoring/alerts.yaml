@@ -252,6 +252,14 @@ groups:
           summary: "The state of node {{ $labels.node }} differed from the leader's"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentreplicadiverged
 
+      - alert: AssentVoterLagging
+        expr: max by (job, cluster, node) (assent_voter_lag_seconds) > 0
+        for: 5m
+        labels: {severity: warning, finding: voter_lagging}
+        annotations:
+          summary: "Node {{ $labels.node }} is far behind its leader"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentvoterlagging
+
       # With few writes, the p99 is a single outlier, so 100 ms applies only to busy nodes. A disk that takes
       # seconds completes few writes, so 1 s applies to all.
       - alert: AssentLogSlow

@@ -244,6 +244,24 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodeimpaired
       - {alertname: AssentNodeImpaired, eval_time: 4m, exp_alerts: []}
 
+  - name: a lagging voter raises one alert, however many nodes see it; in b it catches up after a restart
+    interval: 1m
+    input_series:
+      - {series: 'assent_voter_lag_seconds{cluster="a", instance="a1", node="n3"}', values: 0 20+30x5 0}
+      - {series: 'assent_voter_lag_seconds{cluster="a", instance="a2", node="n3"}', values: 0 21+30x5 0}
+      - {series: 'assent_voter_lag_seconds{cluster="a", instance="a1", node="n2"}', values: 0x7}
+      - {series: 'assent_voter_lag_seconds{cluster="b", instance="b1", node="n3"}', values: 0 0 0 3600 900 200 20 0}
+    alert_rule_test:
+      - {alertname: AssentVoterLagging, eval_time: 5m, exp_alerts: []}
+      - alertname: AssentVoterLagging
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: voter_lagging, severity: warning, node: n3}
+            exp_annotations:
+              summary: "Node n3 is far behind its leader"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentvoterlagging
+      - {alertname: AssentVoterLagging, eval_time: 7m, exp_alerts: []}
+
   - name: the others report a diverged node until it is removed
     interval: 1m
     input_series:

@@ -17,6 +17,7 @@ var (
 	descLeaderless  = prometheus.NewDesc("assent_shards_without_leader", "Shards with no leader known to this node.", nil, nil)
 	descDiverged    = prometheus.NewDesc("assent_member_diverged", "1 for a member whose state diverged from the leader's, until it is removed. Reported by every node.", []string{"node"}, nil)
 	descImpaired    = prometheus.NewDesc("assent_node_impaired", "1 if this node cannot connect to a service that others reach, or they cannot connect to it.", nil, nil)
+	descVoterLag    = prometheus.NewDesc("assent_voter_lag_seconds", "How far a lagging voter is behind, in its worst shard; else 0.", []string{"node"}, nil)
 	descBackup      = prometheus.NewDesc("assent_backup_timestamp_seconds", "Unix time of the cluster's latest fully downloaded backup; 0 if there is none.", nil, nil)
 	descUnprotected = prometheus.NewDesc("assent_unprotected", "1 if other machines can use this node without TLS or without authentication.", nil, nil)
 	descDiskSize    = prometheus.NewDesc("assent_disk_size_bytes", "Size of the data directory's disk.", nil, nil)
@@ -49,6 +50,7 @@ func (collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range historyDescs {
 		ch <- d
 	}
+	ch <- descVoterLag
 }
 
 // Collect implements prometheus.Collector.
@@ -80,6 +82,9 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descQueueLimit, float64(v.MaxKeyWaiters))
 	for _, name := range c.m.DivergedNodes() {
 		gauge(descDiverged, 1, name)
+	}
+	for name, lag := range c.m.VoterLags() { // order does not matter: the registry sorts the series
+		gauge(descVoterLag, lag.Seconds(), name)
 	}
 	down := map[string]time.Duration{} // a service may have several agents here, but only one series
 	for _, a := range v.AgentsDown {

@@ -7408,7 +7408,9 @@ type ShardPlacement struct {
 	// Member ids of the replicas that vote.
 	Voters []string `protobuf:"bytes,4,rep,name=voters,proto3" json:"voters,omitempty"`
 	// Member ids of the replicas that follow the log without voting.
-	Learners      []string `protobuf:"bytes,5,rep,name=learners,proto3" json:"learners,omitempty"`
+	Learners []string `protobuf:"bytes,5,rep,name=learners,proto3" json:"learners,omitempty"`
+	// The voters that are up, but have been far behind the leader for a while. Absent if there are none.
+	Lagging       []*LaggingVoter `protobuf:"bytes,6,rep,name=lagging,proto3" json:"lagging,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7478,6 +7480,77 @@ func (x *ShardPlacement) GetLearners() []string {
 	return nil
 }
 
+func (x *ShardPlacement) GetLagging() []*LaggingVoter {
+	if x != nil {
+		return x.Lagging
+	}
+	return nil
+}
+
+// A voter that is far behind its shard's leader.
+type LaggingVoter struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its member id.
+	Member string `protobuf:"bytes,1,opt,name=member,proto3" json:"member,omitempty"`
+	// How many log entries it has yet to apply.
+	Entries uint64 `protobuf:"varint,2,opt,name=entries,proto3" json:"entries,omitempty"`
+	// The leader applied the first of them at least this many seconds ago.
+	Seconds       uint32 `protobuf:"varint,3,opt,name=seconds,proto3" json:"seconds,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LaggingVoter) Reset() {
+	*x = LaggingVoter{}
+	mi := &file_assent_v1_assent_proto_msgTypes[80]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LaggingVoter) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LaggingVoter) ProtoMessage() {}
+
+func (x *LaggingVoter) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[80]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LaggingVoter.ProtoReflect.Descriptor instead.
+func (*LaggingVoter) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{80}
+}
+
+func (x *LaggingVoter) GetMember() string {
+	if x != nil {
+		return x.Member
+	}
+	return ""
+}
+
+func (x *LaggingVoter) GetEntries() uint64 {
+	if x != nil {
+		return x.Entries
+	}
+	return 0
+}
+
+func (x *LaggingVoter) GetSeconds() uint32 {
+	if x != nil {
+		return x.Seconds
+	}
+	return 0
+}
+
 // Requests a page of the audit trail.
 type ListAuditEntriesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -7491,7 +7564,7 @@ type ListAuditEntriesRequest struct {
 
 func (x *ListAuditEntriesRequest) Reset() {
 	*x = ListAuditEntriesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[80]
+	mi := &file_assent_v1_assent_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7503,7 +7576,7 @@ func (x *ListAuditEntriesRequest) String() string {
 func (*ListAuditEntriesRequest) ProtoMessage() {}
 
 func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[80]
+	mi := &file_assent_v1_assent_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7516,7 +7589,7 @@ func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{80}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListAuditEntriesRequest) GetPageSize() int32 {
@@ -7546,7 +7619,7 @@ type ListAuditEntriesResponse struct {
 
 func (x *ListAuditEntriesResponse) Reset() {
 	*x = ListAuditEntriesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[81]
+	mi := &file_assent_v1_assent_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7558,7 +7631,7 @@ func (x *ListAuditEntriesResponse) String() string {
 func (*ListAuditEntriesResponse) ProtoMessage() {}
 
 func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[81]
+	mi := &file_assent_v1_assent_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7571,7 +7644,7 @@ func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesResponse.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{81}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListAuditEntriesResponse) GetEntries() []*AuditEntry {
@@ -7610,7 +7683,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_assent_v1_assent_proto_msgTypes[82]
+	mi := &file_assent_v1_assent_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7622,7 +7695,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[82]
+	mi := &file_assent_v1_assent_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7635,7 +7708,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{82}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *AuditEntry) GetAt() *timestamppb.Timestamp {
@@ -7689,7 +7762,7 @@ type ListFindingsRequest struct {
 
 func (x *ListFindingsRequest) Reset() {
 	*x = ListFindingsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[83]
+	mi := &file_assent_v1_assent_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7701,7 +7774,7 @@ func (x *ListFindingsRequest) String() string {
 func (*ListFindingsRequest) ProtoMessage() {}
 
 func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[83]
+	mi := &file_assent_v1_assent_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7714,7 +7787,7 @@ func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsRequest.ProtoReflect.Descriptor instead.
 func (*ListFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{83}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{84}
 }
 
 // The cluster's problems, as one node sees them.
@@ -7740,7 +7813,7 @@ type ListFindingsResponse struct {
 
 func (x *ListFindingsResponse) Reset() {
 	*x = ListFindingsResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[84]
+	mi := &file_assent_v1_assent_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7752,7 +7825,7 @@ func (x *ListFindingsResponse) String() string {
 func (*ListFindingsResponse) ProtoMessage() {}
 
 func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[84]
+	mi := &file_assent_v1_assent_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7765,7 +7838,7 @@ func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsResponse.ProtoReflect.Descriptor instead.
 func (*ListFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{84}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ListFindingsResponse) GetStatus() string {
@@ -7843,7 +7916,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_assent_v1_assent_proto_msgTypes[85]
+	mi := &file_assent_v1_assent_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7855,7 +7928,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[85]
+	mi := &file_assent_v1_assent_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7868,7 +7941,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{85}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Finding) GetKind() string {
@@ -7970,7 +8043,7 @@ type Affected struct {
 
 func (x *Affected) Reset() {
 	*x = Affected{}
-	mi := &file_assent_v1_assent_proto_msgTypes[86]
+	mi := &file_assent_v1_assent_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7982,7 +8055,7 @@ func (x *Affected) String() string {
 func (*Affected) ProtoMessage() {}
 
 func (x *Affected) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[86]
+	mi := &file_assent_v1_assent_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7995,7 +8068,7 @@ func (x *Affected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Affected.ProtoReflect.Descriptor instead.
 func (*Affected) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{86}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Affected) GetCount() uint32 {
@@ -8041,7 +8114,7 @@ type WayOut struct {
 
 func (x *WayOut) Reset() {
 	*x = WayOut{}
-	mi := &file_assent_v1_assent_proto_msgTypes[87]
+	mi := &file_assent_v1_assent_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8053,7 +8126,7 @@ func (x *WayOut) String() string {
 func (*WayOut) ProtoMessage() {}
 
 func (x *WayOut) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[87]
+	mi := &file_assent_v1_assent_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8066,7 +8139,7 @@ func (x *WayOut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WayOut.ProtoReflect.Descriptor instead.
 func (*WayOut) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{87}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *WayOut) GetCase() string {
@@ -8671,13 +8744,18 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	" \x01(\tR\n" +
 	"protection\x12\x12\n" +
 	"\x04zone\x18\v \x01(\tR\x04zone\x12*\n" +
-	"\x10preferred_leader\x18\f \x01(\bR\x10preferred_leader\"\x86\x01\n" +
+	"\x10preferred_leader\x18\f \x01(\bR\x10preferred_leader\"\xb9\x01\n" +
 	"\x0eShardPlacement\x12\x14\n" +
 	"\x05shard\x18\x01 \x01(\rR\x05shard\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x12\n" +
 	"\x04term\x18\x03 \x01(\x04R\x04term\x12\x16\n" +
 	"\x06voters\x18\x04 \x03(\tR\x06voters\x12\x1a\n" +
-	"\blearners\x18\x05 \x03(\tR\blearners\"W\n" +
+	"\blearners\x18\x05 \x03(\tR\blearners\x121\n" +
+	"\alagging\x18\x06 \x03(\v2\x17.assent.v1.LaggingVoterR\alagging\"Z\n" +
+	"\fLaggingVoter\x12\x16\n" +
+	"\x06member\x18\x01 \x01(\tR\x06member\x12\x18\n" +
+	"\aentries\x18\x02 \x01(\x04R\aentries\x12\x18\n" +
+	"\aseconds\x18\x03 \x01(\rR\aseconds\"W\n" +
 	"\x17ListAuditEntriesRequest\x12\x1c\n" +
 	"\tpage_size\x18\x01 \x01(\x05R\tpage_size\x12\x1e\n" +
 	"\n" +
@@ -8887,7 +8965,7 @@ func file_assent_v1_assent_proto_rawDescGZIP() []byte {
 }
 
 var file_assent_v1_assent_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
-var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 98)
+var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 99)
 var file_assent_v1_assent_proto_goTypes = []any{
 	(When)(0),                           // 0: assent.v1.When
 	(LockMode)(0),                       // 1: assent.v1.LockMode
@@ -8983,46 +9061,47 @@ var file_assent_v1_assent_proto_goTypes = []any{
 	(*Cluster)(nil),                     // 91: assent.v1.Cluster
 	(*ClusterNode)(nil),                 // 92: assent.v1.ClusterNode
 	(*ShardPlacement)(nil),              // 93: assent.v1.ShardPlacement
-	(*ListAuditEntriesRequest)(nil),     // 94: assent.v1.ListAuditEntriesRequest
-	(*ListAuditEntriesResponse)(nil),    // 95: assent.v1.ListAuditEntriesResponse
-	(*AuditEntry)(nil),                  // 96: assent.v1.AuditEntry
-	(*ListFindingsRequest)(nil),         // 97: assent.v1.ListFindingsRequest
-	(*ListFindingsResponse)(nil),        // 98: assent.v1.ListFindingsResponse
-	(*Finding)(nil),                     // 99: assent.v1.Finding
-	(*Affected)(nil),                    // 100: assent.v1.Affected
-	(*WayOut)(nil),                      // 101: assent.v1.WayOut
-	nil,                                 // 102: assent.v1.SubmitTransactionRequest.LabelsEntry
-	nil,                                 // 103: assent.v1.BeginTransactionRequest.LabelsEntry
-	nil,                                 // 104: assent.v1.Transaction.LabelsEntry
-	nil,                                 // 105: assent.v1.Transaction.LockPartitionsEntry
-	nil,                                 // 106: assent.v1.PutServiceRequest.ActionsEntry
-	nil,                                 // 107: assent.v1.PutServiceRequest.OperationsEntry
-	nil,                                 // 108: assent.v1.Declaration.ParamsEntry
-	nil,                                 // 109: assent.v1.Action.ParamsEntry
-	nil,                                 // 110: assent.v1.Service.ActionsEntry
-	nil,                                 // 111: assent.v1.Service.OperationsEntry
-	(*durationpb.Duration)(nil),         // 112: google.protobuf.Duration
-	(*structpb.ListValue)(nil),          // 113: google.protobuf.ListValue
-	(*timestamppb.Timestamp)(nil),       // 114: google.protobuf.Timestamp
+	(*LaggingVoter)(nil),                // 94: assent.v1.LaggingVoter
+	(*ListAuditEntriesRequest)(nil),     // 95: assent.v1.ListAuditEntriesRequest
+	(*ListAuditEntriesResponse)(nil),    // 96: assent.v1.ListAuditEntriesResponse
+	(*AuditEntry)(nil),                  // 97: assent.v1.AuditEntry
+	(*ListFindingsRequest)(nil),         // 98: assent.v1.ListFindingsRequest
+	(*ListFindingsResponse)(nil),        // 99: assent.v1.ListFindingsResponse
+	(*Finding)(nil),                     // 100: assent.v1.Finding
+	(*Affected)(nil),                    // 101: assent.v1.Affected
+	(*WayOut)(nil),                      // 102: assent.v1.WayOut
+	nil,                                 // 103: assent.v1.SubmitTransactionRequest.LabelsEntry
+	nil,                                 // 104: assent.v1.BeginTransactionRequest.LabelsEntry
+	nil,                                 // 105: assent.v1.Transaction.LabelsEntry
+	nil,                                 // 106: assent.v1.Transaction.LockPartitionsEntry
+	nil,                                 // 107: assent.v1.PutServiceRequest.ActionsEntry
+	nil,                                 // 108: assent.v1.PutServiceRequest.OperationsEntry
+	nil,                                 // 109: assent.v1.Declaration.ParamsEntry
+	nil,                                 // 110: assent.v1.Action.ParamsEntry
+	nil,                                 // 111: assent.v1.Service.ActionsEntry
+	nil,                                 // 112: assent.v1.Service.OperationsEntry
+	(*durationpb.Duration)(nil),         // 113: google.protobuf.Duration
+	(*structpb.ListValue)(nil),          // 114: google.protobuf.ListValue
+	(*timestamppb.Timestamp)(nil),       // 115: google.protobuf.Timestamp
 }
 var file_assent_v1_assent_proto_depIdxs = []int32{
 	34,  // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
-	112, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	113, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
 	2,   // 2: assent.v1.SubmitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	102, // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
+	103, // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
 	15,  // 4: assent.v1.SubmitTransactionRequest.decided_by:type_name -> assent.v1.DecidedBy
-	112, // 5: assent.v1.SubmitTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	113, // 5: assent.v1.SubmitTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
 	35,  // 6: assent.v1.DecidedBy.locks:type_name -> assent.v1.Lock
-	112, // 7: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
-	112, // 8: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	113, // 7: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	113, // 8: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
 	18,  // 9: assent.v1.BeginTransactionRequest.check:type_name -> assent.v1.Check
-	103, // 10: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
+	104, // 10: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
 	20,  // 11: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
 	21,  // 12: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
 	35,  // 13: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
 	0,   // 14: assent.v1.StepOperation.when:type_name -> assent.v1.When
-	113, // 15: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
-	112, // 16: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
+	114, // 15: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
+	113, // 16: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
 	1,   // 17: assent.v1.ServiceLock.mode:type_name -> assent.v1.LockMode
 	56,  // 18: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
 	21,  // 19: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
@@ -9030,37 +9109,37 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	28,  // 21: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
 	29,  // 22: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
 	29,  // 23: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
-	114, // 24: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
-	114, // 25: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
+	115, // 24: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
+	115, // 25: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
 	32,  // 26: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
-	114, // 27: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
+	115, // 27: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
 	33,  // 28: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
 	35,  // 29: assent.v1.Operation.locks:type_name -> assent.v1.Lock
 	0,   // 30: assent.v1.Operation.when:type_name -> assent.v1.When
-	113, // 31: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
-	112, // 32: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
+	114, // 31: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
+	113, // 32: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
 	1,   // 33: assent.v1.Lock.mode:type_name -> assent.v1.LockMode
 	3,   // 34: assent.v1.KeyOutcome.state:type_name -> assent.v1.KeyState
 	56,  // 35: assent.v1.KeyOutcome.transaction:type_name -> assent.v1.Transaction
-	114, // 36: assent.v1.KeyOutcome.known_since:type_name -> google.protobuf.Timestamp
-	112, // 37: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
+	115, // 36: assent.v1.KeyOutcome.known_since:type_name -> google.protobuf.Timestamp
+	113, // 37: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
 	56,  // 38: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
 	41,  // 39: assent.v1.ListTransactionsResponse.history:type_name -> assent.v1.HistoryCoverage
-	114, // 40: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
+	115, // 40: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
 	42,  // 41: assent.v1.HistoryCoverage.gaps:type_name -> assent.v1.HistoryGap
-	114, // 42: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
-	114, // 43: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	115, // 42: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
+	115, // 43: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
 	56,  // 44: assent.v1.ExportHistoryResponse.transactions:type_name -> assent.v1.Transaction
 	42,  // 45: assent.v1.ExportHistoryResponse.skipped:type_name -> assent.v1.HistoryGap
 	41,  // 46: assent.v1.ExportHistoryResponse.history:type_name -> assent.v1.HistoryCoverage
 	47,  // 47: assent.v1.HistoryStatus.nodes:type_name -> assent.v1.NodeHistory
 	4,   // 48: assent.v1.NodeHistory.state:type_name -> assent.v1.HistoryState
-	112, // 49: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
-	114, // 50: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
-	114, // 51: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
-	114, // 52: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
+	113, // 49: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
+	115, // 50: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
+	115, // 51: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
+	115, // 52: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
 	42,  // 53: assent.v1.NodeHistory.gaps:type_name -> assent.v1.HistoryGap
-	114, // 54: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
+	115, // 54: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
 	5,   // 55: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
 	9,   // 56: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
 	56,  // 57: assent.v1.RepairReservationResponse.transaction:type_name -> assent.v1.Transaction
@@ -9068,164 +9147,165 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	6,   // 59: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
 	57,  // 60: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
 	58,  // 61: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
-	112, // 62: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
+	113, // 62: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
 	60,  // 63: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
-	114, // 64: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
-	114, // 65: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
-	114, // 66: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
-	114, // 67: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
-	112, // 68: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
-	114, // 69: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
-	104, // 70: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
+	115, // 64: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
+	115, // 65: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
+	115, // 66: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
+	115, // 67: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
+	113, // 68: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
+	115, // 69: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
+	105, // 70: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
 	21,  // 71: assent.v1.Transaction.keys:type_name -> assent.v1.ServiceLock
-	105, // 72: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
-	114, // 73: assent.v1.Transaction.ready_at:type_name -> google.protobuf.Timestamp
+	106, // 72: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
+	115, // 73: assent.v1.Transaction.ready_at:type_name -> google.protobuf.Timestamp
 	16,  // 74: assent.v1.Transaction.mark:type_name -> assent.v1.Mark
 	7,   // 75: assent.v1.Branch.state:type_name -> assent.v1.BranchState
 	8,   // 76: assent.v1.Branch.vote:type_name -> assent.v1.Vote
 	9,   // 77: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
-	114, // 78: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
+	115, // 78: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
 	59,  // 79: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
 	0,   // 80: assent.v1.Branch.when:type_name -> assent.v1.When
-	114, // 81: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
+	115, // 81: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
 	9,   // 82: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
-	114, // 83: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
+	115, // 83: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
 	64,  // 84: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
 	10,  // 85: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
 	11,  // 86: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
 	65,  // 87: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
-	106, // 88: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
-	107, // 89: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
-	108, // 90: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
+	107, // 88: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
+	108, // 89: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
+	109, // 90: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
 	35,  // 91: assent.v1.Declaration.locks:type_name -> assent.v1.Lock
-	112, // 92: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
-	109, // 93: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
+	113, // 92: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
+	110, // 93: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
 	35,  // 94: assent.v1.Action.locks:type_name -> assent.v1.Lock
-	112, // 95: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
-	112, // 96: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
+	113, // 95: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
+	113, // 96: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
 	64,  // 97: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
 	10,  // 98: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
 	11,  // 99: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
 	65,  // 100: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
 	12,  // 101: assent.v1.Service.state:type_name -> assent.v1.ServiceState
-	114, // 102: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
-	114, // 103: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
+	115, // 102: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
+	115, // 103: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
 	77,  // 104: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
-	110, // 105: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
+	111, // 105: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
 	67,  // 106: assent.v1.Service.instances:type_name -> assent.v1.Instance
-	111, // 107: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
-	114, // 108: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
-	114, // 109: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
+	112, // 107: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
+	115, // 108: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
+	115, // 109: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
 	68,  // 110: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
-	114, // 111: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	112, // 112: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
+	115, // 111: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	113, // 112: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
 	56,  // 113: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
-	114, // 114: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
-	114, // 115: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
-	114, // 116: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	114, // 117: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
-	114, // 118: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
+	115, // 114: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
+	115, // 115: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
+	115, // 116: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	115, // 117: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
+	115, // 118: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
 	66,  // 119: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
 	66,  // 120: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
 	92,  // 121: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
 	93,  // 122: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
 	13,  // 123: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
-	96,  // 124: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
-	114, // 125: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
-	114, // 126: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
-	99,  // 127: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
-	112, // 128: assent.v1.ListFindingsResponse.keys_kept_for:type_name -> google.protobuf.Duration
-	114, // 129: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
-	100, // 130: assent.v1.Finding.affected:type_name -> assent.v1.Affected
-	114, // 131: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
-	101, // 132: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
-	63,  // 133: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
-	62,  // 134: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
-	63,  // 135: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
-	62,  // 136: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
-	14,  // 137: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
-	17,  // 138: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
-	19,  // 139: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
-	23,  // 140: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
-	24,  // 141: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
-	25,  // 142: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
-	26,  // 143: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
-	30,  // 144: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
-	36,  // 145: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
-	37,  // 146: assent.v1.TransactionService.GetKeyOutcome:input_type -> assent.v1.GetKeyOutcomeRequest
-	39,  // 147: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
-	43,  // 148: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
-	45,  // 149: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
-	48,  // 150: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
-	49,  // 151: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
-	50,  // 152: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
-	51,  // 153: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
-	52,  // 154: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
-	53,  // 155: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
-	61,  // 156: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
-	78,  // 157: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
-	79,  // 158: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
-	83,  // 159: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
-	81,  // 160: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
-	69,  // 161: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
-	76,  // 162: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
-	71,  // 163: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
-	72,  // 164: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
-	73,  // 165: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
-	74,  // 166: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
-	84,  // 167: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
-	85,  // 168: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
-	86,  // 169: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
-	87,  // 170: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
-	88,  // 171: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
-	89,  // 172: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
-	90,  // 173: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
-	94,  // 174: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
-	97,  // 175: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
-	56,  // 176: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
-	56,  // 177: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
-	22,  // 178: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
-	56,  // 179: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
-	56,  // 180: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
-	56,  // 181: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
-	27,  // 182: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
-	31,  // 183: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
-	56,  // 184: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
-	38,  // 185: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
-	40,  // 186: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
-	44,  // 187: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
-	46,  // 188: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
-	56,  // 189: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
-	56,  // 190: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
-	56,  // 191: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
-	55,  // 192: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
-	55,  // 193: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
-	54,  // 194: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
-	66,  // 195: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
-	66,  // 196: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
-	80,  // 197: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
-	66,  // 198: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
-	82,  // 199: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
-	70,  // 200: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
-	66,  // 201: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
-	66,  // 202: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
-	75,  // 203: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
-	75,  // 204: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
-	75,  // 205: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
-	91,  // 206: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
-	91,  // 207: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
-	91,  // 208: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
-	91,  // 209: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
-	91,  // 210: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
-	91,  // 211: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
-	91,  // 212: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
-	95,  // 213: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
-	98,  // 214: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
-	176, // [176:215] is the sub-list for method output_type
-	137, // [137:176] is the sub-list for method input_type
-	137, // [137:137] is the sub-list for extension type_name
-	137, // [137:137] is the sub-list for extension extendee
-	0,   // [0:137] is the sub-list for field type_name
+	94,  // 124: assent.v1.ShardPlacement.lagging:type_name -> assent.v1.LaggingVoter
+	97,  // 125: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
+	115, // 126: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
+	115, // 127: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
+	100, // 128: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
+	113, // 129: assent.v1.ListFindingsResponse.keys_kept_for:type_name -> google.protobuf.Duration
+	115, // 130: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
+	101, // 131: assent.v1.Finding.affected:type_name -> assent.v1.Affected
+	115, // 132: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
+	102, // 133: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
+	63,  // 134: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
+	62,  // 135: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
+	63,  // 136: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
+	62,  // 137: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
+	14,  // 138: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
+	17,  // 139: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
+	19,  // 140: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
+	23,  // 141: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
+	24,  // 142: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
+	25,  // 143: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
+	26,  // 144: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
+	30,  // 145: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
+	36,  // 146: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
+	37,  // 147: assent.v1.TransactionService.GetKeyOutcome:input_type -> assent.v1.GetKeyOutcomeRequest
+	39,  // 148: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
+	43,  // 149: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
+	45,  // 150: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
+	48,  // 151: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
+	49,  // 152: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
+	50,  // 153: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
+	51,  // 154: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
+	52,  // 155: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
+	53,  // 156: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
+	61,  // 157: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
+	78,  // 158: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
+	79,  // 159: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
+	83,  // 160: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
+	81,  // 161: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
+	69,  // 162: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
+	76,  // 163: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
+	71,  // 164: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
+	72,  // 165: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
+	73,  // 166: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
+	74,  // 167: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
+	84,  // 168: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
+	85,  // 169: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
+	86,  // 170: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
+	87,  // 171: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
+	88,  // 172: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
+	89,  // 173: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
+	90,  // 174: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
+	95,  // 175: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
+	98,  // 176: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
+	56,  // 177: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
+	56,  // 178: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
+	22,  // 179: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
+	56,  // 180: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
+	56,  // 181: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
+	56,  // 182: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
+	27,  // 183: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
+	31,  // 184: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
+	56,  // 185: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
+	38,  // 186: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
+	40,  // 187: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
+	44,  // 188: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
+	46,  // 189: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
+	56,  // 190: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
+	56,  // 191: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
+	56,  // 192: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
+	55,  // 193: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
+	55,  // 194: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
+	54,  // 195: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
+	66,  // 196: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
+	66,  // 197: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
+	80,  // 198: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
+	66,  // 199: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
+	82,  // 200: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
+	70,  // 201: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
+	66,  // 202: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
+	66,  // 203: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
+	75,  // 204: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
+	75,  // 205: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
+	75,  // 206: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
+	91,  // 207: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
+	91,  // 208: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
+	91,  // 209: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
+	91,  // 210: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
+	91,  // 211: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
+	91,  // 212: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
+	91,  // 213: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
+	96,  // 214: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
+	99,  // 215: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
+	177, // [177:216] is the sub-list for method output_type
+	138, // [138:177] is the sub-list for method input_type
+	138, // [138:138] is the sub-list for extension type_name
+	138, // [138:138] is the sub-list for extension extendee
+	0,   // [0:138] is the sub-list for field type_name
 }
 
 func init() { file_assent_v1_assent_proto_init() }
@@ -9241,7 +9321,7 @@ func file_assent_v1_assent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_assent_v1_assent_proto_rawDesc), len(file_assent_v1_assent_proto_rawDesc)),
 			NumEnums:      14,
-			NumMessages:   98,
+			NumMessages:   99,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

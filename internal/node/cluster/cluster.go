@@ -79,6 +79,7 @@ type Config struct {
 	LeaderPatience time.Duration // how long a request waits for a leader; default 3 s
 	StatusEvery    time.Duration // interval between status exchanges; default 300 ms
 	DownAfter      time.Duration // silence after which a node counts as down; default 2 s
+	LagAfter       time.Duration // how far a voter may be behind its leader before it counts as lagging; default 10 s
 	BalanceEvery   time.Duration // interval between balancing rounds; default 1 s
 	ProbeEvery     time.Duration // interval between checks for impaired nodes; default 1 s
 
@@ -135,6 +136,7 @@ type Cluster struct {
 	addresses   addressBook
 
 	gossip noteStore
+	lags   lags
 
 	table     sync.Mutex    // serializes read-modify-write of the member table by the leader of shard 0
 	snapshots snapshotStore // for backups
@@ -178,6 +180,7 @@ func New(cfg Config) *Cluster {
 		{&cfg.LeaderPatience, 3 * time.Second},
 		{&cfg.StatusEvery, 300 * time.Millisecond},
 		{&cfg.DownAfter, 2 * time.Second},
+		{&cfg.LagAfter, 10 * time.Second},
 		{&cfg.BalanceEvery, time.Second},
 		{&cfg.ProbeEvery, time.Second},
 	} {

@@ -387,6 +387,7 @@ func (c *Cluster) Cluster(context.Context) (wire.Cluster, error) {
 		if s.Leader == "" { // a third node may have reported the leader
 			s.Leader, s.Term = c.reportedLeaderAndTerm(i)
 		}
+		s.Lagging = c.lags.of(i)
 		out.Shards, out.Held = append(out.Shards, s), out.Held || held
 	}
 	return out, nil

@@ -69,13 +69,15 @@ func (c *Cluster) broadcastStatus() {
 	defer tick.Stop()
 	missing := map[string]string{} // the last warning logged for each member
 	for changed := false; ; {
-		own := encode(c.ownStatus(r))
+		current := c.ownStatus(r)
+		own := encode(current)
 		for _, m := range c.others(r) {
 			c.exchange(m, own, changed)
 		}
 		c.cancelStaleForwards()
 		c.noteLeaders(r)
 		c.agreeOnLevel(r)
+		c.watchLag(r, &current)
 		c.logMissing(r, missing)
 		select {
 		case <-tick.C:

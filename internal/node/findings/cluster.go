@@ -35,6 +35,8 @@ func (s *Snapshot) clusterFindings() (all []Finding) {
 			all = append(all, diverged(s.nodeArgument(m.ID, m.Name)))
 		case m.State == "down" && !needed:
 			all = append(all, s.nodeDown(&m))
+		default:
+			all = append(all, s.voterLagging(&m)...)
 		}
 	}
 	switch {

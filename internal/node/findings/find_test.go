@@ -256,6 +256,13 @@ var cases = []struct {
 	{"down", "warning node_down n3", "If one more node stops", func(w *world) { w.stop(2) }},
 	{"no quorum", "critical no_leader", "Shard 0 has no leader: n2 and n3 are down", func(w *world) { w.stop(1); w.stop(2); w.cluster.Shards[0].Leader = "" }},
 	{"diverged", "critical node_diverged n2", "cluster remove n2", func(w *world) { w.stop(1); w.vitals[1].Diverged = true }},
+	{"a voter lags", "warning voter_lagging n3", "transactions may wait until n3 has caught up", func(w *world) {
+		w.cluster.Shards[0].Lagging = []wire.LaggingVoter{{Member: w.cluster.Members[2].ID, Entries: 9000, Lag: 2 * time.Minute}}
+	}},
+	{"isolation explains a lag", "warning node_impaired n3", "", func(w *world) {
+		w.cluster.Shards[0].Lagging = []wire.LaggingVoter{{Member: w.cluster.Members[2].ID, Entries: 9000, Lag: 2 * time.Minute}}
+		w.vitals[2].Impairment = &wire.Impairment{Isolated: true}
+	}},
 	{"one slow write", "", "", func(w *world) { w.vitals[0].LogWrites, w.vitals[0].LogLatency = 5, 300*time.Millisecond }},
 	{"an impaired leader explains silence", "critical node_impaired n1", "212 transactions", func(w *world) {
 		w.silent(time.Hour)

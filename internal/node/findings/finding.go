@@ -6,7 +6,7 @@
 //   - snapshot.go, cache.go: the cluster's state, gathered once for all callers
 //   - find.go: derives the findings from a snapshot, without a clock or I/O
 //   - services.go, instances.go, agents.go, messages.go, checks.go, sweep.go, hazards.go, restore.go, waits.go,
-//     disabled.go, lost_commits.go, cluster.go, zones.go, nodes.go, overload.go, impaired.go, history.go: the rules for each subject
+//     disabled.go, lost_commits.go, cluster.go, lag.go, zones.go, nodes.go, overload.go, impaired.go, history.go: the rules for each subject
 //   - advice.go: keeps remedies to commands that the cluster accepts
 //   - format.go: formats numbers and durations for sentences
 package findings
@@ -48,6 +48,7 @@ const (
 	NodeDiverged       Kind = "node_diverged"
 	ZoneHoldsQuorum    Kind = "zone_holds_quorum"
 	ZoneSettings       Kind = "zone_settings"
+	VoterLagging       Kind = "voter_lagging"
 	LogSlow            Kind = "log_slow"
 	DiskLow            Kind = "disk_low"
 	MemoryLow          Kind = "memory_low"
@@ -99,6 +100,7 @@ var Alerts = map[Kind]string{
 	NodeDiverged:       "AssentReplicaDiverged",
 	ZoneHoldsQuorum:    "AssentZoneHoldsQuorum",
 	ZoneSettings:       "AssentZoneSettings",
+	VoterLagging:       "AssentVoterLagging",
 	LogSlow:            "AssentLogSlow",
 	DiskLow:            "AssentDiskLow",
 	MemoryLow:          "AssentMemoryLow",

@@ -151,6 +151,10 @@ func clusterJSON(c *wire.Cluster) *rest.Cluster {
 	for i := range c.Shards {
 		p := &c.Shards[i]
 		out.Placement[i] = rest.ShardPlacement{Shard: p.Shard, Leader: p.Leader, Term: p.Term, Voters: list(p.Voters), Learners: list(p.Learners)}
+		for _, v := range p.Lagging {
+			voter := rest.LaggingVoter{Member: v.Member, Entries: v.Entries, Seconds: uint32(v.Lag.Seconds())}
+			out.Placement[i].Lagging = append(out.Placement[i].Lagging, voter)
+		}
 	}
 	return out
 }
@@ -176,6 +180,10 @@ func clusterProto(c *wire.Cluster) *assentv1.Cluster {
 	for i := range c.Shards {
 		p := &c.Shards[i]
 		out.Placement = append(out.Placement, &assentv1.ShardPlacement{Shard: p.Shard, Leader: p.Leader, Term: p.Term, Voters: p.Voters, Learners: p.Learners})
+		for _, v := range p.Lagging {
+			voter := &assentv1.LaggingVoter{Member: v.Member, Entries: v.Entries, Seconds: uint32(v.Lag.Seconds())}
+			out.Placement[i].Lagging = append(out.Placement[i].Lagging, voter)
+		}
 	}
 	return out
 }

@@ -157,7 +157,7 @@ func sizeOfDeadlocks(l *rest.DeadlockList) (n int) {
 func sizeOfCluster(c *rest.Cluster) int {
 	n := len(c.Nodes) * memberBytes
 	for _, p := range c.Placement {
-		n += lockBytes + memberBytes/2*(len(p.Voters)+len(p.Learners))
+		n += lockBytes + memberBytes/2*(len(p.Voters)+len(p.Learners)+len(p.Lagging))
 	}
 	return n
 }

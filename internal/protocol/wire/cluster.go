@@ -1,6 +1,10 @@
 package wire
 
-import "github.com/assent-tx/assent/internal/protocol/reason"
+import (
+	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/reason"
+)
 
 // Health is the status that /healthz and /readyz report.
 type Health struct {
@@ -61,6 +65,14 @@ type ShardReplicas struct {
 	Term     uint64
 	Voters   []string // member ids, in order
 	Learners []string
+	Lagging  []LaggingVoter
+}
+
+// LaggingVoter is a voter that is up, but has been far behind its leader for a while.
+type LaggingVoter struct {
+	Member  string
+	Entries uint64        // that it has yet to apply
+	Lag     time.Duration // since the leader applied the first of them, at least
 }
 
 // Add adds a replica, given its member id in the log.

@@ -37,6 +37,15 @@ type ShardPlacement struct {
 	Term     uint64   `json:"term"`
 	Voters   []string `json:"voters"`
 	Learners []string `json:"learners"`
+
+	Lagging []LaggingVoter `json:"lagging,omitzero"`
+}
+
+// LaggingVoter is a voter that is far behind its shard's leader.
+type LaggingVoter struct {
+	Member  string `json:"member"`
+	Entries uint64 `json:"entries"`
+	Seconds uint32 `json:"seconds"`
 }
 
 // ReplicasBody is the body of PUT /v1/cluster/replicas.
