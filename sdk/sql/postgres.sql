@@ -876,7 +876,8 @@ END second_revision;
 --
 -- The third revision
 --
--- It adds the codes of refusals. A role that may not replace the functions continues without codes.
+-- It adds the codes of refusals, and makes the cost of a call independent of the tables' size and statistics. A role that
+-- may not replace the functions continues without both.
 --
 
 <<third_revision>>
@@ -968,6 +969,98 @@ EXCEPTION
 	WHEN SQLSTATE 'AS000' OR data_exception OR transaction_rollback THEN
 		RETURN assent_v1.reject(SQLSTATE, SQLERRM);
 END $f$;
+
+CREATE OR REPLACE FUNCTION assent_v1.admit(c assent_v1.call) RETURNS assent_v1.call LANGUAGE plpgsql AS $f$
+DECLARE
+	cluster_key bigint := assent_v1.from_hex(left(c.cluster, 12));
+	bound text;
+	identity text;
+	incarnation text COLLATE "C";
+	progress text;
+	below_ms bigint := assent_v1.id_ms(c.forgotten_below);
+BEGIN
+	PERFORM assent_v1.check_primary();
+	SELECT (SELECT b.cluster FROM assent_cluster b),
+		(SELECT w.forgotten FROM assent_watermark w WHERE w.shards = -3 AND w.shard = 0),
+		(SELECT w.forgotten FROM assent_watermark w WHERE w.shards = -2 AND w.shard = cluster_key),
+		(SELECT w.forgotten FROM assent_watermark w WHERE w.shards = -5 AND w.shard = c.place)
+	INTO bound, identity, incarnation, progress;
+	IF c.identity <> '' AND c.identity IS DISTINCT FROM identity THEN
+		PERFORM assent_v1.fail('AS421', concat('call for other data: it is meant for ', c.identity, ', but this is ', identity));
+	ELSIF c.cluster <> bound THEN
+		PERFORM assent_v1.fail('AS421', concat('call of another coordinator cluster: this database serves ', bound, ', but the call is from ', c.cluster));
+	ELSIF c.phase = 'status' THEN
+		RETURN c;
+	ELSIF c.incarnation < incarnation THEN
+		PERFORM assent_v1.fail('AS412', concat('stale call: incarnation ', c.incarnation, ' of the coordinator, but ', incarnation,
+			' was seen: it was restored from a backup, and the previous incarnation must no longer run'));
+	END IF;
+	IF bound IS NULL OR c.incarnation > coalesce(incarnation, '') THEN
+		c.bind := assent_v1.maintenance(concat('SELECT assent_v1.bind(', quote_literal(c.cluster), ', ', quote_nullable(c.incarnation), ')'));
+	END IF;
+	-- Rows are deleted once a twentieth of the retention has been forgotten, within 1 to 30 seconds. Each deletion rewrites
+	-- assent_watermark, and while an old snapshot holds back vacuum, every call reads all versions of its rows.
+	IF c.shards IS NOT NULL AND below_ms - assent_v1.id_ms(coalesce(progress, ''))
+			>= least(greatest((extract(epoch FROM clock_timestamp()) * 1000 - below_ms) / 20, 1000), 30000) THEN
+		c.forget := assent_v1.maintenance(concat('SELECT assent_v1.forget(',
+			concat_ws(', ', c.action::text, c.first_scope, c.place, c.shards, quote_literal(c.forgotten_below)), ')'));
+	END IF;
+	RETURN c;
+END $f$;
+
+CREATE OR REPLACE FUNCTION assent_v1.create_tables(actions boolean DEFAULT true) RETURNS void LANGUAGE plpgsql SET client_min_messages = warning AS $f$
+DECLARE
+	is_new boolean := to_regclass('assent_outcome') IS NULL;
+BEGIN
+	IF to_regclass('assent_outcome') IS NULL OR to_regclass('assent_watermark') IS NULL OR to_regclass('assent_cluster') IS NULL THEN
+		PERFORM pg_advisory_xact_lock(hashtext('assent_outcome'));
+		CREATE TABLE IF NOT EXISTS assent_outcome (
+			txn        TEXT COLLATE "C" NOT NULL,
+			branch     BIGINT           NOT NULL,
+			state      TEXT             NOT NULL,
+			digest     TEXT             NOT NULL,
+			op_count   BIGINT           NOT NULL,
+			one_phase  BOOLEAN          NOT NULL,
+			token      TEXT COLLATE "C" NOT NULL,
+			term       BIGINT           NOT NULL,
+			home       BIGINT           NOT NULL,
+			operations BYTEA,
+			results    BYTEA,
+			reason     TEXT,
+			updated_ms BIGINT           NOT NULL,
+			PRIMARY KEY (txn, branch)
+		);
+		-- The Go SDK and the agent build this index when they need it, but their role may lack the right to.
+		IF is_new THEN
+			CREATE INDEX IF NOT EXISTS assent_outcome_prepared ON assent_outcome (txn, branch) WHERE state = 'prepared';
+		END IF;
+		CREATE TABLE IF NOT EXISTS assent_watermark (
+			shards    BIGINT           NOT NULL,
+			shard     BIGINT           NOT NULL,
+			forgotten TEXT COLLATE "C" NOT NULL,
+			PRIMARY KEY (shards, shard)
+		);
+		INSERT INTO assent_watermark VALUES (0, 0, '') ON CONFLICT DO NOTHING;
+		CREATE TABLE IF NOT EXISTS assent_cluster (
+			one     BOOLEAN PRIMARY KEY DEFAULT TRUE CHECK (one),
+			cluster TEXT NOT NULL
+		);
+	END IF;
+	IF actions AND to_regclass('assent_action') IS NULL THEN
+		PERFORM pg_advisory_xact_lock(hashtext('assent_action'));
+		CREATE TABLE IF NOT EXISTS assent_action (LIKE assent_outcome, PRIMARY KEY (txn, branch));
+	END IF;
+END $f$;
+
+-- A session keeps its plans. One that was made for an empty table would read the whole table from then on.
+-- A scan that cannot be avoided gets an enormous cost, which would trigger compilation.
+ALTER FUNCTION assent_v1.visit_row SET enable_seqscan = off SET jit = off;
+ALTER FUNCTION assent_v1.has_row SET enable_seqscan = off SET jit = off;
+ALTER FUNCTION assent_v1.finish SET enable_seqscan = off SET jit = off;
+ALTER FUNCTION assent_v1.status SET enable_seqscan = off SET jit = off;
+ALTER FUNCTION assent_v1.refuse SET enable_seqscan = off SET jit = off;
+ALTER FUNCTION assent_v1.setup SET enable_seqscan = off SET jit = off;
+ALTER FUNCTION assent_v1.forget SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET jit = off;
 
 GRANT EXECUTE ON ALL ROUTINES IN SCHEMA assent_v1 TO PUBLIC;
 EXCEPTION WHEN insufficient_privilege OR read_only_sql_transaction THEN

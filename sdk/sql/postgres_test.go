@@ -46,6 +46,7 @@ func TestSchemaSuiteOnPostgreSQL(t *testing.T) {
 		"roles": roles, "listing": listing, "setup": setup, "standby": standby, "pooler": pooler,
 		"own": own, "own misuse": ownMisuse, "own roles": ownRoles, "refusal codes": refusalCodes,
 		"wait on another server": waitOnAnotherServer, "read-only primary": readOnlyPrimary, "revision": revision,
+		"plans of an empty table": plansOfAnEmptyTable, "the watermark rises rarely": watermarkRisesRarely,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, newBank(t, server)) })
 	}
