@@ -71,9 +71,11 @@ type Config struct {
 	// Deprecated: A service that reserves should use a Handler.
 	Reservations *Reservations
 
-	Limits         Limits        // limits of the HTTP binding
-	ForgetInterval time.Duration // time between rounds of deleting forgotten outcome rows; default: 1s
-	Logger         *slog.Logger  // default: slog.Default()
+	Limits Limits // limits of the HTTP binding
+	// ForgetInterval is the time between rounds of deleting forgotten outcome rows. By default it is a twentieth of the
+	// coordinator's retention, at least 1s and at most 30s.
+	ForgetInterval time.Duration
+	Logger         *slog.Logger // default: slog.Default()
 }
 
 const (
@@ -141,9 +143,6 @@ func (cfg *Config) complete() error {
 	}
 	if cfg.OpenIdle <= 0 {
 		cfg.OpenIdle = defaultOpenIdle
-	}
-	if cfg.ForgetInterval <= 0 {
-		cfg.ForgetInterval = time.Second
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"encoding/json"
+	"slices"
 
 	"github.com/assent-tx/assent/internal/protocol/outcome"
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
@@ -110,7 +111,7 @@ func (g *GroupScript) Rows(calls []GroupCall) []Statement {
 	for i, c := range calls {
 		members[i] = agentlink.Member[Call]{Call: c.Call, WasRefused: c.WasRefused}
 	}
-	return exportStatements(g.group.Rows(members))
+	return exportStatements(slices.DeleteFunc(g.group.Rows(members), postgres.SteersPlanner)) // callers expect one for each call
 }
 
 // Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.

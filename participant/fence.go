@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/assent-tx/assent/internal/protocol/cleanup"
 	"github.com/assent-tx/assent/internal/protocol/outcome"
 	"github.com/assent-tx/assent/participant/internal/fence"
 	"github.com/assent-tx/assent/participant/internal/protocol"
@@ -49,6 +50,8 @@ type FenceConfig struct {
 // transactions deleted. It applies the rules of Participant to a Resource or ActionResource that stores
 // its outcomes elsewhere. It is safe for concurrent use.
 type Fence struct {
+	cleanupSource
+
 	store        FenceStore
 	identity     string
 	binding      fence.ClusterBinding
@@ -67,13 +70,23 @@ func NewFence(ctx context.Context, store FenceStore, cfg FenceConfig) (*Fence, e
 		cfg.ForgetInterval = time.Second
 	}
 	f := &Fence{store: store, identity: identity}
-	f.forget.Start(cmp.Or(cfg.Logger, slog.Default()), cfg.ForgetInterval, func(ctx context.Context, h protocol.Home, _, below string) error {
-		if store, ok := store.(runForgetter); ok {
-			return store.ForgetOnRun(ctx, Shard{Index: h.Shard, Count: h.Shards}, below, f.forget.VerifiedRun())
-		}
-		return store.Forget(ctx, Shard{Index: h.Shard, Count: h.Shards}, below)
-	})
+	f.cleanupSource = cleanup.NewSource(f.forget.Failure)
+	f.forget.Start(cmp.Or(cfg.Logger, slog.Default()), cfg.ForgetInterval, f.remove)
 	return f, nil
+}
+
+// remove is the fence.RemoveFunc of the store.
+func (f *Fence) remove(ctx context.Context, h protocol.Home, from string, w fence.Watermark) (reached string, err error) {
+	shard := Shard{Index: h.Shard, Count: h.Shards}
+	if store, ok := f.store.(runForgetter); ok {
+		err = store.ForgetOnRun(ctx, shard, w.Below, f.forget.VerifiedRun())
+	} else {
+		err = f.store.Forget(ctx, shard, w.Below)
+	}
+	if err != nil {
+		return from, err
+	}
+	return w.Below, nil
 }
 
 // Identity returns the identity of the data, for Registration.Identity.

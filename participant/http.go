@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/assent-tx/assent/internal/protocol/cleanup"
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/protocol/signature"
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
@@ -359,7 +360,9 @@ func (h *binding) inDoubt(ctx context.Context, w http.ResponseWriter, r *http.Re
 		Unsafe   map[string]string `json:"unsafe_operations,omitempty"`
 		Starved  bool              `json:"checks_starved,omitempty"`
 		Verify   bool              `json:"verify,omitempty"`
+		Cleanup  cleanup.Failure   `json:"cleanup_failure,omitzero"`
 	}{Service: h.service, Identity: identityOf(h.resource), Branches: append([]InDoubt{}, list...)}
+	page.Cleanup = cleanup.Of(h.resource)
 	page.Verify = evidence.Of(h.resource) != nil
 	if r, has := h.resource.(interface{ DisabledOperations() map[string]string }); has {
 		page.Disabled = r.DisabledOperations()

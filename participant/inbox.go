@@ -186,6 +186,11 @@ func (in *Inbox) deleteExpired(ctx context.Context) (deleted int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, defaultCallTimeout)
 	defer cancel()
 	err = in.db.Transact(ctx, in.policy(sql.LevelReadCommitted), func(tx *sql.Tx) (bool, error) {
+		if prefer := in.db.Dialect.PreferIndexes; prefer != "" {
+			if _, err := tx.ExecContext(ctx, prefer); err != nil {
+				return false, err
+			}
+		}
 		result, err := tx.ExecContext(ctx, in.queries.Expire, in.cfg.Consumer, time.Now().Add(-in.cfg.Retention).UnixMilli(), inboxBatchRows)
 		if err == nil {
 			deleted, err = result.RowsAffected()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
+	"github.com/assent-tx/assent/participant/internal/fence"
 )
 
 // AllowLocalCommits makes the participant serve and register the check of transactions with decided_by. Call it at most
@@ -36,7 +37,7 @@ func (l localCheck) Do(ctx context.Context, c *Call) (json.RawMessage, error) {
 	call := *c
 	call.VerifiedRun = request.VerifiedRun
 	return carryChecked(ctx, l.p, &call, func(ctx context.Context) (json.RawMessage, error) {
-		l.p.decisions.Observe(c.home(), localcommit.Scope(l.p.cfg.Service, c.Token), c.ForgottenBelow, call.VerifiedRun)
+		l.p.decisions.Observe(c.home(), fence.Watermark{Below: c.ForgottenBelow, Token: c.Token, Cluster: c.Cluster}, call.VerifiedRun)
 		result, err := l.p.checker.Check(ctx, c.Transaction)
 		return json.RawMessage(result), err
 	})

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/assent-tx/assent/internal/protocol/cleanup"
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/participant/internal/backend"
@@ -21,6 +22,7 @@ import (
 // coordinator cluster.
 type Participant struct {
 	evidenceSource
+	cleanupSource
 
 	cfg          Config
 	log          *slog.Logger
@@ -87,7 +89,7 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 	_, rejectsCommits := p.preparer.(commitRejecter)
 	link := agentlink.Of[Call, Vote](p.preparer)
 	b, err := backend.New(ctx, backend.Config{
-		Service: cfg.Service, Pool: cfg.DB, Dialect: cfg.Dialect.spec, Log: cfg.Logger.With("service", cfg.Service),
+		Service: cfg.Service, Pool: cfg.DB, PoolSize: cfg.poolSize(), Dialect: cfg.Dialect.spec, Log: cfg.Logger.With("service", cfg.Service),
 		Isolation: cfg.Isolation, Timeouts: store.Timeouts{Lock: cfg.LockTimeout, Statement: cfg.StatementTimeout},
 		CallTimeout: cfg.Limits.CallTimeout, MinIdle: jobTimeoutFactor * cfg.Limits.CallTimeout,
 		Reservations: cfg.Reservations.or(link.Reservations), RejectsCommits: rejectsCommits,
@@ -102,6 +104,7 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 	p.actions = p.startTable(b.ForActions())
 	p.open.start(p)
 	p.evidenceSource = evidence.NewSource(p.readEvidence)
+	p.cleanupSource = cleanup.NewSource(p.cleanupFailure)
 	p.agent = &agentSDK{Backend: b, p: p}
 	link.SDK = p.agent
 	return p, nil
@@ -118,7 +121,15 @@ func (p *Participant) Close() {
 		t.Forget.Close()
 	}
 	p.decisions.Close()
+	p.branches.StopIndexing()
 	p.branches.Close()
+}
+
+// cleanupSource keeps the embedded field unexported.
+type cleanupSource = cleanup.Source
+
+func (p *Participant) cleanupFailure() cleanup.Failure {
+	return p.branches.Forget.Failure().Older(p.actions.Forget.Failure()).Older(p.decisions.Failure())
 }
 
 // Identity returns the identity of the participant's data. It is stored with the outcome rows, so it is

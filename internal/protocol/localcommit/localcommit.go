@@ -46,10 +46,20 @@ const (
 
 // Scope identifies the rows that a call's forgotten_below may delete: those of its service and of its token's
 // incarnation. A restored cluster must not delete older rows, because they decide the transactions that it lacks.
+//
+// On PostgreSQL all schemas share one table of marks, so two installations may have the same Scope. A node uses it only
+// for a service that may have an agent which does not know OwnScope.
 func Scope(service, token string) string {
 	sum := sha256.Sum256([]byte(service))
 	incarnation, _, _ := strings.Cut(token, "-")
 	return hex.EncodeToString(sum[:8]) + "-" + incarnation
+}
+
+// OwnScope extends Scope so that it belongs to one installation. It has the cluster too, because a copy of a schema keeps
+// its identity. The routines read only the beginning of a scope.
+func OwnScope(service, token, cluster, identity string) string {
+	sum := sha256.Sum256([]byte(cluster + " " + identity))
+	return Scope(service, token) + "-" + hex.EncodeToString(sum[:8])
 }
 
 // ValidIdentity reports whether a service's identity may appear in a mark. It comes from the registration, so it is untrusted.

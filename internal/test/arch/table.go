@@ -70,6 +70,7 @@ var Rings = map[string]Ring{
 	"internal/sdk":                  Public,
 	"internal/text/input":           Public,
 	"internal/protocol/batch":       Public,
+	"internal/protocol/cleanup":     Public,
 	"internal/protocol/evidence":    Public,
 	"internal/protocol/localcommit": Public,
 	"internal/protocol/signature":   Public,

@@ -83,6 +83,8 @@ func TestPostgreSQLLocalCommits(t *testing.T) {
 	t.Run("the check uses the key whatever the statistics say", s.checks.usesTheKey)
 	t.Run("a prepare on a default server votes no", s.prepareVotesNo)
 	t.Run("a mark names a wrong search path", s.wrongSearchPath)
+	t.Run("the clean-up spares a neighbor's marks", s.neighbors)
+	t.Run("the clean-up reports that it fails", s.failingCleanup)
 	t.Run("the guide's manual check decides like the agent's", s.checks.manualCheck)
 	s.run(t)
 }
@@ -190,6 +192,7 @@ func (s *system) run(t *testing.T) {
 	t.Run("racing marks and checks agree", s.checks.races)
 	t.Run("a check waits for the standby", s.checks.standby)
 	t.Run("only forgotten rows that say yes are deleted", s.checks.deletion)
+	t.Run("the clean-up reads the rows that say no only once", s.cleanupKeepsItsProgress)
 	t.Run("a read-only server decides nothing", s.checks.readOnlyServer)
 }
 

@@ -27,6 +27,7 @@ import (
 type Config struct {
 	Service        string
 	Pool           *sql.DB
+	PoolSize       int // 0 if it has no limit
 	Dialect        store.Dialect
 	Log            *slog.Logger
 	Isolation      sql.IsolationLevel
@@ -53,7 +54,8 @@ type Backend struct {
 	Working     localtx.Policy // local transactions that run the service's work
 	Bookkeeping localtx.Policy // those that do not run it
 
-	binding fence.ClusterBinding
+	binding    fence.ClusterBinding
+	indexBuild indexBuild
 }
 
 // New returns a backend with the driver that connect returns.
@@ -72,7 +74,7 @@ func withoutDriver(cfg Config) *Backend {
 	}
 }
 
-// Open checks the server, creates the missing tables and starts the driver. Unless it fails, call Close.
+// Open checks the server, creates the missing tables and starts the driver. Unless it fails, call StopIndexing and Close.
 func (b *Backend) Open(ctx context.Context, withActions bool) (err error) {
 	if err := b.CheckServer(ctx); err != nil {
 		return err
@@ -96,11 +98,15 @@ func (b *Backend) Open(ctx context.Context, withActions bool) (err error) {
 		}
 	}
 	if b.Dialect.CheckTables != nil {
-		if err := b.Dialect.CheckTables(ctx, b.Pool); err != nil {
+		if err := b.scan(ctx, func(q store.Querier) error { return b.Dialect.CheckTables(ctx, q) }); err != nil {
 			return err
 		}
 	}
-	return b.Start(ctx)
+	if err := b.Start(ctx); err != nil {
+		return err
+	}
+	b.indexIfNeeded(ctx, b.Pool, false) // a lock could wait for a branch that this process must end
+	return nil
 }
 
 // ActionTable returns a backend for the service's actions. They have a table of their own. A

@@ -3,9 +3,12 @@ package backend
 import (
 	"context"
 	"database/sql"
-	"strings"
+	"fmt"
+	"sync"
 	"time"
 
+	"github.com/assent-tx/assent/internal/protocol/cleanup"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/participant/internal/fence"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 	"github.com/assent-tx/assent/participant/internal/store"
@@ -13,10 +16,16 @@ import (
 
 // DecisionCleanup is how one database finds and deletes the forgotten rows of local commits.
 type DecisionCleanup struct {
-	// Find selects ids in order. It takes the first id, the id to stop at, the scope, the shard count, the shard and a limit.
+	// Page is Queries.Page for these rows.
+	Page string
+	// Find selects ids and their scopes in order. It takes the first and the last id, the watermark, two scopes, the shard
+	// count, the shard and a limit.
 	Find string
 	// Remove deletes the rows of some ids.
 	Remove func(ctx context.Context, tx *sql.Tx, transactions []string) error
+	// Namesake names another installation that may write marks for a service with the same name, or returns "". It is
+	// nil if installations cannot share the table.
+	Namesake func(ctx context.Context, tx *sql.Tx) (string, error)
 }
 
 // cleanupDriver is the Driver of a database that has an agent.
@@ -25,17 +34,20 @@ type cleanupDriver interface{ DecisionCleanup() DecisionCleanup }
 // Decisions checks local commits, and deletes their forgotten rows. It first raises two watermarks. That of actions,
 // which SQL agents do not otherwise use, tells a check what may be deleted. That of branches tells Evidence, but other
 // calls may raise it above a transaction that is still waiting for its check.
+//
+// No mark succeeds below the watermark of actions, whatever its scope. So one progress serves all incarnations.
 type Decisions struct {
 	DecisionTable
 	DecisionCleanup
 	branches, actions *Backend
 	forget            fence.Forgetter
+	warnOfNamesake    sync.Once
 }
 
 // StartDecisions starts the deletion for an SQL agent whose backend for branches is b. Call Close to stop it.
 func (b *Backend) StartDecisions(actions *Backend, interval time.Duration) *Decisions {
 	d := &Decisions{DecisionTable: actions.Driver.(decisionDriver).DecisionTable(), branches: b, actions: actions}
-	d.DecisionCleanup = actions.Driver.(cleanupDriver).DecisionCleanup()
+	d.DecisionCleanup = b.Driver.(cleanupDriver).DecisionCleanup()
 	d.forget.Start(b.Log, interval, d.deleteForgotten)
 	return d
 }
@@ -47,53 +59,81 @@ func (d *Decisions) Close() {
 	}
 }
 
-// Observe notes a call's forgotten_below. The forgetter gets it with its scope as a prefix, so that it is never applied
-// to another scope. A later incarnation's scope sorts higher.
-func (d *Decisions) Observe(h protocol.Home, scope, below, verifiedRun string) {
-	if below != "" {
-		d.forget.Observe(h, scope+" "+below, verifiedRun)
-	}
+// Observe notes a check's forgotten_below.
+func (d *Decisions) Observe(h protocol.Home, w fence.Watermark, verifiedRun string) {
+	d.forget.ObserveWatermark(h, w, verifiedRun)
 }
 
-func (d *Decisions) deleteForgotten(ctx context.Context, h protocol.Home, scopedFrom, scopedBelow string) error {
-	scope, below, _ := strings.Cut(scopedBelow, " ")
-	from, sameScope := strings.CutPrefix(scopedFrom, scope+" ")
-	if !sameScope {
-		from = ""
+// Failure reports whether the deletion keeps failing. d may be nil.
+func (d *Decisions) Failure() cleanup.Failure {
+	if d == nil {
+		return cleanup.Failure{}
 	}
-	shards := int64(h.Shards)
-	err := d.step(ctx, func(ctx context.Context, tx *sql.Tx) error {
-		return d.branches.raise(ctx, tx, []mark{{shards, d.branches.ShardScope(h), below}, {shards, d.actions.ShardScope(h), below}})
-	})
-	for err == nil {
-		var ids []string
-		err = d.step(ctx, func(ctx context.Context, tx *sql.Tx) error {
-			var id string
-			ids = nil
-			args := []any{from, below, scope, shards, int64(h.Shard), forgetBatchRows}
-			err := store.ForEachRow(ctx, tx, d.Find, args, []any{&id}, func() { ids = append(ids, id) })
-			if err != nil || len(ids) == 0 {
-				return err
-			}
-			return d.Remove(ctx, tx, ids)
-		})
-		if len(ids) < forgetBatchRows {
-			break
-		}
-		from = ids[len(ids)-1]
-	}
-	return err
+	return d.forget.Failure()
 }
 
-// step runs one local transaction of the deletion.
-func (d *Decisions) step(ctx context.Context, f func(context.Context, *sql.Tx) error) error {
-	b := d.branches
-	ctx, cancel := context.WithTimeout(ctx, b.CallTimeout)
-	defer cancel()
-	return b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (bool, error) {
-		if err := b.checkRun(ctx, tx); err != nil {
-			return false, err
-		}
-		return true, f(ctx, tx)
+func (d *Decisions) deleteForgotten(ctx context.Context, h protocol.Home, from string, w fence.Watermark) (string, error) {
+	b, shards := d.branches, int64(h.Shards)
+	m := &forgottenMarks{
+		Decisions: d, home: h, below: w.Below,
+		own: localcommit.OwnScope(b.Service, w.Token, w.Cluster, b.Identity), shared: localcommit.Scope(b.Service, w.Token),
+	}
+	round := deletion{
+		Backend: b, below: w.Below, progress: b.FirstScope + markScopeOffset + int64(h.Shard), page: d.Page, first: m.first, remove: m.remove,
+		watermarks: func(context.Context, *sql.Tx) ([]mark, error) {
+			return []mark{{shards, b.ShardScope(h), w.Below}, {shards, d.actions.ShardScope(h), w.Below}}, nil
+		},
+	}
+	return round.run(ctx, from)
+}
+
+// forgottenMarks are the marks that one round may delete.
+type forgottenMarks struct {
+	*Decisions
+	home        protocol.Home
+	below       string
+	own, shared string // the two forms of the scope
+}
+
+// find returns up to limit ids, and whether any of their marks has the shared scope.
+func (m *forgottenMarks) find(ctx context.Context, q store.Querier, from, to string, limit int) (ids []string, anyShared bool, err error) {
+	var id, scope string
+	args := []any{from, to, m.below, m.own, m.shared, int64(m.home.Shards), int64(m.home.Shard), limit}
+	err = store.ForEachRow(ctx, q, m.Find, args, []any{&id, &scope}, func() {
+		ids = append(ids, id)
+		anyShared = anyShared || scope != m.own
 	})
+	return ids, anyShared, err
+}
+
+func (m *forgottenMarks) first(ctx context.Context, q store.Querier, from, to string) (string, error) {
+	ids, _, err := m.find(ctx, q, from, to, 1)
+	if len(ids) == 0 {
+		return "", err
+	}
+	return ids[0], err
+}
+
+// remove leaves the marks with the shared scope alone if they may be another installation's, whose check needs them.
+func (m *forgottenMarks) remove(ctx context.Context, tx *sql.Tx, from, to string) error {
+	ids, anyShared, err := m.find(ctx, tx, from, to, forgetScanRows)
+	if err != nil || len(ids) == 0 {
+		return err
+	}
+	if !anyShared || m.Namesake == nil {
+		return m.Remove(ctx, tx, ids)
+	}
+	other, err := m.Namesake(ctx, tx)
+	if err != nil {
+		return fmt.Errorf("look for other installations: %w", err)
+	}
+	if other == "" {
+		return m.Remove(ctx, tx, ids)
+	}
+	m.warnOfNamesake.Do(func() {
+		m.branches.Log.Warn("marks in the format of 0.6.0 are kept, because another installation in this database may have written them: "+
+			"upgrade all nodes and agents, and see docs/guides/local-commit.md", "other", other)
+	})
+	m.shared = m.own
+	return m.remove(ctx, tx, from, to)
 }

@@ -72,7 +72,12 @@ func (b *Backend) readEvidence(ctx context.Context, branches []evidence.Branch) 
 	if b.Dialect.SingleWriter { // a transaction would wait for the open branch
 		err = b.DB.OnServer(ctx, func(conn *sql.Conn) error { return read(conn) })
 	} else { // only in a transaction does a pooler send all queries to one server
-		err = b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (bool, error) { return false, read(tx) })
+		err = b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (bool, error) {
+			if err := b.preferIndexes(ctx, tx); err != nil {
+				return false, err
+			}
+			return false, read(tx)
+		})
 	}
 	return report, err
 }

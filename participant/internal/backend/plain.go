@@ -162,10 +162,11 @@ func (d Plain) InDoubt(ctx context.Context, after protocol.BranchKey, limit int)
 // preparedRows runs a form of Queries.InDoubt.
 func (b *Backend) preparedRows(ctx context.Context, query string, args ...any) ([]InDoubt, error) {
 	var list []InDoubt
-	err := b.DB.OnPrimary(ctx, func(conn *sql.Conn) error {
+	err := b.scan(ctx, func(q store.Querier) error {
+		b.indexIfNeeded(ctx, q, true)
 		list = nil // discard rows read over a connection that broke
 		var row InDoubt
-		return store.ForEachRow(ctx, conn, query, args, []any{&row.Transaction, &row.Branch, &row.SinceMs, &row.Cluster}, func() {
+		return store.ForEachRow(ctx, q, query, args, []any{&row.Transaction, &row.Branch, &row.SinceMs, &row.Cluster}, func() {
 			row.AgeMs = AgeMs(row.SinceMs)
 			list = append(list, row)
 		})

@@ -20,6 +20,9 @@ const (
 	// branches. An action's row stores the shard bits of its id without reducing them modulo the shard
 	// count, because Mark does not know that count.
 	actionScopeOffset = 1 << (scopeBits - 1)
+
+	// markScopeOffset is the offset of the scopes under which the deletion of marks stores its progress, one for each shard.
+	markScopeOffset = 3 << (scopeBits - 2)
 )
 
 // firstScope returns the lowest of a service's scopes. The marks of package localcommit compute it too, in SQL.

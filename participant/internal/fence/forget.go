@@ -1,17 +1,40 @@
 package fence
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
 	"sync"
 	"time"
 
+	"github.com/assent-tx/assent/internal/protocol/cleanup"
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
 const UnknownProgress = "?" // progress is unknown, and must be read from the database
+
+// Each round rewrites a shard's watermark, which nearly every call reads. While an old snapshot holds back the database's
+// own clean-up, a call reads all its versions. So the rounds are as rare as they can be at the cost of few extra records.
+const (
+	minPause      = time.Second
+	maxPause      = 30 * time.Second
+	pausesPerAge  = 20 // a record stays for up to a twentieth longer than the coordinator requires
+	warningPeriod = 10 * time.Minute
+)
+
+// Watermark is a call's forgotten_below. Token and Cluster are the call's, if the records that it covers depend on them.
+type Watermark struct{ Below, Token, Cluster string }
+
+// supersedes reports whether w is higher than old. A restored cluster's watermark may start lower.
+func (w Watermark) supersedes(old Watermark) bool {
+	return cmp.Or(cmp.Compare(incarnationOf(w.Token), incarnationOf(old.Token)), cmp.Compare(w.Below, old.Below)) > 0
+}
+
+// RemoveFunc stores a watermark and deletes the records below it. Those below from were deleted in an earlier round;
+// from is UnknownProgress in the first. It returns how far it got, even with an error.
+type RemoveFunc func(ctx context.Context, h protocol.Home, from string, w Watermark) (reached string, err error)
 
 // Forgetter deletes the records of ended branches that the coordinator has forgotten, in the background.
 //
@@ -19,26 +42,35 @@ const UnknownProgress = "?" // progress is unknown, and must be read from the da
 // reads the watermark afterwards, so it cannot mistake a deleted tombstone for a branch that never existed.
 type Forgetter struct {
 	log      *slog.Logger
-	interval time.Duration
-	// remove stores the watermark and deletes the records below it. Those below from were deleted in an
-	// earlier round; from is UnknownProgress in the first.
-	remove func(ctx context.Context, h protocol.Home, from, below string) error
+	interval time.Duration // 0 to follow the watermark's age
+	remove   RemoveFunc
 
 	mu       sync.Mutex
-	seen     map[protocol.Home]string // the highest forgotten_below received
-	done     map[protocol.Home]string // the watermark up to which records have been deleted
-	verified string                   // see VerifiedRun
+	shards   map[protocol.Home]*shardCleanup
+	verified string // see VerifiedRun
 
 	wake chan struct{} // capacity 1
 	stop context.CancelFunc
 	end  chan struct{}
 }
 
-// Start starts the rounds of deletion, at least interval apart. Call Close to stop them.
-func (f *Forgetter) Start(log *slog.Logger, interval time.Duration, remove func(ctx context.Context, h protocol.Home, from, below string) error) {
+// shardCleanup is the state of one shard's rounds.
+type shardCleanup struct {
+	seen      Watermark // the highest received
+	done      string    // the id up to which records have been deleted, or UnknownProgress
+	rewinds   int       // counts the changes of done by anything but a round
+	lastRound time.Time
+
+	err                    error // of the last round
+	failingSince, warnedAt time.Time
+}
+
+// Start starts the rounds of deletion. A shard's rounds are at least interval apart. If that is 0, the pause
+// grows with the coordinator's retention. Call Close to stop them.
+func (f *Forgetter) Start(log *slog.Logger, interval time.Duration, remove RemoveFunc) {
 	ctx, cancel := context.WithCancel(context.Background())
-	f.log, f.interval, f.remove, f.stop = log, interval, remove, cancel
-	f.seen, f.done = make(map[protocol.Home]string), make(map[protocol.Home]string)
+	f.log, f.interval, f.remove, f.stop = log, max(interval, 0), remove, cancel
+	f.shards = make(map[protocol.Home]*shardCleanup)
 	f.wake, f.end = make(chan struct{}, 1), make(chan struct{})
 	go f.run(ctx)
 }
@@ -51,23 +83,38 @@ func (f *Forgetter) Close() {
 
 // Observe remembers a call's forgotten_below if it is the highest, and its verified_run.
 func (f *Forgetter) Observe(h protocol.Home, below, verified string) {
-	if below == "" || h.Shards == 0 {
+	f.ObserveWatermark(h, Watermark{Below: below}, verified)
+}
+
+// ObserveWatermark is Observe for records that belong to one incarnation of one cluster.
+func (f *Forgetter) ObserveWatermark(h protocol.Home, w Watermark, verified string) {
+	if w.Below == "" || h.Shards == 0 {
 		return
 	}
 	f.mu.Lock()
-	raised := below > f.seen[h]
-	if raised {
-		f.seen[h] = below
+	defer f.mu.Unlock()
+	s := f.shards[h]
+	if s == nil {
+		s = &shardCleanup{done: UnknownProgress}
+		f.shards[h] = s
 	}
-	moved := verified != f.verified
-	if moved {
-		f.verified = verified
-		clear(f.done) // another server may still have those records
-	}
-	f.mu.Unlock()
-	if raised || moved {
+	if w.supersedes(s.seen) {
+		s.seen = w
 		f.wakeUp()
 	}
+	if verified != f.verified {
+		f.verified = verified
+		for _, s := range f.shards {
+			s.rewind(UnknownProgress) // another server may still have those records
+			s.lastRound = time.Time{}
+		}
+		f.wakeUp()
+	}
+}
+
+func (s *shardCleanup) rewind(to string) {
+	s.done = to
+	s.rewinds++
 }
 
 // VerifiedRun returns the only run of the server on which records may be deleted. On any other, a higher watermark
@@ -82,7 +129,30 @@ func (f *Forgetter) VerifiedRun() string {
 func (f *Forgetter) Covers(h protocol.Home, transaction string) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return transaction < f.seen[h]
+	s := f.shards[h]
+	return s != nil && transaction < s.seen.Below
+}
+
+// Reopen is called when a prepared branch has ended. If its record is in the range that was already
+// cleaned, the next round goes back to it.
+func (f *Forgetter) Reopen(h protocol.Home, transaction string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if s := f.shards[h]; s != nil && s.done != UnknownProgress && transaction < s.done {
+		s.rewind(transaction)
+	}
+}
+
+// Failure returns the failure of the shard whose rounds have been failing for longest.
+func (f *Forgetter) Failure() (oldest cleanup.Failure) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, s := range f.shards {
+		if s.err != nil {
+			oldest = oldest.Older(cleanup.FailingSince(s.failingSince, s.err))
+		}
+	}
+	return oldest
 }
 
 func (f *Forgetter) wakeUp() {
@@ -100,56 +170,75 @@ func (f *Forgetter) run(ctx context.Context) {
 			return
 		case <-f.wake:
 		}
-		for h, below := range f.due() {
-			f.mu.Lock()
-			from, known := f.done[h]
-			f.mu.Unlock()
-			if !known {
-				from = UnknownProgress
+		for _, h := range f.due() {
+			if !f.round(ctx, h) {
+				break
 			}
-			err := f.remove(ctx, h, from, below)
-			if errors.Is(err, evidence.ErrUnverified) {
-				break // until a call names another run or watermark
-			}
-			if err != nil {
-				if ctx.Err() == nil {
-					f.log.Warn("deleting forgotten outcome rows failed; retrying", "error", err)
-				}
-				f.wakeUp()
-				continue
-			}
-			f.mu.Lock()
-			f.done[h] = below
-			f.mu.Unlock()
 		}
-		timer := time.NewTimer(f.interval)
 		select {
 		case <-ctx.Done():
-			timer.Stop()
 			return
-		case <-timer.C:
+		case <-time.After(cmp.Or(f.interval, minPause)):
 		}
 	}
 }
 
-func (f *Forgetter) due() map[protocol.Home]string {
+// due returns the shards that need a round now. If others need one later, it arranges another look.
+func (f *Forgetter) due() (due []protocol.Home) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	due := make(map[protocol.Home]string)
-	for h, below := range f.seen {
-		if f.done[h] < below {
-			due[h] = below
+	for h, s := range f.shards {
+		switch {
+		case s.done != UnknownProgress && s.done >= s.seen.Below && s.err == nil:
+		case time.Since(s.lastRound) >= f.pause(s):
+			due = append(due, h)
+		default:
+			f.wakeUp()
 		}
 	}
 	return due
 }
 
-// Reopen is called when a prepared branch has ended. If its record is in the range that was already
-// cleaned, the next round starts from the beginning.
-func (f *Forgetter) Reopen(h protocol.Home, transaction string) {
+// pause returns the time between a shard's last round and its next.
+func (f *Forgetter) pause(s *shardCleanup) time.Duration {
+	switch {
+	case s.err != nil: // doubles with each failure
+		return min(s.lastRound.Sub(s.failingSince), maxPause)
+	case f.interval > 0:
+		return 0 // run has waited
+	}
+	return min(time.Since(protocol.TimeOf(s.seen.Below))/pausesPerAge, maxPause)
+}
+
+// round cleans up one shard. It returns false if no other round can succeed until a call names another run or watermark.
+func (f *Forgetter) round(ctx context.Context, h protocol.Home) bool {
+	f.mu.Lock()
+	s := f.shards[h]
+	before := *s
+	f.mu.Unlock()
+
+	reached, err := f.remove(ctx, h, before.done, before.seen)
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if transaction < f.done[h] {
-		f.done[h] = ""
+	if s.rewinds == before.rewinds {
+		s.done = reached
 	}
+	if ctx.Err() != nil || errors.Is(err, evidence.ErrUnverified) {
+		s.err = nil
+		return false
+	}
+	s.lastRound, s.err = time.Now(), err
+	if err == nil {
+		return true
+	}
+	if before.err == nil {
+		s.failingSince = s.lastRound
+	}
+	if time.Since(s.warnedAt) >= warningPeriod {
+		s.warnedAt = s.lastRound
+		f.log.Warn("deleting forgotten outcome rows failed; retrying", "shard", h.Shard, "error", err)
+	}
+	f.wakeUp()
+	return true
 }

@@ -7,11 +7,13 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/participant/internal/backend"
+	"github.com/assent-tx/assent/participant/internal/store"
 )
 
 func (d driver) DecisionCleanup() backend.DecisionCleanup {
 	return backend.DecisionCleanup{
-		Find: `SELECT txn FROM assent_v1_decision WHERE txn >= ? AND txn < ? AND scope = ?
+		Page: strings.Replace(d.B.Queries.Page, store.OutcomeTable, "assent_v1_decision", 1),
+		Find: `SELECT txn, scope FROM assent_v1_decision FORCE INDEX (PRIMARY) WHERE txn >= ? AND txn <= ? AND txn < ? AND scope IN (?, ?)
 			AND CONV(SUBSTRING(txn, 16, 3), 16, 10) % ? = ? ORDER BY txn LIMIT ?`,
 		Remove: removeDecisions,
 	}

@@ -100,6 +100,9 @@ func queries() store.Queries {
 	q.ReadForgottenAction = `SELECT max(forgotten) FROM assent_watermark
 		WHERE shards > 0 AND shard = CAST(? AS SIGNED) + CAST(? AS SIGNED) % nullif(shards, 0)`
 	q.Remove = `SELECT txn, branch FROM assent_outcome WHERE ` + store.ForgottenCondition // see Remove
+	// Statistics must not choose between the two indexes, because the wrong one reads the whole table.
+	store.Hint("FORCE INDEX (PRIMARY)", &q.Page, &q.Find, &q.Remove, &q.ReadMany)
+	store.Hint("IGNORE INDEX (PRIMARY)", &q.InDoubt)
 	return q
 }
 

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"encoding/hex"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -59,7 +60,7 @@ func (d *preparedDriver) CommitScript(key protocol.BranchKey) (string, bool) {
 
 var (
 	groupInsert  = numbered(store.InsertInto + `) VALUES (` + store.InsertValues + `)`)
-	groupResults = numbered(store.UpdateResults)
+	groupResults = numbered(replanned(store.UpdateResults, "?"))
 	groupGuard   = numbered(`SELECT 1 / (NOT ` + store.IsBelowWatermark + `)::int`)
 	groupEnd     = `UPDATE assent_outcome SET state = $1, term = $2, token = greatest(token, $3), updated_ms = $4
 		WHERE txn = $5 AND branch = $6 AND state = $7 AND term <= $2 AND (token <= $3 OR $3 = '')`
@@ -78,7 +79,10 @@ func (d driver) GroupRows(calls []backend.Member) []agentlink.Statement {
 			statements[i] = bind(groupEnd, t.To, t.Term, c.Token, time.Now().UnixMilli(), c.Transaction, int64(c.Branch), t.From)
 		}
 	}
-	return statements
+	if !slices.ContainsFunc(calls, func(m backend.Member) bool { return m.Call.Kind != outcome.Prepare }) {
+		return statements
+	}
+	return slices.Concat([]agentlink.Statement{{SQL: forceIndex}}, statements, []agentlink.Statement{{SQL: restorePlanner}})
 }
 
 func (driver) GroupResults(key protocol.BranchKey, results []byte) agentlink.Statement {

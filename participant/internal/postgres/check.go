@@ -2,7 +2,6 @@ package postgres
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 
@@ -76,7 +75,7 @@ func (d driver) warnOfEncoding(ctx context.Context) {
 
 // checkNothingPrepared rejects the PostgreSQL dialect while the database still has branches prepared by
 // PostgreSQLPrepared, which would be reported as unknown.
-func checkNothingPrepared(ctx context.Context, db *sql.DB) error {
+func checkNothingPrepared(ctx context.Context, db store.Querier) error {
 	n, err := countPrepared(ctx, db)
 	if n > 0 {
 		return fmt.Errorf("%d branches are prepared in this database by PostgreSQLPrepared: run the service with it until they have ended", n)
@@ -86,7 +85,7 @@ func checkNothingPrepared(ctx context.Context, db *sql.DB) error {
 
 // checkNothingReservedAtFirst runs store.CheckNothingReserved unless branches are prepared, which proves that it has passed
 // before. A VACUUM FULL of the outcome table waits for those branches, and would block the check until they end.
-func checkNothingReservedAtFirst(ctx context.Context, db *sql.DB) error {
+func checkNothingReservedAtFirst(ctx context.Context, db store.Querier) error {
 	if n, err := countPrepared(ctx, db); err != nil || n > 0 {
 		return err
 	}
@@ -94,7 +93,7 @@ func checkNothingReservedAtFirst(ctx context.Context, db *sql.DB) error {
 }
 
 // countPrepared counts the branches that PostgreSQLPrepared has prepared in the database.
-func countPrepared(ctx context.Context, db *sql.DB) (n int, err error) {
+func countPrepared(ctx context.Context, db store.Querier) (n int, err error) {
 	if err := db.QueryRowContext(ctx, `SELECT count(*) FROM pg_prepared_xacts, assent_cluster
 		WHERE database = current_database() AND starts_with(gid, 'assent:' || cluster || ':')`).Scan(&n); err != nil {
 		return 0, fmt.Errorf("look for prepared transactions: %w", err)

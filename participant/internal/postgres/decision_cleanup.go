@@ -6,17 +6,49 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/participant/internal/backend"
+	"github.com/assent-tx/assent/participant/internal/store"
 )
 
 func (d driver) DecisionCleanup() backend.DecisionCleanup {
 	return backend.DecisionCleanup{
-		Find: `SELECT txn FROM assent_local.decision WHERE txn >= $1 AND txn < $2
-			AND CASE WHEN scope = $3 THEN ('x' || substr(txn, 16, 3))::bit(12)::int % $4 = $5 END ORDER BY txn LIMIT $6`,
-		Remove: removeDecisions,
+		Page: strings.Replace(d.B.Queries.Page, store.OutcomeTable, "assent_local.decision", 1),
+		Find: `SELECT txn, scope FROM assent_local.decision WHERE txn >= $1 AND txn <= $2 AND txn < $3
+			AND CASE WHEN scope IN ($4, $5) THEN ('x' || substr(txn, 16, 3))::bit(12)::int % $6 = $7 END ORDER BY txn LIMIT $8`,
+		Remove: removeDecisions, Namesake: d.namesake,
 	}
 }
 
 func removeDecisions(ctx context.Context, tx *sql.Tx, transactions []string) error {
 	_, err := tx.ExecContext(ctx, `DELETE FROM assent_local.decision WHERE txn = ANY (string_to_array($1, ','))`, strings.Join(transactions, ","))
 	return err
+}
+
+// namesake returns another schema's assent_watermark that lists this service, or that the role may not read.
+func (d driver) namesake(ctx context.Context, tx *sql.Tx) (string, error) {
+	type neighbor struct {
+		table    string
+		readable bool
+	}
+	var neighbors []neighbor
+	var n neighbor
+	err := store.ForEachRow(ctx, tx, `SELECT oid::regclass::text,
+			has_schema_privilege(relnamespace, 'USAGE') AND has_table_privilege(oid, 'SELECT') AND NOT row_security_active(oid)
+		FROM pg_class WHERE relname = 'assent_watermark' AND relkind = 'r' AND relpersistence <> 't' AND oid <> 'assent_watermark'::regclass`,
+		nil, []any{&n.table, &n.readable}, func() { neighbors = append(neighbors, n) })
+	if err != nil {
+		return "", err
+	}
+	for _, n := range neighbors {
+		listed := true
+		if n.readable {
+			query := `SELECT EXISTS (SELECT FROM ` + n.table + ` WHERE shards = $1 AND shard = $2)` // the server has quoted the name
+			if err := tx.QueryRowContext(ctx, query, store.ServiceRows, d.B.FirstScope).Scan(&listed); err != nil {
+				return "", err
+			}
+		}
+		if listed {
+			return n.table, nil
+		}
+	}
+	return "", nil
 }

@@ -33,6 +33,8 @@ func Dialect() store.Dialect {
 		Inbox:         inbox,
 		ReadRun:       readRun,
 		CheckTables:   checkNothingPrepared,
+		PreferIndexes: preferIndexes,
+		LateIndex:     lateIndex,
 	}
 }
 
@@ -121,6 +123,11 @@ func queries(insertWait time.Duration, work store.Timeouts, remember string) sto
 	q.ReadForgotten += `w.shards = ? AND w.shard IN (?, ?)`
 	q.RaiseForgotten = `UPDATE assent_watermark SET forgotten = ?
 		WHERE (shards = ? AND shard = ? AND forgotten < ?) OR (shards = 0 AND shard = 0)`
+	// In this order, the primary key is of no use, so the plan takes the index of prepared rows if there is one.
+	q.InDoubt = strings.Replace(q.InDoubt, "ORDER BY txn", "ORDER BY txn || ''", 1)
+	for _, query := range []*string{&q.Read, &q.Lock, &q.Finish, &q.Touch, &q.Vote, &q.Settle} {
+		*query = replanned(*query, "?")
+	}
 	for _, query := range q.All() {
 		*query = numbered(*query)
 	}
@@ -180,8 +187,9 @@ var inbox = store.InboxQueries{
 	Before: declareCommitGuard, // it also keeps the handler from committing
 	After:  closeCommitGuard,
 	Insert: numbered(store.InboxInsert) + ` ON CONFLICT DO NOTHING`,
-	Expire: `DELETE FROM assent_inbox WHERE consumer = $1 AND handled_ms < $2 AND id_hash = ANY (ARRAY(
-		SELECT id_hash FROM assent_inbox WHERE consumer = $1 AND handled_ms < $2 ORDER BY handled_ms LIMIT $3))`,
+	// The sum keeps the outer condition from using the index, in which it would read all expired rows.
+	Expire: `DELETE FROM assent_inbox WHERE handled_ms + 0 < $2 AND ctid = ANY (ARRAY(
+		SELECT ctid FROM assent_inbox WHERE consumer = $1 AND handled_ms < $2 ORDER BY handled_ms LIMIT $3))`,
 }
 
 // readRun includes the table's file, which differs in a dump that was loaded into the same server. The primary key

@@ -65,7 +65,7 @@ func (d driver) confirm(ctx context.Context, condition string, args ...any) erro
 
 func (d driver) Confirm(ctx context.Context, c *backend.Call, state string) error {
 	hasRow := `EXISTS (SELECT FROM ` + d.B.Table + ` WHERE txn = $1 AND branch = $2 AND state = ANY (string_to_array($3, ',')))`
-	return d.confirm(ctx, hasRow, c.Transaction, int64(c.Branch), strings.Join(backend.Confirming(state), ","))
+	return d.confirm(ctx, replanned(hasRow, "$1"), c.Transaction, int64(c.Branch), strings.Join(backend.Confirming(state), ","))
 }
 
 func (d *preparedDriver) Confirm(ctx context.Context, c *backend.Call, state string) error {

@@ -2,7 +2,9 @@ package protocol
 
 import (
 	"encoding/hex"
+	"strconv"
 	"strings"
+	"time"
 )
 
 // BranchKey identifies a branch within its cluster.
@@ -44,4 +46,11 @@ func ValidCluster(s string) bool {
 func RandA(id string) uint32 {
 	b, _ := hex.DecodeString("0" + id[15:18])
 	return uint32(b[0])<<8 | uint32(b[1])
+}
+
+// TimeOf returns the time in an id or a watermark, or the Unix epoch if it has none.
+func TimeOf(id string) time.Time {
+	digits := strings.Replace(id[:min(len(id), 13)], "-", "", 1)
+	ms, _ := strconv.ParseInt(digits, 16, 64)
+	return time.UnixMilli(ms)
 }

@@ -17,7 +17,7 @@ func Dialect() store.Dialect {
 		Name:          "sqlite",
 		SingleWriter:  true,
 		MayEndTxEarly: true,
-		Queries:       func(store.Timeouts) store.Queries { return store.PlainQueries() },
+		Queries:       queries,
 		ReadRun:       `SELECT run, FALSE FROM assent_run`,
 		StartRun: []string{
 			`CREATE TABLE IF NOT EXISTS assent_run (id INTEGER PRIMARY KEY, run TEXT NOT NULL)`,
@@ -61,6 +61,12 @@ func Dialect() store.Dialect {
 			`CREATE INDEX IF NOT EXISTS assent_outcome_prepared ON assent_outcome (txn, branch) WHERE state = 'prepared'`,
 		},
 	}
+}
+
+func queries(store.Timeouts) store.Queries {
+	q := store.PlainQueries()
+	store.Hint("INDEXED BY assent_outcome_prepared", &q.InDoubt) // whatever ANALYZE has found
+	return q
 }
 
 // busy recognizes SQLITE_BUSY and SQLITE_LOCKED without importing a driver.

@@ -22,13 +22,17 @@ type Dialect struct {
 
 	Queries       func(Timeouts) Queries
 	Options       func(level sql.IsolationLevel) *sql.TxOptions
-	List          func(encoded []byte) any                    // converts a JSON list to a query argument; nil is NULL
-	Retryable     func(err error) bool                        // the transaction had no effect and may succeed if retried
-	LockTimeout   func(err error) bool                        // a lock wait timed out
-	RefusalReason func(err error) (reason string)             // why a prepare's error is a no vote; empty if it is not
-	LimitIdle     func(limit time.Duration) string            // has the server end the transaction once it is idle for that long; optional
-	Probe         string                                      // run last before a commit; fails if that would roll back; optional
-	CheckTables   func(ctx context.Context, db *sql.DB) error // rejects a database because of its contents; optional
+	List          func(encoded []byte) any             // converts a JSON list to a query argument; nil is NULL
+	Retryable     func(err error) bool                 // the transaction had no effect and may succeed if retried
+	LockTimeout   func(err error) bool                 // a lock wait timed out
+	RefusalReason func(err error) (reason string)      // why a prepare's error is a no vote; empty if it is not
+	LimitIdle     func(limit time.Duration) string     // has the server end the transaction once it is idle for that long; optional
+	Probe         string                               // run last before a commit; fails if that would roll back; optional
+	CheckTables   func(context.Context, Querier) error // rejects a database because of its contents; optional
+
+	// These are set if plans depend on statistics in ways that a statement's text cannot prevent.
+	PreferIndexes string // makes the rest of its transaction use indexes
+	LateIndex     *LateIndex
 
 	// ReadRun selects a text that changes whenever the data may have gone back in time, and whether the server is a
 	// standby. If there is no server, the statements of StartRun change that text whenever a process starts.
@@ -47,6 +51,13 @@ type Dialect struct {
 
 	// TxOpen reports whether tx is still the transaction that wrote state to the branch's row in table.
 	TxOpen func(ctx context.Context, tx *sql.Tx, table string, key protocol.BranchKey, state string) (bool, error)
+}
+
+// LateIndex is an index of the prepared rows that Schema does not create.
+type LateIndex struct {
+	Needed    string // queries whether it is time to build it; takes whether it may lock the table to measure it
+	Statement string // for an administrator, if Build fails
+	Build     func(ctx context.Context, db *sql.DB, poolSize int) error
 }
 
 // ActionSchema returns the statements that create the table for actions if it is missing.

@@ -47,7 +47,7 @@ const legacyScopeEnd = "4096" // the scopes of older versions are below this
 // Queries are a participant's statements, in its database's SQL dialect.
 type Queries struct {
 	Insert, Read, Lock, Finish, Touch, Sync, Vote, Settle, InDoubt, InsertCluster, Claim,
-	ReadForgotten, ReadForgottenAction, InsertForgotten, RaiseForgotten, Services, Page, Find, Remove, ReadMany, Watermarks string
+	ReadForgotten, ReadForgottenAction, InsertForgotten, RaiseForgotten, RaiseQuietly, Services, Page, Find, Remove, ReadMany, Watermarks string
 }
 
 // All returns pointers to the statements, so that they can be rewritten.
@@ -55,13 +55,21 @@ func (q *Queries) All() []*string {
 	return []*string{
 		&q.Insert, &q.Read, &q.Lock, &q.Finish, &q.Touch, &q.Sync, &q.Vote, &q.Settle, &q.InDoubt, &q.InsertCluster, &q.Claim,
 		&q.ReadForgotten, &q.ReadForgottenAction, &q.InsertForgotten, &q.RaiseForgotten, &q.Services, &q.Page, &q.Find, &q.Remove,
-		&q.ReadMany, &q.Watermarks,
+		&q.RaiseQuietly, &q.ReadMany, &q.Watermarks,
+	}
+}
+
+// Hint puts a hint for the planner behind the table's name in each of the queries.
+func Hint(hint string, queries ...*string) {
+	for _, query := range queries {
+		*query = strings.Replace(*query, "FROM "+OutcomeTable, "FROM "+OutcomeTable+" "+hint, 1)
 	}
 }
 
 // PlainQueries returns the statements with ? placeholders, for a database that runs one write
 // transaction at a time.
 func PlainQueries() Queries {
+	const raise = `UPDATE assent_watermark SET forgotten = ? WHERE shards = ? AND shard = ? AND forgotten < ?`
 	return Queries{
 		Insert: InsertInto + `) VALUES (` + InsertValues + `) ON CONFLICT DO NOTHING RETURNING '', TRUE`,
 		Read:   ReadQuery,
@@ -79,9 +87,10 @@ func PlainQueries() Queries {
 		ReadForgotten:       `SELECT max(forgotten) FROM assent_watermark WHERE shards = ? AND shard IN (?, ?)`,
 		ReadForgottenAction: `SELECT max(w.forgotten) FROM assent_watermark w WHERE ` + OfAction,
 		InsertForgotten:     `INSERT INTO assent_watermark (shards, shard, forgotten) VALUES (?, ?, ?) ON CONFLICT DO NOTHING`,
-		RaiseForgotten:      `UPDATE assent_watermark SET forgotten = ? WHERE shards = ? AND shard = ? AND forgotten < ?`,
+		RaiseForgotten:      raise,
+		RaiseQuietly:        raise, // never makes older snapshots fail
 		Services:            `SELECT count(*) < 2 FROM assent_watermark WHERE shards = ?`,
-		Page:                `SELECT txn FROM assent_outcome WHERE txn >= ? AND txn < ? ORDER BY txn LIMIT 1 OFFSET ?`,
+		Page:                `SELECT txn FROM assent_outcome WHERE txn > ? AND txn < ? ORDER BY txn LIMIT 1 OFFSET ?`,
 		Find:                `SELECT txn FROM assent_outcome WHERE ` + ForgottenCondition + ` ORDER BY txn LIMIT 1`,
 		Remove:              `DELETE FROM assent_outcome WHERE ` + ForgottenCondition,
 		ReadMany:            `SELECT txn, branch, state, one_phase FROM assent_outcome WHERE ` + AmongMany,

@@ -2,7 +2,6 @@ package store
 
 import (
 	"context"
-	"database/sql"
 	"fmt"
 )
 
@@ -14,8 +13,8 @@ var IsReservation = fmt.Sprintf(`coalesce(substr(operations, 2, %d) = ' %s', FAL
 
 // CheckNothingReserved returns a check that rejects a database with branches that only a Handler can end.
 // dialect is the name of the function that returns the Handler's dialect.
-func CheckNothingReserved(dialect string) func(context.Context, *sql.DB) error {
-	return func(ctx context.Context, db *sql.DB) error {
+func CheckNothingReserved(dialect string) func(context.Context, Querier) error {
+	return func(ctx context.Context, db Querier) error {
 		var reserved bool
 		if err := db.QueryRowContext(ctx, `SELECT EXISTS (SELECT 1 FROM assent_outcome WHERE state = 'prepared' AND NOT `+IsReservation+`)`).Scan(&reserved); err != nil {
 			return fmt.Errorf("look for reserved branches: %w", err)
