@@ -130,6 +130,14 @@ groups:
           summary: "The prepared branches of {{ $labels.service }} cannot be listed"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentsweepfailing
 
+      - alert: AssentCleanupFailing
+        expr: max by (job, cluster, service) (assent_service_cleanup_failing_seconds) >= 600
+        for: 15m
+        labels: {severity: warning, finding: cleanup_failing}
+        annotations:
+          summary: "{{ $labels.service }} cannot delete old records"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcleanupfailing
+
       - alert: AssentCommitsLost
         expr: max by (job, cluster, service) (assent_service_lost_commits) > 0
         labels: {severity: critical, finding: commits_lost}

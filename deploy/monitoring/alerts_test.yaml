@@ -775,6 +775,22 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckstarved
       - {alertname: AssentCheckStarved, eval_time: 2m, exp_alerts: []}
 
+  - name: a clean-up keeps failing
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_cleanup_failing_seconds{cluster="a", instance="a1", service="shop"}', values: 600+60x16 0}
+      - {series: 'assent_service_cleanup_failing_seconds{cluster="b", instance="b1", service="shop"}', values: 599x17}
+    alert_rule_test:
+      - {alertname: AssentCleanupFailing, eval_time: 14m, exp_alerts: []}
+      - alertname: AssentCleanupFailing
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: cleanup_failing, severity: warning, service: shop}
+            exp_annotations:
+              summary: "shop cannot delete old records"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcleanupfailing
+      - {alertname: AssentCleanupFailing, eval_time: 17m, exp_alerts: []}
+
   - name: an agent cannot start
     interval: 1m
     input_series:

@@ -98,7 +98,7 @@ func (a *Agent) attach(backend Backend, registerer prometheus.Registerer) error 
 	if connection, ok := a.settings.Database.(interface{ certificateCollectors() []prometheus.Collector }); ok {
 		collectors = append(collectors, connection.certificateCollectors()...)
 	}
-	for _, c := range collectors {
+	for _, c := range append(collectors, cleanupGauge(backend)) {
 		if err := registerer.Register(c); err != nil {
 			return err
 		}

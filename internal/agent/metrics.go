@@ -3,6 +3,7 @@ package agent
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/assent-tx/assent/internal/protocol/cleanup"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -55,6 +56,12 @@ func (m *Metrics) branchCollectors(db Backend) []prometheus.Collector {
 		}, func() float64 { return float64(opens.OpenBranches()) }))
 	}
 	return all
+}
+
+func cleanupGauge(backend Backend) prometheus.Collector {
+	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "assent_agent_cleanup_failing_seconds", Help: "How long deleting old records has been failing; 0 if it succeeds.",
+	}, func() float64 { return float64(cleanup.Of(backend).AgeMs) / 1000 })
 }
 
 // Votes initializes the counters of the given kinds of vote to 0. Otherwise the first vote of each kind would

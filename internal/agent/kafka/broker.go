@@ -32,12 +32,13 @@ type shared struct {
 // broker implements publish.Broker and participant.FenceStore.
 type broker struct {
 	*shared
-	lanes    [laneCount]*lane
-	fence    *participant.Fence
-	suspects *suspects
-	received received
-	stop     context.CancelFunc
-	running  sync.WaitGroup
+	lanes      [laneCount]*lane
+	fence      *participant.Fence
+	suspects   *suspects
+	received   received
+	forgetting attempts
+	stop       context.CancelFunc
+	running    sync.WaitGroup
 
 	kafkaCluster string
 }

@@ -6,6 +6,9 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
+	"github.com/assent-tx/assent/internal/protocol/cleanup"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -50,18 +53,49 @@ func (r *received) all() map[source]string {
 // Forget implements participant.FenceStore. It leaves the work to forgetForever, which knows the watermark's source.
 func (*broker) Forget(context.Context, participant.Shard, string) error { return nil }
 
+// attempts remembers whether the latest rounds of deletion have failed.
+type attempts struct {
+	mu           sync.Mutex
+	err          error
+	failingSince time.Time
+}
+
+func (a *attempts) record(err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.err == nil {
+		a.failingSince = time.Now()
+	}
+	a.err = err
+}
+
+func (a *attempts) failure() cleanup.Failure {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.err == nil {
+		return cleanup.Failure{}
+	}
+	return cleanup.FailingSince(a.failingSince, a.err)
+}
+
 // forgetForever stores the received watermarks and deletes the markers below them, until ctx is done.
 func (b *broker) forgetForever(ctx context.Context, interval time.Duration) {
+	warning := rate.Sometimes{Interval: 10 * time.Minute}
 	for stored := make(map[source]string); sleep(ctx, interval); {
+		var failed error
 		for from, below := range b.received.all() {
 			if below == stored[from] {
 				continue
 			}
 			if err := b.forget(ctx, from, below); err == nil {
 				stored[from] = below
-			} else if ctx.Err() == nil {
-				b.log.Warn("deleting markers failed; retrying", "error", err)
+			} else {
+				failed = err
 			}
+		}
+		b.forgetting.record(failed)
+		if failed != nil && ctx.Err() == nil {
+			warning.Do(func() { b.log.Warn("deleting markers failed; retrying", "error", failed) })
 		}
 	}
 }

@@ -81,12 +81,20 @@ type markers struct {
 	published    map[string]*btree.BTreeG[marker] // by cluster
 	watermarks   map[source]string
 	incarnations map[string]string // by cluster
+	// cleared has a bound below which a shard has no markers. Its deletion starts there, and so passes the markers
+	// that other shards must keep only once.
+	cleared map[ownedShard]marker
+}
+
+type ownedShard struct {
+	cluster string
+	shard   participant.Shard
 }
 
 func newMarkers() *markers {
 	return &markers{
 		published:  make(map[string]*btree.BTreeG[marker]),
-		watermarks: make(map[source]string), incarnations: make(map[string]string),
+		watermarks: make(map[source]string), incarnations: make(map[string]string), cleared: make(map[ownedShard]marker),
 	}
 }
 
@@ -106,10 +114,7 @@ func (ms *markers) apply(entries ...entry) {
 					owned.Delete(marker{id, uint32(n)})
 				}
 			default:
-				if ms.published[e.value] == nil {
-					ms.published[e.value] = btree.NewBTreeGOptions(marker.less, btree.Options{NoLocks: true})
-				}
-				ms.published[e.value].Set(marker{id, uint32(n)})
+				ms.add(e.value, marker{id, uint32(n)})
 			}
 		} else if rest, ok := strings.CutPrefix(e.key, forgottenPrefix); ok {
 			s := source{cluster: anyCluster}
@@ -121,6 +126,18 @@ func (ms *markers) apply(entries ...entry) {
 			}
 		} else if cluster, ok := strings.CutPrefix(e.key, incarnationPrefix); ok {
 			ms.incarnations[cluster] = max(ms.incarnations[cluster], e.value)
+		}
+	}
+}
+
+func (ms *markers) add(cluster string, m marker) {
+	if ms.published[cluster] == nil {
+		ms.published[cluster] = btree.NewBTreeGOptions(marker.less, btree.Options{NoLocks: true})
+	}
+	ms.published[cluster].Set(m)
+	for of, bound := range ms.cleared {
+		if of.cluster == cluster && m.less(bound) && m.transaction.Shard(of.shard.Count) == of.shard.Index {
+			ms.cleared[of] = m
 		}
 	}
 }
@@ -154,8 +171,8 @@ func (ms *markers) done(m marker, c *participant.Call) (done bool, err error) {
 
 // forget returns about limit entries that raise a watermark and delete the markers below it.
 func (ms *markers) forget(from source, below string, limit int) (entries []entry) {
-	ms.mu.RLock()
-	defer ms.mu.RUnlock()
+	ms.mu.Lock()
+	defer ms.mu.Unlock()
 	end, err := txnid.Parse(below)
 	if err != nil {
 		return nil // unreachable: calls are validated
@@ -167,7 +184,11 @@ func (ms *markers) forget(from source, below string, limit int) (entries []entry
 	}
 	deletions := func(cluster string) (list []entry) {
 		if owned := ms.published[cluster]; owned != nil {
-			owned.Scan(func(m marker) bool {
+			of := ownedShard{cluster, from.shard}
+			owned.Ascend(ms.cleared[of], func(m marker) bool {
+				if len(list) == 0 {
+					ms.cleared[of] = m
+				}
 				more := m.transaction.Less(end) && len(entries)+len(list) < limit
 				if more && m.transaction.Shard(from.shard.Count) == from.shard.Index {
 					list = append(list, entry{key: m.key()})

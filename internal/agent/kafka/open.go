@@ -17,6 +17,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/publish"
+	"github.com/assent-tx/assent/internal/protocol/cleanup"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -30,11 +31,12 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 	if err != nil {
 		return nil, err
 	}
-	return backend{p}, nil
+	return backend{p, cleanup.NewSource(b.forgetting.failure)}, nil
 }
 
 type backend struct {
 	*publish.Publisher[destination]
+	cleanup.Source
 }
 
 // Registration asks the coordinator to call one instance at a time, because instances fence each other.

@@ -4,6 +4,7 @@ package kafka
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -150,6 +151,24 @@ func TestStoredFormatIsStable(t *testing.T) {
 	}
 	if done, err := ms.done(marker{parse("5"), 2}, &participant.Call{Transaction: prefix + "5", Cluster: "c"}); done || err != nil {
 		t.Errorf("at the watermark: done = %t, %v, want false", done, err)
+	}
+}
+
+func TestDeletionPassesTheMarkersOfOtherShardsOnce(t *testing.T) {
+	id := func(ms, shard int) string { return fmt.Sprintf("01000000-%04x-700%d-8000-000000000000", ms, shard) }
+	ms := newMarkers()
+	for n := range 100 {
+		ms.apply(entry{"published/" + id(n, 1) + "/1", "c"})
+	}
+	from := source{participant.Shard{Index: 0, Count: 2}, "c", "00000001"}
+	ms.apply(ms.forget(from, id(200, 0), 10)...)
+	if start := ms.cleared[ownedShard{"c", from.shard}]; start.transaction.String() != id(99, 1) {
+		t.Errorf("the next round starts at %s", start.transaction)
+	}
+	late := "published/" + id(5, 0) + "/1" // as for a message that an operator publishes again
+	ms.apply(entry{late, "c"})
+	if got := ms.forget(from, id(200, 0), 10); !slices.Equal(got, []entry{{key: late}}) {
+		t.Errorf("entries = %q, want the deletion of the late marker", got)
 	}
 }
 

@@ -16,13 +16,17 @@ import (
 	"github.com/redis/go-redis/v9/logging"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/protocol/cleanup"
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/participant"
 )
 
+type cleanupSource = cleanup.Source // a second field cannot be named Source
+
 // database holds branches in one numbered database of a server.
 type database struct {
 	evidence.Source
+	cleanupSource
 
 	service, prefix string
 	client          *goredis.Client
@@ -58,6 +62,7 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 		client: goredis.NewClient(options), metrics: newMetrics(env.Metrics), log: log,
 	}
 	d.Source = evidence.NewSource(d.readEvidence)
+	d.cleanupSource = cleanup.NewSource(func() cleanup.Failure { return cleanup.Of(d.fence) })
 	d.pipeline = startPipeline(ctx, d.client)
 	err = d.checkRights(ctx)
 	if err == nil {

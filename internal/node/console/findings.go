@@ -99,7 +99,7 @@ func (v *pageRequest) remedyView(f *findings.Finding, w findings.Way) remedyView
 		return remedyView{Way: w, Label: b.label, To: link(p.name, "state", "failing", "service", w.Target)}
 	case w.Action == findings.ResolveRestored:
 		return remedyView{Way: w, Label: b.label, To: link(p.name, "state", "restored")}
-	case w.Action == findings.Wake && (f.Kind == findings.Orphan || f.Kind == findings.SweepFailing):
+	case w.Action == findings.Wake && (f.Kind == findings.Orphan || f.Kind == findings.SweepFailing || f.Kind == findings.CleanupFailing):
 		return remedyView{Way: w, Label: "Sweep now", To: link(p.name, "service", w.Target, "sweep", "yes"), AtOnce: true}
 	case w.Action == findings.Resolve && f.Kind == findings.Hazard && f.HeldUp() > 1:
 		return remedyView{Way: w, Label: "Resolve all…", To: link(p.name, "service", f.Subject)}

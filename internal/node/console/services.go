@@ -39,6 +39,7 @@ var serviceKinds = map[findings.Kind]string{
 	findings.CommitsLost:       "Commits lost",
 	findings.ServiceSplit:      "Split across servers",
 	findings.SweepFailing:      "Sweep failing",
+	findings.CleanupFailing:    "Clean-up failing",
 	findings.InstanceFailing:   "Instance failing",
 	findings.OperationsPending: "Operations pending",
 	findings.OperationDisabled: "Operation disabled",

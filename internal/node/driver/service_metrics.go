@@ -42,12 +42,15 @@ var (
 	descUnsafe   = prometheus.NewDesc("assent_service_unsafe_operations", "Declared operations with a mistake that can lose data. Only the leader of shard 0 counts them.", []string{"service"}, nil)
 	descStarved  = prometheus.NewDesc("assent_service_checks_starved",
 		"1 if a check has recently got no connection from a pooler, else 0. Only the leader of shard 0 reports it.", []string{"service"}, nil)
+	descCleanupFailing = prometheus.NewDesc("assent_service_cleanup_failing_seconds",
+		"How long the service has been failing to delete old records; 0 if it succeeds. Only the leader of shard 0 reports it.", []string{"service"}, nil)
 	descLost  = prometheus.NewDesc("assent_service_lost_commits", "Unresolved commits that the service's database has lost. Only the leader of shard 0 counts them.", []string{"service"}, nil)
 	descSplit = prometheus.NewDesc("assent_service_split_servers", "Database servers that the service's instances use, if more than one; else 0. Only the leader of shard 0 counts them.", []string{"service"}, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (serviceCollector) Describe(ch chan<- *prometheus.Desc) {
+	ch <- descCleanupFailing
 	for _, d := range []*prometheus.Desc{descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck, descOutbox, descOutboxUsed, descMessages, descMessagesAge, descChecksAge, descInstanceAge, descPending, descBroker, descOrphans, descSweep, descDisabled, descUnsafe, descStarved, descLost, descSplit} {
 		ch <- d
 	}
@@ -75,6 +78,10 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, e := range slices.Concat(unverified, swept.Errors) {
 		unlisted[e.Service] = e.Since
 	}
+	uncleaned := map[string]time.Time{}
+	for _, e := range swept.CleanupErrors {
+		uncleaned[e.Service] = e.Since
+	}
 	disabled := map[string]int{}
 	for _, d := range swept.Disabled {
 		disabled[d.Service] = d.Count
@@ -89,7 +96,8 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	healthy := func(s wire.Service) bool {
 		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+s.Health.FailingChecks+swept.Counts[s.Name]+disabled[s.Name] == 0 && unlisted[s.Name].IsZero() &&
-			lost[s.Name]+split[s.Name]+unsafe[s.Name]+starved[s.Name] == 0 && !s.OperationsPending && !s.BrokerUnconfirmed && n.instanceFailingSince(s.Name).IsZero()
+			lost[s.Name]+split[s.Name]+unsafe[s.Name]+starved[s.Name] == 0 && !s.OperationsPending && !s.BrokerUnconfirmed && n.instanceFailingSince(s.Name).IsZero() &&
+			uncleaned[s.Name].IsZero()
 	}
 	if len(services) > maxShownServices {
 		services = slices.DeleteFunc(services, healthy)
@@ -142,6 +150,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descLost, float64(lost[s.Name]))
 		gauge(descSplit, float64(split[s.Name]))
 		gauge(descSweep, secondsSince(unlisted[s.Name]))
+		gauge(descCleanupFailing, secondsSince(uncleaned[s.Name]))
 	}
 	for _, g := range worstServices(all) {
 		for _, r := range g.readings {

@@ -48,7 +48,7 @@ func (d *Driver) AddVitals(v *wire.Vitals) {
 	swept := d.SweepReport()
 	v.Orphans, v.OrphanCounts, v.SweepErrors = swept.Orphans, swept.Counts, swept.Errors
 	v.DisabledOperations, v.UnsafeOperations = swept.Disabled, swept.Unsafe
-	v.StarvedChecks = swept.Starved
+	v.StarvedChecks, v.CleanupErrors = swept.Starved, swept.CleanupErrors
 	v.DatabaseProblems, v.VerifyErrors = d.verifier.Report()
 	if d.metrics == nil {
 		return

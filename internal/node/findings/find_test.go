@@ -234,6 +234,12 @@ var cases = []struct {
 	{"checks starve behind a pooler", "warning check_starved a", "can fill the pool", func(w *world) {
 		w.vitals[0].StarvedChecks = []string{"a"}
 	}},
+	{"a clean-up keeps failing", "warning cleanup_failing a", "grows with every transaction", func(w *world) {
+		w.vitals[0].CleanupErrors = []wire.SweepError{
+			{Service: "a", Error: "permission denied", Since: ago(cleanupFailureAge)},
+			{Service: "b", Error: "a failover", Since: ago(cleanupFailureAge - 1)},
+		}
+	}},
 	{"an orphan holds its locks", "critical orphan a", "keep their locks", func(w *world) {
 		w.vitals[0].OrphanCounts, w.vitals[0].Orphans = map[string]int{"a": 1}, []wire.Orphan{{Service: "a", HoldsLocks: true}}
 	}},

@@ -36,6 +36,7 @@ const (
 	CommitsLost        Kind = "commits_lost"
 	ServiceSplit       Kind = "service_split"
 	SweepFailing       Kind = "sweep_failing"
+	CleanupFailing     Kind = "cleanup_failing"
 	InstanceFailing    Kind = "instance_failing"
 	OperationsPending  Kind = "operations_pending"
 	OperationDisabled  Kind = "operation_disabled"
@@ -88,6 +89,7 @@ var Alerts = map[Kind]string{
 	CommitsLost:        "AssentCommitsLost",
 	ServiceSplit:       "AssentServiceSplit",
 	SweepFailing:       "AssentSweepFailing",
+	CleanupFailing:     "AssentCleanupFailing",
 	InstanceFailing:    "AssentInstanceFailing",
 	OperationsPending:  "AssentOperationsPending",
 	OperationDisabled:  "AssentOperationDisabled",

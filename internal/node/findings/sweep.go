@@ -12,6 +12,9 @@ import (
 const (
 	maxNamedOrphans = 5
 	sweepFailureAge = time.Minute // a listing that has failed for this long has been retried several times
+
+	// cleanupFailureAge ignores a failover or a migration. It also exceeds the time until the next listing shows a recovery.
+	cleanupFailureAge = 10 * time.Minute
 )
 
 // orphanCauses maps each cause to the text that follows an orphan's name, and to its remedy.
@@ -29,7 +32,7 @@ var orphanCauses = map[string]struct{ text, when, advice string }{
 // the same service during a change of leader.
 func (s *Snapshot) sweepFindings() (all []Finding) {
 	orphaned, unread := map[string]*wire.Vitals{}, map[string]wire.SweepError{}
-	unverified := map[string]wire.SweepError{}
+	unverified, uncleaned := map[string]wire.SweepError{}, map[string]wire.SweepError{}
 	for i := range s.Vitals {
 		v := &s.Vitals[i]
 		for service, n := range v.OrphanCounts {
@@ -43,11 +46,15 @@ func (s *Snapshot) sweepFindings() (all []Finding) {
 		for _, e := range v.SweepErrors {
 			unread[e.Service] = e
 		}
+		for _, e := range v.CleanupErrors {
+			uncleaned[e.Service] = e
+		}
 	}
 	for i := range s.Services { // a service that is down has its own finding
-		if v := &s.Services[i]; len(unread)+len(unverified) > 0 && failingCalls(&v.Health) {
+		if v := &s.Services[i]; len(unread)+len(unverified)+len(uncleaned) > 0 && failingCalls(&v.Health) {
 			delete(unread, v.Name)
 			delete(unverified, v.Name)
+			delete(uncleaned, v.Name)
 		}
 	}
 	for _, service := range slices.Sorted(maps.Keys(orphaned)) {
@@ -61,6 +68,11 @@ func (s *Snapshot) sweepFindings() (all []Finding) {
 	}
 	for _, service := range slices.Sorted(maps.Keys(unverified)) {
 		all = append(all, s.verifyFailing(unverified[service]))
+	}
+	for _, service := range slices.Sorted(maps.Keys(uncleaned)) {
+		if e := uncleaned[service]; s.At.Sub(e.Since) >= cleanupFailureAge {
+			all = append(all, s.cleanupFailing(e))
+		}
 	}
 	return all
 }
@@ -123,5 +135,20 @@ func (s *Snapshot) sweepFailing(e wire.SweepError) Finding {
 		Affected:    []Affected{{Text: "A branch that stays prepared there is neither rolled back nor reported."}},
 		NotAffected: "Transactions do not depend on the listing.", Outlook: "Assent retries at least every five minutes.",
 		Ways: []Way{wakeRemedy(e.Service, "The listing fails", "Check that the service is running and that its http.in_doubt URL and signing key are correct. Then sweep it again.")},
+	}
+}
+
+func (s *Snapshot) cleanupFailing(e wire.SweepError) Finding {
+	return Finding{
+		Kind: CleanupFailing, Severity: Warning, Subject: e.Service, Since: e.Since, Said: e.Error,
+		Cause:       e.Service + " has failed to delete old records for " + s.age(e.Since),
+		Affected:    []Affected{{Text: "Its database grows with every transaction."}},
+		NotAffected: "No transaction waits for the clean-up.",
+		Outlook:     "The service retries every 30 seconds, and continues where it stopped.",
+		Ways: []Way{
+			{Case: "The error names a privilege", Advice: "Let the service's database user update and delete the rows of Assent's tables."},
+			{Case: "It is a timeout", Advice: "End the session that locks those rows, or bring back the synchronous standby."},
+			wakeRemedy(e.Service, "You have fixed the cause", "Wait for the retry, and then have Assent look again."),
+		},
 	}
 }

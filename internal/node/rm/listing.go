@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/assent-tx/assent/internal/protocol/cleanup"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
@@ -22,6 +23,8 @@ type Listing struct {
 	Unsafe map[string]string
 	// ChecksStarved means that a check of a local commit has recently got no connection from a pooler.
 	ChecksStarved bool
+	// Cleanup is set if the service fails to delete old records. Its text is not sanitized.
+	Cleanup cleanup.Failure
 }
 
 // Prepared is a listed branch.

@@ -3,8 +3,10 @@ package sweep
 import (
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/cleanup"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -14,7 +16,8 @@ const (
 	maxNameBytes     = 128
 )
 
-// recordDisabled keeps the disabled and the unsafe operations that a page of a listing names, and whether checks starve.
+// recordDisabled keeps what a page of a listing says about the service: its disabled and unsafe operations, and whether
+// its checks starve or its clean-up fails.
 func (s *Sweeper) recordDisabled(service Service, page *rm.Listing) {
 	disabled, unsafe := summarize(service.Name, page.Disabled), summarize(service.Name, page.Unsafe)
 	s.mu.Lock()
@@ -22,7 +25,17 @@ func (s *Sweeper) recordDisabled(service Service, page *rm.Listing) {
 	if e := s.services[service.Name]; e != nil && e.service.Generation == service.Generation {
 		e.disabled, e.unsafe = disabled, unsafe
 		e.starved = page.ChecksStarved
+		e.cleanup = cleanupError(service.Name, page.Cleanup)
 	}
+}
+
+// cleanupError returns the zero value if the clean-up works.
+func cleanupError(service string, f cleanup.Failure) wire.SweepError {
+	if f.AgeMs <= 0 {
+		return wire.SweepError{}
+	}
+	now := time.Now().UnixMilli()
+	return wire.SweepError{Service: service, Error: rm.Printable(f.Error, rm.MaxReasonBytes), Since: time.UnixMilli(now - min(f.AgeMs, now))}
 }
 
 // summarize takes a cause for each operation.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/schedule"
+	"github.com/assent-tx/assent/internal/protocol/cleanup"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -31,6 +32,7 @@ type world struct {
 	states   map[string]string // by transaction: a state, "expired" or "unreachable"; absent: unknown
 	owner    string            // of the first branch of every known transaction
 
+	cleanup         cleanup.Failure
 	listErr, endErr error
 	endless         bool   // every page has a next one
 	sticky          bool   // rollbacks are acknowledged and change nothing
@@ -85,7 +87,7 @@ func (w *world) List(_ context.Context, _ Service, after string) (*rm.Listing, e
 	}
 	from, _ := strconv.Atoi(after)
 	to := min(from+rm.MaxListed, len(w.prepared))
-	page := &rm.Listing{Branches: slices.Clone(w.prepared[from:to])}
+	page := &rm.Listing{Branches: slices.Clone(w.prepared[from:to]), Cleanup: w.cleanup}
 	if to < len(w.prepared) || w.endless {
 		page.Next = strconv.Itoa(to)
 	}
@@ -307,6 +309,27 @@ func TestSweepsAreSpreadOut(t *testing.T) {
 				if at.Sub(w.lists[i]) < schedule.Tick {
 					t.Fatalf("more than %d sweeps began at %v", schedule.StartsPerTick, at)
 				}
+			}
+		})
+	})
+}
+
+func TestFailingCleanupIsReportedUntilItRecovers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, s := start(t, func(w *world) { w.cleanup = cleanup.Failure{AgeMs: time.Hour.Milliseconds(), Error: "denied\x1b"} })
+		w.after(oneSweep, func() {
+			failures := s.Report().CleanupErrors
+			if len(failures) != 1 || failures[0].Service != "bank" || time.Since(failures[0].Since) < time.Hour {
+				t.Fatalf("failures = %+v", failures)
+			}
+			if text := failures[0].Error; !strings.HasPrefix(text, "denied") || strings.Contains(text, "\x1b") {
+				t.Errorf("error = %q", text)
+			}
+			w.cleanup = cleanup.Failure{}
+		})
+		w.after(interval, func() {
+			if failures := s.Report().CleanupErrors; len(failures) > 0 {
+				t.Errorf("failures = %+v after the recovery", failures)
 			}
 		})
 	})

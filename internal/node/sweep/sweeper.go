@@ -50,6 +50,7 @@ type entry struct {
 
 	disabled, unsafe wire.DisabledOperations // as of the latest listing
 	starved          bool                    // likewise
+	cleanup          wire.SweepError         // likewise
 }
 
 // New returns a Sweeper for the cluster with the given id.
@@ -144,6 +145,7 @@ type Report struct {
 
 	Disabled, Unsafe []wire.DisabledOperations
 	Starved          []string // the services whose checks get no connection from a pooler
+	CleanupErrors    []wire.SweepError
 }
 
 // Report returns the current findings. It does not wait for a sweep.
@@ -152,7 +154,7 @@ func (s *Sweeper) Report() Report {
 	defer s.mu.Unlock()
 	var withProblems []*entry
 	for _, e := range s.services {
-		if e.count > 0 || e.failure.Error != "" || e.disabled.Count+e.unsafe.Count > 0 || e.starved {
+		if e.count > 0 || e.failure.Error != "" || e.disabled.Count+e.unsafe.Count > 0 || e.starved || e.cleanup.Service != "" {
 			withProblems = append(withProblems, e)
 		}
 	}
@@ -171,6 +173,9 @@ func (s *Sweeper) Report() Report {
 		}
 		if e.starved && len(r.Starved) < maxReported {
 			r.Starved = append(r.Starved, e.service.Name)
+		}
+		if e.cleanup.Service != "" && len(r.CleanupErrors) < maxReported {
+			r.CleanupErrors = append(r.CleanupErrors, e.cleanup)
 		}
 		if e.count > 0 {
 			if r.Counts == nil {

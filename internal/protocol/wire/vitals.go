@@ -50,6 +50,7 @@ type Vitals struct {
 	DisabledOperations []DisabledOperations `json:"DisabledOperations,omitzero"` // also from the sweep
 	UnsafeOperations   []DisabledOperations `json:"UnsafeOperations,omitzero"`   // these run, but can lose data
 	StarvedChecks      []string             `json:"StarvedChecks,omitzero"`      // services whose checks get no connection from a pooler
+	CleanupErrors      []SweepError         `json:"CleanupErrors,omitzero"`      // services that fail to delete old records
 
 	AgentsDown []AgentDown `json:"AgentsDown,omitzero"` // the agents inside the node that are not serving
 

@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/cleanup"
 )
 
 const maxPageTokenBytes = 1024
@@ -45,6 +46,7 @@ func decodeListing(c *rm.Call, status int, body []byte) rm.Result {
 		Unsafe   map[string]string `json:"unsafe_operations"`
 		Starved  bool              `json:"checks_starved"`
 		Verify   bool              `json:"verify"`
+		Cleanup  cleanup.Failure   `json:"cleanup_failure"`
 	}
 	var branches []struct {
 		Transaction string `json:"transaction"`
@@ -63,6 +65,7 @@ func decodeListing(c *rm.Call, status int, body []byte) rm.Result {
 		return indefinite("http.in_doubt lists the branches of a database other than the registered one", nil)
 	}
 	l := &rm.Listing{Next: page.Next, Disabled: page.Disabled, Unsafe: page.Unsafe, ChecksStarved: page.Starved, Verify: page.Verify}
+	l.Cleanup = page.Cleanup
 	for _, b := range branches {
 		if err := l.Add(b.Transaction, b.Branch, b.Cluster, b.SinceMs, b.AgeMs, b.HoldsLocks); err != nil {
 			return indefinite("invalid listing from http.in_doubt: "+err.Error(), nil)

@@ -53,3 +53,10 @@ func TestListingsThatAreRejected(t *testing.T) {
 		}
 	}
 }
+
+func TestListingReportsAFailingCleanup(t *testing.T) {
+	r := decodeListing(call(rm.List), 200, []byte(`{"branches":[],"cleanup_failure":{"age_ms":5000,"error":"permission denied"}}`))
+	if r.Kind != rm.Known || r.Listing.Cleanup.AgeMs != 5000 || r.Listing.Cleanup.Error != "permission denied" {
+		t.Errorf("result = %+v, listing = %+v", r, r.Listing)
+	}
+}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/cleanup"
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
@@ -174,7 +175,7 @@ func (p *Participant) list(ctx context.Context, after string) rm.Result {
 	if err != nil {
 		return p.failed(&participant.Call{Phase: participant.Phase(rm.List.String())}, err)
 	}
-	l := &rm.Listing{}
+	l := &rm.Listing{Cleanup: cleanup.Of(p.resource)}
 	l.Verify = evidence.Of(p.resource) != nil
 	if r, has := p.resource.(interface{ DisabledOperations() map[string]string }); has {
 		l.Disabled = r.DisabledOperations()
