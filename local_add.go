@@ -69,13 +69,15 @@ type additions struct {
 type transactionalCounter struct {
 	begin, end  []string
 	read, write string // write is a format
+	increment   string // optional: replaces read and write, and returns the new value
 }
 
 var (
 	postgresCounter = &transactionalCounter{
 		begin: []string{`SET LOCAL assent.added = 0`},
 		read:  `SELECT current_setting('assent.added')`,
-		write: `SET LOCAL assent.added = %d`,
+		// A setting that has been reset is empty, and stays so.
+		increment: `SELECT set_config('assent.added', (nullif(current_setting('assent.added'), '')::int + 1)::text, true)`,
 	}
 	// MySQL's variables ignore rollbacks. The table outlasts the transaction, so end leaves it empty.
 	mysqlCounter = &transactionalCounter{
@@ -119,7 +121,7 @@ func (l *localCall) collect(ctx context.Context, f func(context.Context) error) 
 	if err := a.close(); err != nil {
 		return err
 	}
-	if err := a.dropUndone(ctx); err != nil {
+	if err := a.dropUndone(ctx, a.counter.read, 0); err != nil {
 		return err
 	}
 	if err := a.exec(ctx, a.counter.end); err != nil {
@@ -143,20 +145,28 @@ func (a *additions) add(ctx context.Context, operations []Operation) error {
 		}
 		op.Payload, op.Locks, op.After = json.RawMessage(payload), slices.Clone(op.Locks), slices.Clone(op.After)
 	}
-	if err := a.dropUndone(ctx); err != nil {
+	if a.counter.increment != "" {
+		if err := a.dropUndone(ctx, a.counter.increment, 1); err != nil {
+			return err
+		}
+		a.calls = append(a.calls, operations)
+		return nil
+	}
+	if err := a.dropUndone(ctx, a.counter.read, 0); err != nil {
 		return err
 	}
 	a.calls = append(a.calls, operations)
 	return a.exec(ctx, []string{fmt.Sprintf(a.counter.write, len(a.calls))})
 }
 
-// dropUndone removes the calls that the database no longer counts.
-func (a *additions) dropUndone(ctx context.Context) error {
-	text, err := a.local.Query(ctx, a.counter.read)
+// dropUndone removes the calls that the database no longer counts. query returns their number, plus those that it adds.
+func (a *additions) dropUndone(ctx context.Context, query string, adds int) error {
+	text, err := a.local.Query(ctx, query)
 	if err != nil {
 		return fmt.Errorf("assent: read which operations the local transaction has kept: %w", err)
 	}
 	n, err := strconv.Atoi(text)
+	n -= adds
 	if err != nil || n < 0 || n > len(a.calls) {
 		return errors.New("assent: the local transaction has lost count of its operations: do not end it or reset its settings inside RunLocal")
 	}
