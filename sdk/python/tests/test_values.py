@@ -144,6 +144,18 @@ def test_a_token_needs_encryption_beyond_loopback():
         Client(["http://assent.invalid:7070"], token="secret")
 
 
+@pytest.mark.parametrize(("argument", "variable"), [("chosen", ""), (None, "chosen")])
+def test_a_token_overrides_a_token_file_with_a_warning(argument, variable, tmp_path, monkeypatch, caplog):
+    monkeypatch.setenv("ASSENT_TOKEN", variable)
+    Settings(None, argument, None)
+    assert not caplog.records
+    monkeypatch.setenv("ASSENT_TOKEN_FILE", str(tmp_path / "token"))
+    assert Settings(None, argument, None).credentials() == {"Authorization": "Bearer chosen"}
+    (warning,) = caplog.messages
+    assert "ASSENT_TOKEN_FILE" in warning
+    assert "chosen" not in warning
+
+
 def test_settings_come_from_the_environment(tmp_path, monkeypatch):
     token = tmp_path / "token"
     token.write_text("first\n")

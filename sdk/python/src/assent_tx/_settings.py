@@ -96,6 +96,10 @@ class Settings:
             raise UsageError("the list of endpoints is empty")
 
         self._token: Watched[str] | str | None = None
+        if not token and env("ASSENT_TOKEN") and env("ASSENT_TOKEN_FILE"):
+            log.warning("both ASSENT_TOKEN and ASSENT_TOKEN_FILE are set, so the file is ignored: unset one of them")
+        elif token and env("ASSENT_TOKEN_FILE"):
+            log.warning("the client was given token=, so ASSENT_TOKEN_FILE is ignored: remove one of them")
         if token := token or env("ASSENT_TOKEN"):
             self._token = _check_token(token)
         elif file := env("ASSENT_TOKEN_FILE"):
