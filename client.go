@@ -42,7 +42,8 @@ type Config struct {
 	// and TLS. Its Timeout must be zero, because contexts bound the requests.
 	HTTPClient *http.Client
 	// Logger receives debug messages about retries and failing nodes, and warnings about endpoints
-	// that belong to another cluster. Default: no logging.
+	// that belong to another cluster. Default: no logging, except for the reports of ReturnEarly,
+	// which go to slog's default logger.
 	Logger *slog.Logger
 	// Trace injects the W3C trace context of ctx into h, as OpenTelemetry's propagators do. The
 	// transaction then becomes part of that trace. Only traceparent and tracestate are sent.
@@ -57,6 +58,11 @@ type Config struct {
 	// service that must vote. An outage is known after 5 s. Without it, each call waits and holds its database
 	// connection, which can exhaust the application's pool.
 	FailFast bool
+	// ReturnEarly makes Commit and RunLocal return as soon as the local COMMIT has succeeded, with the state
+	// "committing". The client requests the check in the background, so the operations take effect a moment later, and
+	// a lost commit is logged as an error instead of returned. A call still waits if it sets Submission.Completed, or
+	// if 64 requests are pending. Close the client before the program exits.
+	ReturnEarly bool
 }
 
 // Credentials hold an API token or a client certificate, and the CAs that verify the coordinator.
@@ -77,6 +83,8 @@ type Client struct {
 
 	failFast bool
 	breaker  *breaker
+	// background is nil without Config.ReturnEarly.
+	background *backgroundChecks
 	// onPostgreSQL has a bool for each service whose database has run a mark.
 	onPostgreSQL *sync.Map
 }
@@ -95,6 +103,9 @@ func New(cfg Config) (*Client, error) {
 	c.lenientJoins = cfg.LenientJoins
 	c.failFast = cfg.FailFast
 	c.breaker = new(breaker)
+	if cfg.ReturnEarly {
+		c.background = &backgroundChecks{log: cfg.Logger}
+	}
 	c.onPostgreSQL = new(sync.Map)
 	if c.log == nil {
 		c.log = slog.New(slog.DiscardHandler)
@@ -102,8 +113,14 @@ func New(cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// Close stops the client's background work and closes idle connections. Later requests fail.
-func (c *Client) Close() { c.nodes.Close() }
+// Close stops the client's background work and closes idle connections. Later requests fail. With
+// Config.ReturnEarly, it first waits for the pending requests, for up to 10 seconds.
+func (c *Client) Close() {
+	if c.background != nil {
+		c.background.close()
+	}
+	c.nodes.Close()
+}
 
 // NewID returns a new transaction id: a UUIDv7 with the current time.
 func NewID() string {

@@ -129,7 +129,8 @@ func (e *LocalCommitLostError) Permanent() bool { return true }
 //   - Any other: this call has committed nothing. The error wraps the cause, such as an *AbortedError, an *Error or
 //     the database's error.
 //
-// Commit may continue for a few seconds after ctx has ended, to release the other services.
+// Commit may continue for a few seconds after ctx has ended, to release the other services. With Config.ReturnEarly,
+// it usually does not wait for the coordinator after a successful local COMMIT.
 func (c *Client) Commit(ctx context.Context, local LocalTx, s Submission) (*Transaction, error) {
 	call, err := c.newLocalCall(local, s)
 	if err != nil {
@@ -156,6 +157,11 @@ func (l *localCall) commit(ctx context.Context) (*Transaction, error) {
 		return nil, l.replay(ctx, t)
 	}
 	commitErr := l.local.Commit(ctx)
+	if commitErr == nil && l.checkInBackground(ctx) {
+		t.State = "committing"
+		t.Replayed = false // a retry within this call is not a duplicate
+		return t, nil
+	}
 	if commitErr != nil {
 		l.rollBackLocal(ctx) // a COMMIT that was never sent leaves it open
 		ctx = unconfirmed.Mark(ctx)

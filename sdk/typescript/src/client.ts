@@ -11,6 +11,7 @@ import { commitArguments, LocalCommit, type LocalWork } from "./local-commit.js"
 import { assertOutside, inside } from "./nesting.js";
 import type { Scope } from "./nodes.js";
 import { MaybePrepared, OwnBranches } from "./own.js";
+import { BackgroundChecks } from "./return-early.js";
 import type { ConnectionOptions } from "./settings.js";
 import { Submission } from "./submission.js";
 import {
@@ -42,6 +43,11 @@ export interface AssentOptions<Db> extends ConnectionOptions {
    * down for 5 seconds. By default, each call waits until its deadline, and holds its connection meanwhile.
    */
   failFast?: boolean;
+  /**
+   * Makes `commit` return as soon as the local COMMIT has succeeded, unless 64 are pending. The check is requested in the
+   * background, so the operations take effect a moment later, and `LocalCommitLost` goes to `console.error` instead.
+   */
+  returnEarly?: boolean;
   /** Adds the current W3C trace context. With OpenTelemetry: `(headers) => propagation.inject(context.active(), headers)`. */
   trace?: (headers: Record<string, string>) => void;
 }
@@ -112,6 +118,7 @@ export class Assent<Db = never> {
   readonly #trace: AssentOptions<Db>["trace"];
   readonly #lenientJoins: boolean;
   readonly #failFast: boolean;
+  readonly #background: BackgroundChecks | undefined;
 
   constructor(options: AssentOptions<Db> = {}) {
     this.#api = new Api(options);
@@ -119,6 +126,7 @@ export class Assent<Db = never> {
     this.#trace = options.trace;
     this.#lenientJoins = options.lenientJoins ?? false;
     this.#failFast = options.failFast ?? false;
+    this.#background = options.returnEarly ? new BackgroundChecks(options) : undefined;
   }
 
   /**
@@ -191,9 +199,10 @@ export class Assent<Db = never> {
       idempotency_key: keyOf(options),
     };
     const newScope = (): Scope => this.#scope((timeoutMs ?? SUBMIT_TIMEOUT_MS) + GRACE_MS, options);
+    const request = { fields, wait, failFast: this.#failFast, background: this.#background, signal, newScope };
     for (let tried = 1; ; tried++) {
       signal?.throwIfAborted();
-      const submission = new Submission(this.#api, this.#ids, { fields, wait, failFast: this.#failFast, signal, newScope });
+      const submission = new Submission(this.#api, this.#ids, request);
       try {
         return await new LocalCommit(local, submission).run(work);
       } catch (error) {
@@ -316,8 +325,17 @@ export class Assent<Db = never> {
     return this.#api.rollback(this.#scope(GRACE_MS, options), id);
   }
 
-  /** Closes the connections to the coordinator, which ends calls in progress. The own database stays open. */
+  /** Waits for the pending requests of `returnEarly`, for up to 10 seconds. Call it before `process.exit`, which would drop them. */
+  async drain(): Promise<void> {
+    await this.#background?.drain();
+  }
+
+  /**
+   * Closes the connections to the coordinator, which ends calls in progress. The own database stays open. The pending
+   * requests of `returnEarly` are still sent, and keep the process alive meanwhile.
+   */
   close(): void {
+    this.#background?.close();
     this.#api.close();
   }
 

@@ -7,6 +7,7 @@ import { asHolder, awaitHolder } from "./idempotency.js";
 import type { Ids } from "./ids.js";
 import type { Decider } from "./local-commit.js";
 import type { Scope } from "./nodes.js";
+import type { BackgroundChecks } from "./return-early.js";
 import { encodeOperation, isAborted, isDecided, type Operation, type Transaction } from "./transaction.js";
 
 const CHECK_MS = 20_000;
@@ -16,6 +17,7 @@ export interface LocalRequest {
   fields: { idempotency_key?: string; decided_by: { service: string; locks?: object[] } };
   wait: "decided" | undefined;
   failFast: boolean;
+  background: BackgroundChecks | undefined;
   signal: AbortSignal | undefined;
   /** Starts the deadline, which must not include the local work. */
   newScope(): Scope;
@@ -102,6 +104,7 @@ export class Submission implements Decider {
 
   async confirm(failure: { error: unknown } | undefined): Promise<void> {
     const { id, scope } = this.#sent!;
+    if (!failure && this.#request.background?.start(scope, id)) return;
     const deadline = new Deadline(CHECK_MS); // without the signal: it is too late to cancel
     try {
       await new Attempt(this.#api, { ...scope, deadline }, id).commit(this.#request.wait);

@@ -13,6 +13,7 @@ from ._local_commit import LocalCommit
 from ._model import Duration, KeyOutcome, Locks, Operation, Transaction, lock_list
 from ._nodes import Nodes
 from ._protocol import KeyedRunOptions, Labels, LocalSettings, Protocol, RunOptions, SubmitOptions, Trace, check_options
+from ._return_early import BackgroundChecks
 from ._settings import Settings
 from ._tx import AsyncTx, Tx
 
@@ -22,6 +23,7 @@ T = TypeVar("T")
 
 class _BaseClient(Generic[DB]):
     _io_class: Callable[[ssl.SSLContext], IO]
+    _background: BackgroundChecks | None = None
 
     def __init__(
         self,
@@ -33,6 +35,7 @@ class _BaseClient(Generic[DB]):
         trace: Trace | None = None,
         lenient_joins: bool = False,
         fail_fast: bool = False,
+        return_early: bool = False,
         late_constraints: bool = False,
         untraced_additions: bool = False,
     ):
@@ -49,6 +52,9 @@ class _BaseClient(Generic[DB]):
                 transaction. A caller that ignores the failure may then commit without that work.
             fail_fast: Once the coordinator, the deciding agent or a service that must vote has been down for 5 s, local
                 commits raise `Rejected` at once. By default they keep their connection and retry until their deadline.
+            return_early: A local commit returns as soon as its COMMIT has succeeded, with the state "committing",
+                unless 64 are pending. Its check is requested in the background, so the operations take effect a moment
+                later, and `LocalCommitLost` is logged as an error instead of raised.
             late_constraints: A local commit checks PostgreSQL's deferred constraints only at COMMIT, after the
                 submission. Two of them can then wait for each other until they time out.
             untraced_additions: In Django, adding an operation runs no statement. Only an `atomic` block that rolls back
@@ -58,7 +64,16 @@ class _BaseClient(Generic[DB]):
         self._io = self._io_class(settings.tls)
         local = LocalSettings(fail_fast, late_constraints, untraced_additions)
         self._protocol = Protocol(Nodes(settings, self._io), own, trace, lenient_joins, local)
-        self._local_commit: Callable[..., LocalCommit] = functools.partial(LocalCommit, self._protocol)
+        if return_early:
+            self._background = BackgroundChecks(settings)
+        self._local_commit: Callable[..., LocalCommit] = functools.partial(
+            LocalCommit, self._protocol, background=self._background
+        )
+
+    async def _close(self) -> None:
+        if self._background:
+            await self._background.close(self._io)
+        await self._io.close()
 
     def _decorate(
         self,
@@ -177,8 +192,8 @@ class Client(_BaseClient[DB]):
         return block(self._protocol.rollback(id, deadline))
 
     def close(self) -> None:
-        """Close the client's connections."""
-        block(self._io.close())
+        """Close the client's connections. With `return_early`, first wait up to 10 s for the pending requests."""
+        block(self._close())
 
     def __enter__(self) -> Self:
         return self
@@ -255,8 +270,8 @@ class AsyncClient(_BaseClient[DB]):
         return await self._protocol.rollback(id, deadline)
 
     async def aclose(self) -> None:
-        """Close the client's connections."""
-        await self._io.close()
+        """See `Client.close`."""
+        await self._close()
 
     async def __aenter__(self) -> Self:
         return self

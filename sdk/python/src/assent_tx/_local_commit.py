@@ -32,6 +32,7 @@ from ._model import (
 )
 from ._nodes import Scope, Unanswered
 from ._protocol import Labels, Protocol, check_options
+from ._return_early import BackgroundChecks
 from ._settings import log
 from ._tx import Attempt
 
@@ -93,9 +94,18 @@ class LocalCommit:
     _rehearsal = False
     _scope: Scope
     _fields: View
+    _prepared: View
 
-    def __init__(self, protocol: Protocol, local: Deciding, service: str, options: CommitOptions):
+    def __init__(
+        self,
+        protocol: Protocol,
+        local: Deciding,
+        service: str,
+        options: CommitOptions,
+        background: BackgroundChecks | None = None,
+    ):
         self._protocol, self._local, self._service, self._options = protocol, local, service, options
+        self._background = background
         self._may_be_open = False  # at the coordinator
         self._marked = False
 
@@ -125,6 +135,7 @@ class LocalCommit:
         if callbacks := [addition.before_commit for addition in additions if addition.before_commit]:
             await self._call(callbacks, transaction_of(view))
         await self._mark(view)
+        self._prepared = view
         self._marked = True
 
     async def _execute(self, statement: str) -> None:
@@ -209,6 +220,8 @@ class LocalCommit:
 
     async def _decide(self, failure: Exception | None) -> Transaction:
         id = self._fields["id"]
+        if failure is None and self._background and self._background.start(self._scope, id):
+            return transaction_of(self._prepared | {"state": "committing"})
         attempt = Attempt(self._protocol.nodes, self._scope.within(max(self._scope.remaining(), _CHECK_WAIT)), id)
         try:
             await attempt.commit()

@@ -19,7 +19,7 @@ import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 
 /**
- * A client of a coordinator cluster. It is thread-safe, and needs no closing.
+ * A client of a coordinator cluster. It is thread-safe, and needs no closing unless it {@linkplain Builder#returnEarly returns early}.
  *
  * <p>A transaction has committed if its method returns. It may have committed after an {@link OutcomeUnknownException}, and has not
  * committed after any other exception. A {@link ReplayedException} means that another call with the same idempotency key has committed.
@@ -40,6 +40,7 @@ public final class Assent {
   private final @Nullable OwnDatabase own;
   private final boolean lenientJoins;
   private final boolean failFast;
+  private final @Nullable BackgroundChecks background;
   private final boolean trackSavepoints;
   private final boolean lateConstraints;
   private final @Nullable Recorder recorder;
@@ -71,6 +72,7 @@ public final class Assent {
     this.own = builder.own;
     this.lenientJoins = builder.lenientJoins;
     this.failFast = builder.failFast;
+    this.background = builder.returnEarly ? new BackgroundChecks() : null;
     this.trackSavepoints = builder.trackSavepoints;
     this.lateConstraints = builder.lateConstraints;
     this.recorder = builder.recorder;
@@ -180,7 +182,7 @@ public final class Assent {
 
   /** Returns the steps of {@link #commit}, for a framework that commits the connection itself. */
   public LocalCommit localCommit(String service, Connection connection) {
-    Decider decider = recorder == null ? new CoordinatorDecider(this, service, failFast)
+    Decider decider = recorder == null ? new CoordinatorDecider(this, service, failFast, background)
         : new RecordingDecider(recorder, payloads, service, newId());
     return new LocalCommit(decider, payloads, service, connection, trackSavepoints, failFast, lateConstraints);
   }
@@ -355,6 +357,16 @@ public final class Assent {
     }
   }
 
+  /**
+   * Waits up to 10 seconds for the pending requests of {@link Builder#returnEarly}. The client stays usable, but its local commits no
+   * longer return early. Spring and the JVM's shutdown do this by themselves.
+   */
+  public void close() {
+    if (background != null) {
+      background.close();
+    }
+  }
+
   Session session(@Nullable String cluster) {
     if (recorder != null) {
       throw new IllegalStateException("a client with a Recorder supports only local commits and outcome: use a TestCoordinator");
@@ -379,6 +391,7 @@ public final class Assent {
     private @Nullable OwnDatabase own;
     private boolean lenientJoins;
     private boolean failFast;
+    private boolean returnEarly;
     private boolean trackSavepoints = true;
     private boolean lateConstraints;
     private @Nullable Recorder recorder;
@@ -433,6 +446,16 @@ public final class Assent {
      */
     public Builder failFast(boolean value) {
       failFast = value;
+      return this;
+    }
+
+    /**
+     * Makes local commits return as soon as their COMMIT has succeeded, with the state "committing", unless 64 are pending. The check is
+     * requested in the background, so the operations take effect a moment later, and a {@link LocalCommitLostException} is logged as an
+     * error instead of thrown.
+     */
+    public Builder returnEarly(boolean value) {
+      returnEarly = value;
       return this;
     }
 

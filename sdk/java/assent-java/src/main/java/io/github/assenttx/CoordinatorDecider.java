@@ -10,14 +10,17 @@ final class CoordinatorDecider implements Decider {
   private final Session session;
   private final String service;
   private final boolean failFast;
+  private final @Nullable BackgroundChecks background;
+  private Json prepared = Json.NULL;
   /** Set once the coordinator may be waiting for this commit. */
   private @Nullable String id;
 
-  CoordinatorDecider(Assent assent, String service, boolean failFast) {
+  CoordinatorDecider(Assent assent, String service, boolean failFast, @Nullable BackgroundChecks background) {
     this.assent = assent;
     this.session = assent.session(null);
     this.service = service;
     this.failFast = failFast;
+    this.background = background;
   }
 
   @Override
@@ -34,6 +37,7 @@ final class CoordinatorDecider implements Decider {
     if (response.get("mark").get("sql").string().isEmpty()) { // only an operator can force that
       throw new OutcomeUnknownException(id, new NoResponseException("it was decided without its local work, which is rolled back"));
     }
+    prepared = response;
     return response;
   }
 
@@ -63,6 +67,10 @@ final class CoordinatorDecider implements Decider {
   @Override
   public Transaction check(boolean succeeded, Deadline deadline) {
     String known = Objects.requireNonNull(id);
+    if (succeeded && background != null && background.start(session, known)) {
+      Transaction ready = Transaction.of(prepared);
+      return new Transaction(known, "committing", null, ready.branches(), ready.labels(), ready.hazard());
+    }
     try {
       return Transaction.of(session.decide(known, "/v1/transactions/" + known + "/commit", Json.object(), deadline));
     } catch (NoResponseException | RuntimeException e) {

@@ -52,7 +52,8 @@ public class AssentAutoConfiguration {
   @ConditionalOnMissingBean
   Assent assent(AssentProperties properties, ObjectProvider<Database> database, Codec codec, ObjectProvider<AssentCustomizer> customizers) {
     Assent.Builder builder = Assent.builder().codec(codec).lenientJoins(properties.legacy())
-        .failFast(properties.failFast()).trackSavepoints(properties.trackSavepoints()).lateConstraints(properties.lateConstraints());
+        .failFast(properties.failFast()).returnEarly(properties.returnEarly())
+        .trackSavepoints(properties.trackSavepoints()).lateConstraints(properties.lateConstraints());
     if (!properties.endpoints().isEmpty()) {
       builder.endpoints(properties.endpoints().toArray(String[]::new));
     }

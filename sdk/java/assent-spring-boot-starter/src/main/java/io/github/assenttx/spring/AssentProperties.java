@@ -21,6 +21,7 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param compatibility Set to 0.4 for the behavior of that release, where later ones differ.
  * @param decidedBy Service name of the agent on the application's database, for local commits.
  * @param failFast Whether local commits fail at once during an outage, instead of holding their connections.
+ * @param returnEarly Whether local commits return right after their COMMIT, and request the check in the background.
  * @param trackSavepoints Whether to ask the database which operations have survived savepoints in plain SQL.
  * @param lateConstraints Whether PostgreSQL checks a local commit's deferred constraints only at its COMMIT.
  */
@@ -28,7 +29,8 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
 public record AssentProperties(@DefaultValue("true") boolean enabled, @DefaultValue List<String> endpoints, @Nullable String own,
     @Nullable Integer poolSize, @DefaultValue("READ_COMMITTED") Database.Isolation isolation, @Nullable Duration deadline,
     @DefaultValue("WARN") Unjoined unjoinedRequests, @DefaultValue Service participant, @Nullable String compatibility,
-    @Nullable String decidedBy, boolean failFast, @DefaultValue("true") boolean trackSavepoints, boolean lateConstraints) {
+    @Nullable String decidedBy, boolean failFast, boolean returnEarly, @DefaultValue("true") boolean trackSavepoints,
+    boolean lateConstraints) {
   /** Rejects an unknown release. */
   public AssentProperties {
     if (compatibility != null && !compatibility.isEmpty() && !compatibility.matches("0\\.[45](\\.0)?")) {
