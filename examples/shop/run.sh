@@ -9,19 +9,14 @@ require_free_ports SHOP_PORT MAIL_PORT COORDINATOR_PORT
 echo "Building Assent and the shop. The first build takes a few minutes."
 CGO_ENABLED=0 go build -trimpath -o "$tmp/bin/" ../../cmd/assent .
 
-echo "Starting PostgreSQL, a coordinator, three agents and the shop. Logs are in $tmp."
+echo "Starting PostgreSQL, Assent and the shop. Logs are in $tmp."
 start_postgres # sets PGHOST and PGUSER
 psql -Xq -v ON_ERROR_STOP=1 -f schema.sql
 
-# The coordinator.
-assent serve --data "$tmp/data" --http "127.0.0.1:$COORDINATOR_PORT" --grpc "" &>"$tmp/coordinator.log" &
+# The coordinator, which also runs the agents.
+assent serve --config assent.yaml --data "$tmp/data" --http "127.0.0.1:$COORDINATOR_PORT" --grpc "" &>"$tmp/assent.log" &
 export ASSENT_ENDPOINTS=http://127.0.0.1:$COORDINATOR_PORT
-wait_for assent service list
-
-# One agent for each database. Together with the shop, they stay below PostgreSQL's default of 100 connections.
 for db in shop payments stock; do
-  ASSENT_AGENT_DSN="host=$PGHOST user=postgres dbname=$db" \
-    assent agent postgres --service $db --operations $db.yaml --max-connections 16 &>"$tmp/$db-agent.log" &
   wait_for assent service get $db
 done
 

@@ -8,7 +8,7 @@ fail() {
 
 listening() { (: <>"/dev/tcp/127.0.0.1/$1") 2>/dev/null; }
 
-# Takes the names of variables. Without this check, the agents could register with a coordinator that is already running.
+# Takes the names of variables. Without this check, the shop could use a coordinator that is already running.
 require_free_ports() {
   local name
   for name; do

@@ -65,8 +65,9 @@ def test_wheel_runs_the_guide(tmp_path):
     follow_guide(tmp_path, commands, port, start, blocks["text"])
 
     (participant,) = re.findall("`(uvicorn bank:.*?)`", guide)
-    start, replaced = re.subn(".*--service bank.*", f"{participant} &", start)
-    assert replaced == 1
+    start, removed = re.subn(".*service: bank.*\n", "", start)
+    assert removed == 1
+    start += f"{participant} &\n"
     shutil.rmtree(tmp_path / "data")
     follow_guide(tmp_path, commands, port, start, blocks["text"])
 

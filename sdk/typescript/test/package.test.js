@@ -8,7 +8,6 @@ import { dirname, join, resolve } from "node:path";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { startCoordinator } from "@assent-tx/sdk/testing";
 import { cleanupsOf, createDatabase, listen, until } from "./support.js";
 
 const at = (path) => fileURLToPath(new URL(path, import.meta.url));
@@ -49,18 +48,28 @@ test("the guide's example works with the tarball", async (t) => {
     "prisma.config.ts",
   ]);
 
-  /** Runs both shops against new databases, and the bank that `command` starts. */
-  async function runShops([command, ...args], more) {
+  /** Runs both shops against new databases, with the bank's agent, or else with the bank's `program`. */
+  async function runShops(program, more) {
     const [shop, bank] = await Promise.all(blocks("sql").map((schema) => createDatabase(schema)));
     defer(bank.drop, shop.drop);
-    const coordinator = await startCoordinator();
-    defer(coordinator.stop);
-    await coordinator.startAgent("shop-db", shop.dsn);
-    const env = { ASSENT_URL: coordinator.url, ASSENT_AGENT_DSN: bank.dsn, BANK_DSN: bank.dsn, SHOP_DSN: shop.dsn, ...more };
-    const service = spawn(command, args, { cwd, env, stdio: ["ignore", "ignore", "inherit"] });
-    const exited = once(service, "exit");
-    defer(() => service.kill("SIGKILL") && exited);
-    await until(async () => (await fetch(`${coordinator.url}/v1/services/bank`)).ok);
+    const { url, port, close } = await listen();
+    close();
+    const env = { ASSENT_URL: url, BANK_DSN: bank.dsn, SHOP_DSN: shop.dsn, ...more };
+    const start = (command, args) => {
+      const child = spawn(command, args, { cwd, env, stdio: ["ignore", "ignore", "inherit"] });
+      const exited = once(child, "exit");
+      defer(() => child.kill("SIGKILL") && exited);
+    };
+    const registered = (service) => until(async () => (await fetch(`${url}/v1/services/${service}`).catch(() => ({}))).ok);
+
+    const config = /<<EOF\n(.*?)^EOF/ms.exec(blocks("sh").join(""))[1].replaceAll(/\$(\w+)/g, (_, name) => env[name]);
+    writeFileSync(join(cwd, "assent.yaml"), program ? config.replace(/.*service: bank.*\n/, "") : config);
+    const serve = commands.find((words) => words.includes("serve")).slice(1, -1);
+    const ownSettings = ["--data", `data-${port}`, "--http", `127.0.0.1:${port}`, "--grpc", "", "--log-level", "warn"];
+    start(resolve(process.env.ASSENT_BIN), [...serve, ...ownSettings]);
+    await registered("shop-db");
+    if (program) start(process.execPath, [program]);
+    await registered("bank");
 
     assert.equal((await run([process.execPath, "shop.js"], env)).stdout, blocks("text")[0]);
     assert.equal((await run([process.execPath, "prisma-shop.js"], env)).stdout, blocks("text")[1]);
@@ -71,13 +80,12 @@ test("the guide's example works with the tarball", async (t) => {
   }
 
   writeFileSync(join(cwd, "bank.yaml"), blocks("yaml")[0]);
-  const agent = commands.find((words) => words.includes("bank.yaml"));
-  const env = await runShops([resolve(process.env.ASSENT_BIN), ...agent.slice(agent.indexOf("agent"))]);
+  const env = await runShops();
 
   const other = await listen();
   defer(other.close);
   // While another server has the port, the bank must fail instead of registering that address.
   await assert.rejects(run([process.execPath, "bank.js"], { ...env, PORT: other.port }), /EADDRINUSE/);
   other.close();
-  await runShops([process.execPath, "bank.js"], { PORT: other.port });
+  await runShops("bank.js", { PORT: other.port });
 });
