@@ -32,6 +32,7 @@ func (c *benchCmd) modes() []benchMode {
 		scaling      = benchFlag{"--scaling", c.Scaling}
 		contention   = benchFlag{"--contention", c.Contention}
 		payments     = benchFlag{"--payments", len(c.Payments) > 0}
+		orders       = benchFlag{"--orders", len(c.Orders) > 0}
 		batching     = benchFlag{"--batching", c.Batching}
 		protected    = benchFlag{"--tls or --token", c.TLS || c.Token}
 		idempotency  = benchFlag{"--idempotency", c.Idempotency}
@@ -51,6 +52,7 @@ func (c *benchCmd) modes() []benchMode {
 		{flag: suite, run: c.runSuite},
 		{flag: scaling, run: c.runScaling},
 		{flag: contention, run: c.runContention, standalone: true},
+		{flag: orders, run: c.runOrders, excludes: suitesAnd(payments, batching, protected, history, idempotency, viewers, rate, actions, url, keys)},
 		{flag: payments, run: c.runPayments, excludes: suitesAnd(batching, protected, history, idempotency, viewers, url, keys)},
 		{flag: batching, run: c.runBatching, excludes: suitesAnd(actions, protected, viewers, url)},
 		{flag: protected, run: c.runProtected, standalone: true, excludes: suitesAnd()},
@@ -126,6 +128,14 @@ func (c *benchCmd) runPayments(ctx context.Context, cfg bench.Config) error {
 		return &exitError{exitUsage, err}
 	}
 	return c.print(bench.RunPayments(ctx, payments, os.Stderr))
+}
+
+func (c *benchCmd) runOrders(ctx context.Context, cfg bench.Config) error {
+	orders := bench.OrdersConfig{Config: cfg, Forms: c.Orders}
+	if err := orders.Validate(); err != nil {
+		return &exitError{exitUsage, err}
+	}
+	return c.print(bench.RunOrders(ctx, orders, os.Stderr))
 }
 
 func (c *benchCmd) runBatching(ctx context.Context, cfg bench.Config) error {

@@ -26,6 +26,10 @@ const (
 
 // benchmarks is in the order of the table. The page states the rounds and sizes, so change both together.
 var benchmarks = []benchmark{
+	ordersBenchmark("PostgreSQL", " --participants postgres"+twoPostgres),
+	orderLatencyBenchmark("PostgreSQL", " --participants postgres"+twoPostgres),
+	ordersBenchmark("MariaDB", twoMariaDB),
+	orderLatencyBenchmark("MariaDB", twoMariaDB),
 	{
 		"hot-account", assentBench("--payments reservations,statements --hot --delay 10ms --concurrency 256 --participants postgres-agents" + twoPostgres),
 		fromJSON(payments),
@@ -63,6 +67,17 @@ var benchmarks = []benchmark{
 		"scale-out", assentBench("--scaling --tables scale-out --node-cpu 0.2"), fromJSON(scaleOut),
 		[]row{{"3 shards, 3 nodes, CPU quota", "1 shard", perSecond}, {"6 shards, 6 nodes, CPU quota", "1 shard", perSecond}},
 	},
+}
+
+func ordersBenchmark(title, flags string) benchmark {
+	rows := []row{{title + " orders, agents inside", "plain commits", perSecond}, {title + " orders, separate agents", "plain commits", perSecond}}
+	return benchmark{strings.ToLower(title) + "-orders", assentBench("--orders inside,separate,plain" + flags), fromJSON(orders), rows}
+}
+
+func orderLatencyBenchmark(title, flags string) benchmark {
+	rows := []row{{title + " order latency, 1 client", "plain commits", millis}, {title + " order latency, returning early", "waiting", millis}}
+	command := assentBench("--orders early,inside,plain --concurrency 1 --duration 3s --warmup 1s" + flags)
+	return benchmark{strings.ToLower(title) + "-order-latency", command, fromJSON(orderLatency), rows}
 }
 
 func reservationsBenchmark(title, flags string) benchmark {

@@ -34,6 +34,22 @@ func fromJSON[R any](pick func(*R) []figure) func(string) ([]figure, error) {
 	}
 }
 
+// orders compares each form with the last.
+func orders(r *bench.OrdersReport) (figures []figure) {
+	for i := range len(r.Forms) - 1 {
+		figures = append(figures, figure{r.Forms[i].PerSecond, r.Forms[len(r.Forms)-1].PerSecond, r.Forms[i].Ratio})
+	}
+	return figures
+}
+
+// orderLatency compares each form with the next, in reverse order.
+func orderLatency(r *bench.OrdersReport) (figures []figure) {
+	for i := len(r.Forms) - 1; i > 0; i-- {
+		figures = append(figures, quotient(r.Forms[i-1].P50, r.Forms[i].P50))
+	}
+	return figures
+}
+
 func payments(r *bench.PaymentsReport) (figures []figure) {
 	for i := 1; i < len(r.Forms); i++ {
 		figures = append(figures, figure{r.Forms[0].PerSecond, r.Forms[i].PerSecond, r.Forms[i].Ratio})

@@ -7,7 +7,7 @@
 // Usage:
 //
 //	performance                    replace all results
-//	performance NAME...            repeat some benchmarks, on the same machine and day
+//	performance NAME...            repeat some benchmarks; the table marks rows from another day or machine
 //	performance overload           measure only the chart of commits against offered load, on any machine
 //	performance -render            only write the table and the charts
 //	performance -trial [NAME...]   check that benchmarks work, with short rounds and without saving
@@ -54,11 +54,14 @@ func run(ctx context.Context, names []string, trial bool) error {
 		return err
 	}
 	r, err := newResults()
-	if err == nil && len(names) > 0 && len(selected) > 0 && !trial {
-		err = r.resume(dataFile)
-	}
 	if err != nil {
 		return err
+	}
+	now := r.origin
+	if len(names) > 0 && len(selected) > 0 && !trial {
+		if err := r.resume(dataFile); err != nil {
+			return err
+		}
 	}
 	programs, err := build(ctx, len(selected) > 0)
 	if err != nil {
@@ -71,12 +74,12 @@ func run(ctx context.Context, names []string, trial bool) error {
 		}
 		return r.save(dataFile)
 	}
-	err = measure(selected, r, execute, save, os.Stderr)
+	err = measure(selected, r, now, execute, save, os.Stderr)
 	if len(selected) > 0 {
 		fmt.Fprint(os.Stdout, "\n", table(r))
 	}
 	if len(names) == 0 || slices.Contains(names, overloadName) {
-		err = errors.Join(err, measureOverload(ctx, programs, r.origin, trial))
+		err = errors.Join(err, measureOverload(ctx, programs, now, trial))
 	}
 	if trial {
 		return err
@@ -85,7 +88,7 @@ func run(ctx context.Context, names []string, trial bool) error {
 }
 
 // measure adds the figures of each benchmark to r, and saves them at once. A failed benchmark does not stop the others.
-func measure(selected []benchmark, r *results, execute func(benchmark) (string, error), save func() error, progress io.Writer) error {
+func measure(selected []benchmark, r *results, now origin, execute func(benchmark) (string, error), save func() error, progress io.Writer) error {
 	var failures []error
 	for i, b := range selected {
 		fmt.Fprintf(progress, "== %s (%d of %d)\n", b.name, i+1, len(selected))
@@ -98,7 +101,7 @@ func measure(selected []benchmark, r *results, execute func(benchmark) (string, 
 			err = b.check(figures)
 		}
 		if err == nil {
-			r.Figures[b.name] = figures
+			r.set(b.name, figures, now)
 			err = save()
 		}
 		if err != nil {

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/assent-tx/assent/internal/bench"
 )
 
 func sample() *results {
@@ -24,7 +26,7 @@ func TestMeasureSavesEachResultAndContinuesAfterFailures(t *testing.T) {
 	}
 	r := &results{Figures: map[string][]figure{}}
 	var saved []int
-	err = measure(selected, r, func(b benchmark) (string, error) {
+	err = measure(selected, r, r.origin, func(b benchmark) (string, error) {
 		const report = "goos: linux\n{\n" + `"txn_per_second":1,"floor_txn_per_second":2,"ratio_to_floor":0.5}` + "\nPASS\n"
 		switch b.name {
 		case "mariadb":
@@ -42,19 +44,35 @@ func TestMeasureSavesEachResultAndContinuesAfterFailures(t *testing.T) {
 	}
 }
 
-func TestResumeRejectsOtherDaysAndMachines(t *testing.T) {
+func TestRowsFromAnotherDayOrMachineAreMarked(t *testing.T) {
 	old, file := sample(), filepath.Join(t.TempDir(), "data.json")
+	old.set("sagas", []figure{{1, 2, 0.5}}, origin{old.Machine, "2026-01-03"})
 	if err := old.save(file); err != nil {
 		t.Fatal(err)
 	}
-	for _, tc := range []struct {
-		machine, date string
-		want          int
-	}{{old.Machine, old.Date, 2}, {"other", old.Date, 0}, {old.Machine, "2026-01-03", 0}} {
-		r := &results{origin{tc.machine, tc.date}, map[string][]figure{}}
-		if err := r.resume(file); len(r.Figures) != tc.want || (err != nil) != (tc.want == 0) {
-			t.Errorf("%s, %s: resumed %d results with error %v, want %d", tc.machine, tc.date, len(r.Figures), err, tc.want)
+	r := &results{}
+	if err := r.resume(file); err != nil {
+		t.Fatal(err)
+	}
+	r.set("tls", []figure{{1, 2, 0.5}}, origin{"4 cores", old.Date})
+	r.set("redis", []figure{{1, 2, 0.5}}, old.origin)
+	for _, want := range []string{
+		"Measured on 2026-01-02.", "Rows with †: 2026-01-03, 2 cores (A & B).", "Rows with ††: 2026-01-02, 4 cores.",
+		"| NATS |", "| Redis, 256 clients |", "| Sagas † |", "signed calls †† |",
+	} {
+		if !strings.Contains(table(r), want) {
+			t.Errorf("the table lacks %q:\n%s", want, table(r))
 		}
+	}
+}
+
+func TestOrdersAreComparedWithTheirBaselines(t *testing.T) {
+	r := &bench.OrdersReport{Forms: []bench.OrderResult{{PerSecond: 4, Ratio: 0.4, P50: 3}, {PerSecond: 3, Ratio: 0.3, P50: 6}, {PerSecond: 10, P50: 2}}}
+	if got, want := orders(r), []figure{{4, 10, 0.4}, {3, 10, 0.3}}; !slices.Equal(got, want) {
+		t.Errorf("rates = %v, want %v", got, want)
+	}
+	if got, want := orderLatency(r), []figure{{6, 2, 3}, {3, 6, 0.5}}; !slices.Equal(got, want) {
+		t.Errorf("latencies = %v, want %v", got, want)
 	}
 }
 
@@ -76,7 +94,7 @@ func TestTextOutputIsParsed(t *testing.T) {
 }
 
 func TestTableReplacesTextBetweenMarkers(t *testing.T) {
-	const want = "above\n" + beginMarker + `
+	want := "above\n" + beginMarker + `
 Measured on 2026-01-02. All processes shared 2 cores (A & B).
 
 | workload | result | baseline | ratio |
@@ -84,6 +102,8 @@ Measured on 2026-01-02. All processes shared 2 cores (A & B).
 | PostgreSQL reservations, hot account, 256 clients | 1,000/s | prepared transactions: 100/s | 10 |
 | NATS | 1,230/s | outbox table: 12,300/s | 0.10 |
 | NATS delay | 6.0 ms | outbox table: 50 ms | 0.12 |
+
+Not measured yet: ` + strings.Join(sample().missing(), ", ") + `.
 
 ` + endMarker + "below\n"
 	if got, err := withTable("above\n"+beginMarker+"old\n"+endMarker+"below\n", sample()); got != want {

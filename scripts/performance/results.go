@@ -5,18 +5,19 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"os"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 )
 
-// results is the content of the data file. All figures come from one machine and one day.
+// results is the content of the data file. Each figure has its baseline from the same run.
 type results struct {
-	origin
-	Figures map[string][]figure `json:"figures"` // by benchmark
+	origin                       // of the latest full run
+	Repeated map[string]origin   `json:"repeated,omitempty"` // the benchmarks that have another origin
+	Figures  map[string][]figure `json:"figures"`            // by benchmark
 }
 
 // origin says where and when something was measured.
@@ -63,7 +64,7 @@ func load(file string) (*results, error) {
 	return r, nil
 }
 
-// resume adds the figures in file, if it exists. They must be from the same machine and day.
+// resume replaces r with the results in file, if it exists.
 func (r *results) resume(file string) error {
 	old, err := load(file)
 	switch {
@@ -71,11 +72,54 @@ func (r *results) resume(file string) error {
 		return nil
 	case err != nil:
 		return err
-	case old.Machine != r.Machine || old.Date != r.Date:
-		return fmt.Errorf("%s was measured on %s with %s, and must not mix days or machines: run all benchmarks, or delete it", file, old.Date, old.Machine)
 	}
-	maps.Copy(r.Figures, old.Figures)
+	*r = *old
 	return nil
+}
+
+// set replaces a benchmark's figures.
+func (r *results) set(name string, figures []figure, from origin) {
+	r.Figures[name] = figures
+	if from == r.origin {
+		delete(r.Repeated, name)
+		return
+	}
+	if r.Repeated == nil {
+		r.Repeated = map[string]origin{}
+	}
+	r.Repeated[name] = from
+}
+
+// otherOrigins returns the origins of the repeated benchmarks, in the order of the table.
+func (r *results) otherOrigins() (origins []origin) {
+	for _, b := range benchmarks {
+		if o, ok := r.Repeated[b.name]; ok && !slices.Contains(origins, o) {
+			origins = append(origins, o)
+		}
+	}
+	return origins
+}
+
+// footnote returns the sign for the rows from one of otherOrigins.
+func footnote(index int) string { return strings.Repeat("†", index+1) }
+
+// caption says where and when all rows were measured.
+func (r *results) caption() string {
+	text := r.origin.caption()
+	for i, o := range r.otherOrigins() {
+		text += fmt.Sprintf(" Rows with %s: %s, %s.", footnote(i), o.Date, o.Machine)
+	}
+	return text
+}
+
+// missing returns the names of the benchmarks that have no figures.
+func (r *results) missing() (names []string) {
+	for _, b := range benchmarks {
+		if r.Figures[b.name] == nil {
+			names = append(names, b.name)
+		}
+	}
+	return names
 }
 
 func (r *results) save(file string) error { return saveJSON(file, r) }
@@ -97,7 +141,11 @@ type measuredRow struct {
 func (r *results) rows() (rows []measuredRow) {
 	for _, b := range benchmarks {
 		for i, f := range r.Figures[b.name] {
-			rows = append(rows, measuredRow{b.rows[i], f})
+			m := measuredRow{b.rows[i], f}
+			if o, ok := r.Repeated[b.name]; ok {
+				m.workload += " " + footnote(slices.Index(r.otherOrigins(), o))
+			}
+			rows = append(rows, m)
 		}
 	}
 	return rows

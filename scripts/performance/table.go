@@ -18,6 +18,9 @@ func table(r *results) string {
 	for _, m := range r.rows() {
 		fmt.Fprintf(&b, "| %s | %s%s | %s: %s%s | %s |\n", m.workload, amount(m.Assent), m.unit, m.baseline, amount(m.Baseline), m.unit, ratio(m.Ratio))
 	}
+	if missing := r.missing(); len(missing) > 0 {
+		fmt.Fprintf(&b, "\nNot measured yet: %s.\n", strings.Join(missing, ", "))
+	}
 	return b.String()
 }
 

@@ -1,0 +1,177 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"time"
+
+	assent "github.com/assent-tx/assent"
+)
+
+// The forms that an order can take.
+const (
+	OrderInside   = "inside"   // a local commit, with the agents inside the node
+	OrderSeparate = "separate" // the same, with a process for each agent
+	OrderEarly    = "early"    // like OrderInside, with a client that returns early
+	OrderPlain    = "plain"    // the same writes as three independent commits
+)
+
+// OrdersConfig configures RunOrders. Duration and Warmup apply to each form.
+type OrdersConfig struct {
+	Config
+	Forms []string // the last is the baseline
+}
+
+// Validate rejects settings that cannot be measured together.
+func (c *OrdersConfig) Validate() error {
+	for i, form := range c.Forms {
+		if !slices.Contains([]string{OrderInside, OrderSeparate, OrderEarly, OrderPlain}, form) || slices.Contains(c.Forms[:i], form) {
+			return fmt.Errorf("--orders has an unknown or repeated form %q: use inside, separate, early or plain, each at most once", form)
+		}
+	}
+	switch {
+	case len(c.Forms) == 0:
+		return errors.New("--orders needs a form, as in --orders inside,plain")
+	case c.Apart:
+		return errors.New("the form says where the agents run: use --participants postgres --orders separate,plain")
+	case shopEngines[c.Agent] == nil || len(c.DSNs) == 0 || len(c.DSNs) > len(shopDatabases):
+		return errors.New("--orders needs one to three servers: specify --participants postgres or mysql, and --dsn for each")
+	}
+	return nil
+}
+
+// OrdersReport holds the results of RunOrders. Times are in milliseconds.
+type OrdersReport struct {
+	Agent       string        `json:"agent"`
+	Concurrency int           `json:"concurrency"`
+	Rounds      int           `json:"rounds"`
+	Forms       []OrderResult `json:"forms"`
+}
+
+// OrderResult holds the results of one form.
+type OrderResult struct {
+	Form      string  `json:"form"`
+	PerSecond float64 `json:"per_second"`
+	Ratio     float64 `json:"ratio"` // this form's rate divided by the last one's
+	P50       float64 `json:"p50_ms"`
+	P99       float64 `json:"p99_ms"`
+	Committed int     `json:"committed"`
+}
+
+// orderSeries collects the rounds of one form.
+type orderSeries struct {
+	form      string
+	place     func(ctx context.Context, id string) error
+	rates     []float64
+	latencies []time.Duration
+}
+
+// RunOrders measures the forms of the example shop's order in alternating rounds, with one coordinator. An order inserts
+// a row in one database, and takes money and stock from two others.
+func RunOrders(ctx context.Context, cfg OrdersConfig, progress io.Writer) (*OrdersReport, error) {
+	if err := cfg.Validate(); err != nil {
+		return nil, err
+	}
+	b := &run{cfg: cfg.Config, coord: &coordinator{}, dir: cfg.Dir, http: newClient(1)}
+	defer b.http.CloseIdleConnections()
+	if b.dir == "" {
+		var err error
+		if b.dir, err = os.MkdirTemp("", "assent-bench-"); err != nil {
+			return nil, err
+		}
+		defer os.RemoveAll(b.dir)
+	}
+	shops := shopsByName{}
+	defer shops.close()
+	flags, err := shops.create(ctx, b, cfg.Forms)
+	if err != nil {
+		return nil, err
+	}
+	stop, err := b.startCoordinator(ctx, flags)
+	if err != nil {
+		return nil, err
+	}
+	defer stop()
+	var agents agentProcesses
+	defer agents.stopAgents()
+	if err := shops.startAgents(ctx, b, &agents); err != nil {
+		return nil, err
+	}
+	results, err := b.compareOrders(ctx, cfg.Forms, shops, progress)
+	if err != nil {
+		return nil, err
+	}
+	return &OrdersReport{Agent: cfg.Agent, Concurrency: cfg.Concurrency, Rounds: cfg.Rounds, Forms: results}, shops.audit(ctx)
+}
+
+func (b *run) compareOrders(ctx context.Context, forms []string, shops shopsByName, progress io.Writer) ([]OrderResult, error) {
+	var series []*orderSeries
+	for _, form := range forms {
+		at := shops[shopOf(form)]
+		s := &orderSeries{form: form, place: at.placePlain}
+		if form != OrderPlain {
+			client, err := assent.New(assent.Config{Endpoints: b.coord.urls, FailFast: true, ReturnEarly: form == OrderEarly})
+			if err != nil {
+				return nil, err
+			}
+			defer client.Close()
+			s.place = func(ctx context.Context, id string) error { return at.place(ctx, client, id) }
+		}
+		if _, err := b.placeOrders(ctx, s, b.cfg.Warmup); err != nil {
+			return nil, fmt.Errorf("warm-up of %s: %w", form, err)
+		}
+		series = append(series, s)
+	}
+	for round := range b.cfg.Rounds {
+		for _, s := range series {
+			placed, err := b.placeOrders(ctx, s, b.cfg.Duration/time.Duration(b.cfg.Rounds))
+			if err != nil {
+				return nil, fmt.Errorf("%s: %w", s.form, err)
+			}
+			if len(placed.latencies) == 0 {
+				return nil, fmt.Errorf("%s: no order was committed in a whole round: raise --duration", s.form)
+			}
+			s.rates = append(s.rates, placed.rate())
+			s.latencies = append(s.latencies, placed.latencies...)
+			fmt.Fprintf(progress, "round %d of %d: %-8s %7.0f orders/s\n", round+1, b.cfg.Rounds, s.form, placed.rate())
+		}
+	}
+	var results []OrderResult
+	for _, s := range series {
+		results = append(results, s.result(series[len(series)-1]))
+	}
+	return results, nil
+}
+
+func (b *run) placeOrders(ctx context.Context, s *orderSeries, duration time.Duration) (sample, error) {
+	return b.inParallel(ctx, duration, func(c *client) error { return s.place(ctx, c.next()) })
+}
+
+func (s *orderSeries) result(baseline *orderSeries) OrderResult {
+	ratios := make([]float64, len(s.rates))
+	for round, rate := range s.rates {
+		ratios[round] = rate / baseline.rates[round]
+	}
+	slices.Sort(s.latencies)
+	return OrderResult{
+		Form: s.form, PerSecond: median(s.rates), Ratio: median(ratios),
+		P50: ms(quantile(s.latencies, 0.5)), P99: ms(quantile(s.latencies, 0.99)), Committed: len(s.latencies),
+	}
+}
+
+// Print writes the report in human-readable form.
+func (r *OrdersReport) Print(w io.Writer) {
+	fmt.Fprintf(w, "\n%d clients, 3 %s databases; medians of %d rounds; audited\n", r.Concurrency, r.Agent, r.Rounds)
+	fmt.Fprintln(w, "form       orders/s    p50 ms    p99 ms committed")
+	for _, f := range r.Forms {
+		fmt.Fprintf(w, "%-8s %10.0f %9.2f %9.2f %9d\n", f.Form, f.PerSecond, f.P50, f.P99, f.Committed)
+	}
+	baseline := r.Forms[len(r.Forms)-1]
+	for _, f := range r.Forms[:len(r.Forms)-1] {
+		fmt.Fprintf(w, "%s to %s: %.2f times the throughput, %.2f times the p50\n", f.Form, baseline.Form, f.Ratio, f.P50/baseline.P50)
+	}
+}
