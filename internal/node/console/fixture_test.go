@@ -106,6 +106,9 @@ func newWorldOf(t *testing.T, shards shard.Config, nodes int, roles ...string) *
 	for i := range nodes {
 		cfg.Name, cfg.Data = fmt.Sprint("n", i+1), t.TempDir()
 		cfg.Peer = cfg.Founders[cfg.Name]
+		if nodes == 3 {
+			cfg.Zone = fmt.Sprint("rack-", i+1)
+		}
 		m := w.addNode(cfg)
 		opening.Go(func() error { return m.Open(t.Context()) })
 	}

@@ -295,7 +295,7 @@ func TestClusterPageShowsNodeAndQuorumLoss(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, 3)
 	b := newTab(t)
-	b.arrive(w.console+"cluster", "Every shard has a leader. All 3 nodes are up", "up to date", "Change leader", "Drain")
+	b.arrive(w.console+"cluster", "Every shard has a leader. All 3 nodes are up", "up to date", "Change leader", "Drain", "rack-3")
 	must(t, w.nodes[2].Close())
 	b.see("Every shard has a leader. 1 of 3 nodes is down. If another fails, 3 shards may stop")
 	w.service("bank")
