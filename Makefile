@@ -88,7 +88,7 @@ VET = $(sort $(dir $(shell grep -lE '^// Code generated |^//go:build .*(mutants|
 .DEFAULT_GOAL := help
 .PHONY: help deps deps-go build release check test test-integration test-deep test-go test-real-time test-simulated test-sdks
 .PHONY: test-long test-packaging test-servers test-deploy lint lint-go lint-console fmt fuzz sim mutants kill kill-postgres kill-sdks
-.PHONY: chaos failover versions neighbours history bench bench-sdks performance proto demo
+.PHONY: docs lint-site chaos failover versions neighbours history bench bench-sdks performance proto demo
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -125,7 +125,7 @@ test: ## the tests that need only Go
 # -j2 pairs a job that often waits with one that only computes. The third takes the place of whichever ends first.
 test-integration: ## linters, the race detector, and the tests that need `make deps`
 	@scripts/install-test-deps.sh --check
-	$(MAKE) lint
+	$(MAKE) lint docs
 	$(MAKE) -j2 test-real-time test-simulated test-sdks
 	@$(TIERS) check integration $(addprefix $(TIMINGS)/,test-real-time.json test-simulated.json test-sdks.json)
 
@@ -141,7 +141,7 @@ test-go: ## the part of `make test test-integration` that needs no Node.js, Pyth
 	$(MAKE) lint-go test
 	$(MAKE) -j2 test-real-time test-simulated GO_ONLY=1
 	@echo 'Left out, because they need Node.js, Python or Java (`make test-integration` runs them):'
-	@echo '  targets   lint-console test-sdks'
+	@echo '  targets   lint-console lint-site docs test-sdks'
 	@echo '  packages  $(TOOLCHAIN_PACKAGES)'
 	@echo '  tests     $(TOOLCHAIN_TESTS)'
 
@@ -197,7 +197,19 @@ NPM = internal/node/console/testdata
 $(NPM)/node_modules/.package-lock.json: $(NPM)/package-lock.json
 	cd $(NPM) && npm ci --ignore-scripts --no-audit --no-fund --prefer-offline
 
-lint: lint-go lint-console ## formatting, vet and other linters, the architecture's rules, generated files, and the console's types
+# The site's generator and its checkers, as package-lock.json pins them.
+SITE = scripts/site
+$(SITE)/node_modules/.package-lock.json: $(SITE)/package-lock.json
+	cd $(SITE) && npm ci --ignore-scripts --no-audit --no-fund --prefer-offline
+
+docs: $(SITE)/node_modules/.package-lock.json ## bin/site, the manual as a searchable site; SITE_BASE is its path on the host, by default /
+	cd $(SITE) && npm run --silent build
+	@echo 'To read it: npm --prefix $(SITE) run preview'
+
+lint-site: $(SITE)/node_modules/.package-lock.json
+	cd $(SITE) && npm run --silent lint
+
+lint: lint-go lint-console lint-site ## formatting, vet and other linters, the architecture's rules, generated files, and the console's types
 
 # golangci-lint includes vet. `go vet` covers what it skips: generated files, and files with build tags.
 lint-go:

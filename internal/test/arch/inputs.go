@@ -154,6 +154,7 @@ var RawInputs = map[string]string{
 	"internal/test/mysqltest":      "test bed",
 	"internal/test/natstest":       "test bed",
 	"internal/test/rabbittest":     "test bed",
+	"internal/test/pgtest":         "test bed",
 	"internal/test/redistest":      "test bed",
 	"scripts/openapi":              "build tool",
 	"scripts/performance":          "build tool",

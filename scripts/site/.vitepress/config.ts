@@ -1,0 +1,69 @@
+// The manual's site. `make docs` builds it into bin/site.
+
+import { readdirSync } from "node:fs";
+import path from "node:path";
+import { fileURLToPath } from "node:url";
+import { slug } from "github-slugger";
+import { defineConfig, type Plugin } from "vitepress";
+import { configure } from "./markdown";
+import { pages, repository, root, sidebar, sitePath } from "./pages";
+import { verify } from "./verify";
+
+const base = process.env.SITE_BASE ?? "/";
+const modules = fileURLToPath(new URL("../node_modules", import.meta.url));
+
+/** Returns patterns for everything below a directory that neither is a page nor contains one. */
+function others(directory: string): string[] {
+  return readdirSync(path.join(root, directory)).flatMap((entry) => {
+    const name = path.posix.join(directory, entry);
+    if (pages.includes(name)) {
+      return [];
+    }
+    return pages.some((page) => page.startsWith(name + "/")) ? others(name) : [name, name + "/**"];
+  });
+}
+
+/** The pages are outside this package, so they would not find its copy of Vue. */
+const resolveVue: Plugin = {
+  name: "resolve-vue",
+  resolveId(id, importer) {
+    const inPage = importer?.endsWith(".md") && /^vue($|\/)/.test(id);
+    return inPage ? this.resolve(id, path.join(modules, "../package.json")) : null;
+  },
+};
+
+export default defineConfig({
+  title: "Assent",
+  description: "One atomic transaction across services, databases and message brokers.",
+  base,
+  srcDir: root,
+  srcExclude: others("."),
+  rewrites: sitePath,
+  ignoreDeadLinks: "localhostLinks",
+  outDir: path.join(root, "bin/site"),
+  cacheDir: path.join(modules, ".cache"),
+  head: [["link", { rel: "icon", href: "data:," }]],
+  markdown: {
+    config: configure,
+    anchor: { slugify: (heading) => slug(heading) },
+    attrs: { disable: true },
+    languageAlias: { console: "shellsession" },
+  },
+  vite: {
+    plugins: [resolveVue],
+    build: { chunkSizeWarningLimit: 4000 }, // the search index and the diagrams load only when they are used
+  },
+  themeConfig: {
+    search: { provider: "local" },
+    outline: [2, 3],
+    sidebar: sidebar(),
+    nav: [
+      { text: "Go", link: "/docs/guides/go-client" },
+      { text: "TypeScript", link: "/docs/guides/typescript" },
+      { text: "Python", link: "/docs/guides/python" },
+      { text: "Java", link: "/docs/guides/java" },
+      { text: "Source", link: repository },
+    ],
+  },
+  buildEnd: (site) => verify(site.outDir, base),
+});

@@ -1,0 +1,43 @@
+// Says which Markdown files of the repository are pages, and reads the navigation from the manual's index.
+
+import { readdirSync, readFileSync } from "node:fs";
+import path from "node:path";
+import { fileURLToPath } from "node:url";
+import type { DefaultTheme } from "vitepress";
+
+export const root = fileURLToPath(new URL("../../..", import.meta.url));
+export const repository = "https://github.com/assent-tx/assent";
+
+/** The pages, as paths from the repository's root. Links to any other file lead to the repository. */
+export const pages: string[] = [
+  "README.md",
+  "CHANGELOG.md",
+  "CONTRIBUTING.md",
+  "examples/shop/README.md",
+  "examples/stripe/README.md",
+  "deploy/compose/README.md",
+  "deploy/helm/assent/README.md",
+  ...readdirSync(path.join(root, "docs"), { recursive: true, encoding: "utf8" })
+    .filter((name) => name.endsWith(".md"))
+    .map((name) => path.posix.join("docs", name)),
+];
+
+/** Returns a page's path on the site, where a README is its directory's index. */
+export function sitePath(page: string): string {
+  return page.replace(/\bREADME(?=\.md$)/, "index");
+}
+
+/** Returns the sidebar, which has the headings and links of the manual's index. */
+export function sidebar(): DefaultTheme.SidebarItem[] {
+  const groups: { text: string; collapsed: boolean; items: DefaultTheme.SidebarItem[] }[] = [];
+  for (const line of readFileSync(path.join(root, "docs/README.md"), "utf8").split("\n")) {
+    const heading = /^##+ (.*)/.exec(line);
+    if (heading) {
+      groups.push({ text: heading[1], collapsed: groups.length > 0, items: [] });
+    }
+    for (const [, text, target] of line.matchAll(/\[([^\]]+)\]\(([^)]+)\)/g)) {
+      groups.at(-1)?.items.push({ text, link: "/" + sitePath(path.posix.join("docs", target)) });
+    }
+  }
+  return groups.filter((group) => group.items.length > 0);
+}
