@@ -173,11 +173,12 @@ func (c *agentFinishCmd) repair(ctx context.Context, std *streams, a *agent.Agen
 		fmt.Fprintf(std.out, "operation of %s/%d: %s\n", b.Transaction, b.Branch, operation)
 	}
 	result, err := a.Repair(ctx, b, request)
-	if err != nil && wire.FailedRepair(err).Result == wire.RepairRejected {
-		return &exitError{exitRefused, err}
-	}
 	if err != nil {
-		return err
+		quoted := errors.New(quoteIfNeeded(err.Error())) // a SQL error can repeat a client's text
+		if wire.FailedRepair(err).Result == wire.RepairRejected {
+			return &exitError{exitRefused, quoted}
+		}
+		return quoted
 	}
 	fmt.Fprintf(std.out, "%s/%d: %s\n", b.Transaction, b.Branch, wire.RepairResult(result).Text())
 	return repairError(wire.RepairResult(result), c.Discard, "")

@@ -140,6 +140,10 @@ func TestOperatorEndsStuckReservations(t *testing.T) {
 	s.run(exitOK, "Now correct", discard)
 
 	corrected, direct := filepath.Join(t.TempDir(), "corrected.yaml"), s.stuck()
+	s.write(corrected, addHeader+`confirm: [{sql: "UPDATE counter SET n = (chr(10) || 'text' || n)::int"}]}`+"\n")
+	if _, output := s.try("agent finish --commit " + direct + " --operations " + corrected); !strings.Contains(output, `\ntext`) {
+		t.Errorf("the line break of a SQL error is not escaped:\n%s", output)
+	}
 	s.write(corrected, workingConfirm)
 	s.run(exitOK, "statements of the current file", "agent finish --commit "+direct+" --operations "+corrected)
 	s.run(exitFailed, "confirm came first", "agent finish --discard --commit "+direct+"/1")
