@@ -9,6 +9,7 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 )
 
 // operationFlags specify the operations of a submission or a step.
@@ -91,7 +92,7 @@ func parseAction(flag, text string) (rest.OperationBody, error) {
 
 // target formats a service or an action in the syntax of the flags: SERVICE or SERVICE/ACTION.
 func target(service, action string) string {
-	if action == "" {
+	if action == "" || localcommit.IsCheck(action) { // the user has not named that action
 		return service
 	}
 	return service + "/" + action

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/findings"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -53,9 +54,12 @@ func (b branch) Doubtful() bool {
 // IsQueued reports whether a message waits only for earlier ones with the same order key.
 func (b branch) IsQueued() bool { return b.Queued && b.State == "waiting" }
 
+// IsLocalCheck reports whether the branch is the check of a local commit, which is an action only internally.
+func (b branch) IsLocalCheck() bool { return localcommit.IsCheck(b.Action) }
+
 // fullName returns the branch's service, followed by its action if it is one.
 func (b branch) fullName() string {
-	if b.Action == "" {
+	if b.Action == "" || b.IsLocalCheck() {
 		return b.Service
 	}
 	return b.Service + "/" + b.Action

@@ -24,6 +24,16 @@ func (f *Finding) describeLocalCommits(t *wire.Transaction, n int) {
 	}
 }
 
+// awaitingLocalCheck counts the sampled undecided transactions of a service that its sample of checks also has.
+func (s *Snapshot) awaitingLocalCheck(service string) (n int) {
+	for _, t := range s.checks[service].Transactions {
+		if slices.ContainsFunc(s.samples[service].Transactions, func(other wire.Transaction) bool { return other.ID == t.ID }) {
+			n++
+		}
+	}
+	return n
+}
+
 // forceLocalRemedy is for a transaction with decided_by. Requests to commit or roll it back only call its check.
 func forceLocalRemedy(t *wire.Transaction) Way {
 	return Way{

@@ -29,6 +29,19 @@ func TestPendingLocalCommitBecomesAFindingWithItsRemedy(t *testing.T) {
 	}
 }
 
+func TestALocalCommitThatWaitsForItsAgentCountsOnce(t *testing.T) {
+	page := wire.TransactionPage{Transactions: []wire.Transaction{{ID: "t", State: "preparing", AwaitsLocalCommit: true, Branches: []wire.Branch{
+		{ID: "1", Service: "shop", Action: "check", When: "check", State: "acting"},
+	}}}}
+	s := Snapshot{At: time.Now(), Services: make([]wire.Service, 1)}
+	s.Services[0].Name, s.Services[0].Health = "shop", wire.ServiceHealth{Failures: minFailures}
+	s.Services[0].Actions = []wire.Action{{Name: "check"}}
+	s.checks, s.samples = map[string]wire.TransactionPage{"shop": page}, map[string]wire.TransactionPage{"shop": page}
+	if all := s.serviceFindings(&waits{}); len(all) != 1 || all[0].HeldUp() != 1 {
+		t.Errorf("findings = %+v, want one that affects one transaction", all)
+	}
+}
+
 func TestForgottenLocalCommitIsNotToBeUndone(t *testing.T) {
 	var s Snapshot
 	s.hazards.Transactions = []wire.Transaction{{ID: "t", State: "aborted", Abort: &wire.Abort{Reason: reason.Restored}, Branches: []wire.Branch{

@@ -117,8 +117,8 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 	for i := range preparing.Transactions {
 		ids = append(ids, preparing.Transactions[i].ID)
 	}
-	if len(ids) > 0 {
-		f.Affected = append(f.Affected, transactions(len(ids), "is", "are", "not decided yet.", Filter{List: Transactions, Service: name, State: "preparing"}).lowerBoundIfMore(preparing.NextPageToken))
+	if n := len(ids) - s.awaitingLocalCheck(name); n > 0 {
+		f.Affected = append(f.Affected, transactions(n, "is", "are", "not decided yet.", Filter{List: Transactions, Service: name, State: "preparing"}).lowerBoundIfMore(preparing.NextPageToken))
 	}
 	queued := w.blockedBy(name, w.byService[name], ids)
 	f.Affected = append(f.Affected, queued...)
