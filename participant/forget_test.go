@@ -71,20 +71,27 @@ func TestCleanupDoesNotRescanRetainedRows(t *testing.T) {
 	}
 	// The first pass deletes an older version's row, which names no service. One inserted
 	// later into the cleaned range survives unless that range is scanned again.
-	old := func(tx string) {
+	old := func(tx, state string) {
 		t.Helper()
 		if _, err := db.Exec(`INSERT INTO assent_outcome (txn, branch, state, digest, op_count, one_phase, token, term, home, updated_ms)
-			VALUES (?, 1, 'committed', '', 1, 0, '', 1, 0, 0)`, tx); err != nil {
+			VALUES (?, 1, ?, '', 1, 0, '', 1, 0, 0)`, tx, state); err != nil {
 			t.Fatal(err)
 		}
 	}
-	old(id(now - 2))
+	old(id(now-2), "rolled_back")
+	// This one may be another service's, whose commit the coordinator is still retrying.
+	old(id(now-3), "committed")
 	round(p, 0)
+	if result, err := db.Exec(`DELETE FROM assent_outcome WHERE txn = ?`, id(now-3)); err != nil {
+		t.Fatal(err)
+	} else if n, _ := result.RowsAffected(); n != 1 {
+		t.Error("a committed row that names no service was deleted")
+	}
 	if n := one(t, db, `SELECT count(*) FROM assent_outcome WHERE txn < ?`, floorID(now)); n != 0 {
 		t.Fatalf("%d rows from an older version remain", n)
 	}
 	round(p, 1)
-	old(id(now - 1))
+	old(id(now-1), "rolled_back")
 	for i := range int64(3) {
 		round(p, 2+i)
 	}

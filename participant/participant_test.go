@@ -554,7 +554,7 @@ func TestRegisterRetriesOnlyTransientFailures(t *testing.T) {
 		`"rollback":"http://10.0.0.1:80/assent/rollback","status":"http://10.0.0.1:80/assent/status",` +
 		`"in_doubt":"http://10.0.0.1:80/assent/in-doubt","batch":"http://10.0.0.1:80/assent/batch"},` +
 		`"capabilities":["one_phase","read_only","list_in_doubt","tombstone"],"limits":{"max_in_flight":64},"identity":"`
-	if len(bodies) != 4 || string(bodies[3]) != want+p.Identity()+`"}` {
+	if len(bodies) != 4 || string(bodies[3]) != want+p.Identity()+`","own_watermark":true}` {
 		t.Errorf("%d attempts, last %s", len(bodies), bodies[len(bodies)-1])
 	}
 	answers, bodies = []int{400}, nil

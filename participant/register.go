@@ -148,7 +148,7 @@ func (r *Registration) registerOnce(ctx context.Context, nodes *discovery.Nodes,
 	if directory := r.HTTP.Batch[:strings.LastIndexByte(r.HTTP.Batch, '/')+1]; !strings.HasPrefix(r.address(), directory) {
 		sent.HTTP.Batch = "" // the program has replaced the URLs that it knows, and this one may not even be valid
 	}
-	request := registry.Request{Body: &sent, Instance: r.Instance, Cluster: own}
+	request := registry.Request{Body: &sent, Instance: r.Instance, Zone: r.Zone, Cluster: own}
 	if r.Broker == "" {
 		request.IdentityHint = "; if a migration dropped Assent's tables, see " + diagnose.MissingTablesDoc
 	}

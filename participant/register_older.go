@@ -16,6 +16,11 @@ import (
 func (r *Registration) registerCompatible(ctx context.Context, nodes *discovery.Nodes, service string, now registry.State) (registry.Acceptance, error) {
 	accepted, err := r.registerOnce(ctx, nodes, service)
 	tooNew := func() bool { return registry.IsTooNew(err) }
+	if plain, differs := r.withoutLevel13(); differs && tooNew() {
+		accepted, err = plain.registerCompatible(ctx, nodes, service, now)
+		accepted.Plain = true
+		return accepted, err
+	}
 	if older, losses := r.withoutLevel11(); len(losses) > 0 && (tooNew() || registry.RejectsModeOrType(err)) {
 		if accepted, err = older.registerCompatible(ctx, nodes, service, now); err == nil && !now.Registered {
 			nodes.Logger().WarnContext(ctx, "assent: until all nodes of the cluster are upgraded, the service is registered "+strings.Join(losses, "; "), "service", service)
@@ -54,6 +59,24 @@ func (r *Registration) registerCompatible(ctx context.Context, nodes *discovery.
 		nodes.Logger().WarnContext(ctx, "assent: until all nodes of the cluster are upgraded, the service is registered "+strings.Join(losses, "; "), "service", service)
 	}
 	return registry.Acceptance{Reduced: len(losses) > 0, Older: lacks}, err
+}
+
+// addMissing tries to add the fields that an accepted registration lacks. It never registers less than is in place.
+func (r *Registration) addMissing(ctx context.Context, nodes *discovery.Nodes, service string, has registry.Acceptance) (registry.Acceptance, error) {
+	accepted, err := r.registerOnce(ctx, nodes, service)
+	if plain, differs := r.withoutLevel13(); differs && has.Older && registry.IsTooNew(err) {
+		accepted, err = plain.registerOnce(ctx, nodes, service)
+		accepted.Plain = true
+	}
+	return accepted, err
+}
+
+// withoutLevel13 returns a copy without the fields that a cluster below log level 13 rejects. The service then works
+// as it did before it had them.
+func (r *Registration) withoutLevel13() (plain Registration, differs bool) {
+	plain = *r
+	plain.Zone, plain.OwnWatermark = "", false
+	return plain, r.Zone != "" || r.OwnWatermark
 }
 
 // withoutLevel11 returns a copy that a cluster below log level 11 accepts, and describes what the service

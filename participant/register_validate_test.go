@@ -55,14 +55,32 @@ func (u *upgradingRegistry) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func TestValidationIsAddedAfterAnUpgrade(t *testing.T) {
-	testAddedAfterAnUpgrade(t, "validate", "without validation", "")
+	testAddedAfterAnUpgrade(t, "validate", "without validation", func(*participant.Registration) {})
 }
 
 func TestBrokerIsAddedAfterAnUpgrade(t *testing.T) {
-	testAddedAfterAnUpgrade(t, "broker", "without its broker's id", "nats:1")
+	testAddedAfterAnUpgrade(t, "broker", "without its broker's id", func(r *participant.Registration) { r.Broker = "nats:1" })
 }
 
-func testAddedAfterAnUpgrade(t *testing.T, field, warning, broker string) {
+func TestZoneIsAddedAfterAnUpgrade(t *testing.T) {
+	t.Setenv("ASSENT_ZONE", "eu-1a")
+	testAddedAfterAnUpgrade(t, "zone", "", func(*participant.Registration) {})
+}
+
+func TestOwnWatermarkIsAddedAfterAnUpgrade(t *testing.T) {
+	testAddedAfterAnUpgrade(t, "own_watermark", "", func(r *participant.Registration) { r.OwnWatermark = true })
+}
+
+func TestInvalidZoneIsRejectedBeforeAnyRequest(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("a request was sent") }))
+	defer server.Close()
+	err := participant.Register(t.Context(), nil, server.URL, "events", participant.Registration{Zone: "a,b"})
+	if err == nil || !strings.Contains(err.Error(), "zone") {
+		t.Errorf("error = %v", err)
+	}
+}
+
+func testAddedAfterAnUpgrade(t *testing.T, field, warning string, edit func(*participant.Registration)) {
 	for reason, status := range map[string]int{discovery.ReasonUnknownField: http.StatusBadRequest, discovery.ReasonUpgradePending: http.StatusConflict} {
 		t.Run(reason, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -78,7 +96,8 @@ func testAddedAfterAnUpgrade(t *testing.T, field, warning, broker string) {
 			defer nodes.Close()
 			r := participant.RegistrationFor(participant.ActionsOnly(&publisher{}), "http://events")
 			r.HTTP = participant.Endpoints{Prepare: "http://events/prepare", InDoubt: "http://events/in-doubt"}
-			r.Capabilities, r.Broker = []string{"tombstone"}, broker
+			r.Capabilities = []string{"tombstone"}
+			edit(&r)
 			if err := participant.KeepRegistered(ctx, nodes, "events", r, time.Millisecond, nil); !errors.Is(err, context.Canceled) {
 				t.Fatal(err)
 			}
@@ -90,7 +109,7 @@ func testAddedAfterAnUpgrade(t *testing.T, field, warning, broker string) {
 			if first := string(registry.accepted[0]); !strings.Contains(first, "in_doubt") || !strings.Contains(first, "broker-1") {
 				t.Errorf("more than the field was omitted: %s", first)
 			}
-			if n := strings.Count(log.String(), warning); n != 1 {
+			if n := strings.Count(log.String(), warning); warning != "" && n != 1 {
 				t.Errorf("%d warnings: %s", n, &log)
 			}
 		})

@@ -95,7 +95,7 @@ func (g *Registrar) Run(ctx context.Context) error {
 		case g.accepted.Named:
 			interval = min(interval, g.renewAfter)
 		}
-		if g.accepted.Reduced || g.accepted.Older {
+		if g.accepted.Reduced || g.accepted.Older || g.accepted.Plain {
 			interval = min(interval, soon)
 		}
 		select {
@@ -213,8 +213,8 @@ func (g *Registrar) maintain(ctx context.Context) error {
 		return g.register(ctx)
 	case resend:
 		accepted, err = g.current.registerCompatible(ctx, g.nodes, g.service, now)
-	case g.accepted.Older && !now.Draining: // everything else is in place
-		if accepted, err = g.current.registerOnce(ctx, g.nodes, g.service); registry.RejectsModeOrType(err) {
+	case (g.accepted.Older || g.accepted.Plain) && !now.Draining: // everything else is in place
+		if accepted, err = g.current.addMissing(ctx, g.nodes, g.service, g.accepted); registry.RejectsModeOrType(err) {
 			return nil
 		}
 	default:

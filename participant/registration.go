@@ -3,8 +3,11 @@ package participant
 import (
 	"context"
 	"maps"
+	"os"
 	"slices"
 	"strings"
+
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // Registration is the body of PUT /v1/services/{name}.
@@ -34,6 +37,14 @@ type Registration struct {
 	Instance string `json:"instance,omitempty"`
 	// Exclusive makes the coordinator call one instance at a time, and keep the others as standbys.
 	Exclusive bool `json:"exclusive,omitempty"`
+	// Zone is where this instance runs. A node prefers the healthy instances that have its own --zone. RegistrationFor
+	// takes it from ASSENT_ZONE. It is omitted while the coordinator is too old to support it.
+	Zone string `json:"zone,omitempty"`
+
+	// OwnWatermark declares that Call.ForgottenBelow is stored for this service alone, and applied only to its records.
+	// Once all instances declare that, deleting them no longer waits for the work of other services. A Participant
+	// declares it. It is omitted while the coordinator is too old to support it.
+	OwnWatermark bool `json:"own_watermark,omitempty"`
 
 	// Operations declares the service's operations by the "op" of their payloads, so that the coordinator
 	// derives their lock keys.
@@ -118,6 +129,7 @@ type RegistrationLimits struct {
 func (p *Participant) Registration(baseURL string) Registration {
 	r := RegistrationFor(p, baseURL)
 	r.Limits = &RegistrationLimits{MaxInFlight: p.cfg.Limits.MaxInFlight}
+	r.OwnWatermark = true // see backend/scope.go
 	if p.executor == nil {
 		r.HTTP.Execute = ""
 	}
@@ -141,7 +153,7 @@ func (p *Participant) Registration(baseURL string) Registration {
 // Cluster(ctx) (string, error), it is registered only with the cluster that the method returns, if any.
 func RegistrationFor(resource Resource, baseURL string) Registration {
 	base := strings.TrimRight(baseURL, "/")
-	r := Registration{Identity: identityOf(resource)}
+	r := Registration{Identity: identityOf(resource), Zone: input.Value(os.Getenv("ASSENT_ZONE"))}
 	if _, only := resource.(actionsOnly); !only {
 		r.HTTP = Endpoints{
 			Prepare: base + "/prepare", Commit: base + "/commit",

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"strings"
@@ -50,6 +51,7 @@ func (c *serveCmd) startAgents(ctx context.Context, agents nodeAgents, self stri
 		case s.Coordinator == "":
 			s.Coordinator = self
 		}
+		s.Zone = cmp.Or(strings.TrimSpace(s.Zone), c.Zone)
 		process := agent.Process{Registry: registry, Private: c.Identities != "", Logger: log, Guard: traced(guards[i], s.Service, here.Tracer)}
 		running.Go(func() {
 			agents[i].Run(ctx, process, func(a *agent.Server) (detach func()) {

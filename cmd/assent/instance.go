@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -44,6 +45,12 @@ func instanceRows(w io.Writer, s *rest.Service) {
 	if s.Exclusive {
 		row(w, "EXCLUSIVE", "calls go to one instance at a time")
 	}
+	if len(s.Instances) == 0 {
+		optional(w, "ZONE", s.Zone)
+	}
+	if s.OwnWatermark {
+		row(w, "WATERMARK", "its own: deleting old records does not wait for other services")
+	}
 	if s.OperationsVersion > 0 {
 		version := fmt.Sprint("version ", s.OperationsVersion)
 		if s.OperationsPending {
@@ -58,7 +65,14 @@ func instancesText(out io.Writer, s *rest.Service) {
 		return
 	}
 	fmt.Fprintln(out)
-	w := table(out, "INSTANCE", "ADDRESS", "RENEWED", "OPERATIONS", "HEALTH")
+	zoned := slices.ContainsFunc(s.Instances, func(v rest.Instance) bool { return v.Zone != "" })
+	columns := func(name, zone string, others ...string) []string {
+		if zoned {
+			return append([]string{name, zone}, others...)
+		}
+		return append([]string{name}, others...)
+	}
+	w := table(out, columns("INSTANCE", "ZONE", "ADDRESS", "RENEWED", "OPERATIONS", "HEALTH")...)
 	for _, v := range s.Instances {
 		renewed, operations, health := "", "", "no failure"
 		if !v.RenewedAt.IsZero() {
@@ -73,7 +87,7 @@ func instancesText(out io.Writer, s *rest.Service) {
 		if since := v.Health.FailingSince; !since.IsZero() {
 			health = "FAILING since " + since.Format(time.RFC3339) + ": " + v.Health.LastError
 		}
-		row(w, v.Name, v.Address, renewed, operations, health)
+		row(w, columns(v.Name, v.Zone, v.Address, renewed, operations, health)...)
 	}
 	_ = w.Flush() // writes to a buffer, so it cannot fail
 }

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -41,6 +42,27 @@ actions:
 	o.says("service get bank", exitOK, "OPERATIONS version", "debit account: integer account/{account}, rates (shared)", "reset - the whole service", "book (action) room: string room/{room}", "current")
 	o.says("service remove-instance bank pod:2", exitRefused, "LAST_INSTANCE")
 	o.says("service remove-instance bank other", exitRefused, "NOT_FOUND")
+}
+
+func TestCallsGoToTheInstanceInTheNodesZone(t *testing.T) {
+	url, _ := serving(t, "--shards", "1", "--zone", "EU-1a")
+	o := operator{t, url}
+	calls := map[string]*atomic.Int32{"eu-1a": {}, "us-1": {}}
+	for zone, count := range calls {
+		mail := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { count.Add(1) }))
+		defer mail.Close()
+		o.says("service put mail --own-watermark --instance in-"+zone+" --zone "+zone+" --action send="+mail.URL, exitOK)
+	}
+	o.says("service get mail", exitOK, "INSTANCE ZONE ADDRESS", "in-us-1 us-1 http:", "WATERMARK its own")
+	o.says("service put mail --zone a,b --action send=http://127.0.0.1:1/", exitRefused, "INVALID_SERVICE")
+	const messages = 12
+	for range messages {
+		o.submits(`--op mail/send=1`, exitOK)
+	}
+	awaitBody(t, url+"/v1/services/mail", func(string) bool { return calls["eu-1a"].Load()+calls["us-1"].Load() >= messages })
+	if far := calls["us-1"].Load(); far > 0 {
+		t.Errorf("%d calls went to the far instance", far)
+	}
 }
 
 func TestFailingInstanceIsReported(t *testing.T) {

@@ -57,6 +57,9 @@ type servicePutCmd struct {
 	Operations string `placeholder:"FILE" help:"YAML or JSON file that declares the service's operations, and the parameters and locks of its actions."`
 	Instance   string `placeholder:"NAME" help:"Register one named instance instead of the nameless one. It expires unless it renews itself or is the last."`
 	Exclusive  bool   `help:"Send calls to only one instance at a time."`
+	Zone       string `placeholder:"NAME" help:"Zone in which the instance runs. A node prefers the healthy instances in its own zone."`
+
+	OwnWatermark bool `help:"The service applies forgotten_below only to its own records, so that need not wait for other services."`
 
 	actionFlags
 }
@@ -91,7 +94,7 @@ func (c *servicePutCmd) Run(ctx context.Context, std *streams) error {
 		Actions:      actions,
 		HTTP:         rest.HTTPEndpoints{Prepare: c.Prepare, Commit: c.Commit, Rollback: c.Rollback, Status: c.Status, Execute: c.Execute, InDoubt: c.InDoubt, Vote: c.Vote, Batch: c.Batch},
 		Capabilities: c.Capability, Resources: c.Resource, Isolation: c.Isolation, RequireKeys: c.RequireKeys, LockPartitions: c.LockPartitions,
-		Instance: c.Instance, Exclusive: c.Exclusive,
+		Instance: c.Instance, Exclusive: c.Exclusive, Zone: c.Zone, OwnWatermark: c.OwnWatermark,
 		Limits: rest.ServiceLimits{
 			PrepareTimeout: rest.NonZero(c.PrepareTimeout),
 			FinishTimeout:  rest.NonZero(c.FinishTimeout),

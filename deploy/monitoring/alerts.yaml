@@ -99,6 +99,14 @@ groups:
           summary: "A check at {{ $labels.service }} keeps failing"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckfailing
 
+      - alert: AssentCleanupHeld
+        expr: sum by (job, cluster, service) (assent_service_cleanup_held_records) >= 500000
+        for: 15m
+        labels: {severity: warning, finding: cleanup_held}
+        annotations:
+          summary: "An old transaction keeps {{ $labels.service }} from deleting its records"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcleanupheld
+
       - alert: AssentCheckStarved
         expr: max by (job, cluster, service) (assent_service_checks_starved) > 0
         labels: {severity: warning, finding: check_starved}

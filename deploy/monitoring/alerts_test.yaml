@@ -760,6 +760,23 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckfailing
       - {alertname: AssentCheckFailing, eval_time: 6m, exp_alerts: []}
 
+  - name: a clean-up is held
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_cleanup_held_records{cluster="a", instance="a1", service="bank"}', values: 300000x15 0}
+      - {series: 'assent_service_cleanup_held_records{cluster="a", instance="a2", service="bank"}', values: 300000x16}
+      - {series: 'assent_service_cleanup_held_records{cluster="b", instance="b1", service="bank"}', values: 300000x16}
+    alert_rule_test:
+      - {alertname: AssentCleanupHeld, eval_time: 14m, exp_alerts: []}
+      - alertname: AssentCleanupHeld
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: cleanup_held, severity: warning, service: bank}
+            exp_annotations:
+              summary: "An old transaction keeps bank from deleting its records"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcleanupheld
+      - {alertname: AssentCleanupHeld, eval_time: 16m, exp_alerts: []}
+
   - name: checks starve behind a pooler
     interval: 1m
     input_series:

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -145,6 +146,7 @@ func (a *Agent) requestComparison(ctx context.Context) {
 func (a *Agent) registration() participant.Registration {
 	r := a.backend.Registration(a.baseURL)
 	r.Instance, r.RequireKeys = a.settings.Instance, a.settings.RequireKeys
+	r.Zone = strings.TrimSpace(a.settings.Zone)
 	r.Limits = a.settings.limits()
 	r.HTTP.Batch = a.baseURL + "/batch" // also for a backend that has only actions
 	if a.settings.NoBatch {

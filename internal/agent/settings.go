@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/protocol/zone"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -35,6 +36,7 @@ type Settings struct {
 	FinishOnly bool `kong:"-" json:"-"`
 
 	Instance       string        `group:"registration" placeholder:"NAME" help:"Name of this instance, among the agents that serve the same service (default: the host and port at which it is reached)."`
+	Zone           string        `group:"registration" env:"ASSENT_ZONE" placeholder:"NAME" help:"Zone in which this agent runs. A node prefers the healthy instances in its own zone (default: inside a node, the node's)."`
 	RequireKeys    bool          `group:"registration" only:"branches" help:"Reject operations that declare no lock key."`
 	MaxInFlight    int           `group:"registration" default:"64" help:"Maximum number of concurrent calls from the coordinator."`
 	NoBatch        bool          `group:"registration" help:"Receive each call in a request of its own, instead of several in one."`
@@ -71,6 +73,9 @@ func (s *Settings) Validate() error {
 	}
 	if s.Instance != "" && !validInstance.MatchString(s.Instance) {
 		return fmt.Errorf("--instance is %.140q: use 1 to 128 letters, digits and the characters . _ - :, starting with a letter or digit", s.Instance)
+	}
+	if err := zone.Check(s.Zone); err != nil {
+		return fmt.Errorf("--zone: %w", err)
 	}
 	return s.Check()
 }

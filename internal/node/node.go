@@ -159,6 +159,7 @@ func (m *Node) assemble() error {
 	calls := rmhttp.New(c.Calls)
 	countBatches(c.Registry, calls)
 	c.Queue.Renewed = m.instanceRenewed
+	c.Queue.Zone = c.Zone
 	c.Cluster.Services = reach.NewMonitor(calls, m.Agents.Serves)
 	m.caller = queue.New(c.Queue, m.Agents, c.Cluster.Services) // the first transport that reaches a service is used
 	if err := m.setUpCluster(); err != nil {

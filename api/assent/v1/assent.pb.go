@@ -4894,7 +4894,13 @@ type PutServiceRequest struct {
 	Operations map[string]*Declaration `protobuf:"bytes,13,rep,name=operations,proto3" json:"operations,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Names the message broker behind a service that has only actions: up to 128 printable ASCII
 	// characters without spaces. Another name is rejected with IDENTITY_MISMATCH until AcceptBroker.
-	Broker        string `protobuf:"bytes,14,opt,name=broker,proto3" json:"broker,omitempty"`
+	Broker string `protobuf:"bytes,14,opt,name=broker,proto3" json:"broker,omitempty"`
+	// Where the instance runs: up to 63 bytes of letters, digits, spaces, "-", "_" and ".". A node
+	// prefers the healthy instances in its own zone. Absent: unknown.
+	Zone string `protobuf:"bytes,15,opt,name=zone,proto3" json:"zone,omitempty"`
+	// The instance applies forgotten_below only to the records of this service. Once all instances
+	// do, that watermark no longer waits for other services.
+	OwnWatermark  bool `protobuf:"varint,16,opt,name=own_watermark,proto3" json:"own_watermark,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5025,6 +5031,20 @@ func (x *PutServiceRequest) GetBroker() string {
 		return x.Broker
 	}
 	return ""
+}
+
+func (x *PutServiceRequest) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
+func (x *PutServiceRequest) GetOwnWatermark() bool {
+	if x != nil {
+		return x.OwnWatermark
+	}
+	return false
 }
 
 // The parameters of an operation, and the locks that the coordinator derives from them.
@@ -5466,7 +5486,11 @@ type Service struct {
 	// uses one holds the locks of its current declaration. Only GetService sets it.
 	UnchangedOperations []string `protobuf:"bytes,22,rep,name=unchanged_operations,proto3" json:"unchanged_operations,omitempty"`
 	// The message broker behind the service; empty if no instance has named one.
-	Broker        string `protobuf:"bytes,23,opt,name=broker,proto3" json:"broker,omitempty"`
+	Broker string `protobuf:"bytes,23,opt,name=broker,proto3" json:"broker,omitempty"`
+	// The zone of the nameless instance, or else of the latest. Absent: unknown.
+	Zone string `protobuf:"bytes,24,opt,name=zone,proto3" json:"zone,omitempty"`
+	// All its instances have registered with own_watermark.
+	OwnWatermark  bool `protobuf:"varint,25,opt,name=own_watermark,proto3" json:"own_watermark,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5662,6 +5686,20 @@ func (x *Service) GetBroker() string {
 	return ""
 }
 
+func (x *Service) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
+func (x *Service) GetOwnWatermark() bool {
+	if x != nil {
+		return x.OwnWatermark
+	}
+	return false
+}
+
 // One of the processes that serve a service.
 type Instance struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5678,7 +5716,9 @@ type Instance struct {
 	// Its declarations differ from those that the service shows.
 	Outdated bool `protobuf:"varint,6,opt,name=outdated,proto3" json:"outdated,omitempty"`
 	// How it has been responding.
-	Health        *InstanceHealth `protobuf:"bytes,7,opt,name=health,proto3" json:"health,omitempty"`
+	Health *InstanceHealth `protobuf:"bytes,7,opt,name=health,proto3" json:"health,omitempty"`
+	// Where it runs. Absent: unknown.
+	Zone          string `protobuf:"bytes,8,opt,name=zone,proto3" json:"zone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5760,6 +5800,13 @@ func (x *Instance) GetHealth() *InstanceHealth {
 		return x.Health
 	}
 	return nil
+}
+
+func (x *Instance) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
 }
 
 // How an instance has responded to the coordinator's calls.
@@ -8512,7 +8559,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\bLockWait\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\tR\x04mode\x12\x10\n" +
-	"\x03for\x18\x03 \x03(\tR\x03for\"\x89\x06\n" +
+	"\x03for\x18\x03 \x03(\tR\x03for\"\xc3\x06\n" +
 	"\x11PutServiceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x04http\x18\x02 \x01(\v2\x18.assent.v1.HttpEndpointsR\x04http\x12\x1c\n" +
@@ -8530,7 +8577,9 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\n" +
 	"operations\x18\r \x03(\v2,.assent.v1.PutServiceRequest.OperationsEntryR\n" +
 	"operations\x12\x16\n" +
-	"\x06broker\x18\x0e \x01(\tR\x06broker\x1aM\n" +
+	"\x06broker\x18\x0e \x01(\tR\x06broker\x12\x12\n" +
+	"\x04zone\x18\x0f \x01(\tR\x04zone\x12$\n" +
+	"\rown_watermark\x18\x10 \x01(\bR\rown_watermark\x1aM\n" +
 	"\fActionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
 	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\x1aU\n" +
@@ -8575,7 +8624,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\rServiceLimits\x12$\n" +
 	"\rmax_in_flight\x18\x01 \x01(\rR\rmax_in_flight\x12C\n" +
 	"\x0fprepare_timeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x0fprepare_timeout\x12A\n" +
-	"\x0efinish_timeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0efinish_timeout\"\xc3\t\n" +
+	"\x0efinish_timeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0efinish_timeout\"\xfd\t\n" +
 	"\aService\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x04http\x18\x02 \x01(\v2\x18.assent.v1.HttpEndpointsR\x04http\x12\x1c\n" +
@@ -8606,13 +8655,15 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x12operations_version\x18\x14 \x01(\x04R\x12operations_version\x12.\n" +
 	"\x12operations_pending\x18\x15 \x01(\bR\x12operations_pending\x122\n" +
 	"\x14unchanged_operations\x18\x16 \x03(\tR\x14unchanged_operations\x12\x16\n" +
-	"\x06broker\x18\x17 \x01(\tR\x06broker\x1aM\n" +
+	"\x06broker\x18\x17 \x01(\tR\x06broker\x12\x12\n" +
+	"\x04zone\x18\x18 \x01(\tR\x04zone\x12$\n" +
+	"\rown_watermark\x18\x19 \x01(\bR\rown_watermark\x1aM\n" +
 	"\fActionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
 	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\x1aU\n" +
 	"\x0fOperationsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
-	"\x05value\x18\x02 \x01(\v2\x16.assent.v1.DeclarationR\x05value:\x028\x01\"\x9f\x02\n" +
+	"\x05value\x18\x02 \x01(\v2\x16.assent.v1.DeclarationR\x05value:\x028\x01\"\xb3\x02\n" +
 	"\bInstance\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12:\n" +
@@ -8626,7 +8677,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"operations\x18\x05 \x03(\tR\n" +
 	"operations\x12\x1a\n" +
 	"\boutdated\x18\x06 \x01(\bR\boutdated\x121\n" +
-	"\x06health\x18\a \x01(\v2\x19.assent.v1.InstanceHealthR\x06health\"r\n" +
+	"\x06health\x18\a \x01(\v2\x19.assent.v1.InstanceHealthR\x06health\x12\x12\n" +
+	"\x04zone\x18\b \x01(\tR\x04zone\"r\n" +
 	"\x0eInstanceHealth\x12@\n" +
 	"\rfailing_since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\rfailing_since\x12\x1e\n" +
 	"\n" +

@@ -221,7 +221,7 @@ func (l *lane) write(ctx context.Context, batch []*job) bool {
 		finish(waiting, nil)
 		if l.markers.count() > manyMarkers/laneCount {
 			l.markersWarning.Do(func() {
-				l.log.Warn("markers are accumulating in memory; an old message of this service that is failing or delayed prevents their deletion")
+				l.log.Warn("markers are accumulating in memory; if an old transaction holds back their deletion, assent status names it")
 			})
 		}
 		return true

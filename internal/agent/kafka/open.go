@@ -43,6 +43,7 @@ type backend struct {
 func (b backend) Registration(baseURL string) participant.Registration {
 	r := b.Publisher.Registration(baseURL)
 	r.Exclusive = true
+	r.OwnWatermark = true // services that share a marker topic have one identity, and still wait for each other
 	return r
 }
 

@@ -133,7 +133,9 @@ func (d *database) Identity() string { return d.fence.Identity() }
 
 // Registration implements agent.Backend.
 func (d *database) Registration(baseURL string) participant.Registration {
-	return participant.RegistrationFor(d, baseURL)
+	r := participant.RegistrationFor(d, baseURL)
+	r.OwnWatermark = true // see scope
+	return r
 }
 
 // Close implements agent.Backend.

@@ -74,6 +74,7 @@ func (v *Service) inheritIdentity(old *Service) bool {
 func (r *reader) putBroker() *Service {
 	v := r.urls(r.instance())
 	v.Broker = r.string()
+	r.traits(v)
 	return v
 }
 

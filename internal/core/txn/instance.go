@@ -130,6 +130,8 @@ func (v *Service) setInstances(list []*Service) {
 	v.Actions = primary.Actions
 	v.VoteURL = primary.VoteURL
 	v.BatchURL = primary.BatchURL
+	v.Zone = primary.Zone
+	v.OwnWatermark = !slices.ContainsFunc(list, func(o *Service) bool { return !o.OwnWatermark })
 	v.Instance = ""
 	v.Instances = list
 	if len(list) == 1 && primary.Instance == "" {

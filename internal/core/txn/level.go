@@ -79,6 +79,8 @@ const (
 	LevelRefusalCodes = 13
 	// LevelZones adds the zone of a member.
 	LevelZones = LevelRefusalCodes
+	// LevelInstanceTraits adds the zone of an instance, and whether it has its own watermark; see instance_traits.go.
+	LevelInstanceTraits = LevelRefusalCodes
 
 	levelTop = LevelRefusalCodes // the highest in this source; a binary may support less, see Level
 )

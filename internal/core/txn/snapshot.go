@@ -26,7 +26,7 @@ import (
 //	12  labels, keys, the numbers of forgotten transactions, own branches, and vote and batch URLs
 //	13  everything in LevelRestored, LevelCommute, LevelOutbox and LevelIdempotency
 //	14  the verified runs and lost commits of services, and local commits
-//	15  the codes of refusals, and the zones of members
+//	15  the codes of refusals, the zones of members, and the traits of instances
 //
 // Versions 1 and 2 are read but never written. Each later version is written until the log's level allows the
 // next, so that a member running the previous release can read the snapshot and hashes the same bytes.
@@ -108,6 +108,8 @@ func (s *State) appendHead(dst []byte, shared *sharedPayloads) []byte {
 	dst = uv(dst, uint64(len(services)))
 	for _, v := range services {
 		switch {
+		case s.level >= LevelInstanceTraits:
+			dst = appendTraits(appendVerification(appendServiceWithBroker(dst, v), &v.Verification), v)
 		case s.level >= LevelLostCommits:
 			dst = appendVerification(appendServiceWithBroker(dst, v), &v.Verification)
 		case s.level >= LevelOutbox:
@@ -646,8 +648,10 @@ func (r *reader) registration(version byte) func() *Service {
 		return r.serviceWithURLs
 	case snapshotVersion13:
 		return r.serviceWithBroker
+	case snapshotVersion14:
+		return r.serviceWithVerification
 	}
-	return r.serviceWithVerification
+	return r.serviceWithTraits
 }
 
 func (s *State) restoreEnded(version byte, r *reader) *Txn {

@@ -29,6 +29,8 @@ const (
 	tagComparedAborted
 	tagAbortCode
 	tagMemberZone
+	tagServiceZone
+	tagServiceOwnWatermark
 )
 
 // tags has the record that each field belongs to, as in kindNames, and the level that it requires. Wrappers such
@@ -42,6 +44,9 @@ var tags = map[tag]struct {
 	tagComparedAborted: {"COMPARED", LevelLocalCommit},
 	tagAbortCode:       {"ABORT", LevelRefusalCodes},
 	tagMemberZone:      {"PUT_MEMBER", LevelZones},
+
+	tagServiceZone:         {"PUT_SERVICE", LevelInstanceTraits},
+	tagServiceOwnWatermark: {"PUT_SERVICE", LevelInstanceTraits},
 }
 
 type field struct {

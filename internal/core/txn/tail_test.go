@@ -16,7 +16,7 @@ func level12OfEach() [][]byte {
 func level13OfEach() [][]byte {
 	return [][]byte{
 		AppendLevel(nil, LevelRefusalCodes), AppendAbort(nil, AbortCmd{Code: "sold_out"}),
-		AppendPutMember(nil, &Member{ID: "n1@1", Name: "n1", Zone: "a"}),
+		AppendPutMember(nil, &Member{ID: "n1@1", Name: "n1", Zone: "a"}), bankAt("a", withTraits("z1")),
 	}
 }
 

@@ -312,6 +312,12 @@ type Service struct {
 	// Broker names the message broker behind the service, or is empty; see broker.go.
 	Broker string
 
+	// Zone is where the instance runs, or empty. A service's own entry has that of the instance whose URLs it has.
+	Zone string
+	// OwnWatermark is true if the instance applies a watermark only to the records of this service. In a service's own
+	// entry, it is true if all instances do.
+	OwnWatermark bool
+
 	// Apply sets the fields below.
 
 	// AwaitsBroker is true if an operator has accepted Broker, and no instance has registered with it since.

@@ -21,6 +21,7 @@ const (
 	withLevel11 = "-level11" // store a lock mode that they do not know, or ignore a broker
 	withKey     = "-key"     // drop an idempotency key
 	withDecider = "-decider" // drop decided_by, and commit without the client
+	withTraits  = "-traits"  // drop the zone of an instance, and its own watermark
 )
 
 // The calls that a transaction's home shard executes.
@@ -100,6 +101,7 @@ var (
 // The calls that shard 0 executes, which holds the registry and the member table.
 var (
 	putServiceCall = driverCall("put-service", (*driver.Driver).PutService).clientWrite().
+			variant(withTraits, (*wire.ServiceSpec).NeedsLevel13).
 			variant(withLevel11, (*wire.ServiceSpec).NeedsLevel11).
 			variant(withLevel10, (*wire.ServiceSpec).NeedsLevel10).
 			variant(withLevel9, (*wire.ServiceSpec).NeedsLevel9).

@@ -87,6 +87,7 @@ func TestEveryPeerCallHasAPinnedFormat(t *testing.T) {
 	pinned["submit-key"], pinned["begin-key"], pinned["search-key"] = true, true, true
 	pinned["submit-decider"] = true
 	pinned["put-service-level11"] = true
+	pinned["put-service-traits"] = true
 	delete(pinned, "file")
 	delete(pinned, "numbers")
 	if answered := slices.Sorted(maps.Keys((&Cluster{}).Handlers())); !slices.Equal(answered, slices.Sorted(maps.Keys(pinned))) {

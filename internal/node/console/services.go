@@ -33,6 +33,7 @@ var serviceKinds = map[findings.Kind]string{
 	findings.MessageFailing:    "Messages failing",
 	findings.OutboxFilling:     "Outbox filling",
 	findings.BrokerUnconfirmed: "Broker unconfirmed",
+	findings.CleanupHeld:       "Clean-up held",
 	findings.CheckFailing:      "Checks failing",
 	findings.AgentDown:         "Agent down",
 	findings.Orphan:            "Has orphans",

@@ -67,7 +67,7 @@ func (m *checkReminders) due(r *runner, id txnid.ID) (*rm.Call, rm.Endpoint) {
 	if e == nil || e.service.Identity == "" || time.Since(last.at) < reminderInterval {
 		return nil, rm.Endpoint{}
 	}
-	forgotten := r.forgotten(&shard.Call{Phase: shard.PhaseDo, Service: b.Service, Forgotten: st.ForgottenActions(b.Service)}, e.service.Identity)
+	forgotten := r.forgotten(e.service, ofActions, st.ForgottenActions(b.Service)).From
 	if !last.forgotten.Less(forgotten) {
 		return nil, rm.Endpoint{}
 	}

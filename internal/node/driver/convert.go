@@ -218,6 +218,7 @@ func (d *Driver) service(spec *wire.ServiceSpec) (*txn.Service, error) {
 		Actions:          serviceActions(spec.Actions),
 		InDoubtURL:       spec.InDoubtURL, VoteURL: spec.VoteURL, BatchURL: spec.BatchURL,
 		Instance: spec.Instance, Exclusive: spec.Exclusive, Operations: encodeDeclarations(spec.Declarations()),
+		Zone: spec.Zone, OwnWatermark: spec.OwnWatermark,
 	}
 	if spec.Capabilities == nil {
 		v.Capabilities = txn.Tombstone
@@ -269,6 +270,7 @@ func describeSettings(s *txn.Service) wire.Service {
 			Resources: s.Resources, Isolation: "coordinator", RequireKeys: s.RequireKeys, LockPartitions: max(s.Partitions, 1), MaxInFlight: int(s.MaxInFlight), Identity: s.Identity, Broker: s.Broker,
 			PrepareTimeout: time.Duration(s.PrepareTimeoutMs) * time.Millisecond, FinishTimeout: time.Duration(s.FinishTimeoutMs) * time.Millisecond,
 			Actions: describeActions(s.Actions), InDoubtURL: s.InDoubtURL, VoteURL: s.VoteURL, BatchURL: s.BatchURL, Exclusive: s.Exclusive,
+			Zone: s.Zone, OwnWatermark: s.OwnWatermark,
 		},
 		Generation: s.Generation, State: "active", Registered: unixMs(s.RegisteredMs), Updated: unixMs(s.UpdatedMs),
 		OperationsVersion: s.Version, OperationsPending: !s.Settled(), BrokerUnconfirmed: s.BrokerUnconfirmed(),

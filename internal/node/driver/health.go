@@ -28,4 +28,5 @@ func (d *Driver) addHealth(u *wire.Use, sh *shard.Shard, at uint32, service stri
 		QueuedMessages: h.QueuedMessages, OutboxPercent: h.OutboxPercent, FailingChecks: h.FailingChecks, ChecksFailingSince: unixMs(h.ChecksFailingMs),
 	}
 	u.Health.Outbox, _ = sh.State().MailAt(service)
+	u.Health.Cleanup = d.runners[at].heldCleanup(service)
 }

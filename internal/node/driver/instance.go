@@ -12,6 +12,7 @@ import (
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/protocol/zone"
 )
 
 // RenewInstance reports that a named instance is alive, and returns when it should renew next. It fails with
@@ -40,6 +41,7 @@ func describeInstances(out *wire.Service, v *txn.Service) {
 	names := slices.Sorted(maps.Keys(declared.Operations))
 	for _, instance := range v.Instances {
 		shown := wire.Instance{Name: cmp.Or(instance.Instance, wire.Nameless), Address: instance.CommitURL, Updated: unixMs(instance.UpdatedMs), Operations: names}
+		shown.Zone = instance.Zone
 		if shown.Address == "" && len(instance.Actions) > 0 {
 			shown.Address = instance.Actions[0].DoURL
 		}
@@ -56,7 +58,8 @@ func (d *Driver) instanceEndpoints(v *txn.Service) (list []rm.Instance) {
 	for _, instance := range v.Instances {
 		own := *instance
 		own.Generation, own.Capabilities, own.MaxInFlight, own.PrepareTimeoutMs, own.FinishTimeoutMs = v.Generation, v.Capabilities, v.MaxInFlight, v.PrepareTimeoutMs, v.FinishTimeoutMs
-		list = append(list, rm.Instance{Name: cmp.Or(instance.Instance, wire.Nameless), Endpoint: d.endpoint(&own)})
+		name := cmp.Or(instance.Instance, wire.Nameless)
+		list = append(list, rm.Instance{Name: name, Zone: zone.Key(instance.Zone), Endpoint: d.endpoint(&own)})
 	}
 	return list
 }

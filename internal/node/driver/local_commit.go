@@ -77,14 +77,9 @@ func markOf(reg *registry, v *shard.View) string {
 	return localcommit.Mark(check.Act.Name, v.Txn.ID.String(), e.service.Identity, localcommit.Scope(check.Service, v.MarkToken))
 }
 
-// completeLocalCheck adds what an agent needs to delete old marks without hiding lost commits. Package lostcommits knows
-// one watermark for each service and shard, so a check's must hold for prepared branches too.
-func (r *runner) completeLocalCheck(out *rm.Call) {
+// completeLocalCheck adds what an agent needs to delete old marks without hiding lost commits.
+func completeLocalCheck(out *rm.Call) {
 	out.Operations = [][]byte{localcommit.Request{VerifiedRun: out.VerifiedRun}.Encode()}
-	asBranch := &shard.Call{Phase: shard.PhaseCommit, Service: out.Service, Forgotten: r.sh.State().ForgottenAt(out.Service)}
-	if below := r.forgotten(asBranch, out.Identity); below.Less(out.Forgotten) {
-		out.Forgotten = below
-	}
 }
 
 // readLocalCheck reinterprets the response to a do as that of an agent's check.

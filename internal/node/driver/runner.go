@@ -40,7 +40,10 @@ type runner struct {
 	wakeAtUs  int64                            // loop only: when the shard wants its next Tick
 	needed    needed                           // loop only
 	acts      needed                           // loop only: like needed, but for actions
-	reminders checkReminders                   // see check_reminder.go
+
+	heldCleanups heldCleanups // loop only
+
+	reminders checkReminders // see check_reminder.go
 
 	unhashed latestCapture
 	memory   memoryExchange
@@ -326,9 +329,11 @@ func (r *runner) call(c *shard.Call) {
 		return
 	}
 	done.Generation, done.MaxInFlight = e.service.Generation, e.service.MaxInFlight
+	forgotten := r.forgotten(e.service, recordsOf(c), c.Forgotten).From
+	r.countGrowth(e.service, c, forgotten)
 	out := &rm.Call{
 		Phase: phases[c.Phase], Cluster: r.d.cluster, Service: c.Service, Identity: e.service.Identity, Generation: c.Generation, Txn: c.ID, Branch: c.Branch + 1, Attempt: c.Attempt,
-		Term: c.Term, Shard: r.idx, Shards: r.d.cfg.Shards, Token: c.Token, Forgotten: r.forgotten(c, e.service.Identity), OnePhase: c.OnePhase, Own: c.Own,
+		Term: c.Term, Shard: r.idx, Shards: r.d.cfg.Shards, Token: c.Token, Forgotten: forgotten, OnePhase: c.OnePhase, Own: c.Own,
 		VerifiedRun: e.service.Verification.Run,
 		Operations:  c.Operations, Digest: c.Digest, First: c.First, Executed: c.Executed, Opened: c.Opened, Execution: c.Execution, TraceParent: c.TraceParent,
 		Action: c.Action, Result: c.Result, AfterCommit: c.AfterCommit, Timeouts: c.Timeouts, MayWait: c.MayWait,
@@ -343,7 +348,7 @@ func (r *runner) call(c *shard.Call) {
 	}
 	localCheck := c.LocalCheck
 	if localCheck {
-		r.completeLocalCheck(out)
+		completeLocalCheck(out)
 	}
 	traced := r.traceCall(out)
 	r.d.caller.Call(out, e.endpoint, func(res rm.Result) {

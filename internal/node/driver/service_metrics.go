@@ -33,6 +33,10 @@ var (
 	descChecksAge    = serviceDesc("failing_check_seconds", "How long the longest-failing check has been failing; 0 if there is none.")
 	descInstanceAge  = serviceDesc("failing_instance_seconds", "How long calls to the service's longest-failing instance have been failing; 0 if there is none.")
 
+	descCleanupAge = serviceDesc("cleanup_held_seconds",
+		"How far an old transaction holds the service's watermark behind its shard's; 0 if none does.")
+	descCleanupRecords = serviceDesc("cleanup_held_records", "Estimated records that the service keeps because its watermark is held.")
+
 	descPending = prometheus.NewDesc("assent_service_operations_pending", "1 while the latest version of the service's declared operations has not taken full effect, else 0.", []string{"service"}, nil)
 	descBroker  = prometheus.NewDesc("assent_service_broker_unconfirmed", "1 while an instance of the service has not named the service's broker, else 0.", []string{"service"}, nil)
 	descOrphans = prometheus.NewDesc("assent_service_orphans", "Prepared branches that the service lists and the sweep cannot finish. Only the leader of shard 0 counts them.", []string{"service"}, nil)
@@ -54,6 +58,8 @@ func (serviceCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck, descOutbox, descOutboxUsed, descMessages, descMessagesAge, descChecksAge, descInstanceAge, descPending, descBroker, descOrphans, descSweep, descDisabled, descUnsafe, descStarved, descLost, descSplit} {
 		ch <- d
 	}
+	ch <- descCleanupAge
+	ch <- descCleanupRecords
 }
 
 // Collect implements prometheus.Collector.
@@ -95,6 +101,9 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		starved[service] = 1
 	}
 	healthy := func(s wire.Service) bool {
+		if s.Health.Cleanup.Behind > 0 {
+			return false
+		}
 		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+s.Health.FailingChecks+swept.Counts[s.Name]+disabled[s.Name] == 0 && unlisted[s.Name].IsZero() &&
 			lost[s.Name]+split[s.Name]+unsafe[s.Name]+starved[s.Name] == 0 && !s.OperationsPending && !s.BrokerUnconfirmed && n.instanceFailingSince(s.Name).IsZero() &&
 			uncleaned[s.Name].IsZero()
@@ -133,6 +142,8 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descMessagesAge, secondsSince(h.MessagesFailingSince))
 		gauge(descChecksAge, secondsSince(h.ChecksFailingSince))
 		gauge(descInstanceAge, secondsSince(n.instanceFailingSince(s.Name)))
+		gauge(descCleanupAge, h.Cleanup.Behind.Seconds())
+		gauge(descCleanupRecords, float64(h.Cleanup.Records))
 		pending := 0.0
 		if s.OperationsPending {
 			pending = 1

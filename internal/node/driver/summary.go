@@ -64,7 +64,7 @@ func summarize(v *txn.Service, failing map[string]wire.InstanceHealth) wire.Serv
 		name := cmp.Or(instance.Instance, wire.Nameless)
 		health := failing[name]
 		out.Instances[i] = wire.Instance{
-			Name: name, Updated: unixMs(instance.UpdatedMs), Health: health,
+			Name: name, Updated: unixMs(instance.UpdatedMs), Health: health, Zone: instance.Zone,
 			Irreplaceable: !health.FailingSince.IsZero() && v.Irreplaceable(instance.Instance),
 		}
 	}

@@ -196,6 +196,13 @@ var cases = []struct {
 	{"an agent of an unknown broker", "warning broker_unconfirmed a", "nats:1", func(w *world) { w.a.Broker, w.a.BrokerUnconfirmed = "nats:1", true }},
 	{"an outbox below half", "", "", func(w *world) { w.a.Health.Outbox, w.a.Health.OutboxPercent = 49, 49 }},
 	{"an outbox at half", "warning outbox_filling a", "50% full", func(w *world) { w.a.Health.Outbox, w.a.Health.OutboxPercent = 50, 50 }},
+	{"a clean-up is a little behind", "", "", func(w *world) { w.a.Health.Cleanup.Behind = cleanupHeldAge - 1 }},
+	{"a clean-up is held", "notice cleanup_held a", "Transaction t1", func(w *world) {
+		w.a.Health.Cleanup = wire.HeldCleanup{Transaction: "t1", WaitsAt: "b", Behind: time.Hour, Records: 10, RecordsPerDay: 240}
+	}},
+	{"a held clean-up has grown", "warning cleanup_held a", "12000000 a day", func(w *world) {
+		w.a.Health.Cleanup = wire.HeldCleanup{Transaction: "t1", Behind: time.Hour, Records: manyHeldRecords, RecordsPerDay: 12_000_000}
+	}},
 	{"a check failed just now", "", "", func(w *world) { w.a.Health.FailingChecks, w.a.Health.ChecksFailingSince = 1, ago(checkFailureAge-1) }},
 	{"checks fail, other calls succeed", "warning check_failing a", "status 500", func(w *world) {
 		w.a.Health.FailingChecks, w.a.Health.ChecksFailingSince = 2, ago(checkFailureAge)

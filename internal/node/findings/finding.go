@@ -6,7 +6,8 @@
 //   - snapshot.go, cache.go: the cluster's state, gathered once for all callers
 //   - find.go: derives the findings from a snapshot, without a clock or I/O
 //   - services.go, instances.go, agents.go, messages.go, checks.go, sweep.go, hazards.go, restore.go, waits.go,
-//     disabled.go, lost_commits.go, cluster.go, lag.go, zones.go, nodes.go, overload.go, impaired.go, history.go: the rules for each subject
+//     disabled.go, lost_commits.go, cluster.go, lag.go, zones.go, nodes.go, overload.go,
+//     impaired.go, history.go, held_cleanup.go: the rules for each subject
 //   - advice.go: keeps remedies to commands that the cluster accepts
 //   - format.go: formats numbers and durations for sentences
 package findings
@@ -31,6 +32,7 @@ const (
 	BrokerUnconfirmed  Kind = "broker_unconfirmed"
 	CheckFailing       Kind = "check_failing"
 	CheckStarved       Kind = "check_starved"
+	CleanupHeld        Kind = "cleanup_held"
 	AgentDown          Kind = "agent_down"
 	Orphan             Kind = "orphan"
 	CommitsLost        Kind = "commits_lost"
@@ -84,6 +86,7 @@ var Alerts = map[Kind]string{
 	BrokerUnconfirmed:  "AssentBrokerUnconfirmed",
 	CheckFailing:       "AssentCheckFailing",
 	CheckStarved:       "AssentCheckStarved",
+	CleanupHeld:        "AssentCleanupHeld",
 	AgentDown:          "AssentAgentDown",
 	Orphan:             "AssentOrphanedBranch",
 	CommitsLost:        "AssentCommitsLost",

@@ -107,7 +107,8 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 	h, name := &v.Health, v.Name
 	f := Finding{
 		Kind: kind, Severity: Warning, Subject: name, Since: h.FailingSince, Said: h.LastError, NextTry: h.RetryAt, Outlook: keepsRetrying,
-		NotAffected: "Transactions that do not use " + name + ", unless they need a key that a blocked transaction holds. No decision is lost.",
+		NotAffected: "Transactions that do not use " + name + " still complete, unless they need a key that a blocked transaction holds. " +
+			"No decision is lost.",
 	}
 	if h.InDoubt > 0 {
 		f.Affected = append(f.Affected, transactions(h.InDoubt, "is", "are", "waiting for "+name+" to acknowledge the decision.", Filter{List: Transactions, Service: name, State: "in_doubt"}))
@@ -130,6 +131,7 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 	}
 	f.Affected = append(f.Affected, queuedMessages(v)...)
 	f.Affected = append(f.Affected, s.queuedBehindOnePhase(name, preparing.Transactions)...)
+	f.Affected = append(f.Affected, s.cleanupsHeldBy(name)...)
 	checks := s.checks[name]
 	if n := len(checks.Transactions); n > 0 {
 		f.Affected = append(f.Affected, transactions(n, "is", "are", "waiting for a check, with no timeout.", Filter{List: Transactions, Service: name, State: checks.Transactions[0].State}).lowerBoundIfMore(checks.NextPageToken))
@@ -237,6 +239,7 @@ func (s *Snapshot) unfinishedBranches(kind Kind, v *wire.Service, w *waits) Find
 		}
 	}
 	f.Affected = append(f.Affected, w.blockedBy(name, nil, ids)...)
+	f.Affected = append(f.Affected, s.cleanupsHeldBy(name)...)
 	f.Ways = append(configRemedies(rm.Cause(f.Said)), f.Ways...)
 	return f
 }

@@ -283,6 +283,7 @@ type Endpoint struct {
 // Instance is one of the processes that serve a service. Its limits are those of the service.
 type Instance struct {
 	Name string // never empty
+	Zone string // as zone.Key returns it; empty if unknown
 	Endpoint
 }
 

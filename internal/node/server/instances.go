@@ -76,6 +76,7 @@ func instancesJSON(list []wire.Instance) (out []rest.Instance) {
 	for _, v := range list {
 		out = append(out, rest.Instance{
 			Name: v.Name, Address: v.Address, UpdatedAt: rest.TimeOf(v.Updated), RenewedAt: rest.TimeOf(v.Renewed), Operations: v.Operations, Outdated: v.Outdated,
+			Zone:   v.Zone,
 			Health: rest.InstanceHealth{FailingSince: rest.TimeOf(v.Health.FailingSince), LastError: v.Health.LastError},
 		})
 	}
@@ -86,6 +87,7 @@ func instancesProto(list []wire.Instance) (out []*assentv1.Instance) {
 	for _, v := range list {
 		out = append(out, &assentv1.Instance{
 			Name: v.Name, Address: v.Address, UpdatedAt: timestamp(v.Updated), RenewedAt: timestamp(v.Renewed), Operations: v.Operations, Outdated: v.Outdated,
+			Zone:   v.Zone,
 			Health: &assentv1.InstanceHealth{FailingSince: timestamp(v.Health.FailingSince), LastError: utf8Only(v.Health.LastError)},
 		})
 	}

@@ -62,6 +62,7 @@ func putServiceBody(m *assentv1.PutServiceRequest) (*rest.PutServiceBody, error)
 		HTTP:      rest.HTTPEndpoints{Prepare: h.GetPrepare(), Commit: h.GetCommit(), Rollback: h.GetRollback(), Status: h.GetStatus(), Execute: h.GetExecute(), InDoubt: h.GetInDoubt(), Vote: h.GetVote(), Batch: h.GetBatch()},
 		Resources: m.GetResources(), RequireKeys: m.GetRequireKeys(), LockPartitions: m.GetLockPartitions(), Identity: m.GetIdentity(),
 		Instance: m.GetInstance(), Exclusive: m.GetExclusive(), Broker: m.GetBroker(),
+		Zone: m.GetZone(), OwnWatermark: m.GetOwnWatermark(),
 	}
 	var err error
 	if b.Actions, err = actionsBody(m.GetActions()); err != nil {
@@ -106,6 +107,7 @@ func serviceSpec(name string, b *rest.PutServiceBody) (wire.ServiceSpec, error) 
 		Resources: b.Resources, Capabilities: b.Capabilities, Isolation: b.Isolation, RequireKeys: b.RequireKeys, LockPartitions: b.LockPartitions, Identity: b.Identity,
 		PrepareTimeout: l.PrepareTimeout.Duration, FinishTimeout: l.FinishTimeout.Duration, Actions: actionSpecs(b.Actions), InDoubtURL: b.HTTP.InDoubt,
 		Instance: b.Instance, Exclusive: b.Exclusive, Broker: b.Broker, VoteURL: b.HTTP.Vote, BatchURL: b.HTTP.Batch,
+		Zone: strings.TrimSpace(b.Zone), OwnWatermark: b.OwnWatermark,
 	}
 	if err := addDeclarations(&s, b); err != nil {
 		return s, err
@@ -283,7 +285,7 @@ func serviceJSON(s *wire.Service) *rest.Service {
 		RegisteredAt: rest.TimeOf(s.Registered), UpdatedAt: rest.TimeOf(s.Updated), LockPartitions: s.LockPartitions, Identity: s.Identity, Broker: s.Broker,
 		Actions: actionsJSON(s.Actions), Instances: instancesJSON(s.Instances), Exclusive: s.Exclusive,
 		Operations: declarationsJSON(s.Operations), OperationsVersion: s.OperationsVersion, OperationsPending: s.OperationsPending,
-		UnchangedOperations: s.UnchangedOperations,
+		UnchangedOperations: s.UnchangedOperations, Zone: s.Zone, OwnWatermark: s.OwnWatermark,
 		Health: rest.ServiceHealth{
 			AnsweredAt: rest.TimeOf(s.Health.Answered), Failures: uint32(s.Health.Failures), FailingSince: rest.TimeOf(s.Health.FailingSince), LastError: s.Health.LastError,
 			InFlight: uint32(s.Health.InFlight), Waiting: uint32(s.Health.Waiting), RetryAt: rest.TimeOf(s.Health.RetryAt),
@@ -305,7 +307,7 @@ func serviceProto(s *wire.Service) *assentv1.Service {
 		RegisteredAt: timestamp(s.Registered), UpdatedAt: timestamp(s.Updated), LockPartitions: s.LockPartitions, Identity: s.Identity, Broker: s.Broker,
 		Actions: actionsProto(s.Actions), Instances: instancesProto(s.Instances), Exclusive: s.Exclusive,
 		Operations: declarationsProto(s.Operations), OperationsVersion: s.OperationsVersion, OperationsPending: s.OperationsPending,
-		UnchangedOperations: s.UnchangedOperations,
+		UnchangedOperations: s.UnchangedOperations, Zone: s.Zone, OwnWatermark: s.OwnWatermark,
 		Health: &assentv1.ServiceHealth{
 			AnsweredAt: timestamp(s.Health.Answered), Failures: uint32(s.Health.Failures), FailingSince: timestamp(s.Health.FailingSince),
 			LastError: utf8Only(s.Health.LastError), InFlight: uint32(s.Health.InFlight), Waiting: uint32(s.Health.Waiting), RetryAt: timestamp(s.Health.RetryAt),

@@ -19,6 +19,8 @@ type Instance struct {
 	Updated time.Time `json:"Updated"` // when its registration last changed
 	Renewed time.Time `json:"Renewed"` // when it last renewed with the current leader; zero if it has not
 
+	Zone string `json:"Zone,omitzero"` // empty if it has named none
+
 	// Operations are the sorted names of the operations that it declares. Outdated is true if its declarations
 	// differ from those that the service shows.
 	Operations []string `json:"Operations"`

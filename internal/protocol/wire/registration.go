@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/zone"
 )
 
 // Limits on a registration.
@@ -34,6 +35,9 @@ func (s *ServiceSpec) Check() error {
 	}
 	if err := CheckServiceName(s.Name); err != nil {
 		return reason.InField(err, "name")
+	}
+	if err := zone.Check(s.Zone); err != nil {
+		return reason.InField(reason.New(reason.InvalidService, "use the --zone of the nodes that are near it", "%v", err), "zone")
 	}
 	if s.Instance != "" {
 		if err := CheckInstanceName(s.Instance); err != nil {

@@ -33,7 +33,13 @@ type ServiceSpec struct {
 	Instance   string                 `json:"Instance,omitzero"`    // the instance that registers; empty for the nameless one
 	Exclusive  bool                   `json:"Exclusive,omitzero"`   // calls go to one instance at a time
 	Operations map[string]Declaration `json:"Operations,omitempty"` // by the "op" of the payload
+
+	Zone         string `json:"Zone,omitzero"`         // where the instance runs; may be empty
+	OwnWatermark bool   `json:"OwnWatermark,omitzero"` // a watermark applies only to the records of this service
 }
+
+// NeedsLevel13 reports whether the registration has a field that versions below log level 13 would drop.
+func (s *ServiceSpec) NeedsLevel13() bool { return s.Zone != "" || s.OwnWatermark }
 
 // NeedsLevel10 reports whether the registration has a field that versions below log level 10 would drop.
 func (s *ServiceSpec) NeedsLevel10() bool { return s.VoteURL != "" || s.BatchURL != "" }
@@ -95,6 +101,8 @@ type ServiceHealth struct {
 	InDoubtSince time.Time `json:"InDoubtSince,omitzero"` // time of the oldest of those decisions
 
 	Cause string `json:"Cause,omitzero"` // machine-readable code for LastError; see rm.Cause
+
+	Cleanup HeldCleanup `json:"Cleanup,omitzero"`
 }
 
 // Waking is the result of immediately retrying a service's pending calls.
@@ -154,6 +162,7 @@ func (s *Service) Add(parts []Use) {
 		if since := p.Health.MessagesFailingSince; !since.IsZero() && (h.MessagesFailingSince.IsZero() || since.Before(h.MessagesFailingSince)) {
 			h.MessagesFailingSince, h.MessageError = since, p.Health.MessageError
 		}
+		h.Cleanup.Add(p.Health.Cleanup)
 		h.FailingChecks += p.Health.FailingChecks
 		if since := p.Health.ChecksFailingSince; !since.IsZero() && (h.ChecksFailingSince.IsZero() || since.Before(h.ChecksFailingSince)) {
 			h.ChecksFailingSince = since

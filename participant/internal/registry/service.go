@@ -15,6 +15,7 @@ import (
 
 	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/protocol/backoff"
+	"github.com/assent-tx/assent/internal/protocol/zone"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
@@ -29,7 +30,8 @@ const (
 type Acceptance struct {
 	Named   bool // the coordinator lists it as a named instance
 	Reduced bool // it lacks the fields of log level 9
-	Older   bool // it lacks the fields of later levels
+	Older   bool // it lacks the fields of log level 10 or 11
+	Plain   bool // it lacks its zone and its own watermark, which need log level 13
 	Pending bool // its declared operations do not apply to every transaction yet
 }
 
@@ -37,12 +39,16 @@ type Acceptance struct {
 type Request struct {
 	Body         any    // encoded as JSON
 	Instance     string // the instance that the body names, or empty
+	Zone         string // the zone that the body names, or empty
 	Cluster      string // the only cluster that may receive it, or empty
 	IdentityHint string // appended to the error if the service has another identity
 }
 
 // Put makes one attempt to register the service.
 func Put(ctx context.Context, nodes *discovery.Nodes, service string, r Request) (Acceptance, error) {
+	if err := zone.Check(r.Zone); err != nil { // an older coordinator would not notice, and fail the service at its upgrade
+		return Acceptance{}, &rejectedError{text: err.Error()}
+	}
 	body, err := json.Marshal(r.Body)
 	if err != nil {
 		return Acceptance{}, &rejectedError{text: err.Error()}

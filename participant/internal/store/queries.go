@@ -99,8 +99,10 @@ func PlainQueries() Queries {
 	}
 }
 
-// ForgottenCondition matches the rows that may be deleted in a range of transaction ids.
-const ForgottenCondition = `txn >= ? AND txn <= ? AND txn < ? AND (home = ? OR home BETWEEN ? AND ? AND home % ` + legacyScopeEnd + ` % ? = ?) AND state <> 'prepared'`
+// ForgottenCondition matches the rows that may be deleted in a range of transaction ids. A row of 0.1.0 names no service,
+// and may belong to one that this service's watermark does not wait for. If it has committed, it therefore stays.
+const ForgottenCondition = `txn >= ? AND txn <= ? AND txn < ? AND state <> 'prepared' AND (home = ? OR home BETWEEN ? AND ?
+	AND home % ` + legacyScopeEnd + ` % ? = ? AND (home >= ` + legacyScopeEnd + ` OR state <> 'committed'))`
 
 // OfAction matches an action's watermark, given its service's first scope and the shard bits of its id.
 const OfAction = `w.shards > 0 AND w.shard = ? + ? % nullif(w.shards, 0)`

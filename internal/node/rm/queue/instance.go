@@ -54,7 +54,7 @@ func (q *Queue) route(j *job) rm.Result {
 			break
 		}
 		q.mu.Lock()
-		j.url = in.URL(j.call)
+		j.url, j.instance, j.sentUs = in.URL(j.call), in.Name, q.nowUs()
 		q.mu.Unlock()
 		r := q.send(j, in.Name, &in.Endpoint)
 		r.Instance = in.Name
@@ -102,10 +102,10 @@ func (q *Queue) candidates(j *job) []*rm.Instance {
 		}
 		return false
 	})
-	// The calls of a branch start at the same instance, under any leader. Each failure moves on to the next.
+	// The calls of a branch start at the same instance, under any leader in the same zone. Each failure moves on to the next.
 	// An exclusive service is called in the order of names, on which all nodes agree.
-	if turn := binary.BigEndian.Uint64(c.Txn[8:])%(1<<31) + uint64(c.Branch) + uint64(c.Failures); !j.end.Exclusive {
-		list, avoided = rotated(list, turn), rotated(avoided, turn)
+	if start := binary.BigEndian.Uint64(c.Txn[8:])%(1<<31) + uint64(c.Branch); !j.end.Exclusive {
+		list, avoided = q.nearFirst(j, list, start, now), rotated(avoided, start+uint64(c.Failures))
 	} else if len(list) == 0 && failures[avoided[0].Name].unavailable { // any of them may be the first to recover
 		avoided = rotated(avoided, uint64(c.Failures))
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/protocol/zone"
 )
 
 // Config holds the limits of a Queue. Zero values take the defaults.
@@ -18,6 +19,9 @@ type Config struct {
 	// MaxWaitingFinishes is the same limit for each of a service's other queues: commit, rollback and
 	// status; do; and undo. The default is 100,000.
 	MaxWaitingFinishes int
+
+	// Zone is the zone of this node, whose instances it prefers. It may be empty.
+	Zone string
 
 	// Renewed returns when an instance last renewed its registration, or the zero time. It may be nil.
 	Renewed func(ctx context.Context, service, instance string) (time.Time, error)
@@ -58,6 +62,7 @@ func New(cfg Config, transports ...Transport) *Queue {
 	if cfg.MaxWaitingFinishes <= 0 {
 		cfg.MaxWaitingFinishes = 100_000
 	}
+	cfg.Zone = zone.Key(cfg.Zone)
 	q := &Queue{
 		cfg: cfg, transports: transports, began: time.Now(),
 		services: map[lane]*service{}, undecided: map[branch]*job{}, failures: map[string]map[string]*instanceHealth{},

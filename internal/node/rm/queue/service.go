@@ -14,6 +14,8 @@ type job struct {
 	service  *service
 	end      rm.Endpoint // the service's endpoint when the call started
 	url      string      // where the call is being sent; guarded by Queue.mu
+	instance string      // the instance at that URL; guarded likewise
+	sentUs   int64       // when it was sent there; guarded likewise
 	queuedUs int64       // when the call was made
 	why      string      // set if the call was rejected
 	void     bool        // its branch was decided while it was queued
@@ -93,8 +95,9 @@ func newJob(c *rm.Call, done func(rm.Result), nowUs int64) *job {
 // service is one lane with its calls in flight. Queue.mu guards it.
 type service struct {
 	flow.Lane[*job]
-	end    rm.Endpoint       // the latest known endpoint
-	active map[*job]struct{} // calls in flight
+	end     rm.Endpoint       // the latest known endpoint
+	active  map[*job]struct{} // calls in flight
+	backlog backlog
 }
 
 func (s *service) start(j *job) {

@@ -9,6 +9,7 @@ type Instance struct {
 	Operations []string       `json:"operations,omitempty"`
 	Outdated   bool           `json:"outdated,omitzero"`
 	Health     InstanceHealth `json:"health"`
+	Zone       string         `json:"zone,omitzero"`
 }
 
 // InstanceHealth describes how an instance has been responding.

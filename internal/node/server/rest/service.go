@@ -18,6 +18,9 @@ type PutServiceBody struct {
 	Instance   string                 `json:"instance,omitzero"` // empty for the nameless instance
 	Exclusive  bool                   `json:"exclusive,omitzero"`
 	Operations map[string]Declaration `json:"operations,omitempty"`
+
+	Zone         string `json:"zone,omitzero"`          // where the instance runs
+	OwnWatermark bool   `json:"own_watermark,omitzero"` // forgotten_below applies only to this service's records
 }
 
 // HTTPEndpoints are the callbacks of a service.
@@ -85,6 +88,9 @@ type Service struct {
 	OperationsPending bool                   `json:"operations_pending,omitzero"`
 
 	UnchangedOperations []string `json:"unchanged_operations,omitempty"`
+
+	Zone         string `json:"zone,omitzero"`
+	OwnWatermark bool   `json:"own_watermark,omitzero"`
 }
 
 // ServiceHealth describes how a service has been responding.

@@ -1,0 +1,76 @@
+package findings
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+const (
+	// cleanupHeldAge ignores a transaction that is only a little older than the retention.
+	cleanupHeldAge = time.Minute
+	// manyHeldRecords is the number from which a held clean-up is a warning. A Kafka agent keeps its markers in memory,
+	// and has no room for more.
+	manyHeldRecords = 500_000
+)
+
+// cleanupsHeld reports the services that cannot delete old records, because an older transaction may still call them.
+func (s *Snapshot) cleanupsHeld() (all []Finding) {
+	for i := range s.Services {
+		v := &s.Services[i]
+		held := &v.Health.Cleanup
+		if held.Behind < cleanupHeldAge {
+			continue
+		}
+		growth := fmt.Sprintf("%s keeps about %s that it no longer needs, and adds about %d a day.",
+			v.Name, count(held.Records, "record"), held.RecordsPerDay)
+		f := Finding{
+			Kind: CleanupHeld, Severity: Notice, Subject: v.Name,
+			Cause:       fmt.Sprintf("Transaction %s has held back the clean-up of %s for %s", held.Transaction, v.Name, Span(held.Behind)),
+			Affected:    []Affected{{Text: growth}},
+			NotAffected: "No transaction waits for the clean-up.",
+			Outlook:     "The records are deleted once that transaction's work has ended.",
+			Ways:        heldCleanupRemedies(v),
+		}
+		if held.Records >= manyHeldRecords {
+			f.Severity = Warning
+		}
+		all = append(all, f)
+	}
+	return all
+}
+
+func heldCleanupRemedies(v *wire.Service) []Way {
+	held := &v.Health.Cleanup
+	inspect := Way{
+		Case: "It has unfinished work at " + held.WaitsAt, Advice: "Find out what it waits for. Unless that is a delay, fix the cause.",
+		Command: "assent txn get " + held.Transaction, Action: ShowTransaction, Target: held.Transaction,
+	}
+	if held.WaitsAt == "" {
+		inspect.Case, inspect.Advice = "It is still open", "It may yet call any service. Let its client or its check end it."
+	}
+	if held.WaitsAt == "" || held.WaitsAt == v.Name || v.OwnWatermark {
+		return []Way{inspect}
+	}
+	return []Way{inspect, {
+		Case: v.Name + " should not wait for other services",
+		Advice: "Upgrade the agent or SDK of all its instances, and remove those that have stopped. " +
+			"A service without an SDK can register with own_watermark.",
+		Command: "assent service get " + v.Name, Action: ShowService, Target: v.Name,
+	}}
+}
+
+// cleanupsHeldBy describes the other services whose clean-up waits for the unfinished work of a failing one.
+func (s *Snapshot) cleanupsHeldBy(service string) []Affected {
+	var names []string
+	for i := range s.Services {
+		if v := &s.Services[i]; v.Name != service && v.Health.Cleanup.WaitsAt == service {
+			names = append(names, v.Name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return []Affected{{Text: joinNames(names) + " cannot delete old records meanwhile, including those of other transactions."}}
+}
