@@ -80,7 +80,21 @@ func (a *agentSDK) CanGroup(ctx context.Context, c *Call) bool {
 		// The first calls share one check. Otherwise an agent that starts under load would open a connection for each.
 		a.firstCheck.do(ctx, func() { _ = a.p.checkCall(ctx, c) }) // Prepare and Finish report the error
 	}
+	return a.fitsGroup(c)
+}
+
+func (a *agentSDK) fitsGroup(c *Call) bool {
 	return a.isCurrent(c) && !a.p.open.has(c) && (c.Phase != PhasePrepare || c.Mismatch() == "")
+}
+
+// TakeTurn stands for Carry and CanGroup if neither would have to wait. The caller must put the call in a group, and
+// then call release.
+func (a *agentSDK) TakeTurn(c *Call) (release func(), taken bool) {
+	if release, taken = a.p.tableOf(c).jobs.tryEnter(c); taken && !a.fitsGroup(c) {
+		release()
+		return nil, false
+	}
+	return release, taken
 }
 
 // sharedRun lets concurrent callers wait for one run of a function.

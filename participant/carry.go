@@ -184,6 +184,23 @@ func (w *jobTracker) enter(ctx context.Context, c *Call) (*turn, error) {
 	return t, nil
 }
 
+// tryEnter takes the branch's turn if no other call has it or waits for it. The call gets no job, so nothing can cancel it.
+func (w *jobTracker) tryEnter(c *Call) (release func(), taken bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.closed || w.turns[keyOf(c)] != nil {
+		return nil, false
+	}
+	t := &turn{free: make(chan struct{}, 1), users: 1}
+	t.free <- struct{}{}
+	w.turns[keyOf(c)] = t
+	w.running.Add(1)
+	return func() {
+		w.leave(t, c)
+		w.running.Done()
+	}, true
+}
+
 // canceledBy reports whether the rollback c cancels the job.
 func (j *job) canceledBy(c *Call) bool {
 	return j.call.undecided() && j.call.stamp().Stale(c.stamp()) == nil

@@ -105,6 +105,9 @@ func newBinding(service string, r Resource, l Limits, log *slog.Logger, d *serve
 		others:   make(chan struct{}, l.MaxInFlight),
 	}
 	h.batches = serve.NewBatchServer(service, d, l.MaxInFlight, l.CallTimeout, log, func(w http.ResponseWriter, err error) { h.writeError(w, "batch", nil, err) })
+	if server, can := r.(agentlink.BatchServer[Call, Vote]); can {
+		h.batches.Direct = directBatches{h, server}.take
+	}
 	return h
 }
 
@@ -250,13 +253,7 @@ func (h *binding) call(ctx context.Context, w http.ResponseWriter, c *Call) {
 			h.writeError(w, string(c.Phase), c, err)
 			return
 		}
-		serve.Reply(w, http.StatusOK, struct {
-			Vote      string            `json:"vote"`
-			Reason    string            `json:"reason,omitempty"`
-			Code      string            `json:"code,omitempty"`
-			Retryable bool              `json:"retryable,omitempty"`
-			Results   []json.RawMessage `json:"results,omitempty"`
-		}{v.Vote, v.Reason, v.Code, v.Retryable, v.Results})
+		replyVote(w, v)
 	case PhaseExecute:
 		h.execute(ctx, w, c)
 	case PhaseStatus:
@@ -293,6 +290,16 @@ func (h *binding) call(ctx context.Context, w http.ResponseWriter, c *Call) {
 		}
 		serve.Reply(w, status, outcomeBody{o})
 	}
+}
+
+func replyVote(w http.ResponseWriter, v Vote) {
+	serve.Reply(w, http.StatusOK, struct {
+		Vote      string            `json:"vote"`
+		Reason    string            `json:"reason,omitempty"`
+		Code      string            `json:"code,omitempty"`
+		Retryable bool              `json:"retryable,omitempty"`
+		Results   []json.RawMessage `json:"results,omitempty"`
+	}{v.Vote, v.Reason, v.Code, v.Retryable, v.Results})
 }
 
 func (h *binding) execute(ctx context.Context, w http.ResponseWriter, c *Call) {

@@ -14,6 +14,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -25,6 +26,35 @@ type Server struct {
 	Handler http.Handler           // receives the requests
 	Serves  func(path string) bool // reports whether a line may address the URL path
 	Logger  *slog.Logger           // for panics
+
+	// Direct, which may be nil, is offered the valid lines first. It must not block, and returns those that it leaves to
+	// Handler. It must respond once to each of the others.
+	Direct func(ctx context.Context, lines []*Line) (rest []*Line)
+}
+
+// Line is a call that awaits its response.
+type Line struct {
+	Call
+	url    *url.URL
+	server *Server
+	out    *stream
+}
+
+// Respond sends a response. body must be compact JSON.
+func (l *Line) Respond(status int, body string) {
+	var buf [96]byte
+	line := strconv.AppendInt(append(buf[:0], `{"id":`...), int64(l.ID), 10)
+	line = strconv.AppendInt(append(line, `,"status":`...), int64(status), 10)
+	line = append(append(line, bodyMember...), body...)
+	l.out.add(append(line, "}\n"...))
+}
+
+// Run sends the response that serve writes. Its context ends when the caller stops waiting.
+func (l *Line) Run(ctx context.Context, serve func(context.Context, http.ResponseWriter)) {
+	l.server.run(ctx, l.url, &l.Call, serve, func(w *recorder) {
+		w.line = appendResponse(w.line[:0], l.ID, w.status, w.header, w.body)
+		l.out.add(w.line)
+	})
 }
 
 // Serve responds to the batch r, whose body has been read and authenticated. It returns when all of its calls have,
@@ -42,6 +72,7 @@ func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Reque
 	}
 	out := &stream{ready: make(chan struct{}, 1)}
 	seen := make(map[int]struct{})
+	var lines []*Line
 	for line := range bytes.Lines(body) {
 		if len(bytes.TrimSpace(line)) == 0 {
 			continue
@@ -60,17 +91,25 @@ func (s *Server) Serve(ctx context.Context, w http.ResponseWriter, r *http.Reque
 			out.add(appendRejection(nil, c.ID, err.Error()))
 			continue
 		}
-		go s.run(ctx, requests, u, &c, func(w *recorder) {
-			w.line = appendResponse(w.line[:0], c.ID, w.status, w.header, w.body)
-			out.add(w.line)
-		})
+		lines = append(lines, &Line{c, u, s, out})
+	}
+	if s.Direct != nil {
+		lines = s.Direct(ctx, lines)
+	}
+	for _, l := range lines {
+		go l.Run(ctx, s.asRequest(requests, l.url, &l.Call))
 	}
 	startStream(w)
 	out.copyTo(ctx, w)
 }
 
+// asRequest returns a function that passes a call to the Handler.
+func (s *Server) asRequest(requests *requests, u *url.URL, c *Call) func(context.Context, http.ResponseWriter) {
+	return func(ctx context.Context, w http.ResponseWriter) { s.Handler.ServeHTTP(w, requests.build(ctx, u, c)) }
+}
+
 // run serves one call. It always passes a response to done, which must not keep it.
-func (s *Server) run(ctx context.Context, requests *requests, u *url.URL, c *Call, done func(*recorder)) {
+func (s *Server) run(ctx context.Context, u *url.URL, c *Call, serve func(context.Context, http.ResponseWriter), done func(*recorder)) {
 	GrowStack()
 	if c.Timeout > 0 { // stands in for the disconnect with which the coordinator abandons a single call
 		var cancel context.CancelFunc
@@ -91,7 +130,7 @@ func (s *Server) run(ctx context.Context, requests *requests, u *url.URL, c *Cal
 		done(w)
 		w.free()
 	}()
-	s.Handler.ServeHTTP(w, requests.build(ctx, u, c))
+	serve(ctx, w)
 	returned = true
 }
 
@@ -107,7 +146,7 @@ func (s *Server) Forward(ctx context.Context, r *http.Request) int {
 		c.Names, c.Values = append(c.Names, name), append(c.Values, r.Header.Get(name))
 	}
 	status := make(chan int, 1)
-	go s.run(ctx, requests, requests.batch, c, func(w *recorder) { status <- w.status })
+	go s.run(ctx, requests.batch, c, s.asRequest(requests, requests.batch, c), func(w *recorder) { status <- w.status })
 	select {
 	case got := <-status:
 		return got
@@ -201,13 +240,18 @@ func (b *requests) build(ctx context.Context, u *url.URL, c *Call) *http.Request
 	r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(c.Body)), int64(len(c.Body))
 	r.Header = make(http.Header, len(b.shared.Header)+len(c.Names))
 	maps.Copy(r.Header, b.shared.Header)
+	c.AddHeaders(r.Header)
+	return r
+}
+
+// AddHeaders adds those of the call's headers that a line may have.
+func (c *Call) AddHeaders(h http.Header) {
 	for i, name := range c.Names {
 		name = http.CanonicalHeaderKey(name)
 		if CallHeader(name) {
-			r.Header[name] = c.Values[i : i+1 : i+1]
+			h[name] = c.Values[i : i+1 : i+1]
 		}
 	}
-	return r
 }
 
 // recorder is the http.ResponseWriter of one call.

@@ -45,6 +45,21 @@ type Repairer[Call any] interface {
 	Describe(ctx context.Context, c *Call) ([]string, error)
 }
 
+// BatchServer is a resource that takes the prepares and decisions of a batch together. They bypass the server's middleware.
+type BatchServer[Call, Vote any] interface {
+	// ServeBatch must not block. It must see to it that either Respond or Serve is called, once, for each call.
+	ServeBatch(ctx context.Context, calls []Batched[Call, Vote])
+}
+
+// Batched is an authenticated and admitted call of a batch.
+type Batched[Call, Vote any] interface {
+	Call() *Call
+	// Respond reports the vote of a prepare, or that a decision has had its effect. It does not block.
+	Respond(v Vote)
+	// Serve passes the call to the resource's Prepare or Finish, and responds. ctx must derive from that of ServeBatch.
+	Serve(ctx context.Context)
+}
+
 // Work is the work of a prepare. It returns the results.
 type Work = func(ctx context.Context, tx *sql.Tx) ([]json.RawMessage, error)
 
@@ -57,6 +72,7 @@ type SDK[Call, Vote any] interface {
 	StoreDefinition(ctx context.Context, version string, definition json.RawMessage) error
 	Definition(ctx context.Context, tx *sql.Tx, version string) (json.RawMessage, error)
 	CanGroup(ctx context.Context, c *Call) bool
+	TakeTurn(c *Call) (release func(), taken bool)
 	NewGroup() Group[Call, Vote]
 
 	AllowOwnBranches(ctx context.Context) error

@@ -117,14 +117,29 @@ func (d *Authenticator) hasAllowedCert(r *http.Request) bool {
 // CheckSignature verifies the body's signature before the body is parsed. If recent is set, it also checks the
 // signature's time.
 func (d *Authenticator) CheckSignature(w http.ResponseWriter, r *http.Request, body []byte, recent bool) bool {
+	err := d.verifySignature(r.Header, body, recent)
+	return err == nil || d.deny(w, r, http.StatusUnauthorized, err)
+}
+
+func (d *Authenticator) verifySignature(h http.Header, body []byte, recent bool) error {
 	if d.keys == nil {
-		return true
+		return nil
 	}
-	at, err := signature.Verify(r.Header, d.keys(), body)
+	at, err := signature.Verify(h, d.keys(), body)
 	if offset := time.Since(at).Abs(); err == nil && recent && offset > maxClockOffset {
 		err = fmt.Errorf("the signature's timestamp differs from this service's clock by %s, more than %s: synchronize the clocks", offset.Round(time.Second), maxClockOffset)
 	}
-	return err == nil || d.deny(w, r, http.StatusUnauthorized, err)
+	return err
+}
+
+// IsSigned is CheckSignature without a response.
+func (d *Authenticator) IsSigned(h http.Header, body []byte, recent bool) bool {
+	return d.verifySignature(h, body, recent) == nil
+}
+
+// HasSubject is CheckSubject without a response.
+func (d *Authenticator) HasSubject(h http.Header, s signature.Subject) bool {
+	return d.keys == nil || signature.VerifySubject(h, d.keys(), s) == nil
 }
 
 // CheckSubject verifies that the call was signed for the subject s, and not for some other request.

@@ -29,6 +29,9 @@ const minBatchReads = 64
 
 // BatchServer serves the batches of one service.
 type BatchServer struct {
+	// Direct is that of batch.Server. Only an agent, whose server has no middleware of a user's, may set it.
+	Direct func(context.Context, []*batch.Line) []*batch.Line
+
 	service    string
 	auth       *Authenticator
 	timeout    time.Duration // for reading a body
@@ -76,7 +79,7 @@ func (h *BatchServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	})
 	defer watch.stop()
 	ctx = context.WithValue(ctx, stallWatchKey{}, watch)
-	server := batch.Server{Handler: watch, Serves: servedInBatch, Logger: h.log}
+	server := batch.Server{Handler: watch, Serves: servedInBatch, Logger: h.log, Direct: h.Direct}
 	if !batch.IsProbe(body) {
 		server.Serve(ctx, w, r, body)
 		return
