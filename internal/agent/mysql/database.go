@@ -151,7 +151,12 @@ func (d *database) Prepare(ctx context.Context, c *participant.Call) (participan
 
 // Finish implements participant.Resource.
 func (d *database) Finish(ctx context.Context, c *participant.Call) (participant.Outcome, error) {
-	return participant.Carry(ctx, d.Participant, c, func(ctx context.Context) (participant.Outcome, error) { return d.reservations.Finish(ctx, c) })
+	return d.reservations.Decide(ctx, c, d.reservations.Finish)
+}
+
+// ServeBatch implements agentlink.BatchServer.
+func (d *database) ServeBatch(ctx context.Context, calls []sqlagent.Batched) {
+	d.reservations.ServeBatch(ctx, calls)
 }
 
 // Execute handles the calls that run operations before the prepare.

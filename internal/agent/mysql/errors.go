@@ -35,6 +35,7 @@ const (
 	codeLockTimeout        = 1205
 	codeDeadlock           = 1213
 	codeUserLimit          = 1226
+	codeSubqueryRows       = 1242 // how a guard fails
 	codeReadOnlyOption     = 1290
 	codeInterrupted        = 1317
 	codeDefinitionChanged  = 1412

@@ -42,7 +42,7 @@ func (e *engine) Tables(ctx context.Context, s *sqlagent.Statement) ([]sqlagent.
 func (*engine) MayDefer() bool { return false }
 
 // parseSteps returns the steps as operations. Its error is a no vote.
-func parseSteps(steps []sqlagent.Step) (operations []*operation, err error) {
+func (w *worker) parseSteps(steps []sqlagent.Step) (operations []*operation, err error) {
 	operations = make([]*operation, len(steps))
 	for i, step := range steps {
 		if step.Control {
@@ -50,7 +50,7 @@ func parseSteps(steps []sqlagent.Step) (operations []*operation, err error) {
 			for _, s := range step.Statements {
 				operations[i].statements = append(operations[i].statements, statement{text: s.SQL, control: true})
 			}
-		} else if operations[i], err = parseOperation(step.Operation, step.Index); err != nil {
+		} else if operations[i], err = parseOperation(step.Operation, step.Index, w.analyses.get); err != nil {
 			return nil, err
 		}
 	}
@@ -59,7 +59,7 @@ func parseSteps(steps []sqlagent.Step) (operations []*operation, err error) {
 
 // RunAlone implements sqlagent.Engine.
 func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, locks sqlagent.KeyLocks, steps []sqlagent.Step) (results []sqlagent.Result, err error) {
-	operations, err := parseSteps(steps)
+	operations, err := e.worker.parseSteps(steps)
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +68,7 @@ func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, locks sqlagent.KeyLoc
 			return err
 		}
 		if len(locks) > 0 {
-			if err := e.worker.killer.limit(ctx, s, func(ctx context.Context) error { return s.lockKeys(ctx, "", locks) }); err != nil {
+			if err := e.worker.killer.limit(ctx, s, func(ctx context.Context) error { return s.exec(ctx, lockKeys(locks)) }); err != nil {
 				return fmt.Errorf("%w: %w", sqlagent.ErrKeyLocks, err)
 			}
 		}
@@ -88,6 +88,8 @@ func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, locks sqlagent.KeyLoc
 const groupSession = `SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;
 	SET autocommit = 0, innodb_lock_wait_timeout = 1, lock_wait_timeout = 1, @assent_wait_timeout = @@session.wait_timeout`
 
+var beginGroup = fmt.Sprintf(`SET wait_timeout = %.0f; START TRANSACTION; `, sqlagent.GroupIdleLimit.Seconds())
+
 // groupTx implements sqlagent.GroupTx.
 type groupTx struct {
 	worker  *worker
@@ -95,10 +97,14 @@ type groupTx struct {
 	session *session
 	begin   string // the statements that begin the transaction, until they are sent
 	tries   int
+
+	// An optimistic transaction saves a round trip by adding its key locks to begin. If they fail, nothing else has run.
+	optimistic   bool
+	locksInBegin bool
 }
 
 // RunGroup implements sqlagent.Engine.
-func (e *engine) RunGroup(ctx context.Context, f func(sqlagent.GroupTx) error) error {
+func (e *engine) RunGroup(ctx context.Context, _ bool, f func(sqlagent.GroupTx) error) error {
 	conn, err := e.groups.Conn(ctx)
 	if err != nil {
 		return err
@@ -116,19 +122,31 @@ func (e *engine) RunGroup(ctx context.Context, f func(sqlagent.GroupTx) error) e
 			}
 			e.configured = s
 		}
-		tx := &groupTx{worker: e.worker, killer: e.worker.killer, session: s}
-		tx.begin = fmt.Sprintf(`SET wait_timeout = %.0f; START TRANSACTION; `, sqlagent.GroupIdleLimit.Seconds())
-		return f(tx)
+		attempt := func(optimistic bool) error {
+			return f(&groupTx{worker: e.worker, killer: e.worker.killer, session: s, begin: beginGroup, optimistic: optimistic})
+		}
+		if err := attempt(true); !errors.Is(err, sqlagent.ErrKeyLocks) {
+			return err
+		}
+		if err := s.exec(ctx, "ROLLBACK"); err != nil {
+			return err
+		}
+		return attempt(false)
 	})
 }
 
 // Lock implements sqlagent.GroupTx.
 func (tx *groupTx) Lock(ctx context.Context, locks sqlagent.KeyLocks) error {
+	if tx.optimistic && tx.begin != "" && !tx.locksInBegin {
+		tx.begin += lockKeys(locks) + "; "
+		tx.locksInBegin = true
+		return nil
+	}
 	savepoint := tx.nextSavepoint()
 	prefix := tx.begin + savepoint + "; "
 	tx.begin = ""
 	tx.killer.timeout = lockPatience
-	err := tx.killer.limit(ctx, tx.session, func(ctx context.Context) error { return tx.session.lockKeys(ctx, prefix, locks) })
+	err := tx.killer.limit(ctx, tx.session, func(ctx context.Context) error { return tx.session.exec(ctx, prefix+lockKeys(locks)) })
 	if !errors.Is(err, errStatementTimeout) && !hasCode(err, codeLockTimeout) {
 		return err
 	}
@@ -150,7 +168,7 @@ func (tx *groupTx) Try(ctx context.Context, rows []agentlink.Statement, work []*
 	operations, joinable := make([][]*operation, len(work)), true
 	for i, w := range work {
 		var err error
-		if operations[i], err = parseSteps(w.Steps); err != nil {
+		if operations[i], err = tx.worker.parseSteps(w.Steps); err != nil {
 			return errors.New(err.Error()) // it is no vote, because the branch may have an earlier one
 		}
 		joinable = joinable && canJoin(w, operations[i])
@@ -163,18 +181,18 @@ func (tx *groupTx) Try(ctx context.Context, rows []agentlink.Statement, work []*
 	}
 	savepoint := tx.nextSavepoint()
 	var failure error
-	sent := false
+	sent, locks := false, tx.locksInBegin && tx.begin != ""
 	tx.killer.timeout = groupPatience + time.Duration(len(work))*callPatience
 	err := tx.killer.limit(ctx, tx.session, func(ctx context.Context) error {
 		begin := tx.begin + savepoint + "; " + forgetKey
 		tx.begin, sent = "", true
 		switch {
-		case len(work) > 1:
-			failure = tx.runSeveral(ctx, begin, rows, work, operations)
-		case joinable:
-			failure = tx.runJoined(ctx, begin+"; "+rows[0].SQL, work, operations)
-		default:
+		case !joinable:
 			failure = tx.runEach(ctx, begin+"; "+rows[0].SQL, work[0], operations[0])
+		case len(work) > 1 && tx.onlyCounts(work, operations):
+			failure = tx.runCounted(ctx, begin, rows, work, operations)
+		default:
+			failure = tx.runJoined(ctx, begin, rows, work, operations)
 		}
 		return failure
 	})
@@ -183,6 +201,9 @@ func (tx *groupTx) Try(ctx context.Context, rows []agentlink.Statement, work []*
 	}
 	if sent {
 		if err := tx.session.exec(ctx, "ROLLBACK TO "+savepoint); err != nil { // as after a deadlock
+			if locks { // the request may not have got past them
+				err = fmt.Errorf("%w: %w", sqlagent.ErrKeyLocks, err)
+			}
 			return fmt.Errorf("%w: %w", sqlagent.ErrGroupLost, err)
 		}
 	}
@@ -219,15 +240,21 @@ func (tx *groupTx) Commit(ctx context.Context, closing []agentlink.Statement) er
 	if tx.begin != "" { // no call has run
 		return s.exec(ctx, "ROLLBACK")
 	}
+	var text strings.Builder
+	for _, statement := range closing {
+		text.WriteString(statement.SQL + "; ")
+	}
+	text.WriteString("COMMIT; SET wait_timeout = @assent_wait_timeout")
+	err := s.exec(ctx, s.failUnlessClean()+"; "+text.String())
+	if !hasCode(err, codeSubqueryRows) {
+		return err
+	}
+	// A warning may be harmless. If it was a closing statement that failed, the second attempt fails too.
 	killed := s.tainted
 	s.tainted = false
 	if _, err := s.inspect(ctx, false); s.tainted {
 		return cmp.Or(err, errors.New("the work has changed the session, or written outside the transaction"))
 	}
 	s.tainted = killed
-	var text strings.Builder
-	for _, statement := range closing {
-		text.WriteString(statement.SQL + "; ")
-	}
-	return s.exec(ctx, text.String()+"COMMIT; SET wait_timeout = @assent_wait_timeout")
+	return s.exec(ctx, text.String())
 }

@@ -47,31 +47,42 @@ func (tx *groupTx) runEach(ctx context.Context, opening string, w *sqlagent.Work
 	})
 }
 
-// runSeveral runs calls in at most two requests. The driver reports either the row counts of a request or its rows, so
-// calls that return rows follow the others. Its errors do not identify a statement.
-func (tx *groupTx) runSeveral(ctx context.Context, begin string, rows []agentlink.Statement, work []*sqlagent.Work, operations [][]*operation) error {
+// onlyCounts reports whether runCounted can run the work.
+func (tx *groupTx) onlyCounts(work []*sqlagent.Work, operations [][]*operation) bool {
+	for call, w := range work {
+		for step, op := range operations[call] {
+			for i := range op.statements {
+				st := &op.statements[i]
+				expect := op.Statements[i].Expect
+				countable := st.tests && !w.Steps[step].NeedsRows && expect != nil && *expect.Rows <= 1
+				if st.returnsRows(tx.session) && !countable {
+					return false
+				}
+			}
+		}
+	}
+	return true
+}
+
+// runCounted runs calls in one request that returns no rows. That costs less than runJoined, but its errors do not
+// identify a statement.
+func (tx *groupTx) runCounted(ctx context.Context, begin string, rows []agentlink.Statement, work []*sqlagent.Work, operations [][]*operation) error {
 	texts := []string{begin}
 	for _, s := range rows {
 		texts = append(texts, s.SQL)
 	}
-	var counted, queried []*sqlagent.Work
-	var queries [][]*operation
-	var positions []int  // in texts, of the statements of counted
-	queriesLock := false // then all later calls must follow them, so that rows are locked in order
-	for i, w := range work {
-		if queriesLock || slices.ContainsFunc(operations[i], tx.returnsRows) {
-			queried, queries = append(queried, w), append(queries, operations[i])
-			queriesLock = queriesLock || slices.ContainsFunc(operations[i], (*operation).mayWrite)
-			continue
-		}
-		counted = append(counted, w)
-		for _, op := range operations[i] {
+	var positions []int // in texts, of the statements of the work
+	for _, call := range operations {
+		for _, op := range call {
 			for _, st := range op.statements {
 				positions = append(positions, len(texts))
+				if st.query { // the server then counts one row as affected, and fails on a second
+					st.text = "SELECT 1 INTO @assent_check FROM " + st.text[len(testPrefix):]
+				}
 				texts = append(texts, st.text)
 			}
 		}
-		texts = endCall(texts, operations[i])
+		texts = endCall(texts, call)
 	}
 	result, err := tx.session.driverConn.ExecContext(ctx, strings.Join(texts, separator), nil)
 	if err != nil {
@@ -89,15 +100,11 @@ func (tx *groupTx) runSeveral(ctx context.Context, begin string, rows []agentlin
 	if changed != len(work) {
 		return sqlagent.ErrRowState
 	}
-	err = setResults(counted, func(_, _, _ int, r *sqlagent.StatementResult) error {
+	return setResults(work, func(_, _, _ int, r *sqlagent.StatementResult) error {
 		r.RowCount = counts[positions[0]-1]
 		positions = positions[1:]
 		return nil
 	})
-	if err != nil || len(queried) == 0 {
-		return err
-	}
-	return tx.runJoined(ctx, "", queried, queries)
 }
 
 // endCall appends what must follow the statements of a call: a trigger of the next could read its generated key.
@@ -108,17 +115,13 @@ func endCall(texts []string, operations []*operation) []string {
 	return texts
 }
 
-func (tx *groupTx) returnsRows(op *operation) bool {
-	return slices.ContainsFunc(op.statements, func(st statement) bool { return st.returnsRows(tx.session) })
-}
-
-// runJoined runs calls in one request. opening is empty, or as for runEach. The driver skips the responses that have no
-// rows, so a query reports the row count of each such statement.
-func (tx *groupTx) runJoined(ctx context.Context, opening string, work []*sqlagent.Work, operations [][]*operation) error {
+// runJoined runs calls in one request. The driver skips the responses that have no rows, so a query reports the row count
+// of each such statement.
+func (tx *groupTx) runJoined(ctx context.Context, begin string, own []agentlink.Statement, work []*sqlagent.Work, operations [][]*operation) error {
 	const count = "SELECT ROW_COUNT()"
-	var texts []string
-	if opening != "" {
-		texts = []string{opening, count}
+	texts := []string{begin}
+	for _, s := range own {
+		texts = append(texts, s.SQL, count)
 	}
 	for i, call := range operations {
 		if i > 0 {
@@ -138,7 +141,7 @@ func (tx *groupTx) runJoined(ctx context.Context, opening string, work []*sqlage
 		return err
 	}
 	sets := rows.(driver.RowsNextResultSet) //nolint:forcetypeassert // the driver's rows are
-	err = tx.readJoined(sets, opening != "", work, operations)
+	err = tx.readJoined(sets, len(own), work, operations)
 	// Close would also skip the remaining results, but ignores ctx while it does.
 	var remaining error
 	for remaining == nil {
@@ -150,32 +153,38 @@ func (tx *groupTx) runJoined(ctx context.Context, opening string, work []*sqlage
 	return cmp.Or(err, remaining, rows.Close())
 }
 
-// readJoined reads the results of runJoined, of which the first is current.
-func (tx *groupTx) readJoined(sets driver.RowsNextResultSet, hasOpening bool, work []*sqlagent.Work, operations [][]*operation) error {
+// readJoined reads the results of runJoined, of which the first is current. It begins with those for the outcome rows.
+func (tx *groupTx) readJoined(sets driver.RowsNextResultSet, own int, work []*sqlagent.Work, operations [][]*operation) error {
 	readCount := func(into *int64) error {
 		return eachRow(sets, func(values []driver.Value) error {
 			*into, _ = values[0].(int64)
 			return nil
 		})
 	}
-	if hasOpening {
-		var changed int64
-		if err := readCount(&changed); err != nil || changed != 1 {
-			return cmp.Or(err, sqlagent.ErrRowState)
+	var changed int64
+	for i := range own {
+		var n int64
+		if i > 0 {
+			if err := sets.NextResultSet(); err != nil {
+				return err
+			}
 		}
+		if err := readCount(&n); err != nil {
+			return err
+		}
+		changed += n
 	}
-	consumed := hasOpening
+	if changed != int64(len(work)) {
+		return sqlagent.ErrRowState
+	}
 	return setResults(work, func(call, step, statement int, r *sqlagent.StatementResult) error {
 		st := &operations[call][step].statements[statement]
 		if st.control {
 			return nil
 		}
-		if consumed {
-			if err := sets.NextResultSet(); err != nil {
-				return err
-			}
+		if err := sets.NextResultSet(); err != nil {
+			return err
 		}
-		consumed = true
 		if st.returnsRows(tx.session) {
 			return st.readRows(sets, r)
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -48,6 +49,7 @@ type session struct {
 	// cannot be read-only.
 	writesBefore string
 	tainted      bool // the session must not be reused once its branch has ended
+	inspected    bool // the last statement's request has found that inspect would find nothing
 	beginBare    bool // see BeginBareNext
 }
 
@@ -263,6 +265,28 @@ func (s *session) rowWrites(ctx context.Context) (string, error) {
 	return fmt.Sprint(counters), nil
 }
 
+const (
+	setCheckpoint      = `SAVEPOINT assent_check`
+	warnIfIrreversible = `ROLLBACK TO SAVEPOINT assent_check`
+)
+
+// quickInspection returns the statements of inspect for a request that has others. They end by setting @assent_clean to
+// whether inspect would find nothing.
+func (s *session) quickInspection() string {
+	return setCheckpoint + `; ` + warnIfIrreversible + `; SET @assent_clean = (@@warning_count = 0 AND CAST(` + sessionSettings +
+		` AS BINARY) = X'` + hex.EncodeToString([]byte(s.settings)) + `'), @assent_check = ` + releaseLocks
+}
+
+// countIfClean returns statements whose last one affects a row if inspect would find nothing.
+func (s *session) countIfClean() string {
+	return s.quickInspection() + `; SELECT 1 INTO @assent_check FROM DUAL WHERE @assent_clean`
+}
+
+// failUnlessClean returns statements that end their request with codeSubqueryRows, unless inspect would find nothing.
+func (s *session) failUnlessClean() string {
+	return s.quickInspection() + `; SET @assent_check = (SELECT 1 UNION ALL SELECT 2 FROM DUAL WHERE @assent_clean IS NOT TRUE)`
+}
+
 // inspect runs after the client's statements, whether or not they failed. It reports whether the transaction has
 // written something that a rollback would not undo. It also releases any named locks that a stored routine took,
 // and taints the session if its settings have changed.
@@ -270,18 +294,14 @@ func (s *session) rowWrites(ctx context.Context) (string, error) {
 // The servers reveal such a write only through a warning on a rollback. Rolling back to a savepoint that was
 // just set undoes nothing, but raises that warning for the whole transaction.
 func (s *session) inspect(ctx context.Context, failed bool) (irreversible bool, err error) {
-	const (
-		savepoint = `SAVEPOINT assent_check`
-		rollback  = `ROLLBACK TO SAVEPOINT assent_check`
-		state     = `SELECT @@warning_count, ` + sessionSettings + `, ` + releaseLocks
-	)
+	const state = `SELECT @@warning_count, ` + sessionSettings + `, ` + releaseLocks
 	defer func() { s.tainted = s.tainted || err != nil || irreversible }()
 	if failed { // a deadlock has rolled the transaction back already
 		if warnings, err := s.query(ctx, `SHOW WARNINGS`); err != nil || hasIncompleteRollback(warnings) {
 			return err == nil, err
 		}
 	}
-	row, err := s.queryRowAfter(ctx, []string{savepoint, rollback}, state)
+	row, err := s.queryRowAfter(ctx, []string{setCheckpoint, warnIfIrreversible}, state)
 	if err != nil {
 		return false, err
 	}
@@ -290,7 +310,7 @@ func (s *session) inspect(ctx context.Context, failed bool) (irreversible bool, 
 		return false, nil
 	}
 	// MariaDB may have counted the warnings of an earlier statement, and MySQL has cleared them by now.
-	if err := s.exec(ctx, rollback); err != nil {
+	if err := s.exec(ctx, warnIfIrreversible); err != nil {
 		return false, err
 	}
 	warnings, err := s.query(ctx, `SHOW WARNINGS`)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
 )
@@ -21,15 +22,20 @@ type operation struct {
 type statement struct {
 	text         string // with the arguments in place of the placeholders
 	query        bool   // it is a SELECT
+	tests        bool   // it is a single SELECT that begins with testPrefix
 	locks        bool   // it is a locking read, which counts as a write
 	returning    bool   // it has the keyword RETURNING, which is an ordinary name on MySQL
 	lastInsertID bool   // it may read the session's last generated key
 	computes     bool   // a select list has a function, a subquery or CASE
 	control      bool   // it is the agent's own, so its row count does not matter
+	inspects     bool   // its request also has the quick inspection
 	targets      []target
 	sequences    []string        // see sequencesRead
 	zoned        *zonedStatement // if set, it replaces text
 }
+
+// testPrefix begins the usual query that only tests for a row.
+const testPrefix = "SELECT 1 FROM "
 
 // decode returns the statements of the payload at index in its branch. Its error is a no vote, unless the call
 // must be retried.
@@ -38,14 +44,18 @@ func decode(ctx context.Context, catalog *sqlagent.Catalog, transaction string, 
 	if err != nil {
 		return nil, err
 	}
-	return parseOperation(decoded, index)
+	return parseOperation(decoded, index, analyze)
 }
 
 // parseOperation checks and binds the statements of the operation at index in its branch. Its error is a no vote.
-func parseOperation(decoded *sqlagent.Operation, index int) (_ *operation, err error) {
+func parseOperation(decoded *sqlagent.Operation, index int, read func(sql string) (*analysis, error)) (_ *operation, err error) {
 	op := &operation{Operation: decoded, index: index, statements: make([]statement, len(decoded.Statements))}
 	for i := range op.statements {
-		if op.statements[i], err = parseStatement(&decoded.Statements[i]); err != nil {
+		var a *analysis
+		if a, err = read(decoded.Statements[i].SQL); err == nil {
+			op.statements[i], err = a.bind(&decoded.Statements[i])
+		}
+		if err != nil {
 			return nil, sqlagent.No(sqlagent.ClassPayload, "operations[%d]: statements[%d]: %v", index, i, err)
 		}
 	}
@@ -83,59 +93,105 @@ var lockFunctions = []string{"GET_LOCK", "RELEASE_LOCK", "RELEASE_ALL_LOCKS"}
 
 // parseStatement checks that a statement cannot end its branch or leave state in the session, and binds its
 // arguments.
-func parseStatement(source *sqlagent.Statement) (s statement, err error) {
-	ts, err := tokenize(source.SQL)
+func parseStatement(source *sqlagent.Statement) (statement, error) {
+	a, err := analyze(source.SQL)
 	if err != nil {
-		return s, err
+		return statement{}, err
 	}
-	sql := source.SQL
+	return a.bind(source)
+}
+
+// analysis is what follows from a statement's text alone. It is not modified.
+type analysis struct {
+	unbound      statement
+	sql          string // without a final semicolon
+	tokens       tokens
+	placeholders []placeholder
+}
+
+// analyses caches those of the operations file's statements.
+type analyses struct {
+	mu     sync.Mutex
+	byText map[string]*analysis
+}
+
+const maxAnalyses = 1024
+
+func (c *analyses) get(sql string) (*analysis, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if a := c.byText[sql]; a != nil {
+		return a, nil
+	}
+	a, err := analyze(sql)
+	if c.byText == nil || len(c.byText) >= maxAnalyses {
+		c.byText = map[string]*analysis{}
+	}
+	c.byText[sql] = a
+	return a, err
+}
+
+func analyze(sql string) (*analysis, error) {
+	ts, err := tokenize(sql)
+	if err != nil {
+		return nil, err
+	}
+	var s statement
 	for ts.at(len(ts) - 1).is(";") {
 		ts, sql = ts[:len(ts)-1], sql[:ts[len(ts)-1].offset]
 	}
 	verb, err := verbOf(ts)
 	if err != nil {
-		return s, err
+		return nil, err
 	}
-	s.query = verb == "SELECT"
+	s.query, s.tests = verb == "SELECT", strings.HasPrefix(sql, testPrefix)
 	var placeholders []placeholder
 	for i, t := range ts {
 		previous, next := ts.at(i-1), ts.at(i+1)
 		switch {
 		case t.is("?"):
-			p := placeholderAt(ts, i)
-			if n := len(placeholders); n < len(source.Lists) && source.Lists[n] && !p.list {
-				return s, fmt.Errorf("args[%d] is a list, which can be used only as IN (?); declare it as json to pass it as text", n)
-			}
-			placeholders = append(placeholders, p)
+			placeholders = append(placeholders, placeholderAt(ts, i))
 		case t.is(";"):
-			return s, errSeveralStatements
+			return nil, errSeveralStatements
 		case t.is("@"):
-			return s, errUserVariable
+			return nil, errUserVariable
 		case t.is("INTO") && !followsInsert(ts, i):
-			return s, errInto
+			return nil, errInto
 		case t.isName() && next.is("(") && slices.Contains(lockFunctions, strings.ToUpper(t.text)):
-			return s, errNamedLock
+			return nil, errNamedLock
 		case t.is(":") && next.is(":"):
-			return s, errPostgresCast
+			return nil, errPostgresCast
 		case t.kind == tokenWord && len(t.text) > 1 && t.text[0] == '$' && strings.Trim(t.text[1:], "0123456789") == "":
-			return s, fmt.Errorf("%s is a PostgreSQL placeholder, but this service is a MySQL or MariaDB database: use ?", t.text)
+			return nil, fmt.Errorf("%s is a PostgreSQL placeholder, but this service is a MySQL or MariaDB database: use ?", t.text)
 		case t.is("UPDATE", "SHARE") && previous.is("FOR", "IN"):
 			s.locks = true
+		case t.is("UNION", "INTERSECT", "EXCEPT"):
+			s.tests = false
 		case t.is("RETURNING"):
 			s.returning = true
 		case strings.EqualFold(strings.TrimPrefix(t.text, "@@"), "LAST_INSERT_ID"):
 			s.lastInsertID = true
 		}
 	}
-	if len(placeholders) != len(source.Args) {
-		return s, fmt.Errorf("it has %d placeholders (?) and %d args", len(placeholders), len(source.Args))
-	}
 	s.targets, s.computes = writeTargets(ts), computesColumns(ts)
 	s.sequences = sequencesRead(ts)
-	if slices.ContainsFunc(source.Args, hasZonedTime) {
-		s.zoned = &zonedStatement{sql, ts, placeholders, source.Args}
+	return &analysis{s, sql, ts, placeholders}, nil
+}
+
+func (a *analysis) bind(source *sqlagent.Statement) (s statement, err error) {
+	for n, p := range a.placeholders {
+		if n < len(source.Lists) && source.Lists[n] && !p.list {
+			return s, fmt.Errorf("args[%d] is a list, which can be used only as IN (?); declare it as json to pass it as text", n)
+		}
 	}
-	s.text, err = bind(sql, placeholders, source.Args)
+	if len(a.placeholders) != len(source.Args) {
+		return s, fmt.Errorf("it has %d placeholders (?) and %d args", len(a.placeholders), len(source.Args))
+	}
+	s = a.unbound
+	if slices.ContainsFunc(source.Args, hasZonedTime) {
+		s.zoned = &zonedStatement{a.sql, a.tokens, a.placeholders, source.Args}
+	}
+	s.text, err = bind(a.sql, a.placeholders, source.Args)
 	return s, err
 }
 

@@ -7,8 +7,10 @@ import (
 	"encoding/json"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
+	gomysql "github.com/go-sql-driver/mysql"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
@@ -23,6 +25,7 @@ type worker struct {
 	sqlagent.Link
 	killer       killer
 	engines      engineCheck
+	analyses     analyses
 	catalog      *sqlagent.Catalog
 	metrics      sqlagent.Metrics
 	irreversible prometheus.Counter
@@ -129,7 +132,14 @@ func (w *worker) run(ctx context.Context, s *session, b *participant.Branch, ope
 	if err := w.checkEngines(ctx, s, operations); err != nil {
 		return nil, err
 	}
+	if last := operations[len(operations)-1].statements; len(last) > 0 {
+		last[len(last)-1].inspects = s.joins
+	}
+	s.inspected = false
 	results, failure := w.runStatements(ctx, s, operations)
+	if failure == nil && s.inspected {
+		return results, nil
+	}
 	detached, cancel := context.WithTimeout(context.WithoutCancel(ctx), inspectTimeout)
 	defer cancel()
 	switch irreversible, err := s.inspect(detached, failure != nil); {
@@ -200,16 +210,20 @@ func (st *statement) run(ctx context.Context, s *session, r *sqlagent.StatementR
 		}
 		return err
 	}
-	result, err := s.driverConn.ExecContext(ctx, st.text, nil)
+	text, inspects := st.text, st.inspects && !strings.Contains(st.text, ";") && len(st.text) < s.maxPacket/2
+	if inspects {
+		text += separator + s.countIfClean()
+	}
+	result, err := s.driverConn.ExecContext(ctx, text, nil)
 	if err != nil {
 		return err
 	}
-	if r.RowCount, err = result.RowsAffected(); err != nil {
-		return err
-	}
-	id, err := result.LastInsertId()
-	r.LastInsertID = uint64(id) //nolint:gosec // the server sends it unsigned
-	return err
+	all := result.(gomysql.Result) //nolint:forcetypeassert // the driver's result is
+	counts := all.AllRowsAffected()
+	r.RowCount = counts[0]
+	r.LastInsertID = uint64(all.AllLastInsertIds()[0]) //nolint:gosec // the server sends it unsigned
+	s.inspected = inspects && len(counts) > 1 && counts[len(counts)-1] == 1
+	return nil
 }
 
 // readRows collects the rows that a statement returns. It fails if they cannot be sent to the client.

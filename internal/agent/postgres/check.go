@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
@@ -33,6 +34,7 @@ func (d *database) statementCheck(lockTimeout time.Duration) sqlagent.CheckFunc 
 		if err := checkText(s); err != nil {
 			return err
 		}
+		d.pooler.settings.collect(s.SQL)
 		conn, err := d.pool.Acquire(ctx)
 		if err != nil {
 			return fmt.Errorf("%w: %w", sqlagent.ErrUnchecked, err)
@@ -83,13 +85,14 @@ func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (repor
 		return report, err
 	}
 	configureSessions(conf.ConnConfig, `pg_is_in_recovery()`) // without examples, the role may be read-only
-	d := &database{}
+	d := &database{pooler: new(poolerWatch)}
+	conf.AfterConnect = d.pooler.afterConnect
 	if d.pool, err = pgxpool.NewWithConfig(ctx, conf); err != nil {
 		return report, err
 	}
 	defer d.pool.Close()
 	examples := sqlagent.ExampleRunner{
-		DB: stdlib.OpenDBFromPool(d.pool), Run: runExample, Columns: writtenColumns, Reset: resetRole + "; " + resetSettings,
+		DB: stdlib.OpenDBFromPool(d.pool), Run: runExample, Columns: writtenColumns, Reset: exampleReset,
 		Configure: fmt.Sprintf(`SET LOCAL lock_timeout = %d`, max(s.complete().LockTimeout.Milliseconds(), 1)),
 	}
 	defer examples.DB.Close()
@@ -100,6 +103,15 @@ func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (repor
 		}
 		return nil
 	}, d.tableReader(s.complete().LockTimeout), examples, d.writtenTables)
+}
+
+// exampleReset implements sqlagent.ExampleRunner.Reset.
+func exampleReset(ctx context.Context, tx *sql.Tx) (reset string, err error) {
+	err = onCleanSession(ctx, tx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+		reset, err = resetStatement(ctx, tx, conn.PgConn())
+		return err
+	})
+	return reset, err
 }
 
 // runExample runs statements that have passed the check.

@@ -41,6 +41,8 @@ type database struct {
 
 var _ agent.Database = (*database)(nil)
 
+const groupPingAfter = 30 * time.Second
+
 // Open implements agent.Opener. It checks the server's settings and creates any missing SDK tables.
 func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Backend, error) {
 	log := env.Logger.With("service", env.Service)
@@ -89,6 +91,8 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 	primary.Start(ctx, env, agent.ProbeAfter, d.probe)
 	single := conf.Copy()
 	single.MinConns, single.MinIdleConns, single.MaxConns, single.AfterRelease = 0, 0, 1, nil
+	// A group on a broken connection only makes its calls run alone, so a short pause is not worth a round trip.
+	single.ShouldPing = func(_ context.Context, p pgxpool.ShouldPingParams) bool { return p.IdleDuration > groupPingAfter }
 	if d.groups, err = pgxpool.NewWithConfig(ctx, single); err == nil {
 		d.catalog, err = s.OpenCatalog(env, sqlagent.PostgreSQL, d.statementCheck(s.LockTimeout), d.tableReader(s.LockTimeout))
 	}

@@ -15,10 +15,11 @@ import (
 
 // engine implements sqlagent.Engine.
 type engine struct {
-	worker *worker
-	groups *pgxpool.Pool // one connection
-	schema schemaCache
-	tables sqlagent.TablesFunc
+	worker  *worker
+	groups  *pgxpool.Pool // one connection
+	schema  schemaCache
+	checked checkedTexts
+	tables  sqlagent.TablesFunc
 
 	lockTimeout, statementTimeout time.Duration
 }
@@ -32,30 +33,35 @@ func (e *engine) Tables(ctx context.Context, s *sqlagent.Statement) ([]sqlagent.
 const optionalLockWait = 100 * time.Millisecond
 
 // freshSettings returns the statements for a step that resets the settings. The end of the rehearsal undoes them.
-func (e *engine) freshSettings(step sqlagent.Step) string {
+func (e *engine) freshSettings(step sqlagent.Step, reset string) string {
 	lockTimeout := e.lockTimeout
 	if step.Optional {
 		lockTimeout = min(lockTimeout, optionalLockWait, e.statementTimeout/2)
 	}
-	return fmt.Sprintf(`%s; %s; SET client_encoding = 'UTF8'; SET LOCAL lock_timeout = %d; SET LOCAL statement_timeout = %d`,
-		resetRole, resetSettings, max(lockTimeout.Milliseconds(), 1), max(e.statementTimeout.Milliseconds(), 1))
+	return fmt.Sprintf(`%s; SET LOCAL lock_timeout = %d; SET LOCAL statement_timeout = %d`,
+		reset, max(lockTimeout.Milliseconds(), 1), max(e.statementTimeout.Milliseconds(), 1))
 }
 
 // MayDefer implements sqlagent.Engine.
 func (e *engine) MayDefer() bool { return !e.schema.current().noDeferrable }
 
-// endWork reports what the commit would. For the temporary objects, see dropTemporaryObjects.
+// endWork reports what the commit would. For the temporary objects, see cleanSharedSession.
 const endWork = checkConstraints + "; " + deferConstraints + "; " + discardTemporary
 
 // RunAlone implements sqlagent.Engine.
 func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, locks sqlagent.KeyLocks, steps []sqlagent.Step) ([]sqlagent.Result, error) {
 	results := make([]sqlagent.Result, len(steps))
-	use := onCleanSession
-	if slices.ContainsFunc(steps, sqlagent.Step.NeedsReset) {
-		use = onSession
-	}
-	err := use(ctx, tx, func(ctx context.Context, conn *pgx.Conn) (err error) {
+	err := onCleanSession(ctx, tx, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		pg := conn.PgConn()
+		if slices.ContainsFunc(steps, sqlagent.Step.NeedsReset) {
+			pg.CustomData()[needsReset] = true
+		}
+		reset := ""
+		if slices.ContainsFunc(steps, sqlagent.Step.TouchesSettings) {
+			if reset, err = resetStatement(ctx, tx, pg); err != nil {
+				return err
+			}
+		}
 		if len(locks) > 0 {
 			if _, err := pg.ExecParams(ctx, lockKeys, lockArguments(locks), nil, nil, nil).Close(); err != nil {
 				return fmt.Errorf("%w: %w", sqlagent.ErrKeyLocks, err)
@@ -72,12 +78,12 @@ func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, locks sqlagent.KeyLoc
 				return err
 			}
 			if step.ResetsSettings {
-				if err := pg.Exec(ctx, e.freshSettings(step)).Close(); err != nil {
+				if err := pg.Exec(ctx, e.freshSettings(step, reset)).Close(); err != nil {
 					return err
 				}
 			}
 		}
-		return pg.Exec(ctx, endWork).Close()
+		return pg.Exec(ctx, endWork+restoreBeforeEnd(tx, pg)).Close()
 	})
 	if err != nil {
 		return nil, sqlagent.WithCause(e.worker.classify(ctx, tx, err), err)

@@ -50,6 +50,11 @@ func (d *database) prepare(ctx context.Context, c *participant.Call) (participan
 	return v, err
 }
 
+// ServeBatch implements agentlink.BatchServer.
+func (d *database) ServeBatch(ctx context.Context, calls []sqlagent.Batched) {
+	d.reservations.ServeBatch(ctx, calls)
+}
+
 // Execute handles the calls that run operations before the prepare.
 func (d *database) Execute(ctx context.Context, c *participant.Call) (participant.Execution, error) {
 	x, err := d.Participant.Execute(ctx, c)
@@ -60,7 +65,7 @@ func (d *database) Execute(ctx context.Context, c *participant.Call) (participan
 
 // Finish implements participant.Resource.
 func (d *database) Finish(ctx context.Context, c *participant.Call) (participant.Outcome, error) {
-	return participant.Carry(ctx, d.Participant, c, func(ctx context.Context) (participant.Outcome, error) { return d.finish(ctx, c) })
+	return d.reservations.Decide(ctx, c, d.finish)
 }
 
 func (d *database) finish(ctx context.Context, c *participant.Call) (participant.Outcome, error) {

@@ -14,12 +14,16 @@ import (
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
 )
 
-// groupSettings restores the session's role, and sets a group's short timeouts. Work that exceeds them runs alone.
-// It follows every call, and costs less if it returns no row.
-var groupSettings = fmt.Sprintf(`SELECT WHERE num_nulls(
-	set_config('session_authorization', NULL, false), set_config('role', NULL, false), set_config('client_encoding', 'UTF8', false),
-	set_config('lock_timeout', '50', true), set_config('statement_timeout', '200', true), set_config('idle_in_transaction_session_timeout', '%d', true)) < 0`,
-	sqlagent.GroupIdleLimit.Milliseconds())
+// groupTimeouts are short. Work that exceeds them runs alone.
+var groupTimeouts = fmt.Sprintf(`set_config('lock_timeout', '50', true), set_config('statement_timeout', '200', true),
+	set_config('idle_in_transaction_session_timeout', '%d', true)`, sqlagent.GroupIdleLimit.Milliseconds())
+
+// These cost less if they return no row.
+var (
+	setTimeouts = `SELECT WHERE num_nulls(` + groupTimeouts + `) < 0`
+	// groupSettings follows resetSettings, and also restores the role of a direct connection.
+	groupSettings = `SELECT WHERE num_nulls(` + loginSettings + `, ` + groupTimeouts + `) < 0`
+)
 
 const (
 	beginGroup       = `BEGIN ISOLATION LEVEL READ COMMITTED`
@@ -33,14 +37,21 @@ const (
 	commitGroup      = `COMMIT`
 	rollBackGroup    = `ROLLBACK`
 
+	// logTransaction precedes the first savepoint. With wal_level = logical, a subtransaction that writes before its parent
+	// has written overflows the snapshots of all standbys. This row lock counts as a write, and holds no one up.
+	logTransaction = `SELECT FROM assent_watermark WHERE shards = 0 AND shard = 0 AND current_setting('wal_level') = 'logical'
+		FOR KEY SHARE SKIP LOCKED`
+
 	// groupStatements is the CustomData key for the statements that a session has prepared for groups.
 	groupStatements = "assent group statements"
 )
 
-// groupTx implements sqlagent.GroupTx. Each Try is one pipeline behind a savepoint, and so is Commit.
+// groupTx implements sqlagent.GroupTx and sqlagent.CheckingTx. Each Try is one pipeline behind a savepoint, and so is Commit.
 type groupTx struct {
 	conn     *pgx.Conn
 	facts    schemaFacts
+	reset    []string // the statements that restore the settings
+	checked  checkedTexts
 	prepared map[string]*pgconn.StatementDescription // by text; without a name behind a pooler
 	current  map[string]bool                         // the prepared statements that this transaction has found up to date
 	pending  []string                                // statements that the next pipeline must begin with
@@ -51,7 +62,7 @@ type groupTx struct {
 }
 
 // RunGroup implements sqlagent.Engine.
-func (e *engine) RunGroup(ctx context.Context, f func(sqlagent.GroupTx) error) error {
+func (e *engine) RunGroup(ctx context.Context, resets bool, f func(sqlagent.GroupTx) error) error {
 	conn, err := e.groups.Acquire(ctx)
 	if err != nil {
 		return err
@@ -63,16 +74,39 @@ func (e *engine) RunGroup(ctx context.Context, f func(sqlagent.GroupTx) error) e
 		prepared = map[string]*pgconn.StatementDescription{}
 		pg.CustomData()[groupStatements] = prepared
 	}
-	facts := e.schema.refreshed(ctx, pg)
-	attempt := func(optimistic bool, opening ...string) error {
-		return f(&groupTx{conn: conn.Conn(), facts: facts, prepared: prepared, current: map[string]bool{}, pending: opening, optimistic: optimistic})
-	}
-	err = attempt(true, beginGroup, groupSettings, deferConstraints, setSavepoint)
-	if errors.Is(err, sqlagent.ErrKeyLocks) {
-		err = attempt(false, rollBackGroup, beginGroup, groupSettings, deferConstraints, setSavepoint)
-	}
+	err = e.attemptGroup(ctx, groupTx{conn: conn.Conn(), prepared: prepared}, resets, f)
 	if err != nil || len(prepared) > maxTexts {
 		drop(pg)
+	}
+	return err
+}
+
+// attemptGroup calls f with a copy of blank that is optimistic, and with another if that fails on its key locks.
+func (e *engine) attemptGroup(ctx context.Context, blank groupTx, resets bool, f func(sqlagent.GroupTx) error) error {
+	pg := blank.conn.PgConn()
+	if e.checked == nil || len(e.checked) > maxTexts {
+		e.checked = checkedTexts{}
+	}
+	blank.facts, blank.reset, blank.checked = e.schema.refreshed(ctx, pg), directReset, e.checked
+	opening := []string{beginGroup, setTimeouts, logTransaction, deferConstraints, setSavepoint}
+	first := opening
+	if pooled := sharedSessionOf(pg); pooled != nil && resets {
+		pooled.names.refresh(ctx, pg)
+		restore, err := pooled.readSettings(ctx, pg, beginGroup+"; ", true)
+		if err != nil {
+			return err
+		}
+		blank.reset = []string{resetSettings, resetLogin, restore, setTimeouts}
+		first = opening[1:]
+	}
+	attempt := func(optimistic bool, pending []string) error {
+		tx := blank
+		tx.current, tx.optimistic, tx.pending = map[string]bool{}, optimistic, slices.Clone(pending)
+		return f(&tx)
+	}
+	err := attempt(true, first)
+	if errors.Is(err, sqlagent.ErrKeyLocks) { // one pipeline, so a pooler keeps the server session
+		err = attempt(false, append([]string{rollBackGroup}, opening...))
 	}
 	return err
 }
@@ -84,7 +118,7 @@ func (tx *groupTx) Lock(ctx context.Context, locks sqlagent.KeyLocks) error {
 	if err := tx.prepare(ctx, lockKeys); err != nil {
 		return err
 	}
-	if tx.optimistic && slices.Contains(tx.pending, beginGroup) && tx.pendingLocks == nil {
+	if tx.optimistic && slices.Contains(tx.pending, setTimeouts) && tx.pendingLocks == nil {
 		tx.pending = slices.Insert(tx.pending, slices.Index(tx.pending, setSavepoint), lockKeys)
 		tx.pendingLocks = locks
 		return nil
@@ -131,7 +165,7 @@ func (tx *groupTx) try(ctx context.Context, rows []agentlink.Statement, work []*
 	if err := tx.prepareOwn(ctx, rows); err != nil {
 		return err
 	}
-	args, unverified, err := tx.prepareWork(ctx, work)
+	bound, unverified, err := tx.prepareWork(ctx, work)
 	if err != nil {
 		return err
 	}
@@ -142,19 +176,7 @@ func (tx *groupTx) try(ctx context.Context, rows []agentlink.Statement, work []*
 		for _, s := range rows {
 			tx.sendOwn(p, s.SQL, s.Params)
 		}
-		for _, w := range work {
-			for n, step := range w.Steps {
-				if tx.facts.forgetsKeysAt(w.Steps, n) {
-					tx.sendOwn(p, forgetKeys, nil)
-				}
-				for i := range step.Statements {
-					tx.send(p, step.Statements[i].SQL, args[0])
-					args = args[1:]
-				}
-				tx.sendAll(p, afterStep(step))
-			}
-			tx.sendAll(p, tx.facts.after(w))
-		}
+		tx.sendWork(p, work, bound)
 	}, func(p *pgconn.Pipeline) error {
 		if err := tx.verify(p, unverified); err != nil {
 			return err
@@ -162,13 +184,9 @@ func (tx *groupTx) try(ctx context.Context, rows []agentlink.Statement, work []*
 		if err := expectChanged(p, len(rows), len(work)); err != nil {
 			return err
 		}
-		for _, w := range work {
-			if err := tx.readWork(p, w); err != nil {
-				w.Failed = true
-				return err
-			}
-		}
-		return nil
+		return tx.readWork(p, work, func(_ *sqlagent.Statement, rows *pgconn.ResultReader, r *sqlagent.StatementResult) error {
+			return readResult(rows, r)
+		})
 	})
 	for _, text := range unverified {
 		tx.current[text] = err == nil // undoing the work releases the locks that keep the tables as they are
@@ -176,10 +194,39 @@ func (tx *groupTx) try(ctx context.Context, rows []agentlink.Statement, work []*
 	return err
 }
 
+// sendWork sends the work with what must separate its calls. bound has each of the steps' statements.
+func (tx *groupTx) sendWork(p *pgconn.Pipeline, work []*sqlagent.Work, bound []boundStatement) {
+	for _, w := range work {
+		for n, step := range w.Steps {
+			if tx.facts.forgetsKeysAt(w.Steps, n) {
+				tx.sendOwn(p, forgetKeys, nil)
+			}
+			for _, s := range bound[:len(step.Statements)] {
+				if s.checked {
+					tx.sendOwn(p, s.text, s.args)
+				} else {
+					tx.send(p, s.text, s.args)
+				}
+			}
+			bound = bound[len(step.Statements):]
+			tx.sendAll(p, tx.afterStep(step))
+		}
+		tx.sendAll(p, tx.after(w))
+	}
+}
+
+// boundStatement is a prepared statement with its arguments.
+type boundStatement struct {
+	text    string
+	args    [][]byte
+	checked bool // the server checks its expectation, and that its types are current
+}
+
 // prepareOwn prepares the SDK's statements, and those that every group runs.
 func (tx *groupTx) prepareOwn(ctx context.Context, statements []agentlink.Statement) error {
 	for _, text := range [...]string{
-		beginGroup, forgetKeys, checkConstraints, deferConstraints, resetSettings, groupSettings, setSavepoint, keepWork, discardTemporary, commitGroup,
+		beginGroup, setTimeouts, logTransaction, forgetKeys, checkConstraints, deferConstraints, resetSettings, groupSettings,
+		setSavepoint, keepWork, discardTemporary, commitGroup,
 	} {
 		if err := tx.prepare(ctx, text); err != nil {
 			return err
@@ -193,9 +240,9 @@ func (tx *groupTx) prepareOwn(ctx context.Context, statements []agentlink.Statem
 	return nil
 }
 
-// prepareWork prepares the statements that are new to the session. It returns the arguments of each of the steps'
+// prepareWork prepares the statements that are new to the session. It returns each of the steps'
 // statements, and the texts that this transaction has yet to verify.
-func (tx *groupTx) prepareWork(ctx context.Context, work []*sqlagent.Work) (args [][][]byte, unverified []string, err error) {
+func (tx *groupTx) prepareWork(ctx context.Context, work []*sqlagent.Work) (bound []boundStatement, unverified []string, err error) {
 	for _, w := range work {
 		for _, step := range w.Steps {
 			for i := range step.Statements {
@@ -204,14 +251,14 @@ func (tx *groupTx) prepareWork(ctx context.Context, work []*sqlagent.Work) (args
 				if err != nil { // not wrapped: it is no vote, because the branch may have an earlier one
 					return nil, nil, errors.Join(lostOrBlocked(err), errors.New(err.Error()))
 				}
-				args = append(args, values)
+				bound = append(bound, boundStatement{text: s.SQL, args: values})
 				if !step.Control && !tx.current[s.SQL] && !slices.Contains(unverified, s.SQL) {
 					unverified = append(unverified, s.SQL)
 				}
 			}
 		}
 	}
-	return args, unverified, nil
+	return bound, unverified, nil
 }
 
 // lostOrBlocked returns err if it concerns more than its statement, and otherwise nil.
@@ -285,7 +332,21 @@ func expectChanged(p *pgconn.Pipeline, statements, rows int) error {
 	return nil
 }
 
-func (tx *groupTx) readWork(p *pgconn.Pipeline, w *sqlagent.Work) (err error) {
+// resultFunc reads the response to one statement of the work.
+type resultFunc func(s *sqlagent.Statement, rows *pgconn.ResultReader, r *sqlagent.StatementResult) error
+
+// readWork reads the responses to sendWork.
+func (tx *groupTx) readWork(p *pgconn.Pipeline, work []*sqlagent.Work, read resultFunc) error {
+	for _, w := range work {
+		if err := tx.readCall(p, w, read); err != nil {
+			w.Failed = true
+			return err
+		}
+	}
+	return nil
+}
+
+func (tx *groupTx) readCall(p *pgconn.Pipeline, w *sqlagent.Work, read resultFunc) (err error) {
 	w.Results = make([]sqlagent.Result, len(w.Steps))
 	for i := 0; i < len(w.Steps) && err == nil; i++ {
 		if tx.facts.forgetsKeysAt(w.Steps, i) {
@@ -293,19 +354,19 @@ func (tx *groupTx) readWork(p *pgconn.Pipeline, w *sqlagent.Work) (err error) {
 				return err
 			}
 		}
-		w.Results[i], err = w.Steps[i].Run(func(_ int, r *sqlagent.StatementResult) error {
+		w.Results[i], err = w.Steps[i].Run(func(statement int, r *sqlagent.StatementResult) error {
 			rows, err := nextResult(p)
 			if err != nil {
 				return err
 			}
-			return readResult(rows, r)
+			return read(&w.Steps[i].Statements[statement], rows, r)
 		})
 		if err == nil {
-			_, err = skipResults(p, len(afterStep(w.Steps[i])))
+			_, err = skipResults(p, len(tx.afterStep(w.Steps[i])))
 		}
 	}
 	if err == nil {
-		_, err = skipResults(p, len(tx.facts.after(w)))
+		_, err = skipResults(p, len(tx.after(w)))
 	}
 	return err
 }
@@ -315,16 +376,22 @@ func (tx *groupTx) Commit(ctx context.Context, closing []agentlink.Statement) er
 	if err := tx.prepareOwn(ctx, closing); err != nil {
 		return err
 	}
-	return tx.exchange(ctx, func(p *pgconn.Pipeline) {
-		for _, s := range closing {
-			tx.sendOwn(p, s.SQL, s.Params)
-		}
-		tx.sendAll(p, []string{discardTemporary, commitGroup})
-	}, func(p *pgconn.Pipeline) error {
-		tag, err := skipResults(p, len(closing)+2)
-		if err == nil && (tag.String() != "COMMIT" || tx.conn.IsClosed()) { // see OnNotice in configureSessions
-			return errors.New("the server did not confirm the commit")
-		}
-		return err
-	})
+	return tx.exchange(ctx,
+		func(p *pgconn.Pipeline) { tx.sendCommit(p, closing) },
+		func(p *pgconn.Pipeline) error { return tx.readCommit(p, closing) })
+}
+
+func (tx *groupTx) sendCommit(p *pgconn.Pipeline, closing []agentlink.Statement) {
+	for _, s := range closing {
+		tx.sendOwn(p, s.SQL, s.Params)
+	}
+	tx.sendAll(p, []string{discardTemporary, commitGroup})
+}
+
+func (tx *groupTx) readCommit(p *pgconn.Pipeline, closing []agentlink.Statement) error {
+	tag, err := skipResults(p, len(closing)+2)
+	if err == nil && (tag.String() != "COMMIT" || tx.conn.IsClosed()) { // see OnNotice in configureSessions
+		return errors.New("the server did not confirm the commit")
+	}
+	return err
 }

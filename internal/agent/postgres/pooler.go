@@ -25,14 +25,16 @@ const (
 type poolerWatch struct {
 	requestSweep func(context.Context)
 
+	settings  customSettings
 	inUse     atomic.Bool // as of the latest connection
 	warning   sync.Once
 	pinging   atomic.Bool
 	starvedAt atomic.Pointer[time.Time]
 }
 
-func (w *poolerWatch) afterConnect(_ context.Context, conn *pgx.Conn) error {
+func (w *poolerWatch) afterConnect(ctx context.Context, conn *pgx.Conn) error {
 	w.inUse.Store(conn.PgConn().CustomData()[throughPooler] != nil)
+	watchSharedSession(ctx, conn.PgConn(), &w.settings)
 	return nil
 }
 

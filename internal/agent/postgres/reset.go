@@ -2,9 +2,11 @@ package postgres
 
 import (
 	"context"
+	"database/sql"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // Client statements can leave session state that would affect the next transaction, such as a temporary table
@@ -16,8 +18,15 @@ const needsReset = "assent to clean"
 
 const resetTimeout = 10 * time.Second
 
-// resetRole restores what RESET ALL leaves as it is.
-const resetRole = `RESET SESSION AUTHORIZATION; RESET ROLE`
+const (
+	// loginSettings restores what RESET ALL leaves as it is, and the agent's encoding.
+	loginSettings = `set_config('session_authorization', NULL, false), set_config('role', NULL, false),
+		set_config('client_encoding', 'UTF8', false)`
+	resetLogin = `SELECT WHERE num_nulls(` + loginSettings + `) < 0`
+	resetAll   = resetSettings + `; ` + resetLogin
+
+	releaseLocks = `SELECT pg_advisory_unlock_all()`
+)
 
 // resetSession resets a session to its initial state before it is reused. If it returns false, the pool closes the
 // connection.
@@ -29,15 +38,22 @@ func resetSession(conn *pgx.Conn) bool {
 	delete(pg.CustomData(), needsReset)
 	ctx, cancel := context.WithTimeout(context.Background(), resetTimeout)
 	defer cancel()
-	return pg.Exec(ctx, resetRole+`; RESET ALL; CLOSE ALL; UNLISTEN *; SELECT pg_advisory_unlock_all(); DISCARD TEMP`).Close() == nil
+	if pooled := sharedSessionOf(pg); pooled != nil { // see shared_session.go
+		pooled.names.refresh(ctx, pg)
+		return pg.Exec(ctx, releaseLocks).Close() == nil // a rollback keeps them, and they would block other branches
+	}
+	return pg.Exec(ctx, resetAll+`; CLOSE ALL; UNLISTEN *; `+releaseLocks+`; DISCARD TEMP`).Close() == nil
 }
 
-// dropTemporaryObjects drops temporary objects at the end of a transaction that commits in one phase. Behind a pooler,
-// the session passes to other clients as soon as it commits. Prepared transactions do not need this, because
-// the server does not let them have temporary objects.
-func dropTemporaryObjects(ctx context.Context, conn *pgx.Conn) error {
-	if conn.PgConn().CustomData()[throughPooler] == nil {
-		return nil
+// resetStatement returns the statements that restore the settings with which tx began, for work that is rolled back later.
+// Its first call must precede the client's statements.
+func resetStatement(ctx context.Context, tx *sql.Tx, pg *pgconn.PgConn) (string, error) {
+	pooled := sharedSessionOf(pg)
+	if pooled == nil {
+		return resetAll, nil
 	}
-	return conn.PgConn().Exec(ctx, `SET CONSTRAINTS ALL IMMEDIATE; DISCARD TEMP`).Close()
+	if err := noteSettings(ctx, tx, pg, true); err != nil {
+		return "", err
+	}
+	return resetAll + "; " + pooled.restoreAll, nil
 }

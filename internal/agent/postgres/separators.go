@@ -22,9 +22,8 @@ import (
 const forgetKeys = `DISCARD SEQUENCES`
 
 var (
-	checkOnly     = []string{checkConstraints, deferConstraints}
-	resetOnly     = []string{resetSettings, groupSettings}
-	checkAndReset = []string{checkConstraints, deferConstraints, resetSettings, groupSettings}
+	checkDeferred = []string{checkConstraints, deferConstraints}
+	directReset   = []string{resetSettings, groupSettings}
 )
 
 // schemaFacts is what is known of a database's schema. The zero value is always safe.
@@ -48,23 +47,23 @@ func mayReadKeys(step sqlagent.Step) bool {
 }
 
 // afterStep returns the statements that follow a step in a group.
-func afterStep(step sqlagent.Step) []string {
+func (tx *groupTx) afterStep(step sqlagent.Step) []string {
 	if step.ResetsSettings {
-		return resetOnly
+		return tx.reset
 	}
 	return nil
 }
 
 // after returns the statements that end a call's work in a group as a commit would.
-func (f schemaFacts) after(w *sqlagent.Work) []string {
-	check := !f.noDeferrable && slices.ContainsFunc(w.Steps, func(step sqlagent.Step) bool { return len(step.Statements) > 0 })
+func (tx *groupTx) after(w *sqlagent.Work) []string {
+	check := !tx.facts.noDeferrable && slices.ContainsFunc(w.Steps, func(step sqlagent.Step) bool { return len(step.Statements) > 0 })
 	switch reset := slices.ContainsFunc(w.Steps, sqlagent.Step.NeedsReset); {
 	case check && reset:
-		return checkAndReset
+		return slices.Concat(checkDeferred, tx.reset)
 	case check:
-		return checkOnly
+		return checkDeferred
 	case reset:
-		return resetOnly
+		return tx.reset
 	}
 	return nil
 }

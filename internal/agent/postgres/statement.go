@@ -33,6 +33,9 @@ func (w *worker) run(ctx context.Context, tx *sql.Tx, operations []*sqlagent.Ope
 func onSession(ctx context.Context, tx *sql.Tx, f func(ctx context.Context, conn *pgx.Conn) error) error {
 	return onCleanSession(ctx, tx, func(ctx context.Context, conn *pgx.Conn) error {
 		conn.PgConn().CustomData()[needsReset] = true
+		if err := noteSettings(ctx, tx, conn.PgConn(), false); err != nil {
+			return err
+		}
 		return f(ctx, conn)
 	})
 }

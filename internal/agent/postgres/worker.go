@@ -77,12 +77,15 @@ func (w *worker) prepare(ctx context.Context, tx *sql.Tx, b participant.Branch) 
 			if _, err := tx.ExecContext(ctx, `ROLLBACK TO SAVEPOINT assent_read`); err != nil {
 				return nil, err
 			}
+			if err := cleanSharedSession(ctx, tx, false); err != nil { // executed operations precede the savepoint
+				return nil, w.classify(ctx, tx, err)
+			}
 			return sqlagent.VoteResults(results), participant.ReadOnlyCommit
 		}
 	}
 	results, err := w.run(ctx, tx, operations, b.Executed)
-	if err == nil && b.OnePhase {
-		err = onSession(ctx, tx, dropTemporaryObjects)
+	if err == nil {
+		err = cleanSharedSession(ctx, tx, b.OnePhase)
 	}
 	if err != nil {
 		return nil, w.classify(ctx, tx, err)

@@ -300,6 +300,8 @@ func (c *Catalog) invoke(ctx context.Context, name string, fields declare.Payloa
 		return orVote(v.current.expand(name, fields))
 	case sameDeclaration(old, v.current[name]):
 		return orVote(v.previous.expand(name, fields))
+	case ctx.Value(noWaitKey{}) != nil:
+		return invocation{}, participant.ErrOverloaded
 	case v.previous == nil && v.current[name] != nil && c.isUnchanged(ctx, name):
 		return orVote(v.current.expand(name, fields))
 	}

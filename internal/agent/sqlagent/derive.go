@@ -61,9 +61,6 @@ func (t *template) isDerived() bool { return t != nil && t.derived != nil }
 
 func (t *template) isOutdated() bool { return t.isDerived() && t.derived.outdated.Load() }
 
-// isContained reports whether the operation's statements leave nothing behind in their session.
-func (t *template) isContained() bool { return t.isDerived() && t.derived.Contained && !t.isOutdated() }
-
 // sources returns the operations of declared changes, in the order of the file.
 func (f operationsFile) sources() (sources []*change.Operation) {
 	for _, t := range f {

@@ -51,8 +51,10 @@ type ExampleRunner struct {
 	// Run leaves deferred constraints unchecked, because they may need the other operations of a branch.
 	Run       func(ctx context.Context, tx *sql.Tx, op *Operation) error
 	Configure string // the statement that bounds a transaction's lock waits
-	Reset     string // the statement that restores a new transaction's role and settings; empty if nothing can change them
-	Columns   ColumnsFunc
+	// Reset returns the statement that restores the role and the settings that a new transaction has now. It is nil if
+	// nothing can change them.
+	Reset   func(ctx context.Context, tx *sql.Tx) (string, error)
+	Columns ColumnsFunc
 }
 
 // examplePhase is the work under one key of an operation.
@@ -91,10 +93,17 @@ func (r ExampleRunner) transact(ctx context.Context, isolation sql.IsolationLeve
 
 // runPhases runs each phase under the settings that its own transaction would have.
 func (r ExampleRunner) runPhases(ctx context.Context, tx *sql.Tx, e *example, phases ...examplePhase) error {
+	reset := ""
+	if r.Reset != nil {
+		var err error
+		if reset, err = r.Reset(ctx, tx); err != nil {
+			return fmt.Errorf("%w: %w", ErrUnchecked, err)
+		}
+	}
 	for i, phase := range phases {
 		setup := r.Configure
-		if i > 0 && r.Reset != "" {
-			setup = r.Reset + "; " + setup
+		if i > 0 && reset != "" {
+			setup = reset + "; " + setup
 		}
 		if _, err := tx.ExecContext(ctx, setup); err != nil {
 			return fmt.Errorf("%w: %w", ErrUnchecked, err)

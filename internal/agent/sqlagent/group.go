@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -16,18 +15,10 @@ import (
 )
 
 const (
-	// maxGroupCalls stays below the 64 subtransactions that PostgreSQL tracks in shared memory.
-	maxGroupCalls = 60
-	// idleYields is how often in a row a group yields without getting another call, before it starts.
-	idleYields = 2
+	// maxGroupCalls leaves a savepoint for each call, in case they must run one by one.
+	maxGroupCalls = maxSavepoints - 2
 	// maxMemberBytes bounds the size of a group. A larger branch runs alone.
 	maxMemberBytes = 32 << 10
-	// maxBlockedMembers bounds how often one group waits for a lock. Its remaining calls then run alone.
-	maxBlockedMembers = 3
-	// maxRuns bounds how often one group runs a call. It allows for halving a full group down to single calls.
-	maxRuns = 8
-	// refusalStreak is the number of refusals in a row after which the next prepare is expected to be refused too.
-	refusalStreak = 3
 	// groupTimeout detects a dead connection.
 	groupTimeout = 5 * time.Second
 
@@ -53,6 +44,13 @@ type GroupTx interface {
 	Commit(ctx context.Context, closing []agentlink.Statement) error
 }
 
+// CheckingTx is a GroupTx whose server can check the row counts of declared changes.
+type CheckingTx interface {
+	// TryAndCommit is Try and Commit in one round trip, for declared steps whose results are not needed. Unless its error
+	// wraps ErrGroupLost, the transaction continues as after Try. The error is no vote.
+	TryAndCommit(ctx context.Context, rows []agentlink.Statement, work []*Work, closing []agentlink.Statement) error
+}
+
 // Errors of GroupTx.
 var (
 	ErrBlocked   = errors.New("the work is waiting for a lock, or is slow")
@@ -67,7 +65,7 @@ type Work struct {
 	Failed  bool     // it probably caused the error of Try; this only guides what is tried next
 }
 
-// member is a call on its way through a group. The group owns it from when it is queued until left is closed.
+// member is a call on its way through a group. The group owns it from when it is queued until it calls leave.
 type member struct {
 	Work
 	call       *participant.Call
@@ -75,7 +73,8 @@ type member struct {
 	wasRefused bool // it is the decision of a branch that voted no
 	keys       []string
 	locks      KeyLocks
-	left       chan struct{}
+	queuedAt   time.Time
+	leave      func() // must not block
 
 	done      bool // the group has committed it
 	vote      participant.Vote
@@ -87,6 +86,16 @@ type member struct {
 
 func (m *member) prepares() bool { return m.call.Phase == participant.PhasePrepare }
 
+// rehearsals returns the number of savepoints that the call's own steps set.
+func (m *member) rehearsals() (n int) {
+	for i := range m.Steps {
+		if m.Steps[i].Operation == beginRehearsal {
+			n++
+		}
+	}
+	return n
+}
+
 // groups runs the calls that are waiting in one local transaction, so that they share its round trips, its row locks
 // and its sync. It never waits to fill a group: the next one forms while this one runs.
 type groups struct {
@@ -96,8 +105,7 @@ type groups struct {
 	metrics groupMetrics
 	blocked blockedKeys
 
-	queue   chan *member // unbuffered, so that a call can give up until a group has taken it
-	stopped <-chan struct{}
+	queue   *groupQueue
 	stop    context.CancelFunc
 	running sync.WaitGroup
 
@@ -119,14 +127,12 @@ func newGroupMetrics() groupMetrics {
 
 func startGroups(sdk agentlink.SDK[participant.Call, participant.Vote], engine Engine, catalog *Catalog) *groups {
 	ctx, stop := context.WithCancel(context.Background())
-	g := &groups{sdk: sdk, engine: engine, log: catalog.log, metrics: catalog.groupMetrics, queue: make(chan *member), stopped: ctx.Done(), stop: stop}
+	g := &groups{sdk: sdk, engine: engine, log: catalog.log, metrics: catalog.groupMetrics, queue: newGroupQueue(), stop: stop}
 	g.running.Go(func() {
-		for {
-			select {
-			case first := <-g.queue:
-				g.commit(ctx, g.withWaiting(first))
-			case <-ctx.Done():
-				return
+		defer g.queue.close()
+		for ctx.Err() == nil {
+			for members := g.queue.take(ctx); len(members) > 0; {
+				members = g.commit(ctx, members)
 			}
 		}
 	})
@@ -144,11 +150,8 @@ func (g *groups) run(ctx context.Context, m *member, alone func(context.Context)
 	if m.plan.bytes() > maxMemberBytes || !g.sdk.CanGroup(ctx, m.call) {
 		return alone(ctx)
 	}
-	if !m.wasRefused {
-		m.keys = m.plan.keys()
-		m.locks = m.plan.keyLocks()
-	}
-	for first := true; first || m.postponed; first = false {
+	m.setKeys()
+	for queues := !m.resume(ctx); queues; queues = m.postponed {
 		if err := g.blocked.await(ctx, m.keys); err != nil {
 			return err
 		}
@@ -157,14 +160,11 @@ func (g *groups) run(ctx context.Context, m *member, alone func(context.Context)
 			m.postponed = m.blockedOn == nil
 			continue
 		}
-		m.left, m.postponed = make(chan struct{}), false
+		left := make(chan struct{})
+		m.postponed, m.leave = false, func() { close(left) }
+		g.queue.add(m)
 		// The wait ignores ctx. If a rollback has canceled it, reserving and canceling in groups costs less than a tombstone alone.
-		select {
-		case g.queue <- m:
-			<-m.left
-		case <-g.stopped:
-		case <-time.After(groupTimeout):
-		}
+		<-left
 	}
 	if m.done {
 		return nil
@@ -186,39 +186,24 @@ func (g *groups) run(ctx context.Context, m *member, alone func(context.Context)
 	return err
 }
 
-// withWaiting returns first and the calls behind it. Calls arrive in batches, so it yields to those that are about to
-// be queued. Unlike a timer, that adds no delay to a single call.
-func (g *groups) withWaiting(first *member) []*member {
-	members := []*member{first}
-	for yields := 0; len(members) < maxGroupCalls && yields <= idleYields; {
-		select {
-		case m := <-g.queue:
-			members, yields = append(members, m), 0
-		default:
-			yields++
-			runtime.Gosched()
-		}
+func (m *member) setKeys() {
+	if !m.wasRefused {
+		m.keys = m.plan.keys()
+		m.locks = m.plan.keyLocks()
 	}
-	return members
 }
 
-// commit runs one group.
-func (g *groups) commit(ctx context.Context, members []*member) {
+// commit runs one group, and returns the members that need another.
+func (g *groups) commit(ctx context.Context, members []*member) (deferred []*member) {
 	ctx, cancel := context.WithTimeout(ctx, groupTimeout)
 	defer cancel()
 	// All instances lock rows in the order of their keys, which makes deadlocks rare.
 	slices.SortStableFunc(members, func(a, b *member) int { return slices.CompareFunc(a.keys, b.keys, compareKeys) })
 	var run groupRun
-	err := g.engine.RunGroup(ctx, func(tx GroupTx) error {
+	resets := slices.ContainsFunc(members, func(m *member) bool { return slices.ContainsFunc(m.Steps, Step.TouchesSettings) })
+	err := g.engine.RunGroup(ctx, resets, func(tx GroupTx) error {
 		run = groupRun{script: g.sdk.NewGroup(), blocked: &g.blocked, refusals: g.refusals}
-		rest, err := run.lock(ctx, tx, members)
-		if err != nil {
-			return err
-		}
-		if err := run.tryAll(ctx, tx, rest, maxRuns); err != nil {
-			return err
-		}
-		return tx.Commit(ctx, run.script.Closing())
+		return run.commit(ctx, tx, members, g.sdk.NewGroup())
 	})
 	if err != nil {
 		g.log.Debug("a group has failed; its calls run alone", "calls", len(members), "error", err)
@@ -230,149 +215,13 @@ func (g *groups) commit(ctx context.Context, members []*member) {
 		}
 	}
 	g.refusals = run.refusals
+	if err == nil && len(run.deferred) < len(members) { // or they run alone
+		deferred = run.deferred
+	}
 	for _, m := range members {
-		close(m.left)
-	}
-}
-
-// groupRun is the progress of one group.
-type groupRun struct {
-	script   agentlink.Group[participant.Call, participant.Vote]
-	blocked  *blockedKeys
-	finished []*member // their results hold if the group commits
-	waits    int
-	refusals int // see groups
-}
-
-// ready returns the candidates that can run now, and postpones the others.
-func (r *groupRun) ready(candidates []*member) []*member {
-	members := make([]*member, 0, len(candidates))
-	for _, m := range candidates {
-		m.postponed = r.blocked.find(m.keys) != nil || m.isSlow()
-		if !m.postponed && r.waits < maxBlockedMembers {
-			members = append(members, m)
+		if !slices.Contains(deferred, m) {
+			m.leave()
 		}
 	}
-	return members
-}
-
-// lock returns the candidates whose key locks it has taken. It asks for all at once, so that the groups of two instances
-// take turns instead of deadlocking. If that takes too long, it finds the calls that must wait alone.
-func (r *groupRun) lock(ctx context.Context, tx GroupTx, candidates []*member) (locked []*member, err error) {
-	members := r.ready(candidates)
-	var locks KeyLocks
-	for _, m := range members {
-		locks = append(locks, m.locks...)
-	}
-	if len(locks) == 0 {
-		return members, nil
-	}
-	if err := tx.Lock(ctx, locks.sorted()); !errors.Is(err, ErrBlocked) {
-		return members, err
-	}
-	if len(members) == 1 {
-		r.waits++
-		members[0].blockedOn = r.blocked.block(members[0].keys)
-		return nil, nil
-	}
-	for i := range members {
-		one, err := r.lock(ctx, tx, members[i:i+1])
-		if err != nil {
-			return nil, err
-		}
-		locked = append(locked, one...)
-	}
-	return locked, nil
-}
-
-// tryAll runs members in order, in as few requests as it can, and none more often than runs.
-func (r *groupRun) tryAll(ctx context.Context, tx GroupTx, members []*member, runs int) error {
-	for len(members) > 0 {
-		n := min(len(members), 1<<(runs-1)) // so that a call has its last run to itself
-		// If an item is sold out, for example, trying prepares together is wasted. The first yes ends this.
-		if next := slices.IndexFunc(members[:n], (*member).prepares); r.refusals >= refusalStreak && next >= 0 {
-			n = max(next, 1)
-		}
-		if err := r.try(ctx, tx, members[:n], runs); err != nil {
-			return err
-		}
-		members = members[n:]
-	}
-	return nil
-}
-
-// retry runs members again that have failed together with err. The one that has failed runs by itself, between the
-// others, so that a refusal costs a few round trips whatever the size of its group.
-func (r *groupRun) retry(ctx context.Context, tx GroupTx, members []*member, runs int, err error) error {
-	if errors.Is(err, ErrBlocked) { // every part with the blocked call would wait again
-		return r.tryAll(ctx, tx, members, 1)
-	}
-	half := len(members) / 2
-	parts := [][]*member{members[:half], members[half:]}
-	if i := slices.IndexFunc(members, func(m *member) bool { return m.Failed }); i >= 0 {
-		parts = [][]*member{members[:i], members[i : i+1], members[i+1:]}
-	}
-	for _, part := range parts {
-		if err := r.tryAll(ctx, tx, part, runs); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// try runs members together. If that fails, all their work is undone, so none sees the work of one that has failed.
-// Only a call that has run by itself is refused.
-func (r *groupRun) try(ctx context.Context, tx GroupTx, candidates []*member, runs int) error {
-	members := r.ready(candidates)
-	if len(members) == 0 {
-		return nil
-	}
-	work := make([]*Work, len(members))
-	calls := make([]agentlink.Member[participant.Call], len(members))
-	for i, m := range members {
-		m.Failed = false
-		work[i] = &m.Work
-		calls[i] = agentlink.Member[participant.Call]{Call: m.call, WasRefused: m.wasRefused}
-	}
-	var no *voteError
-	switch m, err := members[0], tx.Try(ctx, r.script.Rows(calls), work); {
-	case err == nil:
-		for _, m := range members {
-			if m.prepares() {
-				m.vote = r.script.Accept(m.call, m.plan.voteResults(m.Steps, m.Results))
-				r.refusals = 0
-			}
-		}
-		r.finished = append(r.finished, members...)
-	case errors.Is(err, ErrGroupLost):
-		return err
-	case len(members) > 1:
-		return r.retry(ctx, tx, members, runs-1, err)
-	case errors.Is(err, ErrBlocked):
-		r.waits++
-		keys := m.keysOf(err)
-		m.blockedOn, m.heldUp = r.blocked.block(keys), true
-		for _, in := range m.plan {
-			in.definition.pace.heldUp(keys)
-		}
-	case errors.As(err, &no) && m.prepares():
-		m.vote, m.refusal = r.script.Refuse(m.call, no), no
-		r.finished = append(r.finished, m)
-		r.refusals++
-	}
-	return nil
-}
-
-// keysOf returns the keys that the statement which failed with err probably uses.
-func (m *member) keysOf(err error) (keys []string) {
-	var at *StatementError
-	if !errors.As(err, &at) { // it waited for its outcome row
-		return nil
-	}
-	for _, step := range m.Steps {
-		if step.Index == at.Operation && at.Statement < len(step.source) {
-			keys = append(keys, m.plan[step.Index].keys(step.source[at.Statement].Params)...)
-		}
-	}
-	return keys
+	return deferred
 }

@@ -17,16 +17,20 @@ type fakeGroup struct {
 	GroupTx
 	agentlink.Group[participant.Call, participant.Vote]
 	err      error
+	rehearse bool // each call has a rehearsal
 	marks    bool // it can tell which call has failed
 	failing  map[*Work]bool
 	runs     map[*Work]int
 	kept     []*Work
+	sets     int // savepoints, of the current group
 	requests int
 }
 
 func (f *fakeGroup) Try(_ context.Context, _ []agentlink.Statement, work []*Work) error {
 	f.requests++
+	f.sets++
 	for _, w := range work {
+		f.sets += (&member{Work: *w}).rehearsals()
 		f.runs[w]++
 	}
 	if i := slices.IndexFunc(work, func(w *Work) bool { return f.failing[w] }); i >= 0 {
@@ -55,18 +59,43 @@ func (f *fakeGroup) run(t *testing.T, refusals int, fails func(i int) bool) {
 	var want []*Work
 	for i := range maxGroupCalls {
 		m := &member{call: &participant.Call{Phase: participant.PhasePrepare}, Work: Work{Steps: []Step{{}}, Results: []Result{{}}}}
+		if f.rehearse {
+			m.Steps = append(rehearse(m.Steps), m.Steps...)
+			m.Results = make([]Result, len(m.Steps))
+		}
 		members = append(members, m)
 		f.failing[&m.Work] = fails(i)
 		if !f.failing[&m.Work] {
 			want = append(want, &m.Work)
 		}
 	}
-	r := groupRun{script: f, blocked: &blockedKeys{}, refusals: refusals}
-	if err := r.tryAll(t.Context(), f, members, maxRuns); err != nil {
-		t.Fatal(err)
+	queue := newGroupQueue()
+	queue.add(members...)
+	for queue.length() > 0 {
+		for next := queue.take(t.Context()); len(next) > 0; {
+			r := groupRun{script: f, blocked: &blockedKeys{}, refusals: refusals}
+			f.sets = 0
+			clear(f.runs)
+			if err := r.tryAll(t.Context(), f, next, maxRuns); err != nil {
+				t.Fatal(err)
+			}
+			if f.sets > 62 || len(r.deferred) == len(next) {
+				t.Fatalf("a group set %d savepoints, and deferred %d of %d calls", f.sets, len(r.deferred), len(next))
+			}
+			for _, runs := range f.runs {
+				if runs > maxRuns {
+					t.Fatalf("a call ran %d times", runs)
+				}
+			}
+			next, refusals = r.deferred, r.refusals
+		}
+	}
+	if f.rehearse { // a later call with fewer savepoints may overtake a deferred one
+		position := func(w *Work) int { return slices.Index(want, w) }
+		slices.SortFunc(f.kept, func(a, b *Work) int { return position(a) - position(b) })
 	}
 	if !slices.Equal(f.kept, want) {
-		t.Error("the group did not keep the work of exactly the other calls, in order")
+		t.Error("the groups did not keep the work of exactly the other calls, in order")
 	}
 	for i, m := range members {
 		vote := "yes"
@@ -78,9 +107,6 @@ func (f *fakeGroup) run(t *testing.T, refusals int, fails func(i int) bool) {
 		}
 		if m.vote.Vote != vote {
 			t.Fatalf("call %d has the vote %q, want %q", i, m.vote.Vote, vote)
-		}
-		if f.runs[&m.Work] > maxRuns {
-			t.Fatalf("call %d ran %d times", i, f.runs[&m.Work])
 		}
 	}
 }
@@ -116,11 +142,11 @@ func TestRequestsOfGroup(t *testing.T) {
 	}
 }
 
-func TestGroupBoundsRunsOfCall(t *testing.T) {
+func TestGroupBoundsRunsAndSavepoints(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for percent := range 100 {
 		for _, marks := range []bool{false, true} {
-			f := fakeGroup{err: No(ClassStatement, "declined"), marks: marks}
+			f := fakeGroup{err: No(ClassStatement, "declined"), marks: marks, rehearse: percent%2 == 0}
 			f.run(t, 0, func(int) bool { return random.IntN(100) < percent })
 		}
 	}

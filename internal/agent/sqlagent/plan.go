@@ -71,6 +71,10 @@ type Step struct {
 	Optional bool
 	// Contained is true if the statements cannot change a setting of their session.
 	Contained bool
+	// Declared is true if the statements were derived from declared changes. Each is then a plain SELECT, INSERT, UPDATE or DELETE.
+	Declared bool
+	// ArgumentTypes is that of change.Derived, if Declared is set.
+	ArgumentTypes string
 
 	source    []templateStatement
 	rehearsed bool              // a later step undoes it
@@ -79,6 +83,15 @@ type Step struct {
 
 // NeedsReset reports whether the session must be reset after the step.
 func (s Step) NeedsReset() bool { return len(s.Statements) > 0 && !s.Contained && !s.Control }
+
+// TouchesSettings reports whether the step may change the session's settings, or resets them.
+func (s Step) TouchesSettings() bool { return s.NeedsReset() || s.ResetsSettings }
+
+func (s *Step) setOrigin(t *template) {
+	if s.Declared = t.isDerived() && !t.isOutdated(); s.Declared {
+		s.Contained, s.ArgumentTypes = t.derived.Contained, t.derived.ArgumentTypes
+	}
+}
 
 // ReadsGeneratedKey reports whether the text of a statement asks the session for the last key that it has generated.
 func (s Step) ReadsGeneratedKey() bool {
@@ -157,7 +170,7 @@ func (p plan) reserveSteps(onePhase bool) []Step {
 	for i, in := range p {
 		steps[i] = Step{Operation: in.args.bind(in.statements), Index: i, NeedsRows: in.hasResult(), source: in.statements}
 		steps[i].key = "reserve"
-		steps[i].Contained = in.isContained()
+		steps[i].setOrigin(in.template)
 	}
 	if onePhase {
 		return slices.Concat(steps, p.endSteps(participant.PhaseCommit))
@@ -172,7 +185,7 @@ func (p plan) endSteps(phase participant.Phase) []Step {
 		statements, key := in.definition.ending(phase)
 		steps[i] = Step{Operation: in.args.bind(statements), Index: i, source: statements}
 		steps[i].key = key
-		steps[i].Contained = in.isContained()
+		steps[i].setOrigin(in.template)
 	}
 	if phase == participant.PhaseRollback {
 		slices.Reverse(steps)

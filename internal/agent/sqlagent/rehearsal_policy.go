@@ -40,12 +40,32 @@ type checkCache struct {
 
 // setPolicies sets the rehearsal policy of each operation of a prepare.
 func (r *Reservations) setPolicies(ctx context.Context, p plan) {
+	r.setPoliciesBy(p, func(t *template) bool { return t.confirmMeetsCheck(ctx, r.catalog.dialect, r.engine.Tables) })
+}
+
+// setKnownPolicies is setPolicies if that need not wait for the database, and otherwise returns false.
+func (r *Reservations) setKnownPolicies(p plan) (known bool) {
+	known = true
+	r.setPoliciesBy(p, func(t *template) bool {
+		c := &t.checks
+		if !c.mu.TryLock() {
+			known = false
+			return false
+		}
+		defer c.mu.Unlock()
+		known = known && time.Since(c.readAt) < checkLifetime
+		return !c.unchecked
+	})
+	return known
+}
+
+func (r *Reservations) setPoliciesBy(p plan, meetsCheck func(*template) bool) {
 	for i, in := range p {
 		switch {
 		case !in.handWritten:
 		case !in.allowsRehearsals(r.catalog.noRehearsals):
 			p[i].policy = rehearseNever
-		case in.isExclusive() && in.confirmMeetsCheck(ctx, r.catalog.dialect, r.engine.Tables):
+		case in.isExclusive() && meetsCheck(in.template):
 			p[i].policy = rehearseEveryConfirm
 		}
 	}

@@ -29,8 +29,8 @@ type Engine interface {
 	RunAlone(ctx context.Context, tx *sql.Tx, locks KeyLocks, steps []Step) ([]Result, error)
 	// RunGroup calls f with a new local transaction, which it rolls back unless f has committed it. It must not wait
 	// for a connection that anything else can take. Only one call runs at a time. It may start over if the first request
-	// has failed on its key locks.
-	RunGroup(ctx context.Context, f func(GroupTx) error) error
+	// has failed on its key locks. resets is true if Step.TouchesSettings holds for some of its work.
+	RunGroup(ctx context.Context, resets bool, f func(GroupTx) error) error
 	// MayDefer reports whether the database may have deferrable constraints.
 	MayDefer() bool
 	// Tables is a TablesFunc.
@@ -111,38 +111,65 @@ func (r *Reservations) Prepare(ctx context.Context, c *participant.Call) (v part
 		p.markProven(steps, results)
 		return p.voteResults(steps, results), nil
 	})
-	v, err = participant.Carry(ctx, r.sdk, c, func(ctx context.Context) (participant.Vote, error) {
-		if err := r.storeDefinitions(ctx, p); err != nil {
-			return participant.Vote{}, err
-		}
-		m := &member{call: c, plan: p, Work: Work{Steps: steps}}
-		alone := func(ctx context.Context) (err error) {
-			m.vote, err = r.sdk.Prepare(ctx, c)
-			return err
-		}
-		var err error
-		if _, repeated := r.open.get(c); repeated || unfit != nil {
-			err = alone(ctx)
-		} else {
-			err = r.groups.run(ctx, m, alone)
-		}
-		if m.done {
-			r.metrics.CountVote(m.refusal, false)
-		}
-		if m.done && m.refusal == nil {
-			p.markProven(steps, m.Results)
-		}
-		// After a vote from the SDK, the row may be that of another instance, which had another file.
-		if m.done && !c.OnePhase {
-			r.open.put(c, openPlan{plan: p, refused: m.refusal != nil})
-		}
-		return m.vote, err
+	var direct *member
+	if unfit == nil && r.hasStored(p) {
+		direct = &member{call: c, plan: p, Work: Work{Steps: steps}}
+	}
+	err = r.runDirectly(ctx, direct, func(ctx context.Context) (err error) {
+		direct = nil
+		v, err = participant.Carry(ctx, r.sdk, c, func(ctx context.Context) (participant.Vote, error) {
+			return r.vote(ctx, &member{call: c, plan: p, Work: Work{Steps: steps}}, unfit == nil)
+		})
+		return err
 	})
+	if err == nil && direct != nil {
+		v = direct.vote
+	}
 	return v, true, err
+}
+
+// vote runs a prepare within participant.Carry.
+func (r *Reservations) vote(ctx context.Context, m *member, fits bool) (_ participant.Vote, err error) {
+	if err := r.storeDefinitions(ctx, m.plan); err != nil {
+		return participant.Vote{}, err
+	}
+	alone := func(ctx context.Context) (err error) {
+		m.vote, err = r.sdk.Prepare(ctx, m.call)
+		return err
+	}
+	if _, repeated := r.open.get(m.call); repeated || !fits {
+		err = alone(ctx)
+	} else {
+		err = r.groups.run(ctx, m, alone)
+	}
+	// After a vote from the SDK, the row may be that of another instance, which had another file.
+	if m.done {
+		r.noteVote(m)
+	}
+	return m.vote, err
+}
+
+// noteVote records a vote that a group has committed.
+func (r *Reservations) noteVote(m *member) {
+	r.metrics.CountVote(m.refusal, false)
+	if m.refusal == nil {
+		m.plan.markProven(m.Steps, m.Results)
+	}
+	if !m.call.OnePhase {
+		r.open.put(m.call, openPlan{plan: m.plan, refused: m.refusal != nil})
+	}
 }
 
 // restoreInterval is how often a definition in use is stored again, in case the database has been restored without it.
 const restoreInterval = 10 * time.Second
+
+// hasStored reports whether storeDefinitions would do nothing.
+func (r *Reservations) hasStored(p plan) bool {
+	return !slices.ContainsFunc(p, func(in invocation) bool {
+		at, known := r.stored.Load(in.definition.version)
+		return !known || time.Since(at.(time.Time)) >= restoreInterval
+	})
+}
 
 func (r *Reservations) storeDefinitions(ctx context.Context, p plan) error {
 	for _, in := range p {
@@ -165,20 +192,37 @@ func (r *Reservations) storeDefinitions(ctx context.Context, p plan) error {
 	return nil
 }
 
-// Finish commits or rolls back any branch. Call it within participant.Carry.
+// Decide commits or rolls back any branch. Unless a group does so directly, it calls finish within participant.Carry.
+// That must end with Finish.
+func (r *Reservations) Decide(ctx context.Context, c *participant.Call, finish FinishFunc) (participant.Outcome, error) {
+	outcome := wantedOutcome(c)
+	err := r.runDirectly(ctx, r.decision(c), func(ctx context.Context) (err error) {
+		outcome, err = participant.Carry(ctx, r.sdk, c, func(ctx context.Context) (participant.Outcome, error) { return finish(ctx, c) })
+		return err
+	})
+	if err != nil {
+		return "", err
+	}
+	return outcome, nil
+}
+
+// FinishFunc is participant.Resource.Finish.
+type FinishFunc func(context.Context, *participant.Call) (participant.Outcome, error)
+
+func wantedOutcome(c *participant.Call) participant.Outcome {
+	if c.Phase == participant.PhaseRollback {
+		return participant.OutcomeRolledBack
+	}
+	return participant.OutcomeCommitted
+}
+
+// Finish is the FinishFunc for Decide.
 func (r *Reservations) Finish(ctx context.Context, c *participant.Call) (outcome participant.Outcome, err error) {
-	open, known := r.open.get(c)
-	if !known {
+	m := r.decision(c)
+	if m == nil {
 		return r.sdk.Finish(ctx, c)
 	}
-	m := &member{call: c, plan: open.plan, wasRefused: open.refused}
-	if !open.refused {
-		m.Steps = open.plan.endSteps(c.Phase)
-	}
-	outcome = participant.OutcomeCommitted
-	if c.Phase == participant.PhaseRollback {
-		outcome = participant.OutcomeRolledBack
-	}
+	outcome = wantedOutcome(c)
 	err = r.groups.run(ctx, m, func(ctx context.Context) (err error) {
 		outcome, err = r.sdk.Finish(ctx, c)
 		return err
@@ -191,6 +235,19 @@ func (r *Reservations) Finish(ctx context.Context, c *participant.Call) (outcome
 		return "", err
 	}
 	return outcome, nil
+}
+
+// decision returns the member for a decision, or nil unless its branch has voted in one of this process's groups.
+func (r *Reservations) decision(c *participant.Call) *member {
+	open, known := r.open.get(c)
+	if !known {
+		return nil
+	}
+	m := &member{call: c, plan: open.plan, wasRefused: open.refused}
+	if !open.refused {
+		m.Steps = open.plan.endSteps(c.Phase)
+	}
+	return m
 }
 
 // endAlone implements agentlink.Reservations.End. It needs no operations file.

@@ -46,6 +46,7 @@ func (s server) run(t *testing.T, more cases) {
 	all := maps.Clone(commonCases)
 	maps.Copy(all, ledgerCases)
 	maps.Copy(all, rehearsalCases)
+	maps.Copy(all, batchCases)
 	maps.Copy(all, more)
 	for name, run := range all {
 		t.Run(name, func(t *testing.T) { run(t, s(t)) })
@@ -61,6 +62,7 @@ var postgresCases = cases{
 	"a new trigger reads no other key": newTriggerCannotReadAnotherKey,
 	"a journal is checked as a whole":  journalIsCheckedAsAWhole,
 	"statements follow a changed type": statementsFollowAChangedType,
+	"declared changes follow a type":   declaredChangeFollowsAChangedType,
 }
 
 func TestReservationSuiteOnPostgres(t *testing.T) {
@@ -77,7 +79,10 @@ func TestReservationSuiteOnMySQL(t *testing.T) {
 	s := mysqlServer(t)
 	var hasSequences bool
 	must(t, s(t).db.QueryRow("SELECT version() LIKE '%MariaDB%'").Scan(&hasSequences))
-	more := cases{"a slow table lookup blocks no call": slowTableLookupBlocksNoCall}
+	more := cases{
+		"a slow table lookup blocks no call": slowTableLookupBlocksNoCall,
+		"a group inspects its session":       groupInspectsItsSession,
+	}
 	if hasSequences {
 		more["sequence values stay in their branch"] = sequenceValuesStayInTheirBranch
 	}

@@ -5,6 +5,8 @@ package reservations
 import (
 	"bytes"
 	"context"
+	"encoding/json"
+	"fmt"
 	"io"
 	"math"
 	"regexp"
@@ -13,7 +15,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/test/proxytest"
+	"github.com/assent-tx/assent/participant"
 )
 
 // intercept puts a proxy between later agents and the server. It calls onRequest with the first chunk of each request.
@@ -36,7 +40,7 @@ func refusalsCostFewRoundTrips(t *testing.T, d *database) {
 	var requests atomic.Int64
 	d.intercept(func([]byte) { requests.Add(1) })
 	d.exec("UPDATE account SET balance = 100000")
-	in := d.start(bank + "  take: {take: account.balance, by: id}\n")
+	in := d.start(paymentsFile)
 	for name, c := range map[string]struct{ covered, declined string }{
 		"written by hand": {debit(1, 0), debit(1, 600)},
 		"declared":        {`{"op":"take","id":1,"amount":1}`, `{"op":"take","id":1,"amount":200000}`},
@@ -82,4 +86,67 @@ func slowTableLookupBlocksNoCall(t *testing.T, d *database) {
 		}
 	}
 	t.Errorf("after %d lookups, no call with a lookup has stayed in its group", lookups.Load())
+}
+
+const paymentsFile = bank + `
+  take: {take: account.balance, by: id}
+  give: {give: account.balance, by: id}
+`
+
+func takes(account, amount int) string {
+	return fmt.Sprintf(`{"op":"take","id":%d,"amount":%d}`, account, amount)
+}
+
+func gives(account, amount int) string {
+	return strings.Replace(takes(account, amount), "take", "give", 1)
+}
+
+// fewestRoundTrips repeats run until it takes no more than want, and returns its best count. Some runs also connect,
+// prepare statements, rehearse, or overlap with background work.
+func fewestRoundTrips(requests *atomic.Int64, want int64, run func()) int64 {
+	fewest := int64(math.MaxInt64)
+	for round := 0; round < 5 || round < 50 && fewest > want; round++ {
+		before := requests.Load()
+		run()
+		fewest = min(fewest, requests.Load()-before)
+	}
+	return fewest
+}
+
+// An order waits for its reserve, its check and its confirm in turn. One agent plays all of its services.
+func orderTakesFewRoundTrips(t *testing.T, d *database) {
+	check, want := localcommit.PostgreSQLCheck, int64(1+1+1)
+	if d.kind == "mysql" {
+		check, want = localcommit.MySQLCheck, 2+1+2
+		d.dsn = strings.Replace(d.dsn, "app", "root", 1) // it creates the mark's procedure
+	}
+	var requests atomic.Int64
+	d.intercept(func([]byte) { requests.Add(1) })
+	d.exec("CREATE TABLE purchase (item int)")
+	in, orders := d.start(paymentsFile), 0
+	identity := in.Resource.(interface{ Identity() string }).Identity()
+	got := fewestRoundTrips(&requests, want, func() {
+		c := in.accepts(takes(1, 1), gives(2, 1))
+		local, err := d.db.Begin()
+		must(t, err)
+		defer func() { _ = local.Rollback() }()
+		mark := localcommit.Mark(check, c.Transaction, identity, localcommit.Scope("bank", ""))
+		for _, statement := range []string{"SAVEPOINT assent_begun", "INSERT INTO purchase VALUES (1)", mark} {
+			_, err = local.Exec(statement)
+			must(t, err)
+		}
+		must(t, local.Commit())
+		call := decision(c, participant.PhaseDo)
+		call.Branch, call.Action, call.Operations = 2, check, []json.RawMessage{localcommit.Request{}.Encode()}
+		if result, err := participant.ActionsOf(in.Resource).Do(t.Context(), call); err != nil || string(result) != string(localcommit.Committed) {
+			t.Fatalf("check = %s, %v", result, err)
+		}
+		in.commit(c)
+		orders++
+	})
+	if got != want {
+		t.Errorf("an order took %d round trips, want %d", got, want)
+	}
+	d.expectAccount(1, 100-orders, 0)
+	d.expectAccount(2, 100+orders, 0)
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 )
 
 // Dialect is a server's SQL.
@@ -35,6 +36,9 @@ type Derived struct {
 	YAML string
 	// Contained is true if no trigger runs, so that the statements leave nothing behind in their session.
 	Contained bool
+	// ArgumentTypes is a select list with a NULL of each column's type from which PostgreSQL infers that of an argument.
+	// A prepared statement that returns it fails once such a type has changed. It is empty for MySQL.
+	ArgumentTypes string
 	// Reads has a bit for each statement of the reserve that is a read. The others' results mean nothing to a client.
 	Reads uint64
 	Err   error // names the line; the other fields are then empty
@@ -133,6 +137,7 @@ func (c *compiler) agreeOnKey(ch *change) error {
 func (c *compiler) derive(op *Operation) Derived {
 	r := &reservation{name: op.Name}
 	derived := Derived{Contained: true}
+	var types []string
 	for _, ch := range c.changes {
 		if ch.operation != op {
 			continue
@@ -146,10 +151,12 @@ func (c *compiler) derive(op *Operation) Derived {
 		r.confirm = append(r.confirm, phases.confirm...)
 		r.cancel = append(phases.cancel, r.cancel...)
 		derived.Contained = derived.Contained && len(ch.sideEffects()) == 0
+		types = append(types, c.Dialect.typedNulls(ch)...)
 		if ch.verb == read {
 			derived.Reads |= 1 << (len(r.reserve) - 1)
 		}
 	}
+	derived.ArgumentTypes = strings.Join(types, ", ")
 	var err error
 	if derived.YAML, err = r.render(); err != nil {
 		return Derived{Err: op.errorf(op.Line, "%w", err)}

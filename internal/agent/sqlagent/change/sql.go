@@ -2,6 +2,7 @@ package change
 
 import (
 	"encoding/hex"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -20,6 +21,19 @@ func (d Dialect) quote(name string) string {
 
 // qualified includes the schema, so that no setting of the session can select another table.
 func (d Dialect) qualified(t *Table) string { return d.quote(t.Schema) + "." + d.quote(t.Name) }
+
+// typedNulls returns the change's part of Derived.ArgumentTypes. Unlike the columns themselves, it needs no privilege.
+func (d Dialect) typedNulls(ch *change) (nulls []string) {
+	if d != PostgreSQL {
+		return nil
+	}
+	for _, f := range slices.Concat(ch.key, ch.values, []field{{Column: ch.column}}) {
+		if f.Column != nil {
+			nulls = append(nulls, "(NULL::"+d.qualified(ch.table)+")."+d.quote(f.Name))
+		}
+	}
+	return nulls
+}
 
 // literal returns a constant that the column admits. It means the same whether or not backslashes are escapes.
 func (d Dialect) literal(c *Column, value constant) string {

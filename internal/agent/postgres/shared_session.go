@@ -1,0 +1,125 @@
+package postgres
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// Behind a pooler, a server session belongs to the agent for one transaction only. The pooler configures it with SET, so
+// RESET ALL would remove the settings on which the agent and the application both rely. A transaction therefore reads
+// the settings before it runs a client's statements, and restores them itself:
+//
+//	before it ends    the watched settings, where a function has changed them
+//	after RESET ALL   those, and all others that had been set in the session
+//
+// Only reservations need RESET ALL, between the calls of a group and in rehearsals.
+
+// watchedSettings decide what a statement means, so one branch must not leave them to the next, or to the application.
+// The timeouts are missing because the agent's own local values hide those of the session. The role comes last, because
+// it may lack the privilege to set others.
+var (
+	watchedSettings = []string{
+		"search_path", "TimeZone", "DateStyle", "IntervalStyle", "extra_float_digits", "bytea_output", "lc_monetary", "lc_numeric", "lc_time",
+		"standard_conforming_strings", "array_nulls", "transform_null_equals", "default_text_search_config", "row_security",
+		"default_transaction_isolation", "default_transaction_read_only",
+	}
+	roleSettings = []string{"session_authorization", "role"}
+)
+
+const (
+	// readSettings returns two SQL literals: the watched settings, and all that must be set again after RESET ALL. Its
+	// arguments are the watched names, and whether to read pg_settings, which is slow.
+	readSettings = `WITH watched AS (
+			SELECT name, coalesce(current_setting(name, true), '') AS setting, position
+			FROM unnest('{%s}'::text[]) WITH ORDINALITY AS n (name, position)
+		), every AS (
+			SELECT * FROM watched UNION ALL SELECT name, setting, 0 FROM pg_catalog.pg_settings WHERE %t AND source = 'session'
+			AND name NOT IN ('transaction_isolation', 'transaction_read_only', 'transaction_deferrable')
+		)
+		SELECT (SELECT quote_literal(json_object_agg(name, setting ORDER BY position)) FROM watched),
+			(SELECT quote_literal(json_object_agg(name, setting ORDER BY position)) FROM every)`
+	// restoreSettings leaves a setting alone unless it differs, so that it still follows the server's configuration.
+	restoreSettings = `SELECT count(pg_catalog.set_config(key, value, false)) FROM pg_catalog.json_each_text(%s)
+		WHERE coalesce(pg_catalog.current_setting(key, true), '') <> value`
+)
+
+// sharedSessionKey is the CustomData key for the sharedSession of a connection through a pooler.
+const sharedSessionKey = "assent shared session"
+
+// sharedSession is what a connection knows about the server session that a pooler has lent it.
+type sharedSession struct {
+	names *customSettings
+
+	tx             *sql.Tx // the transaction to which the statements belong
+	restoreWatched string
+	restoreAll     string // complete only if it was asked for
+}
+
+// watchSharedSession prepares a new connection, if it goes through a pooler.
+func watchSharedSession(ctx context.Context, pg *pgconn.PgConn, names *customSettings) {
+	if pg.CustomData()[throughPooler] != nil {
+		pg.CustomData()[sharedSessionKey] = &sharedSession{names: names}
+		names.refresh(ctx, pg)
+	}
+}
+
+// sharedSessionOf returns nil for a direct connection.
+func sharedSessionOf(pg *pgconn.PgConn) *sharedSession {
+	s, _ := pg.CustomData()[sharedSessionKey].(*sharedSession)
+	return s
+}
+
+// readSettings runs the statements in prefix, and reads the settings. If all is set, the result restores them after RESET ALL.
+func (s *sharedSession) readSettings(ctx context.Context, pg *pgconn.PgConn, prefix string, all bool) (restore string, err error) {
+	names := strings.Join(slices.Concat(watchedSettings, s.names.list(), roleSettings), ",")
+	results, err := pg.Exec(ctx, prefix+fmt.Sprintf(readSettings, names, all)).ReadAll()
+	if err != nil {
+		return "", fmt.Errorf("read the session's settings: %w", err)
+	}
+	row := results[len(results)-1].Rows[0]
+	s.tx, s.restoreWatched, s.restoreAll = nil, fmt.Sprintf(restoreSettings, row[0]), fmt.Sprintf(restoreSettings, row[1])
+	return s.restoreAll, nil
+}
+
+// noteSettings reads the settings of a shared session, unless tx has done so already.
+func noteSettings(ctx context.Context, tx *sql.Tx, pg *pgconn.PgConn, all bool) error {
+	s := sharedSessionOf(pg)
+	if s == nil || s.tx == tx {
+		return nil
+	}
+	if _, err := s.readSettings(ctx, pg, "", all); err != nil {
+		return err
+	}
+	s.tx = tx
+	return nil
+}
+
+// restoreBeforeEnd returns what to append to the last statement of tx. Its deferred triggers must have run by then.
+func restoreBeforeEnd(tx *sql.Tx, pg *pgconn.PgConn) string {
+	if s := sharedSessionOf(pg); s != nil && s.tx == tx {
+		return "; " + s.restoreWatched + "; " + releaseLocks
+	}
+	return ""
+}
+
+// cleanSharedSession ends the work of a branch, because a pooler passes the session to other clients as soon as the
+// transaction ends. Only one that commits in one phase can have temporary objects: the server prepares no other.
+func cleanSharedSession(ctx context.Context, tx *sql.Tx, onePhase bool) error {
+	return onCleanSession(ctx, tx, func(ctx context.Context, conn *pgx.Conn) error {
+		pg := conn.PgConn()
+		if sharedSessionOf(pg) == nil {
+			return nil
+		}
+		statements := checkConstraints
+		if onePhase {
+			statements += "; " + discardTemporary
+		}
+		return pg.Exec(ctx, statements+restoreBeforeEnd(tx, pg)).Close()
+	})
+}
