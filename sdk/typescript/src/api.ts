@@ -39,6 +39,8 @@ export interface Call<T> {
   adds?: NewWork;
   /** Whether to give up during an outage. Only for a request that cannot commit by itself. */
   failFast?: boolean;
+  /** Whether to give up at once if the cluster has yet to be upgraded for this request. */
+  optional?: boolean;
   /** Called before the call fails, if an attempt may have been accepted. */
   onUnanswered?(): Promise<unknown>;
   /** Returns the call's value from the body of a 200, or undefined to repeat the request. */
@@ -102,7 +104,7 @@ export class Api {
         const { status } = response;
         const rejected = readRejection(response);
         const reason = rejected?.reason ?? "";
-        if (rejected && FINAL.has(reason)) throw rejected;
+        if (rejected && (FINAL.has(reason) || (call.optional && reason === "UPGRADE_PENDING"))) throw rejected;
         maybeAccepted ||= !rejected || (status >= 500 && !TURNED_AWAY.has(reason));
         last = rejected ?? `status ${status} from something other than a coordinator`;
         const busy = status === 429 || reason === KEY_IN_USE;

@@ -17,7 +17,7 @@ import {
   type Schema,
 } from "./handlers.js";
 import { dispatch, type Service } from "./protocol.js";
-import { instanceName, Registrar } from "./registrar.js";
+import { instanceName, Registrar, zoneName } from "./registrar.js";
 import {
   type Answer,
   type FastifyScope,
@@ -46,6 +46,8 @@ export interface ParticipantOptions {
   coordinator?: ConnectionOptions;
   /** The name of this process among the service's instances. Default: derived from `url`. */
   instance?: string;
+  /** Where this process runs. A node prefers the healthy instances in its own zone. Default: `ASSENT_ZONE`. */
+  zone?: string;
   /** Bounds each wait of a handler for a database lock. Default: 2 seconds. */
   lockTimeoutMs?: number;
   /** Receives errors that no caller sees. Default: `console.error`. */
@@ -96,6 +98,7 @@ export class Participant<Db> {
     this.#registrar = new Registrar(new Api(options.coordinator ?? {}), {
       service: name,
       instance: options.instance ?? instanceName(url),
+      zone: zoneName(options.zone ?? env("ASSENT_ZONE")),
       body: () => handlers.describe(url.href.replace(/\/+$/, "")),
       setup,
       report,

@@ -108,6 +108,7 @@ class Nodes:
         key: str | None = None,
         until: Callable[[View], bool] | None = None,
         adds: NewWork | None = None,
+        await_upgrade: bool = True,
     ) -> View:
         """Repeat a request until it gets a 200 that is about the transaction `id` and satisfies `until`.
 
@@ -149,6 +150,8 @@ class Nodes:
                 self._index = (index + 1) % len(self._urls)
             if scope.fail_fast and not failure.alive and (outage := scope.fail_fast.failed(failure.message)):
                 failure.rejection = outage
+                break
+            if not await_upgrade and failure.rejection and failure.rejection.reason == "UPGRADE_PENDING":
                 break
             if failure.silent:
                 patience = min(patience * 1.5, 30)

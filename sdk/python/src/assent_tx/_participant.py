@@ -20,7 +20,7 @@ from ._handlers import Action, ExternalAction, F, Handler
 from ._io import block, spawn, watch_forks
 from ._listener import Listener
 from ._model import Duration, Locks, View, seconds
-from ._registrar import Registrar, instance_name
+from ._registrar import Registrar, instance_name, zone_name
 from ._service import Service
 from ._settings import Settings, check_url, is_loopback
 from ._signature import load_verifier
@@ -54,6 +54,7 @@ class Participant(Generic[DB]):
         keys: The service's signing keys. Default: the lines of the file in `ASSENT_SERVICE_KEY_FILE`.
         unsigned: Accept calls from anyone if there is no key. By default, only loopback is served then.
         instance: This instance's name. Default: derived from `url`.
+        zone: Where this instance runs. A node prefers the healthy instances in its own zone. Default: `ASSENT_ZONE`.
         max_concurrency: How many handlers may run at once. It must be less than the number of connections and, under
             WSGI, of threads, or commits can starve. Default: four fifths of the pool, or 32 without one. External
             actions do not count.
@@ -73,6 +74,7 @@ class Participant(Generic[DB]):
         keys: Iterable[str] | None = None,
         unsigned: bool = False,
         instance: str | None = None,
+        zone: str | None = None,
         max_concurrency: int | None = None,
         lock_timeout: Duration = 2,
         decimals: bool = False,
@@ -84,6 +86,7 @@ class Participant(Generic[DB]):
         self.name, self.url = _checked_name(name), check_url(url)
         self._database, self._keys, self._unsigned = database.dedicated(), keys, unsigned
         self._instance = instance or instance_name(self.url)
+        self._zone = zone_name(zone)
         self._max_concurrency, self._lock_timeout = max_concurrency, seconds(lock_timeout)
         self._decimals, self._plain_results = decimals, plain_results
         self._settings = functools.partial(Settings, endpoints, token, tls)  # a migration needs no credentials
@@ -243,7 +246,9 @@ class Participant(Generic[DB]):
     def _register(self, setup: View, listen: str | None = None) -> None:
         if self._registrar:
             raise UsageError(f"{self.name} has already started")
-        registration: View = {"instance": self._instance, "identity": setup["identity"]}
+        registration: View = {"instance": self._instance, "identity": setup["identity"], "own_watermark": True}
+        if self._zone:
+            registration["zone"] = self._zone
         if self._operations:
             routes = "prepare", "commit", "rollback", "status", "in-doubt"
             registration["http"] = {route.replace("-", "_"): f"{self.url}/{route}" for route in routes}

@@ -28,6 +28,7 @@ public final class Participant {
   private final String identity;
   private final @Nullable String cluster;
   private final Routes routes;
+  private final @Nullable String zone;
 
   /** Work without a result. */
   @FunctionalInterface
@@ -66,9 +67,10 @@ public final class Participant {
   record Definition(String name, Map<String, Handler<?>> operations, Map<String, Handler<?>> actions, Map<String, Handler<?>> undos,
       Map<String, BiConsumer<Json, Payloads>> validations, Payloads payloads, @Nullable Signatures signatures, boolean unsigned) {}
 
-  private Participant(Definition service, Database database) {
+  private Participant(Definition service, Database database, @Nullable String zone) {
     Json data = database.setUp(service.name(), !service.operations().isEmpty(), !service.actions().isEmpty());
     this.service = service;
+    this.zone = zone;
     this.identity = data.get("identity").string();
     this.cluster = data.get("cluster").isNull() ? null : data.get("cluster").string();
     this.routes = new Routes(service, identity, new Branches(database, service.payloads()));
@@ -134,10 +136,10 @@ public final class Participant {
     // A restarted process keeps its name, and so replaces its predecessor.
     String instance = base.getAuthority().replaceAll("[^A-Za-z0-9._:-]", "").replaceFirst("^[^A-Za-z0-9]+", "");
     instance = instance.substring(0, Math.min(instance.length(), 128));
-    return Registration.start(assent.session(cluster), service.name(), instance, describe(base, instance));
+    return Registration.start(assent.session(cluster), service.name(), instance, describe(base, instance), zone);
   }
 
-  private Json describe(URI base, String instance) {
+  private Map<String, Object> describe(URI base, String instance) {
     Map<String, Object> actions = new TreeMap<>();
     service.actions().forEach((name, handler) -> {
       String url = base + "/actions/" + name;
@@ -163,7 +165,7 @@ public final class Participant {
       service.operations().forEach((name, handler) -> operations.put(name, handler.declaration()));
       body.put("operations", operations);
     }
-    return Json.of(body);
+    return body;
   }
 
   /**
@@ -182,6 +184,7 @@ public final class Participant {
     private @Nullable Codec codec;
     private @Nullable Path keyFile = Settings.file("ASSENT_SERVICE_KEY_FILE");
     private boolean unsigned;
+    private @Nullable String zone = Settings.variable("ASSENT_ZONE");
 
     private Builder(String name, Database database) {
       this.name = name;
@@ -249,6 +252,12 @@ public final class Participant {
       return this;
     }
 
+    /** Names the zone in which this process runs. A node prefers the healthy instances in its own. Default: {@code ASSENT_ZONE}. */
+    public Builder zone(String zone) {
+      this.zone = zone;
+      return this;
+    }
+
     /** Installs the schema {@code assent_v1} if it is missing, and checks that the server cannot lose a vote. */
     public Participant build() {
       if (operations.isEmpty() && actions.isEmpty()) {
@@ -264,7 +273,7 @@ public final class Participant {
       });
       Signatures signatures = keyFile == null ? null : new Signatures(new SecretFile<>(keyFile, Signatures::parseKeys));
       return new Participant(new Definition(name, new TreeMap<>(operations), Map.copyOf(actions), Map.copyOf(undos),
-          Map.copyOf(validations), new Payloads(codec), signatures, unsigned), database);
+          Map.copyOf(validations), new Payloads(codec), signatures, unsigned), database, Settings.zone(zone));
     }
 
     private Builder add(Map<String, Handler<?>> handlers, String key, Handler<?> handler) {

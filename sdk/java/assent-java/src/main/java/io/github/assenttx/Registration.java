@@ -2,6 +2,9 @@ package io.github.assenttx;
 
 import java.lang.System.Logger.Level;
 import java.time.Duration;
+import java.util.Map;
+import java.util.Set;
+import java.util.TreeMap;
 import java.util.concurrent.Future;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
@@ -12,25 +15,35 @@ public final class Registration implements AutoCloseable {
   private static final Duration CLOSE_TIMEOUT = Duration.ofSeconds(3);
   private static final long RETRY_MILLIS = 1000;
   private static final long RENEW_MILLIS = 30_000;
+  private static final Set<String> TOO_NEW = Set.of("UNKNOWN_FIELD", "UPGRADE_PENDING");
   private static final Pattern DURATION_PART = Pattern.compile("([0-9]+(?:\\.[0-9]+)?)(ms|s|m|h)");
 
   private final Session session;
   private final String path;
   private final String instancePath;
-  private final Json body;
+  private final Json plainBody;
+  private final Json completeBody;
+  /** Whether the coordinator also has the fields that an older cluster rejects. */
+  private boolean complete;
   private volatile boolean registered;
   private volatile boolean closed;
   private volatile @Nullable Future<?> next;
 
-  private Registration(Session session, String service, String instance, Json body) {
+  private Registration(Session session, String service, String instance, Map<String, Object> body, @Nullable String zone) {
     this.session = session;
     this.path = "/v1/services/" + service;
     this.instancePath = path + "/instances/" + instance;
-    this.body = body;
+    this.plainBody = Json.of(body);
+    Map<String, Object> all = new TreeMap<>(body);
+    all.put("own_watermark", true);
+    if (zone != null) {
+      all.put("zone", zone);
+    }
+    this.completeBody = Json.of(all);
   }
 
-  static Registration start(Session session, String service, String instance, Json body) {
-    Registration registration = new Registration(session, service, instance, body);
+  static Registration start(Session session, String service, String instance, Map<String, Object> body, @Nullable String zone) {
+    Registration registration = new Registration(session, service, instance, body, zone);
     registration.refresh(true);
     return registration;
   }
@@ -40,7 +53,7 @@ public final class Registration implements AutoCloseable {
     return registered;
   }
 
-  private synchronized void refresh(boolean first) {
+  synchronized void refresh(boolean first) {
     if (closed) {
       return;
     }
@@ -48,8 +61,12 @@ public final class Registration implements AutoCloseable {
     try {
       if (registered) {
         delay = millis(send("POST", instancePath + ":renew", Json.object(), TIMEOUT).get("renew_after").string());
+        complete = complete || putComplete();
       } else {
-        send("PUT", path, body, TIMEOUT);
+        complete = putComplete();
+        if (!complete) {
+          send("PUT", path, plainBody, TIMEOUT);
+        }
         registered = true;
       }
     } catch (NoResponseException | AssentException e) {
@@ -64,6 +81,19 @@ public final class Registration implements AutoCloseable {
       registered = false;
     }
     next = Background.after(delay, () -> refresh(false));
+  }
+
+  /** Registers with the optional fields, and returns false if the cluster is too old for them. */
+  private boolean putComplete() throws NoResponseException {
+    try {
+      session.callOptional("PUT", path, completeBody, Deadline.after(TIMEOUT));
+      return true;
+    } catch (RejectedException e) {
+      if (TOO_NEW.contains(e.reason())) {
+        return false;
+      }
+      throw e;
+    }
   }
 
   private Json send(String method, String route, @Nullable Json content, Duration timeout) throws NoResponseException {

@@ -109,6 +109,13 @@ final class Session {
     }
   }
 
+  /** Sends a request that has a fallback for older clusters, and so does not wait for their upgrade. */
+  Json callOptional(String method, String path, Json body, Deadline deadline) throws NoResponseException {
+    Attempts attempts = new Attempts(NewWork.NONE, null, method, path, body, Json::isObject);
+    attempts.awaitsUpgrade = false;
+    return retry(NewWork.NONE, attempts, deadline);
+  }
+
   private Json retry(NewWork work, Attempts attempts, Deadline deadline) throws NoResponseException {
     long backoff = FIRST_BACKOFF_MILLIS;
     for (int n = 1; !deadline.hasPassed(); n++) {
@@ -142,6 +149,7 @@ final class Session {
     private final @Nullable Json body;
     private final Predicate<Json> wanted;
     private final OverloadRetries overload;
+    private boolean awaitsUpgrade = true;
     private boolean maybeAccepted;
     private long waitMillis = FIRST_WAIT_MILLIS;
     private long retryAfterMillis;
@@ -266,6 +274,9 @@ final class Session {
         nodes.suspect(url);
       } else if (status == 502 || status == 503) {
         nodes.skip(url);
+      }
+      if (!awaitsUpgrade && reason.equals("UPGRADE_PENDING")) {
+        throw new RejectedException(reason, message, info.get("metadata").strings());
       }
       long requestedMillis = requestedDelayMillis(response, json);
       String service = info.get("metadata").get("service").string();

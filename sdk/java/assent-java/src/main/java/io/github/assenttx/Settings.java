@@ -2,6 +2,7 @@ package io.github.assenttx;
 
 import java.io.IOException;
 import java.net.URI;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -65,6 +66,18 @@ final class Settings {
   static String name(String name) {
     if (!name.matches("[a-z0-9][a-z0-9._-]{0,62}")) {
       throw new IllegalArgumentException("the name \"" + name + "\" must have 1 to 63 characters from a-z, 0-9, '.', '_' and '-'");
+    }
+    return name;
+  }
+
+  /** Returns null for a blank name. An older coordinator would not notice an invalid one until its upgrade. */
+  static @Nullable String zone(@Nullable String text) {
+    if (text == null || text.isBlank()) {
+      return null;
+    }
+    String name = text.strip();
+    if (name.getBytes(StandardCharsets.UTF_8).length > 63 || !name.matches("[\\p{L}\\p{Nd} ._-]+")) {
+      throw new IllegalArgumentException("the zone \"" + name + "\" must have up to 63 letters, digits, spaces, '.', '_' and '-'");
     }
     return name;
   }

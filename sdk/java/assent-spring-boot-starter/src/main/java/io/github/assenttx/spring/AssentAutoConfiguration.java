@@ -192,6 +192,9 @@ public class AssentAutoConfiguration {
       if (service.keyFile() != null) {
         builder.keyFile(Path.of(service.keyFile()));
       }
+      if (service.zone() != null) {
+        builder.zone(service.zone());
+      }
       if (service.unsigned()) {
         builder.unsigned();
       }

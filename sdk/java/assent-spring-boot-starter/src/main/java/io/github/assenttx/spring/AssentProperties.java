@@ -60,7 +60,8 @@ public record AssentProperties(@DefaultValue("true") boolean enabled, @DefaultVa
    * @param url URL at which the coordinator reaches the routes. The default is on loopback, or the address of the separate server.
    * @param keyFile File of signing keys. The default is ASSENT_SERVICE_KEY_FILE.
    * @param unsigned Whether to accept unsigned calls from other hosts if there is no key.
+   * @param zone Zone in which this instance runs. The default is ASSENT_ZONE.
    */
   public record Service(@Nullable String name, @DefaultValue("/assent") String path, @Nullable String listen, @Nullable String url,
-      @Nullable String keyFile, boolean unsigned) {}
+      @Nullable String keyFile, boolean unsigned, @Nullable String zone) {}
 }
