@@ -27,7 +27,18 @@ func checkServer(ctx context.Context, conn *goredis.Conn, trustSettings bool) er
 	if err := checkInfo(parseInfo(text)); err != nil {
 		return participant.Unavailable(err)
 	}
-	config, err := conn.ConfigGet(ctx, "*appendfsync*").Result()
+	settings := getSyncSettings(ctx)
+	_ = conn.Process(ctx, settings) // the command keeps the error
+	return checkSyncSettings(settings, trustSettings)
+}
+
+func getSyncSettings(ctx context.Context) *goredis.MapStringStringCmd {
+	return goredis.NewMapStringStringCmd(ctx, "config", "get", "appendonly", "appendfsync", "no-appendfsync-on-rewrite")
+}
+
+// checkSyncSettings checks the reply to getSyncSettings.
+func checkSyncSettings(settings *goredis.MapStringStringCmd, trustSettings bool) error {
+	config, err := settings.Result()
 	if code, _ := serverError(err); err != nil && code != "NOPERM" && code != "ERR" { // ERR: the command is renamed or disabled
 		return err
 	}
@@ -44,6 +55,8 @@ func checkSyncing(config map[string]string, trustSettings bool) error {
 	case config["appendfsync"] == "":
 		return errors.New("the server does not reveal appendfsync to CONFIG GET: grant +config|get to the agent's user, " +
 			"or make sure of appendfsync always and no-appendfsync-on-rewrite no yourself, and use --trust-settings")
+	case config["appendonly"] == "no":
+		return unsafeSetting("appendonly", "no", "yes")
 	case config["appendfsync"] != "always":
 		return unsafeSetting("appendfsync", config["appendfsync"], "always")
 	case config["no-appendfsync-on-rewrite"] == "yes":

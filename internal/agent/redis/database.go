@@ -63,7 +63,7 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 	}
 	d.Source = evidence.NewSource(d.readEvidence)
 	d.cleanupSource = cleanup.NewSource(func() cleanup.Failure { return cleanup.Of(d.fence) })
-	d.pipeline = startPipeline(ctx, d.client)
+	d.pipeline = startPipeline(ctx, d.client, s.TrustSettings)
 	err = d.checkRights(ctx)
 	if err == nil {
 		d.fence, err = participant.NewFence(ctx, d, participant.FenceConfig{Logger: log})

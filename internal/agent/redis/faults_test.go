@@ -259,6 +259,26 @@ func TestDemotedServerIsNotTrusted(t *testing.T) {
 	f.commit(c)
 }
 
+func TestNothingIsAcknowledgedOnceASettingIsUnsafe(t *testing.T) {
+	t.Parallel()
+	f := openOn(t, redistest.Start(t, redistest.Options{}))
+	for _, setting := range [][3]string{{"appendfsync", "everysec", "always"}, {"no-appendfsync-on-rewrite", "yes", "no"}, {"appendonly", "no", "yes"}} {
+		c, unsafe := f.prepare(transfer), setting[0]+" "+setting[1]
+		f.do("CONFIG SET " + unsafe)
+		_, prepare := f.db.Prepare(t.Context(), c)
+		_, commit := f.db.Finish(t.Context(), inPhase(c, participant.PhaseCommit))
+		_, rollback := f.db.Finish(t.Context(), inPhase(c, participant.PhaseRollback))
+		_, status := f.db.Status(t.Context(), c)
+		for i, err := range []error{prepare, commit, rollback, status} {
+			if !errors.Is(err, participant.ErrUnavailable) || !strings.Contains(err.Error(), unsafe) {
+				t.Errorf("%s: call %d: %v", unsafe, i, err)
+			}
+		}
+		f.do("CONFIG SET " + setting[0] + " " + setting[2])
+		f.commit(c)
+	}
+}
+
 func TestSettingsAreCheckedOnEveryConnection(t *testing.T) {
 	t.Parallel()
 	f := openOn(t, redistest.Start(t, redistest.Options{}))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"runtime"
 	"sync"
+	"sync/atomic"
 
 	goredis "github.com/redis/go-redis/v9"
 )
@@ -21,6 +22,9 @@ const (
 type pipeline struct {
 	*goredis.Client // for EVAL, which is needed only until the server has cached a script
 
+	trustSettings  bool
+	settingsHidden atomic.Bool // the server has not revealed them, and is trusted
+
 	waiting chan *pipelinedCall
 	closed  <-chan struct{}
 	stop    context.CancelFunc
@@ -36,9 +40,11 @@ type pipelinedCall struct {
 }
 
 // startPipeline returns a pipeline that outlives ctx, until close.
-func startPipeline(ctx context.Context, client *goredis.Client) *pipeline {
+func startPipeline(ctx context.Context, client *goredis.Client, trustSettings bool) *pipeline {
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
-	p := &pipeline{Client: client, waiting: make(chan *pipelinedCall, maxPipelineCalls), closed: ctx.Done(), stop: stop}
+	p := &pipeline{
+		Client: client, trustSettings: trustSettings, waiting: make(chan *pipelinedCall, maxPipelineCalls), closed: ctx.Done(), stop: stop,
+	}
 	for range pipelineSenders {
 		p.senders.Go(func() {
 			for {
@@ -98,13 +104,34 @@ func (p *pipeline) send(ctx context.Context, calls []*pipelinedCall) {
 	for i, call := range calls {
 		cmds[i] = batch.EvalSha(ctx, call.hash, call.keys, call.args...)
 	}
-	_, err := batch.Exec(ctx)
+	unsafe, err := p.execChecked(ctx, batch)
 	for i, cmd := range cmds {
-		if cmd.Err() == nil && cmd.Val() == nil { // never sent, as when the server rejects the connection
+		switch {
+		case unsafe != nil:
+			cmd.SetErr(unsafe)
+		case cmd.Err() == nil && cmd.Val() == nil: // never sent, as when the server rejects the connection
 			cmd.SetErr(err)
 		}
 		calls[i].reply <- cmd
 	}
+}
+
+// execChecked reads the server's settings behind the scripts, since they may change at any time. If unsafe is set,
+// a crash could undo the scripts' writes, so their replies must not be reported.
+func (p *pipeline) execChecked(ctx context.Context, batch goredis.Pipeliner) (unsafe, err error) {
+	if p.settingsHidden.Load() { // every attempt would be an entry in the server's ACL log
+		_, err = batch.Exec(ctx)
+		return nil, err
+	}
+	settings := getSyncSettings(ctx)
+	_ = batch.Process(ctx, settings) // only queues it
+	_, err = batch.Exec(ctx)
+	if settings.Err() == nil && settings.Val() == nil { // never sent
+		return nil, err
+	}
+	unsafe = checkSyncSettings(settings, p.trustSettings)
+	p.settingsHidden.Store(unsafe == nil && settings.Val()["appendfsync"] == "")
+	return unsafe, err
 }
 
 // close fails the calls that are waiting, and closes the client.

@@ -127,7 +127,7 @@ func (d *database) run(ctx context.Context, script *goredis.Script, call scriptC
 	call.Prefix, call.Identity = d.prefix, d.Identity()
 	encoded, _ := json.Marshal(call) //nolint:errchkjson // strings and booleans cannot fail
 	var via goredis.Scripter = d.client
-	if script == prepareScript || script == finishScript { // the others are rare, and some are slow
+	if script == prepareScript || script == finishScript || script == statusScript { // the others report no outcome, and some are slow
 		via = d.pipeline
 	}
 	cmd := script.Run(ctx, via, []string{d.metaKey()}, append([]any{encoded}, args...)...)
