@@ -201,20 +201,6 @@ END $f$;
 -- Durability
 --
 
--- Rejects a server that could lose a vote.
-CREATE FUNCTION assent_v1.check_server(prepared boolean) RETURNS void LANGUAGE plpgsql AS $f$
-BEGIN
-	PERFORM assent_v1.check_primary();
-	IF current_setting('server_version_num')::int < 130000 THEN
-		PERFORM assent_v1.fail('AS005', 'PostgreSQL ' || current_setting('server_version') || ' is too old: 13 or later is required');
-	ELSIF current_setting('fsync') <> 'on' THEN
-		PERFORM assent_v1.fail('AS005', 'PostgreSQL runs with fsync=off: a vote could be lost in a power failure; set fsync = on in postgresql.conf and reload');
-	ELSIF prepared AND current_setting('max_prepared_transactions') = '0' THEN
-		PERFORM assent_v1.fail('AS005', 'PostgreSQL has max_prepared_transactions = 0: set it to the number of branches that may be open at once, '
-			|| 'for example ALTER SYSTEM SET max_prepared_transactions = 100, and restart the server');
-	END IF;
-END $f$;
-
 -- Whether the session's commits are durable on return, and involve no standby.
 CREATE FUNCTION assent_v1.has_no_standby() RETURNS boolean LANGUAGE sql STABLE AS $f$
 	SELECT current_setting('synchronous_standby_names') = '' AND current_setting('synchronous_commit') <> 'off'
@@ -876,13 +862,56 @@ END second_revision;
 --
 -- The third revision
 --
--- It adds the codes of refusals, and makes the cost of a call independent of the tables' size and statistics. A role that
--- may not replace the functions continues without both.
+-- It adds the codes of refusals, and makes the cost of a call independent of the tables' size and statistics. It rejects
+-- calls while a dump is loading, or once fsync is turned off. A role that may not replace the functions continues without all that.
 --
 
 <<third_revision>>
 BEGIN
 EXIT third_revision WHEN EXISTS (SELECT FROM pg_proc p JOIN pg_namespace s ON s.oid = p.pronamespace WHERE s.nspname = 'assent_v1' AND p.proname = 'respond_refused');
+
+-- Returns the error for a table that lacks its primary key, or NULL. pg_restore creates the keys last, and until then
+-- a missing row proves nothing.
+CREATE OR REPLACE FUNCTION assent_v1.incomplete_tables() RETURNS text LANGUAGE plpgsql AS $f$
+BEGIN
+	RETURN (SELECT concat('TABLES_INCOMPLETE: ', t.name, ' has no primary key; if no restore is running, run ALTER TABLE ', t.name,
+			' ADD PRIMARY KEY (', t.key, '): see docs/guides/migrations.md#if-the-tables-are-incomplete')
+		FROM (VALUES ('assent_outcome', 'txn, branch'), ('assent_action', 'txn, branch'), ('assent_watermark', 'shards, shard'),
+			('assent_cluster', 'one')) t (name, key)
+		WHERE to_regclass(t.name) IS NOT NULL AND (SELECT true FROM pg_index i
+			WHERE i.indrelid = to_regclass(t.name) AND i.indisunique AND i.indisvalid LIMIT 1) IS NULL
+		LIMIT 1);
+END $f$;
+
+-- Rejects a server that could lose a vote.
+CREATE OR REPLACE FUNCTION assent_v1.check_server(prepared boolean) RETURNS void LANGUAGE plpgsql AS $f$
+BEGIN
+	IF assent_v1.incomplete_tables() IS NOT NULL THEN
+		PERFORM assent_v1.fail('AS005', assent_v1.incomplete_tables());
+	END IF;
+	PERFORM assent_v1.check_primary();
+	IF current_setting('server_version_num')::int < 130000 THEN
+		PERFORM assent_v1.fail('AS005', 'PostgreSQL ' || current_setting('server_version') || ' is too old: 13 or later is required');
+	ELSIF current_setting('fsync') <> 'on' THEN
+		PERFORM assent_v1.fail('AS005', 'PostgreSQL runs with fsync=off: a vote could be lost in a power failure; set fsync = on in postgresql.conf and reload');
+	ELSIF prepared AND current_setting('max_prepared_transactions') = '0' THEN
+		PERFORM assent_v1.fail('AS005', 'PostgreSQL has max_prepared_transactions = 0: set it to the number of branches that may be open at once, '
+			|| 'for example ALTER SYSTEM SET max_prepared_transactions = 100, and restart the server');
+	END IF;
+END $f$;
+
+-- A definite response. It is sent only once the standbys have what it reports, and never while fsync is off. A prepared
+-- branch then still ends, which frees its locks.
+CREATE OR REPLACE FUNCTION assent_v1.respond(c assent_v1.call, status integer, body text, first text DEFAULT NULL) RETURNS jsonb LANGUAGE plpgsql AS $f$
+BEGIN
+	IF current_setting('fsync') <> 'on' THEN
+		RETURN assent_v1.reject('AS503', 'PostgreSQL runs with fsync=off: set fsync = on in postgresql.conf and reload')
+			|| jsonb_build_object('after', array_remove(ARRAY[first], NULL));
+	END IF;
+	RETURN jsonb_build_object('status', status, 'body', body, 'after', array_remove(ARRAY[first,
+		CASE WHEN NOT assent_v1.has_no_standby() THEN concat('SELECT assent_v1.await_standbys_of(', assent_v1.server_start(), ')') END,
+		c.forget], NULL));
+END $f$;
 
 -- The response to a refusal of the work. marks is what a refused row has in results: "retryable", and then an object
 -- with the code. Either may be missing.
@@ -978,8 +1007,12 @@ DECLARE
 	incarnation text COLLATE "C";
 	progress text;
 	below_ms bigint := assent_v1.id_ms(c.forgotten_below);
+	incomplete text := assent_v1.incomplete_tables();
 BEGIN
 	PERFORM assent_v1.check_primary();
+	IF incomplete IS NOT NULL THEN
+		PERFORM assent_v1.fail('AS503', incomplete);
+	END IF;
 	SELECT (SELECT b.cluster FROM assent_cluster b),
 		(SELECT w.forgotten FROM assent_watermark w WHERE w.shards = -3 AND w.shard = 0),
 		(SELECT w.forgotten FROM assent_watermark w WHERE w.shards = -2 AND w.shard = cluster_key),

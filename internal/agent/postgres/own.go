@@ -32,8 +32,8 @@ func (d *database) warnOfOutdatedSchema(ctx context.Context) {
 		d.log.Warn("the functions in assent_v1 are outdated, so Python, TypeScript and Java participants in this database can lose votes in a failover: " +
 			"have the functions' owner run the output of `assent schema postgres`")
 	case dropsCodes:
-		d.log.Warn("the functions in assent_v1 drop the codes with which Python, TypeScript and Java participants in this database refuse: " +
-			"have the functions' owner run the output of `assent schema postgres`")
+		d.log.Warn("the functions in assent_v1 drop the codes with which Python, TypeScript and Java participants in this database refuse, " +
+			"and let them write into a loading dump: have the functions' owner run the output of `assent schema postgres`")
 	}
 }
 
