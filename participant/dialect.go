@@ -46,7 +46,9 @@ func SQLite() Dialect { return Dialect{spec: sqlite.Dialect(), connect: backend.
 // relies on a cursor, so the service must not run CLOSE ALL. Statements that it sends after ignoring that
 // error, or after a ROLLBACK of its own, run outside any transaction and persist.
 //
-// With synchronous standbys, a yes vote and a commit wait for them, regardless of the role's or
+// If fsync is turned off later, calls get a 503 until that is corrected.
+//
+// With synchronous standbys, votes and outcomes wait for them, regardless of the role's or
 // session's synchronous_commit. If that wait is canceled, the server reports success with a warning,
 // which database/sql does not expose, so the package waits a second time. To be sure never to miss a
 // cancellation, have the driver close the session on that warning. With pgx:
@@ -106,7 +108,8 @@ func PostgreSQLPrepared() Dialect {
 // one that has read an Aria table.
 //
 // New rejects a server that could lose votes: one that is read-only, is a Galera node, or does not sync
-// its logs at every commit. Replication is asynchronous or falls back to that, so a failover can lose
+// its logs at every commit. If that changes later, calls get a 503 until it is corrected.
+// Replication is asynchronous or falls back to that, so a failover can lose
 // votes and commits. The package logs an error when it finds the data on another server than before.
 //
 // Local transactions run at Config.Isolation, and are retried after a deadlock. A lock wait longer than
@@ -126,7 +129,7 @@ func MySQL() Dialect { return Dialect{spec: mysql.Dialect(), connect: mysql.Conn
 // MySQLPrepared returns the dialect for MySQL 8.4 or later and MariaDB 10.11 or later, for a service that
 // implements Preparer and lets the database hold its branches as XA transactions. The notes at MySQL
 // apply here too. In addition, on MySQL the account needs XA_RECOVER_ADMIN. If the server
-// stops syncing its logs at every commit, new branches get a 503 until that is corrected.
+// stops syncing its logs at every commit, a decided branch still ends, although its call gets a 503.
 //
 // As with PostgreSQLPrepared, the outcome row is the first write of the branch's own transaction and
 // becomes visible when that commits. Every call must name its cluster, and the database is bound to the

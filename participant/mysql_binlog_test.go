@@ -81,9 +81,10 @@ func testXABinlogTurnedOn(t *testing.T, s *mysqltest.Server) {
 	expectOnePhaseSurvivesCrash(t, s, db, p)
 }
 
-// A setting that becomes unsafe stops new branches, but not the end of prepared ones.
+// A setting that becomes unsafe stops new branches. Prepared ones still free their locks, but that is not acknowledged.
 func testXASettingsChanged(t *testing.T, s *mysqltest.Server) {
-	p := start(t, s.Open(t, mysqlLedgerDatabase(t, s)), withMySQL(true))
+	db := s.Open(t, mysqlLedgerDatabase(t, s))
+	p := start(t, db, withMySQL(true))
 	for _, setting := range []string{"sync_binlog", "innodb_flush_log_at_trx_commit"} {
 		earlier := newID()
 		vote(t, p, prepareCall(earlier, debit("a")), "yes")
@@ -91,7 +92,11 @@ func testXASettingsChanged(t *testing.T, s *mysqltest.Server) {
 		if v, err := p.Prepare(t.Context(), of(prepareCall(newID(), debit("b")))); !strings.Contains(fmt.Sprint(err), setting+"=0") {
 			t.Errorf("with %s=0: %+v, %v", setting, v, err)
 		}
-		finish(t, p, earlier, participant.PhaseRollback, participant.OutcomeRolledBack)
+		if o, err := p.Finish(t.Context(), of(finishCall(earlier, participant.PhaseRollback))); !strings.Contains(fmt.Sprint(err), setting+"=0") {
+			t.Errorf("rollback with %s=0: %q, %v", setting, o, err)
+		}
+		must(db.Exec(`SELECT * FROM assent_outcome FOR UPDATE NOWAIT`))(t)
 		mustSQL(t, s, "", "SET GLOBAL "+setting+" = 1")
+		finish(t, p, earlier, participant.PhaseRollback, participant.OutcomeRolledBack)
 	}
 }

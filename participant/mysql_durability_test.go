@@ -11,7 +11,7 @@ import (
 )
 
 // InnoDB makes a commit visible before it is synced. A duplicate that arrives in between must not be
-// acknowledged until then. The test prolongs that interval by turning off the sync for the first call.
+// acknowledged until then. The test prolongs that interval by turning off the sync during the first call.
 func testMySQLDuplicatesAreDurable(t *testing.T, s *mysqltest.Server) {
 	name := mysqlLedgerDatabase(t, s)
 	db, service := s.Open(t, name), &hotel{config: withMySQL(false)}
@@ -42,7 +42,8 @@ func testMySQLDuplicatesAreDurable(t *testing.T, s *mysqltest.Server) {
 		{"assent_inbox", handle, handle},
 		{"assent_action", mark, func() { act(t, client.Handler(), marked, "sold/do", `null`, 200) }},
 	} {
-		mustSQL(t, s, "", "SET GLOBAL innodb_flush_log_at_timeout = 600", "SET GLOBAL innodb_flush_log_at_trx_commit = 0")
+		mustSQL(t, s, name, "SET GLOBAL innodb_flush_log_at_timeout = 600",
+			"CREATE TRIGGER hurry_"+tt.table+" AFTER INSERT ON "+tt.table+" FOR EACH ROW SET GLOBAL innodb_flush_log_at_trx_commit = 0")
 		tt.first()
 		mustSQL(t, s, "", "SET GLOBAL innodb_flush_log_at_trx_commit = 1")
 		tt.second()

@@ -103,7 +103,7 @@ func classify(err error) error {
 
 // unreachable reports whether an error at startup means that the database is temporarily unavailable.
 func unreachable(err error) bool {
-	if errors.Is(err, agentlink.ErrReadOnly) || isReadOnly(err) { // until a switchover has ended
+	if errors.Is(err, agentlink.ErrReadOnly) || isReadOnly(err) || errors.Is(err, agentlink.ErrIncomplete) { // until a switchover or a restore has ended
 		return true
 	}
 	var network *net.OpError

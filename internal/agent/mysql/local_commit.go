@@ -3,10 +3,14 @@ package mysql
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 )
+
+var errMarksWithoutKey = errors.New("assent_v1_decision has no primary key: run ALTER TABLE assent_v1_decision ADD PRIMARY KEY (txn), " +
+	"and restart the agent")
 
 // allowLocalCommits prepares the database for transactions with decided_by. If the account does not allow that, the
 // agent starts without its check, and the coordinator rejects them.
@@ -19,6 +23,8 @@ func (d *database) allowLocalCommits(ctx context.Context) error {
 		d.localCommits = true
 	case within.Err() == nil && unreachable(err):
 		return err
+	case errors.Is(err, localcommit.ErrMarksMissing), errors.Is(err, errMarksWithoutKey):
+		d.log.Error("local commits are off", "error", err)
 	default:
 		d.log.Info("local commits are off: if you need decided_by, grant SELECT, INSERT, UPDATE, DELETE, CREATE, CREATE ROUTINE and EXECUTE, "+
 			"and restart the agent", "error", err)
@@ -41,19 +47,27 @@ func (d *database) installMark(ctx context.Context) error {
 		return err
 	}
 	var engine sql.NullString
-	err := d.db.QueryRowContext(ctx, `SELECT max(engine) FROM information_schema.tables
-		WHERE table_schema = DATABASE() AND table_name = 'assent_v1_decision'`).Scan(&engine)
+	var hasKey, hadMarks bool
+	const marks = `table_schema = DATABASE() AND table_name = 'assent_v1_decision'`
+	err := d.db.QueryRowContext(ctx, `SELECT (SELECT max(engine) FROM information_schema.tables WHERE `+marks+`),
+		EXISTS (SELECT 1 FROM information_schema.columns WHERE `+marks+` AND column_key = 'PRI'), (`+localcommit.HadMarks+`)`).
+		Scan(&engine, &hasKey, &hadMarks)
 	switch {
 	case err != nil:
+	case !engine.Valid && hadMarks:
+		err = localcommit.ErrMarksMissing
 	case !engine.Valid:
 		_, err = d.db.ExecContext(ctx, localcommit.MySQLTable)
 	case engine.String != "InnoDB": // a mark would survive its rollback
 		err = fmt.Errorf("assent_v1_decision uses the engine %s: run ALTER TABLE assent_v1_decision ENGINE = InnoDB", engine.String)
 	}
-	if err != nil {
-		return err
+	if err == nil {
+		err = d.checkDecisionPrivileges(ctx)
 	}
-	return d.checkDecisionPrivileges(ctx)
+	if err == nil && engine.Valid && !hasKey { // only now, because an account without privileges sees no columns
+		return errMarksWithoutKey
+	}
+	return err
 }
 
 // checkDecisionPrivileges keeps an agent from offering a check that would fail, and leave its transactions undecided.

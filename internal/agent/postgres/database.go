@@ -17,6 +17,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -140,7 +141,7 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 
 // unreachable reports whether err means that the database is temporarily unavailable.
 func unreachable(err error) bool {
-	if isReadOnly(err) {
+	if isReadOnly(err) || errors.Is(err, agentlink.ErrIncomplete) {
 		return true
 	}
 	var server *pgconn.PgError

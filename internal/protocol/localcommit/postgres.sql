@@ -6,6 +6,13 @@ BEGIN
 	IF to_regclass('assent_local.decision') IS NOT NULL AND to_regprocedure('assent_local.mark(uuid, text, text)') IS NOT NULL THEN
 		RETURN;
 	END IF;
+	-- An empty table in the place of one that has had marks would make committed orders look lost or rolled back.
+	IF to_regclass('assent_local.decision') IS NULL AND has_table_privilege(to_regclass('assent_watermark'), 'SELECT') THEN
+		IF EXISTS (SELECT FROM assent_watermark WHERE shards = -10) THEN
+			RAISE 'MARKS_MISSING: the table of local commits is missing, as after pg_dump -n public' USING ERRCODE = 'AS013',
+				HINT = 'Restore the schema assent_local: see docs/guides/migrations.md#if-the-marks-are-missing.';
+		END IF;
+	END IF;
 	PERFORM pg_advisory_xact_lock(hashtext('assent_outcome'));
 
 	IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'assent_local') THEN

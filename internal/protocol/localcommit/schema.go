@@ -1,6 +1,20 @@
 package localcommit
 
-import _ "embed" // for the schema
+import (
+	_ "embed" // for the schema
+	"errors"
+)
+
+// ErrMarksMissing means that the database has had marks, and has lost their table. An empty table in its place would make
+// committed orders look lost or rolled back. PostgreSQLSchema then fails with MarksMissingState.
+var ErrMarksMissing = errors.New("MARKS_MISSING: the table of local commits is missing, as after pg_dump -n public: " +
+	"restore it, and restart the agent: see docs/guides/migrations.md#if-the-marks-are-missing")
+
+// MarksMissingState is the SQLSTATE for ErrMarksMissing.
+const MarksMissingState = "AS013"
+
+// HadMarks queries whether a check has found a mark in the database.
+const HadMarks = `SELECT count(*) > 0 FROM assent_watermark WHERE shards = -10`
 
 // PostgreSQLSchema creates the table and the function, unless they exist.
 //

@@ -303,8 +303,34 @@ func (s *system) wrongAbort(t *testing.T) {
 	}
 }
 
+// missingMarks leaves the database as a restore of pg_dump -n public does.
+func (s *system) missingMarks(t *testing.T) {
+	s.stopAgent()
+	s.stopAgent = s.startAgent(t, "shop-db")
+	local, order := s.order(t)
+	got, err := s.Client.Commit(t.Context(), local, payment(order))
+	check(t, err)
+	s.stopAgent()
+	s.sql(t, "shop", s.uninstall...)
+	s.stopAgent = s.startAgentOf(t, "shop-db", s.settings(s.dsn(s.admin, "shop"))) // which could create the table
+	if !s.agentLog.has("MARKS_MISSING") {
+		t.Error("the agent's log does not name the cause")
+	}
+	s.request(t, http.MethodPost, "/v1/services/shop-db:verify")
+	var list string
+	eventually(t, "the verification has ended", func() bool {
+		list = s.request(t, http.MethodGet, "/v1/services/shop-db/lost-commits")
+		return strings.Contains(list, "MARKS_MISSING") || strings.Contains(list, got.ID)
+	})
+	if strings.Contains(list, got.ID) {
+		t.Errorf("%s is listed as lost: %s", got.ID, list)
+	}
+}
+
 func (s *system) upgradedAgent(t *testing.T) {
 	s.stopAgent()
+	s.sql(t, "shop", `DELETE FROM assent_watermark WHERE shards = -10`)
+	s.openAgent(t, "shop-db", "shop").Close()
 	s.sql(t, "shop", s.uninstall...)
 	s.startAgent(t, "upgraded")
 	local, order := s.order(t)

@@ -43,7 +43,7 @@ type server struct {
 	admin, adminDatabase  string
 
 	grantApp, grantAgent []string // what the guide requires of the users app and agent, in the database shop
-	uninstall            []string // leaves the database as an earlier version of the agent did
+	uninstall            []string // drops the table of marks and the routine
 
 	requireStandby, dropStandby []string // that standby never connects
 	countWaiting                string   // the sessions that wait for it
@@ -183,6 +183,7 @@ func (s *system) run(t *testing.T) {
 	t.Run("BeforeCommit cannot change what was submitted", s.misusedCallback)
 	t.Run("verify lists a lost local commit", s.lostCommit)
 	t.Run("verify names an abort whose local transaction has committed", s.wrongAbort)
+	t.Run("a missing table of marks is reported, and not created again", s.missingMarks)
 	t.Run("an upgraded agent starts without the right to create", s.upgradedAgent)
 
 	t.Run("marks and checks follow the transition table", s.checks.transitions)

@@ -86,6 +86,9 @@ func (b *Backend) Open(ctx context.Context, withActions bool) (err error) {
 	if err := b.CreateTables(ctx, schema); err != nil {
 		return fmt.Errorf("create tables: %w", err)
 	}
+	if err := b.CheckKeys(ctx); err != nil {
+		return err
+	}
 	if b.Identity, err = fence.InitIdentity(ctx, b.storeIdentity); err != nil {
 		return err
 	}
@@ -119,6 +122,7 @@ func (b *Backend) ActionTable(dialect store.Dialect, driver func(Plain) Driver) 
 	a.Driver = driver(Plain{a})
 	a.DB = b.DB.WithDialect(dialect)
 	a.Table, a.Actions = store.ActionTable, true
+	a.Identity = b.Identity
 	a.FirstScope += actionScopeOffset
 	for _, query := range a.Queries.All() {
 		*query = strings.ReplaceAll(*query, store.OutcomeTable, store.ActionTable)

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
@@ -24,6 +25,8 @@ type DecisionTable struct {
 	Refuse func(ctx context.Context, tx *sql.Tx, transaction string) (inserted bool, err error)
 	// Committed selects those of evidence.MaxBranches ids whose rows say yes.
 	Committed string
+	// Complete, if set, is a query of one value that fails while a dump is loading the table.
+	Complete string
 }
 
 // Marks tells, for each transaction that has a row, whether that says yes.
@@ -38,8 +41,14 @@ func (b *Backend) readLocalCommits(ctx context.Context, s store.Querier, ids []a
 	if !ok {
 		return nil
 	}
+	table := driver.DecisionTable()
+	if table.Complete != "" {
+		if err := s.QueryRowContext(ctx, table.Complete).Scan(new(sql.NullString)); err != nil {
+			return err
+		}
+	}
 	key := evidence.Branch{Branch: evidence.LocalCommit}
-	return store.ForEachRow(ctx, s, driver.DecisionTable().Committed, ids, []any{&key.Transaction}, func() {
+	return store.ForEachRow(ctx, s, table.Committed, ids, []any{&key.Transaction}, func() {
 		found[key] = outcome.Row{State: outcome.Committed}
 	})
 }
@@ -56,6 +65,7 @@ type Checker struct {
 	b      *Backend
 	table  DecisionTable
 	groups checkGroups
+	noted  atomic.Bool // store.MarksRow is stored, or about to be
 }
 
 // NewChecker returns the checker of an SQL agent whose backend for actions is b.
@@ -91,9 +101,22 @@ func (c *Checker) confirm(ctx context.Context, transaction string) (localcommit.
 	case !found:
 		return "", store.ErrUnconfirmed
 	case committed:
+		c.noteMarks(ctx)
 		return localcommit.Committed, nil
 	}
 	return localcommit.RolledBack, nil
+}
+
+// noteMarks records beside the identity that the database has marks, because a dump of one schema may omit them. An empty
+// table in their place would make committed orders look lost or rolled back.
+func (c *Checker) noteMarks(ctx context.Context) {
+	if c.noted.Swap(true) {
+		return
+	}
+	if err := c.b.Write(ctx, "record that there are marks", c.b.Queries.InsertForgotten, store.MarksRow, 0, ""); err != nil {
+		c.noted.Store(false)
+		c.b.Log.Debug("the next check will try again", "error", err)
+	}
 }
 
 // refuse returns Open, Forgotten, or nothing if the transaction now has a row.

@@ -25,6 +25,10 @@ type Driver interface {
 	// CheckServer rejects a configuration that could lose votes, and warns of one that is harmful.
 	CheckServer(ctx context.Context) error
 	CreateTables(ctx context.Context, schema []string) error
+	// CheckKeys rejects a table without its key.
+	CheckKeys(ctx context.Context) error
+	// CheckComplete fails while a dump is loading. Only reads outside of a local transaction need to call it.
+	CheckComplete(ctx context.Context, q store.Querier) error
 	// Start runs once the tables exist. Close releases what it has acquired.
 	Start(ctx context.Context) error
 	Close()

@@ -24,6 +24,8 @@ func ConnectPlain(_ context.Context, b *Backend) (Driver, error) { return Plain{
 
 func (d Plain) CheckServer(ctx context.Context) error            { return sqlite.Check(ctx, d.B.Pool) }
 func (Plain) Start(context.Context) error                        { return nil }
+func (Plain) CheckKeys(context.Context) error                    { return nil }
+func (Plain) CheckComplete(context.Context, store.Querier) error { return nil }
 func (Plain) Close()                                             {}
 func (Plain) Beginner(*Call) localtx.BeginFunc                   { return nil }
 func (Plain) CheckWork(context.Context, *sql.Tx) (string, error) { return "", nil }
@@ -155,6 +157,9 @@ func (d Plain) endPrepared(ctx context.Context, tx *sql.Tx, c *Call, state strin
 }
 
 func (d Plain) InDoubt(ctx context.Context, after protocol.BranchKey, limit int) ([]InDoubt, error) {
+	if err := d.B.DB.OnServer(ctx, func(conn *sql.Conn) error { return d.B.CheckComplete(ctx, conn) }); err != nil {
+		return nil, err
+	}
 	first := d.B.FirstScope
 	return d.B.preparedRows(ctx, d.B.Queries.InDoubt, after.Transaction, after.Transaction, after.Branch, first, first+1<<scopeBits-1, limit)
 }

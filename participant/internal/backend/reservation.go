@@ -87,6 +87,9 @@ func (b *Backend) WithReservations(ctx context.Context, page []InDoubt, after pr
 	}
 	var marked bool // spares a database without reservations a scan of the outcome table
 	err := b.DB.OnServer(ctx, func(conn *sql.Conn) error {
+		if err := b.CheckComplete(ctx, conn); err != nil {
+			return err
+		}
 		return conn.QueryRowContext(ctx, fmt.Sprintf(`SELECT count(*) > 0 FROM assent_watermark WHERE shards = %d`, store.ReservationsRow)).Scan(&marked)
 	})
 	if err != nil || !marked {

@@ -215,6 +215,9 @@ func (b *Backend) Status(ctx context.Context, c *Call) (string, error) {
 	// Read the row second. A branch moves from the prepared transactions to its row, never back.
 	var r *store.Row
 	err := b.DB.OnPrimary(ctx, func(conn *sql.Conn) (err error) {
+		if err := b.CheckComplete(ctx, conn); err != nil {
+			return err
+		}
 		r, err = store.ReadRow(ctx, conn, b.Queries.Read, c.BranchKey)
 		return err
 	})

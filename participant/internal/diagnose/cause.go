@@ -14,6 +14,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/participant/internal/mysql"
 	"github.com/assent-tx/assent/participant/internal/postgres"
 	"github.com/assent-tx/assent/participant/internal/protocol"
@@ -24,6 +25,9 @@ func Cause(err error, misuses ...error) error {
 	if marked, ok := errors.AsType[*protocol.KnownError](err); ok {
 		return marked
 	}
+	if cause := postgres.FailedGuard(err); cause != nil {
+		return cause
+	}
 	switch {
 	case errors.Is(err, postgres.ErrStandby):
 		return protocol.Unavailable(postgres.ErrStandby)
@@ -31,8 +35,10 @@ func Cause(err error, misuses ...error) error {
 		return protocol.Unavailable(mysql.ErrReadOnly)
 	case errors.Is(err, protocol.ErrOverloaded), errors.Is(err, protocol.ErrStale), errors.Is(err, protocol.ErrCluster), errors.Is(err, protocol.ErrIdentity):
 		return nil // these have their own responses
-	case err != nil && lacksAssentTable(err):
+	case err != nil && lacksTable(err, assentTable):
 		return protocol.Known(errTablesMissing)
+	case err != nil && lacksTable(err, marksTable):
+		return protocol.Known(localcommit.ErrMarksMissing)
 	}
 	for _, misuse := range misuses {
 		if errors.Is(err, misuse) {
@@ -58,12 +64,15 @@ var errTablesMissing = errors.New("TABLES_MISSING: Assent's tables are missing f
 // MissingTablesDoc explains how to recover from the loss of Assent's tables.
 const MissingTablesDoc = "docs/guides/migrations.md#if-the-tables-are-gone"
 
-var assentTable = regexp.MustCompile(`\bassent_(outcome|action|watermark|cluster)\b`)
+var (
+	assentTable = regexp.MustCompile(`\bassent_(outcome|action|watermark|cluster)\b`)
+	marksTable  = regexp.MustCompile(`\bassent_(local\.|v1_)decision\b`)
+)
 
-// lacksAssentTable reports whether the database has failed to find one of Assent's tables.
-func lacksAssentTable(err error) bool {
+// lacksTable reports whether the database has failed to find a table with such a name.
+func lacksTable(err error, name *regexp.Regexp) bool {
 	undefined := postgres.SQLState(err) == "42P01" || mysql.IsError(err, 1146) || strings.Contains(err.Error(), "no such table") // SQLite has no code for it
-	return undefined && assentTable.MatchString(err.Error())
+	return undefined && name.MatchString(err.Error())
 }
 
 // knownCause describes an error of a database server, whose own message may quote data.

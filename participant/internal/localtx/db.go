@@ -13,6 +13,7 @@ import (
 type DB struct {
 	Dialect store.Dialect
 	Begin   BeginFunc // if set, takes the place of BeginTx
+	Guards  string    // if set, expressions that each transaction selects together with Dialect.LimitIdle
 
 	pool    *sql.DB
 	minIdle time.Duration

@@ -30,13 +30,17 @@ func (db *DB) idleLimit(ctx context.Context) time.Duration {
 	return limit + idleGrace
 }
 
-// limitIdleTime sets the idle limit of tx.
-func (db *DB) limitIdleTime(ctx context.Context, tx *sql.Tx, limit time.Duration) error {
-	if limit == 0 || db.Dialect.LimitIdle == nil {
+// configure sets the idle limit of tx, and evaluates the guards.
+func (db *DB) configure(ctx context.Context, tx *sql.Tx, limit time.Duration) error {
+	if limit == 0 || db.Dialect.LimitIdle == nil { // only an inbox has no limit, and it has no guards either
 		return nil
 	}
-	if _, err := tx.ExecContext(ctx, db.Dialect.LimitIdle(min(limit, maxIdleLimit))); err != nil {
-		return fmt.Errorf("limit the idle time of the local transaction: %w", err)
+	statement := db.Dialect.LimitIdle(min(limit, maxIdleLimit))
+	if db.Guards != "" {
+		statement += ", " + db.Guards
+	}
+	if _, err := tx.ExecContext(ctx, statement); err != nil {
+		return fmt.Errorf("begin the local transaction: %w", err)
 	}
 	return nil
 }

@@ -73,7 +73,7 @@ func (db *DB) transactOnce(ctx context.Context, options *sql.TxOptions, f func(t
 		}
 		defer func() { _ = tx.Rollback() }() // also if f panics; a no-op after a commit
 		commit := false
-		if err = db.limitIdleTime(ctx, tx, db.idleLimit(ctx)); err == nil {
+		if err = db.configure(ctx, tx, db.idleLimit(ctx)); err == nil {
 			commit, err = f(tx)
 		}
 		err = db.Explain(ctx, guard, err)
@@ -168,7 +168,7 @@ func (db *DB) Open(ctx context.Context, policy Policy, connect Connector, openId
 	if !inTime() || err != nil {
 		return t, cmp.Or(err, ctx.Err())
 	}
-	return t, db.limitIdleTime(ctx, t.SQL, idle)
+	return t, db.configure(ctx, t.SQL, idle)
 }
 
 func commitGuarded(tx *sql.Tx, guard *sqlite.Guard) error {

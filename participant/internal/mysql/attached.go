@@ -104,15 +104,16 @@ func (a *attachedBranches) End(ctx context.Context, key protocol.BranchKey, stat
 }
 
 // endOnPrimary runs the statement and restores the session. It fails on a read-only server, where a privileged account
-// could make a commit that the next primary never receives. The check is part of a request that is needed anyway.
+// could make a commit that the next primary never receives. On a server that does not sync its logs, it frees the branch's
+// locks and then fails, because a crash could undo that. The checks are part of a request that is needed anyway.
 func (b *attachedBranch) endOnPrimary(ctx context.Context, statement string) error {
-	check := failIf(readOnlyCondition)
 	if b.bare {
-		return b.execLast(ctx, b.conn.ExecContext, check+"; "+statement)
+		return b.execLast(ctx, b.conn.ExecContext, failIf(readOnlyCondition)+"; "+statement+"; "+failIf(notSyncingCondition))
 	}
 	if _, err := b.conn.ExecContext(ctx, statement); err != nil {
 		return err
 	}
+	check := failIf(readOnlyCondition + ` OR ` + notSyncingCondition)
 	_, err := b.conn.ExecContext(ctx, check+","+strings.TrimPrefix(b.restore, "SET"))
 	b.restored = err == nil
 	return err

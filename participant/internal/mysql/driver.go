@@ -9,7 +9,6 @@ import (
 
 	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/localtx"
-	"github.com/assent-tx/assent/participant/internal/protocol"
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
@@ -33,14 +32,18 @@ func connect(ctx context.Context, b *backend.Backend) (driver, error) {
 	if err != nil {
 		return driver{}, err
 	}
-	b.DB.Begin = func(ctx context.Context, level sql.IsolationLevel, idle time.Duration) (*localtx.Tx, error) {
-		t, err := server.Begin(ctx, level, idle, "")
+	b.DB.Begin = server.beginner(guards{}) // until useServer
+	return driver{backend.Plain{B: b}, server}, nil
+}
+
+func (m *Server) beginner(g guards) localtx.BeginFunc {
+	return func(ctx context.Context, level sql.IsolationLevel, idle time.Duration) (*localtx.Tx, error) {
+		t, err := m.begin(ctx, level, idle, "", g)
 		if err != nil {
 			return nil, err
 		}
 		return t.local(ctx, true)
 	}
-	return driver{backend.Plain{B: b}, server}, nil
 }
 
 // local returns the transaction as a localtx.Tx. Unless start is set, a pending start is left to Claim.
@@ -77,6 +80,8 @@ func (d driver) Start(ctx context.Context) error {
 
 // useServer is the last step of Start.
 func (d driver) useServer(ctx context.Context) error {
+	d.server.guards = guardsOf(d.B.Identity)
+	d.B.DB.Begin = d.server.beginner(d.server.guards)
 	if err := d.checkSameServer(ctx); err != nil {
 		return err
 	}
@@ -102,16 +107,6 @@ func (d driver) ReadWatermark(ctx context.Context, tx *sql.Tx, query string, arg
 	}
 	err = d.server.ReadLatest(ctx, &watermark, query, args...)
 	return watermark, err
-}
-
-func (driver) BeginWork(ctx context.Context, tx *sql.Tx, c *backend.Call) (err error) {
-	if c.Reserves { // an XA transaction checks this when it begins
-		_, err = tx.ExecContext(ctx, failIf(notSyncingCondition))
-	}
-	if IsError(err, subqueryRows) {
-		return protocol.Unavailable(errors.New("the server does not sync its logs at every commit: set innodb_flush_log_at_trx_commit and sync_binlog to 1"))
-	}
-	return err
 }
 
 func (driver) Conflict(err error) (prefix string, retryable bool) {

@@ -13,7 +13,7 @@ import (
 // On the MySQL agent's connections, the package joins its own statements. The server runs them in order, and stops at
 // the first error. A branch on MariaDB then takes three round trips besides its work:
 //
-//	configure and check the session; XA START; insert the outcome row; read the watermark
+//	check the tables; configure and check the session; XA START; insert the outcome row; read the watermark
 //	check the server; XA END; XA PREPARE
 //	check the server; XA COMMIT; restore the session
 //
@@ -81,7 +81,7 @@ func (t *Tx) concludeJoined(ctx context.Context, next txState, statements []stri
 	if t.xid != "" {
 		joined = "XA END " + t.xid + "; " + joined
 	}
-	joined = failIf(readOnlyCondition) + "; " + joined // it may have changed since the start
+	joined = failIf(t.unfit) + "; " + joined // the settings may have changed since the start
 	if next == txEnded {
 		err = t.execLast(ctx, t.SQL.ExecContext, joined)
 	} else {
@@ -92,7 +92,7 @@ func (t *Tx) concludeJoined(ctx context.Context, next txState, statements []stri
 		t.state = txUncertain
 	}
 	if IsError(err, subqueryRows) {
-		return ErrReadOnly
+		return t.server.recheck(ctx, t.conn)
 	}
 	return err
 }

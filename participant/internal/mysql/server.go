@@ -28,6 +28,7 @@ type Server struct {
 	MariaDB      bool
 	version      []int             // major, minor, patch
 	Variables    map[string]string // those that readVariables selects, as they were at startup
+	guards       guards            // set once the participant has started
 	OtherEngines bool              // the database had tables of other engines than InnoDB at startup
 
 	// reserved holds a connection that is not in any transaction, or nil after it broke. Callers that are
@@ -138,7 +139,7 @@ func checkSyncing(flushLog string, binlog bool, syncBinlog string) error {
 	return nil
 }
 
-// recheck returns the reason why the statement from sessionSettings has rejected the server. It is never nil.
+// recheck returns the reason why a guard has rejected the server. It is never nil.
 func (m *Server) recheck(ctx context.Context, conn *sql.Conn) error {
 	var readOnly bool
 	var current logging
@@ -155,20 +156,17 @@ func (m *Server) recheck(ctx context.Context, conn *sql.Conn) error {
 	if err := checkSyncing(flushLog, current.binlog, syncBinlog); err != nil {
 		return protocol.Unavailable(err)
 	}
+	if err := m.checkComplete(ctx, conn); err != nil {
+		return err
+	}
 	return fmt.Errorf("%w: the server's settings have just changed", protocol.ErrOverloaded)
 }
 
 // sessionSettings returns the statement that configures a session for one local transaction, and the one
 // that undoes it. The first also takes the user-level lock with the given name. It fails with
-// subqueryRows on a read-only server, and for an XA transaction also if the server does not sync its
-// logs or its logging is not as expected.
-func (m *Server) sessionSettings(lock string, level sql.IsolationLevel, idle time.Duration, xa bool, expected logging) (set, restore string) {
+// subqueryRows if the SQL condition unfit holds.
+func (m *Server) sessionSettings(lock string, level sql.IsolationLevel, idle time.Duration, xa bool, unfit string) (set, restore string) {
 	set = `SET @assent_session = '` + lock + `', @assent_locked = GET_LOCK('` + lock + `', 0)`
-	unfit := readOnlyCondition // read_only does not stop a privileged account from writing to a replica
-	if xa {
-		unfit += ` OR ` + notSyncingCondition + ` OR @@global.log_bin <> ` + strconv.FormatBool(expected.binlog)
-		unfit += ` OR ` + m.earlyPrepareCondition() + ` <> ` + strconv.FormatBool(expected.earlyPrepare)
-	}
 	set += `, @assent_writable = (SELECT 1 UNION ALL SELECT 2 FROM DUAL WHERE ` + unfit + `)`
 	restore = `SET @assent_session = NULL, @assent_locked = RELEASE_LOCK('` + lock + `')`
 	add := func(name, value string) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"database/sql"
+	"strings"
 	"time"
 
 	"github.com/assent-tx/assent/participant/internal/pool"
@@ -27,6 +28,7 @@ type Tx struct {
 	server  *Server
 	lock    string  // the name of the user-level lock
 	restore string  // the statement that restores the session
+	unfit   string  // see unfitCondition
 	xid     string  // as written in statements; empty unless it is an XA transaction
 	logging logging // Begin verifies it for an XA transaction
 	bare    bool    // beginning and ending SQL sends nothing to the server; see bareBeginner
@@ -50,16 +52,25 @@ const (
 // outlives ctx. Unless Begin fails, the caller must call End. If the result has a pending start, the caller must
 // send that before any other statement.
 func (m *Server) Begin(ctx context.Context, level sql.IsolationLevel, idle time.Duration, xid string) (*Tx, error) {
+	return m.begin(ctx, level, idle, xid, m.guards)
+}
+
+func (m *Server) begin(ctx context.Context, level sql.IsolationLevel, idle time.Duration, xid string, g guards) (*Tx, error) {
 	conn, done, err := pool.Acquire(ctx, m.db)
 	if err != nil {
 		return nil, err
 	}
 	t := &Tx{conn: conn, done: done, server: m, lock: "assent:" + rand.Text(), logging: *m.logging.Load()}
+	t.unfit = m.unfitCondition(g, xid != "", t.logging)
 	var set string
-	set, t.restore = m.sessionSettings(t.lock, level, idle, xid != "", t.logging)
-	t.deferStart(set, xid)
-	if !t.bare {
-		_, err = conn.ExecContext(ctx, set)
+	set, t.restore = m.sessionSettings(t.lock, level, idle, xid != "", t.unfit)
+	opening := []string{set}
+	if g.incomplete != "" {
+		opening = []string{g.completeQuery(), set}
+	}
+	t.deferStart(strings.Join(opening, "; "), xid)
+	for i := 0; i < len(opening) && !t.bare && err == nil; i++ {
+		_, err = conn.ExecContext(ctx, opening[i])
 	}
 	if err == nil {
 		life, cancel := context.WithCancel(context.WithoutCancel(ctx))

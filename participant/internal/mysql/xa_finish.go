@@ -94,6 +94,9 @@ func (d *xaDriver) interrupt(ctx context.Context, c *backend.Call) error {
 	})
 }
 
+const isDurablyCommitted = `SELECT EXISTS (SELECT 1 FROM assent_outcome WHERE txn = ? AND branch = ? AND state = 'committed')
+	AND NOT (` + readOnlyCondition + ` OR ` + notSyncingCondition + `)`
+
 // endDetached runs statement for a prepared branch that is not attached to a connection of this process.
 // It reports whether the branch is then known to be committed.
 func (d *xaDriver) endDetached(ctx context.Context, c *backend.Call, statement string) (committed bool, err error) {
@@ -111,9 +114,7 @@ func (d *xaDriver) endDetached(ctx context.Context, c *backend.Call, statement s
 		if c.Kind != outcome.Commit {
 			return nil
 		}
-		r, err := store.ReadRow(ctx, conn, d.B.Queries.Read, c.BranchKey)
-		committed = err == nil && r.State == outcome.Committed
-		return err
+		return conn.QueryRowContext(ctx, isDurablyCommitted, c.Transaction, c.Branch).Scan(&committed)
 	}
 	if !d.server.MariaDB { // MySQL detaches the transaction in XA PREPARE, unless xa_detach_on_prepare is off
 		if err := d.B.DB.OnPrimary(ctx, end); err != nil || ended {
@@ -157,8 +158,9 @@ func (d *xaDriver) detach(ctx context.Context, c *backend.Call) error {
 	}
 }
 
+// owner has no guards, so that a prepared branch can free its locks whatever the server's settings are.
 func (d *xaDriver) owner(ctx context.Context, c *backend.Call) (o rowOwner, err error) {
-	err = d.readUncommitted(ctx, func(tx *sql.Tx) (err error) {
+	err = d.readUncommitted(ctx, guards{}, func(tx *sql.Tx) (err error) {
 		o, err = readOwner(ctx, tx, c.BranchKey)
 		return err
 	})

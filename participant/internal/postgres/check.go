@@ -26,7 +26,7 @@ func (d driver) CheckServer(ctx context.Context) error {
 	case standby:
 		return ErrStandby
 	case fsync != "on":
-		return errors.New("PostgreSQL runs with fsync=off: a vote could be lost in a power failure; set fsync = on in postgresql.conf and reload")
+		return errNoFsync
 	case synchronousCommit == "off":
 		return errors.New("PostgreSQL has synchronous_commit=off for this role and database: a vote could be lost in a power failure; " +
 			"set it to on (ALTER ROLE … SET synchronous_commit = on, or in the DSN)")

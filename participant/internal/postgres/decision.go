@@ -13,23 +13,28 @@ import (
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
-func (driver) DecisionTable() backend.DecisionTable {
+func (d driver) DecisionTable() backend.DecisionTable {
+	complete := completeGuard(d.B.Identity, append([]string{"assent_local.decision"}, ownTables...)...)
+	opening := bind(planOnce + ", " + complete)
+	confirm := func(ctx context.Context, query agentlink.Query, transactions []string) (backend.Marks, error) {
+		return marksIn(query(ctx, opening, bind(readMarks, strings.Join(transactions, ","))))
+	}
 	return backend.DecisionTable{
-		Action: localcommit.PostgreSQLCheck, Confirm: confirmMarks, Refuse: insertRefusal,
+		Action: localcommit.PostgreSQLCheck, Confirm: confirm, Refuse: insertRefusal, Complete: `SELECT ` + complete,
 		Committed: numbered(`SELECT txn FROM assent_local.decision WHERE committed AND ` + store.AmongMany),
 	}
 }
 
 // planOnce makes the server plan a prepared statement only once. That plan uses the keys even if the tables were
 // empty when it was made.
-const planOnce = `SELECT set_config('plan_cache_mode', 'force_generic_plan', true), set_config('enable_seqscan', 'off', true)`
+const planOnce = `SELECT set_config('plan_cache_mode', 'force_generic_plan', true), set_config('enable_seqscan', 'off', true),
+	set_config('jit', 'off', true)`
 
 // readMarks is one statement, so the server that shows the rows is the one that waits for its standbys.
 const readMarks = `SELECT txn, committed FROM assent_local.decision
 	WHERE txn = ANY (string_to_array($1, ',')) AND (SELECT count(*) FROM (` + replicated + `) locked) >= 0`
 
-func confirmMarks(ctx context.Context, query agentlink.Query, transactions []string) (backend.Marks, error) {
-	rows, err := query(ctx, bind(planOnce), bind(readMarks, strings.Join(transactions, ",")))
+func marksIn(rows [][][]byte, err error) (backend.Marks, error) {
 	if err != nil {
 		return nil, fmt.Errorf("look for marks: %w", err)
 	}
@@ -41,6 +46,7 @@ func confirmMarks(ctx context.Context, query agentlink.Query, transactions []str
 }
 
 func insertRefusal(ctx context.Context, tx *sql.Tx, transaction string) (inserted bool, err error) {
+	// With a target, the insert fails while the table lacks its key.
 	err = tx.QueryRowContext(ctx, `INSERT INTO assent_local.decision (txn, committed) SELECT $1::text, FALSE FROM `+setLockTimeout(duplicateWait)+`
 		ON CONFLICT (txn) DO NOTHING RETURNING TRUE`, transaction).Scan(&inserted)
 	if errors.Is(err, sql.ErrNoRows) {

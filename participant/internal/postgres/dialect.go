@@ -26,7 +26,7 @@ func Dialect() store.Dialect {
 		IsGuardError:  isCommitGuardError,
 		TxOpen:        txOpen,
 		LimitIdle:     limitIdle,
-		Probe:         `SELECT ` + keepDurable,
+		Probe:         failIfMadeReadOnly + ", " + keepDurable,
 		Standby:       `SELECT ` + readOnlyCondition,
 		IsStandby:     func(err error) bool { return SQLState(err) == ReadOnlyTransaction },
 		ErrStandby:    ErrStandby,
@@ -106,8 +106,9 @@ const insertFrom = store.InsertInto + `)
 // transaction a different session. remember is an extra item for the insert's FROM clause.
 func queries(insertWait time.Duration, work store.Timeouts, remember string) store.Queries {
 	q := store.PlainQueries()
+	// With a target, the insert fails while the table lacks its key. That guards Mark, whose transaction is the application's.
 	q.Insert = insertFrom + setLockTimeout(insertWait) + remember + `
-		ON CONFLICT DO NOTHING RETURNING pg_current_xact_id()::xid::text, ` + noStandbyCondition
+		ON CONFLICT (txn, branch) DO NOTHING RETURNING pg_current_xact_id()::xid::text, ` + noStandbyCondition
 	q.Finish = store.FinishQuery("FROM "+setTimeouts(work), noStandbyCondition)
 	// Only an insert notices a row that is not committed. It is rolled back.
 	q.Claim = store.InsertInto + `)
@@ -186,7 +187,7 @@ var inbox = store.InboxQueries{
 	END $$`},
 	Before: declareCommitGuard, // it also keeps the handler from committing
 	After:  closeCommitGuard,
-	Insert: numbered(store.InboxInsert) + ` ON CONFLICT DO NOTHING`,
+	Insert: numbered(store.InboxInsert) + ` ON CONFLICT (consumer, id_hash) DO NOTHING`,
 	// The sum keeps the outer condition from using the index, in which it would read all expired rows.
 	Expire: `DELETE FROM assent_inbox WHERE handled_ms + 0 < $2 AND ctid = ANY (ARRAY(
 		SELECT ctid FROM assent_inbox WHERE consumer = $1 AND handled_ms < $2 ORDER BY handled_ms LIMIT $3))`,

@@ -25,7 +25,7 @@ func Connect(_ context.Context, b *backend.Backend) (backend.Driver, error) {
 
 // ConnectPrepared is the backend.Connector for PreparedDialect.
 func ConnectPrepared(_ context.Context, b *backend.Backend) (backend.Driver, error) {
-	return &preparedDriver{driver: driver{backend.Plain{B: b}}, Native: backend.NewNative(b), script: newScript(b)}, nil
+	return &preparedDriver{driver: driver{backend.Plain{B: b}}, Native: backend.NewNative(b)}, nil
 }
 
 func (d driver) ForActions() *backend.Backend {
@@ -59,7 +59,8 @@ func (d *preparedDriver) Start(ctx context.Context) error {
 		return fmt.Errorf("look up the schema of assent_outcome: %w", err)
 	}
 	d.settle = strings.Replace(store.PlainQueries().Settle, store.OutcomeTable, table, 1)
-	return nil
+	d.script = newScript(d.B)
+	return d.driver.Start(ctx)
 }
 
 func (d *preparedDriver) Holds(key protocol.BranchKey) bool { return d.held.Has(key) }

@@ -12,7 +12,7 @@ import (
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
-// With synchronous standbys, a yes vote or a commit is reported only once the standbys have it. The
+// With synchronous standbys, a vote or an outcome is reported only once the standbys have it. The
 // server can skip that wait in two ways:
 //
 //   - synchronous_commit may be local or off for a role, a database, a session or a transaction.
@@ -23,17 +23,21 @@ import (
 //     which is an indefinite result.
 
 // keepDurable is a list of expressions that make their transaction's COMMIT or PREPARE wait as the
-// server's configuration requires, and ensure that warnings reach the client.
-const keepDurable = `set_config('synchronous_commit', CASE
-		WHEN current_setting('synchronous_commit') NOT IN ('local', 'off') THEN current_setting('synchronous_commit')
-		WHEN (SELECT source FROM pg_settings WHERE name = 'synchronous_commit') IN ('default', 'environment variable', 'configuration file', 'command line') THEN 'local'
-		ELSE 'on' END, true),
+// server's configuration requires, and ensure that warnings reach the client. It fails if fsync is off.
+// It sets nothing needlessly, because a second run would take that for the session's own choice.
+const keepDurable = `CASE
+		WHEN current_setting('fsync') = 'off' THEN current_setting('` + fsyncIsOff + `')
+		WHEN current_setting('synchronous_commit') NOT IN ('local', 'off') THEN NULL
+		WHEN (SELECT source FROM pg_show_all_settings() WHERE name = 'synchronous_commit')
+			NOT IN ('default', 'environment variable', 'configuration file', 'command line') THEN set_config('synchronous_commit', 'on', true)
+		WHEN current_setting('synchronous_commit') = 'off' THEN set_config('synchronous_commit', 'local', true) END,
 	set_config('client_min_messages', CASE
 		WHEN current_setting('client_min_messages') IN ('error', 'fatal', 'panic') THEN 'warning'
 		ELSE current_setting('client_min_messages') END, true)`
 
 // noStandbyCondition is an SQL condition: the session's commits are durable on return and involve no standby.
-const noStandbyCondition = `current_setting('synchronous_standby_names') = '' AND current_setting('synchronous_commit') <> 'off'`
+const noStandbyCondition = `current_setting('synchronous_standby_names') = '' AND current_setting('synchronous_commit') <> 'off'
+	AND current_setting('fsync') = 'on'`
 
 // replicated waits for the standbys. It locks a row, which is written to the WAL, so its commit
 // must be replicated. It does nothing if there are no standbys, and fails on a read-only server.

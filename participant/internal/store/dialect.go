@@ -26,7 +26,7 @@ type Dialect struct {
 	Retryable     func(err error) bool                 // the transaction had no effect and may succeed if retried
 	LockTimeout   func(err error) bool                 // a lock wait timed out
 	RefusalReason func(err error) (reason string)      // why a prepare's error is a no vote; empty if it is not
-	LimitIdle     func(limit time.Duration) string     // has the server end the transaction once it is idle for that long; optional
+	LimitIdle     func(limit time.Duration) string     // a SELECT that has the server end the transaction once it is idle that long; optional
 	Probe         string                               // run last before a commit; fails if that would roll back; optional
 	CheckTables   func(context.Context, Querier) error // rejects a database because of its contents; optional
 

@@ -18,15 +18,16 @@ var AmongMany = `txn IN (?` + strings.Repeat(", ?", evidence.MaxBranches-1) + `)
 // These values of the column shards mark the rows of assent_watermark that are not watermarks. sdk/sql and older
 // versions depend on them, and docs/internals/formats.md describes them. Store nothing new this way.
 const (
-	IncarnationRows = -2 // the highest incarnation of each cluster
-	IdentityRow     = -3 // the identity of the data
-	ServiceRows     = -4 // the services that use the database
-	ProgressRows    = -5 // how far deletion has progressed in each scope
-	RoleRows        = -6 // PostgreSQL: the role that ends each service's own branches
-	ServerRow       = -6 // MySQL: the server on which the data was last used
-	ReservationsRow = -7 // the database may have reservations
-	QualifierRows   = -8 // MySQL: the bqual prefix of each service's own branches, and the database's name
-	ReplicaWaitRows = -9 // MySQL: never stored; a transaction inserts and deletes one to wait for a replica
+	IncarnationRows = -2  // the highest incarnation of each cluster
+	IdentityRow     = -3  // the identity of the data
+	ServiceRows     = -4  // the services that use the database
+	ProgressRows    = -5  // how far deletion has progressed in each scope
+	RoleRows        = -6  // PostgreSQL: the role that ends each service's own branches
+	ServerRow       = -6  // MySQL: the server on which the data was last used
+	ReservationsRow = -7  // the database may have reservations
+	QualifierRows   = -8  // MySQL: the bqual prefix of each service's own branches, and the database's name
+	ReplicaWaitRows = -9  // MySQL: never stored; a transaction inserts and deletes one to wait for a replica
+	MarksRow        = -10 // a check has found a mark, so the table of marks must not be created again
 )
 
 // Every insert of an outcome row consists of these lists. They are left open, because MySQL has more columns.

@@ -1,0 +1,78 @@
+package mysql
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/assent-tx/assent/participant/internal/store"
+)
+
+// guards is what the local transactions of a participant require besides a writable server. Settings may change at any
+// time, so each transaction checks them, within a statement that it needs anyway.
+//
+// The zero value requires nothing. It serves an inbox, and reads that only help to end a prepared branch.
+type guards struct {
+	syncs      bool   // the server must sync its logs at every commit
+	incomplete string // an SQL condition: a dump is still loading; see store.ErrIncomplete
+}
+
+func guardsOf(identity string) guards {
+	const query = `NOT EXISTS (SELECT 1 FROM assent_watermark WHERE shards = ? AND shard = 0 AND forgotten = ?)`
+	return guards{syncs: true, incomplete: string(appendQuery(nil, query, store.IdentityRow, identity))}
+}
+
+// completeQuery fails with subqueryRows while the tables are incomplete. It must run outside of a transaction, where it
+// takes neither a lock nor the transaction's snapshot.
+func (g guards) completeQuery() string {
+	return `SELECT (SELECT 1 UNION ALL SELECT 2 FROM DUAL WHERE ` + g.incomplete + `) INTO @assent_check`
+}
+
+// unfitCondition returns the SQL condition for the settings under which a transaction must neither begin nor commit.
+// An XA transaction also needs the logging that it expects.
+func (m *Server) unfitCondition(g guards, xa bool, expected logging) string {
+	unfit := readOnlyCondition // read_only does not stop a privileged account from writing to a replica
+	if g.syncs {
+		unfit += ` OR ` + notSyncingCondition
+	}
+	if xa {
+		unfit += ` OR @@global.log_bin <> ` + strconv.FormatBool(expected.binlog)
+		unfit += ` OR ` + m.earlyPrepareCondition() + ` <> ` + strconv.FormatBool(expected.earlyPrepare)
+	}
+	return unfit
+}
+
+func (d driver) CheckComplete(ctx context.Context, q store.Querier) error {
+	return d.server.checkComplete(ctx, q)
+}
+
+func (m *Server) checkComplete(ctx context.Context, q store.Querier) error {
+	if m.guards.incomplete == "" {
+		return nil
+	}
+	var incomplete bool
+	if err := q.QueryRowContext(ctx, `SELECT `+m.guards.incomplete).Scan(&incomplete); err != nil || !incomplete {
+		return err
+	}
+	return store.ErrIncomplete
+}
+
+// CheckKeys runs only at startup, because a dump creates each table with its key.
+func (d driver) CheckKeys(ctx context.Context) error {
+	for _, table := range slices.Sorted(maps.Keys(store.PrimaryKeys)) {
+		var keys sql.NullString // NULL if there is no such table
+		err := d.B.Pool.QueryRowContext(ctx, `SELECT GROUP_CONCAT(DISTINCT column_key) FROM information_schema.columns
+			WHERE table_schema = DATABASE() AND table_name = ?`, table).Scan(&keys)
+		switch {
+		case err != nil:
+			return fmt.Errorf("look for the key of %s: %w", table, err)
+		case keys.Valid && !strings.Contains(keys.String, "PRI"):
+			return store.MissingKey(table)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,80 @@
+package postgres
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/participant/internal/protocol"
+	"github.com/assent-tx/assent/participant/internal/store"
+)
+
+// The server may become unsafe at any time, so every local transaction checks it, within a statement that it needs anyway.
+// Plain SQL cannot raise an error. A guard therefore reads a setting that does not exist, and whose name is the cause.
+// It must be in a select list, because the planner evaluates conditions for its estimates.
+const (
+	fsyncIsOff          = "assent.the_server_runs_with_fsync_off"
+	tablesAreIncomplete = "assent.tables_are_incomplete"
+)
+
+var errNoFsync = errors.New("PostgreSQL runs with fsync=off: a vote could be lost in a power failure; set fsync = on in postgresql.conf and reload")
+
+// FailedGuard returns the cause if err comes from one of these guards, and otherwise nil.
+func FailedGuard(err error) error {
+	switch message := ServerMessage(err); {
+	case SQLState(err) != undefinedObject:
+	case strings.Contains(message, fsyncIsOff):
+		return protocol.Unavailable(errNoFsync)
+	case strings.Contains(message, tablesAreIncomplete):
+		return store.ErrIncomplete
+	}
+	return nil
+}
+
+// ownTables are the tables of every participant, as far as they exist.
+var ownTables = slices.Sorted(maps.Keys(store.PrimaryKeys))
+
+// isKey is an SQL condition on pg_index.
+const isKey = `indisunique AND indisvalid`
+
+// completeGuard returns an expression that fails if the identity is missing, or if one of the tables exists without its key.
+func completeGuard(identity string, tables ...string) string {
+	oids := `to_regclass('` + strings.Join(tables, `'), to_regclass('`) + `')`
+	return `CASE WHEN (SELECT count(DISTINCT indrelid) FROM pg_index WHERE indrelid = ANY (ARRAY[` + oids + `]::oid[]) AND ` + isKey + `)
+			< num_nonnulls(` + oids + `)
+		OR (SELECT forgotten FROM assent_watermark WHERE ` + inlineArgs(`shards = ? AND shard = 0) IS DISTINCT FROM ?`, store.IdentityRow, identity) + `
+		THEN current_setting('` + tablesAreIncomplete + `') END`
+}
+
+// guards returns the select list that every transaction with a response must evaluate.
+func guards(identity string) string {
+	return completeGuard(identity, ownTables...) + ", " + keepDurable
+}
+
+// Start makes every later local transaction begin with the guards.
+func (d driver) Start(context.Context) error {
+	d.B.DB.Guards = guards(d.B.Identity)
+	return nil
+}
+
+func (d driver) CheckComplete(ctx context.Context, q store.Querier) error {
+	return q.QueryRowContext(ctx, `SELECT `+completeGuard(d.B.Identity, ownTables...)).Scan(new(sql.NullString))
+}
+
+func (d driver) CheckKeys(ctx context.Context) error {
+	var table sql.NullString
+	err := d.B.Pool.QueryRowContext(ctx, `SELECT min(name) FROM unnest(string_to_array($1, ',')) name
+		WHERE to_regclass(name) IS NOT NULL AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = to_regclass(name) AND `+isKey+`)`,
+		strings.Join(ownTables, ",")).Scan(&table)
+	switch {
+	case err != nil:
+		return fmt.Errorf("look for the tables' keys: %w", err)
+	case table.Valid:
+		return store.MissingKey(table.String)
+	}
+	return nil
+}

@@ -1,0 +1,31 @@
+package store
+
+import (
+	"fmt"
+
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
+	"github.com/assent-tx/assent/participant/internal/protocol"
+)
+
+// A restore creates the tables long before they are complete. A missing row then proves nothing, and a new one may
+// collide with a row of the dump. The end of a restore shows in two ways:
+//
+//   - pg_restore creates a table's key after its rows.
+//   - Tools that create the keys first load the tables in alphabetical order, so the identity in assent_watermark comes last.
+
+const incompleteDoc = "docs/guides/migrations.md#if-the-tables-are-incomplete"
+
+// ErrIncomplete is what every call gets meanwhile.
+var ErrIncomplete = protocol.Unavailable(fmt.Errorf("%w: one lacks its primary key, or assent_watermark lacks this database's identity; "+
+	"if no restore is running, add the key or correct the DSN: see %s", agentlink.ErrIncomplete, incompleteDoc))
+
+// PrimaryKeys has the columns of each table's key.
+var PrimaryKeys = map[string]string{
+	OutcomeTable: "txn, branch", ActionTable: "txn, branch", "assent_watermark": "shards, shard", "assent_cluster": "one",
+}
+
+// MissingKey returns the error with which a participant does not start, because a table in PrimaryKeys has no key.
+func MissingKey(table string) error {
+	return fmt.Errorf("%w: %s has no primary key; if no restore is running, run ALTER TABLE %[2]s ADD PRIMARY KEY (%s): see %s",
+		agentlink.ErrIncomplete, table, PrimaryKeys[table], incompleteDoc)
+}
