@@ -30,7 +30,7 @@ func (r route) carry(t *testing.T, gapUs float64) traffic {
 	var askedUs, commitsUs []int64
 	var diskFreeUs, waitedUs int64
 	for answered, askUs := 0, d.nowUs; answered < routeRequests; {
-		commitUs := int64(never)
+		commitUs := never
 		if len(commitsUs) > 0 {
 			commitUs = commitsUs[0]
 		}

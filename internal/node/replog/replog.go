@@ -80,6 +80,14 @@ type Group interface {
 	// RoundTrip returns the network's round trip from the leader to the nearest quorum, without the time of any
 	// disk. It returns 0 for a sole voter, and while no quorum responds to this node's heartbeats.
 	RoundTrip() time.Duration
+	// Stats returns this group's statistics since startup.
+	Stats() Stats
+
+	Changer
+}
+
+// Changer changes a group's members and its leader.
+type Changer interface {
 	// AddLearner adds a member that receives the log but does not vote. Promote makes it a voter, Demote
 	// makes it a learner again, and Remove removes it. Transfer transfers leadership to a voter.
 	//
@@ -92,8 +100,6 @@ type Group interface {
 	Demote(member string) error
 	Remove(member string) error
 	Transfer(to string) error
-	// Stats returns this group's statistics since startup.
-	Stats() Stats
 }
 
 // Replica is a member of a group.
