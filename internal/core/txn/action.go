@@ -172,7 +172,7 @@ func (t *Txn) CheckDecides() bool {
 // The lock table reports an older transaction's wait only when that wait begins, and cannot see a cycle that
 // spans several shards.
 func (s *State) woundSpared(t *Txn) {
-	if t.Status != Active || !t.hasStartedAction() || !t.GivesWay() {
+	if t.Status != Active || !t.hasStartedAction() || !t.GivesWay() || s.salvaging {
 		return
 	}
 	if w, found := s.locks.WoundOf(t.ID); found {

@@ -149,6 +149,10 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 	if !s.allowsTail(r) {
 		return
 	}
+	if s.salvaging && s.skipsInTail(k, r) {
+		r.describe(k) // consumes it
+		return
+	}
 	switch k {
 	case kindBoot:
 		s.applyBoot(r)

@@ -313,7 +313,7 @@ func (s *State) applySeal(id txnid.ID) {
 //
 // A held shard must not decide anything, so this work is deferred until the hold is released.
 func (s *State) breakCycles() {
-	for !s.held {
+	for !s.held && !s.salvaging {
 		if cycle := s.locks.NextCycle(); cycle != nil {
 			s.breakCycle(cycle)
 			continue

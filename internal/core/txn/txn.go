@@ -510,6 +510,9 @@ type State struct {
 	registryVersion uint64
 	changedServices []string // the service behind each of the latest versions, oldest first
 
+	// salvaging is true during Reconcile, when nothing may be decided.
+	salvaging bool
+
 	woken   []txnid.ID // scratch space for wake
 	effects *[]Effect  // collects the effects of the entry that is being applied
 }

@@ -1,0 +1,24 @@
+package lock
+
+import "github.com/assent-tx/assent/internal/protocol/txnid"
+
+// Needs returns the nodes that an owner holds, and those that it has requested but does not hold yet. Neither list
+// is folded.
+func (t *Table) Needs(owner txnid.ID) (held, pending []Need) {
+	c := t.claims[owner]
+	if c == nil {
+		return nil, nil
+	}
+	for i := range c.parts() {
+		p := c.partAt(i)
+		for j := range p.slots {
+			switch s := &p.slots[j]; {
+			case j >= int(p.next):
+				pending = append(pending, Need{Key: s.key, Mode: s.mode})
+			case s.node != nil:
+				held = append(held, Need{Key: s.key, Mode: s.mode})
+			}
+		}
+	}
+	return held, pending
+}

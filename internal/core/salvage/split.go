@@ -1,0 +1,127 @@
+package salvage
+
+import (
+	"slices"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// Shard is what a backup gets from one replica.
+type Shard struct {
+	// State results from the entries that are known to be committed, and Tail has the rest.
+	State *txn.State
+	Tail  []txn.LogEntry
+	// LastMs is the time of the last entry, in Unix ms. It is 0 if the replica never got one from a leader.
+	LastMs uint64
+}
+
+// Split divides a log where the proof that it was committed ends. The entries follow the snapshot, and those up to
+// committed need no proof. snapshot is called twice, and must return a new state each time.
+//
+// The error wraps txn.ErrDiverged if the replica's state contradicts a hash that a leader has logged.
+func Split(snapshot func() (*txn.State, error), entries []txn.LogEntry, committed uint64) (Shard, error) {
+	st, err := snapshot()
+	if err != nil {
+		return Shard{}, err
+	}
+	p := proof{committed: committed, causes: map[cause]uint64{}}
+	if err := replay(st, entries, p.observe); err != nil {
+		return Shard{}, err
+	}
+	s := Shard{State: st, LastMs: st.NowMs()}
+	tail := slices.IndexFunc(entries, func(e txn.LogEntry) bool { return e.Index > p.committed })
+	if tail < 0 {
+		return s, nil
+	}
+	s.Tail = entries[tail:]
+	if s.State, err = snapshot(); err != nil {
+		return Shard{}, err
+	}
+	return s, replay(s.State, entries[:tail], func(txn.LogEntry, []txn.Effect) {})
+}
+
+// replay applies entries like a replica, which includes the comparison of its state with the leader's.
+func replay(st *txn.State, entries []txn.LogEntry, observe func(txn.LogEntry, []txn.Effect)) error {
+	var effects []txn.Effect
+	for _, e := range entries {
+		effects = effects[:0]
+		if err := st.Apply(e.Index, e.Term, e.Data, &effects); err != nil {
+			return err
+		}
+		for i := range effects {
+			if f := &effects[i]; f.Kind == txn.EffectVerify {
+				if _, err := st.Hashed(f.Index, f.Capture.Hash()); err != nil {
+					return err
+				}
+			}
+		}
+		observe(e, effects)
+	}
+	return nil
+}
+
+// A proof finds entries that a leader must have applied, and that were therefore committed, as were all before them.
+// It rests on "Record first" and "Failover continues" in docs/internals/protocol.md:
+//
+//	a later record                       proves
+//	an acknowledgement or a delivery     the decision
+//	a commit                             the grant of the locks, or SEAL
+//	an action's response                 its start
+//	HASH                                 its VERIFY
+//	any other than LEAD                  the first LEAD of its term
+type proof struct {
+	committed uint64
+	// causes has the indexes of the records that may yet be proven.
+	causes map[cause]uint64
+	// ledTerm is the term of the latest LEAD, and ledIndex the first LEAD of that term.
+	ledTerm, ledIndex uint64
+}
+
+type cause struct {
+	kind   txn.EffectKind
+	id     txnid.ID
+	branch uint32
+}
+
+func (p *proof) observe(e txn.LogEntry, effects []txn.Effect) {
+	proves := func(index uint64) {
+		if index < e.Index { // records in one entry did not wait for each other
+			p.committed = max(p.committed, index)
+		}
+	}
+	byLeader := true
+	for i := range effects {
+		f := &effects[i]
+		granted, decided := cause{txn.EffectGranted, f.ID, 0}, cause{txn.EffectDecided, f.ID, 0}
+		switch f.Kind { //nolint:exhaustive // the other effects prove nothing
+		case txn.EffectStale:
+			byLeader = false
+		case txn.EffectLed:
+			byLeader = false
+			if e.Term != p.ledTerm {
+				p.ledTerm, p.ledIndex = e.Term, e.Index
+			}
+		case txn.EffectGranted, txn.EffectSealed:
+			p.causes[granted] = e.Index
+		case txn.EffectStarted:
+			p.causes[cause{txn.EffectStarted, f.ID, f.Branch}] = e.Index
+		case txn.EffectActed:
+			proves(p.causes[cause{txn.EffectStarted, f.ID, f.Branch}])
+		case txn.EffectDecided:
+			p.causes[decided] = e.Index
+			if f.Txn.Abort == nil {
+				proves(p.causes[granted])
+			}
+		case txn.EffectAcked, txn.EffectDelivered:
+			if f.Txn.Branches[f.Branch].Settled == nil { // an operator's SETTLE can race with the decision
+				proves(p.causes[decided])
+			}
+		case txn.EffectVerified:
+			proves(f.Index)
+		}
+	}
+	if byLeader && e.Term == p.ledTerm {
+		proves(p.ledIndex)
+	}
+}

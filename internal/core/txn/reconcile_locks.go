@@ -1,0 +1,161 @@
+package txn
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// A lock shard that ends before a transaction's home may lack its claim. One that ends later may have released the
+// claim, and have granted its keys to others. So every lock table is built anew, from what the homes say is held.
+//
+// Two homes can then name holders of one key, because one of them has missed a release. Tokens tell which: the later
+// holder has the greater one. It gets the key, and the other has nothing left to protect there.
+
+// A holding is what one transaction holds and awaits at one shard.
+type holding struct {
+	t *Txn
+	// part is the home's record of these locks. It is nil if the shard is the home.
+	part *Foreign
+	// held was granted by the time of token, and pending was requested but not granted.
+	held, pending []lock.Need
+	token         uint64
+	// guessed is true if held may include keys that the transaction never got. It must not take those from a true
+	// holder, so it comes last, and waits for the keys that it finds taken.
+	guessed bool
+}
+
+func rebuildLocks(states []*State) {
+	holdings := make([][]holding, len(states))
+	var grants uint64
+	for _, home := range states {
+		grants = max(grants, home.grants)
+		for _, id := range home.LiveIDs() {
+			t := home.txns[id]
+			if t.hasClaim {
+				holdings[home.shard] = append(holdings[home.shard], home.ownHolding(t))
+			}
+			for i := range t.Foreign {
+				part := &t.Foreign[i]
+				holdings[part.Shard] = append(holdings[part.Shard], states[part.Shard].foreignHolding(t, part))
+			}
+		}
+	}
+	for i, s := range states {
+		s.grants = grants
+		s.replaceLocks(holdings[i])
+	}
+	for _, s := range states {
+		for _, id := range s.LiveIDs() {
+			s.locksHeld(s.txns[id]) // the holder that it waited for may be gone
+		}
+	}
+}
+
+// mayYield reports whether the transaction would give up its locks to an older one without being aborted.
+func (t *Txn) mayYield() bool { return t.Status == Active && !t.Interactive }
+
+func (s *State) ownHolding(t *Txn) holding {
+	held, pending := s.locks.Needs(t.ID)
+	if t.mayYield() {
+		return holding{t: t, pending: append(held, pending...)}
+	}
+	return holding{t: t, held: held, pending: pending, token: t.Token}
+}
+
+// foreignHolding returns what a transaction of another home holds and awaits at this shard.
+func (s *State) foreignHolding(t *Txn, part *Foreign) holding {
+	h := holding{t: t, part: part, token: t.Token}
+	switch claim := s.claims[t.ID]; {
+	case t.mayYield():
+		part.Granted = false // it may have yielded since
+		h.pending = part.Needs
+	case claim != nil && claim.Granted && claim.Request >= part.Request:
+		h.held, _ = s.locks.Needs(t.ID)
+		h.token = max(t.Token, claim.Token)
+	case t.KeysOmitted || t.Keys == "":
+		h.guessed = true
+		for _, service := range part.Services {
+			h.held = append(h.held, lock.Need{Key: service, Mode: lock.X})
+		}
+	default:
+		// Keys includes those of a step that was still waiting, or was when the transaction aborted.
+		h.guessed = t.StepPending || t.Interactive && t.Abort != nil
+		// Keys that belong to another partition of the service do no harm here.
+		for key, mode := range t.Keys.All() {
+			if slices.Contains(part.Services, lock.Service(key)) {
+				h.held = append(h.held, lock.Need{Key: key, Mode: mode})
+			}
+		}
+	}
+	if h.guessed {
+		h.token = 0
+	}
+	return h
+}
+
+// replaceLocks replaces the lock table and the claims of other homes.
+func (s *State) replaceLocks(holdings []holding) {
+	for _, claim := range s.claims { // order does not matter: a sum
+		s.memory.use.Open -= claim.chargedBytes
+	}
+	s.claims = map[txnid.ID]*Claim{}
+	s.locks = lock.NewTable()
+	if s.level >= levelWoundWait {
+		s.locks.WoundWait()
+	}
+	slices.SortStableFunc(holdings, func(a, b holding) int { return cmp.Compare(b.token, a.token) })
+	// An update lock admits no new reader, so the readers that preceded it must get in first.
+	for _, h := range holdings {
+		s.takeFree(h.t, h.held, lock.S)
+	}
+	for i := range holdings {
+		h := &holdings[i]
+		if taken := s.takeFree(h.t, h.held, lock.U); h.guessed {
+			h.pending = taken
+		}
+	}
+	// An older request goes first, as it would in a queue.
+	slices.SortStableFunc(holdings, func(a, b holding) int { return cmp.Compare(a.t.AgeMs, b.t.AgeMs) })
+	for _, h := range holdings {
+		if len(h.pending) > 0 {
+			s.locks.Extend(h.t.ID, h.t.AgeMs, lock.Fold(h.pending))
+		}
+		switch id := h.t.ID; {
+		case h.part == nil:
+			h.t.hasClaim = s.locks.Has(id)
+		case s.locks.Has(id):
+			s.claims[id] = &Claim{
+				ID: id, AgeMs: h.t.AgeMs, Request: h.part.Request, OneShot: h.t.mayYield(), Granted: s.locks.Granted(id), Token: s.nextToken(),
+			}
+		}
+	}
+}
+
+// takeFree gives a transaction those of the keys that it can have without waiting, and returns the others. It takes
+// update locks in the mode update. No claim may be waiting.
+func (s *State) takeFree(t *Txn, needs []lock.Need, update lock.Mode) (taken []lock.Need) {
+	for _, n := range needs {
+		mode, isKey := declaredMode(n.Mode)
+		if mode == lock.U {
+			mode = update
+		}
+		n.Mode = mode
+		if isKey && !s.locks.Extend(t.ID, t.AgeMs, lock.Fold([]lock.Need{n})) {
+			s.locks.Abandon(t.ID, nil)
+			taken = append(taken, n)
+		}
+	}
+	return taken
+}
+
+// releaseEnded releases the claims of the transactions that have ended at their homes.
+func (s *State) releaseEnded(homes []*State) {
+	for _, id := range s.ForeignClaims() {
+		if t := homes[id.Shard(s.shards)].txns[id]; t != nil && t.Status.Ended() {
+			s.applyRelease(Release{ID: id})
+		}
+	}
+}
