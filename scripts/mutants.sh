@@ -18,6 +18,7 @@ sessions='internal/test/sim/sessions|^TestSessions$|-seeds=99'
 commute='internal/test/sim/sessions|^TestCommuteLocksStaySerializable$|-seeds=29'
 # The same for clusters.
 cluster='internal/test/sim/cluster|^TestSeeds$|-seeds=299'
+survivors='internal/test/sim/cluster|^TestRestoreFromSurvivors$|-seeds=99'
 # The same for actions, and their exhaustive search.
 actions='internal/test/sim/actions|^TestSeeds$|-seeds=199'
 keys='internal/test/sim/keys|^TestSeeds$|-seeds=199'
@@ -165,6 +166,10 @@ one-phase-before-validation  |$order
 one-phase-leaves-no-tombstone|$order
 one-phase-loses-messages     |$order
 restore-raises-tokens        |$order
+survivor-generations-kept    |internal/core/txn|^TestShardsFollowARegistryThatEndsEarlier$|
+survivor-locks-not-rebuilt   |$survivors
+survivor-tail-is-final       |$survivors
+survivor-tail-is-no-hazard   |$survivors
 validation-aborts-one-phase  |internal/core/shard|^TestRefusedValidationCannotUndoOnePhaseCommit$|
 key-checked-by-leader-only   |$keys
 key-missed-after-failover    |$keys

@@ -72,6 +72,9 @@ func newPart(w *World, name string) *part {
 	}
 }
 
+// Row returns the durable state of a transaction's branch at a service.
+func (w *World) Row(service string, id txnid.ID) sim.Outcome { return w.part(service).rows[id] }
+
 // fenced checks that of two conflicting uses of a key, the later has the greater fencing token.
 func (p *part) fenced(c *shard.Call, m *payload) {
 	if p.w.opt.Trusting { // leave the detection to the history checkers
