@@ -30,6 +30,10 @@ type backupCmd struct {
 	Out  string `placeholder:"FILE" help:"File to write; must not exist."`
 	Dir  string `placeholder:"DIR" help:"Instead of --out, write a file in this directory, named after the time and the cluster."`
 	Keep int    `placeholder:"N" help:"With --dir, keep only this cluster's newest N backups once the new one is written (default: all)."`
+
+	Data           []string `placeholder:"DIR" sep:"none" help:"Instead of asking the cluster, read the data directory of a stopped node; repeat for each survivor."`
+	Config         string   `placeholder:"FILE" help:"Configuration file of a stopped node; provides the default of --data, and shows whether authentication was required."`
+	FormerReplicas bool     `help:"With --data, also accept a shard that had been moved away from these nodes, however old their copy is."`
 }
 
 // Help is shown by --help.
@@ -41,16 +45,25 @@ It contains the data that clients submitted, so protect it like the data directo
   assent backup --out assent-$(date +%F).backup
   assent backup --dir /var/backups/assent --keep 48
 
+If a majority of the nodes is lost for good, stop the others and salvage a backup from their
+directories, which are not changed. Together they must have every shard.
+
+  assent backup --data /var/lib/assent --out salvaged.backup
+
 See assent restore --help for what a restored cluster does not know.`
 }
 
 // maxBackupTime bounds a backup; the server's own limit is the same.
 const maxBackupTime = 10 * time.Minute
 
-// Run downloads a backup to a temporary file, verifies it and renames it into place.
+// Run downloads or salvages a backup into a temporary file, verifies it and renames it into place.
 func (c *backupCmd) Run(ctx context.Context, std *streams) error {
 	if err := c.check(); err != nil {
 		return err
+	}
+	write, err := c.source()
+	if err != nil {
+		return &exitError{exitUsage, err}
 	}
 	dir := cmp.Or(c.Dir, filepath.Dir(c.Out))
 	f, err := os.CreateTemp(dir, ".assent-backup.*.tmp") // readable only by its owner
@@ -58,7 +71,7 @@ func (c *backupCmd) Run(ctx context.Context, std *streams) error {
 		return err
 	}
 	defer func() { _, _ = f.Close(), os.Remove(f.Name()) }() // a no-op after the rename
-	_, cluster, err := c.client().send(ctx, &discovery.Request{Method: http.MethodGet, Path: "/v1/backup", Wait: maxBackupTime, To: f})
+	cluster, err := write(ctx, f)
 	if err != nil {
 		return err
 	}
@@ -67,6 +80,9 @@ func (c *backupCmd) Run(ctx context.Context, std *streams) error {
 	}
 	head, shards, err := readBackup(f)
 	newer := errors.Is(err, txn.ErrNewer)
+	if err != nil && c.salvages() {
+		return fmt.Errorf("the salvaged backup cannot be restored: %w", err)
+	}
 	if err != nil && !newer {
 		return &exitError{exitUnknown, fmt.Errorf("the backup was truncated or corrupted in transit: %w", err)}
 	}
@@ -95,8 +111,26 @@ func (c *backupCmd) Run(ctx context.Context, std *streams) error {
 	return showBackup(std.out, c.Output, file, head, shards)
 }
 
+// source returns the function that writes the backup. That returns the id of the cluster that --url points to, if known.
+func (c *backupCmd) source() (func(context.Context, *os.File) (cluster string, err error), error) {
+	if !c.salvages() {
+		return func(ctx context.Context, f *os.File) (string, error) {
+			_, cluster, err := c.client().send(ctx, &discovery.Request{Method: http.MethodGet, Path: "/v1/backup", Wait: maxBackupTime, To: f})
+			return cluster, err
+		}, nil
+	}
+	dirs, settings, err := c.survivorDirs()
+	return func(ctx context.Context, f *os.File) (string, error) { return "", c.salvage(ctx, f, dirs, settings) }, err
+}
+
 func (c *backupCmd) check() error {
 	switch {
+	case c.salvages() && c.URL != "":
+		return &exitError{exitUsage, errors.New("specify either --url for a running cluster, or --data or --config for stopped nodes")}
+	case c.salvages() && c.Out == "": // in --dir, it could displace the ordinary backups
+		return &exitError{exitUsage, errors.New("specify the destination of a salvaged backup with --out FILE")}
+	case c.FormerReplicas && !c.salvages():
+		return &exitError{exitUsage, errors.New("--former-replicas needs --data")}
 	case (c.Out == "") == (c.Dir == ""):
 		return &exitError{exitUsage, errors.New("specify the destination with either --out FILE or --dir DIR")}
 	case c.Keep < 0, c.Keep > 0 && c.Dir == "":
@@ -140,6 +174,11 @@ type shardBackup struct {
 	Hazards  int    `json:"hazards"`
 	Restored int    `json:"restored"` // undecided transactions, which a restore may turn into hazards
 
+	// Only a salvaged backup has these.
+	Tail         int       `json:"tail,omitzero"` // entries that may never have been committed
+	LastEntry    time.Time `json:"last_entry,omitzero"`
+	Unregistered []string  `json:"unregistered,omitempty"` // in shard 0: services that it lacks, although others need them
+
 	reservations []txn.Reservation // places in the order queues of other shards, which a restore rebuilds
 }
 
@@ -149,6 +188,10 @@ func readBackup(from io.Reader) (backup.Header, []shardBackup, error) {
 	r, err := backup.NewReader(bufio.NewReaderSize(from, 1<<20))
 	if err != nil {
 		return backup.Header{}, nil, err
+	}
+	if r.Header().Salvaged() {
+		_, shards, err := readSalvaged(r)
+		return r.Header(), shards, err
 	}
 	var shards []shardBackup
 	var newer error
@@ -174,18 +217,24 @@ func readBackup(from io.Reader) (backup.Header, []shardBackup, error) {
 			}
 			return r.Header(), nil, fmt.Errorf("shard %d: %w", i, err)
 		}
-		s := shardBackup{Shard: i, Bytes: part.Size, Services: len(st.Services()), Open: st.Live(), Hazards: st.Hazards(), reservations: st.ForeignReservations()}
-		for _, id := range st.LiveIDs() {
-			t := st.Get(id)
-			if t.Status != txn.Active {
-				s.InDoubt++
-			}
-			if !t.Status.Decided() {
-				s.Restored++
-			}
-		}
-		shards = append(shards, s)
+		shards = append(shards, summarize(i, part.Size, st))
 	}
+}
+
+func summarize(shard uint32, bytes int64, st *txn.State) shardBackup {
+	s := shardBackup{
+		Shard: shard, Bytes: bytes, Services: len(st.Services()), Open: st.Live(), Hazards: st.Hazards(), reservations: st.ForeignReservations(),
+	}
+	for _, id := range st.LiveIDs() {
+		t := st.Get(id)
+		if t.Status != txn.Active {
+			s.InDoubt++
+		}
+		if !t.Status.Decided() {
+			s.Restored++
+		}
+	}
+	return s
 }
 
 func showBackup(out io.Writer, how, file string, h backup.Header, shards []shardBackup) error {
@@ -203,6 +252,9 @@ func showBackup(out io.Writer, how, file string, h backup.Header, shards []shard
 	row(w, "INCARNATION", fmt.Sprint(h.Incarnation))
 	row(w, "TAKEN AT", h.TakenAt.Format(time.RFC3339))
 	row(w, "BY VERSION", quoteIfNeeded(h.Version))
+	if h.Salvaged() {
+		row(w, "SALVAGED FROM", quoteIfNeeded(strings.Join(h.Survivors, ",")))
+	}
 	if h.Authenticated {
 		row(w, "AUTHENTICATION", "required")
 	}
@@ -210,9 +262,17 @@ func showBackup(out io.Writer, how, file string, h backup.Header, shards []shard
 		return err
 	}
 	fmt.Fprintln(out)
-	w = table(out, "SHARD", "BYTES", "SERVICES", "OPEN", "IN DOUBT", "HAZARDS", "UNDECIDED")
+	columns := []string{"SHARD", "BYTES", "SERVICES", "OPEN", "IN DOUBT", "HAZARDS", "UNDECIDED"}
+	if h.Salvaged() {
+		columns = append(columns, "TAIL", "LAST ENTRY")
+	}
+	w = table(out, columns...)
 	for _, s := range shards {
-		row(w, fmt.Sprint(s.Shard), fmt.Sprint(s.Bytes), fmt.Sprint(s.Services), fmt.Sprint(s.Open), fmt.Sprint(s.InDoubt), fmt.Sprint(s.Hazards), fmt.Sprint(s.Restored))
+		cells := []string{
+			fmt.Sprint(s.Shard), fmt.Sprint(s.Bytes), fmt.Sprint(s.Services), fmt.Sprint(s.Open), fmt.Sprint(s.InDoubt), fmt.Sprint(s.Hazards),
+			fmt.Sprint(s.Restored), fmt.Sprint(s.Tail), s.LastEntry.Format(time.RFC3339),
+		}
+		row(w, cells[:len(columns)]...)
 	}
 	return w.Flush()
 }
@@ -222,7 +282,8 @@ type restoreCmd struct {
 	reasonFlag
 	From        string `required:"" placeholder:"FILE" help:"Backup to restore."`
 	Check       bool   `help:"Only verify the file and show what it contains."`
-	Hold        bool   `help:"Do not call services, or begin or decide transactions, until you run assent cluster release."`
+	Hold        bool   `xor:"hold" help:"Do not call services, or begin or decide transactions, until you run assent cluster release. The default for a salvaged backup."`
+	NoHold      bool   `xor:"hold" help:"Do not hold the cluster, even if the backup was salvaged from stopped nodes."`
 	Config      string `placeholder:"FILE" help:"Configuration file of the restored node; provides the defaults of --data and --node."`
 	Data        string `placeholder:"DIR" help:"New data directory; must be empty or not exist."`
 	Node        string `placeholder:"NAME" help:"Name of the restored cluster's first node; a name from the lost cluster may be reused."`
@@ -235,6 +296,7 @@ type restoreCmd struct {
 func (*restoreCmd) Help() string {
 	return `Use this when a cluster has lost its data on all or a majority of its nodes. To replace a single
 lost node, use assent cluster remove and --join. No node of the old cluster may run again.
+If some nodes have survived, assent backup --data salvages a newer backup from them.
 
   assent restore --check --from FILE
   assent restore --from FILE --config assent.yaml --hold
@@ -288,6 +350,7 @@ func (c *restoreCmd) Run(std *streams) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.From, err)
 	}
+	c.Hold = c.Hold || head.Salvaged() && !c.NoHold
 	count := cmp.Or(c.Shards, head.Shards)
 	next, err := statesOf(f, count)
 	if err != nil {
@@ -351,6 +414,13 @@ func statesOf(f io.ReadSeeker, shards uint32) (next func(shard uint32) (*txn.Sta
 		}
 		return txn.RestoreFrom(shard, r.Header().Shards, part.Chunk)
 	}
+	if r.Header().Salvaged() {
+		states, _, err := readSalvaged(r)
+		if err != nil {
+			return nil, err
+		}
+		stored = func(shard uint32) (*txn.State, error) { return states[shard], nil }
+	}
 	if r.Header().Shards == shards {
 		return stored, nil
 	}
@@ -406,6 +476,7 @@ func (c *restoreCmd) show(out io.Writer, head backup.Header, id replog.Identity,
 		line, err := rest.Encode(map[string]any{
 			"cluster": id.Cluster, "incarnation": id.Incarnation, "member": id.Member, "data": c.Data, "taken_at": head.TakenAt, "in_doubt": doubt,
 			"restored": restored, "held": c.Hold, "shards": id.Shards, "authenticated": head.Authenticated,
+			"salvaged": head.Salvaged(),
 		})
 		if err != nil {
 			return err
@@ -418,6 +489,9 @@ func (c *restoreCmd) show(out io.Writer, head backup.Header, id replog.Identity,
 state as of %s; transactions in doubt at that time: %d; transactions that may become hazards: %d
 
 %s`, id.Cluster, id.Incarnation, id.Member, c.Data, head.TakenAt.Format(time.RFC3339), doubt, restored, c.startAdvice(head))
+	if head.Salvaged() {
+		text.WriteString(salvagedAdvice(head, shards))
+	}
 	if id.Shards != head.Shards {
 		fmt.Fprintf(&text, "\nThe number of shards has changed from %d to %d. Update or remove the setting shards on every node.\n", head.Shards, id.Shards)
 	}

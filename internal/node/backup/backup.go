@@ -5,6 +5,9 @@
 //	part: uint32 shard | uint64 length | data | SHA-256 of these three fields
 //	end:  uint32 0xffffffff | SHA-256 of the whole file so far
 //
+// A backup that was salvaged from stopped nodes has format 2, which older versions reject. It has twice as many
+// parts: the snapshots, and then each shard's tail; see tail.go.
+//
 // Integers are big-endian. The reader reports the end of a part only if that part is intact. A file is complete
 // only if it includes the end marker and its checksum.
 package backup
@@ -23,10 +26,15 @@ import (
 
 const (
 	magic      = "assent-backup-1\n"
-	format     = 1
 	endMark    = 1<<32 - 1
 	sumBytes   = sha256.Size
 	chunkBytes = 64 << 10
+)
+
+// The values of Header.Format.
+const (
+	formatOrdinary = 1
+	formatSalvaged = 2
 )
 
 // Limits of a backup file. A file that exceeds them is rejected.
@@ -46,18 +54,40 @@ type Header struct {
 	Incarnation uint64    `json:"incarnation"`
 	Shards      uint32    `json:"shards"`
 	Version     string    `json:"version"`  // of the program that wrote it; informational
-	TakenAt     time.Time `json:"taken_at"` // by the clock of the node that wrote it
+	TakenAt     time.Time `json:"taken_at"` // by the clock of the node that wrote it; if salvaged, the oldest end of a log
 
 	// Authenticated is true if that node required authentication. Config is the absolute path of its configuration
 	// file, if it had one. Versions up to 0.5.0 record neither.
 	Authenticated bool   `json:"authenticated,omitempty"`
 	Config        string `json:"config,omitempty"`
+
+	// Survivors names the stopped nodes that the backup was salvaged from. It is empty in an ordinary backup.
+	Survivors []string `json:"survivors,omitempty"`
 }
 
-func (h *Header) check() error {
+// Salvaged reports whether the backup was read from stopped nodes, and must pass through txn.Reconcile.
+func (h Header) Salvaged() bool { return len(h.Survivors) > 0 }
+
+func (h Header) format() uint32 {
+	if h.Salvaged() {
+		return formatSalvaged
+	}
+	return formatOrdinary
+}
+
+func (h Header) parts() uint32 {
+	if h.Salvaged() {
+		return 2 * h.Shards
+	}
+	return h.Shards
+}
+
+func (h Header) check() error {
 	switch {
-	case h.Format != format:
-		return fmt.Errorf("format %d, but this version supports %d", h.Format, format)
+	case h.Format < formatOrdinary || h.Format > formatSalvaged:
+		return fmt.Errorf("format %d, but this version supports up to %d", h.Format, formatSalvaged)
+	case h.Format != h.format():
+		return fmt.Errorf("format %d with %d survivors", h.Format, len(h.Survivors))
 	case len(h.Cluster) != 32 || !isHex(h.Cluster):
 		return fmt.Errorf("cluster %.40q: must be 32 lower-case hexadecimal digits", h.Cluster)
 	case h.Incarnation < 1 || h.Incarnation > 1<<32-1:
@@ -86,9 +116,9 @@ type Writer struct {
 	err      error
 }
 
-// NewWriter writes the header, with h.Format set to the current format, and returns a Writer for the parts.
+// NewWriter writes the header, with h.Format set to match it, and returns a Writer for the parts.
 func NewWriter(to io.Writer, h Header) (*Writer, error) {
-	h.Format = format
+	h.Format = h.format()
 	if err := h.check(); err != nil {
 		return nil, fmt.Errorf("backup: %w", err)
 	}
@@ -100,7 +130,7 @@ func NewWriter(to io.Writer, h Header) (*Writer, error) {
 		return nil, fmt.Errorf("backup: header of %d bytes", len(head))
 	}
 	whole := sha256.New()
-	w := &Writer{to: io.MultiWriter(to, whole), checksum: whole, shards: h.Shards}
+	w := &Writer{to: io.MultiWriter(to, whole), checksum: whole, shards: h.parts()}
 	b := append([]byte(magic), binary.BigEndian.AppendUint32(nil, uint32(len(head)))...)
 	w.write(w.to, append(b, head...))
 	return w, w.err
@@ -252,7 +282,7 @@ func (r *Reader) Next() (*Part, error) {
 }
 
 func (r *Reader) part() (*Part, error) {
-	if r.next == r.header.Shards {
+	if r.next == r.header.parts() {
 		return nil, r.end()
 	}
 	head := make([]byte, 4+8)

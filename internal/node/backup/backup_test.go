@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -75,8 +76,8 @@ func TestRoundTrip(t *testing.T) {
 		t.Fatal(len(parts), err)
 	}
 	expected := header(3)
-	expected.Format = format
-	if h != expected {
+	expected.Format = formatOrdinary
+	if !reflect.DeepEqual(h, expected) {
 		t.Errorf("header %+v", h)
 	}
 	size, err := Size(header(3), []int64{5, 0, 3 * chunkBytes})

@@ -10,7 +10,7 @@ import (
 // A remedy must not name a command that the cluster would reject in its current state.
 
 // leaderlessCommands are the prefixes of the commands that work while a shard has no leader.
-var leaderlessCommands = []string{"assent cluster status", "assent restore", "assent secure", "assent service key", "chmod"}
+var leaderlessCommands = []string{"assent cluster status", "assent backup --data", "assent secure", "assent service key", "chmod"}
 
 // deferUntilLed removes the commands that need a leader from the findings, if a shard has none.
 func (s *Snapshot) deferUntilLed(all []Finding) {

@@ -71,7 +71,11 @@ func (s *Snapshot) noLeader(down []string) Finding {
 	f.Ways = []Way{
 		showClusterRemedy("Nodes are down", "Start them with their data directories."),
 		{Case: "They are running", Advice: "Check the network between them. " + s.Cluster.Node + " may be the one that is cut off, so query another node too."},
-		{Case: "A majority is permanently gone", Advice: "Restore the cluster from a backup.", Command: "assent restore --help"},
+		{
+			Case:    "A majority is permanently gone",
+			Advice:  "Stop the other nodes, salvage a backup from their data, and restore it. If they lack a shard, restore an ordinary backup.",
+			Command: "assent backup --data DIR --out FILE",
+		},
 	}
 	return f
 }

@@ -1,0 +1,272 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/assent-tx/assent/internal/config"
+	"github.com/assent-tx/assent/internal/core/salvage"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/backup"
+	"github.com/assent-tx/assent/internal/node/cluster"
+	"github.com/assent-tx/assent/internal/node/replog"
+)
+
+// This file is assent backup --data, which salvages a backup from the directories of stopped nodes.
+
+// A survivor is a stopped node.
+type survivor struct {
+	*replog.Stopped
+	dir    string
+	member string
+}
+
+func (c *backupCmd) salvages() bool { return len(c.Data) > 0 || c.Config != "" }
+
+// salvage writes a backup of the survivors.
+func (c *backupCmd) salvage(ctx context.Context, to io.Writer, dirs []string, settings config.NodeSettings) error {
+	var survivors []survivor
+	defer func() {
+		for _, s := range survivors {
+			_ = s.Close() // opened read-only
+		}
+	}()
+	for _, dir := range dirs {
+		stopped, err := replog.OpenStopped(dir)
+		if err != nil {
+			return err
+		}
+		survivors = append(survivors, survivor{stopped, dir, stopped.Identity().Member})
+	}
+	if err := checkSurvivors(survivors); err != nil {
+		return err
+	}
+	shards, err := c.salvageShards(ctx, survivors)
+	if err != nil {
+		return err
+	}
+	id := survivors[0].Identity()
+	head := backup.Header{
+		Cluster: id.Cluster, Incarnation: id.Incarnation, Shards: id.Shards, Version: version(), Config: absolutePath(c.Config),
+		Authenticated: settings.Identities != "" || slices.ContainsFunc(survivors, func(s survivor) bool { return s.Identity().Authenticated }),
+	}
+	return writeSalvaged(to, head, shards)
+}
+
+// survivorDirs returns the directories to read, and the settings in --config.
+func (c *backupCmd) survivorDirs() (dirs []string, settings config.NodeSettings, err error) {
+	if c.Config != "" {
+		if settings, err = config.ReadNodeSettings(c.Config); err != nil {
+			return nil, settings, err
+		}
+	}
+	dirs = c.Data
+	if len(dirs) == 0 {
+		dirs = []string{settings.Data}
+	}
+	for _, dir := range dirs {
+		if dir == "" {
+			return nil, settings, errors.New("specify the directory of a stopped node with --data")
+		}
+		if isWithin(filepath.Dir(c.Out), dir) {
+			return nil, settings, fmt.Errorf("%s is inside %s, which must stay unchanged: specify another file", c.Out, dir)
+		}
+	}
+	return dirs, settings, nil
+}
+
+// isWithin reports whether path is the directory dir, or is below it.
+func isWithin(path, dir string) bool {
+	outer, err := os.Stat(dir)
+	if err != nil {
+		return false
+	}
+	for path = absolutePath(path); ; path = filepath.Dir(path) {
+		if info, err := os.Stat(path); err == nil && os.SameFile(info, outer) {
+			return true
+		}
+		if path == filepath.Dir(path) {
+			return false
+		}
+	}
+}
+
+// checkSurvivors verifies that the directories belong to different members of one cluster, and that none has diverged.
+func checkSurvivors(survivors []survivor) error {
+	first := survivors[0].Identity()
+	for i, s := range survivors {
+		id := s.Identity()
+		twin := slices.IndexFunc(survivors[:i], func(o survivor) bool { return o.member == s.member })
+		switch {
+		case id.Cluster != first.Cluster:
+			return fmt.Errorf("%s belongs to cluster %s, but %s to cluster %s: specify directories of one cluster",
+				s.dir, id.Cluster, survivors[0].dir, first.Cluster)
+		case id.Incarnation != first.Incarnation:
+			return fmt.Errorf("%s belongs to incarnation %d, but %s to incarnation %d: specify only those of the latest",
+				s.dir, id.Incarnation, survivors[0].dir, first.Incarnation)
+		case id.Shards != first.Shards:
+			return fmt.Errorf("%s has %d shards, but %s has %d: specify directories of one restore",
+				s.dir, id.Shards, survivors[0].dir, first.Shards)
+		case twin >= 0:
+			return fmt.Errorf("%s and %s both belong to member %s: specify only the newer one", survivors[twin].dir, s.dir, s.member)
+		}
+		diverged, err := cluster.DivergedMembers(s.dir)
+		if err != nil {
+			return err
+		}
+		if at := slices.IndexFunc(survivors, func(o survivor) bool { return slices.Contains(diverged, o.member) }); at >= 0 {
+			return fmt.Errorf("the state of node %s has diverged from the leader's: leave out %s", survivors[at].Identity().Node, survivors[at].dir)
+		}
+	}
+	return nil
+}
+
+// salvagedShard is one shard of the backup.
+type salvagedShard struct {
+	salvage.Shard
+	from survivor
+	// members are the survivors that have a replica and are not known to have left the shard.
+	members []string
+}
+
+// salvageShards returns every shard, or an error that names those that the survivors lack.
+func (c *backupCmd) salvageShards(ctx context.Context, survivors []survivor) ([]salvagedShard, error) {
+	shards := make([]salvagedShard, survivors[0].Identity().Shards)
+	var missing, former []string
+	for i := range shards {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		s, err := salvageShard(survivors, uint32(i))
+		if err != nil {
+			return nil, err
+		}
+		shards[i] = s
+		// A node keeps the log of a shard that was moved away, and is not always told of the move.
+		if registry := shards[0].State; i > 0 && registry != nil && registry.Placement(uint32(i)) != nil {
+			s.members = slices.DeleteFunc(s.members, func(m string) bool { return !slices.Contains(registry.Placement(uint32(i)), m) })
+		}
+		switch {
+		case s.LastMs == 0:
+			missing = append(missing, strconv.Itoa(i))
+		case len(s.members) == 0 && !c.FormerReplicas:
+			former = append(former, fmt.Sprintf("%d (until %s)", i, time.UnixMilli(int64(s.LastMs)).UTC().Format(time.RFC3339)))
+		}
+	}
+	var problems []string
+	if len(missing) > 0 {
+		problems = append(problems, "missing shards: "+strings.Join(missing, ", "))
+	}
+	if len(former) > 0 {
+		problems = append(problems, "shards that were moved away from these nodes: "+strings.Join(former, ", "))
+	}
+	if len(problems) == 0 {
+		return shards, nil
+	}
+	advice := "Add the directories of other nodes with --data, or restore the latest ordinary backup."
+	if len(missing) == 0 {
+		advice += " If that is older than these replicas, pass --former-replicas."
+	}
+	return nil, fmt.Errorf("%s\n%s", strings.Join(problems, "\n"), advice)
+}
+
+// salvageShard reads a shard from the replica that Raft would elect.
+func salvageShard(survivors []survivor, shard uint32) (salvagedShard, error) {
+	var s salvagedShard
+	groups := make([]*replog.StoredGroup, len(survivors))
+	replicas := make([]salvage.Replica, len(survivors))
+	for i, node := range survivors {
+		g, err := node.Group(shard)
+		if err != nil {
+			return s, err
+		}
+		groups[i] = g
+		replicas[i] = salvage.Replica{
+			Member: node.member, Term: g.Term, LastIndex: g.LastIndex, LastTerm: g.LastTerm, Voters: g.Voters, VotersIndex: g.MembersIndex,
+		}
+		if slices.Contains(g.Voters, node.member) || slices.Contains(g.Learners, node.member) {
+			s.members = append(s.members, node.member)
+		}
+	}
+	elected, committed := salvage.Elect(replicas)
+	log := groups[elected]
+	s.from = survivors[elected]
+	for i, other := range groups {
+		if index := log.Contradicts(other); index > 0 {
+			return s, fmt.Errorf("the logs of shard %d in %s and %s have diverged, at entry %d: specify only the directory that ran last",
+				shard, s.from.dir, survivors[i].dir, index)
+		}
+	}
+	entries := make([]txn.LogEntry, len(log.Entries))
+	for i, e := range log.Entries {
+		entries[i] = txn.LogEntry{Index: e.Index, Term: e.Term, Data: e.Data}
+	}
+	var err error
+	snapshot := func() (*txn.State, error) { return storedState(log, shard, s.from.Identity().Shards) }
+	if s.Shard, err = salvage.Split(snapshot, entries, committed); errors.Is(err, txn.ErrDiverged) {
+		return s, fmt.Errorf("shard %d has diverged: %w; leave out %s", shard, err, s.from.dir)
+	} else if err != nil {
+		return s, fmt.Errorf("%s: shard %d: %w", s.from.dir, shard, err)
+	}
+	return s, nil
+}
+
+// storedState returns the state in a replica's snapshot, or the empty state if it has none.
+func storedState(log *replog.StoredGroup, shard, shards uint32) (*txn.State, error) {
+	r, err := log.OpenSnapshot()
+	if err != nil || r == nil {
+		return txn.New(shard, shards), err
+	}
+	defer func() { _ = r.Close() }() // opened read-only
+	buf := make([]byte, 64<<10)
+	return txn.RestoreFrom(shard, shards, func() ([]byte, error) {
+		n, err := io.ReadAtLeast(r, buf, 1)
+		if errors.Is(err, io.EOF) {
+			err = nil
+		}
+		return buf[:n], err
+	})
+}
+
+// writeSalvaged completes the header from the shards, and writes the backup.
+func writeSalvaged(to io.Writer, head backup.Header, shards []salvagedShard) error {
+	oldestMs := uint64(math.MaxInt64)
+	for _, s := range shards {
+		oldestMs = min(oldestMs, s.LastMs)
+		head.Authenticated = head.Authenticated || s.State.KnowsIdentities()
+		if node := s.from.Identity().Node; !slices.Contains(head.Survivors, node) {
+			head.Survivors = append(head.Survivors, node)
+		}
+	}
+	head.TakenAt = time.UnixMilli(int64(oldestMs)).UTC()
+	buffered := bufio.NewWriterSize(to, 1<<20)
+	w, err := backup.NewWriter(buffered, head)
+	if err != nil {
+		return err
+	}
+	for _, s := range shards {
+		capture := s.State.Capture()
+		if err := w.Part(capture.Index().Size(), capture.Write); err != nil {
+			return err
+		}
+	}
+	for _, s := range shards {
+		if err := w.Tail(s.Tail); err != nil {
+			return err
+		}
+	}
+	if err := w.Close(); err != nil {
+		return err
+	}
+	return buffered.Flush()
+}

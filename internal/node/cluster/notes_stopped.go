@@ -1,0 +1,22 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+)
+
+// DivergedMembers returns the ids of the members that a stopped node knew to have diverged, possibly its own.
+func DivergedMembers(dir string) ([]string, error) {
+	var kept notes
+	file := filepath.Join(dir, notesFile)
+	content, err := os.ReadFile(file)
+	if err == nil {
+		err = decode(content, &kept)
+	}
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, fmt.Errorf("read %s: %w", file, err)
+	}
+	return kept.Diverged, nil
+}

@@ -1,0 +1,30 @@
+//go:build unix
+
+package replog
+
+import (
+	"errors"
+	"io"
+	"os"
+	"syscall"
+)
+
+// lockShared takes a lock that excludes a node's, without writing to its file. It returns ErrLocked if another process
+// has that lock, and nil if the file does not exist.
+func lockShared(name string) (io.Closer, error) {
+	f, err := os.Open(name)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	err = syscall.FcntlFlock(f.Fd(), syscall.F_SETLK, &syscall.Flock_t{Type: syscall.F_RDLCK})
+	if err == nil {
+		return f, nil
+	}
+	_ = f.Close() // opened read-only
+	if errors.Is(err, syscall.EAGAIN) || errors.Is(err, syscall.EACCES) {
+		return nil, ErrLocked
+	}
+	return nil, err
+}
