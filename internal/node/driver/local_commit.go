@@ -65,7 +65,7 @@ func reservedAction(name string) *reason.Error {
 }
 
 // markOf returns the mark that a response carries, or "". v may be nil.
-func markOf(reg *registry, v *shard.View) string {
+func (d *Driver) markOf(reg *registry, v *shard.View) string {
 	if v == nil || v.MarkToken == "" {
 		return ""
 	}
@@ -74,7 +74,11 @@ func markOf(reg *registry, v *shard.View) string {
 	if e == nil || !localcommit.ValidIdentity(e.service.Identity) {
 		return ""
 	}
-	return localcommit.Mark(check.Act.Name, v.Txn.ID.String(), e.service.Identity, localcommit.Scope(check.Service, v.MarkToken))
+	scope := localcommit.Scope(check.Service, v.MarkToken)
+	if e.service.OwnWatermark { // no instance is an agent of 0.6.0, which would never delete the mark
+		scope = localcommit.OwnScope(check.Service, v.MarkToken, d.cluster, e.service.Identity)
+	}
+	return localcommit.Mark(check.Act.Name, v.Txn.ID.String(), e.service.Identity, scope)
 }
 
 // completeLocalCheck adds what an agent needs to delete old marks without hiding lost commits.

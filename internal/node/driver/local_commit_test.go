@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -69,6 +70,32 @@ func TestOnlyAnAgentsResultDecidesALocalCommit(t *testing.T) {
 			got, err := s.driver.Commit(t.Context(), s.wantMark(t, localOrder()).ID, wire.WaitCompleted)
 			if err != nil || got.State != state || got.Hazard != (found == localcommit.Forgotten) || calls.Load() < 4 {
 				t.Errorf("after %d checks: %+v, %v; want %s", calls.Load(), got, err, state)
+			}
+		})
+	}
+}
+
+// An agent of 0.6.0 deletes only marks with the shared scope.
+func TestMarkNamesItsInstallationUnlessAnAgentIsTooOld(t *testing.T) {
+	t.Parallel()
+	ownScope := regexp.MustCompile(localcommit.Scope("shop", "00000001") + `-[0-9a-f]{16}'\)$`)
+	for mix, instances := range map[string]map[string]bool{"new": {"new": true}, "old": {"old": false}, "both": {"new": true, "old": false}} {
+		t.Run(mix, func(t *testing.T) {
+			s, _ := startWithServices(t)
+			agent := httptest.NewServer(http.NotFoundHandler())
+			t.Cleanup(agent.Close)
+			for name, current := range instances {
+				url := agent.URL + "/" + name
+				if _, err := s.driver.PutService(t.Context(), wire.ServiceSpec{
+					Name: "shop", Instance: name, Identity: shopIdentity, OwnWatermark: current, PrepareURL: url, CommitURL: url, RollbackURL: url,
+					Actions: []wire.Action{{Name: localcommit.PostgreSQLCheck, DoURL: url}},
+				}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			_, hasOld := instances["old"]
+			if mark := s.wantMark(t, localOrder()).Mark; ownScope.MatchString(mark) == hasOld {
+				t.Errorf("the mark is %s", mark)
 			}
 		})
 	}

@@ -90,7 +90,7 @@ func (d *Driver) submitOnce(ctx context.Context, reg *registry, id txnid.ID, s *
 	if err != nil {
 		return d.orArchived(ctx, id, t, err, archivedSubmit(s))
 	}
-	t.Mark = markOf(reg, rep.View)
+	t.Mark = d.markOf(reg, rep.View)
 	return t, nil
 }
 
