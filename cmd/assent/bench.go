@@ -53,6 +53,7 @@ type benchCmd struct {
 	Workers      int           `placeholder:"N" help:"With --service-time: number of calls that the participant serves at once, while the others queue inside it (default: no limit)."`
 	Payments     []string      `placeholder:"FORM" help:"With postgres-agents or mysql: compare these forms of a payment in alternating rounds: reservations, statements or loop. Each takes --duration."`
 	Orders       []string      `placeholder:"FORM" help:"With postgres or mysql: compare these forms of an order in alternating rounds: inside, separate, early or plain. Each takes --duration. Replaces the databases assent_bench_FORM_orders, _payments and _stock, on one to three servers."`
+	Pause        time.Duration `help:"With --orders: time that each client waits between orders, so that one does not queue behind the background work of the last."`
 	Hot          bool          `help:"With --payments: credit one account instead of random ones. With --rate: lock the same key at the first participant."`
 	Delay        time.Duration `help:"With --payments: time to add to each round trip from the coordinator to an agent."`
 	Refuse       float64       `placeholder:"FRACTION" help:"With --payments: fraction of the debits that are refused for lack of funds, such as 0.5."`
@@ -214,11 +215,13 @@ func (c *benchCmd) checkBatching() error {
 	return nil
 }
 
-// checkPayments rejects the flags that need, or do not apply to, a comparison of payments.
+// checkPayments rejects the flags that need, or do not apply to, a comparison of payments or orders.
 func (c *benchCmd) checkPayments() error {
 	switch payments := len(c.Payments) > 0; {
 	case !payments && c.Hot && len(c.Rate) == 0:
 		return errors.New("--hot needs a workload: add --payments reservations,statements or --rate 3x")
+	case c.Pause != 0 && len(c.Orders) == 0:
+		return errors.New("--pause is for orders: add --orders early,inside")
 	case !payments && (c.Delay != 0 || c.Refuse != 0 || c.ReadEvery != 0):
 		return errors.New("--delay, --refuse and --read-every are for payments: add --payments reservations,statements")
 	}

@@ -131,7 +131,7 @@ func (c *benchCmd) runPayments(ctx context.Context, cfg bench.Config) error {
 }
 
 func (c *benchCmd) runOrders(ctx context.Context, cfg bench.Config) error {
-	orders := bench.OrdersConfig{Config: cfg, Forms: c.Orders}
+	orders := bench.OrdersConfig{Config: cfg, Forms: c.Orders, Pause: c.Pause}
 	if err := orders.Validate(); err != nil {
 		return &exitError{exitUsage, err}
 	}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"sync"
 	"time"
 
 	assent "github.com/assent-tx/assent"
@@ -23,7 +24,8 @@ const (
 // OrdersConfig configures RunOrders. Duration and Warmup apply to each form.
 type OrdersConfig struct {
 	Config
-	Forms []string // the last is the baseline
+	Forms []string      // the last is the baseline
+	Pause time.Duration // of a client between its orders; it counts for the rate, but not for the latency
 }
 
 // Validate rejects settings that cannot be measured together.
@@ -36,6 +38,8 @@ func (c *OrdersConfig) Validate() error {
 	switch {
 	case len(c.Forms) == 0:
 		return errors.New("--orders needs a form, as in --orders inside,plain")
+	case c.Pause < 0:
+		return errors.New("--pause must not be negative")
 	case c.Apart:
 		return errors.New("the form says where the agents run: use --participants postgres --orders separate,plain")
 	case shopEngines[c.Agent] == nil || len(c.DSNs) == 0 || len(c.DSNs) > len(shopDatabases):
@@ -65,6 +69,7 @@ type OrderResult struct {
 // orderSeries collects the rounds of one form.
 type orderSeries struct {
 	form      string
+	pause     time.Duration
 	place     func(ctx context.Context, id string) error
 	rates     []float64
 	latencies []time.Duration
@@ -101,18 +106,18 @@ func RunOrders(ctx context.Context, cfg OrdersConfig, progress io.Writer) (*Orde
 	if err := shops.startAgents(ctx, b, &agents); err != nil {
 		return nil, err
 	}
-	results, err := b.compareOrders(ctx, cfg.Forms, shops, progress)
+	results, err := b.compareOrders(ctx, &cfg, shops, progress)
 	if err != nil {
 		return nil, err
 	}
 	return &OrdersReport{Agent: cfg.Agent, Concurrency: cfg.Concurrency, Rounds: cfg.Rounds, Forms: results}, shops.audit(ctx)
 }
 
-func (b *run) compareOrders(ctx context.Context, forms []string, shops shopsByName, progress io.Writer) ([]OrderResult, error) {
+func (b *run) compareOrders(ctx context.Context, cfg *OrdersConfig, shops shopsByName, progress io.Writer) ([]OrderResult, error) {
 	var series []*orderSeries
-	for _, form := range forms {
+	for _, form := range cfg.Forms {
 		at := shops[shopOf(form)]
-		s := &orderSeries{form: form, place: at.placePlain}
+		s := &orderSeries{form: form, pause: cfg.Pause, place: at.placePlain}
 		if form != OrderPlain {
 			client, err := assent.New(assent.Config{Endpoints: b.coord.urls, FailFast: true, ReturnEarly: form == OrderEarly})
 			if err != nil {
@@ -148,7 +153,26 @@ func (b *run) compareOrders(ctx context.Context, forms []string, shops shopsByNa
 }
 
 func (b *run) placeOrders(ctx context.Context, s *orderSeries, duration time.Duration) (sample, error) {
-	return b.inParallel(ctx, duration, func(c *client) error { return s.place(ctx, c.next()) })
+	var mu sync.Mutex
+	var latencies []time.Duration
+	placed, err := b.inParallel(ctx, duration, func(c *client) error {
+		select {
+		case <-time.After(s.pause):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		began := time.Now()
+		if err := s.place(ctx, c.next()); err != nil {
+			return err
+		}
+		took := time.Since(began)
+		mu.Lock()
+		defer mu.Unlock()
+		latencies = append(latencies, took)
+		return nil
+	})
+	placed.latencies = latencies
+	return placed, err
 }
 
 func (s *orderSeries) result(baseline *orderSeries) OrderResult {

@@ -10,6 +10,7 @@ func TestOrdersConfigIsValidated(t *testing.T) {
 		`form "xa"`:      func(c *OrdersConfig) { c.Forms[1] = "xa" },
 		`form "inside"`:  func(c *OrdersConfig) { c.Forms[1] = OrderInside },
 		"needs a form":   func(c *OrdersConfig) { c.Forms = nil },
+		"negative":       func(c *OrdersConfig) { c.Pause = -1 },
 		"where the":      func(c *OrdersConfig) { c.Apart = true },
 		"or mysql":       func(c *OrdersConfig) { c.Agent = "redis" },
 		"--dsn for each": func(c *OrdersConfig) { c.DSNs = nil },

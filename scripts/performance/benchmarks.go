@@ -76,7 +76,7 @@ func ordersBenchmark(title, flags string) benchmark {
 
 func orderLatencyBenchmark(title, flags string) benchmark {
 	rows := []row{{title + " order latency, 1 client", "plain commits", millis}, {title + " order latency, returning early", "waiting", millis}}
-	command := assentBench("--orders early,inside,plain --concurrency 1 --duration 3s --warmup 1s" + flags)
+	command := assentBench("--orders early,inside,plain --concurrency 1 --pause 20ms --duration 6s --warmup 1s" + flags)
 	return benchmark{strings.ToLower(title) + "-order-latency", command, fromJSON(orderLatency), rows}
 }
 
