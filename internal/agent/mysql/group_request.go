@@ -66,7 +66,9 @@ func (tx *groupTx) onlyCounts(work []*sqlagent.Work, operations [][]*operation) 
 
 // runCounted runs calls in one request that returns no rows. That costs less than runJoined, but its errors do not
 // identify a statement.
-func (tx *groupTx) runCounted(ctx context.Context, begin string, rows []agentlink.Statement, work []*sqlagent.Work, operations [][]*operation) error {
+func (tx *groupTx) runCounted(
+	ctx context.Context, begin string, rows []agentlink.Statement, work []*sqlagent.Work, operations [][]*operation,
+) error {
 	texts := []string{begin}
 	for _, s := range rows {
 		texts = append(texts, s.SQL)
@@ -117,7 +119,9 @@ func endCall(texts []string, operations []*operation) []string {
 
 // runJoined runs calls in one request. The driver skips the responses that have no rows, so a query reports the row count
 // of each such statement.
-func (tx *groupTx) runJoined(ctx context.Context, begin string, own []agentlink.Statement, work []*sqlagent.Work, operations [][]*operation) error {
+func (tx *groupTx) runJoined(
+	ctx context.Context, begin string, own []agentlink.Statement, work []*sqlagent.Work, operations [][]*operation,
+) error {
 	const count = "SELECT ROW_COUNT()"
 	texts := []string{begin}
 	for _, s := range own {

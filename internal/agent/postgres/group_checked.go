@@ -54,7 +54,9 @@ func (texts checkedTexts) get(key checkedKey) string {
 var errUncheckable = errors.New("the server cannot check a statement")
 
 // TryAndCommit implements sqlagent.CheckingTx.
-func (tx *groupTx) TryAndCommit(ctx context.Context, rows []agentlink.Statement, work []*sqlagent.Work, closing []agentlink.Statement) error {
+func (tx *groupTx) TryAndCommit(
+	ctx context.Context, rows []agentlink.Statement, work []*sqlagent.Work, closing []agentlink.Statement,
+) error {
 	callOf := make([]*sqlagent.Work, len(rows)) // nil for a statement that only configures the transaction
 	calls := 0
 	for i, s := range rows {

@@ -25,8 +25,8 @@ import (
 // it may lack the privilege to set others.
 var (
 	watchedSettings = []string{
-		"search_path", "TimeZone", "DateStyle", "IntervalStyle", "extra_float_digits", "bytea_output", "lc_monetary", "lc_numeric", "lc_time",
-		"standard_conforming_strings", "array_nulls", "transform_null_equals", "default_text_search_config", "row_security",
+		"search_path", "TimeZone", "DateStyle", "IntervalStyle", "extra_float_digits", "bytea_output", "lc_monetary", "lc_numeric",
+		"lc_time", "standard_conforming_strings", "array_nulls", "transform_null_equals", "default_text_search_config", "row_security",
 		"default_transaction_isolation", "default_transaction_read_only",
 	}
 	roleSettings = []string{"session_authorization", "role"}

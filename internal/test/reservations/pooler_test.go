@@ -70,7 +70,8 @@ func TestSettingsOfPoolerSurvive(t *testing.T) {
 		in.commit(call)
 		expectSettings("the commit of " + payload)
 	}
-	in.overHTTP().send([]*participant.Call{prepare(`{"op":"pay","amount":1}`), prepare(`{"op":"pay","amount":2}`)}, always(`200 {"vote":"yes"`))
+	together := []*participant.Call{prepare(`{"op":"pay","amount":1}`), prepare(`{"op":"pay","amount":2}`)}
+	in.overHTTP().send(together, always(`200 {"vote":"yes"`))
 	expectSettings("a group")
 	d.expectAccount(1, 105, 1)
 	d.expectAccount(2, 100, 1)

@@ -138,7 +138,8 @@ func orderTakesFewRoundTrips(t *testing.T, d *database) {
 		must(t, local.Commit())
 		call := decision(c, participant.PhaseDo)
 		call.Branch, call.Action, call.Operations = 2, check, []json.RawMessage{localcommit.Request{}.Encode()}
-		if result, err := participant.ActionsOf(in.Resource).Do(t.Context(), call); err != nil || string(result) != string(localcommit.Committed) {
+		result, err := participant.ActionsOf(in.Resource).Do(t.Context(), call)
+		if err != nil || string(result) != string(localcommit.Committed) {
 			t.Fatalf("check = %s, %v", result, err)
 		}
 		in.commit(c)
