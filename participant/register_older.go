@@ -62,7 +62,9 @@ func (r *Registration) registerCompatible(ctx context.Context, nodes *discovery.
 }
 
 // addMissing tries to add the fields that an accepted registration lacks. It never registers less than is in place.
-func (r *Registration) addMissing(ctx context.Context, nodes *discovery.Nodes, service string, has registry.Acceptance) (registry.Acceptance, error) {
+func (r *Registration) addMissing(
+	ctx context.Context, nodes *discovery.Nodes, service string, has registry.Acceptance,
+) (registry.Acceptance, error) {
 	accepted, err := r.registerOnce(ctx, nodes, service)
 	if plain, differs := r.withoutLevel13(); differs && has.Older && registry.IsTooNew(err) {
 		accepted, err = plain.registerOnce(ctx, nodes, service)
