@@ -334,7 +334,7 @@ func forgetting(t *testing.T, s *postgres) {
 		}
 		// Enough finished rows to need several deletion batches.
 		if _, err := db.Exec(`INSERT INTO assent_outcome (txn, branch, state, digest, op_count, one_phase, token, term, home, updated_ms)
-			SELECT $1, n, 'committed', '', 1, false, '', 1, 0, 0 FROM generate_series(1, 1200) n`, id(n)); err != nil {
+			SELECT $1, n, 'rolled_back', '', 1, false, '', 1, 0, 0 FROM generate_series(1, 1200) n`, id(n)); err != nil {
 			t.Fatal(err)
 		}
 		herald := prepareCall(id(2*n), `1`)
