@@ -80,9 +80,10 @@ func TestCleanupDoesNotRescanRetainedRows(t *testing.T) {
 	}
 	old(id(now-2), "rolled_back")
 	// This one may be another service's, whose commit the coordinator is still retrying.
-	old(id(now-3), "committed")
+	foreign := id(now - 3)
+	old(foreign, "committed")
 	round(p, 0)
-	if result, err := db.Exec(`DELETE FROM assent_outcome WHERE txn = ?`, id(now-3)); err != nil {
+	if result, err := db.Exec(`DELETE FROM assent_outcome WHERE txn = ?`, foreign); err != nil {
 		t.Fatal(err)
 	} else if n, _ := result.RowsAffected(); n != 1 {
 		t.Error("a committed row that names no service was deleted")

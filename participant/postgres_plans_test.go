@@ -166,7 +166,8 @@ func cleanupWithoutStatistics(t *testing.T, s *postgres) {
 	db := openPostgres(t, dsn)
 	db.SetMaxOpenConns(3) // too few for the index, whose build would read the table
 	p := start(t, db, handlerOnPostgres)
-	execAll(t, db, `VACUUM ANALYZE assent_outcome`, strings.Replace(pgtest.OldOutcomes(rows), "1 << 20", "0", 1))
+	tombstones := strings.NewReplacer("1 << 20", "0", "'committed'", "'rolled_back'").Replace(pgtest.OldOutcomes(rows))
+	execAll(t, db, `VACUUM ANALYZE assent_outcome`, tombstones)
 	now := time.Now().UnixMilli()
 	herald := prepareCall(id(now), `1`)
 	herald.ForgottenBelow = floorID(now)
