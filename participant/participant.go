@@ -89,7 +89,8 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 	_, rejectsCommits := p.preparer.(commitRejecter)
 	link := agentlink.Of[Call, Vote](p.preparer)
 	b, err := backend.New(ctx, backend.Config{
-		Service: cfg.Service, Pool: cfg.DB, PoolSize: cfg.poolSize(), Dialect: cfg.Dialect.spec, Log: cfg.Logger.With("service", cfg.Service),
+		Service: cfg.Service, Pool: cfg.DB, PoolSize: cfg.poolSize(), Dialect: cfg.Dialect.spec,
+		Log:       cfg.Logger.With("service", cfg.Service),
 		Isolation: cfg.Isolation, Timeouts: store.Timeouts{Lock: cfg.LockTimeout, Statement: cfg.StatementTimeout},
 		CallTimeout: cfg.Limits.CallTimeout, MinIdle: jobTimeoutFactor * cfg.Limits.CallTimeout,
 		Reservations: cfg.Reservations.or(link.Reservations), RejectsCommits: rejectsCommits,

@@ -173,7 +173,8 @@ func cleanupWithoutStatistics(t *testing.T, s *postgres) {
 	herald.ForgottenBelow = floorID(now)
 	vote(t, p, herald, "yes")
 	until(t, "the last row is deleted", func() bool {
-		return one(t, db, `SELECT count(*) FROM assent_outcome WHERE txn = (SELECT `+pgtest.OldID+` FROM (VALUES ($1::int)) last (n))`, rows) == 0
+		const last = `SELECT ` + pgtest.OldID + ` FROM (VALUES ($1::int)) last (n)`
+		return one(t, db, `SELECT count(*) FROM assent_outcome WHERE txn = (`+last+`)`, rows) == 0
 	})
 	p.Close()
 	// Each row is read to find the end of its page and of its batch, and to delete it.

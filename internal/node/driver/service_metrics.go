@@ -47,7 +47,8 @@ var (
 	descStarved  = prometheus.NewDesc("assent_service_checks_starved",
 		"1 if a check has recently got no connection from a pooler, else 0. Only the leader of shard 0 reports it.", []string{"service"}, nil)
 	descCleanupFailing = prometheus.NewDesc("assent_service_cleanup_failing_seconds",
-		"How long the service has been failing to delete old records; 0 if it succeeds. Only the leader of shard 0 reports it.", []string{"service"}, nil)
+		"How long the service has been failing to delete old records; 0 if it succeeds. Only the leader of shard 0 reports it.",
+		[]string{"service"}, nil)
 	descLost  = prometheus.NewDesc("assent_service_lost_commits", "Unresolved commits that the service's database has lost. Only the leader of shard 0 counts them.", []string{"service"}, nil)
 	descSplit = prometheus.NewDesc("assent_service_split_servers", "Database servers that the service's instances use, if more than one; else 0. Only the leader of shard 0 counts them.", []string{"service"}, nil)
 )
@@ -105,8 +106,8 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 			return false
 		}
 		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+s.Health.FailingChecks+swept.Counts[s.Name]+disabled[s.Name] == 0 && unlisted[s.Name].IsZero() &&
-			lost[s.Name]+split[s.Name]+unsafe[s.Name]+starved[s.Name] == 0 && !s.OperationsPending && !s.BrokerUnconfirmed && n.instanceFailingSince(s.Name).IsZero() &&
-			uncleaned[s.Name].IsZero()
+			lost[s.Name]+split[s.Name]+unsafe[s.Name]+starved[s.Name] == 0 && !s.OperationsPending && !s.BrokerUnconfirmed &&
+			n.instanceFailingSince(s.Name).IsZero() && uncleaned[s.Name].IsZero()
 	}
 	if len(services) > maxShownServices {
 		services = slices.DeleteFunc(services, healthy)

@@ -141,7 +141,8 @@ func (s *system) failingCleanup(t *testing.T) {
 	c.forget(t, oldID(2))
 	eventually(t, "the clean-up fails", func() bool { return cleanup.Of(c.agent).AgeMs > 0 })
 	listing := httptest.NewRecorder()
-	participant.NewHandler("shop", c.agent, participant.Limits{}, nil).ServeHTTP(listing, httptest.NewRequest(http.MethodGet, "/in-doubt", nil))
+	handler := participant.NewHandler("shop", c.agent, participant.Limits{}, nil)
+	handler.ServeHTTP(listing, httptest.NewRequest(http.MethodGet, "/in-doubt", nil))
 	if body := listing.Body.String(); !strings.Contains(body, `"cleanup_failure":{"age_ms":`) || !strings.Contains(body, "23503") {
 		t.Errorf("the listing does not report the failure: %s", body)
 	}

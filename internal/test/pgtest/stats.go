@@ -23,7 +23,8 @@ func (c *Cluster) Reads(t testing.TB, database, table string) Reads {
 		}
 		return strings.TrimSpace(result)
 	}
-	end := `SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE backend_type = 'client backend' AND datname = '` + database + `'`
+	end := `SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity
+		WHERE backend_type = 'client backend' AND datname = '` + database + `'`
 	for deadline := time.Now().Add(time.Minute); query("postgres", end) != "0"; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("the sessions of %s do not end", database)

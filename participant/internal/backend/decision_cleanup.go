@@ -79,7 +79,8 @@ func (d *Decisions) deleteForgotten(ctx context.Context, h protocol.Home, from s
 		own: localcommit.OwnScope(b.Service, w.Token, w.Cluster, b.Identity), shared: localcommit.Scope(b.Service, w.Token),
 	}
 	round := deletion{
-		Backend: b, below: w.Below, progress: b.FirstScope + markScopeOffset + int64(h.Shard), page: d.Page, first: m.first, remove: m.remove,
+		Backend: b, below: w.Below, progress: b.FirstScope + markScopeOffset + int64(h.Shard),
+		page: d.Page, first: m.first, remove: m.remove,
 		watermarks: func(context.Context, *sql.Tx) ([]mark, error) {
 			return []mark{{shards, b.ShardScope(h), w.Below}, {shards, d.actions.ShardScope(h), w.Below}}, nil
 		},

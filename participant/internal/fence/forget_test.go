@@ -33,7 +33,8 @@ type rounds struct {
 
 func startRounds(t *testing.T, stopAt string) *rounds {
 	r := &rounds{stopAt: stopAt}
-	r.Start(slog.New(slog.NewTextHandler(&r.logged, nil)), 0, func(_ context.Context, _ protocol.Home, from string, w Watermark) (string, error) {
+	log := slog.New(slog.NewTextHandler(&r.logged, nil))
+	r.Start(log, 0, func(_ context.Context, _ protocol.Home, from string, w Watermark) (string, error) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.from, r.last = append(r.from, from), w
@@ -56,7 +57,8 @@ func (r *rounds) after(d time.Duration) (from []string, last Watermark) {
 }
 
 func TestRoundsFollowTheRetention(t *testing.T) {
-	for retention, want := range map[time.Duration]int{10 * time.Second: 600, 200 * time.Second: 60, 10 * time.Minute: 20, 24 * time.Hour: 20} {
+	roundsByRetention := map[time.Duration]int{10 * time.Second: 600, 200 * time.Second: 60, 10 * time.Minute: 20, 24 * time.Hour: 20}
+	for retention, want := range roundsByRetention {
 		synctest.Test(t, func(t *testing.T) {
 			r := startRounds(t, "")
 			var below string
@@ -117,7 +119,8 @@ func TestRoundGoesBackOnlyToABranchThatEndedLate(t *testing.T) {
 func TestRestoredClusterReplacesAHigherWatermark(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := startRounds(t, "")
-		old, restored := Watermark{Below: idBefore(time.Minute), Token: "00000001-09"}, Watermark{Below: idBefore(time.Hour), Token: "00000002-01"}
+		old := Watermark{Below: idBefore(time.Minute), Token: "00000001-09"}
+		restored := Watermark{Below: idBefore(time.Hour), Token: "00000002-01"}
 		for _, w := range []Watermark{old, restored, old} {
 			r.ObserveWatermark(home, w, "")
 		}

@@ -33,7 +33,8 @@ func (d driver) namesake(ctx context.Context, tx *sql.Tx) (string, error) {
 	var n neighbor
 	err := store.ForEachRow(ctx, tx, `SELECT oid::regclass::text,
 			has_schema_privilege(relnamespace, 'USAGE') AND has_table_privilege(oid, 'SELECT') AND NOT row_security_active(oid)
-		FROM pg_class WHERE relname = 'assent_watermark' AND relkind = 'r' AND relpersistence <> 't' AND oid <> 'assent_watermark'::regclass`,
+		FROM pg_class WHERE relname = 'assent_watermark' AND relkind = 'r' AND relpersistence <> 't'
+			AND oid <> 'assent_watermark'::regclass`,
 		nil, []any{&n.table, &n.readable}, func() { neighbors = append(neighbors, n) })
 	if err != nil {
 		return "", err

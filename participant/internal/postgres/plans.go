@@ -38,8 +38,9 @@ func replanned(query, param string) string {
 
 // The index of prepared rows costs each confirm its heap-only update, so a table gets it only once it is large.
 const (
-	createPreparedIndex = `CREATE INDEX CONCURRENTLY IF NOT EXISTS assent_outcome_prepared ON assent_outcome (txn, branch) WHERE state = 'prepared'`
-	preparedIndex       = `FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
+	createPreparedIndex = `CREATE INDEX CONCURRENTLY IF NOT EXISTS assent_outcome_prepared ` +
+		`ON assent_outcome (txn, branch) WHERE state = 'prepared'`
+	preparedIndex = `FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
 		WHERE i.indrelid = to_regclass('assent_outcome') AND c.relname = 'assent_outcome_prepared'`
 
 	// The build holds a connection while it waits for branches, which need the others to end.

@@ -48,7 +48,8 @@ const legacyScopeEnd = "4096" // the scopes of older versions are below this
 // Queries are a participant's statements, in its database's SQL dialect.
 type Queries struct {
 	Insert, Read, Lock, Finish, Touch, Sync, Vote, Settle, InDoubt, InsertCluster, Claim,
-	ReadForgotten, ReadForgottenAction, InsertForgotten, RaiseForgotten, RaiseQuietly, Services, Page, Find, Remove, ReadMany, Watermarks string
+	ReadForgotten, ReadForgottenAction, InsertForgotten, RaiseForgotten, RaiseQuietly,
+	Services, Page, Find, Remove, ReadMany, Watermarks string
 }
 
 // All returns pointers to the statements, so that they can be rewritten.
