@@ -27,8 +27,6 @@ type Driver interface {
 	CreateTables(ctx context.Context, schema []string) error
 	// CheckKeys rejects a table without its key.
 	CheckKeys(ctx context.Context) error
-	// CheckComplete fails while a dump is loading. Only reads outside of a local transaction need to call it.
-	CheckComplete(ctx context.Context, q store.Querier) error
 	// Start runs once the tables exist. Close releases what it has acquired.
 	Start(ctx context.Context) error
 	Close()
@@ -48,6 +46,8 @@ type rowDriver interface {
 	// local transaction that waits, because any earlier statement may have run on a former primary. If the branch is
 	// not there, it returns store.ErrUnconfirmed.
 	Confirm(ctx context.Context, c *Call, state string) error
+	// CheckComplete fails while a dump is loading. Only reads outside of a local transaction need to call it.
+	CheckComplete(ctx context.Context, q store.Querier) error
 	// Remove deletes the rows that match store.ForgottenCondition.
 	Remove(ctx context.Context, tx *sql.Tx, args []any) error
 }
