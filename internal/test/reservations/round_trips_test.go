@@ -67,6 +67,7 @@ func refusalsCostFewRoundTrips(t *testing.T, d *database) {
 
 // A distant server needs longer for the lookup than a group waits for a locked row.
 func slowTableLookupBlocksNoCall(t *testing.T, d *database) {
+	d.dsn += "?tls=false" // MySQL offers TLS by default, which would hide the lookup from the proxy
 	var distant atomic.Bool
 	var lookups atomic.Int64
 	d.intercept(func(chunk []byte) {
