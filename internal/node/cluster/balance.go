@@ -41,8 +41,13 @@ func (c *Cluster) balance() {
 			continue
 		}
 		for _, s := range placement.Next(v) {
-			if leaving := departing(v, s); behind[changes(s)] || leaving != "" && c.awaitsCopy(r, leaving, waits) {
+			if behind[changes(s)] {
 				continue
+			}
+			if leaving := departing(v, s); leaving != "" && c.awaitsCopy(r, leaving, waits) {
+				if s = whileCopying(v, s.(placement.Remove)); s == nil {
+					continue
+				}
 			}
 			if err := c.step(s); err != nil {
 				c.log.Debug("a balancing step failed", "step", fmt.Sprintf("%+v", s), "error", err)
@@ -59,6 +64,15 @@ func departing(v placement.View, s placement.Step) string {
 		return remove.Member
 	}
 	return ""
+}
+
+// whileCopying returns the step to take, if any, while a removal waits for the member's history to be copied. That can
+// take long. An even number of voters raises the quorum and may put half of it in one zone, so the vote goes first.
+func whileCopying(v placement.View, remove placement.Remove) placement.Step {
+	if voters := v.Shards[remove.Shard].Voters; len(voters)%2 == 0 && slices.Contains(voters, remove.Member) {
+		return placement.Demote(remove)
+	}
+	return nil
 }
 
 // changes returns 1 plus the number of the shard whose membership s changes, or 0 if s changes none.

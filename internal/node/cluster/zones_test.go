@@ -6,7 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/node/findings"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -102,4 +104,30 @@ func TestLeadersStayInTheLeaderZones(t *testing.T) {
 	})
 	w.restart(a1)
 	w.await("the leaders return", allAtA1)
+}
+
+func TestRemovedNodeGivesUpItsVoteWhileItsHistoryIsCopied(t *testing.T) {
+	w := newWorld(t, 2)
+	w.addZoned("a1 b1 c1", archives)
+	for _, m := range w.members {
+		m.lacks = []string{"history-records"} // so the copy never ends
+	}
+	w.startAll()
+	a1, b1 := w.members[0], w.members[1]
+	w.serve(b1, "bank-a", "bank-b")
+	w.await("the log level supports history", func() bool { return b1.Driver.Level() >= txn.LevelHistory })
+	for range 40 {
+		w.submit(b1, transfer(driver.NewIDAt(time.Now().Add(-20*time.Second)).String(), 1, 2, 1))
+	}
+	w.await("all are archived", func() bool { return a1.Driver.History().Status().Records == 40 })
+	if err := w.addZoned("a2", archives).start(0, nil, b1.peer); err != nil {
+		t.Fatal(err)
+	}
+	w.await("the removal is accepted", func() bool { _, err := b1.RemoveMember(t.Context(), "a1"); return err == nil })
+	isA1 := func(id string) bool { return strings.HasPrefix(id, "a1@") }
+	w.await("a1 has a replica, but no vote", func() bool {
+		v, err := b1.Cluster(t.Context())
+		return err == nil && b1.spreadOverZones() && slices.ContainsFunc(v.Shards[0].Learners, isA1) &&
+			!slices.ContainsFunc(slices.Concat(v.Shards[0].Voters, v.Shards[1].Voters), isA1)
+	})
 }
