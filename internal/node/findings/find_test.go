@@ -264,7 +264,7 @@ var cases = []struct {
 	{"exposed file", "warning file_exposed n2", "--credential: pay", func(w *world) {
 		w.vitals[1].Exposed = []wire.UnusableFile{{Flag: "--credential", Why: "pay"}}
 	}},
-	{"a crowded zone", "warning zone_holds_quorum", "Too many voters are in zone a", func(w *world) { w.inZones("a", "a", "b") }},
+	{"a crowded zone", "notice zone_holds_quorum", "Too many voters are in zone a", func(w *world) { w.inZones("a", "a", "b") }},
 	{"a missing zone", "warning zone_settings", "n3 has no zone", func(w *world) { w.inZones("a", "b") }},
 	{"down", "warning node_down n3", "If one more node stops", func(w *world) { w.stop(2) }},
 	{"no quorum", "critical no_leader", "Shard 0 has no leader: n2 and n3 are down", func(w *world) { w.stop(1); w.stop(2); w.cluster.Shards[0].Leader = "" }},

@@ -88,6 +88,8 @@ func (s *Snapshot) zoneFindings() []Finding {
 	return append(s.zoneHoldsQuorum(), zoneSettings(&s.Cluster)...)
 }
 
+// zoneHoldsQuorum is a warning only if the present nodes allow a safe placement, and the balancer is kept from it. Too
+// few zones may be all that a site has, and the chart sets zones unasked, so that must not fail a health check.
 func (s *Snapshot) zoneHoldsQuorum() []Finding {
 	zones := zonesOf(&s.Cluster)
 	shards, fatal := shardsAtRisk(&s.Cluster, zones)
@@ -96,12 +98,9 @@ func (s *Snapshot) zoneHoldsQuorum() []Finding {
 		return nil
 	}
 	f := Finding{
-		Kind: ZoneHoldsQuorum, Severity: Warning, Outlook: needsOperator, NotAffected: "Nothing is blocked now.",
+		Kind: ZoneHoldsQuorum, Severity: Notice, Outlook: needsOperator, NotAffected: "Nothing is blocked now.",
 		Cause:    fmt.Sprintf("%s %s would stop with the loss of one zone", plural(n, "Shard", "Shards"), joinNames(shards)),
 		Affected: []Affected{{Text: "Too many voters are in " + plural(len(fatal), "zone ", "zones ") + joinNames(fatal) + "."}},
-	}
-	if len(zones) == 1 { // probably a choice
-		f.Severity = Notice
 	}
 	if s.Cluster.Replicas == 1 {
 		f.Ways = append(f.Ways, Way{Case: "Each shard has one voter", Advice: "Give it three.", Command: "assent cluster replicas 3"})
@@ -111,7 +110,11 @@ func (s *Snapshot) zoneHoldsQuorum() []Finding {
 	} else if way, needed := addNodesRemedy(zones, max(s.Cluster.Replicas, 3)); needed {
 		f.Ways = append(f.Ways, way)
 	}
-	f.Ways = append(f.Ways, s.unavailableNodeRemedies()...)
+	unavailable := s.unavailableNodeRemedies()
+	if len(f.Ways) == 0 && len(unavailable) > 0 {
+		f.Severity = Warning
+	}
+	f.Ways = append(f.Ways, unavailable...)
 	if len(f.Ways) == 0 {
 		f.Outlook = "The balancer is moving replicas, which clears this."
 		f.Ways = []Way{showClusterRemedy("It persists", "Check that the learners are catching up.")}
@@ -167,35 +170,43 @@ func setZoneRemedy(names []string) Way {
 }
 
 // zoneSettings returns one finding for all mistakes in the nodes' --zone and --leader-zones, if there are any.
+// A zone that is missing because its node awaits an upgrade is only a notice, so that a rollout's health check passes.
 func zoneSettings(c *wire.Cluster) []Finding {
-	f := Finding{Kind: ZoneSettings, Severity: Warning, Outlook: needsOperator}
+	f := Finding{Kind: ZoneSettings, Severity: Notice, Outlook: needsOperator}
+	missing := Notice
+	if !slices.ContainsFunc(c.Members, func(m wire.Member) bool { return m.Zone == "" && !m.SupportsZones() }) {
+		missing = Warning
+	}
 	var causes []string
-	report := func(cause, effect string, way Way) {
+	report := func(severity Severity, cause, effect string, way Way) {
+		if severity == Warning {
+			f.Severity = Warning
+		}
 		causes, f.Affected, f.Ways = append(causes, cause), append(f.Affected, Affected{Text: effect}), append(f.Ways, way)
 	}
 	zones := zonesOf(c)
 	if names := withoutZone(c); len(names) > 0 && len(zones) > 0 {
-		report(joinNames(names)+plural(len(names), " has", " have")+" no zone, although other nodes do",
+		report(missing, joinNames(names)+plural(len(names), " has", " have")+" no zone, although other nodes do",
 			"Replicas are not balanced between nodes with and without a zone, and a shard may depend on one zone unnoticed.", setZoneRemedy(names))
 	}
 	for _, z := range zones {
 		if at := slices.IndexFunc(z.members, func(m *wire.Member) bool { return m.Zone != z.name }); at >= 0 {
 			first, other := z.members[0], z.members[at]
-			report(fmt.Sprintf("%s is in zone %q, but %s in %q", first.Name, z.name, other.Name, other.Zone),
+			report(Warning, fmt.Sprintf("%s is in zone %q, but %s in %q", first.Name, z.name, other.Name, other.Zone),
 				"Names that differ only in case or spaces count as one zone.",
 				Way{Case: "A zone has two spellings", Advice: "Restart " + other.Name + " with the other spelling, or with a distinct name."})
 		}
 	}
 	named, agreed := leaderZones(c)
 	if !agreed {
-		report("--leader-zones differs between the nodes", "Leaders are kept in every zone that any node names.",
+		report(Warning, "--leader-zones differs between the nodes", "Leaders are kept in every zone that any node names.",
 			Way{Case: "The lists differ", Advice: "Restart the nodes with the same --leader-zones."})
 	}
 	empty := slices.DeleteFunc(named, func(name string) bool {
 		return slices.ContainsFunc(zones, func(z zoneNodes) bool { return zone.Same(z.name, name) })
 	})
 	if len(empty) > 0 {
-		report("--leader-zones names "+joinNames(empty)+", where there is no node", "Leaders are in other zones.",
+		report(missing, "--leader-zones names "+joinNames(empty)+", where there is no node", "Leaders are in other zones.",
 			Way{Case: "A leader zone has no node", Advice: "Correct --leader-zones, or the --zone of the nodes that should lead."})
 	}
 	if len(causes) == 0 {

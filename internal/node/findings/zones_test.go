@@ -19,6 +19,9 @@ func (w *world) inZones(zones ...string) {
 		}
 		w.cluster.Members[i].Zone = name
 	}
+	for i := range w.cluster.Members {
+		w.cluster.Members[i].Level = 13
+	}
 }
 
 func TestZoneFindingsNameTheRemedyThatApplies(t *testing.T) {
@@ -29,7 +32,9 @@ func TestZoneFindingsNameTheRemedyThatApplies(t *testing.T) {
 			}
 		}
 	}
-	const risk, settings = "warning zone_holds_quorum", "warning zone_settings"
+	upgrading := func(w *world) { w.cluster.Members[2].Level = 12 }
+	moving := func(w *world) { w.cluster.Shards[0].Voters = append(w.cluster.Shards[0].Voters, "n4@4") }
+	const risk, blocked, settings = "notice zone_holds_quorum", "warning zone_holds_quorum", "warning zone_settings"
 	for _, c := range []struct {
 		zones       string
 		change      func(*world)
@@ -38,15 +43,22 @@ func TestZoneFindingsNameTheRemedyThatApplies(t *testing.T) {
 		{zones: ",,"},
 		{zones: "a,b,c,a"},
 		{"a,a,b", nil, risk, "Add 1 node, with the --zone of a zone that has no node yet."},
-		{"a,a,a", nil, "notice zone_holds_quorum", "Add 2 nodes, each with"},
+		{"a,a,a", nil, risk, "Add 2 nodes, each with"},
 		{"a,a,b,c", nil, risk, "The balancer is moving replicas"},
 		{"a,a,b,c", func(w *world) { w.cluster.Replicas = 5 }, risk, "The balancer is moving replicas"},
 		{"a,a,a,b,c", func(w *world) { w.cluster.Replicas = 5 }, risk, "Add 1 node, with the --zone of a zone that has fewer than 2 nodes."},
-		{"a,a,b,c", func(w *world) { w.cluster.Members[3].Draining = true }, risk, "assent cluster undrain n4"},
+		{"a,a,b,c", func(w *world) { w.cluster.Members[3].Draining = true }, blocked, "assent cluster undrain n4"},
+		{"a,a,b", func(w *world) { w.cluster.Members[2].Draining = true }, risk, "Add 1 node"},
+		{"a,b,c,a", moving, risk, "The balancer is moving replicas"},
+		{"a,b,c,a", func(w *world) { moving(w); w.cluster.Members[3].Draining = true }, blocked, "assent cluster undrain n4"},
 		{"a,a,b,c", func(w *world) { w.cluster.Members[3].State = "leaving" }, risk, "Add 1 node"},
 		{"a,b,c", func(w *world) { w.cluster.Replicas, w.cluster.Shards[0].Voters = 1, []string{"n1@1"} }, risk, "assent cluster replicas 3"},
 		{"a,b,", nil, settings, "Restart n3 with --zone."},
-		{"rack 1,Rack1,b", nil, risk + ", " + settings, `n1 is in zone "rack 1", but n2 in "Rack1"`},
+		{"a,b,", upgrading, "notice zone_settings", "Upgrade a node first"},
+		{"a,a,", upgrading, risk + ", notice zone_settings", "Upgrade a node first"},
+		{"a,b,", func(w *world) { upgrading(w); leaderZones("c")(w) }, "notice zone_settings", "Upgrade a node first"},
+		{"a,A,", upgrading, settings + ", " + risk, "two spellings"},
+		{"rack 1,Rack1,b", nil, settings + ", " + risk, `n1 is in zone "rack 1", but n2 in "Rack1"`},
 		{"a,b,c", leaderZones("a b", "B A", ""), "", ""},
 		{"a,b,c", leaderZones("a b", "a"), settings, "--leader-zones differs"},
 		{",,", leaderZones("east"), settings, "--leader-zones names east, where there is no node"},
