@@ -26,6 +26,8 @@ type release struct {
 	stalled  bool   // no pod becomes ready
 	realTime bool   // pods wait for the initial delay of their readiness probe
 
+	scheduled bool // a scheduler runs, and a pod is not ready without a machine
+
 	deleted []string // in order
 	unsafe  []string // deletions of a ready pod while another was unready or, with realTime, too new
 }
@@ -40,14 +42,23 @@ type podState struct {
 const dnsCache = 30 * time.Second
 
 func (c *controlPlane) install(t *testing.T, namespace, chart string, flags ...string) *release {
+	r := c.newRelease(t, namespace)
+	r.install(chart, flags...)
+	return r
+}
+
+func (c *controlPlane) newRelease(t *testing.T, namespace string) *release {
 	r := &release{controlPlane: c, t: t, namespace: namespace, pods: map[string]*podState{}}
 	check(t, c.call("POST", "/api/v1/namespaces", "metadata: {name: "+namespace+", labels: {pod-security.kubernetes.io/enforce: restricted}}", nil))
-	check(t, c.helm(t, append([]string{"-n", namespace, "install", "assent", chart}, flags...)...))
+	return r
+}
+
+func (r *release) install(chart string, flags ...string) {
+	check(r.t, r.helm(r.t, append([]string{"-n", r.namespace, "install", "assent", chart}, flags...)...))
 	r.awaitRollout()
 	for _, p := range r.pods {
 		p.started = time.Time{} // long ago
 	}
-	return r
 }
 
 func (r *release) upgrade(flags ...string) error {
@@ -75,6 +86,14 @@ func (r *release) sync() {
 		}
 	}
 	for _, pod := range list.Items {
+		if r.scheduled && pod.DeletionTimestamp != nil { // a pod on a machine stays until its kubelet confirms
+			confirmation := fmt.Sprintf("kind: DeleteOptions\napiVersion: v1\ngracePeriodSeconds: 0\npreconditions: {uid: %q}", pod.UID)
+			_ = r.call("DELETE", r.path("pods/"+pod.Name), confirmation, nil) // it may be gone already
+			continue
+		}
+		if r.scheduled && pod.Spec.NodeName == "" {
+			continue
+		}
 		p := r.pods[pod.Name]
 		if p == nil || p.uid != string(pod.UID) {
 			p = &podState{uid: string(pod.UID), started: time.Now()}

@@ -31,12 +31,7 @@ func TestChartRollsOutOnARealControlPlane(t *testing.T) {
 	if len(versions) == 0 {
 		t.Fatal("Kubernetes is not installed: run scripts/install-test-deps.sh deploy")
 	}
-	released := t.TempDir()
-	extract := exec.CommandContext(t.Context(), "sh", "-c", `git archive "$0":deploy/helm/assent | tar -x -C "$1"`, releasedCommit, released)
-	extract.Dir = deploytest.Root(t)
-	if out, err := extract.CombinedOutput(); err != nil {
-		t.Fatalf("this test needs commit %s (git fetch --unshallow): %v: %s", releasedCommit, err, out)
-	}
+	released := extractChart(t, releasedCommit)
 	for _, server := range versions {
 		bin, err := filepath.Abs(filepath.Dir(server))
 		check(t, err)
@@ -45,9 +40,21 @@ func TestChartRollsOutOnARealControlPlane(t *testing.T) {
 			t.Run("pace", func(t *testing.T) { testPace(c.install(t, "pace", released)) })
 			t.Run("degraded", func(t *testing.T) { testDegraded(c.install(t, "degraded", released)) })
 			t.Run("logins", func(t *testing.T) { testLogins(c.install(t, "logins", chart, "--set", "kubernetesLogins=true")) })
+			t.Run("zones", func(t *testing.T) { testZones(t, c) })
 			t.Run("guard", func(t *testing.T) { testGuard(c.install(t, "guard", chart)) }) // last, since it applies to all namespaces
 		})
 	}
+}
+
+// extractChart returns a directory with the chart of a commit.
+func extractChart(t *testing.T, commit string) string {
+	dir := t.TempDir()
+	extract := exec.CommandContext(t.Context(), "sh", "-c", `git archive "$0":deploy/helm/assent | tar -x -C "$1"`, commit, dir)
+	extract.Dir = deploytest.Root(t)
+	if out, err := extract.CombinedOutput(); err != nil {
+		t.Fatalf("this test needs commit %s (git fetch --unshallow): %v: %s", commit, err, out)
+	}
+	return dir
 }
 
 // An upgrade deletes the next pod only when the others can resolve the new one.

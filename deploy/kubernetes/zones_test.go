@@ -42,3 +42,13 @@ func TestOwnSpreadConstraintsAreKept(t *testing.T) {
 		}
 	}
 }
+
+// Server-side apply rejects a variable that is listed twice, and the variable would override the setting.
+func TestOwnZoneReplacesTheLabel(t *testing.T) {
+	for value, want := range map[string]int{`extraEnv=[{"name":"ASSENT_ZONE","value":"a"}]`: 1, `settings.zone="a"`: 0} {
+		env := render(t, "tx", "--set-json="+value).set.Spec.Template.Spec.Containers[0].Env
+		if got := slices.DeleteFunc(env, func(v core.EnvVar) bool { return v.Name != "ASSENT_ZONE" }); len(got) != want {
+			t.Errorf("%s gives %+v", value, got)
+		}
+	}
+}

@@ -53,6 +53,10 @@ clusterDomain: cluster.local
 # Gives the pods a service account and its token, so that clients can authenticate with theirs. See README.md.
 kubernetesLogins: false
 
+# An image with sh and curl. If set, the nodes look up their zones, which they need before Kubernetes 1.35.
+# This creates a ClusterRole that may get machines. See "Zones" in README.md.
+zoneLookupImage: ""
+
 # Lets the upgrade to this revision of the release proceed while a pod is down. See "Upgrade" in README.md.
 unsafeUpgradeRevision: 0
 

@@ -9,7 +9,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
-  {{- if .Values.kubernetesLogins }}
+  {{- if or .Values.kubernetesLogins .Values.zoneLookupImage }}
   serviceAccountName: {{ .Release.Name }}
   {{- end }}
   automountServiceAccountToken: {{ .Values.kubernetesLogins | default false }}
@@ -37,6 +37,10 @@ spec:
   {{- dict $key $value | toYaml | nindent 2 }}
   {{- end }}
   {{- end }}
+  {{- if .Values.zoneLookupImage }}
+  initContainers:
+    {{- include "assent.zoneLookup" . | nindent 4 }}
+  {{- end }}
   containers:
     - name: assent
       image: "{{ .Values.image.repository }}:{{ .Values.image.tag }}"
@@ -48,7 +52,9 @@ spec:
           valueFrom: {fieldRef: {fieldPath: metadata.name}}
         - name: POD_NAMESPACE
           valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+        {{- if not (include "assent.ownZone" .) }}
         {{- include "assent.zoneEnv" . | nindent 8 }}
+        {{- end }}
         - name: GOMEMLIMIT
           value: {{ include "assent.goMemoryLimit" . }}
         {{- with .Values.extraEnv }}
@@ -83,7 +89,7 @@ spec:
         capabilities: {drop: [ALL]}
       volumeMounts:
         - {name: data, mountPath: /var/lib/assent}
-        - {name: settings, mountPath: /etc/assent/settings, readOnly: true}
+        - {name: {{ if .Values.zoneLookupImage }}zoned-{{ end }}settings, mountPath: /etc/assent/settings, readOnly: true}
         - {name: secret, mountPath: /etc/assent/secret, readOnly: true}
         {{- with .Values.extraVolumeMounts }}
         {{- toYaml . | nindent 8 }}
@@ -96,6 +102,9 @@ spec:
       secret:
         secretName: {{ include "assent.secret" . | quote }}
         defaultMode: 288 # 0440: a node rejects world-readable keys
+    {{- if .Values.zoneLookupImage }}
+    {{- include "assent.zoneLookupVolumes" . | nindent 4 }}
+    {{- end }}
     {{- with .Values.extraVolumes }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

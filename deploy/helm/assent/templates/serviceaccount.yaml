@@ -1,5 +1,5 @@
-{{- if .Values.kubernetesLogins -}}
-# This account needs no role: by default, every service account may read the API server's public keys.
+{{- if or .Values.kubernetesLogins .Values.zoneLookupImage -}}
+# Logins need no role: by default, every service account may read the API server's public keys.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
