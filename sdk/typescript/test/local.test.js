@@ -248,6 +248,27 @@ test("a COMMIT that the agent does not find is not retried", async () => {
   await assertCounts("lost", 1, 0);
 });
 
+test("an order that returns early is paid once, also if it is retried or its client closes", async (t) => {
+  const client = new Assent({ endpoints: coordinator.url, returnEarly: true });
+  t.after(() => client.close());
+  await order(locals.pg, "early", { client });
+  await assert.rejects(order(locals.pg, "early", { client }), { name: "Replayed" });
+  await order(locals.pg, "last", { client });
+  client.close();
+  await assertCounts("early", 1);
+  await assertCounts("last", 1);
+});
+
+test("a lost commit that has returned early is logged", async (t) => {
+  const logged = t.mock.method(console, "error", () => {});
+  const client = new Assent({ endpoints: coordinator.url, returnEarly: true });
+  t.after(() => client.close());
+  await order({ ...locals.pg, write: locals.pg.execute, execute: async () => {} }, "lost early", { client });
+  await client.drain();
+  assert.equal(logged.mock.calls[0].arguments[1].name, "LocalCommitLost");
+  await assertCounts("lost early", 1, 0);
+});
+
 for (const [name, step] of Object.entries({ request: 1, response: 2 })) {
   test(`a call that is canceled during its submission's ${name} can be retried`, { timeout: 200_000 }, async (t) => {
     const caller = new AbortController();
