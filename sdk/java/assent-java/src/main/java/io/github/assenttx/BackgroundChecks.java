@@ -60,13 +60,30 @@ final class BackgroundChecks {
       Json view = session.decide(id, "/v1/transactions/" + id + "/commit", Json.object("wait", "decided"), Deadline.after(TIMEOUT));
       Transaction outcome = Transaction.of(view);
       if (outcome.isAborted()) {
-        Assent.LOG.log(Level.ERROR, "a local commit is lost: " + id, new LocalCommitLostException(outcome));
+        report(Level.ERROR, "a local commit is lost: " + id, new LocalCommitLostException(outcome));
       }
     } catch (NoResponseException | RuntimeException e) {
-      Assent.LOG.log(Level.WARNING,
-          () -> "cannot confirm the local commit " + id + "; its operations will follow the coordinator's own check: " + e.getMessage());
+      report(Level.WARNING,
+          "cannot confirm the local commit " + id + "; its operations will follow the coordinator's own check: " + e.getMessage(), null);
     } finally {
       release();
+    }
+  }
+
+  /** Once the JVM shuts down, java.util.logging removes its handlers, including a bridge to another framework. */
+  private static void report(Level level, String message, @Nullable Throwable cause) {
+    Assent.LOG.log(level, message, cause);
+    if (isShuttingDown()) {
+      System.err.println("assent: " + message);
+    }
+  }
+
+  private static boolean isShuttingDown() {
+    try {
+      Runtime.getRuntime().removeShutdownHook(Thread.currentThread()); // which is none
+      return false;
+    } catch (IllegalStateException e) {
+      return true;
     }
   }
 

@@ -313,6 +313,22 @@ class LocalCommitTest {
   }
 
   @Test
+  void orderThatReturnsEarlyIsPaidOnce() throws Exception {
+    Assent early = servers.coordinator.client().returnEarly(true).build();
+    TxOptions options = PATIENT.idempotencyKey("early");
+    try (Connection connection = context.getBean(DataSource.class).getConnection()) {
+      connection.setAutoCommit(false);
+      Postgres.update(connection, "INSERT INTO purchase VALUES (1, 7)");
+      assertEquals("committing", early.commit("shop-db", connection, options, List.of(debit(7))).state());
+      Postgres.update(connection, "INSERT INTO purchase VALUES (2, 7)");
+      assertThrows(ReplayedException.class, () -> early.commit("shop-db", connection, options, List.of(debit(7))));
+    } finally {
+      early.close();
+    }
+    audit("7");
+  }
+
+  @Test
   void deferredConstraintFailsBeforeTheSubmission() throws Exception {
     assertThrows(DataIntegrityViolationException.class, () -> checkout.run(() -> {
       context.getBean(JdbcTemplate.class).update("INSERT INTO purchase VALUES (1, 1, 'same'), (2, 2, 'same')");

@@ -16,9 +16,12 @@ import io.github.assenttx.Operation;
 import io.github.assenttx.Transaction;
 import io.github.assenttx.TxOptions;
 import io.github.assenttx.spring.LocalCommits;
+import java.io.BufferedReader;
 import java.io.IOException;
 import java.net.InetSocketAddress;
+import java.nio.file.Path;
 import java.sql.Connection;
+import java.sql.DriverManager;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.List;
@@ -33,6 +36,7 @@ import java.util.concurrent.Future;
 import java.util.logging.Level;
 import java.util.logging.LogRecord;
 import java.util.logging.Logger;
+import java.util.stream.Collectors;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
@@ -135,6 +139,34 @@ class ReturnEarlyTest {
       logger.setFilter(null);
     }
     assertThrows(LocalCommitLostException.class, this::order);
+  }
+
+  /** Places an order with the node in its argument, and ends without closing its client. */
+  static final class Program {
+    public static void main(String[] arguments) throws SQLException {
+      Runtime.getRuntime().addShutdownHook(new Thread(() -> System.out.println("shutting down")));
+      try (Connection connection = DriverManager.getConnection(Postgres.fromVariable("ASSENT_TEST_DSN").jdbcUrl())) {
+        connection.setAutoCommit(false);
+        Assent.builder().endpoints(arguments[0]).returnEarly(true).build().commit("shop-db", connection, PATIENT, PAYMENT);
+      }
+    }
+  }
+
+  @Test
+  void programThatEndsWaitsForTheCheckAndReportsALostCommit() throws Exception {
+    String java = Path.of(System.getProperty("java.home"), "bin", "java").toString();
+    Process program = new ProcessBuilder(java, "-XX:TieredStopAtLevel=1", "-cp", System.getProperty("java.class.path"),
+        Program.class.getName(), url).redirectErrorStream(true).start();
+    try (BufferedReader output = program.inputReader()) {
+      assertTrue(output.lines().anyMatch("shutting down"::equals));
+      Await.equal(1, requested::size);
+      outcome.complete("aborted");
+      String rest = output.lines().collect(Collectors.joining("\n"));
+      assertTrue(rest.contains("a local commit is lost: " + requested.iterator().next()), rest);
+      assertEquals(0, program.waitFor());
+    } finally {
+      program.destroyForcibly();
+    }
   }
 
   @Test
