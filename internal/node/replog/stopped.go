@@ -86,7 +86,9 @@ func (s *Stopped) openDatabase() (err error) {
 		return err
 	}
 	dir := vfs.Default.PathJoin(s.dir, dbName)
-	if _, err := checkDatabaseFiles(vfs.Default, dir, d.nonce); err != nil {
+	if _, err := checkDatabaseFiles(vfs.Default, dir, d.nonce); oserror.IsNotExist(err) {
+		return damaged(s.dir, "%v", err)
+	} else if err != nil {
 		return err
 	}
 	d.db, err = pebble.Open(dir, &pebble.Options{
@@ -135,6 +137,7 @@ type StoredGroup struct {
 	// Entries are the commands that follow the snapshot. The last of them may never have been committed.
 	Entries []Entry
 
+	dir      string
 	snaps    *snapStore
 	snapshot raft.SnapshotMeta // zero if there is none
 	terms    []uint64          // of all entries that follow the snapshot
@@ -142,7 +145,8 @@ type StoredGroup struct {
 
 // Group reads and verifies the log of a shard.
 func (s *Stopped) Group(shard uint32) (*StoredGroup, error) {
-	g := &StoredGroup{snaps: &snapStore{disk: vfs.Default, dir: vfs.Default.PathJoin(s.dir, snapshotsDir, strconv.Itoa(int(shard)))}}
+	snaps := &snapStore{disk: vfs.Default, dir: vfs.Default.PathJoin(s.dir, snapshotsDir, strconv.Itoa(int(shard)))}
+	g := &StoredGroup{dir: s.dir, snaps: snaps}
 	err := g.read(s.db, binary.BigEndian.AppendUint32(nil, shard))
 	if mark := s.floor[shard]; err == nil && (g.LastIndex < mark.last || g.Term < mark.term) {
 		err = fmt.Errorf("the log ends at entry %d, term %d, but was once durable up to entry %d, term %d",
@@ -214,10 +218,13 @@ func (g *StoredGroup) setMembers(c raft.Configuration, index uint64) {
 	}
 }
 
-// OpenSnapshot returns the contents of the snapshot, or nil if there is none. The reader verifies checksums.
+// OpenSnapshot verifies the snapshot and returns its contents, or nil if there is none.
 func (g *StoredGroup) OpenSnapshot() (io.ReadCloser, error) {
 	if g.snapshot.ID == "" {
 		return nil, nil
+	}
+	if err := g.snaps.recover(); err != nil {
+		return nil, rejectDir(g.dir, ErrDamaged, stoppedDamagedHint, "%v", err)
 	}
 	_, r, err := g.snaps.Open(g.snapshot.ID)
 	return r, err
