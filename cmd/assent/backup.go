@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -180,6 +181,7 @@ type shardBackup struct {
 	Unregistered []string  `json:"unregistered,omitempty"` // in shard 0: services that it lacks, although others need them
 
 	reservations []txn.Reservation // places in the order queues of other shards, which a restore rebuilds
+	usedVersions txn.UsedVersions
 }
 
 // readBackup reads an entire backup and verifies that every shard in it can be restored. If the error wraps
@@ -224,6 +226,7 @@ func readBackup(from io.Reader) (backup.Header, []shardBackup, error) {
 func summarize(shard uint32, bytes int64, st *txn.State) shardBackup {
 	s := shardBackup{
 		Shard: shard, Bytes: bytes, Services: len(st.Services()), Open: st.Live(), Hazards: st.Hazards(), reservations: st.ForeignReservations(),
+		usedVersions: st.UsedVersions(),
 	}
 	for _, id := range st.LiveIDs() {
 		t := st.Get(id)
@@ -370,8 +373,10 @@ func (c *restoreCmd) Run(std *streams) error {
 	if count != head.Shards {
 		change.OldShards = head.Shards
 	}
+	change.UsedVersions = txn.UsedVersions{}
 	for i := range shards {
 		change.Reservations = append(change.Reservations, shards[i].reservations...)
+		maps.Copy(change.UsedVersions, shards[i].usedVersions)
 	}
 	if _, err := hex.Decode(change.Cluster[:], []byte(head.Cluster)); err != nil {
 		return err

@@ -137,12 +137,11 @@ func (s *State) OpenBelow(service string, version uint64) bool {
 		return false
 	}
 	return slices.ContainsFunc(s.LiveIDs(), func(id txnid.ID) bool {
-		return s.txns[id].anyBranch(func(b *Branch) bool {
-			below := b.Service == service && b.Version < version
-			return below && b.Unfinished() && (b.Act == nil || b.undoable())
-		})
+		return s.txns[id].anyBranch(func(b *Branch) bool { return b.Service == service && b.Version < version && b.needsItsLocks() })
 	})
 }
+
+func (b *Branch) needsItsLocks() bool { return b.Unfinished() && (b.Act == nil || b.undoable()) }
 
 // AppendFence appends a FENCE command, after which this shard rejects lower versions of the declarations.
 func AppendFence(dst []byte, service string, generation, version uint64) []byte {
@@ -180,9 +179,49 @@ func (s *State) serveVersion(service string, generation, version uint64) *served
 	return v
 }
 
+// A UsedVersion is a version of a service's declarations from which an open transaction may have derived locks.
+type UsedVersion struct {
+	Service             string
+	Generation, Version uint64
+}
+
+// UsedVersions is a set of versions. A nil set is unknown, and may include any.
+type UsedVersions map[UsedVersion]struct{}
+
+// UsedVersions returns the version with which each open branch began, and the latest that its later steps may have used.
+func (s *State) UsedVersions() UsedVersions {
+	used := UsedVersions{}
+	for _, t := range s.txns { // order does not matter: the result is a set
+		for i := range t.Branches {
+			b := &t.Branches[i]
+			if !b.needsItsLocks() {
+				continue
+			}
+			used[UsedVersion{b.Service, b.Generation, b.Version}] = struct{}{}
+			if v := s.served[b.Service]; v != nil && v.version > b.Version {
+				used[UsedVersion{b.Service, b.Generation, v.version}] = struct{}{}
+			}
+		}
+	}
+	return used
+}
+
+// areKnownTo reports whether a service's current and retired declarations include all of its versions in the set.
+func (used UsedVersions) areKnownTo(v *Service) bool {
+	for u := range used { // order does not matter: any match has the same result
+		if u.Service == v.Name && (u.Generation != v.Generation || u.Version < v.SettledVersion || u.Version > v.Version) {
+			return false
+		}
+	}
+	return used != nil
+}
+
 // restartVersions prepares a restored shard's versions. The other shards of a backup may know versions that its
 // registry does not, so the registry skips ahead of them, and has all shards fenced again.
-func (s *State) restartVersions() {
+//
+// An unknown declaration keeps agents that have just started from running any operation until the backup's transactions
+// have ended, even those that wait for such an agent. So it is retired only if a transaction may really have used one.
+func (s *State) restartVersions(used UsedVersions) {
 	for _, v := range s.served { // order does not matter: services are independent
 		v.version = 0
 	}
@@ -190,7 +229,9 @@ func (s *State) restartVersions() {
 		if old.Version > 0 {
 			v := *old
 			v.Version += lostGenerations
-			s.retireUnknown(&v)
+			if !used.areKnownTo(old) {
+				s.retireUnknown(&v)
+			}
 			s.storeService(&v)
 		}
 	}

@@ -22,6 +22,8 @@ type Reincarnation struct {
 	Hold bool
 	// Reservations are the results of State.ForeignReservations for all shards of the backup.
 	Reservations []Reservation
+	// UsedVersions is the union of State.UsedVersions for all shards of the backup.
+	UsedVersions UsedVersions
 	// OldShards, for the audit trail, is the backup's number of shards if Reshard has changed it, and otherwise 0.
 	OldShards uint32
 }
@@ -69,7 +71,7 @@ func (s *State) Reincarnate(c Reincarnation) error {
 	}
 	s.incarnation = c.Incarnation
 	s.rebuildQueues(c.Reservations)
-	s.restartVersions()
+	s.restartVersions(c.UsedVersions)
 	if s.shard == 0 {
 		s.lastGeneration += lostGenerations
 	}

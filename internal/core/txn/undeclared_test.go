@@ -17,7 +17,7 @@ func TestUndeclaredTransactionsStayVisibleUntilSettled(t *testing.T) {
 	if withEntry(t, s, settle(s), declaring("third")); undeclared(s) {
 		t.Errorf("after settling, retired = %q, want no empty one", s.Service("bank").Retired)
 	}
-	if s.restartVersions(); !undeclared(s) {
+	if s.restartVersions(nil); !undeclared(s) {
 		t.Error("after a restore, nothing shows that other shards may know later declarations")
 	}
 
@@ -27,5 +27,34 @@ func TestUndeclaredTransactionsStayVisibleUntilSettled(t *testing.T) {
 	}
 	if withEntry(t, s, AppendLevel(nil, LevelUndeclared)); !undeclared(s) {
 		t.Error("a change that was pending during the upgrade has no empty declaration")
+	}
+}
+
+// The registry of a backup is at version 2, and has dropped version 1. Another shard has an open transaction.
+func TestRestoreRetiresOnlyDeclarationsThatTheRegistryLacks(t *testing.T) {
+	declaring := func(text string) []byte { return bankAt("a", func(v *Service) { v.Operations = []byte(text) }) }
+	for name, c := range map[string]struct {
+		generation, version, fenced uint64
+		unknown                     bool
+	}{
+		"the same version":          {1, 2, 2, false},
+		"a version that is dropped": {1, 1, 2, true},
+		"a later version":           {1, 3, 3, true},
+		"possibly in a later step":  {1, 2, 3, true},
+		"a later registration":      {2, 2, 2, true},
+	} {
+		registry := withEntry(t, New(0, 1), AppendLevel(nil, LevelUndeclared), declaring("first"), declaring("second"))
+		withEntry(t, registry, AppendSettleVersion(nil, "bank", 1, 2))
+		begin := beginOf(testID(1), []string{"bank"})
+		begin.Branches[0].Generation, begin.Branches[0].Version = c.generation, c.version
+		other := withEntry(t, New(0, 1), AppendLevel(nil, LevelUndeclared), declaring("first"))
+		other.serve("bank", c.generation)
+		if withEntry(t, other, AppendBegin(nil, begin), AppendFence(nil, "bank", c.generation, c.fenced)); other.Live() != 1 {
+			t.Fatalf("%s: the transaction has not begun", name)
+		}
+		registry.restartVersions(other.UsedVersions())
+		if v := registry.Service("bank"); hasDeclaration(v.Retired, nil) != c.unknown || v.Settled() {
+			t.Errorf("%s: retired = %q, settled = %t", name, v.Retired, v.Settled())
+		}
 	}
 }
