@@ -153,8 +153,8 @@ func (c *backupCmd) salvageShards(ctx context.Context, survivors []survivor) ([]
 		}
 		shards[i] = s
 		// A node keeps the log of a shard that was moved away, and is not always told of the move.
-		if registry := shards[0].State; i > 0 && registry != nil && registry.Placement(uint32(i)) != nil {
-			s.members = slices.DeleteFunc(s.members, func(m string) bool { return !slices.Contains(registry.Placement(uint32(i)), m) })
+		if voters := shards[0].Placement[uint32(i)]; i > 0 && voters != nil {
+			s.members = slices.DeleteFunc(s.members, func(m string) bool { return !slices.Contains(voters, m) })
 		}
 		switch {
 		case s.LastMs == 0:
@@ -243,7 +243,7 @@ func writeSalvaged(to io.Writer, head backup.Header, shards []salvagedShard) err
 	oldestMs := uint64(math.MaxInt64)
 	for _, s := range shards {
 		oldestMs = min(oldestMs, s.LastMs)
-		head.Authenticated = head.Authenticated || s.State.KnowsIdentities()
+		head.Authenticated = head.Authenticated || s.KnowsIdentities
 		if node := s.from.Identity().Node; !slices.Contains(head.Survivors, node) {
 			head.Survivors = append(head.Survivors, node)
 		}

@@ -14,6 +14,10 @@ type Shard struct {
 	Tail  []txn.LogEntry
 	// LastMs is the time of the last entry, in Unix ms. It is 0 if the replica never got one from a leader.
 	LastMs uint64
+	// KnowsIdentities is true if the state or the tail records a request of an authenticated caller.
+	KnowsIdentities bool
+	// Placement has the voters that shard 0 wants for each shard, after its tail. That tail can be long in an idle cluster.
+	Placement map[uint32][]string
 }
 
 // Split divides a log where the proof that it was committed ends. The entries follow the snapshot, and those up to
@@ -29,7 +33,7 @@ func Split(snapshot func() (*txn.State, error), entries []txn.LogEntry, committe
 	if err := replay(st, entries, p.observe); err != nil {
 		return Shard{}, err
 	}
-	s := Shard{State: st, LastMs: st.NowMs()}
+	s := Shard{State: st, LastMs: st.NowMs(), KnowsIdentities: st.KnowsIdentities(), Placement: st.Placements()}
 	tail := slices.IndexFunc(entries, func(e txn.LogEntry) bool { return e.Index > p.committed })
 	if tail < 0 {
 		return s, nil

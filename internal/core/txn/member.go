@@ -82,6 +82,9 @@ func (s *State) Member(id string) *Member { return s.members[id] }
 // not modify the result.
 func (s *State) Placement(shard uint32) []string { return s.placement[shard] }
 
+// Placements returns Placement for every shard that has one. The caller must not change the result.
+func (s *State) Placements() map[uint32][]string { return s.placement }
+
 // Replicas returns the desired number of voters per shard, or 0 if it was never set.
 func (s *State) Replicas() uint32 { return s.replicas }
 
