@@ -62,6 +62,7 @@ func TestPostgreSQLGuards(t *testing.T) {
 		})
 	})
 	t.Run("identity", e.rejectsWithoutIdentity)
+	t.Run("truncated", e.servesTruncatedTables)
 	for table, key := range map[string]string{"assent_outcome": "txn, branch", "assent_watermark": "shards, shard"} {
 		t.Run("key of "+table, func(t *testing.T) {
 			repair := `ALTER TABLE ` + table + ` ADD PRIMARY KEY (` + key + `)`
@@ -108,6 +109,7 @@ func TestMySQLGuards(t *testing.T) {
 		e.waits(t, waiting, set(semiSync+"enabled = ON"), set(semiSync+"enabled = OFF"))
 	})
 	t.Run("identity", e.rejectsWithoutIdentity)
+	t.Run("truncated", e.servesTruncatedTables)
 	t.Run("key", func(t *testing.T) {
 		f := e.newFixture(t)
 		exec(t, f.agentDB, `ALTER TABLE assent_outcome DROP PRIMARY KEY`)
@@ -210,8 +212,38 @@ func (e *engine) rejectsIncomplete(t *testing.T, begin, end func(*fixture)) {
 
 // rejectsWithoutIdentity is a restore that has created the keys before the rows.
 func (e *engine) rejectsWithoutIdentity(t *testing.T) {
-	e.rejectsIncomplete(t,
-		inBoth(`UPDATE assent_watermark SET shard = 1 WHERE shards = -3`), inBoth(`UPDATE assent_watermark SET shard = 0 WHERE shards = -3`))
+	like := map[string]string{"postgres": "(LIKE loaded INCLUDING ALL)", "mysql": "LIKE loaded"}[e.kind]
+	e.rejectsIncomplete(t, func(f *fixture) {
+		if e.kind == "mysql" { // it records a table's creation in whole seconds
+			created := value(t, e.admin, `SELECT now()`)
+			eventually(t, "the next second has begun", func() bool { return value(t, e.admin, `SELECT now()`) != created })
+		}
+		inBoth(`ALTER TABLE assent_watermark RENAME TO loaded`)(f)
+		inBoth(`CREATE TABLE assent_watermark ` + like)(f)
+	}, func(f *fixture) {
+		inBoth(`DROP TABLE assent_watermark`)(f)
+		inBoth(`ALTER TABLE loaded RENAME TO assent_watermark`)(f)
+	})
+}
+
+// servesTruncatedTables is a test suite that empties every table between its tests. Marks have always needed the identity.
+func (e *engine) servesTruncatedTables(t *testing.T) {
+	f := e.newFixture(t)
+	for _, table := range []string{"assent_outcome", "assent_watermark", "assent_cluster"} {
+		inBoth(`TRUNCATE TABLE ` + table)(f)
+	}
+	completes := []string{ // these leave no branch prepared, which would now block the next one
+		"one phase", "commit", "rollback", "status", "listing", "one phase in a group", "confirm in a group", "handler's commit", "undo",
+	}
+	for _, p := range e.pathsThat(func(p path) bool { return slices.Contains(completes, p.name) }) {
+		f.wantResponse(p, p.arrange(f))
+	}
+	if got, err := check(f, f.branch("write"))(t.Context()); !strings.Contains(fmt.Sprint(participant.Diagnose(err)), "TABLES_INCOMPLETE") {
+		t.Errorf("check: response = %s, %v; want TABLES_INCOMPLETE", got, err)
+	}
+	if got, err := evidenceOfMark(f)(t.Context()); err == nil {
+		t.Errorf("evidence: responded with %s", got)
+	}
 }
 
 func inBoth(statement string) func(*fixture) {

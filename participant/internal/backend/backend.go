@@ -48,6 +48,7 @@ type Backend struct {
 	Actions      bool   // Table is that of actions
 	FirstScope   int64  // see scope.go
 	Identity     string // of the data
+	Creation     string // what Dialect.ReadCreation selected at startup
 	Forget       fence.Forgetter
 	Incarnations fence.Incarnations
 
@@ -92,6 +93,11 @@ func (b *Backend) Open(ctx context.Context, withActions bool) (err error) {
 	if b.Identity, err = fence.InitIdentity(ctx, b.storeIdentity); err != nil {
 		return err
 	}
+	if b.Dialect.ReadCreation != "" {
+		if err := b.Pool.QueryRowContext(ctx, b.Dialect.ReadCreation).Scan(&b.Creation); err != nil {
+			return fmt.Errorf("look up assent_watermark: %w", err)
+		}
+	}
 	if err := b.Write(ctx, "record the service in its database", b.Queries.InsertForgotten, store.ServiceRows, b.FirstScope, b.Service); err != nil {
 		return err
 	}
@@ -122,7 +128,7 @@ func (b *Backend) ActionTable(dialect store.Dialect, driver func(Plain) Driver) 
 	a.Driver = driver(Plain{a})
 	a.DB = b.DB.WithDialect(dialect)
 	a.Table, a.Actions = store.ActionTable, true
-	a.Identity = b.Identity
+	a.Identity, a.Creation = b.Identity, b.Creation
 	a.FirstScope += actionScopeOffset
 	for _, query := range a.Queries.All() {
 		*query = strings.ReplaceAll(*query, store.OutcomeTable, store.ActionTable)

@@ -68,7 +68,8 @@ func (d driver) GroupClosing(lowest map[protocol.Home]string) (statements []agen
 		guard := appendQuery(nil, failIf(store.IsBelowWatermark), h.Shards, h.Shard, d.B.ShardScope(h), id)
 		statements = append(statements, agentlink.Statement{SQL: string(guard)})
 	}
-	return append(statements, agentlink.Statement{SQL: failIf(readOnlyCondition + ` OR ` + notSyncingCondition + ` OR ` + d.server.guards.incomplete)})
+	unfit := readOnlyCondition + ` OR ` + notSyncingCondition + ` OR ` + d.server.guards.current().incomplete
+	return append(statements, agentlink.Statement{SQL: failIf(unfit)})
 }
 
 var errOwnOnMariaDB = fmt.Errorf("own branches on MariaDB, which can confirm a commit from another session without making it: %w", errors.ErrUnsupported)

@@ -28,7 +28,7 @@ func (d driver) confirmMarks(ctx context.Context, _ agentlink.Query, transaction
 	}
 	query[len(query)-1] = ')'
 
-	t, err := d.server.Begin(ctx, sql.LevelReadCommitted, d.B.MinIdle, "")
+	t, err := d.server.begin(ctx, sql.LevelReadCommitted, d.B.MinIdle, "", d.server.guards.forCheck())
 	if err != nil {
 		return nil, err
 	}

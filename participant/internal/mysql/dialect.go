@@ -30,6 +30,7 @@ func Dialect() store.Dialect {
 		ErrStandby:    ErrReadOnly,
 		Inbox:         inbox,
 		ReadRun:       readRun,
+		ReadCreation:  readCreation,
 	}
 }
 

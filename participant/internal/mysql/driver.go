@@ -32,13 +32,13 @@ func connect(ctx context.Context, b *backend.Backend) (driver, error) {
 	if err != nil {
 		return driver{}, err
 	}
-	b.DB.Begin = server.beginner(guards{}) // until useServer
+	b.DB.Begin = server.beginner(noGuards) // until useServer
 	return driver{backend.Plain{B: b}, server}, nil
 }
 
-func (m *Server) beginner(g guards) localtx.BeginFunc {
+func (m *Server) beginner(current func() guards) localtx.BeginFunc {
 	return func(ctx context.Context, level sql.IsolationLevel, idle time.Duration) (*localtx.Tx, error) {
-		t, err := m.begin(ctx, level, idle, "", g)
+		t, err := m.begin(ctx, level, idle, "", current())
 		if err != nil {
 			return nil, err
 		}
@@ -80,8 +80,8 @@ func (d driver) Start(ctx context.Context) error {
 
 // useServer is the last step of Start.
 func (d driver) useServer(ctx context.Context) error {
-	d.server.guards = guardsOf(d.B.Identity)
-	d.B.DB.Begin = d.server.beginner(d.server.guards)
+	d.server.guards.start(d.B.Identity, d.B.Creation)
+	d.B.DB.Begin = d.server.beginner(d.server.guards.current)
 	if err := d.checkSameServer(ctx); err != nil {
 		return err
 	}

@@ -3,11 +3,13 @@ package mysql
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"github.com/assent-tx/assent/participant/internal/store"
 )
@@ -19,12 +21,42 @@ import (
 type guards struct {
 	syncs      bool   // the server must sync its logs at every commit
 	incomplete string // an SQL condition: a dump is still loading; see store.ErrIncomplete
+	ofCheck    bool   // tables that were only emptied count as incomplete too
 }
 
-func guardsOf(identity string) guards {
-	const query = `NOT EXISTS (SELECT 1 FROM assent_watermark WHERE shards = ? AND shard = 0 AND forgotten = ?)`
-	return guards{syncs: true, incomplete: string(appendQuery(nil, query, store.IdentityRow, identity))}
+const readCreation = `SELECT coalesce(max(UNIX_TIMESTAMP(create_time)), 0) FROM information_schema.tables
+	WHERE table_schema = DATABASE() AND table_name = 'assent_watermark'`
+
+// participantGuards has the guards of a participant that has started. Reading a table's creation time is too slow for
+// every transaction, so checkComplete does that once the identity is missing.
+type participantGuards struct {
+	strict, lenient guards
+	creation        string      // what readCreation selected at startup
+	emptied         atomic.Bool // assent_watermark has lost the identity without being created again
 }
+
+func (p *participantGuards) start(identity, creation string) {
+	const stored = `(SELECT 1 FROM assent_watermark WHERE shards = ? AND shard = 0 AND forgotten `
+	p.strict = guards{syncs: true, incomplete: string(appendQuery(nil, `NOT EXISTS `+stored+`= ?)`, store.IdentityRow, identity))}
+	p.lenient = guards{syncs: true, incomplete: string(appendQuery(nil, `EXISTS `+stored+`<> ?)`, store.IdentityRow, identity))}
+	p.creation = creation
+}
+
+// current returns the guards of branches and actions.
+func (p *participantGuards) current() guards {
+	if p.emptied.Load() {
+		return p.lenient
+	}
+	return p.strict
+}
+
+func (p *participantGuards) forCheck() guards {
+	g := p.strict
+	g.ofCheck = true
+	return g
+}
+
+func noGuards() guards { return guards{} }
 
 // completeQuery fails with subqueryRows while the tables are incomplete. It must run outside of a transaction, where it
 // takes neither a lock nor the transaction's snapshot.
@@ -47,15 +79,34 @@ func (m *Server) unfitCondition(g guards, xa bool, expected logging) string {
 }
 
 func (d driver) CheckComplete(ctx context.Context, q store.Querier) error {
-	return d.server.checkComplete(ctx, q)
+	return d.server.checkComplete(ctx, q, d.server.guards.current())
 }
 
-func (m *Server) checkComplete(ctx context.Context, q store.Querier) error {
-	if m.guards.incomplete == "" {
+// checkComplete switches to the lenient guards if the tables were only emptied.
+func (m *Server) checkComplete(ctx context.Context, q store.Querier, g guards) error {
+	if err := g.checkComplete(ctx, q); g.ofCheck || !errors.Is(err, store.ErrIncomplete) {
+		return err
+	}
+	var creation string
+	if err := q.QueryRowContext(ctx, readCreation).Scan(&creation); err != nil {
+		return err
+	}
+	if creation != m.guards.creation {
+		return store.ErrIncomplete
+	}
+	if err := m.guards.lenient.checkComplete(ctx, q); err != nil {
+		return err
+	}
+	m.guards.emptied.Store(true)
+	return nil
+}
+
+func (g guards) checkComplete(ctx context.Context, q store.Querier) error {
+	if g.incomplete == "" {
 		return nil
 	}
 	var incomplete bool
-	if err := q.QueryRowContext(ctx, `SELECT `+m.guards.incomplete).Scan(&incomplete); err != nil || !incomplete {
+	if err := q.QueryRowContext(ctx, `SELECT `+g.incomplete).Scan(&incomplete); err != nil || !incomplete {
 		return err
 	}
 	return store.ErrIncomplete

@@ -59,7 +59,7 @@ func (t *Tx) started(ctx context.Context, err error) error {
 		return store.ErrBranchBusy
 	case IsError(err, subqueryRows):
 		t.state = txUncertain // the next connection may reach the primary
-		return t.server.recheck(ctx, t.conn)
+		return t.server.recheck(ctx, t.conn, t.guards)
 	}
 	return err
 }
@@ -92,7 +92,7 @@ func (t *Tx) concludeJoined(ctx context.Context, next txState, statements []stri
 		t.state = txUncertain
 	}
 	if IsError(err, subqueryRows) {
-		return t.server.recheck(ctx, t.conn)
+		return t.server.recheck(ctx, t.conn, t.guards)
 	}
 	return err
 }

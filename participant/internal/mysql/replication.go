@@ -79,7 +79,7 @@ func (d *xaDriver) Confirm(ctx context.Context, c *backend.Call, state string) e
 // the branch is not prepared. One local transaction does all this, so that it happens on one server.
 func (d *xaDriver) confirmPrepared(ctx context.Context, c *backend.Call) (r *store.Row, err error) {
 	r = new(store.Row)
-	err = d.readUncommitted(ctx, d.server.guards, func(tx *sql.Tx) error {
+	err = d.readUncommitted(ctx, d.server.guards.current, func(tx *sql.Tx) error {
 		list, err := d.txs.Recover(ctx, tx)
 		if err != nil || !contains(list, c) {
 			return d.explainRecover(err)

@@ -28,7 +28,7 @@ type Server struct {
 	MariaDB      bool
 	version      []int             // major, minor, patch
 	Variables    map[string]string // those that readVariables selects, as they were at startup
-	guards       guards            // set once the participant has started
+	guards       participantGuards // set once the participant has started
 	OtherEngines bool              // the database had tables of other engines than InnoDB at startup
 
 	// reserved holds a connection that is not in any transaction, or nil after it broke. Callers that are
@@ -140,7 +140,7 @@ func checkSyncing(flushLog string, binlog bool, syncBinlog string) error {
 }
 
 // recheck returns the reason why a guard has rejected the server. It is never nil.
-func (m *Server) recheck(ctx context.Context, conn *sql.Conn) error {
+func (m *Server) recheck(ctx context.Context, conn *sql.Conn, g guards) error {
 	var readOnly bool
 	var current logging
 	var flushLog, syncBinlog string
@@ -156,7 +156,7 @@ func (m *Server) recheck(ctx context.Context, conn *sql.Conn) error {
 	if err := checkSyncing(flushLog, current.binlog, syncBinlog); err != nil {
 		return protocol.Unavailable(err)
 	}
-	if err := m.checkComplete(ctx, conn); err != nil {
+	if err := m.checkComplete(ctx, conn, g); err != nil {
 		return err
 	}
 	return fmt.Errorf("%w: the server's settings have just changed", protocol.ErrOverloaded)

@@ -26,6 +26,7 @@ type Tx struct {
 	conn    *sql.Conn
 	done    func() // from pool.Acquire
 	server  *Server
+	guards  guards
 	lock    string  // the name of the user-level lock
 	restore string  // the statement that restores the session
 	unfit   string  // see unfitCondition
@@ -52,7 +53,7 @@ const (
 // outlives ctx. Unless Begin fails, the caller must call End. If the result has a pending start, the caller must
 // send that before any other statement.
 func (m *Server) Begin(ctx context.Context, level sql.IsolationLevel, idle time.Duration, xid string) (*Tx, error) {
-	return m.begin(ctx, level, idle, xid, m.guards)
+	return m.begin(ctx, level, idle, xid, m.guards.current())
 }
 
 func (m *Server) begin(ctx context.Context, level sql.IsolationLevel, idle time.Duration, xid string, g guards) (*Tx, error) {
@@ -60,7 +61,7 @@ func (m *Server) begin(ctx context.Context, level sql.IsolationLevel, idle time.
 	if err != nil {
 		return nil, err
 	}
-	t := &Tx{conn: conn, done: done, server: m, lock: "assent:" + rand.Text(), logging: *m.logging.Load()}
+	t := &Tx{conn: conn, done: done, server: m, guards: g, lock: "assent:" + rand.Text(), logging: *m.logging.Load()}
 	t.unfit = m.unfitCondition(g, xid != "", t.logging)
 	var set string
 	set, t.restore = m.sessionSettings(t.lock, level, idle, xid != "", t.unfit)
@@ -80,7 +81,7 @@ func (m *Server) begin(ctx context.Context, level sql.IsolationLevel, idle time.
 	}
 	if err != nil {
 		if IsError(err, subqueryRows) {
-			err = m.recheck(ctx, conn)
+			err = m.recheck(ctx, conn, g)
 		}
 		pool.Discard(conn)
 		done()

@@ -130,8 +130,8 @@ func (d *xaDriver) Repeat(ctx context.Context, c *backend.Call, prepare func() (
 }
 
 // readUncommitted runs f in a transaction that sees the rows of active and prepared branches.
-func (d *xaDriver) readUncommitted(ctx context.Context, g guards, f func(*sql.Tx) error) error {
-	policy := localtx.Policy{Options: &sql.TxOptions{Isolation: sql.LevelReadUncommitted}, MaxAttempts: 1, Begin: d.server.beginner(g)}
+func (d *xaDriver) readUncommitted(ctx context.Context, current func() guards, f func(*sql.Tx) error) error {
+	policy := localtx.Policy{Options: &sql.TxOptions{Isolation: sql.LevelReadUncommitted}, MaxAttempts: 1, Begin: d.server.beginner(current)}
 	return d.B.DB.Transact(ctx, policy, func(tx *sql.Tx) (bool, error) { return true, f(tx) })
 }
 
@@ -200,7 +200,7 @@ func (d *xaDriver) InDoubt(ctx context.Context, after protocol.BranchKey, limit 
 	if len(list) == 0 {
 		return d.B.WithReservations(ctx, nil, after, limit)
 	}
-	err = d.readUncommitted(ctx, guards{}, func(tx *sql.Tx) error {
+	err = d.readUncommitted(ctx, noGuards, func(tx *sql.Tx) error {
 		for i := range list {
 			b := &list[i]
 			switch err := tx.QueryRowContext(ctx, `SELECT updated_ms FROM assent_outcome WHERE txn = ? AND branch = ?`, b.Transaction, b.Branch).Scan(&b.SinceMs); {

@@ -160,7 +160,7 @@ func (d *xaDriver) detach(ctx context.Context, c *backend.Call) error {
 
 // owner has no guards, so that a prepared branch can free its locks whatever the server's settings are.
 func (d *xaDriver) owner(ctx context.Context, c *backend.Call) (o rowOwner, err error) {
-	err = d.readUncommitted(ctx, guards{}, func(tx *sql.Tx) (err error) {
+	err = d.readUncommitted(ctx, noGuards, func(tx *sql.Tx) (err error) {
 		o, err = readOwner(ctx, tx, c.BranchKey)
 		return err
 	})

@@ -37,7 +37,7 @@ func newScript(b *backend.Backend) (s agentlink.Script) {
 	if probe != "" {
 		s.Settle.SQL = "WITH " + probe + " "
 	}
-	s.Settle.SQL += "SELECT 1 / (" + guard + ")::int, " + ownRole + ", " + guards(b.Identity)
+	s.Settle.SQL += "SELECT 1 / (" + guard + ")::int, " + ownRole + ", " + guards(b)
 	return s
 }
 
@@ -93,7 +93,7 @@ func (d driver) GroupClosing(lowest map[protocol.Home]string) (statements []agen
 	for h, id := range lowest { // in any order: all must succeed
 		statements = append(statements, bind(groupGuard, int64(h.Shards), int64(h.Shard), d.B.ShardScope(h), id))
 	}
-	return append(statements, agentlink.Statement{SQL: `SELECT ` + guards(d.B.Identity)})
+	return append(statements, agentlink.Statement{SQL: `SELECT ` + guards(d.B)})
 }
 
 func (d driver) bindInsert(query string, c *backend.Call) agentlink.Statement {

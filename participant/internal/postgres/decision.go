@@ -14,7 +14,7 @@ import (
 )
 
 func (d driver) DecisionTable() backend.DecisionTable {
-	complete := completeGuard(d.B.Identity, append([]string{"assent_local.decision"}, ownTables...)...)
+	complete := completeGuard(hasIdentity(d.B), append([]string{"assent_local.decision"}, ownTables...)...)
 	opening := bind(planOnce + ", " + complete)
 	confirm := func(ctx context.Context, query agentlink.Query, transactions []string) (backend.Marks, error) {
 		return marksIn(query(ctx, opening, bind(readMarks, strings.Join(transactions, ","))))

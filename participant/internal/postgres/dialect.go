@@ -27,6 +27,7 @@ func Dialect() store.Dialect {
 		TxOpen:        txOpen,
 		LimitIdle:     limitIdle,
 		Probe:         failIfMadeReadOnly + ", " + keepDurable,
+		ReadCreation:  `SELECT ` + creation,
 		Standby:       `SELECT ` + readOnlyCondition,
 		IsStandby:     func(err error) bool { return SQLState(err) == ReadOnlyTransaction },
 		ErrStandby:    ErrStandby,

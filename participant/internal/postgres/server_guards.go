@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 	"github.com/assent-tx/assent/participant/internal/store"
 )
@@ -41,28 +42,41 @@ var ownTables = slices.Sorted(maps.Keys(store.PrimaryKeys))
 // isKey is an SQL condition on pg_index.
 const isKey = `indisunique AND indisvalid`
 
-// completeGuard returns an expression that fails if the identity is missing, or if one of the tables exists without its key.
-func completeGuard(identity string, tables ...string) string {
+// creation is the expression behind Dialect.ReadCreation.
+const creation = `to_regclass('assent_watermark')::oid::text`
+
+// hasIdentity returns an SQL condition that is NULL if the identity is missing.
+func hasIdentity(b *backend.Backend) string {
+	return inlineArgs(`(SELECT forgotten = ? FROM assent_watermark WHERE shards = ? AND shard = 0)`, b.Identity, store.IdentityRow)
+}
+
+// branchesGuard is the completeGuard for branches and actions, which accepts tables that were only emptied.
+func branchesGuard(b *backend.Backend) string {
+	return completeGuard(`coalesce(`+hasIdentity(b)+`, `+inlineArgs(creation+` = ?`, b.Creation)+`)`, ownTables...)
+}
+
+// completeGuard returns an expression that fails unless the condition loaded holds, and each existing table has its key.
+func completeGuard(loaded string, tables ...string) string {
 	oids := `to_regclass('` + strings.Join(tables, `'), to_regclass('`) + `')`
 	return `CASE WHEN (SELECT count(DISTINCT indrelid) FROM pg_index WHERE indrelid = ANY (ARRAY[` + oids + `]::oid[]) AND ` + isKey + `)
 			< num_nonnulls(` + oids + `)
-		OR (SELECT forgotten FROM assent_watermark WHERE ` + inlineArgs(`shards = ? AND shard = 0) IS DISTINCT FROM ?`, store.IdentityRow, identity) + `
+		OR ` + loaded + ` IS NOT TRUE
 		THEN current_setting('` + tablesAreIncomplete + `') END`
 }
 
 // guards returns the select list that every transaction with a response must evaluate.
-func guards(identity string) string {
-	return completeGuard(identity, ownTables...) + ", " + keepDurable
+func guards(b *backend.Backend) string {
+	return branchesGuard(b) + ", " + keepDurable
 }
 
 // Start makes every later local transaction begin with the guards.
 func (d driver) Start(context.Context) error {
-	d.B.DB.Guards = guards(d.B.Identity)
+	d.B.DB.Guards = guards(d.B)
 	return nil
 }
 
 func (d driver) CheckComplete(ctx context.Context, q store.Querier) error {
-	return q.QueryRowContext(ctx, `SELECT `+completeGuard(d.B.Identity, ownTables...)).Scan(new(sql.NullString))
+	return q.QueryRowContext(ctx, `SELECT `+branchesGuard(d.B)).Scan(new(sql.NullString))
 }
 
 func (d driver) CheckKeys(ctx context.Context) error {

@@ -39,6 +39,9 @@ type Dialect struct {
 	ReadRun  string
 	StartRun []string
 
+	// ReadCreation selects a text that changes when assent_watermark is created again, but not when it is emptied; optional.
+	ReadCreation string
+
 	// These are set if the server may be a standby. Every read-only server counts as one.
 	Standby    string           // queries whether it is
 	IsStandby  func(error) bool // the error shows that it is

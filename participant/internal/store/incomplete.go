@@ -12,6 +12,9 @@ import (
 //
 //   - pg_restore creates a table's key after its rows.
 //   - Tools that create the keys first load the tables in alphabetical order, so the identity in assent_watermark comes last.
+//
+// Test suites empty every table under a running participant. So branches and actions need no identity while assent_watermark
+// is still the table that they started with. A check always needs it, as a mark does.
 
 const incompleteDoc = "docs/guides/migrations.md#if-the-tables-are-incomplete"
 
