@@ -98,6 +98,8 @@ one-phase-guesses-no         |$sim
 one-phase-prepared-after-revocation|$sim
 one-phase-read-told-early    |$sim
 one-phase-revocation-wins    |$sim
+own-watermark-assumed        |internal/node/driver|^TestOwnWatermarkWaitsOnlyForItsOwnWork$|
+own-watermark-ignored        |internal/node/driver|^TestOwnWatermarkWaitsOnlyForItsOwnWork$|
 participant-keyed-by-attempt |$sim
 participant-no-tombstone     |$sim
 phase-two-gives-up           |$sim

@@ -3,6 +3,7 @@ package driver
 import (
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/fault/mutant"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
@@ -83,7 +84,7 @@ func sharesWatermark(v *txn.Service, other *registered) bool {
 	if other != nil {
 		identity = other.service.Identity
 	}
-	if v.OwnWatermark {
+	if v.OwnWatermark && !mutant.On("own-watermark-ignored") || mutant.On("own-watermark-assumed") {
 		// An operator can give two brokers' services the same markers, which their agents cannot find out.
 		return v.Broker != "" && (other == nil || identity != "" && identity == v.Identity)
 	}

@@ -48,20 +48,21 @@ func TestOwnWatermarkWaitsOnlyForItsOwnWork(t *testing.T) {
 
 	services["dead"].stuck.Store(true)
 	stuck := submit("dead")
-	s.eventually("one watermark passes the stuck transaction, and another is reported as held", func() bool {
+	s.eventually("each watermark passes the stuck transaction, or is reported as held", func() bool {
 		submit("own", "released", "mixed")
-		return *services["own"].below.Load() > stuck && held("released").Behind > 0
+		settled := func(name string) bool { return *services[name].below.Load() > stuck || held(name).Behind > 0 }
+		return settled("own") && settled("released")
 	})
 	for _, name := range []string{"released", "mixed"} {
 		if below := *services[name].below.Load(); below > stuck {
-			t.Errorf("%s received forgotten_below %s, but %s is open", name, below, stuck)
+			t.Fatalf("%s received forgotten_below %s, but %s is open", name, below, stuck)
 		}
 	}
 	if h := held("released"); h.Transaction != stuck || h.WaitsAt != "dead" || h.RecordsPerDay == 0 {
 		t.Errorf("held clean-up = %+v, want growth behind %s at dead", h, stuck)
 	}
 	if h := held("own"); h != (wire.HeldCleanup{}) {
-		t.Errorf("a clean-up that proceeds is reported as %+v", h)
+		t.Fatalf("a clean-up that proceeds is reported as %+v", h)
 	}
 
 	services["own"].stuck.Store(true)
