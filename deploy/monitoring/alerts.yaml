@@ -139,7 +139,10 @@ groups:
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentsweepfailing
 
       - alert: AssentCleanupFailing
-        expr: max by (job, cluster, service) (assent_service_cleanup_failing_seconds) >= 600
+        # A broker's agent does not report to the nodes.
+        expr: >-
+          max by (job, cluster, service) (assent_service_cleanup_failing_seconds
+          or (assent_agent_cleanup_failing_seconds and assent_agent_published_messages_total)) >= 600
         for: 15m
         labels: {severity: warning, finding: cleanup_failing}
         annotations:

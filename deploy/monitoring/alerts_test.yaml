@@ -808,6 +808,21 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcleanupfailing
       - {alertname: AssentCleanupFailing, eval_time: 17m, exp_alerts: []}
 
+  - name: the clean-up of a broker's agent keeps failing
+    interval: 1m
+    input_series:
+      - {series: 'assent_agent_cleanup_failing_seconds{cluster="a", instance="k1", service="events"}', values: 600+60x16}
+      - {series: 'assent_agent_published_messages_total{cluster="a", instance="k1", service="events"}', values: 0x16}
+      - {series: 'assent_agent_cleanup_failing_seconds{cluster="a", instance="p1", service="shop"}', values: 600+60x16}
+    alert_rule_test:
+      - alertname: AssentCleanupFailing
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: cleanup_failing, severity: warning, service: events}
+            exp_annotations:
+              summary: "events cannot delete old records"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcleanupfailing
+
   - name: an agent cannot start
     interval: 1m
     input_series:
