@@ -223,8 +223,9 @@ func shippedSelectors(t *testing.T) []string {
 	all := regexp.MustCompile(`\b(assent|process)_\w+(\{[^}]*\})?`).FindAllString(text, -1)
 	slices.Sort(all)
 	// This cluster has no series of these: no replica has diverged, no node has a credential file, and
-	// no agent is down. internal/node/cluster and cmd/assent test them.
+	// there are no agents. internal/node/cluster, internal/agent and cmd/assent test them.
 	return slices.DeleteFunc(slices.Compact(all), func(s string) bool {
-		return s == "assent_member_diverged" || s == "assent_file_exposed" || s == "assent_node_agent_down_seconds"
+		return s == "assent_member_diverged" || s == "assent_file_exposed" || s == "assent_node_agent_down_seconds" ||
+			strings.HasPrefix(s, "assent_agent_")
 	})
 }
