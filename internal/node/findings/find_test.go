@@ -203,6 +203,13 @@ var cases = []struct {
 	{"a held clean-up has grown", "warning cleanup_held a", "12000000 a day", func(w *world) {
 		w.a.Health.Cleanup = wire.HeldCleanup{Transaction: "t1", Behind: time.Hour, Records: manyHeldRecords, RecordsPerDay: 12_000_000}
 	}},
+	{"a delayed message holds a database's clean-up", "notice cleanup_held a", "Transaction t1", func(w *world) {
+		w.a.Health.Cleanup = wire.HeldCleanup{Transaction: "t1", WaitsAt: "b", Behind: 720 * time.Hour, Records: 3_000_000}
+	}},
+	{"a delayed message holds a broker's clean-up", "warning cleanup_held a", "Transaction t1", func(w *world) {
+		w.a.Broker = "kafka:1"
+		w.a.Health.Cleanup = wire.HeldCleanup{Transaction: "t1", WaitsAt: "a", Behind: 720 * time.Hour, Records: 500_000}
+	}},
 	{"a check failed just now", "", "", func(w *world) { w.a.Health.FailingChecks, w.a.Health.ChecksFailingSince = 1, ago(checkFailureAge-1) }},
 	{"checks fail, other calls succeed", "warning check_failing a", "status 500", func(w *world) {
 		w.a.Health.FailingChecks, w.a.Health.ChecksFailingSince = 2, ago(checkFailureAge)

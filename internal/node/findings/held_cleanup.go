@@ -10,9 +10,11 @@ import (
 const (
 	// cleanupHeldAge ignores a transaction that is only a little older than the retention.
 	cleanupHeldAge = time.Minute
-	// manyHeldRecords is the number from which a held clean-up is a warning. A Kafka agent keeps its markers in memory,
-	// and has no room for more.
-	manyHeldRecords = 500_000
+	// manyHeldRecords is the number from which a held clean-up is a warning. Delayed messages are ordinary, so
+	// it allows for one that holds back three transactions a second for a month.
+	manyHeldRecords = 10_000_000
+	// manyHeldMarkers is that number for a broker. A Kafka agent keeps its markers in memory, and has no room for more.
+	manyHeldMarkers = 500_000
 )
 
 // cleanupsHeld reports the services that cannot delete old records, because an older transaction may still call them.
@@ -33,7 +35,7 @@ func (s *Snapshot) cleanupsHeld() (all []Finding) {
 			Outlook:     "The records are deleted once that transaction's work has ended.",
 			Ways:        heldCleanupRemedies(v),
 		}
-		if held.Records >= manyHeldRecords {
+		if held.Records >= manyHeldRecords || v.Broker != "" && held.Records >= manyHeldMarkers {
 			f.Severity = Warning
 		}
 		all = append(all, f)
