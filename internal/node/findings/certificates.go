@@ -22,7 +22,7 @@ func (s *Snapshot) certificates(v *wire.Vitals) []Finding {
 		return nil
 	}
 	f := s.expiring(v.Name, "The "+c.Use+" certificate of node "+v.Name, c.Expires)
-	f.Ways = renewals("the node", "--node "+v.Name)
+	f.Ways = renewals("the node", "assent secure cert FOLDER --node "+v.Name)
 	return []Finding{f}
 }
 
@@ -40,12 +40,12 @@ func (s *Snapshot) presentedCertificates() (all []Finding) {
 			continue
 		}
 		reported[subject] = true
-		which, flag := "The certificate of "+subject, "--client NAME=SUBJECT"
+		which, command := "The certificate of "+subject, "assent secure cert FOLDER --client NAME=SUBJECT"
 		if c.Use == wire.ServiceCertificate {
-			which, flag = which+" at "+c.Address, "--service "+c.Holder+"=HOST"
+			which, command = which+" at "+c.Address, "assent secure cert FOLDER --service "+c.Holder+"=HOST"
 		}
 		f := s.expiring(subject, which, c.Expires)
-		f.Ways = renewals("each instance", flag)
+		f.Ways = renewals("each instance", command)
 		f.Outlook = "This clears about a minute after its last use, once the " + c.Use + " has connected with a new one."
 		all = append(all, f)
 	}
@@ -67,12 +67,9 @@ func (s *Snapshot) expiring(subject, which string, expires time.Time) Finding {
 	return f
 }
 
-func renewals(where, flag string) []Way {
+func renewals(where, command string) []Way {
 	return []Way{
-		{
-			Case: "Assent issued it", Advice: "Renew it, and copy the files to " + where + ". No restart is needed.",
-			Command: "assent secure cert FOLDER " + flag,
-		},
+		{Case: "Assent issued it", Advice: "Renew it, and copy the files to " + where + ". No restart is needed.", Command: command},
 		{Case: "It is a CA certificate, or was issued elsewhere", Advice: "Get a new one, and replace the file."},
 	}
 }
