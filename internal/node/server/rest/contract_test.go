@@ -90,6 +90,7 @@ var bodies = map[string]struct {
 	"Cluster":              {Cluster{}, nil},
 	"ClusterNode":          {ClusterNode{}, nil},
 	"ShardPlacement":       {ShardPlacement{}, nil},
+	"LaggingVoter":         {LaggingVoter{}, nil},
 
 	"ListFindingsRequest":  {struct{}{}, nil},
 	"ListFindingsResponse": {FindingList{}, nil},
