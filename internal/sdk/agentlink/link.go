@@ -67,13 +67,11 @@ type Work = func(ctx context.Context, tx *sql.Tx) ([]json.RawMessage, error)
 type SDK[Call, Vote any] interface {
 	FastPath[Call]
 	Repairs[Call]
+	Grouping[Call, Vote]
 
 	AsReservation(c *Call, record json.RawMessage, reserve Work) *Call
 	StoreDefinition(ctx context.Context, version string, definition json.RawMessage) error
 	Definition(ctx context.Context, tx *sql.Tx, version string) (json.RawMessage, error)
-	CanGroup(ctx context.Context, c *Call) bool
-	TakeTurn(c *Call) (release func(), taken bool)
-	NewGroup() Group[Call, Vote]
 
 	AllowOwnBranches(ctx context.Context) error
 	VoteOnOwnBranch(ctx context.Context, c *Call) (Vote, error)
@@ -85,6 +83,13 @@ type SDK[Call, Vote any] interface {
 // Query runs statements in one local transaction and one round trip, as prepared statements where possible. It may run
 // them twice. Once the transaction has committed, it returns the rows of the last statement in text format.
 type Query = func(ctx context.Context, statements ...Statement) (rows [][][]byte, err error)
+
+// Grouping is what an agent needs of the SDK to run several reservations in one local transaction.
+type Grouping[Call, Vote any] interface {
+	CanGroup(ctx context.Context, c *Call) bool
+	TakeTurn(c *Call) (release func(), taken bool)
+	NewGroup() Group[Call, Vote]
+}
 
 // Repairs is what a Repairer needs of the SDK.
 type Repairs[Call any] interface {
