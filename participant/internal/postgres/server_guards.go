@@ -58,7 +58,9 @@ func branchesGuard(b *backend.Backend) string {
 // completeGuard returns an expression that fails unless the condition loaded holds, and each existing table has its key.
 func completeGuard(loaded string, tables ...string) string {
 	oids := `to_regclass('` + strings.Join(tables, `'), to_regclass('`) + `')`
-	return `CASE WHEN (SELECT count(DISTINCT indrelid) FROM pg_index WHERE indrelid = ANY (ARRAY[` + oids + `]::oid[]) AND ` + isKey + `)
+	// The subquery looks the names up once. A bare array would do that for every row of pg_index.
+	list := `(SELECT ARRAY[` + oids + `])::oid[]`
+	return `CASE WHEN (SELECT count(DISTINCT indrelid) FROM pg_index WHERE indrelid = ANY (` + list + `) AND ` + isKey + `)
 			< num_nonnulls(` + oids + `)
 		OR ` + loaded + ` IS NOT TRUE
 		THEN current_setting('` + tablesAreIncomplete + `') END`
