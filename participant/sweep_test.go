@@ -1,6 +1,7 @@
 package participant_test
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -80,7 +81,9 @@ func TestListingNamesClusterAndAge(t *testing.T) {
 // upgrading is a coordinator that rejects the fields of a registration that it is too old for.
 type upgrading struct {
 	mu       sync.Mutex
-	rejects  map[string]string // reasons, by field
+	rejects  map[string]string  // reasons, by field
+	next     *map[string]string // replaces rejects before the next round of attempts, so that no round sees both
+	first    string             // the body with which each round begins
 	stored   string
 	accepted int
 	rejected int
@@ -101,6 +104,10 @@ func (u *upgrading) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	body, _ := io.ReadAll(r.Body)
+	u.first = cmp.Or(u.first, string(body))
+	if u.next != nil && string(body) == u.first {
+		u.rejects, u.next, u.rejected = *u.next, nil, 0
+	}
 	for field, reason := range u.rejects {
 		if strings.Contains(string(body), `"`+field+`":`) {
 			u.rejected++
@@ -139,8 +146,8 @@ func TestRegistrationFollowsUpgrades(t *testing.T) {
 		{nil, 3, true, true},
 	} {
 		u.mu.Lock()
-		u.rejects, u.rejected = stage.rejects, 0
-		for u.accepted < stage.accepted || stage.rejects != nil && u.rejected < 6 {
+		u.next = &stage.rejects
+		for u.next != nil || u.accepted < stage.accepted || stage.rejects != nil && u.rejected < 6 {
 			u.mu.Unlock()
 			if time.Sleep(time.Millisecond); ctx.Err() != nil {
 				t.Fatalf("never reached: %+v", stage)
