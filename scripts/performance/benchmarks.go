@@ -44,7 +44,7 @@ var benchmarks = []benchmark{
 	brokerBenchmark("RabbitMQ"),
 	brokerBenchmark("NATS"),
 	floorBenchmark("two-phase", "Two-phase commit", ""),
-	{"by-hand", assentBench("--by-hand {postgres}"), fromJSON(byHandRate), []row{{"Two-phase commit", "hand-written coordinator", perSecond}}},
+	{"by-hand", assentBench("--by-hand {postgres}"), fromJSON(byHandRate), []row{{"Two-phase commit with a durable log", "hand-written coordinator", perSecond}}},
 	{"latency", assentBench("--by-hand {postgres} --concurrency 1"), fromJSON(byHandLatency), []row{{"Commit latency, 1 client", "hand-written coordinator", millis}}},
 	floorBenchmark("sagas", "Sagas", "--actions"),
 	{"tls", assentBench("--tls --token --rounds 15"), fromJSON(protection), []row{{"TLS, tokens, signed calls", "without", perSecond}}},

@@ -11,6 +11,11 @@ func TestPageAndChartMatchData(t *testing.T) {
 	if err != nil {
 		t.Fatalf("%v: run `make performance`", err)
 	}
+	for _, b := range benchmarks {
+		if r.Figures[b.name] == nil {
+			t.Errorf("%s has no result: run `make performance ARGS=%[1]s`", b.name)
+		}
+	}
 	read := func(file string) string {
 		text, err := os.ReadFile(file)
 		if err != nil {
