@@ -316,9 +316,9 @@ func (s *system) missingMarks(t *testing.T) {
 	if !s.agentLog.has("MARKS_MISSING") {
 		t.Error("the agent's log does not name the cause")
 	}
-	s.request(t, http.MethodPost, "/v1/services/shop-db:verify")
 	var list string
 	eventually(t, "the verification has ended", func() bool {
+		s.request(t, http.MethodPost, "/v1/services/shop-db:verify") // an early one may still reach the stopped agent
 		list = s.request(t, http.MethodGet, "/v1/services/shop-db/lost-commits")
 		return strings.Contains(list, "MARKS_MISSING") || strings.Contains(list, got.ID)
 	})
