@@ -123,6 +123,13 @@ def test_close_waits_for_the_check_and_a_lost_commit_is_logged(node: Node, caplo
     assert submission.transaction.id in error
 
 
+def test_a_call_after_close_waits_for_the_check(node: Node, engine: Engine) -> None:
+    node.respond.set()
+    with Client[Any]([node.url], return_early=True) as client:
+        client.close()
+        assert place(client, engine).state == "committed"
+
+
 def test_a_silent_coordinator_does_not_block_close(
     node: Node, engine: Engine, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -31,12 +31,13 @@ class BackgroundChecks:
     def after_fork(self) -> None:
         self._lock = threading.Lock()
         self._pending: set[Future[None]] = set()
+        self._closed = False
 
     def start(self, scope: Scope, id: str) -> bool:
         """Request a transaction's check, and return False if the caller has to do that itself."""
         done: Future[None] = Future()
         with self._lock:
-            if len(self._pending) >= _SLOTS:
+            if self._closed or len(self._pending) >= _SLOTS:
                 return False
             self._pending.add(done)
         attempt = Attempt(self._nodes, scope.within(_TIMEOUT), id)
@@ -67,6 +68,7 @@ class BackgroundChecks:
     async def close(self, io: IO) -> None:
         """Wait for the pending requests, with the caller's `io`."""
         with self._lock:
+            self._closed = True
             pending = list(self._pending)
         deadline = time.monotonic() + _TIMEOUT
         for done in pending:
