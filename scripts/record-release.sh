@@ -1,5 +1,6 @@
 #!/bin/sh
-# Records the Go packages, API, commands and flags of a release for the tests of internal/test/compat.
+# Records the Go packages, API, commands and flags of a release for the tests of internal/test/compat, and its links
+# to the manual for those of internal/test/arch.
 # Add the commit to compat.Releases afterwards.
 #   scripts/record-release.sh COMMIT
 set -eu
@@ -13,6 +14,8 @@ release=$tmp/release
 mkdir "$release"
 git archive "$1" >"$tmp/release.tar"
 tar -xf "$tmp/release.tar" -C "$release"
+
+scripts/record-links.sh "$1"
 
 go build -o "$tmp/apidiff" golang.org/x/exp/cmd/apidiff
 rm -f "$out"/go/*

@@ -47,6 +47,25 @@ func TestLinksInDocsResolve(t *testing.T) {
 	})
 }
 
+// TestReleasedLinksResolve checks the links that scripts/record-links.sh has found in the releases. Those are still
+// installed, and their alerts and errors send people to today's pages.
+func TestReleasedLinksResolve(t *testing.T) {
+	recorded, err := os.ReadFile("testdata/released-links.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	links := strings.Fields(string(recorded))
+	if len(links) == 0 {
+		t.Fatal("no links are recorded")
+	}
+	repo := readRepository(t, os.DirFS(*root))
+	for _, link := range links {
+		if problem := repo.checkLink(".", link); problem != "" {
+			t.Errorf("a release links to %s: %s. Leave a page or a heading there that leads to the new place", link, problem)
+		}
+	}
+}
+
 func TestLinksFindsBrokenOnes(t *testing.T) {
 	const blob = "https://" + Module + "/blob/main/"
 	fixture := fstest.MapFS{}
