@@ -28,6 +28,7 @@ linters:
     - ineffassign
     - interfacebloat
     - intrange
+    - lll
     - makezero
     - mirror
     - misspell
@@ -76,6 +77,8 @@ linters:
         - unusedwrite
     interfacebloat:
       max: 10
+    lll:
+      line-length: 140
     nolintlint:
       require-explanation: true
       require-specific: true
@@ -95,7 +98,10 @@ linters:
       - std-error-handling
     rules:
       - path: _test\.go$
-        linters: [forbidigo, noctx, exhaustive, interfacebloat, usestdlibvars]
+        linters: [forbidigo, noctx, exhaustive, interfacebloat, lll, usestdlibvars]
+      # A struct tag cannot span lines, and the flags keep their help there.
+      - linters: [lll]
+        source: '`.*\bhelp:".*`$'
       # These modules use the checkout that they are in.
       - path: ^(deploy|examples/gorm)/go\.mod$
         linters: [gomoddirectives]

@@ -98,7 +98,14 @@ func New(cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("assent: %w", err)
 	}
-	c := &Client{clock: new(clock), nodes: nodes, log: cfg.Logger, trace: &tracer{cfg.Trace}, homes: new(home.Picker), batch: !cfg.DisableBatching}
+	c := &Client{
+		clock: new(clock),
+		nodes: nodes,
+		log:   cfg.Logger,
+		trace: &tracer{cfg.Trace},
+		homes: new(home.Picker),
+		batch: !cfg.DisableBatching,
+	}
 	c.retries = newRetryBudget()
 	c.lenientJoins = cfg.LenientJoins
 	c.failFast = cfg.FailFast

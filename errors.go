@@ -158,7 +158,13 @@ const foreignReason = "HTTP_"
 
 // errorOf converts a rejection from package discovery to an *Error.
 func errorOf(r *discovery.RefusedError) *Error {
-	e := &Error{Status: r.Status, Reason: cmp.Or(r.Reason, foreignReason+strconv.Itoa(r.Status)), Message: r.Message, Hint: r.Hint, Details: r.Details}
+	e := &Error{
+		Status:  r.Status,
+		Reason:  cmp.Or(r.Reason, foreignReason+strconv.Itoa(r.Status)),
+		Message: r.Message,
+		Hint:    r.Hint,
+		Details: r.Details,
+	}
 	if t := (&Transaction{}); r.Transaction != nil && json.Unmarshal(r.Transaction, t) == nil {
 		e.about = t
 	}

@@ -32,7 +32,9 @@ func (tx *Tx) Headers() http.Header { return http.Header{transactionHeader: {tx.
 // which Join returns if an earlier Join has succeeded or is still running. A retry of the request can still join
 // only if f itself failed, before it took any step. Join returns ErrNoTransaction if the header is missing. For
 // other errors, see Client.Enlist. See also Config.LenientJoins.
-func (c *Client) Join(ctx context.Context, header http.Header, d OwnDatabase, f func(ctx context.Context, local *sql.Tx) error, locks ...Lock) (err error) {
+func (c *Client) Join(
+	ctx context.Context, header http.Header, d OwnDatabase, f func(ctx context.Context, local *sql.Tx) error, locks ...Lock,
+) (err error) {
 	ids := header.Values(transactionHeader)
 	if len(ids) != 1 || ids[0] == "" {
 		return ErrNoTransaction
@@ -91,7 +93,8 @@ func (tx *Tx) abortJoin(ctx context.Context, d OwnDatabase) {
 		err = tx.c.call(within, tx.id, http.MethodPost, tx.path("/operations"), step, &struct{}{})
 	}
 	if err != nil {
-		tx.c.log.WarnContext(ctx, "assent: a join failed, and its transaction could not be aborted", "transaction", tx.id, "service", d.Service, "error", err)
+		tx.c.log.WarnContext(ctx, "assent: a join failed, and its transaction could not be aborted",
+			"transaction", tx.id, "service", d.Service, "error", err)
 		unanswered.Report(ctx, tx.id)
 	}
 }

@@ -35,8 +35,9 @@ func (d OwnDatabase) Check(ctx context.Context) error {
 	case err != nil:
 		return fmt.Errorf("assent: query the version of %s: %w", d.Service, err)
 	case strings.Contains(version, "MariaDB"):
-		return errors.New("assent: MariaDB does not support own branches, because it can confirm a commit from another session without making it: " +
-			"use reservations instead (docs/guides/reservations.md)")
+		return errors.New(
+			"assent: MariaDB does not support own branches, because it can confirm a commit from another session without making it: " +
+				"use reservations instead (docs/guides/reservations.md)")
 	case d.MySQL == strings.HasPrefix(version, "PostgreSQL"):
 		return fmt.Errorf("assent: OwnDatabase.MySQL is %t, but the version of %s is %q", d.MySQL, d.Service, version)
 	}
@@ -44,8 +45,9 @@ func (d OwnDatabase) Check(ctx context.Context) error {
 }
 
 // ErrTablesMissing means that an own branch did not find the tables that the agent creates.
-var ErrTablesMissing = errors.New("TABLES_MISSING: Assent's tables are missing from this database or its search path; a migration tool may have dropped them " +
-	"(restore them, and exclude assent_* from your migrations: see docs/guides/migrations.md#if-the-tables-are-gone)")
+var ErrTablesMissing = errors.New(
+	"TABLES_MISSING: Assent's tables are missing from this database or its search path; a migration tool may have dropped them " +
+		"(restore them, and exclude assent_* from your migrations: see docs/guides/migrations.md#if-the-tables-are-gone)")
 
 var assentTable = regexp.MustCompile(`\bassent_(outcome|watermark|cluster)\b`)
 
@@ -175,7 +177,9 @@ func (tx *Tx) explainEnter(ctx context.Context, err error) error {
 			return fmt.Errorf("%w: %w", ErrTablesMissing, err)
 		}
 	case "42000": // on MySQL, no such procedure or no privilege
-		return fmt.Errorf("%w; check that the agent uses this database and that this account has the privileges in docs/guides/own-branches.md#on-mysql", err)
+		return fmt.Errorf(
+			"%w; check that the agent uses this database and that this account has the privileges in docs/guides/own-branches.md#on-mysql",
+			err)
 	case "3F000", "42883": // no such schema or function
 		return fmt.Errorf("%w; check that the agent uses this database, and that its log reports no failure to install the schema assent_v1", err)
 	}

@@ -71,7 +71,16 @@ func (s *Service) add(name string, undoable bool) *Action {
 	if _, has := s.registration.Actions[name]; has {
 		s.t.Fatalf("assenttest: %s already has an action %s", s.name, name)
 	}
-	a := &Action{t: s.t, name: s.name + "/" + name, undoable: undoable, service: s, key: name, do: Yes(nil), undo: Yes(nil), changed: make(chan struct{})}
+	a := &Action{
+		t:        s.t,
+		name:     s.name + "/" + name,
+		undoable: undoable,
+		service:  s,
+		key:      name,
+		do:       Yes(nil),
+		undo:     Yes(nil),
+		changed:  make(chan struct{}),
+	}
 	base := s.c.serve(http.HandlerFunc(a.serve))
 	at := participant.ActionEndpoints{Do: base + "/do", AnyBody: true} // as with the SDK, a result may be any JSON
 	if undoable {

@@ -149,7 +149,8 @@ func (r *resource) begin(c *participant.Call) (*branch, Answer) {
 	i := slices.IndexFunc(r.branches, func(b *branch) bool { return b.Transaction == c.Transaction && b.number == c.Branch })
 	if i < 0 {
 		i = len(r.branches)
-		r.branches = append(r.branches, &branch{number: c.Branch, Branch: Branch{Transaction: c.Transaction, Outcome: participant.OutcomeUnknown}})
+		r.branches = append(r.branches,
+			&branch{number: c.Branch, Branch: Branch{Transaction: c.Transaction, Outcome: participant.OutcomeUnknown}})
 	}
 	b, a := r.branches[i], r.answers[c.Phase]
 	b.Calls = append(b.Calls, c.Phase)

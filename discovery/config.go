@@ -79,7 +79,8 @@ func Check(list string) error {
 // parse parses and validates the base URL of a node.
 func parse(base string) (*url.URL, error) {
 	u, err := url.Parse(base)
-	if err != nil || u.Hostname() == "" || !input.Host(u.Hostname()) || u.Scheme != "http" && u.Scheme != "https" || u.RawQuery != "" || u.Fragment != "" {
+	if err != nil || u.Hostname() == "" || !input.Host(u.Hostname()) ||
+		u.Scheme != "http" && u.Scheme != "https" || u.RawQuery != "" || u.Fragment != "" {
 		return nil, fmt.Errorf("%q is not a URL such as http://127.0.0.1:7070", masked(base))
 	}
 	u.Path = strings.TrimRight(u.Path, "/")

@@ -97,7 +97,8 @@ func (c *Credentials) readToken() (string, error) {
 	token, where := c.Token, "the token ("+EnvToken+")"
 	if c.TokenFile != "" {
 		text, err := input.ReadSecret(c.TokenFile, maxTokenBytes)
-		if _, missing := os.Stat(c.TokenFile); err != nil && missing != nil && len(c.TokenFile) >= minTokenBytes && !strings.ContainsAny(c.TokenFile, `/\`) {
+		if _, missing := os.Stat(c.TokenFile); err != nil && missing != nil &&
+			len(c.TokenFile) >= minTokenBytes && !strings.ContainsAny(c.TokenFile, `/\`) {
 			err = fmt.Errorf("%w, and its name looks like a token: a token belongs in %s", fs.ErrNotExist, EnvToken)
 		}
 		if err != nil {

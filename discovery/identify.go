@@ -225,7 +225,8 @@ func (n *Nodes) targetCluster(ctx context.Context, e *endpoint, r *Request, bega
 	switch {
 	case r.Cluster == "":
 		if ms, ok := idTimeMs(r.Key); ok && ms <= n.replacedUntilMs {
-			return "", fmt.Errorf("%w: transaction %s may have begun before the endpoints led to %s, which cannot report its outcome", ErrOtherCluster, r.Key, n.cluster)
+			return "", fmt.Errorf("%w: transaction %s may have begun before the endpoints led to %s, which cannot report its outcome",
+				ErrOtherCluster, r.Key, n.cluster)
 		}
 	case e.cluster == "":
 		return "", fmt.Errorf("%s: %w, and only %s may respond", e.name, errNoClusterID, r.Cluster)
@@ -280,12 +281,14 @@ func (n *Nodes) verifyClusterLocked(e *endpoint) error {
 		}
 		n.cluster = e.cluster
 	case e.cluster != n.cluster && e.seed && n.clusterGoneLocked(e):
-		n.log.Warn("assent: the endpoints now lead to a different cluster: new transactions go there", "node", e.name, "cluster", e.cluster, "before", n.cluster)
+		n.log.Warn("assent: the endpoints now lead to a different cluster: new transactions go there",
+			"node", e.name, "cluster", e.cluster, "before", n.cluster)
 		n.cluster, n.replacedUntilMs = e.cluster, n.lastAcceptedMs
 		n.incarnation, n.leaders, n.members, n.former, n.current, n.stale = 0, nil, nil, nil, nil, true
 		n.forgetLocked()
 	case e.cluster != n.cluster && e.seed:
-		why := fmt.Errorf("%w (%s) than the other endpoints, which lead to %s: specify endpoints of only one cluster", errForeign, e.cluster, n.cluster)
+		why := fmt.Errorf("%w (%s) than the other endpoints, which lead to %s: specify endpoints of only one cluster",
+			errForeign, e.cluster, n.cluster)
 		if e.failures == 0 {
 			n.log.Warn("assent: ignoring an endpoint", "node", e.name, "error", why)
 		}
@@ -305,7 +308,8 @@ func (n *Nodes) verifyClusterLocked(e *endpoint) error {
 // mixedLocked returns ErrMixed instead of choosing a cluster. The next request queries all seeds again,
 // since the configuration may have been fixed by then.
 func (n *Nodes) mixedLocked(a, b *endpoint) error {
-	err := fmt.Errorf("%w: %s belongs to %s, %s belongs to %s; specify endpoints of only one cluster", ErrMixed, a.name, a.cluster, b.name, b.cluster)
+	err := fmt.Errorf("%w: %s belongs to %s, %s belongs to %s; specify endpoints of only one cluster",
+		ErrMixed, a.name, a.cluster, b.name, b.cluster)
 	n.log.Warn("assent: not sending any requests", "error", err)
 	for _, e := range n.seeds {
 		e.identifiedAt = time.Time{}

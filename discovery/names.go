@@ -132,7 +132,9 @@ func (n *Names) Dial(ctx context.Context, d *net.Dialer, network, address string
 
 // Connect is like Dial, but calls connect to reach one address. If that fails, it tries the name's other
 // addresses.
-func (n *Names) Connect(ctx context.Context, network, address string, connect func(ctx context.Context, address string) (net.Conn, error)) (net.Conn, error) {
+func (n *Names) Connect(
+	ctx context.Context, network, address string, connect func(ctx context.Context, address string) (net.Conn, error),
+) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
@@ -149,7 +151,11 @@ func (n *Names) Connect(ctx context.Context, network, address string, connect fu
 	r := &race{names: n, host: host, port: port, addresses: n.inOrder(host, list), connect: connect}
 	conn, err := r.run(ctx)
 	if err != nil && ctx.Err() != nil {
-		err = &net.OpError{Op: "dial", Net: network, Err: fmt.Errorf("no connection to any of the %d addresses of %s: %w", len(list), host, ctx.Err())}
+		err = &net.OpError{
+			Op:  "dial",
+			Net: network,
+			Err: fmt.Errorf("no connection to any of the %d addresses of %s: %w", len(list), host, ctx.Err()),
+		}
 	}
 	return conn, err
 }

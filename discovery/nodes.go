@@ -95,7 +95,16 @@ func New(cfg Config) (*Nodes, error) {
 	if err != nil {
 		return nil, fmt.Errorf("credentials: %w", err)
 	}
-	n := &Nodes{cfg: cfg, login: login, log: cfg.Logger, client: cfg.HTTPClient, gate: make(chan struct{}, 1), known: map[string]*endpoint{}, reseed: true, stale: !cfg.Static}
+	n := &Nodes{
+		cfg:    cfg,
+		login:  login,
+		log:    cfg.Logger,
+		client: cfg.HTTPClient,
+		gate:   make(chan struct{}, 1),
+		known:  map[string]*endpoint{},
+		reseed: true,
+		stale:  !cfg.Static,
+	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.names, n.hosts = NewNames(n.ctx, cfg.Resolve), NewNames(n.ctx, nil)
 	if n.client == nil {

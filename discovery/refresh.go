@@ -223,7 +223,8 @@ func (n *Nodes) runProbe(e *endpoint, c *check) {
 	n.mu.Lock()
 	failures := e.failures
 	n.mu.Unlock()
-	response, err := n.send(ctx, e, &Request{Method: http.MethodGet, Path: "/readyz", MaxBytes: maxClusterBytes, anonymous: true}, "", func() {})
+	response, err := n.send(ctx, e,
+		&Request{Method: http.MethodGet, Path: "/readyz", MaxBytes: maxClusterBytes, anonymous: true}, "", func() {})
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	switch {

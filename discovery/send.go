@@ -227,7 +227,8 @@ func (n *Nodes) attempt(ctx context.Context, e *endpoint, r *Request, cluster st
 	}
 	token, certified := n.login.token.Get(), n.login.tls.Get()
 	response, err := n.exchange(ctx, e, r, cluster, begun)
-	if err == nil && response.Status == http.StatusUnauthorized && response.from(cluster) && (n.login.token.Fresh() != token || n.login.tls.Fresh() != certified) {
+	if err == nil && response.Status == http.StatusUnauthorized && response.from(cluster) &&
+		(n.login.token.Fresh() != token || n.login.tls.Fresh() != certified) {
 		response, err = n.send(ctx, e, r, cluster, begun) // the credentials were just renewed
 	}
 	if err != nil && errors.Is(context.Cause(ctx), errSilent) {

@@ -66,7 +66,8 @@ func checkActions(actions map[string]Action) error {
 	for name, a := range actions { // in any order: one error is enough
 		switch {
 		case !actionName.MatchString(name):
-			return fmt.Errorf("Config.Actions: %q is not a valid action name: use 1 to 63 characters from a-z, 0-9, '.', '_' and '-', starting with a letter or digit", protocol.Clip(name, 64))
+			return fmt.Errorf("Config.Actions: %q is not a valid action name: "+
+				"use 1 to 63 characters from a-z, 0-9, '.', '_' and '-', starting with a letter or digit", protocol.Clip(name, 64))
 		case a.Do == nil && !a.marked && a.external == nil:
 			return fmt.Errorf("Config.Actions: %s has no Do", name)
 		case !a.hasUndo() && len(a.Params)+len(a.Locks) > 0:
@@ -85,7 +86,8 @@ func (onlyActions) Prepare(context.Context, *sql.Tx, Branch) ([]json.RawMessage,
 func (onlyActions) Commit(context.Context, *sql.Tx, Branch) error   { return errNothingPrepared }
 func (onlyActions) Rollback(context.Context, *sql.Tx, Branch) error { return errNothingPrepared }
 
-var errNothingPrepared = errors.New("the service has only actions, but a branch is prepared in its database: run it with the Handler that prepared it")
+var errNothingPrepared = errors.New("the service has only actions, but a branch is prepared in its database: " +
+	"run it with the Handler that prepared it")
 
 // do runs the call's action, or returns its stored outcome. A vote of yes or read_only means success.
 func (p *Participant) do(ctx context.Context, c *Call) (backend.Vote, error) {

@@ -64,7 +64,8 @@ const (
 var errJobTimeout = errors.New("the work took too long")
 
 func (w *jobTracker) start(p *Participant) {
-	w.p, w.turns, w.abandoned, w.extendedLimits = p, make(map[protocol.BranchKey]*turn), make(map[Phase]int), make(map[protocol.BranchKey]time.Duration)
+	w.p, w.turns, w.abandoned, w.extendedLimits = p, make(map[protocol.BranchKey]*turn), make(map[Phase]int),
+		make(map[protocol.BranchKey]time.Duration)
 }
 
 // jobContextKey is the context key that marks a job's context. Its value is the jobTracker.

@@ -111,11 +111,13 @@ func (cfg *Config) complete() error {
 	case cfg.Dialect.spec.Name == "":
 		return errors.New("Config.Dialect is not set")
 	case cfg.Dialect.native && cfg.Handler != nil:
-		return errors.New("Config.Handler is set, but with PostgreSQLPrepared and MySQLPrepared the database commits and rolls back: set Config.Preparer, which has no Commit and Rollback")
+		return errors.New("Config.Handler is set, but with PostgreSQLPrepared and MySQLPrepared the database commits and rolls back: " +
+			"set Config.Preparer, which has no Commit and Rollback")
 	case cfg.Dialect.native && cfg.Preparer == nil:
 		return errors.New("Config.Preparer is nil")
 	case !cfg.Dialect.native && cfg.Preparer != nil:
-		return errors.New("Config.Preparer is set, but requires PostgreSQLPrepared or MySQLPrepared: with other dialects the service commits and rolls back through Config.Handler")
+		return errors.New("Config.Preparer is set, but requires PostgreSQLPrepared or MySQLPrepared: " +
+			"with other dialects the service commits and rolls back through Config.Handler")
 	case !cfg.Dialect.native && cfg.Handler == nil:
 		return errors.New("Config.Handler is nil")
 	}
@@ -125,7 +127,8 @@ func (cfg *Config) complete() error {
 	switch level := cfg.Isolation; {
 	case level == sql.LevelDefault:
 		cfg.Isolation = sql.LevelSerializable
-	case level == sql.LevelSerializable, !cfg.Dialect.spec.SingleWriter && (level == sql.LevelReadCommitted || level == sql.LevelRepeatableRead):
+	case level == sql.LevelSerializable,
+		!cfg.Dialect.spec.SingleWriter && (level == sql.LevelReadCommitted || level == sql.LevelRepeatableRead):
 	default:
 		return fmt.Errorf("Config.Isolation: %s does not support %s", cfg.Dialect.spec.Name, level)
 	}

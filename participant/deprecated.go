@@ -62,9 +62,12 @@ func (r *Reservations) or(linked agentlink.Reservations) agentlink.Reservations 
 	if r == nil {
 		return linked
 	}
-	return agentlink.Reservations{Only: r.Only, End: func(ctx context.Context, tx *sql.Tx, decision outcome.Kind, record json.RawMessage) error {
-		return r.End(ctx, tx, Phase(decision), record)
-	}}
+	return agentlink.Reservations{
+		Only: r.Only,
+		End: func(ctx context.Context, tx *sql.Tx, decision outcome.Kind, record json.RawMessage) error {
+			return r.End(ctx, tx, Phase(decision), record)
+		},
+	}
 }
 
 // Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.

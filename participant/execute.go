@@ -233,7 +233,8 @@ func (p *Participant) lost(c *Call, b *openBranch, err error) (Execution, error)
 	if b.ended.Err() != nil {
 		return Execution{}, fmt.Errorf("%w: %w", errEndedConcurrently, err)
 	}
-	p.log.Warn("an open branch was lost", "service", p.cfg.Service, "transaction", b.key.Transaction, "branch", b.key.Branch, "error", c.Redact(err))
+	p.log.Warn("an open branch was lost", "service", p.cfg.Service, "transaction", b.key.Transaction,
+		"branch", b.key.Branch, "error", c.Redact(err))
 	return *refusedExecution(ReasonExecutionLost, "the open transaction was lost"), nil
 }
 
@@ -296,7 +297,8 @@ func (p *Participant) runAll(ctx context.Context, c *Call, b *openBranch) (Execu
 		bytes += len(payload) + len(result)
 		if bytes > maxOpenBytes || resultBytes > maxResultsBytes {
 			return *refusedExecution(ReasonExecutionLimit, fmt.Sprintf(
-				"more than %d bytes of results in one call, or more than %d bytes of operations and results in one branch", maxResultsBytes, maxOpenBytes)), nil
+				"more than %d bytes of results in one call, or more than %d bytes of operations and results in one branch",
+				maxResultsBytes, maxOpenBytes)), nil
 		}
 	}
 	b.remember(c.Operations, results)

@@ -104,7 +104,9 @@ func newBinding(service string, r Resource, l Limits, log *slog.Logger, d *serve
 		prepares: make(chan struct{}, l.MaxInFlight),
 		others:   make(chan struct{}, l.MaxInFlight),
 	}
-	h.batches = serve.NewBatchServer(service, d, l.MaxInFlight, l.CallTimeout, log, func(w http.ResponseWriter, err error) { h.writeError(w, "batch", nil, err) })
+	h.batches = serve.NewBatchServer(service, d, l.MaxInFlight, l.CallTimeout, log, func(w http.ResponseWriter, err error) {
+		h.writeError(w, "batch", nil, err)
+	})
 	if server, can := r.(agentlink.BatchServer[Call, Vote]); can {
 		h.batches.Direct = directBatches{h, server}.take
 	}

@@ -285,7 +285,15 @@ func (o *openBranches) checkIdle(b *openBranch) {
 func (o *openBranches) expire(b *openBranch) {
 	o.p.log.Warn("an open branch was rolled back: it was idle for too long", "service", o.p.cfg.Service,
 		"transaction", b.key.Transaction, "branch", b.key.Branch, "limit", o.p.cfg.OpenIdle)
-	c := &Call{Phase: PhaseExecute, Transaction: b.key.Transaction, Branch: b.key.Branch, Term: b.seen.Term, Token: b.seen.Token, Shard: b.home.Shard, Shards: b.home.Shards}
+	c := &Call{
+		Phase:       PhaseExecute,
+		Transaction: b.key.Transaction,
+		Branch:      b.key.Branch,
+		Term:        b.seen.Term,
+		Token:       b.seen.Token,
+		Shard:       b.home.Shard,
+		Shards:      b.home.Shards,
+	}
 	o.end(b)
 	ctx, cancel := context.WithTimeout(context.Background(), o.p.cfg.Limits.CallTimeout)
 	defer cancel()

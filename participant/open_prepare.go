@@ -55,7 +55,8 @@ func (p *Participant) prepareOpen(ctx context.Context, c *Call, call *backend.Ca
 
 // workOpen runs the rest of an open branch's work, and commits or prepares it. Its results are those of vote.
 func (p *Participant) workOpen(ctx context.Context, c *Call, b *openBranch) (v backend.Vote, discard bool, err error) {
-	if c.Executed != len(b.operations) || c.Mismatch() != "" || b.digestWith(c.Operations) != c.Digest || c.Execution != "" && c.Execution != b.id {
+	if c.Executed != len(b.operations) || c.Mismatch() != "" ||
+		b.digestWith(c.Operations) != c.Digest || c.Execution != "" && c.Execution != b.id {
 		return noVote(lostReason, true), true, nil
 	}
 	work, cancel := b.workContext(ctx)

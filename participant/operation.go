@@ -83,9 +83,11 @@ func (d dispatcher) check(dialect *Dialect) error {
 		case hasFinish && op.ReadOnly:
 			return fmt.Errorf("Config.Operations: %s is ReadOnly, so its Commit and Rollback would not be called: remove them", name)
 		case hasFinish && dialect.native:
-			return fmt.Errorf("Config.Operations: %s has a Commit or Rollback, but with this dialect the database commits and rolls back: remove them", name)
+			return fmt.Errorf("Config.Operations: "+
+				"%s has a Commit or Rollback, but with this dialect the database commits and rolls back: remove them", name)
 		case dialect.native && slices.ContainsFunc(op.Locks, func(l LockTemplate) bool { return l.Mode == "commute" }):
-			return fmt.Errorf("Config.Operations: %s has the lock mode commute, but this dialect keeps rows locked until the commit: use a dialect that reserves, or an exclusive lock", name)
+			return fmt.Errorf("Config.Operations: %s has the lock mode commute, but this dialect keeps rows locked until the commit: "+
+				"use a dialect that reserves, or an exclusive lock", name)
 		case !op.ReadOnly && !dialect.native && (op.Commit == nil || op.Rollback == nil):
 			return fmt.Errorf("Config.Operations: %s needs Commit and Rollback, or ReadOnly, or a dialect with prepared transactions", name)
 		}

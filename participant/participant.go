@@ -72,13 +72,15 @@ func New(ctx context.Context, cfg Config) (*Participant, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, fmt.Errorf("participant: %w", err)
 	}
-	auth, err := serve.NewAuthenticator(cfg.Service, serve.Trust{Keys: cfg.Keys, KeysFile: cfg.KeysFile, CallerNames: cfg.CallerNames}, cfg.Logger)
+	auth, err := serve.NewAuthenticator(cfg.Service,
+		serve.Trust{Keys: cfg.Keys, KeysFile: cfg.KeysFile, CallerNames: cfg.CallerNames}, cfg.Logger)
 	if err != nil {
 		return nil, fmt.Errorf("participant: %w", err)
 	}
 	// No branch can be finished without Assent's tables, so only an operator can end a wait for a lock on them.
 	defer time.AfterFunc(cfg.Limits.CallTimeout/2, func() {
-		cfg.Logger.Warn("the start is waiting for the database; if a statement such as VACUUM FULL is waiting to lock one of Assent's tables, cancel it, "+
+		cfg.Logger.Warn("the start is waiting for the database; "+
+			"if a statement such as VACUUM FULL is waiting to lock one of Assent's tables, cancel it, "+
 			"since it may be waiting for a prepared branch", "service", cfg.Service)
 	}).Stop()
 	p := &Participant{cfg: cfg, log: cfg.Logger, auth: auth, preparer: cfg.Preparer, shares: cfg.newShares()}

@@ -211,5 +211,12 @@ func orNull(result json.RawMessage) json.RawMessage {
 }
 
 func (c *Call) branch(operations []json.RawMessage) Branch {
-	return Branch{Transaction: c.Transaction, Number: c.Branch, Token: c.Token, Operations: operations, OnePhase: c.OnePhase, Executed: c.Executed}
+	return Branch{
+		Transaction: c.Transaction,
+		Number:      c.Branch,
+		Token:       c.Token,
+		Operations:  operations,
+		OnePhase:    c.OnePhase,
+		Executed:    c.Executed,
+	}
 }

@@ -55,14 +55,17 @@ func RegisterAt(ctx context.Context, nodes *discovery.Nodes, service string, r R
 		return registry.IsDefinite(err) || registry.IsRejected(err, discovery.ReasonServiceDraining) && !registry.Served(ctx, r.address())
 	})
 	if registry.IsAdopted(err) && ctx.Err() == nil {
-		nodes.Logger().WarnContext(ctx, "assent: the service is being removed and is not being served yet: register it again after the removal", "service", service)
+		nodes.Logger().WarnContext(ctx,
+			"assent: the service is being removed and is not being served yet: register it again after the removal", "service", service)
 		return nil
 	}
 	return err
 }
 
 // register retries until the registration is accepted, ctx ends or giveUp returns true.
-func (r *Registration) register(ctx context.Context, nodes *discovery.Nodes, service string, giveUp func(error) bool) (registry.Acceptance, error) {
+func (r *Registration) register(
+	ctx context.Context, nodes *discovery.Nodes, service string, giveUp func(error) bool,
+) (registry.Acceptance, error) {
 	return registry.Retry(ctx, nodes, service, giveUp, func() (registry.Acceptance, error) {
 		return r.registerCompatible(ctx, nodes, service, registry.State{})
 	})

@@ -13,7 +13,9 @@ import (
 
 // registerCompatible registers with as many of the optional fields as the coordinator accepts, dropping the
 // newest first. It stops with an error rather than register what is in place already.
-func (r *Registration) registerCompatible(ctx context.Context, nodes *discovery.Nodes, service string, now registry.State) (registry.Acceptance, error) {
+func (r *Registration) registerCompatible(
+	ctx context.Context, nodes *discovery.Nodes, service string, now registry.State,
+) (registry.Acceptance, error) {
 	accepted, err := r.registerOnce(ctx, nodes, service)
 	tooNew := func() bool { return registry.IsTooNew(err) }
 	if plain, differs := r.withoutLevel13(); differs && tooNew() {
@@ -23,7 +25,8 @@ func (r *Registration) registerCompatible(ctx context.Context, nodes *discovery.
 	}
 	if older, losses := r.withoutLevel11(); len(losses) > 0 && (tooNew() || registry.RejectsModeOrType(err)) {
 		if accepted, err = older.registerCompatible(ctx, nodes, service, now); err == nil && !now.Registered {
-			nodes.Logger().WarnContext(ctx, "assent: until all nodes of the cluster are upgraded, the service is registered "+strings.Join(losses, "; "), "service", service)
+			nodes.Logger().WarnContext(ctx, "assent: until all nodes of the cluster are upgraded, the service is registered "+
+				strings.Join(losses, "; "), "service", service)
 		}
 		accepted.Older = true
 		return accepted, err
@@ -37,7 +40,8 @@ func (r *Registration) registerCompatible(ctx context.Context, nodes *discovery.
 		accepted, err = older.registerOnce(ctx, nodes, service)
 	}
 	if r.HTTP.Vote != "" && !now.Registered && (err == nil || tooNew()) {
-		nodes.Logger().InfoContext(ctx, "assent: until all nodes of the cluster are upgraded, the service is registered without own branches", "service", service)
+		nodes.Logger().InfoContext(ctx,
+			"assent: until all nodes of the cluster are upgraded, the service is registered without own branches", "service", service)
 	}
 	accepted.Older = lacks
 	if !tooNew() {
@@ -56,7 +60,8 @@ func (r *Registration) registerCompatible(ctx context.Context, nodes *discovery.
 		_, err = reduced.registerOnce(ctx, nodes, service)
 	}
 	if err == nil && len(losses) > 0 && !now.Registered {
-		nodes.Logger().WarnContext(ctx, "assent: until all nodes of the cluster are upgraded, the service is registered "+strings.Join(losses, "; "), "service", service)
+		nodes.Logger().WarnContext(ctx, "assent: until all nodes of the cluster are upgraded, the service is registered "+
+			strings.Join(losses, "; "), "service", service)
 	}
 	return registry.Acceptance{Reduced: len(losses) > 0, Older: lacks}, err
 }

@@ -25,8 +25,11 @@ const (
 // KeepRegistered registers this process as an instance of the service, and keeps it registered until ctx
 // ends. It is NewRegistrar followed by Run, for a registration that does not change. every is
 // RegistrarConfig.Interval, and onRegistered may be nil.
-func KeepRegistered(ctx context.Context, nodes *discovery.Nodes, service string, r Registration, every time.Duration, onRegistered func()) error {
-	return NewRegistrar(nodes, service, RegistrarConfig{Registration: func() Registration { return r }, Interval: every, OnRegistered: onRegistered}).Run(ctx)
+func KeepRegistered(
+	ctx context.Context, nodes *discovery.Nodes, service string, r Registration, every time.Duration, onRegistered func(),
+) error {
+	return NewRegistrar(nodes, service,
+		RegistrarConfig{Registration: func() Registration { return r }, Interval: every, OnRegistered: onRegistered}).Run(ctx)
 }
 
 // RegistrarConfig configures a Registrar. Registration is required.
@@ -248,7 +251,8 @@ func (g *Registrar) deregister(ctx context.Context) {
 		return
 	}
 	if err := g.instance().Deregister(context.WithoutCancel(ctx)); err != nil {
-		g.nodes.Logger().InfoContext(ctx, "assent: the instance could not be deregistered, and will expire instead", "service", g.service, "instance", g.current.Instance, "error", err)
+		g.nodes.Logger().InfoContext(ctx, "assent: the instance could not be deregistered, and will expire instead",
+			"service", g.service, "instance", g.current.Instance, "error", err)
 	}
 }
 

@@ -164,7 +164,8 @@ func backlogRows(w io.Writer, s *rest.Service) {
 		row(w, "OUTBOX", "empty")
 	}
 	if h := &s.Health; h.FailingMessages > 0 {
-		row(w, "FAILING", fmt.Sprintf("%d of them, the oldest since %s: %sfailing", h.FailingMessages, h.MessagesFailingSince.Format(time.RFC3339), list))
+		row(w, "FAILING", fmt.Sprintf("%d of them, the oldest since %s: %sfailing",
+			h.FailingMessages, h.MessagesFailingSince.Format(time.RFC3339), list))
 		optional(w, "MESSAGE ERROR", h.MessageError)
 	}
 	if s.Health.QueuedMessages > 0 {
@@ -253,7 +254,8 @@ func pendingActionsText(out io.Writer, t *rest.Transaction) {
 			fmt.Fprintf(out, "\n%s is not undone yet. Once the service is fixed: assent service wake %s\n", name, quoteIfNeeded(b.Service))
 			fmt.Fprintf(out, "If you have undone it manually: %s undone --reason ... (done, if it stays in effect)\n", settle)
 		case b.Action != "" && b.When != "check" && b.Hazard == "unknown" && b.Resolution == "":
-			fmt.Fprintf(out, "\n%s may have taken effect. Look up the Idempotency-Key %s/%s/do at the provider, and undo it there if it has.\n", name, quoteIfNeeded(t.ID), quoteIfNeeded(b.ID))
+			fmt.Fprintf(out, "\n%s may have taken effect. Look up the Idempotency-Key %s/%s/do at the provider, and undo it there if it has.\n",
+				name, quoteIfNeeded(t.ID), quoteIfNeeded(b.ID))
 		case inOutbox(t, &b) && b.LastError != "":
 			fmt.Fprintf(out, "\n%s is not done yet. To retry it now: %s\n", name, retry)
 			fmt.Fprintf(out, "To drop it: %s undone --reason ...\n", settle)

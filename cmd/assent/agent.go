@@ -99,7 +99,8 @@ func (c *agentDatabaseCmd) Run(ctx context.Context, std *streams) error {
 type guard = func(h http.Handler, registered string) http.Handler
 
 func agentGuard(allowed []string, log *slog.Logger) (guard, error) {
-	hosts, err := allowedHosts(allowed, nil, "the coordinator calls the agent at its registered address: set --advertise to that address; if a local proxy uses another host name, start the agent with --allow-host and that name", log)
+	hosts, err := allowedHosts(allowed, nil, "the coordinator calls the agent at its registered address: "+
+		"set --advertise to that address; if a local proxy uses another host name, start the agent with --allow-host and that name", log)
 	if err != nil {
 		return nil, err
 	}

@@ -117,7 +117,8 @@ func (c *agentFinishCmd) finish(ctx context.Context, std *streams, a *agent.Agen
 		branches = []participant.InDoubt{{Transaction: name.id, Branch: name.number, Cluster: cluster}}
 	}
 	if len(branches) == 0 {
-		return &exitError{exitRefused, fmt.Errorf("%s is not prepared in this database: without --%s, the command lists the branches that are", name.text, phase)}
+		return &exitError{exitRefused, fmt.Errorf(
+			"%s is not prepared in this database: without --%s, the command lists the branches that are", name.text, phase)}
 	}
 	done := "committed"
 	if phase == participant.PhaseRollback {
@@ -165,7 +166,8 @@ func (c *agentFinishCmd) repair(ctx context.Context, std *streams, a *agent.Agen
 	request := outcome.Repair{Decision: outcome.Kind(phase), Discard: c.Discard}
 	if err := a.RecordRepair(ctx, b, request, cmp.Or(c.Reason, "assent agent finish")); err != nil {
 		if !c.Force {
-			return &exitError{exitRefused, fmt.Errorf("cannot record the request at the coordinator: %w; use the role operate, or --force to do without", err)}
+			return &exitError{exitRefused, fmt.Errorf(
+				"cannot record the request at the coordinator: %w; use the role operate, or --force to do without", err)}
 		}
 		fmt.Fprintf(std.err, "warning: cannot record the request at the coordinator: %v\n", err)
 	}
@@ -203,7 +205,8 @@ func printPrepared(std *streams, branches []participant.InDoubt) error {
 		fmt.Fprintln(std.out, "no branch is prepared in this database")
 		return nil
 	}
-	fmt.Fprintln(std.err, `If applications use decided_by, look each outcome up in their databases first: see "After a restore" in docs/guides/local-commit.md.`)
+	fmt.Fprintln(std.err, `If applications use decided_by, look each outcome up in their databases first: `+
+		`see "After a restore" in docs/guides/local-commit.md.`)
 	w := table(std.out, "BRANCH", "PREPARED")
 	for _, b := range branches {
 		row(w, fmt.Sprintf("%s/%d", b.Transaction, b.Branch), time.UnixMilli(b.SinceMs).UTC().Format(time.RFC3339))

@@ -39,7 +39,10 @@ func (agents nodeAgents) down() (list []wire.AgentDown) {
 //
 // This node calls the agents directly, without a connection; other nodes use the agents' listeners. An agent
 // that fails to start or exits early is restarted, and the coordinator keeps running.
-func (c *serveCmd) startAgents(ctx context.Context, agents nodeAgents, self string, guards []guard, here *local.Transport, registry *prometheus.Registry, log *slog.Logger) (stop func()) {
+func (c *serveCmd) startAgents(
+	ctx context.Context, agents nodeAgents, self string, guards []guard,
+	here *local.Transport, registry *prometheus.Registry, log *slog.Logger,
+) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	for i, s := range c.Agents {

@@ -82,7 +82,8 @@ func auditText(out io.Writer, list *rest.AuditList) {
 	}
 	w := table(out, "AT", "BY", "ACTION", "SUBJECT", "DETAIL", "REASON")
 	for _, e := range list.Entries {
-		row(w, e.At.Format(time.RFC3339), quoteIfNeeded(e.By), quoteIfNeeded(e.Action), quoteIfNeeded(e.Subject), quoteIfNeeded(e.Detail), quoteIfNeeded(e.Reason))
+		row(w, e.At.Format(time.RFC3339), quoteIfNeeded(e.By), quoteIfNeeded(e.Action), quoteIfNeeded(e.Subject),
+			quoteIfNeeded(e.Detail), quoteIfNeeded(e.Reason))
 	}
 	_ = w.Flush() // writes to a buffer, so it cannot fail
 	if list.NextPageToken != "" {

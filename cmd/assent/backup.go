@@ -88,7 +88,8 @@ func (c *backupCmd) Run(ctx context.Context, std *streams) error {
 		return &exitError{exitUnknown, fmt.Errorf("the backup was truncated or corrupted in transit: %w", err)}
 	}
 	if cluster != "" && head.Cluster != cluster {
-		return &exitError{exitUsage, fmt.Errorf("received a backup of cluster %s, but %s points to %s: specify nodes of a single cluster", head.Cluster, c.URL, cluster)}
+		return &exitError{exitUsage, fmt.Errorf("received a backup of cluster %s, but %s points to %s: specify nodes of a single cluster",
+			head.Cluster, c.URL, cluster)}
 	}
 	if err := errors.Join(f.Sync(), f.Close()); err != nil {
 		return err
@@ -107,7 +108,8 @@ func (c *backupCmd) Run(ctx context.Context, std *streams) error {
 		return fmt.Errorf("%s was written, but older backups could not be removed: %w", file, err)
 	}
 	if newer {
-		fmt.Fprintf(std.err, "assent: the backup's checksums are correct, but only a newer version can show or restore its contents; it was taken by version %s\n", quoteIfNeeded(head.Version))
+		fmt.Fprintf(std.err, "assent: the backup's checksums are correct, but only a newer version can show or restore its contents; "+
+			"it was taken by version %s\n", quoteIfNeeded(head.Version))
 	}
 	return showBackup(std.out, c.Output, file, head, shards)
 }
@@ -369,7 +371,13 @@ func (c *restoreCmd) Run(std *streams) error {
 	if incarnation <= head.Incarnation || incarnation > maxIncarnation {
 		return &exitError{exitUsage, fmt.Errorf("incarnation %d: use %d to %d", incarnation, head.Incarnation+1, maxIncarnation)}
 	}
-	change := txn.Reincarnation{Incarnation: uint32(incarnation), ExpireMs: uint64(time.Now().UnixMilli()), By: localUser(), Reason: string(c.Reason), Hold: c.Hold}
+	change := txn.Reincarnation{
+		Incarnation: uint32(incarnation),
+		ExpireMs:    uint64(time.Now().UnixMilli()),
+		By:          localUser(),
+		Reason:      string(c.Reason),
+		Hold:        c.Hold,
+	}
 	if count != head.Shards {
 		change.OldShards = head.Shards
 	}
@@ -438,7 +446,8 @@ func statesOf(f io.ReadSeeker, shards uint32) (next func(shard uint32) (*txn.Sta
 	}
 	snapshots, err := txn.Reshard(old, shards)
 	if unfinished := new(txn.UnfinishedError); errors.As(err, &unfinished) {
-		return nil, fmt.Errorf("cannot change the number of shards from %d to %d: %w\n%s", len(old), shards, err, finishAdvice(unfinished.Unfinished))
+		return nil, fmt.Errorf("cannot change the number of shards from %d to %d: %w\n%s",
+			len(old), shards, err, finishAdvice(unfinished.Unfinished))
 	} else if err != nil {
 		return nil, err
 	}
@@ -498,7 +507,8 @@ state as of %s; transactions in doubt at that time: %d; transactions that may be
 		text.WriteString(salvagedAdvice(head, shards))
 	}
 	if id.Shards != head.Shards {
-		fmt.Fprintf(&text, "\nThe number of shards has changed from %d to %d. Update or remove the setting shards on every node.\n", head.Shards, id.Shards)
+		fmt.Fprintf(&text, "\nThe number of shards has changed from %d to %d. Update or remove the setting shards on every node.\n",
+			head.Shards, id.Shards)
 	}
 	if c.Hold {
 		text.WriteString(`

@@ -185,7 +185,8 @@ func (c *benchCmd) checkNodeCPU() error {
 	case c.NodeCPU == 0:
 		return nil
 	case !applies:
-		return errors.New("--node-cpu applies only to --scaling and --rate: add --scaling --tables scale-out, and omit --url and other measurements")
+		return errors.New("--node-cpu applies only to --scaling and --rate: " +
+			"add --scaling --tables scale-out, and omit --url and other measurements")
 	case !inRange:
 		return fmt.Errorf("--node-cpu must be a number of cores from %v to %d, such as 0.2", serveproc.MinCores, runtime.NumCPU())
 	}

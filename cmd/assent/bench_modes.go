@@ -52,7 +52,11 @@ func (c *benchCmd) modes() []benchMode {
 		{flag: suite, run: c.runSuite},
 		{flag: scaling, run: c.runScaling},
 		{flag: contention, run: c.runContention, standalone: true},
-		{flag: orders, run: c.runOrders, excludes: suitesAnd(payments, batching, protected, history, idempotency, viewers, rate, actions, url, keys)},
+		{
+			flag:     orders,
+			run:      c.runOrders,
+			excludes: suitesAnd(payments, batching, protected, history, idempotency, viewers, rate, actions, url, keys),
+		},
 		{flag: payments, run: c.runPayments, excludes: suitesAnd(batching, protected, history, idempotency, viewers, url, keys)},
 		{flag: batching, run: c.runBatching, excludes: suitesAnd(actions, protected, viewers, url)},
 		{flag: protected, run: c.runProtected, standalone: true, excludes: suitesAnd()},

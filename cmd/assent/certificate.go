@@ -89,12 +89,15 @@ func (c *certificates) participants(node *node.Config) error {
 	if err != nil {
 		return err
 	}
-	node.Calls.TLS = &tls.Config{MinVersion: tls.VersionTLS12, GetClientCertificate: func(asked *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		if cert := own(); asked.SupportsCertificate(cert) == nil {
-			return cert, nil
-		}
-		return &tls.Certificate{}, nil // the service wants another CA, but may accept no certificate
-	}}
+	node.Calls.TLS = &tls.Config{
+		MinVersion: tls.VersionTLS12,
+		GetClientCertificate: func(asked *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			if cert := own(); asked.SupportsCertificate(cert) == nil {
+				return cert, nil
+			}
+			return &tls.Certificate{}, nil // the service wants another CA, but may accept no certificate
+		},
+	}
 	return nil
 }
 
@@ -153,7 +156,8 @@ func verifyPeerCert(cert *tls.Certificate, cas *x509.CertPool) error {
 		}
 	}
 	if _, err := cert.Leaf.Verify(options); errors.As(err, new(x509.UnknownAuthorityError)) { // expiry has its own finding
-		return errors.New("the certificate is not signed by a CA in --peer-ca, so other nodes will reject it: renew it from the directory that contains the cluster's CAs")
+		return errors.New("the certificate is not signed by a CA in --peer-ca, so other nodes will reject it: " +
+			"renew it from the directory that contains the cluster's CAs")
 	}
 	return nil
 }
@@ -162,7 +166,8 @@ func verifyPeerCert(cert *tls.Certificate, cas *x509.CertPool) error {
 func (c *certificates) checkPeerOnly(cas []*x509.Certificate) error {
 	for flag, otherCAs := range c.nonPeerCAs {
 		if i := slices.IndexFunc(cas, otherCAs().Has); i >= 0 {
-			return fmt.Errorf("the CA %q is also in %s, so a client or service could impersonate a node: use a separate CA for the nodes, as 'assent secure init' does",
+			return fmt.Errorf("the CA %q is also in %s, so a client or service could impersonate a node: "+
+				"use a separate CA for the nodes, as 'assent secure init' does",
 				cas[i].Subject.CommonName, flag)
 		}
 	}
@@ -175,7 +180,9 @@ func (c *certificates) checkPeerOnly(cas []*x509.Certificate) error {
 // Unless strict is set, a flaw that earlier versions tolerated only causes a warning. If validate is not nil
 // and returns an error, the error is reported but the certificate is still used, because the CA file may
 // be about to be updated too.
-func (c *certificates) pair(use, flags, certFile, keyFile string, strict bool, validate func(*tls.Certificate) error) (func() *tls.Certificate, error) {
+func (c *certificates) pair(
+	use, flags, certFile, keyFile string, strict bool, validate func(*tls.Certificate) error,
+) (func() *tls.Certificate, error) {
 	latest, err := watchFiles(c.watchedFiles, flags, []string{certFile, keyFile}, func() (*tls.Certificate, error) {
 		cert, pairErr := input.KeyPair(certFile, keyFile)
 		if pairErr == nil || strict {

@@ -79,7 +79,8 @@ func (r *rejection) concernsCaller() bool {
 
 // retryable reports whether the rejection is temporary, so that a retry may succeed.
 func (r *rejection) retryable() bool {
-	return r.Status == http.StatusServiceUnavailable || r.Status == http.StatusTooManyRequests || r.Reason == string(reason.IdempotencyKeyInUse)
+	return r.Status == http.StatusServiceUnavailable || r.Status == http.StatusTooManyRequests ||
+		r.Reason == string(reason.IdempotencyKeyInUse)
 }
 
 // timeMs returns the coordinator's time in Unix milliseconds if it rejected an ID because of the ID's
@@ -107,13 +108,15 @@ func (c *client) do(ctx context.Context, method, path string, body any) ([]byte,
 			return nil, &exitError{exitUsage, fmt.Errorf("the request cannot be encoded as JSON: %w", err)}
 		}
 	}
-	response, _, err := c.send(ctx, &discovery.Request{Method: method, Path: path, Body: payload, Reason: c.reason, Wait: c.flags.Wait, MaxBytes: maxResponseBytes})
+	response, _, err := c.send(ctx,
+		&discovery.Request{Method: method, Path: path, Body: payload, Reason: c.reason, Wait: c.flags.Wait, MaxBytes: maxResponseBytes})
 	if err != nil {
 		return nil, err
 	}
 	if path == clusterPath { // unauthenticated callers get only the cluster ID here, instead of a rejection
 		if v, err := read[rest.Cluster](response.Body); err == nil && v.Node == "" && len(v.Nodes) == 0 {
-			return nil, &exitError{exitRefused, errors.New("this coordinator shows its nodes only to an identity with a role\n  authenticate with --token-file or ASSENT_TOKEN_FILE, or with --cert and --cert-key")}
+			return nil, &exitError{exitRefused, errors.New("this coordinator shows its nodes only to an identity with a role\n" +
+				"  authenticate with --token-file or ASSENT_TOKEN_FILE, or with --cert and --cert-key")}
 		}
 	}
 	return response.Body, nil
@@ -151,7 +154,8 @@ func (c *client) send(ctx context.Context, r *discovery.Request) (response *disc
 		if refused != nil && refused.Status == http.StatusTooManyRequests {
 			wait = max(wait, refused.RetryAfter)
 		}
-		if refused != nil && !refused.retryable() || errors.Is(err, discovery.ErrMixed) || errors.Is(err, discovery.ErrCutOff) || time.Now().Add(wait).After(until) {
+		if refused != nil && !refused.retryable() || errors.Is(err, discovery.ErrMixed) ||
+			errors.Is(err, discovery.ErrCutOff) || time.Now().Add(wait).After(until) {
 			return nil, "", explain(nodes, err, maybeAccepted)
 		}
 		select {
@@ -206,7 +210,8 @@ func explain(nodes *discovery.Nodes, err error, maybeAccepted bool) error {
 		}
 		return &exitError{exitRefused, err}
 	case errors.As(err, &nobody):
-		return &exitError{exitUnknown, fmt.Errorf("no response from %s: %w\n  is the coordinator running? start one with: assent serve --data DIR; specify another with --url or ASSENT_ENDPOINTS", nodes, err)}
+		return &exitError{exitUnknown, fmt.Errorf("no response from %s: %w\n  is the coordinator running? start one with: "+
+			"assent serve --data DIR; specify another with --url or ASSENT_ENDPOINTS", nodes, err)}
 	}
 	return err
 }

@@ -89,7 +89,8 @@ func clusterText(out io.Writer, c *rest.Cluster) {
 	problems := ""
 	for i := range c.Nodes {
 		if n := &c.Nodes[i]; len(n.UnreachableAt) > 0 {
-			problems += fmt.Sprintf("%s is unreachable from %s at %s\n", quoteIfNeeded(n.Name), quoteIfNeeded(c.Node), quoteIfNeeded(strings.Join(n.UnreachableAt, ", ")))
+			problems += fmt.Sprintf("%s is unreachable from %s at %s\n",
+				quoteIfNeeded(n.Name), quoteIfNeeded(c.Node), quoteIfNeeded(strings.Join(n.UnreachableAt, ", ")))
 		}
 	}
 	if problems != "" {
@@ -184,7 +185,8 @@ func (c *clusterAddCmd) Run(ctx context.Context, std *streams) error {
 		return err
 	}
 	if c.Name != "" && nodeOf(v, c.Name) != nil {
-		return &exitError{exitRefused, fmt.Errorf("the cluster already has a node %q: choose another name, or remove the lost one first: assent cluster remove %s", c.Name, c.Name)}
+		return &exitError{exitRefused, fmt.Errorf("the cluster already has a node %q: "+
+			"choose another name, or remove the lost one first: assent cluster remove %s", c.Name, c.Name)}
 	}
 	name := c.Name
 	for i := len(v.Nodes) + 1; name == "" || nodeOf(v, name) != nil; i++ {
@@ -202,7 +204,8 @@ func (c *clusterAddCmd) Run(ctx context.Context, std *streams) error {
 		}
 	}
 	if len(join) == 0 {
-		return &exitError{exitRefused, fmt.Errorf("no node of this cluster listens for peers: start %s with --peer HOST:PORT first", quoteIfNeeded(v.Node))}
+		return &exitError{exitRefused, fmt.Errorf("no node of this cluster listens for peers: start %s with --peer HOST:PORT first",
+			quoteIfNeeded(v.Node))}
 	}
 	if c.Output == "json" {
 		return show(&c.clientFlags, std.out, response, clusterText)
@@ -232,7 +235,9 @@ const pollInterval = 200 * time.Millisecond
 
 // await prints the cluster's status, with --wait only after the change has completed. done describes the
 // remaining work, or returns "" if there is none.
-func (w *waitFlags) await(ctx context.Context, f *clientFlags, std *streams, response []byte, what string, done func(*rest.Cluster) (left string)) error {
+func (w *waitFlags) await(
+	ctx context.Context, f *clientFlags, std *streams, response []byte, what string, done func(*rest.Cluster) (left string),
+) error {
 	v, err := read[rest.Cluster](response)
 	if err != nil {
 		return err
@@ -395,7 +400,8 @@ says so if it will undo the transfer.`
 
 // Run transfers the leadership of the shard.
 func (c *clusterTransferCmd) Run(ctx context.Context, std *streams) error {
-	response, err := c.client().withReason(c.Reason).do(ctx, http.MethodPost, clusterPath+"/shards/"+strconv.FormatUint(uint64(c.Shard), 10)+":transfer", rest.TransferBody{To: c.To})
+	response, err := c.client().withReason(c.Reason).do(ctx, http.MethodPost,
+		clusterPath+"/shards/"+strconv.FormatUint(uint64(c.Shard), 10)+":transfer", rest.TransferBody{To: c.To})
 	if err != nil {
 		return err
 	}
@@ -421,6 +427,7 @@ func (c *clusterReleaseCmd) Run(ctx context.Context, std *streams) error {
 		return err
 	}
 	return show(&c.clientFlags, std.out, response, func(out io.Writer, v *rest.Cluster) {
-		fmt.Fprintf(out, "cluster %s is released\nTransactions to check and resolve: assent txn list --state restored\n", quoteIfNeeded(v.Cluster))
+		fmt.Fprintf(out, "cluster %s is released\nTransactions to check and resolve: assent txn list --state restored\n",
+			quoteIfNeeded(v.Cluster))
 	})
 }

@@ -115,15 +115,16 @@ func (c *conformanceParticipantCmd) Run(ctx context.Context, std *streams) error
 	if c.URL != "" {
 		parallel = 1
 	}
-	return c.Flags.run(ctx, std, "participant", participantsuite.Cases(), parallel, func(ctx context.Context, o conformance.Options) (*conformance.Report, error) {
-		switch {
-		case len(c.Command) > 0 && c.URL == "" && c.Cases == "":
-			return participantsuite.RunProgram(ctx, c.Command, c.Flags.DSN, o)
-		case len(c.Command) == 0 && c.URL != "" && c.Cases != "" && c.Flags.DSN == "":
-			return participantsuite.RunService(ctx, c.URL, c.Cases, o)
-		}
-		return nil, errors.New("give either a command after --, or --url and --cases without --dsn")
-	})
+	return c.Flags.run(ctx, std, "participant", participantsuite.Cases(), parallel,
+		func(ctx context.Context, o conformance.Options) (*conformance.Report, error) {
+			switch {
+			case len(c.Command) > 0 && c.URL == "" && c.Cases == "":
+				return participantsuite.RunProgram(ctx, c.Command, c.Flags.DSN, o)
+			case len(c.Command) == 0 && c.URL != "" && c.Cases != "" && c.Flags.DSN == "":
+				return participantsuite.RunService(ctx, c.URL, c.Cases, o)
+			}
+			return nil, errors.New("give either a command after --, or --url and --cases without --dsn")
+		})
 }
 
 // conformanceClientCmd is `assent conformance client`.
@@ -143,13 +144,14 @@ program. Own branches are tested only with --dsn.
 
 // Run runs the suite.
 func (c *conformanceClientCmd) Run(ctx context.Context, std *streams) error {
-	return c.Flags.run(ctx, std, "client", clientsuite.Cases(), 16, func(ctx context.Context, o conformance.Options) (*conformance.Report, error) {
-		if len(c.Command) == 0 {
-			return nil, errors.New("give the command that starts the program, after --")
-		}
-		if err := checkPlatform(runtime.GOOS, "serve"); err != nil {
-			return nil, fmt.Errorf("the suite needs a coordinator: %w", err)
-		}
-		return clientsuite.Run(ctx, clientsuite.Command(c.Command), c.Flags.DSN, o)
-	})
+	return c.Flags.run(ctx, std, "client", clientsuite.Cases(), 16,
+		func(ctx context.Context, o conformance.Options) (*conformance.Report, error) {
+			if len(c.Command) == 0 {
+				return nil, errors.New("give the command that starts the program, after --")
+			}
+			if err := checkPlatform(runtime.GOOS, "serve"); err != nil {
+				return nil, fmt.Errorf("the suite needs a coordinator: %w", err)
+			}
+			return clientsuite.Run(ctx, clientsuite.Command(c.Command), c.Flags.DSN, o)
+		})
 }

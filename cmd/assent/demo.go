@@ -187,7 +187,8 @@ func (d *demoCmd) run(ctx context.Context, dir string, out io.Writer) (err error
 	if err != nil {
 		return err
 	}
-	logf("done: %d committed, %d refused, %d requests retried, %d kills; waiting until nothing is open", load.Committed.Load(), load.Aborted.Load(), load.Retried.Load(), kills)
+	logf("done: %d committed, %d refused, %d requests retried, %d kills; waiting until nothing is open",
+		load.Committed.Load(), load.Aborted.Load(), load.Retried.Load(), kills)
 	if n := load.Unknown.Load(); n > 0 {
 		logf("%d outcomes expired before their clients received them: for these, the audit only checks that both ledgers agree", n)
 	}
@@ -205,7 +206,8 @@ func (d *demoCmd) run(ctx context.Context, dir string, out io.Writer) (err error
 	if err != nil {
 		return err
 	}
-	logf("%d trips: %d paid, %d found the hotel full, %d bookings undone, %d emails", trips.All, trips.Paid, trips.Full, trips.Undone, trips.Mails)
+	logf("%d trips: %d paid, %d found the hotel full, %d bookings undone, %d emails",
+		trips.All, trips.Paid, trips.Full, trips.Undone, trips.Mails)
 	found = append(found, tripProblems...)
 	for _, f := range found {
 		fmt.Fprintln(out, "WRONG:", f)
@@ -214,7 +216,8 @@ func (d *demoCmd) run(ctx context.Context, dir string, out io.Writer) (err error
 		return fmt.Errorf("the audit found %d inconsistencies", len(found))
 	}
 	if load.Committed.Load() == 0 || load.Aborted.Load() == 0 || kills < d.Kills {
-		return fmt.Errorf("the demo was inconclusive: %d committed, %d refused, %d of %d kills; increase --transfers", load.Committed.Load(), load.Aborted.Load(), kills, d.Kills)
+		return fmt.Errorf("the demo was inconclusive: %d committed, %d refused, %d of %d kills; increase --transfers",
+			load.Committed.Load(), load.Aborted.Load(), kills, d.Kills)
 	}
 	logf("audit passed: every transfer is on both ledgers or on neither, as reported to its client;")
 	logf("every paid trip has its room and its email, and no email was duplicated or sent in error;")
@@ -283,7 +286,9 @@ func (d *demoCmd) nodes(dir string) ([]*serveproc.Process, error) {
 // injectFaults periodically kills and restarts the leader, and returns when the load has finished. It sets
 // killing from the first kill to the last, which keeps the load running: otherwise the load might finish
 // during a restart.
-func (d *demoCmd) injectFaults(ctx context.Context, nodes []*serveproc.Process, load *ledger.Load, killing *atomic.Bool, done <-chan error, logf func(string, ...any)) (kills int, err error) {
+func (d *demoCmd) injectFaults(
+	ctx context.Context, nodes []*serveproc.Process, load *ledger.Load, killing *atomic.Bool, done <-chan error, logf func(string, ...any),
+) (kills int, err error) {
 	kill := time.NewTicker(d.Every)
 	defer kill.Stop()
 	progress := time.NewTicker(progressInterval(os.Stdout, 500*time.Millisecond))
@@ -297,7 +302,8 @@ func (d *demoCmd) injectFaults(ctx context.Context, nodes []*serveproc.Process, 
 		case <-progress.C:
 			n := load.Committed.Load() + load.Aborted.Load()
 			width := int(n * 30 / int64(max(d.Transfers, 1)))
-			logf("[%-30s] %d of %d: %d committed, %d refused", strings.Repeat("#", min(width, 30)), n, d.Transfers, load.Committed.Load(), load.Aborted.Load())
+			logf("[%-30s] %d of %d: %d committed, %d refused",
+				strings.Repeat("#", min(width, 30)), n, d.Transfers, load.Committed.Load(), load.Aborted.Load())
 		case <-kill.C:
 			if kills == d.Kills {
 				continue

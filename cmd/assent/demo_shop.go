@@ -60,7 +60,8 @@ func (d *demoCmd) runShop(ctx context.Context, dir string, out io.Writer) error 
 		return err
 	}
 	logf("starting %d servers, their agents and the coordinator", len(parts))
-	s, err := shop.Open(ctx, shop.Config{Binary: self, Dir: dir, Parts: parts, Payment: true, Customers: d.Accounts, Nodes: d.Nodes, Shards: shopShards})
+	s, err := shop.Open(ctx,
+		shop.Config{Binary: self, Dir: dir, Parts: parts, Payment: true, Customers: d.Accounts, Nodes: d.Nodes, Shards: shopShards})
 	if err != nil {
 		return fmt.Errorf("%w\nUse --without to leave out a server that does not work", err)
 	}

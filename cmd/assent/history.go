@@ -63,7 +63,8 @@ func historyStatusText(out io.Writer, status *rest.HistoryStatus) {
 			continue
 		}
 		size := fmt.Sprintf("%v of %v", config.Bytes(n.Bytes), config.Bytes(n.MaxBytes))
-		row(w, n.Name, n.State, strconv.FormatUint(n.Records, 10), size, n.MaxAge.String(), timeText(n.OldestAt), strconv.Itoa(len(n.Gaps)), cmp.Or(timeText(n.KeysKnownSince), "the start"))
+		row(w, n.Name, n.State, strconv.FormatUint(n.Records, 10), size, n.MaxAge.String(), timeText(n.OldestAt),
+			strconv.Itoa(len(n.Gaps)), cmp.Or(timeText(n.KeysKnownSince), "the start"))
 		note := func(text string) { notes = append(notes, quoteIfNeeded(n.Name)+": "+text) }
 		if n.Failure != "" {
 			note("archives nothing at present: " + quoteIfNeeded(n.Failure))
@@ -173,7 +174,8 @@ func (c *historyExportCmd) Run(ctx context.Context, std *streams) error {
 	missing := uint64(0)
 	var gaps []rest.HistoryGap // as of the last page
 	for more := true; more; lines = lines[:0] {
-		response, err := getHistory(ctx, &c.clientFlags, "/v1/history?"+url.Values{"cursor": {cursor}, "page_size": {strconv.Itoa(c.PageSize)}}.Encode())
+		response, err := getHistory(ctx, &c.clientFlags,
+			"/v1/history?"+url.Values{"cursor": {cursor}, "page_size": {strconv.Itoa(c.PageSize)}}.Encode())
 		if err != nil {
 			return c.explain(err)
 		}

@@ -30,7 +30,8 @@ use 'assent service delete' instead.`
 
 // Run removes the instance.
 func (c *serviceRemoveInstanceCmd) Run(ctx context.Context, std *streams) error {
-	response, err := c.client().withReason(c.Reason).do(ctx, http.MethodDelete, servicePath(c.Name)+"/instances/"+url.PathEscape(c.Instance), nil)
+	response, err := c.client().withReason(c.Reason).do(ctx, http.MethodDelete,
+		servicePath(c.Name)+"/instances/"+url.PathEscape(c.Instance), nil)
 	if err != nil {
 		return err
 	}

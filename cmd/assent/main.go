@@ -131,7 +131,8 @@ func runWith(ctx context.Context, args []string, std *streams, databases config.
 // usageError formats a parser error with passwords masked. An unexpected argument is not shown if --dsn was
 // given, because the shell splits an unquoted DSN with spaces into several arguments.
 func usageError(err error, args []string) string {
-	if strings.HasPrefix(err.Error(), "unexpected argument ") && slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "--dsn") }) {
+	if strings.HasPrefix(err.Error(), "unexpected argument ") &&
+		slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "--dsn") }) {
 		return "unexpected argument, not shown because it may be part of the DSN: put the DSN in quotes"
 	}
 	return input.Masked(err.Error())

@@ -16,7 +16,9 @@ import (
 )
 
 // nodeConfig builds the node's configuration from the flags.
-func (c *serveCmd) nodeConfig(hosts *server.Hosts, files *watchedFiles, registry *prometheus.Registry, log *slog.Logger) (node.Config, error) {
+func (c *serveCmd) nodeConfig(
+	hosts *server.Hosts, files *watchedFiles, registry *prometheus.Registry, log *slog.Logger,
+) (node.Config, error) {
 	initialMembers, err := c.Founders()
 	if err != nil {
 		return node.Config{}, err

@@ -65,7 +65,8 @@ func setOrder(list []rest.OperationBody, text string) error {
 			continue
 		}
 		if o.Order != nil && *o.Order != key {
-			return fmt.Errorf("%s already has the order key %q; to give operations of one action different keys, write the request as a file", target(o.Service, o.Action), *o.Order)
+			return fmt.Errorf("%s already has the order key %q; to give operations of one action different keys, write the request as a file",
+				target(o.Service, o.Action), *o.Order)
 		}
 		o.Order, found = &key, true
 	}

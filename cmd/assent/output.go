@@ -202,7 +202,8 @@ func branchNote(b *rest.Branch) string {
 	if b.Order != "" {
 		notes = append(notes, "order key "+quoteIfNeeded(b.Order))
 	}
-	if b.Hazard != "" && b.Action == "" && (b.Settlement == nil || b.Settlement.Outcome != b.Hazard) { // do not attribute an operator's settlement to the service
+	// do not attribute an operator's settlement to the service
+	if b.Hazard != "" && b.Action == "" && (b.Settlement == nil || b.Settlement.Outcome != b.Hazard) {
 		notes = append(notes, "reports "+b.Hazard)
 	}
 	if b.Settlement != nil {

@@ -30,7 +30,9 @@ func (c *serveCmd) profiles(ctx context.Context, hosts *server.Hosts, log *slog.
 		return nil, err
 	}
 	limit := listen.New(listen.Config{Name: "--pprof", Max: maxProfileConns, Unused: time.Second, Logger: log, Hint: node.FilesHint})
-	return &profiles{limit.Listener(l), &http.Server{Handler: hosts.Guard(profileMux()), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute}}, nil
+	return &profiles{
+		limit.Listener(l), &http.Server{Handler: hosts.Guard(profileMux()), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute},
+	}, nil
 }
 
 func (p *profiles) serve() {

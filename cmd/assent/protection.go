@@ -37,7 +37,8 @@ func (c *serveCmd) warnIfUnprotected(log *slog.Logger) {
 			"hint", "once every node has its certificates and every client its credential, restart each node without it")
 	}
 	if open := c.exposed(); len(open) > 0 {
-		log.Warn("this node is not protected: anyone who can reach these addresses can use them or read their traffic", "open", strings.Join(open, "; "),
+		log.Warn("this node is not protected: anyone who can reach these addresses can use them or read their traffic",
+			"open", strings.Join(open, "; "),
 			"hint", "run: assent secure init DIR --existing --nodes "+c.Node+"=HOST,...")
 	}
 }

@@ -29,7 +29,9 @@ type databaseFlags struct {
 }
 
 // open opens the database with an agent that neither listens nor registers.
-func (c *databaseFlags) open(ctx context.Context, std *streams, databases config.Databases, coordinator, command string, flags ...string) (*agent.Agent, error) {
+func (c *databaseFlags) open(
+	ctx context.Context, std *streams, databases config.Databases, coordinator, command string, flags ...string,
+) (*agent.Agent, error) {
 	if slices.ContainsFunc(databases, func(k agent.Kind) bool { return k.Name == c.Kind && k.ActionsOnly }) {
 		return nil, &exitError{exitUsage, fmt.Errorf("the %s agent has no prepared branches, so there is nothing to %s", c.Kind, command)}
 	}
@@ -39,7 +41,8 @@ func (c *databaseFlags) open(ctx context.Context, std *streams, databases config
 		flags = append(flags, "--trust-settings")
 	}
 	for name, value := range map[string]string{
-		"dsn": c.DSN, "dsn-file": c.DSNFile, "dsn-ca": c.DSNCA, "dsn-cert": c.DSNCert, "dsn-key": c.DSNKey, "coordinator": coordinator, "prefix": c.Prefix,
+		"dsn": c.DSN, "dsn-file": c.DSNFile, "dsn-ca": c.DSNCA, "dsn-cert": c.DSNCert,
+		"dsn-key": c.DSNKey, "coordinator": coordinator, "prefix": c.Prefix,
 	} {
 		if value != "" {
 			flags = append(flags, "--"+name+"="+value)
@@ -126,7 +129,8 @@ func (c *agentRebindCmd) Run(ctx context.Context, std *streams, databases config
 	case c.DryRun:
 		return nil
 	case undecided > 0:
-		return &exitError{exitRefused, fmt.Errorf("%d branches are in doubt: decide each transaction with --commit ID or --rollback ID, or \"all\" for the rest", undecided)}
+		return &exitError{exitRefused, fmt.Errorf(
+			"%d branches are in doubt: decide each transaction with --commit ID or --rollback ID, or \"all\" for the rest", undecided)}
 	}
 	if err := a.Rebind(ctx, b, c.outcome); err != nil {
 		return err

@@ -103,7 +103,9 @@ func settledText(out io.Writer, b listedBranch) {
 }
 
 // findBranches returns each matching branch that a service has in the transactions of a state.
-func findBranches(ctx context.Context, api *client, service, state string, matches func(*rest.Branch) bool) (found []listedBranch, err error) {
+func findBranches(
+	ctx context.Context, api *client, service, state string, matches func(*rest.Branch) bool,
+) (found []listedBranch, err error) {
 	query := url.Values{"service": {service}, "state": {state}}
 	for {
 		response, err := api.do(ctx, http.MethodGet, "/v1/transactions?"+query.Encode(), nil)
@@ -211,7 +213,8 @@ func discardedText(out io.Writer, t *rest.Transaction, branch string) {
 		}
 		payloadText(out, &b)
 		if b.ResultsOmitted {
-			fmt.Fprintf(out, "Its operations are omitted here. An identity with the role read-data can see them: assent txn get %s\n", quoteIfNeeded(t.ID))
+			fmt.Fprintf(out, "Its operations are omitted here. An identity with the role read-data can see them: assent txn get %s\n",
+				quoteIfNeeded(t.ID))
 		}
 	}
 	fmt.Fprintf(out, "\nOnce the data is correct: assent txn resolve %s --note TEXT\n", quoteIfNeeded(t.ID))

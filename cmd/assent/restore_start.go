@@ -62,7 +62,8 @@ func (c *restoreCmd) startAdvice(head backup.Header) string {
 	}
 	text += "\n  " + command + "\n"
 	if settings.Data != "" && absolutePath(settings.Data) != absolutePath(c.Data) {
-		text += fmt.Sprintf("\nChange the setting data in %s to %s.\nOtherwise a start without --data uses %s, which does not hold the restored cluster.\n",
+		text += fmt.Sprintf(
+			"\nChange the setting data in %s to %s.\nOtherwise a start without --data uses %s, which does not hold the restored cluster.\n",
 			quoteIfNeeded(file), quoteIfNeeded(absolutePath(c.Data)), quoteIfNeeded(settings.Data))
 	}
 	return text

@@ -61,7 +61,8 @@ func (c *schemaPostgresCmd) Run(std *streams) error {
 		script += createTablesForCreators
 	}
 	for _, role := range c.Role {
-		script += "GRANT SELECT, INSERT, UPDATE, DELETE ON assent_outcome, assent_action, assent_watermark, assent_cluster, assent_local.decision TO " +
+		script += "GRANT SELECT, INSERT, UPDATE, DELETE " +
+			"ON assent_outcome, assent_action, assent_watermark, assent_cluster, assent_local.decision TO " +
 			`"` + strings.ReplaceAll(role, `"`, `""`) + "\";\n"
 	}
 	_, err := io.WriteString(std.out, script)

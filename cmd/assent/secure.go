@@ -72,7 +72,8 @@ func (c *secureInitCmd) Run(std *streams) error {
 		return &exitError{exitUsage, err}
 	}
 	if entries, err := os.ReadDir(c.Dir); len(entries) > 0 {
-		return fmt.Errorf("%s is not empty, and existing files are never overwritten: specify a new directory, or use 'assent secure cert' to renew a certificate or add a node", c.Dir)
+		return fmt.Errorf("%s is not empty, and existing files are never overwritten: "+
+			"specify a new directory, or use 'assent secure cert' to renew a certificate or add a node", c.Dir)
 	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -139,13 +140,15 @@ func (c *secureInitCmd) printNextSteps(out io.Writer, nodes []nodeSpec, token st
 	fmt.Fprintf(out, "Wrote %s. Keep it private: its keys can issue any certificate.\n%s\n\n", c.Dir, describeExpiry(expiry))
 	step, flags := "start it there", ""
 	if c.Existing {
-		step, flags = "restart the nodes one at a time.\nKeep their current flags, and add the lines of their current configuration file to the new one", " --accept-plain"
+		step, flags = "restart the nodes one at a time.\n"+
+			"Keep their current flags, and add the lines of their current configuration file to the new one", " --accept-plain"
 	}
 	fmt.Fprintf(out, "Copy each node's folder to its machine (scp -rp), and %s:\n\n", step)
 	for _, n := range nodes {
 		fmt.Fprintf(out, "  assent serve --config %s%s\n", shellWord(filepath.Join(c.Dir, n.name, settingsFile)), flags)
 	}
-	fmt.Fprintf(out, "\nThen connect as admin. The token is shown only once:\n\n  export ASSENT_TOKEN=%s\n  export ASSENT_ENDPOINTS=%s\n  export ASSENT_ENDPOINTS_CA=%s\n  assent cluster status\n",
+	fmt.Fprintf(out, "\nThen connect as admin. The token is shown only once:\n\n  export ASSENT_TOKEN=%s\n"+
+		"  export ASSENT_ENDPOINTS=%s\n  export ASSENT_ENDPOINTS_CA=%s\n  assent cluster status\n",
 		token, shellWord(strings.Join(endpoints, ",")), shellWord(authority))
 	if c.Existing {
 		fmt.Fprint(out, "\nOnce every client uses https and a credential, restart each node without --accept-plain.\n")

@@ -116,7 +116,8 @@ func (c *secureCertCmd) issueNonNode(files fileSet, general *pki.Authority) (str
 		return fmt.Sprintf("Serve https with them at %s. To allow only the nodes, require a client certificate from %s.",
 			strings.Join(names, ", "), filepath.Join(c.Dir, peerCA+certExt)), nil
 	}
-	return fmt.Sprintf("Give them to the client as ASSENT_CERT and ASSENT_KEY. Its roles go in each node's %s:\n\n  - name: %q\n    roles: [read]\n    certificates: [%q]",
+	return fmt.Sprintf("Give them to the client as ASSENT_CERT and ASSENT_KEY. Its roles go in each node's %s:\n"+
+		"\n  - name: %q\n    roles: [read]\n    certificates: [%q]",
 		identitiesFile, subject, names[0]), nil
 }
 
@@ -142,7 +143,8 @@ func (c *secureCertCmd) node(files fileSet, general *pki.Authority) (string, err
 		if c.Data+c.Join != "" {
 			return "", errNoNewNode
 		}
-		return "Copy only these to the node's folder on its machine (scp -p; for a package: install -g assent -m 640).\nNo restart is needed.", nil
+		return "Copy only these to the node's folder on its machine (scp -p; for a package: " +
+			"install -g assent -m 640).\nNo restart is needed.", nil
 	}
 	for _, name := range []string{generalCA + certExt, peerCA + certExt} {
 		if files[filepath.Join(n.name, name)], err = os.ReadFile(filepath.Join(c.Dir, name)); err != nil {
@@ -157,6 +159,7 @@ func (c *secureCertCmd) node(files fileSet, general *pki.Authority) (string, err
 	}
 	files[filepath.Join(n.name, settingsFile)] = []byte(settings)
 	// Do not reuse the copies that init wrote here: they may contain tokens and keys that have been revoked.
-	return fmt.Sprintf("Add %s and %s from a running node, and copy the folder to the new machine (scp -rp).\nStart it there%s:\n\n  assent serve --config %s%s",
+	return fmt.Sprintf("Add %s and %s from a running node, and copy the folder to the new machine (scp -rp).\n"+
+		"Start it there%s:\n\n  assent serve --config %s%s",
 		identitiesFile, signingKeysFile, how, shellWord(filepath.Join(c.Dir, n.name, settingsFile)), flags), nil
 }

@@ -93,7 +93,8 @@ func parseNodeSpecs(texts []string) ([]nodeSpec, error) {
 		}
 		for ; slices.ContainsFunc(specs, s.collides); s.port += nextOffset {
 			if s.explicitPort {
-				return nil, fmt.Errorf("--nodes: %s needs three consecutive ports, but another node uses one of them: use, for example, %[1]s=%s", s.name, s.address(nextOffset))
+				return nil, fmt.Errorf("--nodes: %s needs three consecutive ports, but another node uses one of them: use, for example, %[1]s=%s",
+					s.name, s.address(nextOffset))
 			}
 		}
 		specs = append(specs, s)
@@ -123,7 +124,8 @@ func (s nodeSpec) apiNames() []string {
 
 // securitySettings returns the first part of the node's configuration file.
 func (s nodeSpec) securitySettings() string {
-	text := fmt.Sprintf("# For assent serve --config. %s is the directory that contains this file.\nnode: %q\nsecure: true\n", config.Here, s.name)
+	text := fmt.Sprintf("# For assent serve --config. %s is the directory that contains this file.\nnode: %q\nsecure: true\n",
+		config.Here, s.name)
 	for _, setting := range [][2]string{
 		{"tls-cert", apiPair + certExt},
 		{"tls-key", apiPair + keyExt},

@@ -84,7 +84,8 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 		}
 		return err
 	}
-	log.Info("serving", "http", node.HTTP.String(), "grpc", addressOf(node.GRPC), "data", c.Data, "node", c.Node, "version", version(), "protection", cfg.Protection)
+	log.Info("serving", "http", node.HTTP.String(), "grpc", addressOf(node.GRPC), "data", c.Data,
+		"node", c.Node, "version", version(), "protection", cfg.Protection)
 	if !c.NoConsole {
 		log.Info("console", "url", strings.TrimSuffix(cmp.Or(c.AdvertiseHTTP, node.URL()), "/")+console.Path)
 	}

@@ -91,8 +91,17 @@ func (c *servicePutCmd) Run(ctx context.Context, std *streams) error {
 		return &exitError{exitUsage, err}
 	}
 	body := rest.PutServiceBody{
-		Actions:      actions,
-		HTTP:         rest.HTTPEndpoints{Prepare: c.Prepare, Commit: c.Commit, Rollback: c.Rollback, Status: c.Status, Execute: c.Execute, InDoubt: c.InDoubt, Vote: c.Vote, Batch: c.Batch},
+		Actions: actions,
+		HTTP: rest.HTTPEndpoints{
+			Prepare:  c.Prepare,
+			Commit:   c.Commit,
+			Rollback: c.Rollback,
+			Status:   c.Status,
+			Execute:  c.Execute,
+			InDoubt:  c.InDoubt,
+			Vote:     c.Vote,
+			Batch:    c.Batch,
+		},
 		Capabilities: c.Capability, Resources: c.Resource, Isolation: c.Isolation, RequireKeys: c.RequireKeys, LockPartitions: c.LockPartitions,
 		Instance: c.Instance, Exclusive: c.Exclusive, Zone: c.Zone, OwnWatermark: c.OwnWatermark,
 		Limits: rest.ServiceLimits{
@@ -120,7 +129,8 @@ func (c *servicePutCmd) Run(ctx context.Context, std *streams) error {
 	}
 	prepares := len(actions) == 0 || body.HTTP != rest.HTTPEndpoints{}
 	if prepares && (body.HTTP.Prepare == "" || body.HTTP.Commit == "" || body.HTTP.Rollback == "") {
-		return &exitError{exitUsage, fmt.Errorf("specify --prepare, --commit and --rollback, or --base for all of them; or only --action, for a service that prepares nothing")}
+		return &exitError{exitUsage, fmt.Errorf("specify --prepare, --commit and --rollback, or --base for all of them; " +
+			"or only --action, for a service that prepares nothing")}
 	}
 	response, err := c.client().withReason(c.Reason).do(ctx, http.MethodPut, servicePath(c.Name), body)
 	if err != nil {
@@ -167,7 +177,8 @@ func (c *serviceListCmd) Run(ctx context.Context, std *streams) error {
 			case !s.Health.AnsweredAt.IsZero():
 				responding = "yes"
 			}
-			row(w, s.Name, s.State, fmt.Sprint(s.OpenTransactions), responding, strings.Join(s.Capabilities, ","), s.HTTP.Prepare, actionsSummary(&s))
+			row(w, s.Name, s.State, fmt.Sprint(s.OpenTransactions), responding, strings.Join(s.Capabilities, ","),
+				s.HTTP.Prepare, actionsSummary(&s))
 		}
 		_ = w.Flush() // writes to a buffer, so it cannot fail
 	})
@@ -206,7 +217,8 @@ func (c *serviceDeleteCmd) Run(ctx context.Context, std *streams) error {
 		if s.Health.Outbox > 0 {
 			left += fmt.Sprintf(" and %d actions in its outbox", s.Health.Outbox)
 		}
-		return &exitError{exitUnknown, fmt.Errorf("%s is waiting for %s: assent txn list --service %s\n  if it is permanently lost, end them manually: assent txn settle --help", c.Name, left, c.Name)}
+		return &exitError{exitUnknown, fmt.Errorf("%s is waiting for %s: assent txn list --service %s\n"+
+			"  if it is permanently lost, end them manually: assent txn settle --help", c.Name, left, c.Name)}
 	}
 	return nil
 }
@@ -267,13 +279,17 @@ func healthText(s *rest.Service) string {
 	since := h.FailingSince.Format(time.RFC3339)
 	switch {
 	case h.Failures > 0 && h.Cause == rm.Slow:
-		return fmt.Sprintf("slow since %s, last error: %s; to allow more time: assent service put with --action-timeout, --prepare-timeout or --finish-timeout", since, quoteIfNeeded(h.LastError))
+		return fmt.Sprintf("slow since %s, last error: %s; to allow more time: "+
+			"assent service put with --action-timeout, --prepare-timeout or --finish-timeout", since, quoteIfNeeded(h.LastError))
 	case h.Failures > 0 && h.Cause == rm.InProgress:
-		return fmt.Sprintf("responds with 202 (in progress) since %s; if that means success: assent service put with --done ACTION=200,202", since)
+		return fmt.Sprintf("responds with 202 (in progress) since %s; if that means success: assent service put with --done ACTION=200,202",
+			since)
 	case h.Failures > 0 && h.Cause == rm.ErrorInBody:
-		return fmt.Sprintf("reports errors with a successful status since %s, last error: %s; if they mean success: assent service put with --any-body ACTION", since, quoteIfNeeded(h.LastError))
+		return fmt.Sprintf("reports errors with a successful status since %s, last error: %s; "+
+			"if they mean success: assent service put with --any-body ACTION", since, quoteIfNeeded(h.LastError))
 	case h.Failures > 0 && h.Cause == rm.Unavailable:
-		return fmt.Sprintf("unavailable since %s, last error: %s; once it is fixed: assent service wake %s", since, quoteIfNeeded(h.LastError), s.Name)
+		return fmt.Sprintf("unavailable since %s, last error: %s; once it is fixed: assent service wake %s",
+			since, quoteIfNeeded(h.LastError), s.Name)
 	case h.Failures > 0:
 		return fmt.Sprintf("not responding since %s, %d calls failed, last error: %s; once it is fixed: assent service wake %s",
 			since, h.Failures, quoteIfNeeded(h.LastError), s.Name)

@@ -25,11 +25,13 @@ stored some of them already.`
 
 // Run accepts the broker.
 func (c *serviceAcceptBrokerCmd) Run(ctx context.Context, std *streams) error {
-	response, err := c.client().do(ctx, http.MethodPost, servicePath(c.Name)+":accept-broker", rest.AcceptBrokerBody{Broker: c.Broker, Reason: c.Reason})
+	response, err := c.client().do(ctx, http.MethodPost, servicePath(c.Name)+":accept-broker",
+		rest.AcceptBrokerBody{Broker: c.Broker, Reason: c.Reason})
 	if err != nil {
 		return err
 	}
 	return show(&c.clientFlags, std.out, response, func(out io.Writer, s *rest.Service) {
-		fmt.Fprintf(out, "%s now accepts agents of %s: start one to deliver its outbox (%d waiting)\n", quoteIfNeeded(s.Name), quoteIfNeeded(s.Broker), s.Health.Outbox)
+		fmt.Fprintf(out, "%s now accepts agents of %s: start one to deliver its outbox (%d waiting)\n",
+			quoteIfNeeded(s.Name), quoteIfNeeded(s.Broker), s.Health.Outbox)
 	})
 }

@@ -78,7 +78,9 @@ func (c *serviceExpiredCmd) endAll(ctx context.Context, api *client, ended map[s
 	var first error
 	defer func() {
 		if failure == nil && first != nil {
-			failure = &exitError{exitFailed, fmt.Errorf("%d failed again (assent txn list --service %s --state failing); fix them, and rerun this command: %w", len(failed), c.Name, first)}
+			failure = &exitError{exitFailed, fmt.Errorf(
+				"%d failed again (assent txn list --service %s --state failing); fix them, and rerun this command: %w",
+				len(failed), c.Name, first)}
 		}
 	}()
 	for last := time.Now(); ; {
@@ -167,7 +169,8 @@ func (c *serviceExpiredCmd) end(ctx context.Context, api *client, path string) e
 		lastError = r.Error
 	}
 	if rm.Cause(lastError) == rm.RecordExpired {
-		return &exitError{exitFailed, errors.New("the service cannot publish expired messages: upgrade its Kafka agent, or submit their payloads again and use --drop")}
+		return &exitError{exitFailed, errors.New("the service cannot publish expired messages: " +
+			"upgrade its Kafka agent, or submit their payloads again and use --drop")}
 	}
 	return fmt.Errorf("%s %w: %s", path, errNotPublished, quoteIfNeeded(lastError))
 }

@@ -63,7 +63,9 @@ func (c *serviceVerifyCmd) Run(ctx context.Context, std *streams) error {
 	return &exitError{exitFailed, errors.New("the database has lost commits")}
 }
 
-func (c *serviceVerifyCmd) firstPage(ctx context.Context, request func(method, path string) (*rest.LostCommits, error)) (*rest.LostCommits, error) {
+func (c *serviceVerifyCmd) firstPage(
+	ctx context.Context, request func(method, path string) (*rest.LostCommits, error),
+) (*rest.LostCommits, error) {
 	if c.List {
 		return request(http.MethodGet, "/lost-commits")
 	}
@@ -151,7 +153,8 @@ type serviceResolveCmd struct {
 
 // Run resolves the lost commits.
 func (c *serviceResolveCmd) Run(ctx context.Context, std *streams) error {
-	response, err := c.client().do(ctx, http.MethodPost, servicePath(c.Name)+":resolve", rest.ResolveLostCommitsBody{Count: c.Count, Reason: c.Reason})
+	response, err := c.client().do(ctx, http.MethodPost, servicePath(c.Name)+":resolve",
+		rest.ResolveLostCommitsBody{Count: c.Count, Reason: c.Reason})
 	if err != nil {
 		return err
 	}

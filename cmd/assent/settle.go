@@ -105,7 +105,8 @@ func unacknowledgedText(out io.Writer, t *rest.Transaction) {
 			fmt.Fprintf(out, "To run none, before you correct the data by hand: assent txn discard %s --reason TEXT\n", name)
 			continue
 		}
-		fmt.Fprintf(out, "If it is permanently lost: assent txn settle %s %s OUTCOME --reason ... (see --help)\n", quoteIfNeeded(t.ID), quoteIfNeeded(b.ID))
+		fmt.Fprintf(out, "If it is permanently lost: assent txn settle %s %s OUTCOME --reason ... (see --help)\n",
+			quoteIfNeeded(t.ID), quoteIfNeeded(b.ID))
 		decision := "--commit "
 		if b.State == "rolling_back" {
 			decision = "--rollback "
@@ -117,7 +118,9 @@ func unacknowledgedText(out io.Writer, t *rest.Transaction) {
 // settled reports whether an operator has settled a branch that is not yet resolved. After-commit actions
 // do not count: settling one finishes it, and leaves nothing to resolve.
 func settled(t *rest.Transaction) bool {
-	return slices.ContainsFunc(t.Branches, func(b rest.Branch) bool { return b.Settlement != nil && b.Resolution == "" && b.When != afterCommit })
+	return slices.ContainsFunc(t.Branches, func(b rest.Branch) bool {
+		return b.Settlement != nil && b.Resolution == "" && b.When != afterCommit
+	})
 }
 
 func settlementNote(s *rest.Settlement) string {

@@ -17,7 +17,9 @@ func signingKeys(file string, files *watchedFiles) (func() []signature.ClusterKe
 	if file == "" {
 		return nil, nil //nolint:nilnil // not signed
 	}
-	keys, err := watchFiles(files, "--signing-keys", []string{file}, func() ([]signature.ClusterKey, error) { return signature.ReadClusterKeys(file) })
+	keys, err := watchFiles(files, "--signing-keys", []string{file}, func() ([]signature.ClusterKey, error) {
+		return signature.ReadClusterKeys(file)
+	})
 	if err != nil {
 		return nil, fmt.Errorf("--signing-keys: %w", err)
 	}

@@ -59,7 +59,8 @@ func findingsText(out io.Writer, list *rest.FindingList) {
 	case len(list.Findings) == 1:
 		summary = "1 finding"
 	}
-	fmt.Fprintf(out, "%s: %s (%s)\n", strings.ToUpper(list.Status), summary, strings.TrimSpace(quoteIfNeeded(list.Node)+" at "+list.At.Format(time.RFC3339)))
+	fmt.Fprintf(out, "%s: %s (%s)\n", strings.ToUpper(list.Status), summary,
+		strings.TrimSpace(quoteIfNeeded(list.Node)+" at "+list.At.Format(time.RFC3339)))
 	if list.KeysKeptFor.Set {
 		fmt.Fprintf(out, "Idempotency keys are kept for %s.\n", findings.Span(list.KeysKeptFor.Duration))
 	}

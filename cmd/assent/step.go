@@ -145,15 +145,16 @@ func (c *txnStepCmd) Run(ctx context.Context, std *streams) error {
 	if err != nil {
 		return err
 	}
-	return showStep(&c.clientFlags, std.out, response, func(a *rest.EnlistAnswer) *rest.Transaction { return a.Transaction }, func(out io.Writer, a *rest.EnlistAnswer) {
-		if !c.Now {
-			transactionText(out, a.Transaction)
-			return
-		}
-		for _, r := range a.Results {
-			fmt.Fprintln(out, string(r))
-		}
-	})
+	return showStep(&c.clientFlags, std.out, response, func(a *rest.EnlistAnswer) *rest.Transaction { return a.Transaction },
+		func(out io.Writer, a *rest.EnlistAnswer) {
+			if !c.Now {
+				transactionText(out, a.Transaction)
+				return
+			}
+			for _, r := range a.Results {
+				fmt.Fprintln(out, string(r))
+			}
+		})
 }
 
 func (c *txnStepCmd) locks() (locks []rest.ServiceLockBody, err error) {
@@ -188,7 +189,9 @@ func (c *txnCommitCmd) Run(ctx context.Context, std *streams) error {
 }
 
 // showStep prints a response, and returns an error with exitFailed if the transaction has aborted.
-func showStep[T any](f *clientFlags, out io.Writer, response []byte, transaction func(*T) *rest.Transaction, text func(io.Writer, *T)) error {
+func showStep[T any](
+	f *clientFlags, out io.Writer, response []byte, transaction func(*T) *rest.Transaction, text func(io.Writer, *T),
+) error {
 	v, err := read[T](response)
 	if err != nil {
 		return err

@@ -89,7 +89,8 @@ func (c *txnSubmitCmd) Run(ctx context.Context, std *streams) error {
 			return &exitError{exitUnknown, fmt.Errorf("%w\n  run the same command again: its idempotency key makes that safe", err)}
 		}
 		if e != nil && e.code == exitUnknown {
-			return &exitError{exitUnknown, fmt.Errorf("%w\n  the transaction may or may not have been accepted; retry it safely with --id %s", err, *body.ID)}
+			return &exitError{exitUnknown, fmt.Errorf(
+				"%w\n  the transaction may or may not have been accepted; retry it safely with --id %s", err, *body.ID)}
 		}
 		return err
 	}
@@ -263,7 +264,17 @@ Otherwise it has only open transactions, hazards, and those that have just ended
 func (c *txnListCmd) Run(ctx context.Context, std *streams) error {
 	q := url.Values{"page_size": {strconv.Itoa(c.PageSize)}}
 	state := strings.NewReplacer("-", "_", " ", "_").Replace(strings.ToLower(c.State))
-	for name, value := range map[string]string{"q": c.Text, "state": state, "service": c.Service, "reason": strings.ToUpper(c.Reason), "page_token": c.PageToken, "key": c.Key, "since": c.Since, "until": c.Until, "id_suffix": c.IDSuffix} {
+	for name, value := range map[string]string{
+		"q":          c.Text,
+		"state":      state,
+		"service":    c.Service,
+		"reason":     strings.ToUpper(c.Reason),
+		"page_token": c.PageToken,
+		"key":        c.Key,
+		"since":      c.Since,
+		"until":      c.Until,
+		"id_suffix":  c.IDSuffix,
+	} {
 		if value != "" {
 			q.Set(name, value)
 		}
@@ -282,7 +293,8 @@ func (c *txnListCmd) Run(ctx context.Context, std *streams) error {
 	var refused *rejection
 	if errors.As(err, &refused) && refused.Reason == string(reason.UnknownField) && c.searches() {
 		if c.Text != "" || c.IdempotencyKey != nil {
-			return &exitError{exitRefused, errors.New("this coordinator's version cannot search for text or idempotency keys: upgrade it, or use --label, --key or --id-suffix")}
+			return &exitError{exitRefused, errors.New("this coordinator's version cannot search for text or idempotency keys: " +
+				"upgrade it, or use --label, --key or --id-suffix")}
 		}
 		return &exitError{exitRefused, errNoHistory}
 	}
@@ -403,7 +415,8 @@ func transactionTable(out io.Writer, list *rest.TransactionList) {
 		if !t.BeganAt.IsZero() {
 			began = t.BeganAt.Format(time.RFC3339)
 		}
-		row(w, cells(t.ID, t.State, began, strings.Join(services, ","), strings.Join(search.FormatLabels(t.Labels), ","), strings.Join(notes, "; "))...)
+		row(w, cells(t.ID, t.State, began, strings.Join(services, ","), strings.Join(search.FormatLabels(t.Labels), ","),
+			strings.Join(notes, "; "))...)
 	}
 	_ = w.Flush() // writes to a buffer, so it cannot fail
 	if pending {

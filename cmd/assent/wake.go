@@ -30,7 +30,8 @@ func (c *serviceWakeCmd) Run(ctx context.Context, std *streams) error {
 	return show(&c.clientFlags, std.out, response, func(out io.Writer, w *rest.Waking) {
 		switch {
 		case w.Asked == 0 && w.Service.Health.Outbox > 0:
-			fmt.Fprintf(out, "sending %s the messages that are due in its outbox; to see what is left: assent txn list --service %[1]s --state outbox\n", w.Service.Name)
+			fmt.Fprintf(out, "sending %s the messages that are due in its outbox; to see what is left: "+
+				"assent txn list --service %[1]s --state outbox\n", w.Service.Name)
 		case w.Asked == 0:
 			fmt.Fprintf(out, "%s has no pending calls, and no status URL to probe\n", w.Service.Name)
 		case w.Error != "":

@@ -134,7 +134,8 @@ func pack(dir string, s source, t target, binary string, licences []byte) error 
 		return err
 	}
 	if t.os == "linux" {
-		if _, err := packages.Write(dir, packages.Spec{Root: s.root, Binary: binary, Version: s.version, Arch: t.arch, Date: s.date, Notices: licences}); err != nil {
+		if _, err := packages.Write(dir,
+			packages.Spec{Root: s.root, Binary: binary, Version: s.version, Arch: t.arch, Date: s.date, Notices: licences}); err != nil {
 			return err
 		}
 	}

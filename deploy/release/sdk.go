@@ -30,7 +30,8 @@ func (k sdk) build(ctx context.Context, s source, work, stage string) error {
 	dir := filepath.Join(s.root, "sdk", k.name)
 	env := []string{fmt.Sprint("SOURCE_DATE_EPOCH=", s.date.Unix())}
 	// Jars and tarballs record the modes of generated files, which must not depend on the user's umask.
-	if _, err := output(ctx, dir, env, "sh", "-c", `umask 022 && exec "$@"`, "sh", filepath.Join(dir, "build.sh"), s.sdkVersion(), out); err != nil {
+	if _, err := output(ctx, dir, env, "sh", "-c", `umask 022 && exec "$@"`, "sh", filepath.Join(dir, "build.sh"),
+		s.sdkVersion(), out); err != nil {
 		return fmt.Errorf("%w\nthe target %s needs %s; TARGETS can leave it out", err, k, k.toolchain)
 	}
 	files, err := os.ReadDir(out)

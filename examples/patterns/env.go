@@ -50,7 +50,8 @@ type service struct {
 
 // start creates a service with a new SQLite database, serves it and registers it.
 func (s *env) start(ctx context.Context, schema string, cfg participant.Config) (*service, error) {
-	db, err := sql.Open("sqlite", filepath.Join(s.dir, cfg.Service)+"?_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)&_pragma=busy_timeout(5000)")
+	db, err := sql.Open("sqlite",
+		filepath.Join(s.dir, cfg.Service)+"?_pragma=journal_mode(WAL)&_pragma=synchronous(FULL)&_pragma=busy_timeout(5000)")
 	if err != nil {
 		return nil, err
 	}

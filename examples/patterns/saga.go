@@ -48,7 +48,8 @@ func booking(places int) map[string]participant.Action {
 			if taken >= places {
 				return nil, participant.No("fully booked")
 			}
-			if err := tx.QueryRowContext(ctx, `INSERT INTO booking (trip, state) VALUES (?, 'booked') RETURNING id`, string(trip)).Scan(&id); err != nil {
+			if err := tx.QueryRowContext(ctx, `INSERT INTO booking (trip, state) VALUES (?, 'booked') RETURNING id`,
+				string(trip)).Scan(&id); err != nil {
 				return nil, err
 			}
 			return json.Marshal(id)

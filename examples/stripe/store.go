@@ -45,7 +45,8 @@ func (s *store) add(ctx context.Context, key string, p payment) (payment, error)
 
 // refuse stores a refusal unless the key has one, and returns the payment.
 func (s *store) refuse(ctx context.Context, key, reason string) (payment, error) {
-	return s.write(ctx, key, `INSERT INTO payment VALUES (?, '', ?) ON CONFLICT DO UPDATE SET refusal = excluded.refusal WHERE refusal = ''`, reason)
+	return s.write(ctx, key,
+		`INSERT INTO payment VALUES (?, '', ?) ON CONFLICT DO UPDATE SET refusal = excluded.refusal WHERE refusal = ''`, reason)
 }
 
 func (s *store) write(ctx context.Context, key, statement string, args ...any) (payment, error) {

@@ -43,7 +43,8 @@ func Open(ctx context.Context, s *Settings, baseURL string, registerer prometheu
 	}
 	log = slog.New(limitRepeats(log.Handler()))
 	if slices.Contains(s.Blank, "operations") {
-		log.Warn("the setting operations is blank, so the agent runs any SQL that clients send: name a file, or remove the setting", "service", s.Service)
+		log.Warn("the setting operations is blank, so the agent runs any SQL that clients send: name a file, or remove the setting",
+			"service", s.Service)
 	}
 	coord, err := newCoordinator(s, log)
 	if err != nil {

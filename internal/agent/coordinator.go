@@ -46,7 +46,8 @@ func (c *coordinator) request(ctx context.Context, t transaction, method, path s
 func (c *coordinator) send(ctx context.Context, t transaction, method, path string, body []byte, result any) error {
 	ctx, cancel := context.WithTimeout(ctx, coordinatorTimeout)
 	defer cancel()
-	resp, err := c.nodes.Do(ctx, &discovery.Request{Key: t.id, Cluster: t.cluster, Method: method, Path: path, Body: body, MaxBytes: maxCoordinatorResponse})
+	resp, err := c.nodes.Do(ctx,
+		&discovery.Request{Key: t.id, Cluster: t.cluster, Method: method, Path: path, Body: body, MaxBytes: maxCoordinatorResponse})
 	switch {
 	case err != nil:
 		return fmt.Errorf("query the coordinator: %w", err)
@@ -61,7 +62,8 @@ func (c *coordinator) send(ctx context.Context, t transaction, method, path stri
 
 // requestSweep implements Environment.RequestSweep.
 func (a *Agent) requestSweep(ctx context.Context) {
-	if err := a.coord.request(ctx, transaction{}, http.MethodPost, "/v1/services/"+url.PathEscape(a.settings.Service)+":wake", &struct{}{}); err != nil {
+	if err := a.coord.request(ctx, transaction{}, http.MethodPost,
+		"/v1/services/"+url.PathEscape(a.settings.Service)+":wake", &struct{}{}); err != nil {
 		a.log.Debug("cannot request a sweep", "error", err)
 	}
 }

@@ -18,7 +18,8 @@ import (
 var (
 	// dsnPrefix matches what precedes a DSN that was copied from an env file (NAME=), from YAML or properties
 	// (url: or a.b=, if a URL follows), or from JDBC settings.
-	dsnPrefix = regexp.MustCompile(`^(?:((?:export\s+)?[A-Z][A-Z0-9_]*\s*=|jdbc:)|([A-Za-z_][\w.-]*\s*(?:=|:\s))\s*["']?(?:jdbc:)?[A-Za-z][\w+.-]*://)`)
+	dsnPrefix = regexp.MustCompile(
+		`^(?:((?:export\s+)?[A-Z][A-Z0-9_]*\s*=|jdbc:)|([A-Za-z_][\w.-]*\s*(?:=|:\s))\s*["']?(?:jdbc:)?[A-Za-z][\w+.-]*://)`)
 	// dsnComment matches a trailing comment. One with an @ could be the end of a password.
 	dsnComment = regexp.MustCompile(`[ \t]+#[^@'"\n]*$`)
 	urlScheme  = regexp.MustCompile(`^([A-Za-z][A-Za-z0-9+.-]{0,19})://`)
@@ -71,7 +72,8 @@ func ParseURL(dsn, defaultPort string, schemes ...string) (*URL, error) {
 		authority, rest = authority[:end], authority[end:]
 	}
 	if strings.Contains(rest, "@") {
-		return nil, errors.New("the DSN has an @ after its host: in a name, password or parameter use %40 for @, %2F for /, %3F for ? and %25 for %")
+		return nil, errors.New("the DSN has an @ after its host: " +
+			"in a name, password or parameter use %40 for @, %2F for /, %3F for ? and %25 for %")
 	}
 	if at := strings.LastIndexByte(authority, '@'); at >= 0 {
 		if err := u.parseUserinfo(authority[:at]); err != nil {
@@ -82,7 +84,8 @@ func ParseURL(dsn, defaultPort string, schemes ...string) (*URL, error) {
 	for host := range strings.SplitSeq(authority, ",") {
 		address, ok := withPort(strings.TrimSpace(host), defaultPort)
 		if !ok {
-			return nil, fmt.Errorf("the DSN has a missing or invalid host or port: use %s://host:%s, and replace any variable with its value", schemes[0], defaultPort)
+			return nil, fmt.Errorf("the DSN has a missing or invalid host or port: use %s://host:%s, and replace any variable with its value",
+				schemes[0], defaultPort)
 		}
 		u.Hosts = append(u.Hosts, address)
 	}
@@ -172,7 +175,9 @@ func Redact(err error, secrets ...string) error {
 			continue
 		}
 		quoted := strconv.Quote(secret)
-		for _, form := range []string{url.QueryEscape(secret), url.PathEscape(secret), url.User(secret).String(), quoted[1 : len(quoted)-1], secret} {
+		for _, form := range []string{
+			url.QueryEscape(secret), url.PathEscape(secret), url.User(secret).String(), quoted[1 : len(quoted)-1], secret,
+		} {
 			text = strings.ReplaceAll(text, form, "***")
 		}
 	}

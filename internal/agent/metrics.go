@@ -35,7 +35,8 @@ func newMetrics() *Metrics {
 		sweeps:      counter("sweeps", "Sweeps for orphaned branches."),
 		sweepErrors: counter("sweep_errors", "Sweeps for orphaned branches that failed."),
 		orphans:     counter("orphans", "Prepared branches rolled back because their transaction had aborted."),
-		hazards:     counter("hazards", "Times a sweep found a prepared branch whose transaction had committed or expired. An operator must investigate."),
+		hazards: counter("hazards",
+			"Times a sweep found a prepared branch whose transaction had committed or expired. An operator must investigate."),
 	}
 	m.Votes("yes", "read_only", "retried")
 	for _, response := range []string{

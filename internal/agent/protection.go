@@ -70,7 +70,8 @@ func (p *Protection) readTLS() (*tls.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--caller-ca: %w", err)
 	}
-	c.ClientCAs, c.ClientAuth = x509.NewCertPool(), tls.VerifyClientCertIfGiven // probes have no certificate; the handler requires one for calls
+	// probes have no certificate; the handler requires one for calls
+	c.ClientCAs, c.ClientAuth = x509.NewCertPool(), tls.VerifyClientCertIfGiven
 	if err := input.AddAuthorities(c.ClientCAs, pem); err != nil {
 		return nil, fmt.Errorf("--caller-ca: %s: %w", p.CallerCA, err)
 	}

@@ -63,7 +63,8 @@ func (a *Agent) settleForDiscard(ctx context.Context, b participant.InDoubt, req
 	if request.Decision == outcome.Rollback {
 		decided = outcome.RolledBack
 	}
-	err = a.postToBranch(ctx, b, "settle", map[string]any{"outcome": decided, "force": true, "reason": fmt.Sprintf("%s%.200s", outcome.DiscardPrefix, reason)})
+	err = a.postToBranch(ctx, b,
+		"settle", map[string]any{"outcome": decided, "force": true, "reason": fmt.Sprintf("%s%.200s", outcome.DiscardPrefix, reason)})
 	if rejection, ok := errors.AsType[*discovery.RefusedError](err); ok && slices.Contains(nothingToSettle, rejection.Reason) {
 		return nil
 	}

@@ -72,7 +72,8 @@ func (s *Settings) Validate() error {
 		return fmt.Errorf("--advertise is %s, but the agent listens with TLS: use https", s.Advertise)
 	}
 	if s.Instance != "" && !validInstance.MatchString(s.Instance) {
-		return fmt.Errorf("--instance is %.140q: use 1 to 128 letters, digits and the characters . _ - :, starting with a letter or digit", s.Instance)
+		return fmt.Errorf("--instance is %.140q: use 1 to 128 letters, digits and the characters . _ - :, starting with a letter or digit",
+			s.Instance)
 	}
 	if err := zone.Check(s.Zone); err != nil {
 		return fmt.Errorf("--zone: %w", err)

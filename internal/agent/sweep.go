@@ -139,6 +139,7 @@ func (a *Agent) rollback(ctx context.Context, cluster string, b participant.InDo
 		return err
 	}
 	a.metrics.orphans.Inc()
-	a.log.Warn("an orphan was rolled back: it was prepared, and its transaction has aborted", "transaction", b.Transaction, "branch", b.Branch, "outcome", outcome)
+	a.log.Warn("an orphan was rolled back: it was prepared, and its transaction has aborted",
+		"transaction", b.Transaction, "branch", b.Branch, "outcome", outcome)
 	return nil
 }

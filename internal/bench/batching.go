@@ -70,10 +70,12 @@ func RunBatching(ctx context.Context, cfg Config, progress io.Writer) (*Batching
 				}
 			}
 			without, with := unbatched.rounds[i].txns.rate(), batched.rounds[i].txns.rate()
-			fmt.Fprintf(progress, "%d clients, round %d of %d: %7.0f txn/s batched, %7.0f unbatched, ratio %.2f\n", clients, i+1, cfg.Rounds, with, without, with/without)
+			fmt.Fprintf(progress, "%d clients, round %d of %d: %7.0f txn/s batched, %7.0f unbatched, ratio %.2f\n",
+				clients, i+1, cfg.Rounds, with, without, with/without)
 		}
 		ratios := batched.ratios(&unbatched.comparisonSide)
-		result.Rows = append(result.Rows, &BatchingRow{Unbatched: unbatched.side(), Batched: batched.side(), Ratio: median(ratios), Ratios: ratios})
+		result.Rows = append(result.Rows,
+			&BatchingRow{Unbatched: unbatched.side(), Batched: batched.side(), Ratio: median(ratios), Ratios: ratios})
 	}
 	return result, nil
 }
@@ -215,7 +217,8 @@ type unbatchedAgents struct{ postgresWorkload }
 
 func (w *unbatchedAgents) start(ctx context.Context, b *run) error {
 	for i, dsn := range w.cfg.DSNs {
-		if err := w.startAgent(ctx, b, "postgres", service(i), inSchema(dsn), "--isolation", "read committed", "--max-connections", w.connections(), "--no-batch"); err != nil {
+		if err := w.startAgent(ctx, b, "postgres", service(i), inSchema(dsn), "--isolation", "read committed",
+			"--max-connections", w.connections(), "--no-batch"); err != nil {
 			return err
 		}
 	}
@@ -247,8 +250,10 @@ func (r *Batching) Print(w io.Writer) {
 		if r.Agent != "" {
 			participants = r.Agent + " databases"
 		}
-		fmt.Fprintf(w, "\n%d clients, %d %s; %d nodes, %d shards; medians of %d rounds\n", u.Concurrency, u.Branches, participants, u.Nodes, u.Shards, u.Rounds)
-		fmt.Fprintf(w, "%-18s %8s %8s %8s %12s %13s %8s %7s %12s\n", "", "txn/s", "p50 ms", "p99 ms", "coordinator", "participants", "clients", "MiB", "calls/batch")
+		fmt.Fprintf(w, "\n%d clients, %d %s; %d nodes, %d shards; medians of %d rounds\n",
+			u.Concurrency, u.Branches, participants, u.Nodes, u.Shards, u.Rounds)
+		fmt.Fprintf(w, "%-18s %8s %8s %8s %12s %13s %8s %7s %12s\n",
+			"", "txn/s", "p50 ms", "p99 ms", "coordinator", "participants", "clients", "MiB", "calls/batch")
 		line := func(name string, s *BatchingSide) {
 			fmt.Fprintf(w, "%-18s %8.0f %8.2f %8.2f %9.0f us %10.0f us %5.0f us %7.0f %12.1f\n",
 				name, s.TxnPerSecond, s.P50, s.P99, s.CoordinatorCPU, s.ParticipantsCPU, s.ClientCPU, s.EqualRSS, s.CallsPerBatch)

@@ -139,7 +139,8 @@ func withCoordinator(ctx context.Context, cfg Config, measure func(*run) error) 
 
 func withWorkload(ctx context.Context, cfg Config, work workload, measure func(*run) error) error {
 	if cfg.URL != "" && (cfg.Open > 0 || cfg.Nodes > 1 || cfg.Shards > 1) {
-		return errors.New("open transactions, multiple nodes and multiple shards require a coordinator that the benchmark starts: omit either --url or those settings")
+		return errors.New("open transactions, multiple nodes and multiple shards require a coordinator that the benchmark starts: " +
+			"omit either --url or those settings")
 	}
 	dir := cfg.Dir
 	if dir == "" {
@@ -312,7 +313,19 @@ func (b *run) warmUp(ctx context.Context) error {
 
 func (b *run) report(rounds []round, used resourceUsage, total int) *Report {
 	cfg := b.cfg
-	r := &Report{Concurrency: cfg.Concurrency, Branches: cfg.Branches, Actions: cfg.Actions, Keys: cfg.Keys, Payload: cfg.Payload, Services: cfg.Services, Nodes: max(cfg.Nodes, 1), Shards: max(cfg.Shards, 1), Open: cfg.Open, Rounds: cfg.Rounds, Transactions: int64(total)}
+	r := &Report{
+		Concurrency:  cfg.Concurrency,
+		Branches:     cfg.Branches,
+		Actions:      cfg.Actions,
+		Keys:         cfg.Keys,
+		Payload:      cfg.Payload,
+		Services:     cfg.Services,
+		Nodes:        max(cfg.Nodes, 1),
+		Shards:       max(cfg.Shards, 1),
+		Open:         cfg.Open,
+		Rounds:       cfg.Rounds,
+		Transactions: int64(total),
+	}
 	var all, calls []time.Duration
 	var rates, floors, callRates, appendRates, appendTimes []float64
 	for _, x := range rounds {
@@ -384,7 +397,8 @@ p50 to its floor    %9.2f        of %d bare calls (%.3f ms) and %d bare appends 
 CPU per transaction %9.0f us     coordinator; %.0f us participants, %.0f us clients
 log per transaction %9.2f appends of %.1f commands, %.0f bytes, %.2f fsyncs
 coordinator memory  %9.0f MiB
-`, r.Concurrency, r.Branches, s.branches, r.Keys, r.Payload, r.Nodes, r.Shards, r.Rounds, r.Services, r.Open, r.TxnPerSecond, r.Transactions, s.audited, r.Refused, r.P50, r.P99, r.P999,
+`, r.Concurrency, r.Branches, s.branches, r.Keys, r.Payload, r.Nodes, r.Shards, r.Rounds, r.Services,
+		r.Open, r.TxnPerSecond, r.Transactions, s.audited, r.Refused, r.P50, r.P99, r.P999,
 		r.FloorTxnPerSecond, s.calls, r.FloorCalls, r.AppendsPerTxn, r.FloorAppends, r.RatioToFloor, r.Ratios,
 		r.P50ToFloor, s.awaitedCalls, r.FloorCallP50, s.awaitedAppends, r.FloorAppendP50, r.CoordinatorCPU, r.ParticipantsCPU, r.ClientCPU,
 		r.AppendsPerTxn, r.CommandsPerAppend, r.BytesPerTxn, r.FsyncsPerTxn, r.CoordinatorRSS)

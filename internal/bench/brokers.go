@@ -86,13 +86,19 @@ func (k *kafkaBroker) destination(key string) string {
 func (k *kafkaBroker) publish(ctx context.Context, batch []outboxRow) error {
 	records := make([]*kgo.Record, len(batch))
 	for i, row := range batch {
-		records[i] = &kgo.Record{Topic: k.topic, Key: []byte(row.Key), Value: row.Value, Headers: []kgo.RecordHeader{{Key: "Message-Id", Value: []byte(row.messageID())}}}
+		records[i] = &kgo.Record{
+			Topic:   k.topic,
+			Key:     []byte(row.Key),
+			Value:   row.Value,
+			Headers: []kgo.RecordHeader{{Key: "Message-Id", Value: []byte(row.messageID())}},
+		}
 	}
 	return k.client.ProduceSync(ctx, records...).FirstErr()
 }
 
 func (k *kafkaBroker) consume(ctx context.Context, receive func([]byte)) error {
-	consumer, err := kgo.NewClient(k.seeds, kgo.DisableClientMetrics(), kgo.ConsumeTopics(k.topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+	consumer, err := kgo.NewClient(k.seeds, kgo.DisableClientMetrics(), kgo.ConsumeTopics(k.topic),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.MetadataMinAge(100*time.Millisecond)) // the topic is new
 	if err != nil {
 		return err

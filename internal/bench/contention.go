@@ -134,7 +134,8 @@ func (b *run) contend(ctx context.Context, client *assent.Client, w contention.W
 	row.TxnPerSecond, row.AlonePerSecond, row.RatioToAlone = median(rates), median(alone), median(ratios)
 	row.AbortsPerTxn, row.NeedlessPerTxn = float64(contended.aborts)/n, yields.unnecessary/n
 	row.RestartsPerTxn = max(0, yields.all-float64(contended.aborts)) / n
-	row.P50, row.P99, row.P999 = ms(quantile(contended.latencies, 0.5)), ms(quantile(contended.latencies, 0.99)), ms(quantile(contended.latencies, 0.999))
+	row.P50, row.P99, row.P999 = ms(quantile(contended.latencies, 0.5)), ms(quantile(contended.latencies,
+		0.99)), ms(quantile(contended.latencies, 0.999))
 	row.LongestOverMean = float64(contended.latencies[len(contended.latencies)-1]) * n / float64(sum)
 	if len(contended.reader) > 0 {
 		row.ReaderP50, row.ReaderLongest = ms(quantile(contended.reader, 0.5)), ms(contended.reader[len(contended.reader)-1])
@@ -265,11 +266,14 @@ func (c *Contention) Print(w io.Writer) {
 	fmt.Fprintf(w, "\n%d clients, %d shards\n%-13s %7s %7s %6s %8s %9s %9s %9s %9s %9s %8s\n", c.Clients, c.Shards,
 		"", "txn/s", "alone", "ratio", "aborts", "restarts", "needless", "p50 ms", "p99 ms", "p99.9 ms", "longest")
 	for _, r := range c.Rows {
-		fmt.Fprintf(w, "%-13s %7.0f %7.0f %6.2f %8.3f %9.3f %9.3f %9.1f %9.1f %9.1f %8.1f\n", r.Workload, r.TxnPerSecond, r.AlonePerSecond, r.RatioToAlone,
+		fmt.Fprintf(w, "%-13s %7.0f %7.0f %6.2f %8.3f %9.3f %9.3f %9.1f %9.1f %9.1f %8.1f\n",
+			r.Workload, r.TxnPerSecond, r.AlonePerSecond, r.RatioToAlone,
 			r.AbortsPerTxn, r.RestartsPerTxn, r.NeedlessPerTxn, r.P50, r.P99, r.P999, r.LongestOverMean)
 		if r.Readers > 0 {
 			fmt.Fprintf(w, "%-13s %d commits, p50 %.0f ms, longest %.0f ms\n", "  the reader:", r.Readers, r.ReaderP50, r.ReaderLongest)
 		}
 	}
-	fmt.Fprintln(w, "\nalone: the same workload with separate keys for each client. aborts, restarts (invisible to the client), needless (those of both that were in no cycle): per commit.\nTimes are from the first attempt to the commit; longest: relative to the mean. Every transaction was prepared and committed exactly once.")
+	fmt.Fprintln(w, "\nalone: the same workload with separate keys for each client. aborts, restarts (invisible to the client), "+
+		"needless (those of both that were in no cycle): per commit.\nTimes are from the first attempt to the commit; "+
+		"longest: relative to the mean. Every transaction was prepared and committed exactly once.")
 }

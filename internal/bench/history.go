@@ -90,9 +90,14 @@ func RunHistory(ctx context.Context, cfg Config, records int, progress io.Writer
 	h.Goals = []Goal{
 		{
 			Name: "throughput with history", Got: median(h.Ratios), Limit: 0.9, Least: true,
-			From: fmt.Sprintf("%.0f txn/s at %.0f us each, without %.0f at %.0f us", h.With.TxnPerSecond, h.With.CoordinatorCPU, h.Without.TxnPerSecond, h.Without.CoordinatorCPU),
+			From: fmt.Sprintf("%.0f txn/s at %.0f us each, without %.0f at %.0f us",
+				h.With.TxnPerSecond, h.With.CoordinatorCPU, h.Without.TxnPerSecond, h.Without.CoordinatorCPU),
 		},
-		{Name: "records dropped", Got: h.Dropped, From: fmt.Sprintf("%.0f archived during %d transactions, on each of %d nodes", h.Archived, h.With.Transactions, nodes)},
+		{
+			Name: "records dropped",
+			Got:  h.Dropped,
+			From: fmt.Sprintf("%.0f archived during %d transactions, on each of %d nodes", h.Archived, h.With.Transactions, nodes),
+		},
 		{
 			Name: "lookup, 100 x the records", Got: h.Large.LookupP50 / h.Small.LookupP50, Limit: 3,
 			From: fmt.Sprintf("%.2f ms among %d, %.2f ms among %d", h.Large.LookupP50, h.Large.Records, h.Small.LookupP50, h.Small.Records),
@@ -101,7 +106,12 @@ func RunHistory(ctx context.Context, cfg Config, records int, progress io.Writer
 			Name: "more memory under load, MiB", Got: h.With.CoordinatorRSS - h.Without.CoordinatorRSS, Limit: 64,
 			From: fmt.Sprintf("%.0f MiB, without history %.0f", h.With.CoordinatorRSS, h.Without.CoordinatorRSS),
 		},
-		{Name: "more memory when large, MiB", Got: h.Large.RSS - idleMiB, Limit: 64, From: fmt.Sprintf("%.0f MiB after the lookups, without history %.0f", h.Large.RSS, idleMiB)},
+		{
+			Name:  "more memory when large, MiB",
+			Got:   h.Large.RSS - idleMiB,
+			Limit: 64,
+			From:  fmt.Sprintf("%.0f MiB after the lookups, without history %.0f", h.Large.RSS, idleMiB),
+		},
 	}
 	return h, nil
 }
@@ -145,7 +155,8 @@ func (h *History) measureLoad(ctx context.Context, progress io.Writer, feature s
 			h.Archived += metric(after, stored) - metric(before, stored)
 			h.Dropped = max(h.Dropped, metric(after, "assent_history_dropped_total"))
 		}
-		fmt.Fprintf(progress, "round %d of %d: %7.0f txn/s, with %s %7.0f\n", i+1, with.cfg.Rounds, sides[0].rounds[i].txns.rate(), feature, sides[1].rounds[i].txns.rate())
+		fmt.Fprintf(progress, "round %d of %d: %7.0f txn/s, with %s %7.0f\n",
+			i+1, with.cfg.Rounds, sides[0].rounds[i].txns.rate(), feature, sides[1].rounds[i].txns.rate())
 	}
 	h.Without, h.With, h.Ratios = sides[0].report(), sides[1].report(), sides[1].ratios(sides[0])
 	if h.Archived < float64(h.With.Transactions)/2 {
@@ -166,7 +177,8 @@ func (t transfer) Record(r *history.Record) {
 	r.ID = newID().Dated(uint64(t.at.UnixMilli()))
 	ended := t.at.Add(5 * time.Millisecond)
 	r.Transaction = wire.Transaction{
-		ID: r.ID.String(), State: "committed", Owner: "shop", Began: t.at, Granted: t.at, Age: t.at, Decided: ended, Ended: ended, Timeout: 10 * time.Second,
+		ID: r.ID.String(), State: "committed", Owner: "shop", Began: t.at, Granted: t.at,
+		Age: t.at, Decided: ended, Ended: ended, Timeout: 10 * time.Second,
 		Labels: wire.Labels{"order": strconv.Itoa(t.number)},
 	}
 	if t.keyed {

@@ -93,8 +93,10 @@ func (w *httpWorkload) calls() []bareCall {
 	if w.cfg.Actions {
 		return sagaCalls(&w.cfg)
 	}
-	const call = `{"transaction":"01a20917-6642-7b1d-9424-f813609991db","cluster":"3f9a60d2c1b84e7f9a0c5d1e2b3f4a5b","branch":1,"service":"bench-0","phase":"commit","attempt":1,"term":1,"token":"00000001-0000000000000001-0000000000000001","shard":0,"shards":1}`
-	prepare := call[:len(call)-1] + `,"operations":[{"payload":"` + strings.Repeat("x", w.cfg.Payload) + `"}],"count":1,"digest":"` + strings.Repeat("0", 64) + `"}`
+	const call = `{"transaction":"01a20917-6642-7b1d-9424-f813609991db","cluster":"3f9a60d2c1b84e7f9a0c5d1e2b3f4a5b","branch":1,` +
+		`"service":"bench-0","phase":"commit","attempt":1,"term":1,"token":"00000001-0000000000000001-0000000000000001","shard":0,"shards":1}`
+	prepare := call[:len(call)-1] + `,"operations":[{"payload":"` + strings.Repeat("x", w.cfg.Payload) +
+		`"}],"count":1,"digest":"` + strings.Repeat("0", 64) + `"}`
 	return slices.Repeat([]bareCall{{prepare, jsonHeader}, {call, jsonHeader}}, w.cfg.Branches)
 }
 

@@ -65,10 +65,18 @@ func RunIdempotency(ctx context.Context, cfg Config, records int, progress io.Wr
 	}); err != nil {
 		return nil, err
 	}
-	return &Idempotency{Without: h.Without, With: h.With, Ratios: h.Ratios, Records: records, BytesPerRecord: archive.BytesPerRecord, Goals: []Goal{{
-		Name: "throughput with keys", Got: median(h.Ratios), Limit: 0.9, Least: true,
-		From: fmt.Sprintf("%.0f txn/s at %.0f us each, without %.0f at %.0f us", h.With.TxnPerSecond, h.With.CoordinatorCPU, h.Without.TxnPerSecond, h.Without.CoordinatorCPU),
-	}}}, nil
+	return &Idempotency{
+		Without:        h.Without,
+		With:           h.With,
+		Ratios:         h.Ratios,
+		Records:        records,
+		BytesPerRecord: archive.BytesPerRecord,
+		Goals: []Goal{{
+			Name: "throughput with keys", Got: median(h.Ratios), Limit: 0.9, Least: true,
+			From: fmt.Sprintf("%.0f txn/s at %.0f us each, without %.0f at %.0f us",
+				h.With.TxnPerSecond, h.With.CoordinatorCPU, h.Without.TxnPerSecond, h.Without.CoordinatorCPU),
+		}},
+	}, nil
 }
 
 func archivedKey(number int) string { return "order/" + strconv.Itoa(number) }

@@ -213,7 +213,8 @@ func (b *run) background(ctx context.Context) error {
 		// The number of waiters per key is limited, so use a new key for every waitersPerKey transactions.
 		// One of them acquires the lock and then waits for its participant.
 		id := newID()
-		body := fmt.Sprintf(`{"id":"%v","wait":"none","timeout":"10m","operations":[{"service":"held","payload":1,"locks":[{"key":"k%d"}]}]}`, id, n/waitersPerKey)
+		body := fmt.Sprintf(`{"id":"%v","wait":"none","timeout":"10m","operations":[{"service":"held","payload":1,"locks":[{"key":"k%d"}]}]}`,
+			id, n/waitersPerKey)
 		status, answer, err := b.submit(ctx, c, id, body)
 		if err == nil && status != http.StatusOK {
 			err = fmt.Errorf("open a transaction: status %d: %s", status, answer)

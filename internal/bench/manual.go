@@ -230,5 +230,6 @@ func (r *ByHand) Print(w io.Writer) {
 	}{{"loop by hand", &r.Loop}, {"Assent, decided", &r.Decided}, {"Assent, completed", &r.Completed}} {
 		fmt.Fprintf(w, "%-20s %9.0f %9.2f %9.2f %12.2f %12.2f\n", row.name, row.TxnPerSecond, row.P50, row.P99, row.RateToLoop, row.P50ToLoop)
 	}
-	fmt.Fprintln(w, "\nThe loop keeps its log in PostgreSQL: three synced commits, and the same calls to the same participants. Ratios are relative to the loop.")
+	fmt.Fprintln(w, "\nThe loop keeps its log in PostgreSQL: three synced commits, and the same calls to the same participants. "+
+		"Ratios are relative to the loop.")
 }

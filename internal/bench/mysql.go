@@ -101,7 +101,8 @@ func (k *mysqlBank) recreate(ctx context.Context, cfg *mysql.Config) error {
 		CREATE TABLE transfer (id varbinary(64) PRIMARY KEY) ENGINE=InnoDB;
 		INSERT INTO account VALUES %[2]s`, k.name, strings.Join(accounts, ",")))
 	if failed, ok := errors.AsType[*mysql.MySQLError](err); ok && failed.Number == 1205 {
-		return fmt.Errorf("recreate %s: %w; an interrupted run may have left prepared branches: list them with XA RECOVER, and roll them back", k.name, err)
+		return fmt.Errorf("recreate %s: %w; an interrupted run may have left prepared branches: "+
+			"list them with XA RECOVER, and roll them back", k.name, err)
 	}
 	if err != nil {
 		return fmt.Errorf("recreate %s: %w", k.name, err)
@@ -136,7 +137,8 @@ type mysqlSession struct {
 func (s *mysqlSession) prepare(ctx context.Context, id string, account, amount int) error {
 	xid := "'" + id + "','" + s.database + "'"
 	_, err := s.conn.ExecContext(ctx, fmt.Sprintf(
-		`XA START %[1]s; UPDATE account SET balance = balance + %[2]d WHERE id = %[3]d; INSERT INTO transfer (id) VALUES ('%[4]s'); XA END %[1]s; XA PREPARE %[1]s`,
+		`XA START %[1]s; UPDATE account SET balance = balance + %[2]d WHERE id = %[3]d; `+
+			`INSERT INTO transfer (id) VALUES ('%[4]s'); XA END %[1]s; XA PREPARE %[1]s`,
 		xid, amount, account, id))
 	if err == nil {
 		s.xid = xid

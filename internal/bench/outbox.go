@@ -14,7 +14,8 @@ import (
 // relayBatch is the maximum number of rows that the relay reads, publishes and deletes at once.
 const relayBatch = 500
 
-const createOutbox = `CREATE TABLE assent_bench_outbox (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, key text NOT NULL, value bytea NOT NULL)`
+const createOutbox = `CREATE TABLE assent_bench_outbox (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, ` +
+	`key text NOT NULL, value bytea NOT NULL)`
 
 type outboxRow struct {
 	ID    int64
@@ -47,7 +48,8 @@ func relay(ctx context.Context, pool *pgxpool.Pool, to broker, interval time.Dur
 		return err
 	}
 	for {
-		rows, _ := conn.Query(ctx, `SELECT id, key, value FROM assent_bench_outbox ORDER BY id LIMIT $1`, relayBatch) // CollectRows returns the error
+		// CollectRows returns the error
+		rows, _ := conn.Query(ctx, `SELECT id, key, value FROM assent_bench_outbox ORDER BY id LIMIT $1`, relayBatch)
 		batch, err := pgx.CollectRows(rows, pgx.RowToStructByPos[outboxRow])
 		if err != nil {
 			return err

@@ -181,7 +181,8 @@ func (p *Participants) audit() Audit {
 				a.Once++
 			} else {
 				a.Wrong++
-				a.Example = fmt.Sprintf("%s: prepared %d times, committed %d times, done in order %d times, %d other calls", id, c.prepared, c.committed, c.done, c.other)
+				a.Example = fmt.Sprintf("%s: prepared %d times, committed %d times, done in order %d times, %d other calls",
+					id, c.prepared, c.committed, c.done, c.other)
 			}
 		}
 		s.mu.Unlock()
@@ -241,7 +242,11 @@ func startParticipants(ctx context.Context, cfg *Config) (*participants, error) 
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start participants: %w", err)
 	}
-	p := &participants{cmd: cmd, stdin: stdin, client: &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: cfg.secrets.tls}, Timeout: 30 * time.Second}}
+	p := &participants{
+		cmd:    cmd,
+		stdin:  stdin,
+		client: &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: cfg.secrets.tls}, Timeout: 30 * time.Second},
+	}
 	line := make(chan string, 1)
 	go func() {
 		text, _ := bufio.NewReader(stdout).ReadString('\n')

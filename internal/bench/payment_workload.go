@@ -26,7 +26,8 @@ var paymentOperations = map[string]string{
     params: {account: integer, amount: {type: integer, min: 1}, id: string}
     locks: ["account/{account}"]
     statements:
-      - {sql: "UPDATE ACCOUNT SET balance = balance - $1 WHERE id = $2 AND balance + OVERDRAFT >= $3", args: [amount, account, amount], expect: {rows: 1}}
+      - {sql: "UPDATE ACCOUNT SET balance = balance - $1 WHERE id = $2 AND balance + OVERDRAFT >= $3",
+         args: [amount, account, amount], expect: {rows: 1}}
       - {sql: "INSERT INTO TRANSFER (id) VALUES ($1)", args: [id]}
   credit_statements:
     params: {account: integer, amount: {type: integer, min: 1}, id: string}
@@ -46,7 +47,8 @@ var paymentOperations = map[string]string{
       - {sql: "UPDATE ACCOUNT SET held = held - $1 WHERE id = $2", args: [amount, account], expect: {rows: 1}}
       - {sql: "INSERT INTO TRANSFER (id) VALUES ($1)", args: [id]}
     cancel:
-      - {sql: "UPDATE ACCOUNT SET balance = balance + $1, held = held - $2 WHERE id = $3", args: [amount, amount, account], expect: {rows: 1}}
+      - {sql: "UPDATE ACCOUNT SET balance = balance + $1, held = held - $2 WHERE id = $3",
+         args: [amount, amount, account], expect: {rows: 1}}
   credit_reservations:
     params: {account: integer, amount: {type: integer, min: 1}, id: string}
     locks: [{key: "account/{account}", mode: commute}]
@@ -109,7 +111,8 @@ func (w *paymentWorkload) inDialect(text string) string {
 	if w.cfg.Agent == "mysql" {
 		text = numberedPlaceholder.ReplaceAllString(text, "?")
 	}
-	return strings.NewReplacer("ACCOUNT", w.tablePrefix+"account", "TRANSFER", w.tablePrefix+"transfer", "OVERDRAFT", fmt.Sprint(overdraft)).Replace(text)
+	return strings.NewReplacer("ACCOUNT", w.tablePrefix+"account", "TRANSFER", w.tablePrefix+"transfer",
+		"OVERDRAFT", fmt.Sprint(overdraft)).Replace(text)
 }
 
 func (w *paymentWorkload) start(ctx context.Context, b *run) error {
@@ -140,7 +143,8 @@ func (w *paymentWorkload) audit(ctx context.Context, transactions int) error {
 	if err := w.workload.audit(ctx, transactions); err != nil {
 		return err
 	}
-	query := w.inDialect(`SELECT (SELECT count(*) FROM ACCOUNT WHERE held <> 0) + (SELECT count(*) FROM assent_outcome WHERE state = 'prepared')`)
+	query := w.inDialect(`SELECT (SELECT count(*) FROM ACCOUNT WHERE held <> 0) + (SELECT count(*) ` +
+		`FROM assent_outcome WHERE state = 'prepared')`)
 	return auditEventually(ctx, func() error {
 		for i := range w.cfg.DSNs {
 			var left int

@@ -159,8 +159,10 @@ func (p *payer) alternate(ctx context.Context, progress io.Writer) ([]PaymentRes
 		slices.Sort(s.latencies)
 		slices.Sort(s.reads)
 		results[i] = PaymentResult{
-			Form: form, PerSecond: median(s.rates), Ratio: median(s.ratios), P50: ms(quantile(s.latencies, 0.5)), P99: ms(quantile(s.latencies, 0.99)),
-			Committed: len(s.latencies), Refused: s.refused.Load(), Conflicts: s.conflicts.Load(), Reads: len(s.reads), ReadP50: ms(quantile(s.reads, 0.5)),
+			Form: form, PerSecond: median(s.rates), Ratio: median(s.ratios),
+			P50: ms(quantile(s.latencies, 0.5)), P99: ms(quantile(s.latencies, 0.99)),
+			Committed: len(s.latencies), Refused: s.refused.Load(), Conflicts: s.conflicts.Load(),
+			Reads: len(s.reads), ReadP50: ms(quantile(s.reads, 0.5)),
 			DatabaseCPU: s.databaseUs / float64(len(s.latencies)),
 		}
 	}
@@ -269,10 +271,12 @@ func (r *PaymentsReport) Print(w io.Writer) {
 	if r.Hot {
 		accounts = "one hot account"
 	}
-	fmt.Fprintf(w, "\n%d clients, 2 %s databases, %s, %g ms delay; medians of %d rounds; audited\n", r.Concurrency, r.Agent, accounts, r.Delay, r.Rounds)
+	fmt.Fprintf(w, "\n%d clients, 2 %s databases, %s, %g ms delay; medians of %d rounds; audited\n",
+		r.Concurrency, r.Agent, accounts, r.Delay, r.Rounds)
 	fmt.Fprintln(w, "form         payments/s    p50 ms    p99 ms committed   refused conflicts     reads  read p50 ms")
 	for _, f := range r.Forms {
-		fmt.Fprintf(w, "%-12s %10.0f %9.2f %9.2f %9d %9d %9d %9d %12.2f\n", f.Form, f.PerSecond, f.P50, f.P99, f.Committed, f.Refused, f.Conflicts, f.Reads, f.ReadP50)
+		fmt.Fprintf(w, "%-12s %10.0f %9.2f %9.2f %9d %9d %9d %9d %12.2f\n",
+			f.Form, f.PerSecond, f.P50, f.P99, f.Committed, f.Refused, f.Conflicts, f.Reads, f.ReadP50)
 	}
 	for _, f := range r.Forms[1:] {
 		fmt.Fprintf(w, "%s to %s: %.2f times the throughput, %.2f times the p50\n", r.Forms[0].Form, f.Form, f.Ratio, r.Forms[0].P50/f.P50)

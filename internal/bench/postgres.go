@@ -245,7 +245,8 @@ func (w *postgresWorkload) sameTransfers(ctx context.Context) error {
 	var first string
 	for i, pool := range w.pools {
 		var digest string
-		err := pool.QueryRow(ctx, `SELECT coalesce(md5(string_agg(id, ',' ORDER BY id COLLATE "C")), '') FROM assent_bench_transfer`).Scan(&digest)
+		err := pool.QueryRow(ctx,
+			`SELECT coalesce(md5(string_agg(id, ',' ORDER BY id COLLATE "C")), '') FROM assent_bench_transfer`).Scan(&digest)
 		switch {
 		case errors.Is(err, pgx.ErrNoRows) || err != nil:
 			return err

@@ -140,10 +140,12 @@ func (r *ProtectedReport) Print(w io.Writer) {
 		name = "tokens, signed calls"
 	}
 	p := r.Plain
-	fmt.Fprintf(w, "\n%d clients, %d %s; %d nodes, %d shards; medians of %d rounds\n", p.Concurrency, p.Branches, shapeOf(p.Branches, p.Actions).branches, p.Nodes, p.Shards, p.Rounds)
+	fmt.Fprintf(w, "\n%d clients, %d %s; %d nodes, %d shards; medians of %d rounds\n",
+		p.Concurrency, p.Branches, shapeOf(p.Branches, p.Actions).branches, p.Nodes, p.Shards, p.Rounds)
 	fmt.Fprintf(w, "%-26s %8s %8s %8s   CPU per transaction: coordinator, participants, clients\n", "", "txn/s", "p50 ms", "p99 ms")
 	row := func(name string, x *Report) {
-		fmt.Fprintf(w, "%-26s %8.0f %8.2f %8.2f   %.0f us, %.0f us, %.0f us\n", name, x.TxnPerSecond, x.P50, x.P99, x.CoordinatorCPU, x.ParticipantsCPU, x.ClientCPU)
+		fmt.Fprintf(w, "%-26s %8.0f %8.2f %8.2f   %.0f us, %.0f us, %.0f us\n",
+			name, x.TxnPerSecond, x.P50, x.P99, x.CoordinatorCPU, x.ParticipantsCPU, x.ClientCPU)
 	}
 	row("plain", p)
 	row(name, r.Protected)

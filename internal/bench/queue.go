@@ -98,7 +98,11 @@ func RunQueue(ctx context.Context, cfg QueueConfig, progress io.Writer) (report 
 	}
 	database := cfg.Config
 	database.DSNs, database.Branches, database.Apart = []string{cfg.Outbox}, 1, false
-	q := &queueRun{cfg: cfg, database: &postgresWorkload{cfg: database, operations: updateOperations[cfg.Update]}, log: newEventLog(cfg.Payload, cfg.Agent == "rabbitmq")}
+	q := &queueRun{
+		cfg:      cfg,
+		database: &postgresWorkload{cfg: database, operations: updateOperations[cfg.Update]},
+		log:      newEventLog(cfg.Payload, cfg.Agent == "rabbitmq"),
+	}
 	name := "assent-bench-" + strings.ToLower(rand.Text()[:8])
 	if q.broker, err = brokerKinds[cfg.Agent](ctx, cfg.DSNs[0], name); err != nil {
 		return nil, fmt.Errorf("%s: %w", cfg.Agent, err)
@@ -183,14 +187,16 @@ func (q *queueRun) rounds(ctx context.Context, progress io.Writer) (*QueueReport
 			if err := q.round(ctx, p, cfg.Duration/time.Duration(4*cfg.Rounds)); err != nil {
 				return nil, err
 			}
-			fmt.Fprintf(progress, "round %d of %d, %-17s %6.0f events/s, outbox %6.0f, ratio %.2f\n", i+1, cfg.Rounds, p.name+":", p.assent.rates[i], p.outbox.rates[i], p.ratios[i])
+			fmt.Fprintf(progress, "round %d of %d, %-17s %6.0f events/s, outbox %6.0f, ratio %.2f\n",
+				i+1, cfg.Rounds, p.name+":", p.assent.rates[i], p.outbox.rates[i], p.ratios[i])
 		}
 	}
 	if err := q.audit(ctx); err != nil {
 		return nil, err
 	}
 	r := &QueueReport{
-		Broker: cfg.Agent, Update: cfg.Update, Concurrency: cfg.Concurrency, OrderKeys: orderKeys, Payload: cfg.Payload, Nodes: max(cfg.Nodes, 1), Shards: max(cfg.Shards, 1), Rounds: cfg.Rounds,
+		Broker: cfg.Agent, Update: cfg.Update, Concurrency: cfg.Concurrency, OrderKeys: orderKeys,
+		Payload: cfg.Payload, Nodes: max(cfg.Nodes, 1), Shards: max(cfg.Shards, 1), Rounds: cfg.Rounds,
 		PollInterval: ms(cfg.PollInterval), RelayBatch: relayBatch, WithUpdate: withUpdate.result(), EventOnly: eventOnly.result(),
 	}
 	q.log.mu.Lock()
@@ -238,7 +244,9 @@ func (q *queueRun) round(ctx context.Context, both *pair, duration time.Duration
 // publish commits transactions for the given duration, and returns their events once the consumer has all of them.
 // pace is in transactions per second; 0 means as many as possible. The relay runs only for the outbox, so that
 // neither side pays for the other's background work.
-func (q *queueRun) publish(ctx context.Context, p *publisher, duration time.Duration, pace float64) (events []*event, start time.Time, err error) {
+func (q *queueRun) publish(
+	ctx context.Context, p *publisher, duration time.Duration, pace float64,
+) (events []*event, start time.Time, err error) {
 	if err := q.findLeaders(ctx); err != nil {
 		return nil, start, err
 	}
@@ -289,10 +297,14 @@ func (q *queueRun) commit(ctx context.Context, c *client, p *publisher) (err err
 	if p.update && q.database.operations != "" {
 		update = fmt.Sprintf(`{"service":%q,"payload":{"op":"credit","amount":1,"account":%d}},`, service(0), e.key+1)
 	} else if p.update {
-		update = fmt.Sprintf(`{"service":%q,"locks":[{"key":"accounts/%s"}],"payload":{"statements":[{"sql":%q,"args":[1,%d],"expect":{"rows":1}}]}},`, service(0), key, updateAccount, e.key+1)
+		update = fmt.Sprintf(
+			`{"service":%q,"locks":[{"key":"accounts/%s"}],"payload":{"statements":[{"sql":%q,"args":[1,%d],"expect":{"rows":1}}]}},`,
+			service(0), key, updateAccount, e.key+1)
 	}
-	status, body, err := q.submit(ctx, c, id, fmt.Sprintf(`{"id":"%v","operations":[%s{"service":%q,"action":"publish","order":"accounts/%s","payload":{"messages":[{%s,"value":%s}]}}]}`,
-		id, update, eventService, key, q.broker.destination(key), e.value))
+	status, body, err := q.submit(ctx, c, id,
+		fmt.Sprintf(
+			`{"id":"%v","operations":[%s{"service":%q,"action":"publish","order":"accounts/%s","payload":{"messages":[{%s,"value":%s}]}}]}`,
+			id, update, eventService, key, q.broker.destination(key), e.value))
 	if err == nil && (status != http.StatusOK || !bytes.Contains(body, []byte(`"committ`))) {
 		err = fmt.Errorf("status %d: %s", status, body)
 	}
@@ -313,7 +325,13 @@ func (q *queueRun) audit(ctx context.Context) error {
 }
 
 func (p *pair) result() QueueComparison {
-	return QueueComparison{Assent: p.assent.result(), Outbox: p.outbox.result(), Ratio: median(p.ratios), Ratios: p.ratios, PacedRate: median(p.paces)}
+	return QueueComparison{
+		Assent:    p.assent.result(),
+		Outbox:    p.outbox.result(),
+		Ratio:     median(p.ratios),
+		Ratios:    p.ratios,
+		PacedRate: median(p.paces),
+	}
 }
 
 func (p *publisher) result() QueueResult {
@@ -327,14 +345,18 @@ func (p *publisher) result() QueueResult {
 
 // Print writes the report in human-readable form.
 func (r *QueueReport) Print(w io.Writer) {
-	fmt.Fprintf(w, "\n%s: %d clients, %d order keys, events of %d bytes; %d nodes, %d shards; medians of %d rounds\n", r.Broker, r.Concurrency, r.OrderKeys, r.Payload, r.Nodes, r.Shards, r.Rounds)
-	fmt.Fprintf(w, "the outbox's relay publishes up to %d rows at once, and sleeps %g ms after a poll that finds none\n", r.RelayBatch, r.PollInterval)
+	fmt.Fprintf(w, "\n%s: %d clients, %d order keys, events of %d bytes; %d nodes, %d shards; medians of %d rounds\n",
+		r.Broker, r.Concurrency, r.OrderKeys, r.Payload, r.Nodes, r.Shards, r.Rounds)
+	fmt.Fprintf(w, "the outbox's relay publishes up to %d rows at once, and sleeps %g ms after a poll that finds none\n",
+		r.RelayBatch, r.PollInterval)
 	fmt.Fprintf(w, "Assent updates the row with %s\n", r.Update)
 	events := 0
 	for i, c := range []*QueueComparison{&r.WithUpdate, &r.EventOnly} {
-		fmt.Fprintf(w, "\n%-18s %9s %14s %13s %13s\n", []string{"update and event", "event only"}[i], "events/s", "commit p50 ms", "delay p50 ms", "delay p99 ms")
+		fmt.Fprintf(w, "\n%-18s %9s %14s %13s %13s\n",
+			[]string{"update and event", "event only"}[i], "events/s", "commit p50 ms", "delay p50 ms", "delay p99 ms")
 		for j, x := range []*QueueResult{&c.Assent, &c.Outbox} {
-			fmt.Fprintf(w, "  %-16s %9.0f %14.2f %13.2f %13.2f\n", []string{"Assent", "outbox table"}[j], x.EventsPerSecond, x.CommitP50, x.DelayP50, x.DelayP99)
+			fmt.Fprintf(w, "  %-16s %9.0f %14.2f %13.2f %13.2f\n",
+				[]string{"Assent", "outbox table"}[j], x.EventsPerSecond, x.CommitP50, x.DelayP50, x.DelayP99)
 			events += x.Events
 		}
 		fmt.Fprintf(w, "  %-16s %9.2f  rounds: %v; times at %.0f events/s\n", "ratio_to_outbox", c.Ratio, c.Ratios, c.PacedRate)

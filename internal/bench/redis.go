@@ -73,7 +73,8 @@ func (k *redisBank) transfer(id string) string { return k.prefix + "transfer:" +
 func (k *redisBank) prepared() string          { return k.prefix + "prepared" }
 
 func (k *redisBank) payload(dst *strings.Builder, id string, account, amount int) {
-	fmt.Fprintf(dst, `{"commands":[{"op":"add","key":%q,"by":%d},{"op":"set","key":%q,"value":"1","expect":null}]}`, k.account(account), amount, k.transfer(id))
+	fmt.Fprintf(dst, `{"commands":[{"op":"add","key":%q,"by":%d},{"op":"set","key":%q,"value":"1","expect":null}]}`,
+		k.account(account), amount, k.transfer(id))
 }
 
 func (k *redisBank) connect(context.Context) (bankSession, error) { return &redisSession{bank: k}, nil }

@@ -41,9 +41,10 @@ func scalingRuns() (tables []string, runs map[string][]suiteRun) {
 		runs[table] = append(runs[table], suiteRun{name, set})
 	}
 	for _, size := range []struct{ nodes, shards int }{{3, 1}, {3, 3}, {6, 6}} {
-		add(fmt.Sprintf("scale-out: %d Go clients, %d participants", scaleOutClients, scaleOutServices), fmt.Sprintf("%d nodes, %d shards", size.nodes, size.shards), func(c *Config) {
-			c.Nodes, c.Shards, c.Concurrency, c.Spread = size.nodes, size.shards, scaleOutClients, scaleOutServices
-		})
+		add(fmt.Sprintf("scale-out: %d Go clients, %d participants", scaleOutClients, scaleOutServices),
+			fmt.Sprintf("%d nodes, %d shards", size.nodes, size.shards), func(c *Config) {
+				c.Nodes, c.Shards, c.Concurrency, c.Spread = size.nodes, size.shards, scaleOutClients, scaleOutServices
+			})
 	}
 	for _, nodes := range []int{1, 3} {
 		for _, clients := range []int{fewClients, manyClients} {
@@ -55,7 +56,9 @@ func scalingRuns() (tables []string, runs map[string][]suiteRun) {
 	}
 	for _, nodes := range []int{1, 3} {
 		for _, services := range []int{10, 100, 1_000, 10_000} {
-			add(fmt.Sprintf("registered services: %d nodes", nodes), fmt.Sprintf("%d services", services), func(c *Config) { c.Nodes, c.Services = nodes, services })
+			add(fmt.Sprintf("registered services: %d nodes", nodes), fmt.Sprintf("%d services", services), func(c *Config) {
+				c.Nodes, c.Services = nodes, services
+			})
 		}
 		for _, open := range []int{1_000, 10_000, 100_000, 200_000} {
 			add(fmt.Sprintf("open transactions: %d nodes", nodes), fmt.Sprintf("%d open", open), func(c *Config) { c.Nodes, c.Open = nodes, open })
@@ -78,7 +81,18 @@ func RunScaling(ctx context.Context, binary, dir, only string, nodeCPU float64, 
 			continue
 		}
 		for _, r := range runs[table] {
-			cfg := Config{Binary: binary, Dir: dir, Concurrency: manyClients, Branches: 2, Keys: 1, Payload: 64, Rounds: 3, Duration: 6 * time.Second, Warmup: time.Second, NoFloor: true}
+			cfg := Config{
+				Binary:      binary,
+				Dir:         dir,
+				Concurrency: manyClients,
+				Branches:    2,
+				Keys:        1,
+				Payload:     64,
+				Rounds:      3,
+				Duration:    6 * time.Second,
+				Warmup:      time.Second,
+				NoFloor:     true,
+			}
 			r.set(&cfg)
 			if nodeCPU > 0 { // a round must be much longer than a transaction, which can take a second at a throttled node
 				cfg.NodeCPU, cfg.Duration, cfg.Warmup = nodeCPU, 2*cfg.Duration, 2*cfg.Warmup
@@ -110,11 +124,14 @@ func (s *Scaling) Print(w io.Writer) {
 		if row.Table != table {
 			table, first = row.Table, r
 			fmt.Fprintf(w, "\n%s\n%5s %6s %8s %7s %7s %8s %8s %7s %8s %8s %7s %6s %10s %9s\n", table,
-				"nodes", "shards", "services", "open", "txn/s", "p50 ms", "p99 ms", "CPU us", "appends", "commands", "fsyncs", "CPU x", "busiest us", "busiest x")
+				"nodes", "shards", "services", "open", "txn/s", "p50 ms", "p99 ms", "CPU us", "appends",
+				"commands", "fsyncs", "CPU x", "busiest us", "busiest x")
 		}
 		fmt.Fprintf(w, "%5d %6d %8d %7d %7.0f %8.2f %8.2f %7.0f %8.2f %8.1f %7.2f %6.2f %10.0f %9.2f\n", r.Nodes, r.Shards, r.Services, r.Open,
-			r.TxnPerSecond, r.P50, r.P99, r.CoordinatorCPU, r.AppendsPerTxn, r.CommandsPerAppend, r.FsyncsPerTxn, r.CoordinatorCPU/first.CoordinatorCPU,
+			r.TxnPerSecond, r.P50, r.P99, r.CoordinatorCPU, r.AppendsPerTxn, r.CommandsPerAppend,
+			r.FsyncsPerTxn, r.CoordinatorCPU/first.CoordinatorCPU,
 			r.BusiestCPU, r.BusiestCPU/first.BusiestCPU)
 	}
-	fmt.Fprintln(w, "\nCPU: per transaction, across all nodes; busiest: at the node that used the most; x: relative to the first row.\nappends, fsyncs: per transaction, across all nodes; commands: per append.")
+	fmt.Fprintln(w, "\nCPU: per transaction, across all nodes; busiest: at the node that used the most; "+
+		"x: relative to the first row.\nappends, fsyncs: per transaction, across all nodes; commands: per append.")
 }

@@ -49,12 +49,14 @@ func newSecrets(dir string, p Protection, nodes int) (s secrets, err error) {
 		if err != nil {
 			return s, err
 		}
-		s.serveFlags = append(s.serveFlags, "--peer-ca", write("peer-ca.pem", ca.Cert), "--peer-cert", write("peer.pem", pair.Cert), "--peer-key", write("peer.key", pair.Key))
+		s.serveFlags = append(s.serveFlags, "--peer-ca", write("peer-ca.pem", ca.Cert),
+			"--peer-cert", write("peer.pem", pair.Cert), "--peer-key", write("peer.key", pair.Key))
 	}
 	if p.Token {
 		token := rand.Text() + rand.Text()
 		s.authorization = []string{"Bearer " + token}
-		identities := fmt.Appendf(nil, `identities: [{name: bench, roles: ["submit:bench-*,held", register, read], tokens: ["sha256:%x"]}]`, sha256.Sum256([]byte(token)))
+		identities := fmt.Appendf(nil, `identities: [{name: bench, roles: ["submit:bench-*,held", register, read], tokens: ["sha256:%x"]}]`,
+			sha256.Sum256([]byte(token)))
 		keys := write("signing.keys", []byte(signature.NewClusterKey().Text()))
 		s.serveFlags = append(s.serveFlags, "--identities", write("identities.yaml", identities), "--signing-keys", keys)
 		s.participantFlags = append(s.participantFlags, "--signing-keys", keys)
@@ -103,5 +105,6 @@ func (p *Participants) verify(r *http.Request, body []byte) error {
 	if _, err := signature.Verify(r.Header, keys, body); err != nil {
 		return err
 	}
-	return signature.VerifySubject(r.Header, keys, signature.Subject{Key: r.Header.Get("Idempotency-Key"), Action: r.Header.Get("Assent-Action")})
+	return signature.VerifySubject(r.Header, keys,
+		signature.Subject{Key: r.Header.Get("Idempotency-Key"), Action: r.Header.Get("Assent-Action")})
 }

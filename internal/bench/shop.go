@@ -34,8 +34,10 @@ const (
 // shopDatabases has the tables and operations of examples/shop, with numbers for the customers and items.
 var shopDatabases = [...]struct{ name, table, columns, operations string }{
 	paymentsDB: {"payments", "account", "customer int PRIMARY KEY, balance bigint NOT NULL", "debit: {take: account.balance, by: customer}"},
-	stockDB:    {"stock", "stock", "item int PRIMARY KEY, available bigint NOT NULL", "take: {take: stock.available, by: item, amount: quantity}"},
-	ordersDB:   {"orders", "orders", "id varchar(64) PRIMARY KEY, customer int NOT NULL, item int NOT NULL, total bigint NOT NULL", ""},
+	stockDB: {
+		"stock", "stock", "item int PRIMARY KEY, available bigint NOT NULL", "take: {take: stock.available, by: item, amount: quantity}",
+	},
+	ordersDB: {"orders", "orders", "id varchar(64) PRIMARY KEY, customer int NOT NULL, item int NOT NULL, total bigint NOT NULL", ""},
 }
 
 // shop is a set of three databases. Each placement of the agents has its own, because a database has one service name.

@@ -22,7 +22,9 @@ type shopEngine struct {
 
 var shopEngines = map[string]*shopEngine{
 	"postgres": {recreatePostgres, func(statement string) string { return statement }, "ANALYZE "},
-	"mysql":    {recreateMySQL, func(statement string) string { return numberedPlaceholder.ReplaceAllString(statement, "?") }, "ANALYZE TABLE "},
+	"mysql": {
+		recreateMySQL, func(statement string) string { return numberedPlaceholder.ReplaceAllString(statement, "?") }, "ANALYZE TABLE ",
+	},
 }
 
 // recreatePostgres uses a database and not a schema, because the table of marks exists once in each.

@@ -65,7 +65,18 @@ func fullState(c *Config, snapshotBytes string) {
 func RunSuite(ctx context.Context, binary, dir string, progress io.Writer) (*Suite, error) {
 	s := &Suite{Reports: map[string]*Report{}}
 	for i, r := range suiteRuns {
-		cfg := Config{Binary: binary, Dir: dir, Concurrency: 64, Branches: 2, Keys: 1, Payload: 64, Rounds: 3, Duration: 5 * time.Second, Warmup: time.Second, NoFloor: true}
+		cfg := Config{
+			Binary:      binary,
+			Dir:         dir,
+			Concurrency: 64,
+			Branches:    2,
+			Keys:        1,
+			Payload:     64,
+			Rounds:      3,
+			Duration:    5 * time.Second,
+			Warmup:      time.Second,
+			NoFloor:     true,
+		}
 		r.set(&cfg)
 		fmt.Fprintf(progress, "%d of %d: %s\n", i+1, len(suiteRuns), r.name)
 		report, err := Run(ctx, cfg, io.Discard)
@@ -92,15 +103,48 @@ func (s *Suite) evaluateGoals() {
 	limited, unlimited := at("640 clients, 64 served"), at("640 clients")
 	keys := at("256 keys")
 	s.Goals = []Goal{
-		{Name: "ratio_to_floor, 64 clients", Got: base.RatioToFloor, Limit: 0.5, Least: true, From: fmt.Sprintf("%.0f txn/s, floor %.0f", base.TxnPerSecond, base.FloorTxnPerSecond)},
-		{Name: "p50 to its floor, 1 client", Got: one.P50ToFloor, Limit: 1.5, From: fmt.Sprintf("%.2f ms, floor %.2f ms", one.P50, one.P50/one.P50ToFloor)},
+		{
+			Name:  "ratio_to_floor, 64 clients",
+			Got:   base.RatioToFloor,
+			Limit: 0.5,
+			Least: true,
+			From:  fmt.Sprintf("%.0f txn/s, floor %.0f", base.TxnPerSecond, base.FloorTxnPerSecond),
+		},
+		{
+			Name:  "p50 to its floor, 1 client",
+			Got:   one.P50ToFloor,
+			Limit: 1.5,
+			From:  fmt.Sprintf("%.2f ms, floor %.2f ms", one.P50, one.P50/one.P50ToFloor),
+		},
 		cpu("CPU, many open transactions", "10,000 open", "100 open", 1),
 		cpu("CPU, many services", "10,000 services", "10 services", 1),
 		cpu("CPU for each key", "256 keys", "2 keys", float64(keys.Keys)),
-		{Name: "memory when full, MiB", Got: max(noSnapshots.CoordinatorRSS, withSnapshots.CoordinatorRSS), Limit: 500, From: "100,000 ended, 10,000 open, at most"},
-		{Name: "p99, snapshots under load", Got: withSnapshots.P99 / noSnapshots.P99, Limit: 3, From: fmt.Sprintf("%.1f ms with a snapshot every 4 MiB, %.1f ms without", withSnapshots.P99, noSnapshots.P99)},
-		{Name: "goodput, 10 x the limit", Got: limited.TxnPerSecond / base.TxnPerSecond, Limit: 0.8, Least: true, From: fmt.Sprintf("%.0f txn/s with %d rejections", limited.TxnPerSecond, limited.Refused)},
-		{Name: "goodput, 10 x the clients", Got: unlimited.TxnPerSecond / base.TxnPerSecond, Limit: 0.8, Least: true, From: fmt.Sprintf("%.0f txn/s, p99 %.0f ms", unlimited.TxnPerSecond, unlimited.P99)},
+		{
+			Name:  "memory when full, MiB",
+			Got:   max(noSnapshots.CoordinatorRSS, withSnapshots.CoordinatorRSS),
+			Limit: 500,
+			From:  "100,000 ended, 10,000 open, at most",
+		},
+		{
+			Name:  "p99, snapshots under load",
+			Got:   withSnapshots.P99 / noSnapshots.P99,
+			Limit: 3,
+			From:  fmt.Sprintf("%.1f ms with a snapshot every 4 MiB, %.1f ms without", withSnapshots.P99, noSnapshots.P99),
+		},
+		{
+			Name:  "goodput, 10 x the limit",
+			Got:   limited.TxnPerSecond / base.TxnPerSecond,
+			Limit: 0.8,
+			Least: true,
+			From:  fmt.Sprintf("%.0f txn/s with %d rejections", limited.TxnPerSecond, limited.Refused),
+		},
+		{
+			Name:  "goodput, 10 x the clients",
+			Got:   unlimited.TxnPerSecond / base.TxnPerSecond,
+			Limit: 0.8,
+			Least: true,
+			From:  fmt.Sprintf("%.0f txn/s, p99 %.0f ms", unlimited.TxnPerSecond, unlimited.P99),
+		},
 	}
 }
 

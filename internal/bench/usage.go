@@ -25,8 +25,10 @@ func (u resourceUsage) minus(o resourceUsage) resourceUsage {
 		nodeUs[i] -= us
 	}
 	return resourceUsage{
-		nodeUs: nodeUs, coordinatorUs: u.coordinatorUs - o.coordinatorUs, participantsUs: u.participantsUs - o.participantsUs, clientUs: u.clientUs - o.clientUs,
-		rssMiB: u.rssMiB, appends: u.appends - o.appends, commands: u.commands - o.commands, bytes: u.bytes - o.bytes, fsyncs: u.fsyncs - o.fsyncs,
+		nodeUs: nodeUs, coordinatorUs: u.coordinatorUs - o.coordinatorUs,
+		participantsUs: u.participantsUs - o.participantsUs, clientUs: u.clientUs - o.clientUs,
+		rssMiB: u.rssMiB, appends: u.appends - o.appends, commands: u.commands - o.commands,
+		bytes: u.bytes - o.bytes, fsyncs: u.fsyncs - o.fsyncs,
 	}
 }
 

@@ -96,7 +96,8 @@ func (b *run) withViewers(ctx context.Context, n int, pages *atomic.Int64, work 
 		viewers.Go(func() error {
 			var buf bytes.Buffer
 			url := b.coord.urls[0] + "/console/" + viewedPages[i%len(viewedPages)]
-			for next := time.Now().Add(refreshInterval * time.Duration(i) / time.Duration(n)); sleep(working, time.Until(next)); next = next.Add(refreshInterval) {
+			for next := time.Now().Add(refreshInterval * time.Duration(i) / time.Duration(n)); sleep(working,
+				time.Until(next)); next = next.Add(refreshInterval) {
 				req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 				if err != nil {
 					return err
@@ -134,5 +135,6 @@ func (r *Viewers) Print(w io.Writer) {
 	fmt.Fprintf(w, "%d viewers loaded %d pages\n", r.Viewers, r.Pages)
 	fmt.Fprintf(w, "throughput, with them to without:           %s\n", spread(r.Rates))
 	fmt.Fprintf(w, "processor time of a transaction, likewise:  %s\n", spread(r.CPUs))
-	fmt.Fprintf(w, "processor time for viewers alone:           %.1f ms/s, %.2f %% of the %.0f ms/s for clients alone\n", r.ViewersMs, 100*r.ViewersMs/r.LoadMs, r.LoadMs)
+	fmt.Fprintf(w, "processor time for viewers alone:           %.1f ms/s, %.2f %% of the %.0f ms/s for clients alone\n",
+		r.ViewersMs, 100*r.ViewersMs/r.LoadMs, r.LoadMs)
 }

@@ -253,9 +253,12 @@ func (s *Serve) choose(suggestion string) error {
 	case !holds(s.Data):
 		s.Data = suggestion
 	case holds(suggestion):
-		return fmt.Errorf("--data %q can mean the directory with that literal name or %s, and both contain a log: specify the absolute path of one", s.Data, suggestion)
+		return fmt.Errorf(
+			"--data %q can mean the directory with that literal name or %s, and both contain a log: specify the absolute path of one",
+			s.Data, suggestion)
 	default:
-		s.Notes = append(s.Notes, fmt.Sprintf("the data is in a directory literally named %q; to keep it in %s, stop the process and move it", s.Data, suggestion))
+		s.Notes = append(s.Notes,
+			fmt.Sprintf("the data is in a directory literally named %q; to keep it in %s, stop the process and move it", s.Data, suggestion))
 	}
 	return nil
 }
@@ -356,13 +359,15 @@ func (s *Serve) Validate() error {
 	if !input.Host(strings.TrimPrefix(s.AdvertiseGRPC, "dns:///")) { // gRPC clients accept this prefix
 		return fmt.Errorf("--advertise-grpc is %q: use host:port, or clients will ignore this node", s.AdvertiseGRPC)
 	}
-	return errors.Join(address("http", s.HTTP, false), address("advertise-peer", s.AdvertisePeer, true), address("grpc", s.GRPC, true), address("pprof", s.Pprof, true), address("peer", s.Peer, true), address("join", s.Join, true))
+	return errors.Join(address("http", s.HTTP, false), address("advertise-peer", s.AdvertisePeer, true),
+		address("grpc", s.GRPC, true), address("pprof", s.Pprof, true), address("peer", s.Peer, true), address("join", s.Join, true))
 }
 
 // advertisable reports whether u is an HTTP or HTTPS URL with a valid host. It also rejects typos such as
 // http:/host and http//host, in which the scheme would be parsed as the host.
 func advertisable(u *url.URL) bool {
-	return (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != "" && input.Host(u.Hostname()) && !strings.HasSuffix(u.Host, ":") && !strings.HasPrefix(u.Path, "//")
+	return (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != "" && input.Host(u.Hostname()) &&
+		!strings.HasSuffix(u.Host, ":") && !strings.HasPrefix(u.Path, "//")
 }
 
 func (s *Serve) validateCluster() error {
@@ -375,7 +380,8 @@ func (s *Serve) validateCluster() error {
 	case s.Peer == "" && (len(founders) > 0 || s.Join != ""):
 		return errors.New("--cluster and --join need --peer, the address at which other nodes reach this one")
 	case len(founders) > 0 && founders[s.Node] == "" && s.Join == "":
-		return fmt.Errorf("--cluster does not name this node: add %s=%s, correct --node, or use --join if the cluster is already running", s.Node, s.Peer)
+		return fmt.Errorf("--cluster does not name this node: add %s=%s, correct --node, or use --join if the cluster is already running",
+			s.Node, s.Peer)
 	case (s.PeerCert == "") != (s.PeerKey == "") || (s.PeerCert == "") != (s.PeerCA == ""):
 		return errors.New("--peer-cert, --peer-key and --peer-ca must be set together")
 	}
@@ -410,7 +416,8 @@ func (s *Serve) Founders() (map[string]string, error) {
 		}
 		for other, peerAddress := range founders {
 			if peerAddress == addr {
-				return nil, fmt.Errorf("--cluster gives %s and %s the same address, %s: specify the address at which the other nodes reach each one", min(name, other), max(name, other), addr)
+				return nil, fmt.Errorf("--cluster gives %s and %s the same address, %s: specify the address at which the other nodes reach each one",
+					min(name, other), max(name, other), addr)
 			}
 		}
 		founders[name] = addr

@@ -51,7 +51,8 @@ func originOf(host string) (*url.URL, error) {
 	u, err := url.Parse(host)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || !input.Host(u.Host) ||
 		u.User != nil || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.Fragment != "" {
-		return nil, errors.New("the text between @ and = is not a valid host: use a form such as payments.example.com, payments.example.com:8443 or http://10.0.0.7:8080")
+		return nil, errors.New("the text between @ and = is not a valid host: " +
+			"use a form such as payments.example.com, payments.example.com:8443 or http://10.0.0.7:8080")
 	}
 	return u, nil
 }

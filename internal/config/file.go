@@ -50,7 +50,8 @@ func readFile(path string, flags []*kong.Flag) (*file, error) {
 	}
 	for name, v := range f.values {
 		if !slices.Contains(known, name) {
-			return nil, fmt.Errorf("%s:%d: %q is not a setting; did you mean %q? (assent serve --help lists them)", path, v.line, name, input.Nearest(strings.ToLower(strings.ReplaceAll(name, "_", "-")), known))
+			return nil, fmt.Errorf("%s:%d: %q is not a setting; did you mean %q? (assent serve --help lists them)",
+				path, v.line, name, input.Nearest(strings.ToLower(strings.ReplaceAll(name, "_", "-")), known))
 		}
 	}
 	return f, nil
@@ -106,7 +107,8 @@ func settings(text []byte) (map[string]setting, *yaml.Node, error) {
 		return nil, nil, nil
 	}
 	if top.Kind != yaml.MappingNode {
-		return nil, nil, errors.New(cmp.Or(yamlfile.OddLine(text), fmt.Sprintf("line %d: write one setting per line, such as \"data: /var/lib/assent\"", top.Line)))
+		return nil, nil, errors.New(cmp.Or(yamlfile.OddLine(text),
+			fmt.Sprintf("line %d: write one setting per line, such as \"data: /var/lib/assent\"", top.Line)))
 	}
 	values, lines := map[string]setting{}, strings.Split(string(text), "\n")
 	var section *yaml.Node
@@ -124,7 +126,8 @@ func settings(text []byte) (map[string]setting, *yaml.Node, error) {
 			return nil, nil, err
 		}
 		if folded(lines, node) {
-			return nil, nil, fmt.Errorf("line %d: the value of %q continues on the next line: a colon or a space may be missing there", node.Line, name.Value)
+			return nil, nil, fmt.Errorf("line %d: the value of %q continues on the next line: a colon or a space may be missing there",
+				node.Line, name.Value)
 		}
 		values[name.Value] = setting{text: text, line: name.Line}
 	}

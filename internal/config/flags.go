@@ -125,7 +125,8 @@ func networks(text string) (string, error) {
 	list := input.List(text)
 	for _, entry := range list {
 		if _, err := netip.ParsePrefix(entry); err != nil {
-			return "", fmt.Errorf("%.60q is not a valid network: use the form 10.0.0.0/8, or 10.0.0.1/32 for one address, and separate several with commas", entry)
+			return "", fmt.Errorf("%.60q is not a valid network: "+
+				"use the form 10.0.0.0/8, or 10.0.0.1/32 for one address, and separate several with commas", entry)
 		}
 	}
 	return strings.Join(list, ","), nil
@@ -159,10 +160,11 @@ func numbers() (options []kong.Option) {
 	for _, t := range []reflect.Type{reflect.TypeFor[int](), reflect.TypeFor[int64](), reflect.TypeFor[uint32](), reflect.TypeFor[uint64]()} {
 		options = append(options, kong.KindMapper(t.Kind(), reader{known.ForType(t), input.Integer}))
 	}
-	options = append(options, kong.KindMapper(reflect.Float64, reader{known.ForType(reflect.TypeFor[float64]()), func(text string) (string, error) {
-		f, err := input.Float(text)
-		return strconv.FormatFloat(f, 'g', -1, 64), err
-	}}))
+	options = append(options,
+		kong.KindMapper(reflect.Float64, reader{known.ForType(reflect.TypeFor[float64]()), func(text string) (string, error) {
+			f, err := input.Float(text)
+			return strconv.FormatFloat(f, 'g', -1, 64), err
+		}}))
 	duration := reflect.TypeFor[time.Duration]()
 	return append(options, kong.TypeMapper(duration, reader{known.ForType(duration), func(text string) (string, error) {
 		d, err := input.Duration(text)

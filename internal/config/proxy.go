@@ -74,7 +74,8 @@ func proxyURL(text string) (*url.URL, error) {
 	if !strings.Contains(text, "://") {
 		text = "http://" + text
 	}
-	invalid := errors.New("invalid URL: put any credentials before the host as user:password@, with / ? # % and spaces percent-encoded, and write the rest like http://proxy:3128")
+	invalid := errors.New("invalid URL: put any credentials before the host as user:password@, " +
+		"with / ? # % and spaces percent-encoded, and write the rest like http://proxy:3128")
 	u, err := url.Parse(text)
 	switch {
 	case err != nil, u.Hostname() == "", !input.Host(u.Host), strings.Contains(u.Host, ","), strings.HasSuffix(u.Host, ":"),

@@ -37,9 +37,11 @@ func (s *Serve) validateSecurity() error {
 	case s.ClientCA != "" && (s.TLSCert == "" || s.Identities == ""):
 		return errors.New("--client-ca needs --tls-cert, and --identities, which defines what the holder of each certificate may do")
 	case s.Identities != "" && s.Peer != "" && s.PeerCert == "":
-		return errors.New("--identities in a cluster needs --peer-cert, --peer-key and --peer-ca, or the peer port would bypass authentication: 'assent secure init' generates them")
+		return errors.New("--identities in a cluster needs --peer-cert, --peer-key and --peer-ca, " +
+			"or the peer port would bypass authentication: 'assent secure init' generates them")
 	case s.AcceptPlain && s.TLSCert == "" && s.PeerCert == "" && s.Identities == "":
-		return errors.New("--accept-plain is for a node with certificates or --identities: add those ('assent secure init --existing' generates them), or omit it")
+		return errors.New("--accept-plain is for a node with certificates or --identities: " +
+			"add those ('assent secure init --existing' generates them), or omit it")
 	case s.TLSCert != "" && !s.AcceptPlain && strings.HasPrefix(strings.ToLower(s.AdvertiseHTTP), "http://"):
 		return fmt.Errorf("--advertise-http is %q, but with --tls-cert the API accepts only TLS: use https://", s.AdvertiseHTTP)
 	case s.DropAuthentication && s.Identities != "":
@@ -90,7 +92,8 @@ func (s *Serve) Unprotected() (open []Listener) {
 	for _, a := range s.Agents {
 		name := "the agent of " + a.Service + " at"
 		add(s.SigningKeys == "" && a.ServiceKeyFile == "" && a.CallerCA == "", name, a.Listen, "needs --signing-keys")
-		add(a.TLSCert == "" && !s.Secure && !OnLoopback(a.Listen), name, a.Listen, "needs its own tls-cert, or --secure, which gives it the node's certificate")
+		add(a.TLSCert == "" && !s.Secure && !OnLoopback(a.Listen), name, a.Listen,
+			"needs its own tls-cert, or --secure, which gives it the node's certificate")
 	}
 	return open
 }

@@ -45,7 +45,8 @@ func Unread(command *kong.Context) (notes []string) {
 	for _, entry := range os.Environ() {
 		name, value, _ := strings.Cut(entry, "=")
 		normalized := strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
-		if input.Blank(value) && command.Selected().Name == "serve" && slices.ContainsFunc(guards, func(flag string) bool { return variable(flag) == name }) {
+		if input.Blank(value) && command.Selected().Name == "serve" &&
+			slices.ContainsFunc(guards, func(flag string) bool { return variable(flag) == name }) {
 			notes = append(notes, fmt.Sprintf("the variable %s is blank and is treated as unset", name))
 		}
 		if input.Blank(value) || !strings.HasPrefix(normalized, prefix) || slices.Contains(known, name) || kubernetes.MatchString(name) {

@@ -30,7 +30,8 @@ func (b *Bounded) Limit(name, text string) (err error) {
 	case name == "max_length" && b.Name == "string":
 		b.maxLength, err = countBound(text)
 	default:
-		err = fmt.Errorf("does not apply to the type %s: use min and max for integer and number, scale for number, and max_length for string", b.Name)
+		err = fmt.Errorf(
+			"does not apply to the type %s: use min and max for integer and number, scale for number, and max_length for string", b.Name)
 	}
 	switch {
 	case err != nil:

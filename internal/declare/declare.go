@@ -60,7 +60,8 @@ func Compile(d wire.Declarations) (*Set, error) {
 
 func compileSet(d wire.Declarations, checkKey func(string) error) (*Set, error) {
 	if len(d.Operations) > MaxOperations {
-		return nil, reason.New(reason.InvalidService, "divide them among several services", "%d operations; at most %d are allowed", len(d.Operations), MaxOperations).Exceeds("operations", MaxOperations)
+		return nil, reason.New(reason.InvalidService, "divide them among several services",
+			"%d operations; at most %d are allowed", len(d.Operations), MaxOperations).Exceeds("operations", MaxOperations)
 	}
 	s, bytes := &Set{operations: map[string]*declaration{}, actions: map[string]*declaration{}}, 0
 	for _, group := range []struct {
@@ -80,7 +81,8 @@ func compileSet(d wire.Declarations, checkKey func(string) error) (*Set, error) 
 		}
 	}
 	if bytes > MaxBytes {
-		return nil, reason.New(reason.InvalidService, "divide them among several services", "the declarations have %d bytes; at most %d are allowed", bytes, MaxBytes).Exceeds("operations", MaxBytes)
+		return nil, reason.New(reason.InvalidService, "divide them among several services",
+			"the declarations have %d bytes; at most %d are allowed", bytes, MaxBytes).Exceeds("operations", MaxBytes)
 	}
 	return s, nil
 }
@@ -88,9 +90,11 @@ func compileSet(d wire.Declarations, checkKey func(string) error) (*Set, error) 
 func compile(d wire.Declaration, at string, isOperation bool, checkKey func(string) error) (*declaration, error) {
 	switch {
 	case len(d.Params) > MaxParams:
-		return nil, reason.New(reason.InvalidService, "declare only the parameters that must be checked", "%d parameters; at most %d are allowed", len(d.Params), MaxParams).Exceeds(at+".params", MaxParams)
+		return nil, reason.New(reason.InvalidService, "declare only the parameters that must be checked",
+			"%d parameters; at most %d are allowed", len(d.Params), MaxParams).Exceeds(at+".params", MaxParams)
 	case len(d.Locks) > MaxTemplates:
-		return nil, reason.New(reason.InvalidService, "lock parent keys, which cover all keys below them", "%d locks; at most %d are allowed", len(d.Locks), MaxTemplates).Exceeds(at+".locks", MaxTemplates)
+		return nil, reason.New(reason.InvalidService, "lock parent keys, which cover all keys below them",
+			"%d locks; at most %d are allowed", len(d.Locks), MaxTemplates).Exceeds(at+".locks", MaxTemplates)
 	}
 	c, folded := &declaration{source: d}, map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(d.Params)) {
@@ -103,7 +107,9 @@ func compile(d wire.Declaration, at string, isOperation bool, checkKey func(stri
 		case repeated:
 			return nil, invalid(at+".params."+name, "rename one of them", "it differs from %q only in letter case", other)
 		case !ok:
-			return nil, invalid(at+".params."+name, "use integer, number, string, uuid, boolean or json, with [] after it for a list, and then ? if it is optional", "%.40q is not a type", d.Params[name])
+			return nil, invalid(at+".params."+name,
+				"use integer, number, string, uuid, boolean or json, with [] after it for a list, and then ? if it is optional",
+				"%.40q is not a type", d.Params[name])
 		}
 		c.params, folded[foldName(name)] = append(c.params, param{name, t}), name
 	}
@@ -118,7 +124,8 @@ func compile(d wire.Declaration, at string, isOperation bool, checkKey func(stri
 			err = checkKey(l.Key)
 		}
 		if err != nil {
-			return nil, invalid(fmt.Sprintf("%s.locks[%d].key", at, i), "write a lock key with {parameter} where a value goes, such as account/{id}", "%.300q: %v", l.Key, err)
+			return nil, invalid(fmt.Sprintf("%s.locks[%d].key", at, i),
+				"write a lock key with {parameter} where a value goes, such as account/{id}", "%.300q: %v", l.Key, err)
 		}
 		for _, p := range slices.Concat(t.segments...) {
 			if p.param >= 0 {

@@ -55,7 +55,8 @@ func fold(text string, c collation) string {
 	}
 	var b strings.Builder
 	variants := variants()
-	text = strings.ReplaceAll(norm.NFKD.String(strings.Map(c.peculiar, text)), "\u0345", "") // an accent, but case folding makes it the letter iota
+	// an accent, but case folding makes it the letter iota
+	text = strings.ReplaceAll(norm.NFKD.String(strings.Map(c.peculiar, text)), "\u0345", "")
 	for _, r := range norm.NFKD.String(cases.Fold().String(text)) {
 		if r >= 'ァ' && r <= 'ヶ' {
 			r += 'ぁ' - 'ァ'

@@ -9,9 +9,11 @@ import (
 // Keys may contain spaces and commas, so two keys that a typo has joined are a valid key, which conflicts with neither
 // of them. These patterns must spare keys such as "order/{id}/line items/{n}" and "cell/{x},{y}".
 var (
-	keyAndMode = regexp.MustCompile(`(?i)(?:[,;(\[]|\s-\s|\}(?:[\s=]|:\s)|/[^:]*\}:|\smode\s*[:=])\s*(?:shared|exclusive|commute)[)\]]?$|^\S+\s+(?:shared|exclusive|commute)$|^(?:shared|exclusive|commute|key):\s`)
-	twoKeys    = regexp.MustCompile(`(?:\}[\s,;]|[,;]\s|\s-\s)[\s,;&+|-]*(?:and\s+)?[^\s{}/]+/|\}(?:[,;]\s|\s+-\s)\s*[^\s{}/]+$`)
-	separator  = regexp.MustCompile(`[\s,;]+`)
+	keyAndMode = regexp.MustCompile(
+		`(?i)(?:[,;(\[]|\s-\s|\}(?:[\s=]|:\s)|/[^:]*\}:|\smode\s*[:=])\s*(?:shared|exclusive|commute)[)\]]?$|` +
+			`^\S+\s+(?:shared|exclusive|commute)$|^(?:shared|exclusive|commute|key):\s`)
+	twoKeys   = regexp.MustCompile(`(?:\}[\s,;]|[,;]\s|\s-\s)[\s,;&+|-]*(?:and\s+)?[^\s{}/]+/|\}(?:[,;]\s|\s+-\s)\s*[^\s{}/]+$`)
+	separator = regexp.MustCompile(`[\s,;]+`)
 	// betweenValues matches what separates two parameters of one segment.
 	betweenValues = regexp.MustCompile(`\}[\s,;]+\{`)
 )

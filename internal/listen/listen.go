@@ -172,7 +172,8 @@ func (l *Limit) idle() []*Conn {
 func (l *Limit) warn(idle int) {
 	if now := time.Now(); now.Sub(l.warned) >= warnInterval {
 		l.warned = now
-		l.cfg.Logger.Warn("connection limit reached: new connections wait until idle ones are closed", "of", l.cfg.Name, "limit", l.cfg.Max, "closed", idle, "hint", l.cfg.Hint)
+		l.cfg.Logger.Warn("connection limit reached: new connections wait until idle ones are closed",
+			"of", l.cfg.Name, "limit", l.cfg.Max, "closed", idle, "hint", l.cfg.Hint)
 	}
 }
 

@@ -88,7 +88,8 @@ func announce(c *Config, l *listeners, member string) (cluster.Self, error) {
 		return self, nil
 	}
 	var err error
-	if self.Peer, err = cluster.PeerAddress(c.Data, member, c.AdvertisePeer, c.Founders[c.Name], c.Peer, certified(c, reachedAt(l.peer))); err != nil {
+	if self.Peer, err = cluster.PeerAddress(c.Data, member, c.AdvertisePeer, c.Founders[c.Name], c.Peer,
+		certified(c, reachedAt(l.peer))); err != nil {
 		return self, err
 	}
 	// Do not advertise a loopback listener: on another machine, that address leads to a different node or

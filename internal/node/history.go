@@ -31,14 +31,21 @@ var (
 	descHistoryBytes   = prometheus.NewDesc("assent_history_bytes", "Disk space used by this node's history.", nil, nil)
 	descHistoryRecords = prometheus.NewDesc("assent_history_records", "Transactions in this node's history.", nil, nil)
 	descHistoryMissing = prometheus.NewDesc("assent_history_missing_records", "Transactions in the gaps of this node's history.", nil, nil)
-	descHistoryFailed  = prometheus.NewDesc("assent_history_failed", "1 while this node cannot write its history, or keeps a damaged file of it.", nil, nil)
-	descHistoryOldest  = prometheus.NewDesc("assent_history_oldest_timestamp_seconds", "Unix time at which the oldest record was archived; 0 if there is none.", nil, nil)
-	descHistoryTrimmed = prometheus.NewDesc("assent_history_trimmed_timestamp_seconds", "Unix time at which records were last deleted for lack of space; 0 if none were since the start.", nil, nil)
-	descHistoryStored  = prometheus.NewDesc("assent_history_stored_total", "Records added to the history, from this node's log or from a peer.", []string{"source"}, nil)
+	descHistoryFailed  = prometheus.NewDesc("assent_history_failed",
+		"1 while this node cannot write its history, or keeps a damaged file of it.", nil, nil)
+	descHistoryOldest = prometheus.NewDesc("assent_history_oldest_timestamp_seconds",
+		"Unix time at which the oldest record was archived; 0 if there is none.", nil, nil)
+	descHistoryTrimmed = prometheus.NewDesc("assent_history_trimmed_timestamp_seconds",
+		"Unix time at which records were last deleted for lack of space; 0 if none were since the start.", nil, nil)
+	descHistoryStored = prometheus.NewDesc("assent_history_stored_total",
+		"Records added to the history, from this node's log or from a peer.", []string{"source"}, nil)
 	descHistoryDropped = prometheus.NewDesc("assent_history_dropped_total", "Records of this node's log that could not be archived.", nil, nil)
-	descHistoryDamaged = prometheus.NewDesc("assent_history_damaged_files_total", "Files of the history that were found damaged or missing.", nil, nil)
-	descKeysKept       = prometheus.NewDesc("assent_idempotency_window_seconds", "How far back this node's history knows idempotency keys; absent unless keys are in use.", nil, nil)
-	descKeyFilters     = prometheus.NewDesc("assent_idempotency_filter_bytes", "Memory for the filters of idempotency keys: used, and needed for fast lookups.", []string{"kind"}, nil)
+	descHistoryDamaged = prometheus.NewDesc("assent_history_damaged_files_total",
+		"Files of the history that were found damaged or missing.", nil, nil)
+	descKeysKept = prometheus.NewDesc("assent_idempotency_window_seconds",
+		"How far back this node's history knows idempotency keys; absent unless keys are in use.", nil, nil)
+	descKeyFilters = prometheus.NewDesc("assent_idempotency_filter_bytes",
+		"Memory for the filters of idempotency keys: used, and needed for fast lookups.", []string{"kind"}, nil)
 
 	historyDescs = []*prometheus.Desc{
 		descHistoryBytes, descHistoryRecords, descHistoryMissing, descHistoryFailed, descHistoryOldest, descHistoryTrimmed,

@@ -57,7 +57,8 @@ func (c *Config) resultBytes(shards uint32) int {
 var (
 	descMemoryLimit  = prometheus.NewDesc("assent_memory_limit_bytes", "Memory that the process may use (--memory-limit).", nil, nil)
 	descMemoryBudget = prometheus.NewDesc("assent_memory_budget_bytes", "The part of the memory limit that transactions may use.", nil, nil)
-	descMemoryUsed   = prometheus.NewDesc("assent_memory_used_bytes", "Estimated use of the memory budget by all replicas on this node.", []string{"kind"}, nil)
+	descMemoryUsed   = prometheus.NewDesc("assent_memory_used_bytes",
+		"Estimated use of the memory budget by all replicas on this node.", []string{"kind"}, nil)
 )
 
 func describeMemory(ch chan<- *prometheus.Desc) {

@@ -13,18 +13,26 @@ import (
 type collector struct{ m *Node }
 
 var (
-	descShards      = prometheus.NewDesc("assent_shards", "Number of shards in the cluster.", nil, nil)
-	descLeaderless  = prometheus.NewDesc("assent_shards_without_leader", "Shards with no leader known to this node.", nil, nil)
-	descDiverged    = prometheus.NewDesc("assent_member_diverged", "1 for a member whose state diverged from the leader's, until it is removed. Reported by every node.", []string{"node"}, nil)
-	descImpaired    = prometheus.NewDesc("assent_node_impaired", "1 if this node cannot connect to a service that others reach, or they cannot connect to it.", nil, nil)
-	descVoterLag    = prometheus.NewDesc("assent_voter_lag_seconds", "How far a lagging voter is behind, in its worst shard; else 0.", []string{"node"}, nil)
-	descBackup      = prometheus.NewDesc("assent_backup_timestamp_seconds", "Unix time of the cluster's latest fully downloaded backup; 0 if there is none.", nil, nil)
-	descUnprotected = prometheus.NewDesc("assent_unprotected", "1 if other machines can use this node without TLS or without authentication.", nil, nil)
+	descShards     = prometheus.NewDesc("assent_shards", "Number of shards in the cluster.", nil, nil)
+	descLeaderless = prometheus.NewDesc("assent_shards_without_leader", "Shards with no leader known to this node.", nil, nil)
+	descDiverged   = prometheus.NewDesc("assent_member_diverged",
+		"1 for a member whose state diverged from the leader's, until it is removed. Reported by every node.", []string{"node"}, nil)
+	descImpaired = prometheus.NewDesc("assent_node_impaired",
+		"1 if this node cannot connect to a service that others reach, or they cannot connect to it.", nil, nil)
+	descVoterLag = prometheus.NewDesc("assent_voter_lag_seconds",
+		"How far a lagging voter is behind, in its worst shard; else 0.", []string{"node"}, nil)
+	descBackup = prometheus.NewDesc("assent_backup_timestamp_seconds",
+		"Unix time of the cluster's latest fully downloaded backup; 0 if there is none.", nil, nil)
+	descUnprotected = prometheus.NewDesc("assent_unprotected",
+		"1 if other machines can use this node without TLS or without authentication.", nil, nil)
 	descDiskSize    = prometheus.NewDesc("assent_disk_size_bytes", "Size of the data directory's disk.", nil, nil)
 	descDiskFree    = prometheus.NewDesc("assent_disk_free_bytes", "Free space on the data directory's disk.", nil, nil)
-	descDiskMinFree = prometheus.NewDesc("assent_disk_min_free_bytes", "Free space below which new transactions are rejected (--min-free-space).", nil, nil)
-	descAgentDown   = prometheus.NewDesc("assent_node_agent_down_seconds", "How long an agent inside this node has been unable to start. Absent while it runs.", []string{"service"}, nil)
-	descQueueLimit  = prometheus.NewDesc("assent_lock_queue_limit", "Maximum number of transactions that may wait for one key (--max-key-waiters).", nil, nil)
+	descDiskMinFree = prometheus.NewDesc("assent_disk_min_free_bytes",
+		"Free space below which new transactions are rejected (--min-free-space).", nil, nil)
+	descAgentDown = prometheus.NewDesc("assent_node_agent_down_seconds",
+		"How long an agent inside this node has been unable to start. Absent while it runs.", []string{"service"}, nil)
+	descQueueLimit = prometheus.NewDesc("assent_lock_queue_limit",
+		"Maximum number of transactions that may wait for one key (--max-key-waiters).", nil, nil)
 )
 
 // countBatches exports the counters of batched calls to participants.
@@ -42,7 +50,10 @@ func countBatches(registry *prometheus.Registry, calls *rmhttp.Transport) {
 
 // Describe implements prometheus.Collector.
 func (collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descShards, descLeaderless, descDiverged, descImpaired, descBackup, descUnprotected, descDiskSize, descDiskFree, descDiskMinFree, descAgentDown, descQueueLimit} {
+	for _, d := range []*prometheus.Desc{
+		descShards, descLeaderless, descDiverged, descImpaired, descBackup, descUnprotected,
+		descDiskSize, descDiskFree, descDiskMinFree, descAgentDown, descQueueLimit,
+	} {
 		ch <- d
 	}
 	describeMemory(ch)

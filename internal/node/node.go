@@ -133,7 +133,8 @@ func (m *Node) checkAuthentication() error {
 		return fmt.Errorf("data directory %s was restored from a cluster that required authentication: "+
 			"start with the node's usual --config or --identities, or pass --drop-authentication to serve every caller", c.Data)
 	}
-	c.Logger.Warn("this node serves restored data without the authentication that its cluster required, so earlier idempotency keys do not match",
+	c.Logger.Warn(
+		"this node serves restored data without the authentication that its cluster required, so earlier idempotency keys do not match",
 		"hint", "replace --drop-authentication with --identities")
 	return nil
 }
@@ -147,7 +148,8 @@ func (m *Node) assemble() error {
 		return fmt.Errorf("data directory %s: %w", c.Data, err)
 	}
 	if m.identity.Shards != 0 && c.Shards != 0 && c.Shards != m.identity.Shards {
-		return fmt.Errorf("data directory %s was created with --shards %d, not %d: omit the flag, or start a new cluster in another directory", c.Data, m.identity.Shards, c.Shards)
+		return fmt.Errorf("data directory %s was created with --shards %d, not %d: omit the flag, or start a new cluster in another directory",
+			c.Data, m.identity.Shards, c.Shards)
 	}
 	if err := m.checkAuthentication(); err != nil {
 		return err

@@ -56,7 +56,8 @@ func (m *Node) Found(ctx context.Context) (cluster.Founding, error) {
 			want, err = m.join(ctx)
 		}
 	case m.Port != nil && len(c.Founders) == 0:
-		return want, errors.New("the directory is new, so it is not part of any cluster that this node was in: use --join HOST:PORT to join a cluster " +
+		return want, errors.New("the directory is new, so it is not part of any cluster that this node was in: " +
+			"use --join HOST:PORT to join a cluster " +
 			"(after 'assent cluster remove' of the lost node), or --cluster to bootstrap a new one, with this node alone or with others")
 	default:
 		return want, nil
@@ -91,7 +92,8 @@ func (m *Node) follow(f cluster.Founding) error {
 		return errors.New("this node is part of a multi-node cluster: start it with the --peer address that the other nodes know")
 	}
 	if m.cfg.onlyJoins() && m.identity.Shards != 0 && !m.identity.Joined && len(m.identity.Founders) == 0 && len(members) < 2 {
-		return errors.New("it holds a cluster of its own, as after a restore: omit --join to keep using it; only a node with an empty directory can join another cluster")
+		return errors.New("it holds a cluster of its own, as after a restore: omit --join to keep using it; " +
+			"only a node with an empty directory can join another cluster")
 	}
 	m.startHistory(m.Log.ClusterID(), m.Log.Incarnation())
 	if err := m.Driver.Start(m.Log); err != nil {

@@ -31,7 +31,8 @@ var benchmarks = []benchmark{
 	ordersBenchmark("MariaDB", twoMariaDB),
 	orderLatencyBenchmark("MariaDB", twoMariaDB),
 	{
-		"hot-account", assentBench("--payments reservations,statements --hot --delay 10ms --concurrency 256 --participants postgres-agents" + twoPostgres),
+		"hot-account",
+		assentBench("--payments reservations,statements --hot --delay 10ms --concurrency 256 --participants postgres-agents" + twoPostgres),
 		fromJSON(payments),
 		[]row{{"PostgreSQL reservations, hot account, 256 clients", "prepared transactions", perSecond}},
 	},
@@ -44,8 +45,14 @@ var benchmarks = []benchmark{
 	brokerBenchmark("RabbitMQ"),
 	brokerBenchmark("NATS"),
 	floorBenchmark("two-phase", "Two-phase commit", ""),
-	{"by-hand", assentBench("--by-hand {postgres}"), fromJSON(byHandRate), []row{{"Two-phase commit with a durable log", "hand-written coordinator", perSecond}}},
-	{"latency", assentBench("--by-hand {postgres} --concurrency 1"), fromJSON(byHandLatency), []row{{"Commit latency, 1 client", "hand-written coordinator", millis}}},
+	{
+		"by-hand", assentBench("--by-hand {postgres}"), fromJSON(byHandRate),
+		[]row{{"Two-phase commit with a durable log", "hand-written coordinator", perSecond}},
+	},
+	{
+		"latency", assentBench("--by-hand {postgres} --concurrency 1"), fromJSON(byHandLatency),
+		[]row{{"Commit latency, 1 client", "hand-written coordinator", millis}},
+	},
 	floorBenchmark("sagas", "Sagas", "--actions"),
 	{"tls", assentBench("--tls --token --rounds 15"), fromJSON(protection), []row{{"TLS, tokens, signed calls", "without", perSecond}}},
 	{
@@ -70,19 +77,25 @@ var benchmarks = []benchmark{
 }
 
 func ordersBenchmark(title, flags string) benchmark {
-	rows := []row{{title + " orders, agents inside", "plain commits", perSecond}, {title + " orders, separate agents", "plain commits", perSecond}}
+	rows := []row{
+		{title + " orders, agents inside", "plain commits", perSecond}, {title + " orders, separate agents", "plain commits", perSecond},
+	}
 	return benchmark{strings.ToLower(title) + "-orders", assentBench("--orders inside,separate,plain" + flags), fromJSON(orders), rows}
 }
 
 func orderLatencyBenchmark(title, flags string) benchmark {
-	rows := []row{{title + " order latency, 1 client", "plain commits", millis}, {title + " order latency, returning early", "waiting", millis}}
+	rows := []row{
+		{title + " order latency, 1 client", "plain commits", millis}, {title + " order latency, returning early", "waiting", millis},
+	}
 	command := assentBench("--orders early,inside,plain --concurrency 1 --pause 20ms --duration 6s --warmup 1s" + flags)
 	return benchmark{strings.ToLower(title) + "-order-latency", command, fromJSON(orderLatency), rows}
 }
 
 func reservationsBenchmark(title, flags string) benchmark {
 	rows := []row{{title + " reservations", "floor", perSecond}, {title + "'s CPU time for each payment", "floor", millis}}
-	return benchmark{strings.ToLower(title) + "-reservations", assentBench("--payments reservations,loop" + flags), fromJSON(paymentsWithCPU), rows}
+	return benchmark{
+		strings.ToLower(title) + "-reservations", assentBench("--payments reservations,loop" + flags), fromJSON(paymentsWithCPU), rows,
+	}
 }
 
 func floorBenchmark(name, workload, flags string) benchmark {
@@ -92,7 +105,9 @@ func floorBenchmark(name, workload, flags string) benchmark {
 func brokerBenchmark(title string) benchmark {
 	name := strings.ToLower(title)
 	flags := fmt.Sprintf("--participants %s --dsn {%[1]s} --outbox {postgres} --update reservations --duration 48s", name)
-	return benchmark{name, assentBench(flags), fromJSON(broker), []row{{title, "outbox table", perSecond}, {title + " delay", "outbox table", millis}}}
+	return benchmark{
+		name, assentBench(flags), fromJSON(broker), []row{{title, "outbox table", perSecond}, {title + " delay", "outbox table", millis}},
+	}
 }
 
 func sdkBenchmark(title string) benchmark {

@@ -88,7 +88,9 @@ func run(ctx context.Context, names []string, trial bool) error {
 }
 
 // measure adds the figures of each benchmark to r, and saves them at once. A failed benchmark does not stop the others.
-func measure(selected []benchmark, r *results, now origin, execute func(benchmark) (string, error), save func() error, progress io.Writer) error {
+func measure(
+	selected []benchmark, r *results, now origin, execute func(benchmark) (string, error), save func() error, progress io.Writer,
+) error {
 	var failures []error
 	for i, b := range selected {
 		fmt.Fprintf(progress, "== %s (%d of %d)\n", b.name, i+1, len(selected))

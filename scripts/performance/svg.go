@@ -11,7 +11,9 @@ type svg struct{ strings.Builder }
 
 func newSVG(height int, title, description string) *svg {
 	s := &svg{}
-	fmt.Fprintf(s, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" viewBox="0 0 %[1]d %[2]d" role="img" aria-labelledby="title" aria-describedby="desc">
+	fmt.Fprintf(s,
+		`<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" viewBox="0 0 %[1]d %[2]d" `+
+			`role="img" aria-labelledby="title" aria-describedby="desc">
 <title id="title">%s</title>
 <desc id="desc">%s</desc>
 %s`, chartWidth, height, title, html.EscapeString(description), chartStyle)

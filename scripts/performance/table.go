@@ -16,7 +16,8 @@ func table(r *results) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\n\n| workload | result | baseline | ratio |\n|---|--:|---|--:|\n", r.caption())
 	for _, m := range r.rows() {
-		fmt.Fprintf(&b, "| %s | %s%s | %s: %s%s | %s |\n", m.workload, amount(m.Assent), m.unit, m.baseline, amount(m.Baseline), m.unit, ratio(m.Ratio))
+		fmt.Fprintf(&b, "| %s | %s%s | %s: %s%s | %s |\n",
+			m.workload, amount(m.Assent), m.unit, m.baseline, amount(m.Baseline), m.unit, ratio(m.Ratio))
 	}
 	if missing := r.missing(); len(missing) > 0 {
 		fmt.Fprintf(&b, "\nNot measured yet: %s.\n", strings.Join(missing, ", "))

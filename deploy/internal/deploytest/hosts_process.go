@@ -95,7 +95,9 @@ func (h *Host) start(c Container) *Process {
 	defer log.Close()
 	cmd := exec.CommandContext(t.Context(), "nsenter", "--net=/run/netns/"+h.link, self)
 	cmd.Env, cmd.Stdout, cmd.Stderr = append([]string{enterEnv + "=" + string(spec)}, c.Env...), log, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWUTS | syscall.CLONE_NEWPID | syscall.CLONE_NEWIPC}
+	cmd.SysProcAttr = &syscall.SysProcAttr{
+		Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWUTS | syscall.CLONE_NEWPID | syscall.CLONE_NEWIPC,
+	}
 	check(cmd.Start())
 	p := &Process{t: t, cmd: cmd, log: log.Name(), ended: make(chan struct{})}
 	go func() {

@@ -186,7 +186,8 @@ func (c *call) perform(ctx context.Context, client *assent.Client) (err error) {
 	case c.Submit != nil:
 		s := assent.Submission{ID: c.Submit.ID, Timeout: c.TimeoutMs.duration(), Labels: c.Labels, IdempotencyKey: c.IdempotencyKey}
 		for _, op := range c.Submit.Operations {
-			s.Operations = append(s.Operations, assent.Operation{Service: op.Service, Payload: op.Payload, Locks: op.Locks, Action: op.Action, Order: op.Order})
+			s.Operations = append(s.Operations,
+				assent.Operation{Service: op.Service, Payload: op.Payload, Locks: op.Locks, Action: op.Action, Order: op.Order})
 		}
 		if t, err = client.Submit(ctx, s); err == nil && t.Replayed && c.IdempotencyKey != nil {
 			c.response.Outcome = "replayed"

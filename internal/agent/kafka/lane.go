@@ -234,7 +234,8 @@ func (l *lane) write(ctx context.Context, batch []*job) bool {
 		l.backOff()
 		l.metrics.fenced.Inc()
 		l.fencedWarning.Do(func() {
-			l.log.Warn("a producer was fenced; if this persists, two agents are serving calls and slowing each other down: give each coordinator its own --marker-topic", "error", err)
+			l.log.Warn("a producer was fenced; if this persists, two agents are serving calls and slowing each other down: "+
+				"give each coordinator its own --marker-topic", "error", err)
 		})
 		failed = nil // no message is to blame
 	}

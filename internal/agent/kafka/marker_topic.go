@@ -32,14 +32,17 @@ func (ts *topics) openMarkerTopic(ctx context.Context) error {
 		}
 	}
 	switch {
-	case errors.Is(err, kerr.TopicAuthorizationFailed), err == nil && (!t.allows(kmsg.ACLOperationRead) || !t.allows(kmsg.ACLOperationWrite) || t.settings == nil):
+	case errors.Is(err, kerr.TopicAuthorizationFailed),
+		err == nil && (!t.allows(kmsg.ACLOperationRead) || !t.allows(kmsg.ACLOperationWrite) || t.settings == nil):
 		return configErrorf("the agent's Kafka user needs the permissions Read, Write and DescribeConfigs on the marker topic %q", ts.marker)
 	case err != nil:
 		return fmt.Errorf("look up the marker topic %q: %w", ts.marker, err)
 	case t.settings["cleanup.policy"] != "compact":
-		return configErrorf("the marker topic %q has cleanup.policy=%s, which loses markers: set it to compact, or choose another --marker-topic", ts.marker, t.settings["cleanup.policy"])
+		return configErrorf("the marker topic %q has cleanup.policy=%s, which loses markers: set it to compact, or choose another --marker-topic",
+			ts.marker, t.settings["cleanup.policy"])
 	case len(t.partitions) < laneCount:
-		return configErrorf("the marker topic %q has %d partitions: give it %d, or choose another --marker-topic", ts.marker, len(t.partitions), laneCount)
+		return configErrorf("the marker topic %q has %d partitions: give it %d, or choose another --marker-topic",
+			ts.marker, len(t.partitions), laneCount)
 	}
 	ts.markerID = t.id
 	return nil
@@ -76,7 +79,8 @@ func (ts *topics) createMarkerTopic(ctx context.Context) error {
 	case errors.Is(err, kerr.InvalidReplicationFactor):
 		return fmt.Errorf("the marker topic %q needs %d brokers: %w", ts.marker, replicas, err)
 	case ok && !failure.Retriable:
-		return configErrorf("cannot create the marker topic %q: %w; create it yourself, with %d partitions and cleanup.policy=compact", ts.marker, err, laneCount)
+		return configErrorf("cannot create the marker topic %q: %w; create it yourself, with %d partitions and cleanup.policy=compact",
+			ts.marker, err, laneCount)
 	}
 	return fmt.Errorf("create the marker topic %q: %w", ts.marker, err)
 }

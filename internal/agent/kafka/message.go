@@ -74,7 +74,9 @@ func (d destination) timestamp() (time.Time, error) {
 		at = time.UnixMilli(ms)
 	}
 	if at.Year() < minYear || at.Year() > maxYear {
-		return at, fmt.Errorf(`timestamp is %.64q: use a time from %d to %d, in milliseconds since 1970 or with a time zone, as in "2026-01-31T12:00:00Z"`, d.Timestamp, minYear, maxYear)
+		return at, fmt.Errorf(
+			`timestamp is %.64q: use a time from %d to %d, in milliseconds since 1970 or with a time zone, as in "2026-01-31T12:00:00Z"`,
+			d.Timestamp, minYear, maxYear)
 	}
 	return at, nil
 }

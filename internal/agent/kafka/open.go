@@ -124,7 +124,8 @@ func findCoordinator(ctx context.Context, client *kgo.Client, id string) (err er
 	case errors.Is(err, kerr.TransactionalIDAuthorizationFailed):
 		return errNoTransactionalID(id)
 	case errors.Is(err, kerr.CoordinatorNotAvailable):
-		return fmt.Errorf("find the transaction coordinator: %w If this persists with fewer than 3 brokers, lower their transaction.state.log.replication.factor and transaction.state.log.min.isr", err)
+		return fmt.Errorf("find the transaction coordinator: %w If this persists with fewer than 3 brokers, "+
+			"lower their transaction.state.log.replication.factor and transaction.state.log.min.isr", err)
 	case err != nil:
 		return fmt.Errorf("find the transaction coordinator: %w", err)
 	}
@@ -145,5 +146,8 @@ func explain(err error, t *target) error {
 		return fmt.Errorf("%w; check the DSN's user, password and sasl", err)
 	}
 	// A listener that expects TLS or SASL just closes the connection, like a broker that is restarting.
-	return &agent.UnreachableError{Err: fmt.Errorf("%w; if the broker is running, check that the DSN's tls and sasl match its listener, and that its advertised.listeners are reachable", err)}
+	return &agent.UnreachableError{
+		Err: fmt.Errorf("%w; if the broker is running, check that the DSN's tls and sasl match its listener, "+
+			"and that its advertised.listeners are reachable", err),
+	}
 }

@@ -171,19 +171,24 @@ func (ts *topics) routeWith(ctx context.Context, op *operation, get func(context
 		case errors.Is(err, kerr.UnknownTopicOrPartition):
 			return nil, publish.Refuse(publish.NoDestination, "messages[%d]: topic %q does not exist: check the name, or create it", i, r.Topic)
 		case errors.Is(err, kerr.TopicAuthorizationFailed), err == nil && !t.allows(kmsg.ACLOperationWrite):
-			return nil, publish.Refuse(publish.NotAuthorized, "messages[%d]: the agent may not write to topic %q: check the name, or grant its Kafka user the permission Write", i, r.Topic)
+			return nil, publish.Refuse(publish.NotAuthorized,
+				"messages[%d]: the agent may not write to topic %q: check the name, or grant its Kafka user the permission Write", i, r.Topic)
 		case err != nil:
 			return nil, fmt.Errorf("look up topic %q: %w", r.Topic, err)
 		case t.internal || r.Topic == ts.marker:
 			return nil, publish.Refuse(publish.InvalidPayload, "messages[%d]: topic %q is internal", i, r.Topic)
 		case recordSize(r) > t.maxMessageBytes():
-			return nil, publish.Refuse(publish.TooLarge, "messages[%d] needs up to %d bytes, but max.message.bytes of topic %q is %d", i, recordSize(r), r.Topic, t.maxMessageBytes())
+			return nil, publish.Refuse(publish.TooLarge, "messages[%d] needs up to %d bytes, but max.message.bytes of topic %q is %d",
+				i, recordSize(r), r.Topic, t.maxMessageBytes())
 		case r.Key == nil && t.compacted():
 			return nil, publish.Refuse(publish.InvalidPayload, "messages[%d] needs a key, because topic %q is compacted", i, r.Topic)
 		case m.JSON && string(m.Value) == "null" && t.compacted() && !ts.allowJSONNull:
-			return nil, publish.Refuse(publish.InvalidPayload, `messages[%d]: "value":null would store the text null in the compacted topic %q: to delete the key, use "tombstone":true; to store it, start the agent with --allow-json-null`, i, r.Topic)
+			return nil, publish.Refuse(publish.InvalidPayload,
+				`messages[%d]: "value":null would store the text null in the compacted topic %q: `+
+					`to delete the key, use "tombstone":true; to store it, start the agent with --allow-json-null`, i, r.Topic)
 		case m.To.Partition != nil && *m.To.Partition >= len(t.partitions):
-			return nil, publish.Refuse(publish.NoDestination, "messages[%d]: partition is %d, but topic %q has the partitions 0 to %d", i, *m.To.Partition, r.Topic, len(t.partitions)-1)
+			return nil, publish.Refuse(publish.NoDestination, "messages[%d]: partition is %d, but topic %q has the partitions 0 to %d",
+				i, *m.To.Partition, r.Topic, len(t.partitions)-1)
 		}
 		if err := t.checkTimestamp(r.Timestamp, op.Call.Phase == participant.PhaseDo); err != nil {
 			return nil, publish.Refuse(publish.InvalidPayload, "messages[%d]: topic %q would not store the timestamp: %v", i, r.Topic, err)

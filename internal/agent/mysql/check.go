@@ -32,7 +32,8 @@ func (d *database) statementCheck(lockTimeout time.Duration) sqlagent.CheckFunc 
 
 // inspectSchema runs f with bounded waits for tables. It wraps sqlagent.ErrUnchecked in an error that may pass by itself.
 func (d *database) inspectSchema(ctx context.Context, lockTimeout time.Duration, f func(*session) error) error {
-	limit := fmt.Sprintf(`SET @assent_lock_wait_timeout = @@session.lock_wait_timeout, @@session.lock_wait_timeout = %d`, lockTimeout/time.Second)
+	limit := fmt.Sprintf(`SET @assent_lock_wait_timeout = @@session.lock_wait_timeout, @@session.lock_wait_timeout = %d`,
+		lockTimeout/time.Second)
 	const restore = `SET @@session.lock_wait_timeout = @assent_lock_wait_timeout`
 	connected := false
 	err := onSession(ctx, d.db, func(s *session) error {

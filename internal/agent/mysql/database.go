@@ -113,7 +113,8 @@ func (d *database) warnAboutSettings(ctx context.Context, s *sqlagent.Sessions) 
 		return fmt.Errorf("connect to the database: %w", err)
 	}
 	if !strings.Contains(mode, "STRICT_") {
-		d.log.Warn("sql_mode is not strict: a value that does not fit its column is truncated instead of causing a no vote; add sql_mode=TRADITIONAL to the DSN", "sql_mode", mode)
+		d.log.Warn("sql_mode is not strict: a value that does not fit its column is truncated instead of causing a no vote; "+
+			"add sql_mode=TRADITIONAL to the DSN", "sql_mode", mode)
 	}
 	if connections <= s.MaxConnections {
 		d.log.Warn("the server's max_connections is not above --max-connections: calls may fail for lack of a connection",
@@ -124,7 +125,8 @@ func (d *database) warnAboutSettings(ctx context.Context, s *sqlagent.Sessions) 
 
 func (d *database) registerMetrics(r prometheus.Registerer) error {
 	counter := func(name, help string, value func() uint64) prometheus.Collector {
-		return prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "assent_agent_" + name + "_total", Help: help}, func() float64 { return float64(value()) })
+		return prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "assent_agent_" + name + "_total", Help: help},
+			func() float64 { return float64(value()) })
 	}
 	pool := func() sqlagent.PoolStats {
 		s := d.db.Stats()

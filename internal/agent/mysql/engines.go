@@ -94,7 +94,8 @@ func (c *engineCheck) followTarget(ctx context.Context, s *session, t target, pa
 		}
 		return nil
 	}
-	found, err := s.query(ctx, `SELECT table_type, engine FROM information_schema.tables WHERE table_schema = `+schema+` AND table_name = `+table)
+	found, err := s.query(ctx,
+		`SELECT table_type, engine FROM information_schema.tables WHERE table_schema = `+schema+` AND table_name = `+table)
 	if err != nil || len(found) == 0 {
 		return false, err // the server reports a missing table when the statement runs
 	}
@@ -112,7 +113,8 @@ func (c *engineCheck) followTarget(ctx context.Context, s *session, t target, pa
 			alternative = ""
 		}
 		return true, sqlagent.Reject(sqlagent.ClassStatement,
-			"it writes or joins table %q%s, whose engine is %s, so it could not be rolled back: convert the table with ALTER TABLE … ENGINE=InnoDB%s",
+			"it writes or joins table %q%s, whose engine is %s, so it could not be rolled back: "+
+				"convert the table with ALTER TABLE … ENGINE=InnoDB%s",
 			t.schema+"."+t.table, path, engine, alternative)
 	}
 	if err := c.warnWithoutPrimaryKey(ctx, s, t, schema, table); err != nil {

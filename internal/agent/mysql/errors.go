@@ -64,7 +64,8 @@ func hasCode(err error, codes ...uint16) bool {
 // violatesConstraint reports whether the data has caused err: a constraint, or SIGNAL in a trigger.
 func violatesConstraint(err error) bool {
 	var server *gomysql.MySQLError
-	return errors.As(err, &server) && (slices.Contains([]string{"23", "45"}, string(server.SQLState[:2])) || server.Number == codeCheckViolated)
+	return errors.As(err, &server) &&
+		(slices.Contains([]string{"23", "45"}, string(server.SQLState[:2])) || server.Number == codeCheckViolated)
 }
 
 func isReadOnly(err error) bool {
@@ -103,14 +104,16 @@ func classify(err error) error {
 
 // unreachable reports whether an error at startup means that the database is temporarily unavailable.
 func unreachable(err error) bool {
-	if errors.Is(err, agentlink.ErrReadOnly) || isReadOnly(err) || errors.Is(err, agentlink.ErrIncomplete) { // until a switchover or a restore has ended
+	// until a switchover or a restore has ended
+	if errors.Is(err, agentlink.ErrReadOnly) || isReadOnly(err) || errors.Is(err, agentlink.ErrIncomplete) {
 		return true
 	}
 	var network *net.OpError
 	if errors.As(err, &network) {
 		return network.Op != "remote error" // a TLS alert, such as for a missing client certificate
 	}
-	return errors.Is(err, gomysql.ErrInvalidConn) || errors.Is(err, driver.ErrBadConn) || errors.Is(err, io.EOF) || errors.Is(err, context.DeadlineExceeded) ||
+	return errors.Is(err, gomysql.ErrInvalidConn) || errors.Is(err, driver.ErrBadConn) ||
+		errors.Is(err, io.EOF) || errors.Is(err, context.DeadlineExceeded) ||
 		hasCode(err, codeTooManyConnections, codeShutdown, codeUserConnections, codeUserLimit, codeOfflineMode)
 }
 

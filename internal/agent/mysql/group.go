@@ -58,7 +58,9 @@ func (w *worker) parseSteps(steps []sqlagent.Step) (operations []*operation, err
 }
 
 // RunAlone implements sqlagent.Engine.
-func (e *engine) RunAlone(ctx context.Context, tx *sql.Tx, locks sqlagent.KeyLocks, steps []sqlagent.Step) (results []sqlagent.Result, err error) {
+func (e *engine) RunAlone(
+	ctx context.Context, tx *sql.Tx, locks sqlagent.KeyLocks, steps []sqlagent.Step,
+) (results []sqlagent.Result, err error) {
 	operations, err := e.worker.parseSteps(steps)
 	if err != nil {
 		return nil, err

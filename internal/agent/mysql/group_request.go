@@ -201,7 +201,9 @@ func setResults(work []*sqlagent.Work, next func(call, step, statement int, r *s
 	for call, w := range work {
 		w.Results = make([]sqlagent.Result, len(w.Steps))
 		for step := range w.Steps {
-			w.Results[step], err = w.Steps[step].Run(func(statement int, r *sqlagent.StatementResult) error { return next(call, step, statement, r) })
+			w.Results[step], err = w.Steps[step].Run(func(statement int, r *sqlagent.StatementResult) error {
+				return next(call, step, statement, r)
+			})
 			if err != nil {
 				w.Failed = true
 				return err

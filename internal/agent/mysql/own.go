@@ -33,7 +33,8 @@ func (d *database) allowOwnBranches(ctx context.Context) error {
 	case within.Err() == nil && unreachable(err):
 		return err
 	default:
-		d.log.Warn("own branches are off: if you need them, grant CREATE ROUTINE, EXECUTE and XA_RECOVER_ADMIN, and restart the agent", "error", err)
+		d.log.Warn("own branches are off: if you need them, grant CREATE ROUTINE, EXECUTE and XA_RECOVER_ADMIN, and restart the agent",
+			"error", err)
 	}
 	return ctx.Err()
 }
@@ -51,7 +52,8 @@ func (d *database) installProcedures(ctx context.Context) error {
 // installProcedure looks the procedure up first, because even IF NOT EXISTS needs the right to create it.
 func (d *database) installProcedure(ctx context.Context, name, statement string) error {
 	var exists bool
-	err := d.db.QueryRowContext(ctx, `SELECT count(*) > 0 FROM information_schema.routines WHERE routine_schema = DATABASE() AND routine_name = ?`, name).Scan(&exists)
+	err := d.db.QueryRowContext(ctx,
+		`SELECT count(*) > 0 FROM information_schema.routines WHERE routine_schema = DATABASE() AND routine_name = ?`, name).Scan(&exists)
 	if err == nil && !exists {
 		_, err = d.db.ExecContext(ctx, statement)
 	}

@@ -85,7 +85,8 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 		return nil, errors.Join(fmt.Errorf("the driver's connection, %T, lacks a required method", conn), conn.Close())
 	}
 	s := &session{driverConn: full, joins: c.joins}
-	row, err := s.queryRow(ctx, `SELECT CONNECTION_ID(), CONCAT_WS(',', @@hostname, @@port, @@server_id), DATABASE(), VERSION(), `+sessionSettings+`,
+	row, err := s.queryRow(ctx,
+		`SELECT CONNECTION_ID(), CONCAT_WS(',', @@hostname, @@port, @@server_id), DATABASE(), VERSION(), `+sessionSettings+`,
 		@@max_allowed_packet, CONCAT(@@global.read_only) IN ('0', 'OFF')`)
 	if err == nil {
 		s.maxPacket, err = strconv.Atoi(row[5])

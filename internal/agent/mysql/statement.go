@@ -83,10 +83,13 @@ func (op *operation) readsLastInsertID() bool {
 
 var (
 	errSeveralStatements = errors.New("it contains several statements: put each in its own element of statements")
-	errInto              = errors.New("SELECT … INTO is not allowed: a rollback cannot undo a file or a variable; the rows of a plain SELECT are returned")
-	errUserVariable      = errors.New("user variables (@name) are not allowed, because the session would keep them for other transactions: use args, a subquery or LAST_INSERT_ID()")
-	errNamedLock         = errors.New("named locks (GET_LOCK) are not allowed, because they do not end with the transaction: declare a lock key, or use SELECT … FOR UPDATE")
-	errPostgresCast      = errors.New(":: is a PostgreSQL cast, but this service is a MySQL or MariaDB database: use CAST(… AS …)")
+	errInto              = errors.New("SELECT … INTO is not allowed: a rollback cannot undo a file or a variable; " +
+		"the rows of a plain SELECT are returned")
+	errUserVariable = errors.New("user variables (@name) are not allowed, " +
+		"because the session would keep them for other transactions: use args, a subquery or LAST_INSERT_ID()")
+	errNamedLock = errors.New("named locks (GET_LOCK) are not allowed, because they do not end with the transaction: " +
+		"declare a lock key, or use SELECT … FOR UPDATE")
+	errPostgresCast = errors.New(":: is a PostgreSQL cast, but this service is a MySQL or MariaDB database: use CAST(… AS …)")
 )
 
 var lockFunctions = []string{"GET_LOCK", "RELEASE_LOCK", "RELEASE_ALL_LOCKS"}

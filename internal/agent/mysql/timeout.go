@@ -75,7 +75,8 @@ func (k *killer) kill(ctx context.Context, target *session, returned <-chan stru
 		case <-returned:
 			return
 		case <-ctx.Done():
-			k.log.Warn("a statement did not stop in time: closing its connection; it may keep its locks until the server ends it", "connection", target.id, "error", err)
+			k.log.Warn("a statement did not stop in time: closing its connection; it may keep its locks until the server ends it",
+				"connection", target.id, "error", err)
 			return
 		case <-time.After(killInterval):
 		}

@@ -12,9 +12,10 @@ import (
 // accepted statement has only one reading.
 var (
 	errExecutableComment = errors.New("executable comments (/*! … */ and /*M! … */) are not allowed: write their contents as plain SQL")
-	errEscapedQuote      = errors.New("a backslash before a quote depends on sql_mode (NO_BACKSLASH_ESCAPES): double the quote instead, or pass the text in args")
-	errUnterminated      = errors.New("a quote or comment is not closed")
-	errStrayCharacter    = errors.New(`[ and \ are not allowed outside quotes: quote names with backticks, and write NULL for \N`)
+	errEscapedQuote      = errors.New("a backslash before a quote depends on sql_mode (NO_BACKSLASH_ESCAPES): " +
+		"double the quote instead, or pass the text in args")
+	errUnterminated   = errors.New("a quote or comment is not closed")
+	errStrayCharacter = errors.New(`[ and \ are not allowed outside quotes: quote names with backticks, and write NULL for \N`)
 )
 
 type tokenKind uint8

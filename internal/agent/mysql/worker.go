@@ -146,13 +146,16 @@ func (w *worker) run(ctx context.Context, s *session, b *participant.Branch, ope
 	case irreversible:
 		w.engines.reset() // a table may have been altered
 		w.irreversible.Inc()
-		w.log.Error("a branch wrote to a table that cannot be rolled back: it votes no, but that write remains; repair the data and convert the table to InnoDB",
+		w.log.Error("a branch wrote to a table that cannot be rolled back: it votes no, but that write remains; "+
+			"repair the data and convert the table to InnoDB",
 			"transaction", b.Transaction, "branch", b.Number)
 		return nil, sqlagent.Reject(sqlagent.ClassStatement, "the branch wrote to a table that cannot be rolled back, such as a MyISAM table, "+
-			"probably through a trigger, view or stored function. That write remains although the transaction aborts: repair the data and convert the table to InnoDB")
+			"probably through a trigger, view or stored function. That write remains although the transaction aborts: "+
+			"repair the data and convert the table to InnoDB")
 	case hasCode(err, codeEngineUnsupported): // only the SDK's rollback can tell whether it wrote, and logs that
-		return nil, sqlagent.Reject(sqlagent.ClassStatement, "the branch read or wrote an Aria table, which cannot take part in an XA transaction. "+
-			"Any write to it remains although the transaction aborts, and is in the agent's log: convert the table to InnoDB")
+		return nil, sqlagent.Reject(sqlagent.ClassStatement,
+			"the branch read or wrote an Aria table, which cannot take part in an XA transaction. "+
+				"Any write to it remains although the transaction aborts, and is in the agent's log: convert the table to InnoDB")
 	case failure != nil:
 		return nil, failure
 	default:
@@ -240,7 +243,8 @@ func (st *statement) readRows(rows driver.Rows, r *sqlagent.StatementResult) err
 	return eachRow(rows, func(values []driver.Value) error {
 		for i, columnType := range types {
 			if st.computes && isAmbiguousBit(columnType, values[i]) {
-				return sqlagent.Reject(sqlagent.ClassResult, "the server does not reliably encode a computed BIT value: add + 0 to column %q", rows.Columns()[i])
+				return sqlagent.Reject(sqlagent.ClassResult,
+					"the server does not reliably encode a computed BIT value: add + 0 to column %q", rows.Columns()[i])
 			}
 		}
 		return r.AddRow(func(i int) []byte { return encodeValue(types[i], values[i]) })

@@ -108,7 +108,8 @@ func columnsOf(ctx context.Context, s *session, ts tokens) (columns [][]string, 
 	seen := map[string]bool{}
 	for _, t := range tables {
 		query := fmt.Sprintf(`SELECT column_name, data_type FROM information_schema.columns WHERE table_schema = %s AND table_name = %s
-			ORDER BY extra LIKE '%%INVISIBLE%%', ordinal_position`, appendString(nil, []byte(cmp.Or(t.schema, s.schema))), appendString(nil, []byte(t.table)))
+			ORDER BY extra LIKE '%%INVISIBLE%%', ordinal_position`,
+			appendString(nil, []byte(cmp.Or(t.schema, s.schema))), appendString(nil, []byte(t.table)))
 		if seen[query] {
 			continue
 		}

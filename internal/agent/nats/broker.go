@@ -75,7 +75,8 @@ func startError(t *target, err error) error {
 	switch {
 	case errors.As(err, &denied), errors.Is(err, errInboxDenied):
 		return err
-	case errors.Is(err, nats.ErrAuthorization), errors.Is(err, nats.ErrAuthExpired), errors.Is(err, nats.ErrAuthRevoked), errors.Is(err, nats.ErrNkeysNotSupported):
+	case errors.Is(err, nats.ErrAuthorization), errors.Is(err, nats.ErrAuthExpired), errors.Is(err, nats.ErrAuthRevoked),
+		errors.Is(err, nats.ErrNkeysNotSupported):
 		return fmt.Errorf("%w: check the credentials in the DSN, --creds or --nkey", err)
 	case errors.As(err, &certificate), errors.Is(err, nats.ErrSecureConnWanted), strings.Contains(err.Error(), "remote error: tls:"):
 		return fmt.Errorf("%w: check the DSN's scheme and host, --dsn-ca and --dsn-cert", err)
@@ -186,9 +187,11 @@ func encode(m *message) (*nats.Msg, error) {
 			return nil, publish.Refuse(publish.InvalidPayload, "header %q: NATS would remove the whitespace around its value", h.Name)
 		case strings.Contains(h.Name+" "+h.Value, jetstream.MsgIDHeader):
 			// Older servers stop searching at the first occurrence of the text, wherever it is.
-			return nil, publish.Refuse(publish.InvalidPayload, "header %q contains the text %s, which keeps some servers from detecting duplicates: remove it", h.Name, jetstream.MsgIDHeader)
+			return nil, publish.Refuse(publish.InvalidPayload,
+				"header %q contains the text %s, which keeps some servers from detecting duplicates: remove it", h.Name, jetstream.MsgIDHeader)
 		case h.Name == "Status" && len(m.Value) == 0:
-			return nil, publish.Refuse(publish.InvalidPayload, `header "Status" is reserved in an empty message, which consumers would take for a status of the server`)
+			return nil, publish.Refuse(publish.InvalidPayload,
+				`header "Status" is reserved in an empty message, which consumers would take for a status of the server`)
 		}
 		header.Set(h.Name, h.Value)
 	}

@@ -114,7 +114,8 @@ func (c *client) publish(ctx context.Context, m *nats.Msg, stream string) error 
 			return ack.Error
 		case ack.Sequence == 0:
 			// Older clusters report a duplicate as soon as a copy is proposed, although that copy may still fail.
-			return fmt.Errorf("stream %q has not stored the message yet; a server with version 2.10 may ignore retries until its duplicate window has passed", ack.Stream)
+			return fmt.Errorf("stream %q has not stored the message yet; "+
+				"a server with version 2.10 may ignore retries until its duplicate window has passed", ack.Stream)
 		}
 		return nil
 	})

@@ -78,7 +78,8 @@ func accepts(config *jetstream.StreamConfig, size int) error {
 	case config.AllowMsgCounter:
 		return publish.Refuse(publish.NoDestination, "stream %q stores only counters", config.Name)
 	case int64(size) > limit:
-		return publish.Refuse(publish.TooLarge, "the message has %d bytes with its headers; stream %q accepts at most %d", size, config.Name, limit)
+		return publish.Refuse(publish.TooLarge, "the message has %d bytes with its headers; stream %q accepts at most %d",
+			size, config.Name, limit)
 	}
 	return nil
 }

@@ -158,13 +158,15 @@ func unreachable(err error) bool {
 func (d *database) warnAboutSettings(ctx context.Context, s *Settings, maxInFlight int) error {
 	var slots int
 	var deadlock float64
-	err := d.db.QueryRowContext(ctx, `SELECT current_setting('max_prepared_transactions')::int, extract(epoch FROM current_setting('deadlock_timeout')::interval)::float8`).
+	err := d.db.QueryRowContext(ctx,
+		`SELECT current_setting('max_prepared_transactions')::int, extract(epoch FROM current_setting('deadlock_timeout')::interval)::float8`).
 		Scan(&slots, &deadlock)
 	if err != nil {
 		return fmt.Errorf("query the server's settings: %w", err)
 	}
 	if limit := time.Duration(deadlock * float64(time.Second)); s.LockTimeout <= limit || s.StatementTimeout <= limit {
-		d.log.Warn("the lock timeout or the statement timeout is not above the server's deadlock_timeout: branches in a deadlock vote no instead of being retried",
+		d.log.Warn("the lock timeout or the statement timeout is not above the server's deadlock_timeout: "+
+			"branches in a deadlock vote no instead of being retried",
 			"lock_timeout", s.LockTimeout, "statement_timeout", s.StatementTimeout, "deadlock_timeout", limit)
 	}
 	switch {

@@ -12,12 +12,14 @@ import (
 	"github.com/assent-tx/assent/internal/text/input"
 )
 
-const keyword = `(?:host|hostaddr|port|dbname|database|user|pass\w*|service\w*|ssl\w*|application_name|options|connect_timeout|target_session_attrs)\s*=`
+const keyword = `(?:host|hostaddr|port|dbname|database|user|pass\w*|service\w*|ssl\w*|` +
+	`application_name|options|connect_timeout|target_session_attrs)\s*=`
 
 var (
 	// assigned matches an assignment as in an env file: NAME=DSN or dsn: "DSN". It also matches the jdbc:
 	// prefix of a JDBC URL, which is removed in the same way.
-	assigned       = regexp.MustCompile(`(?s)^(?:export\s+)?(?:[A-Z][A-Z0-9_]*\s*=|[A-Za-z_][\w.-]*\s*[=:]\s*(?:["']?(?:jdbc:)?[A-Za-z][\w+.-]*://|"` + keyword + `))`)
+	assigned = regexp.MustCompile(
+		`(?s)^(?:export\s+)?(?:[A-Z][A-Z0-9_]*\s*=|[A-Za-z_][\w.-]*\s*[=:]\s*(?:["']?(?:jdbc:)?[A-Za-z][\w+.-]*://|"` + keyword + `))`)
 	scheme         = regexp.MustCompile(`^([A-Za-z][\w.-]*)(?:\+[\w.-]+)?://`)
 	embeddedURL    = regexp.MustCompile(`(?i)postgres(?:ql)?(?:\+\w+)?://`)
 	anyKeyword     = regexp.MustCompile(`(?:^|\s)` + keyword)
@@ -36,7 +38,8 @@ var (
 // to the server as a setting. If that keyword was meant as the host, it connects to the default server
 // instead and sends it the password.
 var foreignKeywords = map[string]string{
-	"hostname": "host", "hostaddr": "host", "server": "host", "address": "host", "addr": "host", "endpoint": "host", "url": "host", "dsn": "host",
+	"hostname": "host", "hostaddr": "host", "server": "host", "address": "host",
+	"addr": "host", "endpoint": "host", "url": "host", "dsn": "host",
 	"username": "user", "user_name": "user", "userid": "user", "uid": "user", "login": "user",
 	"pass": "password", "passwd": "password", "pwd": "password", "db": "dbname", "db_name": "dbname", "database_name": "dbname",
 }
@@ -44,17 +47,22 @@ var foreignKeywords = map[string]string{
 var sslModes = []string{"disable", "allow", "prefer", "require", "verify-ca", "verify-full"}
 
 var (
-	errInvalidHost = errors.New("the host in the DSN contains an invalid character: remove any quotes, and replace any variable with its value")
+	errInvalidHost = errors.New("the host in the DSN contains an invalid character: " +
+		"remove any quotes, and replace any variable with its value")
 	errLines       = errors.New("the DSN is a URL that spans multiple lines, or there are two URLs: specify one URL on a single line")
 	errLeadingText = errors.New("the DSN has text before postgres://: specify only the DSN")
 	errPort        = errors.New("the host in the DSN includes a port: use host=… port=…")
-	errPair        = errors.New("the DSN has text that is not a name=value pair: enclose a value that contains a space or quote in '…', escape a quote as \\', and remove any other text")
-	errEscape      = errors.New("the DSN has a space, or a % that is not a valid escape: in a name or password use %20 for a space and %25 for %")
-	errUnexpanded  = errors.New("the DSN contains an unexpanded variable such as ${NAME}: replace it with its value")
-	errSeparator   = errors.New("the DSN has a comma or semicolon between its parameters: separate them with spaces, as in host=… user=… dbname=…")
+	errPair        = errors.New("the DSN has text that is not a name=value pair: " +
+		"enclose a value that contains a space or quote in '…', escape a quote as \\', and remove any other text")
+	errEscape = errors.New("the DSN has a space, or a % that is not a valid escape: " +
+		"in a name or password use %20 for a space and %25 for %")
+	errUnexpanded = errors.New("the DSN contains an unexpanded variable such as ${NAME}: replace it with its value")
+	errSeparator  = errors.New("the DSN has a comma or semicolon between its parameters: " +
+		"separate them with spaces, as in host=… user=… dbname=…")
 )
 
-var errNoDSN = errors.New("the DSN cannot be read: use postgres://user:password@host:port/database?sslmode=verify-full, or parameters such as host=… user=… dbname=…")
+var errNoDSN = errors.New("the DSN cannot be read: " +
+	"use postgres://user:password@host:port/database?sslmode=verify-full, or parameters such as host=… user=… dbname=…")
 
 // ParseDSN extracts a DSN from text that may come from an env file, a compose file, or SQLAlchemy or JDBC
 // settings. The driver would parse anything that it does not recognize as a URL as keyword/value pairs, and
@@ -158,7 +166,8 @@ func parseKeywords(dsn string) (string, error) {
 			return "", fmt.Errorf("the DSN has no value for %q: set one, or omit the parameter", found[1])
 		}
 		rest = rest[len(found[0]):]
-		if wrongSeparator.MatchString(found[3]) || rest != "" && found[1] != "password" && strings.ContainsAny(found[3][max(len(found[3])-1, 0):], ",;") {
+		if wrongSeparator.MatchString(found[3]) ||
+			rest != "" && found[1] != "password" && strings.ContainsAny(found[3][max(len(found[3])-1, 0):], ",;") {
 			return "", errSeparator // only a password may end with a comma or semicolon
 		}
 		if err := checkKeyword(found[1], strings.Trim(found[3], "'")); err != nil {
@@ -235,7 +244,9 @@ func parseURL(rest string) (string, error) {
 }
 
 // clientParameters configure the pool or the statement cache of Prisma or JDBC. The server would reject them.
-var clientParameters = []string{"pgbouncer", "connection_limit", "pool_timeout", "socket_timeout", "statement_cache_size", "prepareThreshold"}
+var clientParameters = []string{
+	"pgbouncer", "connection_limit", "pool_timeout", "socket_timeout", "statement_cache_size", "prepareThreshold",
+}
 
 // translateQuery rewrites the parameters of a Prisma or JDBC URL for the driver.
 func translateQuery(query string) string {

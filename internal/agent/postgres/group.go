@@ -149,7 +149,8 @@ func (tx *groupTx) conclude(err error) error {
 	switch state := sqlState(err); {
 	case err == nil, errors.Is(err, sqlagent.ErrGroupLost):
 		return err
-	case tx.conn.IsClosed(), state == readOnlyTransaction, state == "0A000", strings.HasPrefix(state, "42"): // or a prepared statement is outdated
+		// or a prepared statement is outdated
+	case tx.conn.IsClosed(), state == readOnlyTransaction, state == "0A000", strings.HasPrefix(state, "42"):
 		return lost(err)
 	case state == lockNotAvailable, state == canceled, state == deadlock:
 		return fmt.Errorf("%w: %w", sqlagent.ErrBlocked, err)

@@ -18,8 +18,9 @@ func (d *database) allowLocalCommits(ctx context.Context) error {
 	case sqlState(err) == localcommit.MarksMissingState:
 		d.log.Error("local commits are off", "error", localcommit.ErrMarksMissing)
 	case errors.Is(err, errNoDecisionPrivileges), sqlState(err) != "" && !unreachable(err):
-		d.log.Info("local commits are off: if you need decided_by, have an administrator run the output of `assent schema postgres --role ROLE`, "+
-			"and restart the agent", "error", err)
+		d.log.Info(
+			"local commits are off: if you need decided_by, have an administrator run the output of `assent schema postgres --role ROLE`, "+
+				"and restart the agent", "error", err)
 	default:
 		return err
 	}

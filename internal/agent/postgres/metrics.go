@@ -20,7 +20,8 @@ func newMetrics(all *agent.Metrics) *metrics {
 	return &metrics{
 		Metrics: sqlagent.NewMetrics(all),
 		fast:    counter("one_trip", "Branches prepared in one round trip to the database."),
-		slow:    counter("one_trip_failed", "Branches that fell back from one round trip to step-by-step execution: refusals, conflicts, duplicates."),
+		slow: counter("one_trip_failed",
+			"Branches that fell back from one round trip to step-by-step execution: refusals, conflicts, duplicates."),
 	}
 }
 

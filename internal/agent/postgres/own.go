@@ -14,7 +14,8 @@ func (d *database) allowOwnBranches(ctx context.Context) error {
 		if sqlState(err) == "" || unreachable(err) {
 			return err
 		}
-		d.log.Warn("cannot install the schema assent_v1, which only own branches need: have an administrator run the output of `assent schema postgres --role ROLE`", "error", err)
+		d.log.Warn("cannot install the schema assent_v1, which only own branches need: "+
+			"have an administrator run the output of `assent schema postgres --role ROLE`", "error", err)
 	}
 	d.warnOfOutdatedSchema(ctx)
 	return d.worker.SDK.AllowOwnBranches(ctx)
@@ -29,7 +30,8 @@ func (d *database) warnOfOutdatedSchema(ctx context.Context) {
 	switch {
 	case err != nil:
 	case unsafe:
-		d.log.Warn("the functions in assent_v1 are outdated, so Python, TypeScript and Java participants in this database can lose votes in a failover: " +
+		d.log.Warn("the functions in assent_v1 are outdated, so Python, " +
+			"TypeScript and Java participants in this database can lose votes in a failover: " +
 			"have the functions' owner run the output of `assent schema postgres`")
 	case dropsCodes:
 		d.log.Warn("the functions in assent_v1 drop the codes with which Python, TypeScript and Java participants in this database refuse, " +

@@ -37,7 +37,8 @@ type schemaFacts struct {
 // forgetsKeysAt reports whether forgetKeys must precede steps[i], as the first of a phase or of its rehearsal.
 func (f schemaFacts) forgetsKeysAt(steps []sqlagent.Step, i int) bool {
 	beginsPhase := !steps[i].Control && (i == 0 || steps[i-1].Control)
-	return beginsPhase && slices.ContainsFunc(steps, mayReadKeys) && (!f.keepsKeys || slices.ContainsFunc(steps, sqlagent.Step.ReadsGeneratedKey))
+	return beginsPhase && slices.ContainsFunc(steps, mayReadKeys) &&
+		(!f.keepsKeys || slices.ContainsFunc(steps, sqlagent.Step.ReadsGeneratedKey))
 }
 
 // mayReadKeys is false for declared changes that run neither a trigger nor a column's default.

@@ -51,7 +51,8 @@ const throughPooler = "assent pooler"
 const serverStart = "assent server start"
 
 // errStandby makes pgx try the next host of the DSN.
-var errStandby = participant.Unavailable(errors.New("the server is a standby or has default_transaction_read_only=on: the agent needs the primary"))
+var errStandby = participant.Unavailable(errors.New("the server is a standby or has default_transaction_read_only=on: " +
+	"the agent needs the primary"))
 
 // checkServer rejects an unfit server, and records whether the connection goes through a pooler.
 func checkServer(ctx context.Context, pg *pgconn.PgConn, unfit string) error {
@@ -88,7 +89,8 @@ func isReadOnly(err error) bool {
 // be overridden for COMMIT PREPARED, which must run outside a transaction. If the query fails, the SDK's
 // Finish does the waiting. It also fails on a read-only server, whose successor may never receive the commit,
 // and if fsync is off.
-const checkSyncCommit = `SELECT 1 / (current_setting('synchronous_standby_names') = '' OR current_setting('synchronous_commit') NOT IN ('local', 'off')
+const checkSyncCommit = `SELECT 1 / (current_setting('synchronous_standby_names') = '' OR ` +
+	`current_setting('synchronous_commit') NOT IN ('local', 'off')
 	AND current_setting('client_min_messages') NOT IN ('error', 'fatal', 'panic'))::int,
 	1 / (current_setting('fsync') = 'on' AND NOT ` + readOnlyCondition + `)::int`
 

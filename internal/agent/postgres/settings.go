@@ -84,7 +84,8 @@ func (s *Settings) pool(log *slog.Logger) (*pgxpool.Config, error) {
 	case errors.As(err, &file):
 		return nil, fmt.Errorf("a file referenced by the DSN: %w", file)
 	case err != nil: // err may contain the DSN and its password
-		return nil, errors.New("the DSN cannot be parsed" + causeOf(err) + ": use postgres://user:password@host:port/database?sslmode=verify-full, or parameters such as host=… user=… dbname=…")
+		return nil, errors.New("the DSN cannot be parsed" + causeOf(err) +
+			": use postgres://user:password@host:port/database?sslmode=verify-full, or parameters such as host=… user=… dbname=…")
 	}
 	return conf, s.useClientCertificate(&conf.ConnConfig.Config, log)
 }
@@ -112,7 +113,8 @@ func loginOf(c *pgconn.Config) agent.Login {
 // part of the DSN, and otherwise "".
 func causeOf(err error) string {
 	for _, text := range []string{
-		"sslmode is invalid", "invalid port", "invalid connect_timeout", "unable to add CA to cert pool", `both "sslcert" and "sslkey" are required`, "failed to decode sslkey",
+		"sslmode is invalid", "invalid port", "invalid connect_timeout", "unable to add CA to cert pool",
+		`both "sslcert" and "sslkey" are required`, "failed to decode sslkey",
 		"unterminated quoted string", "invalid percent-encoded token",
 	} {
 		if strings.Contains(err.Error(), text) {

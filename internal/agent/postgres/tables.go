@@ -12,9 +12,10 @@ import (
 const agentTable = `(assent_(?:outcome|action|watermark|cluster))(?:[^\w$]|$)`
 
 var (
-	writesAgentTable = regexp.MustCompile(`(?i)\b(?:INTO|UPDATE|DELETE\s+FROM)(?:\s+ONLY)?[\s("]+(?:(?:[\w$]+|[^"]*")\s*\.\s*"?)*` + agentTable)
-	namesAgentTable  = regexp.MustCompile(`(?i)\b` + agentTable)
-	namesFunctions   = regexp.MustCompile(`(?i)\b(assent_v1|assent_local)"?\s*\.`)
+	writesAgentTable = regexp.MustCompile(`(?i)\b(?:INTO|UPDATE|DELETE\s+FROM)(?:\s+ONLY)?[\s("]+(?:(?:[\w$]+|[^"]*")\s*\.\s*"?)*` +
+		agentTable)
+	namesAgentTable = regexp.MustCompile(`(?i)\b` + agentTable)
+	namesFunctions  = regexp.MustCompile(`(?i)\b(assent_v1|assent_local)"?\s*\.`)
 )
 
 // agentObjectIn returns the agent's table that a statement changes, or the schema of its functions, or "".

@@ -39,7 +39,8 @@ func encodeValue(kind uint32, v []byte) []byte {
 			return []byte("true")
 		}
 		return []byte("false")
-	case pgtype.Int2OID, pgtype.Int4OID, pgtype.Int8OID, pgtype.Float4OID, pgtype.Float8OID, pgtype.NumericOID, pgtype.JSONOID, pgtype.JSONBOID:
+	case pgtype.Int2OID, pgtype.Int4OID, pgtype.Int8OID, pgtype.Float4OID, pgtype.Float8OID, pgtype.NumericOID,
+		pgtype.JSONOID, pgtype.JSONBOID:
 		if json.Valid(v) { // NaN and Infinity are not valid JSON
 			return v
 		}

@@ -141,8 +141,11 @@ func executedWrote(ctx context.Context, tx *sql.Tx) (bool, error) {
 
 // readOnly runs operations[first:] in read-only mode, so that the server determines whether they only read.
 // If they write, it rolls back to its savepoint and returns false, and they have had no effect.
-func (w *worker) readOnly(ctx context.Context, tx *sql.Tx, operations []*sqlagent.Operation, first int) (results []sqlagent.Result, only bool, err error) {
-	if _, err := tx.ExecContext(ctx, `SAVEPOINT assent_read; SET LOCAL transaction_read_only = on; SELECT set_config('assent.writers', `+writers+`, true)`); err != nil {
+func (w *worker) readOnly(
+	ctx context.Context, tx *sql.Tx, operations []*sqlagent.Operation, first int,
+) (results []sqlagent.Result, only bool, err error) {
+	if _, err := tx.ExecContext(ctx,
+		`SAVEPOINT assent_read; SET LOCAL transaction_read_only = on; SELECT set_config('assent.writers', `+writers+`, true)`); err != nil {
 		return nil, false, err
 	}
 	wrote := false

@@ -7,7 +7,8 @@ import (
 )
 
 // ErrReplaced means that the agent reaches another broker than the one that it has registered.
-var ErrReplaced = errors.New("the broker was replaced, or has lost its data: if that is intended, restart the agent and run the command that it prints")
+var ErrReplaced = errors.New("the broker was replaced, or has lost its data: " +
+	"if that is intended, restart the agent and run the command that it prints")
 
 // Unidentified is the id of a broker that certainly has none, and in which the agent may not store one. Unlike an empty
 // id, it is rejected by a service whose broker has an id.

@@ -212,8 +212,10 @@ func checkHeaders(given map[string]*string) ([]Header, error) {
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		value, lower := given[name], strings.ToLower(name)
 		switch {
-		case name == "" || len(name) > maxHeaderNameBytes || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' || r == ':' }):
-			return nil, fmt.Errorf("header %.64q: a name has 1 to %d printable ASCII characters, without spaces and colons", name, maxHeaderNameBytes)
+		case name == "" || len(name) > maxHeaderNameBytes ||
+			strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' || r == ':' }):
+			return nil, fmt.Errorf("header %.64q: a name has 1 to %d printable ASCII characters, without spaces and colons",
+				name, maxHeaderNameBytes)
 		case strings.HasPrefix(lower, "assent-") || strings.HasPrefix(lower, "nats-"):
 			return nil, fmt.Errorf("header %q is reserved: names must not start with Assent- or Nats-", name)
 		case value == nil:

@@ -147,7 +147,8 @@ func (p *Publisher[D]) classify(phase participant.Phase, err error) error {
 		p.refusals.WithLabelValues(string(phase), string(refusal.Cause)).Inc()
 		return participant.No(refusal.Error())
 	}
-	if err == nil || errors.Is(err, participant.ErrStale) || errors.Is(err, participant.ErrIdentity) || errors.Is(err, participant.ErrCluster) {
+	if err == nil || errors.Is(err, participant.ErrStale) ||
+		errors.Is(err, participant.ErrIdentity) || errors.Is(err, participant.ErrCluster) {
 		return err
 	}
 	if _, disconnected := errors.AsType[*net.OpError](err); disconnected || errors.Is(err, participant.ErrUnavailable) {

@@ -40,7 +40,8 @@ func open(ctx context.Context, t *target, allowUnroutable bool, env *agent.Envir
 		validating:      newClient("validate", (*amqp.Channel).Tx),
 		allowUnroutable: allowUnroutable, sequencer: publish.NewSequencer[destination](), checked: newChecked(),
 		discarded: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "assent_agent_rabbitmq_unroutable_discarded_total", Help: "Messages that reached no queue and were discarded because they are not mandatory.",
+			Name: "assent_agent_rabbitmq_unroutable_discarded_total",
+			Help: "Messages that reached no queue and were discarded because they are not mandatory.",
 		}),
 	}
 	err := b.publishing.start(ctx)
@@ -53,7 +54,8 @@ func open(ctx context.Context, t *target, allowUnroutable bool, env *agent.Envir
 	}
 	b.validating.id = b.ID()
 	if b.ID() == "" || b.ID() == publish.Unidentified {
-		b.publishing.log.Warn("cannot identify the broker, so an agent for another one may not be rejected; give the user all permissions for names that start with " + idExchange)
+		b.publishing.log.Warn("cannot identify the broker, so an agent for another one may not be rejected; " +
+			"give the user all permissions for names that start with " + idExchange)
 	}
 	if err := b.validating.start(ctx); err != nil {
 		b.publishing.close()
@@ -72,8 +74,10 @@ func startError(t *target, err error) error {
 	case errors.Is(err, amqp.ErrCredentials):
 		return fmt.Errorf("%w: check the DSN's user and password, or the name in the client certificate", err)
 	case errors.Is(err, amqp.ErrSASL):
-		return fmt.Errorf("%w: the server does not offer %s; enable it in auth_mechanisms, or change the DSN's auth_mechanism", err, t.config.SASL[0].Mechanism())
-	case errors.As(err, &closed) && closed.Code == amqp.NotAllowed && !strings.Contains(closed.Reason, "limit") && !strings.Contains(closed.Reason, " returned an error"):
+		return fmt.Errorf("%w: the server does not offer %s; enable it in auth_mechanisms, or change the DSN's auth_mechanism",
+			err, t.config.SASL[0].Mechanism())
+	case errors.As(err, &closed) && closed.Code == amqp.NotAllowed && !strings.Contains(closed.Reason, "limit") &&
+		!strings.Contains(closed.Reason, " returned an error"):
 		return fmt.Errorf("%w: the DSN's path must be a virtual host in which the user has permissions", err)
 	case errors.As(err, &certificate), errors.As(err, &plaintext), strings.Contains(err.Error(), "remote error: tls:"):
 		return fmt.Errorf("%w: check the DSN's scheme, host and port, --dsn-ca and --dsn-cert", err)
@@ -139,14 +143,16 @@ func (b *broker) store(ctx context.Context, ch *channel, to destination, p amqp.
 		return err
 	}
 	if !acked { // also when the channel is closed
-		return ch.cause(fmt.Errorf("a queue for exchange %q and routing key %q rejected the message: it is full or unavailable", to.Exchange, to.RoutingKey))
+		return ch.cause(fmt.Errorf("a queue for exchange %q and routing key %q rejected the message: it is full or unavailable",
+			to.Exchange, to.RoutingKey))
 	}
 	// The broker confirms an unroutable message too. It sends the return first, and the library dispatches frames
 	// in order, so a return is in the buffer by now.
 	select {
 	case _, returned := <-ch.returns:
 		if returned && b.isMandatory(to) {
-			return publish.Refuse(publish.NoDestination, "exchange %q routes the key %q to no queue: bind one, or drop the message; one with \"mandatory\":false, the default with --allow-unroutable, would be discarded", to.Exchange, to.RoutingKey)
+			return publish.Refuse(publish.NoDestination, "exchange %q routes the key %q to no queue: bind one, or drop the message; "+
+				"one with \"mandatory\":false, the default with --allow-unroutable, would be discarded", to.Exchange, to.RoutingKey)
 		}
 		if returned {
 			b.discarded.Inc()

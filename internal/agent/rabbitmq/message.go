@@ -122,5 +122,6 @@ func refusalOf(err error) error {
 // isDenial distinguishes missing permissions from the failure of an authorization backend, such as an LDAP
 // server that is down. A reason that the broker has truncated could be either.
 func isDenial(reason string) bool {
-	return strings.Contains(reason, " refused for user ") && !strings.Contains(reason, " returned an error") && !strings.HasSuffix(reason, "...")
+	return strings.Contains(reason, " refused for user ") &&
+		!strings.Contains(reason, " returned an error") && !strings.HasSuffix(reason, "...")
 }

@@ -74,7 +74,8 @@ func (b *broker) checkExists(ctx context.Context, conn *connection, to destinati
 		return err
 	})
 	// Publishing may be allowed although the lookup is not.
-	if e, ok := errors.AsType[*amqp.Error](err); err == nil || ok && e.Server && (e.Code == amqp.AccessRefused || e.Code == amqp.ResourceLocked) {
+	if e, ok := errors.AsType[*amqp.Error](err); err == nil ||
+		ok && e.Server && (e.Code == amqp.AccessRefused || e.Code == amqp.ResourceLocked) {
 		b.checked.found.Add(r, time.Now())
 		return nil
 	}

@@ -69,7 +69,8 @@ func (d *database) Finish(ctx context.Context, c *participant.Call) (participant
 		return "", fmt.Errorf("the finish script returned %d values", len(reply))
 	case reply[1] != "":
 		d.metrics.failedCommits.Inc()
-		d.log.Error("a commit is impossible because another client changed a reserved key: none of the branch's commands was applied; repair the data manually",
+		d.log.Error("a commit is impossible because another client changed a reserved key: "+
+			"none of the branch's commands was applied; repair the data manually",
 			"transaction", c.Transaction, "branch", c.Branch, "cause", reply[1])
 	}
 	return participant.Outcome(reply[0]), nil

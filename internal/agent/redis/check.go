@@ -66,7 +66,9 @@ func checkSyncing(config map[string]string, trustSettings bool) error {
 }
 
 func unsafeSetting(name, value, required string) error {
-	return fmt.Errorf("the server has %[1]s %.32[2]s, so a crash could lose a vote: run CONFIG SET %[1]s %[3]s, and change its configuration file too", name, value, required)
+	return fmt.Errorf(
+		"the server has %[1]s %.32[2]s, so a crash could lose a vote: run CONFIG SET %[1]s %[3]s, and change its configuration file too",
+		name, value, required)
 }
 
 func parseInfo(text string) map[string]string {
@@ -95,14 +97,16 @@ func checkInfo(info map[string]string) error {
 	case info["aof_enabled"] != "1":
 		return unsafeSetting("appendonly", "no", "yes")
 	case strings.HasPrefix(policy, "allkeys-"):
-		return fmt.Errorf("the server has maxmemory-policy %.32s, which can evict the agent's records: use noeviction or a volatile-* policy", policy)
+		return fmt.Errorf("the server has maxmemory-policy %.32s, which can evict the agent's records: "+
+			"use noeviction or a volatile-* policy", policy)
 	}
 	return nil
 }
 
 var errReplica = errors.New("the server is a replica: specify the address of the primary in the DSN")
 
-var errClusterMode = errors.New("the server is in cluster mode, which the agent does not support: a branch and its record must be on one server")
+var errClusterMode = errors.New("the server is in cluster mode, which the agent does not support: " +
+	"a branch and its record must be on one server")
 
 // rightsScript returns the commands that the user may not run on the keys KEYS[1] and ARGV[1], of those that every
 // branch may need. A missing right to write the data is a no vote instead, so that a user can be restricted.

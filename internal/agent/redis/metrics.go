@@ -24,11 +24,15 @@ func newMetrics(common *agent.Metrics) *metrics {
 // share a registry, which requires metrics of the same name to have the same help.
 func (m *metrics) register(r prometheus.Registerer, client *goredis.Client) error {
 	pool := func(name, help string, value func(*goredis.PoolStats) float64) prometheus.Collector {
-		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "assent_agent_connections_" + name, Help: help}, func() float64 { return value(client.PoolStats()) })
+		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "assent_agent_connections_" + name, Help: help}, func() float64 {
+			return value(client.PoolStats())
+		})
 	}
 	for _, c := range []prometheus.Collector{
 		m.failedCommits,
-		pool("in_use", "Connections to the database in use.", func(s *goredis.PoolStats) float64 { return max(float64(s.TotalConns)-float64(s.IdleConns), 0) }),
+		pool("in_use", "Connections to the database in use.", func(s *goredis.PoolStats) float64 {
+			return max(float64(s.TotalConns)-float64(s.IdleConns), 0)
+		}),
 		pool("open", "Connections to the database.", func(s *goredis.PoolStats) float64 { return float64(s.TotalConns) }),
 		pool("waits", "Waits for a free connection since the start.", func(s *goredis.PoolStats) float64 { return float64(s.WaitCount) }),
 	} {

@@ -107,7 +107,8 @@ func decodePayload(payload []byte) ([]map[string]jsontext.Value, error) {
 	case members["statements"] != nil:
 		return nil, errors.New(`"statements" are for an SQL database, but this service is a Redis database: use ` + payloadForm)
 	case members["messages"] != nil:
-		return nil, errors.New(`"messages" are for the publish action of a message broker's agent, but this service is a Redis database: use ` + payloadForm)
+		return nil, errors.New(
+			`"messages" are for the publish action of a message broker's agent, but this service is a Redis database: use ` + payloadForm)
 	}
 	var list []map[string]jsontext.Value
 	if jsonv2.Unmarshal(members["commands"], &list) != nil {
@@ -133,7 +134,8 @@ func (c *command) decode(members map[string]jsontext.Value, prefix string) error
 	required := append([]string{"op", "key"}, accepted.required...)
 	for _, name := range slices.Sorted(maps.Keys(members)) {
 		if !slices.Contains(required, name) && !slices.Contains(accepted.optional, name) {
-			return fmt.Errorf("%s has no parameter %.40q: it takes %s", c.Op, name, strings.Join(slices.Concat(required[1:], accepted.optional), ", "))
+			return fmt.Errorf("%s has no parameter %.40q: it takes %s",
+				c.Op, name, strings.Join(slices.Concat(required[1:], accepted.optional), ", "))
 		}
 		if err := c.set(name, members[name]); err != nil {
 			return fmt.Errorf("%s: %w", name, err)

@@ -150,7 +150,8 @@ func (d *database) explain(err error) error {
 	case code == "ASSENT_CLUSTER":
 		return fmt.Errorf("%w: the database has been bound to another cluster", participant.ErrCluster)
 	case code == "ASSENT_IDENTITY":
-		return fmt.Errorf("%w: the server no longer has the agent's records in %s: it was flushed or has lost its data, or the DSN now leads to another server",
+		return fmt.Errorf("%w: the server no longer has the agent's records in %s: "+
+			"it was flushed or has lost its data, or the DSN now leads to another server",
 			participant.ErrIdentity, d.metaKey())
 	case code == "OOM":
 		return fmt.Errorf("%w: the server has reached its maxmemory, and prepares no branches until memory is freed", participant.ErrOverloaded)

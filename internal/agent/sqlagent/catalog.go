@@ -125,7 +125,8 @@ func loadCatalog(s *Sessions, env *agent.Environment, dialect Dialect, check Che
 		path: s.Operations, dialect: dialect, allowSQL: s.AllowSQL, check: check, register: env.SyncRegistration, pending: env.OperationsPending,
 		log: env.Logger.With("service", env.Service), fetchUnchanged: env.UnchangedOperations, requestSweep: env.RequestSweep,
 		valid: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "assent_agent_operations_file_valid", Help: "0 while the operations file has an error and the agent keeps its previous contents, otherwise 1.",
+			Name: "assent_agent_operations_file_valid",
+			Help: "0 while the operations file has an error and the agent keeps its previous contents, otherwise 1.",
 		}),
 	}
 	c.valid.Set(1)
@@ -167,7 +168,8 @@ func (c *Catalog) logWarnings(warnings []string) {
 func (c *Catalog) warnAboutIsolation(file operationsFile) {
 	stricter := c.isolation == "serializable" || c.isolation == "repeatable read"
 	if stricter && file.countReserving() > 0 {
-		c.log.Warn("--isolation does not apply to operations that reserve: they run at read committed, and their lock keys isolate them", "isolation", c.isolation)
+		c.log.Warn("--isolation does not apply to operations that reserve: they run at read committed, and their lock keys isolate them",
+			"isolation", c.isolation)
 	}
 }
 
@@ -206,7 +208,8 @@ func (c *Catalog) reload(ctx context.Context, text []byte) error {
 		return err
 	}
 	if c.onlyReserves && file.countReserving() < len(file) {
-		return errors.New("it adds the first operation with statements: restart the agent, which then checks that the server allows prepared transactions")
+		return errors.New("it adds the first operation with statements: " +
+			"restart the agent, which then checks that the server allows prepared transactions")
 	}
 	c.reserves.CompareAndSwap(false, file.countReserving() > 0)
 	c.logWarnings(warnings)
@@ -266,7 +269,8 @@ func (c *Catalog) Resolve(ctx context.Context, transaction string, payload []byt
 	case !named && c.allowSQL:
 		return orVote(Decode(payload))
 	case !named:
-		return orVote(nil, fmt.Errorf(`this service accepts no SQL (its agent has no --allow-sql): set "op" to one of: %s`, c.versions.Load().current.names()))
+		return orVote(nil, fmt.Errorf(`this service accepts no SQL (its agent has no --allow-sql): set "op" to one of: %s`,
+			c.versions.Load().current.names()))
 	}
 	switch in, err := c.invoke(ctx, name, fields, index); {
 	case err != nil:
@@ -292,7 +296,8 @@ func (c *Catalog) invoke(ctx context.Context, name string, fields declare.Payloa
 		if cause := t.disabled.Load(); cause != nil && t.isDerived() {
 			return invocation{}, No(ClassStatement, "operations[%d]: %s is disabled, because it does not fit the database: %s", index, name, *cause)
 		} else if cause != nil {
-			return invocation{}, No(ClassStatement, "operations[%d]: %s is disabled, because the database rejects one of its statements: %s", index, name, *cause)
+			return invocation{}, No(ClassStatement,
+				"operations[%d]: %s is disabled, because the database rejects one of its statements: %s", index, name, *cause)
 		}
 	}
 	switch old := v.previous[name]; {

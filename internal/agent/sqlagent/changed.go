@@ -19,8 +19,9 @@ var (
 	// jsonOperator matches PostgreSQL's #>, #>> and #- with the start of their operand.
 	jsonOperator = regexp.MustCompile(`^#(?:>>?|-)\s*(?:['$(]|(?i:array))`)
 	// restOfStatement matches the operator # with an operand, and then the end or more SQL.
-	restOfStatement = regexp.MustCompile(`^#\s*(?:\$\d+\s*;?\s*$|(?:\$?\d+\s+(?i:where|and|or)|\S+\s+(?:WHERE|AND|OR))\s+\S+\s*[=<>]|\$?\d+\)?\s*[=<>]+\s*\$?\d)`)
-	byteaLiteral    = regexp.MustCompile(`^(?s:'.(?:[[:xdigit:]]{2})+')`)
+	restOfStatement = regexp.MustCompile(
+		`^#\s*(?:\$\d+\s*;?\s*$|(?:\$?\d+\s+(?i:where|and|or)|\S+\s+(?:WHERE|AND|OR))\s+\S+\s*[=<>]|\$?\d+\)?\s*[=<>]+\s*\$?\d)`)
+	byteaLiteral = regexp.MustCompile(`^(?s:'.(?:[[:xdigit:]]{2})+')`)
 	// commentInBody matches a DO statement up to a comment in its body, which is a string to the statement.
 	commentInBody = regexp.MustCompile(`^\s*(?i:do)\s(?:[^']|'[^']*')*--[^\n]*$`)
 )

@@ -126,7 +126,9 @@ func (d deriver) derive(ctx context.Context, file operationsFile) (derived opera
 
 // readTables reads the tables of the operations. If one cannot be read, it also leaves out those that may be the same
 // table under another name, because a lock mode depends on all changes of a table.
-func (d deriver) readTables(ctx context.Context, operations []*change.Operation) (tables map[change.TableName]*change.Table, failure error) {
+func (d deriver) readTables(
+	ctx context.Context, operations []*change.Operation,
+) (tables map[change.TableName]*change.Table, failure error) {
 	tables = map[change.TableName]*change.Table{}
 	unread := map[string]bool{}
 	for _, op := range operations {

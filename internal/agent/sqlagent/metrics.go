@@ -41,7 +41,8 @@ type PoolStats struct{ InUse, Open, Waits int64 }
 // Register registers the gauges of a connection pool, and the database's own collectors.
 func Register(r prometheus.Registerer, stats func() PoolStats, own ...prometheus.Collector) error {
 	gauge := func(name, help string, value func() int64) prometheus.Collector {
-		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "assent_agent_connections_" + name, Help: help}, func() float64 { return float64(value()) })
+		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "assent_agent_connections_" + name, Help: help},
+			func() float64 { return float64(value()) })
 	}
 	for _, c := range append([]prometheus.Collector{
 		gauge("in_use", "Connections to the database in use.", func() int64 { return stats().InUse }),

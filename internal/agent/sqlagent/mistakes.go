@@ -14,9 +14,10 @@ var (
 	writingClause = regexp.MustCompile(`(?i)(?:^|[()])\s*(?:insert|update|delete|merge|replace)\s+[^\s(]`)
 	routineCall   = regexp.MustCompile(`(?is)^\s*(?:call|select|select\s+\S+\s+(?:from|where))\s+([\w.]+)\s*\(`)
 	quotedName    = regexp.MustCompile("\"[\\w -]+\"|`[\\w -]+`")
-	builtIn       = regexp.MustCompile(`(?i)^(?:(?:pg|jsonb?|array|bool|date|to)_.*|.*_agg|set_config|current_setting|sleep|unnest|now|extract|` +
-		`not|exists|distinct|case|cast|convert|coalesce|nullif|if|ifnull|greatest|least|count|sum|min|max|avg|every|group_concat|row_to_json|` +
-		`abs|round|floor|ceil|length|concat|lower|upper|trim|substr|substring)$`)
+	builtIn       = regexp.MustCompile(
+		`(?i)^(?:(?:pg|jsonb?|array|bool|date|to)_.*|.*_agg|set_config|current_setting|sleep|unnest|now|extract|` +
+			`not|exists|distinct|case|cast|convert|coalesce|nullif|if|ifnull|greatest|least|count|sum|min|max|avg|every|group_concat|row_to_json|` +
+			`abs|round|floor|ceil|length|concat|lower|upper|trim|substr|substring)$`)
 )
 
 // givenPhases distinguishes a phase that is written as an empty list from one that is absent.
@@ -29,7 +30,8 @@ func (p *parser) warnAboutMistakes(t *template, name string, line int, given giv
 		switch {
 		case t.uses(param.name):
 		case t.reserves() && !reads && !given.confirm:
-			p.warnOfLoss(line, "operation %s has no confirm, and nothing uses its parameter %s: add the confirm, or remove the parameter", name, param.name)
+			p.warnOfLoss(line, "operation %s has no confirm, and nothing uses its parameter %s: add the confirm, or remove the parameter",
+				name, param.name)
 		default:
 			p.warn(line, "nothing uses the parameter %s of operation %s: add it to the args of a statement, or remove it", param.name, name)
 		}
@@ -39,12 +41,14 @@ func (p *parser) warnAboutMistakes(t *template, name string, line int, given giv
 	}
 	// A row that names its transaction is usually pending, and waits for a confirm.
 	if !given.confirm && t.uses(transactionArgument) && slices.ContainsFunc(t.statements, p.writes) {
-		p.warnOfLoss(line, "operation %s has no confirm, so what reserve writes stays as it is after a commit: add one, or write confirm: [] if you mean that", name)
+		p.warnOfLoss(line, "operation %s has no confirm, so what reserve writes stays as it is after a commit: "+
+			"add one, or write confirm: [] if you mean that", name)
 	}
 	const addCancel = "stays after an abort: add one, or write cancel: [] if you mean that"
 	switch {
 	case !given.reserve && len(t.definition.Cancel) > 0:
-		p.warnOfLoss(line, "operation %s has a cancel but no reserve, so an abort changes the database: add one, or write reserve: [] if you mean that", name)
+		p.warnOfLoss(line, "operation %s has a cancel but no reserve, so an abort changes the database: "+
+			"add one, or write reserve: [] if you mean that", name)
 	case given.cancel:
 	case slices.ContainsFunc(t.statements, p.writes):
 		p.warnOfLoss(line, "operation %s has no cancel, so what reserve writes "+addCancel, name)

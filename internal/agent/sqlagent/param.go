@@ -58,8 +58,9 @@ func (p *parser) param(entry yamlfile.Entry) (param, error) {
 	var ok bool
 	out.Type, ok = declare.ParseType(fields.Type)
 	if !ok || out.Optional {
-		return out, fmt.Errorf(`line %d: the type of %.64q must be integer, number, string, uuid, boolean or json, or a list such as "integer[]"; `+
-			"write bounds and a default as in {type: integer, min: 1, default: 1}", entry.Key.Line, out.name)
+		return out, fmt.Errorf(
+			`line %d: the type of %.64q must be integer, number, string, uuid, boolean or json, or a list such as "integer[]"; `+
+				"write bounds and a default as in {type: integer, min: 1, default: 1}", entry.Key.Line, out.name)
 	}
 	for _, bound := range []struct {
 		name string
@@ -73,7 +74,8 @@ func (p *parser) param(entry yamlfile.Entry) (param, error) {
 		}
 	}
 	if out.Name == "number" && fields.Scale.IsZero() {
-		p.warnOfLoss(entry.Key.Line, "parameter %.64q is a number without a scale, so the database may round it: use integer, or its column's decimal places as in {type: number, scale: 2}", out.name)
+		p.warnOfLoss(entry.Key.Line, "parameter %.64q is a number without a scale, so the database may round it: "+
+			"use integer, or its column's decimal places as in {type: number, scale: 2}", out.name)
 	}
 	if fields.Default.IsZero() {
 		return out, nil

@@ -138,7 +138,9 @@ func (p *parser) operation(name, node *yaml.Node) (*template, error) {
 			return nil, err
 		}
 		if lock.Mode == wire.Commute && len(fields.Statements) > 0 {
-			return nil, fmt.Errorf("line %d: commute needs an operation with reserve, confirm and cancel: statements keep their rows locked until the commit", fields.Locks[i].Line)
+			return nil, fmt.Errorf(
+				"line %d: commute needs an operation with reserve, confirm and cancel: statements keep their rows locked until the commit",
+				fields.Locks[i].Line)
 		}
 		t.Locks = append(t.Locks, lock)
 		if err := checkSoFar(fields.Locks[i].Line); err != nil {
@@ -147,7 +149,8 @@ func (p *parser) operation(name, node *yaml.Node) (*template, error) {
 	}
 	reserving := slices.Concat(fields.Reserve, fields.Confirm, fields.Cancel)
 	if len(reserving) > 0 && len(fields.Statements) > 0 {
-		return nil, fmt.Errorf("line %d: operation %s has statements in line %d, so it cannot also have reserve, confirm or cancel: use one form", reserving[0].Line, name.Value, fields.Statements[0].Line)
+		return nil, fmt.Errorf("line %d: operation %s has statements in line %d, so it cannot also have reserve, confirm or cancel: use one form",
+			reserving[0].Line, name.Value, fields.Statements[0].Line)
 	}
 	if t.allStatements, err = p.statements(name, slices.Concat(fields.Statements, reserving), t.Params); err != nil {
 		return nil, err
@@ -212,7 +215,8 @@ func (p *parser) lock(node *yaml.Node) (lock wire.DeclaredLock, err error) {
 		return lock, err
 	}
 	if declare.MayBeTwoKeys(lock.Key) {
-		p.warn(node.Line, "the lock %.100q is a single key: list two keys separately, or write one without spaces, commas and semicolons", lock.Key)
+		p.warn(node.Line,
+			"the lock %.100q is a single key: list two keys separately, or write one without spaces, commas and semicolons", lock.Key)
 	}
 	switch strings.ToLower(fields.Mode) {
 	case "", "exclusive":
@@ -254,10 +258,12 @@ func (p *parser) statement(node *yaml.Node, params map[string]string) (s templat
 	for _, name := range fields.Args {
 		kind, declared := declare.ParseType(cmp.Or(params[name], identityTypes[name]))
 		if !declared && strings.HasPrefix(name, "assent.") {
-			return s, fmt.Errorf("line %d: args names %.64q, but the agent provides only %s and %s", node.Line, name, transactionArgument, positionArgument)
+			return s, fmt.Errorf("line %d: args names %.64q, but the agent provides only %s and %s",
+				node.Line, name, transactionArgument, positionArgument)
 		}
 		if !declared {
-			return s, fmt.Errorf("line %d: args names %.64q, which is not among the operation's params%s; write constants in the SQL", node.Line, name, didYouMean(name, params))
+			return s, fmt.Errorf("line %d: args names %.64q, which is not among the operation's params%s; write constants in the SQL",
+				node.Line, name, didYouMean(name, params))
 		}
 		s.Lists = append(s.Lists, kind.List)
 	}

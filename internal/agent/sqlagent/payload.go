@@ -58,7 +58,8 @@ func Decode(payload []byte) (*Operation, error) {
 		dec := json.NewDecoder(bytes.NewReader(payload))
 		dec.DisallowUnknownFields()
 		if err := dec.Decode(op); err != nil {
-			return nil, fmt.Errorf(`the payload is not {"statements":[{"sql":"…","args":[…],"expect":{"rows":1}}]}: %w%s`, err, otherAgentHint(payload))
+			return nil, fmt.Errorf(`the payload is not {"statements":[{"sql":"…","args":[…],"expect":{"rows":1}}]}: %w%s`,
+				err, otherAgentHint(payload))
 		}
 		if _, err := dec.Token(); !errors.Is(err, io.EOF) {
 			return nil, errors.New("the payload contains more than one JSON value")

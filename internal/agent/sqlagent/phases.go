@@ -17,7 +17,8 @@ func (p *parser) checkPhases(t *template) error {
 		for _, s := range phase {
 			code := p.dialect.code(s.SQL)
 			if match := readsGeneratedKey.FindSubmatch(code); match != nil {
-				return fmt.Errorf("line %d: %s() would return the key of another transaction, because each phase runs in its own: identify the row by assent.transaction and assent.position", s.line, match[1])
+				return fmt.Errorf("line %d: %s() would return the key of another transaction, because each phase runs in its own: "+
+					"identify the row by assent.transaction and assent.position", s.line, match[1])
 			}
 			if generatesKey.Match(code) {
 				break

@@ -145,8 +145,9 @@ func (c *Catalog) plan(ctx context.Context, transaction string, payloads []json.
 }
 
 func refuseMixed(name string) error {
-	return No(ClassPayload, `%s reserves, so it cannot run before the commit ("when":"now"), or beside an operation with statements at this service: `+
-		"use separate transactions, or make the other operations reserve too", name)
+	return No(ClassPayload,
+		`%s reserves, so it cannot run before the commit ("when":"now"), or beside an operation with statements at this service: `+
+			"use separate transactions, or make the other operations reserve too", name)
 }
 
 // record returns what the branch's row must keep for its confirm or cancel.
@@ -219,7 +220,8 @@ func compareKeys(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), c
 // keys returns the keys of the operation that contain one of the given parameters, or all of them if none does.
 func (in invocation) keys(params []string) (keys []string) {
 	for _, lock := range in.Locks {
-		if lock.Mode == wire.Shared || len(params) > 0 && !slices.ContainsFunc(params, func(name string) bool { return strings.Contains(lock.Key, "{"+name+"}") }) {
+		if lock.Mode == wire.Shared ||
+			len(params) > 0 && !slices.ContainsFunc(params, func(name string) bool { return strings.Contains(lock.Key, "{"+name+"}") }) {
 			continue
 		}
 		key := ""

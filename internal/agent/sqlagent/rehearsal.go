@@ -18,8 +18,10 @@ import (
 
 var (
 	beginRehearsal = &Operation{Statements: []Statement{{SQL: "SAVEPOINT assent_rehearsal"}}}
-	undoRehearsal  = &Operation{Statements: []Statement{{SQL: "ROLLBACK TO SAVEPOINT assent_rehearsal"}, {SQL: "RELEASE SAVEPOINT assent_rehearsal"}}}
-	checkDeferred  = &Operation{Statements: []Statement{{SQL: "SET CONSTRAINTS ALL IMMEDIATE"}, {SQL: "SET CONSTRAINTS ALL DEFERRED"}}}
+	undoRehearsal  = &Operation{
+		Statements: []Statement{{SQL: "ROLLBACK TO SAVEPOINT assent_rehearsal"}, {SQL: "RELEASE SAVEPOINT assent_rehearsal"}},
+	}
+	checkDeferred = &Operation{Statements: []Statement{{SQL: "SET CONSTRAINTS ALL IMMEDIATE"}, {SQL: "SET CONSTRAINTS ALL DEFERRED"}}}
 
 	decisions = [...]participant.Phase{participant.PhaseCommit, participant.PhaseRollback}
 )

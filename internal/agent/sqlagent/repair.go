@@ -18,9 +18,10 @@ import (
 
 // Repair implements agentlink.Repairer.
 func (r *Reservations) Repair(ctx context.Context, c *participant.Call, request outcome.Repair) (string, error) {
-	result, err := r.link.SDK.Repair(ctx, c, request, func(ctx context.Context, tx *sql.Tx, decision outcome.Kind, record json.RawMessage) error {
-		return r.endWithCurrentFile(ctx, tx, c.Transaction, decision, record)
-	})
+	result, err := r.link.SDK.Repair(ctx, c, request,
+		func(ctx context.Context, tx *sql.Tx, decision outcome.Kind, record json.RawMessage) error {
+			return r.endWithCurrentFile(ctx, tx, c.Transaction, decision, record)
+		})
 	if err == nil {
 		r.open.remove(c)
 	}
@@ -129,7 +130,8 @@ func (f operationsFile) replacement(stored *definition, phase participant.Phase,
 	for _, s := range statements {
 		for _, param := range s.Params {
 			if entry.Args[param] == nil {
-				return nil, fmt.Errorf("line %d: this %s needs %s, which the reservation has not stored: do without it, or discard the reservation", s.line, key, param)
+				return nil, fmt.Errorf("line %d: this %s needs %s, which the reservation has not stored: do without it, or discard the reservation",
+					s.line, key, param)
 			}
 		}
 	}

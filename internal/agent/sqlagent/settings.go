@@ -34,7 +34,8 @@ func (s *Sessions) Check(dialect Dialect) error {
 	case s.MaxConnections < 1:
 		return fmt.Errorf("--max-connections is %d: use 1 or more", s.MaxConnections)
 	case s.MaxOpenBranches < 0 || s.MaxOpenBranches > half:
-		return fmt.Errorf("--max-open-branches is %d: use 1 to %d, half of --max-connections, or 0 for that half; the other half prepares and ends branches", s.MaxOpenBranches, half)
+		return fmt.Errorf("--max-open-branches is %d: use 1 to %d, half of --max-connections, or 0 for that half; "+
+			"the other half prepares and ends branches", s.MaxOpenBranches, half)
 	case s.OpenIdle < minOpenIdle:
 		return fmt.Errorf("--open-idle is %s: use %s or more", s.OpenIdle, minOpenIdle)
 	case s.Operations != "":

@@ -30,11 +30,18 @@ func cancelCases() []clientCase {
 	needs := []string{"run", keysFeature, cancelFeature}
 	ownNeeds := slices.Concat(needs, []string{"own"})
 	cases := []clientCase{
-		{name: "own: a call that is canceled in a statement can be repeated", doc: cancelDoc, needs: slices.Concat(ownNeeds, []string{stopFeature}), run: func(s *scene) {
-			s.repeatCanceled(cancelInStatement)
-		}},
+		{
+			name:  "own: a call that is canceled in a statement can be repeated",
+			doc:   cancelDoc,
+			needs: slices.Concat(ownNeeds, []string{stopFeature}),
+			run: func(s *scene) {
+				s.repeatCanceled(cancelInStatement)
+			},
+		},
 	}
-	points := []cancelPoint{{"begin", beginRequest, 1}, {"first step", stepRequest, 1}, {"second step", stepRequest, 2}, {"commit", commitRequest, 1}}
+	points := []cancelPoint{
+		{"begin", beginRequest, 1}, {"first step", stepRequest, 1}, {"second step", stepRequest, 2}, {"commit", commitRequest, 1},
+	}
 	for _, point := range points {
 		for _, lost := range []string{"request", "response"} {
 			name := fmt.Sprintf("a call that is canceled at its %s's %s can be repeated", point.name, lost)

@@ -179,7 +179,9 @@ var basicCases = []styleCase{
 			r = run(step{Defer: r.Submit.Operations[0]}, step{AfterCommit: mail})
 		}
 		s.play(r, committed)
-		if !slices.ContainsFunc(s.requests(""), func(x *exchange) bool { return strings.Contains(strings.ReplaceAll(x.body, `\/`, "/"), mail.Order) }) {
+		if !slices.ContainsFunc(s.requests(""), func(x *exchange) bool {
+			return strings.Contains(strings.ReplaceAll(x.body, `\/`, "/"), mail.Order)
+		}) {
 			s.Fatalf("the order key %s was not sent", mail.Order)
 		}
 	}},
@@ -294,13 +296,17 @@ func failureCases() []styleCase {
 		}},
 	}
 	for _, status := range []int{http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout} {
-		cases = append(cases, styleCase{name: fmt.Sprintf("a node behind a gateway's %d is abandoned", status), doc: retriesDoc, run: func(s *scene, y style) {
-			s.inject(failingNode(y.decides, func(x *exchange) *reply {
-				x.forward()
-				return gateway(status)
-			}))
-			s.play(y.transfer(s), committed)
-		}})
+		cases = append(cases, styleCase{
+			name: fmt.Sprintf("a node behind a gateway's %d is abandoned", status),
+			doc:  retriesDoc,
+			run: func(s *scene, y style) {
+				s.inject(failingNode(y.decides, func(x *exchange) *reply {
+					x.forward()
+					return gateway(status)
+				}))
+				s.play(y.transfer(s), committed)
+			},
+		})
 	}
 	return cases
 }

@@ -76,20 +76,30 @@ func idempotencyCases() []clientCase {
 	}
 	needs := []string{"run", keysFeature}
 	return append(inBothStyles(both),
-		clientCase{name: "submit: a duplicate with reordered members is replayed", doc: keysDoc, needs: []string{"submit", keysFeature}, run: func(s *scene) {
-			op := s.op(bank)
-			r := keyed(submit(op, s.op(shop)))
-			op.Payload.Data = json.RawMessage(`{"item":"book","price":{"amount":30,"currency":"EUR"}}`)
-			s.play(r, committed)
-			op.Payload.Data = json.RawMessage(`{"price":{"currency":"EUR","amount":30},"item":"book"}`)
-			s.play(r, replayed)
-		}},
+		clientCase{
+			name:  "submit: a duplicate with reordered members is replayed",
+			doc:   keysDoc,
+			needs: []string{"submit", keysFeature},
+			run: func(s *scene) {
+				op := s.op(bank)
+				r := keyed(submit(op, s.op(shop)))
+				op.Payload.Data = json.RawMessage(`{"item":"book","price":{"amount":30,"currency":"EUR"}}`)
+				s.play(r, committed)
+				op.Payload.Data = json.RawMessage(`{"price":{"currency":"EUR","amount":30},"item":"book"}`)
+				s.play(r, replayed)
+			},
+		},
 		clientCase{name: "run: a key is not dropped after a conflict", doc: keysDoc, needs: needs, run: func(s *scene) {
 			r := keyed(run(step{Defer: s.op(bank)}, step{Defer: s.scripted(s.op(shop), script{conflicts: 1})}))
 			equal(s, "tries", s.play(r, committed).Tries, 2)
 			s.play(r, replayed)
 		}},
-		clientCase{name: "run: a duplicate waits briefly for the holder's participants", doc: keysDoc, needs: needs, run: (*scene).playCommittingHolder},
+		clientCase{
+			name:  "run: a duplicate waits briefly for the holder's participants",
+			doc:   keysDoc,
+			needs: needs,
+			run:   (*scene).playCommittingHolder,
+		},
 	)
 }
 

@@ -201,7 +201,8 @@ func (x *exchange) reject(status int, reason string, metadata ...string) *reply 
 		members = append(members, fmt.Sprintf("%q:%q", pair[0], pair[1]))
 	}
 	r := plain(status, "application/json", fmt.Sprintf(`{"code":2,"message":"rejected","details":[`+
-		`{"@type":"type.googleapis.com/google.rpc.ErrorInfo","reason":%q,"domain":"assent","metadata":{%s}}]}`, reason, strings.Join(members, ",")))
+		`{"@type":"type.googleapis.com/google.rpc.ErrorInfo","reason":%q,"domain":"assent","metadata":{%s}}]}`,
+		reason, strings.Join(members, ",")))
 	r.header.Set("Assent-Cluster", x.scene.cluster)
 	return r
 }

@@ -95,7 +95,8 @@ var runCases = []clientCase{
 	{name: "run: a wounded transaction is retried", doc: runDoc, needs: runs, run: func(s *scene) {
 		older, held := s.begin(), s.op(bank)
 		s.inject(once(locksRequest, func(x *exchange) *reply {
-			s.direct(http.MethodPost, "/v1/transactions/"+older+"/locks", fmt.Sprintf(`{"step":1,"locks":[{"service":%q,"key":%q}]}`, bank, held.Payload.Marker))
+			s.direct(http.MethodPost, "/v1/transactions/"+older+"/locks",
+				fmt.Sprintf(`{"step":1,"locks":[{"service":%q,"key":%q}]}`, bank, held.Payload.Marker))
 			s.direct(http.MethodPost, "/v1/transactions/"+older+"/rollback", "{}")
 			return x.forward()
 		}))

@@ -317,7 +317,8 @@ func (s *scene) begin() string { return s.beginFor(10 * time.Minute) }
 func (s *scene) beginFor(timeout time.Duration) string {
 	// Within one millisecond the lower id is the older, and this transaction must be older than the program's next.
 	id := conformance.NewID(time.Now().Add(-time.Millisecond))
-	if r := s.direct(http.MethodPost, "/v1/transactions:begin", fmt.Sprintf(`{"id":%q,"timeout":%q,"idle_timeout":"10m"}`, id, timeout)); r.status != http.StatusOK {
+	if r := s.direct(http.MethodPost,
+		"/v1/transactions:begin", fmt.Sprintf(`{"id":%q,"timeout":%q,"idle_timeout":"10m"}`, id, timeout)); r.status != http.StatusOK {
 		s.Fatalf("the suite cannot begin a transaction: %s", r.body)
 	}
 	return id

@@ -23,19 +23,25 @@ var stopCases = []clientCase{
 		s.rollback(s.transactions()[0])
 		s.wantStopped(responses)
 	}},
-	{name: "own: a conflict stops the statement, and is retried", doc: cancelDoc, needs: []string{"run", "own", stopFeature}, run: func(s *scene) {
-		older, slow := s.begin(), s.slowStatement()
-		r := patient(s.own("add", slow))
-		responses := s.send(r)
-		s.awaitStatement(slow)
-		s.direct(http.MethodPost, "/v1/transactions/"+older+"/locks", fmt.Sprintf(`{"step":1,"locks":[{"service":%q,"key":%q}]}`, ownService, r.Own.Locks[0].Key))
-		s.end(s.transactions()[0])
-		s.rollback(older)
-		s.awaitStatement(slow)
-		ids := s.transactions()
-		s.rollback(ids[len(ids)-1])
-		equal(s, "tries", s.wantStopped(responses).Tries, 2)
-	}},
+	{
+		name:  "own: a conflict stops the statement, and is retried",
+		doc:   cancelDoc,
+		needs: []string{"run", "own", stopFeature},
+		run: func(s *scene) {
+			older, slow := s.begin(), s.slowStatement()
+			r := patient(s.own("add", slow))
+			responses := s.send(r)
+			s.awaitStatement(slow)
+			s.direct(http.MethodPost, "/v1/transactions/"+older+"/locks",
+				fmt.Sprintf(`{"step":1,"locks":[{"service":%q,"key":%q}]}`, ownService, r.Own.Locks[0].Key))
+			s.end(s.transactions()[0])
+			s.rollback(older)
+			s.awaitStatement(slow)
+			ids := s.transactions()
+			s.rollback(ids[len(ids)-1])
+			equal(s, "tries", s.wantStopped(responses).Tries, 2)
+		},
+	},
 	{name: "join: an abort stops the statement", doc: cancelDoc, needs: []string{"join", "own", stopFeature}, run: func(s *scene) {
 		id, slow := s.begin(), s.slowStatement()
 		responses := s.send(joining(id, patient(s.own("add", slow))))

@@ -60,18 +60,23 @@ func lossCases() (cases []clientCase) {
 			feature = "submit"
 		}
 		lose := func(what string, f fault) clientCase {
-			return clientCase{name: feature + ": a lost " + kind + " " + what + " is retried", doc: retriesDoc, needs: []string{feature}, run: func(s *scene) {
-				s.inject(once(kind, f))
-				switch kind {
-				case submitRequest:
-					s.play(submit(s.op(bank), s.op(shop)), committed)
-				case rollbackRequest:
-					s.rollsBack(run(step{Now: s.op(bank)}, step{Throw: "out of stock"}))
-				default:
-					s.playEveryStep()
-				}
-				equal(s, "the number of transactions", len(s.transactions()), 1)
-			}}
+			return clientCase{
+				name:  feature + ": a lost " + kind + " " + what + " is retried",
+				doc:   retriesDoc,
+				needs: []string{feature},
+				run: func(s *scene) {
+					s.inject(once(kind, f))
+					switch kind {
+					case submitRequest:
+						s.play(submit(s.op(bank), s.op(shop)), committed)
+					case rollbackRequest:
+						s.rollsBack(run(step{Now: s.op(bank)}, step{Throw: "out of stock"}))
+					default:
+						s.playEveryStep()
+					}
+					equal(s, "the number of transactions", len(s.transactions()), 1)
+				},
+			}
 		}
 		cases = append(cases, lose("request", (*exchange).delay), lose("response", (*exchange).loseResponse))
 	}

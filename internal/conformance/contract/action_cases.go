@@ -94,26 +94,32 @@ var actionCases = []actionCase{
 			in.effects(0)
 		}
 	}},
-	{name: "a call below the watermark has no effect", doc: forgetDoc, needs: []feature{forgets, atMostOnce}, alone: true, run: func(e *actionEnv) {
-		// These ids are much older than those of other cases, whose records must not be forgotten. The
-		// watermark is just above them, so that the suite can run again on the same data.
-		past := time.Now().Add(-time.Hour)
-		done, never := e.invocationAt(past, e.target.Succeed), e.invocationAt(past, e.target.Succeed)
-		done.must("do", rm.Executed)
-		recent := e.invocation(e.target.Succeed)
-		recent.forgotten = floor(past.Add(time.Millisecond))
-		recent.must("do", rm.Executed)
-		e.check(never.try("do"), "do below the watermark", "indefinite", "refused")
-		never.effects(0)
-		// Whether or not the record has been deleted by now, a late copy must not take effect.
-		for _, interrupt := range []func(){func() {}, e.restart} {
-			interrupt()
-			if r := done.try("do"); r.Definite {
-				e.Fatalf("do below the watermark returned %s, which denies that the action took effect", r)
+	{
+		name:  "a call below the watermark has no effect",
+		doc:   forgetDoc,
+		needs: []feature{forgets, atMostOnce},
+		alone: true,
+		run: func(e *actionEnv) {
+			// These ids are much older than those of other cases, whose records must not be forgotten. The
+			// watermark is just above them, so that the suite can run again on the same data.
+			past := time.Now().Add(-time.Hour)
+			done, never := e.invocationAt(past, e.target.Succeed), e.invocationAt(past, e.target.Succeed)
+			done.must("do", rm.Executed)
+			recent := e.invocation(e.target.Succeed)
+			recent.forgotten = floor(past.Add(time.Millisecond))
+			recent.must("do", rm.Executed)
+			e.check(never.try("do"), "do below the watermark", "indefinite", "refused")
+			never.effects(0)
+			// Whether or not the record has been deleted by now, a late copy must not take effect.
+			for _, interrupt := range []func(){func() {}, e.restart} {
+				interrupt()
+				if r := done.try("do"); r.Definite {
+					e.Fatalf("do below the watermark returned %s, which denies that the action took effect", r)
+				}
+				done.effects(1)
 			}
-			done.effects(1)
-		}
-	}},
+		},
+	},
 	{name: "validation accepts a valid payload and changes nothing", doc: validationDoc, needs: []feature{validates}, run: func(e *actionEnv) {
 		in := e.invocation(e.target.Succeed)
 		in.afterCommit = true
@@ -156,18 +162,23 @@ var actionCases = []actionCase{
 		changed.denied("do")
 		in.effects(0)
 	}},
-	{name: "only a do that can be undone must be recent", doc: signedDoc, needs: []feature{signs, identifies, undoes}, run: func(e *actionEnv) {
-		in, message := e.invocation(e.target.Succeed), e.invocation(e.target.Succeed)
-		old := in
-		old.skew = -2 * time.Hour
-		old.denied("do")
-		in.must("do", rm.Executed)
-		old.must("undo", rm.Done)
-		in.effects(0)
-		message.skew, message.afterCommit = old.skew, true
-		message.must("do", rm.Executed)
-		message.effects(1)
-	}},
+	{
+		name:  "only a do that can be undone must be recent",
+		doc:   signedDoc,
+		needs: []feature{signs, identifies, undoes},
+		run: func(e *actionEnv) {
+			in, message := e.invocation(e.target.Succeed), e.invocation(e.target.Succeed)
+			old := in
+			old.skew = -2 * time.Hour
+			old.denied("do")
+			in.must("do", rm.Executed)
+			old.must("undo", rm.Done)
+			in.effects(0)
+			message.skew, message.afterCommit = old.skew, true
+			message.must("do", rm.Executed)
+			message.effects(1)
+		},
+	},
 	{name: "a call for other data has no effect", doc: requestsDoc, needs: []feature{identifies}, run: func(e *actionEnv) {
 		in := e.invocation(e.target.Succeed)
 		in.identity = otherIdentity
@@ -192,14 +203,19 @@ var actionCases = []actionCase{
 		e.check(in.try("do"), "do", "indefinite")
 		in.effects(0)
 	}},
-	{name: "a do that hides an SQL error reports what happened", doc: operationsDoc, needs: []feature{actionSwallows}, run: func(e *actionEnv) {
-		in := e.invocation(e.target.Swallow)
-		if in.try("do").Kind == rm.Executed {
-			in.effects(1)
-			return
-		}
-		in.effects(0)
-	}},
+	{
+		name:  "a do that hides an SQL error reports what happened",
+		doc:   operationsDoc,
+		needs: []feature{actionSwallows},
+		run: func(e *actionEnv) {
+			in := e.invocation(e.target.Swallow)
+			if in.try("do").Kind == rm.Executed {
+				in.effects(1)
+				return
+			}
+			in.effects(0)
+		},
+	},
 	{name: "a refusal after the commit is not stored", doc: actionDoc, needs: []feature{actionRefuses, identifies}, run: func(e *actionEnv) {
 		in := e.invocation(e.target.Refuse)
 		in.afterCommit = true

@@ -18,7 +18,8 @@ var (
 // ApplicationCases returns the cases for what an SDK offers to an application, beyond the protocol.
 func (s *Suite) ApplicationCases() []conformance.Case {
 	list := []conformance.Case{{
-		Name: "branches end while ordinary queries fill the pool", Doc: featuresDoc, Alone: true, Skip: s.missing(prepares, []feature{sharesPool}),
+		Name: "branches end while ordinary queries fill the pool", Doc: featuresDoc,
+		Alone: true, Skip: s.missing(prepares, []feature{sharesPool}),
 		Run: func(t *conformance.T) { endBehindQueries(&env{T: t, suite: s}) },
 	}}
 	for _, c := range externalCases {

@@ -216,7 +216,12 @@ func (e *env) exchange(timeout time.Duration, method, url string, h http.Header,
 	}
 	defer resp.Body.Close()
 	received, err := io.ReadAll(io.LimitReader(resp.Body, rm.MaxAnswerBytes+1))
-	a = response{status: resp.StatusCode, contentType: resp.Header.Get("Content-Type"), identity: resp.Header.Get(rm.IdentityHeader), body: string(received)}
+	a = response{
+		status:      resp.StatusCode,
+		contentType: resp.Header.Get("Content-Type"),
+		identity:    resp.Header.Get(rm.IdentityHeader),
+		body:        string(received),
+	}
 	switch {
 	case err != nil:
 		a.Reason = err.Error()

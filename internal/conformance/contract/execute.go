@@ -183,7 +183,9 @@ var executeCases = []branchCase{
 		b.expect("prepare", "no")
 		b.expect("rollback", "done")
 		b.effects(0)
-		free := e.branch(e.suite.target.Succeed).with(func(free *branch) { free.payloads = []json.RawMessage{e.suite.target.Succeed(free.marker)} })
+		free := e.branch(e.suite.target.Succeed).with(func(free *branch) {
+			free.payloads = []json.RawMessage{e.suite.target.Succeed(free.marker)}
+		})
 		free.execute(1) // the rolled-back branch released its resources
 		free.expect("prepare", "yes")
 		free.expect("commit", "done")
@@ -202,44 +204,49 @@ var executeCases = []branchCase{
 			b.effects(0)
 		}
 	}},
-	{name: "a restart between execute and prepare loses nothing silently", doc: executeDoc, needs: []feature{executes, restarts}, run: func(e *env) {
-		for deferred := range 2 {
-			b := e.branch(e.suite.target.Succeed, e.suite.target.Succeed)
-			b.execute(2 - deferred)
-			e.restart()
-			a := b.call("prepare")
-			if a.kind() == "yes" { // it was not lost
-				b.expect("commit", "done")
-				b.effects(2)
-				continue
+	{
+		name:  "a restart between execute and prepare loses nothing silently",
+		doc:   executeDoc,
+		needs: []feature{executes, restarts},
+		run: func(e *env) {
+			for deferred := range 2 {
+				b := e.branch(e.suite.target.Succeed, e.suite.target.Succeed)
+				b.execute(2 - deferred)
+				e.restart()
+				a := b.call("prepare")
+				if a.kind() == "yes" { // it was not lost
+					b.expect("commit", "done")
+					b.effects(2)
+					continue
+				}
+				b.checkLost(a)
+				b.status("rolled_back")
+				b.expect("rollback", "done")
+				b.effects(0)
 			}
-			b.checkLost(a)
-			b.status("rolled_back")
+			o := e.branch(e.suite.target.Succeed)
+			o.execute(1)
+			opened := o.step(0, 1)
+			opened.execution, opened.overridden["opened"] = "", true
+			opened.expect("execute", "executed")
+			e.restart()
+			if a := opened.call("execute"); a.kind() != "executed" || a.Execution != o.execution {
+				e.checkRefused(a, executionLost)
+			}
+			o.expect("rollback", "done")
+			o.effects(0)
+			b := e.branch(e.suite.target.Succeed, e.suite.target.Succeed)
+			b.execute(1)
+			e.restart()
+			if a := b.step(1, 2).call("execute"); a.kind() != "executed" {
+				e.checkRefused(a, executionLost)
+				b.expect("prepare", "no")
+				b.effects(0)
+			}
 			b.expect("rollback", "done")
 			b.effects(0)
-		}
-		o := e.branch(e.suite.target.Succeed)
-		o.execute(1)
-		opened := o.step(0, 1)
-		opened.execution, opened.overridden["opened"] = "", true
-		opened.expect("execute", "executed")
-		e.restart()
-		if a := opened.call("execute"); a.kind() != "executed" || a.Execution != o.execution {
-			e.checkRefused(a, executionLost)
-		}
-		o.expect("rollback", "done")
-		o.effects(0)
-		b := e.branch(e.suite.target.Succeed, e.suite.target.Succeed)
-		b.execute(1)
-		e.restart()
-		if a := b.step(1, 2).call("execute"); a.kind() != "executed" {
-			e.checkRefused(a, executionLost)
-			b.expect("prepare", "no")
-			b.effects(0)
-		}
-		b.expect("rollback", "done")
-		b.effects(0)
-	}},
+		},
+	},
 	{name: "prepare votes no for what was not executed here", doc: executeDoc, needs: []feature{executes}, run: func(e *env) {
 		for name, change := range map[string]func(b *branch){
 			"fewer were executed":  func(b *branch) { b.executed = 2 },
@@ -248,7 +255,9 @@ var executeCases = []branchCase{
 			"none is said to be":   func(b *branch) { b.executed = 0 },
 			"another transaction":  func(b *branch) { b.execution = "another" },
 		} {
-			b := e.branch(e.suite.target.Succeed, e.suite.target.Succeed, func(marker string) json.RawMessage { return e.suite.target.Succeed(marker + "-other") })
+			b := e.branch(e.suite.target.Succeed, e.suite.target.Succeed, func(marker string) json.RawMessage {
+				return e.suite.target.Succeed(marker + "-other")
+			})
 			b.execute(1)
 			if name == "more were executed" {
 				b.execute(1)
@@ -301,21 +310,27 @@ var executeCases = []branchCase{
 	}},
 	// Keys are locked step by step, so an operation must see data that was committed after the branch
 	// opened but before its key was granted.
-	{name: "an executed operation sees what was committed before it", doc: executeDoc, needs: []feature{executes, manyOpen, observes}, run: func(e *env) {
-		writer := e.branch(e.suite.target.Succeed)
-		observe := func(string) json.RawMessage { return e.suite.target.Observe(writer.marker) }
-		reader := e.branch(observe, observe, observe)
-		seen := compact(reader.execute(1).Results)
-		if same := compact(reader.execute(1).Results); same != seen {
-			e.Fatalf("Observe returned %s and then %s, although nothing was committed in between", seen, same)
-		}
-		writer.expect("prepare", "yes")
-		writer.expect("commit", "done")
-		if old := compact(reader.execute(1).Results); old == seen {
-			e.Fatalf("an operation executed after the commit of another branch returned %s, the same as before that commit: its local transaction reads from an older snapshot", old)
-		}
-		reader.expect("rollback", "done")
-	}},
+	{
+		name:  "an executed operation sees what was committed before it",
+		doc:   executeDoc,
+		needs: []feature{executes, manyOpen, observes},
+		run: func(e *env) {
+			writer := e.branch(e.suite.target.Succeed)
+			observe := func(string) json.RawMessage { return e.suite.target.Observe(writer.marker) }
+			reader := e.branch(observe, observe, observe)
+			seen := compact(reader.execute(1).Results)
+			if same := compact(reader.execute(1).Results); same != seen {
+				e.Fatalf("Observe returned %s and then %s, although nothing was committed in between", seen, same)
+			}
+			writer.expect("prepare", "yes")
+			writer.expect("commit", "done")
+			if old := compact(reader.execute(1).Results); old == seen {
+				e.Fatalf("an operation executed after the commit of another branch returned %s, the same as before that commit: "+
+					"its local transaction reads from an older snapshot", old)
+			}
+			reader.expect("rollback", "done")
+		},
+	},
 	{name: "a refused operation refuses the branch", doc: executeDoc, needs: []feature{executes}, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed, e.suite.target.Refuse)
 		b.execute(1)

@@ -130,7 +130,8 @@ func (e *env) list(after string, limit int) (page listingPage) {
 		e.Fatalf("the listing is malformed: %v", err)
 	case len(page.Branches) > limit:
 		e.Fatalf("a page has %d branches, but its limit is %d", len(page.Branches), limit)
-	case page.Service != "" && page.Service != target.Service, page.Identity != "" && target.Identity != "" && page.Identity != target.Identity:
+	case page.Service != "" && page.Service != target.Service,
+		page.Identity != "" && target.Identity != "" && page.Identity != target.Identity:
 		e.Fatalf("the listing names the service %q and the identity %q, which differ from the registration", page.Service, page.Identity)
 	}
 	return page

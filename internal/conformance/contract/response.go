@@ -8,7 +8,9 @@ import (
 	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
 )
 
-var phases = map[string]rm.Phase{"prepare": rm.Prepare, "execute": rm.Execute, "commit": rm.Commit, "rollback": rm.Rollback, "status": rm.Status}
+var phases = map[string]rm.Phase{
+	"prepare": rm.Prepare, "execute": rm.Execute, "commit": rm.Commit, "rollback": rm.Rollback, "status": rm.Status,
+}
 
 // response is a participant's response.
 type response struct {

@@ -24,7 +24,8 @@ var signatureCases = []branchCase{
 	}},
 	{name: "the signed payload of an action is no call", doc: signedDoc, needs: []feature{signs}, run: func(e *env) {
 		e.deniesEach(func(h http.Header, _ string, body []byte) {
-			signature.Sign(h, []signature.Key{e.key()}, signature.Subject{Key: conformance.NewID(time.Now()) + "/1/do", Action: "mail"}, time.Now(), body)
+			signature.Sign(h, []signature.Key{e.key()},
+				signature.Subject{Key: conformance.NewID(time.Now()) + "/1/do", Action: "mail"}, time.Now(), body)
 		})
 	}},
 	{name: "one good signature of two is enough", doc: signedDoc, needs: []feature{signs}, run: func(e *env) {

@@ -84,7 +84,8 @@ func (d *Database) Effects(ctx context.Context, marker string) (n int, err error
 
 // Blocked returns the number of sessions that wait for a lock.
 func (d *Database) Blocked(ctx context.Context) (n int, err error) {
-	err = d.pool.QueryRow(ctx, `SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'`).Scan(&n)
+	err = d.pool.QueryRow(ctx,
+		`SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'`).Scan(&n)
 	return n, err
 }
 

@@ -74,14 +74,16 @@ func (*MySQL) SlowQuery(name string) string {
 
 // Running reports whether a session is running a query from SlowQuery.
 func (d *MySQL) Running(ctx context.Context, query string) (running bool, err error) {
-	err = d.pool.QueryRowContext(ctx, `SELECT count(*) > 0 FROM information_schema.processlist WHERE state = 'User sleep' AND info = ?`, query).Scan(&running)
+	err = d.pool.QueryRowContext(ctx, `SELECT count(*) > 0 FROM information_schema.processlist WHERE state = 'User sleep' AND info = ?`,
+		query).Scan(&running)
 	return running, err
 }
 
 // Prepared returns the XIDs of the database's prepared branches of a transaction, or of all if it is empty.
 func (d *MySQL) Prepared(ctx context.Context, transaction string) (xids []string, err error) {
 	var qualifier string // XA RECOVER lists the whole server; see sdk/sql/mysql.sql
-	if err := d.pool.QueryRowContext(ctx, `SELECT LEFT(forgotten, 33) FROM `+d.name+`.assent_watermark WHERE shards = -8`).Scan(&qualifier); err != nil {
+	if err := d.pool.QueryRowContext(ctx,
+		`SELECT LEFT(forgotten, 33) FROM `+d.name+`.assent_watermark WHERE shards = -8`).Scan(&qualifier); err != nil {
 		return nil, err
 	}
 	rows, err := d.pool.QueryContext(ctx, `XA RECOVER`)

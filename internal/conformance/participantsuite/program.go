@@ -214,7 +214,8 @@ func (p *program) start(ctx context.Context, like *registration) (r *registratio
 		return nil, fmt.Errorf("a coordinator would reject the program's registration: %w", invalid)
 	}
 	if err == nil && like != nil && (r.service != like.service || r.Identity != like.Identity) {
-		err = fmt.Errorf("the program registered as %q with the identity %q, but before as %q with %q", r.service, r.Identity, like.service, like.Identity)
+		err = fmt.Errorf("the program registered as %q with the identity %q, but before as %q with %q",
+			r.service, r.Identity, like.service, like.Identity)
 	}
 	return r, err
 }
@@ -281,7 +282,9 @@ func (p *program) readFeatures(ctx context.Context, target *contract.Target, r *
 		if charge := r.Actions[externalName]; charge.Undo == "" || charge.Tombstone {
 			return fmt.Errorf("the feature external needs the action %q, with an undo and without tombstone", externalName)
 		}
-		target.External = contract.Action{Name: externalName, Undo: true, Succeed: payload("add"), Refuse: payload("refuse"), Throw: payload("throw")}
+		target.External = contract.Action{
+			Name: externalName, Undo: true, Succeed: payload("add"), Refuse: payload("refuse"), Throw: payload("throw"),
+		}
 	}
 	if slices.Contains(declared.Features, "shared_pool") && target.Blocked != nil {
 		target.Block = p.block

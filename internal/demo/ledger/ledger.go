@@ -35,8 +35,8 @@ CREATE TABLE IF NOT EXISTS hold    (txn TEXT NOT NULL, branch INTEGER NOT NULL, 
                                     account INTEGER NOT NULL, amount INTEGER NOT NULL, PRIMARY KEY (txn, branch, n));
 CREATE TABLE IF NOT EXISTS entry   (transfer TEXT PRIMARY KEY, txn TEXT NOT NULL, account INTEGER NOT NULL, amount INTEGER NOT NULL);
 CREATE TABLE IF NOT EXISTS element (list TEXT NOT NULL, n INTEGER NOT NULL, value INTEGER NOT NULL, PRIMARY KEY (list, n));
-CREATE TABLE IF NOT EXISTS pending (txn TEXT NOT NULL, branch INTEGER NOT NULL, n INTEGER NOT NULL, list TEXT NOT NULL, value INTEGER NOT NULL,
-                                    PRIMARY KEY (txn, branch, n));
+CREATE TABLE IF NOT EXISTS pending (txn TEXT NOT NULL, branch INTEGER NOT NULL, n INTEGER NOT NULL, list TEXT NOT NULL,
+                                    value INTEGER NOT NULL, PRIMARY KEY (txn, branch, n));
 `
 
 // Open opens or creates the ledger in dir/name.db. Its accounts are numbered from 1 to accounts, and new
@@ -84,7 +84,8 @@ func (l *Ledger) open(schema string, dialect participant.Dialect, accounts int, 
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("create ledger %s: %w", l.name, err), l.db.Close())
 	}
-	l.part, err = participant.New(context.Background(), participant.Config{Service: l.name, DB: l.db, Dialect: dialect, Handler: l, Logger: logger, OpenIdle: openIdle})
+	l.part, err = participant.New(context.Background(),
+		participant.Config{Service: l.name, DB: l.db, Dialect: dialect, Handler: l, Logger: logger, OpenIdle: openIdle})
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("participant %s: %w", l.name, err), l.db.Close())
 	}

@@ -154,7 +154,8 @@ func (l *Ledger) post(ctx context.Context, tx *sql.Tx, b participant.Branch, n i
 	}
 	// Commit must not fail, so check now that it will be able to insert the entry.
 	var booked bool
-	if err := tx.QueryRowContext(ctx, l.sql(`SELECT EXISTS (SELECT 1 FROM entry WHERE transfer = ?1) OR EXISTS (SELECT 1 FROM hold WHERE transfer = ?1)`),
+	if err := tx.QueryRowContext(ctx,
+		l.sql(`SELECT EXISTS (SELECT 1 FROM entry WHERE transfer = ?1) OR EXISTS (SELECT 1 FROM hold WHERE transfer = ?1)`),
 		p.Transfer).Scan(&booked); err != nil {
 		return err
 	}
@@ -179,7 +180,8 @@ func (l *Ledger) post(ctx context.Context, tx *sql.Tx, b participant.Branch, n i
 // read returns the account's balance, including the branch's own uncommitted credits.
 func (l *Ledger) read(ctx context.Context, tx *sql.Tx, b participant.Branch, account int64) (*Balance, error) {
 	r := &Balance{Account: account}
-	err := tx.QueryRowContext(ctx, l.sql(`SELECT balance + (SELECT COALESCE(SUM(amount), 0) FROM hold WHERE txn = ?1 AND branch = ?2 AND account = ?3 AND amount > 0)
+	err := tx.QueryRowContext(ctx,
+		l.sql(`SELECT balance + (SELECT COALESCE(SUM(amount), 0) FROM hold WHERE txn = ?1 AND branch = ?2 AND account = ?3 AND amount > 0)
 		FROM account WHERE id = ?3`), b.Transaction, b.Number, account).Scan(&r.Balance)
 	if errors.Is(err, sql.ErrNoRows) {
 		return nil, participant.No(fmt.Sprintf("account %d does not exist", account))
@@ -264,7 +266,8 @@ func (l *Ledger) dropPending(ctx context.Context, tx *sql.Tx, b participant.Bran
 // rollback (sign -1) refunds the debits.
 func (l *Ledger) settle(ctx context.Context, tx *sql.Tx, b participant.Branch, sign int64) error {
 	if _, err := tx.ExecContext(ctx, l.sql(`UPDATE account SET balance = balance + h.sum
-		FROM (SELECT account, SUM(CASE WHEN amount * ?1 > 0 THEN amount * ?1 ELSE 0 END) AS sum FROM hold WHERE txn = ?2 AND branch = ?3 GROUP BY account) AS h
+		FROM (SELECT account, SUM(CASE WHEN amount * ?1 > 0 THEN amount * ?1 ELSE 0 END) AS sum
+			FROM hold WHERE txn = ?2 AND branch = ?3 GROUP BY account) AS h
 		WHERE account.id = h.account`), sign, b.Transaction, b.Number); err != nil {
 		return err
 	}

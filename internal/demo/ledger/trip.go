@@ -152,7 +152,8 @@ func (h *Hotel) audit(ctx context.Context, book *Ledger) (trips Trips, found []F
 			return trips, nil, fmt.Errorf("audit %s: %w", h.name, err)
 		}
 		if booked > 1 || booked-undone != paid[txn] || mailed != paid[txn] {
-			found = append(found, Finding(fmt.Sprintf("trip %s has %d payments, %d bookings, %d undos and %d emails", txn, paid[txn], booked, undone, mailed)))
+			found = append(found, Finding(fmt.Sprintf("trip %s has %d payments, %d bookings, %d undos and %d emails",
+				txn, paid[txn], booked, undone, mailed)))
 		}
 		trips.Undone += undone
 		trips.Mails += mailed

@@ -88,13 +88,16 @@ func (b kafkaBroker) consume(ctx context.Context) (messages []Message, err error
 					delete(ends, r.Partition)
 				}
 				if r.Value != nil {
-					messages = append(messages, Message{ID: kafkaHeader(r, publish.HeaderMessageID), Token: kafkaHeader(r, publish.HeaderToken), Body: string(r.Value)})
+					messages = append(messages, Message{
+						ID: kafkaHeader(r, publish.HeaderMessageID), Token: kafkaHeader(r, publish.HeaderToken), Body: string(r.Value),
+					})
 				}
 			}
 			err = fetches.Err()
 		}
 		return err
-	}, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ConsumeTopics(Destination), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(250*time.Millisecond))
+	}, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ConsumeTopics(Destination),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(250*time.Millisecond))
 	return messages, err
 }
 

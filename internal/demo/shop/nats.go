@@ -58,7 +58,8 @@ func (b natsBroker) create(ctx context.Context, _ int) error {
 
 func (b natsBroker) consume(ctx context.Context) (messages []Message, err error) {
 	err = b.with(func(js jetstream.JetStream) error {
-		consumer, err := js.CreateConsumer(ctx, Destination, jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, InactiveThreshold: time.Minute})
+		consumer, err := js.CreateConsumer(ctx, Destination,
+			jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, InactiveThreshold: time.Minute})
 		if err != nil {
 			return err
 		}
@@ -72,7 +73,8 @@ func (b natsBroker) consume(ctx context.Context) (messages []Message, err error)
 			if err != nil {
 				return err
 			}
-			messages = append(messages, Message{ID: m.Headers().Get(publish.HeaderMessageID), Token: m.Headers().Get(publish.HeaderToken), Body: string(m.Data())})
+			messages = append(messages,
+				Message{ID: m.Headers().Get(publish.HeaderMessageID), Token: m.Headers().Get(publish.HeaderToken), Body: string(m.Data())})
 		}
 		return nil
 	})

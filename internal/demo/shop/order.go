@@ -64,7 +64,12 @@ func (s *Shop) NewLoad(clients int) *ledger.Load {
 	}
 	urls := s.Cluster.URLs()
 	return &ledger.Load{Coordinator: urls[0], Others: urls[1:], Clients: clients, Operations: func(id string) []any {
-		o := Order{Customer: rand.IntN(s.Customers), Price: 1 + rand.Int64N(100), PayFirst: s.Payment && rand.IntN(3) == 0, Split: rand.IntN(3) == 0}
+		o := Order{
+			Customer: rand.IntN(s.Customers),
+			Price:    1 + rand.Int64N(100),
+			PayFirst: s.Payment && rand.IntN(3) == 0,
+			Split:    rand.IntN(3) == 0,
+		}
 		if rand.IntN(5) == 0 {
 			o.Refuser = refusers[rand.IntN(len(refusers))]
 		}
@@ -94,7 +99,12 @@ func (s *Shop) Run(ctx context.Context, load *ledger.Load, finish time.Duration)
 
 func (s *Shop) operations(id string, o Order) (operations []any) {
 	if s.Payment {
-		charge := map[string]any{"service": paymentService, "action": "charge", "name": "charge", "payload": card{Declined: o.Refuser == paymentService}}
+		charge := map[string]any{
+			"service": paymentService,
+			"action":  "charge",
+			"name":    "charge",
+			"payload": card{Declined: o.Refuser == paymentService},
+		}
 		if o.PayFirst {
 			charge["after"] = []string{}
 		}
@@ -107,10 +117,16 @@ func (s *Shop) operations(id string, o Order) (operations []any) {
 			if o.Refuser == p.Service {
 				change = -2 * openingBalance
 			}
-			operation := map[string]any{"service": p.Service, "payload": c.payload(id, o.Customer, change), "locks": []any{map[string]any{"key": customerKey(o.Customer)}}}
+			operation := map[string]any{
+				"service": p.Service,
+				"payload": c.payload(id, o.Customer, change),
+				"locks":   []any{map[string]any{"key": customerKey(o.Customer)}},
+			}
 			if s.Declared && p.Kind == PostgreSQL {
 				op := []string{"order", "reserve_order"}[o.Price%2]
-				operation = map[string]any{"service": p.Service, "payload": map[string]any{"op": op, "id": id, "customer": o.Customer, "change": change}}
+				operation = map[string]any{
+					"service": p.Service, "payload": map[string]any{"op": op, "id": id, "customer": o.Customer, "change": change},
+				}
 			}
 			if o.PayFirst {
 				operation["after"] = []string{"charge"}
@@ -137,7 +153,12 @@ func (p *Part) Publish(destination string, events ...Event) map[string]any {
 		message["value"] = e
 		messages = append(messages, message)
 	}
-	return map[string]any{"service": p.Service, "action": "publish", "order": customerKey(events[0].Customer), "payload": map[string]any{"messages": messages}}
+	return map[string]any{
+		"service": p.Service,
+		"action":  "publish",
+		"order":   customerKey(events[0].Customer),
+		"payload": map[string]any{"messages": messages},
+	}
 }
 
 func customerKey(customer int) string { return fmt.Sprint("customer/", customer) }

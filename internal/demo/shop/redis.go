@@ -20,7 +20,9 @@ func configureRedis(_ context.Context, o localserver.Options) (*localserver.Serv
 func connectRedis(address string) (client, error) { return redisDatabase{address}, nil }
 
 func (d redisDatabase) open() *redis.Client {
-	return redis.NewClient(&redis.Options{Addr: d.address, Protocol: 2, DisableIdentity: true, MaxRetries: -1, ReadTimeout: -1, ContextTimeoutEnabled: true})
+	return redis.NewClient(&redis.Options{
+		Addr: d.address, Protocol: 2, DisableIdentity: true, MaxRetries: -1, ReadTimeout: -1, ContextTimeoutEnabled: true,
+	})
 }
 
 func (redisDatabase) dsn(address string) string { return "redis://" + address + "/0" }

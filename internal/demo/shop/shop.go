@@ -47,7 +47,8 @@ type Shop struct {
 
 // Open starts the servers, the coordinator and one agent for each server.
 func Open(ctx context.Context, cfg Config) (*Shop, error) {
-	cluster, err := serveproc.NewPlainCluster(cfg.Binary, cfg.Dir, cfg.Nodes, append([]string{"--shards", strconv.Itoa(cfg.Shards)}, cfg.NodeFlags...)...)
+	cluster, err := serveproc.NewPlainCluster(cfg.Binary, cfg.Dir, cfg.Nodes,
+		append([]string{"--shards", strconv.Itoa(cfg.Shards)}, cfg.NodeFlags...)...)
 	if err != nil {
 		return nil, err
 	}
@@ -124,7 +125,9 @@ func (s *Shop) AddAgent(ctx context.Context, p *Part) error {
 		return err
 	}
 	a := &Agent{Address: address, Process: localserver.Process{
-		Command: []string{s.Binary, "agent", p.Name, "--service", p.Service, "--listen", address, "--coordinator", strings.Join(s.Cluster.URLs(), ",")},
+		Command: []string{
+			s.Binary, "agent", p.Name, "--service", p.Service, "--listen", address, "--coordinator", strings.Join(s.Cluster.URLs(), ","),
+		},
 		Env:     []string{"ASSENT_AGENT_DSN=" + p.DSN()},
 		LogFile: filepath.Join(s.Dir, fmt.Sprintf("agent-%s-%d.log", p.Name, len(p.Agents)+1)),
 	}}

@@ -126,7 +126,9 @@ func (d *sqlDatabase) read(ctx context.Context, customers int) (*Book, error) {
 	prepared := []any{new(any), new(any), new(any), new(any)}[:d.preparedNames+1]
 	prepared[d.preparedNames] = &id
 	return book, errors.Join(
-		d.each(ctx, "SELECT customer, balance FROM shop.account", []any{&customer, &balance}, func() { book.Accounts[customer].Balance = balance }),
+		d.each(ctx, "SELECT customer, balance FROM shop.account", []any{&customer, &balance}, func() {
+			book.Accounts[customer].Balance = balance
+		}),
 		d.each(ctx, "SELECT customer, id FROM shop.entry ORDER BY customer, number", []any{&customer, &id}, func() {
 			book.Accounts[customer].Orders = append(book.Accounts[customer].Orders, id)
 		}),

@@ -153,7 +153,8 @@ func (c *Cluster) doBackup(ctx context.Context, d *driver.Driver, q backupReques
 		c.snapshots.put(q.ID, q.Shard, data)
 		return backupResponse{Size: data.Size()}, nil
 	case !ok:
-		return backupResponse{}, reason.New(reason.NotFound, "restart the backup", "the captured state of shard %d is gone: its leader changed, or the backup took too long", q.Shard)
+		return backupResponse{}, reason.New(reason.NotFound, "restart the backup",
+			"the captured state of shard %d is gone: its leader changed, or the backup took too long", q.Shard)
 	case !q.Read:
 		return backupResponse{Size: data.Size()}, nil
 	case q.Offset < 0 || q.Offset > data.Size():

@@ -318,7 +318,8 @@ func (c *Cluster) transfer(ctx context.Context, r *running, shard uint32, to str
 		if errors.As(err, &rejection) && rejection.Code != reason.Internal {
 			return rejection
 		}
-		return reason.New(reason.NotReady, "see assent cluster status: the node must be up and a voter of the shard", "leadership of shard %d was not transferred: %v", shard, err)
+		return reason.New(reason.NotReady, "see assent cluster status: the node must be up and a voter of the shard",
+			"leadership of shard %d was not transferred: %v", shard, err)
 	}
 	c.auditTransfer(ctx, shard, term, to)
 	timeout := time.NewTimer(transferWait)

@@ -69,7 +69,8 @@ func (c *Cluster) Form(ctx context.Context, founders map[string]string, want Fou
 			h, err := results[i].helloResponse, results[i].err
 			switch {
 			case errors.Is(err, peer.ErrSelf):
-				return Founding{}, fmt.Errorf("the node at %s is %q, not %q: give every node its own address in --cluster", founders[name], c.self.Name, name)
+				return Founding{}, fmt.Errorf("the node at %s is %q, not %q: give every node its own address in --cluster",
+					founders[name], c.self.Name, name)
 			case err != nil:
 				silent = append(silent, fmt.Sprintf("%s at %s: %v", name, founders[name], err))
 				continue
@@ -77,7 +78,8 @@ func (c *Cluster) Form(ctx context.Context, founders map[string]string, want Fou
 				return Founding{}, fmt.Errorf("the node at %s is %q, not %q: give every node the same --cluster", founders[name], h.Name, name)
 			case h.Founding.Cluster == "":
 			case !slices.Contains(h.Founding.Founders, c.self.Member):
-				return Founding{}, fmt.Errorf("%w: %s is in cluster %s; start a new node, or one that lost its data directory, with --join %s (remove the lost one first: assent cluster remove %s)",
+				return Founding{}, fmt.Errorf("%w: %s is in cluster %s; start a new node, "+
+					"or one that lost its data directory, with --join %s (remove the lost one first: assent cluster remove %s)",
 					ErrNotCountedIn, name, h.Founding.Cluster, founders[name], c.self.Name)
 			default:
 				return h.Founding, nil
@@ -247,7 +249,8 @@ func (c *Cluster) register(ctx context.Context, d *driver.Driver, m *txn.Member)
 	defer c.table.Unlock()
 	for _, o := range c.members(c.running.Load()) {
 		if o.Name == m.Name && o.ID != m.ID && o.Leaving {
-			e := reason.New(reason.MemberInUse, "wait until it is removed: assent cluster status", "the cluster has a node %q with a different data directory (%s), which is being removed", o.Name, o.ID)
+			e := reason.New(reason.MemberInUse, "wait until it is removed: assent cluster status",
+				"the cluster has a node %q with a different data directory (%s), which is being removed", o.Name, o.ID)
 			e.RetryAfterMs = 200
 			return e
 		}
@@ -257,7 +260,8 @@ func (c *Cluster) register(ctx context.Context, d *driver.Driver, m *txn.Member)
 		}
 	}
 	if m.Level < d.Level() {
-		return reason.New(reason.InvalidField, "run a version that is not older than the cluster's", "the cluster writes records of level %d; the node supports up to %d", d.Level(), m.Level)
+		return reason.New(reason.InvalidField, "run a version that is not older than the cluster's",
+			"the cluster writes records of level %d; the node supports up to %d", d.Level(), m.Level)
 	}
 	return d.PutMember(ctx, m, 0)
 }

@@ -201,7 +201,8 @@ func New(cfg Config) *Cluster {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	c := &Cluster{
-		cfg: cfg, self: cfg.Self, log: cfg.Logger, peers: map[string]*peerState{}, forwards: map[*forward]struct{}{}, lastLeaders: map[uint32]string{},
+		cfg: cfg, self: cfg.Self, log: cfg.Logger, peers: map[string]*peerState{},
+		forwards: map[*forward]struct{}{}, lastLeaders: map[uint32]string{},
 		outboxes: map[string]chan *shard.Message{}, changed: make(chan struct{}), gone: map[string]bool{},
 		addresses: addressBook{advertised: map[string]memberAddresses{}, found: map[string]string{}},
 	}

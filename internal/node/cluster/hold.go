@@ -27,7 +27,8 @@ func (c *Cluster) ReleaseCluster(ctx context.Context) (wire.Cluster, error) {
 			return wire.Cluster{}, errs[failed]
 		}
 		// Any other reason would imply to the client that nothing has changed.
-		err := reason.New(reason.OutcomeUnknown, "retry the same request", "some shards are released, but shard %d may still be held: %v", failed, errs[failed])
+		err := reason.New(reason.OutcomeUnknown, "retry the same request",
+			"some shards are released, but shard %d may still be held: %v", failed, errs[failed])
 		err.RetryAfterMs = 1000
 		return wire.Cluster{}, err
 	}

@@ -84,7 +84,8 @@ const removedText = "this node was removed from the cluster: stop it; to rejoin,
 // confirm it with a request.
 func (c *Cluster) isLeftOut() (out, known bool) {
 	members := c.reportedMembers(0)
-	return len(members) > 0 && !slices.ContainsFunc(members, func(m replog.Replica) bool { return m.Member == c.self.Member }), len(members) > 0
+	return len(members) > 0 &&
+		!slices.ContainsFunc(members, func(m replog.Replica) bool { return m.Member == c.self.Member }), len(members) > 0
 }
 
 // hasReplicas reports whether this node is still a member of any shard other than shard 0. If no other
@@ -186,7 +187,8 @@ func (c *Cluster) doSetMemberFlags(ctx context.Context, d *driver.Driver, q memb
 func (c *Cluster) putMember(ctx context.Context, d *driver.Driver, m txn.Member, deed txn.Deed) (bool, error) {
 	r := c.running.Load()
 	if !slices.ContainsFunc(r.log.Group(0).Members(), func(o replog.Replica) bool { return o.Member == m.ID }) {
-		return false, reason.New(reason.UnknownMember, "start it with an empty data directory and --join", "member %s is not part of the cluster", m.ID)
+		return false, reason.New(reason.UnknownMember, "start it with an empty data directory and --join",
+			"member %s is not part of the cluster", m.ID)
 	}
 	return true, d.PutMember(ctx, &m, deed)
 }

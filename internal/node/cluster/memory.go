@@ -54,7 +54,8 @@ func (c *Cluster) memoryNeeds(r *running) ([]shardStatus, map[string]*shard.Node
 	own := status{Member: c.self.Member, MemoryBudget: c.memoryBudget(r), NoHistory: r.driver.History() == nil}
 	for i := range r.driver.Shards() {
 		g := r.log.Group(i)
-		own.Shards = append(own.Shards, shardStatus{Shard: i, Applied: g.Stats().AppliedIndex, Members: g.Members(), Memory: r.driver.MemoryUse(i)})
+		own.Shards = append(own.Shards,
+			shardStatus{Shard: i, Applied: g.Stats().AppliedIndex, Members: g.Members(), Memory: r.driver.MemoryUse(i)})
 	}
 	var peers []status
 	c.mu.Lock()

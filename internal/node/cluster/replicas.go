@@ -75,7 +75,8 @@ func (c *Cluster) SetReplicas(ctx context.Context, replicas int) (wire.Cluster, 
 		return wire.Cluster{}, notStarted()
 	}
 	if replicas < 1 || replicas > txn.MaxVoters || replicas%2 == 0 {
-		return wire.Cluster{}, reason.New(reason.InvalidField, "3 voters tolerate one failure, 5 tolerate two", "%d voters: must be an odd number up to %d", replicas, txn.MaxVoters)
+		return wire.Cluster{}, reason.New(reason.InvalidField, "3 voters tolerate one failure, 5 tolerate two",
+			"%d voters: must be an odd number up to %d", replicas, txn.MaxVoters)
 	}
 	if level := r.driver.Level(); level < txn.LevelReplicas { // an older leader would not support the request
 		e := reason.New(reason.UpgradePending, "upgrade every node of the cluster, then try again",

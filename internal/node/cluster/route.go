@@ -130,7 +130,8 @@ func (k *leaderCall[Q, A]) afterLostAttempt(err error) error {
 	if reason.Final(rejection.Code) || rejection.Code == reason.NotOwner {
 		return err
 	}
-	unknown := reason.New(reason.OutcomeUnknown, "retry the same request: it is executed only once", "%s; an earlier attempt of the request got no response", rejection.Message)
+	unknown := reason.New(reason.OutcomeUnknown, "retry the same request: it is executed only once",
+		"%s; an earlier attempt of the request got no response", rejection.Message)
 	unknown.RetryAfterMs = 200
 	return unknown
 }
@@ -147,7 +148,8 @@ func retryable(err error) (retry, maybeExecuted bool) {
 	case !errors.As(err, &rejection):
 		return false, false
 	}
-	return rejection.Code == reason.OutcomeUnknown || rejection.Code == reason.NotReady || rejection.Code == reason.NotLeader, rejection.Code == reason.OutcomeUnknown
+	return rejection.Code == reason.OutcomeUnknown || rejection.Code == reason.NotReady ||
+		rejection.Code == reason.NotLeader, rejection.Code == reason.OutcomeUnknown
 }
 
 // finalError returns the error for a request that is no longer retried.
@@ -184,7 +186,8 @@ func (c *Cluster) lastLeader(shard uint32) string {
 
 // noLeader returns the error for a shard without a reachable leader. It names the leader if one is known.
 func (c *Cluster) noLeader(shard uint32, leader string) *reason.Error {
-	e := reason.New(reason.NotReady, "retry, or try another node: this one may be cut off from the quorum", "shard %d has no leader that this node can reach", shard)
+	e := reason.New(reason.NotReady, "retry, or try another node: this one may be cut off from the quorum",
+		"shard %d has no leader that this node can reach", shard)
 	e.RetryAfterMs = 1000
 	if leader == "" {
 		leader = c.lastLeader(shard)

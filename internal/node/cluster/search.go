@@ -150,7 +150,8 @@ func (c *Cluster) probeAddress(r *running, address string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.hintError == nil && errors.Is(err, peer.ErrRefused) {
-		c.log.Warn("the node at --join is not in this cluster: this node stays in the cluster that its data directory belongs to", "address", address, "error", err,
+		c.log.Warn("the node at --join is not in this cluster: this node stays in the cluster that its data directory belongs to",
+			"address", address, "error", err,
 			"hint", "specify a node of that cluster; to join another cluster, start with an empty data directory")
 	}
 	c.hintError = err

@@ -28,7 +28,14 @@ func (h *peerState) silent(long time.Duration) bool {
 }
 
 func (c *Cluster) ownStatus(r *running) status {
-	s := status{Member: c.self.Member, Level: txn.Level, Closing: c.closing.Load(), Low: r.driver.LowSpace(), Replicas: c.configuredReplicas(r), Protection: c.self.Protection}
+	s := status{
+		Member:     c.self.Member,
+		Level:      txn.Level,
+		Closing:    c.closing.Load(),
+		Low:        r.driver.LowSpace(),
+		Replicas:   c.configuredReplicas(r),
+		Protection: c.self.Protection,
+	}
 	s.Reaches, s.Led = c.relayInfo()
 	s.Places, s.Notes = c.advertisedAddresses(r), c.gossip.read()
 	s.MemoryBudget, s.NoHistory = c.memoryBudget(r), r.driver.History() == nil
@@ -42,7 +49,15 @@ func (c *Cluster) ownStatus(r *running) status {
 			continue
 		}
 		stats := g.Stats()
-		own := shardStatus{Shard: i, Leading: h.Leading, Term: h.Term, Applied: stats.AppliedIndex, Last: stats.LastIndex, Members: members, Held: h.Held}
+		own := shardStatus{
+			Shard:   i,
+			Leading: h.Leading,
+			Term:    h.Term,
+			Applied: stats.AppliedIndex,
+			Last:    stats.LastIndex,
+			Members: members,
+			Held:    h.Held,
+		}
 		own.Unfit = impaired || r.driver.BlocksKeys(i)
 		own.Memory = r.driver.MemoryUse(i)
 		s.Shards = append(s.Shards, own)
@@ -198,7 +213,9 @@ func (c *Cluster) recordStatusLocked(s status) {
 		h = &peerState{}
 		c.peers[s.Member] = h
 	}
-	changed := !slices.EqualFunc(h.status.Shards, s.Shards, func(a, b shardStatus) bool { return a.Shard == b.Shard && a.Leading == b.Leading && a.Term == b.Term })
+	changed := !slices.EqualFunc(h.status.Shards, s.Shards, func(a, b shardStatus) bool {
+		return a.Shard == b.Shard && a.Leading == b.Leading && a.Term == b.Term
+	})
 	h.status, h.at = s, time.Now()
 	if changed {
 		c.changedLocked()

@@ -9,9 +9,10 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-var failingInstancesCall = driverCall("failing-instances", func(d *driver.Driver, _ context.Context, _ struct{}) (wire.FailingInstances, error) {
-	return d.FailingInstances()
-})
+var failingInstancesCall = driverCall("failing-instances",
+	func(d *driver.Driver, _ context.Context, _ struct{}) (wire.FailingInstances, error) {
+		return d.FailingInstances()
+	})
 
 // ServiceSummaries implements findings.Summarizer.
 func (c *Cluster) ServiceSummaries(ctx context.Context) ([]wire.Service, error) {

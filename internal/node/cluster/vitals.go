@@ -92,7 +92,14 @@ func (c *Cluster) vitalsFromStatus(r *running, member string) wire.Vitals {
 		last = peerState{status: c.ownStatus(r), at: time.Now()}
 	}
 	noted := c.gossip.read()
-	v := wire.Vitals{Member: member, Name: nameOf(member), Heard: last.at, DiskLow: last.status.Low, Backup: noted.Backup, Diverged: slices.Contains(noted.Diverged, member)}
+	v := wire.Vitals{
+		Member:   member,
+		Name:     nameOf(member),
+		Heard:    last.at,
+		DiskLow:  last.status.Low,
+		Backup:   noted.Backup,
+		Diverged: slices.Contains(noted.Diverged, member),
+	}
 	v.Impairment = c.impairment(member)
 	for _, s := range last.status.Shards {
 		v.Shards = append(v.Shards, wire.ReplicaVitals{Shard: s.Shard, Leading: s.Leading && c.up(member), Applied: s.Applied})

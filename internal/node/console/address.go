@@ -40,7 +40,11 @@ func previewAddress(ctx context.Context, v *pageRequest) (view, error) {
 	if onlyNamedInstances(&s) {
 		return nothingToDo(title, "Each instance of %s registers its own address. Restart it with the new one.", s.Name)
 	}
-	f := &form{Lead: "Use this for a service that has moved with its data. An instance that starts empty cannot finish the branches that the old one prepared.", Button: "Change address"}
+	f := &form{
+		Lead: "Use this for a service that has moved with its data. " +
+			"An instance that starts empty cannot finish the branches that the old one prepared.",
+		Button: "Change address",
+	}
 	var urls []string
 	for _, u := range urlsOf(&s.ServiceSpec) {
 		urls = append(urls, *u)
@@ -66,7 +70,8 @@ func changeAddress(ctx context.Context, v *pageRequest) (flash, error) {
 		return flash{}, err
 	}
 	if onlyNamedInstances(&s) { // the registration would add a nameless instance, which never expires
-		return flash{}, reason.New(reason.InvalidField, "restart the instances with their new addresses", "each instance of %s registers its own address", s.Name)
+		return flash{}, reason.New(reason.InvalidField, "restart the instances with their new addresses",
+			"each instance of %s registers its own address", s.Name)
 	}
 	var t flash
 	for _, u := range urlsOf(&s.ServiceSpec) {

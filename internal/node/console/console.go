@@ -54,7 +54,8 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (v *pageRequest) serve(name string) error {
 	posted := v.r.Method == http.MethodPost
 	if v.origins.Check(v.r) != nil {
-		return reason.New(reason.CrossOrigin, "use the console's own form; a proxy must forward the Host header", "a page from another origin sent this request")
+		return reason.New(reason.CrossOrigin, "use the console's own form; a proxy must forward the Host header",
+			"a page from another origin sent this request")
 	}
 	switch {
 	case name == "login":

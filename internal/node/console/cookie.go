@@ -41,7 +41,13 @@ func (v *pageRequest) setCookie(name, value string) {
 	rest := url.QueryEscape(value)
 	for _, suffix := range cookieParts {
 		n := min(len(rest), maxCookieBytes)
-		c := &http.Cookie{Name: v.cookieName(name + suffix), Value: rest[:n], HttpOnly: true, SameSite: http.SameSiteStrictMode, Secure: v.usesTLS()}
+		c := &http.Cookie{
+			Name:     v.cookieName(name + suffix),
+			Value:    rest[:n],
+			HttpOnly: true,
+			SameSite: http.SameSiteStrictMode,
+			Secure:   v.usesTLS(),
+		}
 		rest = rest[n:]
 		if n == 0 {
 			if _, err := v.r.Cookie(c.Name); err != nil {

@@ -23,7 +23,9 @@ type coverage struct {
 }
 
 func coverageOf(c wire.Coverage) *coverage {
-	gaps := slices.SortedFunc(slices.Values(c.Gaps), func(a, b wire.Gap) int { return cmp.Or(b.Until.Compare(a.Until), cmp.Compare(a.Shard, b.Shard)) })
+	gaps := slices.SortedFunc(slices.Values(c.Gaps), func(a, b wire.Gap) int {
+		return cmp.Or(b.Until.Compare(a.Until), cmp.Compare(a.Shard, b.Shard))
+	})
 	shown := min(len(gaps), shownGaps)
 	return &coverage{Off: c.Off, CompleteSince: c.CompleteSince, Gaps: gaps[:shown], OtherGaps: len(gaps) - shown}
 }

@@ -65,7 +65,10 @@ func previewUndrain(ctx context.Context, v *pageRequest) (view, error) {
 	if err == nil && !n.Draining && n.State != "leaving" {
 		return nothingToDo("Undrain "+n.Name, "It is not drained.")
 	}
-	f := &form{Lead: "The node takes its share of the work again. If it is being removed, the removal is canceled.", Button: "Undrain " + n.Name}
+	f := &form{
+		Lead:   "The node takes its share of the work again. If it is being removed, the removal is canceled.",
+		Button: "Undrain " + n.Name,
+	}
 	f.Effects = []effect{countedEffect(n.replicas, "shard", "shards", "may be led by it again.")}
 	return view{Title: f.Button, Data: f}, err
 }

@@ -88,7 +88,8 @@ func (v *pageRequest) remedyView(f *findings.Finding, w findings.Way) remedyView
 	switch {
 	case !v.May(p.method, services...):
 		return remedyView{Way: w, Denied: true}
-	case w.Action == findings.Settle && (f.Kind == findings.UndoStuck || f.Kind == findings.NotDelivered): // the service's other branches are healthy
+		// the service's other branches are healthy
+	case w.Action == findings.Settle && (f.Kind == findings.UndoStuck || f.Kind == findings.NotDelivered):
 		return remedyView{Way: w, Label: "Choose a branch…", To: listURL(f.Affected[0].Filter)}
 	case w.Action == findings.Settle && f.Kind == findings.MessageFailing:
 		return remedyView{Way: w, Label: "Choose a message…", To: listURL(f.Affected[0].Filter)}

@@ -28,7 +28,8 @@ func passingChecks(s *findings.Snapshot) (checks []check) {
 		return failing(&v.Health) || v.Health.FailingMessages+v.Health.FailingChecks > 0
 	}), "Services without failures", findings.ServiceSilent)
 	all(len(c.Members), slices.ContainsFunc(c.Members, func(m wire.Member) bool { return m.State == "down" }), "Nodes up", findings.NodeDown)
-	all(len(c.Shards), slices.ContainsFunc(c.Shards, func(r wire.ShardReplicas) bool { return r.Leader == "" }), "Shards with a leader", findings.NoLeader)
+	all(len(c.Shards), slices.ContainsFunc(c.Shards, func(r wire.ShardReplicas) bool { return r.Leader == "" }),
+		"Shards with a leader", findings.NoLeader)
 
 	var latency time.Duration
 	var backup time.Time

@@ -54,7 +54,8 @@ func (v *pageRequest) storeToken(pasted string) error {
 		return reason.New(reason.InvalidField, "", "the token %v", err)
 	}
 	if len(url.QueryEscape(token)) > maxTokenBytes {
-		return reason.New(reason.InvalidField, "use a JWT with fewer claims, or a token from assent token new", "the console accepts tokens of at most %d bytes", maxTokenBytes)
+		return reason.New(reason.InvalidField, "use a JWT with fewer claims, or a token from assent token new",
+			"the console accepts tokens of at most %d bytes", maxTokenBytes)
 	}
 	_, _, leave, err := v.gate.Enter(withToken(v.r, token), pages[0].method)
 	if err != nil {

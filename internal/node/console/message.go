@@ -42,7 +42,11 @@ func previewDrop(ctx context.Context, v *pageRequest) (view, error) {
 	if pendingKindOf(t, b) != pendingAction {
 		return nothingToDo("Drop a message", "This branch is not a message awaiting delivery.")
 	}
-	f := &form{Lead: "Assent stops retrying it. An earlier attempt that got no response may still have taken effect.", Button: "Drop message", Final: true}
+	f := &form{
+		Lead:   "Assent stops retrying it. An earlier attempt that got no response may still have taken effect.",
+		Button: "Drop message",
+		Final:  true,
+	}
 	if b.State == "waiting" && b.RetryAt.After(v.Now) {
 		f.Lead, f.Button = "It is due in "+formatDuration(b.RetryAt.Sub(v.Now))+".", "Cancel message"
 	} else if b.State != "acting" {
@@ -57,7 +61,8 @@ func previewDrop(ctx context.Context, v *pageRequest) (view, error) {
 	} else if err != nil {
 		return view{}, err
 	}
-	f.add(countedEffect(1, "message is", "", "removed from the outbox. Its transaction stays committed.").listing([]string{b.Service + "/" + b.Action}, asCode).withWarning())
+	f.add(countedEffect(1, "message is", "",
+		"removed from the outbox. Its transaction stays committed.").listing([]string{b.Service + "/" + b.Action}, asCode).withWarning())
 	f.addPayload(t.ID, b)
 	return view{Title: f.Button + " to " + b.Service, Data: f}, nil
 }

@@ -7,7 +7,10 @@ import (
 )
 
 var repairQuestion = question{Name: "repair", Text: "How should the reservation end?", Answers: []answer{
-	{"retry", "Retry it with the current file", "Correct the agent's operations file first. Its confirm or cancel runs instead of the stored one."},
+	{
+		"retry", "Retry it with the current file",
+		"Correct the agent's operations file first. Its confirm or cancel runs instead of the stored one.",
+	},
 	{"discard", "Discard it", "No statement runs. Correct the data by hand only if the next page says so, and then resolve the transaction."},
 }}
 

@@ -40,7 +40,9 @@ func previewResolve(ctx context.Context, v *pageRequest) (view, error) {
 		has := func(state string) bool {
 			return slices.ContainsFunc(t.Branches, func(b wire.Branch) bool { return b.State == state })
 		}
-		unchecked := slices.ContainsFunc(t.Branches, func(b wire.Branch) bool { return b.Settlement != nil && b.Resolution == "" && b.When != "after_commit" })
+		unchecked := slices.ContainsFunc(t.Branches, func(b wire.Branch) bool {
+			return b.Settlement != nil && b.Resolution == "" && b.When != "after_commit"
+		})
 		switch {
 		case t.Restored && !withRestored && !unchecked && !has("hazard"): // these are verified differently, so they have their own form
 			continue
@@ -68,7 +70,8 @@ func previewResolve(ctx context.Context, v *pageRequest) (view, error) {
 		}
 	}
 	if len(all) == 0 && len(unfinished) > 0 {
-		return nothingToDo("Nothing to resolve yet", "%s not ended yet. If the cluster is held, release it first.", count(len(unfinished), "restored transaction has", "restored transactions have"))
+		return nothingToDo("Nothing to resolve yet", "%s not ended yet. If the cluster is held, release it first.",
+			count(len(unfinished), "restored transaction has", "restored transactions have"))
 	}
 	if len(all) == 0 {
 		return nothingToDo("Nothing to resolve", "There are no open hazards here.")
@@ -81,14 +84,20 @@ func previewResolve(ctx context.Context, v *pageRequest) (view, error) {
 	if list.NextPageToken != "" {
 		f.Lead += truncatedNotice
 	}
-	f.add(countedEffect(len(all), "transaction leaves", "transactions leave", "the list of hazards. The payloads kept for the repair are no longer shown.").listing(all, idLink))
+	f.add(countedEffect(len(all), "transaction leaves", "transactions leave",
+		"the list of hazards. The payloads kept for the repair are no longer shown.").listing(all, idLink))
 	if len(all) > 1 {
 		f.Effects[0].Link = link("transactions", "state", v.listToResolve(), "service", v.Query.Get("service"))
 	}
-	f.add(countedEffect(len(differing), "has", "have", "not ended as decided at some service. That data stays wrong unless you repair it.").withWarning())
-	f.add(countedEffect(len(doubtful), "action", "actions", "may have taken effect without an undo. Look up each Idempotency-Key at the provider first.").listing(doubtful, asCode).withWarning())
-	f.add(countedEffect(len(restored), "was", "were", "undecided in the backup, and may have ended differently in the old cluster. End any orphans and compare the services first.").withWarning())
-	f.add(countedEffect(len(unfinished), "restored transaction has", "restored transactions have", "not ended, and will stay listed.").listing(unfinished, idLink))
+	f.add(countedEffect(len(differing), "has", "have",
+		"not ended as decided at some service. That data stays wrong unless you repair it.").withWarning())
+	f.add(countedEffect(len(doubtful), "action", "actions",
+		"may have taken effect without an undo. Look up each Idempotency-Key at the provider first.").listing(doubtful, asCode).withWarning())
+	f.add(countedEffect(len(restored), "was", "were",
+		"undecided in the backup, and may have ended differently in the old cluster. "+
+			"End any orphans and compare the services first.").withWarning())
+	f.add(countedEffect(len(unfinished), "restored transaction has", "restored transactions have",
+		"not ended, and will stay listed.").listing(unfinished, idLink))
 	f.add(countedEffect(len(holding), "has", "have", "after-commit actions on hold.").withWarning())
 	if len(holding) > 0 {
 		f.Questions = []question{heldActionsQuestion}

@@ -17,9 +17,13 @@ func (v *pageRequest) rollBackWithin(ctx context.Context, id string, wait time.D
 	return v.api.Rollback(ctx, id)
 }
 
-var localCommitQuestion = question{Name: "local", Text: "Have you looked up the client's local transaction in its database?", Answers: []answer{
-	{"not_committed", "Yes, it has not committed", "The client has stopped, so it cannot commit later."},
-}}
+var localCommitQuestion = question{
+	Name: "local",
+	Text: "Have you looked up the client's local transaction in its database?",
+	Answers: []answer{
+		{"not_committed", "Yes, it has not committed", "The client has stopped, so it cannot commit later."},
+	},
+}
 
 // warnPendingCheck adapts the form to a transaction with a pending check, whose rollback may lose messages.
 func (f *form) warnPendingCheck(t *wire.Transaction, check *wire.Branch) {
@@ -60,7 +64,8 @@ func previewRollback(ctx context.Context, v *pageRequest) (view, error) {
 		for i := range t.Branches {
 			services = append(services, t.Branches[i].Service)
 		}
-		f.add(countedEffect(len(services), "branch is", "branches are", "rolled back. Locks are released once their service acknowledges the rollback.").listing(services, asCode))
+		f.add(countedEffect(len(services), "branch is", "branches are",
+			"rolled back. Locks are released once their service acknowledges the rollback.").listing(services, asCode))
 	}
 	if v.snapshot != nil {
 		_, waiters := heldBy(v.snapshot.Waits.Locks, map[string]bool{t.ID: true})

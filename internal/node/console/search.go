@@ -133,7 +133,8 @@ func (v *pageRequest) completeID(ctx context.Context, suffix string) (string, er
 	}
 	switch len(ids) {
 	case 0:
-		return "", reason.New(reason.NotFound, "paste the full id to search all transactions", "no open or recent transaction has an id that ends in %s", suffix)
+		return "", reason.New(reason.NotFound, "paste the full id to search all transactions",
+			"no open or recent transaction has an id that ends in %s", suffix)
 	case 1:
 		return ids[0], nil
 	}

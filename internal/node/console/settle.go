@@ -10,11 +10,16 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-var forceQuestion = question{Name: "force", Text: "The service is still responding, so it may finish this branch on its own.", Answers: []answer{
-	{"yes", "Settle it anyway", "Only if you know that it never will."},
-}}
+var forceQuestion = question{
+	Name: "force",
+	Text: "The service is still responding, so it may finish this branch on its own.",
+	Answers: []answer{
+		{"yes", "Settle it anyway", "Only if you know that it never will."},
+	},
+}
 
-const pendingCheckAdvice = "A client's local transaction may have committed, so look each one up in its database, then commit it or roll it back. " +
+const pendingCheckAdvice = "A client's local transaction may have committed, so look each one up in its database, " +
+	"then commit it or roll it back. " +
 	"One with decided_by needs the command on its page."
 
 func (f *form) addPending(d *pendingKind, branches []string) {
@@ -46,22 +51,26 @@ func previewSettle(ctx context.Context, v *pageRequest) (view, error) {
 		return view{}, err
 	case len(o.ids) == 0 && len(o.withCheck) > 0:
 		return view{Title: title, Data: &form{
-			Lead:  "Nothing can be settled here. " + count(len(o.withCheck), "transaction", "transactions") + " with a check " + plural(len(o.withCheck), "stays", "stay") + " open. " + pendingCheckAdvice,
+			Lead: "Nothing can be settled here. " + count(len(o.withCheck), "transaction", "transactions") +
+				" with a check " + plural(len(o.withCheck), "stays", "stay") + " open. " + pendingCheckAdvice,
 			First: markup(`<a href="%s">See the undecided transactions</a>`, link("transactions", "state", "active", "service", s.Name)),
 		}}, nil
 	case len(o.ids) == 0:
 		return nothingToDo(title, "Nothing is open at %s.", s.Name)
 	case s.Health.Failures == 0 && s.Health.Answered.IsZero():
-		return nothingToDo(title, "No call to %s has succeeded or failed yet, for example because a leader has just changed. Reload this page in a few seconds.", s.Name)
+		return nothingToDo(title,
+			"No call to %s has succeeded or failed yet, for example because a leader has just changed. Reload this page in a few seconds.", s.Name)
 	case !failing(&s.Health):
-		return nothingToDo(title, "%s is responding, so it will finish its transactions on its own. To settle one anyway, open that transaction.", s.Name)
+		return nothingToDo(title,
+			"%s is responding, so it will finish its transactions on its own. To settle one anyway, open that transaction.", s.Name)
 	}
 	locks, err := v.api.Locks(ctx, wire.LockQuery{Service: s.Name, PageSize: bulkSize})
 	if err != nil {
 		return view{}, err
 	}
 	f := &form{
-		Lead:   "Use this for a service that is permanently gone. Assent stops waiting for it and releases the locks. Settled transactions stay listed, so you can check the data afterwards. " + reservationSettleWarning,
+		Lead: "Use this for a service that is permanently gone. Assent stops waiting for it and releases the locks. " +
+			"Settled transactions stay listed, so you can check the data afterwards. " + reservationSettleWarning,
 		Button: "Settle " + count(len(o.ids), "transaction", "transactions"), Final: true, Hidden: map[string]string{},
 	}
 	if o.more {
@@ -97,8 +106,10 @@ func previewSettle(ctx context.Context, v *pageRequest) (view, error) {
 			f.First = markup(why+` <a href="%s">Remove the service first…</a>`, v.Form("remove", "service", s.Name))
 		}
 	}
-	f.add(countedEffect(len(undecided), "undecided transaction that needs this service is", "undecided transactions that need this service are", "rolled back.").listing(undecided, idLink))
-	f.add(countedEffect(len(o.withCheck), "transaction with a check stays", "transactions with a check stay", "open. "+pendingCheckAdvice).listing(o.withCheck, idLink).withWarning())
+	f.add(countedEffect(len(undecided), "undecided transaction that needs this service is",
+		"undecided transactions that need this service are", "rolled back.").listing(undecided, idLink))
+	f.add(countedEffect(len(o.withCheck), "transaction with a check stays",
+		"transactions with a check stay", "open. "+pendingCheckAdvice).listing(o.withCheck, idLink).withWarning())
 	return view{Title: title, Data: f}, nil
 }
 
@@ -137,7 +148,8 @@ func previewSettleBranch(ctx context.Context, v *pageRequest) (view, error) {
 		f.Lead += " " + reservationSettleWarning
 	}
 	if (branch{b}).Doubtful() {
-		f.First = markup("Look up the Idempotency-Key <code>%s</code> at the provider first: an earlier attempt may have taken effect.", t.ID+"/"+b.ID+"/do")
+		f.First = markup("Look up the Idempotency-Key <code>%s</code> at the provider first: an earlier attempt may have taken effect.",
+			t.ID+"/"+b.ID+"/do")
 	}
 	return view{Title: title, Data: f}, nil
 }
@@ -204,7 +216,8 @@ func (v *pageRequest) abortUndecided(ctx context.Context, service string, t *fla
 			if open, err := v.api.Transaction(ctx, id); err != nil {
 				return err
 			} else if pendingCheck(&open) != nil {
-				return reason.New(reason.NotDecided, "look up its client's local transaction, then decide it on its page", "it has a check, so it was not rolled back")
+				return reason.New(reason.NotDecided, "look up its client's local transaction, then decide it on its page",
+					"it has a check, so it was not rolled back")
 			}
 			aborted, err := v.rollBackWithin(ctx, id, rollbackTimeout)
 			for _, b := range aborted.Branches {
@@ -225,7 +238,8 @@ func (v *pageRequest) remainingWork(ctx context.Context, service string) string 
 	case err != nil:
 		return ""
 	case len(o.ids) == 0 && len(o.withCheck) > 0:
-		return count(len(o.withCheck), "transaction with a check is", "transactions with a check are") + " still open at " + service + ". " + pendingCheckAdvice
+		return count(len(o.withCheck), "transaction with a check is", "transactions with a check are") +
+			" still open at " + service + ". " + pendingCheckAdvice
 	case len(o.ids) == 0:
 		return "The locks are released, and nothing is open at " + service + ". Next, check the data and resolve what you settled."
 	}

@@ -20,8 +20,16 @@ const postponed = "later"
 
 var (
 	pendingCommit = &pendingKind{question{"commit", "How should the changes that it had to commit be recorded?", []answer{
-		{"committed", "Count them as committed", "If you are not sure, choose this, and check its data later. A service that comes back is sent the commit only while Assent keeps the transaction: until you resolve it, and then for the retention period. After that, its branch stays prepared until you end it there."},
-		{"rolled_back", "Count them as lost", "They stay missing at this service, while the other services keep their changes. If the service comes back, it is not notified."},
+		{
+			"committed", "Count them as committed",
+			"If you are not sure, choose this, and check its data later. " +
+				"A service that comes back is sent the commit only while Assent keeps the transaction: " +
+				"until you resolve it, and then for the retention period. After that, its branch stays prepared until you end it there.",
+		},
+		{
+			"rolled_back", "Count them as lost",
+			"They stay missing at this service, while the other services keep their changes. If the service comes back, it is not notified.",
+		},
 	}}, "committed branch ends", "committed branches end", "without the service's acknowledgment. Its data may lack these changes."}
 
 	pendingRollback = &pendingKind{question{"rollback", "What happened to the change that it had to roll back?", []answer{

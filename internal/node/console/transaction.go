@@ -29,7 +29,8 @@ func readTransaction(ctx context.Context, v *pageRequest) (view, error) {
 	case search.ShortID.MatchString(strings.ToLower(id)):
 		return view{redirect: link("search", "q", id)}, nil
 	case !search.FullID.MatchString(id):
-		return view{}, reason.New(reason.InvalidID, "paste one id, its last 8 characters, an Idempotency-Key or a link", "%.60q is not a valid transaction id", id)
+		return view{}, reason.New(reason.InvalidID, "paste one id, its last 8 characters, an Idempotency-Key or a link",
+			"%.60q is not a valid transaction id", id)
 	}
 	t, err := v.api.Transaction(ctx, id)
 	if err != nil {

@@ -87,7 +87,12 @@ type stateTab struct {
 
 // listQueryOf reads the filters of the transaction list, except for the state.
 func listQueryOf(v *pageRequest) (q wire.SearchQuery, err error) {
-	q.ListQuery = wire.ListQuery{Service: v.Query.Get("service"), Reason: v.Query.Get("reason"), PageToken: v.Query.Get("after"), PageSize: rowsPerPage}
+	q.ListQuery = wire.ListQuery{
+		Service:   v.Query.Get("service"),
+		Reason:    v.Query.Get("reason"),
+		PageToken: v.Query.Get("after"),
+		PageSize:  rowsPerPage,
+	}
 	q.Key, q.IDSuffix = v.Query.Get("key"), v.Query.Get("suffix")
 	if q.Labels, err = search.ExactLabels(v.Query["label"]); err != nil {
 		return q, err

@@ -24,7 +24,8 @@ import (
 func actionOf(op *wire.Operation, now bool, v *txn.Service, at operationRef) (*txn.Action, *reason.Error) {
 	if op.Action == "" {
 		if v.PrepareURL == "" {
-			return nil, reason.New(reason.CannotPrepare, actionsHint(v), "%s specifies no action, but service %q has only actions", at, v.Name).About(at.String() + ".action")
+			return nil, reason.New(reason.CannotPrepare, actionsHint(v),
+				"%s specifies no action, but service %q has only actions", at, v.Name).About(at.String() + ".action")
 		}
 		return nil, nil
 	}
@@ -42,13 +43,23 @@ func actionOf(op *wire.Operation, now bool, v *txn.Service, at operationRef) (*t
 	undoable := known.UndoURL != "" && !op.AfterCommit
 	switch {
 	case undoable && op.Delay != 0:
-		return invalid("delay", `add "when": "after_commit", or omit it`, "runs before the decision, and only after-commit actions can be delayed")
+		return invalid("delay", `add "when": "after_commit", or omit it`,
+			"runs before the decision, and only after-commit actions can be delayed")
 	case undoable && op.Order != "":
-		return invalid("order", `add "when": "after_commit", or omit it`, "runs before the decision, and only after-commit actions have an order key")
+		return invalid("order", `add "when": "after_commit", or omit it`,
+			"runs before the decision, and only after-commit actions have an order key")
 	case undoable:
-		return &txn.Action{Name: known.Name, Kind: txn.Undoable, InOrder: op.After == nil, Now: now, Tombstone: known.Tombstone, Attempts: op.Attempts}, nil
+		return &txn.Action{
+			Name:      known.Name,
+			Kind:      txn.Undoable,
+			InOrder:   op.After == nil,
+			Now:       now,
+			Tombstone: known.Tombstone,
+			Attempts:  op.Attempts,
+		}, nil
 	case now:
-		return invalid("when", `register it with an "undo", or let it run after the commit`, "has no undo, so an abort could not compensate for it")
+		return invalid("when", `register it with an "undo", or let it run after the commit`,
+			"has no undo, so an abort could not compensate for it")
 	case op.Attempts != 0:
 		return invalid("attempts", "omit it", "runs after the commit, and is retried until it succeeds")
 	case len(op.Locks) > 0:
@@ -87,10 +98,12 @@ func actionsHint(v *txn.Service) string {
 // explainUpgrade replaces an unknown action or service error with UPGRADE_PENDING if the request uses
 // actions and the cluster's level does not yet allow registering any.
 func (d *Driver) explainUpgrade(refused *reason.Error, acts func() bool) *reason.Error {
-	if refused == nil || refused.Code != reason.UnknownAction && refused.Code != reason.UnknownService || d.Level() >= txn.LevelActions || !acts() {
+	if refused == nil || refused.Code != reason.UnknownAction && refused.Code != reason.UnknownService ||
+		d.Level() >= txn.LevelActions || !acts() {
 		return refused
 	}
-	err := reason.New(reason.UpgradePending, "upgrade every node of the cluster, then try again", "actions are unavailable until every node supports them")
+	err := reason.New(reason.UpgradePending, "upgrade every node of the cluster, then try again",
+		"actions are unavailable until every node supports them")
 	err.RetryAfterMs = 1000
 	return err
 }
@@ -181,7 +194,8 @@ func addAction(out *wire.Branch, b *txn.Branch) {
 func serviceActions(specs []wire.Action) (list []txn.ServiceAction) {
 	for _, a := range specs {
 		list = append(list, txn.ServiceAction{
-			Name: a.Name, DoURL: a.DoURL, UndoURL: a.UndoURL, Tombstone: a.Tombstone, Refused: a.Refused, Credential: a.Credential, TimeoutMs: uint32(a.Timeout.Milliseconds()),
+			Name: a.Name, DoURL: a.DoURL, UndoURL: a.UndoURL, Tombstone: a.Tombstone, Refused: a.Refused,
+			Credential: a.Credential, TimeoutMs: uint32(a.Timeout.Milliseconds()),
 			Done: a.Done, Undone: a.Undone, Retry: a.Retry, AnyBody: a.AnyBody, ValidateURL: a.ValidateURL,
 		})
 	}
@@ -191,7 +205,8 @@ func serviceActions(specs []wire.Action) (list []txn.ServiceAction) {
 func describeActions(list []txn.ServiceAction) (specs []wire.Action) {
 	for _, a := range list {
 		specs = append(specs, wire.Action{
-			Name: a.Name, DoURL: a.DoURL, UndoURL: a.UndoURL, Tombstone: a.Tombstone, Refused: a.Refused, Credential: a.Credential, Timeout: time.Duration(a.TimeoutMs) * time.Millisecond,
+			Name: a.Name, DoURL: a.DoURL, UndoURL: a.UndoURL, Tombstone: a.Tombstone, Refused: a.Refused,
+			Credential: a.Credential, Timeout: time.Duration(a.TimeoutMs) * time.Millisecond,
 			Done: a.Done, Undone: a.Undone, Retry: a.Retry, AnyBody: a.AnyBody, ValidateURL: a.ValidateURL,
 		})
 	}

@@ -38,7 +38,8 @@ func checkOrder(branches []txn.Branch) *reason.Error {
 		entered[i] = true
 		for j := range order.Needs(int(i)) {
 			if follows(j) && !follows(i) {
-				return reason.New(reason.InvalidOrder, `remove it from "after"`, "an operation at service %q runs before the commit, but waits for action %q of service %q, which runs after the commit",
+				return reason.New(reason.InvalidOrder, `remove it from "after"`,
+					"an operation at service %q runs before the commit, but waits for action %q of service %q, which runs after the commit",
 					branches[i].Service, branches[j].Act.Name, branches[j].Service).About("operations")
 			}
 			if err := visit(j); err != nil {

@@ -38,7 +38,16 @@ func (d *Driver) AuditAt(ctx context.Context, at uint32, q wire.AuditQuery) ([]w
 	}
 	var list []wire.AuditEntry
 	for _, e := range trail {
-		v := wire.AuditEntry{At: unixMs(e.AtMs), Shard: at, Number: e.Number, Action: e.Deed.String(), Subject: e.Subject, Detail: e.Detail, By: validText(e.By), Reason: validText(e.Reason)}
+		v := wire.AuditEntry{
+			At:      unixMs(e.AtMs),
+			Shard:   at,
+			Number:  e.Number,
+			Action:  e.Deed.String(),
+			Subject: e.Subject,
+			Detail:  e.Detail,
+			By:      validText(e.By),
+			Reason:  validText(e.Reason),
+		}
 		if behind == nil || wire.AuditOrder(behind, &v) < 0 {
 			list = append(list, v)
 		}

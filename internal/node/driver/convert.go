@@ -41,7 +41,8 @@ func (d *Driver) result(rep *shard.Reply) (wire.Transaction, error) {
 func convert(v *shard.View) wire.Transaction {
 	t := &v.Txn
 	out := wire.Transaction{
-		ID: t.ID.String(), Owner: t.Owner, State: t.ReportedStatus().String(), OnePhase: t.OnePhase, Hazard: t.Hazard() && t.Resolution == "", Replayed: v.Repeated,
+		ID: t.ID.String(), Owner: t.Owner, State: t.ReportedStatus().String(), OnePhase: t.OnePhase,
+		Hazard: t.Hazard() && t.Resolution == "", Replayed: v.Repeated,
 		Began: unixMs(t.BeganMs), Granted: unixMs(t.GrantedMs), Decided: unixMs(t.DecidedMs), Ended: unixMs(t.EndedMs),
 		Timeout: time.Duration(t.TimeoutMs) * time.Millisecond, Branches: make([]wire.Branch, len(t.Branches)),
 		Interactive: t.Interactive, IdleTimeout: time.Duration(t.IdleMs) * time.Millisecond, Age: unixMs(t.AgeMs), StepResults: v.StepResults,
@@ -51,7 +52,13 @@ func convert(v *shard.View) wire.Transaction {
 		out.Ready, out.AwaitsLocalCommit = unixMs(t.Local.ReadyMs), t.AwaitsLocalCommit()
 	}
 	if t.Abort != nil {
-		out.Abort = &wire.Abort{Reason: t.Abort.Reason, Message: t.Abort.Message, Service: t.Abort.Service, Retry: advisesRetry(t), Code: t.Abort.Code}
+		out.Abort = &wire.Abort{
+			Reason:  t.Abort.Reason,
+			Message: t.Abort.Message,
+			Service: t.Abort.Service,
+			Retry:   advisesRetry(t),
+			Code:    t.Abort.Code,
+		}
 	}
 	if v.WaitKey != "" {
 		out.WaitsFor = &wire.LockWait{Key: v.WaitKey, Mode: v.WaitMode}
@@ -100,7 +107,8 @@ var lockModes = map[lock.Mode]wire.LockMode{lock.S: wire.Shared, lock.U: wire.Up
 func keysOf(t *txn.Txn) (keys []wire.ServiceLock) {
 	for path, mode := range t.Keys.All() {
 		service, key, _ := strings.Cut(path, "/")
-		keys = append(keys, wire.ServiceLock{Service: service, DeclaredLock: wire.DeclaredLock{Key: cmp.Or(key, wire.WholeService), Mode: lockModes[mode]}})
+		keys = append(keys,
+			wire.ServiceLock{Service: service, DeclaredLock: wire.DeclaredLock{Key: cmp.Or(key, wire.WholeService), Mode: lockModes[mode]}})
 	}
 	return keys
 }
@@ -111,7 +119,8 @@ func branchState(t *txn.Txn, b *txn.Branch, more *shard.BranchView, held bool) (
 	switch more.Vote {
 	case shard.VoteYes, shard.VoteNo, shard.VoteReadOnly:
 		vote = more.Vote.String()
-	case shard.Indefinite, shard.Acknowledged, shard.SaysUnknown, shard.SaysCommitted, shard.SaysRolledBack, shard.Executed, shard.Refused, shard.Conflict, shard.Lost:
+	case shard.Indefinite, shard.Acknowledged, shard.SaysUnknown, shard.SaysCommitted, shard.SaysRolledBack,
+		shard.Executed, shard.Refused, shard.Conflict, shard.Lost:
 	}
 	if b.Act != nil {
 		return actionState(t, b, more, held), ""
@@ -210,8 +219,10 @@ func (d *Driver) service(spec *wire.ServiceSpec) (*txn.Service, error) {
 	spec.Actions = slices.Clone(spec.Actions) // the caller may share them
 	spec.RepairURLs()
 	v := &txn.Service{
-		Name: spec.Name, PrepareURL: spec.PrepareURL, CommitURL: spec.CommitURL, RollbackURL: spec.RollbackURL, StatusURL: spec.StatusURL, ExecuteURL: spec.ExecuteURL,
-		Resources: spec.Resources, RequireKeys: spec.RequireKeys, Partitions: max(spec.LockPartitions, 1), Identity: spec.Identity, Broker: spec.Broker, Isolated: spec.Isolation == "participant",
+		Name: spec.Name, PrepareURL: spec.PrepareURL, CommitURL: spec.CommitURL,
+		RollbackURL: spec.RollbackURL, StatusURL: spec.StatusURL, ExecuteURL: spec.ExecuteURL,
+		Resources: spec.Resources, RequireKeys: spec.RequireKeys, Partitions: max(spec.LockPartitions, 1),
+		Identity: spec.Identity, Broker: spec.Broker, Isolated: spec.Isolation == "participant",
 		MaxInFlight:      uint32(spec.MaxInFlight),
 		PrepareTimeoutMs: uint32(spec.PrepareTimeout.Milliseconds()),
 		FinishTimeoutMs:  uint32(spec.FinishTimeout.Milliseconds()),
@@ -266,8 +277,10 @@ func describeService(v *shard.ServiceView) wire.Service {
 func describeSettings(s *txn.Service) wire.Service {
 	out := wire.Service{
 		ServiceSpec: wire.ServiceSpec{
-			Name: s.Name, PrepareURL: s.PrepareURL, CommitURL: s.CommitURL, RollbackURL: s.RollbackURL, StatusURL: s.StatusURL, ExecuteURL: s.ExecuteURL,
-			Resources: s.Resources, Isolation: "coordinator", RequireKeys: s.RequireKeys, LockPartitions: max(s.Partitions, 1), MaxInFlight: int(s.MaxInFlight), Identity: s.Identity, Broker: s.Broker,
+			Name: s.Name, PrepareURL: s.PrepareURL, CommitURL: s.CommitURL,
+			RollbackURL: s.RollbackURL, StatusURL: s.StatusURL, ExecuteURL: s.ExecuteURL,
+			Resources: s.Resources, Isolation: "coordinator", RequireKeys: s.RequireKeys, LockPartitions: max(s.Partitions, 1),
+			MaxInFlight: int(s.MaxInFlight), Identity: s.Identity, Broker: s.Broker,
 			PrepareTimeout: time.Duration(s.PrepareTimeoutMs) * time.Millisecond, FinishTimeout: time.Duration(s.FinishTimeoutMs) * time.Millisecond,
 			Actions: describeActions(s.Actions), InDoubtURL: s.InDoubtURL, VoteURL: s.VoteURL, BatchURL: s.BatchURL, Exclusive: s.Exclusive,
 			Zone: s.Zone, OwnWatermark: s.OwnWatermark,

@@ -39,7 +39,8 @@ func decodeDeclarations(stored []byte) (d wire.Declarations) {
 func (d *Driver) checkDeclarations(spec *wire.ServiceSpec) error {
 	for _, a := range spec.Actions {
 		if len(a.Declaration.Locks) > 0 && a.UndoURL == "" {
-			return reason.InField(reason.New(reason.InvalidService, `add "undo", or omit the field`, "the action runs after the commit, when the transaction no longer holds locks"), "actions."+a.Name+".locks")
+			return reason.InField(reason.New(reason.InvalidService, `add "undo", or omit the field`,
+				"the action runs after the commit, when the transaction no longer holds locks"), "actions."+a.Name+".locks")
 		}
 	}
 	declared := spec.Declarations()
@@ -87,7 +88,9 @@ type derivation struct {
 }
 
 // derive appends the locks that follow from the service's declarations.
-func (d *Driver) derive(dst []lock.Need, e *registered, op *wire.Operation, act *txn.Action, at operationRef) ([]lock.Need, derivation, *reason.Error) {
+func (d *Driver) derive(
+	dst []lock.Need, e *registered, op *wire.Operation, act *txn.Action, at operationRef,
+) ([]lock.Need, derivation, *reason.Error) {
 	v := e.service
 	if v.Version == 0 {
 		return dst, derivation{}, nil
@@ -109,7 +112,11 @@ func (d *Driver) derive(dst []lock.Need, e *registered, op *wire.Operation, act 
 	for _, l := range derived.Locks {
 		dst = append(dst, d.need(v.Name, l))
 	}
-	return dst, derivation{declared: derived.Declared, covers: derived.Declared && len(derived.Locks) > 0, commutes: wire.Commutes(derived.Locks)}, nil
+	return dst, derivation{
+		declared: derived.Declared,
+		covers:   derived.Declared && len(derived.Locks) > 0,
+		commutes: wire.Commutes(derived.Locks),
+	}, nil
 }
 
 // firstKey returns the first key that an operation names or that its declaration derives, or "".
@@ -207,7 +214,9 @@ func (d *declarations) choose(list []*txn.Service, c *shard.Call) []*txn.Service
 
 // forAllPayloads returns whether an instance's declarations pass a test for every payload of a call. The test runs
 // once for each distinct declaration.
-func (d *declarations) forAllPayloads(c *shard.Call, test func(s *declare.Set, action string, payload []byte) bool) func(*txn.Service) bool {
+func (d *declarations) forAllPayloads(
+	c *shard.Call, test func(s *declare.Set, action string, payload []byte) bool,
+) func(*txn.Service) bool {
 	passes := make([]bool, len(d.stored))
 	for i, set := range d.rules.Current {
 		passes[i] = !slices.ContainsFunc(c.Operations, func(payload []byte) bool { return !test(set, c.Action, payload) })

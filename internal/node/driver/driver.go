@@ -148,7 +148,16 @@ type Driver struct {
 // New starts the shards' loops. The shards remain followers until Start connects them to a log.
 func New(cfg Config, caller rm.Caller, metrics *Metrics) *Driver {
 	cfg.fill()
-	d := &Driver{cfg: cfg, caller: caller, log: cfg.Logger, started: time.Now(), listing: make(chan struct{}, 1), metrics: metrics, dates: make(dates, cfg.Shards), stop: make(chan struct{})}
+	d := &Driver{
+		cfg:     cfg,
+		caller:  caller,
+		log:     cfg.Logger,
+		started: time.Now(),
+		listing: make(chan struct{}, 1),
+		metrics: metrics,
+		dates:   make(dates, cfg.Shards),
+		stop:    make(chan struct{}),
+	}
 	d.Lists = Lists{d}
 	d.leadershipChanged = make(chan struct{}, 1)
 	d.sweeping = &sweeping{d: d, back: make(chan string, maxReturning)}
@@ -242,7 +251,8 @@ func (d *Driver) setLowSpace(low bool) {
 	}
 	d.lowSpace.Store(low)
 	if low {
-		d.log.Error("the disk is nearly full: new transactions are rejected until space is freed", "hint", "free up space, or lower --min-free-space if the disk is small")
+		d.log.Error("the disk is nearly full: new transactions are rejected until space is freed", "hint",
+			"free up space, or lower --min-free-space if the disk is small")
 	} else {
 		d.log.Info("the disk has enough free space again")
 	}

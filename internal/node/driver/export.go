@@ -60,11 +60,13 @@ func (l Lists) cursorAt(text string, shards uint32) (*cursor, error) {
 	const again = "export again without a cursor"
 	switch c := parseCursor(text); {
 	case c == nil:
-		return nil, reason.New(reason.InvalidCursor, "pass the cursor of the previous page unchanged, or "+again, "%.40q is not a cursor of the history", text)
+		return nil, reason.New(reason.InvalidCursor, "pass the cursor of the previous page unchanged, or "+again,
+			"%.40q is not a cursor of the history", text)
 	case c.cluster != start.cluster || c.incarnation == start.incarnation && len(c.next) != len(start.next):
 		return nil, reason.New(reason.InvalidCursor, "send it to the cluster that issued it, or "+again, "the cursor is from another cluster")
 	case c.incarnation != start.incarnation:
-		return nil, reason.New(reason.StaleCursor, again, "the cursor is from incarnation %d, but a restore has made this incarnation %d, with a new history", c.incarnation, incarnation)
+		return nil, reason.New(reason.StaleCursor, again,
+			"the cursor is from incarnation %d, but a restore has made this incarnation %d, with a new history", c.incarnation, incarnation)
 	default:
 		return c, nil
 	}
@@ -83,12 +85,14 @@ func (l Lists) ExportHistory(ctx context.Context, q wire.ExportQuery) (wire.Expo
 	page, size, bytes := wire.ExportPage{Records: []wire.Transaction{}}, pageSize(q.PageSize), history.MaxPageBytes
 	for at := range shards {
 		left := int(shards - at)
-		part, err := l.Parts.ExportAt(ctx, at, wire.ExportRange{Next: c.next[at], Count: (size - len(page.Records) + left - 1) / left, Bytes: bytes / left})
+		part, err := l.Parts.ExportAt(ctx, at,
+			wire.ExportRange{Next: c.next[at], Count: (size - len(page.Records) + left - 1) / left, Bytes: bytes / left})
 		if err != nil {
 			return wire.ExportPage{}, err
 		}
 		c.next[at], bytes = part.Next, bytes-part.Bytes
-		page.Records, page.Skipped, page.More = append(page.Records, part.Records...), append(page.Skipped, part.Skipped...), page.More || part.More
+		page.Records, page.Skipped, page.More = append(page.Records, part.Records...), append(page.Skipped,
+			part.Skipped...), page.More || part.More
 		page.History.Add(part.History)
 	}
 	page.Cursor = c.String()
@@ -101,7 +105,8 @@ func (d *Driver) ExportAt(ctx context.Context, at uint32, q wire.ExportRange) (w
 		return wire.ExportPart{}, err
 	}
 	if d.cfg.History == nil {
-		return wire.ExportPart{}, reason.New(reason.HistoryUnavailable, "start every node with --history", "node %s leads shard %d and keeps no history", d.cfg.Name, at)
+		return wire.ExportPart{}, reason.New(reason.HistoryUnavailable, "start every node with --history",
+			"node %s leads shard %d and keeps no history", d.cfg.Name, at)
 	}
 	part, err := d.cfg.History.Export(ctx, at, q.Next, q.Count, q.Bytes)
 	part.History = d.runners[at].coverage(part.History)

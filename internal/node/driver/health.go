@@ -25,7 +25,8 @@ func (d *Driver) addHealth(u *wire.Use, sh *shard.Shard, at uint32, service stri
 		InFlight: sent, Waiting: h.Asked - sent + h.Paused, RetryAt: unixMs(h.RetryMs), Cause: rm.Cause(h.LastError),
 		InDoubt: h.InDoubt, InDoubtSince: unixMs(h.InDoubtMs), Stuck: h.Stuck,
 		FailingMessages: h.FailingMessages, MessagesFailingSince: unixMs(h.MessagesFailingMs), MessageError: h.MessageError,
-		QueuedMessages: h.QueuedMessages, OutboxPercent: h.OutboxPercent, FailingChecks: h.FailingChecks, ChecksFailingSince: unixMs(h.ChecksFailingMs),
+		QueuedMessages: h.QueuedMessages, OutboxPercent: h.OutboxPercent,
+		FailingChecks: h.FailingChecks, ChecksFailingSince: unixMs(h.ChecksFailingMs),
 	}
 	u.Health.Outbox, _ = sh.State().MailAt(service)
 	u.Health.Cleanup = d.runners[at].heldCleanup(service)

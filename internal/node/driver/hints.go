@@ -62,5 +62,6 @@ func (d *Driver) undeclared(service string, at operationRef) {
 	default:
 		attrs = append(attrs, slog.Uint64("step", uint64(at.step.Number)))
 	}
-	d.log.Info("an operation without keys locks its whole service; declare the keys that it uses under \"locks\" to let others run concurrently", attrs...)
+	d.log.Info("an operation without keys locks its whole service; "+
+		"declare the keys that it uses under \"locks\" to let others run concurrently", attrs...)
 }

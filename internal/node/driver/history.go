@@ -103,7 +103,9 @@ func (d *Driver) archiveStatus() *wire.Archive {
 type archivedReply func(context.Context, *history.Record) (wire.Transaction, *reason.Error)
 
 // orArchived returns a shard's response, unless that is ID_EXPIRED and the archive has the transaction.
-func (d *Driver) orArchived(ctx context.Context, id txnid.ID, t wire.Transaction, err *reason.Error, reply archivedReply) (wire.Transaction, *reason.Error) {
+func (d *Driver) orArchived(
+	ctx context.Context, id txnid.ID, t wire.Transaction, err *reason.Error, reply archivedReply,
+) (wire.Transaction, *reason.Error) {
 	if err == nil || err.Code != reason.IDExpired {
 		return t, err
 	}
@@ -164,7 +166,8 @@ func archivedRollback(ctx context.Context, r *history.Record) (wire.Transaction,
 func archivedCommit(ctx context.Context, r *history.Record) (wire.Transaction, *reason.Error) {
 	t, err := archivedReplay(ctx, r, true)
 	if err == nil && !t.Interactive && !r.NeverBegun && t.LocalCheck() == nil {
-		return wire.Transaction{}, reason.New(reason.NotInteractive, "a one-shot transaction commits by itself", "transaction %s is not interactive", r.ID)
+		return wire.Transaction{}, reason.New(reason.NotInteractive, "a one-shot transaction commits by itself",
+			"transaction %s is not interactive", r.ID)
 	}
 	return t, err
 }

@@ -79,7 +79,8 @@ func (q *keyedRequest) check() *reason.Error {
 		return asReason(err)
 	}
 	if want := q.id.ForKey(q.key); want != q.id {
-		return reason.New(reason.InvalidField, "omit the id, or set the three digits after its version digit 7 to the start of the key's SHA-256, as in "+want.String(),
+		return reason.New(reason.InvalidField,
+			"omit the id, or set the three digits after its version digit 7 to the start of the key's SHA-256, as in "+want.String(),
 			"the id does not name the shard of the idempotency key").About("id")
 	}
 	return nil
@@ -90,7 +91,8 @@ func (q *keyedRequest) checkRetry(t *wire.Transaction) *reason.Error {
 	if begun := t.Interactive || len(t.Branches) > 0; !begun || t.IdempotencyKey == q.key {
 		return nil
 	}
-	return reason.New(reason.IDConflict, "retry the request unchanged; new work needs a new id", "transaction %s did not begin with this idempotency key", t.ID)
+	return reason.New(reason.IDConflict, "retry the request unchanged; new work needs a new id",
+		"transaction %s did not begin with this idempotency key", t.ID)
 }
 
 // lookUpKey searches the archive. Unless the key is known to be absent there, the claim cannot begin a transaction.
@@ -146,7 +148,8 @@ func (d *Driver) awaitHolder(ctx context.Context, q *keyedRequest) (holder *shar
 	switch rep := r.do(ctx, token, &shard.AwaitHolder{Token: token, ID: id, Wait: q.wait, Differs: !same}, &shard.Cancel{ID: id}); {
 	case rep.Err == nil && rep.View.Txn.HoldsKey():
 		return rep.View, same, nil
-	case rep.Err == nil, rep.Err.Code == reason.IDExpired, rep.Err.Code == reason.OutcomeUnknown: // released, forgotten, or the leader has changed
+		// released, forgotten, or the leader has changed
+	case rep.Err == nil, rep.Err.Code == reason.IDExpired, rep.Err.Code == reason.OutcomeUnknown:
 		return nil, false, nil
 	default:
 		return nil, false, rep.Err
@@ -160,7 +163,8 @@ func fromHolder(t wire.Transaction, permanent, same bool) (wire.Transaction, *re
 	var err *reason.Error
 	switch {
 	case t.Abort != nil && permanent:
-		err = reason.New(reason.IdempotencyKeyHazard, "find out what took effect with assent txn get "+t.ID+"; work that is still missing needs a new key",
+		err = reason.New(reason.IdempotencyKeyHazard,
+			"find out what took effect with assent txn get "+t.ID+"; work that is still missing needs a new key",
 			"transaction %s has this idempotency key, and aborted with a hazard", t.ID)
 	case t.Abort == nil && !same:
 		err = reason.New(reason.IdempotencyKeyConflict, "repeat the first request unchanged; use a new key only if this is new work",

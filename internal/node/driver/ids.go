@@ -30,7 +30,9 @@ const maxRedated = 3
 
 // SubmitWithNewID calls submit with a new id. Its home is that of the idempotency key, or else the shard of the first
 // lock key.
-func (d *Driver) SubmitWithNewID(ctx context.Context, s wire.Submission, submit func(context.Context, wire.Submission) (wire.Transaction, error)) (wire.Transaction, error) {
+func (d *Driver) SubmitWithNewID(
+	ctx context.Context, s wire.Submission, submit func(context.Context, wire.Submission) (wire.Transaction, error),
+) (wire.Transaction, error) {
 	home := NewID()
 	switch {
 	case s.IdempotencyKey != "":
@@ -46,7 +48,9 @@ func (d *Driver) SubmitWithNewID(ctx context.Context, s wire.Submission, submit 
 
 // BeginWithNewID calls begin with a new id. Its home is that of the idempotency key, or else that of the attempt that
 // it retries, whose record holds the age.
-func (d *Driver) BeginWithNewID(ctx context.Context, b wire.Beginning, begin func(context.Context, wire.Beginning) (wire.Transaction, error)) (wire.Transaction, error) {
+func (d *Driver) BeginWithNewID(
+	ctx context.Context, b wire.Beginning, begin func(context.Context, wire.Beginning) (wire.Transaction, error),
+) (wire.Transaction, error) {
 	home := NewID()
 	switch {
 	case b.IdempotencyKey != "":

@@ -19,7 +19,8 @@ import (
 // NOT_FOUND if the instance must register again.
 func (d *Driver) RenewInstance(ctx context.Context, at wire.InstanceRef) (time.Duration, error) {
 	token := shard.Token(d.tokens.Add(1))
-	rep := d.runners[0].do(ctx, token, &shard.RenewInstance{Token: token, Service: at.Service, Instance: at.Instance}, &shard.Cancel{Name: at.Service})
+	rep := d.runners[0].do(ctx, token, &shard.RenewInstance{Token: token, Service: at.Service, Instance: at.Instance},
+		&shard.Cancel{Name: at.Service})
 	return time.Duration(rep.RenewAfterUs) * time.Microsecond, asError(rep.Err)
 }
 
@@ -27,7 +28,8 @@ func (d *Driver) RenewInstance(ctx context.Context, at wire.InstanceRef) (time.D
 func (d *Driver) RemoveInstance(ctx context.Context, at wire.InstanceRef) (wire.Service, error) {
 	at.Instance = storedInstanceName(at.Instance)
 	token := shard.Token(d.tokens.Add(1))
-	rep := d.runners[0].do(ctx, token, &shard.RemoveInstance{Token: token, Service: at.Service, Instance: at.Instance}, &shard.Cancel{Name: at.Service})
+	rep := d.runners[0].do(ctx, token, &shard.RemoveInstance{Token: token, Service: at.Service, Instance: at.Instance},
+		&shard.Cancel{Name: at.Service})
 	return d.serviceResult(&rep)
 }
 
@@ -40,7 +42,12 @@ func describeInstances(out *wire.Service, v *txn.Service) {
 	}
 	names := slices.Sorted(maps.Keys(declared.Operations))
 	for _, instance := range v.Instances {
-		shown := wire.Instance{Name: cmp.Or(instance.Instance, wire.Nameless), Address: instance.CommitURL, Updated: unixMs(instance.UpdatedMs), Operations: names}
+		shown := wire.Instance{
+			Name:       cmp.Or(instance.Instance, wire.Nameless),
+			Address:    instance.CommitURL,
+			Updated:    unixMs(instance.UpdatedMs),
+			Operations: names,
+		}
 		shown.Zone = instance.Zone
 		if shown.Address == "" && len(instance.Actions) > 0 {
 			shown.Address = instance.Actions[0].DoURL
@@ -57,7 +64,8 @@ func describeInstances(out *wire.Service, v *txn.Service) {
 func (d *Driver) instanceEndpoints(v *txn.Service) (list []rm.Instance) {
 	for _, instance := range v.Instances {
 		own := *instance
-		own.Generation, own.Capabilities, own.MaxInFlight, own.PrepareTimeoutMs, own.FinishTimeoutMs = v.Generation, v.Capabilities, v.MaxInFlight, v.PrepareTimeoutMs, v.FinishTimeoutMs
+		own.Generation, own.Capabilities, own.MaxInFlight, own.PrepareTimeoutMs, own.FinishTimeoutMs = v.Generation,
+			v.Capabilities, v.MaxInFlight, v.PrepareTimeoutMs, v.FinishTimeoutMs
 		name := cmp.Or(instance.Instance, wire.Nameless)
 		list = append(list, rm.Instance{Name: name, Zone: zone.Key(instance.Zone), Endpoint: d.endpoint(&own)})
 	}

@@ -24,7 +24,11 @@ func (d *Driver) Begin(ctx context.Context, b wire.Beginning) (wire.Transaction,
 	if b.ID == "" {
 		return d.BeginWithNewID(ctx, b, d.Begin)
 	}
-	c := txn.Open{TimeoutMs: millis(b.Timeout, d.cfg.InteractiveTimeout), IdleMs: millis(b.IdleTimeout, d.cfg.IdleTimeout), TraceParent: b.TraceParent}
+	c := txn.Open{
+		TimeoutMs:   millis(b.Timeout, d.cfg.InteractiveTimeout),
+		IdleMs:      millis(b.IdleTimeout, d.cfg.IdleTimeout),
+		TraceParent: b.TraceParent,
+	}
 	var err error
 	if c.ID, err = parseID(b.ID); err != nil {
 		return wire.Transaction{}, err
@@ -34,13 +38,16 @@ func (d *Driver) Begin(ctx context.Context, b wire.Beginning) (wire.Transaction,
 			return wire.Transaction{}, err
 		}
 		if c.RetryOf == c.ID {
-			return wire.Transaction{}, reason.New(reason.InvalidField, "generate a new id for the retry, and set retry_of to the aborted transaction", "retry_of refers to the transaction itself")
+			return wire.Transaction{}, reason.New(reason.InvalidField,
+				"generate a new id for the retry, and set retry_of to the aborted transaction", "retry_of refers to the transaction itself")
 		}
 		if b.IdempotencyKey != "" && c.RetryOf.ForKey(b.IdempotencyKey) != c.RetryOf {
-			return wire.Transaction{}, reason.New(reason.InvalidField, "use the same key for every attempt, or omit retry_of", "retry_of names a transaction without this idempotency key")
+			return wire.Transaction{}, reason.New(reason.InvalidField, "use the same key for every attempt, or omit retry_of",
+				"retry_of names a transaction without this idempotency key")
 		}
 		if c.RetryOf.Shard(d.cfg.Shards) != c.ID.Shard(d.cfg.Shards) {
-			return wire.Transaction{}, reason.New(reason.InvalidField, "omit the id, or copy the three digits after the version digit 7 from the id in retry_of",
+			return wire.Transaction{}, reason.New(reason.InvalidField,
+				"omit the id, or copy the three digits after the version digit 7 from the id in retry_of",
 				"retry_of belongs to a different shard than the id, so the id's shard does not know its age")
 		}
 	}
@@ -63,11 +70,22 @@ func (d *Driver) Begin(ctx context.Context, b wire.Beginning) (wire.Transaction,
 
 func (d *Driver) open(ctx context.Context, c *txn.Open, claim shard.KeyClaim) (wire.Transaction, *reason.Error) {
 	token := shard.Token(d.tokens.Add(1))
-	ev := &shard.Submit{Token: token, ID: c.ID, Digest: c.Digest, Begin: txn.AppendOpen(nil, c), Work: shard.Interactive, Wait: shard.WaitNone, RetryOf: c.RetryOf, Labels: c.Labels, Claim: claim}
+	ev := &shard.Submit{
+		Token:   token,
+		ID:      c.ID,
+		Digest:  c.Digest,
+		Begin:   txn.AppendOpen(nil, c),
+		Work:    shard.Interactive,
+		Wait:    shard.WaitNone,
+		RetryOf: c.RetryOf,
+		Labels:  c.Labels,
+		Claim:   claim,
+	}
 	ev.Demand.TimeoutMs = min(c.TimeoutMs, c.IdleMs)
 	rep := d.home(c.ID).do(ctx, token, ev, &shard.Cancel{ID: c.ID})
 	if rep.Err == nil && rep.View != nil && !sameCheck(&rep.View.Txn, c.Check) {
-		rep.Err = reason.New(reason.IDConflict, "retry the request unchanged; new work needs a new id", "transaction %s was begun with a different \"check\"", c.ID)
+		rep.Err = reason.New(reason.IDConflict, "retry the request unchanged; new work needs a new id",
+			"transaction %s was begun with a different \"check\"", c.ID)
 	}
 	t, err := d.computed(&rep)
 	return d.orArchived(ctx, c.ID, t, err, archivedBegin(c.Check))
@@ -117,7 +135,9 @@ func (d *Driver) enlist(ctx context.Context, id txnid.ID, s wire.Step) (wire.Tra
 }
 
 func (d *Driver) enlistNumbered(ctx context.Context, id txnid.ID, s *wire.Step, digests stepDigests) (wire.Transaction, *reason.Error) {
-	return d.withRegistry(ctx, s.Services, func(reg *registry) (wire.Transaction, *reason.Error) { return d.enlistOnce(ctx, reg, id, s, digests) })
+	return d.withRegistry(ctx, s.Services, func(reg *registry) (wire.Transaction, *reason.Error) {
+		return d.enlistOnce(ctx, reg, id, s, digests)
+	})
 }
 
 // A keyed step is numbered by the hash of its key, in a range that clients cannot use. The first half
@@ -147,7 +167,8 @@ func (d *Driver) enlistKeyed(ctx context.Context, id txnid.ID, s *wire.Step, dig
 			break
 		}
 	}
-	return wire.Transaction{}, reason.New(reason.StepConflict, "retry a step with the same body; use a new key only for new work, or the work is done twice",
+	return wire.Transaction{}, reason.New(reason.StepConflict,
+		"retry a step with the same body; use a new key only for new work, or the work is done twice",
 		"step %q of transaction %s was already accepted with different operations or locks", s.Key, id)
 }
 
@@ -168,7 +189,9 @@ func (d *Driver) stepOfOtherKey(ctx context.Context, id txnid.ID, number uint32,
 	return other, refused
 }
 
-func (d *Driver) enlistOnce(ctx context.Context, reg *registry, id txnid.ID, s *wire.Step, digests stepDigests) (wire.Transaction, *reason.Error) {
+func (d *Driver) enlistOnce(
+	ctx context.Context, reg *registry, id txnid.ID, s *wire.Step, digests stepDigests,
+) (wire.Transaction, *reason.Error) {
 	c, locksOf, err := d.step(reg, id, s)
 	if err == nil {
 		err = d.checkStepOrder(ctx, c, s.Key != "")
@@ -185,7 +208,17 @@ func (d *Driver) enlistOnce(ctx context.Context, reg *registry, id txnid.ID, s *
 	}
 	c.Digest = digests[0]
 	token := shard.Token(d.tokens.Add(1))
-	ev := &shard.Enlist{Token: token, ID: id, Step: s.Number, Digest: digests[0], Also: digests[1], Enlist: txn.AppendEnlist(nil, c), Locks: c.Locks, LocksOf: locksOf, Keyed: s.Key != ""}
+	ev := &shard.Enlist{
+		Token:   token,
+		ID:      id,
+		Step:    s.Number,
+		Digest:  digests[0],
+		Also:    digests[1],
+		Enlist:  txn.AppendEnlist(nil, c),
+		Locks:   c.Locks,
+		LocksOf: locksOf,
+		Keyed:   s.Key != "",
+	}
 	ev.Demand = stepDemand(c)
 	ev.Joins = ev.Keyed && s.HasOwn()
 	ev.Aborts = ev.Joins && len(s.Operations) == 1 && len(s.Locks) == 0 && strings.HasSuffix(s.Key, "/abort")
@@ -243,7 +276,8 @@ func (d *Driver) step(reg *registry, id txnid.ID, s *wire.Step) (c *txn.Enlist, 
 		}
 		executes := op.Now && act == nil
 		if executes && v.ExecuteURL == "" {
-			return nil, nil, reason.New(reason.CannotExecute, `register the service with the URL http.execute, or omit "when": the operation then runs with prepare`,
+			return nil, nil, reason.New(reason.CannotExecute,
+				`register the service with the URL http.execute, or omit "when": the operation then runs with prepare`,
 				"service %q cannot execute operations before prepare", v.Name)
 		}
 		at, found := enlisted[v.Name]
@@ -262,7 +296,8 @@ func (d *Driver) step(reg *registry, id txnid.ID, s *wire.Step) (c *txn.Enlist, 
 			return nil, nil, reason.New(reason.CannotExecute, `omit "when": the operation then runs with prepare`,
 				`%s at service %q has a lock in the mode "commute", so it has no result and cannot run before prepare`, operationRef{id, s, i}, v.Name)
 		}
-		c.Ops = append(c.Ops, txn.EnlistOp{Branch: uint32(at), Now: executes, Payload: op.Payload, Act: act, After: op.After, Commutes: derived.commutes})
+		c.Ops = append(c.Ops,
+			txn.EnlistOp{Branch: uint32(at), Now: executes, Payload: op.Payload, Act: act, After: op.After, Commutes: derived.commutes})
 		if len(op.Locks) == 0 && (derived.declared || locked[v.Name]) {
 			continue // its declaration, or the step's own locks, name the keys that it uses
 		}
@@ -277,13 +312,15 @@ func (d *Driver) step(reg *registry, id txnid.ID, s *wire.Step) (c *txn.Enlist, 
 			return nil, nil, err
 		}
 		if v.Isolated {
-			return nil, nil, reason.New(reason.InvalidField, "omit its keys: the service provides its own isolation", "service %q has isolation participant and takes no locks", v.Name)
+			return nil, nil, reason.New(reason.InvalidField, "omit its keys: the service provides its own isolation",
+				"service %q has isolation participant and takes no locks", v.Name)
 		}
 		if _, found := enlisted[v.Name]; !found && !listed[v.Name] {
 			listed[v.Name] = true
 			locksOf = append(locksOf, shard.Registration{Service: v.Name, Generation: v.Generation})
 		}
-		if needs, err = d.needs(needs, &wire.Operation{Service: l.Service, Locks: []wire.DeclaredLock{l.DeclaredLock}}, v, operationRef{id, s, i}); err != nil {
+		if needs, err = d.needs(needs, &wire.Operation{Service: l.Service, Locks: []wire.DeclaredLock{l.DeclaredLock}},
+			v, operationRef{id, s, i}); err != nil {
 			return nil, nil, err
 		}
 	}

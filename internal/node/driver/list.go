@@ -101,7 +101,8 @@ func (l Lists) Transactions(ctx context.Context, q wire.ListQuery) (wire.Transac
 		last := &wire.Transaction{ID: q.PageToken}
 		for i := range part {
 			if last.ID != "" && order(last, &part[i]) >= 0 {
-				return nil, reason.New(reason.UnknownField, "omit newest_first until every node is upgraded", "the leader of shard %d runs a version that does not support newest_first", at)
+				return nil, reason.New(reason.UnknownField, "omit newest_first until every node is upgraded",
+					"the leader of shard %d runs a version that does not support newest_first", at)
 			}
 			last = &part[i]
 		}
@@ -312,7 +313,9 @@ func (d *Driver) TransactionsAt(ctx context.Context, at uint32, q wire.ListQuery
 }
 
 // transactionsAt is TransactionsAt for the ids that follow after. A search also passes its further filters.
-func (d *Driver) transactionsAt(ctx context.Context, at uint32, q wire.ListQuery, after txnid.ID, search *history.Filter) ([]wire.Transaction, error) {
+func (d *Driver) transactionsAt(
+	ctx context.Context, at uint32, q wire.ListQuery, after txnid.ID, search *history.Filter,
+) ([]wire.Transaction, error) {
 	states, ok := statesOf(q.State)
 	if !ok {
 		return nil, reason.InField(reason.NotOneOf(q.State, wire.ListStates...), "state")
@@ -331,7 +334,8 @@ func (d *Driver) transactionsAt(ctx context.Context, at uint32, q wire.ListQuery
 		if q.State == "aborting" || q.State == "aborted" {
 			return t.ReportedStatus().String() == q.State
 		}
-		return slices.Contains(states, t.Status) || t.Marked() && slices.Contains(states, inHazard) || t.Posted() && slices.Contains(states, inOutbox)
+		return slices.Contains(states, t.Status) || t.Marked() && slices.Contains(states, inHazard) ||
+			t.Posted() && slices.Contains(states, inOutbox)
 	}
 	now := time.Now()
 	states, ruledOut := sieve(&q, states, now)
@@ -494,7 +498,9 @@ func (d *Driver) LocksAt(ctx context.Context, at uint32, q wire.LockQuery) ([]wi
 
 // lockKeys returns the lowest matching keys at or after from, at most limit of them. It scans the whole
 // lock table, but only keysPerTurn keys in each turn of the shard's loop.
-func (d *Driver) lockKeys(ctx context.Context, at uint32, from string, limit int, match func(key string, waiters int) bool) ([]string, error) {
+func (d *Driver) lockKeys(
+	ctx context.Context, at uint32, from string, limit int, match func(key string, waiters int) bool,
+) ([]string, error) {
 	var keys []string
 	var table *txn.State
 	next, stop := iter.Pull(func(pause func(struct{}) bool) {
@@ -551,7 +557,8 @@ func (d *Driver) DeadlocksAt(ctx context.Context, at uint32) ([]wire.Deadlock, e
 		list[i] = wire.Deadlock{At: unixMs(broken.AtMs), Shard: at, Victim: broken.Victim.String(), Restarted: broken.Restarted}
 		for _, w := range broken.Cycle {
 			service, key, _ := strings.Cut(w.Key, "/")
-			list[i].Cycle = append(list[i].Cycle, wire.CycleWait{Transaction: w.Owner.String(), Service: service, Key: key, Mode: w.Mode.String(), WaitsFor: w.For.String()})
+			list[i].Cycle = append(list[i].Cycle,
+				wire.CycleWait{Transaction: w.Owner.String(), Service: service, Key: key, Mode: w.Mode.String(), WaitsFor: w.For.String()})
 		}
 	}
 	return list, err

@@ -40,7 +40,8 @@ func (d *Driver) addDecider(reg *registry, s *wire.Submission, b *txn.Begin, nee
 	}
 	at := slices.IndexFunc(v.Actions, func(a txn.ServiceAction) bool { return localcommit.IsCheck(a.Name) })
 	if at < 0 || !localcommit.ValidIdentity(v.Identity) {
-		return nil, reason.New(reason.CannotDecide, "name a current `assent agent postgres` or `assent agent mysql` of the application's database, and check its log",
+		return nil, reason.New(reason.CannotDecide,
+			"name a current `assent agent postgres` or `assent agent mysql` of the application's database, and check its log",
 			"service %q cannot check a local commit", v.Name).About("decided_by.service")
 	}
 	for i := range s.Operations {

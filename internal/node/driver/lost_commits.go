@@ -116,7 +116,8 @@ func (d *Driver) VerifyService(ctx context.Context, name string) (wire.LostCommi
 	case d.Shard(0).Held:
 		err = reason.New(reason.ClusterHeld, "release it first: assent cluster release", "the restored cluster calls no service while it is held")
 	case !slices.ContainsFunc(service.EachInstance(), func(instance *txn.Service) bool { return instance.StatusURL != "" }):
-		err = reason.New(reason.InvalidService, "register it with http.status", "service %q cannot be verified, because it has no status URL", name)
+		err = reason.New(reason.InvalidService, "register it with http.status",
+			"service %q cannot be verified, because it has no status URL", name)
 	default:
 		d.verifier.Request(service)
 		return d.LostCommits(ctx, wire.LostCommitsQuery{Service: name})

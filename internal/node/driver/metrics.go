@@ -79,8 +79,10 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		retries:      byService("call_retries_total", "Calls to participants that got no definite response and will be retried.", "phase"),
 		hazards:      byService("hazards_total", "Branches whose outcome differs from the decision.", "kind"),
 		delivered:    byService("posted_actions_total", "After-commit actions that have finished.", "outcome"),
-		stuck:        byService("undos_stuck_total", "Actions of aborted transactions that could not be undone for a minute. Their undos are still retried."),
-		noKeys:       byService("undeclared_key_operations_total", "Operations without keys, each of which locks its whole service exclusively. Declare keys to let transactions run concurrently."),
+		stuck: byService("undos_stuck_total",
+			"Actions of aborted transactions that could not be undone for a minute. Their undos are still retried."),
+		noKeys: byService("undeclared_key_operations_total",
+			"Operations without keys, each of which locks its whole service exclusively. Declare keys to let transactions run concurrently."),
 		lockWait:     histogram("lock_wait_seconds", "Time from applying BEGIN until all locks are granted.", times),
 		prepare:      histogram("decision_seconds", "Time from applying BEGIN to applying the decision.", times),
 		finish:       histogram("finish_seconds", "Time from applying the decision to applying the last acknowledgement.", times),
@@ -93,24 +95,32 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m.lately.begun = time.Now()
 	m.overloads = counter("overload_refusals_total", "Requests that the API rejected because a limit was reached, by reason.", "reason")
 	m.blocked = counter("lock_waits_total", "Transactions that had to wait for a lock.").WithLabelValues()
-	m.stepWait = histogram("step_wait_seconds", "Time from the arrival of an interactive transaction's step until all its locks are granted.", times)
+	m.stepWait = histogram("step_wait_seconds",
+		"Time from the arrival of an interactive transaction's step until all its locks are granted.", times)
 	m.deadlocks = counter("deadlocks_total", "Deadlocks that were broken, each by choosing one victim.").WithLabelValues()
 	m.grants = counter("lock_grants_total", "Transactions, and steps of interactive ones, that got all their locks.").WithLabelValues()
-	m.wounds = counter("wounds_total", "Transactions wounded by an older one outside any detected deadlock. Includes aborts with reason WOUNDED; the rest were restarted transparently.").WithLabelValues()
+	m.wounds = counter("wounds_total", "Transactions wounded by an older one outside any detected deadlock. "+
+		"Includes aborts with reason WOUNDED; the rest were restarted transparently.").WithLabelValues()
 	m.needless = counter("needless_victims_total", "Wounded transactions that were certainly not in a deadlock.").WithLabelValues()
 	m.cycles = histogram("deadlock_transactions", "Transactions per deadlock cycle.", prometheus.LinearBuckets(2, 1, 8))
 	m.stale = counter("stale_entries_total", "Log entries ignored because they were computed in another term.").WithLabelValues()
 	m.leads = counter("leaderships_total", "Number of times this node became the leader of a shard.").WithLabelValues()
-	m.checks = counter("state_checks_total", "Comparisons of this replica's state with the leader's, by result. A replica that diverged halts.", "result")
-	m.forwarded = counter("forwarded_requests_total", "Requests forwarded to a leader on another node, by result: answered, refused, unreachable.", "result")
-	m.relayed = counter("relayed_calls_total", "Calls relayed through a third node because this node cannot reach the target.").WithLabelValues()
-	m.failovers = counter("failover_checks_total", "Checks of a leader whose connection broke, by result: alive, declined, election.", "result")
+	m.checks = counter("state_checks_total",
+		"Comparisons of this replica's state with the leader's, by result. A replica that diverged halts.", "result")
+	m.forwarded = counter("forwarded_requests_total",
+		"Requests forwarded to a leader on another node, by result: answered, refused, unreachable.", "result")
+	m.relayed = counter("relayed_calls_total",
+		"Calls relayed through a third node because this node cannot reach the target.").WithLabelValues()
+	m.failovers = counter("failover_checks_total",
+		"Checks of a leader whose connection broke, by result: alive, declined, election.", "result")
 	for _, result := range []string{"alive", "declined", "election"} {
 		m.failovers.WithLabelValues(result)
 	}
-	m.messages = counter("shard_messages_total", "Messages sent to other shards, by destination shard. Grows with the number of transactions that lock keys on several shards.", "to")
+	m.messages = counter("shard_messages_total",
+		"Messages sent to other shards, by destination shard. Grows with the number of transactions that lock keys on several shards.", "to")
 	calls := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "assent_call_seconds", Help: "Calls to participants, by service, phase and result.", Buckets: prometheus.ExponentialBuckets(0.0005, 2, 15),
+		Name: "assent_call_seconds", Help: "Calls to participants, by service, phase and result.",
+		Buckets: prometheus.ExponentialBuckets(0.0005, 2, 15),
 	}, []string{"service", "phase", "result"})
 	m.calls = newServiceSeries(calls, maxTimedServices)
 	reg.MustRegister(calls, &stateCollector{m: m}, serviceCollector{m})
@@ -231,7 +241,8 @@ func (m *Metrics) observe(e *shard.Notice, span *telemetry.Span) {
 		if e.Needless {
 			m.needless.Inc()
 		}
-	case shard.NoticeFollowing, shard.NoticeBegan, shard.NoticeResolved, shard.NoticeIgnored, shard.NoticeService, shard.NoticeLevel, shard.NoticeMember, shard.NoticePlaced, shard.NoticeSettled:
+	case shard.NoticeFollowing, shard.NoticeBegan, shard.NoticeResolved, shard.NoticeIgnored, shard.NoticeService,
+		shard.NoticeLevel, shard.NoticeMember, shard.NoticePlaced, shard.NoticeSettled:
 	case shard.NoticeVerified:
 		m.checks.WithLabelValues("equal").Inc()
 	case shard.NoticeDiverged:
@@ -246,30 +257,41 @@ const scrapeWithin = 2 * time.Second
 type stateCollector struct{ m *Metrics }
 
 var (
-	descOpen     = prometheus.NewDesc("assent_transactions_open", "Transactions that have not ended.", nil, nil)
-	descDone     = prometheus.NewDesc("assent_transactions_retained", "Finished transactions whose outcome is retained.", nil, nil)
-	descDoubt    = prometheus.NewDesc("assent_transactions_in_doubt", "Decided transactions that some participant has not acknowledged.", nil, nil)
-	descAge      = prometheus.NewDesc("assent_in_doubt_age_seconds", "Age of the oldest decision that is not acknowledged; 0 if there is none.", nil, nil)
-	descHazards  = prometheus.NewDesc("assent_hazards_open", "Unresolved transactions with a heuristic hazard or a branch that an operator settled.", nil, nil)
-	descSettled  = prometheus.NewDesc("assent_hazards_settled_as_decided", "Transactions in assent_hazards_open in which nothing contradicts the decision.", nil, nil)
-	descRestored = prometheus.NewDesc("assent_hazards_restored", "Transactions in assent_hazards_open that were undecided in the backup that the cluster was restored from.", nil, nil)
-	descHeld     = prometheus.NewDesc("assent_shards_held", "Shards that were restored with --hold and have not been released.", nil, nil)
-	descPosted   = prometheus.NewDesc("assent_posted_actions", "After-commit actions that are pending, or whose transaction is undecided.", nil, nil)
-	descStuck    = prometheus.NewDesc("assent_stuck_undos", "Undos that have been failing for a minute and are still being retried, on the shards that this node leads.", nil, nil)
-	descAppends  = prometheus.NewDesc("assent_log_appends_total", "Entries appended by this node's proposals.", nil, nil)
-	descBytes    = prometheus.NewDesc("assent_log_appended_bytes_total", "Bytes appended by this node's proposals.", nil, nil)
-	descFsyncs   = prometheus.NewDesc("assent_log_fsyncs_total", "Synced writes to the log database, across all shards.", nil, nil)
-	descLocks    = prometheus.NewDesc("assent_lock_owners", "Transactions that hold or wait for a lock.", nil, nil)
-	descWaiters  = prometheus.NewDesc("assent_lock_waiters", "Transactions waiting for a lock.", nil, nil)
-	descQueue    = prometheus.NewDesc("assent_lock_longest_queue", "Transactions waiting for the most contended key.", nil, nil)
-	descLeading  = prometheus.NewDesc("assent_shards_leading", "Shards that this node leads.", nil, nil)
-	descMembers  = prometheus.NewDesc("assent_members", "Cluster members, by state as seen from this node.", []string{"state"}, nil)
-	descW        = prometheus.NewDesc("assent_watermark_seconds", "Unix time of the lowest shard's watermark: ids below it without a record are expired.", nil, nil)
+	descOpen  = prometheus.NewDesc("assent_transactions_open", "Transactions that have not ended.", nil, nil)
+	descDone  = prometheus.NewDesc("assent_transactions_retained", "Finished transactions whose outcome is retained.", nil, nil)
+	descDoubt = prometheus.NewDesc("assent_transactions_in_doubt",
+		"Decided transactions that some participant has not acknowledged.", nil, nil)
+	descAge = prometheus.NewDesc("assent_in_doubt_age_seconds",
+		"Age of the oldest decision that is not acknowledged; 0 if there is none.", nil, nil)
+	descHazards = prometheus.NewDesc("assent_hazards_open",
+		"Unresolved transactions with a heuristic hazard or a branch that an operator settled.", nil, nil)
+	descSettled = prometheus.NewDesc("assent_hazards_settled_as_decided",
+		"Transactions in assent_hazards_open in which nothing contradicts the decision.", nil, nil)
+	descRestored = prometheus.NewDesc("assent_hazards_restored",
+		"Transactions in assent_hazards_open that were undecided in the backup that the cluster was restored from.", nil, nil)
+	descHeld   = prometheus.NewDesc("assent_shards_held", "Shards that were restored with --hold and have not been released.", nil, nil)
+	descPosted = prometheus.NewDesc("assent_posted_actions",
+		"After-commit actions that are pending, or whose transaction is undecided.", nil, nil)
+	descStuck = prometheus.NewDesc("assent_stuck_undos",
+		"Undos that have been failing for a minute and are still being retried, on the shards that this node leads.", nil, nil)
+	descAppends = prometheus.NewDesc("assent_log_appends_total", "Entries appended by this node's proposals.", nil, nil)
+	descBytes   = prometheus.NewDesc("assent_log_appended_bytes_total", "Bytes appended by this node's proposals.", nil, nil)
+	descFsyncs  = prometheus.NewDesc("assent_log_fsyncs_total", "Synced writes to the log database, across all shards.", nil, nil)
+	descLocks   = prometheus.NewDesc("assent_lock_owners", "Transactions that hold or wait for a lock.", nil, nil)
+	descWaiters = prometheus.NewDesc("assent_lock_waiters", "Transactions waiting for a lock.", nil, nil)
+	descQueue   = prometheus.NewDesc("assent_lock_longest_queue", "Transactions waiting for the most contended key.", nil, nil)
+	descLeading = prometheus.NewDesc("assent_shards_leading", "Shards that this node leads.", nil, nil)
+	descMembers = prometheus.NewDesc("assent_members", "Cluster members, by state as seen from this node.", []string{"state"}, nil)
+	descW       = prometheus.NewDesc("assent_watermark_seconds",
+		"Unix time of the lowest shard's watermark: ids below it without a record are expired.", nil, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (*stateCollector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descOpen, descDone, descDoubt, descAge, descHazards, descSettled, descRestored, descHeld, descPosted, descStuck, descAppends, descBytes, descFsyncs, descLocks, descWaiters, descQueue, descLeading, descMembers, descW} {
+	for _, d := range []*prometheus.Desc{
+		descOpen, descDone, descDoubt, descAge, descHazards, descSettled, descRestored, descHeld, descPosted, descStuck,
+		descAppends, descBytes, descFsyncs, descLocks, descWaiters, descQueue, descLeading, descMembers, descW,
+	} {
 		ch <- d
 	}
 }
@@ -361,10 +383,12 @@ func (d *Driver) observe(idx uint32, e *shard.Notice, span *telemetry.Span) {
 	}
 	switch e.Kind {
 	case shard.NoticeHazard:
-		d.logOf(span).Error("HEURISTIC HAZARD: a participant ended a branch contrary to the decision; check its data, then resolve the transaction",
-			"transaction", e.ID.String(), "service", e.Service, "kind", e.Text, "decided_commit", e.Committed)
+		d.logOf(span).
+			Error("HEURISTIC HAZARD: a participant ended a branch contrary to the decision; check its data, then resolve the transaction",
+				"transaction", e.ID.String(), "service", e.Service, "kind", e.Text, "decided_commit", e.Committed)
 	case shard.NoticeStuck:
-		d.logOf(span).Error("STUCK: an action of an aborted transaction cannot be undone; the undo is retried until it succeeds or an operator settles it",
+		d.logOf(span).Error(
+			"STUCK: an action of an aborted transaction cannot be undone; the undo is retried until it succeeds or an operator settles it",
 			"transaction", e.ID.String(), "service", e.Service, "error", wire.Cause(e.Text))
 	case shard.NoticeLeading:
 		d.log.Info("leading", "shard", idx, "open_transactions", e.N)
@@ -395,9 +419,11 @@ func (d *Driver) observe(idx uint32, e *shard.Notice, span *telemetry.Span) {
 		switch {
 		case e.N < 4 || e.N&(e.N-1) != 0:
 		case e.Phase == shard.PhaseDo: // in a saga or the outbox, retries may continue for weeks
-			d.logOf(span).Warn("an action is not done yet", "transaction", e.ID.String(), "service", e.Service, "failures", e.N, "error", wire.Cause(e.Text))
+			d.logOf(span).Warn("an action is not done yet",
+				"transaction", e.ID.String(), "service", e.Service, "failures", e.N, "error", wire.Cause(e.Text))
 		case e.Phase == shard.PhaseCommit || e.Phase == shard.PhaseRollback || e.Phase == shard.PhaseUndo:
-			d.logOf(span).Warn("a decided branch is not acknowledged yet", "transaction", e.ID.String(), "service", e.Service, "phase", e.Phase.String(), "failures", e.N, "error", wire.Cause(e.Text))
+			d.logOf(span).Warn("a decided branch is not acknowledged yet",
+				"transaction", e.ID.String(), "service", e.Service, "phase", e.Phase.String(), "failures", e.N, "error", wire.Cause(e.Text))
 		}
 	case shard.NoticeDeadlock:
 		d.log.Info("deadlock broken", "shard", idx, "victim", e.ID.String(), "cycle", e.Text)
@@ -405,6 +431,7 @@ func (d *Driver) observe(idx uint32, e *shard.Notice, span *telemetry.Span) {
 		d.log.Debug("transaction yielded", "shard", idx, "transaction", e.ID.String(), "because", e.Text)
 	case shard.NoticeStaleEntry:
 		d.log.Info("ignored an entry from another term", "shard", idx)
-	case shard.NoticeBegan, shard.NoticeRefused, shard.NoticeBlocked, shard.NoticeGranted, shard.NoticeDecided, shard.NoticeEnded, shard.NoticeProposed, shard.NoticeIgnored, shard.NoticeStep, shard.NoticeDelivered:
+	case shard.NoticeBegan, shard.NoticeRefused, shard.NoticeBlocked, shard.NoticeGranted, shard.NoticeDecided,
+		shard.NoticeEnded, shard.NoticeProposed, shard.NoticeIgnored, shard.NoticeStep, shard.NoticeDelivered:
 	}
 }

@@ -25,13 +25,16 @@ func checkOwn(s *wire.Step, v *txn.Service, at operationRef) *reason.Error {
 	case !op.Own:
 		return nil
 	case op.Now || op.Acts() || len(op.Payload) > 0:
-		return reason.New(reason.InvalidField, `give it only "service" and "locks"`, "%s is an own branch, whose work the client does itself", at).About(at.String())
+		return reason.New(reason.InvalidField, `give it only "service" and "locks"`,
+			"%s is an own branch, whose work the client does itself", at).About(at.String())
 	case v.VoteURL == "":
-		return reason.New(reason.CannotOwn, "name a current `assent agent postgres` or `assent agent mysql` of the application's database, and check its log; "+
-			"on MariaDB, use reservations instead (docs/guides/reservations.md)",
+		return reason.New(reason.CannotOwn,
+			"name a current `assent agent postgres` or `assent agent mysql` of the application's database, and check its log; "+
+				"on MariaDB, use reservations instead (docs/guides/reservations.md)",
 			"service %q has no URL http.vote, so it cannot finish own branches", v.Name).About(at.String() + ".when")
 	case xa && !op.XA:
-		return reason.New(reason.CannotOwn, "use a current Java SDK, or the Go SDK with OwnDatabase.MySQL; in other languages, call the agent's declared operations",
+		return reason.New(reason.CannotOwn,
+			"use a current Java SDK, or the Go SDK with OwnDatabase.MySQL; in other languages, call the agent's declared operations",
 			"service %q is a MySQL database, but the client requests an own branch on PostgreSQL", v.Name).About(at.String() + ".when")
 	case op.XA && !xa:
 		return reason.New(reason.CannotOwn, "name the service of the `assent agent mysql` on the application's database",

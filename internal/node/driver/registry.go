@@ -134,11 +134,18 @@ func actions(v *txn.Service) map[string]rm.Action {
 	byName := make(map[string]rm.Action, len(v.Actions))
 	for i := range v.Actions {
 		a := &v.Actions[i]
-		out := rm.Action{DoURL: a.DoURL, UndoURL: a.UndoURL, ValidateURL: a.ValidateURL, Credential: a.Credential, Timeout: time.Duration(a.TimeoutMs) * time.Millisecond}
+		out := rm.Action{
+			DoURL:       a.DoURL,
+			UndoURL:     a.UndoURL,
+			ValidateURL: a.ValidateURL,
+			Credential:  a.Credential,
+			Timeout:     time.Duration(a.TimeoutMs) * time.Millisecond,
+		}
 		if a.TimeoutMs == 0 {
 			out.Timeout = time.Duration(v.PrepareTimeoutMs) * time.Millisecond
 		}
-		out.Refused, out.Done, out.Undone, out.Retry, out.AnyBody = statuses(a.Refused), statuses(a.Done), statuses(a.Undone), statuses(a.Retry), a.AnyBody
+		out.Refused, out.Done, out.Undone, out.Retry, out.AnyBody = statuses(a.Refused), statuses(a.Done),
+			statuses(a.Undone), statuses(a.Retry), a.AnyBody
 		byName[a.Name] = out
 	}
 	return byName
@@ -261,7 +268,9 @@ func fromRegistry(code reason.Code) bool {
 // they differ, the request is recomputed once the copy has caught up. The copy can also be outdated by
 // the time the record is applied. The shard then rejects the record and stores nothing, which computed
 // reports as errOutdated.
-func (d *Driver) withRegistry(ctx context.Context, services func() []string, request func(*registry) (wire.Transaction, *reason.Error)) (wire.Transaction, *reason.Error) {
+func (d *Driver) withRegistry(
+	ctx context.Context, services func() []string, request func(*registry) (wire.Transaction, *reason.Error),
+) (wire.Transaction, *reason.Error) {
 	for try := 1; ; try++ {
 		used := d.registry.Load()
 		t, refused := request(used)

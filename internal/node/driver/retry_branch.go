@@ -35,7 +35,8 @@ func (d *Driver) retryBranch(ctx context.Context, id, branch string, republish b
 	attempt, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	token := shard.Token(d.tokens.Add(1))
-	rep := d.home(tid).do(attempt, token, &shard.RetryBranch{Token: token, ID: tid, Branch: uint32(number - 1), Republish: republish}, &shard.Cancel{ID: tid})
+	rep := d.home(tid).do(attempt, token, &shard.RetryBranch{Token: token, ID: tid, Branch: uint32(number - 1), Republish: republish},
+		&shard.Cancel{ID: tid})
 	if rep.Err != nil {
 		return wire.Retried{}, rep.Err
 	}

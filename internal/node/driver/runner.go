@@ -291,7 +291,15 @@ func (r *runner) report() {
 	leading := r.sh.Leading()
 	r.newLog.Store(st.Booted() && st.Level() <= txn.LevelSpread)
 	old := r.status.Load()
-	h := wire.ShardHealth{Shard: r.idx, Leading: leading, Term: st.Term(), Applied: st.Applied(), Open: st.Live(), Hazards: st.Hazards(), Held: st.Held()}
+	h := wire.ShardHealth{
+		Shard:   r.idx,
+		Leading: leading,
+		Term:    st.Term(),
+		Applied: st.Applied(),
+		Open:    st.Live(),
+		Hazards: st.Hazards(),
+		Held:    st.Held(),
+	}
 	if *old != h {
 		r.status.Store(new(h)) // copy here, so that h is not heap-allocated on every turn
 	}
@@ -332,10 +340,12 @@ func (r *runner) call(c *shard.Call) {
 	forgotten := r.forgotten(e.service, recordsOf(c), c.Forgotten).From
 	r.countGrowth(e.service, c, forgotten)
 	out := &rm.Call{
-		Phase: phases[c.Phase], Cluster: r.d.cluster, Service: c.Service, Identity: e.service.Identity, Generation: c.Generation, Txn: c.ID, Branch: c.Branch + 1, Attempt: c.Attempt,
+		Phase: phases[c.Phase], Cluster: r.d.cluster, Service: c.Service, Identity: e.service.Identity,
+		Generation: c.Generation, Txn: c.ID, Branch: c.Branch + 1, Attempt: c.Attempt,
 		Term: c.Term, Shard: r.idx, Shards: r.d.cfg.Shards, Token: c.Token, Forgotten: forgotten, OnePhase: c.OnePhase, Own: c.Own,
 		VerifiedRun: e.service.Verification.Run,
-		Operations:  c.Operations, Digest: c.Digest, First: c.First, Executed: c.Executed, Opened: c.Opened, Execution: c.Execution, TraceParent: c.TraceParent,
+		Operations:  c.Operations, Digest: c.Digest, First: c.First, Executed: c.Executed,
+		Opened: c.Opened, Execution: c.Execution, TraceParent: c.TraceParent,
 		Action: c.Action, Result: c.Result, AfterCommit: c.AfterCommit, Timeouts: c.Timeouts, MayWait: c.MayWait,
 		Instance: c.Instance, Only: e.eligible(c), Failures: c.Failures, Inherited: c.Inherited,
 		OriginalToken: c.OriginalToken, CommittedIn: c.CommittedIn, Republish: c.Republish,
@@ -357,7 +367,8 @@ func (r *runner) call(c *shard.Call) {
 		r.d.sweeping.called(out.Service, &e.endpoint, &res)
 		e.excuseOutdated(out, &res)
 		done.Answer, done.Reason, done.Results, done.Execution = translate(out.Phase, &res), res.Reason, res.Results, res.Execution
-		done.Undelivered, done.TimedOut, done.RetryAfterUs, done.Retryable = res.Undelivered, res.TimedOut, res.RetryAfter.Microseconds(), res.Retryable
+		done.Undelivered, done.TimedOut, done.RetryAfterUs, done.Retryable = res.Undelivered, res.TimedOut,
+			res.RetryAfter.Microseconds(), res.Retryable
 		done.Definite, done.Resent, done.Unusable, done.Unmasked = res.Definite, res.Resent, res.Unusable, res.Unmasked
 		done.Instance, done.Unsent, done.TookUs = res.Instance, res.Unsent, res.Took.Microseconds()
 		done.Code = res.Code
@@ -374,7 +385,15 @@ func (r *runner) call(c *shard.Call) {
 	})
 }
 
-var phases = [...]rm.Phase{shard.PhasePrepare: rm.Prepare, shard.PhaseCommit: rm.Commit, shard.PhaseRollback: rm.Rollback, shard.PhaseExecute: rm.Execute, shard.PhaseDo: rm.Do, shard.PhaseUndo: rm.Undo, shard.PhaseValidate: rm.Validate}
+var phases = [...]rm.Phase{
+	shard.PhasePrepare:  rm.Prepare,
+	shard.PhaseCommit:   rm.Commit,
+	shard.PhaseRollback: rm.Rollback,
+	shard.PhaseExecute:  rm.Execute,
+	shard.PhaseDo:       rm.Do,
+	shard.PhaseUndo:     rm.Undo,
+	shard.PhaseValidate: rm.Validate,
+}
 
 func translate(p rm.Phase, res *rm.Result) shard.AnswerKind {
 	switch res.Kind {

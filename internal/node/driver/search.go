@@ -48,7 +48,10 @@ func (l Lists) Search(ctx context.Context, q wire.SearchQuery) (wire.SearchPage,
 		return wire.SearchPage{}, err
 	}
 	all := wire.MergeParts(parts, size, q.Newest)
-	return wire.SearchPage{TransactionPage: wire.TransactionPage{Transactions: all.Transactions, NextPageToken: all.Through}, History: all.History}, nil
+	return wire.SearchPage{
+		TransactionPage: wire.TransactionPage{Transactions: all.Transactions, NextPageToken: all.Through},
+		History:         all.History,
+	}, nil
 }
 
 // SearchAt returns one shard's part of a search. It reads memory before the archive, so a transaction that is

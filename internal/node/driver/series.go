@@ -19,9 +19,11 @@ var (
 		reason.ActionRefused, reason.ActionFailed, reason.CheckRefused, reason.PreparedTooLong, reason.ActionResultUnusable,
 	}
 	refusalReasons = []reason.Code{
-		reason.Overloaded, reason.TooManyWaiters, reason.IDExpired, reason.IDFromFuture, reason.IDConflict, reason.UnknownService, reason.ServiceDraining,
+		reason.Overloaded, reason.TooManyWaiters, reason.IDExpired, reason.IDFromFuture,
+		reason.IDConflict, reason.UnknownService, reason.ServiceDraining,
 		reason.IdentityMismatch, reason.TooManyServices, reason.StepPending, reason.StepConflict, reason.AlreadyDecided, reason.AlreadyCommitted,
-		reason.CommitAsked, reason.OnePhasePending, reason.OutcomeUnknown, reason.UpgradePending, reason.NotFound, reason.NotLeader, reason.OutboxFull,
+		reason.CommitAsked, reason.OnePhasePending, reason.OutcomeUnknown,
+		reason.UpgradePending, reason.NotFound, reason.NotLeader, reason.OutboxFull,
 	}
 )
 
@@ -54,7 +56,9 @@ func (m *Metrics) showService(name string) {
 	if m == nil {
 		return
 	}
-	for _, phase := range []shard.Phase{shard.PhasePrepare, shard.PhaseCommit, shard.PhaseRollback, shard.PhaseExecute, shard.PhaseDo, shard.PhaseUndo} {
+	for _, phase := range []shard.Phase{
+		shard.PhasePrepare, shard.PhaseCommit, shard.PhaseRollback, shard.PhaseExecute, shard.PhaseDo, shard.PhaseUndo,
+	} {
 		m.retries.show(name, phase.String())
 	}
 	for _, fate := range []txn.Fate{txn.FateHazardUnknown, txn.FateHazardCommitted, txn.FateHazardRolledBack} {

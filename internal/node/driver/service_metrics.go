@@ -17,46 +17,65 @@ import (
 type serviceCollector struct{ m *Metrics }
 
 func serviceDesc(name, help string, labels ...string) *prometheus.Desc {
-	return prometheus.NewDesc("assent_service_"+name, help+" Covers the shards that this node leads.", append([]string{"service"}, labels...), nil)
+	return prometheus.NewDesc("assent_service_"+name, help+" Covers the shards that this node leads.",
+		append([]string{"service"}, labels...), nil)
 }
 
 var (
-	descFailing      = serviceDesc("failing_seconds", "How long calls have been failing, after two or more failures in a row; cause is silent, or refusing (our signature or credential is rejected).", "cause")
+	descFailing = serviceDesc("failing_seconds", "How long calls have been failing, after two or more failures in a row; "+
+		"cause is silent, or refusing (our signature or credential is rejected).", "cause")
 	descOwed         = serviceDesc("waiting_branches", "Branches waiting for a response from the service.")
 	descServiceDoubt = serviceDesc("in_doubt", "Branches whose decision the service has not acknowledged.")
-	descServiceAge   = serviceDesc("in_doubt_age_seconds", "Age of the oldest decision that the service has not acknowledged; 0 if there is none.")
+	descServiceAge   = serviceDesc("in_doubt_age_seconds",
+		"Age of the oldest decision that the service has not acknowledged; 0 if there is none.")
 	descServiceStuck = serviceDesc("stuck_undos", "Undos that have been failing for a minute and are still being retried.")
 	descOutbox       = serviceDesc("outbox_actions", "Pending after-commit actions.")
 	descOutboxUsed   = serviceDesc("outbox_used_ratio", "How much of its limit, in actions or bytes, the fullest outbox uses.")
 	descMessages     = serviceDesc("failing_messages", "After-commit actions whose latest attempt failed.")
-	descMessagesAge  = serviceDesc("failing_message_seconds", "How long the longest-failing after-commit action has been failing; 0 if there is none.")
-	descChecksAge    = serviceDesc("failing_check_seconds", "How long the longest-failing check has been failing; 0 if there is none.")
-	descInstanceAge  = serviceDesc("failing_instance_seconds", "How long calls to the service's longest-failing instance have been failing; 0 if there is none.")
+	descMessagesAge  = serviceDesc("failing_message_seconds",
+		"How long the longest-failing after-commit action has been failing; 0 if there is none.")
+	descChecksAge   = serviceDesc("failing_check_seconds", "How long the longest-failing check has been failing; 0 if there is none.")
+	descInstanceAge = serviceDesc("failing_instance_seconds",
+		"How long calls to the service's longest-failing instance have been failing; 0 if there is none.")
 
 	descCleanupAge = serviceDesc("cleanup_held_seconds",
 		"How far an old transaction holds the service's watermark behind its shard's; 0 if none does.")
 	descCleanupRecords = serviceDesc("cleanup_held_records", "Estimated records that the service keeps because its watermark is held.")
 
-	descPending = prometheus.NewDesc("assent_service_operations_pending", "1 while the latest version of the service's declared operations has not taken full effect, else 0.", []string{"service"}, nil)
-	descBroker  = prometheus.NewDesc("assent_service_broker_unconfirmed", "1 while an instance of the service has not named the service's broker, else 0.", []string{"service"}, nil)
-	descOrphans = prometheus.NewDesc("assent_service_orphans", "Prepared branches that the service lists and the sweep cannot finish. Only the leader of shard 0 counts them.", []string{"service"}, nil)
-	descSweep   = prometheus.NewDesc("assent_service_sweep_failing_seconds", "How long listing the service's prepared branches, or verifying its database, has been failing; 0 if it succeeds. Only the leader of shard 0 lists them.", []string{"service"}, nil)
+	descPending = prometheus.NewDesc("assent_service_operations_pending",
+		"1 while the latest version of the service's declared operations has not taken full effect, else 0.", []string{"service"}, nil)
+	descBroker = prometheus.NewDesc("assent_service_broker_unconfirmed",
+		"1 while an instance of the service has not named the service's broker, else 0.", []string{"service"}, nil)
+	descOrphans = prometheus.NewDesc("assent_service_orphans",
+		"Prepared branches that the service lists and the sweep cannot finish. Only the leader of shard 0 counts them.", []string{"service"}, nil)
+	descSweep = prometheus.NewDesc("assent_service_sweep_failing_seconds",
+		"How long listing the service's prepared branches, or verifying its database, has been failing; "+
+			"0 if it succeeds. Only the leader of shard 0 lists them.", []string{"service"}, nil)
 
-	descDisabled = prometheus.NewDesc("assent_service_disabled_operations", "Declared operations that the service reports it cannot run. Only the leader of shard 0 counts them.", []string{"service"}, nil)
-	descUnsafe   = prometheus.NewDesc("assent_service_unsafe_operations", "Declared operations with a mistake that can lose data. Only the leader of shard 0 counts them.", []string{"service"}, nil)
-	descStarved  = prometheus.NewDesc("assent_service_checks_starved",
+	descDisabled = prometheus.NewDesc("assent_service_disabled_operations",
+		"Declared operations that the service reports it cannot run. Only the leader of shard 0 counts them.", []string{"service"}, nil)
+	descUnsafe = prometheus.NewDesc("assent_service_unsafe_operations",
+		"Declared operations with a mistake that can lose data. Only the leader of shard 0 counts them.", []string{"service"}, nil)
+	descStarved = prometheus.NewDesc("assent_service_checks_starved",
 		"1 if a check has recently got no connection from a pooler, else 0. Only the leader of shard 0 reports it.", []string{"service"}, nil)
 	descCleanupFailing = prometheus.NewDesc("assent_service_cleanup_failing_seconds",
 		"How long the service has been failing to delete old records; 0 if it succeeds. Only the leader of shard 0 reports it.",
 		[]string{"service"}, nil)
-	descLost  = prometheus.NewDesc("assent_service_lost_commits", "Unresolved commits that the service's database has lost. Only the leader of shard 0 counts them.", []string{"service"}, nil)
-	descSplit = prometheus.NewDesc("assent_service_split_servers", "Database servers that the service's instances use, if more than one; else 0. Only the leader of shard 0 counts them.", []string{"service"}, nil)
+	descLost = prometheus.NewDesc("assent_service_lost_commits",
+		"Unresolved commits that the service's database has lost. Only the leader of shard 0 counts them.", []string{"service"}, nil)
+	descSplit = prometheus.NewDesc("assent_service_split_servers",
+		"Database servers that the service's instances use, if more than one; else 0. Only the leader of shard 0 counts them.",
+		[]string{"service"}, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (serviceCollector) Describe(ch chan<- *prometheus.Desc) {
 	ch <- descCleanupFailing
-	for _, d := range []*prometheus.Desc{descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck, descOutbox, descOutboxUsed, descMessages, descMessagesAge, descChecksAge, descInstanceAge, descPending, descBroker, descOrphans, descSweep, descDisabled, descUnsafe, descStarved, descLost, descSplit} {
+	for _, d := range []*prometheus.Desc{
+		descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck,
+		descOutbox, descOutboxUsed, descMessages, descMessagesAge, descChecksAge,
+		descInstanceAge, descPending, descBroker, descOrphans, descSweep, descDisabled, descUnsafe, descStarved, descLost, descSplit,
+	} {
 		ch <- d
 	}
 	ch <- descCleanupAge
@@ -105,7 +124,8 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		if s.Health.Cleanup.Behind > 0 {
 			return false
 		}
-		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+s.Health.FailingChecks+swept.Counts[s.Name]+disabled[s.Name] == 0 && unlisted[s.Name].IsZero() &&
+		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+s.Health.FailingChecks+swept.Counts[s.Name]+disabled[s.Name] == 0 &&
+			unlisted[s.Name].IsZero() &&
 			lost[s.Name]+split[s.Name]+unsafe[s.Name]+starved[s.Name] == 0 && !s.OperationsPending && !s.BrokerUnconfirmed &&
 			n.instanceFailingSince(s.Name).IsZero() && uncleaned[s.Name].IsZero()
 	}

@@ -43,7 +43,8 @@ func (d *Driver) fitsBranch(ctx context.Context, id txnid.ID, number uint64, s *
 		}
 		if b := &t.Branches[number-1]; (b.Act != nil) != s.OfAction() {
 			refused = reason.New(reason.InvalidField, "use "+outcomeName(b, true)+" or "+outcomeName(b, false),
-				"outcome %q does not apply to branch %d at service %q: actions are done or undone, prepared branches committed or rolled back", s.Outcome, number, b.Service).About("outcome")
+				"outcome %q does not apply to branch %d at service %q: "+
+					"actions are done or undone, prepared branches committed or rolled back", s.Outcome, number, b.Service).About("outcome")
 		}
 	})
 	if err != nil {
@@ -75,14 +76,16 @@ func (d *Driver) Settle(ctx context.Context, id, branch string, s wire.Settlemen
 		return wire.Transaction{}, reason.New(reason.InvalidField, "committed, rolled_back, done or undone", "unknown outcome %.40q", s.Outcome)
 	}
 	if len(s.Reason) == 0 || len(s.Reason) > txn.MaxMessageBytes {
-		return wire.Transaction{}, reason.New(reason.InvalidField, "describe what you found", "reason: %d bytes; 1 to %d are allowed", len(s.Reason), txn.MaxMessageBytes)
+		return wire.Transaction{}, reason.New(reason.InvalidField, "describe what you found",
+			"reason: %d bytes; 1 to %d are allowed", len(s.Reason), txn.MaxMessageBytes)
 	}
 	if err := d.fitsBranch(ctx, tid, number, &s); err != nil {
 		return wire.Transaction{}, err
 	}
 	token := shard.Token(d.tokens.Add(1))
 	rep := d.home(tid).do(ctx, token, &shard.Settle{
-		Token: token, ID: tid, Branch: uint32(number - 1), Committed: s.Outcome == outcomeCommitted || s.Outcome == outcomeDone, Reason: s.Reason, DryRun: s.DryRun, Force: s.Force,
+		Token: token, ID: tid, Branch: uint32(number - 1), Committed: s.Outcome == outcomeCommitted || s.Outcome == outcomeDone,
+		Reason: s.Reason, DryRun: s.DryRun, Force: s.Force,
 	}, &shard.Cancel{ID: tid})
 	t := withData(rep.View, true)
 	if rep.View != nil {

@@ -42,7 +42,9 @@ func (r *runner) traceNotice(e *shard.Notice) *telemetry.Span {
 		r.traceRecord(span, t)
 	case e.Kind == shard.NoticeStep: // the record does not store step times
 		now := time.Now()
-		span.Child(fmt.Sprint("step ", e.N)).Send(telemetry.Facts{Name: "assent step locks", From: now.Add(-time.Duration(e.DurUs) * time.Microsecond), To: now})
+		span.Child(fmt.Sprint("step ", e.N)).Send(telemetry.Facts{
+			Name: "assent step locks", From: now.Add(-time.Duration(e.DurUs) * time.Microsecond), To: now,
+		})
 	}
 	return span
 }
@@ -64,10 +66,16 @@ func (r *runner) traceRecord(span *telemetry.Span, t *txn.Txn) {
 	}
 	phase("assent finish", t.DecidedMs, t.EndedMs)
 
-	f := telemetry.Facts{Name: "assent transaction", Kind: otel.SpanKindServer, From: unixMs(t.BeganMs), To: unixMs(t.EndedMs), Attributes: []attribute.KeyValue{
-		attribute.String("assent.transaction", t.ID.String()), attribute.String("assent.outcome", t.Status.String()),
-		attribute.Int("assent.branches", len(t.Branches)), attribute.Int("assent.shard", int(r.idx)),
-	}}
+	f := telemetry.Facts{
+		Name: "assent transaction",
+		Kind: otel.SpanKindServer,
+		From: unixMs(t.BeganMs),
+		To:   unixMs(t.EndedMs),
+		Attributes: []attribute.KeyValue{
+			attribute.String("assent.transaction", t.ID.String()), attribute.String("assent.outcome", t.Status.String()),
+			attribute.Int("assent.branches", len(t.Branches)), attribute.Int("assent.shard", int(r.idx)),
+		},
+	}
 	for name, value := range t.Labels.All() {
 		f.Attributes = append(f.Attributes, attribute.String("assent.label."+name, value))
 	}
@@ -108,10 +116,17 @@ func (t *tracedCall) answered(c *rm.Call, res *rm.Result) *telemetry.Span {
 	if t == nil {
 		return nil
 	}
-	f := telemetry.Facts{Name: "assent " + c.Phase.String(), Kind: otel.SpanKindClient, From: t.from, To: time.Now(), Attributes: []attribute.KeyValue{
-		attribute.String("assent.transaction", c.Txn.String()), attribute.String("assent.service", c.Service), attribute.Int("assent.branch", int(c.Branch)),
-		attribute.Int("assent.attempt", int(c.Attempt)), attribute.String("assent.answer", res.Kind.String()),
-	}}
+	f := telemetry.Facts{
+		Name: "assent " + c.Phase.String(),
+		Kind: otel.SpanKindClient,
+		From: t.from,
+		To:   time.Now(),
+		Attributes: []attribute.KeyValue{
+			attribute.String("assent.transaction", c.Txn.String()), attribute.String("assent.service", c.Service),
+			attribute.Int("assent.branch", int(c.Branch)),
+			attribute.Int("assent.attempt", int(c.Attempt)), attribute.String("assent.answer", res.Kind.String()),
+		},
+	}
 	if c.Action != "" {
 		f.Attributes = append(f.Attributes, attribute.String("assent.action", c.Action))
 	}

@@ -41,7 +41,8 @@ func (d *Driver) CheckRemoval(ctx context.Context, l Lists, at wire.InstanceRef)
 	}
 	c := instanceChange{
 		before: old.Offered(), after: old.OfferedWithout(storedInstanceName(at.Instance)),
-		subject: "no other instance has", hint: "register another instance that has it, wait until the transaction's branch has ended, or settle that branch",
+		subject: "no other instance has",
+		hint:    "register another instance that has it, wait until the transaction's branch has ended, or settle that branch",
 	}
 	return c.check(ctx, l)
 }
@@ -134,7 +135,9 @@ func (c *instanceChange) strands(t *wire.Transaction) error {
 
 // dropsAny reports whether the change drops a URL that a transaction could need.
 func (c *instanceChange) dropsAny() bool {
-	return c.drops("", false) != "" || slices.ContainsFunc(c.before.Actions, func(a txn.ServiceAction) bool { return c.drops(a.Name, true) != "" })
+	return c.drops("", false) != "" || slices.ContainsFunc(c.before.Actions, func(a txn.ServiceAction) bool {
+		return c.drops(a.Name, true) != ""
+	})
 }
 
 // drops describes what the change takes from an action, or from prepared branches if action is empty. It returns ""

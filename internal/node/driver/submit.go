@@ -35,7 +35,9 @@ func (d *Driver) Submit(ctx context.Context, s wire.Submission) (wire.Transactio
 
 func (d *Driver) submit(ctx context.Context, id txnid.ID, s *wire.Submission, claim shard.KeyClaim) (wire.Transaction, *reason.Error) {
 	submit := func(s *wire.Submission) (wire.Transaction, *reason.Error) {
-		return d.withRegistry(ctx, s.Services, func(reg *registry) (wire.Transaction, *reason.Error) { return d.submitOnce(ctx, reg, id, s, claim) })
+		return d.withRegistry(ctx, s.Services, func(reg *registry) (wire.Transaction, *reason.Error) {
+			return d.submitOnce(ctx, reg, id, s, claim)
+		})
 	}
 	t, refused := submit(s)
 	if refused != nil && refused.Code == reason.IDConflict {
@@ -73,7 +75,9 @@ func asError(refused *reason.Error) error {
 	return refused
 }
 
-func (d *Driver) submitOnce(ctx context.Context, reg *registry, id txnid.ID, s *wire.Submission, claim shard.KeyClaim) (wire.Transaction, *reason.Error) {
+func (d *Driver) submitOnce(
+	ctx context.Context, reg *registry, id txnid.ID, s *wire.Submission, claim shard.KeyClaim,
+) (wire.Transaction, *reason.Error) {
 	r := d.home(id)
 	b, wait, err := d.begin(reg, id, s)
 	if err != nil {
@@ -85,7 +89,18 @@ func (d *Driver) submitOnce(ctx context.Context, reg *registry, id txnid.ID, s *
 		return wire.Transaction{}, err
 	}
 	token := shard.Token(d.tokens.Add(1))
-	rep := r.do(ctx, token, &shard.Submit{Token: token, ID: id, Digest: b.Digest, Work: shard.WorkOf(b.Branches), Begin: txn.AppendBegin(make([]byte, 0, 640), b), Locks: b.Locks, Demand: beginDemand(b, s), Wait: wait, Labels: txn.LabelsOf(s.Labels), Claim: claim}, &shard.Cancel{ID: id})
+	rep := r.do(ctx, token, &shard.Submit{
+		Token:  token,
+		ID:     id,
+		Digest: b.Digest,
+		Work:   shard.WorkOf(b.Branches),
+		Begin:  txn.AppendBegin(make([]byte, 0, 640), b),
+		Locks:  b.Locks,
+		Demand: beginDemand(b, s),
+		Wait:   wait,
+		Labels: txn.LabelsOf(s.Labels),
+		Claim:  claim,
+	}, &shard.Cancel{ID: id})
 	t, err := d.computed(&rep)
 	if err != nil {
 		return d.orArchived(ctx, id, t, err, archivedSubmit(s))
@@ -167,11 +182,13 @@ func (d *Driver) whenRecorded(ctx context.Context, id txnid.ID, proposed func(*s
 		if !pending {
 			return nil
 		}
-		if _, err := d.get(wire.WithCaller(ctx, wire.Caller{}), id, false); err != nil && asReason(err).Code != reason.NotFound { // a barrier: ordered after that record in the log
+		// a barrier: ordered after that record in the log
+		if _, err := d.get(wire.WithCaller(ctx, wire.Caller{}), id, false); err != nil && asReason(err).Code != reason.NotFound {
 			break
 		}
 	}
-	err := reason.New(reason.OutcomeUnknown, "retry the same request: it is executed only once", "an earlier request for %s that this one duplicates is in progress", id)
+	err := reason.New(reason.OutcomeUnknown, "retry the same request: it is executed only once",
+		"an earlier request for %s that this one duplicates is in progress", id)
 	err.Details = map[string]string{"id": id.String()}
 	err.RetryAfterMs = 100
 	return err
@@ -310,14 +327,16 @@ func branchesOf(s *wire.Submission, branchIndex []int) ([]txn.BeginBranch, []int
 func foldNeeds(needs []lock.Need) ([]lock.Need, *reason.Error) {
 	set := lock.Fold(needs)
 	if len(set) > txn.MaxNeeds {
-		return nil, reason.New(reason.TooManyKeys, "lock parent keys, which cover all keys below them", "%d locks, including parent segments; at most %d are allowed", len(set), txn.MaxNeeds)
+		return nil, reason.New(reason.TooManyKeys, "lock parent keys, which cover all keys below them",
+			"%d locks, including parent segments; at most %d are allowed", len(set), txn.MaxNeeds)
 	}
 	bytes := 0
 	for i := range set {
 		bytes += len(set[i].Key)
 	}
 	if bytes > maxLockBytes {
-		return nil, reason.New(reason.TooManyKeys, "lock parent keys, which cover all keys below them", "the locks have %d bytes, including parent segments; at most %d are allowed", bytes, maxLockBytes)
+		return nil, reason.New(reason.TooManyKeys, "lock parent keys, which cover all keys below them",
+			"the locks have %d bytes, including parent segments; at most %d are allowed", bytes, maxLockBytes)
 	}
 	return set, nil
 }
@@ -451,10 +470,12 @@ func (d *Driver) Resolve(ctx context.Context, id string, r wire.Resolution) (wir
 		return wire.Transaction{}, err
 	}
 	if len(r.Note) == 0 || len(r.Note) > txn.MaxMessageBytes {
-		return wire.Transaction{}, reason.New(reason.InvalidField, "describe what you found and did", "note: %d bytes; 1 to %d are allowed", len(r.Note), txn.MaxMessageBytes)
+		return wire.Transaction{}, reason.New(reason.InvalidField, "describe what you found and did",
+			"note: %d bytes; 1 to %d are allowed", len(r.Note), txn.MaxMessageBytes)
 	}
 	token := shard.Token(d.tokens.Add(1))
-	rep := d.home(tid).do(ctx, token, &shard.Resolve{Token: token, ID: tid, Note: r.Note, Posted: postedWork[r.AfterCommit]}, &shard.Cancel{ID: tid})
+	rep := d.home(tid).do(ctx, token, &shard.Resolve{Token: token, ID: tid, Note: r.Note, Posted: postedWork[r.AfterCommit]},
+		&shard.Cancel{ID: tid})
 	return d.result(&rep)
 }
 
@@ -476,7 +497,8 @@ func (d *Driver) PutService(ctx context.Context, spec wire.ServiceSpec) (wire.Se
 // AcceptBroker moves a service to another broker, and keeps its outbox.
 func (d *Driver) AcceptBroker(ctx context.Context, q wire.BrokerChange) (wire.Service, error) {
 	token := shard.Token(d.tokens.Add(1))
-	rep := d.runners[0].do(ctx, token, &shard.AcceptBroker{Token: token, Service: q.Service, Broker: q.Broker, Reason: q.Reason}, &shard.Cancel{Name: q.Service})
+	rep := d.runners[0].do(ctx, token, &shard.AcceptBroker{Token: token, Service: q.Service, Broker: q.Broker, Reason: q.Reason},
+		&shard.Cancel{Name: q.Service})
 	if rep.Err != nil && rep.Err.Code == reason.UnknownService {
 		rep.Err.Code = reason.NotFound
 	}

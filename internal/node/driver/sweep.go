@@ -66,7 +66,8 @@ func (s *sweeping) Services() map[string]sweep.Service {
 
 // List implements sweep.Coordinator.
 func (s *sweeping) List(ctx context.Context, service sweep.Service, after string) (*rm.Listing, error) {
-	r, err := s.d.callService(ctx, &rm.Call{Phase: rm.List, Service: service.Name, Generation: service.Generation, Shards: s.d.cfg.Shards, After: after})
+	r, err := s.d.callService(ctx,
+		&rm.Call{Phase: rm.List, Service: service.Name, Generation: service.Generation, Shards: s.d.cfg.Shards, After: after})
 	if err == nil && r.Listing.Verify {
 		s.d.verifier.Notify(service.Name)
 	}

@@ -110,7 +110,8 @@ func (d *Driver) termForCall(ctx context.Context, at uint32) (uint64, error) {
 		return 0, err
 	}
 	if held {
-		return 0, reason.New(reason.ClusterHeld, "release it with: assent cluster release", "shard %d is held after a restore, so no service is called", at)
+		return 0, reason.New(reason.ClusterHeld, "release it with: assent cluster release",
+			"shard %d is held after a restore, so no service is called", at)
 	}
 	return term, nil
 }

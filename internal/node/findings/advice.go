@@ -19,7 +19,9 @@ func (s *Snapshot) deferUntilLed(all []Finding) {
 	}
 	for i := range all {
 		for j, w := range all[i].Ways {
-			if w.Command != "" && !slices.ContainsFunc(leaderlessCommands, func(prefix string) bool { return strings.HasPrefix(w.Command, prefix) }) {
+			if w.Command != "" && !slices.ContainsFunc(leaderlessCommands, func(prefix string) bool {
+				return strings.HasPrefix(w.Command, prefix)
+			}) {
 				all[i].Ways[j] = Way{Case: w.Case, Advice: w.Advice + " This has to wait until every shard has a leader."}
 			}
 		}

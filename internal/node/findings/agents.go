@@ -31,8 +31,10 @@ func (s *Snapshot) agentsDown() (all []Finding) {
 		where := plural(len(names), "node ", "nodes ") + joinNames(names)
 		all = append(all, Finding{
 			Kind: AgentDown, Severity: Warning, Subject: service, Since: a.Since, Said: cmp.Or(a.Error, "it has not registered yet"),
-			Cause:       "The agent of " + service + " in " + where + " has been unable to start for " + s.age(a.Since),
-			Affected:    []Affected{{Text: "Unless " + service + " has another agent, transactions cannot use it, and its prepared branches stay locked."}},
+			Cause: "The agent of " + service + " in " + where + " has been unable to start for " + s.age(a.Since),
+			Affected: []Affected{
+				{Text: "Unless " + service + " has another agent, transactions cannot use it, and its prepared branches stay locked."},
+			},
 			NotAffected: "The coordinator, and other services.",
 			Outlook:     "The node keeps retrying.",
 			Ways: []Way{

@@ -25,7 +25,8 @@ func (s *Snapshot) checksFailing() (all []Finding) {
 			Kind: CheckFailing, Severity: Warning, Subject: name, Since: h.ChecksFailingSince,
 			Cause: count(h.FailingChecks, "check") + " at " + name + plural(h.FailingChecks, " keeps", " keep") + " failing",
 			Affected: []Affected{
-				transactions(h.FailingChecks, "is", "are", "waiting for a check, with no timeout.", Filter{List: Transactions, Service: name, State: "active"}),
+				transactions(h.FailingChecks, "is", "are", "waiting for a check, with no timeout.",
+					Filter{List: Transactions, Service: name, State: "active"}),
 				{Text: "Their messages are not sent, although their local transactions may have committed."},
 			},
 			NotAffected: "Transactions whose clients commit or roll back by themselves.", Outlook: keepsRetrying,
@@ -60,9 +61,11 @@ func decideCheckRemedy(t *wire.Transaction) Way {
 	if t.AwaitsLocalCommit {
 		return forceLocalRemedy(t)
 	}
-	advice := "Find out whether the client's local transaction committed, then commit or roll back to match. Only the transaction's owner may commit. An incorrect rollback loses its messages."
+	advice := "Find out whether the client's local transaction committed, then commit or roll back to match. " +
+		"Only the transaction's owner may commit. An incorrect rollback loses its messages."
 	if t.Restored {
-		advice = "Only its check can commit a restored transaction. Roll it back, and submit its messages in a new transaction if the client's local transaction committed."
+		advice = "Only its check can commit a restored transaction. " +
+			"Roll it back, and submit its messages in a new transaction if the client's local transaction committed."
 	}
 	return Way{Case: "A check cannot wait", Advice: advice, Command: "assent txn get " + t.ID, Action: ShowTransaction, Target: t.ID}
 }

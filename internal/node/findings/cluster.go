@@ -26,7 +26,9 @@ func (s *Snapshot) vitalsOf(member string) wire.Vitals {
 func (s *Snapshot) clusterFindings() (all []Finding) {
 	var missing []string
 	for _, m := range s.Cluster.Members {
-		needed := m.State == "down" && slices.ContainsFunc(s.Cluster.Shards, func(r wire.ShardReplicas) bool { return leaderless(r) && slices.Contains(r.Voters, m.ID) })
+		needed := m.State == "down" && slices.ContainsFunc(s.Cluster.Shards, func(r wire.ShardReplicas) bool {
+			return leaderless(r) && slices.Contains(r.Voters, m.ID)
+		})
 		if needed {
 			missing = append(missing, m.Name)
 		}
@@ -57,7 +59,8 @@ func (s *Snapshot) noLeader(down []string) Finding {
 	}
 	n := len(shards)
 	f := Finding{
-		Kind: NoLeader, Severity: Critical, Cause: fmt.Sprintf("%s %s %s no leader", plural(n, "Shard", "Shards"), joinNames(shards), plural(n, "has", "have")),
+		Kind: NoLeader, Severity: Critical,
+		Cause: fmt.Sprintf("%s %s %s no leader", plural(n, "Shard", "Shards"), joinNames(shards), plural(n, "has", "have")),
 		Affected: []Affected{
 			{Text: "Transactions on a leaderless shard cannot begin or end, and their keys stay locked."},
 			{Text: "Services, waits and hazards cannot be read, so there may be other problems."},
@@ -70,7 +73,10 @@ func (s *Snapshot) noLeader(down []string) Finding {
 	}
 	f.Ways = []Way{
 		showClusterRemedy("Nodes are down", "Start them with their data directories."),
-		{Case: "They are running", Advice: "Check the network between them. " + s.Cluster.Node + " may be the one that is cut off, so query another node too."},
+		{
+			Case:   "They are running",
+			Advice: "Check the network between them. " + s.Cluster.Node + " may be the one that is cut off, so query another node too.",
+		},
 		{
 			Case:    "A majority is permanently gone",
 			Advice:  "Stop the other nodes, salvage a backup from their data, and restore it. If they lack a shard, restore an ordinary backup.",
@@ -87,7 +93,13 @@ func (s *Snapshot) nodeDown(m *wire.Member) Finding {
 		NotAffected: "No decision is lost.", Outlook: "It catches up automatically when it returns.",
 		Ways: []Way{
 			showClusterRemedy("It is down", "Start it. If it is running, check its network connection."),
-			{Case: "It is permanently gone", Advice: "Add a new node, then remove " + target + ".", Command: "assent cluster remove " + target, Action: RemoveNode, Target: target},
+			{
+				Case:    "It is permanently gone",
+				Advice:  "Add a new node, then remove " + target + ".",
+				Command: "assent cluster remove " + target,
+				Action:  RemoveNode,
+				Target:  target,
+			},
 		},
 	}
 	if !f.Since.IsZero() {
@@ -117,11 +129,19 @@ func (s *Snapshot) nodeDown(m *wire.Member) Finding {
 
 func diverged(node string) Finding {
 	return Finding{
-		Kind: NodeDiverged, Severity: Critical, Subject: node, Cause: "The state of node " + node + " diverged from the leader's", Outlook: needsOperator,
+		Kind: NodeDiverged, Severity: Critical, Subject: node,
+		Cause: "The state of node " + node + " diverged from the leader's", Outlook: needsOperator,
 		Affected: []Affected{{Text: "It halted, and its replicas cannot be trusted."}},
 		Ways: []Way{
-			{Case: "Only this node diverged", Advice: "Keep its data directory and log for a bug report. Add a node with an empty directory, then remove this one.", Command: "assent cluster remove " + node, Action: RemoveNode, Target: node},
-			showClusterRemedy("Several nodes diverged", "The leader may be the one that is wrong. Copy all data directories before you change anything."),
+			{
+				Case:    "Only this node diverged",
+				Advice:  "Keep its data directory and log for a bug report. Add a node with an empty directory, then remove this one.",
+				Command: "assent cluster remove " + node,
+				Action:  RemoveNode,
+				Target:  node,
+			},
+			showClusterRemedy("Several nodes diverged",
+				"The leader may be the one that is wrong. Copy all data directories before you change anything."),
 		},
 	}
 }
@@ -150,7 +170,8 @@ func (s *Snapshot) unprotected() []Finding {
 		return nil
 	}
 	return []Finding{{
-		Kind: Unprotected, Severity: Warning, Cause: joinNames(open) + " can be reached without TLS or without authentication", Outlook: needsOperator,
+		Kind: Unprotected, Severity: Warning,
+		Cause: joinNames(open) + " can be reached without TLS or without authentication", Outlook: needsOperator,
 		Affected: []Affected{{Text: "Others on the network may be able to read and end transactions."}},
 		Ways: []Way{
 			{Case: "It was never protected", Advice: "Set up certificates and authentication.", Command: "assent secure init --help"},

@@ -26,7 +26,10 @@ func (s *Snapshot) operationsDisabled() (all []Finding) {
 			NotAffected: "Its other operations, and its commits and rollbacks.",
 			Outlook:     "An agent enables an operation again as soon as the database accepts its statements.",
 			Ways: []Way{
-				{Case: "The database rejects a statement", Advice: "Correct the schema or the privileges, or else the agent's operations file, which it reloads."},
+				{
+					Case:   "The database rejects a statement",
+					Advice: "Correct the schema or the privileges, or else the agent's operations file, which it reloads.",
+				},
 				wakeRemedy(service, "You have corrected it", "Check the service again."),
 			},
 		})

@@ -14,13 +14,15 @@ var severityRank = map[Severity]int{Critical: 2, Warning: 1}
 func (s *Snapshot) find() []Finding {
 	w := newWaits(s.Waits)
 	all := s.serviceFindings(w) // must precede queueFindings, which skips the queues that these findings explain
-	all = slices.Concat(all, s.queueFindings(w), s.instanceFindings(), s.agentsDown(), s.checksFailing(), s.checksStarved(), s.sweepFindings(), s.operationsDisabled(), s.operationsUnsafe(), s.hazardFindings(), s.restored(), s.clusterFindings(), s.nodeFindings())
+	all = slices.Concat(all, s.queueFindings(w), s.instanceFindings(), s.agentsDown(), s.checksFailing(), s.checksStarved(),
+		s.sweepFindings(), s.operationsDisabled(), s.operationsUnsafe(), s.hazardFindings(), s.restored(), s.clusterFindings(), s.nodeFindings())
 	all = append(all, s.cleanupsHeld()...)
 	all = append(all, s.databaseProblems()...)
 	all = append(all, s.zoneFindings()...)
 	all = s.withImpairedNodes(all)
 	slices.SortStableFunc(all, func(a, b Finding) int {
-		return cmp.Or(severityRank[b.Severity]-severityRank[a.Severity], b.HeldUp()-a.HeldUp(), cmp.Or(a.Since, s.At).Compare(cmp.Or(b.Since, s.At)))
+		return cmp.Or(severityRank[b.Severity]-severityRank[a.Severity], b.HeldUp()-a.HeldUp(),
+			cmp.Or(a.Since, s.At).Compare(cmp.Or(b.Since, s.At)))
 	})
 	all = append(s.heldActions(), all...) // listed first, because nothing progresses until the hold is released
 	s.deferUntilLed(all)
@@ -53,7 +55,9 @@ func shorten(all []Finding) (listed []Finding) {
 	return append(listed, Finding{
 		Kind: Incomplete, Severity: Notice, Subject: "findings", Cause: count(len(all)-len(listed), "more finding") + " are not listed",
 		Outlook: "They are of the same kinds as those above, and appear as those clear.",
-		Ways:    []Way{{Case: "Many services are affected", Advice: "Look for a common cause, such as the network.", Command: "assent service list"}},
+		Ways: []Way{
+			{Case: "Many services are affected", Advice: "Look for a common cause, such as the network.", Command: "assent service list"},
+		},
 	})
 }
 

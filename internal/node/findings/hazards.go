@@ -31,8 +31,18 @@ func Doubtful(b *wire.Branch) bool {
 }
 
 func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
-	f := Finding{Kind: Hazard, Severity: Warning, Subject: service, Cause: "Manually settled branches at " + service + " are not resolved yet", Outlook: needsOperator}
-	remedy := Way{Case: "The data has not been checked", Advice: "Make sure that it matches what was settled, then record what you found. " + discardFirst, Action: Resolve}
+	f := Finding{
+		Kind:     Hazard,
+		Severity: Warning,
+		Subject:  service,
+		Cause:    "Manually settled branches at " + service + " are not resolved yet",
+		Outlook:  needsOperator,
+	}
+	remedy := Way{
+		Case:   "The data has not been checked",
+		Advice: "Make sure that it matches what was settled, then record what you found. " + discardFirst,
+		Action: Resolve,
+	}
 	first, differ, forgotten, held := list[0], 0, 0, false
 	var inDoubt []string // the Idempotency-Keys of actions whose outcome is not known
 	for _, t := range list {
@@ -54,15 +64,20 @@ func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
 	filter, next := Filter{List: Transactions, Service: service, State: "hazard"}, s.hazards.NextPageToken
 	if differ > 0 {
 		f.Severity, f.Cause = Critical, service+" did not end "+plural(differ, "a transaction", "transactions")+" as decided"
-		f.Affected = []Affected{transactions(differ, "may", "may", "have left its data inconsistent with other services.", filter).lowerBoundIfMore(next)}
-		remedy.Case, remedy.Advice = "The data has not been compared", "Compare it with that of the other services. Correct any differences, then record what you did."
+		f.Affected = []Affected{
+			transactions(differ, "may", "may", "have left its data inconsistent with other services.", filter).lowerBoundIfMore(next),
+		}
+		remedy.Case, remedy.Advice = "The data has not been compared",
+			"Compare it with that of the other services. Correct any differences, then record what you did."
 	}
 	var lookUp []Way
 	if n := len(inDoubt); n > 0 {
-		advice := "Look up the Idempotency-Key " + inDoubt[0] + plural(n, "", ", and those of the others,") + " at the provider. If the action took effect, undo it there."
+		advice := "Look up the Idempotency-Key " + inDoubt[0] + plural(n, "", ", and those of the others,") +
+			" at the provider. If the action took effect, undo it there."
 		if n == differ {
 			f.Cause = service + " may have executed " + plural(n, "an action of an aborted transaction", "actions of aborted transactions")
-			f.Affected[0] = transactions(n, "has", "have", "an action whose retry was refused after an earlier attempt got no definite response. No undo was sent.", filter).lowerBoundIfMore(next)
+			f.Affected[0] = transactions(n, "has", "have",
+				"an action whose retry was refused after an earlier attempt got no definite response. No undo was sent.", filter).lowerBoundIfMore(next)
 			remedy.Case, remedy.Advice = "The provider has not been checked", advice+" Then resolve."
 		} else {
 			lookUp = []Way{{Case: "An action's outcome is unknown", Advice: advice}}

@@ -26,7 +26,8 @@ func (s *Snapshot) historyFindings(v *wire.Vitals) []Finding {
 		refilling := f.Kind == HistoryGap && slices.ContainsFunc(v.History.Gaps, func(g wire.Gap) bool { return g.Refilling })
 		if refilling || f.Kind == HistoryFailed && v.History.Failure != "" {
 			f.Severity = Warning
-			f.Affected = append(f.Affected, Affected{Text: "Requests with a new idempotency key get HISTORY_INCOMPLETE, unless another node can lead their shard."})
+			f.Affected = append(f.Affected,
+				Affected{Text: "Requests with a new idempotency key get HISTORY_INCOMPLETE, unless another node can lead their shard."})
 		}
 	}
 	return slices.Concat(list, s.keysShort(v), keysSlow(v))
@@ -73,12 +74,17 @@ func (s *Snapshot) keysShort(v *wire.Vitals) []Finding {
 		return nil
 	}
 	f := Finding{
-		Kind: KeysShort, Severity: Warning, Subject: v.Name, Cause: fmt.Sprintf("Node %s knows only the idempotency keys of the last %s", v.Name, Span(kept)),
+		Kind: KeysShort, Severity: Warning, Subject: v.Name,
+		Cause:       fmt.Sprintf("Node %s knows only the idempotency keys of the last %s", v.Name, Span(kept)),
 		Affected:    []Affected{{Text: "While it leads, a request that repeats an older key under a new id runs again."}},
 		NotAffected: "No id runs twice.", Outlook: "This clears once its history is complete for a day.",
 		Ways: []Way{
 			{Case: "The history is off, short or full", Advice: "Set --history to at least 24h, and raise --history-bytes to match."},
-			{Case: "The cluster was restored, or has lost records", Advice: "Check older work in your databases before you submit it again.", Command: "assent history status"},
+			{
+				Case:    "The cluster was restored, or has lost records",
+				Advice:  "Check older work in your databases before you submit it again.",
+				Command: "assent history status",
+			},
 		},
 	}
 	if a.Off {
@@ -93,9 +99,15 @@ func historyFailed(v *wire.Vitals) []Finding {
 	case a.Failure != "":
 		f.Cause, f.Outlook = "Node "+v.Name+" cannot write its history", "This clears once the disk takes writes again."
 		f.Affected = []Affected{{Text: "It does not archive ended transactions: " + a.Failure + "."}}
-		f.Ways = []Way{{Case: "The disk is full or failing", Advice: "Free up space, or replace the disk. The node then fetches what it missed from other nodes."}}
+		f.Ways = []Way{
+			{
+				Case:   "The disk is full or failing",
+				Advice: "Free up space, or replace the disk. The node then fetches what it missed from other nodes.",
+			},
+		}
 	case a.Damaged != "":
-		f.Cause, f.Outlook = "Node "+v.Name+" found a damaged file in its history", "This clears when the file that was set aside expires or is deleted."
+		f.Cause, f.Outlook = "Node "+v.Name+" found a damaged file in its history",
+			"This clears when the file that was set aside expires or is deleted."
 		f.Affected = []Affected{{Text: "The intact records were kept. Lost ones are fetched from other nodes, if any have them."}}
 		f.Ways = []Way{{Case: "The disk may be failing", Advice: "Check it, then delete " + a.Damaged + "."}}
 	default:
@@ -113,7 +125,8 @@ func historyGap(v *wire.Vitals) []Finding {
 		return nil
 	}
 	f := Finding{
-		Kind: HistoryGap, Severity: Notice, Subject: v.Name, Cause: fmt.Sprintf("The history of node %s lacks %s", v.Name, count(missing, "transaction")),
+		Kind: HistoryGap, Severity: Notice, Subject: v.Name,
+		Cause:       fmt.Sprintf("The history of node %s lacks %s", v.Name, count(missing, "transaction")),
 		Affected:    []Affected{{Text: "While it leads their shard, searches miss them, and retries of them get ID_EXPIRED."}},
 		NotAffected: historyNotAffected, Outlook: "This clears when the node has fetched them from other nodes.",
 		Ways: []Way{{Case: "You need the times of the gaps", Advice: "List them for every node.", Command: "assent history status"}},
@@ -130,8 +143,11 @@ func (s *Snapshot) historyShort(v *wire.Vitals) []Finding {
 		return nil
 	}
 	return []Finding{{
-		Kind: HistoryShort, Severity: Notice, Subject: v.Name, Cause: fmt.Sprintf("The history of node %s goes back only %s", v.Name, s.age(a.Oldest)),
-		Affected:    []Affected{{Text: fmt.Sprintf("Older transactions were deleted for lack of space, although --history is %s.", Span(a.MaxAge))}},
+		Kind: HistoryShort, Severity: Notice, Subject: v.Name,
+		Cause: fmt.Sprintf("The history of node %s goes back only %s", v.Name, s.age(a.Oldest)),
+		Affected: []Affected{
+			{Text: fmt.Sprintf("Older transactions were deleted for lack of space, although --history is %s.", Span(a.MaxAge))},
+		},
 		NotAffected: historyNotAffected, Outlook: "This lasts as long as the load does.",
 		Ways: []Way{
 			{Case: "The disk has room", Advice: "Raise --history-bytes, which is " + formatBytes(a.MaxBytes) + "."},

@@ -73,7 +73,8 @@ func (s *Snapshot) nodeImpaired(m *wire.Member, impairment *wire.Impairment) Fin
 	if s.leads(m.ID) {
 		f.Severity, f.NotAffected = Critical, "No decision is lost."
 		f.Outlook = "It still leads, and hands over as soon as a better voter is available."
-		f.Ways = append(f.Ways, showClusterRemedy("It keeps leading", "Look for voters that are down, drained, low on disk space or impaired too."))
+		f.Ways = append(f.Ways,
+			showClusterRemedy("It keeps leading", "Look for voters that are down, drained, low on disk space or impaired too."))
 	}
 	return f
 }

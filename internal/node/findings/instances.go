@@ -57,17 +57,26 @@ func (s *Snapshot) instancesFailing(v *wire.Service) []Finding {
 	n := len(names)
 	f := Finding{
 		Kind: InstanceFailing, Severity: Warning, Subject: v.Name, Since: first.Health.FailingSince, Said: first.Health.LastError,
-		Cause:    fmt.Sprintf("%d of %s of %s %s been failing for %s", n, count(len(v.Instances), "instance"), v.Name, plural(n, "has", "have"), s.age(first.Health.FailingSince)),
+		Cause: fmt.Sprintf("%d of %s of %s %s been failing for %s",
+			n, count(len(v.Instances), "instance"), v.Name, plural(n, "has", "have"), s.age(first.Health.FailingSince)),
 		Affected: []Affected{{Text: "Calls to " + plural(n, "instance ", "instances ") + joinNames(names) + " fail."}},
 		Outlook:  "An instance stays registered while it renews, or if it is the nameless one or the last.",
 		Ways: []Way{
-			{Case: "It is running", Advice: "Check its log, and that the nodes can reach the address that it registers.", Command: "assent service get " + v.Name},
+			{
+				Case:    "It is running",
+				Advice:  "Check its log, and that the nodes can reach the address that it registers.",
+				Command: "assent service get " + v.Name,
+			},
 			goneInstanceRemedy(v, first),
 		},
 	}
 	if rm.Cause(f.Said) == rm.Unavailable {
 		f.Outlook = "This clears when a call to the instance succeeds."
-		f.Ways[0] = Way{Case: "It cannot use its server", Advice: "Fix the cause that the last error names.", Command: "assent service get " + v.Name}
+		f.Ways[0] = Way{
+			Case:    "It cannot use its server",
+			Advice:  "Fix the cause that the last error names.",
+			Command: "assent service get " + v.Name,
+		}
 	}
 	if n < len(v.Instances) {
 		f.NotAffected = "Calls go to the other instances."
@@ -82,7 +91,8 @@ func goneInstanceRemedy(v *wire.Service, instance *wire.Instance) Way {
 	case len(v.Instances) == 1:
 		w.Advice, w.Command = "Start another instance. If the service is no longer needed, delete it.", "assent service delete "+v.Name
 	case instance.Irreplaceable && v.OpenTransactions+v.Health.Outbox > 0:
-		w.Advice = "Open transactions may need a URL that no other instance has. Start an instance with the same URLs and actions, or end those transactions. Then remove it."
+		w.Advice = "Open transactions may need a URL that no other instance has. " +
+			"Start an instance with the same URLs and actions, or end those transactions. Then remove it."
 		w.Command = "assent txn list --service " + v.Name + " --oldest-first"
 	default:
 		w.Advice, w.Command = "Remove it.", "assent service remove-instance "+v.Name+" "+instance.Name
@@ -113,7 +123,13 @@ func (s *Snapshot) operationsPending(v *wire.Service) []Finding {
 		NotAffected: "Isolation is preserved.",
 		Outlook:     "This clears when every shard knows the version, and the transactions that began under earlier ones have ended.",
 		Ways: []Way{
-			{Case: "An old transaction is still open", Advice: "Let it end, or roll it back.", Command: "assent txn list --service " + v.Name + " --oldest-first", Action: ShowService, Target: v.Name},
+			{
+				Case:    "An old transaction is still open",
+				Advice:  "Let it end, or roll it back.",
+				Command: "assent txn list --service " + v.Name + " --oldest-first",
+				Action:  ShowService,
+				Target:  v.Name,
+			},
 			{Case: "A shard has no leader", Advice: "Bring its nodes back.", Command: "assent cluster status", Action: ShowCluster},
 		},
 	}}

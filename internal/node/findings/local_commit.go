@@ -11,7 +11,8 @@ const forgottenCase = "It has decided_by, and the reason RESTORED"
 // describeLocalCommits adapts the finding of a service's failing checks if its sample, t, has decided_by.
 func (f *Finding) describeLocalCommits(t *wire.Transaction, n int) {
 	f.Affected = []Affected{
-		transactions(n, "is", "are", "waiting for a local commit, with no timeout.", Filter{List: Transactions, Service: f.Subject, State: t.State}),
+		transactions(n, "is", "are", "waiting for a local commit, with no timeout.",
+			Filter{List: Transactions, Service: f.Subject, State: t.State}),
 		{Text: "Their other branches stay undecided, and keep their locks."},
 	}
 	f.NotAffected = "Transactions whose checks succeed, unless they need those locks."
@@ -57,7 +58,10 @@ func lacksLocalCheck(v *wire.Service, sample wire.TransactionPage) bool {
 func (f *Finding) requireCurrentAgent() {
 	f.Severity, f.Cause = Critical, "No agent of "+f.Subject+" can check local commits"
 	f.Ways = []Way{
-		{Case: "It was rolled back to 0.5.0 or earlier", Advice: "Run a current agent until these transactions are decided. It can run beside the older one."},
+		{
+			Case:   "It was rolled back to 0.5.0 or earlier",
+			Advice: "Run a current agent until these transactions are decided. It can run beside the older one.",
+		},
 		{Case: "It is current", Advice: "Its log says why local commits are off. Correct that, and restart it."},
 	}
 }

@@ -66,10 +66,13 @@ func (f *Finding) addWrongAborts(p *wire.DatabaseProblem) {
 	} else {
 		f.Cause += ", and " + aborted
 	}
-	f.Affected = append(f.Affected, Affected{Text: "The aborted transactions have their rows at " + p.Service + ", but their work at the other services is missing."})
+	f.Affected = append(f.Affected, Affected{
+		Text: "The aborted transactions have their rows at " + p.Service + ", but their work at the other services is missing.",
+	})
 	f.Ways = slices.Insert(f.Ways, 0, Way{
 		Case: "An agent has used a copy of the database", Command: "assent service verify " + p.Service,
-		Advice: `List the transactions. For each that is "committed only here", repeat its work at the other services, or reverse it at this one.`,
+		Advice: `List the transactions. ` +
+			`For each that is "committed only here", repeat its work at the other services, or reverse it at this one.`,
 	})
 }
 

@@ -42,14 +42,23 @@ func memoryLow(v *wire.Vitals) []Finding {
 	}
 	f.Affected = []Affected{
 		{Text: effect},
-		{Text: fmt.Sprintf("Outboxes hold %s, open transactions %s, and retained outcomes %s.", size(use.Outbox), size(use.Open), size(use.Retained))},
+		{
+			Text: fmt.Sprintf("Outboxes hold %s, open transactions %s, and retained outcomes %s.",
+				size(use.Outbox), size(use.Open), size(use.Retained)),
+		},
 	}
 	f.Ways = []Way{
 		{Case: "A service is down or slow", Advice: "Find the one with the backlog, and repair it.", Command: "assent service list"},
-		{Case: "The load has increased", Advice: "Restart the nodes one at a time with more memory. This one's limit is " + size(v.Memory.Limit) + "."},
+		{
+			Case:   "The load has increased",
+			Advice: "Restart the nodes one at a time with more memory. This one's limit is " + size(v.Memory.Limit) + ".",
+		},
 	}
 	if v.History != nil && v.History.Off && v.History.KeysInUse {
-		f.Ways = append(f.Ways, Way{Case: "Outcomes are retained for their idempotency keys", Advice: "Enable --history, so that they can move to disk."})
+		f.Ways = append(f.Ways, Way{
+			Case:   "Outcomes are retained for their idempotency keys",
+			Advice: "Enable --history, so that they can move to disk.",
+		})
 	}
 	return []Finding{f}
 }

@@ -35,8 +35,16 @@ func (s *Snapshot) messagesFailing(v *wire.Service) []Finding {
 		f.Cause += ": it no longer knows whether it had " + plural(h.FailingMessages, "it", "them") + " before a restore"
 		f.Outlook = "Retrying does not help."
 		f.Ways = []Way{
-			{Case: "A duplicate does less harm than a loss", Advice: "Publish them all. This needs a Kafka agent.", Command: "assent service expired " + name + " --publish --reason TEXT"},
-			{Case: "They were delivered", Advice: "Drop them all." + freesQueue(v), Command: "assent service expired " + name + " --drop --reason TEXT"},
+			{
+				Case:    "A duplicate does less harm than a loss",
+				Advice:  "Publish them all. This needs a Kafka agent.",
+				Command: "assent service expired " + name + " --publish --reason TEXT",
+			},
+			{
+				Case:    "They were delivered",
+				Advice:  "Drop them all." + freesQueue(v),
+				Command: "assent service expired " + name + " --drop --reason TEXT",
+			},
 		}
 		return []Finding{f}
 	}
@@ -47,8 +55,20 @@ func (s *Snapshot) messagesFailing(v *wire.Service) []Finding {
 		}
 	}
 	f.Ways = append(configRemedies(cause),
-		Way{Case: "The service can be fixed", Advice: "Fix it, then retry the message.", Command: "assent txn list --service " + name + " --state failing", Action: ShowMessages, Target: name},
-		Way{Case: "It can never succeed", Advice: "Drop the message." + freesQueue(v), Command: "assent txn settle ID BRANCH undone --reason TEXT", Action: Settle, Target: name},
+		Way{
+			Case:    "The service can be fixed",
+			Advice:  "Fix it, then retry the message.",
+			Command: "assent txn list --service " + name + " --state failing",
+			Action:  ShowMessages,
+			Target:  name,
+		},
+		Way{
+			Case:    "It can never succeed",
+			Advice:  "Drop the message." + freesQueue(v),
+			Command: "assent txn settle ID BRANCH undone --reason TEXT",
+			Action:  Settle,
+			Target:  name,
+		},
 	)
 	return []Finding{f}
 }
@@ -61,12 +81,22 @@ func outboxFilling(v *wire.Service) []Finding {
 	}
 	return []Finding{{
 		Kind: OutboxFilling, Severity: Warning, Subject: name,
-		Cause:       fmt.Sprintf("The outbox of %s is %d%% full", name, min(h.OutboxPercent, 100)),
-		Affected:    []Affected{{What: count(h.Outbox, "message"), Text: plural(h.Outbox, "is", "are") + " waiting.", Filter: Filter{List: Transactions, Service: name, State: "outbox"}}},
+		Cause: fmt.Sprintf("The outbox of %s is %d%% full", name, min(h.OutboxPercent, 100)),
+		Affected: []Affected{
+			{
+				What:   count(h.Outbox, "message"),
+				Text:   plural(h.Outbox, "is", "are") + " waiting.",
+				Filter: Filter{List: Transactions, Service: name, State: "outbox"},
+			},
+		},
 		NotAffected: "Transactions without a message to " + name + " continue.",
 		Outlook:     "When it is full, transactions that add to it are rejected with OUTBOX_FULL.",
 		Ways: []Way{
-			{Case: "Messages are not being delivered", Advice: "See why the oldest ones wait.", Command: "assent txn list --service " + name + " --state outbox --oldest-first"},
+			{
+				Case:    "Messages are not being delivered",
+				Advice:  "See why the oldest ones wait.",
+				Command: "assent txn list --service " + name + " --state outbox --oldest-first",
+			},
 			{Case: "It needs more room", Advice: "Raise --max-outbox-actions and --max-outbox-bytes, restarting one node at a time."},
 		},
 	}}
@@ -74,7 +104,11 @@ func outboxFilling(v *wire.Service) []Finding {
 
 func failingMessages(v *wire.Service) Affected {
 	n := v.Health.FailingMessages
-	return Affected{What: count(n, "message"), Text: plural(n, "has", "have") + " not been delivered.", Filter: Filter{List: Transactions, Service: v.Name, State: "failing"}}
+	return Affected{
+		What:   count(n, "message"),
+		Text:   plural(n, "has", "have") + " not been delivered.",
+		Filter: Filter{List: Transactions, Service: v.Name, State: "failing"},
+	}
 }
 
 // queuedMessages returns the consequence for messages that wait for earlier ones, if the service has any. The
@@ -85,7 +119,8 @@ func queuedMessages(v *wire.Service) []Affected {
 		return nil
 	}
 	return []Affected{{
-		What: count(n, "message") + " to " + v.Name, Text: plural(n, "is queued behind an earlier one", "are queued behind earlier ones") + " with the same order key.",
+		What:   count(n, "message") + " to " + v.Name,
+		Text:   plural(n, "is queued behind an earlier one", "are queued behind earlier ones") + " with the same order key.",
 		Filter: Filter{List: Transactions, Service: v.Name, State: "outbox"},
 	}}
 }
@@ -127,7 +162,11 @@ func brokerUnconfirmed(v *wire.Service) []Finding {
 		Outlook:  "This clears when every registered agent names that broker.",
 		Ways: []Way{
 			{Case: "The broker was just accepted", Advice: "Start its agent. If the name is wrong, the agent prints the command that corrects it."},
-			{Case: "An agent is older, or may not read its broker's id", Advice: "Upgrade it, or grant the permission that its log names.", Command: "assent service get " + v.Name},
+			{
+				Case:    "An agent is older, or may not read its broker's id",
+				Advice:  "Upgrade it, or grant the permission that its log names.",
+				Command: "assent service get " + v.Name,
+			},
 		},
 	}}
 }

@@ -19,7 +19,8 @@ const (
 func (s *Snapshot) nodeFindings() (all []Finding) {
 	for i := range s.Vitals {
 		v := &s.Vitals[i]
-		all = slices.Concat(all, s.logSlow(v), diskLow(v), memoryLow(v), s.certificates(v), unusableFiles(v), exposedFiles(v), s.historyFindings(v))
+		all = slices.Concat(all, s.logSlow(v), diskLow(v), memoryLow(v), s.certificates(v), unusableFiles(v),
+			exposedFiles(v), s.historyFindings(v))
 	}
 	return slices.Concat(all, s.presentedCertificates(), s.backupOld(), s.overload())
 }
@@ -30,14 +31,22 @@ func (s *Snapshot) logSlow(v *wire.Vitals) []Finding {
 		return nil
 	}
 	f := Finding{
-		Kind: LogSlow, Severity: Warning, Subject: v.Name, Cause: fmt.Sprintf("Node %s takes up to %d ms to write its log", v.Name, v.LogLatency.Milliseconds()),
-		Affected: []Affected{{Text: "Transactions that wait for its disk take longer, and hold their locks longer."}}, NotAffected: "No decision is lost.",
-		Outlook: "This clears once the disk keeps up again.",
-		Ways:    []Way{{Case: "The disk is busy", Advice: "Move other work off it, or give the node a faster one."}},
+		Kind: LogSlow, Severity: Warning, Subject: v.Name,
+		Cause:       fmt.Sprintf("Node %s takes up to %d ms to write its log", v.Name, v.LogLatency.Milliseconds()),
+		Affected:    []Affected{{Text: "Transactions that wait for its disk take longer, and hold their locks longer."}},
+		NotAffected: "No decision is lost.",
+		Outlook:     "This clears once the disk keeps up again.",
+		Ways:        []Way{{Case: "The disk is busy", Advice: "Move other work off it, or give the node a faster one."}},
 	}
 	if len(s.Cluster.Members) > 1 {
 		node := s.nodeArgument(v.Member, v.Name)
-		f.Ways = append(f.Ways, Way{Case: "Other nodes are faster", Advice: "Move leadership to them.", Command: "assent cluster drain " + node, Action: Drain, Target: node})
+		f.Ways = append(f.Ways, Way{
+			Case:    "Other nodes are faster",
+			Advice:  "Move leadership to them.",
+			Command: "assent cluster drain " + node,
+			Action:  Drain,
+			Target:  node,
+		})
 	}
 	return []Finding{f}
 }
@@ -49,8 +58,11 @@ func diskLow(v *wire.Vitals) []Finding {
 	}
 	f := Finding{
 		Kind: DiskLow, Severity: Warning, Subject: v.Name, Cause: "Node " + v.Name + " is running out of disk space", Outlook: needsOperator,
-		Affected: []Affected{{Text: "Below " + formatBytes(d.MinFree) + " it will reject new transactions."}}, NotAffected: "Transactions in progress, as long as any space is left.",
-		Ways: []Way{{Case: "The disk is filling up", Advice: "Enlarge it, or delete other files. Do not delete anything in the data directory."}},
+		Affected:    []Affected{{Text: "Below " + formatBytes(d.MinFree) + " it will reject new transactions."}},
+		NotAffected: "Transactions in progress, as long as any space is left.",
+		Ways: []Way{
+			{Case: "The disk is filling up", Advice: "Enlarge it, or delete other files. Do not delete anything in the data directory."},
+		},
 	}
 	if d.Size > 0 {
 		f.Cause = "Node " + v.Name + " has " + formatBytes(d.Free) + " of disk space left"
@@ -66,7 +78,8 @@ func unusableFiles(v *wire.Vitals) []Finding {
 		return nil
 	}
 	f := Finding{
-		Kind: FileUnusable, Severity: Warning, Subject: v.Name, Cause: "Node " + v.Name + " cannot use some of its configured files", Outlook: needsOperator,
+		Kind: FileUnusable, Severity: Warning, Subject: v.Name,
+		Cause: "Node " + v.Name + " cannot use some of its configured files", Outlook: needsOperator,
 		Affected: []Affected{{Text: "Revocations and renewals in these files may not have taken effect, and the node may fail to restart."}},
 		Ways:     []Way{{Case: "A file was changed", Advice: "Correct it. No restart is needed."}},
 	}
@@ -81,7 +94,8 @@ func exposedFiles(v *wire.Vitals) []Finding {
 		return nil
 	}
 	f := Finding{
-		Kind: FileExposed, Severity: Warning, Subject: v.Name, Cause: "Every user of node " + v.Name + "'s machine can read or change a credential file",
+		Kind: FileExposed, Severity: Warning, Subject: v.Name,
+		Cause:   "Every user of node " + v.Name + "'s machine can read or change a credential file",
 		Outlook: "It stays exposed until you change its permissions.", NotAffected: "The node still uses the file.",
 		Ways: []Way{
 			{Case: "Its permissions are too open", Advice: "Restrict them. No restart is needed.", Command: "chmod o-rw FILE"},
@@ -106,7 +120,13 @@ func (s *Snapshot) backupOld() []Finding {
 	f := Finding{
 		Kind: BackupOld, Outlook: needsOperator, NotAffected: "Transactions run normally.",
 		Affected: []Affected{{Text: "If a majority of nodes lose their disks, any data that is not backed up is lost."}},
-		Ways:     []Way{{Case: "The backup job is missing or failing", Advice: "Take a backup now, and schedule one daily.", Command: "assent backup --out FILE"}},
+		Ways: []Way{
+			{
+				Case:    "The backup job is missing or failing",
+				Advice:  "Take a backup now, and schedule one daily.",
+				Command: "assent backup --out FILE",
+			},
+		},
 	}
 	switch {
 	case last.IsZero() && longRunning:

@@ -85,7 +85,9 @@ func describeOverload(o *wire.Overload, node string) (what string, remedy Way) {
 			Case: "A service is behind", Advice: "Address its other findings first, or raise the limit named in the clients' errors.",
 		}
 	case flow.CauseDisk:
-		return "The disk of node " + node + " is nearly full", Way{Case: "A disk is nearly full", Advice: "Free up space, or lower --min-free-space."}
+		return "The disk of node " + node + " is nearly full", Way{
+			Case: "A disk is nearly full", Advice: "Free up space, or lower --min-free-space.",
+		}
 	case flow.CauseRequests:
 		return "Too many requests are waiting at node " + node, Way{
 			Case: "Too many requests are waiting", Advice: "Slow the clients down, or raise the limit named in their errors.",
@@ -100,7 +102,10 @@ func describeOverload(o *wire.Overload, node string) (what string, remedy Way) {
 			Case: "A key is overloaded", Advice: "Find it, and then use narrower keys or reservations.", Command: "assent locks --waited",
 		}
 	case flow.CauseNode:
-		return "Node " + node + " is overloaded", Way{Case: "A node is overloaded", Advice: "Give it more CPU time or a faster disk, or spread more shards over more nodes."}
+		return "Node " + node + " is overloaded", Way{
+			Case:   "A node is overloaded",
+			Advice: "Give it more CPU time or a faster disk, or spread more shards over more nodes.",
+		}
 	case flow.CauseMemory:
 		what = "A node's memory budget is used up"
 		if o.Service != "" {
@@ -115,8 +120,13 @@ func describeOverload(o *wire.Overload, node string) (what string, remedy Way) {
 		if o.Service != "" {
 			what += " at " + o.Service
 		}
-		return what + " are open", Way{Case: "Too many transactions are open", Advice: "Slow those clients down, or raise --max-open-transactions."}
+		return what + " are open", Way{
+			Case: "Too many transactions are open", Advice: "Slow those clients down, or raise --max-open-transactions.",
+		}
 	}
 	// Older nodes name no cause for most limits.
-	return "Work is piling up at " + cmp.Or(o.Service, "node "+node), Way{Case: "Work is piling up", Advice: "Address the other findings first, or raise the limit named in the clients' errors."}
+	return "Work is piling up at " + cmp.Or(o.Service, "node "+node), Way{
+		Case:   "Work is piling up",
+		Advice: "Address the other findings first, or raise the limit named in the clients' errors.",
+	}
 }

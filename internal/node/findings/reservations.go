@@ -26,7 +26,8 @@ func findStuckReservation(ctx context.Context, from Source, service string) stri
 // reservationRemedies replace the advice to settle, after which the reservation's statements would still run.
 func reservationRemedies(service, branch string) []Way {
 	return []Way{
-		wakeRemedy(service, "The data or the schema is wrong", "Correct it, or end the session that locks the rows. Do not apply their effect by hand."),
+		wakeRemedy(service, "The data or the schema is wrong",
+			"Correct it, or end the session that locks the rows. Do not apply their effect by hand."),
 		{
 			Case: "A confirm or cancel is wrong", Advice: "Correct the agent's operations file, then retry the failing reservations with it. " +
 				"Leave the operation's reserve as it is.",
@@ -41,7 +42,11 @@ func reservationRemedies(service, branch string) []Way {
 
 func settledReservationRemedies(service string) []Way {
 	return []Way{
-		{Case: "It was settled", Advice: "Its confirm or cancel can still run. Find its branch.", Command: "assent txn list --state hazard --service " + service},
+		{
+			Case:    "It was settled",
+			Advice:  "Its confirm or cancel can still run. Find its branch.",
+			Command: "assent txn list --state hazard --service " + service,
+		},
 		{Case: "Its statements should run", Advice: "Correct the agent's operations file, then retry.", Command: "assent txn repair ID/BRANCH"},
 		{Case: "You correct its data by hand", Advice: "Discard it first.", Command: "assent txn discard ID/BRANCH --reason TEXT"},
 	}
@@ -63,7 +68,10 @@ func (s *Snapshot) operationsUnsafe() (all []Finding) {
 			Affected: []Affected{{Text: "Transactions that use " + joinNames(u.Names) + " may take effect only in part, without any error."}},
 			Outlook:  "The agent keeps running its operations as they are written.",
 			Ways: []Way{
-				{Case: "It is a mistake", Advice: "Correct the agent's operations file, which it reloads. Then check the data that the operation has written."},
+				{
+					Case:   "It is a mistake",
+					Advice: "Correct the agent's operations file, which it reloads. Then check the data that the operation has written.",
+				},
 				{Case: "A phase has nothing to do", Advice: "Say so in the file, with confirm: [] or cancel: []."},
 				wakeRemedy(service, "You have corrected it", "Check the service again."),
 			},

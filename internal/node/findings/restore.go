@@ -14,7 +14,11 @@ func (s *Snapshot) heldActions() []Finding {
 		},
 		NotAffected: "You can read, register services, settle and resolve.",
 		Ways: []Way{
-			{Case: "The old cluster sent messages after the backup", Advice: "Drop them here, unless their service deduplicates.", Command: "assent txn list --state outbox"},
+			{
+				Case:    "The old cluster sent messages after the backup",
+				Advice:  "Drop them here, unless their service deduplicates.",
+				Command: "assent txn list --state outbox",
+			},
 			{Case: "The old cluster has stopped", Advice: "Release this cluster.", Command: "assent cluster release", Action: Release},
 		},
 	}}
@@ -36,12 +40,18 @@ func (s *Snapshot) restored() []Finding {
 		Kind: Restored, Severity: Critical, Outlook: "They stay listed until you resolve them.",
 		Cause: "The old cluster may have ended " + plural(len(list), "a restored transaction", "restored transactions") + " differently",
 		Affected: []Affected{
-			transactions(len(list), "was", "were", "undecided in the backup.", Filter{List: Transactions, State: "restored"}).lowerBoundIfMore(s.hazards.NextPageToken),
-			{Text: "Until you resolve them, aborted ones stay in the state aborting, and after-commit actions are on hold unless a check has confirmed them."},
+			transactions(len(list), "was", "were", "undecided in the backup.",
+				Filter{List: Transactions, State: "restored"}).lowerBoundIfMore(s.hazards.NextPageToken),
+			{
+				Text: "Until you resolve them, aborted ones stay in the state aborting, " +
+					"and after-commit actions are on hold unless a check has confirmed them.",
+			},
 		},
 		Ways: []Way{{
-			Case:    "The services have not been compared",
-			Advice:  "End any orphans first. Look up each transaction in the databases' assent_outcome tables, and each action's Idempotency-Keys, ID/BRANCH/do and ID/BRANCH/undo, at its provider. Complete or revert what was only partly done, then resolve.",
+			Case: "The services have not been compared",
+			Advice: "End any orphans first. Look up each transaction in the databases' assent_outcome tables, " +
+				"and each action's Idempotency-Keys, ID/BRANCH/do and ID/BRANCH/undo, at its provider. " +
+				"Complete or revert what was only partly done, then resolve.",
 			Command: "assent txn list --state restored", Action: ResolveRestored,
 		}},
 	}

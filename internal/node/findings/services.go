@@ -52,13 +52,29 @@ func respondsWithErrors(h *wire.ServiceHealth) bool {
 func configRemedies(cause string) []Way {
 	switch cause {
 	case rm.Slow:
-		return []Way{{Case: "It is slow", Advice: "Register it with a longer timeout: --action-timeout for an action, --prepare-timeout or --finish-timeout for other calls."}}
+		return []Way{
+			{
+				Case:   "It is slow",
+				Advice: "Register it with a longer timeout: --action-timeout for an action, --prepare-timeout or --finish-timeout for other calls.",
+			},
+		}
 	case rm.ErrorInBody:
-		return []Way{{Case: "That response body means success", Advice: "Register the action with any_body. Until then, a 2xx with an HTML page or a JSON error counts as a failure."}}
+		return []Way{
+			{
+				Case:   "That response body means success",
+				Advice: "Register the action with any_body. Until then, a 2xx with an HTML page or a JSON error counts as a failure.",
+			},
+		}
 	case rm.WrongResponder:
 		return []Way{
-			{Case: "Another program has its address", Advice: "Start the service again, at this address or another. The calls are retried until it responds."},
-			{Case: "It was downgraded, or a gateway drops the header", Advice: "An instance that renews is trusted again within a minute. Register any other service again."},
+			{
+				Case:   "Another program has its address",
+				Advice: "Start the service again, at this address or another. The calls are retried until it responds.",
+			},
+			{
+				Case:   "It was downgraded, or a gateway drops the header",
+				Advice: "An instance that renews is trusted again within a minute. Register any other service again.",
+			},
 		}
 	case rm.InProgress:
 		return []Way{{Case: "202 means success", Advice: "Add 202 to the action's done statuses. Until then, the request is repeated."}}
@@ -111,7 +127,8 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 			"No decision is lost.",
 	}
 	if h.InDoubt > 0 {
-		f.Affected = append(f.Affected, transactions(h.InDoubt, "is", "are", "waiting for "+name+" to acknowledge the decision.", Filter{List: Transactions, Service: name, State: "in_doubt"}))
+		f.Affected = append(f.Affected, transactions(h.InDoubt, "is", "are",
+			"waiting for "+name+" to acknowledge the decision.", Filter{List: Transactions, Service: name, State: "in_doubt"}))
 	}
 	preparing := s.samples[name]
 	var ids []string
@@ -119,12 +136,17 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 		ids = append(ids, preparing.Transactions[i].ID)
 	}
 	if n := len(ids) - s.awaitingLocalCheck(name); n > 0 {
-		f.Affected = append(f.Affected, transactions(n, "is", "are", "not decided yet.", Filter{List: Transactions, Service: name, State: "preparing"}).lowerBoundIfMore(preparing.NextPageToken))
+		f.Affected = append(f.Affected, transactions(n, "is", "are",
+			"not decided yet.", Filter{List: Transactions, Service: name, State: "preparing"}).lowerBoundIfMore(preparing.NextPageToken))
 	}
 	queued := w.blockedBy(name, w.byService[name], ids)
 	f.Affected = append(f.Affected, queued...)
 	if h.Outbox > 0 {
-		f.Affected = append(f.Affected, Affected{What: count(h.Outbox, "action"), Text: plural(h.Outbox, "is", "are") + " waiting in the outbox.", Filter: Filter{List: Transactions, Service: name, State: "outbox"}})
+		f.Affected = append(f.Affected, Affected{
+			What:   count(h.Outbox, "action"),
+			Text:   plural(h.Outbox, "is", "are") + " waiting in the outbox.",
+			Filter: Filter{List: Transactions, Service: name, State: "outbox"},
+		})
 	}
 	if h.FailingMessages > 0 {
 		f.Affected = append(f.Affected, failingMessages(v))
@@ -134,7 +156,8 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 	f.Affected = append(f.Affected, s.cleanupsHeldBy(name)...)
 	checks := s.checks[name]
 	if n := len(checks.Transactions); n > 0 {
-		f.Affected = append(f.Affected, transactions(n, "is", "are", "waiting for a check, with no timeout.", Filter{List: Transactions, Service: name, State: checks.Transactions[0].State}).lowerBoundIfMore(checks.NextPageToken))
+		f.Affected = append(f.Affected, transactions(n, "is", "are", "waiting for a check, with no timeout.",
+			Filter{List: Transactions, Service: name, State: checks.Transactions[0].State}).lowerBoundIfMore(checks.NextPageToken))
 	}
 	if len(queued) > 0 || s.At.Sub(f.Since) >= restartGrace {
 		f.Severity = Critical
@@ -145,7 +168,11 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 	case kind == ServiceRefusing:
 		f.Cause = name + " has been rejecting Assent's calls for " + s.age(f.Since)
 		f.Ways = []Way{
-			{Case: "It has the wrong signing key", Advice: "Configure it with the key that the nodes sign with.", Command: "assent service key " + name + " --signing-keys FILE"},
+			{
+				Case:    "It has the wrong signing key",
+				Advice:  "Configure it with the key that the nodes sign with.",
+				Command: "assent service key " + name + " --signing-keys FILE",
+			},
 			wakeRemedy(name, "Its signing key is correct", "Check its clock, and the credential or certificate that it expects."+then),
 		}
 	case h.Cause == rm.Unavailable:
@@ -175,7 +202,8 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 	moved := Way{Case: "It has moved", Advice: "Update its address.", Action: ChangeAddress, Target: name}
 	if len(f.Affected) == 0 && v.OpenTransactions == 0 { // nothing calls the service, so it may have recovered long ago
 		f.Severity, f.Cause = Notice, "The last calls to "+name+" failed"
-		f.NotAffected, f.Outlook = "It has no pending work, and no transaction is waiting for it.", "The next transaction that uses it will call it again."
+		f.NotAffected, f.Outlook = "It has no pending work, and no transaction is waiting for it.",
+			"The next transaction that uses it will call it again."
 		f.Ways = append(configRemedies(h.Cause),
 			Way{Case: "It is still needed", Advice: "Make sure that it is running and accepts Assent's calls."},
 			moved,
@@ -190,12 +218,19 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 	}
 	f.Ways = append(append(configRemedies(h.Cause), f.Ways...), moved)
 	if h.FailingMessages > 0 {
-		f.Ways = append(f.Ways, Way{Case: "Only some messages are bad", Advice: "Drop those messages." + freesQueue(v), Command: "assent txn list --service " + name + " --state failing", Action: ShowMessages, Target: name})
+		f.Ways = append(f.Ways, Way{
+			Case:    "Only some messages are bad",
+			Advice:  "Drop those messages." + freesQueue(v),
+			Command: "assent txn list --service " + name + " --state failing",
+			Action:  ShowMessages,
+			Target:  name,
+		})
 	}
 	if len(checks.Transactions) > 0 {
 		f.Ways = append(f.Ways, decideCheckRemedy(&checks.Transactions[0]))
 	}
-	if slices.ContainsFunc(preparing.Transactions, func(t wire.Transaction) bool { return !awaitsOnePhase(t) && !t.AwaitsLocalCommit }) { // a branch can be settled only after the decision
+	// a branch can be settled only after the decision
+	if slices.ContainsFunc(preparing.Transactions, func(t wire.Transaction) bool { return !awaitsOnePhase(t) && !t.AwaitsLocalCommit }) {
 		f.Ways = append(f.Ways, Way{Case: "Undecided transactions cannot wait", Advice: "Roll them back.", Command: "assent txn rollback ID"})
 	}
 	if h.InDoubt+h.Outbox > 0 || slices.ContainsFunc(preparing.Transactions, awaitsOnePhase) {
@@ -217,12 +252,22 @@ func (s *Snapshot) unfinishedBranches(kind Kind, v *wire.Service, w *waits) Find
 	}
 	if kind == UndoStuck {
 		f.Cause = fmt.Sprintf("%s keeps failing to undo %s", name, count(h.Stuck, "action"))
-		f.Affected = []Affected{{What: count(h.Stuck, "action"), Text: plural(h.Stuck, "remains", "remain") + " in effect despite an abort.", Filter: Filter{List: Transactions, Service: name, State: "stuck"}}}
+		f.Affected = []Affected{
+			{
+				What:   count(h.Stuck, "action"),
+				Text:   plural(h.Stuck, "remains", "remain") + " in effect despite an abort.",
+				Filter: Filter{List: Transactions, Service: name, State: "stuck"},
+			},
+		}
 		f.Ways = append(f.Ways, forceSettleRemedy(name, "It will never succeed", "Undo the action manually, then settle it."))
 	} else {
 		f.Cause = name + " has not acknowledged a decision for " + s.age(f.Since)
-		f.Affected = []Affected{transactions(h.InDoubt, "is", "are", "decided, but not finished at "+name+".", Filter{List: Transactions, Service: name, State: "in_doubt"})}
-		f.Ways = append(f.Ways, forceSettleRemedy(name, "It will never succeed", "Correct its data manually, then settle the branch. This releases its locks. "+discardFirst))
+		f.Affected = []Affected{
+			transactions(h.InDoubt, "is", "are", "decided, but not finished at "+name+".",
+				Filter{List: Transactions, Service: name, State: "in_doubt"}),
+		}
+		f.Ways = append(f.Ways, forceSettleRemedy(name,
+			"It will never succeed", "Correct its data manually, then settle the branch. This releases its locks. "+discardFirst))
 		if branch := s.stuck[name]; branch != "" {
 			f.Ways = reservationRemedies(name, branch)
 		}
@@ -230,7 +275,8 @@ func (s *Snapshot) unfinishedBranches(kind Kind, v *wire.Service, w *waits) Find
 	var ids []string
 	for _, t := range s.samples[name].Transactions {
 		for _, b := range t.Branches {
-			if b.Service == name && (b.State == "stuck" || b.State == "committing" || b.State == "rolling_back" || b.State == "refused" && b.LastError != "") {
+			if b.Service == name &&
+				(b.State == "stuck" || b.State == "committing" || b.State == "rolling_back" || b.State == "refused" && b.LastError != "") {
 				ids = append(ids, t.ID)
 				if f.Said == "" { // any successful call clears the service's LastError
 					f.Said = b.LastError

@@ -96,7 +96,9 @@ func takeSnapshot(ctx context.Context, from Source) *Snapshot {
 func (s *Snapshot) readVitals(ctx context.Context, from Source) bool {
 	var err error
 	s.Vitals, err = from.Vitals(ctx)
-	return err == nil && !slices.ContainsFunc(s.Cluster.Members, func(m wire.Member) bool { return m.State == "up" && !s.vitalsOf(m.ID).Answered })
+	return err == nil && !slices.ContainsFunc(s.Cluster.Members, func(m wire.Member) bool {
+		return m.State == "up" && !s.vitalsOf(m.ID).Answered
+	})
 }
 
 func (s *Snapshot) readWaits(ctx context.Context, from Source) bool {
@@ -161,9 +163,12 @@ func (s *Snapshot) readServices(ctx context.Context, from Source) bool {
 // awaitingCheck samples the transactions whose check at a service has been called and has not decided.
 func awaitingCheck(ctx context.Context, from Source, service string) (page wire.TransactionPage) {
 	for _, state := range []string{"active", "preparing"} { // the latter for decided_by
-		page, _ = from.Transactions(ctx, wire.ListQuery{Service: service, State: state, PageSize: sampleSize}) // on error, the finding just has less detail
+		// on error, the finding just has less detail
+		page, _ = from.Transactions(ctx, wire.ListQuery{Service: service, State: state, PageSize: sampleSize})
 		page.Transactions = slices.DeleteFunc(page.Transactions, func(t wire.Transaction) bool {
-			return !slices.ContainsFunc(t.Branches, func(b wire.Branch) bool { return b.Service == service && b.When == "check" && b.State == "acting" })
+			return !slices.ContainsFunc(t.Branches, func(b wire.Branch) bool {
+				return b.Service == service && b.When == "check" && b.State == "acting"
+			})
 		})
 		if len(page.Transactions) > 0 {
 			break

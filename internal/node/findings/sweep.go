@@ -19,13 +19,32 @@ const (
 
 // orphanCauses maps each cause to the text that follows an orphan's name, and to its remedy.
 var orphanCauses = map[string]struct{ text, when, advice string }{
-	wire.OrphanCommitted:      {"belongs to a committed transaction.", "Its transaction committed", "Commit the branch at the service."},
-	wire.OrphanExpired:        {"belongs to a transaction whose outcome is no longer known.", "Its outcome is not known", "Compare the data of the other services, then commit or roll back the branch at this one. If applications use decided_by, run the check first (docs/guides/local-commit.md)."},
-	wire.OrphanOtherCluster:   {"was prepared by another cluster.", "Another cluster prepared it", "Get the outcome from that cluster. If that cluster is gone, compare the data and commit or roll back the branch at the service."},
-	wire.OrphanUnnamedCluster: {"does not identify its cluster.", "Its cluster is unknown", "Find out which cluster prepared it, and apply that cluster's decision at the service."},
-	wire.OrphanOtherService:   {"is another service's branch of an aborted transaction.", "It belongs to another service", "Roll it back at the service that prepared it."},
-	wire.OrphanRestored:       {"belongs to a restored transaction that the old cluster may have committed.", "Its transaction was restored", "If any other service has committed its branch, commit this one too. Otherwise roll it back. Do this before you resolve the transaction."},
-	wire.OrphanRollbackFailed: {"belongs to an aborted transaction, but its rollback fails.", "Its rollback fails", "Fix the error, or roll the branch back at the service."},
+	wire.OrphanCommitted: {"belongs to a committed transaction.", "Its transaction committed", "Commit the branch at the service."},
+	wire.OrphanExpired: {
+		"belongs to a transaction whose outcome is no longer known.", "Its outcome is not known",
+		"Compare the data of the other services, then commit or roll back the branch at this one. " +
+			"If applications use decided_by, run the check first (docs/guides/local-commit.md).",
+	},
+	wire.OrphanOtherCluster: {
+		"was prepared by another cluster.", "Another cluster prepared it",
+		"Get the outcome from that cluster. If that cluster is gone, compare the data and commit or roll back the branch at the service.",
+	},
+	wire.OrphanUnnamedCluster: {
+		"does not identify its cluster.", "Its cluster is unknown",
+		"Find out which cluster prepared it, and apply that cluster's decision at the service.",
+	},
+	wire.OrphanOtherService: {
+		"is another service's branch of an aborted transaction.", "It belongs to another service",
+		"Roll it back at the service that prepared it.",
+	},
+	wire.OrphanRestored: {
+		"belongs to a restored transaction that the old cluster may have committed.", "Its transaction was restored",
+		"If any other service has committed its branch, commit this one too. Otherwise roll it back. Do this before you resolve the transaction.",
+	},
+	wire.OrphanRollbackFailed: {
+		"belongs to an aborted transaction, but its rollback fails.", "Its rollback fails",
+		"Fix the error, or roll the branch back at the service.",
+	},
 }
 
 // sweepFindings reports what the sweep found. Only the leader of shard 0 sweeps, but two nodes may report
@@ -122,7 +141,8 @@ func orphans(service string, v *wire.Vitals) Finding {
 // orphanEffect promises locks only if the service reports them for every orphan.
 func orphanEffect(service string, orphans []wire.Orphan) string {
 	if slices.ContainsFunc(orphans, func(o wire.Orphan) bool { return o.Service == service && !o.HoldsLocks }) {
-		return "Orphaned reservations hold no locks, so other transactions can change their data: keep clients away until you have finished them. " +
+		return "Orphaned reservations hold no locks, so other transactions can change their data: " +
+			"keep clients away until you have finished them. " +
 			"Other kinds of branches may block work on their data."
 	}
 	return "Prepared branches keep their locks at the service, so other work on that data waits or fails."
@@ -134,7 +154,10 @@ func (s *Snapshot) sweepFailing(e wire.SweepError) Finding {
 		Cause:       "The prepared branches of " + e.Service + " could not be listed for " + s.age(e.Since),
 		Affected:    []Affected{{Text: "A branch that stays prepared there is neither rolled back nor reported."}},
 		NotAffected: "Transactions do not depend on the listing.", Outlook: "Assent retries at least every five minutes.",
-		Ways: []Way{wakeRemedy(e.Service, "The listing fails", "Check that the service is running and that its http.in_doubt URL and signing key are correct. Then sweep it again.")},
+		Ways: []Way{
+			wakeRemedy(e.Service, "The listing fails",
+				"Check that the service is running and that its http.in_doubt URL and signing key are correct. Then sweep it again."),
+		},
 	}
 }
 

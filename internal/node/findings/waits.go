@@ -24,7 +24,12 @@ type waits struct {
 }
 
 func newWaits(page wire.LockPage) *waits {
-	w := &waits{byService: map[string][]*wire.Lock{}, heldBy: map[string][]*wire.Lock{}, explained: map[*wire.Lock]bool{}, next: page.NextPageToken}
+	w := &waits{
+		byService: map[string][]*wire.Lock{},
+		heldBy:    map[string][]*wire.Lock{},
+		explained: map[*wire.Lock]bool{},
+		next:      page.NextPageToken,
+	}
 	for i := range page.Locks {
 		l := &page.Locks[i]
 		w.byService[l.Service] = append(w.byService[l.Service], l)
@@ -116,27 +121,46 @@ func keyQueue(long []*wire.Lock) Finding {
 	l := slices.MaxFunc(long, func(a, b *wire.Lock) int { return len(a.Waiters) - len(b.Waiters) })
 	f := Finding{
 		Kind: KeyQueue, Severity: Warning, Subject: l.Service, Since: waitedSince(l),
-		Cause:    fmt.Sprintf("Transactions are queuing for %s of %s", cmp.Or(l.Key, "all"), l.Service),
-		Affected: []Affected{transactions(len(l.Waiters), "is", "are", "waiting for this lock.", Filter{List: Waits, Service: l.Service, Key: cmp.Or(l.Key, wire.WholeService)})},
-		Outlook:  "Each one acquires the lock in turn, or times out and aborts.",
+		Cause: fmt.Sprintf("Transactions are queuing for %s of %s", cmp.Or(l.Key, "all"), l.Service),
+		Affected: []Affected{
+			transactions(len(l.Waiters), "is", "are",
+				"waiting for this lock.", Filter{List: Waits, Service: l.Service, Key: cmp.Or(l.Key, wire.WholeService)}),
+		},
+		Outlook: "Each one acquires the lock in turn, or times out and aborts.",
 	}
 	if len(long) > 1 {
-		f.Affected = append(f.Affected, transactions(waiters(long)-len(l.Waiters), "is", "are", "waiting in "+count(len(long)-1, "other long queue")+".", Filter{List: Waits, Service: l.Service}))
+		f.Affected = append(f.Affected, transactions(waiters(long)-len(l.Waiters), "is", "are",
+			"waiting in "+count(len(long)-1, "other long queue")+".", Filter{List: Waits, Service: l.Service}))
 	}
 	if len(l.Holders) > 0 {
 		id := l.Holders[0].Transaction
-		f.Ways = []Way{{Case: "One transaction holds the lock too long", Advice: "Check what it is waiting for. If it is undecided, you can roll it back.", Command: "assent txn get " + id, Action: ShowTransaction, Target: id}}
+		f.Ways = []Way{{
+			Case:    "One transaction holds the lock too long",
+			Advice:  "Check what it is waiting for. If it is undecided, you can roll it back.",
+			Command: "assent txn get " + id,
+			Action:  ShowTransaction,
+			Target:  id,
+		}}
 	}
-	f.Ways = append(f.Ways, Way{Case: "The lock is heavily contended", Advice: "Have clients lock narrower keys, and take shared locks on keys that they only read."}, commuteAdvice(l))
+	f.Ways = append(f.Ways, Way{
+		Case:   "The lock is heavily contended",
+		Advice: "Have clients lock narrower keys, and take shared locks on keys that they only read.",
+	}, commuteAdvice(l))
 	return f
 }
 
 func commuteAdvice(l *wire.Lock) Way {
 	const guide = docs + "guides/reservations.md"
 	if slices.ContainsFunc(slices.Concat(l.Holders, l.Waiters), func(h wire.LockHolder) bool { return h.Mode == "C" }) {
-		return Way{Case: "Reservations wait for other operations", Advice: "Read this key, or lock it exclusively, less often: each such lock stops all reservations. See " + guide}
+		return Way{
+			Case:   "Reservations wait for other operations",
+			Advice: "Read this key, or lock it exclusively, less often: each such lock stops all reservations. See " + guide,
+		}
 	}
-	return Way{Case: "The key is a balance or a stock count", Advice: "Use reservations with the lock mode commute, which many transactions can hold at once. See " + guide}
+	return Way{
+		Case:   "The key is a balance or a stock count",
+		Advice: "Use reservations with the lock mode commute, which many transactions can hold at once. See " + guide,
+	}
 }
 
 func (s *Snapshot) noKeys(service string, serviceWide []*wire.Lock) Finding {

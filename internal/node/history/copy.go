@@ -30,7 +30,9 @@ func (s *Store) Export(ctx context.Context, shard uint32, next uint64, count, ma
 			return // where the archive begins is not known yet
 		case next > start.Number:
 		case next > 0:
-			part.Skipped = []wire.Gap{{Shard: shard, First: next, Last: start.Number, Records: start.Number + 1 - next, Until: unixMs(start.Ms), Expired: true}}
+			part.Skipped = []wire.Gap{
+				{Shard: shard, First: next, Last: start.Number, Records: start.Number + 1 - next, Until: unixMs(start.Ms), Expired: true},
+			}
 			fallthrough
 		default:
 			part.Next = start.Number + 1

@@ -81,7 +81,8 @@ func (r *reader) holder(term uint32, owner, key string) *Record {
 	c := r.candidates([]uint32{term}, txnid.ID{}, highestID)
 	for i := c.from; i < c.to; i++ {
 		_, position := c.at(i)
-		if record, _ := r.record(position); record != nil && record.HoldsKey && record.Transaction.Owner == owner && record.Transaction.IdempotencyKey == key {
+		if record, _ := r.record(position); record != nil && record.HoldsKey &&
+			record.Transaction.Owner == owner && record.Transaction.IdempotencyKey == key {
 			return record
 		}
 	}

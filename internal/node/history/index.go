@@ -189,7 +189,8 @@ func (r *reader) readAt(file **os.File, suffix string, into []byte, offset int64
 }
 
 func (r *reader) readPage(number int, into []byte) {
-	if r.readAt(&r.index, indexSuffix, into, int64(number)*pageSize) && binary.LittleEndian.Uint32(into[pageData:]) != pageChecksum(r.salt, number, into) {
+	if r.readAt(&r.index, indexSuffix, into, int64(number)*pageSize) &&
+		binary.LittleEndian.Uint32(into[pageData:]) != pageChecksum(r.salt, number, into) {
 		r.fail(errChecksum)
 	}
 	if r.err != nil {

@@ -47,7 +47,8 @@ func (s *Store) loadShard(shard uint32) {
 		}
 	}
 	for _, e := range entries {
-		if name := filepath.Join(dir, e.Name()); strings.HasSuffix(name, temporarySuffix) || strings.HasSuffix(name, indexSuffix) && !known[name] {
+		if name := filepath.Join(dir, e.Name()); strings.HasSuffix(name, temporarySuffix) ||
+			strings.HasSuffix(name, indexSuffix) && !known[name] {
 			_ = os.Remove(name) // a leftover that is never read
 		}
 	}
@@ -102,7 +103,8 @@ func (s *Store) repair(shard uint32, err error) (again bool) {
 		again = true
 		v := s.views[shard].Load()
 		i, ok := v.find(damage.segment.First)
-		if !ok || v.segments[i].path != damage.segment.path || v.segments[i].sealed != damage.segment.sealed || v.segments[i].index != damage.segment.index {
+		if !ok || v.segments[i].path != damage.segment.path || v.segments[i].sealed != damage.segment.sealed ||
+			v.segments[i].index != damage.segment.index {
 			return // it has expired or was repaired in the meantime
 		}
 		s.cfg.Logger.Warn("a file of the history cannot be read, and is being repaired", "error", err)

@@ -301,7 +301,8 @@ func decodeRecord(b []byte) (*Record, error) {
 			d.branch(&t.Branches[len(t.Branches)-1], v.bytes)
 		case fieldKey:
 			f := d.tuple(v.bytes)
-			t.Keys = append(t.Keys, wire.ServiceLock{Service: d.text(f[1]), DeclaredLock: wire.DeclaredLock{Key: d.text(f[2]), Mode: wire.LockMode(f[3].uint)}})
+			t.Keys = append(t.Keys,
+				wire.ServiceLock{Service: d.text(f[1]), DeclaredLock: wire.DeclaredLock{Key: d.text(f[2]), Mode: wire.LockMode(f[3].uint)}})
 		case fieldLabel:
 			if t.Labels == nil {
 				t.Labels = wire.Labels{}

@@ -146,7 +146,14 @@ func New(cfg Config) *Store {
 			return usage.AvailBytes, err
 		}
 	}
-	s := &Store{cfg: cfg, limits: limitsOf(&cfg), created: cfg.Now(), views: make([]atomic.Pointer[view], cfg.Shards), wake: make(chan struct{}, 1), stop: make(chan struct{})}
+	s := &Store{
+		cfg:     cfg,
+		limits:  limitsOf(&cfg),
+		created: cfg.Now(),
+		views:   make([]atomic.Pointer[view], cfg.Shards),
+		wake:    make(chan struct{}, 1),
+		stop:    make(chan struct{}),
+	}
 	s.next = s.newBatch()
 	for i := range s.views {
 		s.views[i].Store(&view{})
@@ -370,7 +377,14 @@ func (s *Store) Refills() bool {
 // Status describes the archive. It does not wait for the writer.
 func (s *Store) Status() wire.Archive {
 	h := s.health.Load()
-	a := wire.Archive{MaxAge: s.cfg.MaxAge, MaxBytes: s.cfg.MaxBytes, Bytes: s.diskBytes(), Trimmed: h.trimmed, Failure: h.failure, Damaged: h.damaged}
+	a := wire.Archive{
+		MaxAge:   s.cfg.MaxAge,
+		MaxBytes: s.cfg.MaxBytes,
+		Bytes:    s.diskBytes(),
+		Trimmed:  h.trimmed,
+		Failure:  h.failure,
+		Damaged:  h.damaged,
+	}
 	if h.full {
 		a.Failure = "the disk is nearly full"
 	}

@@ -130,7 +130,8 @@ func (v *Verifier) check(ctx context.Context, service *txn.Service, p *progress,
 		p.comparison.Unverified = append(p.comparison.Unverified, fmt.Sprintf(format, c.unchecked))
 	}
 	if len(c.aborted) > 0 {
-		v.log.Error("transactions with decided_by have aborted although their local transactions committed: an agent may have used a copy of the database",
+		v.log.Error("transactions with decided_by have aborted although their local transactions committed: "+
+			"an agent may have used a copy of the database",
 			"service", service.Name, "transactions", len(c.aborted))
 	}
 	if len(c.lost) > 0 {
@@ -199,7 +200,9 @@ func (v *Verifier) probe(ctx context.Context, service *txn.Service) ([]server, e
 }
 
 // readEvidence calls one of the instances. The report is empty if that responds with an ordinary status.
-func readEvidence(ctx context.Context, c Coordinator, service *txn.Service, instances []string, branches []evidence.Branch) (evidence.Report, error) {
+func readEvidence(
+	ctx context.Context, c Coordinator, service *txn.Service, instances []string, branches []evidence.Branch,
+) (evidence.Report, error) {
 	result, err := c.Call(ctx, &rm.Call{
 		Phase: rm.Status, Service: service.Name, Generation: service.Generation, Shards: c.Shards(), Attempt: 1,
 		Txn: txnid.Floor(1), Branch: 1, // no transaction has this id

@@ -49,7 +49,8 @@ const damagedHint = "nothing was changed; keep a copy of the directory for analy
 	"taken while the node was stopped (in a cluster, remove the node instead and rejoin it with an empty directory)"
 
 // originalsHint is for corruption that is detected only after opening the database has rewritten its files.
-const originalsHint = "the original files are in its subdirectory " + originalsName + "; keep them for analysis, then restore the directory " +
+const originalsHint = "the original files are in its subdirectory " + originalsName +
+	"; keep them for analysis, then restore the directory " +
 	"from a backup taken while the node was stopped (in a cluster, remove the node instead and rejoin it with an empty directory)"
 
 func damaged(dir, format string, args ...any) error {

@@ -23,15 +23,19 @@ type hclogSink struct {
 // unreachable member once instead.
 var demotedMessages = map[string]bool{
 	"failed to decode incoming command": true, "failed to flush response": true, "failed to accept connection": true,
-	"failed to appendEntries to": true, "failed to heartbeat to": true, "failed to pipeline appendEntries": true, "aborting pipeline replication": true,
+	"failed to appendEntries to": true, "failed to heartbeat to": true,
+	"failed to pipeline appendEntries": true, "aborting pipeline replication": true,
 	"failed to make requestVote RPC": true, "failed to start pipeline replication to": true, "failed to contact": true,
 
 	// Messages from an instance without a replica, and about rejected vote requests.
 	"no known peers, aborting election": true, "not part of stable configuration, aborting election": true,
 	"heartbeat timeout reached, not part of a stable configuration or a non-voter, not triggering a leader election": true,
-	"rejecting vote request since we have a leader":                                                                  true, "rejecting vote request since node is not in configuration": true,
-	"rejecting vote request since node is not a voter": true, "rejecting pre-vote request since we have a leader": true,
-	"rejecting pre-vote request since node is not in configuration": true, "rejecting pre-vote request since node is not a voter": true,
+	"rejecting vote request since we have a leader":                                                                  true,
+	"rejecting vote request since node is not in configuration":                                                      true,
+	"rejecting vote request since node is not a voter":                                                               true,
+	"rejecting pre-vote request since we have a leader":                                                              true,
+	"rejecting pre-vote request since node is not in configuration":                                                  true,
+	"rejecting pre-vote request since node is not a voter":                                                           true,
 }
 
 func raftLogger(logger *slog.Logger, singleVoter bool) hclog.Logger {

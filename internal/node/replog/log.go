@@ -69,7 +69,15 @@ func Open(config Config) (*Log, error) {
 		cfg: cfg, epoch: time.Now(),
 		failed: make(chan struct{}), closing: make(chan struct{}), floorKick: make(chan struct{}, 1),
 	}
-	l.disk = &disk{FS: cfg.FS, fail: l.fail, failure: l.failure, fsyncs: &l.fsyncs, started: &l.started, dir: cfg.Dir, minFree: cfg.MinFreeBytes}
+	l.disk = &disk{
+		FS:      cfg.FS,
+		fail:    l.fail,
+		failure: l.failure,
+		fsyncs:  &l.fsyncs,
+		started: &l.started,
+		dir:     cfg.Dir,
+		minFree: cfg.MinFreeBytes,
+	}
 	if cfg.FS == nil {
 		l.disk.FS, l.disk.private, l.disk.spares = vfs.Default, true, &spares{}
 	}
@@ -359,7 +367,12 @@ func (l *Log) bootstrap(g *group) error {
 	if err := g.store.SetUint64(keyTerm, 1); err != nil {
 		return err
 	}
-	return g.store.StoreLog(&raft.Log{Index: 1, Term: 1, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(raft.Configuration{Servers: servers})})
+	return g.store.StoreLog(&raft.Log{
+		Index: 1,
+		Term:  1,
+		Type:  raft.LogConfiguration,
+		Data:  raft.EncodeConfiguration(raft.Configuration{Servers: servers}),
+	})
 }
 
 // startRaft starts a group.

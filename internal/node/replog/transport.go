@@ -77,7 +77,8 @@ func (l *Log) newTransport(shard uint32, catchUps *catchUps) *transport {
 				MaxRPCsInFlight: libraryWindow,
 			})
 		}
-		t.Transport, t.urgent, t.bulk = open(listener, classEntries), open(newIdleListener(listener), classUrgent), open(newIdleListener(listener), classBulk)
+		t.Transport, t.urgent, t.bulk = open(listener, classEntries), open(newIdleListener(listener),
+			classUrgent), open(newIdleListener(listener), classBulk)
 	}
 	t.wg.Go(t.receive)
 	return t
@@ -141,12 +142,16 @@ func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 func (t *transport) Consumer() <-chan raft.RPC { return t.rpcs }
 
 // RequestVote implements raft.Transport.
-func (t *transport) RequestVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+func (t *transport) RequestVote(
+	id raft.ServerID, target raft.ServerAddress, args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
+) error {
 	return retryIfStale(func() error { return t.urgent.RequestVote(id, target, args, resp) })
 }
 
 // RequestPreVote implements raft.WithPreVote.
-func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (t *transport) RequestPreVote(
+	id raft.ServerID, target raft.ServerAddress, args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
+) error {
 	p, ok := t.urgent.(raft.WithPreVote)
 	if !ok {
 		return fmt.Errorf("%T does not support pre-vote", t.urgent)
@@ -155,12 +160,16 @@ func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 }
 
 // TimeoutNow implements raft.Transport. Retrying is safe, because a duplicate only starts another election.
-func (t *transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+func (t *transport) TimeoutNow(
+	id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse,
+) error {
 	return retryIfStale(func() error { return t.urgent.TimeoutNow(id, target, args, resp) })
 }
 
 // InstallSnapshot implements raft.Transport.
-func (t *transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (t *transport) InstallSnapshot(
+	id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
+) error {
 	if pool, ok := t.bulk.(*raft.NetworkTransport); ok {
 		pool.CloseStreams() // a pooled connection may be stale, and data cannot be read twice
 	}
@@ -234,7 +243,9 @@ func (t *transport) disconnect() {
 //
 // Only the first chunk of a large request is sent, and args is truncated to match. The library reads args
 // afterwards to see what was sent, and sends the rest next.
-func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *transport) AppendEntries(
+	id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
 	err := t.appendEntries(id, target, args, resp)
 	if err == nil {
 		t.catchUps.responded(id, args, resp)

@@ -93,7 +93,8 @@ func encodeJSON(v any) []byte {
 // beginRun loads the directory's history and its marks for other members, and starts a new run.
 func (l *Log) beginRun() error {
 	w := &l.witness
-	w.marks, w.dirty, w.saving, w.verified, w.acknowledged = map[string]Mark{}, map[string]struct{}{}, map[string]string{}, map[string]bool{}, map[string]bool{}
+	w.marks, w.dirty, w.saving, w.verified, w.acknowledged = map[string]Mark{}, map[string]struct{}{},
+		map[string]string{}, map[string]bool{}, map[string]bool{}
 	err := l.db.each(kindMark, func(key, value []byte) error {
 		var m Mark
 		err := json.Unmarshal(value, &m)
@@ -126,8 +127,9 @@ func (l *Log) beginRun() error {
 }
 
 func (l *Log) revertedError(detail string) error {
-	return rejectDir(l.cfg.Dir, ErrPutBack, fmt.Sprintf("restore its latest state; if that is lost, remove this node (on another node: assent cluster remove %s) and start it "+
-		"with an empty directory and --join HOST:PORT, so that it does not vote based on state that it has lost", l.id.Node), "%s", detail)
+	return rejectDir(l.cfg.Dir, ErrPutBack,
+		fmt.Sprintf("restore its latest state; if that is lost, remove this node (on another node: assent cluster remove %s) and start it "+
+			"with an empty directory and --join HOST:PORT, so that it does not vote based on state that it has lost", l.id.Node), "%s", detail)
 }
 
 // has reports whether a mark is part of this directory's history. A mark older than all retained runs is

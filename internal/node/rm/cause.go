@@ -59,13 +59,18 @@ func TimedOut(p Phase, timeout time.Duration) Result {
 
 // Accepted returns the result of a do that got status 202. excerpt quotes the body.
 func Accepted(excerpt string) Result {
-	return Result{Reason: Printable(inProgress+`, but not done yet (if 202 is final here, list it in the action's "done")`+excerpt, MaxReasonBytes)}
+	return Result{
+		Reason: Printable(inProgress+`, but not done yet (if 202 is final here, list it in the action's "done")`+excerpt, MaxReasonBytes),
+	}
 }
 
 // FailedInBody returns the result of an action whose body contradicts its successful status. what
 // describes the body, and excerpt quotes it.
 func FailedInBody(status int, what, excerpt string) Result {
-	return Result{Reason: Printable(fmt.Sprintf("%sstatus %d: %s (if this is a success, set the action's any_body)%s", errorInBody, status, what, excerpt), MaxReasonBytes)}
+	return Result{
+		Reason: Printable(fmt.Sprintf("%sstatus %d: %s (if this is a success, set the action's any_body)%s",
+			errorInBody, status, what, excerpt), MaxReasonBytes),
+	}
 }
 
 // Outage returns the result of a call whose receiver reported that it cannot serve any call.

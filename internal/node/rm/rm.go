@@ -31,7 +31,17 @@ const (
 	Validate                  // check an after-commit action's payload before the decision; changes nothing
 )
 
-var phaseNames = [...]string{Prepare: "prepare", Commit: "commit", Rollback: "rollback", Status: "status", Execute: "execute", Do: "do", Undo: "undo", List: "in_doubt", Validate: "validate"}
+var phaseNames = [...]string{
+	Prepare:  "prepare",
+	Commit:   "commit",
+	Rollback: "rollback",
+	Status:   "status",
+	Execute:  "execute",
+	Do:       "do",
+	Undo:     "undo",
+	List:     "in_doubt",
+	Validate: "validate",
+}
 
 func (p Phase) String() string { return phaseNames[p] }
 

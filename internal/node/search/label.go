@@ -24,7 +24,8 @@ var (
 func FormatLabels(labels map[string]string) (texts []string) {
 	for _, name := range slices.Sorted(maps.Keys(labels)) {
 		value := labels[name]
-		if strings.ContainsAny(value, `," `) || unquote(value) != value || strings.ContainsFunc(value, func(r rune) bool { return !unicode.IsPrint(r) }) {
+		if strings.ContainsAny(value, `," `) || unquote(value) != value ||
+			strings.ContainsFunc(value, func(r rune) bool { return !unicode.IsPrint(r) }) {
 			value = strconv.Quote(value)
 		}
 		texts = append(texts, name+"="+value)

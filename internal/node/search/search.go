@@ -57,7 +57,8 @@ func Parse(text string) (list []Reading, _ error) {
 		list = append(list, Reading{IDSuffix: m[1]})
 	}
 	list = append(list, bare...)
-	if wire.CheckLabels(wire.Labels{"a": plain}) == nil || plain != text && wire.CheckIdempotencyKey(plain) == nil { // a key's control characters are printed in quotes
+	// a key's control characters are printed in quotes
+	if wire.CheckLabels(wire.Labels{"a": plain}) == nil || plain != text && wire.CheckIdempotencyKey(plain) == nil {
 		list = append(list, Reading{LabelValue: plain})
 	}
 	if len(list) == 0 {
@@ -82,7 +83,8 @@ func ParseFilters(labels []string, service, key string) (list []Reading, _ error
 		}
 		byKey = slices.Concat(bare, qualified)
 		if len(byKey) == 0 {
-			return nil, reason.InField(reason.New(reason.InvalidKey, "specify the key as it was declared; '/' is the whole service", "%v", lock.CheckKey(key)), "key")
+			return nil, reason.InField(reason.New(reason.InvalidKey,
+				"specify the key as it was declared; '/' is the whole service", "%v", lock.CheckKey(key)), "key")
 		}
 	}
 	for _, r := range byKey {
@@ -164,7 +166,10 @@ func Any(ctx context.Context, find Func, base wire.SearchQuery, readings []Readi
 	if len(parts) > 1 {
 		all = wire.MergeParts(parts, cmp.Or(base.PageSize, defaultPageSize), base.Newest)
 	}
-	return wire.SearchPage{TransactionPage: wire.TransactionPage{Transactions: all.Transactions, NextPageToken: all.Through}, History: all.History}, nil
+	return wire.SearchPage{
+		TransactionPage: wire.TransactionPage{Transactions: all.Transactions, NextPageToken: all.Through},
+		History:         all.History,
+	}, nil
 }
 
 func listsGap(parts []wire.SearchPart, g wire.Gap) bool {

@@ -30,23 +30,27 @@ func (names *operationNames) resolve(b *rest.OperationBody, i int, op *wire.Oper
 	for _, name := range b.After {
 		at, known := (*names)[name]
 		if !known {
-			return reason.InField(reason.New(reason.InvalidOrder, `give an earlier operation of the same request this "name"`, "no operation before this one is named %.80q", name), operationField(i, "after"))
+			return reason.InField(reason.New(reason.InvalidOrder, `give an earlier operation of the same request this "name"`,
+				"no operation before this one is named %.80q", name), operationField(i, "after"))
 		}
 		op.After = append(op.After, at)
 	}
 	slices.Sort(op.After)
 	op.After = slices.Compact(op.After)
 	if b.When == "now" && len(op.After) > 0 {
-		return reason.InField(reason.New(reason.InvalidOrder, "send it in a later step", "an operation that runs now cannot wait for another operation"), operationField(i, "after"))
+		return reason.InField(reason.New(reason.InvalidOrder, "send it in a later step",
+			"an operation that runs now cannot wait for another operation"), operationField(i, "after"))
 	}
 	if b.Name == "" {
 		return nil
 	}
 	if len(b.Name) > maxOperationNameBytes {
-		return reason.InField(reason.New(reason.InvalidField, fmt.Sprintf("at most %d bytes", maxOperationNameBytes), "it has %d bytes", len(b.Name)), operationField(i, "name"))
+		return reason.InField(reason.New(reason.InvalidField, fmt.Sprintf("at most %d bytes", maxOperationNameBytes),
+			"it has %d bytes", len(b.Name)), operationField(i, "name"))
 	}
 	if other, taken := (*names)[b.Name]; taken {
-		return reason.InField(reason.New(reason.InvalidField, "give each operation a unique name", "operations[%d] is also named %q", other, b.Name), operationField(i, "name"))
+		return reason.InField(reason.New(reason.InvalidField, "give each operation a unique name",
+			"operations[%d] is also named %q", other, b.Name), operationField(i, "name"))
 	}
 	if *names == nil {
 		*names = operationNames{}
@@ -91,7 +95,8 @@ func action(b *rest.OperationBody, i int, op *wire.Operation) (err error) {
 		default:
 			return nil
 		}
-		return reason.InField(reason.New(reason.InvalidAction, `specify an "action", or omit the field`, "it applies only to actions, and this operation is prepared"), operationField(i, field))
+		return reason.InField(reason.New(reason.InvalidAction, `specify an "action", or omit the field`,
+			"it applies only to actions, and this operation is prepared"), operationField(i, field))
 	}
 	if err := wire.CheckActionName(b.Action, operationField(i, "action")); err != nil {
 		return err
@@ -102,7 +107,8 @@ func action(b *rest.OperationBody, i int, op *wire.Operation) (err error) {
 	if b.Attempts != nil {
 		op.Attempts = *b.Attempts
 		if op.Attempts == 0 {
-			return reason.InField(reason.New(reason.InvalidField, "1 or more; if omitted, the action is retried until the timeout", "0 is out of range"), operationField(i, "attempts"))
+			return reason.InField(reason.New(reason.InvalidField,
+				"1 or more; if omitted, the action is retried until the timeout", "0 is out of range"), operationField(i, "attempts"))
 		}
 	}
 	if b.Delay.Set {
@@ -121,7 +127,8 @@ func afterBody(list *structpb.ListValue, i int) ([]string, error) {
 	for j, v := range list.GetValues() {
 		name, ok := v.GetKind().(*structpb.Value_StringValue)
 		if !ok {
-			return nil, reason.InField(reason.New(reason.InvalidField, "list operation names", "value %d is not a string", j), operationField(i, "after"))
+			return nil, reason.InField(reason.New(reason.InvalidField, "list operation names", "value %d is not a string", j),
+				operationField(i, "after"))
 		}
 		names[j] = name.StringValue
 	}
@@ -158,7 +165,8 @@ func actionsBody(m map[string]*assentv1.Action) (map[string]rest.Action, error) 
 		}
 		out[name] = rest.Action{
 			Do: a.GetDo(), Undo: a.GetUndo(), Tombstone: a.GetTombstone(), Refused: a.GetRefused(), Credential: a.GetCredential(), Timeout: timeout,
-			Done: a.GetDone(), Undone: a.GetUndone(), Retry: a.GetRetry(), AnyBody: a.GetAnyBody(), Validate: a.GetValidate(), Params: a.GetParams(), Locks: locks,
+			Done: a.GetDone(), Undone: a.GetUndone(), Retry: a.GetRetry(), AnyBody: a.GetAnyBody(),
+			Validate: a.GetValidate(), Params: a.GetParams(), Locks: locks,
 		}
 	}
 	return out, nil
@@ -168,7 +176,8 @@ func actionSpecs(m map[string]rest.Action) (list []wire.Action) {
 	for _, name := range slices.Sorted(maps.Keys(m)) {
 		a := m[name]
 		list = append(list, wire.Action{
-			Name: name, DoURL: a.Do, UndoURL: a.Undo, Tombstone: a.Tombstone, Refused: a.Refused, Credential: a.Credential, Timeout: a.Timeout.Duration,
+			Name: name, DoURL: a.Do, UndoURL: a.Undo, Tombstone: a.Tombstone,
+			Refused: a.Refused, Credential: a.Credential, Timeout: a.Timeout.Duration,
 			Done: a.Done, Undone: a.Undone, Retry: a.Retry, AnyBody: a.AnyBody, ValidateURL: a.Validate,
 		})
 	}

@@ -53,7 +53,9 @@ func (g *guard) Audit(ctx context.Context, q wire.AuditQuery) (wire.AuditPage, e
 func auditJSON(page *wire.AuditPage) *rest.AuditList {
 	out := &rest.AuditList{Entries: make([]rest.AuditEntry, len(page.Entries)), NextPageToken: page.NextPageToken}
 	for i, e := range page.Entries {
-		out.Entries[i] = rest.AuditEntry{At: rest.TimeOf(e.At), Action: e.Action, Subject: e.Subject, Detail: e.Detail, By: e.By, Reason: e.Reason}
+		out.Entries[i] = rest.AuditEntry{
+			At: rest.TimeOf(e.At), Action: e.Action, Subject: e.Subject, Detail: e.Detail, By: e.By, Reason: e.Reason,
+		}
 	}
 	return out
 }
@@ -61,7 +63,8 @@ func auditJSON(page *wire.AuditPage) *rest.AuditList {
 func auditProto(page *wire.AuditPage) *assentv1.ListAuditEntriesResponse {
 	out := &assentv1.ListAuditEntriesResponse{NextPageToken: page.NextPageToken}
 	for _, e := range page.Entries {
-		out.Entries = append(out.Entries, &assentv1.AuditEntry{At: timestamp(e.At), Action: e.Action, Subject: e.Subject, Detail: e.Detail, By: e.By, Reason: e.Reason})
+		out.Entries = append(out.Entries,
+			&assentv1.AuditEntry{At: timestamp(e.At), Action: e.Action, Subject: e.Subject, Detail: e.Detail, By: e.By, Reason: e.Reason})
 	}
 	return out
 }

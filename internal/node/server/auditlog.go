@@ -44,7 +44,12 @@ func newAuditLog(to io.Writer) *auditLog {
 	seen, _ := lru.New[origin, time.Time](maxTrackedIdentities) // fails only if size <= 0
 	t := &auditLog{
 		log: slog.New(slog.DiscardHandler), seen: seen, logins: lines(10), services: lines(10),
-		rejections: map[reason.Code]*budget{reason.Unauthenticated: lines(10), reason.PermissionDenied: lines(10), reason.NotOwner: lines(10), reason.RateLimited: lines(1)},
+		rejections: map[reason.Code]*budget{
+			reason.Unauthenticated:  lines(10),
+			reason.PermissionDenied: lines(10),
+			reason.NotOwner:         lines(10),
+			reason.RateLimited:      lines(1),
+		},
 	}
 	if to != nil {
 		t.log = slog.New(slog.NewJSONHandler(escape.Writer(to), nil))
@@ -63,7 +68,8 @@ func (t *auditLog) write(b *budget, event string, c *caller, facts ...any) {
 			facts = append(facts, "omitted", n)
 		}
 	}
-	t.log.Info("audit", append([]any{"event", event, "identity", c.Name, "by", cmp.Or(c.By, "none"), "address", c.address, "method", c.method}, facts...)...)
+	t.log.Info("audit", append(
+		[]any{"event", event, "identity", c.Name, "by", cmp.Or(c.By, "none"), "address", c.address, "method", c.method}, facts...)...)
 }
 
 func (t *auditLog) login(c *caller) {

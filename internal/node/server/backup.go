@@ -70,7 +70,8 @@ func (s *Server) sendBackup(m *method, w http.ResponseWriter, r *http.Request) e
 	}
 	defer b.Release()
 	header := backup.Header{
-		Cluster: b.Cluster, Incarnation: b.Incarnation, Shards: uint32(len(b.Sizes)), Version: s.version, TakenAt: time.Now().UTC().Truncate(time.Millisecond),
+		Cluster: b.Cluster, Incarnation: b.Incarnation, Shards: uint32(len(b.Sizes)),
+		Version: s.version, TakenAt: time.Now().UTC().Truncate(time.Millisecond),
 		Authenticated: s.logins.Identities != nil && !s.logins.Optional, Config: s.configFile,
 	}
 	size, err := backup.Size(header, b.Sizes)

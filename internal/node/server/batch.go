@@ -21,7 +21,15 @@ import (
 
 // A batch has no RPC, because gRPC calls already share a connection.
 var batchMethods = []method{
-	{name: "SubmitBatch", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions:batch", work: submission, batch: true, page: batchPage},
+	{
+		name:    "SubmitBatch",
+		rule:    needs(access.Submit),
+		verb:    http.MethodPost,
+		pattern: "/v1/transactions:batch",
+		work:    submission,
+		batch:   true,
+		page:    batchPage,
+	},
 }
 
 // maxBatchLines limits the lines of a batch, including blank ones.
@@ -150,7 +158,8 @@ func readLines(body io.Reader, l *Limits, visit func(n int, line []byte, err err
 		}
 		switch {
 		case size > l.MaxRequestBytes:
-			visit(n, nil, reason.New(reason.RequestTooLarge, "send less, or raise --max-request-bytes", "the line is larger than %d bytes", l.MaxRequestBytes).Exceeds("line", l.MaxRequestBytes))
+			visit(n, nil, reason.New(reason.RequestTooLarge, "send less, or raise --max-request-bytes",
+				"the line is larger than %d bytes", l.MaxRequestBytes).Exceeds("line", l.MaxRequestBytes))
 		case err != nil && !errors.Is(err, io.EOF):
 			visit(n, nil, reason.New(reason.InvalidJSON, "send the whole body, within "+l.ReadTimeout.String(), "the line cannot be read: %v", err))
 		case len(bytes.TrimSpace(line)) > 0:

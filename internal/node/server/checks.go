@@ -20,7 +20,8 @@ func checkID(id string) error {
 func parseShard(text string) (uint32, error) {
 	shard, err := strconv.ParseUint(text, 10, 32)
 	if err != nil {
-		return 0, reason.InField(reason.New(reason.InvalidField, "specify a shard number; GET /v1/cluster lists them", "%.40q is not a valid shard number", text), "shard")
+		return 0, reason.InField(reason.New(reason.InvalidField, "specify a shard number; GET /v1/cluster lists them",
+			"%.40q is not a valid shard number", text), "shard")
 	}
 	return uint32(shard), nil
 }

@@ -75,7 +75,9 @@ func (s *Server) undrainNode(ctx context.Context, p params, _ none) (wire.Cluste
 }
 
 func (g *guard) DrainMember(ctx context.Context, name string, draining bool) (wire.Cluster, error) {
-	return operate(ctx, g, "DrainNode", name, func(ctx context.Context) (wire.Cluster, error) { return g.next.DrainMember(ctx, name, draining) })
+	return operate(ctx, g, "DrainNode", name, func(ctx context.Context) (wire.Cluster, error) {
+		return g.next.DrainMember(ctx, name, draining)
+	})
 }
 
 func (s *Server) removeNode(ctx context.Context, p params, _ none) (wire.Cluster, error) {
@@ -95,7 +97,9 @@ func (s *Server) setReplicas(ctx context.Context, _ params, b *rest.ReplicasBody
 }
 
 func (g *guard) SetReplicas(ctx context.Context, replicas int) (wire.Cluster, error) {
-	return operate(ctx, g, "SetReplicas", strconv.Itoa(replicas), func(ctx context.Context) (wire.Cluster, error) { return g.next.SetReplicas(ctx, replicas) })
+	return operate(ctx, g, "SetReplicas", strconv.Itoa(replicas), func(ctx context.Context) (wire.Cluster, error) {
+		return g.next.SetReplicas(ctx, replicas)
+	})
 }
 
 func transferBody(m *assentv1.TransferShardRequest) (*rest.TransferBody, error) {
@@ -112,7 +116,9 @@ func (s *Server) transferShard(ctx context.Context, p params, b *rest.TransferBo
 }
 
 func (g *guard) TransferShard(ctx context.Context, shard uint32, to string) (wire.Cluster, error) {
-	return operate(ctx, g, "TransferShard", strconv.Itoa(int(shard)), func(ctx context.Context) (wire.Cluster, error) { return g.next.TransferShard(ctx, shard, to) })
+	return operate(ctx, g, "TransferShard", strconv.Itoa(int(shard)), func(ctx context.Context) (wire.Cluster, error) {
+		return g.next.TransferShard(ctx, shard, to)
+	})
 }
 
 func (s *Server) releaseCluster(ctx context.Context, _ params, _ none) (wire.Cluster, error) {
@@ -129,7 +135,8 @@ const maxMemberBytes = 128
 // checkMemberName rejects a string that cannot be the name or id of a node.
 func checkMemberName(name, field string) error {
 	if name == "" || len(name) > maxMemberBytes {
-		return reason.InField(reason.New(reason.InvalidMember, "specify a node name or id, of 1 to "+strconv.Itoa(maxMemberBytes)+" bytes; GET /v1/cluster lists them",
+		return reason.InField(reason.New(reason.InvalidMember,
+			"specify a node name or id, of 1 to "+strconv.Itoa(maxMemberBytes)+" bytes; GET /v1/cluster lists them",
 			"%.40q is not a valid node name or id", name), field)
 	}
 	return nil
@@ -168,7 +175,14 @@ func list(names []string) []string {
 }
 
 func clusterProto(c *wire.Cluster) *assentv1.Cluster {
-	out := &assentv1.Cluster{Cluster: c.ID, Incarnation: c.Incarnation, Node: c.Node, Shards: uint32(len(c.Shards)), Replicas: uint32(c.Replicas), Held: c.Held}
+	out := &assentv1.Cluster{
+		Cluster:     c.ID,
+		Incarnation: c.Incarnation,
+		Node:        c.Node,
+		Shards:      uint32(len(c.Shards)),
+		Replicas:    uint32(c.Replicas),
+		Held:        c.Held,
+	}
 	out.Warning = c.Warning
 	for i := range c.Members {
 		m := &c.Members[i]
@@ -179,7 +193,8 @@ func clusterProto(c *wire.Cluster) *assentv1.Cluster {
 	}
 	for i := range c.Shards {
 		p := &c.Shards[i]
-		out.Placement = append(out.Placement, &assentv1.ShardPlacement{Shard: p.Shard, Leader: p.Leader, Term: p.Term, Voters: p.Voters, Learners: p.Learners})
+		out.Placement = append(out.Placement,
+			&assentv1.ShardPlacement{Shard: p.Shard, Leader: p.Leader, Term: p.Term, Voters: p.Voters, Learners: p.Learners})
 		for _, v := range p.Lagging {
 			voter := &assentv1.LaggingVoter{Member: v.Member, Entries: v.Entries, Seconds: uint32(v.Lag.Seconds())}
 			out.Placement[i].Lagging = append(out.Placement[i].Lagging, voter)

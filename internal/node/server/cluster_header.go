@@ -26,7 +26,8 @@ func (s *Server) checkClusterID(named []string) error {
 			return wire.NotStarted() // the cluster id is not known yet
 		}
 		if !strings.EqualFold(target, own) {
-			e := reason.New(reason.WrongCluster, "the address leads to a different cluster than before, or than advertised: check GET /v1/cluster there, the client's endpoints, and the nodes' --advertise-http",
+			e := reason.New(reason.WrongCluster, "the address leads to a different cluster than before, or than advertised: "+
+				"check GET /v1/cluster there, the client's endpoints, and the nodes' --advertise-http",
 				"the request is meant for cluster %.40q, but this is %s", target, own)
 			e.Details = map[string]string{"cluster": own}
 			return e

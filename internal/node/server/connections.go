@@ -21,7 +21,8 @@ const evictableAfter = time.Second
 func newConnections(l *Limits, log *slog.Logger) *listen.Limit {
 	return listen.New(listen.Config{
 		Name: "clients", Max: l.MaxConnections, Unused: evictableAfter, Idle: evictableAfter, Logger: log,
-		Hint: "raise the open file limit (ulimit -n, LimitNOFILE) or --max-waiting-requests, whichever is lower; or have clients reuse their connections",
+		Hint: "raise the open file limit (ulimit -n, LimitNOFILE) or --max-waiting-requests, whichever is lower; " +
+			"or have clients reuse their connections",
 	})
 }
 

@@ -70,7 +70,8 @@ func (c *caller) allowed(method string, services ...string) bool {
 func (consoleGate) Because(ctx context.Context, why string) (_ context.Context, err error) {
 	c := *callerOf(ctx)
 	if c.reason, err = operatorReason([]string{url.PathEscape(why)}); err != nil {
-		return nil, reason.New(reason.InvalidField, "shorten it, and leave out control characters", "the reason is not a text of at most %d bytes", wire.MaxReasonBytes)
+		return nil, reason.New(reason.InvalidField, "shorten it, and leave out control characters",
+			"the reason is not a text of at most %d bytes", wire.MaxReasonBytes)
 	}
 	return context.WithValue(ctx, callerKey{}, &c), nil
 }

@@ -59,7 +59,8 @@ func problemOf(err error) problem {
 		known := *e
 		p.err = &known
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		p.err = reason.New(reason.OutcomeUnknown, "look up the transaction by id, or retry the same request", "the request's deadline passed before a response was ready")
+		p.err = reason.New(reason.OutcomeUnknown, "look up the transaction by id, or retry the same request",
+			"the request's deadline passed before a response was ready")
 	default:
 		p.err = reason.New(reason.Internal, "see the coordinator's log", "%v", err)
 	}
@@ -68,7 +69,8 @@ func problemOf(err error) problem {
 		code = wireCodes[reason.Internal]
 	}
 	p.code = code
-	if p.err.RetryAfterMs == 0 && (p.err.Code == reason.Overloaded || p.err.Code == reason.NotReady || p.err.Code == reason.NotLeader || p.err.Code == reason.ClusterHeld) {
+	if p.err.RetryAfterMs == 0 && (p.err.Code == reason.Overloaded || p.err.Code == reason.NotReady ||
+		p.err.Code == reason.NotLeader || p.err.Code == reason.ClusterHeld) {
 		p.err.RetryAfterMs = 1000
 	}
 	return p
@@ -90,7 +92,9 @@ const helpURL = "https://github.com/assent-tx/assent/blob/main/docs/reference/er
 
 // statusJSON returns the body of a REST error response.
 func (p *problem) statusJSON() (*rest.Status, error) {
-	details := []any{rest.ErrorInfo{Type: rest.TypeErrorInfo, Reason: string(p.err.Code), Domain: assentv1.ErrorDomain, Metadata: p.metadata()}}
+	details := []any{
+		rest.ErrorInfo{Type: rest.TypeErrorInfo, Reason: string(p.err.Code), Domain: assentv1.ErrorDomain, Metadata: p.metadata()},
+	}
 	if p.err.Hint != "" {
 		details = append(details, rest.Help{Type: rest.TypeHelp, Links: []rest.HelpLink{{Description: p.err.Hint, URL: helpURL}}})
 	}

@@ -38,11 +38,18 @@ func (g *guard) Snapshot(ctx context.Context) (*findings.Snapshot, error) {
 }
 
 func findingsJSON(snapshot *findings.Snapshot) *rest.FindingList {
-	out := &rest.FindingList{Status: snapshot.Status(), At: rest.TimeOf(snapshot.At), Node: snapshot.Cluster.Node, Findings: []rest.Finding{}, Missing: snapshot.Missing}
+	out := &rest.FindingList{
+		Status:   snapshot.Status(),
+		At:       rest.TimeOf(snapshot.At),
+		Node:     snapshot.Cluster.Node,
+		Findings: []rest.Finding{},
+		Missing:  snapshot.Missing,
+	}
 	out.KeysKeptFor = rest.NonZero(snapshot.KeysKeptFor())
 	for _, f := range snapshot.Findings {
 		one := rest.Finding{
-			Kind: string(f.Kind), Severity: string(f.Severity), Subject: f.Subject, Cause: f.Cause, Since: rest.TimeOf(f.Since), Said: utf8Only(f.Said),
+			Kind: string(f.Kind), Severity: string(f.Severity), Subject: f.Subject,
+			Cause: f.Cause, Since: rest.TimeOf(f.Since), Said: utf8Only(f.Said),
 			NotAffected: f.NotAffected, NextTry: rest.TimeOf(f.NextTry), Outlook: f.Outlook, Runbook: f.Kind.Runbook(),
 		}
 		for _, a := range f.Affected {
@@ -57,20 +64,24 @@ func findingsJSON(snapshot *findings.Snapshot) *rest.FindingList {
 }
 
 func findingsProto(snapshot *findings.Snapshot) *assentv1.ListFindingsResponse {
-	out := &assentv1.ListFindingsResponse{Status: snapshot.Status(), At: timestamp(snapshot.At), Node: snapshot.Cluster.Node, Missing: snapshot.Missing}
+	out := &assentv1.ListFindingsResponse{
+		Status: snapshot.Status(), At: timestamp(snapshot.At), Node: snapshot.Cluster.Node, Missing: snapshot.Missing,
+	}
 	if kept := snapshot.KeysKeptFor(); kept > 0 {
 		out.KeysKeptFor = durationpb.New(kept)
 	}
 	for _, f := range snapshot.Findings {
 		one := &assentv1.Finding{
-			Kind: string(f.Kind), Severity: string(f.Severity), Subject: f.Subject, Cause: f.Cause, Since: timestamp(f.Since), Said: utf8Only(f.Said),
+			Kind: string(f.Kind), Severity: string(f.Severity), Subject: f.Subject,
+			Cause: f.Cause, Since: timestamp(f.Since), Said: utf8Only(f.Said),
 			NotAffected: f.NotAffected, NextTry: timestamp(f.NextTry), Outlook: f.Outlook, Runbook: f.Kind.Runbook(),
 		}
 		for _, a := range f.Affected {
 			one.Affected = append(one.Affected, &assentv1.Affected{Count: uint32(a.Count), Text: a.String(), List: listPath(a.Filter)})
 		}
 		for _, w := range f.Ways {
-			one.Ways = append(one.Ways, &assentv1.WayOut{Case: w.Case, Advice: w.Advice, Command: w.Command, Action: string(w.Action), Target: w.Target})
+			one.Ways = append(one.Ways,
+				&assentv1.WayOut{Case: w.Case, Advice: w.Advice, Command: w.Command, Action: string(w.Action), Target: w.Target})
 		}
 		out.Findings = append(out.Findings, one)
 	}

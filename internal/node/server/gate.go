@@ -112,7 +112,8 @@ func (s *Server) identify(ctx context.Context, v sender, r rule) (*access.Identi
 		scheme, token, _ := strings.Cut(values[0], " ")
 		token = strings.TrimSpace(token)
 		if len(values) > 1 || !strings.EqualFold(scheme, "Bearer") || token == "" {
-			return nil, reason.New(reason.Unauthenticated, "send it once, as Authorization: Bearer TOKEN", "the Authorization header is not a single bearer token")
+			return nil, reason.New(reason.Unauthenticated, "send it once, as Authorization: Bearer TOKEN",
+				"the Authorization header is not a single bearer token")
 		}
 		return ids.Token(ctx, token)
 	}
@@ -142,7 +143,9 @@ func (r rule) check(identity *access.Identity, request string) error {
 	case r.open, r.allowAnonymous, identity.Has(r.roles):
 		return nil
 	case identity == anonymous:
-		return reason.New(reason.Unauthenticated, "send Authorization: Bearer TOKEN (commands: --token-file or ASSENT_TOKEN_FILE), or a client certificate", "this coordinator requires authentication")
+		return reason.New(reason.Unauthenticated,
+			"send Authorization: Bearer TOKEN (commands: --token-file or ASSENT_TOKEN_FILE), or a client certificate",
+			"this coordinator requires authentication")
 	}
 	return reason.New(reason.PermissionDenied, roleHint, "%s needs the role %v, which %q does not have", request, r.roles, identity.Name)
 }
@@ -154,7 +157,8 @@ func operatorReason(values []string) (string, error) {
 	text, err := url.PathUnescape(values[0])
 	hidden := func(r rune) bool { return unicode.IsControl(r) && !unicode.IsSpace(r) }
 	if err != nil || len(values) > 1 || len(text) > wire.MaxReasonBytes || !utf8.ValidString(text) || strings.ContainsFunc(text, hidden) {
-		return "", reason.InField(reason.New(reason.InvalidField, "send it once, in percent-encoded UTF-8", "it is not valid text of at most %d bytes", wire.MaxReasonBytes), rest.ReasonHeader)
+		return "", reason.InField(reason.New(reason.InvalidField, "send it once, in percent-encoded UTF-8",
+			"it is not valid text of at most %d bytes", wire.MaxReasonBytes), rest.ReasonHeader)
 	}
 	return text, nil
 }

@@ -89,7 +89,8 @@ func (s *Server) call(ctx context.Context, m *method, message proto.Message) (an
 	}
 	defer leave()
 	if limit := s.limits.MaxRequestBytes; size > limit {
-		return nil, reason.New(reason.RequestTooLarge, "send less, or raise --max-request-bytes", "the message has %d bytes; at most %d are allowed", size, limit).Exceeds("message", limit)
+		return nil, reason.New(reason.RequestTooLarge, "send less, or raise --max-request-bytes",
+			"the message has %d bytes; at most %d are allowed", size, limit).Exceeds("message", limit)
 	}
 	timeout := time.Duration(0)
 	if at, ok := ctx.Deadline(); ok {

@@ -76,7 +76,8 @@ func healthJSON(h *wire.Health) *rest.HealthAnswer {
 }
 
 func metricsPage(s *Server, _ *method) http.Handler {
-	return promhttp.HandlerFor(s.gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: 4, Timeout: 5 * time.Second, EnableOpenMetrics: s.exemplars})
+	return promhttp.HandlerFor(s.gatherer,
+		promhttp.HandlerOpts{MaxRequestsInFlight: 4, Timeout: 5 * time.Second, EnableOpenMetrics: s.exemplars})
 }
 
 // grpcHealth implements grpc.health.v1.Health. The server and all its services are SERVING while the node

@@ -49,7 +49,8 @@ func (f *searchFilters) readings(service string) ([]search.Reading, error) {
 		return search.ParseFilters(f.labels, service, f.key)
 	}
 	if len(f.labels) > 0 || f.key+f.idSuffix != "" {
-		return nil, reason.InField(reason.New(reason.InvalidField, "omit either the text or those filters", "a search text cannot be combined with label, key or id_suffix"), "q")
+		return nil, reason.InField(reason.New(reason.InvalidField, "omit either the text or those filters",
+			"a search text cannot be combined with label, key or id_suffix"), "q")
 	}
 	readings, err := search.Parse(f.text)
 	return readings, reason.InField(err, "q")
@@ -79,7 +80,8 @@ func parseMoment(text, field string, now time.Time) (time.Time, error) {
 	t, err := input.Moment(text, now)
 	switch {
 	case err != nil:
-		return t, reason.InField(reason.New(reason.InvalidTime, "write a time such as 2026-03-01T14:00:00Z, a date, or an age such as 48h", "%v", err), field)
+		return t, reason.InField(reason.New(reason.InvalidTime,
+			"write a time such as 2026-03-01T14:00:00Z, a date, or an age such as 48h", "%v", err), field)
 	case t.Before(earliestMoment):
 		return earliestMoment, nil
 	case t.After(latestMoment):
@@ -91,7 +93,8 @@ func parseMoment(text, field string, now time.Time) (time.Time, error) {
 // checkSearchQuery validates the result of searchFilters.query.
 func (l *Limits) checkSearchQuery(q *wire.SearchQuery) error {
 	if n := len(q.IDSuffix); n > 0 && (n < wire.MinIDSuffix || n > wire.MaxIDSuffix || strings.Trim(q.IDSuffix, "0123456789abcdef") != "") {
-		return reason.InField(reason.New(reason.InvalidField, "specify the end of the id", "%.40q is not %d to %d hexadecimal digits", q.IDSuffix, wire.MinIDSuffix, wire.MaxIDSuffix), "id_suffix")
+		return reason.InField(reason.New(reason.InvalidField, "specify the end of the id",
+			"%.40q is not %d to %d hexadecimal digits", q.IDSuffix, wire.MinIDSuffix, wire.MaxIDSuffix), "id_suffix")
 	}
 	if !q.Since.IsZero() && !q.Until.IsZero() && !q.Since.Before(q.Until) {
 		return reason.InField(reason.New(reason.InvalidTime, "since must be the earlier time, or the greater age", "%s is not after since, %s",
@@ -139,11 +142,23 @@ func (g *guard) ExportHistory(ctx context.Context, q wire.ExportQuery) (wire.Exp
 }
 
 func exportJSON(p *wire.ExportPage) *rest.HistoryPage {
-	return &rest.HistoryPage{Transactions: listedJSON(p.Records), Cursor: p.Cursor, More: p.More, Skipped: gapsJSON(p.Skipped), History: coverageJSON(&p.History)}
+	return &rest.HistoryPage{
+		Transactions: listedJSON(p.Records),
+		Cursor:       p.Cursor,
+		More:         p.More,
+		Skipped:      gapsJSON(p.Skipped),
+		History:      coverageJSON(&p.History),
+	}
 }
 
 func exportProto(p *wire.ExportPage) *assentv1.ExportHistoryResponse {
-	return &assentv1.ExportHistoryResponse{Transactions: listedProto(p.Records), Cursor: p.Cursor, More: p.More, Skipped: gapsProto(p.Skipped), History: coverageProto(&p.History)}
+	return &assentv1.ExportHistoryResponse{
+		Transactions: listedProto(p.Records),
+		Cursor:       p.Cursor,
+		More:         p.More,
+		Skipped:      gapsProto(p.Skipped),
+		History:      coverageProto(&p.History),
+	}
 }
 
 func coverageJSON(c *wire.Coverage) *rest.HistoryCoverage {
@@ -163,7 +178,8 @@ func coverageProto(c *wire.Coverage) *assentv1.HistoryCoverage {
 func gapsJSON(gaps []wire.Gap) (out []rest.HistoryGap) {
 	for _, g := range gaps {
 		out = append(out, rest.HistoryGap{
-			Shard: g.Shard, First: g.First, Last: g.Last, Records: g.Records, From: rest.TimeOf(g.From), Until: rest.TimeOf(g.Until), Refilling: g.Refilling, Expired: g.Expired,
+			Shard: g.Shard, First: g.First, Last: g.Last, Records: g.Records, From: rest.TimeOf(g.From),
+			Until: rest.TimeOf(g.Until), Refilling: g.Refilling, Expired: g.Expired,
 		})
 	}
 	return out
@@ -172,7 +188,8 @@ func gapsJSON(gaps []wire.Gap) (out []rest.HistoryGap) {
 func gapsProto(gaps []wire.Gap) (out []*assentv1.HistoryGap) {
 	for _, g := range gaps {
 		out = append(out, &assentv1.HistoryGap{
-			Shard: g.Shard, First: g.First, Last: g.Last, Records: g.Records, From: timestamp(g.From), Until: timestamp(g.Until), Refilling: g.Refilling, Expired: g.Expired,
+			Shard: g.Shard, First: g.First, Last: g.Last, Records: g.Records, From: timestamp(g.From),
+			Until: timestamp(g.Until), Refilling: g.Refilling, Expired: g.Expired,
 		})
 	}
 	return out
@@ -210,8 +227,10 @@ func historyStatusJSON(nodes *[]wire.NodeHistory) *rest.HistoryStatus {
 	for _, n := range *nodes {
 		state, a := archiveOf(&n)
 		out.Nodes = append(out.Nodes, rest.NodeHistory{
-			ID: n.Member, Name: n.Name, State: state, Failure: a.Failure, Records: a.Records, Bytes: a.Bytes, MaxBytes: a.MaxBytes, MaxAge: rest.NonZero(a.MaxAge),
-			OldestAt: rest.TimeOf(a.Oldest), TrimmedAt: rest.TimeOf(a.Trimmed), CompleteSince: rest.TimeOf(a.CompleteSince), Gaps: gapsJSON(a.Gaps), Damaged: a.Damaged,
+			ID: n.Member, Name: n.Name, State: state, Failure: a.Failure, Records: a.Records,
+			Bytes: a.Bytes, MaxBytes: a.MaxBytes, MaxAge: rest.NonZero(a.MaxAge),
+			OldestAt: rest.TimeOf(a.Oldest), TrimmedAt: rest.TimeOf(a.Trimmed),
+			CompleteSince: rest.TimeOf(a.CompleteSince), Gaps: gapsJSON(a.Gaps), Damaged: a.Damaged,
 			KeysKnownSince: rest.TimeOf(a.KeysKnownSince),
 		})
 	}
@@ -223,8 +242,10 @@ func historyStatusProto(nodes *[]wire.NodeHistory) *assentv1.HistoryStatus {
 	for _, n := range *nodes {
 		state, a := archiveOf(&n)
 		node := &assentv1.NodeHistory{
-			Id: n.Member, Name: n.Name, State: historyStates.values[state], Failure: utf8Only(a.Failure), Records: a.Records, Bytes: a.Bytes, MaxBytes: a.MaxBytes,
-			OldestAt: timestamp(a.Oldest), TrimmedAt: timestamp(a.Trimmed), CompleteSince: timestamp(a.CompleteSince), Gaps: gapsProto(a.Gaps), Damaged: utf8Only(a.Damaged),
+			Id: n.Member, Name: n.Name, State: historyStates.values[state], Failure: utf8Only(a.Failure),
+			Records: a.Records, Bytes: a.Bytes, MaxBytes: a.MaxBytes,
+			OldestAt: timestamp(a.Oldest), TrimmedAt: timestamp(a.Trimmed), CompleteSince: timestamp(a.CompleteSince),
+			Gaps: gapsProto(a.Gaps), Damaged: utf8Only(a.Damaged),
 			KeysKnownSince: timestamp(a.KeysKnownSince),
 		}
 		if a.MaxAge != 0 {

@@ -46,7 +46,8 @@ const hostLogInterval = 60
 func NewHosts(hint string, log *slog.Logger) *Hosts { return &Hosts{hint: hint, log: log} }
 
 // HostHint is the rejection hint for the coordinator's API.
-const HostHint = "use localhost or 127.0.0.1; if you connect through a proxy on the coordinator's machine, or by another host name, start the coordinator with --allow-host and that name"
+const HostHint = "use localhost or 127.0.0.1; if you connect through a proxy on the coordinator's machine, " +
+	"or by another host name, start the coordinator with --allow-host and that name"
 
 // Allow adds a host, given as a name or address with an optional port, or as a URL. *.NAME matches all
 // subdomains of NAME, and * matches any host.
@@ -60,7 +61,8 @@ func (h *Hosts) Allow(text string) error {
 		host = u.Host
 	}
 	name := canonicalHost(host)
-	if domain := strings.TrimPrefix(name, "*."); name != "*" && (domain == "" || domain[0] == '.' || strings.Contains(domain, ",") || !input.Host(domain)) {
+	if domain := strings.TrimPrefix(name, "*."); name != "*" &&
+		(domain == "" || domain[0] == '.' || strings.Contains(domain, ",") || !input.Host(domain)) {
 		return fmt.Errorf("%q is not a host: use a host name, *.NAME for all its subdomains, or * for any host", text)
 	}
 	h.names = append(h.names, name)
@@ -112,7 +114,8 @@ func (h *Hosts) check(local net.Addr, host string) error {
 		if log == nil {
 			log = slog.Default()
 		}
-		log.Warn("a loopback request named an unknown host: it came from a local proxy, or from a web page trying to gain access", "host", host[:min(len(host), 100)], "hint", h.hint)
+		log.Warn("a loopback request named an unknown host: it came from a local proxy, or from a web page trying to gain access",
+			"host", host[:min(len(host), 100)], "hint", h.hint)
 	}
 	return reason.New(reason.UnknownHost, h.hint, "the request arrived over loopback but names the host %.100q", host)
 }

@@ -24,7 +24,8 @@ var instanceMethods = []method{
 		serve: bind(emptyBody, noFields[*assentv1.RenewInstanceRequest], (*Server).renewInstance, renewalJSON, renewalProto),
 	},
 	{
-		name: "RemoveInstance", rule: needs(access.Register | access.Operate), verb: http.MethodDelete, pattern: "/v1/services/{name}/instances/{instance}",
+		name: "RemoveInstance", rule: needs(access.Register | access.Operate),
+		verb: http.MethodDelete, pattern: "/v1/services/{name}/instances/{instance}",
 		serve: bind(noBody, noFields[*assentv1.RemoveInstanceRequest], (*Server).removeInstance, serviceJSON, serviceProto),
 	},
 }
@@ -75,7 +76,8 @@ func (g *guard) RemoveInstance(ctx context.Context, at wire.InstanceRef) (wire.S
 func instancesJSON(list []wire.Instance) (out []rest.Instance) {
 	for _, v := range list {
 		out = append(out, rest.Instance{
-			Name: v.Name, Address: v.Address, UpdatedAt: rest.TimeOf(v.Updated), RenewedAt: rest.TimeOf(v.Renewed), Operations: v.Operations, Outdated: v.Outdated,
+			Name: v.Name, Address: v.Address, UpdatedAt: rest.TimeOf(v.Updated),
+			RenewedAt: rest.TimeOf(v.Renewed), Operations: v.Operations, Outdated: v.Outdated,
 			Zone:   v.Zone,
 			Health: rest.InstanceHealth{FailingSince: rest.TimeOf(v.Health.FailingSince), LastError: v.Health.LastError},
 		})
@@ -86,7 +88,8 @@ func instancesJSON(list []wire.Instance) (out []rest.Instance) {
 func instancesProto(list []wire.Instance) (out []*assentv1.Instance) {
 	for _, v := range list {
 		out = append(out, &assentv1.Instance{
-			Name: v.Name, Address: v.Address, UpdatedAt: timestamp(v.Updated), RenewedAt: timestamp(v.Renewed), Operations: v.Operations, Outdated: v.Outdated,
+			Name: v.Name, Address: v.Address, UpdatedAt: timestamp(v.Updated),
+			RenewedAt: timestamp(v.Renewed), Operations: v.Operations, Outdated: v.Outdated,
 			Zone:   v.Zone,
 			Health: &assentv1.InstanceHealth{FailingSince: timestamp(v.Health.FailingSince), LastError: utf8Only(v.Health.LastError)},
 		})

@@ -28,7 +28,8 @@ func readDecidedBy(m *assentv1.SubmitTransactionRequest, b *rest.SubmitBody) (er
 func (l *Limits) addDecidedBy(b *rest.SubmitBody, s *wire.Submission) error {
 	switch {
 	case b.DecidedBy == nil && b.IdleTimeout.Set:
-		return reason.InField(reason.New(reason.InvalidField, `add "decided_by", or omit the field`, "this submission does not wait for its client"), "idle_timeout")
+		return reason.InField(reason.New(reason.InvalidField, `add "decided_by", or omit the field`,
+			"this submission does not wait for its client"), "idle_timeout")
 	case b.DecidedBy == nil:
 		return nil
 	case s.Wait == wire.WaitNone:

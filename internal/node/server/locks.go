@@ -41,7 +41,13 @@ func lockQueryOfURL(r *request) (q wire.LockQuery, err error) {
 }
 
 func lockQueryOfMessage(m *assentv1.ListLocksRequest) (wire.LockQuery, error) {
-	return wire.LockQuery{Service: m.GetService(), Key: m.GetKey(), Waited: m.GetWaited(), PageSize: int(m.GetPageSize()), PageToken: m.GetPageToken()}, nil
+	return wire.LockQuery{
+		Service:   m.GetService(),
+		Key:       m.GetKey(),
+		Waited:    m.GetWaited(),
+		PageSize:  int(m.GetPageSize()),
+		PageToken: m.GetPageToken(),
+	}, nil
 }
 
 func (s *Server) listLocks(ctx context.Context, _ params, q wire.LockQuery) (wire.LockPage, error) {
@@ -118,7 +124,8 @@ func locksProto(page *wire.LockPage) *assentv1.ListLocksResponse {
 	}
 	for i := range page.Locks {
 		l := &page.Locks[i]
-		out.Locks = append(out.Locks, &assentv1.LockInfo{Service: l.Service, Key: l.Key, Shard: l.Shard, Holders: owners(l.Holders), Waiters: owners(l.Waiters)})
+		out.Locks = append(out.Locks,
+			&assentv1.LockInfo{Service: l.Service, Key: l.Key, Shard: l.Shard, Holders: owners(l.Holders), Waiters: owners(l.Waiters)})
 	}
 	return out
 }
@@ -138,7 +145,13 @@ func (g *guard) Deadlocks(ctx context.Context) ([]wire.Deadlock, error) {
 func deadlocksJSON(list *[]wire.Deadlock) *rest.DeadlockList {
 	out := &rest.DeadlockList{Deadlocks: make([]rest.Deadlock, len(*list))}
 	for i, d := range *list {
-		out.Deadlocks[i] = rest.Deadlock{At: rest.TimeOf(d.At), Shard: d.Shard, Victim: d.Victim, Restarted: d.Restarted, Cycle: make([]rest.DeadlockWait, len(d.Cycle))}
+		out.Deadlocks[i] = rest.Deadlock{
+			At:        rest.TimeOf(d.At),
+			Shard:     d.Shard,
+			Victim:    d.Victim,
+			Restarted: d.Restarted,
+			Cycle:     make([]rest.DeadlockWait, len(d.Cycle)),
+		}
 		for j, w := range d.Cycle {
 			out.Deadlocks[i].Cycle[j] = rest.DeadlockWait(w)
 		}
@@ -151,7 +164,8 @@ func deadlocksProto(list *[]wire.Deadlock) *assentv1.ListDeadlocksResponse {
 	for _, d := range *list {
 		m := &assentv1.Deadlock{At: timestamp(d.At), Shard: d.Shard, Victim: d.Victim, Restarted: d.Restarted}
 		for _, w := range d.Cycle {
-			m.Cycle = append(m.Cycle, &assentv1.DeadlockWait{Transaction: w.Transaction, Service: w.Service, Key: w.Key, Mode: w.Mode, WaitsFor: w.WaitsFor})
+			m.Cycle = append(m.Cycle,
+				&assentv1.DeadlockWait{Transaction: w.Transaction, Service: w.Service, Key: w.Key, Mode: w.Mode, WaitsFor: w.WaitsFor})
 		}
 		out.Deadlocks = append(out.Deadlocks, m)
 	}
@@ -217,7 +231,8 @@ func (l *Limits) stepLocks(locks []rest.ServiceLockBody, keys int, s *wire.Step)
 func declaredLock(b rest.LockBody, at string) (wire.DeclaredLock, error) {
 	if err := lock.CheckKey(b.Key); err != nil && b.Key != wire.WholeService {
 		return wire.DeclaredLock{}, reason.InField(reason.New(reason.InvalidKey,
-			"segments separated by '/', UTF-8 in NFC without control characters, no empty, '.' or '..' segment, at most 256 bytes and 16 segments; lock a range through its parent segment; \"/\" is the whole service",
+			"segments separated by '/', UTF-8 in NFC without control characters, no empty, '.' or '..' segment, "+
+				"at most 256 bytes and 16 segments; lock a range through its parent segment; \"/\" is the whole service",
 			"%v", err), at+".key")
 	}
 	mode, err := parseLockMode(b.Mode)
@@ -237,7 +252,8 @@ func parseLockMode(name string) (wire.LockMode, error) {
 	case "update":
 		return wire.Update, nil
 	case "commute":
-		return 0, reason.New(reason.InvalidField, "omit the lock, and have the service declare it for the operation", `only a service's declaration can name the mode "commute"`)
+		return 0, reason.New(reason.InvalidField, "omit the lock, and have the service declare it for the operation",
+			`only a service's declaration can name the mode "commute"`)
 	}
 	return 0, reason.NotOneOf(name, "exclusive", "shared", "update")
 }

@@ -67,7 +67,9 @@ var libraryCalls = map[string]rule{
 }
 
 // grpcServices lists the services of the proto file.
-var grpcServices = []grpc.ServiceDesc{assentv1.TransactionService_ServiceDesc, assentv1.RegistryService_ServiceDesc, assentv1.ClusterService_ServiceDesc}
+var grpcServices = []grpc.ServiceDesc{
+	assentv1.TransactionService_ServiceDesc, assentv1.RegistryService_ServiceDesc, assentv1.ClusterService_ServiceDesc,
+}
 
 // calls returns the methods keyed by full gRPC name, such as /assent.v1.RegistryService/PutService.
 func calls() map[string]*method {

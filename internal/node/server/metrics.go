@@ -64,7 +64,12 @@ type meter struct {
 
 func (m *meters) of(protocol, method string) *meter {
 	requests := m.requests.MustCurryWith(prometheus.Labels{"protocol": protocol, "method": method})
-	return &meter{requests: requests, ok: requests.WithLabelValues("OK"), seconds: m.seconds.WithLabelValues(protocol, method), onReject: m.onReject}
+	return &meter{
+		requests: requests,
+		ok:       requests.WithLabelValues("OK"),
+		seconds:  m.seconds.WithLabelValues(protocol, method),
+		onReject: m.onReject,
+	}
 }
 
 func (m *meter) done(since time.Time, p *problem) {

@@ -41,7 +41,8 @@ func (s *Server) newMux() http.Handler {
 }
 
 func (s *Server) noSuchPath(w http.ResponseWriter, r *http.Request) {
-	p := problemOf(reason.New(reason.NotFound, "the API is under /v1; docs/reference/api.md lists its paths", "no such path: %.200s", r.URL.Path))
+	p := problemOf(reason.New(reason.NotFound, "the API is under /v1; docs/reference/api.md lists its paths",
+		"no such path: %.200s", r.URL.Path))
 	s.writeError(w, r, &p)
 }
 

@@ -35,7 +35,13 @@ func operationBody(m operationMessage, i int) (b rest.OperationBody, err error) 
 	if err := noUnknown(m, at); err != nil {
 		return b, err
 	}
-	b = rest.OperationBody{Service: m.GetService(), Payload: m.GetPayload(), Action: m.GetAction(), Name: m.GetName(), Order: optional(m.GetOrder())}
+	b = rest.OperationBody{
+		Service: m.GetService(),
+		Payload: m.GetPayload(),
+		Action:  m.GetAction(),
+		Name:    m.GetName(),
+		Order:   optional(m.GetOrder()),
+	}
 	if m.GetAttempts() != 0 {
 		b.Attempts = proto.Uint32(m.GetAttempts())
 	}
@@ -109,7 +115,8 @@ func checkOwn(b *rest.OperationBody, i int) error {
 	default:
 		return nil
 	}
-	return reason.InField(reason.New(reason.InvalidField, "omit it: the client does the work itself", "an own branch has only a service and locks"), operationField(i, field))
+	return reason.InField(reason.New(reason.InvalidField, "omit it: the client does the work itself",
+		"an own branch has only a service and locks"), operationField(i, field))
 }
 
 // compactPayload removes whitespace between JSON tokens in place, so that equal requests have equal bytes.

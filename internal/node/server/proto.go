@@ -57,7 +57,8 @@ var (
 func (e *restEnum[E]) read(v E, field string) (string, error) {
 	name, ok := e.names[v]
 	if !ok {
-		return "", reason.InField(reason.New(reason.InvalidField, "use a value of "+e.name+" from the proto file", "%d is not a %s", v, e.name), field)
+		return "", reason.InField(reason.New(reason.InvalidField, "use a value of "+e.name+" from the proto file",
+			"%d is not a %s", v, e.name), field)
 	}
 	return name, nil
 }
@@ -68,7 +69,8 @@ func noUnknown(m proto.Message, name string) error {
 	if len(m.ProtoReflect().GetUnknown()) == 0 {
 		return nil
 	}
-	return reason.New(reason.UnknownField, "use the proto file for this server's version, available through reflection", "%s has a field that this server does not know", name)
+	return reason.New(reason.UnknownField, "use the proto file for this server's version, available through reflection",
+		"%s has a field that this server does not know", name)
 }
 
 func duration(d *durationpb.Duration, field string) (rest.Duration, error) {

@@ -44,7 +44,8 @@ func (r *rates) take(name string, now time.Time) error {
 	if bucket.AllowN(now, 1) {
 		return nil
 	}
-	e := reason.New(reason.RateLimited, "try again later, or raise --submit-rate", "%q exceeds the limit of %v new transactions per second", name, r.perSecond)
+	e := reason.New(reason.RateLimited, "try again later, or raise --submit-rate",
+		"%q exceeds the limit of %v new transactions per second", name, r.perSecond)
 	e.RetryAfterMs = uint32(min(math.Ceil((1-bucket.TokensAt(now))/r.perSecond*1000), math.MaxUint32))
 	return e
 }

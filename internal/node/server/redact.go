@@ -22,7 +22,9 @@ func (c *caller) owns(t *wire.Transaction) bool {
 func (c *caller) seesData(t *wire.Transaction) bool { return c.Has(access.ReadData) || c.owns(t) }
 
 // coordinatorAborts lists the abort reasons whose messages never quote a participant.
-var coordinatorAborts = []reason.Code{reason.LockTimeout, reason.ClientRollback, reason.Deadlock, reason.Wounded, reason.IdleTimeout, reason.TooManyWaiters}
+var coordinatorAborts = []reason.Code{
+	reason.LockTimeout, reason.ClientRollback, reason.Deadlock, reason.Wounded, reason.IdleTimeout, reason.TooManyWaiters,
+}
 
 // redacted returns the transaction as the caller may see it. It does not modify the shared data that t
 // points to.

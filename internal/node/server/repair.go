@@ -55,5 +55,7 @@ func repairedJSON(r *wire.Repaired) *rest.Repaired {
 }
 
 func repairedProto(r *wire.Repaired) *assentv1.RepairReservationResponse {
-	return &assentv1.RepairReservationResponse{Transaction: transactionProto(&r.Transaction), Result: string(r.Result), Error: utf8Only(r.Error)}
+	return &assentv1.RepairReservationResponse{
+		Transaction: transactionProto(&r.Transaction), Result: string(r.Result), Error: utf8Only(r.Error),
+	}
 }

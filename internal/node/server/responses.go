@@ -118,7 +118,8 @@ func withoutResults(response any) error {
 	case *assentv1.RetryBranchResponse:
 		fitTransaction(a.GetTransaction(), largeResponseBytes)
 	case *rest.EnlistAnswer, *assentv1.EnlistOperationsResponse:
-		return reason.New(reason.OutcomeUnknown, "retry the same step: it is not executed twice, and its results are returned", "the step was accepted, but no memory is available for its results now")
+		return reason.New(reason.OutcomeUnknown, "retry the same step: it is not executed twice, and its results are returned",
+			"the step was accepted, but no memory is available for its results now")
 	}
 	return nil
 }

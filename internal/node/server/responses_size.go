@@ -103,10 +103,13 @@ func sizeOfServices(l *rest.ServiceList) (n int) {
 }
 
 func sizeOfService(s *rest.Service) int {
-	n := serviceBytes + len(s.Name) + len(s.HTTP.Prepare) + len(s.HTTP.Commit) + len(s.HTTP.Rollback) + len(s.HTTP.Status) + len(s.HTTP.Execute)
-	n += len(s.HTTP.InDoubt) + len(s.HTTP.Vote) + len(s.HTTP.Batch) + len(s.Health.LastError) + len(s.Health.MessageError) + sizeOfNames(s.Resources)
+	n := serviceBytes + len(s.Name) + len(s.HTTP.Prepare) + len(s.HTTP.Commit) + len(s.HTTP.Rollback) +
+		len(s.HTTP.Status) + len(s.HTTP.Execute)
+	n += len(s.HTTP.InDoubt) + len(s.HTTP.Vote) + len(s.HTTP.Batch) + len(s.Health.LastError) +
+		len(s.Health.MessageError) + sizeOfNames(s.Resources)
 	for name, a := range s.Actions {
-		n += actionBytes + len(name) + len(a.Do) + len(a.Undo) + len(a.Validate) + len(a.Credential) + 4*(len(a.Refused)+len(a.Done)+len(a.Undone)+len(a.Retry))
+		n += actionBytes + len(name) + len(a.Do) + len(a.Undo) + len(a.Validate) + len(a.Credential) +
+			4*(len(a.Refused)+len(a.Done)+len(a.Undone)+len(a.Retry))
 		n += sizeOfDeclaration(rest.Declaration{Params: a.Params, Locks: a.Locks})
 	}
 	for name, d := range s.Operations {

@@ -81,7 +81,8 @@ func (s *Server) process(m *method, w http.ResponseWriter, r *http.Request) (any
 // is ready.
 func (s *Server) receive(m *method, r *http.Request) (req *request, leave func(), err error) {
 	if err := s.crossOrigin.Check(r); err != nil {
-		return nil, nil, reason.New(reason.CrossOrigin, "call the API from a program, or from a page of the same origin", "cross-origin requests from web pages are not allowed")
+		return nil, nil, reason.New(reason.CrossOrigin, "call the API from a program, or from a page of the same origin",
+			"cross-origin requests from web pages are not allowed")
 	}
 	size := r.ContentLength
 	if size < 0 || size > int64(s.limits.MaxRequestBytes) {
@@ -110,7 +111,8 @@ func (r *request) pageSize() (int, error) {
 	}
 	n, err := strconv.Atoi(text)
 	if err != nil || n < 1 {
-		return 0, reason.InField(reason.New(reason.InvalidField, "1 to "+strconv.Itoa(r.limits.MaxPageSize), "%.40q is not a valid page size", text), "page_size")
+		return 0, reason.InField(reason.New(reason.InvalidField, "1 to "+strconv.Itoa(r.limits.MaxPageSize),
+			"%.40q is not a valid page size", text), "page_size")
 	}
 	return n, nil
 }
@@ -172,7 +174,8 @@ func checkContent(r *http.Request, types ...string) error {
 	if ct := r.Header.Get("Content-Type"); ct != "" {
 		// Accept the form type because curl -d sends it for any body. The decoder rejects a body that is not
 		// JSON, and the cross-origin check rejects a form from another site.
-		if media, _, err := mime.ParseMediaType(ct); err != nil || !slices.Contains(types, media) && media != "application/x-www-form-urlencoded" {
+		if media, _, err := mime.ParseMediaType(ct); err != nil ||
+			!slices.Contains(types, media) && media != "application/x-www-form-urlencoded" {
 			return reason.New(reason.UnsupportedContent, "send the header Content-Type: "+types[0]+" (curl: --json, or -H)",
 				"the body's Content-Type is %.80q", ct)
 		}
@@ -192,7 +195,8 @@ func (s *Server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error
 	}
 	limit := s.limits.MaxRequestBytes
 	tooLarge := func() error {
-		return reason.New(reason.RequestTooLarge, "send less, or raise --max-request-bytes", "the body is larger than %d bytes", limit).Exceeds("body", limit)
+		return reason.New(reason.RequestTooLarge, "send less, or raise --max-request-bytes",
+			"the body is larger than %d bytes", limit).Exceeds("body", limit)
 	}
 	var body []byte
 	var err error
@@ -210,7 +214,8 @@ func (s *Server) readBody(w http.ResponseWriter, r *http.Request) ([]byte, error
 	case over:
 		return nil, tooLarge()
 	case err != nil:
-		return nil, reason.New(reason.InvalidJSON, "send the whole body, within "+s.limits.ReadTimeout.String(), "the body cannot be read: %v", err)
+		return nil, reason.New(reason.InvalidJSON, "send the whole body, within "+s.limits.ReadTimeout.String(),
+			"the body cannot be read: %v", err)
 	}
 	return body, nil
 }
@@ -264,7 +269,8 @@ func (s *Server) write(w http.ResponseWriter, r *http.Request, code int, respons
 	data, err := rest.Encode(response)
 	if err != nil {
 		s.log.Error("response cannot be encoded", "path", r.URL.Path, "error", err)
-		code, data = http.StatusInternalServerError, []byte(`{"code":13,"message":"the response cannot be encoded; see the coordinator's log","details":[]}`)
+		code, data = http.StatusInternalServerError,
+			[]byte(`{"code":13,"message":"the response cannot be encoded; see the coordinator's log","details":[]}`)
 	}
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(s.limits.WriteTimeout)) // not supported by every ResponseWriter
 	writeJSONHeader(w, code, len(data)+1)

@@ -86,7 +86,8 @@ func New(cfg Config) (*Server, error) {
 		cfg.ClusterID = func() string { return "" }
 	}
 	s := &Server{
-		cluster: cfg.ClusterID, limits: cfg.Limits.withDefaults(), gatherer: cfg.Gatherer, exemplars: cfg.Exemplars, log: cfg.Logger, version: cfg.Version,
+		cluster: cfg.ClusterID, limits: cfg.Limits.withDefaults(), gatherer: cfg.Gatherer,
+		exemplars: cfg.Exemplars, log: cfg.Logger, version: cfg.Version,
 		crossOrigin: http.NewCrossOriginProtection(), hosts: cfg.Hosts, tls: cfg.TLS, idleWorkers: make(chan func()), configFile: cfg.ConfigFile,
 		noIdempotencyHeader: cfg.NoIdempotencyHeader,
 	}

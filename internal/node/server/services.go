@@ -59,7 +59,16 @@ func putServiceBody(m *assentv1.PutServiceRequest) (*rest.PutServiceBody, error)
 		return nil, err
 	}
 	b := &rest.PutServiceBody{
-		HTTP:      rest.HTTPEndpoints{Prepare: h.GetPrepare(), Commit: h.GetCommit(), Rollback: h.GetRollback(), Status: h.GetStatus(), Execute: h.GetExecute(), InDoubt: h.GetInDoubt(), Vote: h.GetVote(), Batch: h.GetBatch()},
+		HTTP: rest.HTTPEndpoints{
+			Prepare:  h.GetPrepare(),
+			Commit:   h.GetCommit(),
+			Rollback: h.GetRollback(),
+			Status:   h.GetStatus(),
+			Execute:  h.GetExecute(),
+			InDoubt:  h.GetInDoubt(),
+			Vote:     h.GetVote(),
+			Batch:    h.GetBatch(),
+		},
 		Resources: m.GetResources(), RequireKeys: m.GetRequireKeys(), LockPartitions: m.GetLockPartitions(), Identity: m.GetIdentity(),
 		Instance: m.GetInstance(), Exclusive: m.GetExclusive(), Broker: m.GetBroker(),
 		Zone: m.GetZone(), OwnWatermark: m.GetOwnWatermark(),
@@ -103,9 +112,12 @@ func (s *Server) putService(ctx context.Context, p params, b *rest.PutServiceBod
 func serviceSpec(name string, b *rest.PutServiceBody) (wire.ServiceSpec, error) {
 	l := &b.Limits
 	s := wire.ServiceSpec{
-		Name: name, PrepareURL: b.HTTP.Prepare, CommitURL: b.HTTP.Commit, RollbackURL: b.HTTP.Rollback, StatusURL: b.HTTP.Status, ExecuteURL: b.HTTP.Execute,
-		Resources: b.Resources, Capabilities: b.Capabilities, Isolation: b.Isolation, RequireKeys: b.RequireKeys, LockPartitions: b.LockPartitions, Identity: b.Identity,
-		PrepareTimeout: l.PrepareTimeout.Duration, FinishTimeout: l.FinishTimeout.Duration, Actions: actionSpecs(b.Actions), InDoubtURL: b.HTTP.InDoubt,
+		Name: name, PrepareURL: b.HTTP.Prepare, CommitURL: b.HTTP.Commit,
+		RollbackURL: b.HTTP.Rollback, StatusURL: b.HTTP.Status, ExecuteURL: b.HTTP.Execute,
+		Resources: b.Resources, Capabilities: b.Capabilities, Isolation: b.Isolation,
+		RequireKeys: b.RequireKeys, LockPartitions: b.LockPartitions, Identity: b.Identity,
+		PrepareTimeout: l.PrepareTimeout.Duration, FinishTimeout: l.FinishTimeout.Duration,
+		Actions: actionSpecs(b.Actions), InDoubtURL: b.HTTP.InDoubt,
 		Instance: b.Instance, Exclusive: b.Exclusive, Broker: b.Broker, VoteURL: b.HTTP.Vote, BatchURL: b.HTTP.Batch,
 		Zone: strings.TrimSpace(b.Zone), OwnWatermark: b.OwnWatermark,
 	}
@@ -251,7 +263,9 @@ func wakingJSON(w *wire.Waking) *rest.Waking {
 }
 
 func wakingProto(w *wire.Waking) *assentv1.WakeServiceResponse {
-	return &assentv1.WakeServiceResponse{Service: serviceProto(&w.Service), Asked: uint32(w.Asked), Answered: uint32(w.Answered), Error: utf8Only(w.Error)}
+	return &assentv1.WakeServiceResponse{
+		Service: serviceProto(&w.Service), Asked: uint32(w.Asked), Answered: uint32(w.Answered), Error: utf8Only(w.Error),
+	}
 }
 
 func servicesJSON(list *[]wire.Service) *rest.ServiceList {
@@ -273,8 +287,17 @@ func servicesProto(list *[]wire.Service) *assentv1.ListServicesResponse {
 func serviceJSON(s *wire.Service) *rest.Service {
 	inFlight := uint32(s.MaxInFlight)
 	return &rest.Service{
-		Name:      s.Name,
-		HTTP:      rest.HTTPEndpoints{Prepare: s.PrepareURL, Commit: s.CommitURL, Rollback: s.RollbackURL, Status: s.StatusURL, Execute: s.ExecuteURL, InDoubt: s.InDoubtURL, Vote: s.VoteURL, Batch: s.BatchURL},
+		Name: s.Name,
+		HTTP: rest.HTTPEndpoints{
+			Prepare:  s.PrepareURL,
+			Commit:   s.CommitURL,
+			Rollback: s.RollbackURL,
+			Status:   s.StatusURL,
+			Execute:  s.ExecuteURL,
+			InDoubt:  s.InDoubtURL,
+			Vote:     s.VoteURL,
+			Batch:    s.BatchURL,
+		},
 		Resources: s.Resources, Capabilities: s.Capabilities, Isolation: s.Isolation, RequireKeys: s.RequireKeys,
 		Limits: rest.ServiceLimits{
 			MaxInFlight:    &inFlight,
@@ -282,37 +305,52 @@ func serviceJSON(s *wire.Service) *rest.Service {
 			FinishTimeout:  rest.DurationOf(s.FinishTimeout),
 		},
 		Generation: s.Generation, State: s.State, OpenTransactions: uint32(s.OpenTransactions),
-		RegisteredAt: rest.TimeOf(s.Registered), UpdatedAt: rest.TimeOf(s.Updated), LockPartitions: s.LockPartitions, Identity: s.Identity, Broker: s.Broker,
+		RegisteredAt: rest.TimeOf(s.Registered), UpdatedAt: rest.TimeOf(s.Updated),
+		LockPartitions: s.LockPartitions, Identity: s.Identity, Broker: s.Broker,
 		Actions: actionsJSON(s.Actions), Instances: instancesJSON(s.Instances), Exclusive: s.Exclusive,
 		Operations: declarationsJSON(s.Operations), OperationsVersion: s.OperationsVersion, OperationsPending: s.OperationsPending,
 		UnchangedOperations: s.UnchangedOperations, Zone: s.Zone, OwnWatermark: s.OwnWatermark,
 		Health: rest.ServiceHealth{
-			AnsweredAt: rest.TimeOf(s.Health.Answered), Failures: uint32(s.Health.Failures), FailingSince: rest.TimeOf(s.Health.FailingSince), LastError: s.Health.LastError,
+			AnsweredAt: rest.TimeOf(s.Health.Answered), Failures: uint32(s.Health.Failures),
+			FailingSince: rest.TimeOf(s.Health.FailingSince), LastError: s.Health.LastError,
 			InFlight: uint32(s.Health.InFlight), Waiting: uint32(s.Health.Waiting), RetryAt: rest.TimeOf(s.Health.RetryAt),
 			Outbox: uint32(s.Health.Outbox), Stuck: uint32(s.Health.Stuck), Cause: s.Health.Cause, QueuedMessages: uint32(s.Health.QueuedMessages),
-			FailingMessages: uint32(s.Health.FailingMessages), MessagesFailingSince: rest.TimeOf(s.Health.MessagesFailingSince), MessageError: s.Health.MessageError,
+			FailingMessages:      uint32(s.Health.FailingMessages),
+			MessagesFailingSince: rest.TimeOf(s.Health.MessagesFailingSince), MessageError: s.Health.MessageError,
 		},
 	}
 }
 
 func serviceProto(s *wire.Service) *assentv1.Service {
 	out := &assentv1.Service{
-		Name:      s.Name,
-		Http:      &assentv1.HttpEndpoints{Prepare: s.PrepareURL, Commit: s.CommitURL, Rollback: s.RollbackURL, Status: s.StatusURL, Execute: s.ExecuteURL, InDoubt: s.InDoubtURL, Vote: s.VoteURL, Batch: s.BatchURL},
+		Name: s.Name,
+		Http: &assentv1.HttpEndpoints{
+			Prepare:  s.PrepareURL,
+			Commit:   s.CommitURL,
+			Rollback: s.RollbackURL,
+			Status:   s.StatusURL,
+			Execute:  s.ExecuteURL,
+			InDoubt:  s.InDoubtURL,
+			Vote:     s.VoteURL,
+			Batch:    s.BatchURL,
+		},
 		Resources: s.Resources, Isolation: isolations.values[s.Isolation], RequireKeys: s.RequireKeys,
 		Limits: &assentv1.ServiceLimits{
 			MaxInFlight: uint32(s.MaxInFlight), PrepareTimeout: durationpb.New(s.PrepareTimeout), FinishTimeout: durationpb.New(s.FinishTimeout),
 		},
 		Generation: s.Generation, State: serviceStates.values[s.State], OpenTransactions: uint32(s.OpenTransactions),
-		RegisteredAt: timestamp(s.Registered), UpdatedAt: timestamp(s.Updated), LockPartitions: s.LockPartitions, Identity: s.Identity, Broker: s.Broker,
+		RegisteredAt: timestamp(s.Registered), UpdatedAt: timestamp(s.Updated),
+		LockPartitions: s.LockPartitions, Identity: s.Identity, Broker: s.Broker,
 		Actions: actionsProto(s.Actions), Instances: instancesProto(s.Instances), Exclusive: s.Exclusive,
 		Operations: declarationsProto(s.Operations), OperationsVersion: s.OperationsVersion, OperationsPending: s.OperationsPending,
 		UnchangedOperations: s.UnchangedOperations, Zone: s.Zone, OwnWatermark: s.OwnWatermark,
 		Health: &assentv1.ServiceHealth{
 			AnsweredAt: timestamp(s.Health.Answered), Failures: uint32(s.Health.Failures), FailingSince: timestamp(s.Health.FailingSince),
-			LastError: utf8Only(s.Health.LastError), InFlight: uint32(s.Health.InFlight), Waiting: uint32(s.Health.Waiting), RetryAt: timestamp(s.Health.RetryAt),
+			LastError: utf8Only(s.Health.LastError), InFlight: uint32(s.Health.InFlight),
+			Waiting: uint32(s.Health.Waiting), RetryAt: timestamp(s.Health.RetryAt),
 			Outbox: uint32(s.Health.Outbox), Stuck: uint32(s.Health.Stuck), Cause: s.Health.Cause, QueuedMessages: uint32(s.Health.QueuedMessages),
-			FailingMessages: uint32(s.Health.FailingMessages), MessagesFailingSince: timestamp(s.Health.MessagesFailingSince), MessageError: utf8Only(s.Health.MessageError),
+			FailingMessages: uint32(s.Health.FailingMessages), MessagesFailingSince: timestamp(s.Health.MessagesFailingSince),
+			MessageError: utf8Only(s.Health.MessageError),
 		},
 	}
 	if !s.Prepares() {

@@ -37,8 +37,9 @@ var settleMethods = []method{
 		serve: bind(emptyBody, noFields[*assentv1.RetryBranchRequest], (*Server).retryBranch, retriedJSON, retriedProto),
 	},
 	{
-		name: "RepublishMessage", rule: needs(access.Operate), verb: http.MethodPost, pattern: "/v1/transactions/{id}/branches/{branch}:republish",
-		serve: bind(emptyBody, noFields[*assentv1.RepublishMessageRequest], (*Server).republishMessage, retriedJSON, retriedProto),
+		name: "RepublishMessage", rule: needs(access.Operate), verb: http.MethodPost,
+		pattern: "/v1/transactions/{id}/branches/{branch}:republish",
+		serve:   bind(emptyBody, noFields[*assentv1.RepublishMessageRequest], (*Server).republishMessage, retriedJSON, retriedProto),
 	},
 	{
 		name: "RepairReservation", rule: needs(access.Operate), verb: http.MethodPost, pattern: "/v1/transactions/{id}/branches/{branch}:repair",
@@ -64,7 +65,8 @@ func (l *Limits) checkResolution(r wire.Resolution) error {
 		return reason.InField(reason.NotOneOf(r.AfterCommit, "run", "drop"), "after_commit")
 	}
 	if r.Note == "" || len(r.Note) > l.MaxNoteBytes {
-		return reason.InField(reason.New(reason.InvalidField, fmt.Sprintf("describe what you found and did, in 1 to %d bytes", l.MaxNoteBytes), "it has %d bytes", len(r.Note)), "note")
+		return reason.InField(reason.New(reason.InvalidField,
+			fmt.Sprintf("describe what you found and did, in 1 to %d bytes", l.MaxNoteBytes), "it has %d bytes", len(r.Note)), "note")
 	}
 	return nil
 }
@@ -108,14 +110,17 @@ func (l *Limits) settlement(branch string, b *rest.SettleBody) (wire.Settlement,
 
 func (l *Limits) checkReason(text string) error {
 	if strings.TrimSpace(text) == "" || len(text) > l.MaxNoteBytes {
-		return reason.InField(reason.New(reason.InvalidField, fmt.Sprintf("describe what you found, in 1 to %d bytes", l.MaxNoteBytes), "%.40q is blank or too long", text), "reason")
+		return reason.InField(reason.New(reason.InvalidField, fmt.Sprintf("describe what you found, in 1 to %d bytes", l.MaxNoteBytes),
+			"%.40q is blank or too long", text), "reason")
 	}
 	return nil
 }
 
 func checkBranch(branch string) error {
 	if n, err := strconv.ParseUint(branch, 10, 32); err != nil || n == 0 || strconv.FormatUint(n, 10) != branch {
-		return reason.InField(reason.New(reason.InvalidField, `the ids of a transaction's branches are "1", "2" and so on: see GET /v1/transactions/{id}`, "%.40q is not a valid branch id", branch), "branch")
+		return reason.InField(reason.New(reason.InvalidField,
+			`the ids of a transaction's branches are "1", "2" and so on: see GET /v1/transactions/{id}`,
+			"%.40q is not a valid branch id", branch), "branch")
 	}
 	return nil
 }
@@ -148,7 +153,9 @@ func (g *guard) RepublishMessage(ctx context.Context, id, branch string) (wire.R
 	return g.retry(ctx, "RepublishMessage", id, branch, g.next.RepublishMessage)
 }
 
-func (g *guard) retry(ctx context.Context, method, id, branch string, next func(context.Context, string, string) (wire.Retried, error)) (wire.Retried, error) {
+func (g *guard) retry(
+	ctx context.Context, method, id, branch string, next func(context.Context, string, string) (wire.Retried, error),
+) (wire.Retried, error) {
 	c, err := g.allow(ctx, method)
 	if err != nil {
 		return wire.Retried{}, err
@@ -167,5 +174,10 @@ func retriedJSON(r *wire.Retried) *rest.Retried {
 }
 
 func retriedProto(r *wire.Retried) *assentv1.RetryBranchResponse {
-	return &assentv1.RetryBranchResponse{Transaction: transactionProto(&r.Transaction), Asked: uint32(r.Asked), Answered: uint32(r.Answered), Error: utf8Only(r.Error)}
+	return &assentv1.RetryBranchResponse{
+		Transaction: transactionProto(&r.Transaction),
+		Asked:       uint32(r.Asked),
+		Answered:    uint32(r.Answered),
+		Error:       utf8Only(r.Error),
+	}
 }

@@ -39,7 +39,8 @@ var stepMethods = []method{
 	},
 	{
 		name: "HeartbeatTransaction", rule: needs(access.Submit), verb: http.MethodPost, pattern: "/v1/transactions/{id}/heartbeat",
-		serve: bind(emptyBody, noFields[*assentv1.HeartbeatTransactionRequest], (*Server).heartbeatTransaction, oneTransactionJSON, transactionProto),
+		serve: bind(emptyBody, noFields[*assentv1.HeartbeatTransactionRequest], (*Server).heartbeatTransaction,
+			oneTransactionJSON, transactionProto),
 	},
 }
 
@@ -155,7 +156,8 @@ func (l *Limits) step(b *rest.EnlistBody) (wire.Step, error) {
 		return s, err
 	}
 	if len(b.Operations) == 0 {
-		return s, reason.New(reason.EmptyOperations, "specify at least one operation; to only acquire locks, use …/locks", "the step has no operations").About("operations")
+		return s, reason.New(reason.EmptyOperations, "specify at least one operation; to only acquire locks, use …/locks",
+			"the step has no operations").About("operations")
 	}
 	keys := len(b.Locks)
 	var names operationNames
@@ -176,7 +178,8 @@ func (l *Limits) step(b *rest.EnlistBody) (wire.Step, error) {
 		}
 	}
 	if n := len(b.Operations); n > l.MaxOperations {
-		s.Refusal = reason.New(reason.TooManyOperations, "use several steps", "the step has %d operations; at most %d are allowed", n, l.MaxOperations).Exceeds("operations", l.MaxOperations)
+		s.Refusal = reason.New(reason.TooManyOperations, "use several steps", "the step has %d operations; at most %d are allowed",
+			n, l.MaxOperations).Exceeds("operations", l.MaxOperations)
 	}
 	return s, l.stepLocks(b.Locks, keys, &s)
 }
@@ -192,7 +195,8 @@ const (
 func setStepID(s *wire.Step, number uint32, key *string) error {
 	switch {
 	case key == nil && (number == 0 || number > maxStep):
-		return reason.InField(reason.New(reason.InvalidField, "number the steps of a transaction 1, 2, 3, …", "%d is not a valid step number", number), "step")
+		return reason.InField(reason.New(reason.InvalidField, "number the steps of a transaction 1, 2, 3, …",
+			"%d is not a valid step number", number), "step")
 	case key == nil:
 		s.Number = number
 		return nil
@@ -204,7 +208,8 @@ func setStepID(s *wire.Step, number uint32, key *string) error {
 		plain = plain && (*key)[i] > ' ' && (*key)[i] < 0x7f
 	}
 	if !plain {
-		return reason.InField(reason.New(reason.InvalidField, "1 to "+strconv.Itoa(maxStepKeyBytes)+" visible ASCII characters", "%.40q is not a valid step key", *key), "step_key")
+		return reason.InField(reason.New(reason.InvalidField, "1 to "+strconv.Itoa(maxStepKeyBytes)+" visible ASCII characters",
+			"%.40q is not a valid step key", *key), "step_key")
 	}
 	s.Key = *key
 	return nil
@@ -223,7 +228,8 @@ func (g *guard) Enlist(ctx context.Context, id string, s wire.Step) (wire.Transa
 		return seen, err
 	}
 	seen.StepResults = t.StepResults
-	if a := t.Abort; a != nil && (a.Reason == reason.ExecuteRefused || a.Reason == reason.ExecuteConflict || a.Reason == reason.ActionRefused) &&
+	if a := t.Abort; a != nil &&
+		(a.Reason == reason.ExecuteRefused || a.Reason == reason.ExecuteConflict || a.Reason == reason.ActionRefused) &&
 		slices.ContainsFunc(s.Operations, func(op wire.StepOperation) bool { return op.Now && op.Service == a.Service }) {
 		seen.Abort = a
 	}
@@ -265,7 +271,8 @@ func (l *Limits) lockStep(b *rest.LocksBody) (wire.Step, error) {
 		return s, err
 	}
 	if len(b.Locks) == 0 {
-		return s, reason.New(reason.EmptyOperations, `specify at least one: {"step":1,"locks":[{"service":"...","key":"..."}]}`, "the step has no locks").About("locks")
+		return s, reason.New(reason.EmptyOperations, `specify at least one: {"step":1,"locks":[{"service":"...","key":"..."}]}`,
+			"the step has no locks").About("locks")
 	}
 	return s, l.stepLocks(b.Locks, len(b.Locks), &s)
 }

@@ -67,7 +67,11 @@ type tlsListener struct {
 }
 
 func (l *tlsListener) current(*tls.ClientHelloInfo) (*tls.Config, error) {
-	config := &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: []string{l.protocol}, Certificates: []tls.Certificate{*l.s.tls.Certificate()}}
+	config := &tls.Config{
+		MinVersion:   tls.VersionTLS12,
+		NextProtos:   []string{l.protocol},
+		Certificates: []tls.Certificate{*l.s.tls.Certificate()},
+	}
 	if authorities := l.s.tls.ClientAuthorities; authorities != nil {
 		config.ClientAuth, config.ClientCAs = tls.RequestClientCert, authorities()
 	}
@@ -142,7 +146,11 @@ func (l *tlsListener) handshake(ctx context.Context, raw net.Conn) (net.Conn, er
 	}
 	state := t.ConnectionState()
 	if presented := state.PeerCertificates; len(presented) > 0 {
-		options := x509.VerifyOptions{Roots: l.s.tls.ClientAuthorities(), Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
+		options := x509.VerifyOptions{
+			Roots:         l.s.tls.ClientAuthorities(),
+			Intermediates: x509.NewCertPool(),
+			KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+		}
 		for _, cert := range presented[1:] {
 			options.Intermediates.AddCert(cert)
 		}
@@ -156,7 +164,8 @@ func (l *tlsListener) handshake(ctx context.Context, raw net.Conn) (net.Conn, er
 // rejectPlaintext responds to a plaintext request with an HTTP error, without parsing it.
 func rejectPlaintext(c net.Conn) {
 	const text = "This port requires TLS: use https://\n"
-	_, _ = fmt.Fprintf(c, "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n\r\n%s", len(text), text)
+	_, _ = fmt.Fprintf(c, "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n\r\n%s",
+		len(text), text)
 	_, _ = io.CopyN(io.Discard, c, 1<<20) // closing with unread data would discard the response
 }
 
@@ -193,7 +202,9 @@ func newListenerCredentials() listenerCredentials {
 
 func (l listenerCredentials) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	if t, ok := c.(*tlsConn); ok {
-		return c, credentials.TLSInfo{State: t.state, CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity}}, nil
+		return c, credentials.TLSInfo{
+			State: t.state, CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity},
+		}, nil
 	}
 	return l.TransportCredentials.ServerHandshake(c)
 }

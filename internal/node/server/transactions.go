@@ -31,23 +31,33 @@ var transactionMethods = []method{
 		serve: bind(requiredBody, submitBody, (*Server).submitTransaction, submittedJSON, submittedProto),
 	},
 	{
-		name: "GetTransaction", rule: needs(access.Submit | access.Register | access.Read), verb: http.MethodGet, pattern: "/v1/transactions/{id}",
+		name: "GetTransaction", rule: needs(access.Submit | access.Register | access.Read),
+		verb: http.MethodGet, pattern: "/v1/transactions/{id}",
 		serve: bind(noBody, noFields[*assentv1.GetTransactionRequest], (*Server).getTransaction, oneTransactionJSON, transactionProto),
 	},
 	{
 		name: "ListTransactions", rule: needs(access.Read), verb: http.MethodGet, pattern: "/v1/transactions",
-		query: []string{"state", "service", "page_size", "page_token", "newest_first", "older_than", "reason", "label", "key", "since", "until", "id_suffix", "q", "idempotency_key"},
+		query: []string{
+			"state", "service", "page_size", "page_token", "newest_first", "older_than", "reason",
+			"label", "key", "since", "until", "id_suffix", "q", "idempotency_key",
+		},
 		serve: bind(listRequestOfURL, listRequestOfMessage, (*Server).listTransactions, transactionsJSON, transactionsProto),
 	},
 	{
-		name: "RollbackTransaction", rule: needs(access.Submit | access.Register | access.Operate), verb: http.MethodPost, pattern: "/v1/transactions/{id}/rollback",
-		serve: bind(emptyBody, noFields[*assentv1.RollbackTransactionRequest], (*Server).rollbackTransaction, oneTransactionJSON, transactionProto),
+		name: "RollbackTransaction", rule: needs(access.Submit | access.Register | access.Operate),
+		verb: http.MethodPost, pattern: "/v1/transactions/{id}/rollback",
+		serve: bind(emptyBody, noFields[*assentv1.RollbackTransactionRequest], (*Server).rollbackTransaction,
+			oneTransactionJSON, transactionProto),
 	},
 }
 
 // submitBody converts a gRPC message to a REST body, which shares the message's slices.
 func submitBody(m *assentv1.SubmitTransactionRequest) (*rest.SubmitBody, error) {
-	b := &rest.SubmitBody{Operations: make([]rest.OperationBody, len(m.GetOperations())), Labels: m.GetLabels(), IdempotencyKey: m.IdempotencyKey}
+	b := &rest.SubmitBody{
+		Operations:     make([]rest.OperationBody, len(m.GetOperations())),
+		Labels:         m.GetLabels(),
+		IdempotencyKey: m.IdempotencyKey,
+	}
 	if m.GetId() != "" {
 		b.ID = &m.Id
 	}
@@ -167,7 +177,8 @@ func (l *Limits) submission(b *rest.SubmitBody, traceParent string) (wire.Submis
 	var names operationNames
 	for i := range b.Operations {
 		if when := b.Operations[i].When; when != "" && when != "after_commit" {
-			return s, reason.InField(reason.New(reason.InvalidField, `use "after_commit" for an action, or omit it; "now" and "own" are for steps`, "%.60q is not valid in a submission", when), operationField(i, "when"))
+			return s, reason.InField(reason.New(reason.InvalidField, `use "after_commit" for an action, or omit it; "now" and "own" are for steps`,
+				"%.60q is not valid in a submission", when), operationField(i, "when"))
 		}
 		if err := operation(&b.Operations[i], i, &names, &s.Operations[i]); err != nil {
 			return s, err
@@ -225,12 +236,14 @@ func (g *guard) Transaction(ctx context.Context, id string) (wire.Transaction, e
 		t.Branches = slices.DeleteFunc(slices.Clone(t.Branches), func(b wire.Branch) bool { return !c.Covers(access.Register, b.Service) })
 		t.WaitsFor = nil
 		t.OmitSubject()
-	case c.Has(access.Register) && (t.State == "aborted" || t.State == "aborting" && t.Restored): // an orphan's branch may be missing from the record
+		// an orphan's branch may be missing from the record
+	case c.Has(access.Register) && (t.State == "aborted" || t.State == "aborting" && t.Restored):
 		t = wire.Transaction{ID: t.ID, State: t.State, Archived: t.Archived, Restored: t.Restored}
 	case c.Has(access.Submit) && t.Abort != nil: // a service that waits to join can give up; any keyed step would show it as much
 		t = wire.Transaction{ID: t.ID, State: t.State, Abort: &wire.Abort{Reason: t.Abort.Reason, Retry: t.Abort.Retry}}
 	default:
-		t, err = wire.Transaction{}, reason.New(reason.NotOwner, "use the identity that began it, or one with the role read", "transaction %s does not belong to %q", id, c.Name)
+		t, err = wire.Transaction{}, reason.New(reason.NotOwner, "use the identity that began it, or one with the role read",
+			"transaction %s does not belong to %q", id, c.Name)
 	}
 	return g.redact(c, t, err)
 }
@@ -244,7 +257,14 @@ type listRequest struct {
 func listRequestOfURL(r *request) (q listRequest, err error) {
 	get := r.query.Get
 	q.ListQuery = wire.ListQuery{State: get("state"), Service: get("service"), PageToken: get("page_token"), Reason: get("reason")}
-	q.search = searchFilters{text: get("q"), labels: r.query["label"], key: get("key"), since: get("since"), until: get("until"), idSuffix: get("id_suffix")}
+	q.search = searchFilters{
+		text:     get("q"),
+		labels:   r.query["label"],
+		key:      get("key"),
+		since:    get("since"),
+		until:    get("until"),
+		idSuffix: get("id_suffix"),
+	}
 	if r.query.Has("idempotency_key") {
 		q.search.idempotencyKey = new(get("idempotency_key"))
 	}
@@ -269,7 +289,15 @@ func listRequestOfMessage(m *assentv1.ListTransactionsRequest) (listRequest, err
 			State: m.GetState(), Service: m.GetService(), PageSize: int(m.GetPageSize()), PageToken: m.GetPageToken(), Newest: m.GetNewestFirst(),
 			OlderThan: age.Duration, Reason: m.GetReason(),
 		},
-		searchFilters{text: m.GetQ(), labels: m.GetLabel(), key: m.GetKey(), since: m.GetSince(), until: m.GetUntil(), idSuffix: m.GetIdSuffix(), idempotencyKey: optional(m.GetIdempotencyKey())},
+		searchFilters{
+			text:           m.GetQ(),
+			labels:         m.GetLabel(),
+			key:            m.GetKey(),
+			since:          m.GetSince(),
+			until:          m.GetUntil(),
+			idSuffix:       m.GetIdSuffix(),
+			idempotencyKey: optional(m.GetIdempotencyKey()),
+		},
 	}, err
 }
 
@@ -310,7 +338,8 @@ func (l *Limits) checkListQuery(q *wire.ListQuery) error {
 		}
 	}
 	if q.Reason != "" && !slices.Contains(reason.OfAborts, reason.Code(q.Reason)) {
-		return reason.InField(reason.New(reason.InvalidField, fmt.Sprintf("use one of %v", reason.OfAborts), "%.40q is not a valid abort reason", q.Reason), "reason")
+		return reason.InField(reason.New(reason.InvalidField, fmt.Sprintf("use one of %v", reason.OfAborts),
+			"%.40q is not a valid abort reason", q.Reason), "reason")
 	}
 	if q.OlderThan < 0 {
 		return reason.InField(reason.New(reason.InvalidDuration, `specify an age, such as "5m"`, "%v is negative", q.OlderThan), "older_than")
@@ -349,7 +378,9 @@ func transactionsJSON(p *transactionList) *rest.TransactionList {
 }
 
 func transactionsProto(p *transactionList) *assentv1.ListTransactionsResponse {
-	return &assentv1.ListTransactionsResponse{Transactions: listedProto(p.Transactions), NextPageToken: p.NextPageToken, History: coverageProto(p.history)}
+	return &assentv1.ListTransactionsResponse{
+		Transactions: listedProto(p.Transactions), NextPageToken: p.NextPageToken, History: coverageProto(p.history),
+	}
 }
 
 func listedJSON(list []wire.Transaction) []rest.Transaction {
@@ -378,7 +409,8 @@ func transactionJSON(t *wire.Transaction, depth int) rest.Transaction {
 		Timeout: rest.NonZero(t.Timeout),
 		BeganAt: rest.TimeOf(t.Began), GrantedAt: rest.TimeOf(t.Granted), DecidedAt: rest.TimeOf(t.Decided), EndedAt: rest.TimeOf(t.Ended),
 		Branches:    make([]rest.Branch, len(t.Branches)),
-		Interactive: t.Interactive, Owner: t.Owner, IdleTimeout: rest.NonZero(t.IdleTimeout), Age: rest.TimeOf(retriedAge(t)), Releases: t.Releases,
+		Interactive: t.Interactive, Owner: t.Owner, IdleTimeout: rest.NonZero(t.IdleTimeout),
+		Age: rest.TimeOf(retriedAge(t)), Releases: t.Releases,
 		IdempotencyKey: t.IdempotencyKey, Labels: t.Labels, KeysOmitted: t.KeysOmitted, Archived: t.Archived,
 		ReadyAt: rest.TimeOf(t.Ready), AwaitsLocalCommit: t.AwaitsLocalCommit,
 	}
@@ -409,7 +441,8 @@ func branchJSON(b *wire.Branch, depth int) rest.Branch {
 	result, resultOK := embeddable(b.Result, depth)
 	out := rest.Branch{
 		ID: b.ID, Service: b.Service, State: b.State, Vote: b.Vote, Operations: b.Operations, Attempts: b.Attempts,
-		LastError: b.LastError, Hazard: b.Hazard, Resolution: b.Resolution, RetryAt: rest.TimeOf(b.RetryAt), Action: b.Action, When: b.When, FailingSince: rest.TimeOf(b.FailingSince),
+		LastError: b.LastError, Hazard: b.Hazard, Resolution: b.Resolution, RetryAt: rest.TimeOf(b.RetryAt),
+		Action: b.Action, When: b.When, FailingSince: rest.TimeOf(b.FailingSince),
 		Results: results, Payloads: payloads, Result: result, ResultsOmitted: b.Withheld || b.Omitted || !resultsOK || !payloadsOK || !resultOK,
 		Order: b.Order, Queued: b.Queued, QueuedBehind: b.QueuedBehind, Own: b.Own,
 	}
@@ -451,7 +484,8 @@ func transactionProto(t *wire.Transaction) *assentv1.Transaction {
 			Id: b.ID, Service: b.Service, State: branchStates.values[b.State], Vote: votes.values[b.Vote], Results: b.Results,
 			Operations: b.Operations, Attempts: b.Attempts, LastError: utf8Only(b.LastError),
 			Hazard: outcomes.values[b.Hazard], Resolution: utf8Only(b.Resolution), RetryAt: timestamp(b.RetryAt), Payloads: b.Payloads,
-			Action: b.Action, When: whens.values[b.When], Result: b.Result, ResultsOmitted: b.Withheld || b.Omitted, FailingSince: timestamp(b.FailingSince),
+			Action: b.Action, When: whens.values[b.When], Result: b.Result,
+			ResultsOmitted: b.Withheld || b.Omitted, FailingSince: timestamp(b.FailingSince),
 			Order: b.Order, Queued: b.Queued, QueuedBehind: b.QueuedBehind, Own: b.Own,
 		}
 		if s := b.Settlement; s != nil {

@@ -76,7 +76,8 @@ type verdict struct {
 // transaction has aborted, and does not record it as another service's. The abort of a restored transaction proves
 // nothing, even after it is resolved: operators resolve those in bulk.
 func Abandoned(t *wire.Transaction, service string, branch uint32) bool {
-	return t.State == "aborted" && !t.Restored && (int64(branch) > int64(len(t.Branches)) || branch > 0 && t.Branches[branch-1].Service == service)
+	return t.State == "aborted" && !t.Restored &&
+		(int64(branch) > int64(len(t.Branches)) || branch > 0 && t.Branches[branch-1].Service == service)
 }
 
 // Revived reports whether a branch that a service lists belongs to a committed transaction, so that the service has
@@ -231,10 +232,12 @@ func (s *Sweeper) resolve(ctx context.Context, service Service, suspects []suspe
 			failures[b.branchID] = rm.Printable(err.Error(), rm.MaxReasonBytes)
 		case ended && b.commit:
 			failures[b.branchID] = "the service acknowledged the commit, but still lists the branch"
-			s.log.Warn("committed a branch that was prepared although its transaction had committed", "service", service.Name, "transaction", b.txn.String(), "branch", b.number)
+			s.log.Warn("committed a branch that was prepared although its transaction had committed",
+				"service", service.Name, "transaction", b.txn.String(), "branch", b.number)
 		case ended:
 			failures[b.branchID] = "the service acknowledged the rollback, but still lists the branch"
-			s.log.Warn("rolled back a branch that was still prepared although its transaction had aborted", "service", service.Name, "transaction", b.txn.String(), "branch", b.number)
+			s.log.Warn("rolled back a branch that was still prepared although its transaction had aborted",
+				"service", service.Name, "transaction", b.txn.String(), "branch", b.number)
 		}
 	}
 	if len(failures) > 0 {
@@ -245,7 +248,14 @@ func (s *Sweeper) resolve(ctx context.Context, service Service, suspects []suspe
 	var orphans []wire.Orphan
 	for _, b := range suspects {
 		p, still := listed[b.branchID]
-		o := wire.Orphan{Service: service.Name, Transaction: b.txn.String(), Branch: b.number, Cause: b.cause, Since: p.Since, Error: failures[b.branchID]}
+		o := wire.Orphan{
+			Service:     service.Name,
+			Transaction: b.txn.String(),
+			Branch:      b.number,
+			Cause:       b.cause,
+			Since:       p.Since,
+			Error:       failures[b.branchID],
+		}
 		o.HoldsLocks = p.HoldsLocks
 		if o.Error != "" && !b.commit {
 			o.Cause = wire.OrphanRollbackFailed

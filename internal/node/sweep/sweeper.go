@@ -112,7 +112,8 @@ func (s *Sweeper) begin(e *entry, _ bool) schedule.Work {
 func (s *Sweeper) finish(e *entry, orphans []wire.Orphan, complete bool, err error) {
 	if complete || len(orphans) > e.count { // a failed sweep does not prove that an orphan is gone
 		if len(orphans) > e.count {
-			s.log.Error("branches remain prepared although no transaction will end them: see assent status", "service", e.service.Name, "branches", len(orphans))
+			s.log.Error("branches remain prepared although no transaction will end them: see assent status",
+				"service", e.service.Name, "branches", len(orphans))
 		}
 		e.orphans, e.count = slices.Clone(orphans[:min(len(orphans), maxOrphansPerService)]), len(orphans)
 	}

@@ -21,7 +21,8 @@ func exportEnabled() (bool, error) {
 		return false, nil
 	}
 	if setting(exporterVariable("PROTOCOL")) == "grpc" {
-		return false, errors.New("spans cannot be exported over gRPC: set OTEL_EXPORTER_OTLP_PROTOCOL to http/protobuf, and use the collector's HTTP port, usually 4318")
+		return false, errors.New("spans cannot be exported over gRPC: " +
+			"set OTEL_EXPORTER_OTLP_PROTOCOL to http/protobuf, and use the collector's HTTP port, usually 4318")
 	}
 	return true, nil
 }

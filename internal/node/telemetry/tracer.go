@@ -62,7 +62,8 @@ func New(ctx context.Context, p Process, log *slog.Logger) (*Tracer, error) {
 		options = append(options, otlptracehttp.WithTLSClientConfig(config))
 	}
 	self, err := resource.New(ctx, resource.WithAttributes(
-		attribute.String("service.name", p.Service), attribute.String("service.instance.id", p.Instance), attribute.String("service.version", p.Version),
+		attribute.String("service.name", p.Service), attribute.String("service.instance.id", p.Instance),
+		attribute.String("service.version", p.Version),
 	), resource.WithFromEnv())
 	if err != nil {
 		return nil, fmt.Errorf("OTEL_RESOURCE_ATTRIBUTES: %w", err)
@@ -81,7 +82,12 @@ func New(ctx context.Context, p Process, log *slog.Logger) (*Tracer, error) {
 		sdk.WithResource(self), sdk.WithIDGenerator(fixedIDs{}),
 		sdk.WithSampler(sdk.AlwaysSample()), // unsampled spans never reach the SDK
 	)
-	return &Tracer{provider: provider, tracer: provider.Tracer("github.com/assent-tx/assent"), sampler: sampler, cancelExports: cancelExports}, nil
+	return &Tracer{
+		provider:      provider,
+		tracer:        provider.Tracer("github.com/assent-tx/assent"),
+		sampler:       sampler,
+		cancelExports: cancelExports,
+	}, nil
 }
 
 // Close flushes the remaining spans, waiting at most closeTimeout for the collector.

@@ -43,6 +43,8 @@ const MySQLTable = `CREATE TABLE IF NOT EXISTS assent_v1_decision (
 //
 // An ordinary account cannot find out whether its transaction has written. For the watermark, see postgres.sql.
 // Only SELECT INTO reads it without a lock at repeatable read.
+//
+//nolint:lll // databases store the released text
 const MySQLProcedure = `CREATE PROCEDURE IF NOT EXISTS assent_v1_mark(id VARBINARY(36), wanted_identity VARBINARY(64), row_scope VARBINARY(64))
 SQL SECURITY INVOKER
 BEGIN

@@ -89,7 +89,8 @@ func Verify(h http.Header, keys []Key, body []byte) (time.Time, error) {
 // headers are unmodified.
 func VerifySubject(h http.Header, keys []Key, s Subject) error {
 	id := s.id()
-	if first(h, idHeader) != id || s.Action != "" && !anyMatches(first(h, actionHeader), keys, headersPrefix+id, first(h, timeHeader), canonicalHeaders(h)) {
+	if first(h, idHeader) != id ||
+		s.Action != "" && !anyMatches(first(h, actionHeader), keys, headersPrefix+id, first(h, timeHeader), canonicalHeaders(h)) {
 		return ErrOtherCall
 	}
 	return nil

@@ -67,7 +67,9 @@ func (s *ServiceSpec) Prepares() bool {
 
 // Extended reports whether the registration has a field that versions below log level 8 would drop.
 func (s *ServiceSpec) Extended() bool {
-	return s.InDoubtURL != "" || slices.ContainsFunc(s.Actions, func(a Action) bool { return a.AnyBody || len(a.Done)+len(a.Undone)+len(a.Retry) > 0 })
+	return s.InDoubtURL != "" || slices.ContainsFunc(s.Actions, func(a Action) bool {
+		return a.AnyBody || len(a.Done)+len(a.Undone)+len(a.Retry) > 0
+	})
 }
 
 // Validates reports whether an action has a validate URL, which versions below log level 9 would drop.
@@ -95,7 +97,8 @@ func CheckActionName(name, field string) error {
 
 func (s *ServiceSpec) checkActions() error {
 	if len(s.Actions) > MaxActions {
-		return reason.New(reason.InvalidService, "divide them among several services", "%d actions; at most %d are allowed", len(s.Actions), MaxActions).Exceeds("actions", MaxActions)
+		return reason.New(reason.InvalidService, "divide them among several services",
+			"%d actions; at most %d are allowed", len(s.Actions), MaxActions).Exceeds("actions", MaxActions)
 	}
 	for i := range s.Actions {
 		if err := s.Actions[i].check(); err != nil {
@@ -118,7 +121,8 @@ func (a *Action) check() error {
 			return reason.InField(err, at+".undo")
 		}
 	} else if a.Tombstone {
-		return reason.InField(reason.New(reason.InvalidService, `add "undo", or omit the field`, "only an undo leaves a tombstone"), at+".tombstone")
+		return reason.InField(reason.New(reason.InvalidService, `add "undo", or omit the field`, "only an undo leaves a tombstone"),
+			at+".tombstone")
 	}
 	if a.ValidateURL != "" {
 		if err := checkURL(a.ValidateURL); err != nil {
@@ -129,7 +133,8 @@ func (a *Action) check() error {
 		return err
 	}
 	if a.Credential != "" && !isName(a.Credential) { // do not quote it: it may be the secret itself
-		return reason.InField(reason.New(reason.InvalidField, "use the name given in --credential: "+nameHint, "it is not a valid credential name"), at+".credential")
+		return reason.InField(reason.New(reason.InvalidField, "use the name given in --credential: "+nameHint,
+			"it is not a valid credential name"), at+".credential")
 	}
 	if a.Timeout != 0 {
 		return CheckDuration(a.Timeout, at+".timeout", MinTimeout, MaxTimeout)
@@ -158,7 +163,8 @@ func (a *Action) checkStatuses(at string) error {
 		{"undone", a.Undone, 200, 499, true, successHint},
 	} {
 		if len(l.statuses) > maxStatuses {
-			return reason.New(reason.InvalidField, "list each status once", "%d statuses; at most %d are allowed", len(l.statuses), maxStatuses).Exceeds(at+"."+l.field, maxStatuses)
+			return reason.New(reason.InvalidField, "list each status once", "%d statuses; at most %d are allowed",
+				len(l.statuses), maxStatuses).Exceeds(at+"."+l.field, maxStatuses)
 		}
 		for i, status := range l.statuses {
 			var err error
@@ -166,7 +172,8 @@ func (a *Action) checkStatuses(at string) error {
 			case status < l.least, status > l.most, l.success && (status == http.StatusRequestTimeout || status == http.StatusTooManyRequests):
 				err = reason.New(reason.InvalidField, l.hint, "%d is out of range", status)
 			case other != "" && other != l.field && l.field != "undone":
-				err = reason.New(reason.InvalidService, `list each status in only one of "done", "refused" and "retry"`, "%d is also in %q", status, other)
+				err = reason.New(reason.InvalidService, `list each status in only one of "done", "refused" and "retry"`,
+					"%d is also in %q", status, other)
 			}
 			if err != nil {
 				return reason.InField(err, fmt.Sprintf("%s.%s[%d]", at, l.field, i))

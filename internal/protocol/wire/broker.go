@@ -18,7 +18,9 @@ type BrokerChange struct {
 // CheckBroker rejects an invalid name of a broker.
 func CheckBroker(name string) error {
 	if name == "" || len(name) > maxBrokerBytes || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		return reason.InField(reason.New(reason.InvalidService, "use 1 to 128 printable ASCII characters without spaces, as the agent reports them", "%.150q is not the name of a broker", name), "broker")
+		return reason.InField(reason.New(reason.InvalidService,
+			"use 1 to 128 printable ASCII characters without spaces, as the agent reports them",
+			"%.150q is not the name of a broker", name), "broker")
 	}
 	return nil
 }
@@ -28,7 +30,8 @@ func (s *ServiceSpec) checkBroker() error {
 	case s.Broker == "":
 		return nil
 	case s.Prepares():
-		return reason.InField(reason.New(reason.InvalidService, `use "identity" instead`, "a service that prepares branches has no broker"), "broker")
+		return reason.InField(reason.New(reason.InvalidService, `use "identity" instead`, "a service that prepares branches has no broker"),
+			"broker")
 	}
 	return CheckBroker(s.Broker)
 }

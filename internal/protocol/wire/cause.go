@@ -7,8 +7,10 @@ import (
 )
 
 // causes matches only fixed phrases, which cannot be user data.
-var causes = regexp.MustCompile(`^status \d{3}\b|^not sent|^answer to (prepare|execute)|refuses our signature or credential|connection refused|connection reset|broken pipe|` +
-	`no such host|no route to host|network is unreachable|outside the allowed networks|no (answer|connection)|connection was closed|timeout|\bEOF\b|\bTLS\b|unknown authority|certificate has expired|` +
+var causes = regexp.MustCompile(`^status \d{3}\b|^not sent|^answer to (prepare|execute)|refuses our ` +
+	`signature or credential|connection refused|connection reset|broken pipe|` +
+	`no such host|no route to host|network is unreachable|outside the allowed networks|no ` +
+	`(answer|connection)|connection was closed|timeout|\bEOF\b|\bTLS\b|unknown authority|certificate has expired|` +
 	`the service is unavailable|may be from another program|still prepared|over the limit|has no credential|its id is below forgotten_below|` +
 	`instances use different database servers|server changed during the comparison|history has a gap|` + LocalStillOpen)
 

@@ -33,7 +33,8 @@ const (
 
 // Searches reports whether the query has a filter that a plain list lacks.
 func (q *SearchQuery) Searches() bool {
-	return len(q.Labels) > 0 || q.LabelValue != "" || q.IdempotencyKey != "" || q.Key != "" || !q.Since.IsZero() || !q.Until.IsZero() || q.IDSuffix != ""
+	return len(q.Labels) > 0 || q.LabelValue != "" || q.IdempotencyKey != "" ||
+		q.Key != "" || !q.Since.IsZero() || !q.Until.IsZero() || q.IDSuffix != ""
 }
 
 // SearchPage is one page of a search, ordered by id. The work for a page is bounded, so a page may be short

@@ -20,10 +20,12 @@ func CheckIdempotencyKey(key string) error {
 	case key == "":
 		return reason.New(reason.InvalidField, `name the work, as in "order/4711", or omit the key`, "the idempotency key is empty").About(field)
 	case len(key) > MaxIdempotencyKeyBytes:
-		return reason.New(reason.InvalidField, "use a hash of it", "the idempotency key has %d bytes; at most %d are allowed", len(key), MaxIdempotencyKeyBytes).
+		return reason.New(reason.InvalidField, "use a hash of it", "the idempotency key has %d bytes; at most %d are allowed",
+			len(key), MaxIdempotencyKeyBytes).
 			Exceeds(field, MaxIdempotencyKeyBytes)
 	case !utf8.ValidString(key):
-		return reason.New(reason.InvalidField, "encode binary data as hexadecimal or base64", "the idempotency key is not valid UTF-8").About(field)
+		return reason.New(reason.InvalidField, "encode binary data as hexadecimal or base64",
+			"the idempotency key is not valid UTF-8").About(field)
 	}
 	return nil
 }

@@ -50,7 +50,8 @@ func CheckInstanceName(name string) error {
 	}
 	if name == "" || len(name) > maxInstanceBytes || !valid(rune(name[0])) ||
 		strings.ContainsFunc(name, func(r rune) bool { return !valid(r) && !strings.ContainsRune("._-:", r) }) {
-		return reason.InField(reason.New(reason.InvalidService, "1 to 128 characters: letters, digits, '.', '_', '-' and ':', the first a letter or digit",
+		return reason.InField(reason.New(reason.InvalidService,
+			"1 to 128 characters: letters, digits, '.', '_', '-' and ':', the first a letter or digit",
 			"%.140q is not a valid instance name", name), "instance")
 	}
 	return nil

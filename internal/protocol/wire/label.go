@@ -26,7 +26,8 @@ func CheckLabels(labels Labels) error {
 		return nil
 	}
 	if len(labels) > MaxLabels {
-		return reason.New(reason.InvalidLabel, "keep only the labels that you search by", "%d labels; at most %d are allowed", len(labels), MaxLabels).Exceeds("labels", MaxLabels)
+		return reason.New(reason.InvalidLabel, "keep only the labels that you search by",
+			"%d labels; at most %d are allowed", len(labels), MaxLabels).Exceeds("labels", MaxLabels)
 	}
 	size := 0
 	for _, name := range slices.Sorted(maps.Keys(labels)) {

@@ -28,10 +28,13 @@ const (
 // may have been validated under different rules.
 func (s *ServiceSpec) Check() error {
 	if len(s.Identity) > MaxIdentityBytes || strings.ContainsFunc(s.Identity, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		return reason.InField(reason.New(reason.InvalidService, fmt.Sprintf("generate it once, from 1 to %d printable ASCII characters without spaces", MaxIdentityBytes), "%.80q is not a valid data identity", s.Identity), "identity")
+		return reason.InField(reason.New(reason.InvalidService,
+			fmt.Sprintf("generate it once, from 1 to %d printable ASCII characters without spaces", MaxIdentityBytes),
+			"%.80q is not a valid data identity", s.Identity), "identity")
 	}
 	if s.LockPartitions > MaxLockPartitions {
-		return reason.InField(reason.New(reason.InvalidService, "use at most as many partitions as there are shards", "%d partitions; at most %d are allowed", s.LockPartitions, MaxLockPartitions), "lock_partitions")
+		return reason.InField(reason.New(reason.InvalidService, "use at most as many partitions as there are shards",
+			"%d partitions; at most %d are allowed", s.LockPartitions, MaxLockPartitions), "lock_partitions")
 	}
 	if err := CheckServiceName(s.Name); err != nil {
 		return reason.InField(err, "name")
@@ -65,11 +68,13 @@ func (s *ServiceSpec) Check() error {
 		}
 	}
 	if len(s.Resources) > MaxResources {
-		return reason.New(reason.InvalidService, "list fewer resources", "%d resources; at most %d are allowed", len(s.Resources), MaxResources).Exceeds("resources", MaxResources)
+		return reason.New(reason.InvalidService, "list fewer resources", "%d resources; at most %d are allowed",
+			len(s.Resources), MaxResources).Exceeds("resources", MaxResources)
 	}
 	for i, r := range s.Resources {
 		if r == "" || len(r) > MaxResourceBytes {
-			return reason.InField(reason.New(reason.InvalidService, "use a name of 1 to "+strconv.Itoa(MaxResourceBytes)+" bytes", "it has %d bytes", len(r)), "resources["+strconv.Itoa(i)+"]")
+			return reason.InField(reason.New(reason.InvalidService,
+				"use a name of 1 to "+strconv.Itoa(MaxResourceBytes)+" bytes", "it has %d bytes", len(r)), "resources["+strconv.Itoa(i)+"]")
 		}
 	}
 	if err := checkCapabilities(s.Capabilities); err != nil {
@@ -107,7 +112,8 @@ func (s *ServiceSpec) checkCalls() error {
 // CheckMaxInFlight rejects a limit on concurrent calls that is out of range.
 func CheckMaxInFlight(n int) error {
 	if n < 1 || n > MaxServiceInFlight {
-		return reason.InField(reason.New(reason.InvalidField, "1 to "+strconv.Itoa(MaxServiceInFlight), "%d is out of range", n), "limits.max_in_flight")
+		return reason.InField(reason.New(reason.InvalidField, "1 to "+strconv.Itoa(MaxServiceInFlight), "%d is out of range", n),
+			"limits.max_in_flight")
 	}
 	return nil
 }

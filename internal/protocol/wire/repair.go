@@ -46,8 +46,9 @@ func FailedRepair(err error) Repaired {
 }
 
 var repairTexts = map[RepairResult]string{
-	outcome.Retried:          "The reservation has ended with the statements of the current file.",
-	outcome.Discarded:        "The reservation is discarded: its confirm and cancel have not run, and never will. Now correct the data by hand.",
+	outcome.Retried: "The reservation has ended with the statements of the current file.",
+	outcome.Discarded: "The reservation is discarded: its confirm and cancel have not run, and never will. " +
+		"Now correct the data by hand.",
 	outcome.AlreadyDiscarded: "The reservation was discarded earlier. Correct the data by hand, unless someone has done so.",
 	outcome.AlreadyConfirmed: "The confirm came first, and has taken effect. Do not correct the data by hand.",
 	outcome.AlreadyCanceled:  "The cancel came first, and has taken effect. Do not correct the data by hand.",
@@ -55,7 +56,8 @@ var repairTexts = map[RepairResult]string{
 	outcome.Reserved:         "Nothing was changed: the reservation is still open.",
 	RepairUnsupported:        "Nothing was changed: the service is not a PostgreSQL or MySQL agent, or one of its instances needs an upgrade.",
 	RepairRejected:           "Nothing was changed: the operations file does not fit the reservation. Correct it, or discard the reservation.",
-	RepairUnknown:            "The reservation is not known to have ended. Do not correct the data by hand yet. It is safe to repeat the request.",
+	RepairUnknown: "The reservation is not known to have ended. Do not correct the data by hand yet. " +
+		"It is safe to repeat the request.",
 }
 
 // Text explains the result to an operator. It is empty for a result that this version does not know.

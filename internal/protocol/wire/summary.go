@@ -4,8 +4,9 @@ import "encoding/json"
 
 // FailingInstances is what a node needs from the leader of shard 0 to summarize the services in its own registry.
 type FailingInstances struct {
-	RegistryIndex uint64                               `json:"RegistryIndex"` // a replica that has applied this entry has the leader's registry
-	ByService     map[string]map[string]InstanceHealth `json:"ByService"`     // and then by instance
+	// a replica that has applied this entry has the leader's registry
+	RegistryIndex uint64                               `json:"RegistryIndex"`
+	ByService     map[string]map[string]InstanceHealth `json:"ByService"` // and then by instance
 }
 
 // CountDeclarations returns the number of declared operations and actions. It also works for a summary.

@@ -191,7 +191,8 @@ type Branch struct {
 	FailingSince time.Time `json:"FailingSince,omitzero"` // when an after-commit action first failed under this leader
 	Order        string    `json:"Order,omitzero"`        // the order key of an after-commit action
 	Queued       bool      `json:"Queued,omitzero"`       // it waits for an earlier action with the same order key
-	QueuedBehind string    `json:"-"`                     // the other transaction that heads its queue; added by the node that serves the client
+	// the other transaction that heads its queue; added by the node that serves the client
+	QueuedBehind string `json:"-"`
 
 	Omitted  bool `json:"Omitted,omitzero"` // results or payloads were left out to bound the size of the response
 	Withheld bool `json:"-"`                // the API removed data that the caller may not see

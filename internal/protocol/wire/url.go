@@ -18,7 +18,8 @@ import (
 
 // placeholder matches what templates and manuals leave for a value: {id}, {{ id }}, ${NAME},
 // $(NAME), $NAME, <id> and /:id. JSON in a query and OData's $filter do not match.
-var placeholder = regexp.MustCompile(`\$\{[^}]*\}?|\{\{[^}]*\}\}|\{ *[\w.-]+ *\}|\$\(\w+\)|[/=]\$[A-Z][A-Z0-9_]+\b|<[\w .-]+>|/:[A-Za-z_]\w*`)
+var placeholder = regexp.MustCompile(
+	`\$\{[^}]*\}?|\{\{[^}]*\}\}|\{ *[\w.-]+ *\}|\$\(\w+\)|[/=]\$[A-Z][A-Z0-9_]+\b|<[\w .-]+>|/:[A-Za-z_]\w*`)
 
 var dottedQuad = regexp.MustCompile(`^\d+(\.\d+){3}$`)
 
@@ -84,7 +85,8 @@ func checkURL(raw string) error {
 		return bad("%.200q has an invisible character", raw)
 	}
 	if found := placeholder.FindString(raw); found != "" {
-		return reason.New(reason.InvalidURL, "URLs are not templates: put values in the payload, or percent-encode characters that are meant literally",
+		return reason.New(reason.InvalidURL,
+			"URLs are not templates: put values in the payload, or percent-encode characters that are meant literally",
 			"%.200q has the placeholder %.60q, which is never substituted", raw, strings.TrimLeft(found, "/="))
 	}
 	if port := u.Port(); port != "" {

@@ -31,8 +31,9 @@ type Vitals struct {
 	Certificates []Certificate  `json:"Certificates"`
 	Unusable     []UnusableFile `json:"Unusable"`
 	Exposed      []UnusableFile `json:"Exposed,omitzero"` // world-readable files with secrets; they are used anyway
-	Refusals     map[string]int `json:"Refusals"`         // recent API rejections at a limit, by reason: OVERLOADED, OUTBOX_FULL, TOO_MANY_WAITERS
-	NoKeys       map[string]int `json:"NoKeys"`           // recent operations without keys, by service
+	// recent API rejections at a limit, by reason: OVERLOADED, OUTBOX_FULL, TOO_MANY_WAITERS
+	Refusals map[string]int `json:"Refusals"`
+	NoKeys   map[string]int `json:"NoKeys"` // recent operations without keys, by service
 
 	Presented []PresentedCertificate `json:"Presented,omitzero"` // earliest first; the list is capped
 

@@ -27,7 +27,8 @@ type goList struct {
 
 // list builds and lists the packages and all of their dependencies.
 func list(ctx context.Context, root string, packages ...string) (map[string]goList, error) {
-	cmd := exec.CommandContext(ctx, "go", append([]string{"list", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles", "--"}, packages...)...)
+	cmd := exec.CommandContext(ctx,
+		"go", append([]string{"list", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles", "--"}, packages...)...)
 	cmd.Dir = root
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr

@@ -14,7 +14,8 @@ import (
 var rawReaders = map[string]map[string]string{
 	"os": {
 		"Getenv": "input.Value(os.Getenv(...))", "LookupEnv": "input.Value(os.Getenv(...))", "Environ": "input.Value(os.Getenv(...))",
-		"ExpandEnv": "input.Path", "ReadFile": "input.ReadFile", "Open": "input.ReadFile", "DirFS": "input.ReadFile", "OpenRoot": "input.ReadFile",
+		"ExpandEnv": "input.Path", "ReadFile": "input.ReadFile", "Open": "input.ReadFile",
+		"DirFS": "input.ReadFile", "OpenRoot": "input.ReadFile",
 	},
 	"time":               {"ParseDuration": "input.Duration"},
 	"crypto/tls":         {"LoadX509KeyPair": "input.KeyPair"},
@@ -83,7 +84,9 @@ func (t *Tree) rawInputs(f *File, decl ast.Decl) (found []Finding) {
 				replacement = "input.Form"
 			}
 			if replacement != "" && !cleaned[n] {
-				found = append(found, t.finding(n.Pos(), "%s takes input as it stands: use %s, or list the function in RawInputs if no person writes this input", name, replacement))
+				found = append(found,
+					t.finding(n.Pos(), "%s takes input as it stands: use %s, or list the function in RawInputs if no person writes this input",
+						name, replacement))
 			}
 		}
 		return true

@@ -228,7 +228,8 @@ func Dependencies(mod, page []byte) (found []Finding) {
 		}
 	}
 	for _, p := range listed {
-		found = append(found, Finding{Text: fmt.Sprintf("docs/internals/dependencies.md lists %s twice, or go.mod does not require it directly", p)})
+		found = append(found,
+			Finding{Text: fmt.Sprintf("docs/internals/dependencies.md lists %s twice, or go.mod does not require it directly", p)})
 	}
 	return found
 }

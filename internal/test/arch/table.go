@@ -112,25 +112,50 @@ var Layers = map[string][]string{
 // Libraries maps an import path prefix to the packages whose non-test files may import it. Libraries
 // that are not listed are unrestricted. "dir/..." stands for dir and the packages below it.
 var Libraries = map[string][]string{
-	"github.com/hashicorp/raft":           {"internal/node/replog"},
-	"github.com/hashicorp/go-hclog":       {"internal/node/replog"},
-	"github.com/cockroachdb/pebble":       {"internal/node/replog", "internal/node/history"}, // history uses only its file system interface
-	"database/sql":                        {".", "examples/conformance/...", "participant/...", "internal/sdk/agentlink", "internal/agent/sqlagent/...", "internal/agent/postgres", "internal/agent/mysql", "internal/test/mysqltest", "internal/bench/...", "internal/demo/...", "internal/testbed/...", "rm/rmtest", "cmd/assent", "examples/patterns", "examples/shop", "examples/stripe", "internal/conformance/database"},
-	"github.com/go-sql-driver/mysql":      {"internal/agent/mysql", "internal/test/mysqltest", "internal/bench/...", "internal/demo/...", "internal/testbed/...", "internal/conformance/database", "examples/conformance/client"},
-	"github.com/redis/go-redis":           {"internal/agent/redis", "internal/test/redistest", "internal/bench/...", "internal/demo/...", "internal/testbed/..."},
-	"github.com/twmb/franz-go":            {"internal/agent/kafka", "internal/test/kafkatest", "internal/bench/...", "internal/demo/...", "internal/testbed/..."},
-	"github.com/nats-io":                  {"internal/agent/nats", "internal/test/natstest", "internal/bench/...", "internal/demo/...", "internal/testbed/..."},
-	"github.com/rabbitmq/amqp091-go":      {"internal/agent/rabbitmq", "internal/test/rabbittest", "internal/bench/...", "internal/demo/...", "internal/testbed/..."},
-	"modernc.org/sqlite":                  {"internal/demo/ledger", "cmd/assent", "examples/patterns", "examples/stripe"},
-	"google.golang.org/grpc":              {"api/assent/v1", "internal/node/server", "internal/node/cluster/peer", "cmd/assent"},
-	"github.com/prometheus/client_golang": {"assenttest", "internal/agent/...", "internal/conformance/clientsuite", "internal/test/publishtest", "internal/node", "internal/node/driver", "internal/node/server", "cmd/assent"},
-	"go.opentelemetry.io":                 {"internal/node/telemetry", "internal/node/driver"},
-	"github.com/tidwall/btree":            {"internal/node/driver", "internal/agent/kafka"},
-	"github.com/alecthomas/kong":          {"cmd/assent", "internal/config"},
-	"go.yaml.in/yaml":                     {"internal/node/auth/login", "cmd/assent", "internal/config", "internal/text/yamlfile", "internal/agent/sqlagent/..."},
-	"math/rand":                           {"internal/bench/...", "internal/demo/...", "internal/testbed/...", "internal/test/sim", "internal/agent/kafka", "internal/node/replog", "internal/node/driver", "internal/node/history", "internal/sdk/home", "internal/node/cluster", "internal/node/cluster/peer", "participant/...", "discovery", ".", "cmd/assent"},
-	"github.com/anishathalye/porcupine":   {"internal/test/check/linear"},
-	"testing":                             {"assenttest", "rm/rmtest", "internal/node/auth/login/jwttest", "internal/test/..."},
+	"github.com/hashicorp/raft":     {"internal/node/replog"},
+	"github.com/hashicorp/go-hclog": {"internal/node/replog"},
+	"github.com/cockroachdb/pebble": {"internal/node/replog", "internal/node/history"}, // history uses only its file system interface
+	"database/sql": {
+		".", "examples/conformance/...", "participant/...", "internal/sdk/agentlink", "internal/agent/sqlagent/...",
+		"internal/agent/postgres", "internal/agent/mysql", "internal/test/mysqltest",
+		"internal/bench/...", "internal/demo/...", "internal/testbed/...",
+		"rm/rmtest", "cmd/assent", "examples/patterns", "examples/shop", "examples/stripe", "internal/conformance/database",
+	},
+	"github.com/go-sql-driver/mysql": {
+		"internal/agent/mysql", "internal/test/mysqltest", "internal/bench/...", "internal/demo/...", "internal/testbed/...",
+		"internal/conformance/database", "examples/conformance/client",
+	},
+	"github.com/redis/go-redis": {
+		"internal/agent/redis", "internal/test/redistest", "internal/bench/...", "internal/demo/...", "internal/testbed/...",
+	},
+	"github.com/twmb/franz-go": {
+		"internal/agent/kafka", "internal/test/kafkatest", "internal/bench/...", "internal/demo/...", "internal/testbed/...",
+	},
+	"github.com/nats-io": {
+		"internal/agent/nats", "internal/test/natstest", "internal/bench/...", "internal/demo/...", "internal/testbed/...",
+	},
+	"github.com/rabbitmq/amqp091-go": {
+		"internal/agent/rabbitmq", "internal/test/rabbittest", "internal/bench/...", "internal/demo/...", "internal/testbed/...",
+	},
+	"modernc.org/sqlite":     {"internal/demo/ledger", "cmd/assent", "examples/patterns", "examples/stripe"},
+	"google.golang.org/grpc": {"api/assent/v1", "internal/node/server", "internal/node/cluster/peer", "cmd/assent"},
+	"github.com/prometheus/client_golang": {
+		"assenttest", "internal/agent/...", "internal/conformance/clientsuite",
+		"internal/test/publishtest", "internal/node", "internal/node/driver", "internal/node/server", "cmd/assent",
+	},
+	"go.opentelemetry.io":        {"internal/node/telemetry", "internal/node/driver"},
+	"github.com/tidwall/btree":   {"internal/node/driver", "internal/agent/kafka"},
+	"github.com/alecthomas/kong": {"cmd/assent", "internal/config"},
+	"go.yaml.in/yaml": {
+		"internal/node/auth/login", "cmd/assent", "internal/config", "internal/text/yamlfile", "internal/agent/sqlagent/...",
+	},
+	"math/rand": {
+		"internal/bench/...", "internal/demo/...", "internal/testbed/...", "internal/test/sim",
+		"internal/agent/kafka", "internal/node/replog", "internal/node/driver", "internal/node/history",
+		"internal/sdk/home", "internal/node/cluster", "internal/node/cluster/peer", "participant/...", "discovery", ".", "cmd/assent",
+	},
+	"github.com/anishathalye/porcupine": {"internal/test/check/linear"},
+	"testing":                           {"assenttest", "rm/rmtest", "internal/node/auth/login/jwttest", "internal/test/..."},
 }
 
 // pureImports lists the only packages from outside this module that the pure ring may import. All are

@@ -50,7 +50,8 @@ func Parse(root string) (*Tree, error) {
 			return err
 		}
 		base := entry.Name()
-		if entry.IsDir() && name != root && (base == "testdata" || base == "vendor" || base == "node_modules" || base[0] == '.' || base[0] == '_') {
+		if entry.IsDir() && name != root &&
+			(base == "testdata" || base == "vendor" || base == "node_modules" || base[0] == '.' || base[0] == '_') {
 			return filepath.SkipDir
 		}
 		if entry.IsDir() || !strings.HasSuffix(base, ".go") || base[0] == '.' || base[0] == '_' {

@@ -29,7 +29,9 @@ type Authority struct{ Pair }
 
 // NewAuthority creates a CA with the given common name.
 func NewAuthority(name string) *Authority {
-	template := &x509.Certificate{Subject: pkix.Name{CommonName: name}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}
+	template := &x509.Certificate{
+		Subject: pkix.Name{CommonName: name}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
+	}
 	key := newKey()
 	return &Authority{sign(template, key, template, key)}
 }

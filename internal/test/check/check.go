@@ -29,7 +29,14 @@ const maxAnomalies = 20
 // Check returns the anomalies in the transactions, most severe first. It returns none if the transactions
 // satisfy the model.
 func Check(txns []Txn, model Model) []Anomaly {
-	c := &checker{txns: txns, writer: map[version]int{}, last: map[version]bool{}, keys: map[string]*list{}, counts: map[string]int{}, seen: make([]bool, len(txns))}
+	c := &checker{
+		txns:   txns,
+		writer: map[version]int{},
+		last:   map[version]bool{},
+		keys:   map[string]*list{},
+		counts: map[string]int{},
+		seen:   make([]bool, len(txns)),
+	}
 	c.index()
 	c.within()
 	c.lists()
@@ -296,7 +303,8 @@ func (c *checker) quiet() {
 			for _, w := range k.appends {
 				for _, m := range c.txns[w].Mops {
 					if m.Append && m.Key == name && c.txns[w].Status == Committed && w != r.txn && !in[m.Value] {
-						c.report("lost-append", "%s committed an append of %d to %s, but the final read by %s returned %v", c.name(w), m.Value, name, c.name(r.txn), r.list)
+						c.report("lost-append", "%s committed an append of %d to %s, but the final read by %s returned %v",
+							c.name(w), m.Value, name, c.name(r.txn), r.list)
 					}
 				}
 			}
@@ -326,7 +334,10 @@ func (c *checker) updates() {
 // worst sorts anomalies by severity. Those that weaker isolation levels already forbid come first.
 func worst(found []Anomaly) {
 	rank := func(kind string) int {
-		for i, k := range []string{"garbage", "duplicate", "incompatible-order", "internal", "G0", "G1a", "G1b", "dirty-update", "G1c", "lost-append", "lost-update", "G-single", "G-nonadjacent", "G2-item"} {
+		for i, k := range []string{
+			"garbage", "duplicate", "incompatible-order", "internal", "G0", "G1a", "G1b", "dirty-update",
+			"G1c", "lost-append", "lost-update", "G-single", "G-nonadjacent", "G2-item",
+		} {
 			if strings.HasPrefix(kind, k) {
 				return i
 			}

@@ -287,7 +287,16 @@ const maxVisits = 20_000_000
 
 func newSearch(g *graph, knot []int, a allowed, apart bool) *search {
 	n := len(g.out)
-	s := &search{g: g, knot: knot, in: make([]bool, n), a: a, apart: apart, reached: make([]int, 2*n), via: make([]Edge, 2*n), prev: make([]int, 2*n)}
+	s := &search{
+		g:       g,
+		knot:    knot,
+		in:      make([]bool, n),
+		a:       a,
+		apart:   apart,
+		reached: make([]int, 2*n),
+		via:     make([]Edge, 2*n),
+		prev:    make([]int, 2*n),
+	}
 	for _, t := range knot {
 		s.in[t] = true
 	}

@@ -73,7 +73,8 @@ func UsageBreaks(old, current []Usage) []string {
 		}
 	}
 	for _, newUsage := range current {
-		if command := newUsage.Name[:max(0, strings.LastIndex(newUsage.Name, " "))]; newUsage.Required && !existed[newUsage.Name] && existed[command] {
+		if command := newUsage.Name[:max(0, strings.LastIndex(newUsage.Name, " "))]; newUsage.Required &&
+			!existed[newUsage.Name] && existed[command] {
 			report(newUsage, "is new, and %s does not work without it", command)
 		}
 	}

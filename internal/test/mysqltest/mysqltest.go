@@ -74,7 +74,8 @@ func New(options Options) (*Server, error) {
 func (s *Server) configure(options Options) error {
 	s.command = s.server.Command
 	if options.Binlog {
-		s.command = append(slices.DeleteFunc(s.command, func(flag string) bool { return flag == "--skip-log-bin" }), "--log-bin=binlog", "--sync-binlog=1")
+		s.command = append(slices.DeleteFunc(s.command, func(flag string) bool { return flag == "--skip-log-bin" }),
+			"--log-bin=binlog", "--sync-binlog=1")
 	}
 	if options.TLS {
 		files, err := certtest.NewFiles(s.server.Dir)

@@ -80,7 +80,8 @@ func StartCluster(t testing.TB) []*Server {
 	routes := `"nats://` + strings.Join(listeners, `", "nats://`) + `"`
 	var servers []*Server
 	for i, listener := range listeners {
-		servers = append(servers, Start(t, fmt.Sprintf("server_name: n%d", i), fmt.Sprintf("cluster { name: test, listen: %q, routes: [%s] }", listener, routes)))
+		servers = append(servers,
+			Start(t, fmt.Sprintf("server_name: n%d", i), fmt.Sprintf("cluster { name: test, listen: %q, routes: [%s] }", listener, routes)))
 	}
 	js := servers[0].Connect(t)
 	err := servers[0].server.Start(t.Context(), func(ctx context.Context) error {
@@ -172,7 +173,8 @@ func Messages(ctx context.Context, js jetstream.JetStream, stream string) ([]jet
 		return nil, err
 	}
 	count := s.CachedInfo().State.Msgs
-	consumer, err := s.CreateConsumer(ctx, jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, InactiveThreshold: time.Minute})
+	consumer, err := s.CreateConsumer(ctx,
+		jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, InactiveThreshold: time.Minute})
 	if err != nil {
 		return nil, err
 	}

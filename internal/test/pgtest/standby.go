@@ -21,7 +21,8 @@ func (c *Cluster) backup() (*Cluster, error) {
 		return s, err
 	}
 	s.server.Init = nil // the backup is its data directory
-	out, err := s.command("pg_basebackup", "--pgdata", s.data(), "--dbname", c.replication(), "--checkpoint", "fast", "--no-sync").CombinedOutput()
+	out, err := s.command("pg_basebackup", "--pgdata", s.data(), "--dbname", c.replication(), "--checkpoint",
+		"fast", "--no-sync").CombinedOutput()
 	if err != nil {
 		return s, fmt.Errorf("pg_basebackup: %w\n%s", err, out)
 	}

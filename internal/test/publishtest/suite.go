@@ -108,7 +108,8 @@ func conformance(t *testing.T, q *Queue) {
 			a.Close()
 		}
 		a = Start(t, q.Settings(q.Address))
-		server := httptest.NewServer(participant.NewHandler("events", participant.ActionsOnly(a.ActionResource), participant.Limits{}, slog.New(slog.DiscardHandler)))
+		server := httptest.NewServer(participant.NewHandler("events", participant.ActionsOnly(a.ActionResource),
+			participant.Limits{}, slog.New(slog.DiscardHandler)))
 		t.Cleanup(server.Close)
 		return server.URL, nil
 	}

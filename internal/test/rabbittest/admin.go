@@ -15,7 +15,8 @@ import (
 func (s *Server) Eval(t testing.TB, format string, args ...any) {
 	t.Helper()
 	expressions := fmt.Sprintf(format, args...)
-	cmd := exec.Command(s.node.Erlang("erl_call"), "-address", s.node.Distribution, "-c", s.node.Cookie, "-h", "admin"+rand.Text(), "-timeout", "120", "-e")
+	cmd := exec.Command(s.node.Erlang("erl_call"), "-address", s.node.Distribution, "-c", s.node.Cookie,
+		"-h", "admin"+rand.Text(), "-timeout", "120", "-e")
 	cmd.Stdin = strings.NewReader(expressions + ", evaluated.\n")
 	if out, err := cmd.CombinedOutput(); err != nil || strings.TrimSpace(string(out)) != "{ok, evaluated}" {
 		t.Fatalf("evaluate %s: %v\n%s", expressions, err, out)
@@ -41,7 +42,8 @@ func (s *Server) AddUser(t testing.TB, user, password string) {
 // Permit sets a user's permissions in a virtual host. Each is a regular expression for names.
 func (s *Server) Permit(t testing.TB, user, vhost, configure, write, read string) {
 	t.Helper()
-	s.Eval(t, `ok = rabbit_auth_backend_internal:set_permissions(<<%q>>, <<%q>>, <<%q>>, <<%q>>, <<%q>>, <<"test">>)`, user, vhost, configure, write, read)
+	s.Eval(t, `ok = rabbit_auth_backend_internal:set_permissions(<<%q>>, <<%q>>, <<%q>>, <<%q>>, <<%q>>, <<"test">>)`,
+		user, vhost, configure, write, read)
 }
 
 // SetAlarm raises or clears a disk alarm, which blocks every connection that publishes.

@@ -83,7 +83,8 @@ func (s *Server) configure() (err error) {
 	}
 	tlsPort := strings.TrimPrefix(s.TLSAddress, "127.0.0.1:")
 	return errors.Join(
-		s.node.WriteFile("rabbitmq.config", fmt.Appendf(nil, config, s.node.Port(), tlsPort, s.TLS.CA, s.TLS.ServerCert, s.TLS.ServerKey, MaxMessageBytes)),
+		s.node.WriteFile("rabbitmq.config",
+			fmt.Appendf(nil, config, s.node.Port(), tlsPort, s.TLS.CA, s.TLS.ServerCert, s.TLS.ServerKey, MaxMessageBytes)),
 		s.node.WriteFile("plugins", []byte("[rabbitmq_auth_mechanism_ssl, rabbitmq_recent_history_exchange].\n")),
 	)
 }

@@ -101,7 +101,8 @@ func (s *Server) arguments() (args []string, err error) {
 			return nil, err
 		}
 		c := s.Certificates
-		args = append(args, "--port", "0", "--tls-port", s.server.Port(), "--tls-cert-file", c.ServerCert, "--tls-key-file", c.ServerKey, "--tls-ca-cert-file", c.CA)
+		args = append(args, "--port", "0", "--tls-port", s.server.Port(), "--tls-cert-file", c.ServerCert,
+			"--tls-key-file", c.ServerKey, "--tls-ca-cert-file", c.CA)
 	}
 	if len(s.options.ACL) > 0 {
 		s.adminPassword = "admin-" + Password

@@ -24,6 +24,8 @@ func NewRedis(o Options) (*Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.Command = []string{program, "--bind", "127.0.0.1", "--port", s.Port(), "--dir", s.Dir, "--save", "", "--appendonly", "yes", "--appendfsync", "always"}
+	s.Command = []string{
+		program, "--bind", "127.0.0.1", "--port", s.Port(), "--dir", s.Dir, "--save", "", "--appendonly", "yes", "--appendfsync", "always",
+	}
 	return s, nil
 }

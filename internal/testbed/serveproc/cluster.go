@@ -229,7 +229,8 @@ func (c *Cluster) Settled(ctx context.Context) error {
 // describeOpen describes the transactions, hazards or locks that the node reports, or returns "" if there are none.
 func (p *Process) describeOpen(ctx context.Context) (string, error) {
 	for _, path := range []string{
-		"/v1/transactions?state=active", "/v1/transactions?state=preparing", "/v1/transactions?state=in_doubt", "/v1/transactions?state=hazard", "/v1/locks",
+		"/v1/transactions?state=active", "/v1/transactions?state=preparing", "/v1/transactions?state=in_doubt",
+		"/v1/transactions?state=hazard", "/v1/locks",
 	} {
 		body, err := p.Get(ctx, path)
 		if err != nil {

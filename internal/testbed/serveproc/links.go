@@ -56,7 +56,12 @@ func (p *proxiedConn) close() {
 
 // NewLinks makes a network without faults.
 func NewLinks() *Links {
-	return &Links{changed: make(chan struct{}), links: map[[2]string]Link{}, ports: map[string]*proxyPort{}, conns: map[*proxiedConn]struct{}{}}
+	return &Links{
+		changed: make(chan struct{}),
+		links:   map[[2]string]Link{},
+		ports:   map[string]*proxyPort{},
+		conns:   map[*proxiedConn]struct{}{},
+	}
 }
 
 // Listen starts a proxy for the node that listens at address, and returns the address that other nodes

@@ -26,7 +26,8 @@ func (c *Cluster) NewSecrets(ctx context.Context, dir string) (*Secrets, error) 
 		nodes = append(nodes, n.Name+"=127.0.0.1")
 	}
 	// With --existing, the addresses and data directories still come from the flags.
-	out, err := exec.CommandContext(ctx, c.Nodes[0].binary, "secure", "init", dir, "--existing", "--json", "--nodes", strings.Join(nodes, ",")).CombinedOutput()
+	out, err := exec.CommandContext(ctx, c.Nodes[0].binary, "secure", "init", dir, "--existing", "--json",
+		"--nodes", strings.Join(nodes, ",")).CombinedOutput()
 	if err != nil {
 		return nil, fmt.Errorf("secure init: %w: %s", err, out)
 	}

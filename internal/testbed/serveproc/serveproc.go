@@ -224,7 +224,10 @@ func (p *Process) logTail() []byte {
 // its log.
 func (p *Process) Report(ctx context.Context) string {
 	var b strings.Builder
-	for _, path := range []string{"/readyz", "/v1/services", "/v1/transactions?state=active", "/v1/transactions?state=preparing", "/v1/transactions?state=in_doubt", "/metrics"} {
+	for _, path := range []string{
+		"/readyz", "/v1/services", "/v1/transactions?state=active", "/v1/transactions?state=preparing",
+		"/v1/transactions?state=in_doubt", "/metrics",
+	} {
 		body, err := p.Get(ctx, path)
 		fmt.Fprintf(&b, "%s: %v\n", path, err)
 		for line := range strings.Lines(string(body[:min(len(body), 16<<10)])) {

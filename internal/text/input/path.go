@@ -63,8 +63,9 @@ func pathOn(system, s string) (string, error) {
 }
 
 var (
-	windows       = regexp.MustCompile(`^([A-Za-z]:[\\/]|\\\\|\.{1,2}\\)`)
-	placeholder   = regexp.MustCompile(`%\w+%|^%[a-zA-Z](/|$)|\{\{.*\}\}|<[\w -]+>`) // placeholders of Windows, systemd units, templates and manuals
+	windows = regexp.MustCompile(`^([A-Za-z]:[\\/]|\\\\|\.{1,2}\\)`)
+	// placeholders of Windows, systemd units, templates and manuals
+	placeholder   = regexp.MustCompile(`%\w+%|^%[a-zA-Z](/|$)|\{\{.*\}\}|<[\w -]+>`)
 	settingPrefix = regexp.MustCompile(`^(--?[\w-]+[= ]|[\w-]+= ?[/.~]|[\w-]+: )`)
 )
 

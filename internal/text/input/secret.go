@@ -48,7 +48,8 @@ func Exposed(name string) error {
 func exposed(path string, info fs.FileInfo) error {
 	if info.Mode().IsRegular() && info.Mode().Perm()&0o006 != 0 && runtime.GOOS != "windows" { // which has no such modes
 		if _, err := os.Lstat(filepath.Join(filepath.Dir(path), "..data")); err == nil { // a read-only volume of the kubelet
-			return fmt.Errorf("%s: %w: in Kubernetes, set the pod's securityContext.fsGroup and, for a Secret, the volume's defaultMode to 0440", path, ErrExposed)
+			return fmt.Errorf("%s: %w: in Kubernetes, set the pod's securityContext.fsGroup and, for a Secret, the volume's defaultMode to 0440",
+				path, ErrExposed)
 		}
 		return fmt.Errorf("%s: %w: run chmod o-rw %[1]s", path, ErrExposed)
 	}
@@ -90,7 +91,8 @@ func pairOf(certFile, keyFile string, chain, key []byte) (*tls.Certificate, erro
 	}
 	pair, err := tls.X509KeyPair(PEM(chain), PEM(key))
 	if err != nil {
-		return nil, fmt.Errorf("%s and %s are not a matching certificate and key (%w): copy both again from where they were issued", certFile, keyFile, err)
+		return nil, fmt.Errorf("%s and %s are not a matching certificate and key (%w): copy both again from where they were issued",
+			certFile, keyFile, err)
 	}
 	return &pair, nil
 }

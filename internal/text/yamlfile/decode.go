@@ -109,7 +109,8 @@ func (c checked) mapping(node *yaml.Node, t reflect.Type, what string) error {
 	}
 	keys := slices.Sorted(maps.Keys(fields))
 	if node.Kind != yaml.MappingNode {
-		return fmt.Errorf(`line %d: %s must consist of "key: value" lines, with a space after the colon; the keys are %s`, node.Line, what, strings.Join(keys, ", "))
+		return fmt.Errorf(`line %d: %s must consist of "key: value" lines, with a space after the colon; the keys are %s`,
+			node.Line, what, strings.Join(keys, ", "))
 	}
 	lines := map[string]int{}
 	for pair := range slices.Chunk(node.Content, 2) {
@@ -128,9 +129,11 @@ func (c checked) mapping(node *yaml.Node, t reflect.Type, what string) error {
 		case field == nil && isBraced(node):
 			return unquotedBraces(node)
 		case field == nil && lacksValue(node, value) && len(lines) > 0:
-			return fmt.Errorf("line %d: the comma before %.60q ends a value in %s: put the whole value in quotes, or remove the comma", key.Line, key.Value, what)
+			return fmt.Errorf("line %d: the comma before %.60q ends a value in %s: put the whole value in quotes, or remove the comma",
+				key.Line, key.Value, what)
 		case field == nil:
-			return fmt.Errorf("line %d: unknown key %.60q in %s; did you mean %q? The keys are %s", key.Line, key.Value, what, input.Nearest(strings.ToLower(key.Value), keys), strings.Join(keys, ", "))
+			return fmt.Errorf("line %d: unknown key %.60q in %s; did you mean %q? The keys are %s",
+				key.Line, key.Value, what, input.Nearest(strings.ToLower(key.Value), keys), strings.Join(keys, ", "))
 		}
 		lines[key.Value] = key.Line
 		if err := c.check(value, field, name); err != nil {

@@ -96,7 +96,8 @@ func OddLine(text []byte) string {
 		case strings.HasPrefix(strings.TrimLeft(line, " "), "#"):
 			// Any printable character is harmless in a comment.
 		case strings.ContainsFunc(line, func(r rune) bool { return r > '~' && (unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) || r == '：') }):
-			return fmt.Sprintf("line %d contains a character that only looks like a space or a colon, as text copied from a web page often does: retype it", n)
+			return fmt.Sprintf("line %d contains a character that only looks like a space or a colon, "+
+				"as text copied from a web page often does: retype it", n)
 		}
 	}
 	return ""

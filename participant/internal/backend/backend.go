@@ -98,7 +98,8 @@ func (b *Backend) Open(ctx context.Context, withActions bool) (err error) {
 			return fmt.Errorf("look up assent_watermark: %w", err)
 		}
 	}
-	if err := b.Write(ctx, "record the service in its database", b.Queries.InsertForgotten, store.ServiceRows, b.FirstScope, b.Service); err != nil {
+	if err := b.Write(ctx, "record the service in its database",
+		b.Queries.InsertForgotten, store.ServiceRows, b.FirstScope, b.Service); err != nil {
 		return err
 	}
 	for _, statement := range b.Dialect.StartRun {

@@ -90,7 +90,8 @@ func (b *Backend) WithReservations(ctx context.Context, page []InDoubt, after pr
 		if err := b.CheckComplete(ctx, conn); err != nil {
 			return err
 		}
-		return conn.QueryRowContext(ctx, fmt.Sprintf(`SELECT count(*) > 0 FROM assent_watermark WHERE shards = %d`, store.ReservationsRow)).Scan(&marked)
+		return conn.QueryRowContext(ctx,
+			fmt.Sprintf(`SELECT count(*) > 0 FROM assent_watermark WHERE shards = %d`, store.ReservationsRow)).Scan(&marked)
 	})
 	if err != nil || !marked {
 		return page, err

@@ -33,7 +33,8 @@ func Cause(err error, misuses ...error) error {
 		return protocol.Unavailable(postgres.ErrStandby)
 	case errors.Is(err, mysql.ErrReadOnly):
 		return protocol.Unavailable(mysql.ErrReadOnly)
-	case errors.Is(err, protocol.ErrOverloaded), errors.Is(err, protocol.ErrStale), errors.Is(err, protocol.ErrCluster), errors.Is(err, protocol.ErrIdentity):
+	case errors.Is(err, protocol.ErrOverloaded), errors.Is(err, protocol.ErrStale), errors.Is(err, protocol.ErrCluster),
+		errors.Is(err, protocol.ErrIdentity):
 		return nil // these have their own responses
 	case err != nil && lacksTable(err, assentTable):
 		return protocol.Known(errTablesMissing)
@@ -58,8 +59,9 @@ func Cause(err error, misuses ...error) error {
 	return nil
 }
 
-var errTablesMissing = errors.New("TABLES_MISSING: Assent's tables are missing from this database or its search path; a migration tool may have dropped them: " +
-	"restore them, and exclude assent_* from your migrations: see " + MissingTablesDoc)
+var errTablesMissing = errors.New(
+	"TABLES_MISSING: Assent's tables are missing from this database or its search path; a migration tool may have dropped them: " +
+		"restore them, and exclude assent_* from your migrations: see " + MissingTablesDoc)
 
 // MissingTablesDoc explains how to recover from the loss of Assent's tables.
 const MissingTablesDoc = "docs/guides/migrations.md#if-the-tables-are-gone"
@@ -71,7 +73,8 @@ var (
 
 // lacksTable reports whether the database has failed to find a table with such a name.
 func lacksTable(err error, name *regexp.Regexp) bool {
-	undefined := postgres.SQLState(err) == "42P01" || mysql.IsError(err, 1146) || strings.Contains(err.Error(), "no such table") // SQLite has no code for it
+	// SQLite has no code for it
+	undefined := postgres.SQLState(err) == "42P01" || mysql.IsError(err, 1146) || strings.Contains(err.Error(), "no such table")
 	return undefined && name.MatchString(err.Error())
 }
 
@@ -84,17 +87,21 @@ type knownCause struct {
 var (
 	causeConnection  = knownCause{"the database closed or rejected the connection", true}
 	causeRestarting  = knownCause{"the database is starting or shutting down, or has ended the session", true}
-	causeConnections = knownCause{"the database has no free connection: raise its max_connections or the account's limit, or use a smaller pool", true}
-	causeLogin       = knownCause{"the database rejected the login: check the account, its password and the hosts that it may connect from", true}
-	causeNoDatabase  = knownCause{"the database in the DSN does not exist, or the account may not use it", true}
-	causeReadOnly    = knownCause{"the database is read-only", true}
-	causeDiskFull    = knownCause{"the database's disk or table is full", true}
-	causeStorage     = knownCause{"the database cannot read or write its files", true}
-	causeMemory      = knownCause{"the database is out of memory, or of shared memory for locks", false}
-	causePrivilege   = knownCause{"the database account lacks a privilege: the service's log names it", false}
-	causeSchema      = knownCause{"a table, column or function does not exist in the database: the service's log names it", false}
-	causeTimeout     = knownCause{"the database canceled a statement, as it does at a statement timeout", false}
-	causeTooLarge    = knownCause{"a statement exceeds the database's max_allowed_packet", false}
+	causeConnections = knownCause{
+		"the database has no free connection: raise its max_connections or the account's limit, or use a smaller pool", true,
+	}
+	causeLogin = knownCause{
+		"the database rejected the login: check the account, its password and the hosts that it may connect from", true,
+	}
+	causeNoDatabase = knownCause{"the database in the DSN does not exist, or the account may not use it", true}
+	causeReadOnly   = knownCause{"the database is read-only", true}
+	causeDiskFull   = knownCause{"the database's disk or table is full", true}
+	causeStorage    = knownCause{"the database cannot read or write its files", true}
+	causeMemory     = knownCause{"the database is out of memory, or of shared memory for locks", false}
+	causePrivilege  = knownCause{"the database account lacks a privilege: the service's log names it", false}
+	causeSchema     = knownCause{"a table, column or function does not exist in the database: the service's log names it", false}
+	causeTimeout    = knownCause{"the database canceled a statement, as it does at a statement timeout", false}
+	causeTooLarge   = knownCause{"a statement exceeds the database's max_allowed_packet", false}
 )
 
 // postgresCauses is indexed by SQLSTATE, or by its class.

@@ -42,7 +42,9 @@ const maxClusters = 64
 // Check rejects a call from a replaced incarnation. This process learns of a new incarnation from its
 // calls, and reads what other processes have stored when a cluster first calls it. raise is
 // participant.FenceStore.RaiseIncarnation.
-func (in *Incarnations) Check(ctx context.Context, cluster, token string, raise func(ctx context.Context, cluster, incarnation string) (string, error)) error {
+func (in *Incarnations) Check(
+	ctx context.Context, cluster, token string, raise func(ctx context.Context, cluster, incarnation string) (string, error),
+) error {
 	own := incarnationOf(token)
 	if own == "" || !protocol.ValidCluster(cluster) {
 		return nil
@@ -56,7 +58,8 @@ func (in *Incarnations) Check(ctx context.Context, cluster, token string, raise 
 		in.remember(cluster, highest) // only once it is durable
 	}
 	if own < highest {
-		return fmt.Errorf("%w: incarnation %s of the coordinator, but %s was seen: it was restored from a backup, and the previous incarnation must no longer run", protocol.ErrStale, own, highest)
+		return fmt.Errorf("%w: incarnation %s of the coordinator, but %s was seen: "+
+			"it was restored from a backup, and the previous incarnation must no longer run", protocol.ErrStale, own, highest)
 	}
 	return nil
 }

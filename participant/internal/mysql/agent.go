@@ -44,7 +44,8 @@ func (d driver) GroupRows(calls []backend.Member) (statements []agentlink.Statem
 
 // groupEnd returns the statement for decisions with the same transition. It skips a row that has seen a newer call.
 func groupEnd(t backend.Transition, decisions []*backend.Call) agentlink.Statement {
-	text := appendQuery(nil, `UPDATE assent_outcome FORCE INDEX (PRIMARY) SET state = ?, term = ?, updated_ms = ?, token = greatest(token, CASE txn`,
+	text := appendQuery(nil,
+		`UPDATE assent_outcome FORCE INDEX (PRIMARY) SET state = ?, term = ?, updated_ms = ?, token = greatest(token, CASE txn`,
 		t.To, t.Term, time.Now().UnixMilli())
 	for _, c := range decisions {
 		text = appendQuery(text, ` WHEN ? THEN ?`, c.Transaction, c.Token)
@@ -72,7 +73,8 @@ func (d driver) GroupClosing(lowest map[protocol.Home]string) (statements []agen
 	return append(statements, agentlink.Statement{SQL: failIf(unfit)})
 }
 
-var errOwnOnMariaDB = fmt.Errorf("own branches on MariaDB, which can confirm a commit from another session without making it: %w", errors.ErrUnsupported)
+var errOwnOnMariaDB = fmt.Errorf("own branches on MariaDB, which can confirm a commit from another session without making it: %w",
+	errors.ErrUnsupported)
 
 func (d *xaDriver) AllowOwn(ctx context.Context) error {
 	if d.server.MariaDB {

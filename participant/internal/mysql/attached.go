@@ -96,7 +96,8 @@ func (a *attachedBranches) End(ctx context.Context, key protocol.BranchKey, stat
 		a.add(key, b.Tx, b.free)
 		return false, fmt.Errorf("%w: the server did not end the branch in time: %w", protocol.ErrOverloaded, err)
 	default:
-		b.server.Log.Debug("a branch could not be ended on its own connection", "transaction", key.Transaction, "branch", key.Branch, "error", err)
+		b.server.Log.Debug("a branch could not be ended on its own connection",
+			"transaction", key.Transaction, "branch", key.Branch, "error", err)
 		pool.Discard(b.conn)
 	}
 	b.free()

@@ -110,7 +110,8 @@ func queries() store.Queries {
 // txOpen checks that this transaction's write to the row has not been rolled back. The state alone
 // would not prove it, because a duplicate call may have written the same state since.
 func txOpen(ctx context.Context, tx *sql.Tx, table string, key protocol.BranchKey, _ string) (open bool, err error) {
-	err = tx.QueryRowContext(ctx, `SELECT EXISTS (SELECT 1 FROM `+table+` WHERE txn = ? AND branch = ? AND session = CAST(@assent_session AS BINARY))`,
+	err = tx.QueryRowContext(ctx,
+		`SELECT EXISTS (SELECT 1 FROM `+table+` WHERE txn = ? AND branch = ? AND session = CAST(@assent_session AS BINARY))`,
 		key.Transaction, key.Branch).Scan(&open)
 	return open, err
 }
@@ -142,7 +143,8 @@ func (d driver) CreateTables(ctx context.Context, schema []string) error {
 		table := strings.Fields(strings.TrimPrefix(statement, "CREATE TABLE IF NOT EXISTS"))[0]
 		var engine sql.NullString
 		lookUp := func() error {
-			return db.QueryRowContext(ctx, `SELECT max(engine) FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = ?`, table).Scan(&engine)
+			return db.QueryRowContext(ctx,
+				`SELECT max(engine) FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = ?`, table).Scan(&engine)
 		}
 		err := lookUp()
 		if err == nil && !engine.Valid {
@@ -168,7 +170,8 @@ func adviseOnEngines(ctx context.Context, db *sql.DB) string {
 	err := db.QueryRowContext(ctx, `/*M! SET STATEMENT lock_wait_timeout = 0 FOR */ SELECT
 		GROUP_CONCAT(CONCAT(table_name, ' (', engine, ')') ORDER BY table_name SEPARATOR ', '),
 		GROUP_CONCAT(IF(engine IS NULL, table_name, NULL) ORDER BY table_name SEPARATOR ', ')
-		FROM information_schema.tables WHERE table_schema = DATABASE() AND table_type <> 'VIEW' AND NOT engine <=> 'InnoDB'`).Scan(&other, &locked)
+		FROM information_schema.tables WHERE table_schema = DATABASE() AND table_type <> 'VIEW' AND NOT engine <=> 'InnoDB'`).
+		Scan(&other, &locked)
 	switch {
 	case err == nil && other.Valid:
 		return "these tables do not use InnoDB, so a rollback may not undo writes to them: " + other.String

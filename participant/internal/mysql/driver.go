@@ -73,7 +73,8 @@ func (d driver) Start(ctx context.Context) error {
 	case err != nil && !IsError(err, xaFatal): // a Handler's account need not list
 		return err
 	case len(prepared) > 0:
-		return fmt.Errorf("%d branches are prepared in this database by MySQLPrepared: run the service with it until they have ended", len(prepared))
+		return fmt.Errorf("%d branches are prepared in this database by MySQLPrepared: run the service with it until they have ended",
+			len(prepared))
 	}
 	return d.useServer(ctx)
 }
@@ -122,7 +123,8 @@ func (d driver) checkSameServer(ctx context.Context) error {
 	var current string
 	var previous sql.NullString
 	err := d.B.DB.Transact(ctx, d.B.Bookkeeping, func(tx *sql.Tx) (bool, error) {
-		err := tx.QueryRowContext(ctx, `SELECT `+id+`, max(forgotten) FROM assent_watermark WHERE shards = ?`, store.ServerRow).Scan(&current, &previous)
+		err := tx.QueryRowContext(ctx, `SELECT `+id+`, max(forgotten) FROM assent_watermark WHERE shards = ?`,
+			store.ServerRow).Scan(&current, &previous)
 		if err != nil || current == previous.String {
 			return false, err
 		}

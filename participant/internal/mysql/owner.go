@@ -42,7 +42,8 @@ func (o rowOwner) Evict(ctx context.Context, conn *sql.Conn) (present bool, err 
 func readOwner(ctx context.Context, tx *sql.Tx, key protocol.BranchKey) (o rowOwner, err error) {
 	err = tx.QueryRowContext(ctx, `SELECT session, connection_id, term, token,
 			IS_USED_LOCK(CAST(session AS CHAR)) IS NOT NULL, state = 'committed' AND NOT one_phase
-			FROM assent_outcome WHERE txn = ? AND branch = ?`, key.Transaction, key.Branch).Scan(&o.Lock, &o.connection, &o.Seen.Term, &o.Seen.Token, &o.Alive, &o.twoPhase)
+			FROM assent_outcome WHERE txn = ? AND branch = ?`,
+		key.Transaction, key.Branch).Scan(&o.Lock, &o.connection, &o.Seen.Term, &o.Seen.Token, &o.Alive, &o.twoPhase)
 	return o, err
 }
 

@@ -84,8 +84,8 @@ func newServer(ctx context.Context, db *sql.DB, log *slog.Logger, work store.Tim
 // readVariables uses SHOW, which omits the variables that a server does not have.
 func (m *Server) readVariables(ctx context.Context) error {
 	const query = `SHOW SESSION VARIABLES WHERE Variable_name IN ('autocommit', 'binlog_format', 'completion_type',
-		'innodb_flush_log_at_trx_commit', 'innodb_read_only', 'log_bin', 'lower_case_table_names', 'max_connections', 'read_only', 'sql_mode', 'sync_binlog',
-		'transaction_read_only', 'tx_read_only', 'wsrep_provider', 'group_replication_single_primary_mode')`
+		'innodb_flush_log_at_trx_commit', 'innodb_read_only', 'log_bin', 'lower_case_table_names', 'max_connections', 'read_only',
+		'sql_mode', 'sync_binlog', 'transaction_read_only', 'tx_read_only', 'wsrep_provider', 'group_replication_single_primary_mode')`
 	var name string
 	var value sql.NullString
 	return store.ForEachRow(ctx, m.db, query, nil, []any{&name, &value}, func() { m.Variables[name] = value.String })
@@ -99,7 +99,8 @@ func (m *Server) Check() error {
 	on := func(name string) bool { return v[name] != "" && v[name] != "OFF" }
 	switch {
 	case m.MariaDB && m.olderThan(10, 5, 2):
-		return fmt.Errorf("%s is too old: it rolls back a prepared transaction when its client disconnects; use MariaDB 10.11 or later", v["version"])
+		return fmt.Errorf("%s is too old: it rolls back a prepared transaction when its client disconnects; use MariaDB 10.11 or later",
+			v["version"])
 	case !m.MariaDB && m.olderThan(8, 0, 30):
 		return fmt.Errorf("MySQL %s is too old: a crash can lose prepared transactions; use MySQL 8.4 or later", v["version"])
 	case on("read_only"), on("innodb_read_only"):
@@ -107,7 +108,8 @@ func (m *Server) Check() error {
 	case on("transaction_read_only"), on("tx_read_only"):
 		return fmt.Errorf("the sessions have transaction_read_only=ON: %w", ErrReadOnly)
 	case v["wsrep_provider"] != "" && !strings.EqualFold(v["wsrep_provider"], "none"):
-		return errors.New("the server is a Galera node (wsrep_provider is set), whose row locks and prepared transactions do not span the cluster: use a single primary")
+		return errors.New("the server is a Galera node (wsrep_provider is set), " +
+			"whose row locks and prepared transactions do not span the cluster: use a single primary")
 	case v["group_replication_single_primary_mode"] == "OFF":
 		return errors.New("the server has group_replication_single_primary_mode=OFF, and row locks do not span the group: use a single primary")
 	case on("log_bin") && v["binlog_format"] == "STATEMENT":
@@ -145,7 +147,8 @@ func (m *Server) recheck(ctx context.Context, conn *sql.Conn, g guards) error {
 	var current logging
 	var flushLog, syncBinlog string
 	err := conn.QueryRowContext(ctx, `SELECT `+readOnlyCondition+`, @@global.innodb_flush_log_at_trx_commit,
-		@@global.log_bin, @@global.sync_binlog, `+m.earlyPrepareCondition()).Scan(&readOnly, &flushLog, &current.binlog, &syncBinlog, &current.earlyPrepare)
+		@@global.log_bin, @@global.sync_binlog, `+m.earlyPrepareCondition()).Scan(&readOnly, &flushLog,
+		&current.binlog, &syncBinlog, &current.earlyPrepare)
 	switch {
 	case err != nil:
 		return fmt.Errorf("query the server's settings: %w", err)

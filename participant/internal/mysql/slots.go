@@ -28,7 +28,8 @@ const (
 	slotCongestion = time.Second
 )
 
-var errSlotsPrepared = errors.New("prepared branches hold every database connection, and waiting for one could deadlock with another database")
+var errSlotsPrepared = errors.New("prepared branches hold every database connection, " +
+	"and waiting for one could deadlock with another database")
 
 // xaSlots counts the XA transactions that have a connection.
 type xaSlots struct {

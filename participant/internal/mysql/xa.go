@@ -52,7 +52,8 @@ func newXA(m *Server, identity string) *XA {
 // XID returns the branch's XID as written in statements. The gtrid is the cluster followed by the
 // transaction without its hyphens, which is exactly the limit of 64 bytes.
 func (x *XA) XID(c *backend.Call) string {
-	return fmt.Sprintf("X'%x',X'%x',%d", c.Cluster+strings.ReplaceAll(c.Transaction, "-", ""), x.Qualifier+strconv.FormatUint(uint64(c.Branch), 10), xaFormat)
+	return fmt.Sprintf("X'%x',X'%x',%d", c.Cluster+strings.ReplaceAll(c.Transaction, "-", ""),
+		x.Qualifier+strconv.FormatUint(uint64(c.Branch), 10), xaFormat)
 }
 
 // parseXID parses a row of XA RECOVER, and reports whether it is a branch of this database.
@@ -64,7 +65,11 @@ func (x *XA) parseXID(format int64, gtridLength int, data string) (b backend.InD
 	id := data[32:length]
 	number, ours := strings.CutPrefix(data[length:], x.Qualifier)
 	branch, err := strconv.ParseUint(number, 10, 32)
-	b = backend.InDoubt{Cluster: data[:32], Transaction: id[:8] + "-" + id[8:12] + "-" + id[12:16] + "-" + id[16:20] + "-" + id[20:], Branch: uint32(branch)}
+	b = backend.InDoubt{
+		Cluster:     data[:32],
+		Transaction: id[:8] + "-" + id[8:12] + "-" + id[12:16] + "-" + id[16:20] + "-" + id[20:],
+		Branch:      uint32(branch),
+	}
 	return b, ours && err == nil && protocol.ValidCluster(b.Cluster) && protocol.ValidID(b.Transaction)
 }
 

@@ -111,7 +111,9 @@ func (d *xaDriver) Holds(key protocol.BranchKey) bool { return d.txs.Attached.Ha
 
 // Repeat returns the vote of a branch that is already prepared. A one-phase branch is prepared only if its
 // commit was interrupted, and Repeat then completes that.
-func (d *xaDriver) Repeat(ctx context.Context, c *backend.Call, prepare func() (backend.Vote, error)) (v backend.Vote, found bool, err error) {
+func (d *xaDriver) Repeat(
+	ctx context.Context, c *backend.Call, prepare func() (backend.Vote, error),
+) (v backend.Vote, found bool, err error) {
 	r, err := d.confirmPrepared(ctx, c)
 	switch {
 	case err == nil && r.OnePhase && c.OnePhase:
@@ -203,7 +205,8 @@ func (d *xaDriver) InDoubt(ctx context.Context, after protocol.BranchKey, limit 
 	err = d.readUncommitted(ctx, noGuards, func(tx *sql.Tx) error {
 		for i := range list {
 			b := &list[i]
-			switch err := tx.QueryRowContext(ctx, `SELECT updated_ms FROM assent_outcome WHERE txn = ? AND branch = ?`, b.Transaction, b.Branch).Scan(&b.SinceMs); {
+			switch err := tx.QueryRowContext(ctx, `SELECT updated_ms FROM assent_outcome WHERE txn = ? AND branch = ?`,
+				b.Transaction, b.Branch).Scan(&b.SinceMs); {
 			case err == nil:
 				b.AgeMs = backend.AgeMs(b.SinceMs)
 			case !errors.Is(err, sql.ErrNoRows): // no row: rolled back since it was listed

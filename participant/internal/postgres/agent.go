@@ -26,7 +26,8 @@ func ScriptGuard(n int, level sql.IsolationLevel) (expression, probe string) {
 		probe = `assent_probe AS (INSERT INTO assent_watermark (shards, shard, forgotten) VALUES (0, 0, '') ON CONFLICT DO NOTHING)`
 	}
 	number := func(i int) string { return "$" + strconv.Itoa(n+i) }
-	return `NOT EXISTS (SELECT FROM assent_watermark w WHERE w.shards = ` + number(1) + `::bigint AND w.shard IN (` + number(2) + `::bigint, ` + number(4) +
+	return `NOT EXISTS (SELECT FROM assent_watermark w WHERE w.shards = ` + number(1) + `::bigint AND w.shard IN (` +
+		number(2) + `::bigint, ` + number(4) +
 		`::bigint) AND ` + number(3) + `::text COLLATE "C" < w.forgotten)`, probe
 }
 
@@ -123,7 +124,8 @@ func bind(query string, args ...any) agentlink.Statement {
 // AllowOwn records the participant's role, because only that role or a superuser can end a prepared transaction.
 func (d *preparedDriver) AllowOwn(ctx context.Context) error {
 	return d.B.Write(ctx, "record the role that ends own branches", `INSERT INTO assent_watermark AS w VALUES ($1, $2, current_user)
-			ON CONFLICT (shards, shard) DO UPDATE SET forgotten = excluded.forgotten WHERE w.forgotten <> excluded.forgotten`, store.RoleRows, d.B.FirstScope)
+			ON CONFLICT (shards, shard) DO UPDATE SET forgotten = excluded.forgotten WHERE w.forgotten <> excluded.forgotten`,
+		store.RoleRows, d.B.FirstScope)
 }
 
 func (d *preparedDriver) VoteOnOwn(ctx context.Context, c backend.Call) (v backend.Vote, found bool, err error) {
@@ -134,7 +136,8 @@ func (d *preparedDriver) VoteOnOwn(ctx context.Context, c backend.Call) (v backe
 	err = d.B.DB.OnServer(ctx, func(conn *sql.Conn) error {
 		return conn.QueryRowContext(ctx, `SELECT `+noStandbyCondition+` AND NOT `+readOnlyCondition+`,
 			(SELECT pg_get_userbyid(ownerid) = current_user OR current_setting('is_superuser')::boolean
-			FROM pg_prepared_xact() WHERE gid = $1 AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database()))`, gidOf(&c)).Scan(&durable, &canEnd)
+			FROM pg_prepared_xact() WHERE gid = $1 AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database()))`,
+			gidOf(&c)).Scan(&durable, &canEnd)
 	})
 	switch {
 	case err != nil:

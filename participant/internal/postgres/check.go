@@ -15,7 +15,8 @@ func (d driver) CheckServer(ctx context.Context) error {
 	var version int
 	var versionText, fsync, synchronousCommit, readOnly string
 	var standby bool
-	err := d.B.Pool.QueryRowContext(ctx, `SELECT current_setting('server_version_num')::int, current_setting('server_version'), pg_is_in_recovery(),
+	err := d.B.Pool.QueryRowContext(ctx,
+		`SELECT current_setting('server_version_num')::int, current_setting('server_version'), pg_is_in_recovery(),
 		current_setting('fsync'), current_setting('synchronous_commit'), current_setting('default_transaction_read_only')`).
 		Scan(&version, &versionText, &standby, &fsync, &synchronousCommit, &readOnly)
 	switch {
@@ -58,7 +59,8 @@ func (d *preparedDriver) CheckServer(ctx context.Context) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("the driver does not support multiple statements in one Exec: use github.com/jackc/pgx/v5/stdlib or github.com/lib/pq: %w", err)
+		return fmt.Errorf(
+			"the driver does not support multiple statements in one Exec: use github.com/jackc/pgx/v5/stdlib or github.com/lib/pq: %w", err)
 	}
 	return nil
 }
@@ -69,7 +71,8 @@ func (d driver) warnOfEncoding(ctx context.Context) {
 	var encoding string
 	err := d.B.Pool.QueryRowContext(ctx, `SELECT current_setting('client_encoding')`).Scan(&encoding)
 	if err == nil && encoding != "UTF8" && encoding != "SQL_ASCII" { // SQL_ASCII does no conversion
-		d.B.Log.Warn("the database interprets this service's text as " + encoding + ", but it is UTF-8: non-ASCII characters will be corrupted; add client_encoding=UTF8 to the DSN")
+		d.B.Log.Warn("the database interprets this service's text as " + encoding +
+			", but it is UTF-8: non-ASCII characters will be corrupted; add client_encoding=UTF8 to the DSN")
 	}
 }
 

@@ -22,7 +22,8 @@ const rememberRole = ` CROSS JOIN set_config('assent.session', current_setting('
 
 // ownRole is a list of expressions that restore the recorded role. Their order matters, because setting
 // session_authorization resets role.
-const ownRole = `set_config('session_authorization', current_setting('assent.session'), true), set_config('role', current_setting('assent.role'), true)`
+const ownRole = `set_config('session_authorization', current_setting('assent.session'), true), ` +
+	`set_config('role', current_setting('assent.role'), true)`
 
 // failIfMadeReadOnly fails if the server has become read-only, which does not affect a transaction that has begun.
 const failIfMadeReadOnly = `SELECT 1 / (current_setting('default_transaction_read_only') = 'off')::int`

@@ -47,7 +47,8 @@ func marksIn(rows [][][]byte, err error) (backend.Marks, error) {
 
 func insertRefusal(ctx context.Context, tx *sql.Tx, transaction string) (inserted bool, err error) {
 	// With a target, the insert fails while the table lacks its key.
-	err = tx.QueryRowContext(ctx, `INSERT INTO assent_local.decision (txn, committed) SELECT $1::text, FALSE FROM `+setLockTimeout(duplicateWait)+`
+	err = tx.QueryRowContext(ctx,
+		`INSERT INTO assent_local.decision (txn, committed) SELECT $1::text, FALSE FROM `+setLockTimeout(duplicateWait)+`
 		ON CONFLICT (txn) DO NOTHING RETURNING TRUE`, transaction).Scan(&inserted)
 	if errors.Is(err, sql.ErrNoRows) {
 		return false, nil

@@ -19,7 +19,8 @@ func (d driver) DecisionCleanup() backend.DecisionCleanup {
 }
 
 func removeDecisions(ctx context.Context, tx *sql.Tx, transactions []string) error {
-	_, err := tx.ExecContext(ctx, `DELETE FROM assent_local.decision WHERE txn = ANY (string_to_array($1, ','))`, strings.Join(transactions, ","))
+	_, err := tx.ExecContext(ctx, `DELETE FROM assent_local.decision WHERE txn = ANY (string_to_array($1, ','))`,
+		strings.Join(transactions, ","))
 	return err
 }
 

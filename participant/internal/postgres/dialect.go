@@ -113,7 +113,8 @@ func queries(insertWait time.Duration, work store.Timeouts, remember string) sto
 	q.Finish = store.FinishQuery("FROM "+setTimeouts(work), noStandbyCondition)
 	// Only an insert notices a row that is not committed. It is rolled back.
 	q.Claim = store.InsertInto + `)
-		SELECT ?::text, ?::bigint, '', '', 0, FALSE, '', 0, 0, NULL, NULL, NULL, 0 FROM ` + setLockTimeout(min(work.Lock, duplicateWait)) + ` ON CONFLICT DO NOTHING`
+		SELECT ?::text, ?::bigint, '', '', 0, FALSE, '', 0, 0, NULL, NULL, NULL, 0 FROM ` +
+		setLockTimeout(min(work.Lock, duplicateWait)) + ` ON CONFLICT DO NOTHING`
 	// Without the lock, a duplicate call could write back stale state after the branch has moved on.
 	q.Lock = store.ReadQuery + ` FOR UPDATE`
 	// If the lookup of the row sees a deletion, this query must see the raised watermark. At read

@@ -53,7 +53,8 @@ type preparedDriver struct {
 // Start resolves the outcome table's qualified name, so that it is found under any search path.
 func (d *preparedDriver) Start(ctx context.Context) error {
 	var table string
-	err := d.B.Pool.QueryRowContext(ctx, `SELECT quote_ident(s.nspname) || '.assent_outcome' FROM pg_class t JOIN pg_namespace s ON s.oid = t.relnamespace
+	err := d.B.Pool.QueryRowContext(ctx,
+		`SELECT quote_ident(s.nspname) || '.assent_outcome' FROM pg_class t JOIN pg_namespace s ON s.oid = t.relnamespace
 		WHERE t.oid = to_regclass('assent_outcome')`).Scan(&table)
 	if err != nil {
 		return fmt.Errorf("look up the schema of assent_outcome: %w", err)
@@ -65,7 +66,9 @@ func (d *preparedDriver) Start(ctx context.Context) error {
 
 func (d *preparedDriver) Holds(key protocol.BranchKey) bool { return d.held.Has(key) }
 
-func (d *preparedDriver) Repeat(ctx context.Context, c *backend.Call, _ func() (backend.Vote, error)) (v backend.Vote, found bool, err error) {
+func (d *preparedDriver) Repeat(
+	ctx context.Context, c *backend.Call, _ func() (backend.Vote, error),
+) (v backend.Vote, found bool, err error) {
 	gid, err := d.find(ctx, c)
 	if err != nil || gid == "" {
 		return v, false, err
@@ -206,5 +209,6 @@ func (d *preparedDriver) Postpone(ctx context.Context, c *backend.Call, conflict
 		}
 	}
 	// Only the server's message: what the service wrapped around it may contain data.
-	return fmt.Errorf("%w: the work conflicts with other transactions in the database and is retried: %w", protocol.ErrOverloaded, ServerError(conflict))
+	return fmt.Errorf("%w: the work conflicts with other transactions in the database and is retried: %w",
+		protocol.ErrOverloaded, ServerError(conflict))
 }

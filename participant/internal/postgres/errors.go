@@ -105,7 +105,8 @@ func preparedRefusalReason(err error) string {
 			return ServerMessage(err) + ": raise max_prepared_transactions, or use reservations"
 		case state == outOfSlots:
 			return "the database holds as many prepared transactions as max_prepared_transactions allows"
-		case state != "" && state != idleTimeout && !slices.ContainsFunc(connectionClasses, func(class string) bool { return strings.HasPrefix(state, class) }):
+		case state != "" && state != idleTimeout &&
+			!slices.ContainsFunc(connectionClasses, func(class string) bool { return strings.HasPrefix(state, class) }):
 			return ServerMessage(err)
 		}
 		return ""
@@ -127,7 +128,8 @@ var ErrStandby error = standbyError{}
 type standbyError struct{}
 
 func (standbyError) Error() string {
-	return "the PostgreSQL server is a standby or read-only: connect to the primary (with several hosts in the DSN, add target_session_attrs=read-write)"
+	return "the PostgreSQL server is a standby or read-only: " +
+		"connect to the primary (with several hosts in the DSN, add target_session_attrs=read-write)"
 }
 
 func (standbyError) SQLState() string { return ReadOnlyTransaction }

@@ -37,7 +37,8 @@ func parseGID(gid string) (transaction string, branch uint32, ours bool) {
 		return "", 0, false
 	}
 	number, err := strconv.ParseUint(parts[3], 10, 32)
-	if err != nil || strconv.FormatUint(number, 10) != parts[3] || len(parts[4]) != gidDigestBytes || strings.Trim(parts[4], "0123456789abcdef") != "" {
+	if err != nil || strconv.FormatUint(number, 10) != parts[3] ||
+		len(parts[4]) != gidDigestBytes || strings.Trim(parts[4], "0123456789abcdef") != "" {
 		return "", 0, false
 	}
 	return parts[2], uint32(number), true

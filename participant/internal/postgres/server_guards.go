@@ -22,7 +22,8 @@ const (
 	tablesAreIncomplete = "assent.tables_are_incomplete"
 )
 
-var errNoFsync = errors.New("PostgreSQL runs with fsync=off: a vote could be lost in a power failure; set fsync = on in postgresql.conf and reload")
+var errNoFsync = errors.New("PostgreSQL runs with fsync=off: a vote could be lost in a power failure; " +
+	"set fsync = on in postgresql.conf and reload")
 
 // FailedGuard returns the cause if err comes from one of these guards, and otherwise nil.
 func FailedGuard(err error) error {

@@ -40,7 +40,8 @@ func IsPermanent(err error) bool {
 	case 0:
 		return true
 	case http.StatusBadRequest, http.StatusRequestEntityTooLarge:
-		return rejected.response.Reason != "" && rejected.response.Reason != discovery.ReasonUnknownField // otherwise it comes from a proxy or an older version
+		// otherwise it comes from a proxy or an older version
+		return rejected.response.Reason != "" && rejected.response.Reason != discovery.ReasonUnknownField
 	}
 	return rejected.is != nil
 }

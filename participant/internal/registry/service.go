@@ -58,8 +58,12 @@ func Put(ctx context.Context, nodes *discovery.Nodes, service string, r Request)
 	})
 	switch {
 	case r.Cluster != "" && errors.Is(err, discovery.ErrOtherCluster): // that cluster could not finish any branch that it began here
-		return Acceptance{}, &rejectedError{is: protocol.ErrCluster, text: fmt.Sprintf("the database belongs to coordinator %s, but %s leads to %s "+
-			"(specify the nodes of the former; if it is permanently gone, bind the database to the latter: assent agent rebind)", r.Cluster, nodes, nodes.Cluster())}
+		return Acceptance{}, &rejectedError{
+			is: protocol.ErrCluster,
+			text: fmt.Sprintf("the database belongs to coordinator %s, but %s leads to %s "+
+				"(specify the nodes of the former; if it is permanently gone, bind the database to the latter: assent agent rebind)",
+				r.Cluster, nodes, nodes.Cluster()),
+		}
 	case err != nil:
 		return Acceptance{}, err
 	case response.Status >= 200 && response.Status <= 299:
@@ -86,7 +90,8 @@ func (r *Request) readAcceptance(response *discovery.Answer) (Acceptance, error)
 	if json.Unmarshal(response.Body, &now) == nil && now.State == "draining" {
 		return Acceptance{}, &rejectedError{
 			response: discovery.RefusedError{Status: http.StatusOK, Reason: discovery.ReasonServiceDraining},
-			text:     fmt.Sprintf("the service is being removed and is waiting for %d open transactions; it will be registered again after the removal", now.Open),
+			text: fmt.Sprintf("the service is being removed and is waiting for %d open transactions; "+
+				"it will be registered again after the removal", now.Open),
 		}
 	}
 	named := slices.ContainsFunc(now.Instances, func(i InstanceStatus) bool { return i.Name == r.Instance })
@@ -94,7 +99,9 @@ func (r *Request) readAcceptance(response *discovery.Answer) (Acceptance, error)
 }
 
 // Retry calls attempt with backoff until it succeeds, ctx ends or giveUp returns true. It logs each new rejection.
-func Retry(ctx context.Context, nodes *discovery.Nodes, service string, giveUp func(error) bool, attempt func() (Acceptance, error)) (Acceptance, error) {
+func Retry(
+	ctx context.Context, nodes *discovery.Nodes, service string, giveUp func(error) bool, attempt func() (Acceptance, error),
+) (Acceptance, error) {
 	logged := ""
 	policy := backoff.Of(InitialBackoff, maxBackoff)
 	for delay := policy.First; ; delay = policy.Next(delay) {
@@ -134,7 +141,8 @@ type State struct {
 // transactions or has been removed. Its isolation, capabilities and identity cannot change before then.
 func (s State) MayBeAcceptedLater(err error) bool {
 	var rejected *rejectedError
-	return s.Draining || s.Known && errors.As(err, &rejected) && rejected.response.Reason == discovery.ReasonInvalidService && rejected.response.Details["field"] == ""
+	return s.Draining || s.Known && errors.As(err, &rejected) && rejected.response.Reason == discovery.ReasonInvalidService &&
+		rejected.response.Details["field"] == ""
 }
 
 // InstanceStatus is an element of a service's "instances".

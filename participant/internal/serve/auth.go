@@ -95,7 +95,8 @@ func (d *Authenticator) WarnIfOpen() {
 func (d *Authenticator) CheckCaller(w http.ResponseWriter, r *http.Request) bool {
 	switch {
 	case len(d.names) > 0 && !d.hasAllowedCert(r):
-		return d.deny(w, r, http.StatusForbidden, errors.New("the call has no client certificate that this service accepts: see the nodes' --participant-cert"))
+		return d.deny(w, r, http.StatusForbidden,
+			errors.New("the call has no client certificate that this service accepts: see the nodes' --participant-cert"))
 	case d.keys != nil && !signature.Present(r.Header):
 		return d.deny(w, r, http.StatusUnauthorized, signature.ErrMissing)
 	}
@@ -127,7 +128,8 @@ func (d *Authenticator) verifySignature(h http.Header, body []byte, recent bool)
 	}
 	at, err := signature.Verify(h, d.keys(), body)
 	if offset := time.Since(at).Abs(); err == nil && recent && offset > maxClockOffset {
-		err = fmt.Errorf("the signature's timestamp differs from this service's clock by %s, more than %s: synchronize the clocks", offset.Round(time.Second), maxClockOffset)
+		err = fmt.Errorf("the signature's timestamp differs from this service's clock by %s, more than %s: synchronize the clocks",
+			offset.Round(time.Second), maxClockOffset)
 	}
 	return err
 }
@@ -154,7 +156,8 @@ func (d *Authenticator) CheckSubject(w http.ResponseWriter, r *http.Request, s s
 func (d *Authenticator) deny(w http.ResponseWriter, r *http.Request, status int, why error) bool {
 	now, last := time.Now(), d.denied.Load()
 	if (last == nil || now.Sub(*last) >= denialLogInterval) && d.denied.CompareAndSwap(last, &now) {
-		d.log.Warn("rejected a call that could not be authenticated as the coordinator's; further rejections are logged once a minute", "from", r.RemoteAddr, "error", why)
+		d.log.Warn("rejected a call that could not be authenticated as the coordinator's; further rejections are logged once a minute",
+			"from", r.RemoteAddr, "error", why)
 	}
 	w.Header().Set("WWW-Authenticate", signature.Challenge)
 	Fail(w, status, why.Error())

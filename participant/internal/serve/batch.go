@@ -42,7 +42,9 @@ type BatchServer struct {
 }
 
 // NewBatchServer returns a server with the binding's limits. writeError responds to a batch that exceeds them.
-func NewBatchServer(service string, auth *Authenticator, maxInFlight int, timeout time.Duration, log *slog.Logger, writeError func(http.ResponseWriter, error)) *BatchServer {
+func NewBatchServer(
+	service string, auth *Authenticator, maxInFlight int, timeout time.Duration, log *slog.Logger, writeError func(http.ResponseWriter, error),
+) *BatchServer {
 	return &BatchServer{
 		service: service, auth: auth, timeout: timeout, log: log, writeError: writeError,
 		reads: make(chan struct{}, max(maxInFlight, minBatchReads)),
@@ -172,7 +174,8 @@ type stallWatchKey struct{}
 // stallCheckInterval is short enough for two checks to fit into a probe's timeout.
 const stallCheckInterval = batch.ProbeTimeout / 3
 
-var errStalled = errors.New("calls from a batch were held up in the server's middleware: if it limits concurrent requests, exempt the path of batches")
+var errStalled = errors.New("calls from a batch were held up in the server's middleware: " +
+	"if it limits concurrent requests, exempt the path of batches")
 
 // ServeHTTP implements http.Handler.
 func (s *stallWatch) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -83,7 +83,8 @@ func busy(err error) bool {
 // a no vote.
 func refusalReason(err error) string {
 	var failed *store.CommitError
-	if errors.As(err, &failed) && strings.Contains(failed.Error(), "FOREIGN KEY constraint failed") { // SQLite's own message, the same in every driver
+	// SQLite's own message, the same in every driver
+	if errors.As(err, &failed) && strings.Contains(failed.Error(), "FOREIGN KEY constraint failed") {
 		return failed.Error()
 	}
 	return ""
@@ -106,7 +107,8 @@ func Check(ctx context.Context, db *sql.DB) error {
 	}
 	const fullSync = 2
 	if !strings.EqualFold(journal, "wal") || synchronous < fullSync {
-		return fmt.Errorf("SQLite has journal_mode=%s, synchronous=%d: a vote could be lost in a power failure; open it with journal_mode=WAL and synchronous=FULL (2)", journal, synchronous)
+		return fmt.Errorf("SQLite has journal_mode=%s, synchronous=%d: a vote could be lost in a power failure; "+
+			"open it with journal_mode=WAL and synchronous=FULL (2)", journal, synchronous)
 	}
 	return nil
 }

@@ -23,7 +23,8 @@ var (
 
 // ErrTxEndedEarly means that the local transaction ended while the service was working in it.
 var ErrTxEndedEarly = errors.New("the local transaction ended during the service's work, along with its writes: " +
-	"caused by RAISE(ROLLBACK), ON CONFLICT ROLLBACK, an interrupted statement, a full disk, an ignored deadlock, or a COMMIT or ROLLBACK issued by the service")
+	"caused by RAISE(ROLLBACK), " +
+	"ON CONFLICT ROLLBACK, an interrupted statement, a full disk, an ignored deadlock, or a COMMIT or ROLLBACK issued by the service")
 
 // CommitError is an error of the commit itself.
 type CommitError struct{ Err error }

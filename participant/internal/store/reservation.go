@@ -16,11 +16,13 @@ var IsReservation = fmt.Sprintf(`coalesce(substr(operations, 2, %d) = ' %s', FAL
 func CheckNothingReserved(dialect string) func(context.Context, Querier) error {
 	return func(ctx context.Context, db Querier) error {
 		var reserved bool
-		if err := db.QueryRowContext(ctx, `SELECT EXISTS (SELECT 1 FROM assent_outcome WHERE state = 'prepared' AND NOT `+IsReservation+`)`).Scan(&reserved); err != nil {
+		if err := db.QueryRowContext(ctx,
+			`SELECT EXISTS (SELECT 1 FROM assent_outcome WHERE state = 'prepared' AND NOT `+IsReservation+`)`).Scan(&reserved); err != nil {
 			return fmt.Errorf("look for reserved branches: %w", err)
 		}
 		if reserved {
-			return fmt.Errorf("branches in this database are waiting for the Commit or Rollback of a Handler: run the service with %s() until they have ended", dialect)
+			return fmt.Errorf("branches in this database are waiting for the Commit or Rollback of a Handler: "+
+				"run the service with %s() until they have ended", dialect)
 		}
 		return nil
 	}

@@ -126,7 +126,8 @@ func (c *compiler) agreeOnKey(ch *change) error {
 	first := changes[at]
 	names := namesOf(first.key)
 	if !sameSet(names, namesOf(ch.key)) {
-		return fmt.Errorf("it identifies a row of %s by %s, but %s in line %d does by %s, so their locks would not conflict: use one key for both",
+		return fmt.Errorf(
+			"it identifies a row of %s by %s, but %s in line %d does by %s, so their locks would not conflict: use one key for both",
 			ch.table.Name, listOf(namesOf(ch.key)), first.operation.Name, first.line, listOf(names))
 	}
 	ch.key = selectFields(ch.key, names)

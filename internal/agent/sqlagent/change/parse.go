@@ -214,7 +214,8 @@ func (d *declaration) checkOption(key string) error {
 		return fmt.Errorf("%s cannot be combined with %s, because the agent derives it: remove it, or paste what --check prints and edit that",
 			key, d.verb)
 	}
-	return fmt.Errorf("%s has no key %.64q (did you mean %q?): it takes %s", d.verb, key, input.Nearest(key, allowed), strings.Join(allowed, ", "))
+	return fmt.Errorf("%s has no key %.64q (did you mean %q?): it takes %s",
+		d.verb, key, input.Nearest(key, allowed), strings.Join(allowed, ", "))
 }
 
 func (d *declaration) setTarget(node *yaml.Node) error {

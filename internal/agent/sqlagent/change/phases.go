@@ -152,7 +152,8 @@ func (w *writer) count(ceiling string) {
 		w.confirmWith(add)
 		return
 	}
-	w.require(w.update([]string{subtract}, append(w.tests, w.leavesEnough(amount)...)...), refusal{codeInsufficient, "insufficient " + w.column.Name})
+	w.require(w.update([]string{subtract}, append(w.tests, w.leavesEnough(amount)...)...),
+		refusal{codeInsufficient, "insufficient " + w.column.Name})
 	w.confirmWith()
 	if mutant.On("derived-cancel-is-no-inverse") {
 		add = name + " = " + name + " + 1"

@@ -164,7 +164,8 @@ func (ch *change) sideEffects() (effects []sideEffect) {
 	}
 	for _, t := range ch.table.Triggers {
 		if ch.verb == insert && t.OnInsertOrDelete || ch.verb != insert && t.OnUpdate {
-			effects = append(effects, sideEffect{t.Name, "the trigger " + t.Name + " also runs for work that is canceled, and could make a phase fail"})
+			effects = append(effects,
+				sideEffect{t.Name, "the trigger " + t.Name + " also runs for work that is canceled, and could make a phase fail"})
 		}
 	}
 	for _, k := range ch.table.Constraints {

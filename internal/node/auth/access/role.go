@@ -74,7 +74,8 @@ func Parse(texts ...string) (Roles, error) {
 		}
 		switch {
 		case role == 0:
-			return nil, fmt.Errorf(`%.12q is not a valid role: use %v; put a role for several services in quotes, like "submit:bank-*,hotel"`, name, ^Role(0))
+			return nil, fmt.Errorf(`%.12q is not a valid role: use %v; put a role for several services in quotes, like "submit:bank-*,hotel"`,
+				name, ^Role(0))
 		case !limited:
 			scope = "*"
 		case role&^scoped != 0:

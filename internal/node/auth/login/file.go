@@ -98,7 +98,8 @@ const nameHint = "write 1 to 64 letters, digits and . _ @ -"
 // is nil if the text is empty.
 func decode(text []byte) (doc *yaml.Node, c content, err error) {
 	if at := anyToken.FindIndex(text); at != nil { // checked first, so that no other error quotes the token
-		return nil, c, fmt.Errorf("line %d contains a plaintext token: write its hash (sha256:...), as assent token new does", 1+bytes.Count(text[:at[0]], []byte("\n")))
+		return nil, c, fmt.Errorf("line %d contains a plaintext token: write its hash (sha256:...), as assent token new does",
+			1+bytes.Count(text[:at[0]], []byte("\n")))
 	}
 	if doc, err = yamlfile.Parse(text); doc != nil {
 		err = yamlfile.Decode(doc, &c)
@@ -122,7 +123,12 @@ func (c content) table() (*table, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := &table{tokens: map[digest]*access.Identity{}, certificates: map[string]*access.Identity{}, issuers: map[string]*issuer{}, verified: cache}
+	t := &table{
+		tokens:       map[digest]*access.Identity{},
+		certificates: map[string]*access.Identity{},
+		issuers:      map[string]*issuer{},
+		verified:     cache,
+	}
 	lines := map[string]int{}
 	for _, id := range c.Identities {
 		switch first, listed := lines[id.Name]; {

@@ -34,7 +34,8 @@ func (t *table) jwt(ctx context.Context, token string, sum digest, now time.Time
 	}
 	from := t.issuers[claimedIssuer(token)]
 	if from == nil {
-		return nil, reason.New(reason.Unauthenticated, "list its exact issuer (iss) under issuers in the identities file", "the token is not a JWT from a known issuer")
+		return nil, reason.New(reason.Unauthenticated, "list its exact issuer (iss) under issuers in the identities file",
+			"the token is not a JWT from a known issuer")
 	}
 	valid, err := from.verify(ctx, token, now)
 	if err != nil {
@@ -74,7 +75,9 @@ func claimedIssuer(token string) string {
 	return claims.Issuer
 }
 
-var algorithms = []string{oidc.RS256, oidc.RS384, oidc.RS512, oidc.PS256, oidc.PS384, oidc.PS512, oidc.ES256, oidc.ES384, oidc.ES512, oidc.EdDSA}
+var algorithms = []string{
+	oidc.RS256, oidc.RS384, oidc.RS512, oidc.PS256, oidc.PS384, oidc.PS512, oidc.ES256, oidc.ES384, oidc.ES512, oidc.EdDSA,
+}
 
 // verify validates a JWT. It does not return the library's errors, because they quote the token.
 func (i *issuer) verify(ctx context.Context, token string, now time.Time) (*oidc.IDToken, error) {
@@ -82,7 +85,8 @@ func (i *issuer) verify(ctx context.Context, token string, now time.Time) (*oidc
 	for _, maxAge := range []time.Duration{keysMaxAge, minFetchInterval} { // the second attempt picks up a new key
 		keys := i.keys.get(ctx, now, maxAge)
 		if keys == nil {
-			return nil, reason.New(reason.NotReady, "retry; see the coordinator's log for the cause", "the keys of the JWT's issuer cannot be fetched")
+			return nil, reason.New(reason.NotReady, "retry; see the coordinator's log for the cause",
+				"the keys of the JWT's issuer cannot be fetched")
 		}
 		valid, err := oidc.NewVerifier(i.URL, keys, config).Verify(ctx, token)
 		if err == nil {
@@ -92,7 +96,8 @@ func (i *issuer) verify(ctx context.Context, token string, now time.Time) (*oidc
 			return nil, reason.New(reason.Unauthenticated, "get a new one", "the JWT expired at %s", expired.Expiry.UTC().Format(time.RFC3339))
 		}
 	}
-	return nil, reason.New(reason.Unauthenticated, "get one for the audience "+strconv.Quote(i.Audience), "the JWT has a wrong signature or audience, or is not valid yet")
+	return nil, reason.New(reason.Unauthenticated, "get one for the audience "+strconv.Quote(i.Audience),
+		"the JWT has a wrong signature or audience, or is not valid yet")
 }
 
 // identify builds the identity for verified claims. It prefixes the name with the issuer. Otherwise a subject
@@ -101,7 +106,8 @@ func (i *issuer) identify(claims map[string]any) (*access.Identity, error) {
 	name, _ := claim(claims, i.NameClaim).(string)
 	caller := &access.Identity{Name: i.Name + "#" + name, By: "jwt"}
 	if name == "" || len(caller.Name) > wire.MaxCallerBytes || strings.ContainsFunc(name, unicode.IsControl) {
-		return nil, reason.New(reason.Unauthenticated, "set name-claim in the identities file to a claim that holds a short string", "the JWT has no usable name in its claim %q", i.NameClaim)
+		return nil, reason.New(reason.Unauthenticated, "set name-claim in the identities file to a claim that holds a short string",
+			"the JWT has no usable name in its claim %q", i.NameClaim)
 	}
 	if emailVerified, present := claims["email_verified"]; i.NameClaim == "email" && present && !matches(emailVerified, "true") {
 		return nil, reason.New(reason.Unauthenticated, "confirm it at the issuer", "the email address in the JWT is not verified")

@@ -133,7 +133,8 @@ func (ids *Identities) Token(ctx context.Context, token string) (*access.Identit
 		if caller, ok := ids.issued.Load(sum); ok {
 			return caller.(*access.Identity), nil
 		}
-		return nil, reason.New(reason.Unauthenticated, "create one with assent token new, and give every node the same identities file", "the token is invalid or has been revoked")
+		return nil, reason.New(reason.Unauthenticated, "create one with assent token new, and give every node the same identities file",
+			"the token is invalid or has been revoked")
 	})
 }
 
@@ -165,13 +166,15 @@ func (ids *Identities) Certificate(leaf *x509.Certificate) (*access.Identity, er
 			switch found := t.certificates[name]; {
 			case found == nil:
 			case caller != nil && caller != found:
-				return nil, reason.New(reason.Unauthenticated, "give each identity its own certificate", "the client certificate names two identities, %q and %q", caller.Name, found.Name)
+				return nil, reason.New(reason.Unauthenticated, "give each identity its own certificate",
+					"the client certificate names two identities, %q and %q", caller.Name, found.Name)
 			default:
 				caller = found
 			}
 		}
 		if caller == nil {
-			return nil, reason.New(reason.Unauthenticated, "list one of its DNS or URI names (SAN) under certificates in the identities file; the common name is ignored",
+			return nil, reason.New(reason.Unauthenticated,
+				"list one of its DNS or URI names (SAN) under certificates in the identities file; the common name is ignored",
 				"no identity has the client certificate for %.200q", strings.Join(names, ", "))
 		}
 		return caller, nil
@@ -189,9 +192,11 @@ func (ids *Identities) Untrusted(leaf *x509.Certificate) error {
 func (ids *Identities) checkValidity(leaf *x509.Certificate) error {
 	switch now := ids.now(); {
 	case now.After(leaf.NotAfter):
-		return reason.New(reason.Unauthenticated, "renew it, and connect again", "the client certificate expired at %s", leaf.NotAfter.UTC().Format(time.RFC3339))
+		return reason.New(reason.Unauthenticated, "renew it, and connect again",
+			"the client certificate expired at %s", leaf.NotAfter.UTC().Format(time.RFC3339))
 	case now.Before(leaf.NotBefore):
-		return reason.New(reason.Unauthenticated, "check the clocks of the node and of the certificate's issuer", "the client certificate is not valid before %s", leaf.NotBefore.UTC().Format(time.RFC3339))
+		return reason.New(reason.Unauthenticated, "check the clocks of the node and of the certificate's issuer",
+			"the client certificate is not valid before %s", leaf.NotBefore.UTC().Format(time.RFC3339))
 	}
 	return nil
 }

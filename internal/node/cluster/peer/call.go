@@ -63,7 +63,8 @@ func (rawCodec) Unmarshal(data []byte, v any) error {
 
 func newServer() *grpc.Server {
 	return grpc.NewServer(
-		grpc.ForceServerCodec(rawCodec{}), grpc.MaxRecvMsgSize(MaxCallBytes), grpc.MaxSendMsgSize(MaxCallBytes), grpc.MaxConcurrentStreams(maxConcurrentCalls),
+		grpc.ForceServerCodec(rawCodec{}), grpc.MaxRecvMsgSize(MaxCallBytes), grpc.MaxSendMsgSize(MaxCallBytes),
+		grpc.MaxConcurrentStreams(maxConcurrentCalls),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: pingEvery / 2, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingEvery, Timeout: pingTimeout}),
 	)
@@ -75,26 +76,29 @@ func (p *Port) Handle(handlers map[string]Handler) {
 	handlers = maps.Clone(handlers)
 	handlers[pingCall] = func(context.Context, Caller, []byte) ([]byte, error) { return nil, nil }
 	for name, h := range handlers {
-		desc.Methods = append(desc.Methods, grpc.MethodDesc{MethodName: name, Handler: func(_ any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
-			var in []byte
-			if err := decode(&in); err != nil {
-				return nil, err
-			}
-			var from Caller
-			if info, ok := peer.FromContext(ctx); ok {
-				if a, ok := info.Addr.(callerAddr); ok {
-					from = a.caller()
+		desc.Methods = append(desc.Methods, grpc.MethodDesc{
+			MethodName: name,
+			Handler: func(_ any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
+				var in []byte
+				if err := decode(&in); err != nil {
+					return nil, err
 				}
-			}
-			out, err := h(ctx, from, in)
-			if errors.Is(err, ErrUnknownCall) { // from the node that the call was relayed to
-				return nil, status.Error(codes.Unimplemented, err.Error())
-			}
-			if err != nil {
-				return nil, status.Error(codes.Unavailable, err.Error())
-			}
-			return &out, nil
-		}})
+				var from Caller
+				if info, ok := peer.FromContext(ctx); ok {
+					if a, ok := info.Addr.(callerAddr); ok {
+						from = a.caller()
+					}
+				}
+				out, err := h(ctx, from, in)
+				if errors.Is(err, ErrUnknownCall) { // from the node that the call was relayed to
+					return nil, status.Error(codes.Unimplemented, err.Error())
+				}
+				if err != nil {
+					return nil, status.Error(codes.Unavailable, err.Error())
+				}
+				return &out, nil
+			},
+		})
 	}
 	p.server.RegisterService(desc, nil)
 }
@@ -188,7 +192,8 @@ func (p *Port) newClient(dial func(context.Context) (net.Conn, error)) (*grpc.Cl
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx) }),
 		grpc.WithDefaultCallOptions(grpc.ForceCodec(rawCodec{}), grpc.MaxCallRecvMsgSize(MaxCallBytes), grpc.MaxCallSendMsgSize(MaxCallBytes)),
 		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff: backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 500 * time.Millisecond}, MinConnectTimeout: handshakeTimeout,
+			Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 500 * time.Millisecond},
+			MinConnectTimeout: handshakeTimeout,
 		}),
 		grpc.WithDisableServiceConfig(), grpc.WithIdleTimeout(0),
 	)

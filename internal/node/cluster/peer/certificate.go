@@ -28,14 +28,17 @@ func (p *Port) warnTLS(remote string, err error) {
 	var text, hint string
 	switch {
 	case errors.Is(err, errPlain):
-		text, hint = "rejected a connection on the peer port", "if it is a node, start it with --peer-cert; until all nodes have a certificate, start this one with --accept-plain"
+		text, hint = "rejected a connection on the peer port",
+			"if it is a node, start it with --peer-cert; until all nodes have a certificate, start this one with --accept-plain"
 	case errors.As(err, &bad):
 		text, hint = "rejected another node's certificate", "renew it on that node: it is reloaded on the next connection"
 		if reason := validity(bad.UnverifiedCertificates, time.Now()); reason != "" {
 			err = errors.New(reason)
 		}
-	case errors.As(err, &alert) && alert.Op == "remote error" && strings.Contains(alert.Err.Error(), "certificate"): // TLS alerts have no exported type
-		text, hint = "another node rejected this node's certificate", "see that node's log; a renewed certificate is reloaded on the next connection"
+		// TLS alerts have no exported type
+	case errors.As(err, &alert) && alert.Op == "remote error" && strings.Contains(alert.Err.Error(), "certificate"):
+		text, hint = "another node rejected this node's certificate",
+			"see that node's log; a renewed certificate is reloaded on the next connection"
 		if own := p.ownCertificate(); own != nil {
 			if reason := validity([]*x509.Certificate{own}, time.Now()); reason != "" {
 				err = errors.New(reason)

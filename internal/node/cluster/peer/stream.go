@@ -51,7 +51,14 @@ type stream struct {
 }
 
 func newStream(c *conn, dialer, urgent bool) *stream {
-	return &stream{conn: c, dialer: dialer, urgent: urgent, queued: make(chan struct{}, 1), done: make(chan struct{}), channels: map[uint32]*channel{}}
+	return &stream{
+		conn:     c,
+		dialer:   dialer,
+		urgent:   urgent,
+		queued:   make(chan struct{}, 1),
+		done:     make(chan struct{}),
+		channels: map[uint32]*channel{},
+	}
 }
 
 // run serves the stream until its connection fails.

@@ -361,7 +361,8 @@ func (p *plan) successors(s *Shard) (able []string) {
 		if slices.Contains(s.Unfit, id) && !p.mustHandOver(s) {
 			continue
 		}
-		if m := p.members[id]; id != s.Leader && m.Up && !m.Draining && !m.Gone && slices.Contains(s.Want, id) && slices.Contains(s.CaughtUp, id) {
+		if m := p.members[id]; id != s.Leader && m.Up && !m.Draining && !m.Gone &&
+			slices.Contains(s.Want, id) && slices.Contains(s.CaughtUp, id) {
 			able = append(able, id)
 		}
 	}

@@ -235,7 +235,12 @@ func refusedAction(status int, body []byte) rm.Result {
 		}
 		return ""
 	}
-	r := rm.Result{Kind: rm.Refused, Definite: saysRefused(body), Reason: first("reason", "code", "error.code"), Message: first("message", "error.message", "error", "detail", "title")}
+	r := rm.Result{
+		Kind:     rm.Refused,
+		Definite: saysRefused(body),
+		Reason:   first("reason", "code", "error.code"),
+		Message:  first("message", "error.message", "error", "detail", "title"),
+	}
 	r.Code = cmp.Or(refusal.Accept(texts["code"]), refusal.Accept(texts["error.code"]))
 	if r.Reason == "" {
 		r.Reason, r.Message = r.Message, ""

@@ -179,7 +179,14 @@ func (b *callBatch) Take(conn queue.Deadliner) error {
 		if m.ended {
 			continue
 		}
-		line := batch.Call{ID: i + 1, Path: m.path, Timeout: m.attempt.Deadline().Sub(now), Names: m.req.names, Values: m.req.values, Body: m.req.body}
+		line := batch.Call{
+			ID:      i + 1,
+			Path:    m.path,
+			Timeout: m.attempt.Deadline().Sub(now),
+			Names:   m.req.names,
+			Values:  m.req.values,
+			Body:    m.req.body,
+		}
 		if line.Timeout <= 0 {
 			b.expire(m)
 			continue

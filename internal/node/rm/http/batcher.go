@@ -299,6 +299,7 @@ func (b *batcher) report(why error) {
 	}
 	b.mu.Unlock()
 	if u, err := url.Parse(b.url); !quiet && err == nil && b.t.ctx.Err() == nil {
-		b.t.pool.cfg.Logger.Warn("a service did not take a batch; its calls are sent one by one", "service", b.service, "host", u.Host, "error", text)
+		b.t.pool.cfg.Logger.Warn("a service did not take a batch; its calls are sent one by one",
+			"service", b.service, "host", u.Host, "error", text)
 	}
 }

@@ -27,7 +27,8 @@ func (t *Transport) authorize(r *outgoing, name string) (http.Header, error) {
 	case !has:
 		return nil, fmt.Errorf("not sent: this node has no credential %q, give it one with --credential", name)
 	case !sameOrigin(c.Origin, u):
-		return nil, fmt.Errorf("not sent: the credential %q is for %s://%s, and the action is at %s://%s", name, c.Origin.Scheme, c.Origin.Host, u.Scheme, u.Host)
+		return nil, fmt.Errorf("not sent: the credential %q is for %s://%s, and the action is at %s://%s",
+			name, c.Origin.Scheme, c.Origin.Host, u.Scheme, u.Host)
 	}
 	added := c.Header()
 	if added == nil {

@@ -66,7 +66,8 @@ func parseHeaders(text []byte) (h http.Header, warnings []string, err error) {
 		value = headerValue(name, value)
 		flaw := ""
 		switch {
-		case !found || strings.HasSuffix(line, ":") && value == "" || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value):
+		case !found || strings.HasSuffix(line, ":") && value == "" ||
+			!httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value):
 			return nil, nil, fmt.Errorf("line %d is no header: write it like \"Authorization: Bearer ...\"", n)
 		case slices.Contains(ours, name) || strings.HasPrefix(name, "Assent-"):
 			return nil, nil, fmt.Errorf("line %d has a header that the coordinator sets itself: leave it out", n)

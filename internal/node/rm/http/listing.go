@@ -57,7 +57,8 @@ func decodeListing(c *rm.Call, status int, body []byte) rm.Result {
 		HoldsLocks  bool   `json:"holds_locks"`
 	}
 	switch {
-	case json.Unmarshal(withoutMark(body), &page) != nil || json.Unmarshal(page.Branches, &branches) != nil || len(page.Next) > maxPageTokenBytes:
+	case json.Unmarshal(withoutMark(body), &page) != nil ||
+		json.Unmarshal(page.Branches, &branches) != nil || len(page.Next) > maxPageTokenBytes:
 		return indefinite("the response from http.in_doubt is not a listing of branches", body)
 	case page.Service != "" && page.Service != c.Service:
 		return indefinite(fmt.Sprintf("http.in_doubt lists the branches of the service %.128q", page.Service), nil)

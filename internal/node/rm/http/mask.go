@@ -21,7 +21,9 @@ const minSecretBytes = 8
 func secretsOf(h http.Header) (s secrets) {
 	for name, values := range h {
 		name = strings.ToLower(name)
-		if !slices.ContainsFunc([]string{"auth", "cookie", "key", "token", "secret", "password"}, func(part string) bool { return strings.Contains(name, part) }) {
+		if !slices.ContainsFunc([]string{"auth", "cookie", "key", "token", "secret", "password"}, func(part string) bool {
+			return strings.Contains(name, part)
+		}) {
 			continue
 		}
 		for _, value := range values {

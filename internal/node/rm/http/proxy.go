@@ -106,7 +106,12 @@ func openTunnel(ctx context.Context, l *link, proxy *url.URL, target string) (er
 			err = fmt.Errorf("no response to CONNECT %s: %w", target, ctx.Err())
 		}
 	}()
-	req := &http.Request{Method: http.MethodConnect, URL: &url.URL{Opaque: target}, Host: target, Header: http.Header{"User-Agent": {userAgent}}}
+	req := &http.Request{
+		Method: http.MethodConnect,
+		URL:    &url.URL{Opaque: target},
+		Host:   target,
+		Header: http.Header{"User-Agent": {userAgent}},
+	}
 	if credentials := proxyAuthorization(proxy); credentials != "" {
 		req.Header.Set("Proxy-Authorization", credentials)
 	}

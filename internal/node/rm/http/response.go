@@ -41,8 +41,9 @@ func (c *conn) readResponse() (*response, error) {
 		}
 		if resp.StatusCode >= 200 || resp.StatusCode == http.StatusSwitchingProtocols { // c.left bounds the 1xx responses
 			return &response{
-				status: resp.StatusCode, header: resp.Header, contentType: resp.Header.Get("Content-Type"), identity: resp.Header.Get(rm.IdentityHeader),
-				body: resp.Body, last: resp.Close || resp.StatusCode < 200,
+				status: resp.StatusCode, header: resp.Header, contentType: resp.Header.Get("Content-Type"),
+				identity: resp.Header.Get(rm.IdentityHeader),
+				body:     resp.Body, last: resp.Close || resp.StatusCode < 200,
 			}, nil
 		}
 	}
@@ -82,7 +83,8 @@ func plainOK(b []byte) (body []byte, contentType string, ok bool) {
 		case is(name, "Content-Type") && contentType == "" && !commonType(value):
 			contentType = string(bytes.TrimSpace(value))
 		case is(name, "Connection") && is(value, "keep-alive"):
-		case is(name, "Content-Length"), is(name, "Connection"), is(name, "Transfer-Encoding"), is(name, "Content-Encoding"), is(name, "Retry-After"):
+		case is(name, "Content-Length"), is(name, "Connection"), is(name, "Transfer-Encoding"),
+			is(name, "Content-Encoding"), is(name, "Retry-After"):
 			return nil, "", false
 		}
 	}

@@ -226,7 +226,8 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 	}
 	// The participant contract defines 421 as "nothing was done". An action's endpoint is bound by
 	// that only if it has an identity: an adapter may pass on the status of its second upstream call.
-	r.Undelivered = r.Kind == rm.Indefinite && resp.status == http.StatusMisdirectedRequest && !resp.again && (!c.Phase.Acts() || c.Identity != "")
+	r.Undelivered = r.Kind == rm.Indefinite && resp.status == http.StatusMisdirectedRequest &&
+		!resp.again && (!c.Phase.Acts() || c.Identity != "")
 	r.Unclear, r.Resent, r.RetryAfter = Unclear(&r, resp.status), resp.again, retryAfter(resp.header)
 	r.Responded, r.Identity = true, resp.identity
 	return r

@@ -133,7 +133,9 @@ func (p *Participant) execute(ctx context.Context, c *rm.Call) rm.Result {
 }
 
 // outcome runs a commit, rollback or status call, and interprets the outcome.
-func (p *Participant) outcome(ctx context.Context, c *rm.Call, phase participant.Phase, invoke func(context.Context, *participant.Call) (participant.Outcome, error)) rm.Result {
+func (p *Participant) outcome(
+	ctx context.Context, c *rm.Call, phase participant.Phase, invoke func(context.Context, *participant.Call) (participant.Outcome, error),
+) rm.Result {
 	call := translate(c, phase)
 	o, err := invoke(ctx, call)
 	if err != nil {
@@ -248,7 +250,8 @@ func (p *Participant) failed(c *participant.Call, err error) rm.Result {
 	if now := time.Now().Unix(); unavailable && p.outageLogged.Swap(now) == now {
 		level = slog.LevelDebug // every call fails for the same cause, so one line a second is enough
 	}
-	p.log.Log(context.Background(), level, "participant call failed", "service", p.service, "call", c.Phase, "transaction", c.Transaction, "branch", c.Branch, "error", c.Redact(err))
+	p.log.Log(context.Background(), level, "participant call failed", "service", p.service, "call", c.Phase,
+		"transaction", c.Transaction, "branch", c.Branch, "error", c.Redact(err))
 	if unavailable {
 		return rm.Outage(message)
 	}

@@ -49,7 +49,8 @@ func semanticError(err *json.SemanticError) error {
 	case field == "":
 		return reason.New(reason.InvalidJSON, "send one JSON object", "the body is %s where an object is expected", kindName(err.JSONKind))
 	case errors.Is(err.Err, strconv.ErrRange):
-		return reason.New(reason.InvalidField, "see docs/reference/api.md for its limits", "field %q: %s is out of range", field, err.JSONValue).About(field)
+		return reason.New(reason.InvalidField, "see docs/reference/api.md for its limits",
+			"field %q: %s is out of range", field, err.JSONValue).About(field)
 	}
 	want := wantedKind(err.GoType)
 	code := reason.InvalidField
@@ -65,7 +66,8 @@ func semanticError(err *json.SemanticError) error {
 var codeOfField = map[string]reason.Code{
 	"id": reason.InvalidID, "key": reason.InvalidKey,
 	"prepare": reason.InvalidURL, "commit": reason.InvalidURL, "rollback": reason.InvalidURL, "status": reason.InvalidURL,
-	"do": reason.InvalidURL, "undo": reason.InvalidURL, "validate": reason.InvalidURL, "execute": reason.InvalidURL, "in_doubt": reason.InvalidURL,
+	"do": reason.InvalidURL, "undo": reason.InvalidURL, "validate": reason.InvalidURL,
+	"execute": reason.InvalidURL, "in_doubt": reason.InvalidURL,
 	"vote": reason.InvalidURL, "batch": reason.InvalidURL,
 }
 
@@ -108,7 +110,8 @@ func PayloadError(data []byte, err error, field string) error {
 	if errors.Is(err, jsontext.ErrDuplicateName) {
 		fault, hint = "has a duplicate name", "specify each field only once"
 	}
-	return reason.New(reason.InvalidJSON, hint, "field %q %s, at byte %d, line %d", field, fault, at, 1+bytes.Count(data[:at], []byte("\n"))).About(field)
+	return reason.New(reason.InvalidJSON, hint, "field %q %s, at byte %d, line %d",
+		field, fault, at, 1+bytes.Count(data[:at], []byte("\n"))).About(field)
 }
 
 // hintAt returns a hint for the common mistake that the text at a syntax error suggests.

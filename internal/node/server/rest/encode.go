@@ -9,7 +9,8 @@ import (
 
 // encodeOptions pass text from participants and operators through unchanged, so that an invalid byte in
 // it cannot make a whole response fail.
-var encodeOptions = json.JoinOptions(jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true), jsontext.PreserveRawStrings(true), json.Deterministic(true))
+var encodeOptions = json.JoinOptions(jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true),
+	jsontext.PreserveRawStrings(true), json.Deterministic(true))
 
 // Encode returns the JSON of a request or a response.
 func Encode(v any) ([]byte, error) { return json.Marshal(v, encodeOptions) }

@@ -290,7 +290,8 @@ func (j *job) turn(k int) int {
 // notBefore reports whether k is an undoable action that is not ordered before i, or depends on one.
 func (j *job) notBefore(k, i int) bool {
 	p := &j.parts[k]
-	return p.kind == txn.Undoable && j.turn(k) >= j.turn(i) || slices.ContainsFunc(p.after, func(m uint32) bool { return j.notBefore(int(m), i) })
+	return p.kind == txn.Undoable && j.turn(k) >= j.turn(i) ||
+		slices.ContainsFunc(p.after, func(m uint32) bool { return j.notBefore(int(m), i) })
 }
 
 // ready reports whether every predecessor of branch i is prepared or done.
@@ -377,7 +378,8 @@ func (a *auditor) final() {
 				w.Fail("%s needs an operator but was never listed", w.name(j.id, uint32(i)))
 			}
 			if !j.fits(i) && !p.byHand || r.effects > 1 {
-				w.Fail("%s has decision %s, but %s is %s and took effect %d times", w.short(j.id.String()), j.decision, w.name(j.id, uint32(i)), r.outcome, r.effects)
+				w.Fail("%s has decision %s, but %s is %s and took effect %d times",
+					w.short(j.id.String()), j.decision, w.name(j.id, uint32(i)), r.outcome, r.effects)
 			}
 		}
 	}

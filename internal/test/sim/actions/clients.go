@@ -73,7 +73,11 @@ func (w *world) begin() {
 
 func (j *job) add(steps, prepared bool) {
 	w := j.w
-	p := part{service: sim.Pick(w.Dice, w.services...), kind: sim.Pick(w.Dice, 0, txn.Undoable, txn.Undoable, txn.Retriable), refuses: w.Chance(w.opt.RefusePct)}
+	p := part{
+		service: sim.Pick(w.Dice, w.services...),
+		kind:    sim.Pick(w.Dice, 0, txn.Undoable, txn.Undoable, txn.Retriable),
+		refuses: w.Chance(w.opt.RefusePct),
+	}
 	if prepared && p.kind == txn.Undoable {
 		p.kind = 0
 	}
@@ -111,7 +115,14 @@ func (p *part) action() *txn.Action {
 	if p.kind == 0 {
 		return nil
 	}
-	return &txn.Action{Name: "act", Kind: p.kind, InOrder: p.inOrder, Now: p.now, Tombstone: p.service.sdk && p.kind == txn.Undoable, DelayMs: p.delayMs}
+	return &txn.Action{
+		Name:      "act",
+		Kind:      p.kind,
+		InOrder:   p.inOrder,
+		Now:       p.now,
+		Tombstone: p.service.sdk && p.kind == txn.Undoable,
+		DelayMs:   p.delayMs,
+	}
 }
 
 func (p *part) needs() []lock.Need {
@@ -129,7 +140,8 @@ func (j *job) submit() {
 	var needs []lock.Need
 	for i := range j.parts {
 		p := &j.parts[i]
-		b.Branches = append(b.Branches, txn.BeginBranch{Service: p.service.name, Generation: 1, Ops: [][]byte{payload}, Act: p.action(), After: p.after})
+		b.Branches = append(b.Branches,
+			txn.BeginBranch{Service: p.service.name, Generation: 1, Ops: [][]byte{payload}, Act: p.action(), After: p.after})
 		needs = append(needs, p.needs()...)
 	}
 	b.Locks = lock.Fold(needs)
@@ -246,7 +258,9 @@ func (j *job) insist(ev func(shard.Token) shard.Event, then func(*shard.Reply)) 
 	again := func() { w.At(w.Around(200*ms), func() { j.insist(ev, then) }) }
 	w.waiting[token] = func(r *shard.Reply) {
 		switch {
-		case r.Err != nil && slices.Contains([]reason.Code{reason.NotLeader, reason.OutcomeUnknown, reason.NotReady, reason.Overloaded, reason.StepPending, reason.ClusterHeld}, r.Err.Code):
+		case r.Err != nil && slices.Contains([]reason.Code{
+			reason.NotLeader, reason.OutcomeUnknown, reason.NotReady, reason.Overloaded, reason.StepPending, reason.ClusterHeld,
+		}, r.Err.Code):
 			again()
 		default:
 			w.Line("client of %s: %v", w.short(j.id.String()), r.Err)

@@ -45,11 +45,14 @@ func Swarm(seed uint64) Options {
 	d := sim.NewDice(seed, 23)
 	return Options{
 		Jobs: 5 + d.IntN(30), Keys: sim.Pick(d, 1, 3, 50), EveryUs: sim.Pick(d, ms, 100*ms, 3*second), MaxParts: 2 + d.IntN(5),
-		RefusePct: d.Pct(60, 30), LossPct: d.Pct(50, 30), DoublePct: d.Pct(50, 50), LatePct: d.Pct(50, 15), GoPct: d.Pct(60, 40), BreakPct: d.Pct(40, 50),
-		CrashUs: d.Every(50, 200*ms, 20*second), DeposeUs: d.Every(50, 200*ms, 20*second), StrikePct: d.Pct(60, 15), SilentUs: d.Every(50, second, minute),
+		RefusePct: d.Pct(60, 30), LossPct: d.Pct(50, 30), DoublePct: d.Pct(50, 50),
+		LatePct: d.Pct(50, 15), GoPct: d.Pct(60, 40), BreakPct: d.Pct(40, 50),
+		CrashUs: d.Every(50, 200*ms, 20*second), DeposeUs: d.Every(50, 200*ms, 20*second),
+		StrikePct: d.Pct(60, 15), SilentUs: d.Every(50, second, minute),
 		StuckPct: d.Pct(50, 60),
 		SettleUs: d.Every(50, second, 30*second),
-		ApplyUs:  sim.Pick(d, ms, 300*ms), AppendUs: sim.Pick(d, 300, 20*ms), CallTimeoutUs: sim.Pick(d, 50*ms, second), PreparedUs: sim.Pick(d, 300*ms, 5*second),
+		ApplyUs:  sim.Pick(d, ms, 300*ms), AppendUs: sim.Pick(d, 300, 20*ms),
+		CallTimeoutUs: sim.Pick(d, 50*ms, second), PreparedUs: sim.Pick(d, 300*ms, 5*second),
 		GatewayPct: d.Pct(50, 100), UnusablePct: d.Pct(30, 20), PoisonPct: d.Pct(40, 50),
 		DownUs: d.Every(50, 10*ms, 20*second), RestoreUs: d.Every(40, 5*ms, 200*ms) * sim.Pick[int64](d, 1, 100),
 		StepsPct: sim.Pick(d, 25, 25, 90), ThinkUs: sim.Pick(d, 50*ms, 50*ms, 300*ms),

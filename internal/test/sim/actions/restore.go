@@ -46,7 +46,8 @@ func (w *world) planRestore() {
 
 func (w *world) backUp() *backup {
 	b := &backup{entries: len(w.log.entries)}
-	_ = w.log.tip.Capture().Write(func(piece []byte) error { b.snapshot = append(b.snapshot, piece...); return nil }) // fails only if the callback does
+	// fails only if the callback does
+	_ = w.log.tip.Capture().Write(func(piece []byte) error { b.snapshot = append(b.snapshot, piece...); return nil })
 	for _, j := range w.jobs {
 		c := j.book
 		c.answered, c.doubted, c.ended = slices.Clone(c.answered), slices.Clone(c.doubted), slices.Clone(c.ended)
@@ -61,7 +62,8 @@ func (w *world) restore(b *backup) {
 	w.Hit(Restored)
 	w.Line("restored from entry %d, hold: %t", b.entries, hold)
 	cluster, _ := w.log.tip.Cluster()
-	snapshot, _, err := txn.Reincarnate(0, 1, b.snapshot, txn.Reincarnation{Cluster: cluster, Incarnation: w.incarnation, ExpireMs: w.time().WallMs, Hold: hold})
+	snapshot, _, err := txn.Reincarnate(0, 1, b.snapshot,
+		txn.Reincarnation{Cluster: cluster, Incarnation: w.incarnation, ExpireMs: w.time().WallMs, Hold: hold})
 	if err == nil {
 		w.log.tip, err = txn.Restore(0, 1, snapshot)
 	}

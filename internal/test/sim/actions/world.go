@@ -36,7 +36,13 @@ func RunRestores(seed uint64, lines *sim.Lines) sim.Result {
 }
 
 func run(seed uint64, opt Options, lines *sim.Lines) sim.Result {
-	w := &world{World: sim.NewWorld(seed, 29, lines), opt: opt, incarnation: 1, byID: map[txnid.ID]*job{}, waiting: map[shard.Token]func(*shard.Reply){}}
+	w := &world{
+		World:       sim.NewWorld(seed, 29, lines),
+		opt:         opt,
+		incarnation: 1,
+		byID:        map[txnid.ID]*job{},
+		waiting:     map[shard.Token]func(*shard.Reply){},
+	}
 	res := w.Run(w.live)
 	if res.Failure != "" {
 		res.Failure += fmt.Sprintf("\n%+v", w.opt)

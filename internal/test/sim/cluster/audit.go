@@ -66,7 +66,8 @@ type book struct {
 
 func newGroup(c *Cluster, s int) *group {
 	return &group{
-		c: c, shard: s, leaders: map[uint64]int{}, hashes: map[uint64][32]byte{}, books: map[txnid.ID]*book{}, claims: map[claim]uint64{}, released: map[txnid.ID]bool{}, wounds: map[txnid.ID]uint64{}, gaveWay: map[txnid.ID]bool{}, said: map[saying]bool{},
+		c: c, shard: s, leaders: map[uint64]int{}, hashes: map[uint64][32]byte{}, books: map[txnid.ID]*book{}, claims: map[claim]uint64{},
+		released: map[txnid.ID]bool{}, wounds: map[txnid.ID]uint64{}, gaveWay: map[txnid.ID]bool{}, said: map[saying]bool{},
 		rolls: map[txnid.ID]bool{}, removed: map[int]bool{}, oracle: txn.New(uint32(s), uint32(c.w.Options().Shards)),
 	}
 }

@@ -194,7 +194,8 @@ func (g *group) happened(e *rec, t *txn.Txn, why *txn.Abort, victims map[txnid.I
 		happened = victims[t.ID] || g.gaveWay[t.ID] && e.by.asked[t.ID]
 	}
 	if !happened {
-		w.Fail("shard %d: %s is aborted with %s (%s), which did not happen; its leader n%d of term %d had it for %d us", g.shard, t.ID, why.Reason, why.Message, e.by.node, e.by.term, since)
+		w.Fail("shard %d: %s is aborted with %s (%s), which did not happen; its leader n%d of term %d had it for %d us",
+			g.shard, t.ID, why.Reason, why.Message, e.by.node, e.by.term, since)
 	}
 }
 

@@ -346,8 +346,10 @@ func (c *Cluster) String() string {
 			if r == nil || r.sh == nil {
 				continue
 			}
-			fmt.Fprintf(&b, "  shard %d role %d leader %d term %d log %d..%d synced %d commit %d applied %d config %v word %v leading %v waiting %d\n",
-				r.g.shard, r.role, r.leader, r.term, r.first, r.last(), r.synced, r.commit, r.applied, r.config(), r.word, r.sh.Leading(), len(r.waiting))
+			fmt.Fprintf(&b,
+				"  shard %d role %d leader %d term %d log %d..%d synced %d commit %d applied %d config %v word %v leading %v waiting %d\n",
+				r.g.shard, r.role, r.leader, r.term, r.first, r.last(), r.synced, r.commit, r.applied,
+				r.config(), r.word, r.sh.Leading(), len(r.waiting))
 			if r.sh.Leading() {
 				b.WriteString(r.sh.String())
 			}

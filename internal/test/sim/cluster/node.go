@@ -218,7 +218,9 @@ func (c *Cluster) split(kind partition) {
 			}
 		}
 	}
-	c.w.Hit([]sim.Situation{cutFull: PartitionFull, cutMinority: PartitionMinority, cutBridge: PartitionBridge, cutOneWay: PartitionOneWay}[kind])
+	c.w.Hit([]sim.Situation{
+		cutFull: PartitionFull, cutMinority: PartitionMinority, cutBridge: PartitionBridge, cutOneWay: PartitionOneWay,
+	}[kind])
 	c.minority = map[int]bool{}
 	if kind == cutMinority {
 		for id, s := range side { // order does not matter: a set

@@ -47,7 +47,8 @@ func Swarm(d sim.Dice) Options {
 		PauseEveryUs: d.Every(50, 300*ms, 4*s), PauseUs: sim.Pick(d, 100*ms, 700*ms, 2*s),
 		SplitEveryUs: d.Every(60, 500*ms, 5*s), SplitUs: sim.Pick(d, 300*ms, s, 4*s),
 		TransferEveryUs: d.Every(30, 300*ms, 4*s), MemberEveryUs: d.Every(50, 100*ms, s), ReplaceEveryUs: d.Every(30, s, 6*s),
-		SnapshotEveryUs: d.Every(80, 50*ms, 2*s), ClockEveryUs: d.Every(20, s, 5*s), ClockPct: d.Pct(50, 100), ClockMs: sim.Pick[int64](d, 20_000, 20_000, 600_000, 7_200_000), AimPct: d.Pct(60, 12),
+		SnapshotEveryUs: d.Every(80, 50*ms, 2*s), ClockEveryUs: d.Every(20, s, 5*s), ClockPct: d.Pct(50, 100),
+		ClockMs: sim.Pick[int64](d, 20_000, 20_000, 600_000, 7_200_000), AimPct: d.Pct(60, 12),
 		MeddlePct: d.Pct(60, 20), Retained: sim.Pick(d, 5, 50, 100_000), LockWaitUs: sim.Pick(d, 0, 0, s),
 	}
 	o.Grow = o.Nodes

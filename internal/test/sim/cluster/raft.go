@@ -741,5 +741,6 @@ func (r *replica) change(to *config) bool {
 }
 
 func (r *replica) mayChange() bool {
-	return r.role == leader && r.transfer == 0 && r.commit > 0 && r.commit >= r.first && r.termAt(r.commit) == r.term && r.configs[len(r.configs)-1].index <= r.commit
+	return r.role == leader && r.transfer == 0 && r.commit > 0 && r.commit >= r.first &&
+		r.termAt(r.commit) == r.term && r.configs[len(r.configs)-1].index <= r.commit
 }

@@ -7,7 +7,16 @@ import (
 
 // Run runs one seed.
 func Run(seed uint64, lines *sim.Lines) sim.Result {
-	opt := sessions.Options{Transactions: 60, Clients: 5, Services: 2, Keys: 3, Shards: 1 + int(seed%4), NoPct: 2, SilentPct: 1, CalmAtUs: 40_000_000}
+	opt := sessions.Options{
+		Transactions: 60,
+		Clients:      5,
+		Services:     2,
+		Keys:         3,
+		Shards:       1 + int(seed%4),
+		NoPct:        2,
+		SilentPct:    1,
+		CalmAtUs:     40_000_000,
+	}
 	if seed%3 == 0 {
 		opt.RestartPct = 1
 	}

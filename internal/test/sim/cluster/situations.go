@@ -70,5 +70,6 @@ var (
 
 // ofClients lists the client and participant situations that a batch must also reach.
 var ofClients = sim.Situations{
-	sessions.Committed, sessions.Aborted, sessions.Unknown, sessions.Questioned, sessions.Untimely, sessions.Overloaded, sessions.OldTerm, sessions.Revoked, sessions.Verified,
+	sessions.Committed, sessions.Aborted, sessions.Unknown, sessions.Questioned, sessions.Untimely,
+	sessions.Overloaded, sessions.OldTerm, sessions.Revoked, sessions.Verified,
 }

@@ -53,9 +53,11 @@ func (w *world) act(c *call, r *row, first shard.AnswerKind) shard.AnswerKind {
 	}
 	if r.outcome != next && (next == sim.Done || next == sim.Undone) {
 		for b := int(c.Branch) + 1; b < len(w.rows[c.txn]); b++ {
-			w.unless(w.rows[c.txn][b].outcome != sim.Done, "action %d of t%d is %s while the later action %d is in effect", c.Branch+1, c.txn+1, next, b+1)
+			w.unless(w.rows[c.txn][b].outcome != sim.Done, "action %d of t%d is %s while the later action %d is in effect",
+				c.Branch+1, c.txn+1, next, b+1)
 		}
-		w.unless(next == sim.Undone || !w.tip.Get(c.ID).Status.Ended() || w.facts[c.txn].decision == sim.Commit, "t%d is aborted, and its action %d takes effect", c.txn+1, c.Branch+1)
+		w.unless(next == sim.Undone || !w.tip.Get(c.ID).Status.Ended() || w.facts[c.txn].decision == sim.Commit,
+			"t%d is aborted, and its action %d takes effect", c.txn+1, c.Branch+1)
 	}
 	r.outcome = next
 	return answer

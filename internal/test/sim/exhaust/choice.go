@@ -146,7 +146,8 @@ func (w *world) choices() (list []choice) {
 func (w *world) callChoices(k int, c *call, add func(choiceKind, int, int, int)) {
 	if c.inNetwork {
 		votes := []shard.AnswerKind{shard.Indefinite}
-		if (c.Phase == shard.PhasePrepare || c.Phase == shard.PhaseDo) && w.rows[c.txn][c.Branch].vote == shard.Indefinite && w.rows[c.txn][c.Branch].outcome == sim.Nothing {
+		if (c.Phase == shard.PhasePrepare || c.Phase == shard.PhaseDo) &&
+			w.rows[c.txn][c.Branch].vote == shard.Indefinite && w.rows[c.txn][c.Branch].outcome == sim.Nothing {
 			votes = w.cfg.Work[c.txn].Branches[c.Branch].Votes
 		}
 		for _, v := range votes {
@@ -286,7 +287,16 @@ func (w *world) done(c *call, a shard.AnswerKind, why string) {
 	i := c.from
 	c.from, c.answered = -1, false
 	w.sweep()
-	ev := &shard.CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Answer: a, Reason: why, Undelivered: why == refused}
+	ev := &shard.CallDone{
+		ID:          c.ID,
+		Branch:      c.Branch,
+		Phase:       c.Phase,
+		Attempt:     c.Attempt,
+		Term:        c.Term,
+		Answer:      a,
+		Reason:      why,
+		Undelivered: why == refused,
+	}
 	// A doubted action is resolved by the passage of time, which the search does not model, so every
 	// refusal is definite here. sim/actions covers doubted actions.
 	ev.Definite = a == shard.Refused
@@ -299,9 +309,12 @@ func (w *world) done(c *call, a shard.AnswerKind, why string) {
 // explain returns a human-readable description of a choice.
 func (w *world) explain(ch choice) string {
 	name := [...]string{
-		commitNext: "commit", submit: "submit", submitAgain: "submit again", submitOther: "submit another body of", rollback: "roll back", get: "get",
-		cancel: "cancel request", deliver: "deliver", answer: "answer", giveUp: "give up", refuse: "refuse", tick: "tick", deadline: "deadline of", crash: "leader crashes,", depose: "leader is deposed,",
-		relead: "leader starts over,", late: "late entry", follow: "follow", applyOld: "deposed node applies", defect: "participant breaks the contract:",
+		commitNext: "commit", submit: "submit", submitAgain: "submit again", submitOther: "submit another body of",
+		rollback: "roll back", get: "get",
+		cancel: "cancel request", deliver: "deliver", answer: "answer", giveUp: "give up", refuse: "refuse",
+		tick: "tick", deadline: "deadline of", crash: "leader crashes,", depose: "leader is deposed,",
+		relead: "leader starts over,", late: "late entry", follow: "follow", applyOld: "deposed node applies",
+		defect: "participant breaks the contract:",
 		settle: "operator ends",
 	}[ch.kind]
 	a, b := int(ch.a), int(ch.b)

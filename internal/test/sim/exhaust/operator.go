@@ -23,5 +23,12 @@ func (w *world) settle(t, branch int) {
 	_, r.outcome = r.outcome.Told(as)
 	q := request{token: shard.Token(len(w.requests) + 1), kind: settles, txn: t, node: w.leader, known: true, decided: true}
 	w.requests = append(w.requests, q)
-	w.step(w.leader, &shard.Settle{Token: q.token, ID: w.ids[t], Branch: uint32(branch), Committed: r.outcome == sim.Committed, Reason: "looked at", Force: true})
+	w.step(w.leader, &shard.Settle{
+		Token:     q.token,
+		ID:        w.ids[t],
+		Branch:    uint32(branch),
+		Committed: r.outcome == sim.Committed,
+		Reason:    "looked at",
+		Force:     true,
+	})
 }

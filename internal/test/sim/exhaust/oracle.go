@@ -150,11 +150,13 @@ func (w *world) called(i int, c *shard.Call) {
 	f := w.facts[t].decision
 	switch c.Phase {
 	case shard.PhasePrepare:
-		w.unless(rec.Status == txn.Preparing && rec.Revoked == nil, "prepare of t%d, which is %s, revoked: %t", t+1, rec.Status, rec.Revoked != nil)
+		w.unless(rec.Status == txn.Preparing && rec.Revoked == nil,
+			"prepare of t%d, which is %s, revoked: %t", t+1, rec.Status, rec.Revoked != nil)
 	case shard.PhaseCommit:
 		w.unless(rec.Status.Decided() && f == sim.Commit, "commit of t%d is sent, but it is %s", t+1, rec.Status)
 	case shard.PhaseRollback:
-		w.unless(rec.Status.Decided() && f == sim.Abort || rec.Revoked != nil && c.OnePhase, "rollback of t%d is sent, but it is %s", t+1, rec.Status)
+		w.unless(rec.Status.Decided() && f == sim.Abort || rec.Revoked != nil && c.OnePhase,
+			"rollback of t%d is sent, but it is %s", t+1, rec.Status)
 	case shard.PhaseDo, shard.PhaseUndo:
 		w.calledAction(t, c)
 	case shard.PhaseExecute, shard.PhaseValidate:
@@ -189,10 +191,12 @@ func (w *world) replied(i int, r *shard.Reply) {
 	if q.kind == submits || q.kind == conflicts {
 		_, digest := w.begin(t, q.variant())
 		conflict := r.Err != nil && r.Err.Code == reason.IDConflict
-		w.unless(conflict != (v.NeverBegun || v.Digest == digest), "a submission of t%d got the outcome of another body, or a conflict with its own", t+1)
+		w.unless(conflict != (v.NeverBegun || v.Digest == digest),
+			"a submission of t%d got the outcome of another body, or a conflict with its own", t+1)
 	}
 	if !v.Status.Decided() {
-		w.unless(q.cancelled || !q.decided || q.kind != gets, "stale read: t%d was decided before the request, but was reported as %s", t+1, v.Status)
+		w.unless(q.cancelled || !q.decided || q.kind != gets,
+			"stale read: t%d was decided before the request, but was reported as %s", t+1, v.Status)
 		return
 	}
 	told := sim.Commit
@@ -205,7 +209,8 @@ func (w *world) replied(i int, r *shard.Reply) {
 		w.rows[t][0].outcome == sim.Committed
 	w.unless(f.decision == told || onePhase, "reported %s for t%d, which is %s", told, t+1, f.decision)
 	w.unless(f.told[sim.Commit] != f.told[sim.Abort], "t%d was reported as both committed and aborted", t+1)
-	w.unless(r.Err == nil || q.kind == settles && r.Err.Code == reason.BranchEnded || r.Err.Code == reason.IDConflict || r.Err.Code == reason.AlreadyCommitted && told == sim.Commit && q.kind == rollsBack, "an outcome came with %v", r.Err)
+	w.unless(r.Err == nil || q.kind == settles && r.Err.Code == reason.BranchEnded || r.Err.Code == reason.IDConflict ||
+		r.Err.Code == reason.AlreadyCommitted && told == sim.Commit && q.kind == rollsBack, "an outcome came with %v", r.Err)
 	if v.Status.Ended() {
 		w.settled(t)
 	}
@@ -244,7 +249,8 @@ func (w *world) excludes(c *call) {
 			}
 			r := &w.rows[u][b]
 			w.unless(!r.outcome.InDoubt(), "t%d executes at service %s while t%d is prepared there on the same key", c.txn+1, c.Service, u+1)
-			w.unless(r.token == "" || r.token < c.Token, "t%d executes at service %s with token %s after t%d with %s", c.txn+1, c.Service, c.Token, u+1, r.token)
+			w.unless(r.token == "" || r.token < c.Token, "t%d executes at service %s with token %s after t%d with %s",
+				c.txn+1, c.Service, c.Token, u+1, r.token)
 		}
 	}
 }
@@ -253,7 +259,8 @@ func (w *world) excludes(c *call) {
 func (w *world) settled(t int) {
 	for b := range w.rows[t] {
 		w.unless(!w.rows[t][b].outcome.InDoubt() || w.defects, "t%d has ended, but its branch %d is prepared", t+1, b+1)
-		w.unless(w.rows[t][b].outcome != sim.Done || w.facts[t].decision == sim.Commit, "t%d has ended, but its action %d is not undone", t+1, b+1)
+		w.unless(w.rows[t][b].outcome != sim.Done || w.facts[t].decision == sim.Commit,
+			"t%d has ended, but its action %d is not undone", t+1, b+1)
 	}
 }
 

@@ -34,7 +34,8 @@ func (w *world) execute(c *call, vote shard.AnswerKind) shard.AnswerKind {
 	if answer == shard.Indefinite {
 		return w.prepare(c, r, vote)
 	}
-	w.unless(w.defects || !sim.Contradicts(&c.Call, answer), "%s of t%d reaches service %s, where it is %s", c.Phase, c.txn+1, c.Service, r.outcome)
+	w.unless(w.defects || !sim.Contradicts(&c.Call, answer), "%s of t%d reaches service %s, where it is %s",
+		c.Phase, c.txn+1, c.Service, r.outcome)
 	r.outcome = next
 	return answer
 }

@@ -140,7 +140,8 @@ func (w *world) begin(t int, variant byte) (cmd []byte, digest [32]byte) {
 	}
 	var needs []lock.Need
 	for i, p := range work.Branches {
-		b.Branches = append(b.Branches, txn.BeginBranch{Service: services[p.Service], Generation: 1, Ops: [][]byte{{variant}}, Act: work.Actions[i]})
+		b.Branches = append(b.Branches,
+			txn.BeginBranch{Service: services[p.Service], Generation: 1, Ops: [][]byte{{variant}}, Act: work.Actions[i]})
 		needs = append(needs, lock.Need{Key: services[p.Service] + "/k", Mode: p.Mode})
 	}
 	b.Locks = lock.Fold(needs)

@@ -27,7 +27,8 @@ func (w *world) newRequest(k scopedKey) {
 	var random [10]byte
 	binary.BigEndian.PutUint64(random[2:], w.Uint64())
 	q := &request{
-		w: w, scopedKey: k, id: txnid.New(w.time().WallMs, random).ForKey(k.key), labels: sim.Pick(w.Dice, "", txn.LabelsOf(map[string]string{"a": "b"})),
+		w: w, scopedKey: k, id: txnid.New(w.time().WallMs, random).ForKey(k.key),
+		labels:  sim.Pick(w.Dice, "", txn.LabelsOf(map[string]string{"a": "b"})),
 		votesNo: w.fault(w.opt.NoPct), disobeys: w.fault(w.opt.HazardPct),
 	}
 	q.begin = txn.AppendBegin(nil, &txn.Begin{

@@ -108,7 +108,8 @@ func (w *world) audit(e *txn.Effect) {
 	switch {
 	case e.Kind == txn.EffectBegan:
 		if holder := w.holders[q.scopedKey]; holder != nil {
-			w.Fail("%s began with the key %v, which %s holds (committed: %t, hazard: %t)", q.id, q.scopedKey, holder.id, holder.committed, holder.hazard)
+			w.Fail("%s began with the key %v, which %s holds (committed: %t, hazard: %t)",
+				q.id, q.scopedKey, holder.id, holder.committed, holder.hazard)
 		}
 		w.holders[q.scopedKey] = q
 	case e.Kind == txn.EffectBeginRefused && w.holders[q.scopedKey] != nil:

@@ -183,7 +183,8 @@ func (w *world) unfinished() string {
 		}
 	}
 	if v := w.logs[0].state.Service(declaring); v != nil && (!v.Settled() || len(v.EachInstance()) != 1) {
-		return fmt.Sprintf("service %s has settled version %d of %d, and has %d instances", declaring, v.SettledVersion, v.Version, len(v.Instances))
+		return fmt.Sprintf("service %s has settled version %d of %d, and has %d instances",
+			declaring, v.SettledVersion, v.Version, len(v.Instances))
 	}
 	return ""
 }

@@ -108,7 +108,8 @@ func (w *world) submit(j *job, c *txn.Begin) {
 }
 
 func (j *job) add(service string, a *txn.Action) *txn.BeginBranch {
-	j.branches = append(j.branches, txn.BeginBranch{Service: service, Generation: generation, Isolated: true, Ops: [][]byte{[]byte("1")}, Act: a})
+	j.branches = append(j.branches,
+		txn.BeginBranch{Service: service, Generation: generation, Isolated: true, Ops: [][]byte{[]byte("1")}, Act: a})
 	return &j.branches[len(j.branches)-1]
 }
 

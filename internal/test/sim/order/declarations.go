@@ -27,7 +27,10 @@ func (w *world) deploy() {
 			return &shard.RemoveInstance{Token: token, Service: declaring, Instance: instance}
 		}
 		declarations := []byte(sim.Pick(w.Dice, "", "1", "2", "3"))
-		return &shard.PutService{Token: token, Service: &txn.Service{Name: declaring, Instance: instance, CommitURL: "http://" + instance, Operations: declarations}}
+		return &shard.PutService{
+			Token:   token,
+			Service: &txn.Service{Name: declaring, Instance: instance, CommitURL: "http://" + instance, Operations: declarations},
+		}
 	}, nil)
 }
 
@@ -73,7 +76,8 @@ func (w *world) auditDeclarations(j *job) {
 		applied := slices.Concat(later.Declarations(), later.Retired)
 		for _, d := range earlier.Declarations() {
 			if len(d) > 0 && !slices.ContainsFunc(applied, func(o []byte) bool { return bytes.Equal(o, d) }) {
-				w.Fail("%s and %s are open under versions %d and %d, and only one has the locks of declaration %s", j.id, other.id, earlier.Version, later.Version, d)
+				w.Fail("%s and %s are open under versions %d and %d, and only one has the locks of declaration %s",
+					j.id, other.id, earlier.Version, later.Version, d)
 			}
 		}
 	}

@@ -77,7 +77,14 @@ func (w *world) settleRevoked(t *txn.Txn) {
 	}
 	j.localRefused = !j.localCommitted
 	w.once(j.id, func(token shard.Token) shard.Event {
-		return &shard.Settle{Token: token, ID: j.id, Branch: uint32(t.OnePhaseBranch()), Committed: j.localCommitted, Reason: "looked up", Force: true}
+		return &shard.Settle{
+			Token:     token,
+			ID:        j.id,
+			Branch:    uint32(t.OnePhaseBranch()),
+			Committed: j.localCommitted,
+			Reason:    "looked up",
+			Force:     true,
+		}
 	}, nil)
 }
 

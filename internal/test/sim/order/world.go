@@ -67,7 +67,13 @@ func Run(seed uint64, lines *sim.Lines) sim.Result {
 }
 
 func newWorld(seed uint64, lines *sim.Lines) *world {
-	w := &world{World: sim.NewWorld(seed, 9, lines), incarnation: 1, byID: map[txnid.ID]*job{}, rows: map[int]*job{}, keys: map[string]*keyAudit{}}
+	w := &world{
+		World:       sim.NewWorld(seed, 9, lines),
+		incarnation: 1,
+		byID:        map[txnid.ID]*job{},
+		rows:        map[int]*job{},
+		keys:        map[string]*keyAudit{},
+	}
 	w.opt = options{
 		Shards: 1 + w.IntN(4), Keys: 1 + w.IntN(6), Jobs: 30 + w.IntN(60),
 		LossPct: w.Pct(60, 25), DupPct: w.Pct(50, 25), LatePct: w.Pct(60, 25),

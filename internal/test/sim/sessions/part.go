@@ -67,7 +67,8 @@ type payload struct {
 
 func newPart(w *World, name string) *part {
 	return &part{
-		w: w, name: name, items: map[string][]item{}, rows: map[txnid.ID]sim.Outcome{}, open: map[txnid.ID]*branch{}, terms: map[txnid.ID]uint64{}, told: map[txnid.ID]bool{}, written: map[string]fence{}, read: map[string]fence{},
+		w: w, name: name, items: map[string][]item{}, rows: map[txnid.ID]sim.Outcome{}, open: map[txnid.ID]*branch{},
+		terms: map[txnid.ID]uint64{}, told: map[txnid.ID]bool{}, written: map[string]fence{}, read: map[string]fence{},
 		commuted: map[string]fence{}, reservations: map[int64]bool{},
 	}
 }

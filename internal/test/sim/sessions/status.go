@@ -118,7 +118,12 @@ func (w *World) newSubject() *subject {
 	name := w.parts[service].name
 	by := map[string]registration{name: w.registration(name)}
 	if s.whole {
-		b := &txn.Begin{ID: s.id, Digest: [32]byte{1}, TimeoutMs: 2_000, Branches: []txn.BeginBranch{{Service: name, Generation: by[name].generation, Ops: [][]byte{op}}}}
+		b := &txn.Begin{
+			ID:        s.id,
+			Digest:    [32]byte{1},
+			TimeoutMs: 2_000,
+			Branches:  []txn.BeginBranch{{Service: name, Generation: by[name].generation, Ops: [][]byte{op}}},
+		}
 		b.Locks, b.Foreign = w.split(s.id, needs, by)
 		s.submit, s.locks = txn.AppendBegin(nil, b), b.Locks
 		return s
@@ -157,7 +162,9 @@ func (w *World) question(status *linear.Status, s *subject, answered func(linear
 			return &shard.Seal{Token: t, ID: s.id, Wait: []shard.WaitMode{shard.WaitNone, shard.WaitDecided, shard.WaitCompleted}[s.left%3]}
 		})
 	case n < 12:
-		w.askAbout(s.id, status.Ask(s.id.String(), linear.Rollback), answered, func(t shard.Token) shard.Event { return &shard.Rollback{Token: t, ID: s.id} })
+		w.askAbout(s.id, status.Ask(s.id.String(), linear.Rollback), answered, func(t shard.Token) shard.Event {
+			return &shard.Rollback{Token: t, ID: s.id}
+		})
 	default:
 		w.look(status, s, answered)
 	}
@@ -174,7 +181,9 @@ func (w *World) lookAgain(status *linear.Status, s *subject) {
 }
 
 func (w *World) look(status *linear.Status, s *subject, answered func(linear.Outcome)) {
-	w.askAbout(s.id, status.Ask(s.id.String(), linear.Look), answered, func(t shard.Token) shard.Event { return &shard.Get{Token: t, ID: s.id} })
+	w.askAbout(s.id, status.Ask(s.id.String(), linear.Look), answered, func(t shard.Token) shard.Event {
+		return &shard.Get{Token: t, ID: s.id}
+	})
 }
 
 func (w *World) askAbout(id txnid.ID, told, answered func(linear.Outcome), ev func(shard.Token) shard.Event) {

@@ -189,7 +189,9 @@ func (u *user) acquire(i, first int) (granted func()) {
 	if u.modes[i] == lock.S && slices.Contains(u.where[:first], u.where[i]) {
 		return func() {}
 	}
-	mode := map[lock.Mode]linear.Mode{lock.S: linear.Shared, lock.U: linear.Update, lock.X: linear.Exclusive, lock.C: linear.Commute}[u.modes[i]]
+	mode := map[lock.Mode]linear.Mode{
+		lock.S: linear.Shared, lock.U: linear.Update, lock.X: linear.Exclusive, lock.C: linear.Commute,
+	}[u.modes[i]]
 	return u.w.locks.Acquire(u.id.String(), u.mops[i].Key, mode)
 }
 
@@ -480,16 +482,17 @@ func (u *user) seal() {
 	u.w.locks.End(u.id.String())
 	var ask func()
 	ask = func() {
-		u.w.cluster.Ask(u.id, func(t shard.Token) shard.Event { return &shard.Seal{Token: t, ID: u.id, Wait: shard.WaitDefault} }, func(r *shard.Reply) {
-			switch {
-			case r == nil || r.Err != nil:
-				u.again(ask)
-			case !r.View.Txn.Status.Decided():
-				u.w.Fail("commit of %s returned undecided status %s", u.id, r.View.Txn.Status)
-			default:
-				u.decided(r.View)
-			}
-		})
+		u.w.cluster.Ask(u.id, func(t shard.Token) shard.Event { return &shard.Seal{Token: t, ID: u.id, Wait: shard.WaitDefault} },
+			func(r *shard.Reply) {
+				switch {
+				case r == nil || r.Err != nil:
+					u.again(ask)
+				case !r.View.Txn.Status.Decided():
+					u.w.Fail("commit of %s returned undecided status %s", u.id, r.View.Txn.Status)
+				default:
+					u.decided(r.View)
+				}
+			})
 	}
 	ask()
 }
@@ -509,7 +512,8 @@ func (u *user) aborted(v *shard.View) {
 	u.w.history.End(u.process, check.Aborted, nil)
 	u.w.locks.Ended(u.id.String(), false)
 	switch v.Txn.Abort.Reason {
-	case reason.Deadlock, reason.Wounded, reason.LockTimeout, reason.TooManyWaiters, reason.ExecutionLost, reason.VotedNo, reason.ClientRollback:
+	case reason.Deadlock, reason.Wounded, reason.LockTimeout, reason.TooManyWaiters, reason.ExecutionLost,
+		reason.VotedNo, reason.ClientRollback:
 		if v.Txn.Interactive {
 			u.retryOf = u.id
 		}

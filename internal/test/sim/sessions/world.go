@@ -50,7 +50,19 @@ type Options struct {
 
 // DefaultOptions returns options with moderate rates of the common faults.
 func DefaultOptions() Options {
-	return Options{Transactions: 120, Clients: 6, Services: 2, Keys: 3, CrashPct: 1, LosePct: 3, DoublePct: 3, RestartPct: 1, NoPct: 2, SilentPct: 1, SettlePct: 3}
+	return Options{
+		Transactions: 120,
+		Clients:      6,
+		Services:     2,
+		Keys:         3,
+		CrashPct:     1,
+		LosePct:      3,
+		DoublePct:    3,
+		RestartPct:   1,
+		NoPct:        2,
+		SilentPct:    1,
+		SettlePct:    3,
+	}
 }
 
 // Crowded returns o, modified for one seed in ten to have more clients, services and waiters than the

@@ -85,7 +85,15 @@ type keyToken struct {
 }
 
 func newAuditor(w *world, h *home) *auditor {
-	return &auditor{w: w, h: h, recs: map[txnid.ID]*record{}, held: map[string][]*hold{}, tokens: map[string][]keyToken{}, drained: map[string]uint64{}, removed: map[string]bool{}}
+	return &auditor{
+		w:       w,
+		h:       h,
+		recs:    map[txnid.ID]*record{},
+		held:    map[string][]*hold{},
+		tokens:  map[string][]keyToken{},
+		drained: map[string]uint64{},
+		removed: map[string]bool{},
+	}
 }
 
 func (a *auditor) rec(id txnid.ID) *record {
@@ -165,7 +173,8 @@ func (a *auditor) bounds() {
 		a.w.Fail("%d appends in flight, at most %d allowed", n, h.cfg.MaxAppendsInFlight)
 	}
 	if n, ends := a.w.clients.open(h); n-ends > h.cfg.MaxWaitingRequests || n > 2*h.cfg.MaxWaitingRequests {
-		a.w.Fail("%d requests are pending, of which %d end transactions; the limit is %d, plus as many that end transactions", n, ends, h.cfg.MaxWaitingRequests)
+		a.w.Fail("%d requests are pending, of which %d end transactions; the limit is %d, plus as many that end transactions",
+			n, ends, h.cfg.MaxWaitingRequests)
 	}
 	if n, most := h.log.oracle.Live(), shard.MaxStored*h.cfg.MaxOpenTransactions; n > most {
 		a.w.Fail("%d transactions are open, at most %d allowed", n, most)

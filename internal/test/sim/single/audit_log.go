@@ -157,7 +157,8 @@ func (a *auditor) commits(c *command, index uint64) {
 		return
 	}
 	if int(c.enlisted) != len(r.branches) || len(c.yes)+len(c.ro) != len(r.branches) {
-		a.w.Fail("COMMIT of %s counts %d branches, %d yes and %d read-only of %d", short(r.id), c.enlisted, len(c.yes), len(c.ro), len(r.branches))
+		a.w.Fail("COMMIT of %s counts %d branches, %d yes and %d read-only of %d",
+			short(r.id), c.enlisted, len(c.yes), len(c.ro), len(r.branches))
 	}
 	r.decision, r.decisionIndex = sim.Commit, index
 	a.w.aim(a.h)
@@ -287,7 +288,8 @@ func (r *record) over() bool {
 
 // awaits reports whether the transaction is undecided or branch b has yet to acknowledge the decision.
 func (r *record) awaits(b *branchBook) bool {
-	owes := r.decision == sim.Commit && b.listed && !r.onePhase || r.decision == sim.Abort && b.execs > 0 && b.vote != shard.VoteNo && !r.onePhase
+	owes := r.decision == sim.Commit && b.listed && !r.onePhase ||
+		r.decision == sim.Abort && b.execs > 0 && b.vote != shard.VoteNo && !r.onePhase
 	return r.decision == sim.Undecided || owes && !b.acked
 }
 

@@ -361,7 +361,17 @@ func (c *clients) resolve(h *home, id txnid.ID) {
 func (c *clients) put(h *home, p *participant) {
 	q := c.ask(h, &request{kind: reqPut, name: p.name})
 	c.w.trace("put", p.name, txnid.ID{}, uint64(q.token))
-	h.step(&shard.PutService{Token: q.token, Service: &txn.Service{Name: p.name, PrepareURL: "p", CommitURL: "c", RollbackURL: "r", Capabilities: p.caps, Isolated: p.iso, MaxInFlight: 1, PrepareTimeoutMs: 1000, FinishTimeoutMs: 1000}})
+	h.step(&shard.PutService{Token: q.token, Service: &txn.Service{
+		Name:             p.name,
+		PrepareURL:       "p",
+		CommitURL:        "c",
+		RollbackURL:      "r",
+		Capabilities:     p.caps,
+		Isolated:         p.iso,
+		MaxInFlight:      1,
+		PrepareTimeoutMs: 1000,
+		FinishTimeoutMs:  1000,
+	}})
 }
 
 func (c *clients) remove(h *home, name string) *request {
@@ -414,7 +424,8 @@ func (c *clients) reply(h *home, rep *shard.Reply) {
 		if c.w.Chance(c.w.opt.RetryPct) && c.w.IntN(4) == 0 {
 			c.repeat(q, c.w.UpTo(90_000_000)) // resubmit, possibly long after the id was forgotten
 		}
-	case rep.Err.Code == reason.OutcomeUnknown, rep.Err.Code == reason.NotLeader, rep.Err.Code == reason.Overloaded, rep.Err.Code == reason.UnknownService:
+	case rep.Err.Code == reason.OutcomeUnknown, rep.Err.Code == reason.NotLeader, rep.Err.Code == reason.Overloaded,
+		rep.Err.Code == reason.UnknownService:
 		c.repeat(q, c.w.Around(300_000))
 	}
 }

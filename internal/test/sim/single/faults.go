@@ -210,7 +210,8 @@ func (w *world) until(what string, done func() bool) {
 			if h.sh != nil {
 				state = h.sh.String()
 			}
-			w.Fail("timed out %d s after healing: %s (%d messages and %d requests pending)\n%s", livenessUs/1_000_000, what, w.flying, len(w.clients.waiting), state)
+			w.Fail("timed out %d s after healing: %s (%d messages and %d requests pending)\n%s",
+				livenessUs/1_000_000, what, w.flying, len(w.clients.waiting), state)
 		}
 		w.RunUntil(w.NowUs() + quietCheckUs)
 	}

@@ -339,7 +339,16 @@ func (o *outgoing) done(answer shard.AnswerKind, why string) {
 	o.answered = true
 	h.w.trace("answer "+answer.String(), c.Service, c.ID, uint64(c.Attempt))
 	h.audit.answered(c, answer)
-	done := &shard.CallDone{ID: c.ID, Branch: c.Branch, Phase: c.Phase, Attempt: c.Attempt, Term: c.Term, Answer: answer, Reason: why, Undelivered: why == noConnection}
+	done := &shard.CallDone{
+		ID:          c.ID,
+		Branch:      c.Branch,
+		Phase:       c.Phase,
+		Attempt:     c.Attempt,
+		Term:        c.Term,
+		Answer:      answer,
+		Reason:      why,
+		Undelivered: why == noConnection,
+	}
 	if answer == shard.VoteYes || answer == shard.VoteReadOnly {
 		done.Results = [][]byte{[]byte(resultOf(c.Service))}
 	}

@@ -64,7 +64,15 @@ func (c *clients) settle(h *home, r *record, branch int, dry, force, wrong bool)
 	}
 	q := c.ask(h, &request{kind: reqSettle, id: r.id, branch: branch, committed: committed, dry: dry})
 	c.w.trace("settle", b.service, r.id, uint64(q.token))
-	h.step(&shard.Settle{Token: q.token, ID: r.id, Branch: uint32(branch), Committed: committed, Reason: "looked at", DryRun: dry, Force: force})
+	h.step(&shard.Settle{
+		Token:     q.token,
+		ID:        r.id,
+		Branch:    uint32(branch),
+		Committed: committed,
+		Reason:    "looked at",
+		DryRun:    dry,
+		Force:     force,
+	})
 }
 
 // endByHand manually ends a branch in the participant's data. It returns whether the operator reports the

@@ -37,7 +37,14 @@ type row struct {
 }
 
 func newParticipant(w *world, i int) *participant {
-	p := &participant{w: w, name: fmt.Sprintf("s%d", i), rows: map[txnid.ID]*row{}, roRows: w.IntN(2) == 0, votesRO: w.IntN(2) == 0, iso: i > 0 && w.IntN(6) == 0}
+	p := &participant{
+		w:       w,
+		name:    fmt.Sprintf("s%d", i),
+		rows:    map[txnid.ID]*row{},
+		roRows:  w.IntN(2) == 0,
+		votesRO: w.IntN(2) == 0,
+		iso:     i > 0 && w.IntN(6) == 0,
+	}
 	p.drawCaps()
 	return p
 }

@@ -151,7 +151,8 @@ func (h *home) verify() {
 		h.w.Fail("state at entry %d: %v", h.log.applied, err)
 	}
 	if h.sh.State().Hash() != h.log.oracle.Hash() {
-		h.w.Fail("state restored from a snapshot and the log's tail differs from a replay of the whole log at entry %d:\n--- process\n%s--- replay\n%s",
+		h.w.Fail("state restored from a snapshot and the log's tail differs from a replay of the whole log at entry %d:\n"+
+			"--- process\n%s--- replay\n%s",
 			h.log.applied, h.sh.State(), h.log.oracle)
 	}
 }

@@ -65,7 +65,8 @@ func (w *world) restore(b *backup) {
 		j.unsure = j.unsure || !j.over
 	}
 	for i, n := range w.nodes {
-		disk, applied, err := txn.Reincarnate(uint32(i), uint32(len(w.nodes)), b.shards[i], txn.Reincarnation{Cluster: clusterID, Incarnation: w.incarnation, ExpireMs: expireMs})
+		disk, applied, err := txn.Reincarnate(uint32(i), uint32(len(w.nodes)), b.shards[i],
+			txn.Reincarnation{Cluster: clusterID, Incarnation: w.incarnation, ExpireMs: expireMs})
 		if err != nil {
 			w.Fail("restore of shard %d: %v", i, err)
 		}

@@ -43,7 +43,8 @@ const (
 func Swarm(seed uint64) Options {
 	d := sim.NewDice(seed, 17)
 	o := Options{
-		Shards: 1 + sim.Pick(d, 1, 1, 2, 3), Services: sim.Pick(d, 4, 9, 70), AnswerUs: sim.Pick(d, ms, 5*ms, 20*ms), LossPct: sim.Pick(d, 0, 0, 1),
+		Shards: 1 + sim.Pick(d, 1, 1, 2, 3), Services: sim.Pick(d, 4, 9, 70),
+		AnswerUs: sim.Pick(d, ms, 5*ms, 20*ms), LossPct: sim.Pick(d, 0, 0, 1),
 		Open: sim.Pick(d, 50, 200), Groups: 20, Retained: sim.Pick(d, 50, 400, 100_000), RetentionMs: sim.Pick[uint64](d, 5_000, 60_000, 600_000),
 		TroublePct: sim.Pick(d, 10, 30, 50), RestartUs: sim.Pick(d, 0, 0, 10*minute),
 	}
