@@ -4,6 +4,8 @@ set -euo pipefail
 cd "$(dirname "$0")"
 : "${SHOP_PORT:=8080}" "${MAIL_PORT:=8081}" "${COORDINATOR_PORT:=7070}"
 . ./sandbox.sh # creates $tmp, and defines the functions used below
+command -v go >/dev/null || fail "Go was not found. Install it from https://go.dev/dl/."
+require_postgres
 require_free_ports SHOP_PORT MAIL_PORT COORDINATOR_PORT
 
 echo "Building Assent and the shop. The first build takes a few minutes."

@@ -1,8 +1,8 @@
 # shellcheck shell=bash
-# Sourced by run.sh. Keeps the example apart from everything else on this computer. An application needs none of this.
+# Sourced by run.sh and ../server.sh. Keeps an example apart from everything else on this computer. An application needs none of this.
 
 fail() {
-  echo "shop: $*" >&2
+  echo "${0##*/}: $*" >&2
   exit 1
 }
 
@@ -30,13 +30,14 @@ wait_for() {
   done
 }
 
-# Prints the directory of the server's programs. Debian, Red Hat and Homebrew keep them off the PATH.
-find_postgres() {
+# Adds the server's programs to the PATH. Debian, Red Hat and Homebrew keep them off it.
+require_postgres() {
   local initdb
   for initdb in "$(command -v initdb)" /usr/lib/postgresql/{1[3-9],[2-8]?}/bin/initdb /usr/pgsql-*/bin/initdb \
     {/opt/homebrew,/usr/local}/opt/postgresql*/bin/initdb; do
     if [[ -x $initdb ]]; then
-      dirname "$initdb"
+      postgres_bin=$(dirname "$initdb")
+      PATH=$postgres_bin:$PATH
       return
     fi
   done
@@ -52,7 +53,7 @@ pg_ctl() (
   exec "$postgres_bin/pg_ctl" -D data "$@"
 )
 
-# The server has default settings, except that it listens only on a socket in a private directory.
+# The server has default settings, except that it listens only on a socket in a private directory. Takes further server options.
 start_postgres() {
   export PGHOST=$tmp/pg PGUSER=postgres
   mkdir -m 700 "$PGHOST"
@@ -61,7 +62,7 @@ start_postgres() {
     chown nobody "$PGHOST"
   fi
   LC_ALL=C pg_ctl init -o "-U postgres -A trust -E UTF8 --no-sync" >/dev/null
-  LC_ALL=C pg_ctl start -o "-h '' -k $PGHOST" &>"$tmp/postgres.log" || fail "$(cat "$tmp/postgres.log")"
+  LC_ALL=C pg_ctl start -o "-h '' -k $PGHOST ${*-}" &>"$tmp/postgres.log" || fail "$(cat "$tmp/postgres.log")"
 }
 
 clean_up() {
@@ -79,9 +80,7 @@ clean_up() {
 # These variables could point at a real database or coordinator.
 unset "${!PG@}" "${!ASSENT_@}"
 
-command -v go >/dev/null || fail "Go was not found. Install it from https://go.dev/dl/."
-postgres_bin=$(find_postgres)
 tmp=$(mktemp -d /tmp/assent-shop.XXXXXX) # $TMPDIR can be too long for a socket's path
 trap clean_up EXIT
 trap 'exit 130' INT TERM HUP
-PATH=$tmp/bin:$postgres_bin:$PATH:/usr/sbin:/sbin
+PATH=$tmp/bin:$PATH:/usr/sbin:/sbin
