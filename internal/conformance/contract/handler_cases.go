@@ -162,6 +162,7 @@ func (e *env) commitOvertakes(work time.Duration) bool {
 		others   []*branch
 	)
 	defer running.Wait()
+	began := time.Now() // no prepare can finish sooner than work after this
 	for range prepares {
 		other := e.branch(e.slow(work))
 		others = append(others, other)
@@ -171,7 +172,6 @@ func (e *env) commitOvertakes(work time.Duration) bool {
 			}
 		})
 	}
-	began := time.Now()
 	time.Sleep(work / 3) // nothing tells the suite that the pool is full
 	b.expect("commit", "done")
 	// A commit that waited for a connection may still respond just before the prepare that released it.

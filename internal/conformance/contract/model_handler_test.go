@@ -25,6 +25,9 @@ func fullTarget(t *testing.T, bug string) Target {
 	target.Throw, target.Violate, target.Conflict = payload("throw"), payload("violate"), payload("conflict")
 	target.Swallow, target.Commit, target.Invalid = payload("swallow"), payload("commit"), []json.RawMessage{[]byte(`7`)}
 	target.Slow = func(marker string, d time.Duration) json.RawMessage {
+		if bug == "fills its pool" {
+			time.Sleep(10 * time.Millisecond) // as on a busy machine, the first prepares get a head start
+		}
 		return fmt.Appendf(nil, `{"do":"slow","marker":%q,"wait":%d}`, marker, d)
 	}
 	target.Echo = func(marker, data string) json.RawMessage {
@@ -104,9 +107,12 @@ func (m *model) guard(ctx context.Context, c *modelCall, phase string, size int)
 	case size > 100_000 && m.bug == "limits bodies to 100 KB":
 		return modelAnswer{http.StatusRequestEntityTooLarge, nil}
 	}
-	if m.bug == "fills its pool" {
-		m.pool <- struct{}{}
-		defer func() { <-m.pool }()
+	// A real pool might not be full yet when the commit arrives, so the commit always waits for a connection.
+	if m.bug == "fills its pool" && phase == "commit" {
+		select {
+		case <-m.released:
+		case <-ctx.Done():
+		}
 	}
 	var work struct{ Wait time.Duration }
 	if phase == "prepare" && len(c.Operations) > 0 {
@@ -122,6 +128,11 @@ func (m *model) guard(ctx context.Context, c *modelCall, phase string, size int)
 			return modelAnswer{http.StatusServiceUnavailable, nil}
 		}
 		time.Sleep(work.Wait)
+		select {
+		case m.released <- struct{}{}:
+			time.Sleep(50 * time.Millisecond) // lets the commit respond first
+		default:
+		}
 	}
 	if work.Wait > 0 && m.bug == "overwrites a tombstone after slow work" {
 		m.mu.Lock()

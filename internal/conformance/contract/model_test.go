@@ -25,8 +25,8 @@ type model struct {
 	below  string               // forgotten_below
 	open   map[string]*modelOpen
 
-	incarnation string // durable
-	pool        chan struct{}
+	incarnation string        // durable
+	released    chan struct{} // hands the connection of slow work to a waiting commit
 
 	working map[string]chan struct{} // by key: the call that works without the lock
 }
@@ -72,7 +72,7 @@ type modelCall struct {
 }
 
 func newModel(bug string) *model {
-	return &model{bug: bug, pool: make(chan struct{}, 10), rows: map[string]*modelRow{}, counts: map[string]int{}, holds: map[string]int{}, open: map[string]*modelOpen{}, working: map[string]chan struct{}{}}
+	return &model{bug: bug, released: make(chan struct{}), rows: map[string]*modelRow{}, counts: map[string]int{}, holds: map[string]int{}, open: map[string]*modelOpen{}, working: map[string]chan struct{}{}}
 }
 
 // work releases the lock until a duplicate call reaches the same point or the wait times out.
