@@ -173,14 +173,14 @@ def flush_all(session: Session) -> None:
 def _unscoped(session: AnySession) -> Session:
     current = session() if isinstance(session, scoped_session) else session
     if not isinstance(current, Session):
-        raise UsageError(_MISMATCH)
+        raise UsageError(f"got {type(current).__name__} in place of a Session: {_MISMATCH}")
     return current
 
 
 def _sync_session(session: AnyAsyncSession) -> Session:
     current = session() if isinstance(session, async_scoped_session) else session
     if not isinstance(current, AsyncSession):
-        raise UsageError(_MISMATCH)
+        raise UsageError(f"got {type(current).__name__} in place of an AsyncSession: {_MISMATCH}")
     return current.sync_session
 
 
@@ -295,7 +295,11 @@ class _DecidingSession:
             raise UsageError("a savepoint cannot decide: leave begin_nested() before you commit")
         # The operations would commit without the work that they belong to.
         if self._operations is not _OMITTED and not self._session.in_transaction():
-            raise UsageError("the session has no open transaction: after a failed commit, repeat its work too")
+            raise UsageError(
+                "the session has no open transaction, so nothing was submitted: "
+                "if session.commit() ran first, its work is stored without these operations, so remove that call; "
+                "after a failed commit, repeat its work too"
+            )
 
     async def rollback(self) -> None:
         def run() -> None:
