@@ -54,7 +54,17 @@ export default defineConfig({
     build: { chunkSizeWarningLimit: 4000 }, // the search index and the diagrams load only when they are used
   },
   themeConfig: {
-    search: { provider: "local" },
+    search: {
+      provider: "local",
+      options: {
+        miniSearch: {
+          searchOptions: {
+            // Every command repeats the common flags, and would crowd out the guides.
+            boostDocument: (id: string) => (/reference\/commands|internals?\/|CHANGELOG/.test(id) ? 0.3 : 1),
+          },
+        },
+      },
+    },
     outline: [2, 3],
     sidebar: sidebar(),
     nav: [
