@@ -48,3 +48,21 @@ func TestNewConnectionsUseARotatedPassword(t *testing.T) {
 		t.Errorf("the connection of groups: %v", err)
 	}
 }
+
+func TestPasswordOutlastsAnEmptyPasswordFile(t *testing.T) {
+	file, replace := dsntest.File(t, "*:*:*:app:first")
+	t.Setenv("PGPASSFILE", file)
+	t.Setenv("PGPASSWORD", "")
+	s := &Settings{Connection: agent.Connection{DSN: "postgres://app@127.0.0.1/bank"}}
+	conf, err := s.pool(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	password := s.watchPassword(&conf.ConnConfig.Config, nil)
+	for _, c := range []struct{ content, want string }{{"", "first"}, {"*:*:*:app:second", "second"}, {"*:*:*:other:third", "second"}} {
+		replace(c.content)
+		if got := password.Fresh(); got != c.want {
+			t.Errorf("with the file %q, the password is %q, want %q", c.content, got, c.want)
+		}
+	}
+}

@@ -92,10 +92,16 @@ func (s *Settings) pool(log *slog.Logger) (*pgxpool.Config, error) {
 
 // watchPassword returns the password for new connections. It also follows PostgreSQL's own password file.
 func (s *Settings) watchPassword(first *pgconn.Config, log *slog.Logger) *agent.Password {
+	hadPassword := first.Password != ""
 	return s.WatchPassword(loginOf(first), func() (agent.Login, error) {
 		conf, err := s.pool(nil)
 		if err != nil {
 			return agent.Login{}, err
+		}
+		// The driver ignores a password file that is missing or half written. Keeping a password is harmless, because
+		// it is sent only if the server asks for one.
+		if conf.ConnConfig.Password == "" && hadPassword {
+			return agent.Login{}, errors.New("neither the DSN nor the password file has a password now")
 		}
 		return loginOf(&conf.ConnConfig.Config), nil
 	}, log)
