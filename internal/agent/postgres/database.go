@@ -52,7 +52,7 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 		return nil, err
 	}
 	if !s.warnedOfHost && hostless(conf.ConnString()) {
-		log.Warn("the DSN specifies no host: using PGHOST, or else the local machine")
+		log.Warn("the DSN specifies no host, and PGHOST is not set: using the local machine")
 		s.warnedOfHost = true
 	}
 	d, err := connect(ctx, s.complete(), conf, env, log)

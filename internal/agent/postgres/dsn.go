@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -116,9 +117,12 @@ func otherKindError(prefix, kind string) error {
 		"or the %[2]s agent (--kind %[2]s for finish and rebind)", prefix, kind)
 }
 
-// hostless reports whether a DSN names no host, which leaves the choice of server to the environment. That
+// hostless reports whether neither the DSN nor PGHOST names a host, so that the driver uses the local machine. That
 // also happens when a variable for the host was blank.
 func hostless(dsn string) bool {
+	if input.Value(os.Getenv("PGHOST")) != "" {
+		return false
+	}
 	rest, isURL := strings.CutPrefix(dsn, "postgres://")
 	if i := strings.IndexAny(rest, "@/"); isURL && i >= 0 && rest[i] == '@' {
 		rest = rest[i+1:]

@@ -77,7 +77,15 @@ func TestCommonDSNFormsAreParsed(t *testing.T) {
 	}
 }
 
+func TestPGHOSTCountsAsAHost(t *testing.T) {
+	t.Setenv("PGHOST", "/run/postgresql")
+	if hostless("dbname=shop") {
+		t.Error("the host is reported as missing")
+	}
+}
+
 func TestDSNWithoutHostIsDetected(t *testing.T) {
+	t.Setenv("PGHOST", "")
 	for dsn, want := range map[string]bool{
 		"postgres://a:b@/d": true, "postgres://a:b@:5432/d": true, "postgres:///d": true, "postgres://?sslmode=disable": true, "user=a password=b": true, "postgres://": true,
 		"postgres://a:b@h/d": false, "postgres://h": false, "postgres:///d?host=/run": false, "postgres://a@/d?sslmode=disable&host=h": false, "host=h": false, "user=a host = h": false, "service=bank": false, "postgres://a:b@[::1]/d": false,
