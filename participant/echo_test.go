@@ -29,12 +29,16 @@ func (a fixedAction) Validate(context.Context, *participant.Call) error { return
 
 // respond serves one request, and returns its response.
 func (a fixedAction) respond(route, contentType, body string) *httptest.ResponseRecorder {
+	return a.respondAndLog(slog.DiscardHandler, route, contentType, body)
+}
+
+func (a fixedAction) respondAndLog(log slog.Handler, route, contentType, body string) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(http.MethodPost, "/assent/"+route, strings.NewReader(body))
 	r.RemoteAddr = "127.0.0.1:1"
 	r.Header.Set("Content-Type", contentType)
 	r.Header.Set("Idempotency-Key", "0197b0c4-8000-7abc-8000-000000000001/1/do")
 	w := httptest.NewRecorder()
-	handler := participant.NewHandler("mail", participant.ActionsOnly(a), participant.Limits{}, slog.New(slog.DiscardHandler))
+	handler := participant.NewHandler("mail", participant.ActionsOnly(a), participant.Limits{}, slog.New(log))
 	handler.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), http.ServerContextKey, &http.Server{Handler: handler})))
 	return w
 }

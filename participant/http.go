@@ -403,7 +403,8 @@ func (h *binding) writeError(w http.ResponseWriter, route string, c *Call, err e
 	case cause != nil:
 		unavailable := errors.Is(cause, ErrUnavailable)
 		if !unavailable || h.mayLogOutage() {
-			h.log.Error("participant call failed", "service", h.service, "call", route, "branch", id, "error", c.Redact(err))
+			h.log.Error("participant call failed", "service", h.service, "call", route, "branch", id, "error", c.Redact(err),
+				"cause", c.Redact(cause))
 		}
 		serve.Reply(w, http.StatusServiceUnavailable, struct {
 			Error       string `json:"error"`

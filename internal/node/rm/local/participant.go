@@ -250,8 +250,11 @@ func (p *Participant) failed(c *participant.Call, err error) rm.Result {
 	if now := time.Now().Unix(); unavailable && p.outageLogged.Swap(now) == now {
 		level = slog.LevelDebug // every call fails for the same cause, so one line a second is enough
 	}
-	p.log.Log(context.Background(), level, "participant call failed", "service", p.service, "call", c.Phase,
-		"transaction", c.Transaction, "branch", c.Branch, "error", c.Redact(err))
+	attrs := []any{"service", p.service, "call", c.Phase, "transaction", c.Transaction, "branch", c.Branch, "error", c.Redact(err)}
+	if cause != nil {
+		attrs = append(attrs, "cause", message)
+	}
+	p.log.Log(context.Background(), level, "participant call failed", attrs...)
 	if unavailable {
 		return rm.Outage(message)
 	}

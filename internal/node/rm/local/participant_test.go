@@ -2,6 +2,7 @@ package local
 
 import (
 	"context"
+	"database/sql/driver"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -75,6 +76,15 @@ func TestLocalCallMatchesHTTPRequest(t *testing.T) {
 		if r := p.call(t.Context(), c, false); r.Kind != end.kind || r.Kind != rm.Done && r.Outcome != rm.OutcomeRolledBack || f.got.Phase != end.seen {
 			t.Errorf("%s: %+v, the resource saw %s", end.phase, r, f.got.Phase)
 		}
+	}
+}
+
+func TestLogNamesTheKnownCause(t *testing.T) {
+	var log strings.Builder
+	p := New("bank", &fake{err: driver.ErrBadConn}, slog.New(slog.NewTextHandler(&log, nil)))
+	p.call(t.Context(), &rm.Call{Phase: rm.Commit, Service: "bank", Branch: 1, Shards: 1}, false)
+	if want := participant.Diagnose(driver.ErrBadConn).Error(); !strings.Contains(log.String(), want) {
+		t.Errorf("the log lacks %q: %s", want, &log)
 	}
 }
 
