@@ -68,6 +68,10 @@ type Config struct {
 	// open branch.
 	OpenIdle time.Duration
 
+	// AllowRecreatedTables is for test suites that drop and create Assent's tables while the participant runs. Branches
+	// and actions then do not wait for the database's identity, so they may write into a restore that is still loading.
+	AllowRecreatedTables bool
+
 	// Deprecated: A service that reserves should use a Handler.
 	Reservations *Reservations
 

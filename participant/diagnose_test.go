@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/url"
@@ -59,5 +60,15 @@ func TestKnownCausesAreNamedWithoutTheirText(t *testing.T) {
 		if w.Code != c.status || !strings.Contains(body.Error, c.text) || body.Unavailable != c.unavailable || strings.Contains(body.Error, "hunter2") {
 			t.Errorf("%v: got %d %s, want %d with %q, unavailable = %t, and no password", c.err, w.Code, w.Body, c.status, c.text, c.unavailable)
 		}
+	}
+}
+
+// The text of a failed guard on PostgreSQL says nothing by itself.
+func TestLogNamesTheKnownCause(t *testing.T) {
+	var log strings.Builder
+	failed := &pgconn.PgError{Code: "42704", Message: `unrecognized configuration parameter "assent.tables_are_incomplete"`}
+	fixedAction{failed}.respondAndLog(slog.NewTextHandler(&log, nil), "actions/send/do", "application/json", "{}")
+	if !strings.Contains(log.String(), "TABLES_INCOMPLETE") || !strings.Contains(log.String(), "AllowRecreatedTables") {
+		t.Errorf("the log lacks the reason or the hint: %s", &log)
 	}
 }

@@ -23,6 +23,8 @@ type Sessions struct {
 	MaxOpenBranches  int           `group:"database" default:"0" help:"Maximum number of concurrent branches that execute before prepare, each on its own connection; at most half of --max-connections (default: half)."`
 	OpenIdle         time.Duration `group:"database" default:"30s" help:"Idle time after which an open branch is rolled back; keep it above the idle timeout of interactive transactions."`
 	StatementTimeout time.Duration `group:"database" default:"2s" help:"Maximum duration of one statement, after which the branch votes no."`
+
+	AllowRecreatedTables bool `group:"database" help:"Keep serving branches after Assent's tables were dropped and created again. Only for tests: a restore that is still loading looks the same."`
 }
 
 // minOpenIdle is long enough for the gap between consecutive calls of one transaction.
@@ -78,6 +80,6 @@ func (s *Sessions) isolation() sql.IsolationLevel {
 func (s *Sessions) Config(env *agent.Environment, db *sql.DB) participant.Config {
 	return participant.Config{
 		Service: env.Service, DB: db, Isolation: s.isolation(), MaxOpenBranches: s.MaxOpenBranches, OpenIdle: s.OpenIdle,
-		Limits: participant.Limits{MaxInFlight: env.MaxInFlight}, Logger: env.Logger,
+		Limits: participant.Limits{MaxInFlight: env.MaxInFlight}, Logger: env.Logger, AllowRecreatedTables: s.AllowRecreatedTables,
 	}
 }

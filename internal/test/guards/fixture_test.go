@@ -60,6 +60,7 @@ type engine struct {
 	dialect                          participant.Dialect
 	dsn                              func(database string) string
 	flags                            []string // of the agent
+	allowRecreated                   bool     // the service's AllowRecreatedTables
 	admin                            *sql.DB
 	// prepareOwn is an application that prepares an own branch. It is nil if the server has none.
 	prepareOwn func(ctx context.Context, t *testing.T, conn *sql.Conn, ticket string)
@@ -128,6 +129,7 @@ func (e *engine) newFixture(t *testing.T) *fixture {
 	f.agent, f.otherAgent = f.startAgent(), f.startAgent()
 	p, err := participant.New(t.Context(), participant.Config{
 		Service: "bank", DB: f.serviceDB, Dialect: e.dialect, Handler: handler{}, Logger: slog.New(slog.DiscardHandler),
+		AllowRecreatedTables: e.allowRecreated,
 		Actions: map[string]participant.Action{"act": {
 			Do:   func(context.Context, *sql.Tx, json.RawMessage) (json.RawMessage, error) { return nil, nil },
 			Undo: func(context.Context, *sql.Tx, json.RawMessage, json.RawMessage) error { return nil },

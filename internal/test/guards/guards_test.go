@@ -63,6 +63,7 @@ func TestPostgreSQLGuards(t *testing.T) {
 	})
 	t.Run("identity", e.rejectsWithoutIdentity)
 	t.Run("truncated", e.servesTruncatedTables)
+	t.Run("recreated", e.servesRecreatedTables)
 	for table, key := range map[string]string{"assent_outcome": "txn, branch", "assent_watermark": "shards, shard"} {
 		t.Run("key of "+table, func(t *testing.T) {
 			repair := `ALTER TABLE ` + table + ` ADD PRIMARY KEY (` + key + `)`
@@ -110,6 +111,7 @@ func TestMySQLGuards(t *testing.T) {
 	})
 	t.Run("identity", e.rejectsWithoutIdentity)
 	t.Run("truncated", e.servesTruncatedTables)
+	t.Run("recreated", e.servesRecreatedTables)
 	t.Run("key", func(t *testing.T) {
 		f := e.newFixture(t)
 		exec(t, f.agentDB, `ALTER TABLE assent_outcome DROP PRIMARY KEY`)
@@ -212,30 +214,51 @@ func (e *engine) rejectsIncomplete(t *testing.T, begin, end func(*fixture)) {
 
 // rejectsWithoutIdentity is a restore that has created the keys before the rows.
 func (e *engine) rejectsWithoutIdentity(t *testing.T) {
-	like := map[string]string{"postgres": "(LIKE loaded INCLUDING ALL)", "mysql": "LIKE loaded"}[e.kind]
-	e.rejectsIncomplete(t, func(f *fixture) {
-		if e.kind == "mysql" { // it records a table's creation in whole seconds
-			created := value(t, e.admin, `SELECT now()`)
-			eventually(t, "the next second has begun", func() bool { return value(t, e.admin, `SELECT now()`) != created })
-		}
-		inBoth(`ALTER TABLE assent_watermark RENAME TO loaded`)(f)
-		inBoth(`CREATE TABLE assent_watermark ` + like)(f)
-	}, func(f *fixture) {
+	e.rejectsIncomplete(t, (*fixture).recreateWatermarks, func(f *fixture) {
 		inBoth(`DROP TABLE assent_watermark`)(f)
 		inBoth(`ALTER TABLE loaded RENAME TO assent_watermark`)(f)
 	})
 }
 
-// servesTruncatedTables is a test suite that empties every table between its tests. Marks have always needed the identity.
+// recreateWatermarks puts an empty table in the place of assent_watermark, which becomes "loaded".
+func (f *fixture) recreateWatermarks() {
+	like := "(LIKE loaded INCLUDING ALL)"
+	if f.kind == "mysql" { // it records a table's creation in whole seconds
+		like = "LIKE loaded"
+		created := value(f.t, f.admin, `SELECT now()`)
+		eventually(f.t, "the next second has begun", func() bool { return value(f.t, f.admin, `SELECT now()`) != created })
+	}
+	inBoth(`ALTER TABLE assent_watermark RENAME TO loaded`)(f)
+	inBoth(`CREATE TABLE assent_watermark ` + like)(f)
+}
+
+// servesRecreatedTables is a test suite that drops and creates the tables. Whatever creates them may store a new identity.
+func (e *engine) servesRecreatedTables(t *testing.T) {
+	lenient := *e
+	lenient.flags, lenient.allowRecreated = []string{"--allow-recreated-tables"}, true
+	f := lenient.newFixture(t)
+	f.recreateWatermarks()
+	f.wantAllButMarks()
+	inBoth(`INSERT INTO assent_watermark SELECT shards, shard, 'another' FROM loaded WHERE shards = -3`)(f)
+	f.wantAllButMarks()
+}
+
+// servesTruncatedTables is a test suite that empties every table between its tests.
 func (e *engine) servesTruncatedTables(t *testing.T) {
 	f := e.newFixture(t)
 	for _, table := range []string{"assent_outcome", "assent_watermark", "assent_cluster"} {
 		inBoth(`TRUNCATE TABLE ` + table)(f)
 	}
+	f.wantAllButMarks()
+}
+
+// wantAllButMarks checks that branches and actions work without the identity. Marks have always needed it.
+func (f *fixture) wantAllButMarks() {
+	t := f.t
 	completes := []string{ // these leave no branch prepared, which would now block the next one
 		"one phase", "commit", "rollback", "status", "listing", "one phase in a group", "confirm in a group", "handler's commit", "undo",
 	}
-	for _, p := range e.pathsThat(func(p path) bool { return slices.Contains(completes, p.name) }) {
+	for _, p := range f.pathsThat(func(p path) bool { return slices.Contains(completes, p.name) }) {
 		f.wantResponse(p, p.arrange(f))
 	}
 	if got, err := check(f, f.branch("write"))(t.Context()); !strings.Contains(fmt.Sprint(participant.Diagnose(err)), "TABLES_INCOMPLETE") {

@@ -36,6 +36,8 @@ type Config struct {
 	MinIdle        time.Duration // see localtx.New
 	Reservations   agentlink.Reservations
 	RejectsCommits bool // the work cannot end its transaction, so it needs no guard
+
+	AllowRecreatedTables bool // branches and actions do not need the identity; see store.ErrIncomplete
 }
 
 // Backend keeps one service's rows in one table. It is safe for concurrent use.

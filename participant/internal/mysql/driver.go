@@ -81,7 +81,7 @@ func (d driver) Start(ctx context.Context) error {
 
 // useServer is the last step of Start.
 func (d driver) useServer(ctx context.Context) error {
-	d.server.guards.start(d.B.Identity, d.B.Creation)
+	d.server.guards.start(d.B)
 	d.B.DB.Begin = d.server.beginner(d.server.guards.current)
 	if err := d.checkSameServer(ctx); err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
@@ -32,19 +33,23 @@ const readCreation = `SELECT coalesce(max(UNIX_TIMESTAMP(create_time)), 0) FROM 
 type participantGuards struct {
 	strict, lenient guards
 	creation        string      // what readCreation selected at startup
-	emptied         atomic.Bool // assent_watermark has lost the identity without being created again
+	useLenient      atomic.Bool // assent_watermark was only emptied, or it may be created again
 }
 
-func (p *participantGuards) start(identity, creation string) {
+func (p *participantGuards) start(b *backend.Backend) {
 	const stored = `(SELECT 1 FROM assent_watermark WHERE shards = ? AND shard = 0 AND forgotten `
-	p.strict = guards{syncs: true, incomplete: string(appendQuery(nil, `NOT EXISTS `+stored+`= ?)`, store.IdentityRow, identity))}
-	p.lenient = guards{syncs: true, incomplete: string(appendQuery(nil, `EXISTS `+stored+`<> ?)`, store.IdentityRow, identity))}
-	p.creation = creation
+	p.strict = guards{syncs: true, incomplete: string(appendQuery(nil, `NOT EXISTS `+stored+`= ?)`, store.IdentityRow, b.Identity))}
+	p.lenient = guards{syncs: true, incomplete: string(appendQuery(nil, `EXISTS `+stored+`<> ?)`, store.IdentityRow, b.Identity))}
+	p.creation = b.Creation
+	if b.AllowRecreatedTables {
+		p.lenient.incomplete = `FALSE`
+		p.useLenient.Store(true)
+	}
 }
 
 // current returns the guards of branches and actions.
 func (p *participantGuards) current() guards {
-	if p.emptied.Load() {
+	if p.useLenient.Load() {
 		return p.lenient
 	}
 	return p.strict
@@ -97,7 +102,7 @@ func (m *Server) checkComplete(ctx context.Context, q store.Querier, g guards) e
 	if err := m.guards.lenient.checkComplete(ctx, q); err != nil {
 		return err
 	}
-	m.guards.emptied.Store(true)
+	m.guards.useLenient.Store(true)
 	return nil
 }
 

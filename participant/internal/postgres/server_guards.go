@@ -53,6 +53,9 @@ func hasIdentity(b *backend.Backend) string {
 
 // branchesGuard is the completeGuard for branches and actions, which accepts tables that were only emptied.
 func branchesGuard(b *backend.Backend) string {
+	if b.AllowRecreatedTables {
+		return completeGuard(`TRUE`, ownTables...)
+	}
 	return completeGuard(`coalesce(`+hasIdentity(b)+`, `+inlineArgs(creation+` = ?`, b.Creation)+`)`, ownTables...)
 }
 

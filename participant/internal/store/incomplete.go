@@ -14,13 +14,16 @@ import (
 //   - Tools that create the keys first load the tables in alphabetical order, so the identity in assent_watermark comes last.
 //
 // Test suites empty every table under a running participant. So branches and actions need no identity while assent_watermark
-// is still the table that they started with. A check always needs it, as a mark does.
+// is still the table that they started with. A suite that creates the tables again looks like a restore, and must set
+// AllowRecreatedTables. A check always needs the identity, as a mark does.
 
 const incompleteDoc = "docs/guides/migrations.md#if-the-tables-are-incomplete"
 
 // ErrIncomplete is what every call gets meanwhile.
 var ErrIncomplete = protocol.Unavailable(fmt.Errorf("%w: one lacks its primary key, or assent_watermark lacks this database's identity; "+
-	"if no restore is running, add the key or correct the DSN: see %s", agentlink.ErrIncomplete, incompleteDoc))
+	"if no restore is running, add the key or correct the DSN; "+
+	"tests without local commits that recreate the tables can set --allow-recreated-tables (AllowRecreatedTables in Go): see %s",
+	agentlink.ErrIncomplete, incompleteDoc))
 
 // PrimaryKeys has the columns of each table's key.
 var PrimaryKeys = map[string]string{
