@@ -220,6 +220,7 @@ func (c *Cluster) Start(d *driver.Driver, log *replog.Log) {
 	c.Introduce(Founded(id))
 	r := &running{driver: d, log: log, identity: id, begun: time.Now()}
 	c.openNotes(r)
+	c.cfg.Presented.FollowRegistry(func(service string) bool { return d.Endpoint(service) != nil })
 	c.running.Store(r)
 	c.wg.Go(c.watchMemory)
 	if c.cfg.Port != nil {

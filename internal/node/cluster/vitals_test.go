@@ -13,7 +13,9 @@ import (
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/node/expiry"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
 func (m *machine) vitalsOf(other *machine) wire.Vitals {
@@ -78,6 +80,29 @@ func TestVitalsIncludeOlderAndUnresponsiveMembers(t *testing.T) {
 	if v := at.vitalsOf(open); v.Answered || v.Heard.IsZero() || v.Diverged || v.Shards[0].Leading || v.Shards[1].Leading || !at.vitalsOf(at).Answered {
 		t.Errorf("vitals = %+v, want those of a member that has stopped responding", v)
 	}
+}
+
+func TestCertificateOfADeletedServiceIsNotReported(t *testing.T) {
+	w := newWorld(t, 1)
+	m, watch := w.add("n1"), new(expiry.Watch)
+	m.change = func(c *node.Config) { c.Cluster.Presented = watch }
+	w.startAll()
+	w.await("the service is registered", func() bool {
+		_, err := m.PutService(t.Context(), wire.ServiceSpec{Name: "mail", Actions: []wire.Action{{Name: "send", DoURL: "http://" + porttest.Address(t)}}})
+		return err == nil && m.Driver.Endpoint("mail") != nil
+	})
+	due := expiry.Certificate{Expires: time.Now().Add(time.Hour), Notice: 24 * time.Hour}
+	for _, use := range []string{wire.ServiceCertificate, wire.ClientCertificate} {
+		watch.Saw(time.Now(), expiry.Holder{Use: use, Name: "mail"}, "", due)
+	}
+	if got := m.vitalsOf(m).Presented; len(got) != 2 {
+		t.Fatalf("certificates = %+v, want the service's and the client's", got)
+	}
+	w.await("only the client's is left", func() bool {
+		_, _ = m.DeleteService(t.Context(), "mail")
+		left := watch.Due(time.Now()) // the metric reads this too
+		return len(left) == 1 && left[0].Use == wire.ClientCertificate
+	})
 }
 
 func TestBackupTimeIsKept(t *testing.T) {

@@ -80,8 +80,20 @@ func (s sighting) stale(now time.Time) bool {
 type Watch struct {
 	active atomic.Bool // due is not empty; keeps the lock out of every request while all is well
 
-	mu  sync.Mutex
-	due map[Holder][]sighting
+	mu           sync.Mutex
+	due          map[Holder][]sighting
+	isRegistered func(service string) bool // nil until FollowRegistry
+}
+
+// FollowRegistry makes the Watch forget a service once it is deleted, since nobody would renew its certificate.
+// isRegistered must not block.
+func (w *Watch) FollowRegistry(isRegistered func(service string) bool) {
+	if w == nil {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.isRegistered = isRegistered
 }
 
 // Saw records that a holder has presented a certificate. address may be empty.
@@ -122,7 +134,8 @@ func (w *Watch) Due(now time.Time) (all []wire.PresentedCertificate) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for h, list := range w.due {
-		list = slices.DeleteFunc(list, func(s sighting) bool { return s.stale(now) })
+		deleted := h.Use == wire.ServiceCertificate && w.isRegistered != nil && !w.isRegistered(h.Name)
+		list = slices.DeleteFunc(list, func(s sighting) bool { return deleted || s.stale(now) })
 		w.store(h, list)
 		if len(list) > 0 {
 			first := slices.MinFunc(list, func(a, b sighting) int { return a.Expires.Compare(b.Expires) })
