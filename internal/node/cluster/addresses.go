@@ -14,6 +14,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/replog"
+	"github.com/assent-tx/assent/internal/protocol/zone"
 )
 
 // addressBook locates members. It combines the addresses that members have advertised since they
@@ -55,6 +56,9 @@ func (c *Cluster) OpenBook(dir string, static map[string]string) error {
 		}
 		c.addresses.put(list)
 		c.addresses.saved = name == MembersFile
+		if own := c.addresses.table[c.self.Member]; own != nil && !zone.Same(own.Zone, c.self.Zone) {
+			c.formerZone = own.Zone
+		}
 		return nil
 	}
 	return nil

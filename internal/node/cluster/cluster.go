@@ -128,6 +128,8 @@ type Cluster struct {
 	self Self
 	log  *slog.Logger
 
+	formerZone string // the zone of this node's previous run, if it was another; set by OpenBook
+
 	running     atomic.Pointer[running]
 	closing     atomic.Bool
 	removed     atomic.Bool // this node was removed from shard 0

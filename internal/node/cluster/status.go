@@ -39,7 +39,7 @@ func (c *Cluster) ownStatus(r *running) status {
 	s.Reaches, s.Led = c.relayInfo()
 	s.Places, s.Notes = c.advertisedAddresses(r), c.gossip.read()
 	s.MemoryBudget, s.NoHistory = c.memoryBudget(r), r.driver.History() == nil
-	s.Zone, s.LeaderZones = c.self.Zone, c.cfg.LeaderZones
+	s.Zone, s.FormerZone, s.LeaderZones = c.self.Zone, c.formerZone, c.cfg.LeaderZones
 	s.Probes, s.Faults = true, c.foundFaults()
 	impaired := c.impaired(c.self.Member)
 	for i := range r.driver.Shards() {

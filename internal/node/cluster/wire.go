@@ -80,6 +80,7 @@ type status struct {
 	Notes      notes  `json:"notes,omitzero"`
 
 	Zone        string   `json:"zone,omitempty"`
+	FormerZone  string   `json:"former_zone,omitempty"` // set if its zone changed when it started
 	LeaderZones []string `json:"leader_zones,omitempty"`
 
 	MemoryBudget int64 `json:"memory_budget,omitempty"` // in bytes; see memory.go

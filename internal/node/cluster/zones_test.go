@@ -1,6 +1,8 @@
 package cluster_test
 
 import (
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -8,6 +10,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/node/cluster"
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/node/findings"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -83,6 +86,34 @@ func TestZonesThatAreSetLaterCorrectTheShards(t *testing.T) {
 	}
 	w.await("the remedy has worked", func() bool {
 		return b1.spreadOverZones() && !b1.hasFinding(findings.ZoneHoldsQuorum) && !b1.hasFinding(findings.ZoneSettings)
+	})
+}
+
+func TestRenamedNodeCountsAsBeingInBothZones(t *testing.T) {
+	w := newWorld(t, 4)
+	w.addZoned("a1 a2 b1 c1", nil)
+	w.startAll()
+	a1, b1, c1 := w.members[0], w.members[2], w.members[3]
+	w.await("a1 has saved its zone", func() bool {
+		content, _ := os.ReadFile(filepath.Join(a1.dir, cluster.MembersFile))
+		return strings.Count(string(content), `"Zone": "a"`) == 2
+	})
+	a1.change = func(c *node.Config) { c.Zone = "new" }
+	w.restart(a1)
+	w.await("the new name is known", func() bool {
+		v, err := b1.Cluster(t.Context())
+		return err == nil && v.Members[0].Zone == "new"
+	})
+	// If a1 were in a fourth zone, it and a2 would keep some of c1's replicas.
+	if err := w.addZoned("c2", nil).start(0, nil, c1.peer); err != nil {
+		t.Fatal(err)
+	}
+	w.await("c2 has taken half of the replicas of c1", func() bool {
+		v, err := b1.Cluster(t.Context())
+		taken := slices.DeleteFunc(v.Shards, func(s wire.ShardReplicas) bool {
+			return !slices.ContainsFunc(s.Voters, func(id string) bool { return strings.HasPrefix(id, "c2") })
+		})
+		return err == nil && len(taken) == 2 && b1.spreadOverZones()
 	})
 }
 

@@ -34,8 +34,9 @@ type Member struct {
 	Draining bool // it is to lead nothing and get no new replicas, but keeps those that it has
 	Gone     bool // an operator has removed it, so it is to hold no replicas
 
-	Zone      string // in the form of zone.Key; empty if unknown
-	Preferred bool   // an operator wants leaders in its zone
+	Zone       string // in the form of zone.Key; empty if unknown
+	FormerZone string // likewise; set if its zone changed when it last started
+	Preferred  bool   // an operator wants leaders in its zone
 }
 
 // Shard is the current and the desired placement of one shard.

@@ -10,15 +10,19 @@ import (
 // Zones rank above load. A shard's voters are spread over the zones as evenly as the members allow, which lets it
 // survive any one zone whenever some placement does. Among equally safe placements, one with a quorum of preferred
 // members wins, since its commits wait for no other member. Without zones all placements of a size are equal.
+//
+// A member whose zone has changed may have moved, or its zone may be getting a new name, one node at a time. Nothing tells
+// the two apart. So it counts as being in both zones, and an optional move must be no worse in either case.
 
 // A layout rates a set of voters. Lower is better, and only sets of the same size are comparable.
 type layout struct {
 	crowding int // 2 for each pair that shares a zone, and 1 for each voter that might, because its zone is unknown
+	named    int // the part of crowding that remains if no zone is being renamed
 	distant  int // the voters that a quorum needs besides the preferred ones
 }
 
 func (a layout) compare(b layout) int {
-	return cmp.Or(cmp.Compare(a.crowding, b.crowding), cmp.Compare(a.distant, b.distant))
+	return cmp.Or(cmp.Compare(a.crowding, b.crowding), cmp.Compare(a.named, b.named), cmp.Compare(a.distant, b.distant))
 }
 
 func (p *plan) layout(voters []string) layout {
@@ -30,10 +34,15 @@ func (p *plan) layout(voters []string) layout {
 		}
 		if m.Zone == "" {
 			l.crowding++
+			l.named++
 			continue
 		}
-		for _, other := range voters[:i] {
-			if p.members[other].Zone == m.Zone {
+		for _, id := range voters[:i] {
+			switch other := p.members[id]; {
+			case other.Zone == m.Zone:
+				l.crowding += 2
+				l.named += 2
+			case other.Zone != "" && (other.Zone == m.FormerZone || other.FormerZone == m.Zone):
 				l.crowding += 2
 			}
 		}
@@ -61,7 +70,8 @@ func (p *plan) mayMove(voters []string, from, to string) bool {
 	if slices.ContainsFunc(voters, func(id string) bool { return (p.members[id].Zone != "") != known }) {
 		return false
 	}
-	return p.layout(replaced(voters, from, to)).compare(p.layout(voters)) <= 0
+	before, after := p.layout(voters), p.layout(replaced(voters, from, to))
+	return after.compare(before) <= 0 && after.named <= before.named
 }
 
 // correct replaces one of the shard's desired voters if that improves its layout, and reports whether it did.

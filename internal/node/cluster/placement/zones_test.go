@@ -60,6 +60,53 @@ func TestNextFollowsZones(t *testing.T) {
 	}
 }
 
+// changeZone is a restart with another zone.
+func (m *Member) changeZone(to string) { m.FormerZone, m.Zone = m.Zone, to }
+
+// The first letter of an id remains the true zone. Some zones get new names, one node at a time.
+func TestRenamingZonesCrowdsNoShard(t *testing.T) {
+	for seed := range uint64(100) {
+		r := rand.New(rand.NewPCG(seed, 5))
+		var names []string
+		for _, zone := range "abc" {
+			for i := range 1 + r.IntN(3) {
+				names = append(names, fmt.Sprintf("%c%d", zone, i))
+			}
+		}
+		w := &world{t: t, v: View{Members: zoned(strings.Join(names, " "), ""), Replicas: 3 + 2*r.IntN(2)}}
+		for i, voters := range Found(w.v.Members, 12, w.v.Replicas) {
+			w.v.Shards = append(w.v.Shards, Shard{ID: uint32(i), Voters: voters, Want: voters})
+		}
+		renamed := []string{"a", "ab", "abc"}[r.IntN(3)]
+		for _, i := range r.Perm(len(names)) {
+			if m := &w.v.Members[i]; strings.Contains(renamed, m.Zone) {
+				m.changeZone("new-" + m.Zone)
+			}
+			for range 10 {
+				w.safeRound(r)
+			}
+		}
+	}
+}
+
+func TestNodeThatMayHaveMoved(t *testing.T) {
+	for _, c := range []struct{ what, members, to, shards, want string }{
+		{"it gives a crowded shard a third zone", "a1 a2 b1 b2", "c", "a1 b1 b2", "[{0 [a1 a2 b2]}]"},
+		{"it is corrected in the zone that it has joined", "a1 a2 b1 c1", "b", "c1 a2 b1", "[{0 [a1 b1 c1]}]"},
+		{"a possible pair is not traded for a certain one", "a1 a2 b1 b2", "c", "a1 a2 b1", "[]"},
+		{"a replacement avoids its former zone", "a1 a2 b1 c1!- c2", "d", "a2 b1 c1", "[{0 [a2 b1 c2]}]"},
+	} {
+		v := View{Members: zoned(c.members, ""), Replicas: 3, Registry: noRegistry}
+		v.Members[1].changeZone(c.to)
+		for i, text := range strings.Split(c.shards, ",") {
+			v.Shards = append(v.Shards, settledShard(uint32(i), text))
+		}
+		if got := fmt.Sprint(Next(v)); got != c.want {
+			t.Errorf("%s: got %s, want %s", c.what, got, c.want)
+		}
+	}
+}
+
 func TestTwoReplacementsNeverCrowdAZoneInBetween(t *testing.T) {
 	s := shard(0, "a1 a2 b1 c1 | b2 | a1 a2 b1 c1 | a1 | a2 b2 c1")
 	v := View{Members: zoned("a1 a2 b1 b2 c1", ""), Shards: []Shard{s}, Replicas: 3}
