@@ -261,6 +261,7 @@ END $f$;
 --    0  changes whenever a watermark rises    -4  the services that share the tables
 --   -2  the incarnation of each cluster       -5  how far deletion has progressed
 --   -3  the identity of the data              -6  the role of each service's agent
+--  -11  why deletion fails
 --
 
 CREATE PROCEDURE assent_v1.at_read_committed(statement text) LANGUAGE plpgsql AS $f$
@@ -863,7 +864,8 @@ END second_revision;
 -- The third revision
 --
 -- It adds the codes of refusals, and makes the cost of a call independent of the tables' size and statistics. It rejects
--- calls while a dump is loading, or once fsync is turned off. A role that may not replace the functions continues without all that.
+-- calls while a dump is loading, or once fsync is turned off. It reports a failing clean-up in the listing. A role that may
+-- not replace the functions continues without all that.
 --
 
 <<third_revision>>
@@ -1083,6 +1085,107 @@ BEGIN
 		PERFORM pg_advisory_xact_lock(hashtext('assent_action'));
 		CREATE TABLE IF NOT EXISTS assent_action (LIKE assent_outcome, PRIMARY KEY (txn, branch));
 	END IF;
+END $f$;
+
+-- Stores that a scope's clean-up has failed. The listing may be served by another process, so memory would not do.
+-- The row is rewritten only for another error, or after 30 seconds.
+CREATE OR REPLACE FUNCTION assent_v1.record_cleanup_failure(place bigint, code text, message text) RETURNS void LANGUAGE plpgsql AS $f$
+DECLARE
+	now_ms bigint := extract(epoch FROM clock_timestamp()) * 1000;
+	known jsonb := (SELECT nullif(w.forgotten, '')::jsonb FROM assent_watermark w WHERE w.shards = -11 AND w.shard = place);
+	-- Other messages may quote data. These are about a privilege, a foreign key, a lock or a timeout.
+	error text := concat(CASE WHEN code IN ('42501', '23503', '40P01', '55P03', '57014') THEN left(message, 256)
+		ELSE 'see the log of PostgreSQL' END, ' (SQLSTATE ', code, ')');
+BEGIN
+	IF known ->> 'error' = error AND (known ->> 'last_ms')::bigint > now_ms - 30000 THEN
+		RETURN;
+	END IF;
+	RAISE LOG USING MESSAGE = 'Assent cannot delete old rows: ' || message;
+	INSERT INTO assent_watermark VALUES (-11, place,
+			jsonb_build_object('first_ms', coalesce((known ->> 'first_ms')::bigint, now_ms), 'last_ms', now_ms, 'error', error)::text)
+		ON CONFLICT (shards, shard) DO UPDATE SET forgotten = excluded.forgotten;
+END $f$;
+
+-- The member of the listing for the service's oldest failure, or NULL. Only calls retry the clean-up, so a failure
+-- expires after five minutes without one: its cause may be gone, and its shard does not grow.
+CREATE OR REPLACE FUNCTION assent_v1.cleanup_failure(service text) RETURNS jsonb LANGUAGE plpgsql AS $f$
+DECLARE
+	now_ms bigint := extract(epoch FROM clock_timestamp()) * 1000;
+	first_scope bigint := assent_v1.first_scope(service);
+BEGIN
+	RETURN (WITH failures AS MATERIALIZED (
+			SELECT nullif(w.forgotten, '')::jsonb AS f FROM assent_watermark w
+			WHERE w.shards = -11 AND w.shard >= first_scope AND w.shard < first_scope + (1 << 20))
+		SELECT jsonb_build_object('age_ms', greatest(now_ms - (f ->> 'first_ms')::bigint, 1), 'error', f -> 'error') FROM failures
+		WHERE (f ->> 'last_ms')::bigint > now_ms - 300000 ORDER BY f -> 'first_ms' LIMIT 1);
+END $f$;
+
+-- A failed deletion fails its call only if it cannot be recorded either.
+CREATE OR REPLACE FUNCTION assent_v1.forget(action boolean, first_scope bigint, place bigint, shard_count bigint, below text) RETURNS void LANGUAGE plpgsql AS $f$
+DECLARE
+	batch CONSTANT integer := 2000;
+	low text;
+	high text;
+BEGIN
+	IF NOT pg_try_advisory_xact_lock(place) THEN
+		RETURN;
+	END IF;
+	-- The watermark and the deletion are lost together or not at all, so the commit need not wait for the disk.
+	PERFORM set_config('lock_timeout', '100', true), set_config('synchronous_commit', 'off', true);
+	BEGIN
+		low := coalesce((SELECT w.forgotten FROM assent_watermark w WHERE w.shards = -5 AND w.shard = place), '');
+		IF action THEN
+			high := coalesce((SELECT o.txn FROM assent_action o WHERE o.txn > low AND o.txn < below ORDER BY o.txn OFFSET batch LIMIT 1), below);
+			DELETE FROM assent_action o WHERE o.txn >= low AND o.txn < high AND o.home BETWEEN first_scope AND first_scope + 4095
+				AND mod(o.home - first_scope, shard_count) = place - first_scope;
+		ELSE
+			high := coalesce((SELECT o.txn FROM assent_outcome o WHERE o.txn > low AND o.txn < below ORDER BY o.txn OFFSET batch LIMIT 1), below);
+			DELETE FROM assent_outcome o WHERE o.txn >= low AND o.txn < high AND o.home = place AND o.state <> 'prepared';
+		END IF;
+		INSERT INTO assent_watermark AS w VALUES (shard_count, place, below), (-5, place, high), (0, 0, below)
+			ON CONFLICT (shards, shard) DO UPDATE SET forgotten = excluded.forgotten WHERE w.forgotten < excluded.forgotten OR w.shards = 0;
+		UPDATE assent_watermark w SET forgotten = '' WHERE w.shards = -11 AND w.shard = place AND w.forgotten <> '';
+	EXCEPTION WHEN OTHERS OR query_canceled THEN
+		PERFORM assent_v1.record_cleanup_failure(place, SQLSTATE, SQLERRM);
+	END;
+EXCEPTION WHEN lock_not_available OR transaction_rollback THEN
+	RETURN;
+END $f$;
+
+CREATE OR REPLACE FUNCTION assent_v1.in_doubt(request text) RETURNS text LANGUAGE plpgsql AS $f$
+DECLARE
+	r jsonb;
+	page_size integer;
+	after_txn text COLLATE "C";
+	after_branch bigint;
+	branches jsonb;
+BEGIN
+	PERFORM assent_v1.check_primary();
+	r := request::jsonb;
+	page_size := least(assent_v1.number(r, 'limit', true), 1000);
+	after_txn := split_part(coalesce(r ->> 'after', ''), '/', 1);
+	after_branch := CASE WHEN after_txn = '' THEN 0 ELSE split_part(r ->> 'after', '/', 2)::bigint END;
+	IF page_size = 0 OR after_txn <> '' AND NOT assent_v1.is_id(after_txn) THEN
+		PERFORM assent_v1.fail('AS400', 'limit must be positive, and after must be transaction/branch');
+	END IF;
+	WITH ours AS MATERIALIZED (
+		SELECT b.cluster, split_part(p.gid, ':', 3) COLLATE "C" AS txn, split_part(p.gid, ':', 4) AS branch, p.prepared
+		FROM pg_prepared_xacts p, assent_cluster b
+		WHERE p.database = current_database() AND split_part(p.gid, ':', 2) = b.cluster AND assent_v1.is_id(split_part(p.gid, ':', 3))
+			AND p.gid ~ '^assent:[^:]+:[^:]+:[1-9][0-9]{0,9}:[0-9a-f]{16}$'
+	), page AS (
+		SELECT * FROM ours o WHERE (o.txn, o.branch::bigint) > (after_txn, after_branch) ORDER BY o.txn, o.branch::bigint LIMIT page_size
+	)
+	SELECT coalesce(jsonb_agg(jsonb_build_object('transaction', o.txn, 'branch', o.branch::bigint, 'cluster', o.cluster, 'holds_locks', true,
+		'since_ms', (extract(epoch FROM o.prepared) * 1000)::bigint,
+		'age_ms', greatest((extract(epoch FROM clock_timestamp() - o.prepared) * 1000)::bigint, 0)) ORDER BY o.txn, o.branch::bigint), '[]')
+	INTO branches FROM page o;
+	RETURN jsonb_build_object('status', 200, 'after', '[]'::jsonb, 'body', jsonb_strip_nulls(jsonb_build_object(
+		'service', r -> 'service', 'branches', branches, 'cleanup_failure', assent_v1.cleanup_failure(r ->> 'service'),
+		'identity', (SELECT w.forgotten FROM assent_watermark w WHERE w.shards = -3 AND w.shard = 0),
+		'next', CASE WHEN jsonb_array_length(branches) = page_size THEN concat(branches -> -1 ->> 'transaction', '/', branches -> -1 ->> 'branch') END))::text);
+EXCEPTION WHEN SQLSTATE 'AS000' OR data_exception THEN
+	RETURN assent_v1.reject(SQLSTATE, SQLERRM);
 END $f$;
 
 -- A session keeps its plans. One that was made for an empty table would read the whole table from then on.

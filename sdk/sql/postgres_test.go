@@ -47,7 +47,7 @@ func TestSchemaSuiteOnPostgreSQL(t *testing.T) {
 		"own": own, "own misuse": ownMisuse, "own roles": ownRoles, "refusal codes": refusalCodes,
 		"wait on another server": waitOnAnotherServer, "read-only primary": readOnlyPrimary, "revision": revision,
 		"plans of an empty table": plansOfAnEmptyTable, "the watermark rises rarely": watermarkRisesRarely,
-		"loading dump": loadingDump, "fsync turned off": fsyncTurnedOff,
+		"loading dump": loadingDump, "fsync turned off": fsyncTurnedOff, "failing clean-up": failingCleanup,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, newBank(t, server)) })
 	}

@@ -28,6 +28,8 @@ const (
 	QualifierRows   = -8  // MySQL: the bqual prefix of each service's own branches, and the database's name
 	ReplicaWaitRows = -9  // MySQL: never stored; a transaction inserts and deletes one to wait for a replica
 	MarksRow        = -10 // a check has found a mark, so the table of marks must not be created again
+
+	CleanupFailureRows = -11 // written only by sdk/sql: why deletion fails in each scope
 )
 
 // Every insert of an outcome row consists of these lists. They are left open, because MySQL has more columns.
