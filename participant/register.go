@@ -120,7 +120,7 @@ func lookUp(ctx context.Context, nodes *discovery.Nodes, service string, r *Regi
 	}
 	// A coordinator that is too old for these two has the registration without them.
 	now.HTTP.Vote, now.HTTP.Batch = cmp.Or(now.HTTP.Vote, r.HTTP.Vote), cmp.Or(now.HTTP.Batch, r.HTTP.Batch)
-	prepares := now.HTTP == r.HTTP && (r.HTTP == (Endpoints{Batch: r.HTTP.Batch}) || slices.Equal(now.Capabilities, want))
+	prepares := now.HTTP == r.HTTP && (r.hasOnlyActions() || slices.Equal(now.Capabilities, want))
 	acts := maps.EqualFunc(now.Actions, r.Actions, func(a, b ActionEndpoints) bool {
 		return a.Do == b.Do && a.Undo == b.Undo && a.Tombstone == b.Tombstone && (a.Validate == "" || a.Validate == b.Validate)
 	})
@@ -133,7 +133,7 @@ func lookUp(ctx context.Context, nodes *discovery.Nodes, service string, r *Regi
 	return registry.State{
 		Registered: listed && (now.Identity == "" || r.Identity == "" || now.Identity == r.Identity),
 		Identified: now.Identity != "" || r.Identity == "",
-		Unswept:    unswept,
+		Unswept:    unswept && !r.hasOnlyActions(), // addMissing adds the listing of such a service
 		Pending:    now.Pending,
 		Known:      true,
 	}

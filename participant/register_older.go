@@ -83,7 +83,10 @@ func (r *Registration) addMissing(
 func (r *Registration) withoutLevel13() (plain Registration, differs bool) {
 	plain = *r
 	plain.Zone, plain.OwnWatermark = "", false
-	return plain, r.Zone != "" || r.OwnWatermark
+	if r.hasOnlyActions() {
+		plain.HTTP.InDoubt = ""
+	}
+	return plain, r.Zone != "" || r.OwnWatermark || plain.HTTP != r.HTTP
 }
 
 // withoutLevel11 returns a copy that a cluster below log level 11 accepts, and describes what the service

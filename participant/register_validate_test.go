@@ -71,6 +71,32 @@ func TestOwnWatermarkIsAddedAfterAnUpgrade(t *testing.T) {
 	testAddedAfterAnUpgrade(t, "own_watermark", "", func(r *participant.Registration) { r.OwnWatermark = true })
 }
 
+func TestListingOfAnActionServiceIsAddedAfterAnUpgrade(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	registry := &upgradingRegistry{
+		field: "own_watermark", status: http.StatusBadRequest, reason: discovery.ReasonUnknownField, rejections: 3, onUpgraded: cancel,
+	}
+	server := httptest.NewServer(registry)
+	defer server.Close()
+	nodes, err := discovery.New(discovery.Config{Endpoints: []string{server.URL}, Static: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer nodes.Close()
+	r := participant.RegistrationFor(participant.ActionsOnly(&publisher{}), "http://events")
+	r.HTTP.InDoubt, r.OwnWatermark = "http://events/in-doubt", true
+	if err := participant.KeepRegistered(ctx, nodes, "events", r, time.Millisecond, nil); !errors.Is(err, context.Canceled) {
+		t.Fatal(err)
+	}
+	registry.mu.Lock()
+	defer registry.mu.Unlock()
+	lists := func(body []byte) bool { return bytes.Contains(body, []byte("in_doubt")) }
+	if got := registry.accepted; len(got) != 2 || lists(got[0]) || !lists(got[1]) {
+		t.Errorf("registrations: %s; want one without the listing and one with it", got)
+	}
+}
+
 func TestInvalidZoneIsRejectedBeforeAnyRequest(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("a request was sent") }))
 	defer server.Close()

@@ -8,15 +8,17 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/assent-tx/assent/internal/protocol/cleanup"
 	"github.com/assent-tx/assent/participant"
 )
 
 // meteredActions is the resource of a backend that has actions. It counts and times their calls.
 type meteredActions struct {
 	participant.Resource // the backend's prepared branches, or a stand-in
-	actions              participant.ActionResource
-	calls                *prometheus.CounterVec
-	seconds              *prometheus.HistogramVec
+	cleanup.Source
+	actions participant.ActionResource
+	calls   *prometheus.CounterVec
+	seconds *prometheus.HistogramVec
 }
 
 // newMeteredActions wraps actions. branches is nil if the backend has no prepared branches.
@@ -26,6 +28,7 @@ func newMeteredActions(branches participant.Resource, actions participant.Action
 	}
 	m := &meteredActions{
 		Resource: branches, actions: actions,
+		Source: cleanup.NewSource(func() cleanup.Failure { return cleanup.Of(actions) }),
 		calls: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "assent_agent_actions_total", Help: "Calls of actions, by phase (do, undo, validate) and result (ok, refused, error).",
 		}, []string{"action", "phase", "result"}),

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"github.com/assent-tx/assent/internal/protocol/cleanup"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -95,5 +96,16 @@ func TestAgentWithOnlyActionsRegistersAndServesThem(t *testing.T) {
 	cancel()
 	if err := <-stopped; err != nil || !queue.closed {
 		t.Errorf("Run: %v; closed: %t", err, queue.closed)
+	}
+}
+
+func TestAgentWithOnlyActionsListsItsFailingCleanup(t *testing.T) {
+	failure := cleanup.Failure{AgeMs: 5, Error: "denied"}
+	backend := struct {
+		queueBackend
+		cleanup.Source
+	}{Source: cleanup.NewSource(func() cleanup.Failure { return failure })}
+	if got := cleanup.Of(newMeteredActions(nil, backend)); got != failure {
+		t.Errorf("the resource reports %+v", got)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -16,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/agent/publish"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/participant"
 )
@@ -236,4 +238,14 @@ func TestRejectedMessagesAreRetriedAloneWithBackoff(t *testing.T) {
 		expect(1, nil, "alone")
 		expect(1, nil, "shared")
 	})
+}
+
+func TestRegistrationHasTheListingThatReportsTheCleanup(t *testing.T) {
+	p, err := publish.New(&broker{shared: &shared{topics: &topics{}}}, &agent.Environment{Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r := (backend{Publisher: p}).Registration("http://agent/assent"); r.HTTP.InDoubt != "http://agent/assent/in-doubt" {
+		t.Errorf("the registration has %+v", r.HTTP)
+	}
 }

@@ -490,6 +490,9 @@ func (d *Driver) PutService(ctx context.Context, spec wire.ServiceSpec) (wire.Se
 	if spec.NeedsLevel11() {
 		ev.Level = txn.LevelCommute
 	}
+	if spec.ListsOnlyCleanup() {
+		ev.Level = txn.LevelInstanceTraits
+	}
 	rep := d.runners[0].do(ctx, token, ev, &shard.Cancel{Name: v.Name})
 	return d.serviceResult(&rep)
 }

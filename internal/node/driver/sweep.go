@@ -68,6 +68,13 @@ func (s *sweeping) Services() map[string]sweep.Service {
 func (s *sweeping) List(ctx context.Context, service sweep.Service, after string) (*rm.Listing, error) {
 	r, err := s.d.callService(ctx,
 		&rm.Call{Phase: rm.List, Service: service.Name, Generation: service.Generation, Shards: s.d.cfg.Shards, After: after})
+	if e := s.d.registry.Load().find(service.Name); e != nil && e.offered.CommitURL == "" {
+		// A service with only actions has no orphans, so a failed listing is harmless, and any branches are a neighbor's.
+		if err != nil {
+			return &rm.Listing{}, ctx.Err()
+		}
+		return &rm.Listing{Cleanup: r.Listing.Cleanup}, nil
+	}
 	if err == nil && r.Listing.Verify {
 		s.d.verifier.Notify(service.Name)
 	}

@@ -92,3 +92,33 @@ func TestServiceEventsTriggerAnOrphanSweep(t *testing.T) {
 		s.eventually("a sweep after "+c.what, func() bool { return int(sweeps.Load()) > i })
 	}
 }
+
+func TestServiceWithOnlyActionsIsListedForItsCleanupAlone(t *testing.T) {
+	t.Parallel() // it mostly waits for the gap between two sweeps
+	s := start(t, nil)
+	var down atomic.Bool
+	service := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if down.Load() {
+			w.WriteHeader(http.StatusNotFound)
+			return
+		}
+		// The branch is that of another service in the same database.
+		fmt.Fprintf(w, `{"branches":[{"transaction":%q,"branch":1,"age_ms":86400000}],"next":"more",
+			"cleanup_failure":{"age_ms":1,"error":"denied"}}`, driver.NewID())
+	}))
+	defer service.Close()
+	spec := wire.ServiceSpec{Name: "events", Broker: "b", InDoubtURL: service.URL, Actions: []wire.Action{{Name: "send", DoURL: service.URL}}}
+	if !spec.NeedsLevel13() {
+		t.Error("an older node would accept the registration, and look for orphans")
+	}
+	for _, failures := range []int{1, 0} {
+		if _, err := s.driver.PutService(t.Context(), spec); err != nil {
+			t.Fatal(err)
+		}
+		s.eventually("a sweep", func() bool { return len(s.driver.SweepReport().CleanupErrors) == failures })
+		if r := s.driver.SweepReport(); len(r.Errors)+len(r.Counts) > 0 {
+			t.Errorf("the sweep reports %+v", r)
+		}
+		down.Store(true)
+	}
+}

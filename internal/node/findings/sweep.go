@@ -167,10 +167,11 @@ func (s *Snapshot) cleanupFailing(e wire.SweepError) Finding {
 		Cause:       e.Service + " has failed to delete old records for " + s.age(e.Since),
 		Affected:    []Affected{{Text: "Its database grows with every transaction."}},
 		NotAffected: "No transaction waits for the clean-up.",
-		Outlook:     "The service retries every 30 seconds, and continues where it stopped.",
+		Outlook:     "The service retries within 30 seconds or with its next calls, and continues where it stopped.",
 		Ways: []Way{
 			{Case: "The error names a privilege", Advice: "Let the service's database user update and delete the rows of Assent's tables."},
 			{Case: "It is a timeout", Advice: "End the session that locks those rows, or bring back the synchronous standby."},
+			{Case: "It comes from Kafka", Advice: "Let the agent write to its marker topic."},
 			wakeRemedy(e.Service, "You have fixed the cause", "Wait for the retry, and then have Assent look again."),
 		},
 	}

@@ -353,7 +353,7 @@ func serviceProto(s *wire.Service) *assentv1.Service {
 			MessageError: utf8Only(s.Health.MessageError),
 		},
 	}
-	if !s.Prepares() {
+	if !s.Prepares() && !s.ListsOnlyCleanup() {
 		out.Http = nil
 	}
 	for _, c := range s.Capabilities {

@@ -62,8 +62,11 @@ func (s *Settlement) OfAction() bool { return s.Outcome == "done" || s.Outcome =
 
 // Prepares reports whether the service accepts operations other than actions.
 func (s *ServiceSpec) Prepares() bool {
-	return len(s.Actions) == 0 || s.PrepareURL+s.CommitURL+s.RollbackURL+s.StatusURL+s.ExecuteURL+s.InDoubtURL+s.VoteURL != ""
+	return len(s.Actions) == 0 || s.PrepareURL+s.CommitURL+s.RollbackURL+s.StatusURL+s.ExecuteURL+s.VoteURL != ""
 }
+
+// ListsOnlyCleanup reports whether the service has a listing but no branches. Versions below log level 13 reject that.
+func (s *ServiceSpec) ListsOnlyCleanup() bool { return s.InDoubtURL != "" && !s.Prepares() }
 
 // Extended reports whether the registration has a field that versions below log level 8 would drop.
 func (s *ServiceSpec) Extended() bool {

@@ -39,7 +39,9 @@ type ServiceSpec struct {
 }
 
 // NeedsLevel13 reports whether the registration has a field that versions below log level 13 would drop.
-func (s *ServiceSpec) NeedsLevel13() bool { return s.Zone != "" || s.OwnWatermark }
+func (s *ServiceSpec) NeedsLevel13() bool {
+	return s.Zone != "" || s.OwnWatermark || s.ListsOnlyCleanup()
+}
 
 // NeedsLevel10 reports whether the registration has a field that versions below log level 10 would drop.
 func (s *ServiceSpec) NeedsLevel10() bool { return s.VoteURL != "" || s.BatchURL != "" }

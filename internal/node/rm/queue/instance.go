@@ -58,7 +58,7 @@ func (q *Queue) route(j *job) rm.Result {
 		q.mu.Unlock()
 		r := q.send(j, in.Name, &in.Endpoint)
 		r.Instance = in.Name
-		if j.call.Verify == nil { // these calls are periodic, and must not mask the failures of others
+		if showsHealth(j.call, in) {
 			q.observe(j, in.Name, &r)
 		}
 		switch {
@@ -71,6 +71,12 @@ func (q *Queue) route(j *job) rm.Result {
 		}
 	}
 	return out
+}
+
+// showsHealth is false for periodic calls that must not mask the failures of others. The listing of a service with
+// only actions may succeed without its broker.
+func showsHealth(c *rm.Call, in *rm.Instance) bool {
+	return c.Verify == nil && (c.Phase != rm.List || in.CommitURL != "")
 }
 
 // candidates returns the instances that can take the call, in the order in which to try them. It is never empty.
@@ -114,7 +120,7 @@ func (q *Queue) candidates(j *job) []*rm.Instance {
 		holder := list[at]
 		list = slices.Insert(slices.Delete(list, at, at+1), 0, holder)
 	}
-	if f := failures[list[0].Name]; f != nil && c.Verify == nil && !f.avoidedBy(c, now) {
+	if f := failures[list[0].Name]; f != nil && showsHealth(c, list[0]) && !f.avoidedBy(c, now) {
 		f.Probe(now) // this call finds out whether it is back, and others keep away meanwhile
 	}
 	return list

@@ -156,3 +156,22 @@ func TestExclusiveServiceUsesOneInstance(t *testing.T) {
 		}
 	})
 }
+
+// An agent that cannot reach its broker still responds to a listing.
+func TestListingOfAnActionServiceLeavesItsHealthAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := New(Config{}, &fleet{results: map[string]rm.Result{"do": {Unavailable: true}}})
+		defer q.Close()
+		actions := map[string]rm.Action{"send": {DoURL: "do", Timeout: time.Second}}
+		e := rm.Endpoint{MaxInFlight: 4, Exclusive: true, InDoubtURL: "list", Actions: actions}
+		e.Instances = []rm.Instance{{Name: "a", Endpoint: e}}
+		for _, phase := range []rm.Phase{rm.Do, rm.List} {
+			done := make(chan rm.Result)
+			q.Call(&rm.Call{Phase: phase, Service: "events", Action: "send"}, e, func(r rm.Result) { done <- r })
+			<-done
+			if len(q.Failures("events")) != 1 {
+				t.Errorf("the instance is healthy after the phase %s", phase)
+			}
+		}
+	})
+}
