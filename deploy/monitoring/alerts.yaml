@@ -139,7 +139,7 @@ groups:
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentsweepfailing
 
       - alert: AssentCleanupFailing
-        # A broker's agent does not report to the nodes.
+        # A broker's agent reports to the nodes only once all of them are upgraded.
         expr: >-
           max by (job, cluster, service) (assent_service_cleanup_failing_seconds
           or (assent_agent_cleanup_failing_seconds and assent_agent_published_messages_total)) >= 600

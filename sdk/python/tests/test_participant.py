@@ -269,3 +269,34 @@ def test_without_a_key_only_local_calls_are_routed(engine, origin, unsigned, sta
     service.operation(insert)
     service.wsgi()({"REQUEST_METHOD": "GET", "wsgi.input": io.BytesIO(), **origin}, lambda s, _: statuses.append(s[:3]))
     assert statuses == [status]
+
+
+def test_a_service_with_only_actions_reports_its_failing_cleanup(database, engine, endpoints):
+    with wsgi_server() as server:
+        service = Participant("untidy", SQLAlchemy(engine), url=server.url, endpoints=endpoints)
+
+        @service.action
+        def send(db, payload):
+            pass
+
+        def failure_after_a_call():
+            # The coordinator is too young to have forgotten anything.
+            headers = {"Idempotency-Key": f"{new_id()}/1/do", "Assent-Cluster": view.headers["assent-cluster"]}
+            headers |= {"Assent-Shard": "0", "Assent-Shards": "1"}
+            headers["Assent-Forgotten-Below"] = "01900000-0000-7000-8000-000000000000"
+            httpx2.post(view.json()["actions"]["send"]["do"], json={}, headers=headers, timeout=120).raise_for_status()
+            return httpx2.get(view.json()["http"]["in_doubt"], timeout=120).json().get("cleanup_failure")
+
+        server.set_app(service.wsgi())
+        service.start()
+        try:
+            service.wait_registered(120)
+            view = httpx2.get(f"{endpoints[0]}/v1/services/untidy", timeout=120)
+            query(database, "CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''no''; END'")
+            query(database, "CREATE TRIGGER keep BEFORE DELETE ON assent_action EXECUTE FUNCTION keep()")
+            assert "P0001" in failure_after_a_call()["error"]
+            query(database, "DROP FUNCTION keep CASCADE")
+            assert failure_after_a_call() is None
+        finally:
+            query(database, "DROP FUNCTION IF EXISTS keep CASCADE")
+            service.stop()

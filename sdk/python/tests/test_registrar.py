@@ -39,7 +39,7 @@ def test_optional_fields_are_added_after_an_upgrade(reason: str, status: int) ->
     with ThreadingHTTPServer(("127.0.0.1", 0), Node) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         url = f"http://127.0.0.1:{server.server_port}"
-        complete = {"instance": "i", "zone": "eu-1a", "own_watermark": True}
+        complete = {"instance": "i", "zone": "eu-1a", "own_watermark": True, "http": {"in_doubt": url}}
         registrar = Registrar(Settings([url], None, None), "s", url, complete, None)
         try:
             assert accepted.get(timeout=60) == {"instance": "i"}

@@ -123,7 +123,7 @@ export class Handlers<Db> {
   }
 
   /** Returns the members of the registration that describe the handlers, which are served under `base`. */
-  describe(base: string): object {
+  describe(base: string): { http: object } {
     const declare = ({ params, locks }: Declaration): object => ({ params, locks: encodeLocks(locks) });
     const actions = [...this.actions].map(([name, action]) => {
       const url = `${base}/actions/${name}`;
@@ -141,6 +141,7 @@ export class Handlers<Db> {
     const operations = [...this.operations];
     return {
       ...(actions.length > 0 && { actions: Object.fromEntries(actions) }),
+      http: { in_doubt: `${base}/in-doubt` }, // even without operations, because it also reports a failing clean-up
       ...(operations.length > 0 && {
         http: {
           prepare: `${base}/prepare`,

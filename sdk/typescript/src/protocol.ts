@@ -28,7 +28,7 @@ export function dispatch<Db>(service: Service<Db>, call: IncomingCall): Promise<
   const [path = "", query] = call.url.split("?", 2);
   const [, route, name = "", phase = ""] = ROUTE.exec(path) ?? [];
   const action = service.handlers.actions.get(name);
-  if (route ? service.handlers.operations.size === 0 : !action || (phase === "undo" && !action.undo))
+  if (route ? route !== "in-doubt" && service.handlers.operations.size === 0 : !action || (phase === "undo" && !action.undo))
     throw new HttpError(404, "no such route");
   const method = route === "in-doubt" ? "GET" : "POST";
   if (call.method !== method) throw new HttpError(405, `the method must be ${method}`);

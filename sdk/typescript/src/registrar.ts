@@ -21,7 +21,7 @@ export interface Registration {
   service: string;
   instance: string;
   zone?: string | undefined;
-  body(): object;
+  body(): { http?: object };
   setup(): Promise<Setup>;
   report(message: string, error: unknown): void;
 }
@@ -100,10 +100,13 @@ export class Registrar {
     const { identity, cluster } = await setup();
     // Another cluster could not finish the branches in a database that is bound.
     const scope = { deadline: new Deadline(ATTEMPT_MS, this.#stop.signal), cluster: cluster ?? undefined };
+    const fields = body();
+    // An older cluster rejects a listing without operations.
+    const http = optional || "prepare" in (fields.http ?? {}) ? fields.http : undefined;
     const service = await this.#api.call(scope, {
       method: "PUT",
       path: this.#path,
-      body: { ...body(), identity, instance, ...optional },
+      body: { ...fields, http, identity, instance, ...optional },
       optional: !!optional,
       accept: (response) => response,
     });

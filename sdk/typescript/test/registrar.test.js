@@ -15,19 +15,20 @@ for (const [reason, status] of [
     const node = await listen(async (request, response) => {
       const body = request.method === "PUT" ? JSON.parse(Buffer.concat(await request.toArray())) : undefined;
       const rejects = body?.own_watermark && rejections-- > 0;
-      if (body && !rejects) accepted.push([body.zone, body.own_watermark]);
+      if (body && !rejects) accepted.push([body.zone, body.own_watermark, body.http]);
       response.writeHead(rejects ? status : 200, { "assent-cluster": "a".repeat(32) });
       response.end(JSON.stringify(rejects ? { details: [{ domain: "assent", reason }] } : { renew_after: "10ms" }));
     });
+    const http = { in_doubt: node.url };
     const setup = async () => ({ identity: "x", cluster: null });
-    const registration = { service: "s", instance: "i", zone: "eu-1a", body: () => ({}), setup, report: assert.fail };
+    const registration = { service: "s", instance: "i", zone: "eu-1a", body: () => ({ http }), setup, report: assert.fail };
     const registrar = new Registrar(new Api({ endpoints: node.url }), registration, 10);
     t.after(() => registrar.stop().finally(node.close));
     await registrar.start();
     await until(() => accepted.length >= 2);
     assert.deepEqual(accepted, [
-      [undefined, undefined],
-      ["eu-1a", true],
+      [undefined, undefined, undefined],
+      ["eu-1a", true, http],
     ]);
   });
 }

@@ -692,3 +692,31 @@ test("an instance renews, and registers again once it is forgotten", async (t) =
   await until(() => requests.length >= 5);
   assert.deepEqual(requests.slice(0, 5), ["PUT", "POST", "POST", "PUT", "POST"]);
 });
+
+test("a service with only actions reports its failing clean-up", async (t) => {
+  await define("untidy")
+    .action("send", z.unknown(), () => {})
+    .register();
+  const view = await fetch(`${coordinator.url}/v1/services/untidy`);
+  const { http, actions } = await view.json();
+  async function failureAfterCall() {
+    // The coordinator is too young to have forgotten anything.
+    const headers = {
+      "content-type": "application/json",
+      "idempotency-key": `${newId()}/1/do`,
+      "assent-cluster": view.headers.get("assent-cluster"),
+      "assent-shard": "0",
+      "assent-shards": "1",
+      "assent-forgotten-below": "01900000-0000-7000-8000-000000000000",
+    };
+    assert.equal((await fetch(actions.send.do, { method: "POST", headers, body: "{}" })).status, 200);
+    return (await (await fetch(http.in_doubt)).json()).cleanup_failure;
+  }
+  const repair = () => bank.pool.query("DROP FUNCTION IF EXISTS keep CASCADE");
+  t.after(repair);
+  await bank.pool.query(`CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'no'; END $$;
+    CREATE TRIGGER keep BEFORE DELETE ON assent_action EXECUTE FUNCTION keep()`);
+  assert.match((await failureAfterCall()).error, /P0001/);
+  await repair();
+  assert.equal(await failureAfterCall(), undefined);
+});

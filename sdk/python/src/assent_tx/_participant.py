@@ -253,6 +253,8 @@ class Participant(Generic[DB]):
             routes = "prepare", "commit", "rollback", "status", "in-doubt"
             registration["http"] = {route.replace("-", "_"): f"{self.url}/{route}" for route in routes}
             registration["capabilities"] = ["one_phase", "tombstone", "list_in_doubt"]
+        else:  # the listing also reports a failing clean-up
+            registration["http"] = {"in_doubt": f"{self.url}/in-doubt"}
         if any(self._declarations.values()):
             registration["operations"] = self._declarations
         for name, action in self._actions.items():

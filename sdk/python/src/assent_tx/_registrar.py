@@ -93,6 +93,8 @@ class Registrar:
         self._complete = self._put_complete()
         if not self._complete:
             plain = {name: value for name, value in self._registration.items() if name not in _OPTIONAL}
+            if "prepare" not in plain.get("http", {}):  # such a cluster also rejects a listing without operations
+                plain.pop("http", None)
             self._request("PUT", self._path, _json.dumps(plain))
 
     def _await_listener(self) -> None:

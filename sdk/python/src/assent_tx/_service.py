@@ -24,7 +24,7 @@ from ._signature import ACTION_HEADERS, Verifier
 from ._web import MAX_BODY, HTTPError, Request, Response
 
 _ROUNDS = 5
-_BRANCH_ROUTES = ("prepare", "commit", "rollback", "status", "in-doubt")
+_BRANCH_ROUTES = ("prepare", "commit", "rollback", "status")
 
 
 class _Votes:
@@ -151,7 +151,8 @@ class Service:
         if self._local_only and not request.is_local():  # the server may listen on more than its URL says
             raise HTTPError(401, "without a key, only local calls are accepted: set ASSENT_SERVICE_KEY_FILE")
         name, action, phase = self._target(request)
-        if not (phase in action._phases if action else self._operations and phase in _BRANCH_ROUTES):
+        routes = ("in-doubt", *_BRANCH_ROUTES) if self._operations else ("in-doubt",)
+        if phase not in (action._phases if action else routes):
             raise HTTPError(404, "no such route")
         if request.method != ("GET" if phase == "in-doubt" else "POST"):
             raise HTTPError(405, "wrong method")

@@ -158,6 +158,8 @@ public final class Participant {
       body.put("capabilities", List.of("one_phase", "tombstone", "list_in_doubt"));
       body.put("http", Map.of("prepare", base + "/prepare", "commit", base + "/commit", "rollback", base + "/rollback",
           "status", base + "/status", "in_doubt", base + "/in-doubt"));
+    } else { // the listing also reports a failing clean-up
+      body.put("http", Map.of("in_doubt", base + "/in-doubt"));
     }
     // Once any operation is declared, the coordinator rejects the names of those that are not.
     if (service.operations().values().stream().anyMatch(handler -> !handler.locks().isEmpty())) {

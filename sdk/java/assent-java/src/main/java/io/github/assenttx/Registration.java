@@ -33,7 +33,11 @@ public final class Registration implements AutoCloseable {
     this.session = session;
     this.path = "/v1/services/" + service;
     this.instancePath = path + "/instances/" + instance;
-    this.plainBody = Json.of(body);
+    Map<String, Object> plain = new TreeMap<>(body);
+    if (body.get("http") instanceof Map<?, ?> urls && !urls.containsKey("prepare")) {
+      plain.remove("http"); // an older cluster rejects a listing without operations
+    }
+    this.plainBody = Json.of(plain);
     Map<String, Object> all = new TreeMap<>(body);
     all.put("own_watermark", true);
     if (zone != null) {

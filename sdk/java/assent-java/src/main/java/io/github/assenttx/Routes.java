@@ -51,7 +51,7 @@ final class Routes {
     try {
       Matcher action = ACTION.matcher(request.path());
       boolean listing = request.path().equals("/in-doubt");
-      require(action.matches() || !service.operations().isEmpty() && (listing || PHASES.contains(request.path())), 404, "no such route");
+      require(action.matches() || listing || !service.operations().isEmpty() && PHASES.contains(request.path()), 404, "no such route");
       require(request.method().equals(listing ? "GET" : "POST"), 405, "wrong method");
       byte[] body = authenticate(request);
       if (listing) {

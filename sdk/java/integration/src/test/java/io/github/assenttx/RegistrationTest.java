@@ -54,13 +54,15 @@ class RegistrationTest {
     });
     node.start();
     Assent assent = Assent.builder().endpoints("http://127.0.0.1:" + node.getAddress().getPort()).build();
-    try (Registration registration = Registration.start(assent.session(null), "s", "i", Map.of("instance", "i"), "eu-1a")) {
+    Map<String, Object> onlyActions = Map.of("instance", "i", "http", Map.of("in_doubt", "u"));
+    try (Registration registration = Registration.start(assent.session(null), "s", "i", onlyActions, "eu-1a")) {
       assertTrue(registration.isRegistered());
       registration.refresh(false);
       upgraded.set(true);
       registration.refresh(false);
       registration.refresh(false);
-      assertEquals(List.of("{\"instance\":\"i\"}", "{\"instance\":\"i\",\"own_watermark\":true,\"zone\":\"eu-1a\"}"), accepted);
+      String complete = "{\"http\":{\"in_doubt\":\"u\"},\"instance\":\"i\",\"own_watermark\":true,\"zone\":\"eu-1a\"}";
+      assertEquals(List.of("{\"instance\":\"i\"}", complete), accepted);
     } finally {
       node.stop(0);
     }

@@ -37,6 +37,7 @@ import java.sql.SQLException;
 import java.sql.Statement;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -277,6 +278,34 @@ class JdbcTest {
       HttpRequest request = HttpRequest.newBuilder(URI.create(Web.url(server) + "/assent" + route)).build();
       String echo = HTTP.send(request, HttpResponse.BodyHandlers.discarding()).headers().firstValue("Assent-Identity").orElseThrow();
       assertTrue(get("/v1/services/bank").contains('"' + echo + '"'), route);
+    }
+  }
+
+  @Test
+  void serviceWithOnlyActionsReportsItsFailingCleanup() throws Exception {
+    Participant untidy = Participant.builder("untidy", Database.of(pool)).action("send", Json.class, (call, payload) -> {}).build();
+    server.createContext("/untidy", untidy.httpHandler());
+    try (Registration registration = untidy.register(assent, Web.url(server) + "/untidy")) {
+      assertTrue(registration.isRegistered());
+      String listing = Web.url(server) + "/untidy/in-doubt";
+      assertTrue(get("/v1/services/untidy").contains(listing));
+      String cluster = HTTP.send(HttpRequest.newBuilder(URI.create(servers.coordinator.url() + "/v1/cluster")).build(),
+          HttpResponse.BodyHandlers.discarding()).headers().firstValue("Assent-Cluster").orElseThrow();
+      Callable<Boolean> failsAfterCall = () -> {
+        // The coordinator is too young to have forgotten anything.
+        HttpRequest call = HttpRequest.newBuilder(URI.create(Web.url(server) + "/untidy/actions/send/do"))
+            .headers("Content-Type", "application/json", "Idempotency-Key", assent.newId() + "/1/do", "Assent-Cluster", cluster)
+            .headers("Assent-Shard", "0", "Assent-Shards", "1", "Assent-Forgotten-Below", "01900000-0000-7000-8000-000000000000")
+            .POST(HttpRequest.BodyPublishers.ofString("{}")).build();
+        assertEquals(200, HTTP.send(call, HttpResponse.BodyHandlers.discarding()).statusCode());
+        HttpRequest request = HttpRequest.newBuilder(URI.create(listing)).build();
+        return HTTP.send(request, HttpResponse.BodyHandlers.ofString()).body().contains("cleanup_failure");
+      };
+      servers.database.query("CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'no'; END $$");
+      servers.database.query("CREATE TRIGGER keep BEFORE DELETE ON assent_action EXECUTE FUNCTION keep()");
+      assertTrue(failsAfterCall.call());
+      servers.database.query("DROP FUNCTION keep CASCADE");
+      assertFalse(failsAfterCall.call());
     }
   }
 
