@@ -65,6 +65,7 @@ type Serve struct {
 	NoConsole bool     `help:"Do not serve the web console at /console/."`
 
 	NoIdempotencyHeader bool `help:"Ignore the Idempotency-Key header of submissions. Keys in the body still apply."`
+	NoOnePhaseMessages  bool `help:"Use two-phase commit for one database with messages, so that a timeout or rollback need not wait for that database. Set it on every node."`
 	AllowSuspectedTypos bool `help:"Accept registrations with a lock that looks like two keys, or like a key and its mode."`
 
 	Peer            string        `group:"cluster" placeholder:"ADDR" help:"Address to listen on for the other nodes of the cluster; without it, the node runs standalone."`

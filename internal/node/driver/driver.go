@@ -49,6 +49,9 @@ type Config struct {
 
 	// AllowSuspectedTypos accepts the lock templates that only declare.Check rejects.
 	AllowSuspectedTypos bool
+	// NoOnePhaseMessages limits one-phase commit to transactions with a single branch. BEGIN records the choice, so
+	// nodes may differ in it.
+	NoOnePhaseMessages bool
 
 	// LowSpace reports whether the log's disk is nearly full, in which case the shards that this node
 	// leads reject new transactions. It is polled once a second, and may take seconds while it reclaims

@@ -263,6 +263,9 @@ func (d *Driver) begin(reg *registry, id txnid.ID, s *wire.Submission) (*txn.Beg
 	// A wait inside the participant could reorder one-phase commits after they have taken their tickets. Locks
 	// that commute do not prevent that: a debit could be published before the credit that made it possible.
 	b.OnePhase = capable && (covered || !ordered) && preparesOnlyOne(b.Branches)
+	if d.cfg.NoOnePhaseMessages && len(b.Branches) > 1 {
+		b.OnePhase = false
+	}
 	needs, err := foldNeeds(needs)
 	if err != nil {
 		return nil, 0, err
