@@ -221,8 +221,10 @@ def test_joined_work_adds_steps_and_a_second_join_aborts(client, engine, endpoin
         eventually(lambda: notes() == ["message", "operation", "own"])
 
 
-@pytest.mark.parametrize(("last", "runs"), [("committed", True), ("hazard", False)])
-def test_commit_hooks_wait_for_the_own_branch(last, runs, engine, endpoints, caplog):
+@pytest.mark.parametrize(
+    ("last", "early", "runs"), [("committed", False, True), ("hazard", False, False), ("committing", True, True)]
+)
+def test_commit_hooks_wait_for_the_own_branch_unless_early(last, early, runs, engine, endpoints, caplog):
     states, seen = ["committing"] * 4 + [last], []
 
     def proxy(environ, start_response):
@@ -235,15 +237,15 @@ def test_commit_hooks_wait_for_the_own_branch(last, runs, engine, endpoints, cap
         return [json.dumps(view).encode()]
 
     sessions = sessionmaker(engine)
-    event.listen(sessions, "after_commit", lambda _: seen.append(len(states)))
+    event.listen(sessions, "after_commit", lambda _: seen.append(bool(states)))
     http = httpx2.Client(base_url=endpoints[0], headers={"Content-Type": "application/json"}, trust_env=False)
     with (
         http,
         wsgi_server(proxy) as server,
-        Client([server.url], own=SQLAlchemy(sessions, service="shop-db")) as client,
+        Client([server.url], own=SQLAlchemy(sessions, service="shop-db"), early_hooks=early) as client,
     ):
         client.run(lambda tx: None)
-    assert seen == ([0] if runs else [])
+    assert seen == ([early] if runs else [])
     assert ("COMMIT_HOOKS_SKIPPED" in caplog.text) != runs
 
 

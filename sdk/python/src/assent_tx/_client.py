@@ -12,6 +12,7 @@ from ._io import IO, AsyncIO, BlockingIO, Coro, block
 from ._local_commit import LocalCommit
 from ._model import Duration, KeyOutcome, Locks, Operation, Transaction, lock_list
 from ._nodes import Nodes
+from ._own import OwnSettings
 from ._protocol import KeyedRunOptions, Labels, LocalSettings, Protocol, RunOptions, SubmitOptions, Trace, check_options
 from ._return_early import BackgroundChecks
 from ._settings import Settings
@@ -34,6 +35,8 @@ class _BaseClient(Generic[DB]):
         tls: ssl.SSLContext | None = None,
         trace: Trace | None = None,
         lenient_joins: bool = False,
+        early_hooks: bool = False,
+        pool_timeouts: bool = False,
         fail_fast: bool = False,
         return_early: bool = False,
         late_constraints: bool = False,
@@ -50,6 +53,10 @@ class _BaseClient(Generic[DB]):
             trace: Adds the W3C trace context to a dict, as `opentelemetry.propagate.inject` does.
             lenient_joins: A join that fails before it calls its function, as with `AlreadyJoined`, does not abort the
                 transaction. A caller that ignores the failure may then commit without that work.
+            early_hooks: The ORM's commit hooks do not wait for a slow agent to commit the own branch. They are then
+                never skipped, but may not see the branch's rows.
+            pool_timeouts: An own branch keeps waiting for a connection after its transaction has aborted. It then
+                raises the pool's own error, or `TimeoutError` at the deadline, instead of `Aborted`.
             fail_fast: Once the coordinator, the deciding agent or a service that must vote has been down for 5 s, local
                 commits raise `Rejected` at once. By default they keep their connection and retry until their deadline.
             return_early: A local commit returns as soon as its COMMIT has succeeded, with the state "committing",
@@ -62,8 +69,9 @@ class _BaseClient(Generic[DB]):
         """
         settings = Settings(endpoints, token, tls)
         self._io = self._io_class(settings.tls)
+        own_settings = OwnSettings(lenient_joins, early_hooks, pool_timeouts)
         local = LocalSettings(fail_fast, late_constraints, untraced_additions)
-        self._protocol = Protocol(Nodes(settings, self._io), own, trace, lenient_joins, local)
+        self._protocol = Protocol(Nodes(settings, self._io), own, trace, own_settings, local)
         if return_early:
             self._background = BackgroundChecks(settings)
         self._local_commit: Callable[..., LocalCommit] = functools.partial(

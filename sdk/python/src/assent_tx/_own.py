@@ -1,6 +1,7 @@
 """The local transaction of an own branch. sdk/sql/README.md describes the sequence."""
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from . import _json
@@ -22,9 +23,19 @@ class _Ended(Exception):
     """The distributed transaction ended before the local one began."""
 
 
+@dataclass(frozen=True, slots=True)
+class OwnSettings:
+    """The client's options for own branches. Each restores a behavior of 0.4.0."""
+
+    lenient_joins: bool = False
+    early_hooks: bool = False
+    pool_timeouts: bool = False
+
+
 class OwnBranch:
-    def __init__(self, database: Database[Any], locks: Locks, attempt: Attempt):
+    def __init__(self, database: Database[Any], locks: Locks, attempt: Attempt, settings: OwnSettings):
         self._database, self._locks, self._attempt = database, locks, attempt
+        self._settings = settings
         self.hooks: list[Hook] = []
         self.entered = self.maybe_prepared = False
 
@@ -36,7 +47,8 @@ class OwnBranch:
         # keys already, so joins must not fill the pool while they wait for theirs.
         ticket = await attempt.add_own_branch(operation) if attempt.joiner else None
         if admission:
-            await admission.enter(SPARE_FOR_JOIN if attempt.joiner else SPARE_FOR_RUN, attempt.await_connection)
+            wait = attempt.await_connection_until_deadline if self._settings.pool_timeouts else attempt.await_connection
+            await admission.enter(SPARE_FOR_JOIN if attempt.joiner else SPARE_FOR_RUN, wait)
         try:
             return await self._run(operation, ticket, work)
         except _Ended as ended:
@@ -55,7 +67,7 @@ class OwnBranch:
                 admission.leave()
 
     async def _run(self, operation: dict[str, Any], ticket: object, work: Callable[[Any], Coro[T]]) -> T:
-        local = await self._database.begin(self._attempt.await_connection)
+        local = await self._database.begin(None if self._settings.pool_timeouts else self._attempt.await_connection)
         try:
             if not self._attempt.joiner:
                 ticket = await self._attempt.add_own_branch(operation)
@@ -77,7 +89,7 @@ class OwnBranch:
     async def run_hooks(self, deadline: float | None) -> None:
         """Run the ORM's commit hooks after a commit, once they can see the branch's rows."""
         service = self._database.service
-        if await self._attempt.await_committed(service, deadline):
+        if self._settings.early_hooks or await self._attempt.await_committed(service, deadline):
             await run_hooks(self.hooks, self._database.is_async)
         else:
             log.error(

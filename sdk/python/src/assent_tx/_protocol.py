@@ -32,7 +32,7 @@ from ._model import (
     wire_operation,
 )
 from ._nodes import Nodes, Scope, Unanswered
-from ._own import OwnBranch
+from ._own import OwnBranch, OwnSettings
 from ._tx import COMPLETION_WAIT, FORGOTTEN, TRANSACTION_HEADER, AsyncTx, Attempt, Tx
 
 Trace: TypeAlias = Callable[[dict[str, str]], object]
@@ -89,10 +89,15 @@ class LocalSettings:
 
 class Protocol:
     def __init__(
-        self, nodes: Nodes, own: Database[Any] | None, trace: Trace | None, lenient_joins: bool, local: LocalSettings
+        self,
+        nodes: Nodes,
+        own: Database[Any] | None,
+        trace: Trace | None,
+        own_settings: OwnSettings,
+        local: LocalSettings,
     ):
         self.nodes, self._io, self._own, self._trace = nodes, nodes.io, own, trace
-        self._lenient_joins = lenient_joins
+        self._own_settings = own_settings
         self.local = local
         self._clock_offset = 0.0  # how far the coordinator is ahead
         if own and own.is_async != self._io.is_async:
@@ -236,7 +241,7 @@ class Protocol:
                 view = await self._await_holder(scope.within(COMPLETION_WAIT), view)
                 raise Replayed(transaction_of(view, replayed=True))
             attempt = Attempt(self.nodes, scope, view["id"])
-            own = OwnBranch(self._own, locks, attempt) if self._own else None
+            own = OwnBranch(self._own, locks, attempt, self._own_settings) if self._own else None
             try:
                 result = await self._attempt(attempt, own, function, idle)
             except Exception as error:
@@ -313,12 +318,12 @@ class Protocol:
                 f"the request needs one valid {TRANSACTION_HEADER} header: its sender must add tx.headers()"
             )
         attempt = Attempt(self.nodes, self._scope(deadline), ids[0], joiner=self._own.service)
-        own = OwnBranch(self._own, locks, attempt)
+        own = OwnBranch(self._own, locks, attempt, self._own_settings)
         try:
             with attempt.watched():
                 return await own.run(functools.partial(self._work, attempt, function))
         except BaseException as error:
-            if self._lenient_joins and not own.entered:
+            if self._own_settings.lenient_joins and not own.entered:
                 raise
             # If only the local work failed, the branch votes no by itself, and a retry of the request may still join.
             if not attempt.abort() and (not own.entered or own.maybe_prepared or attempt.sent_step):

@@ -16,6 +16,7 @@ from ._io import IO
 from ._local_commit import CommitOptions, Deciding, LocalCommit
 from ._model import Duration, KeyOutcome, Operation, Transaction, View, transaction_of
 from ._nodes import Nodes
+from ._own import OwnSettings
 from ._protocol import LocalSettings, Protocol
 
 
@@ -39,7 +40,7 @@ class _NoNodes(Nodes):
 
 class _Recording(Protocol):
     def __init__(self, io: IO, respond: Callable[[Operation], Any] | None):
-        super().__init__(_NoNodes(io), None, None, lenient_joins=False, local=LocalSettings())
+        super().__init__(_NoNodes(io), None, None, own_settings=OwnSettings(), local=LocalSettings())
         self.respond = respond or (lambda _: None)
         self.submissions: list[Recorded] = []
         self.by_key: dict[str | None, tuple[Recorded, View]] = {}

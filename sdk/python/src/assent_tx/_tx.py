@@ -42,6 +42,7 @@ _CHECK_INTERVAL = 1.0  # how often a transaction is checked for an abort
 _STEP_GRACE = 1.0  # how long a function may handle the abort that a step raises, before it is stopped
 _CANCELED_WAIT = 1.0  # how long a canceled call waits for its last request
 _HOOK_WAIT = 60.0
+_NO_CONNECTION = "no connection to the own database became available in time: the pool may be too small"
 FORGOTTEN = ("NOT_FOUND", "ID_EXPIRED")
 _UNDONE = ("undone", "refused", "not_contacted", "dropped")
 
@@ -172,7 +173,13 @@ class Attempt:
                 ended = self.abort() or Rejected("ALREADY_DECIDED", f"transaction {self.id} is {view['state']}")
                 ended.add_note("it was waiting for a connection to the own database: the pool may be too small")
                 raise ended
-        raise TimeoutError("no connection to the own database became available in time: the pool may be too small")
+        raise TimeoutError(_NO_CONNECTION)
+
+    async def await_connection_until_deadline(self, arrived: Future[Any]) -> None:
+        """Wait for a connection, even if the transaction ends meanwhile."""
+        await self._nodes.io.wait(arrived, max(self._scope.remaining(), 0))
+        if not arrived.done():
+            raise TimeoutError(_NO_CONNECTION)
 
     @contextmanager
     def watched(self, heartbeat_interval: float = _ROLLBACK_WAIT) -> Iterator[None]:
