@@ -38,7 +38,7 @@ public final class Assent {
   private final Supplier<Map<String, String>> trace;
   private final Payloads payloads;
   private final @Nullable OwnDatabase own;
-  private final boolean lenientJoins;
+  private final OwnSettings ownSettings;
   private final boolean failFast;
   private final @Nullable BackgroundChecks background;
   private final boolean trackSavepoints;
@@ -70,7 +70,7 @@ public final class Assent {
     this.trace = builder.trace;
     this.payloads = new Payloads(builder.codec);
     this.own = builder.own;
-    this.lenientJoins = builder.lenientJoins;
+    this.ownSettings = new OwnSettings(builder.lenientJoins, builder.earlyHooks, builder.poolTimeouts);
     this.failFast = builder.failFast;
     this.background = builder.returnEarly ? new BackgroundChecks() : null;
     this.trackSavepoints = builder.trackSavepoints;
@@ -221,7 +221,7 @@ public final class Assent {
     String retryOf = null;
     for (int tries = 1; ; tries++) {
       String id = begin(session, options, retryOf, deadline);
-      Attempt attempt = new Attempt(session, id, deadline, payloads);
+      Attempt attempt = new Attempt(session, id, deadline, payloads, ownSettings);
       try {
         return attempt.run(options, database, work);
       } catch (Throwable failure) {
@@ -293,7 +293,7 @@ public final class Assent {
     if (id == null || id.isBlank()) {
       throw new NoTransactionException("the request has no " + Tx.HEADER + " header: its sender must add the transaction's headers");
     }
-    return new Attempt(session(null), Ids.check(id), options.nextDeadline(RUN_TIMEOUT), payloads).join(options, own, lenientJoins, work);
+    return new Attempt(session(null), Ids.check(id), options.nextDeadline(RUN_TIMEOUT), payloads, ownSettings).join(options, own, work);
   }
 
   /** Aborts the transaction that a request names, if any, because this service will not join it. A failure is only logged. */
@@ -390,6 +390,8 @@ public final class Assent {
     private @Nullable Codec codec;
     private @Nullable OwnDatabase own;
     private boolean lenientJoins;
+    private boolean earlyHooks;
+    private boolean poolTimeouts;
     private boolean failFast;
     private boolean returnEarly;
     private boolean trackSavepoints = true;
@@ -437,6 +439,24 @@ public final class Assent {
      */
     public Builder lenientJoins(boolean lenient) {
       lenientJoins = lenient;
+      return this;
+    }
+
+    /**
+     * Runs after-commit hooks without waiting for a slow agent to commit the own branch. They are then never skipped, but may not see the
+     * branch's rows.
+     */
+    public Builder earlyHooks(boolean early) {
+      earlyHooks = early;
+      return this;
+    }
+
+    /**
+     * Keeps an own branch waiting for a connection after its transaction has aborted. The wait then ends at the pool's own timeout or at
+     * the deadline, with an {@link AssentException} that is not an {@link AbortedException}.
+     */
+    public Builder poolTimeouts(boolean value) {
+      poolTimeouts = value;
       return this;
     }
 

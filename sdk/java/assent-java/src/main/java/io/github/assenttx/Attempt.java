@@ -25,6 +25,7 @@ final class Attempt {
   private final String id;
   private final Deadline deadline;
   private final Payloads payloads;
+  private final OwnSettings settings;
   private final AtomicInteger stepNumbers = new AtomicInteger();
 
   /** The step key of the join, or null if the transaction began here. */
@@ -43,11 +44,12 @@ final class Attempt {
   private boolean watching;
   private @Nullable Future<?> nextWatch;
 
-  Attempt(Session session, String id, Deadline deadline, Payloads payloads) {
+  Attempt(Session session, String id, Deadline deadline, Payloads payloads, OwnSettings settings) {
     this.session = session;
     this.id = id;
     this.deadline = deadline;
     this.payloads = payloads;
+    this.settings = settings;
   }
 
   String id() {
@@ -64,7 +66,9 @@ final class Attempt {
     try (LocalWork local = own == null ? null : enter(own, options)) {
       T result = perform(local, work);
       Transaction committed = commit(local);
-      if (own != null && local != null) {
+      if (local != null && settings.earlyHooks()) {
+        local.decided(true);
+      } else if (own != null && local != null) {
         runHooks(local, own.service(), committed, options.deadline == null ? Deadline.after(SETTLE_TIMEOUT) : deadline);
       }
       return result;
@@ -73,8 +77,7 @@ final class Attempt {
     }
   }
 
-  <T extends @Nullable Object, E extends Throwable> T join(TxOptions options, OwnDatabase own, boolean lenient, Assent.Work<T, E> work)
-      throws E {
+  <T extends @Nullable Object, E extends Throwable> T join(TxOptions options, OwnDatabase own, Assent.Work<T, E> work) throws E {
     joinKey = "own/" + own.service();
     LocalWork entered = null;
     try (LocalWork local = enter(own, options)) {
@@ -82,7 +85,7 @@ final class Attempt {
       startWatching(WATCH_MILLIS, this::hasEnded);
       return perform(local, work);
     } catch (Throwable failure) {
-      if (lenient && entered == null) {
+      if (settings.lenientJoins() && entered == null) {
         throw failure;
       }
       // A branch that was entered but not prepared votes no. A retry may replace it, unless that would commit this attempt's steps.
@@ -209,10 +212,22 @@ final class Attempt {
   }
 
   private LocalWork connect(OwnDatabase own, TxOptions options) throws SQLException {
+    LocalWork local = settings.poolTimeouts() ? begin(own, options) : beginWhileActive(own, options);
+    if (local == null) {
+      throw new AssentException("no connection to the database of " + own.service() + " became free in time", null);
+    }
+    return local;
+  }
+
+  private @Nullable LocalWork begin(OwnDatabase own, TxOptions options) throws SQLException {
+    return own.database().begin(joinKey == null ? Admission.Kind.INITIATOR : Admission.Kind.JOIN, options.isolation, deadline);
+  }
+
+  private @Nullable LocalWork beginWhileActive(OwnDatabase own, TxOptions options) throws SQLException {
     LocalWork local = null;
     Watchdog watchdog = new Watchdog(deadline, this::hasEnded);
     try {
-      local = own.database().begin(joinKey == null ? Admission.Kind.INITIATOR : Admission.Kind.JOIN, options.isolation, deadline);
+      local = begin(own, options);
     } catch (SQLException | RuntimeException e) {
       if (!watchdog.hasFired()) {
         throw e;
@@ -222,7 +237,6 @@ final class Attempt {
     }
     if (local == null) {
       checkHealthy();
-      throw new AssentException("no connection to the database of " + own.service() + " became free in time", null);
     }
     return local;
   }

@@ -2,22 +2,32 @@ package io.github.assenttx.integration;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.sun.net.httpserver.HttpServer;
+import com.zaxxer.hikari.HikariDataSource;
 import io.github.assenttx.Assent;
+import io.github.assenttx.AssentException;
+import io.github.assenttx.Database;
+import io.github.assenttx.Listener;
 import io.github.assenttx.Operation;
+import io.github.assenttx.Participant;
+import io.github.assenttx.Registration;
 import io.github.assenttx.Transaction;
 import io.github.assenttx.Tx;
 import io.github.assenttx.TxOptions;
 import io.github.assenttx.spring.AssentAction;
 import io.github.assenttx.spring.AssentAutoConfiguration;
+import io.github.assenttx.spring.AssentCustomizer;
 import io.github.assenttx.spring.AssentOperation;
 import io.github.assenttx.spring.AssentTransactional;
 import jakarta.servlet.http.HttpServletRequest;
 import java.lang.reflect.Proxy;
+import java.net.InetSocketAddress;
 import java.sql.SQLException;
+import java.sql.SQLTransientConnectionException;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
@@ -41,6 +51,7 @@ import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.transaction.annotation.EnableTransactionManagement;
 import org.springframework.transaction.annotation.Isolation;
 import org.springframework.transaction.annotation.Transactional;
+import org.springframework.transaction.event.TransactionalEventListener;
 import org.springframework.web.client.RestTemplate;
 import org.springframework.web.context.request.RequestContextHolder;
 import org.springframework.web.context.request.ServletRequestAttributes;
@@ -135,6 +146,78 @@ class ReleasedProgramsTest {
     }
     Exception typo = assertThrows(RuntimeException.class, () -> start(Object.class, Map.of("assent.compatibility", "4.0")));
     assertTrue(NestedExceptionUtils.getMostSpecificCause(typo).getMessage().contains("must be 0.4"), typo::toString);
+  }
+
+  record Placed(String email) {}
+
+  static class Mailer {
+    final List<String> sent = new CopyOnWriteArrayList<>();
+
+    @TransactionalEventListener
+    public void send(Placed order) {
+      sent.add(order.email());
+    }
+  }
+
+  @Test
+  void settingRunsListenersWhileTheAgentIsDown() throws Exception {
+    try (var context = start(Mailer.class, Map.of("assent.own", "shop-db", "assent.compatibility", 0.4))) {
+      Assent assent = context.getBean(Assent.class);
+      Participant killer = Participant.builder("killer", context.getBean(Database.class)).operation("kill", String.class, (call, name) -> {
+        Await.equal("prepared", () -> assent.get(call.transactionId()).branches().get(0).state());
+        servers.killAgent();
+      }).build();
+      try (Listener listener = killer.listen(new InetSocketAddress("127.0.0.1", 0), "/assent");
+          Registration registration = killer.register(assent, listener.url())) {
+        assertTrue(registration.isRegistered());
+        String id = assent.call(TxOptions.defaults(), tx -> {
+          tx.defer("killer", "agent");
+          context.publishEvent(new Placed("ann@example.com"));
+          return tx.id();
+        });
+        servers.startAgent();
+        Await.equal("committed", () -> assent.get(id).state());
+      }
+      assertEquals(List.of("ann@example.com"), context.getBean(Mailer.class).sent);
+    }
+  }
+
+  static class FullPool implements AssentCustomizer, AutoCloseable {
+    private final HikariDataSource pool = servers.database.pool(3);
+
+    FullPool() throws Exception {
+      pool.setConnectionTimeout(3000);
+      for (int i = 0; i < pool.getMaximumPoolSize(); i++) {
+        Await.equal(true, this::takeConnection);
+      }
+    }
+
+    private boolean takeConnection() throws SQLException {
+      try {
+        return pool.getConnection() != null; // until the pool is closed
+      } catch (SQLTransientConnectionException e) {
+        return false;
+      }
+    }
+
+    @Override
+    public void customize(Assent.Builder builder) {
+      builder.own("shop-db", Database.of(pool));
+    }
+
+    @Override
+    public void close() {
+      pool.close();
+    }
+  }
+
+  @Test
+  void settingReportsTheTimeoutOfThePool() {
+    try (var context = start(FullPool.class, Map.of("assent.compatibility", 0.4))) {
+      TxOptions brief = TxOptions.defaults().timeout(Duration.ofMillis(500)).deadline(Duration.ofMinutes(2));
+      AssentException failure = assertThrows(AssentException.class, () -> context.getBean(Assent.class).run(brief, tx -> {}));
+      assertInstanceOf(SQLTransientConnectionException.class, failure.getCause(), failure::toString);
+    }
   }
 
   @ParameterizedTest
