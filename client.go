@@ -54,6 +54,9 @@ type Config struct {
 	// LenientJoins keeps a Join that fails before it calls its function, as with ErrAlreadyJoined, from aborting the
 	// transaction. A caller that ignores the failure may then commit without that work.
 	LenientJoins bool
+	// PoolTimeouts keeps Tx.Own and Join waiting for a connection after their transaction has aborted. If none becomes
+	// free, they return the error of their context instead of an *AbortedError.
+	PoolTimeouts bool
 	// FailFast makes Commit and RunLocal fail at once during a known outage of the coordinator, the deciding agent or a
 	// service that must vote. An outage is known after 5 s. Without it, each call waits and holds its database
 	// connection, which can exhaust the application's pool.
@@ -80,6 +83,7 @@ type Client struct {
 	retries *retryBudget
 
 	lenientJoins bool
+	poolTimeouts bool
 
 	failFast bool
 	breaker  *breaker
@@ -108,6 +112,7 @@ func New(cfg Config) (*Client, error) {
 	}
 	c.retries = newRetryBudget()
 	c.lenientJoins = cfg.LenientJoins
+	c.poolTimeouts = cfg.PoolTimeouts
 	c.failFast = cfg.FailFast
 	c.breaker = new(breaker)
 	if cfg.ReturnEarly {

@@ -80,14 +80,19 @@ func takeSlot(ctx context.Context, db *sql.DB, mayHoldKeys bool) (release func()
 	}
 }
 
-// connect waits for an own branch's connection for as long as the transaction is active.
+// connect waits for an own branch's connection for as long as the transaction is active; see Config.PoolTimeouts.
 func (tx *Tx) connect(ctx context.Context, db *sql.DB, mayHoldKeys bool) (conn *sql.Conn, release func(), err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer time.AfterFunc(watchInterval, func() {
-		tx.watch(ctx)
-		cancel()
-	}).Stop()
+	if tx.c.poolTimeouts {
+		tx.poolWaits.Add(1)
+		defer tx.poolWaits.Add(-1)
+	} else {
+		defer time.AfterFunc(watchInterval, func() {
+			tx.watch(ctx)
+			cancel()
+		}).Stop()
+	}
 	releaseSlot, err := takeSlot(ctx, db, mayHoldKeys)
 	if err == nil {
 		if conn, err = db.Conn(ctx); err == nil {

@@ -80,7 +80,7 @@ func TestOwnBranches(t *testing.T) {
 		"retried join": s.retriedJoin, "no connection": s.noConnection, "missing tables": s.missingTables, "spare connections": s.spareConnections,
 		"holder of a key connects": s.holderConnects, "pgxpool": s.pgxPool, "canceled at every step": s.canceledAtEveryStep,
 		"abort behind a pooler": s.abortBehindPooler, "statement without a context": s.timeoutEndsStatementWithoutContext,
-		"agent of one test": s.agentOfOneTest,
+		"agent of one test": s.agentOfOneTest, "pool timeouts": s.poolTimeouts,
 	} {
 		t.Run(name, test)
 	}
@@ -434,6 +434,26 @@ func (s *system) missingTables(t *testing.T) {
 	})
 	if _, err := s.run(t, func(ctx context.Context, tx *assent.Tx) error { return tx.Own(ctx, shop, statements()) }); !errors.Is(err, assent.ErrTablesMissing) {
 		t.Fatalf("got %v, want ErrTablesMissing", err)
+	}
+}
+
+func (s *system) poolTimeouts(t *testing.T) {
+	shop := s.shopWith(t, func(context.Context, *pgx.ConnConfig) error { return nil })
+	shop.DB.SetMaxOpenConns(1)
+	held, err := shop.DB.Conn(t.Context())
+	check(t, err)
+	defer held.Close()
+	client, err := assent.New(assent.Config{Endpoints: []string{s.URL}, PoolTimeouts: true})
+	check(t, err)
+	defer client.Close()
+
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+	defer cancel()
+	err = client.Run(ctx, func(ctx context.Context, tx *assent.Tx) error {
+		return tx.Own(ctx, shop, statements())
+	}, assent.WithTimeout(500*time.Millisecond))
+	if _, aborted := errors.AsType[*assent.AbortedError](err); aborted || !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("Run = %v, want only the error of the context", err)
 	}
 }
 

@@ -39,6 +39,11 @@ export interface AssentOptions<Db> extends ConnectionOptions {
   /** A join that fails before its work starts, as a second one does, does not abort. The caller may commit without that work. */
   lenientJoins?: boolean;
   /**
+   * An own branch keeps waiting for a connection after its transaction has aborted. It then throws the pool's own error, or a
+   * plain `Error` at the deadline, instead of `Aborted`.
+   */
+  poolTimeouts?: boolean;
+  /**
    * Makes `commit` throw `Rejected` at once while the coordinator, the deciding agent or a service that must vote has been
    * down for 5 seconds. By default, each call waits until its deadline, and holds its connection meanwhile.
    */
@@ -122,7 +127,7 @@ export class Assent<Db = never> {
 
   constructor(options: AssentOptions<Db> = {}) {
     this.#api = new Api(options);
-    this.#own = options.own && new OwnBranches(options.own);
+    this.#own = options.own && new OwnBranches(options.own, options.poolTimeouts ?? false);
     this.#trace = options.trace;
     this.#lenientJoins = options.lenientJoins ?? false;
     this.#failFast = options.failFast ?? false;

@@ -28,13 +28,15 @@ export class MaybePrepared extends Error {
 export class OwnBranches<Db> {
   readonly service: string;
   readonly #database: Database<Db>;
+  readonly #poolTimeouts: boolean;
   readonly #install = once(install);
 
-  constructor(database: Database<Db>) {
+  constructor(database: Database<Db>, poolTimeouts: boolean) {
     if (!database.service)
       throw new UsageError('the own database needs the name of its agent, as in fromPg(pool, { service: "shop-db" })');
     this.service = database.service;
     this.#database = database;
+    this.#poolTimeouts = poolTimeouts;
   }
 
   /**
@@ -52,7 +54,8 @@ export class OwnBranches<Db> {
       spare = this.#database.size > SPARE.run ? SPARE.join : 0; // even in a pool of two, a join must get past `run`
     }
     const connecting = this.#database.connect(spare, attempt.deadline);
-    const connection = await attempt.whileActive(connecting).catch((error: unknown) => {
+    const waiting = this.#poolTimeouts ? connecting : attempt.whileActive(connecting);
+    const connection = await waiting.catch((error: unknown) => {
       abandon(connecting);
       throw error;
     });

@@ -323,6 +323,19 @@ test("a second lenient join does not abort the transaction", async () => {
   assert.equal(await exists("lenient"), true);
 });
 
+test("with poolTimeouts, a wait for a connection ends with the pool's error", async (t) => {
+  const pool = new Pool({ connectionString: shop.dsn, max: 1 });
+  const held = await pool.connect();
+  t.after(() => {
+    held.release();
+    return pool.end();
+  });
+  pool.options.connectionTimeoutMillis = 3000;
+  const patient = new Assent({ endpoints: coordinator.url, own: fromPg(pool, { service: "shop-db" }), poolTimeouts: true });
+  const run = patient.run({ locks: ["orders/patient"], timeoutMs: 500 }, assert.fail);
+  await assert.rejects(run, { name: "Error", message: /timeout exceeded when trying to connect/ });
+});
+
 test("a charge that lands after the abort is refunded", async () => {
   const [reachable, refunded] = [gate(), gate()];
   const keys = new Set();
