@@ -51,8 +51,7 @@ public class AssentAutoConfiguration {
   @Bean
   @ConditionalOnMissingBean
   Assent assent(AssentProperties properties, ObjectProvider<Database> database, Codec codec, ObjectProvider<AssentCustomizer> customizers) {
-    Assent.Builder builder = Assent.builder().codec(codec)
-        .lenientJoins(properties.legacy()).earlyHooks(properties.legacy()).poolTimeouts(properties.legacy())
+    Assent.Builder builder = Assent.builder().codec(codec).lenientJoins(properties.legacy())
         .failFast(properties.failFast()).returnEarly(properties.returnEarly())
         .trackSavepoints(properties.trackSavepoints()).lateConstraints(properties.lateConstraints());
     if (!properties.endpoints().isEmpty()) {

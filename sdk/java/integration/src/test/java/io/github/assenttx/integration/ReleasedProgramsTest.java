@@ -150,8 +150,13 @@ class ReleasedProgramsTest {
 
   record Placed(String email) {}
 
-  static class Mailer {
+  static class Mailer implements AssentCustomizer {
     final List<String> sent = new CopyOnWriteArrayList<>();
+
+    @Override
+    public void customize(Assent.Builder builder) {
+      builder.earlyHooks(true);
+    }
 
     @TransactionalEventListener
     public void send(Placed order) {
@@ -161,7 +166,7 @@ class ReleasedProgramsTest {
 
   @Test
   void settingRunsListenersWhileTheAgentIsDown() throws Exception {
-    try (var context = start(Mailer.class, Map.of("assent.own", "shop-db", "assent.compatibility", 0.4))) {
+    try (var context = start(Mailer.class, Map.of("assent.own", "shop-db"))) {
       Assent assent = context.getBean(Assent.class);
       Participant killer = Participant.builder("killer", context.getBean(Database.class)).operation("kill", String.class, (call, name) -> {
         Await.equal("prepared", () -> assent.get(call.transactionId()).branches().get(0).state());
@@ -202,7 +207,7 @@ class ReleasedProgramsTest {
 
     @Override
     public void customize(Assent.Builder builder) {
-      builder.own("shop-db", Database.of(pool));
+      builder.own("shop-db", Database.of(pool)).poolTimeouts(true);
     }
 
     @Override
@@ -213,7 +218,7 @@ class ReleasedProgramsTest {
 
   @Test
   void settingReportsTheTimeoutOfThePool() {
-    try (var context = start(FullPool.class, Map.of("assent.compatibility", 0.4))) {
+    try (var context = start(FullPool.class, Map.of())) {
       TxOptions brief = TxOptions.defaults().timeout(Duration.ofMillis(500)).deadline(Duration.ofMinutes(2));
       AssentException failure = assertThrows(AssentException.class, () -> context.getBean(Assent.class).run(brief, tx -> {}));
       assertInstanceOf(SQLTransientConnectionException.class, failure.getCause(), failure::toString);
