@@ -269,8 +269,7 @@ func (c *Catalog) Resolve(ctx context.Context, transaction string, payload []byt
 	case !named && c.allowSQL:
 		return orVote(Decode(payload))
 	case !named:
-		return orVote(nil, fmt.Errorf(`this service accepts no SQL (its agent has no --allow-sql): set "op" to one of: %s`,
-			c.versions.Load().current.names()))
+		return orVote(nil, c.versions.Load().current.missingOp(fields))
 	}
 	switch in, err := c.invoke(ctx, name, fields, index); {
 	case err != nil:

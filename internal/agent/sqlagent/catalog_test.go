@@ -138,8 +138,14 @@ operations:
 		`{"op":"pay","id":1,"idd":2,` + rest + `}`: `no: pay has no parameter "idd"`,
 		`{"op":"refund"}`:                          `no: "refund" is not an operation of this service, which has: again, pay`,
 		`{"statements":[{"sql":"RAW"}]}`:           `no: this service accepts no SQL`,
+		`{"id":1}`:                                 `no: the payload has no "op": set it to one of: again, pay`,
+		`"{\"op\":\"pay\"}"`:                       `no: the payload is not a JSON object`,
 	} {
 		c.expect(payload, want)
+	}
+	extra := `{"op":"pay","id":1,"memo":"x",` + rest + `}`
+	if _, err := c.Resolve(t.Context(), "", []byte(extra), 0); err == nil || strings.Contains(err.Error(), "did you mean") {
+		t.Errorf("%s: got %v, want an error that suggests no parameter that was given", extra, err)
 	}
 	declared, err := json.Marshal(c.Declare(participant.Registration{}).Operations["pay"].Locks)
 	if want := `[{"key":"account/{id}"},{"key":"rates","mode":"shared"}]`; err != nil || string(declared) != want {

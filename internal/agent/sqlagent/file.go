@@ -97,8 +97,26 @@ func didYouMean(name string, params map[string]string) string {
 	return fmt.Sprintf(" (did you mean %q?)", input.Nearest(name, slices.Sorted(maps.Keys(params))))
 }
 
+// omitted returns the parameters that the payload lacks.
+func omitted(params map[string]string, payload declare.Payload) map[string]string {
+	params = maps.Clone(params)
+	maps.DeleteFunc(params, func(name, _ string) bool { return payload[name] != nil })
+	return params
+}
+
 // names lists the operations for an error message.
 func (f operationsFile) names() string { return strings.Join(slices.Sorted(maps.Keys(f)), ", ") }
+
+// missingOp returns the error for a payload that names no operation. payload is nil if it is not an object.
+func (f operationsFile) missingOp(payload declare.Payload) error {
+	switch {
+	case payload == nil:
+		return fmt.Errorf(`the payload is not a JSON object: send an object whose "op" is one of: %s`, f.names())
+	case payload["statements"] != nil:
+		return fmt.Errorf(`this service accepts no SQL (its agent has no --allow-sql): set "op" to one of: %s`, f.names())
+	}
+	return fmt.Errorf(`the payload has no "op": set it to one of: %s`, f.names())
+}
 
 // expand returns the operation that a payload names, with its arguments.
 func (f operationsFile) expand(name string, payload declare.Payload) (invocation, error) {
@@ -121,7 +139,7 @@ func (f operationsFile) expand(name string, payload declare.Payload) (invocation
 	// Ignoring a field would silently drop part of the request, such as one that only a newer file knows.
 	for _, field := range slices.Sorted(maps.Keys(payload)) {
 		if field != "op" && values[field] == nil {
-			return invocation{}, fmt.Errorf("%s has no parameter %.64q%s", name, field, didYouMean(field, t.Params))
+			return invocation{}, fmt.Errorf("%s has no parameter %.64q%s", name, field, didYouMean(field, omitted(t.Params, payload)))
 		}
 	}
 	if !t.reserves() {
