@@ -287,7 +287,7 @@ func (d *Driver) withRegistry(
 				return t, asReason(err)
 			}
 			if len(prints) != len(names) || used.is(names, prints) {
-				return t, refused
+				return t, used.withSuggestion(ctx, refused, names)
 			}
 			followed = func(reg *registry) bool { return reg.is(names, prints) }
 		default:

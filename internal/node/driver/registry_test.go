@@ -2,6 +2,8 @@ package driver_test
 
 import (
 	"context"
+	"errors"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -214,5 +216,28 @@ func TestStaleRegistryCausesNoPermanentRejection(t *testing.T) {
 			}
 			message.Wait()
 		})
+	}
+}
+
+func TestMisspelledServiceGetsASuggestion(t *testing.T) {
+	s := start(t, nil)
+	s.register(newFake(t, "wallet"), nil)
+	for _, c := range []struct {
+		caller, service string
+		suggests        bool
+	}{
+		{"", "wallets", true},
+		{"", "hotel", false},
+		{"shop", "wallets", false}, // its role may not cover wallet
+	} {
+		ctx := wire.WithCaller(t.Context(), wire.Caller{Name: c.caller})
+		_, err := s.driver.Submit(ctx, wire.Submission{Operations: []wire.Operation{op(c.service, "x")}})
+		var refused *reason.Error
+		if !errors.As(err, &refused) || refused.Code != reason.UnknownService {
+			t.Fatalf("%+v: got %v, want %s", c, err, reason.UnknownService)
+		}
+		if strings.Contains(refused.Hint, `"wallet"`) != c.suggests || !c.suggests && !strings.Contains(refused.Hint, "assent service list") {
+			t.Errorf("%+v: hint = %s", c, refused.Hint)
+		}
 	}
 }

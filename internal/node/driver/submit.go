@@ -349,7 +349,8 @@ func foldNeeds(needs []lock.Need) ([]lock.Need, *reason.Error) {
 const maxLockBytes = 8 << 20
 
 func unknownError(service string) *reason.Error {
-	return reason.New(reason.UnknownService, "register it with PUT /v1/services/"+service, "service %q is not registered", service)
+	hint := "check the name with assent service list; to add the service, start its agent or register it with PUT /v1/services/" + service
+	return reason.New(reason.UnknownService, hint, "service %q is not registered", service)
 }
 
 func drainingError(service string) *reason.Error {
