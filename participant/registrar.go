@@ -9,6 +9,7 @@ import (
 
 	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/protocol/backoff"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/participant/internal/registry"
 )
 
@@ -111,7 +112,7 @@ func (g *Registrar) Run(ctx context.Context) error {
 		}
 	}
 	if ctx.Err() == nil {
-		return fmt.Errorf("%w; not retrying because the error is permanent", err)
+		return fmt.Errorf("%w%s", err, agentlink.NotRetrying)
 	}
 	return err
 }

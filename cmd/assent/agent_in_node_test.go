@@ -24,7 +24,7 @@ type faultySettings struct {
 	Operations string `help:"Unused."`
 
 	tally *tally
-	fault *atomic.Value // "open", "registration" or ""
+	fault *atomic.Value // "open", "registration", "cluster" or ""
 }
 
 func (*faultySettings) Validate() error { return nil }
@@ -35,6 +35,8 @@ func (s *faultySettings) Open(context.Context, *agent.Environment) (agent.Backen
 		return nil, errors.New("table account does not exist")
 	case "registration":
 		return misregistered{backend}, nil
+	case "cluster":
+		return boundElsewhere{backend}, nil
 	default:
 		return backend, nil
 	}
@@ -47,6 +49,15 @@ func (m misregistered) Registration(base string) participant.Registration {
 	r := m.openTally.Registration(base)
 	r.HTTP.Prepare = "ftp://invalid"
 	return r
+}
+
+// boundElsewhere belongs to another coordinator, like a database whose node has lost its data directory.
+type boundElsewhere struct{ *openTally }
+
+func (boundElsewhere) Cluster(context.Context) (string, error) { return strings.Repeat("f", 32), nil }
+
+func (b boundElsewhere) Registration(base string) participant.Registration {
+	return participant.RegistrationFor(b, base)
 }
 
 func TestAgentInNodeIsRetried(t *testing.T) {
@@ -102,6 +113,16 @@ func TestAgentInNodeIsRetried(t *testing.T) {
 	awaitLog("agent failed", 2)
 	if !reportedDown() {
 		t.Error("an agent that cannot register is not reported")
+	}
+	fault.Store("cluster")
+	awaitLog("belongs to coordinator", 1)
+	var status string
+	for end := time.Now().Add(time.Minute); !strings.Contains(status, "belongs to coordinator") && time.Now().Before(end); {
+		time.Sleep(50 * time.Millisecond)
+		_, status, _ = assent(t, "", "status")
+	}
+	if !strings.Contains(status, "wrong or empty --data") || strings.Contains(status+logged.String(), "not retrying") {
+		t.Errorf("want advice on --data, and no claim that the node gives up:\n%s\n%s", status, logged)
 	}
 	fault.Store("")
 	awaitLog("msg=registered", 1)

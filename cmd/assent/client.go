@@ -210,8 +210,9 @@ func explain(nodes *discovery.Nodes, err error, maybeAccepted bool) error {
 		}
 		return &exitError{exitRefused, err}
 	case errors.As(err, &nobody):
-		return &exitError{exitUnknown, fmt.Errorf("no response from %s: %w\n  is the coordinator running? start one with: "+
-			"assent serve --data DIR; specify another with --url or ASSENT_ENDPOINTS", nodes, err)}
+		return &exitError{exitUnknown, fmt.Errorf("no response from %s: %w\n  is the coordinator running? if it has stopped, "+
+			"restart it with the same flags, above all --data and --config\n"+
+			"  start a new one with: assent serve --data DIR; specify another with --url or ASSENT_ENDPOINTS", nodes, err)}
 	}
 	return err
 }

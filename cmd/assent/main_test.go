@@ -156,6 +156,7 @@ func TestCommandsSendRequestsAndPrintResponses(t *testing.T) {
 		{name: "service list, silent", args: `service list`, response: response{200, `{"services":[` + silentService + `]}`}, out: []string{"not since 2026-01-02T03:04:05Z"}},
 		{name: "service wake", args: `service wake a`, response: response{200, `{"service":` + aService + `,"asked":2,"answered":2}`}, request: `POST /v1/services/a:wake`, out: []string{"a is responding"}},
 		{name: "service wake, silent", args: `service wake a`, response: response{200, `{"service":` + silentService + `,"asked":3,"answered":1,"error":"refused"}`}, out: []string{"a responded to 1 of 3 calls; last error: refused", "5 more branches are waiting"}},
+		{name: "service wake, several instances", args: `service wake a`, response: response{200, `{"service":{"name":"a","instances":[{"name":"x"},{"name":"y"}]},"asked":1,"error":"refused"}`}, out: []string{"one of its 2 instances", "assent service get a"}},
 		{name: "service wake, no pending calls", args: `service wake a`, response: response{200, `{"service":` + aService + `,"asked":0,"answered":0}`}, out: []string{"a has no pending calls, and no status URL"}},
 		{name: "service list", args: `service list`, response: response{200, `{"services":[` + aService + `]}`}, request: `GET /v1/services`, out: []string{"NAME", "http://h/p"}},
 		{name: "no services", args: `service list`, response: response{200, `{"services":[]}`}, out: []string{"assent service put"}},

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -53,8 +54,9 @@ func (c *statusCmd) Run(ctx context.Context, std *streams) error {
 
 func findingsText(out io.Writer, list *rest.FindingList) {
 	summary := fmt.Sprintf("%d findings", len(list.Findings))
+	agentDown := func(f rest.Finding) bool { return f.Kind == string(findings.AgentDown) }
 	switch {
-	case list.Status == "ok":
+	case list.Status == "ok" && !slices.ContainsFunc(list.Findings, agentDown): // that notice is about to become a warning
 		summary = "all is well"
 	case len(list.Findings) == 1:
 		summary = "1 finding"

@@ -15,6 +15,8 @@ func TestStatusPrintsFindingsAndSetsTheExitCode(t *testing.T) {
 		code       int
 	}{
 		{`{"status":"ok"}`, "OK: all is well", 0},
+		{`{"status":"ok","findings":[{"kind":"cleanup_held","severity":"notice"}]}`, "OK: all is well", 0},
+		{`{"status":"ok","findings":[{"kind":"agent_down","severity":"notice"}]}`, "OK: 1 finding", 0},
 		{`{"status":"warning` + found, "$ assent locks --waited --service=s --key='a b'", 1},
 		{`{"status":"critical` + found, "In 6 s.", 2},
 		{`{}`, "", exitUnknown},
@@ -31,8 +33,9 @@ func TestStatusPrintsFindingsAndSetsTheExitCode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if code, out, _ := assent(t, "", "status", "--url", "http://"+unreachable, "--retry-for", "0s"); code != exitUnknown {
-		t.Errorf("unreachable coordinator: %d %s", code, out)
+	code, out, errText := assent(t, "", "status", "--url", "http://"+unreachable, "--retry-for", "0s")
+	if code != exitUnknown || !strings.Contains(errText, "--config") {
+		t.Errorf("unreachable coordinator: %d %s%s", code, out, errText)
 	}
 }
 

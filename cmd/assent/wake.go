@@ -36,6 +36,9 @@ func (c *serviceWakeCmd) Run(ctx context.Context, std *streams) error {
 			fmt.Fprintf(out, "%s has no pending calls, and no status URL to probe\n", w.Service.Name)
 		case w.Error != "":
 			fmt.Fprintf(out, "%s responded to %d of %d calls; last error: %s\n", w.Service.Name, w.Answered, w.Asked, quoteIfNeeded(w.Error))
+			if n := len(w.Service.Instances); n > 1 {
+				fmt.Fprintf(out, "that error is from one of its %d instances; to see them all: assent service get %s\n", n, w.Service.Name)
+			}
 		default:
 			fmt.Fprintf(out, "%s is responding\n", w.Service.Name)
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/assent-tx/assent/internal/protocol/backoff"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
 )
 
 const (
@@ -50,7 +51,7 @@ func (v *Supervisor) Outage() (outage Outage, down bool) {
 // Run runs the agent until ctx is done, and restarts it whenever it fails. attach is called after each start, and
 // its result after the agent has stopped.
 func (v *Supervisor) Run(ctx context.Context, p Process, attach func(*Server) (detach func())) {
-	p.onUnreachable = func(err error) { v.recordError(err) }
+	p.onUnreachable = func(err error) { v.recordError(err.Error()) }
 	v.beginOutage()
 	for delay := time.Duration(0); ; {
 		served, err := v.runOnce(ctx, p, attach)
@@ -64,8 +65,10 @@ func (v *Supervisor) Run(ctx context.Context, p Process, attach func(*Server) (d
 			v.beginOutage()
 			delay = 0
 		}
-		if err != nil && v.recordError(err) {
-			p.Logger.Error("agent failed; retrying", "service", v.settings.Service, "error", err)
+		if err != nil {
+			if text := strings.Replace(err.Error(), agentlink.NotRetrying, "", 1); v.recordError(text) {
+				p.Logger.Error("agent failed; retrying", "service", v.settings.Service, "error", text)
+			}
 		}
 		delay = backoff.Of(openRetryDelay, maxRestartBackoff).Next(delay)
 		select {
@@ -108,8 +111,7 @@ func (v *Supervisor) beginOutage() {
 }
 
 // recordError reports whether the error differs from the previous one.
-func (v *Supervisor) recordError(err error) (changed bool) {
-	text := err.Error()
+func (v *Supervisor) recordError(text string) (changed bool) {
 	text = strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], "")
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -80,3 +80,27 @@ func TestContendedKeyPointsToReservations(t *testing.T) {
 		}
 	}
 }
+
+func TestSilentServiceAdviceFitsItsInstances(t *testing.T) {
+	local := wire.Instance{Name: "old", Address: "http://127.0.0.1:35673/commit"}
+	remote := wire.Instance{Name: "new", Address: "http://10.0.0.9:8080/commit"}
+	for name, c := range map[string]struct {
+		instances       []wire.Instance
+		config, several bool
+	}{
+		"nameless":        {nil, false, false},
+		"on loopback":     {[]wire.Instance{local}, true, false},
+		"on another host": {[]wire.Instance{remote}, false, false},
+		"both":            {[]wire.Instance{remote, local}, true, true},
+	} {
+		for open := range 2 { // without open transactions, the finding is only a notice
+			w := calm()
+			w.silent(time.Hour)
+			w.a.Instances, w.a.Health.InDoubt, w.a.OpenTransactions = c.instances, open, open
+			ways := fmt.Sprint(NewCache(w).Get().Findings[0].Ways)
+			if strings.Contains(ways, "--config") != c.config || strings.Contains(ways, "new and old") != c.several {
+				t.Errorf("%s, %d open: advice = %s", name, open, ways)
+			}
+		}
+	}
+}

@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// agentStartAge is how long an agent inside a node may take to start and register.
+// agentStartAge is how long an agent inside a node may take to start and register. Until then, a failed attempt is
+// only a notice, which health checks ignore.
 const agentStartAge = 15 * time.Second
 
 // agentsDown reports the agents inside nodes that are not serving, with one finding for each service.
@@ -17,7 +19,7 @@ func (s *Snapshot) agentsDown() (all []Finding) {
 	nodes, longest := map[string][]string{}, map[string]wire.AgentDown{}
 	for i := range s.Vitals {
 		for _, a := range s.Vitals[i].AgentsDown {
-			if s.At.Sub(a.Since) < agentStartAge {
+			if a.Error == "" && s.At.Sub(a.Since) < agentStartAge {
 				continue
 			}
 			nodes[a.Service] = append(nodes[a.Service], s.Vitals[i].Name)
@@ -29,7 +31,7 @@ func (s *Snapshot) agentsDown() (all []Finding) {
 	for _, service := range slices.Sorted(maps.Keys(longest)) {
 		a, names := longest[service], slices.Compact(nodes[service])
 		where := plural(len(names), "node ", "nodes ") + joinNames(names)
-		all = append(all, Finding{
+		f := Finding{
 			Kind: AgentDown, Severity: Warning, Subject: service, Since: a.Since, Said: cmp.Or(a.Error, "it has not registered yet"),
 			Cause: "The agent of " + service + " in " + where + " has been unable to start for " + s.age(a.Since),
 			Affected: []Affected{
@@ -41,7 +43,41 @@ func (s *Snapshot) agentsDown() (all []Finding) {
 				{Case: "Its database or operations file is the cause", Advice: "Fix that. No restart is needed. The node's log has the details."},
 				{Case: "Its settings are wrong", Advice: "Correct the configuration file, and restart " + where + "."},
 			},
-		})
+		}
+		if s.At.Sub(a.Since) < agentStartAge {
+			f.Severity = Notice
+		}
+		if strings.Contains(a.Error, "the database belongs to coordinator") {
+			f.Ways = otherCoordinatorRemedies(where)
+		}
+		all = append(all, f)
 	}
 	return all
+}
+
+// otherCoordinatorRemedies is for an agent whose database is bound to another coordinator. Rebinding comes last, because
+// it gives up that coordinator's decisions.
+func otherCoordinatorRemedies(where string) []Way {
+	return []Way{
+		{
+			Case:   "The node was started with a wrong or empty --data",
+			Advice: "Restart " + where + " with the original data directory, or restore a backup.",
+		},
+		{Case: "The agent's settings name the wrong database or coordinator", Advice: "Correct them, and restart " + where + "."},
+		{
+			Case:    "The coordinator's data is permanently lost",
+			Advice:  "Rebind the database. No restart is needed.",
+			Command: "assent agent rebind --help",
+		},
+	}
+}
+
+// inNodeRemedies is for a service that may have lost its agent because a node was restarted without its configuration.
+// A registration does not say where its agent runs, but one inside a node listens on loopback by default.
+func inNodeRemedies(v *wire.Service) []Way {
+	onLoopback := func(instance wire.Instance) bool { return strings.Contains(instance.Address, "://127.0.0.1:") }
+	if !slices.ContainsFunc(v.Instances, onLoopback) {
+		return nil
+	}
+	return []Way{{Case: "Its agent ran inside a node", Advice: "Restart that node with the --config file that lists the agent."}}
 }

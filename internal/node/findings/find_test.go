@@ -222,6 +222,9 @@ var cases = []struct {
 	{"an agent is starting", "", "", func(w *world) {
 		w.vitals[0].AgentsDown = []wire.AgentDown{{Service: "c", Since: ago(agentStartAge - 1)}}
 	}},
+	{"an agent has just failed to start", "notice agent_down c", "permission denied", func(w *world) {
+		w.vitals[0].AgentsDown = []wire.AgentDown{{Service: "c", Since: ago(time.Second), Error: "permission denied"}}
+	}},
 	{"agents cannot start", "warning agent_down c", "in nodes n1 and n2 has been unable to start for 1 h", func(w *world) {
 		w.vitals[0].AgentsDown = []wire.AgentDown{{Service: "c", Since: ago(time.Minute)}}
 		w.vitals[1].AgentsDown = []wire.AgentDown{{Service: "c", Since: ago(time.Hour), Error: "no such table"}}

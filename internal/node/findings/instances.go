@@ -84,6 +84,23 @@ func (s *Snapshot) instancesFailing(v *wire.Service) []Finding {
 	return []Finding{f}
 }
 
+// oldInstanceRemedies explains why the last error of a service with several instances may name an unexpected address.
+func oldInstanceRemedies(v *wire.Service) []Way {
+	if len(v.Instances) < 2 {
+		return nil
+	}
+	var names []string
+	for i := range v.Instances {
+		names = append(names, v.Instances[i].Name)
+	}
+	return []Way{{
+		Case: "The last error names an old address",
+		Advice: "Check the other instances too: calls go to " + joinNames(names) + ". " +
+			"An instance that has stopped may stay registered for a while.",
+		Command: "assent service get " + v.Name,
+	}}
+}
+
 // goneInstanceRemedy advises removing an instance only if the coordinator would accept that.
 func goneInstanceRemedy(v *wire.Service, instance *wire.Instance) Way {
 	w := Way{Case: "It is permanently gone", Action: ShowService, Target: v.Name}

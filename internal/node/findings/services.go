@@ -164,6 +164,7 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 	}
 
 	const then = " Assent then resends all pending requests automatically."
+	var whereItRuns []Way // only for a service that cannot be reached
 	switch {
 	case kind == ServiceRefusing:
 		f.Cause = name + " has been rejecting Assent's calls for " + s.age(f.Since)
@@ -189,6 +190,8 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 		f.Ways = []Way{wakeRemedy(name, "It is down", "Start it."+then)}
 		if strings.Contains(h.LastError, "x509:") {
 			f.Ways[0] = wakeRemedy(name, "Its certificate is not accepted", "Renew it, or add its CA to --participant-ca."+then)
+		} else {
+			whereItRuns = append(inNodeRemedies(v), oldInstanceRemedies(v)...)
 		}
 	}
 	if lacksLocalCheck(v, checks) {
@@ -204,11 +207,9 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 		f.Severity, f.Cause = Notice, "The last calls to "+name+" failed"
 		f.NotAffected, f.Outlook = "It has no pending work, and no transaction is waiting for it.",
 			"The next transaction that uses it will call it again."
-		f.Ways = append(configRemedies(h.Cause),
-			Way{Case: "It is still needed", Advice: "Make sure that it is running and accepts Assent's calls."},
-			moved,
-			Way{Case: "It is permanently gone", Advice: "Remove its registration.", Command: "assent service delete " + name},
-		)
+		needed := Way{Case: "It is still needed", Advice: "Make sure that it is running and accepts Assent's calls."}
+		gone := Way{Case: "It is permanently gone", Advice: "Remove its registration.", Command: "assent service delete " + name}
+		f.Ways = slices.Concat(configRemedies(h.Cause), []Way{needed}, whereItRuns, []Way{moved, gone})
 		return f
 	}
 	if branch := s.stuck[name]; branch != "" && wire.IsReservationFailure(h.LastError) {
@@ -216,7 +217,7 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 		f.Ways = reservationRemedies(name, branch)
 		return f
 	}
-	f.Ways = append(append(configRemedies(h.Cause), f.Ways...), moved)
+	f.Ways = slices.Concat(configRemedies(h.Cause), f.Ways, whereItRuns, []Way{moved})
 	if h.FailingMessages > 0 {
 		f.Ways = append(f.Ways, Way{
 			Case:    "Only some messages are bad",

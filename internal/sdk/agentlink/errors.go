@@ -7,3 +7,6 @@ var ErrReadOnly = errors.New("the server is read-only, as a replica usually is: 
 
 // ErrIncomplete means that a dump may still be loading. An agent that gets it at startup waits.
 var ErrIncomplete = errors.New("TABLES_INCOMPLETE: Assent's tables are incomplete")
+
+// NotRetrying ends the error of a registrar that has given up. A node omits it, because it restarts its agents.
+const NotRetrying = "; not retrying because the error is permanent"

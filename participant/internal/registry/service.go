@@ -61,7 +61,8 @@ func Put(ctx context.Context, nodes *discovery.Nodes, service string, r Request)
 		return Acceptance{}, &rejectedError{
 			is: protocol.ErrCluster,
 			text: fmt.Sprintf("the database belongs to coordinator %s, but %s leads to %s "+
-				"(specify the nodes of the former; if it is permanently gone, bind the database to the latter: assent agent rebind)",
+				"(specify the nodes of the former, and check their --data; "+
+				"if it is permanently gone, bind the database to the latter: assent agent rebind)",
 				r.Cluster, nodes, nodes.Cluster()),
 		}
 	case err != nil:
