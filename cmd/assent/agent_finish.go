@@ -41,14 +41,22 @@ or --rollback, this command lists the database's prepared branches.
   assent agent finish --kind redis --dsn-file shop.dsn
   assent agent finish --kind redis --dsn-file shop.dsn --commit 0197b0c4-8000-7abc-8000-000000000001/1
 
-If applications use decided_by, first look the outcome up in their databases: see
-"After a restore" in docs/guides/local-commit.md.
+` + markAdvice + `
 
 Use the agent's DSN. The agent may keep running. The outcome is recorded in the database,
 so the branch cannot run again. It must agree with the coordinator's decision, unless
 that has expired or a restore has put it in doubt. Services that use the Go SDK with
 PostgreSQLPrepared or MySQLPrepared have the same tables and are finished in the same way.`
 }
+
+// markAdvice accompanies every decision by hand. A branch does not record which database decides its transaction.
+const markAdvice = `If applications use local commits (decided_by), look each transaction up in their databases:
+
+  SELECT committed FROM assent_local.decision WHERE txn = 'ID';
+
+On MySQL and MariaDB, the table is assent_v1_decision. If the result is true, the transaction
+has committed: use --commit. If there is no row, its local transaction may still be open:
+see "After a restore" in docs/guides/local-commit.md.`
 
 // finishTimeout bounds the whole command, which may wait for a lock or a standby.
 const finishTimeout = time.Minute
@@ -87,6 +95,9 @@ func (c *agentFinishCmd) Run(ctx context.Context, std *streams, databases config
 			return err
 		}
 		return printPrepared(std, branches)
+	}
+	if c.Force {
+		fmt.Fprintln(std.err, markAdvice)
 	}
 	for _, name := range wanted {
 		if err := c.finish(ctx, std, a, name, phase); err != nil {
@@ -148,6 +159,7 @@ func (c *agentFinishCmd) confirm(ctx context.Context, std *streams, a *agent.Age
 	}
 	warning, err := a.Confirm(ctx, b, phase)
 	if errors.Is(err, agent.ErrUnconfirmed) {
+		fmt.Fprintln(std.err, markAdvice)
 		return &exitError{exitRefused, fmt.Errorf("%w; check the transaction's other services, and use --force if you are sure", err)}
 	}
 	if warning != "" {
@@ -205,8 +217,7 @@ func printPrepared(std *streams, branches []participant.InDoubt) error {
 		fmt.Fprintln(std.out, "no branch is prepared in this database")
 		return nil
 	}
-	fmt.Fprintln(std.err, `If applications use decided_by, look each outcome up in their databases first: `+
-		`see "After a restore" in docs/guides/local-commit.md.`)
+	fmt.Fprintln(std.err, markAdvice)
 	w := table(std.out, "BRANCH", "PREPARED")
 	for _, b := range branches {
 		row(w, fmt.Sprintf("%s/%d", b.Transaction, b.Branch), time.UnixMilli(b.SinceMs).UTC().Format(time.RFC3339))

@@ -2,9 +2,11 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
@@ -63,6 +65,7 @@ type agentRebindCmd struct {
 	Commit   []string `placeholder:"ID" help:"Commit the prepared branches of this transaction; repeatable. \"all\" means all that --rollback does not name."`
 	Rollback []string `placeholder:"ID" help:"Roll back the prepared branches of this transaction; repeatable. \"all\" means all that --commit does not name."`
 	DryRun   bool     `help:"Show which coordinator owns the database and what is in doubt; change nothing."`
+	Force    bool     `help:"Roll back even a transaction whose local commit has succeeded."`
 }
 
 // Help is shown by --help.
@@ -73,13 +76,18 @@ prepared. If it is permanently lost (its data directories are gone and there is 
 backup), this command binds the database to the current coordinator:
 
   assent agent rebind --dry-run
-  assent agent rebind --rollback all
+  assent agent rebind --commit 0197b0c4-8000-7abc-8000-000000000001 --rollback all
   assent agent rebind --kind mysql --dsn-file bank.dsn --dry-run
 
 You must decide every in-doubt transaction yourself. Check its other participants: if
 any of them has committed, it must be committed here too. The old coordinator must
 never run again. Services that use the Go SDK with PostgreSQLPrepared have the same
-tables and are rebound in the same way.`
+tables and are rebound in the same way.
+
+` + markAdvice + `
+
+Rebind the deciding databases first, and wait until their agents have registered. This
+command then rejects the rollback of a transaction whose local commit it finds there.`
 }
 
 // allBranches is the value of --commit or --rollback that matches every transaction not listed by ID.
@@ -124,7 +132,9 @@ func (c *agentRebindCmd) Run(ctx context.Context, std *streams, databases config
 			row(w, d.Transaction, strconv.FormatUint(uint64(d.Branch), 10), time.UnixMilli(d.SinceMs).UTC().Format(time.RFC3339), string(phase))
 		}
 		_ = w.Flush()
+		fmt.Fprintln(std.err, markAdvice)
 	}
+	printRecentMarks(std, a.RecentMarks(ctx, shownMarks))
 	switch {
 	case c.DryRun:
 		return nil
@@ -132,10 +142,55 @@ func (c *agentRebindCmd) Run(ctx context.Context, std *streams, databases config
 		return &exitError{exitRefused, fmt.Errorf(
 			"%d branches are in doubt: decide each transaction with --commit ID or --rollback ID, or \"all\" for the rest", undecided)}
 	}
+	if err := c.checkRollbacks(ctx, std, a, b); err != nil {
+		return err
+	}
 	if err := a.Rebind(ctx, b, c.outcome); err != nil {
 		return err
 	}
 	fmt.Fprintln(std.out, "the database now belongs to this coordinator: start its agent")
+	return nil
+}
+
+// shownMarks is the number of local commits that rebind lists.
+const shownMarks = 10
+
+func printRecentMarks(std *streams, ids []string) {
+	if len(ids) == 0 {
+		return
+	}
+	fmt.Fprintln(std.out, "\nThis database has decided local commits. Where their branches are still in doubt, pass --commit ID.")
+	fmt.Fprintln(std.out, "Start its agent before you rebind other databases, so that the coordinator can find them. The newest are:")
+	for _, id := range ids {
+		fmt.Fprintln(std.out, "  "+quoteIfNeeded(id))
+	}
+}
+
+// checkRollbacks fails if a transaction that is to be rolled back is known to have committed locally.
+func (c *agentRebindCmd) checkRollbacks(ctx context.Context, std *streams, a *agent.Agent, b *agent.Binding) error {
+	if c.Force {
+		return nil
+	}
+	var corrections []string
+	sameTransaction := func(x, y participant.InDoubt) bool { return x.Transaction == y.Transaction }
+	for _, d := range slices.CompactFunc(slices.Clone(b.InDoubt), sameTransaction) {
+		if c.outcome(d) != participant.PhaseRollback {
+			continue
+		}
+		warning, err := a.CheckUnmarked(ctx, b, d.Transaction)
+		switch {
+		case errors.Is(err, agent.ErrUnconfirmed):
+			corrections = append(corrections, "--commit "+d.Transaction)
+		case err != nil:
+			return err
+		case warning != "":
+			fmt.Fprintln(std.err, "warning:", warning)
+		}
+	}
+	if len(corrections) > 0 {
+		return &exitError{exitRefused, fmt.Errorf("no branch was ended, because a rollback would undo part of a transaction "+
+			"whose local commit has succeeded: pass %s, or --force if you are sure", strings.Join(corrections, " "))}
+	}
 	return nil
 }
 

@@ -95,6 +95,12 @@ type Binder interface {
 	Rebind(ctx context.Context, from, to string) error
 }
 
+// MarkLister is a backend whose database can decide local commits.
+type MarkLister interface {
+	// RecentMarks returns the ids of up to limit transactions that have committed there, newest first.
+	RecentMarks(ctx context.Context, limit int) ([]string, error)
+}
+
 // Database is a backend that holds prepared branches for one cluster.
 type Database interface {
 	Backend

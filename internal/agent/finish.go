@@ -75,8 +75,8 @@ func (a *Agent) Confirm(ctx context.Context, b participant.InDoubt, phase partic
 	return "", nil
 }
 
-// checkUnmarked fails if a database is known to have the mark of an expired transaction. The coordinator looks for that
-// when it is asked for the rollback, which changes nothing.
+// checkUnmarked fails if a database is known to have the mark of a transaction that the coordinator does not know. The
+// coordinator looks for that when it is asked for the rollback, which changes nothing if the id has expired.
 //
 // A database that cannot be searched only causes a warning. Every SQL agent offers local commits, so an error would
 // keep even those who never use them from ending an orphan while some agent is down.

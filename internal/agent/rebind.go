@@ -47,6 +47,26 @@ func (a *Agent) Binding(ctx context.Context) (*Binding, error) {
 	return b, err
 }
 
+// RecentMarks returns the newest local commits that the database has decided. It returns none if it cannot read them, as
+// when local commits are off.
+func (a *Agent) RecentMarks(ctx context.Context, limit int) []string {
+	lister, ok := a.backend.(MarkLister)
+	if !ok {
+		return nil
+	}
+	ids, err := lister.RecentMarks(ctx, limit)
+	if err != nil {
+		a.log.Debug("cannot list the local commits", "error", err)
+	}
+	return ids
+}
+
+// CheckUnmarked returns an error that wraps ErrUnconfirmed if the new coordinator finds the local commit of one of the old
+// one's transactions. Otherwise that coordinator records the transaction as aborted.
+func (a *Agent) CheckUnmarked(ctx context.Context, b *Binding, id string) (warning string, err error) {
+	return a.checkUnmarked(ctx, transaction{b.Coordinator, id})
+}
+
 // Rebind finishes each in-doubt branch as end specifies, with PhaseCommit or PhaseRollback, and then binds the
 // database to b.Coordinator. It can be retried after a failure.
 func (a *Agent) Rebind(ctx context.Context, b *Binding, end func(participant.InDoubt) participant.Phase) error {

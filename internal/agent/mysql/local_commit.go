@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 )
 
@@ -83,4 +84,9 @@ func (d *database) checkDecisionPrivileges(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// RecentMarks implements agent.MarkLister.
+func (d *database) RecentMarks(ctx context.Context, limit int) ([]string, error) {
+	return sqlagent.RecentMarks(ctx, d.db, "assent_v1_decision", limit)
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/assent-tx/assent/internal/agent/sqlagent"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 )
 
@@ -38,4 +39,9 @@ func (d *database) installMark(ctx context.Context) error {
 		return errNoDecisionPrivileges
 	}
 	return err
+}
+
+// RecentMarks implements agent.MarkLister.
+func (d *database) RecentMarks(ctx context.Context, limit int) ([]string, error) {
+	return sqlagent.RecentMarks(ctx, d.db, "assent_local.decision", limit)
 }

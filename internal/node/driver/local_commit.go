@@ -2,6 +2,7 @@ package driver
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -126,11 +127,41 @@ func (d *Driver) orCommittedLocally(ctx context.Context, id txnid.ID, expired *r
 	}
 	name, silent := d.verifier.FindMark(ctx, services, id)
 	if name != "" {
-		return reason.New(reason.AlreadyCommitted, "commit its remaining branches with: assent agent finish",
-			"transaction %s is committed in the database of service %q", id, name)
+		return committedLocally(id, name)
 	}
 	if len(silent) > 0 {
 		return unchecked("no response from " + rm.Printable(strings.Join(silent, ", "), txn.MaxMessageBytes))
 	}
 	return expired
+}
+
+// checkUnmarkedElsewhere rejects the rollback of a transaction that another cluster has committed locally, in a database
+// that was then rebound to this one. Only a service that is younger than the id can have such a mark, so an ordinary
+// rollback waits for no lookup.
+func (d *Driver) checkUnmarkedElsewhere(ctx context.Context, id txnid.ID) *reason.Error {
+	var younger []*txn.Service
+	for _, e := range d.registry.Load().byName.Scan {
+		if e.service.RegisteredMs > id.UnixMs() {
+			younger = append(younger, e.service)
+		}
+	}
+	if len(younger) == 0 {
+		return nil
+	}
+	t, err := d.get(ctx, id, false)
+	rejection, rejected := errors.AsType[*reason.Error](err)
+	unknown := rejected && rejection.Code == reason.NotFound
+	onlyRolledBack := err == nil && len(t.Branches) == 0 // perhaps before the deciding database had registered
+	if !unknown && !onlyRolledBack {
+		return nil
+	}
+	if name, _ := d.verifier.FindMark(ctx, younger, id); name != "" {
+		return committedLocally(id, name)
+	}
+	return nil
+}
+
+func committedLocally(id txnid.ID, service string) *reason.Error {
+	return reason.New(reason.AlreadyCommitted, "commit its remaining branches with: assent agent finish",
+		"transaction %s is committed in the database of service %q", id, service)
 }

@@ -456,6 +456,9 @@ func (d *Driver) Rollback(ctx context.Context, id string) (wire.Transaction, err
 	if err != nil {
 		return wire.Transaction{}, err
 	}
+	if refused := d.checkUnmarkedElsewhere(ctx, tid); refused != nil {
+		return wire.Transaction{}, asError(refused)
+	}
 	token := shard.Token(d.tokens.Add(1))
 	rep := d.home(tid).do(ctx, token, &shard.Rollback{Token: token, ID: tid}, &shard.Cancel{ID: tid})
 	t, refused := d.orArchived(ctx, tid, withData(rep.View, false), rep.Err, archivedRollback)

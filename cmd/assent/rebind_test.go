@@ -1,0 +1,93 @@
+//go:build integration
+
+package main
+
+import (
+	"context"
+	"io"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/testbed/freeport"
+)
+
+// A coordinator is lost between an order's local commit and the commit of its branch.
+func TestRebindDoesNotUndoALocalCommit(t *testing.T) {
+	for kind, marks := range map[string]string{"postgres": "assent_local.decision", "mysql": "assent_v1_decision"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			testRebindDoesNotUndoALocalCommit(t, startDatabase(t, kind), startDatabase(t, kind), marks)
+		})
+	}
+}
+
+func testRebindDoesNotUndoALocalCommit(t *testing.T, shop, bank *realDatabase, marks string) {
+	const lost = "c0ffee00c0ffee00c0ffee00c0ffee00"
+	const lookUp = "SELECT committed FROM assent_local.decision WHERE txn = 'ID'"
+	if _, err := bank.query("INSERT INTO counter VALUES (2, 0), (3, 0)"); err != nil {
+		t.Fatal(err)
+	}
+	paid, forced, abandoned := recentID(1), recentID(2), recentID(3)
+	for id, row := range map[string]string{paid: "1", forced: "2", abandoned: "3"} {
+		bank.increment = `{"statements":[{"sql":"UPDATE counter SET n = n + 1 WHERE id = ` + row + `"}]}`
+		if vote := bank.prepare(t, lost, id); vote != "yes" {
+			t.Fatalf("vote = %q, want yes", vote)
+		}
+	}
+	shop.increment = `{"statements":[{"sql":"SELECT 1 AS n"}]}`
+	shop.prepare(t, lost, recentID(4)) // binds the database
+	if _, err := shop.query("INSERT INTO " + marks + " (txn, committed, scope) VALUES ('" + paid + "', TRUE, 'old'), ('" + forced + "', TRUE, 'old')"); err != nil {
+		t.Fatal(err)
+	}
+
+	address, err := freeport.Address()
+	if err != nil {
+		t.Fatal(err)
+	}
+	url, logged, data := "http://"+address, &logBuffer{}, t.TempDir()
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	start := func(args ...string) {
+		running.Go(func() { runWith(ctx, args, &streams{strings.NewReader(""), io.Discard, logged}, databases) })
+	}
+	await := func(args ...string) {
+		t.Helper()
+		for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
+			if code, _, errText := assent(t, "", append(args, "--url", url)...); code == exitOK {
+				return
+			} else if time.Now().After(end) {
+				t.Fatalf("%q: %s\n%s", args, errText, logged)
+			}
+		}
+	}
+	run := func(d *realDatabase, args string, wantCode int, want ...string) {
+		t.Helper()
+		code, out, errText := assent(t, "", append(strings.Fields("agent "+args), "--kind", d.kind, "--dsn", d.dsn, "--coordinator", url)...)
+		if code != wantCode {
+			t.Fatalf("%s: exit code %d, want %d\n%s%s", args, code, wantCode, out, errText)
+		}
+		wantTexts(t, out+errText, want...)
+	}
+	start("serve", "--data", data, "--http", address, "--grpc", "")
+	await("service", "list")
+	run(shop, "rebind", exitOK, "has decided local commits", paid)
+	run(bank, "rebind --dry-run", exitOK, lookUp)
+	run(bank, "finish", exitOK, lookUp)
+	run(bank, "finish --rollback "+paid, exitRefused, lookUp)
+	await("txn", "rollback", forced) // recorded as aborted, because no agent can show its mark yet
+	start("agent", shop.kind, "--service", "shop", "--dsn", shop.dsn, "--coordinator", url)
+	await("service", "get", "shop")
+
+	run(bank, "rebind --rollback all", exitRefused, "pass --commit "+paid+" --commit "+forced+", or --force")
+	run(bank, "finish", exitOK, paid, forced, abandoned)
+	run(bank, "finish --force --rollback "+abandoned, exitOK, lookUp)
+	run(bank, "rebind --rollback all --commit "+paid, exitRefused, "--commit "+forced)
+	run(bank, "rebind --rollback all --force --commit "+paid, exitOK, lookUp, "now belongs")
+	if got, err := bank.query("SELECT id FROM counter WHERE n > 0"); got != "1" {
+		t.Errorf("the committed rows are %q, want 1: %v", got, err)
+	}
+}
