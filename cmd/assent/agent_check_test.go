@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
 func TestAgentCheckValidatesOperationsWithoutWriting(t *testing.T) {
@@ -56,6 +58,55 @@ func TestAgentCheckValidatesOperationsWithoutWriting(t *testing.T) {
 			if changes, err := d.query("SELECT n + (SELECT count(*) FROM information_schema.tables WHERE table_name LIKE 'assent%') FROM counter"); changes != "0" {
 				t.Errorf("the checks made %s changes to the database: %v", changes, err)
 			}
+		})
+	}
+}
+
+func TestRestrictedRoleLearnsWhatItLacks(t *testing.T) {
+	for _, c := range []struct{ kind, create, admin, grantee, cure string }{
+		{"postgres", "CREATE ROLE clerk LOGIN", "postgres@", "clerk", "assent schema postgres --role"},
+		{"mysql", "CREATE USER clerk@'127.0.0.1'", "root@", "clerk@'127.0.0.1'", "needs CREATE"},
+	} {
+		t.Run(c.kind, func(t *testing.T) {
+			t.Parallel()
+			d, path := startDatabase(t, c.kind), filepath.Join(t.TempDir(), "bank.yaml")
+			if err := os.WriteFile(path, []byte("operations:\n  add: {give: stock.n, by: id}\n"), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			exec := func(statement string) {
+				t.Helper()
+				if _, err := d.query(statement); err != nil {
+					t.Fatal(err)
+				}
+			}
+			run := func(args string, passes bool, want ...string) {
+				t.Helper()
+				code, out, errText := assent(t, "", append(strings.Fields(args), "--dsn", strings.Replace(d.dsn, c.admin, "clerk@", 1))...)
+				if (code == exitOK) != passes {
+					t.Errorf("%s: exit code %d\n%s%s", args, code, out, errText)
+				}
+				wantTexts(t, out+errText, want...)
+			}
+			exec(c.create)
+			exec("CREATE TABLE stock (id int PRIMARY KEY, n int NOT NULL)")
+			exec("GRANT SELECT, UPDATE, TRIGGER ON stock TO " + c.grantee)
+			if c.kind == "postgres" {
+				exec("REVOKE CREATE ON SCHEMA public FROM PUBLIC")
+			}
+			check := "agent " + c.kind + " --check --operations " + path
+			run(check, true, "warning: the agent's tables are missing", c.cure)
+			run(check+" --strict", false, c.cure)
+			run("agent finish --coordinator http://"+porttest.Address(t)+" --kind "+c.kind, false, "create tables", c.cure)
+
+			d.prepare(t, strings.Repeat("c", 32), recentID(1)) // creates the tables as the administrator
+			if c.kind == "mysql" {
+				for _, table := range []string{"assent_outcome", "assent_watermark", "assent_cluster"} {
+					exec("GRANT SELECT, INSERT, UPDATE, DELETE ON " + table + " TO " + c.grantee)
+				}
+			}
+			run(check+" --strict", true, "is valid")
+			exec("REVOKE UPDATE ON stock FROM " + c.grantee)
+			run(check, false, "line 2: operation add", "denied")
 		})
 	}
 }

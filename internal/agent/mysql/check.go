@@ -73,14 +73,42 @@ func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (repor
 		DB: d.db, Run: d.runExample, Columns: writtenColumns,
 		Configure: fmt.Sprintf(`SET innodb_lock_wait_timeout = %[1]d, lock_wait_timeout = %[1]d`, lockTimeout/time.Second),
 	}
-	report, err = s.CheckFile(ctx, sqlagent.MySQL, d.statementCheck(lockTimeout), d.tableReader(lockTimeout), examples, d.writtenTables)
+	check := d.statementCheck(lockTimeout)
+	report, err = s.CheckFile(ctx, sqlagent.MySQL, check, check, d.tableReader(lockTimeout), examples, d.writtenTables)
 	if err != nil {
 		return report, agent.Redact(fmt.Errorf("%w%s", err, startupHint(err)), config.Passwd)
 	}
 	for table := range d.worker.engines.keyless.Range {
 		report.Problems = append(report.Problems, fmt.Sprintf("table %s has no primary key", table))
 	}
+	if d.cannotCreateTables(ctx) {
+		report.Warnings = append(report.Warnings, "the agent's tables are missing, and this account may not create them: "+grantAdvice)
+	}
 	return report, nil
+}
+
+const grantAdvice = "the account needs CREATE, SELECT, INSERT, UPDATE and DELETE on the agent's tables, whose names begin with assent_"
+
+// cannotCreateTables reports whether the account sees no table of some name that the agent needs, and may not create it.
+func (d *database) cannotCreateTables(ctx context.Context) bool {
+	for _, table := range []string{"assent_outcome", "assent_watermark", "assent_cluster"} {
+		var exists bool
+		err := d.db.QueryRowContext(ctx,
+			`SELECT count(*) > 0 FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = ?`, table).Scan(&exists)
+		if err == nil && !exists && hasCode(d.prepareOnly(ctx, "CREATE TABLE "+table+" (n int PRIMARY KEY)"), codeTableAccessDenied) {
+			return true
+		}
+	}
+	return false
+}
+
+func (d *database) prepareOnly(ctx context.Context, statement string) error {
+	prepared, err := d.db.PrepareContext(ctx, statement)
+	if err != nil {
+		return err
+	}
+	defer prepared.Close()
+	return nil
 }
 
 func (d *database) runExample(ctx context.Context, tx *sql.Tx, op *sqlagent.Operation) error {

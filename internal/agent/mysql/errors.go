@@ -133,7 +133,7 @@ func startupHint(err error) string {
 	case hasCode(err, codeUnknownVariable):
 		return "; remove it from the DSN"
 	case hasCode(err, codeTableAccessDenied) && strings.Contains(err.Error(), "assent_"):
-		return "; the account needs CREATE, SELECT, INSERT, UPDATE and DELETE on the agent's tables, whose names begin with assent_"
+		return "; " + grantAdvice
 	}
 	return ""
 }

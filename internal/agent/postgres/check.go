@@ -97,12 +97,18 @@ func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (repor
 	}
 	defer examples.DB.Close()
 	parse := d.statementCheck(s.complete().LockTimeout)
-	return s.CheckFile(ctx, sqlagent.PostgreSQL, func(ctx context.Context, statement *sqlagent.Statement) error {
+	report, err = s.CheckFile(ctx, sqlagent.PostgreSQL, func(ctx context.Context, statement *sqlagent.Statement) error {
 		if err := parse(ctx, statement); err != nil {
 			return fmt.Errorf("%w%s", err, poolerHint(err))
 		}
 		return nil
-	}, d.tableReader(s.complete().LockTimeout), examples, d.writtenTables)
+	}, d.privilegeCheck(s.complete().LockTimeout), d.tableReader(s.complete().LockTimeout), examples, d.writtenTables)
+	if err != nil {
+		return report, err
+	}
+	warnings, err := d.tableWarnings(ctx)
+	report.Warnings = append(report.Warnings, warnings...)
+	return report, err
 }
 
 // exampleReset implements sqlagent.ExampleRunner.Reset.

@@ -57,7 +57,7 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 	}
 	d, err := connect(ctx, s.complete(), conf, env, log)
 	if err != nil {
-		err = fmt.Errorf("%w%s", err, poolerHint(err))
+		err = fmt.Errorf("%w%s%s", err, poolerHint(err), privilegeHint(err))
 		if unreachable(err) {
 			err = &agent.UnreachableError{Err: err}
 		}

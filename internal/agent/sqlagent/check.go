@@ -55,8 +55,9 @@ func (s *templateStatement) check(ctx context.Context, operation string, check C
 }
 
 // CheckFile implements --check: it reports the file's warnings, every statement that the server rejects, and every example that fails.
+// A derived statement must pass checkDerived too, which tests the privileges for it.
 func (s *Sessions) CheckFile(
-	ctx context.Context, dialect Dialect, check CheckFunc, readTable SchemaFunc, examples ExampleRunner, tables TablesFunc,
+	ctx context.Context, dialect Dialect, check, checkDerived CheckFunc, readTable SchemaFunc, examples ExampleRunner, tables TablesFunc,
 ) (agent.OperationsReport, error) {
 	if s.Operations == "" {
 		return agent.OperationsReport{}, errors.New("--check needs a file: add --operations")
@@ -71,13 +72,17 @@ func (s *Sessions) CheckFile(
 	}
 	for _, name := range slices.Sorted(maps.Keys(file.operations)) {
 		t, earlier := file.operations[name], len(report.Problems)
+		checkStatement := check
+		if t.isDerived() { // deriving has run check
+			checkStatement = checkDerived
+		}
 		for _, statement := range t.allStatements {
 			checking, cancel := context.WithTimeout(ctx, checkTimeout)
-			err := statement.check(checking, name, check)
+			err := statement.check(checking, name, checkStatement)
 			cancel()
 			if errors.Is(err, ErrUnchecked) {
 				return report, err
-			} else if err != nil {
+			} else if err != nil && !slices.Contains(report.Problems, err.Error()) { // derived statements share a line
 				report.Problems = append(report.Problems, err.Error())
 			}
 		}
