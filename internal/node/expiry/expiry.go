@@ -85,7 +85,7 @@ type Watch struct {
 	isRegistered func(service string) bool // nil until FollowRegistry
 }
 
-// FollowRegistry makes the Watch forget a service once it is deleted, since nobody would renew its certificate.
+// FollowRegistry makes the Watch drop the certificates of deleted services, because they will not be renewed.
 // isRegistered must not block.
 func (w *Watch) FollowRegistry(isRegistered func(service string) bool) {
 	if w == nil {
