@@ -216,6 +216,9 @@ func (d deriver) deriveForReport(ctx context.Context, file operationsFile, repor
 			report.Problems = append(report.Problems, problem.Error())
 		default:
 			entries += derived[source.Name].derived.YAML
+			for line := range strings.Lines(derived[source.Name].derived.Advice) {
+				report.Notes = append(report.Notes, strings.TrimSpace(line))
+			}
 		}
 	}
 	if entries != "" {

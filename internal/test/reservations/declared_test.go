@@ -30,6 +30,7 @@ var declaredCases = cases{
 	"a deleted row is reported":            deletedRowIsReported,
 	"migrations disable only what misfits": migrationsDisableOnlyWhatMisfits,
 	"a locked table does not stop a start": lockedTableDoesNotStopStart,
+	"every write raises the version":       everyWriteRaisesTheVersion,
 	"rejections":                           rejections,
 	"schemas of frameworks":                schemasOfFrameworks,
 	"serial model":                         serialModel,

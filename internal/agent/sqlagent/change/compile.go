@@ -41,7 +41,9 @@ type Derived struct {
 	ArgumentTypes string
 	// Reads has a bit for each statement of the reserve that is a read. The others' results mean nothing to a client.
 	Reads uint64
-	Err   error // names the line; the other fields are then empty
+	// Advice has a line for each thing that the author may have overlooked. It never fails a check.
+	Advice string
+	Err    error // names the line; the other fields are then empty
 }
 
 // Compile derives each operation, by its name. One that is rejected does not affect the others' results.
@@ -145,6 +147,10 @@ func (c *compiler) derive(op *Operation) Derived {
 		}
 		if err := r.addParams(ch); err != nil {
 			return Derived{Err: op.errorf(ch.line, "%w", err)}
+		}
+		if advice := c.versionAdvice(ch); advice != "" {
+			r.note("Note: %s.", advice)
+			derived.Advice += oneLine(op.errorf(ch.line, "%s", advice).Error()) + "\n"
 		}
 		r.addLock(c.lock(ch))
 		phases := c.phases(ch, r)

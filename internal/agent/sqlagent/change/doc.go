@@ -16,6 +16,7 @@
 //	resolve.go          from names to columns
 //	rules.go            what is rejected
 //	amount.go           the bounds of an amount
+//	version.go          the column for an application's optimistic locking
 //	locks.go            keys and their modes
 //	params.go           parameters from the types of columns
 //	phases.go, sql.go   the statements

@@ -31,10 +31,10 @@ var (
 
 	// options has the keys that may accompany each verb.
 	options = map[string][]string{
-		take:   {"by", "amount", "max_amount", "min", "if", "touch", "acknowledge"},
-		give:   {"by", "amount", "max_amount", "if", "touch", "acknowledge"},
-		claim:  {"by", "from", "to", "if", "touch", "acknowledge"},
-		insert: {"values", "touch", "acknowledge"},
+		take:   {"by", "amount", "max_amount", "min", "if", "touch", "version", "acknowledge"},
+		give:   {"by", "amount", "max_amount", "if", "touch", "version", "acknowledge"},
+		claim:  {"by", "from", "to", "if", "touch", "version", "acknowledge"},
+		insert: {"values", "touch", "version", "acknowledge"},
 		read:   {"by"},
 	}
 
@@ -67,6 +67,8 @@ type declaration struct {
 	to           operand
 	conditions   []condition
 	touch        []string
+	version      string
+	unversioned  bool // the file says version: false
 	acknowledged []string
 }
 
@@ -262,6 +264,10 @@ func (d *declaration) setOption(key string, node *yaml.Node) (err error) {
 		d.conditions, err = parseConditions(node)
 	case "touch":
 		d.touch, err = parseList(node, parseColumn)
+	case "version":
+		if d.unversioned = node.ShortTag() == "!!bool" && strings.EqualFold(node.Value, "false"); !d.unversioned {
+			d.version, err = parseColumn(node)
+		}
 	case "acknowledge":
 		d.acknowledged, err = parseList(node, func(n *yaml.Node) (string, error) {
 			name, err := parseConstant(n)

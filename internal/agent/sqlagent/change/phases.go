@@ -67,6 +67,9 @@ func (w *writer) query(key []field, more ...string) string {
 }
 
 func (w *writer) update(assignments []string, more ...string) string {
+	if w.version != nil {
+		assignments = append(assignments, w.raiseVersion())
+	}
 	return "UPDATE " + w.qualified(w.table) + " SET " + strings.Join(assignments, ", ") + w.where(w.key, more...)
 }
 
@@ -233,6 +236,9 @@ func (w *writer) insert() {
 	for _, column := range w.touch { // not in the confirm, because the column may be NOT NULL
 		names = append(names, w.quote(column.Name))
 		values = append(values, w.now())
+	}
+	if w.startsVersion() {
+		names, values = append(names, w.quote(w.version.Name)), append(values, "1")
 	}
 	text := "INSERT INTO " + w.qualified(w.table) + " (" + strings.Join(names, ", ") + ") VALUES (" + strings.Join(values, ", ") + ")"
 	duplicate := refusal{codeDuplicate, "the " + w.table.Name + " already exists"}

@@ -20,6 +20,7 @@ type change struct {
 	minColumn  *Column
 	conditions []test
 	touch      []*Column
+	version    *Column // may be nil
 
 	bounds  []lowerBound // that the table's constraints put on column
 	largest *big.Rat     // amount
@@ -93,6 +94,9 @@ func (c *compiler) resolve(op *Operation, d *declaration) (*change, error) {
 			ch.touch = append(ch.touch, column)
 		}
 	}
+	if d.version != "" {
+		ch.version = find(d.version)
+	}
 	if problem != nil {
 		return nil, problem
 	}
@@ -152,6 +156,9 @@ func (ch *change) resolveConditions() error {
 
 func (ch *change) counts() bool { return ch.verb == take || ch.verb == give }
 
+// updates reports whether the change writes a row that exists.
+func (ch *change) updates() bool { return ch.counts() || ch.verb == claim }
+
 // tested returns the columns on which the change's vote depends, apart from its own.
 func (ch *change) tested() (columns []*Column) {
 	for _, t := range ch.conditions {
@@ -168,7 +175,17 @@ func (ch *change) touches(column *Column) bool {
 	return ch.verb != insert && slices.ContainsFunc(ch.touch, func(c *Column) bool { return c.Name == column.Name })
 }
 
+// raises reports whether a column is the version that the change raises.
+func (ch *change) raises(column *Column) bool {
+	return ch.updates() && ch.version != nil && ch.version.Name == column.Name
+}
+
+// writesLate reports whether the change's confirm writes a column.
+func (ch *change) writesLate(column *Column) bool {
+	return ch.verb == give && ch.moves(column) || ch.touches(column) || len(ch.touch) > 0 && ch.raises(column)
+}
+
 // moves reports whether the change writes a column in a way that can commute with other changes.
 func (ch *change) moves(column *Column) bool {
-	return ch.counts() && ch.column.Name == column.Name || ch.touches(column)
+	return ch.counts() && ch.column.Name == column.Name || ch.touches(column) || ch.raises(column)
 }

@@ -22,7 +22,7 @@ func (c *compiler) check(ch *change) (err error) {
 	case insert:
 		err = ch.checkInsert()
 	}
-	return cmp.Or(err, c.checkTouch(ch), ch.checkUnverified(), ch.checkSideEffects(), c.checkOrder(ch))
+	return cmp.Or(err, c.checkTouch(ch), c.checkVersion(ch), ch.checkUnverified(), ch.checkSideEffects(), c.checkOrder(ch))
 }
 
 // constraintsOn returns the constraints that may use a column.
@@ -52,23 +52,28 @@ func (c *compiler) checkCount(ch *change) error {
 		return fmt.Errorf("%s is generated: name the column that it is computed from", column.Name)
 	}
 	for _, k := range c.constraintsOn(ch.table, column) {
-		name := column.Name
-		switch k.Kind {
-		case Domain:
-			name = "VALUE"
-		case Check:
-		default:
-			return fmt.Errorf("the %s %s uses %s, so adding to it could fail after the decision: drop it, or %s", k.Kind, k.Name, name, byHand)
+		if k.Kind != Check && k.Kind != Domain {
+			return fmt.Errorf("the %s %s uses %s, so adding to it could fail after the decision: drop it, or %s", k.Kind, k.Name, column.Name, byHand)
 		}
-		e := c.Dialect.tokenize(k.Expression)
-		bounds, ok := e.lowerBounds(name)
-		if !ok || k.Kind == Check && !e.mentions(name) {
+		bounds, ok := c.lowerBounds(k, column)
+		if !ok {
 			return fmt.Errorf("the %s %s is not just a lower bound such as %s >= 0, so adding to %[3]s could fail after the decision: "+
 				"keep the room below a cap in a column of its own and take from that, or %s", k.Kind, k.Name, column.Name, byHand)
 		}
 		ch.bounds = append(ch.bounds, bounds...)
 	}
 	return nil
+}
+
+// lowerBounds is expression.lowerBounds for a constraint that uses a column.
+func (c *compiler) lowerBounds(k Constraint, column *Column) (bounds []lowerBound, ok bool) {
+	e, name := c.Dialect.tokenize(k.Expression), column.Name
+	if k.Kind == Domain {
+		name = "VALUE"
+	} else if k.Kind != Check || !e.mentions(name) {
+		return nil, false
+	}
+	return e.lowerBounds(name)
 }
 
 func (c *compiler) checkClaim(ch *change) error {
@@ -121,6 +126,9 @@ func (ch *change) checkInsert() error {
 			return fmt.Errorf("%s is in both values and touch: remove one", column.Name)
 		}
 		filled = append(filled, column.Name)
+	}
+	if ch.startsVersion() {
+		filled = append(filled, ch.version.Name)
 	}
 	for _, column := range ch.table.Columns {
 		if !column.Nullable && !column.HasDefault && !column.Generated && !slices.Contains(filled, column.Name) {
@@ -210,7 +218,7 @@ func (c *compiler) checkOrder(ch *change) error {
 			break
 		}
 		for _, column := range needed {
-			if earlier.operation == ch.operation && (earlier.verb == give && earlier.moves(column) || earlier.touches(column)) {
+			if earlier.operation == ch.operation && earlier.writesLate(column) {
 				return fmt.Errorf("it would not see what the change in line %d writes to %s at the commit: put it before that change",
 					earlier.line, column.Name)
 			}
