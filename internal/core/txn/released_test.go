@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
@@ -68,6 +69,16 @@ func level12State(t testing.TB) *State {
 	return s
 }
 
+// level13State has the code of a refusal, and the zones of a member and an instance.
+func level13State(t testing.TB) *State {
+	refused := AbortCmd{ID: testID(1), Reason: reason.VotedNo, Message: "none left", Service: "bank", Code: "sold_out"}
+	s := withEntry(t, New(0, 1), append(level13OfEach(), openCommand(refused.ID), AppendAbort(nil, refused))...)
+	if s.Get(refused.ID).Abort.Code != refused.Code {
+		t.Fatalf("a record was ignored:\n%s", s)
+	}
+	return s
+}
+
 func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
 	for _, release := range []struct {
 		commit, file string // the commit wrote the file
@@ -77,6 +88,7 @@ func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
 		{"d9ccf9b", "snapshot-v12.bin", level10State(t)},
 		{"386d762", "snapshot-v13.bin", level11State(t)},
 		{"8260a213", "snapshot-v14.bin", level12State(t)},
+		{"693effde", "snapshot-v15.bin", level13State(t)},
 	} {
 		t.Run(release.commit, func(t *testing.T) {
 			released, err := os.ReadFile("testdata/golden/" + release.file)

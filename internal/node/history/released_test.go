@@ -55,3 +55,19 @@ func TestReleasedArchiveKeepsDigestsAndReadyTimes(t *testing.T) {
 		t.Errorf("holder = %+v, want sample 2 with its digest and the time of its READY", holder)
 	}
 }
+
+// Commit 693effde wrote the samples 1 to 5, of which the last was refused with a code.
+func TestReleasedArchiveKeepsRefusalCodes(t *testing.T) {
+	f := open(t, nil)
+	f.restart(func() {
+		must(t, os.RemoveAll(f.config.Data))
+		must(t, os.CopyFS(f.config.Data, os.DirFS("testdata/693effde")))
+	})
+	want := *sample(0, 5).Transaction.Abort
+	want.Code = "sold_out"
+	got, _, err := f.Get(t.Context(), 0, sample(0, 5).ID)
+	must(t, err)
+	if got == nil || *got.Transaction.Abort != want {
+		t.Errorf("record = %+v, want the abort %+v", got, want)
+	}
+}
