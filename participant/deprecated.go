@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"encoding/json"
-	"slices"
 
 	"github.com/assent-tx/assent/internal/protocol/outcome"
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
@@ -110,11 +109,11 @@ type GroupCall struct {
 
 // Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
 func (g *GroupScript) Rows(calls []GroupCall) []Statement {
-	members := make([]agentlink.Member[Call], len(calls))
-	for i, c := range calls {
-		members[i] = agentlink.Member[Call]{Call: c.Call, WasRefused: c.WasRefused}
+	var statements []agentlink.Statement
+	for _, c := range calls { // callers expect one for each call
+		statements = append(statements, g.group.Rows([]agentlink.Member[Call]{{Call: c.Call, WasRefused: c.WasRefused}})...)
 	}
-	return exportStatements(slices.DeleteFunc(g.group.Rows(members), postgres.SteersPlanner)) // callers expect one for each call
+	return exportStatements(statements)
 }
 
 // Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.

@@ -18,11 +18,10 @@ import (
 var groupTimeouts = fmt.Sprintf(`set_config('lock_timeout', '50', true), set_config('statement_timeout', '200', true),
 	set_config('idle_in_transaction_session_timeout', '%d', true)`, sqlagent.GroupIdleLimit.Milliseconds())
 
-// These cost less if they return no row.
 var (
-	setTimeouts = `SELECT WHERE num_nulls(` + groupTimeouts + `) < 0`
+	setTimeouts = configure(groupTimeouts)
 	// groupSettings follows resetSettings, and also restores the role of a direct connection.
-	groupSettings = `SELECT WHERE num_nulls(` + loginSettings + `, ` + groupTimeouts + `) < 0`
+	groupSettings = configure(loginSettings, groupTimeouts)
 )
 
 const (
@@ -46,7 +45,7 @@ const (
 	groupStatements = "assent group statements"
 )
 
-// groupTx implements sqlagent.GroupTx and sqlagent.CheckingTx. Each Try is one pipeline behind a savepoint, and so is Commit.
+// groupTx implements sqlagent.GroupTx. Each Try is one pipeline behind a savepoint, and so is Commit.
 type groupTx struct {
 	conn     *pgx.Conn
 	facts    schemaFacts
@@ -102,6 +101,9 @@ func (e *engine) attemptGroup(ctx context.Context, blank groupTx, resets bool, f
 	attempt := func(optimistic bool, pending []string) error {
 		tx := blank
 		tx.current, tx.optimistic, tx.pending = map[string]bool{}, optimistic, slices.Clone(pending)
+		if tx.facts.runsBlocks {
+			return f(checkingTx{&tx})
+		}
 		return f(&tx)
 	}
 	err := attempt(true, first)
@@ -145,6 +147,11 @@ func (tx *groupTx) conclude(err error) error {
 	default:
 		tx.pending = []string{undoWork}
 	}
+	return tx.classify(err)
+}
+
+// classify converts the error of a request to one of sqlagent.GroupTx.
+func (tx *groupTx) classify(err error) error {
 	var inStatement *sqlagent.StatementError
 	switch state := sqlState(err); {
 	case err == nil, errors.Is(err, sqlagent.ErrGroupLost):
@@ -166,7 +173,12 @@ func (tx *groupTx) try(ctx context.Context, rows []agentlink.Statement, work []*
 	if err := tx.prepareOwn(ctx, rows); err != nil {
 		return err
 	}
-	bound, unverified, err := tx.prepareWork(ctx, work)
+	merged, rest := sqlagent.Merge(work)
+	boundMerged, err := tx.bindMerged(ctx, merged)
+	if err != nil {
+		return err
+	}
+	bound, unverified, err := tx.prepareWork(ctx, rest)
 	if err != nil {
 		return err
 	}
@@ -174,20 +186,29 @@ func (tx *groupTx) try(ctx context.Context, rows []agentlink.Statement, work []*
 		for _, text := range unverified {
 			p.SendPrepare("", text, nil)
 		}
+		tx.sendOwn(p, saveAndUseKeys, nil)
 		for _, s := range rows {
 			tx.sendOwn(p, s.SQL, s.Params)
 		}
-		tx.sendWork(p, work, bound)
+		tx.sendBound(p, boundMerged)
+		tx.sendOwn(p, restorePlanner, nil)
+		for i, w := range rest {
+			tx.sendBound(p, tx.separated(w, bound[i]))
+		}
 	}, func(p *pgconn.Pipeline) error {
 		if err := tx.verify(p, unverified); err != nil {
 			return err
 		}
-		if err := expectChanged(p, len(rows), len(work)); err != nil {
+		if err := expectChanged(p, 1+len(rows), len(work)); err != nil {
 			return err
 		}
-		return tx.readWork(p, work, func(_ *sqlagent.Statement, rows *pgconn.ResultReader, r *sqlagent.StatementResult) error {
-			return readResult(rows, r)
-		})
+		if err := readMerged(p, merged); err != nil {
+			return err
+		}
+		if _, err := skipResults(p, 1); err != nil {
+			return err
+		}
+		return tx.readWork(p, rest)
 	})
 	for _, text := range unverified {
 		tx.current[text] = err == nil // undoing the work releases the locks that keep the tables as they are
@@ -195,24 +216,32 @@ func (tx *groupTx) try(ctx context.Context, rows []agentlink.Statement, work []*
 	return err
 }
 
-// sendWork sends the work with what must separate its calls. bound has each of the steps' statements.
-func (tx *groupTx) sendWork(p *pgconn.Pipeline, work []*sqlagent.Work, bound []boundStatement) {
-	for _, w := range work {
-		for n, step := range w.Steps {
-			if tx.facts.forgetsKeysAt(w.Steps, n) {
-				tx.sendOwn(p, forgetKeys, nil)
-			}
-			for _, s := range bound[:len(step.Statements)] {
-				if s.checked {
-					tx.sendOwn(p, s.text, s.args)
-				} else {
-					tx.send(p, s.text, s.args)
-				}
-			}
-			bound = bound[len(step.Statements):]
-			tx.sendAll(p, tx.afterStep(step))
+// separated returns the statements of a call with what must separate them from other calls. bound has each of the
+// steps' statements.
+func (tx *groupTx) separated(w *sqlagent.Work, bound []boundStatement) (all []boundStatement) {
+	add := func(texts ...string) {
+		for _, text := range texts {
+			all = append(all, boundStatement{text: text})
 		}
-		tx.sendAll(p, tx.after(w))
+	}
+	for n, step := range w.Steps {
+		if tx.facts.forgetsKeysAt(w.Steps, n) {
+			add(forgetKeys)
+		}
+		all, bound = append(all, bound[:len(step.Statements)]...), bound[len(step.Statements):]
+		add(tx.afterStep(step)...)
+	}
+	add(tx.after(w)...)
+	return all
+}
+
+func (tx *groupTx) sendBound(p *pgconn.Pipeline, bound []boundStatement) {
+	for _, s := range bound {
+		if s.foreign {
+			tx.send(p, s.text, s.args)
+		} else {
+			tx.sendOwn(p, s.text, s.args)
+		}
 	}
 }
 
@@ -220,14 +249,19 @@ func (tx *groupTx) sendWork(p *pgconn.Pipeline, work []*sqlagent.Work, bound []b
 type boundStatement struct {
 	text    string
 	args    [][]byte
+	foreign bool // it is a step's statement as written, whose columns may change
 	checked bool // the server checks its expectation, and that its types are current
+
+	step     *sqlagent.Step // of a checked statement that is not merged
+	position int            // in step
 }
 
 // prepareOwn prepares the SDK's statements, and those that every group runs.
 func (tx *groupTx) prepareOwn(ctx context.Context, statements []agentlink.Statement) error {
 	for _, text := range [...]string{
 		beginGroup, setTimeouts, logTransaction, forgetKeys, checkConstraints, deferConstraints, resetSettings, groupSettings,
-		setSavepoint, keepWork, discardTemporary, commitGroup,
+		setSavepoint, keepWork, discardTemporary, commitGroup, useKeys, saveAndUseKeys, restorePlanner, beginChecks, beginMerged,
+		vetoCommit, resetUnlessIntact,
 	} {
 		if err := tx.prepare(ctx, text); err != nil {
 			return err
@@ -241,10 +275,11 @@ func (tx *groupTx) prepareOwn(ctx context.Context, statements []agentlink.Statem
 	return nil
 }
 
-// prepareWork prepares the statements that are new to the session. It returns each of the steps'
-// statements, and the texts that this transaction has yet to verify.
-func (tx *groupTx) prepareWork(ctx context.Context, work []*sqlagent.Work) (bound []boundStatement, unverified []string, err error) {
-	for _, w := range work {
+// prepareWork prepares the statements that are new to the session. It returns the statements of each
+// Work, and the texts that this transaction has yet to verify.
+func (tx *groupTx) prepareWork(ctx context.Context, work []*sqlagent.Work) (bound [][]boundStatement, unverified []string, err error) {
+	bound = make([][]boundStatement, len(work))
+	for n, w := range work {
 		for _, step := range w.Steps {
 			for i := range step.Statements {
 				s := &step.Statements[i]
@@ -252,7 +287,7 @@ func (tx *groupTx) prepareWork(ctx context.Context, work []*sqlagent.Work) (boun
 				if err != nil { // not wrapped: it is no vote, because the branch may have an earlier one
 					return nil, nil, errors.Join(lostOrBlocked(err), errors.New(err.Error()))
 				}
-				bound = append(bound, boundStatement{text: s.SQL, args: values})
+				bound[n] = append(bound[n], boundStatement{text: s.SQL, args: values, foreign: true})
 				if !step.Control && !tx.current[s.SQL] && !slices.Contains(unverified, s.SQL) {
 					unverified = append(unverified, s.SQL)
 				}
@@ -333,13 +368,10 @@ func expectChanged(p *pgconn.Pipeline, statements, rows int) error {
 	return nil
 }
 
-// resultFunc reads the response to one statement of the work.
-type resultFunc func(s *sqlagent.Statement, rows *pgconn.ResultReader, r *sqlagent.StatementResult) error
-
-// readWork reads the responses to sendWork.
-func (tx *groupTx) readWork(p *pgconn.Pipeline, work []*sqlagent.Work, read resultFunc) error {
+// readWork reads the responses to the statements of separated.
+func (tx *groupTx) readWork(p *pgconn.Pipeline, work []*sqlagent.Work) error {
 	for _, w := range work {
-		if err := tx.readCall(p, w, read); err != nil {
+		if err := tx.readCall(p, w); err != nil {
 			w.Failed = true
 			return err
 		}
@@ -347,7 +379,7 @@ func (tx *groupTx) readWork(p *pgconn.Pipeline, work []*sqlagent.Work, read resu
 	return nil
 }
 
-func (tx *groupTx) readCall(p *pgconn.Pipeline, w *sqlagent.Work, read resultFunc) (err error) {
+func (tx *groupTx) readCall(p *pgconn.Pipeline, w *sqlagent.Work) (err error) {
 	w.Results = make([]sqlagent.Result, len(w.Steps))
 	for i := 0; i < len(w.Steps) && err == nil; i++ {
 		if tx.facts.forgetsKeysAt(w.Steps, i) {
@@ -355,12 +387,12 @@ func (tx *groupTx) readCall(p *pgconn.Pipeline, w *sqlagent.Work, read resultFun
 				return err
 			}
 		}
-		w.Results[i], err = w.Steps[i].Run(func(statement int, r *sqlagent.StatementResult) error {
+		w.Results[i], err = w.Steps[i].Run(func(_ int, r *sqlagent.StatementResult) error {
 			rows, err := nextResult(p)
 			if err != nil {
 				return err
 			}
-			return read(&w.Steps[i].Statements[statement], rows, r)
+			return readResult(rows, r)
 		})
 		if err == nil {
 			_, err = skipResults(p, len(tx.afterStep(w.Steps[i])))
@@ -377,22 +409,19 @@ func (tx *groupTx) Commit(ctx context.Context, closing []agentlink.Statement) er
 	if err := tx.prepareOwn(ctx, closing); err != nil {
 		return err
 	}
-	return tx.exchange(ctx,
-		func(p *pgconn.Pipeline) { tx.sendCommit(p, closing) },
-		func(p *pgconn.Pipeline) error { return tx.readCommit(p, closing) })
+	return tx.exchange(ctx, func(p *pgconn.Pipeline) {
+		tx.sendOwn(p, useKeys, nil)
+		for _, s := range closing {
+			tx.sendOwn(p, s.SQL, s.Params)
+		}
+		tx.sendAll(p, []string{discardTemporary, commitGroup})
+	}, func(p *pgconn.Pipeline) error {
+		tag, err := skipResults(p, 1+len(closing)+2)
+		if err == nil && (tag.String() != "COMMIT" || tx.conn.IsClosed()) { // see OnNotice in configureSessions
+			return errUnconfirmed
+		}
+		return err
+	})
 }
 
-func (tx *groupTx) sendCommit(p *pgconn.Pipeline, closing []agentlink.Statement) {
-	for _, s := range closing {
-		tx.sendOwn(p, s.SQL, s.Params)
-	}
-	tx.sendAll(p, []string{discardTemporary, commitGroup})
-}
-
-func (tx *groupTx) readCommit(p *pgconn.Pipeline, closing []agentlink.Statement) error {
-	tag, err := skipResults(p, len(closing)+2)
-	if err == nil && (tag.String() != "COMMIT" || tx.conn.IsClosed()) { // see OnNotice in configureSessions
-		return errors.New("the server did not confirm the commit")
-	}
-	return err
-}
+var errUnconfirmed = errors.New("the server did not confirm the commit")

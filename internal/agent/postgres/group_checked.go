@@ -1,148 +1,278 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"strconv"
 
-	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
 )
 
-// A group of declared changes sends its COMMIT with its work. The server skips whatever follows an error, so every check
-// that the agent would make before the commit must be a statement that fails:
+// A group of declared changes sends its COMMIT with its work, so the server must make every check that the agent would.
+// An error would stop the commit, but a refusal is normal and must not fill the server's log. Instead:
 //
-//	the check                        fails through
-//	a statement's row count          a division by zero
-//	one outcome row for each call    the same
-//	the types of the arguments       a change of the prepared statement's result type
+//  1. The transaction turns the setting assent.intact on.
+//  2. A statement with an unexpected row count turns it off, and returns a row to say so.
+//  3. The agent binds the COMMIT to a named portal.
+//  4. Unless the setting is still on, vetoCommit replaces that portal with a harmless cursor.
+//  5. The agent executes the portal, and its command tag shows which of the two has run.
+//
+// Whatever goes wrong on the way either turns the setting off or raises an error, after which the server skips the rest.
+// A changed type of an argument is such an error, because it changes the result type of the prepared statement.
+const (
+	markIntact   = `set_config('assent.intact', 'on', true)`
+	commitPortal = "assent_commit"
+	vetoCommit   = `DO $$DECLARE portal refcursor; BEGIN
+		IF pg_catalog.current_setting('assent.intact') <> 'on' THEN
+			portal := '` + commitPortal + `'; CLOSE portal; OPEN portal FOR SELECT WHERE false;
+		END IF; END$$`
+	// resetUnlessIntact is resetSettings for all other settings.
+	resetUnlessIntact = `DO $$DECLARE intact text := pg_catalog.current_setting('assent.intact'); BEGIN
+		RESET ALL; intact := pg_catalog.set_config('assent.intact', intact, true); END$$`
+)
 
-// checkedNote explains the error in the server's log.
-const checkedNote = "/* Assent: a division by zero here is normal. It stops a commit if a change is refused. */ "
+var (
+	// beginChecks is for a request that has work which is not merged, and beginMerged for any other.
+	beginChecks = configure(markIntact)
+	beginMerged = configure(groupTimeouts, keySettings, markIntact)
+)
 
 // checkedKey holds the inputs that determine the text of a checked statement.
 type checkedKey struct {
 	sql   string
-	rows  int64
+	rows  int64  // or eachElement
 	types string // see sqlagent.Step.ArgumentTypes
 }
+
+// eachElement expects a row for each element of the first argument. The statement returns the element's position.
+const eachElement = -1
 
 // checkedTexts caches the texts. Only the running group uses it.
 type checkedTexts map[checkedKey]string
 
-// get returns the statement in a form that fails unless it changes or returns the number of rows.
+// get returns the statement in a form that returns nothing if it changes or returns the number of rows.
 func (texts checkedTexts) get(key checkedKey) string {
 	text, known := texts[key]
 	if known {
 		return text
 	}
-	work, types := key.sql, ""
-	if firstWord(work) != "SELECT" {
+	work, found, rows, types := key.sql, "NULL", strconv.FormatInt(key.rows, 10), ""
+	if key.rows == eachElement {
+		found, rows = "array_to_string(array_agg(assent_position), ' ')", "cardinality($1)"
+	} else if firstWord(work) != "SELECT" {
 		work += "\nRETURNING 1"
 	}
 	if key.types != "" {
 		types = ", " + key.types
 	}
-	text = checkedNote + "WITH assent_work AS (" + work + "\n) " +
-		"SELECT 1 / (count(*) = " + strconv.FormatInt(key.rows, 10) + ")::int" + types + " FROM assent_work"
+	text = "WITH assent_work AS (" + work + "\n) SELECT " + found + ", set_config('assent.intact', 'off', true)" + types +
+		" FROM assent_work HAVING count(*) <> " + rows
 	texts[key] = text
 	return text
 }
 
-var errUncheckable = errors.New("the server cannot check a statement")
+var (
+	errUncheckable = errors.New("the server cannot check a statement")
+	errRowCount    = errors.New("a statement has an unexpected row count")
+)
+
+// checkingTx implements sqlagent.CheckingTx.
+type checkingTx struct{ *groupTx }
+
+// checkedRequest is the statements of TryAndCommit, up to the veto.
+type checkedRequest struct {
+	statements []requested
+	work       int // the position of the first statement whose failure the transaction survives
+	closing    int // and of the first after those
+}
+
+// requested is a statement with the work to which it belongs, if any.
+type requested struct {
+	boundStatement
+	merged *sqlagent.Merged
+	work   *sqlagent.Work
+}
+
+func (r *checkedRequest) add(s requested) { r.statements = append(r.statements, s) }
+
+func (r *checkedRequest) addTexts(texts ...string) {
+	for _, text := range texts {
+		r.add(requested{boundStatement: boundStatement{text: text}})
+	}
+}
 
 // TryAndCommit implements sqlagent.CheckingTx.
-func (tx *groupTx) TryAndCommit(
+func (tx checkingTx) TryAndCommit(
 	ctx context.Context, rows []agentlink.Statement, work []*sqlagent.Work, closing []agentlink.Statement,
 ) error {
-	callOf := make([]*sqlagent.Work, len(rows)) // nil for a statement that only configures the transaction
-	calls := 0
-	for i, s := range rows {
-		if verb := firstWord(s.SQL); (verb == "INSERT" || verb == "UPDATE") && calls < len(work) {
-			rows[i].SQL, callOf[i] = tx.checked.get(checkedKey{sql: s.SQL, rows: 1}), work[calls]
-			calls++
-		} else if verb != "SELECT" {
-			return errUncheckable
-		}
-	}
-	if calls != len(work) {
-		return errUncheckable
-	}
-	bound, err := tx.prepareChecked(ctx, rows, work, closing)
+	merged, rest := sqlagent.Merge(work)
+	body, err := tx.prepareChecked(ctx, rows, merged, rest, closing)
 	if err != nil {
 		return tx.conclude(err)
 	}
-	worked := false
-	err = tx.exchange(ctx, func(p *pgconn.Pipeline) {
-		for _, s := range rows {
-			tx.sendOwn(p, s.SQL, s.Params)
+	r, undo := &checkedRequest{}, []string{undoWork}
+	switch {
+	case len(rest) > 0:
+		r.addTexts(tx.pending...)
+		r.addTexts(beginChecks, saveAndUseKeys)
+	case len(tx.pending) > 0 && tx.pending[0] == beginGroup: // starting over after a failure is cheaper than a savepoint in every group
+		undo = append([]string{rollBackGroup}, tx.pending...)
+		if r.addTexts(beginGroup, beginMerged); tx.pendingLocks != nil {
+			r.addTexts(lockKeys)
 		}
-		tx.sendWork(p, work, bound)
-		tx.sendCommit(p, closing)
-	}, func(p *pgconn.Pipeline) error {
-		for _, w := range callOf {
-			if _, err := skipResults(p, 1); err != nil {
-				if w != nil {
-					w.Failed = true
-				}
-				return err
-			}
-		}
-		if err := tx.readWork(p, work, readChecked); err != nil {
-			return err
-		}
-		worked = true
-		return tx.readCommit(p, closing)
-	})
-	// Only an error from the server proves that it has skipped the commit.
-	if err != nil && (worked || sqlState(err) == "") {
-		return lost(err)
+	default:
+		r.addTexts(tx.pending...)
+		r.addTexts(beginMerged)
 	}
-	return tx.conclude(err)
+	r.work = len(r.statements)
+	r.statements = append(r.statements, body...)
+	r.closing = len(r.statements)
+	if len(rest) > 0 {
+		r.addTexts(discardTemporary, useKeys)
+	}
+	for _, s := range closing {
+		r.add(requested{boundStatement: boundStatement{text: s.SQL, args: s.Params}})
+	}
+	tx.pending = undo
+	return tx.classify(tx.runChecked(ctx, r))
 }
 
-func readChecked(s *sqlagent.Statement, rows *pgconn.ResultReader, r *sqlagent.StatementResult) error {
-	_, err := rows.Close()
-	r.RowCount = *s.Expect.Rows
-	return err
+// runChecked returns nil once the transaction has committed.
+func (tx checkingTx) runChecked(ctx context.Context, r *checkedRequest) error {
+	t := newTrip()
+	defer t.free()
+	for _, s := range r.statements {
+		if s.text == lockKeys {
+			s.args = lockArguments(tx.pendingLocks)
+		}
+		t.prepared(tx.parsed(t, s.text), s.args)
+	}
+	t.put(&pgproto3.Bind{DestinationPortal: commitPortal, PreparedStatement: tx.parsed(t, commitGroup)})
+	t.prepared(tx.parsed(t, vetoCommit), nil)
+	t.put(&pgproto3.Execute{Portal: commitPortal})
+	t.end()
+	var missed error // only the first counts, because it may have caused the others
+	t.onRow = func(values [][]byte) {
+		if missed == nil && t.done < r.closing && r.statements[t.done].checked {
+			missed = r.statements[t.done].missed(values[0])
+		}
+	}
+	tag, err := t.run(ctx, tx.conn.PgConn())
+	switch {
+	case tx.conn.IsClosed(): // see OnNotice in configureSessions
+		return lost(cmp.Or(err, errUnconfirmed))
+	case err == nil && tag == "COMMIT":
+		return nil
+	case err == nil:
+		return cmp.Or(missed, errors.New("the work has reset the session's settings"))
+	case t.done < r.work && r.statements[t.done].text == lockKeys:
+		return lost(fmt.Errorf("%w: %w", sqlagent.ErrKeyLocks, err))
+	case t.done < r.work, t.done >= r.closing, sqlState(err) == "": // only an error from the server proves that it has skipped the commit
+		return lost(err)
+	case missed != nil:
+		return missed
+	}
+	return r.statements[t.done].failed(err)
 }
 
-// prepareChecked prepares all that is new to the session, and returns the checked form of each of the steps' statements.
-func (tx *groupTx) prepareChecked(
-	ctx context.Context, rows []agentlink.Statement, work []*sqlagent.Work, closing []agentlink.Statement,
-) (bound []boundStatement, err error) {
-	for _, own := range [][]agentlink.Statement{rows, closing} {
-		if err := tx.prepareOwn(ctx, own); err != nil {
+// parsed returns the name of a prepared statement. If it has none, it queues the text as the unnamed statement.
+func (tx checkingTx) parsed(t *roundTrip, text string) (name string) {
+	if prepared := tx.prepared[text]; prepared != nil && prepared.Name != "" {
+		return prepared.Name
+	}
+	t.put(&pgproto3.Parse{Query: text})
+	return ""
+}
+
+// missed marks the work of a checked statement that has returned a row, and returns the error.
+func (s requested) missed(found []byte) error {
+	if s.merged != nil {
+		return s.merged.Skipped(positions(found))
+	}
+	return s.failed(errRowCount)
+}
+
+// failed is like missed for an error.
+func (s requested) failed(err error) error {
+	switch {
+	case s.merged != nil:
+		return s.merged.Failure(err)
+	case s.work == nil:
+		return err
+	}
+	s.work.Failed = true
+	if s.step == nil {
+		return err
+	}
+	return &sqlagent.StatementError{Operation: s.step.Index, Statement: s.position, Err: err}
+}
+
+// prepareChecked prepares all that is new to the session, and returns the statements for the outcome rows and the work.
+func (tx checkingTx) prepareChecked(
+	ctx context.Context, rows []agentlink.Statement, merged []*sqlagent.Merged, rest []*sqlagent.Work, closing []agentlink.Statement,
+) (body []requested, err error) {
+	if err := tx.prepareOwn(ctx, closing); err != nil {
+		return nil, err
+	}
+	for _, s := range rows {
+		bound := boundStatement{text: s.SQL, args: s.Params}
+		if firstWord(s.SQL) != "INSERT" { // which adds all of its rows, or fails
+			bound.text, bound.checked = tx.checked.get(checkedKey{sql: s.SQL + "\nRETURNING 0 AS assent_position", rows: eachElement}), true
+		}
+		if err := tx.prepare(ctx, bound.text); err != nil {
 			return nil, err
 		}
+		body = append(body, requested{boundStatement: bound})
 	}
-	for _, w := range work {
-		for _, step := range w.Steps {
-			for i := range step.Statements {
-				s, err := tx.bindChecked(ctx, step.Statements[i], step.ArgumentTypes)
-				if err != nil { // not wrapped: Try may be able to run the statement
-					return nil, errors.Join(lostOrBlocked(err), errors.New(err.Error()))
-				}
-				bound = append(bound, s)
+	bound, err := tx.bindMerged(ctx, merged)
+	if err != nil {
+		return nil, err
+	}
+	for i, s := range merged {
+		body = append(body, requested{boundStatement: bound[i], merged: s})
+	}
+	if len(rest) > 0 {
+		body = append(body, requested{boundStatement: boundStatement{text: restorePlanner}})
+	}
+	for _, w := range rest {
+		if bound, err = tx.bindChecked(ctx, w); err != nil { // not wrapped: Try may be able to run the statement
+			return nil, errors.Join(lostOrBlocked(err), errors.New(err.Error()))
+		}
+		for _, s := range tx.separated(w, bound) {
+			if s.text == resetSettings {
+				s.text = resetUnlessIntact
 			}
+			body = append(body, requested{boundStatement: s, work: w})
+		}
+	}
+	return body, nil
+}
+
+// bindChecked returns the checked form of each of the steps' statements.
+func (tx checkingTx) bindChecked(ctx context.Context, w *sqlagent.Work) (bound []boundStatement, err error) {
+	for n, step := range w.Steps {
+		for i, s := range step.Statements {
+			if s.Expect == nil {
+				return nil, errUncheckable
+			}
+			text := tx.checked.get(checkedKey{s.SQL, *s.Expect.Rows, step.ArgumentTypes})
+			if tx.prepared[text] == nil {
+				if err := checkText(&s); err != nil {
+					return nil, err
+				}
+			}
+			s.SQL = text
+			args, err := tx.prepareStatement(ctx, &s, true)
+			if err != nil {
+				return nil, err
+			}
+			bound = append(bound, boundStatement{text: text, args: args, checked: true, step: &w.Steps[n], position: i})
 		}
 	}
 	return bound, nil
-}
-
-func (tx *groupTx) bindChecked(ctx context.Context, s sqlagent.Statement, types string) (boundStatement, error) {
-	if s.Expect == nil {
-		return boundStatement{}, errUncheckable
-	}
-	text := tx.checked.get(checkedKey{s.SQL, *s.Expect.Rows, types})
-	if tx.prepared[text] == nil {
-		if err := checkText(&s); err != nil {
-			return boundStatement{}, err
-		}
-	}
-	s.SQL = text
-	args, err := tx.prepareStatement(ctx, &s, true)
-	return boundStatement{text, args, true}, err
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
 )
 
-// roundTrip is one round trip to the server, encoded directly in the wire protocol. Only the errors and the last
-// command tag of the response matter. It therefore sends no Describe, builds no results, and needs no
+// roundTrip is one round trip to the server, encoded directly in the wire protocol. Little but the errors and the last
+// command tag of the response matters. It therefore sends no Describe, builds no results, and needs no
 // goroutine to watch the context.
 type roundTrip struct {
 	buf  []byte
@@ -19,11 +19,18 @@ type roundTrip struct {
 	bind pgproto3.Bind
 	ends int // ReadyForQuery messages still expected
 	done int // commands completed
+
+	onRow func(values [][]byte) // may be nil
 }
 
 var tripPool = sync.Pool{New: func() any { return new(roundTrip) }}
 
-const maxPooledTrip = 64 << 10
+const (
+	maxPooledTrip = 64 << 10
+	// maxBlockingWrite is the size up to which a request fits the sockets' buffers. The server stops reading a larger one
+	// while nobody reads its responses.
+	maxBlockingWrite = 16 << 10
+)
 
 func newTrip() *roundTrip { return tripPool.Get().(*roundTrip) } //nolint:forcetypeassert // the pool holds only *trip
 
@@ -33,7 +40,7 @@ func (t *roundTrip) free() {
 		t.buf = nil
 	}
 	t.buf, t.err, t.ends, t.done = t.buf[:0], nil, 0, 0
-	t.bind = pgproto3.Bind{}
+	t.bind, t.onRow = pgproto3.Bind{}, nil
 	tripPool.Put(t)
 }
 
@@ -101,7 +108,15 @@ func (t *roundTrip) run(ctx context.Context, pg *pgconn.PgConn) (tag string, err
 			drop(pg)
 		}
 	}()
-	if _, err := pg.Conn().Write(t.buf); err != nil {
+	if conn := pg.Conn(); len(t.buf) > maxBlockingWrite {
+		var writing sync.WaitGroup
+		defer writing.Wait()
+		writing.Go(func() {
+			if _, err := conn.Write(t.buf); err != nil {
+				_ = conn.Close() // which fails the read
+			}
+		})
+	} else if _, err := conn.Write(t.buf); err != nil {
 		drop(pg)
 		return "", err
 	}
@@ -116,6 +131,10 @@ func (t *roundTrip) run(ctx context.Context, pg *pgconn.PgConn) (tag string, err
 		case *pgproto3.CommandComplete:
 			tag = string(msg.CommandTag)
 			t.done++
+		case *pgproto3.DataRow:
+			if t.onRow != nil {
+				t.onRow(msg.Values)
+			}
 		case *pgproto3.ErrorResponse:
 			if err == nil {
 				err = pgconn.ErrorResponseToPgError(msg)

@@ -31,6 +31,7 @@ type schemaFacts struct {
 	// If noDeferrable is outdated, the commit still checks the new constraint. If that fails, the calls run alone.
 	noDeferrable bool
 	keepsKeys    bool // a sequence caches values, and no function, column default or view calls currval or lastval
+	runsBlocks   bool // the role may run DO
 	readAt       time.Time
 }
 
@@ -76,7 +77,8 @@ const (
 		SELECT FROM pg_catalog.pg_proc WHERE oid >= 16384 AND prosrc ~* 'currval|lastval'
 		UNION ALL SELECT FROM pg_catalog.pg_proc p WHERE oid >= 16384 AND prosrc = '' AND p::text ~ ` + callsKeyReader + `
 		UNION ALL SELECT FROM pg_catalog.pg_attrdef WHERE adbin::text ~ ` + callsKeyReader + `
-		UNION ALL SELECT FROM pg_catalog.pg_rewrite WHERE oid >= 16384 AND ev_action::text ~ ` + callsKeyReader + `)`
+		UNION ALL SELECT FROM pg_catalog.pg_rewrite WHERE oid >= 16384 AND ev_action::text ~ ` + callsKeyReader + `),
+		EXISTS (SELECT FROM pg_catalog.pg_language WHERE lanname = 'plpgsql' AND has_language_privilege(oid, 'USAGE'))`
 	// callsKeyReader matches a stored expression. Unlike pg_get_expr, that waits for no table's lock.
 	callsKeyReader = `(SELECT format(':funcid (%s|%s) ', 'pg_catalog.currval'::regproc::oid, 'pg_catalog.lastval'::regproc::oid))`
 
@@ -103,6 +105,7 @@ func (c *schemaCache) refreshed(ctx context.Context, pg *pgconn.PgConn) schemaFa
 	if result := pg.ExecParams(ctx, readSchemaFacts, nil, nil, nil, nil).Read(); result.Err == nil {
 		f.noDeferrable = string(result.Rows[0][0]) == "t"
 		f.keepsKeys = string(result.Rows[0][1]) == "t"
+		f.runsBlocks = string(result.Rows[0][2]) == "t"
 	}
 	c.latest.Store(&f)
 	return f

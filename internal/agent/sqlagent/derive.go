@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -113,7 +114,7 @@ func (d deriver) derive(ctx context.Context, file operationsFile) (derived opera
 			problems[name] = fmt.Errorf("%w: %w", result.Err, unread)
 		case result.Err != nil:
 			problems[name] = result.Err
-		case result != old.Derived:
+		case !reflect.DeepEqual(result, old.Derived):
 			if t, err := d.template(ctx, old.source, result); err != nil {
 				problems[name] = err
 			} else {

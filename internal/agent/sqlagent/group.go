@@ -35,7 +35,7 @@ type GroupTx interface {
 	// Try runs the statements for the outcome rows and then the work, in as few round trips as it can, and sets the work's
 	// results. The error is ErrRowState unless those statements change one row for each Work. Nothing that one changes in
 	// the session may reach the next. After an error it undoes all of this work, but not that of earlier calls of Try.
-	// It marks the Work that has failed, if it can tell.
+	// It marks the Work that has failed, if it can tell. It may use Merge.
 	//
 	// For a single Work, the error wraps ErrBlocked if it would have had to wait, and is from No if the statements refuse
 	// the branch as they would alone.
@@ -63,6 +63,10 @@ type Work struct {
 	Steps   []Step
 	Results []Result // of each step
 	Failed  bool     // it probably caused the error of Try; this only guides what is tried next
+
+	merges bool   // Merge replaces its steps with parts
+	parts  []part // see member.split
+	apart  bool   // a merged statement has skipped one of its rows
 }
 
 // member is a call on its way through a group. The group owns it from when it is queued until it calls leave.

@@ -67,7 +67,7 @@ func (r *groupRun) suitsOneRequest(members []*member) bool {
 
 // commitAtOnce runs and commits all members, or none. It takes its own script, which has their votes even if it fails.
 func (r *groupRun) commitAtOnce(ctx context.Context, tx CheckingTx, members []*member, script groupScript) error {
-	rows, work := request(script, members)
+	rows, work := request(script, members, true)
 	var yes participant.Vote
 	for _, m := range members {
 		if m.prepares() {
@@ -88,11 +88,14 @@ func (r *groupRun) commitAtOnce(ctx context.Context, tx CheckingTx, members []*m
 }
 
 // request returns the arguments of Try.
-func request(script groupScript, members []*member) (rows []agentlink.Statement, work []*Work) {
+func request(script groupScript, members []*member, merge bool) (rows []agentlink.Statement, work []*Work) {
 	work = make([]*Work, len(members))
 	calls := make([]agentlink.Member[participant.Call], len(members))
 	for i, m := range members {
-		m.Failed = false
+		m.Failed, m.merges = false, false
+		if merge && !m.apart {
+			m.parts, m.merges = m.split()
+		}
 		work[i] = &m.Work
 		calls[i] = agentlink.Member[participant.Call]{Call: m.call, WasRefused: m.wasRefused}
 	}
@@ -194,7 +197,7 @@ func (r *groupRun) try(ctx context.Context, tx GroupTx, candidates []*member, ru
 		return nil
 	}
 	r.savepoints += savepoints
-	rows, work := request(r.script, members)
+	rows, work := request(r.script, members, len(members) > 1) // only its own statements can refuse a call
 	err := tx.Try(ctx, rows, work)
 	if err == nil {
 		for _, m := range members {
@@ -220,10 +223,11 @@ func (r *groupRun) try(ctx context.Context, tx GroupTx, candidates []*member, ru
 
 // afterFailure continues after a request whose error is no vote.
 func (r *groupRun) afterFailure(ctx context.Context, tx GroupTx, members []*member, runs int, err error) error {
+	merged, inMerged := errors.AsType[*mergedError](err)
 	switch m := members[0]; {
 	case errors.Is(err, ErrGroupLost):
 		return err
-	case len(members) > 1 || !errors.Is(err, ErrBlocked):
+	case len(members) > 1, !errors.Is(err, ErrBlocked), inMerged && len(merged.rows) > 1:
 		return r.retry(ctx, tx, members, runs-1, err)
 	default:
 		r.waits++
@@ -238,6 +242,10 @@ func (r *groupRun) afterFailure(ctx context.Context, tx GroupTx, members []*memb
 
 // keysOf returns the keys that the statement which failed with err probably uses.
 func (m *member) keysOf(err error) (keys []string) {
+	if merged, is := errors.AsType[*mergedError](err); is {
+		p := merged.rows[0].parts[0]
+		return p.in.keys(p.batch.Key)
+	}
 	var at *StatementError
 	if !errors.As(err, &at) { // it waited for its outcome row
 		return nil

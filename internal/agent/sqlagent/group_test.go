@@ -58,7 +58,7 @@ func (f *fakeGroup) run(t *testing.T, refusals int, fails func(i int) bool) {
 	var members []*member
 	var want []*Work
 	for i := range maxGroupCalls {
-		m := &member{call: &participant.Call{Phase: participant.PhasePrepare}, Work: Work{Steps: []Step{{}}, Results: []Result{{}}}}
+		m := &member{call: &participant.Call{Phase: participant.PhasePrepare}, Work: Work{Steps: []Step{{Operation: &Operation{}}}, Results: []Result{{}}}}
 		if f.rehearse {
 			m.Steps = append(rehearse(m.Steps), m.Steps...)
 			m.Results = make([]Result, len(m.Steps))

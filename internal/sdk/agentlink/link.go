@@ -134,7 +134,8 @@ type Script struct {
 //
 // The statements of Rows must change one row for each call. If they do not, undo them and the work. A call for which that
 // happens by itself, and every call of a transaction that is not known to have committed, must then go through Prepare or
-// Finish, which determine the branch's state. On MySQL the statements have no parameters.
+// Finish, which determine the branch's state. On MySQL the statements have no parameters. On PostgreSQL those of Rows take
+// arrays with an element for each of their calls, and all should run with sequential scans off.
 type Group[Call, Vote any] interface {
 	Rows(calls []Member[Call]) []Statement
 	Accept(c *Call, results []json.RawMessage) Vote

@@ -12,6 +12,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/protocol/outcome"
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
+	"github.com/assent-tx/assent/internal/sdk/pgarray"
 	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 	"github.com/assent-tx/assent/participant/internal/store"
@@ -59,31 +60,49 @@ func (d *preparedDriver) CommitScript(key protocol.BranchKey) (string, bool) {
 	return "", false
 }
 
+// The statements for a group's rows take an array for each column. In groupEnd, ANY leaves the planner no join but
+// to look each row up.
+const (
+	groupInsert = store.InsertInto + `) SELECT * FROM unnest($1::text[], $2::bigint[], $3::text[], $4::text[], $5::bigint[],
+		$6::boolean[], $7::text[], $8::bigint[], $9::bigint[], $10::bytea[], $11::bytea[], $12::text[], $13::bigint[])`
+	groupEnd = `UPDATE assent_outcome o SET state = c.new, term = c.term, token = greatest(o.token, c.token), updated_ms = c.now
+		FROM unnest($1::text[], $2::bigint[], $3::text[], $4::text[], $5::bigint[], $6::text[], $7::bigint[])
+			c (txn, branch, old, new, term, token, now)
+		WHERE o.txn = ANY (ARRAY[c.txn])
+			AND (o.branch = c.branch AND o.state = c.old AND o.term <= c.term AND (o.token <= c.token OR c.token = '')) IS TRUE`
+)
+
 var (
-	groupInsert  = numbered(store.InsertInto + `) VALUES (` + store.InsertValues + `)`)
 	groupResults = numbered(replanned(store.UpdateResults, "?"))
 	groupGuard   = numbered(`SELECT 1 / (NOT ` + store.IsBelowWatermark + `)::int`)
-	groupEnd     = `UPDATE assent_outcome SET state = $1, term = $2, token = greatest(token, $3), updated_ms = $4
-		WHERE txn = $5 AND branch = $6 AND state = $7 AND term <= $2 AND (token <= $3 OR $3 = '')`
 )
 
 // Groups returns PostgreSQL's statements for the rows of any backend.
 func Groups(b *backend.Backend) backend.GroupDriver { return driver{backend.Plain{B: b}} }
 
 func (d driver) GroupRows(calls []backend.Member) []agentlink.Statement {
-	statements := make([]agentlink.Statement, len(calls))
-	for i, m := range calls {
+	insert, end := agentlink.Statement{SQL: groupInsert}, agentlink.Statement{SQL: groupEnd}
+	now := time.Now().UnixMilli()
+	for _, m := range calls {
 		if c := m.Call; c.Kind == outcome.Prepare {
-			statements[i] = d.bindInsert(groupInsert, c)
+			args, _ := d.B.InsertArgs(c, d.B.FirstRow(c)) // a record is valid JSON
+			addRow(&insert, args...)
 		} else {
 			t := m.Transition()
-			statements[i] = bind(groupEnd, t.To, t.Term, c.Token, time.Now().UnixMilli(), c.Transaction, int64(c.Branch), t.From)
+			addRow(&end, c.Transaction, int64(c.Branch), t.From, t.To, t.Term, c.Token, now)
 		}
 	}
-	if !slices.ContainsFunc(calls, func(m backend.Member) bool { return m.Call.Kind != outcome.Prepare }) {
-		return statements
+	return slices.DeleteFunc([]agentlink.Statement{insert, end}, func(s agentlink.Statement) bool { return s.Params == nil })
+}
+
+// addRow adds an element to each of a statement's arrays.
+func addRow(s *agentlink.Statement, args ...any) {
+	if s.Params == nil {
+		s.Params = make([][]byte, len(args))
 	}
-	return slices.Concat([]agentlink.Statement{{SQL: forceIndex}}, statements, []agentlink.Statement{{SQL: restorePlanner}})
+	for i, value := range bind("", args...).Params {
+		s.Params[i] = pgarray.Append(s.Params[i], value)
+	}
 }
 
 func (driver) GroupResults(key protocol.BranchKey, results []byte) agentlink.Statement {

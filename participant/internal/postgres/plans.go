@@ -7,28 +7,17 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
 // The server keeps one generic plan for a prepared statement. If it makes that while the table is nearly empty, the plan
 // reads the whole table, and stays in use until the next ANALYZE, however the table grows. Each statement on a
-// table of outcomes therefore runs with preferIndexes, between forceIndex and restorePlanner, or is replanned.
+// table of outcomes therefore runs with preferIndexes, with the like settings of an agent's group, or is replanned.
 
 // preferIndexes leaves the planner only plain index scans, where those are possible. A plan that needs anything else
 // gets an enormous cost, which would trigger compilation.
 const preferIndexes = `SELECT set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true),
 	set_config('enable_sort', 'off', true), set_config('jit', 'off', true)`
-
-// These surround lookups by key in a transaction that goes on to run the service's work. They return no rows.
-const (
-	forceIndex = `SELECT WHERE set_config('assent.enable_seqscan', current_setting('enable_seqscan'), true) IS NULL
-		OR set_config('enable_seqscan', 'off', true) IS NULL`
-	restorePlanner = `SELECT WHERE set_config('enable_seqscan', current_setting('assent.enable_seqscan'), true) IS NULL`
-)
-
-// SteersPlanner reports whether a statement of GroupRows is one of those two.
-func SteersPlanner(s agentlink.Statement) bool { return s.SQL == forceIndex || s.SQL == restorePlanner }
 
 // replanned makes the server plan a lookup of "txn = param" for the table's current size each time, without a round trip.
 // The subquery never runs. It disappears from a plan for a known id, so that a generic plan always seems to cost more.

@@ -41,6 +41,8 @@ type Derived struct {
 	ArgumentTypes string
 	// Reads has a bit for each statement of the reserve that is a read. The others' results mean nothing to a client.
 	Reads uint64
+	// Batches has the form of each change for several calls, or is nil.
+	Batches []Batch
 	// Advice has a line for each thing that the author may have overlooked. It never fails a check.
 	Advice string
 	Err    error // names the line; the other fields are then empty
@@ -164,6 +166,7 @@ func (c *compiler) derive(op *Operation) Derived {
 		}
 	}
 	derived.ArgumentTypes = strings.Join(types, ", ")
+	derived.Batches = c.batches(op, r)
 	var err error
 	if derived.YAML, err = r.render(); err != nil {
 		return Derived{Err: op.errorf(op.Line, "%w", err)}

@@ -20,5 +20,6 @@
 //	locks.go            keys and their modes
 //	params.go           parameters from the types of columns
 //	phases.go, sql.go   the statements
+//	batch.go            the statements that serve several calls at once
 //	render.go           the YAML
 package change
