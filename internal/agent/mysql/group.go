@@ -202,7 +202,7 @@ func (tx *groupTx) Try(ctx context.Context, rows []agentlink.Statement, work []*
 		return nil
 	}
 	if sent {
-		if err := tx.session.exec(ctx, "ROLLBACK TO "+savepoint); err != nil { // as after a deadlock
+		if err := tx.undo(ctx, savepoint, failure); err != nil { // as after a deadlock
 			if locks { // the request may not have got past them
 				err = fmt.Errorf("%w: %w", sqlagent.ErrKeyLocks, err)
 			}

@@ -73,13 +73,27 @@ func (tx *groupTx) runCounted(
 	for _, s := range rows {
 		texts = append(texts, s.SQL)
 	}
-	var positions []int // in texts, of the statements of the work
-	for _, call := range operations {
+	merged, rest := sqlagent.Merge(work)
+	bound, err := bindMerged(merged)
+	if err != nil {
+		return err
+	}
+	expected := make([]int64, len(bound))
+	for i, s := range bound {
+		var text string
+		text, expected[i] = s.counted()
+		texts = append(texts, text)
+	}
+	var positions []int // in texts, of the statements of the rest
+	for i, call := range operations {
+		if !slices.Contains(rest, work[i]) {
+			continue
+		}
 		for _, op := range call {
 			for _, st := range op.statements {
 				positions = append(positions, len(texts))
-				if st.query { // the server then counts one row as affected, and fails on a second
-					st.text = "SELECT 1 INTO @assent_check FROM " + st.text[len(testPrefix):]
+				if st.query {
+					st.text = countedTest(st.text)
 				}
 				texts = append(texts, st.text)
 			}
@@ -102,11 +116,21 @@ func (tx *groupTx) runCounted(
 	if changed != len(work) {
 		return sqlagent.ErrRowState
 	}
-	return setResults(work, func(_, _, _ int, r *sqlagent.StatementResult) error {
+	for i, s := range bound {
+		if counts[len(rows)+i] != expected[i] {
+			return &skippedError{s}
+		}
+	}
+	return setResults(rest, func(_, _, _ int, r *sqlagent.StatementResult) error {
 		r.RowCount = counts[positions[0]-1]
 		positions = positions[1:]
 		return nil
 	})
+}
+
+// countedTest rewrites a query that begins with testPrefix. The server then counts one row as affected, and fails on a second.
+func countedTest(query string) string {
+	return "SELECT 1 INTO @assent_check FROM " + query[len(testPrefix):]
 }
 
 // endCall appends what must follow the statements of a call: a trigger of the next could read its generated key.

@@ -47,6 +47,7 @@ func (s server) run(t *testing.T, more cases) {
 	maps.Copy(all, ledgerCases)
 	maps.Copy(all, rehearsalCases)
 	maps.Copy(all, batchCases)
+	maps.Copy(all, mergedCases)
 	maps.Copy(all, more)
 	for name, run := range all {
 		t.Run(name, func(t *testing.T) { run(t, s(t)) })

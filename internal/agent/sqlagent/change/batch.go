@@ -72,6 +72,8 @@ func (s *BatchStatement) expand(text string, keys [][]string, amounts []string) 
 		switch {
 		case i%2 == 0:
 			out.WriteString(part)
+		case argument(part) == anyRow && len(s.key) == 1: // the server plans this faster
+			out.WriteString(s.key[0] + " IN (" + strings.Join(slices.Concat(keys...), ", ") + ")")
 		case argument(part) == anyRow:
 			out.WriteString("(" + strings.Join(rows, " OR ") + ")")
 		case argument(part) == rowPosition:
