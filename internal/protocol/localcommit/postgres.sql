@@ -1,9 +1,14 @@
 -- The table and the function for local commits. Once released, their meaning never changes. They have their own
 -- schema, because migration tools drop or reject tables that they do not know in the application's.
 DO $install$
+DECLARE
+	mark regprocedure := to_regprocedure('assent_local.mark(uuid, text, text)');
+	complete boolean := mark IS NOT NULL AND to_regclass('assent_local.decision') IS NOT NULL;
 BEGIN
-	-- A role that may create nothing can still use what exists.
-	IF to_regclass('assent_local.decision') IS NOT NULL AND to_regprocedure('assent_local.mark(uuid, text, text)') IS NOT NULL THEN
+	-- A role that may create nothing can still use what exists. Only the slower function of 0.6.0 is replaced, which
+	-- declares shard_bits, and only unless an administrator has given it attributes that it would lose.
+	IF complete AND NOT EXISTS (SELECT FROM pg_proc WHERE oid = mark AND strpos(prosrc, 'shard_bits  bigint') > 0
+			AND pg_has_role(proowner, 'USAGE') AND NOT prosecdef AND proconfig IS NULL) THEN
 		RETURN;
 	END IF;
 	-- An empty table in the place of one that has had marks would make committed orders look lost or rolled back.
@@ -19,23 +24,22 @@ BEGIN
 		CREATE SCHEMA assent_local;
 		GRANT USAGE ON SCHEMA assent_local TO PUBLIC;
 	END IF;
-	CREATE TABLE IF NOT EXISTS assent_local.decision (
-		txn       TEXT COLLATE "C" PRIMARY KEY,
-		committed BOOLEAN NOT NULL,
-		scope     TEXT -- NULL in a row that says no, which is never deleted
-	);
+	IF NOT complete THEN
+		CREATE TABLE IF NOT EXISTS assent_local.decision (
+			txn       TEXT COLLATE "C" PRIMARY KEY,
+			committed BOOLEAN NOT NULL,
+			scope     TEXT -- NULL in a row that says no, which is never deleted
+		);
+	END IF;
 
 	CREATE OR REPLACE FUNCTION assent_local.mark(id uuid, wanted_identity text, row_scope text) RETURNS text LANGUAGE plpgsql AS $$
-	DECLARE
-		-- The key of the service's first watermark for actions, as in participant/internal/backend/scope.go.
-		first_scope bigint := ((('x' || left(row_scope, 10))::bit(40)::bigint | 1) << 20) | (1 << 19);
-		shard_bits  bigint := ('x' || substr(id::text, 16, 3))::bit(12)::bigint;
 	BEGIN
 		IF to_regclass('assent_watermark') IS NULL THEN
 			RAISE 'the mark cannot identify the database: assent_watermark is not on the search path' USING ERRCODE = 'AS010',
 				HINT = 'Add the schema of the agent''s tables to the search path, and grant USAGE on it.';
 		END IF;
-		IF NOT EXISTS (SELECT FROM assent_watermark WHERE shards = -3 AND shard = 0 AND forgotten = wanted_identity) THEN
+		PERFORM FROM assent_watermark WHERE shards = -3 AND shard = 0 AND forgotten = wanted_identity;
+		IF NOT FOUND THEN
 			RAISE 'the mark is for another database' USING ERRCODE = 'AS010',
 				HINT = 'Set decided_by to the service of this database''s agent.';
 		END IF;
@@ -50,10 +54,17 @@ BEGIN
 				HINT = 'Roll back, and request the commit to learn the outcome.';
 		END IF;
 		-- The row of an earlier run may be deleted. The agent raises the watermark first, so this must follow the insert.
-		IF EXISTS (SELECT FROM assent_watermark
-			WHERE shards > 0 AND shard = first_scope + shard_bits % nullif(shards, 0) AND id::text COLLATE "C" < forgotten) THEN
-			RAISE 'the mark belongs to a transaction that has ended' USING ERRCODE = 'AS012',
-				HINT = 'Submit again, and never store a mark.';
+		-- Usually no watermark at all is above the id. The subquery hides the id, so that the server keeps one plan.
+		PERFORM FROM assent_watermark WHERE shards > 0 AND forgotten > (SELECT id::text) COLLATE "C";
+		IF FOUND THEN
+			-- This computes the key of the service's watermark for actions, as participant/internal/backend/scope.go does.
+			PERFORM FROM assent_watermark WHERE shards > 0 AND forgotten > id::text COLLATE "C"
+				AND shard = (((('x' || left(row_scope, 10))::bit(40)::bigint | 1) << 20) | (1 << 19))
+					+ ('x' || substr(id::text, 16, 3))::bit(12)::bigint % nullif(shards, 0);
+			IF FOUND THEN
+				RAISE 'the mark belongs to a transaction that has ended' USING ERRCODE = 'AS012',
+					HINT = 'Submit again, and never store a mark.';
+			END IF;
 		END IF;
 		-- Otherwise the check could see a commit that a crash then loses. The check itself waits for the standbys.
 		IF current_setting('synchronous_commit') = 'off' THEN
@@ -61,4 +72,8 @@ BEGIN
 		END IF;
 		RETURN 'marked';
 	END $$;
+EXCEPTION WHEN OTHERS THEN
+	IF NOT complete THEN -- otherwise the older function stays, and means the same
+		RAISE;
+	END IF;
 END $install$;

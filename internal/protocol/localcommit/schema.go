@@ -16,7 +16,7 @@ const MarksMissingState = "AS013"
 // HadMarks queries whether a check has found a mark in the database.
 const HadMarks = `SELECT count(*) > 0 FROM assent_watermark WHERE shards = -10`
 
-// PostgreSQLSchema creates the table and the function, unless they exist.
+// PostgreSQLSchema creates the table and the function, unless they exist. If the role may, it updates the function.
 //
 //go:embed postgres.sql
 var PostgreSQLSchema string
