@@ -15,9 +15,9 @@ import (
 
 func (d driver) DecisionTable() backend.DecisionTable {
 	complete := completeGuard(hasIdentity(d.B), append([]string{"assent_local.decision"}, ownTables...)...)
-	opening := bind(planOnce + ", " + complete)
+	opening, guard := bind(planOnce), bind(`SELECT `+complete) // a statement is planned before its own settings apply
 	confirm := func(ctx context.Context, query agentlink.Query, transactions []string) (backend.Marks, error) {
-		return marksIn(query(ctx, opening, bind(readMarks, strings.Join(transactions, ","))))
+		return marksIn(query(ctx, opening, guard, bind(readMarks, strings.Join(transactions, ","))))
 	}
 	return backend.DecisionTable{
 		Action: localcommit.PostgreSQLCheck, Confirm: confirm, Refuse: insertRefusal, Complete: `SELECT ` + complete,
@@ -28,7 +28,7 @@ func (d driver) DecisionTable() backend.DecisionTable {
 // planOnce makes the server plan a prepared statement only once. That plan uses the keys even if the tables were
 // empty when it was made.
 const planOnce = `SELECT set_config('plan_cache_mode', 'force_generic_plan', true), set_config('enable_seqscan', 'off', true),
-	set_config('jit', 'off', true)`
+	set_config('enable_bitmapscan', 'off', true), set_config('jit', 'off', true)`
 
 // readMarks is one statement, so the server that shows the rows is the one that waits for its standbys.
 const readMarks = `SELECT txn, committed FROM assent_local.decision

@@ -64,8 +64,8 @@ func completeGuard(loaded string, tables ...string) string {
 	oids := `to_regclass('` + strings.Join(tables, `'), to_regclass('`) + `')`
 	// The subquery looks the names up once. A bare array would do that for every row of pg_index.
 	list := `(SELECT ARRAY[` + oids + `])::oid[]`
-	return `CASE WHEN (SELECT count(DISTINCT indrelid) FROM pg_index WHERE indrelid = ANY (` + list + `) AND ` + isKey + `)
-			< num_nonnulls(` + oids + `)
+	return `CASE WHEN NOT array_remove(ARRAY[` + oids + `]::oid[], NULL)
+			<@ ARRAY(SELECT indrelid FROM pg_index WHERE indrelid = ANY (` + list + `) AND ` + isKey + `)
 		OR ` + loaded + ` IS NOT TRUE
 		THEN current_setting('` + tablesAreIncomplete + `') END`
 }
