@@ -71,7 +71,7 @@ func NewReservations(env *agent.Environment, link *Link, catalog *Catalog, engin
 func (r *Reservations) Start(sdk *participant.Participant) {
 	r.sdk = sdk
 	if r.catalog != nil {
-		r.groups = startGroups(r.link.SDK, r.engine, r.catalog)
+		r.groups = startGroups(r.link.SDK, r.engine, r.catalog, r.open.count)
 	}
 }
 
@@ -156,7 +156,7 @@ func (r *Reservations) noteVote(m *member) {
 		m.plan.markProven(m.Steps, m.Results)
 	}
 	if !m.call.OnePhase {
-		r.open.put(m.call, openPlan{plan: m.plan, refused: m.refusal != nil})
+		r.open.put(m.call, openPlan{plan: m.plan, refused: m.refusal != nil, votedAt: time.Now()})
 	}
 }
 
@@ -243,7 +243,7 @@ func (r *Reservations) decision(c *participant.Call) *member {
 	if !known {
 		return nil
 	}
-	m := &member{call: c, plan: open.plan, wasRefused: open.refused}
+	m := &member{call: c, plan: open.plan, wasRefused: open.refused, votedAt: open.votedAt}
 	if !open.refused {
 		m.Steps = open.plan.endSteps(c.Phase)
 	}
