@@ -365,11 +365,13 @@ func (h *binding) inDoubt(ctx context.Context, w http.ResponseWriter, r *http.Re
 		Branches []InDoubt `json:"branches"`
 		Next     string    `json:"next,omitempty"`
 
-		Disabled map[string]string `json:"disabled_operations,omitempty"`
-		Unsafe   map[string]string `json:"unsafe_operations,omitempty"`
-		Starved  bool              `json:"checks_starved,omitempty"`
-		Verify   bool              `json:"verify,omitempty"`
-		Cleanup  cleanup.Failure   `json:"cleanup_failure,omitzero"`
+		Disabled  map[string]string `json:"disabled_operations,omitempty"`
+		Unsafe    map[string]string `json:"unsafe_operations,omitempty"`
+		Exposed   map[string]string `json:"exposed_operations,omitempty"`
+		Incidents map[string]string `json:"incidents,omitempty"`
+		Starved   bool              `json:"checks_starved,omitempty"`
+		Verify    bool              `json:"verify,omitempty"`
+		Cleanup   cleanup.Failure   `json:"cleanup_failure,omitzero"`
 	}{Service: h.service, Identity: identityOf(h.resource), Branches: append([]InDoubt{}, list...)}
 	page.Cleanup = cleanup.Of(h.resource)
 	page.Verify = evidence.Of(h.resource) != nil
@@ -378,6 +380,12 @@ func (h *binding) inDoubt(ctx context.Context, w http.ResponseWriter, r *http.Re
 	}
 	if r, has := h.resource.(interface{ UnsafeOperations() map[string]string }); has {
 		page.Unsafe = r.UnsafeOperations()
+	}
+	if r, has := h.resource.(interface{ ExposedOperations() map[string]string }); has {
+		page.Exposed = r.ExposedOperations()
+	}
+	if r, has := h.resource.(interface{ Incidents() map[string]string }); has {
+		page.Incidents = r.Incidents()
 	}
 	if r, has := h.resource.(interface{ ChecksStarved() bool }); has {
 		page.Starved = r.ChecksStarved()

@@ -41,7 +41,10 @@ commit-on-first-yes          |$sim
 commit-sent-before-applied   |$sim
 completed-at-first-ack       |$sim
 derived-cancel-is-no-inverse |$declared
+derived-cancel-follows-key   |$declared
+derived-ending-keeps-version |$declared
 derived-lock-always-commutes |$declared
+derived-use-omits-amount     |$declared
 divergence-ignored           |internal/core/shard|^TestDivergedReplicaHalts$|
 drain-admits                 |$sim
 end-at-first-ack             |$sim

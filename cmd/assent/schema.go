@@ -4,6 +4,7 @@ import (
 	"io"
 	"strings"
 
+	"github.com/assent-tx/assent/internal/agent/postgres"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	sdksql "github.com/assent-tx/assent/sdk/sql"
 )
@@ -56,13 +57,14 @@ func (c *schemaPostgresCmd) Run(std *streams) error {
 	script := sdksql.PostgreSQL
 	switch {
 	case len(c.Role) > 0:
-		script += "\nSELECT assent_v1.create_tables();\n\n" + localcommit.PostgreSQLSchema
+		script += "\nSELECT assent_v1.create_tables();\n\n" + localcommit.PostgreSQLSchema + "\n" + postgres.FactsSchema
 	case !c.NoTables:
 		script += createTablesForCreators
 	}
 	for _, role := range c.Role {
 		script += "GRANT SELECT, INSERT, UPDATE, DELETE " +
-			"ON assent_outcome, assent_action, assent_watermark, assent_cluster, assent_local.decision TO " +
+			"ON assent_outcome, assent_action, assent_watermark, assent_cluster, assent_local.decision,\n" +
+			"  assent_change.fact, assent_change.incident TO " +
 			`"` + strings.ReplaceAll(role, `"`, `""`) + "\";\n"
 	}
 	_, err := io.WriteString(std.out, script)

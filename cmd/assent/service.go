@@ -110,7 +110,7 @@ func (c *servicePutCmd) Run(ctx context.Context, std *streams) error {
 		},
 	}
 	if c.Operations != "" {
-		if err := readDeclarations(c.Operations, &body); err != nil {
+		if err := readDeclarations(c.Operations, &body, std.err); err != nil {
 			return &exitError{exitUsage, fmt.Errorf("--operations %s: %w", c.Operations, err)}
 		}
 	}

@@ -179,6 +179,22 @@ groups:
           summary: "{{ $labels.service }} has an operation that can lose data"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationunsafe
 
+      - alert: AssentOperationExposed
+        expr: max by (job, cluster, service) (assent_service_exposed_operations) > 0
+        for: 1m
+        labels: {severity: info, finding: operation_exposed}
+        annotations:
+          summary: "{{ $labels.service }} has an operation that its database does not fully protect"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationexposed
+
+      - alert: AssentRowDisturbed
+        expr: max by (job, cluster, service) (assent_service_disturbed_transactions) > 0
+        for: 1m
+        labels: {severity: warning, finding: row_disturbed}
+        annotations:
+          summary: "Another writer has changed an undecided row at {{ $labels.service }}"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentrowdisturbed
+
       - alert: AssentInstanceFailing
         expr: max by (job, cluster, service) (assent_service_failing_instance_seconds) >= 180
         for: 5m

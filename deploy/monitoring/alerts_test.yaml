@@ -728,6 +728,34 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationunsafe
       - {alertname: AssentOperationUnsafe, eval_time: 2m, exp_alerts: []}
 
+  - name: an operation is exposed
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_exposed_operations{cluster="a", instance="a1", service="bank"}', values: 1x1 0}
+    alert_rule_test:
+      - alertname: AssentOperationExposed
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: operation_exposed, severity: info, service: bank}
+            exp_annotations:
+              summary: "bank has an operation that its database does not fully protect"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationexposed
+      - {alertname: AssentOperationExposed, eval_time: 2m, exp_alerts: []}
+
+  - name: a row was disturbed
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_disturbed_transactions{cluster="a", instance="a1", service="bank"}', values: 1x1 0}
+    alert_rule_test:
+      - alertname: AssentRowDisturbed
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: row_disturbed, severity: warning, service: bank}
+            exp_annotations:
+              summary: "Another writer has changed an undecided row at bank"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentrowdisturbed
+      - {alertname: AssentRowDisturbed, eval_time: 2m, exp_alerts: []}
+
   - name: an instance fails
     interval: 1m
     input_series:

@@ -219,6 +219,9 @@ func (s *Serve) BeforeResolve(ctx *kong.Context, databases Databases) error {
 				s.Notes = append(s.Notes, fmt.Sprintf("%s:%d: %s is blank and is treated as unset", path, v.line, name))
 			}
 		}
+		for _, warning := range file.warnings {
+			s.Notes = append(s.Notes, path+": "+warning)
+		}
 		ctx.AddResolver(file)
 		if file.agents != nil {
 			if s.Agents, err = databases.agents(file.agents); err != nil {

@@ -26,9 +26,10 @@ const Here = "$CONFIG_DIR"
 
 // file is a configuration file. It implements kong.Resolver to supply flag values.
 type file struct {
-	path   string
-	values map[string]setting
-	agents *yaml.Node // the "agents" section; nil if absent
+	path     string
+	values   map[string]setting
+	agents   *yaml.Node // the "agents" section; nil if absent
+	warnings []string
 }
 
 type setting struct {
@@ -77,7 +78,7 @@ func parseFile(path string) (*file, error) {
 	if section != nil {
 		expandHereBelow(section, dir)
 	}
-	return &file{path: path, values: values, agents: section}, nil
+	return &file{path: path, values: values, agents: section, warnings: yamlfile.TagWarnings(text)}, nil
 }
 
 // herePath matches Here at the start of a path. The path may be part of a value, as in a credential or a DSN.

@@ -42,7 +42,9 @@ func (r *tableReading) read(ctx context.Context, name change.TableName) error {
 	if err := r.find(ctx, name); err != nil || r.table == nil || r.table.Unusable != "" {
 		return err
 	}
-	steps := []func(context.Context) error{r.requireAllColumns, r.readColumns, r.readIndexes, r.readChecks, r.readForeignKeys, r.readTriggers}
+	steps := []func(context.Context) error{
+		r.requireAllColumns, r.readColumns, r.readIndexes, r.readChecks, r.readForeignKeys, r.readPartitions, r.readTriggers,
+	}
 	for _, read := range steps {
 		switch err := read(ctx); {
 		case hasCode(err, codeTableAccessDenied, codeColumnAccessDenied):
@@ -74,12 +76,12 @@ func (r *tableReading) rows(ctx context.Context, query string) ([][]string, erro
 func (r *tableReading) find(ctx context.Context, name change.TableName) error {
 	r.schema = string(appendString(nil, []byte(cmp.Or(name.Schema, r.session.schema))))
 	r.name = string(appendString(nil, []byte(name.Name)))
-	rows, err := r.rows(ctx, `SELECT table_schema, table_name, table_type, engine FROM information_schema.tables
+	rows, err := r.rows(ctx, `SELECT table_schema, table_name, table_type, engine, create_options FROM information_schema.tables
 		WHERE table_schema = {schema} AND table_name = {table}`)
 	if err != nil || len(rows) == 0 {
 		return err
 	}
-	r.table = &change.Table{Schema: rows[0][0], Name: rows[0][1]}
+	r.table = &change.Table{Schema: rows[0][0], Name: rows[0][1], Partitioned: strings.Contains(rows[0][4], "partitioned")}
 	switch kind, engine := rows[0][2], rows[0][3]; {
 	case kind == "SYSTEM VERSIONED":
 		r.table.Unusable = "is system-versioned, so its history would show canceled work: use an operation with statements"
@@ -93,7 +95,9 @@ func (r *tableReading) find(ctx context.Context, name change.TableName) error {
 
 var (
 	integerBits = map[string]int{"tinyint": 8, "smallint": 16, "mediumint": 24, "int": 32, "bigint": 64}
-	columnKinds = map[string]change.Kind{
+	// freshDefault matches a default that differs in every row.
+	freshDefault = regexp.MustCompile(`^\(?(?:uuid_to_bin\()?uuid(?:_short|_v[47])?\(\)(?:, ?\w+)?\)*$`)
+	columnKinds  = map[string]change.Kind{
 		"decimal": change.Decimal, "float": change.Float, "double": change.Float, "uuid": change.UUID, "json": change.JSON,
 		"char": change.Text, "varchar": change.Text, "enum": change.Text,
 		"tinytext": change.Text, "text": change.Text, "mediumtext": change.Text, "longtext": change.Text,
@@ -103,17 +107,23 @@ var (
 
 func (r *tableReading) readColumns(ctx context.Context) error {
 	rows, err := r.rows(ctx, `SELECT column_name, column_type, data_type, numeric_precision, numeric_scale, character_maximum_length,
-			is_nullable, IF(column_default IS NULL OR column_default = 'NULL' AND is_nullable = 'YES', '', 'default'), extra, generation_expression
+			is_nullable, IF(column_default IS NULL OR column_default = 'NULL' AND is_nullable = 'YES', '', 'default'), extra, generation_expression,
+			column_default
 		FROM information_schema.columns WHERE table_schema = {schema} AND table_name = {table} ORDER BY ordinal_position`)
 	for _, row := range rows {
 		dataType, generation := row[2], row[9]
 		c := change.Column{Name: row[0], Type: row[1], Kind: cmp.Or(columnKinds[dataType], change.Other)}
 		c.Nullable = row[6] == "YES"
 		c.HasDefault = row[7] != "" || strings.Contains(row[8], "auto_increment")
+		c.Fresh = strings.Contains(row[8], "auto_increment") || freshDefault.MatchString(row[10])
 		c.Generated = generation != ""
 		switch {
 		case c.Type == "tinyint(1)":
+			c.Kind, c.Bits = change.Boolean, integerBits[dataType]
+		case c.Type == "bit(1)":
 			c.Kind = change.Boolean
+		case c.Type == "binary(16)":
+			c.Kind, c.Binary = change.UUID, true
 		case integerBits[dataType] > 0:
 			c.Kind, c.Bits = change.Integer, integerBits[dataType]
 		case c.Kind == change.Decimal:
@@ -164,6 +174,7 @@ func (r *tableReading) readIndexes(ctx context.Context) error {
 	rows, err := r.rows(ctx, `SELECT index_name, column_name, `+expression+` FROM information_schema.statistics
 		WHERE table_schema = {schema} AND table_name = {table} AND non_unique = 0 ORDER BY index_name <> 'PRIMARY', index_name, seq_in_index`)
 	for _, row := range rows {
+		r.table.HasPrimaryKey = r.table.HasPrimaryKey || row[0] == "PRIMARY"
 		if index := r.constrain(change.Unique, row[0]); row[1] != "" {
 			index.Columns = append(index.Columns, row[1])
 		} else {
@@ -213,13 +224,15 @@ func (r *tableReading) requireAllColumns(ctx context.Context) error {
 }
 
 func (r *tableReading) readForeignKeys(ctx context.Context) error {
-	outgoing, err := r.rows(ctx, `SELECT constraint_name, column_name FROM information_schema.key_column_usage
+	outgoing, err := r.rows(ctx, `SELECT constraint_name, column_name, referenced_table_schema, referenced_table_name, referenced_column_name
+		FROM information_schema.key_column_usage
 		WHERE table_schema = {schema} AND table_name = {table} AND referenced_table_name IS NOT NULL ORDER BY 1, ordinal_position`)
 	if err != nil {
 		return err
 	}
 	for _, row := range outgoing {
 		key := r.constrain(change.ForeignKey, row[0])
+		key.Parent, key.ParentColumns = change.TableName{Schema: row[2], Name: row[3]}, append(key.ParentColumns, row[4])
 		key.Columns = append(key.Columns, row[1])
 	}
 	incoming, err := r.rows(ctx, `SELECT constraint_name, referenced_column_name FROM information_schema.key_column_usage
@@ -228,6 +241,21 @@ func (r *tableReading) readForeignKeys(ctx context.Context) error {
 		key := r.constrain(change.Reference, row[0])
 		key.Columns = append(key.Columns, row[1])
 	}
+	return err
+}
+
+// catchAll matches the description of a partition that takes all rows that the others do not.
+var catchAll = regexp.MustCompile(`^(?:DEFAULT|MAXVALUE(?:,MAXVALUE)*)$`)
+
+func (r *tableReading) readPartitions(ctx context.Context) error {
+	if !r.table.Partitioned {
+		return nil
+	}
+	rows, err := r.rows(ctx, `SELECT partition_method, partition_description FROM information_schema.partitions
+		WHERE table_schema = {schema} AND table_name = {table}`)
+	r.table.MayLackPartition = !slices.ContainsFunc(rows, func(row []string) bool {
+		return strings.HasSuffix(row[0], "HASH") || strings.HasSuffix(row[0], "KEY") || catchAll.MatchString(row[1])
+	})
 	return err
 }
 

@@ -3,7 +3,7 @@ WITH RECURSIVE spelled AS (
   SELECT concat(quote_ident(nullif($1::text, '')) || '.', quote_ident($2::text)) AS exact,
          concat(quote_ident(nullif(lower($1), '')) || '.', quote_ident(lower($2))) AS folded
 ), target AS (
-  SELECT c.oid, c.relname, c.relkind, c.relispartition, c.relrowsecurity, n.nspname
+  SELECT c.oid, c.relname, c.relkind, c.relispartition, n.nspname
   FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
   WHERE c.oid = (SELECT coalesce(to_regclass(exact), to_regclass(folded)) FROM spelled)
 ), family AS ( -- a partition can have constraints and triggers of its own
@@ -36,6 +36,10 @@ WITH RECURSIVE spelled AS (
     'Length', CASE WHEN t.typname IN ('varchar', 'bpchar') AND c.modifier >= 4 THEN c.modifier - 4 END,
     'Nullable', NOT c.required,
     'HasDefault', c.has_default OR a.attidentity <> '',
+    'Fresh', a.attidentity <> '' OR EXISTS (
+      SELECT FROM pg_catalog.pg_attrdef d WHERE d.adrelid = a.attrelid AND d.adnum = a.attnum AND pg_get_expr(d.adbin, d.adrelid) ~
+        '^\(?(\w+\.)?(nextval|gen_random_uuid|uuid_generate_v[147]|uuid_generate_v1mc|uuidv[47])\([^()]*\)(\)::(text|character varying))?$'),
+    'Unreadable', NOT has_column_privilege(a.attrelid, a.attnum, 'SELECT'),
     'Generated', a.attgenerated <> '' OR a.attidentity = 'a') AS description
   FROM typed c
   JOIN pg_catalog.pg_type t ON t.oid = c.type AND t.typtype <> 'd'
@@ -47,27 +51,43 @@ WITH RECURSIVE spelled AS (
     WHERE k.position <= i.indnkeyatts ORDER BY k.position) AS columns
   FROM pg_catalog.pg_index i JOIN pg_catalog.pg_class c ON c.oid = i.indexrelid
   WHERE i.indrelid IN (SELECT oid FROM family) AND (i.indisunique OR i.indisexclusion)
-), constraints ("Name", "Kind", "Columns", "Expression", "Unverified") AS (
-  SELECT relname, 'unique index', columns, concat_ws(' ', pg_get_expr(indexprs, indrelid), pg_get_expr(indpred, indrelid)), false
+), checks AS ( -- the catalog records no dependencies on built-in functions
+  SELECT k.*, EXISTS (SELECT FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_proc p ON p.oid = d.refobjid
+    WHERE d.classid = 'pg_catalog.pg_constraint'::regclass AND d.objid = k.oid
+      AND d.refclassid = 'pg_catalog.pg_proc'::regclass AND p.provolatile <> 'i') AS unstable
+  FROM pg_catalog.pg_constraint k
+  WHERE (contype = 'c' OR contype = 'n' AND NOT convalidated) AND (conrelid IN (SELECT oid FROM family) OR contypid IN (SELECT type FROM typed))
+), constraints ("Name", "Kind", "Columns", "Expression", "Unverified", "Unstable", "Parent", "ParentColumns") AS (
+  SELECT relname, 'unique index', columns, concat_ws(' ', pg_get_expr(indexprs, indrelid), pg_get_expr(indpred, indrelid)),
+    false, false, NULL::json, NULL::name[]
   FROM indexes
   UNION ALL
-  SELECT conname, 'check constraint', NULL, pg_get_expr(conbin, conrelid), NOT convalidated
-  FROM pg_catalog.pg_constraint WHERE contype = 'c' AND conrelid IN (SELECT oid FROM family)
+  SELECT conname, 'check constraint', NULL, pg_get_expr(conbin, conrelid), NOT convalidated, unstable, NULL, NULL
+  FROM checks WHERE conrelid <> 0
   UNION ALL
-  SELECT conname, 'domain constraint', ARRAY[c.attname], pg_get_expr(conbin, 0), NOT convalidated
-  FROM pg_catalog.pg_constraint JOIN typed c ON c.type = contypid WHERE contype = 'c'
+  SELECT conname, 'domain constraint', ARRAY[c.attname], pg_get_expr(conbin, 0), NOT convalidated, unstable, NULL, NULL
+  FROM checks JOIN typed c ON c.type = contypid
   UNION ALL
   SELECT conname, 'foreign key',
-    ARRAY(SELECT attname FROM pg_catalog.pg_attribute WHERE attrelid = conrelid AND attnum = ANY (conkey)), NULL, false
-  FROM pg_catalog.pg_constraint WHERE contype = 'f' AND conrelid IN (SELECT oid FROM family)
+    ARRAY(SELECT attname FROM pg_catalog.pg_attribute WHERE attrelid = conrelid AND attnum = ANY (conkey)
+      ORDER BY array_position(conkey, attnum)),
+    NULL, false, false,
+    (SELECT json_build_object('Schema', n.nspname, 'Name', c.relname)
+      FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = confrelid),
+    ARRAY(SELECT attname FROM pg_catalog.pg_attribute WHERE attrelid = confrelid AND attnum = ANY (confkey)
+      ORDER BY array_position(confkey, attnum))
+  FROM pg_catalog.pg_constraint WHERE contype = 'f' AND conparentid = 0 AND conrelid IN (SELECT oid FROM family)
   UNION ALL
   SELECT conname, 'incoming foreign key',
-    ARRAY(SELECT attname FROM pg_catalog.pg_attribute WHERE attrelid = confrelid AND attnum = ANY (confkey)), NULL, false
+    ARRAY(SELECT attname FROM pg_catalog.pg_attribute WHERE attrelid = confrelid AND attnum = ANY (confkey)), NULL, false, false, NULL, NULL
   FROM pg_catalog.pg_constraint WHERE contype = 'f' AND conparentid = 0 AND confrelid IN (SELECT oid FROM family)
   UNION ALL
-  SELECT a.attname, 'generated column', NULL, pg_get_expr(d.adbin, d.adrelid), false
+  SELECT a.attname, 'generated column', NULL, pg_get_expr(d.adbin, d.adrelid), false, false, NULL, NULL
   FROM pg_catalog.pg_attrdef d JOIN pg_catalog.pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
   WHERE a.attgenerated <> '' AND d.adrelid IN (SELECT oid FROM family)
+), shares AS ( -- the part of all values that each hash partition takes
+  SELECT i.inhparent, 1.0 / substring(pg_get_expr(c.relpartbound, c.oid) FROM '^FOR VALUES WITH \(modulus (\d+)')::int AS share
+  FROM pg_catalog.pg_inherits i JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid WHERE i.inhparent IN (SELECT oid FROM family)
 ), triggers AS ( -- the bits of tgtype are 4 for INSERT, 8 for DELETE and 16 for UPDATE
   SELECT DISTINCT tgname AS "Name", tgtype & 16 <> 0 AS "OnUpdate", tgtype & 12 <> 0 AS "OnInsertOrDelete"
   FROM pg_catalog.pg_trigger WHERE tgrelid IN (SELECT oid FROM family) AND NOT tgisinternal AND tgenabled <> 'D'
@@ -80,7 +100,8 @@ SELECT json_build_object(
     WHEN relispartition THEN 'is a partition: name the partitioned table'
     WHEN relkind = 'r' AND (SELECT count(*) FROM family) > 1
       THEN 'is inherited by other tables, across which its keys are not unique: write the phases by hand'
-    WHEN relrowsecurity THEN 'has row-level security, so a confirm or cancel might not see its row: write the phases by hand'
+    WHEN row_security_active(oid) THEN 'has row-level security for the agent''s role, so a confirm or cancel might not see its row: '
+      'use a role that is exempt, or write the phases by hand'
     WHEN EXISTS (SELECT FROM pg_catalog.pg_rewrite WHERE ev_class = target.oid)
       THEN 'has a rule, which can replace any statement: write the phases by hand' END,
   'Columns', (SELECT json_agg(description ORDER BY attnum) FROM columns),
@@ -88,5 +109,10 @@ SELECT json_build_object(
     WHERE indrelid = target.oid AND indisunique AND indisvalid AND NOT indisexclusion AND indexprs IS NULL AND indpred IS NULL),
   'Constraints', (SELECT json_agg(c ORDER BY c."Kind", c."Name") FROM constraints c),
   'Triggers', (SELECT json_agg(t ORDER BY t."Name") FROM triggers t),
+  'HasPrimaryKey', EXISTS (SELECT FROM indexes WHERE indrelid = target.oid AND indisprimary AND indisvalid AND NOT indisexclusion),
+  'Partitioned', relkind = 'p',
+  'MayLackPartition', EXISTS (SELECT FROM pg_catalog.pg_partitioned_table p WHERE partrelid IN (SELECT oid FROM family) AND partdefid = 0
+    AND NOT coalesce(partstrat = 'h' AND (SELECT round(sum(share), 9) = 1 FROM shares WHERE inhparent = p.partrelid), false)),
+  'Unlogged', EXISTS (SELECT FROM pg_catalog.pg_class c WHERE c.oid IN (SELECT oid FROM family) AND c.relkind = 'r' AND c.relpersistence <> 'p'),
   'DefersUnique', EXISTS (SELECT FROM indexes WHERE NOT indimmediate))
 FROM target

@@ -102,7 +102,7 @@ func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (repor
 			return fmt.Errorf("%w%s", err, poolerHint(err))
 		}
 		return nil
-	}, d.privilegeCheck(s.complete().LockTimeout), d.tableReader(s.complete().LockTimeout), examples, d.writtenTables)
+	}, d.privilegeCheck(s.complete().LockTimeout), d.tableReader(s.complete().LockTimeout), factTables(examples.DB), examples, d.writtenTables)
 	if err != nil {
 		return report, err
 	}

@@ -95,7 +95,7 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 	// A group on a broken connection only makes its calls run alone, so a short pause is not worth a round trip.
 	single.ShouldPing = func(_ context.Context, p pgxpool.ShouldPingParams) bool { return p.IdleDuration > groupPingAfter }
 	if d.groups, err = pgxpool.NewWithConfig(ctx, single); err == nil {
-		d.catalog, err = s.OpenCatalog(env, sqlagent.PostgreSQL, d.statementCheck(s.LockTimeout), d.tableReader(s.LockTimeout))
+		d.catalog, err = s.OpenCatalog(env, sqlagent.PostgreSQL, d.statementCheck(s.LockTimeout), d.tableReader(s.LockTimeout), factTables(d.db))
 	}
 	if err == nil {
 		err = pool.Ping(ctx) // or the SDK would take the search for the primary for a lock wait

@@ -3,6 +3,7 @@ package sqlagent
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -12,11 +13,13 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/declare"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/text/input"
+	"github.com/assent-tx/assent/internal/text/yamlfile"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -41,12 +44,17 @@ type Catalog struct {
 	isolation string // the value of --isolation
 	check     CheckFunc
 	readTable SchemaFunc
+	facts     FactTables
 	register  func(context.Context) error // returns once the change is no longer pending
 	pending   func(context.Context) (bool, error)
 	log       *slog.Logger
 	versions  atomic.Pointer[versions]
 	rederived atomic.Pointer[rederived] // see migrations.go
 	valid     prometheus.Gauge
+
+	service       string
+	quotedService json.RawMessage
+	incidents     incidents
 
 	noRehearsals bool        // the value of --no-rehearsals
 	onlyReserves bool        // every operation of the first file reserves, so the server may not allow prepared transactions
@@ -74,13 +82,15 @@ type versions struct {
 }
 
 // OpenCatalog loads the operations file. It returns nil if there is no file.
-func (s *Sessions) OpenCatalog(env *agent.Environment, dialect Dialect, check CheckFunc, readTable SchemaFunc) (*Catalog, error) {
+func (s *Sessions) OpenCatalog(
+	env *agent.Environment, dialect Dialect, check CheckFunc, readTable SchemaFunc, facts FactTables,
+) (*Catalog, error) {
 	if s.Operations == "" {
 		return nil, nil //nolint:nilnil // a nil Catalog is valid
 	}
 	c, err := loadCatalog(s, env, dialect, check)
 	if err == nil {
-		c.readTable = readTable
+		c.readTable, c.facts = readTable, facts
 	}
 	return c, err
 }
@@ -120,8 +130,8 @@ func (c *Catalog) Start(ctx context.Context, branches participant.Resource) erro
 
 func loadCatalog(s *Sessions, env *agent.Environment, dialect Dialect, check CheckFunc) (*Catalog, error) {
 	c := &Catalog{
-		isolation: s.Isolation,
-		lenient:   s.AllowSuspectedTypos, noRehearsals: s.NoRehearsals,
+		isolation: s.Isolation, service: env.Service, quotedService: Quote(env.Service), incidents: incidents{reading: semaphore.NewWeighted(1)},
+		lenient: s.AllowSuspectedTypos, noRehearsals: s.NoRehearsals,
 		path: s.Operations, dialect: dialect, allowSQL: s.AllowSQL, check: check, register: env.SyncRegistration, pending: env.OperationsPending,
 		log: env.Logger.With("service", env.Service), fetchUnchanged: env.UnchangedOperations, requestSweep: env.RequestSweep,
 		valid: prometheus.NewGauge(prometheus.GaugeOpts{
@@ -134,7 +144,7 @@ func loadCatalog(s *Sessions, env *agent.Environment, dialect Dialect, check Che
 	if err != nil {
 		return nil, err
 	}
-	c.logWarnings(file.warnings)
+	c.logWarnings(file.warnings, file.text)
 	c.warnAboutIsolation(file.operations)
 	c.loaded, c.groupMetrics = file.text, newGroupMetrics()
 	c.onlyReserves = !c.allowSQL && file.operations.countReserving() == len(file.operations)
@@ -159,8 +169,8 @@ func (s *Sessions) readFile(dialect Dialect) (file parsedFile, err error) {
 	return file, err
 }
 
-func (c *Catalog) logWarnings(warnings []string) {
-	for _, warning := range warnings {
+func (c *Catalog) logWarnings(warnings []string, text []byte) {
+	for _, warning := range slices.Concat(warnings, yamlfile.TagWarnings(text)) {
 		c.log.Warn("the operations file may have a mistake", "file", c.path, "warning", warning)
 	}
 }
@@ -212,7 +222,7 @@ func (c *Catalog) reload(ctx context.Context, text []byte) error {
 			"restart the agent, which then checks that the server allows prepared transactions")
 	}
 	c.reserves.CompareAndSwap(false, file.countReserving() > 0)
-	c.logWarnings(warnings)
+	c.logWarnings(warnings, text)
 	c.warnAboutIsolation(file)
 	c.log.Info("the operations file has changed; it takes effect once the coordinator has applied it", "file", c.path)
 	if err := c.install(ctx, file); err != nil {
@@ -242,7 +252,11 @@ func (c *Catalog) apply(ctx context.Context) error {
 	}
 	file := c.versions.Load().current
 	before := c.versions.Swap(&versions{current: file, settled: true})
-	if len(file.risks())+len(before.previous.risks()) > 0 || file.hasMisfits() || before.previous.hasMisfits() {
+	for _, notice := range file.notices(c.dialect) {
+		c.log.Warn("a declared change is not fully protected", "file", c.path, "warning", notice)
+	}
+	isListed := func(f operationsFile) bool { return len(f.risks())+len(f.notices(c.dialect)) > 0 || f.hasMisfits() }
+	if isListed(file) || isListed(before.previous) {
 		c.requestSweep(ctx)
 	}
 	c.log.Info("the operations file is in effect", "file", c.path, "operations", len(file))
@@ -277,7 +291,7 @@ func (c *Catalog) Resolve(ctx context.Context, transaction string, payload []byt
 	case in.reserves(): // Reservations.Prepare has taken every branch that can run it
 		return nil, refuseMixed(name)
 	default:
-		in.args.identify(transaction, index)
+		in.args.identify(c.quotedService, transaction, index)
 		return in.args.bind(in.statements), nil
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/text/yamlfile"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -57,17 +58,18 @@ func (s *templateStatement) check(ctx context.Context, operation string, check C
 // CheckFile implements --check: it reports the file's warnings, every statement that the server rejects, and every example that fails.
 // A derived statement must pass checkDerived too, which tests the privileges for it.
 func (s *Sessions) CheckFile(
-	ctx context.Context, dialect Dialect, check, checkDerived CheckFunc, readTable SchemaFunc, examples ExampleRunner, tables TablesFunc,
+	ctx context.Context, dialect Dialect, check, checkDerived CheckFunc, readTable SchemaFunc, facts FactTables,
+	examples ExampleRunner, tables TablesFunc,
 ) (agent.OperationsReport, error) {
 	if s.Operations == "" {
 		return agent.OperationsReport{}, errors.New("--check needs a file: add --operations")
 	}
 	file, err := s.readFile(dialect)
-	report := agent.OperationsReport{File: s.Operations, Problems: file.warnings}
+	report := agent.OperationsReport{File: s.Operations, Problems: file.warnings, Notes: yamlfile.TagWarnings(file.text)}
 	if err != nil {
 		return report, err
 	}
-	if file.operations, err = (deriver{dialect, readTable, check}).deriveForReport(ctx, file.operations, &report); err != nil {
+	if file.operations, err = (deriver{dialect, readTable, check, facts, false}).deriveForReport(ctx, file.operations, &report); err != nil {
 		return report, err
 	}
 	for _, name := range slices.Sorted(maps.Keys(file.operations)) {

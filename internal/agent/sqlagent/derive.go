@@ -17,6 +17,7 @@ import (
 	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
 	"github.com/assent-tx/assent/internal/declare"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/text/yamlfile"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -31,6 +32,7 @@ type SchemaFunc func(ctx context.Context, name change.TableName) (*change.Table,
 type derivation struct {
 	source *change.Operation
 	change.Derived
+	lacksFacts bool // it would use the tables of facts and incidents, if the agent could
 	// outdated is set while the template does not fit the catalog, or a better one has yet to take effect.
 	outdated atomic.Bool
 }
@@ -40,6 +42,14 @@ var errOutdated = fmt.Errorf("%w: the agent is deriving the operation from the d
 // declaredChanges reads an operation of declared changes.
 func (p *parser) declaredChanges(name, node *yaml.Node) (*template, error) {
 	source, err := change.Parse(name, node)
+	if tag := p.firstTagIn(node); tag != nil {
+		if err != nil { // probably because of the tag
+			source, err = &change.Operation{Name: name.Value, Line: name.Line}, nil
+		}
+		// Returning this would stop an agent whose file a release has run.
+		source.Rejected = fmt.Errorf("line %d: operation %s: %s: to negate a condition, write {column: {not: value}}; otherwise add quotes",
+			tag.Line, name.Value, yamlfile.TagProblem)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -48,6 +58,17 @@ func (p *parser) declaredChanges(name, node *yaml.Node) (*template, error) {
 		return nil, fmt.Errorf("line %d: %w", name.Line, err)
 	}
 	return t, nil
+}
+
+func (p *parser) firstTagIn(node *yaml.Node) *yaml.Node {
+	if len(p.tagged) == 0 {
+		return nil
+	}
+	parts := yamlfile.Reachable(node)
+	if at := slices.IndexFunc(p.tagged, func(tagged *yaml.Node) bool { return parts[tagged] }); at >= 0 {
+		return p.tagged[at]
+	}
+	return nil
 }
 
 // placeholder returns a template that never runs. It has a lock only because a call would otherwise lock the whole service.
@@ -87,6 +108,15 @@ type deriver struct {
 	dialect   Dialect
 	readTable SchemaFunc
 	check     CheckFunc
+	facts     FactTables
+	creates   bool // it may create the tables of facts
+}
+
+func (d Dialect) ofChanges() change.Dialect {
+	if d == MySQL {
+		return change.MySQL
+	}
+	return change.PostgreSQL
 }
 
 // derive returns a copy of file with templates that fit the catalog. An operation that has a problem keeps its template,
@@ -94,10 +124,7 @@ type deriver struct {
 func (d deriver) derive(ctx context.Context, file operationsFile) (derived operationsFile, problems map[string]error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	in := change.File{Dialect: change.PostgreSQL, Operations: file.sources()}
-	if d.dialect == MySQL {
-		in.Dialect = change.MySQL
-	}
+	in := change.File{Dialect: d.dialect.ofChanges(), Operations: file.sources()}
 	for _, t := range file.handWritten() {
 		for _, lock := range t.Locks {
 			if lock.Mode == wire.Commute {
@@ -108,21 +135,37 @@ func (d deriver) derive(ctx context.Context, file operationsFile) (derived opera
 	var unread error
 	in.Tables, unread = d.readTables(ctx, in.Operations)
 	derived, problems = maps.Clone(file), map[string]error{}
-	for name, result := range change.Compile(in) {
+	results, hasFacts, unknown := d.compile(ctx, in)
+	for name, result := range results {
 		switch old := file[name].derived; {
 		case errors.Is(result.Err, change.ErrUnread):
 			problems[name] = fmt.Errorf("%w: %w", result.Err, unread)
 		case result.Err != nil:
 			problems[name] = result.Err
+		case result.WantsFacts && unknown != nil:
+			problems[name] = fmt.Errorf("%w: %w", ErrUnchecked, unknown)
 		case !reflect.DeepEqual(result, old.Derived):
 			if t, err := d.template(ctx, old.source, result); err != nil {
 				problems[name] = err
 			} else {
-				derived[name] = t
+				derived[name], t.derived.lacksFacts = t, result.WantsFacts && !hasFacts
 			}
 		}
 	}
 	return derived, problems
+}
+
+// compile uses the tables of facts if it can. It looks for them only if an operation wants them, so that other files
+// leave no trace in the database. After an error, the results of those operations are void.
+func (d deriver) compile(ctx context.Context, in change.File) (results map[string]change.Derived, hasFacts bool, err error) {
+	results = change.Compile(in)
+	if !slices.ContainsFunc(in.Operations, func(op *change.Operation) bool { return results[op.Name].WantsFacts }) {
+		return results, false, nil
+	}
+	if in.HasFacts, err = d.facts.Usable(ctx, d.creates); in.HasFacts {
+		results = change.Compile(in)
+	}
+	return results, in.HasFacts, err
 }
 
 // readTables reads the tables of the operations. If one cannot be read, it also leaves out those that may be the same
@@ -152,7 +195,7 @@ func (d deriver) readTables(
 
 // template parses what was derived, and has the server check its statements.
 func (d deriver) template(ctx context.Context, source *change.Operation, result change.Derived) (*template, error) {
-	file, _, err := parseText([]byte(asFile(result.YAML)), d.dialect, true)
+	file, _, err := (&parser{dialect: d.dialect, lenient: true, maxStatements: maxDerived}).parse([]byte(asFile(result.YAML)))
 	if err != nil {
 		return nil, fmt.Errorf("line %d: operation %s: in the reservation that was derived from it: %w", source.Line, source.Name, err)
 	}
@@ -164,12 +207,12 @@ func (d deriver) template(ctx context.Context, source *change.Operation, result 
 	for i := range t.allStatements {
 		s := &t.allStatements[i]
 		s.line = source.Line
-		s.silent = result.Reads&(1<<i) == 0
+		s.silent, s.UsualRows = !result.Statements[i].IsRead, result.Statements[i].UsualRows
 		if err := s.check(ctx, source.Name, d.check); err != nil {
 			return nil, err
 		}
 	}
-	if source.Example != nil {
+	if err = t.definition.seal(); err == nil && source.Example != nil { // the definition now has the usual rows
 		err = t.setExample(source.Name, source.Example)
 	}
 	return t, err
@@ -217,9 +260,8 @@ func (d deriver) deriveForReport(ctx context.Context, file operationsFile, repor
 			report.Problems = append(report.Problems, problem.Error())
 		default:
 			entries += derived[source.Name].derived.YAML
-			for line := range strings.Lines(derived[source.Name].derived.Advice) {
-				report.Notes = append(report.Notes, strings.TrimSpace(line))
-			}
+			report.Warnings = append(report.Warnings, derived[source.Name].derived.Warnings...)
+			report.Notes = append(report.Notes, derived[source.Name].derived.Advice...)
 		}
 	}
 	if entries != "" {

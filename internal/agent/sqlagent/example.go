@@ -40,7 +40,7 @@ func (t *template) setExample(name string, node *yaml.Node) error {
 	if err != nil {
 		return fmt.Errorf("line %d: the example of %w", node.Line, err)
 	}
-	in.args.identify(exampleTransaction, 0)
+	in.args.identify(Quote("example"), exampleTransaction, 0)
 	t.example = &example{in, node.Line}
 	return nil
 }

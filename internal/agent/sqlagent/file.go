@@ -42,11 +42,12 @@ type template struct {
 
 // templateStatement is a statement of the file. Its JSON is part of a stored definition.
 type templateStatement struct {
-	SQL    string       `json:"sql"`
-	Params []string     `json:"args,omitempty"` // the parameter of each argument
-	Lists  []bool       `json:"lists,omitempty"`
-	Expect *Expectation `json:"expect,omitempty"`
-	line   int
+	SQL       string       `json:"sql"`
+	Params    []string     `json:"args,omitempty"` // the parameter of each argument
+	Lists     []bool       `json:"lists,omitempty"`
+	Expect    *Expectation `json:"expect,omitempty"`
+	UsualRows *int64       `json:"usual_rows,omitempty"` // see change.Traits
+	line      int
 
 	readsGeneratedKey bool
 	settings          []string // see settingsOf
@@ -67,7 +68,7 @@ func (a arguments) bind(statements []templateStatement) *Operation {
 				args[j] = json.RawMessage(null)
 			}
 		}
-		op.Statements[i] = Statement{SQL: s.SQL, Args: args, Expect: s.Expect, Lists: s.Lists, silent: s.silent}
+		op.Statements[i] = Statement{SQL: s.SQL, Args: args, Expect: s.Expect, Lists: s.Lists, silent: s.silent, usualRows: s.UsualRows}
 	}
 	return op
 }

@@ -35,7 +35,7 @@ func (c *Catalog) deriveAtStart(ctx context.Context) {
 	c.markMisfits(file, file, problems)
 }
 
-func (c *Catalog) deriver() deriver { return deriver{c.dialect, c.readTable, c.check} }
+func (c *Catalog) deriver() deriver { return deriver{c.dialect, c.readTable, c.check, c.facts, true} }
 
 // followMigrations runs apart from the goroutine that watches the file, which may wait long for the coordinator.
 func (c *Catalog) followMigrations(ctx context.Context) {
@@ -44,6 +44,9 @@ func (c *Catalog) followMigrations(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-time.After(pause):
+		}
+		if c.versions.Load().current.mayHaveIncidents(c.dialect) || len(c.Incidents()) > 0 {
+			c.followIncidents(ctx)
 		}
 		began := time.Now()
 		conclusive := c.rederive(ctx)

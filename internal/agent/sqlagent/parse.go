@@ -20,16 +20,22 @@ const maxWarnings = 100
 
 // parser reads one operations file.
 type parser struct {
-	dialect  Dialect
-	lenient  bool // a suspected typo is a warning instead of an error
-	source   *yamlfile.Source
-	warnings []string
-	risk     string // see template.risk; of the operation that is being read
+	dialect       Dialect
+	lenient       bool // a suspected typo is a warning instead of an error
+	maxStatements int  // of one operation
+	source        *yamlfile.Source
+	tagged        []*yaml.Node // with a tag that has no effect
+	warnings      []string
+	risk          string // see template.risk; of the operation that is being read
 }
 
 // parseText parses and validates an operations file. The warnings are about what works, but may not be what the author
 // meant. They and the errors name the line.
 func parseText(text []byte, dialect Dialect, lenient bool) (file operationsFile, warnings []string, err error) {
+	return (&parser{dialect: dialect, lenient: lenient, maxStatements: maxStatements}).parse(text)
+}
+
+func (p *parser) parse(text []byte) (file operationsFile, warnings []string, err error) {
 	doc, err := yamlfile.Parse(text)
 	if err != nil {
 		return nil, nil, err
@@ -49,7 +55,8 @@ func parseText(text []byte, dialect Dialect, lenient bool) (file operationsFile,
 	case len(entries) == 0 && top.Operations.Kind != yaml.MappingNode: // an explicit {} is for an agent that only checks local commits
 		return nil, nil, errors.New(`it declares no operations: list them under "operations:"`)
 	}
-	p := &parser{dialect: dialect, lenient: lenient, source: yamlfile.NewSource(text)}
+	p.source = yamlfile.NewSource(text)
+	p.tagged = p.source.UnknownTags(doc)
 	file = operationsFile{}
 	for _, entry := range entries {
 		t, err := p.operation(entry.Key, entry.Value)
@@ -182,7 +189,7 @@ func (p *parser) operation(name, node *yaml.Node) (*template, error) {
 // statements reads all statements of an operation.
 func (p *parser) statements(name *yaml.Node, nodes []yaml.Node, params map[string]string) (list []templateStatement, err error) {
 	checkSoFar := func(line int) error {
-		if err := arguments(nil).bind(list).checkLimits(); err != nil {
+		if err := arguments(nil).bind(list).checkLimits(p.maxStatements); err != nil {
 			return fmt.Errorf("line %d: operation %s: %w", line, name.Value, err)
 		}
 		return nil
@@ -258,8 +265,8 @@ func (p *parser) statement(node *yaml.Node, params map[string]string) (s templat
 	for _, name := range fields.Args {
 		kind, declared := declare.ParseType(cmp.Or(params[name], identityTypes[name]))
 		if !declared && strings.HasPrefix(name, "assent.") {
-			return s, fmt.Errorf("line %d: args names %.64q, but the agent provides only %s and %s",
-				node.Line, name, transactionArgument, positionArgument)
+			return s, fmt.Errorf("line %d: args names %.64q, but the agent provides only %s, %s and %s",
+				node.Line, name, transactionArgument, positionArgument, serviceArgument)
 		}
 		if !declared {
 			return s, fmt.Errorf("line %d: args names %.64q, which is not among the operation's params%s; write constants in the SQL",

@@ -15,6 +15,7 @@ import (
 // Limits of one operation.
 const (
 	maxStatements     = 64
+	maxDerived        = 1024 // statements of declared changes
 	maxStatementBytes = 64 << 10
 	maxArguments      = 1000
 	maxMessageBytes   = 256
@@ -39,7 +40,8 @@ type Statement struct {
 	// Lists marks the arguments that are declared as lists. It is nil unless the statement is from a file.
 	Lists []bool `json:"-"`
 
-	silent bool // the operation's result leaves it out
+	silent    bool   // the operation's result leaves it out
+	usualRows *int64 // see change.Traits
 }
 
 // Expectation is a condition on a statement's result. If it does not hold, the branch votes no.
@@ -65,12 +67,12 @@ func Decode(payload []byte) (*Operation, error) {
 			return nil, errors.New("the payload contains more than one JSON value")
 		}
 	}
-	return op, op.checkLimits()
+	return op, op.checkLimits(maxStatements)
 }
 
-func (op *Operation) checkLimits() error {
-	if n := len(op.Statements); n == 0 || n > maxStatements {
-		return fmt.Errorf("%d statements; 1 to %d are allowed", n, maxStatements)
+func (op *Operation) checkLimits(statements int) error {
+	if n := len(op.Statements); n == 0 || n > statements {
+		return fmt.Errorf("%d statements; 1 to %d are allowed", n, statements)
 	}
 	for i := range op.Statements {
 		switch s := &op.Statements[i]; {

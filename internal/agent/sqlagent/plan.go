@@ -133,7 +133,7 @@ func (c *Catalog) plan(ctx context.Context, transaction string, payloads []json.
 				return nil, err
 			}
 			if in.reserves() {
-				in.args.identify(transaction, i)
+				in.args.identify(c.quotedService, transaction, i)
 				p = append(p, in)
 			}
 		}
@@ -174,16 +174,21 @@ func (p plan) reserveSteps(onePhase bool) []Step {
 		steps[i].setOrigin(in.template)
 	}
 	if onePhase {
-		return slices.Concat(steps, p.endSteps(participant.PhaseCommit))
+		return slices.Concat(steps, expectUsual(p.endingSteps(participant.PhaseCommit, true)))
 	}
 	return steps
 }
 
 // endSteps returns the work of a decision. Cancels run in reverse order.
-func (p plan) endSteps(phase participant.Phase) []Step {
+func (p plan) endSteps(phase participant.Phase) []Step { return p.endingSteps(phase, false) }
+
+func (p plan) endingSteps(phase participant.Phase, onePhase bool) []Step {
 	steps := make([]Step, len(p))
 	for i, in := range p {
 		statements, key := in.definition.ending(phase)
+		if onePhase {
+			statements = withoutReports(statements)
+		}
 		steps[i] = Step{Operation: in.args.bind(statements), Index: i, source: statements}
 		steps[i].key = key
 		steps[i].setOrigin(in.template)
@@ -243,7 +248,7 @@ func (t *template) reserves() bool { return t != nil && t.definition != nil }
 
 // hasResult reports whether the client gets the rows of the reserve. With commute, they would show the reservations of
 // other transactions.
-func (t *template) hasResult() bool { return !t.commutes() && (!t.isDerived() || t.derived.Reads != 0) }
+func (t *template) hasResult() bool { return !t.commutes() && (!t.isDerived() || t.derived.Reads()) }
 
 func (t *template) commutes() bool {
 	return slices.ContainsFunc(t.Locks, func(l wire.DeclaredLock) bool { return l.Mode == wire.Commute })

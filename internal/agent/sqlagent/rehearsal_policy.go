@@ -62,6 +62,8 @@ func (r *Reservations) setKnownPolicies(p plan) (known bool) {
 func (r *Reservations) setPoliciesBy(p plan, meetsCheck func(*template) bool) {
 	for i, in := range p {
 		switch {
+		case in.isDerived() && in.derived.Rehearses:
+			p[i].policy = rehearseEveryConfirm
 		case !in.handWritten:
 		case !in.allowsRehearsals(r.catalog.noRehearsals):
 			p[i].policy = rehearseNever

@@ -71,7 +71,7 @@ func (r *Reservations) endWithCurrentFile(ctx context.Context, tx *sql.Tx, id st
 		if !slices.Contains(replaced, stored.Name) {
 			return stored, nil
 		}
-		entry.Args.identify(id, position)
+		entry.Args.identify(r.catalog.quotedService, id, position)
 		current, err := file.replacement(stored, participant.Phase(decision), entry)
 		if err != nil {
 			return nil, fmt.Errorf("%s%w", wire.RepairRejection, err)

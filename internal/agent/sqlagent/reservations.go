@@ -218,15 +218,19 @@ func wantedOutcome(c *participant.Call) participant.Outcome {
 
 // Finish is the FinishFunc for Decide.
 func (r *Reservations) Finish(ctx context.Context, c *participant.Call) (outcome participant.Outcome, err error) {
+	alone := func(ctx context.Context) error {
+		return r.catalog.reportingIncidents(ctx, func(ctx context.Context) (err error) {
+			outcome, err = r.sdk.Finish(ctx, c)
+			return err
+		})
+	}
 	m := r.decision(c)
 	if m == nil {
-		return r.sdk.Finish(ctx, c)
+		err = alone(ctx)
+		return outcome, err
 	}
 	outcome = wantedOutcome(c)
-	err = r.groups.run(ctx, m, func(ctx context.Context) (err error) {
-		outcome, err = r.sdk.Finish(ctx, c)
-		return err
-	})
+	err = r.groups.run(ctx, m, alone)
 	// A decision that fails for another cause than a lock stays out of later groups.
 	if err == nil || m.blockedOn == nil && !errors.Is(err, errKeyBlocked) {
 		r.open.remove(c)
@@ -245,7 +249,7 @@ func (r *Reservations) decision(c *participant.Call) *member {
 	}
 	m := &member{call: c, plan: open.plan, wasRefused: open.refused, votedAt: open.votedAt}
 	if !open.refused {
-		m.Steps = open.plan.endSteps(c.Phase)
+		m.Steps = expectUsual(open.plan.endSteps(c.Phase))
 	}
 	return m
 }
@@ -283,9 +287,11 @@ func (r *Reservations) end(ctx context.Context, tx *sql.Tx, decision outcome.Kin
 	if err := r.awaitRows(ctx, tx, p.endSteps(phase)); err != nil {
 		return p.endingError(phase, err)
 	}
-	if _, err := r.engine.RunAlone(ctx, tx, storedKeyLocks(record), p.endSteps(phase)); err != nil {
+	results, err := r.engine.RunAlone(ctx, tx, storedKeyLocks(record), p.endSteps(phase))
+	if err != nil {
 		return p.endingError(phase, err)
 	}
+	noteUnusual(ctx, results)
 	return nil
 }
 

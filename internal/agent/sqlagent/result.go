@@ -11,6 +11,7 @@ type Result struct {
 	Encoded json.RawMessage
 	hasRows bool // a statement returned rows or generated a key
 	missed  bool // a statement neither changed nor returned a row
+	unusual bool // a statement did not change its usual number of rows
 }
 
 // StatementResult is the result of one statement.
@@ -32,7 +33,7 @@ func (op *Operation) Run(index int, execute func(statement int, r *StatementResu
 
 func (op *Operation) run(index int, encode bool, execute func(statement int, r *StatementResult) error) (Result, error) {
 	results := make([]StatementResult, len(op.Statements))
-	bytes, hasRows := 0, false
+	bytes, hasRows, missed, unusual := 0, false, false, false
 	for i, s := range op.Statements {
 		r := &results[i]
 		r.bytes, r.countOnly = bytes, !encode || s.silent
@@ -48,16 +49,17 @@ func (op *Operation) run(index int, encode bool, execute func(statement int, r *
 		}
 		bytes = r.bytes
 		hasRows = hasRows || r.Rows != nil || r.LastInsertID != 0
+		missed = missed || r.RowCount == 0 && s.usualRows == nil
+		unusual = unusual || s.usualRows != nil && r.RowCount != *s.usualRows
 	}
-	missed := slices.ContainsFunc(results, func(r StatementResult) bool { return r.RowCount == 0 })
 	if !encode {
-		return Result{missed: missed}, nil
+		return Result{missed: missed, unusual: unusual}, nil
 	}
 	results = slices.DeleteFunc(results, func(r StatementResult) bool { return r.countOnly })
 	encoded, err := json.Marshal(struct {
 		Statements []StatementResult `json:"statements"`
 	}{results})
-	return Result{encoded, hasRows, missed}, err
+	return Result{encoded, hasRows, missed, unusual}, err
 }
 
 // SetColumns names the columns of the rows that follow. The names must be distinct, because they become the

@@ -46,6 +46,8 @@ var serviceKinds = map[findings.Kind]string{
 	findings.OperationDisabled: "Operation disabled",
 	findings.CheckStarved:      "Checks starved",
 	findings.OperationUnsafe:   "Operation unsafe",
+	findings.OperationExposed:  "Operation exposed",
+	findings.RowDisturbed:      "Row disturbed",
 	findings.KeyQueue:          "Long queue",
 	findings.NoKeys:            "Declares no keys",
 }

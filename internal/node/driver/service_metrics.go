@@ -56,6 +56,10 @@ var (
 		"Declared operations that the service reports it cannot run. Only the leader of shard 0 counts them.", []string{"service"}, nil)
 	descUnsafe = prometheus.NewDesc("assent_service_unsafe_operations",
 		"Declared operations with a mistake that can lose data. Only the leader of shard 0 counts them.", []string{"service"}, nil)
+	descExposed = prometheus.NewDesc("assent_service_exposed_operations",
+		"Declared changes that their database does not fully protect. Only the leader of shard 0 counts them.", []string{"service"}, nil)
+	descIncidents = prometheus.NewDesc("assent_service_disturbed_transactions",
+		"Transactions whose undecided rows another writer has changed, up to 100. Only the leader of shard 0 counts them.", []string{"service"}, nil)
 	descStarved = prometheus.NewDesc("assent_service_checks_starved",
 		"1 if a check has recently got no connection from a pooler, else 0. Only the leader of shard 0 reports it.", []string{"service"}, nil)
 	descCleanupFailing = prometheus.NewDesc("assent_service_cleanup_failing_seconds",
@@ -74,7 +78,8 @@ func (serviceCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck,
 		descOutbox, descOutboxUsed, descMessages, descMessagesAge, descChecksAge,
-		descInstanceAge, descPending, descBroker, descOrphans, descSweep, descDisabled, descUnsafe, descStarved, descLost, descSplit,
+		descInstanceAge, descPending, descBroker, descOrphans, descSweep, descDisabled, descUnsafe, descExposed, descIncidents,
+		descStarved, descLost, descSplit,
 	} {
 		ch <- d
 	}
@@ -108,14 +113,8 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, e := range swept.CleanupErrors {
 		uncleaned[e.Service] = e.Since
 	}
-	disabled := map[string]int{}
-	for _, d := range swept.Disabled {
-		disabled[d.Service] = d.Count
-	}
-	unsafe := map[string]int{}
-	for _, u := range swept.Unsafe {
-		unsafe[u.Service] = u.Count
-	}
+	disabled, unsafe := countsByService(swept.Disabled), countsByService(swept.Unsafe)
+	exposed, incidents := countsByService(swept.Exposed), countsByService(swept.Incidents)
 	starved := map[string]int{}
 	for _, service := range swept.Starved {
 		starved[service] = 1
@@ -126,7 +125,8 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		}
 		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+s.Health.FailingChecks+swept.Counts[s.Name]+disabled[s.Name] == 0 &&
 			unlisted[s.Name].IsZero() &&
-			lost[s.Name]+split[s.Name]+unsafe[s.Name]+starved[s.Name] == 0 && !s.OperationsPending && !s.BrokerUnconfirmed &&
+			lost[s.Name]+split[s.Name]+unsafe[s.Name]+exposed[s.Name]+incidents[s.Name]+starved[s.Name] == 0 &&
+			!s.OperationsPending && !s.BrokerUnconfirmed &&
 			n.instanceFailingSince(s.Name).IsZero() && uncleaned[s.Name].IsZero()
 	}
 	if len(services) > maxShownServices {
@@ -178,6 +178,8 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descOrphans, float64(swept.Counts[s.Name]))
 		gauge(descDisabled, float64(disabled[s.Name]))
 		gauge(descUnsafe, float64(unsafe[s.Name]))
+		gauge(descExposed, float64(exposed[s.Name]))
+		gauge(descIncidents, float64(incidents[s.Name]))
 		gauge(descStarved, float64(starved[s.Name]))
 		gauge(descLost, float64(lost[s.Name]))
 		gauge(descSplit, float64(split[s.Name]))
@@ -267,4 +269,12 @@ func secondsSince(t time.Time) float64 {
 		return 0
 	}
 	return max(time.Since(t).Seconds(), 0)
+}
+
+func countsByService(summaries []wire.DisabledOperations) map[string]int {
+	counts := map[string]int{}
+	for _, s := range summaries {
+		counts[s.Service] = s.Count
+	}
+	return counts
 }

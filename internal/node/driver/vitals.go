@@ -48,6 +48,7 @@ func (d *Driver) AddVitals(v *wire.Vitals) {
 	swept := d.SweepReport()
 	v.Orphans, v.OrphanCounts, v.SweepErrors = swept.Orphans, swept.Counts, swept.Errors
 	v.DisabledOperations, v.UnsafeOperations = swept.Disabled, swept.Unsafe
+	v.ExposedOperations, v.Incidents = swept.Exposed, swept.Incidents
 	v.StarvedChecks, v.CleanupErrors = swept.Starved, swept.CleanupErrors
 	v.DatabaseProblems, v.VerifyErrors = d.verifier.Report()
 	if d.metrics == nil {

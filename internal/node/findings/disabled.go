@@ -8,17 +8,25 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// operationsDisabled reports the operations that services name in their listings. Two nodes may report the same
-// service during a change of leader.
-func (s *Snapshot) operationsDisabled() (all []Finding) {
+// listedByServices returns one kind of summary of each service's listing, sorted by service. Two nodes may report the
+// same service during a change of leader.
+func (s *Snapshot) listedByServices(of func(*wire.Vitals) []wire.DisabledOperations) (summaries []wire.DisabledOperations) {
 	byService := map[string]wire.DisabledOperations{}
 	for i := range s.Vitals {
-		for _, d := range s.Vitals[i].DisabledOperations {
+		for _, d := range of(&s.Vitals[i]) {
 			byService[d.Service] = d
 		}
 	}
 	for _, service := range slices.Sorted(maps.Keys(byService)) {
-		d := byService[service]
+		summaries = append(summaries, byService[service])
+	}
+	return summaries
+}
+
+// operationsDisabled reports the operations that services name in their listings.
+func (s *Snapshot) operationsDisabled() (all []Finding) {
+	for _, d := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.DisabledOperations }) {
+		service := d.Service
 		all = append(all, Finding{
 			Kind: OperationDisabled, Severity: Warning, Subject: service, Said: d.Error,
 			Cause:       fmt.Sprintf("%s has disabled %s", service, count(d.Count, "operation")),

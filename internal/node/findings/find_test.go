@@ -248,6 +248,12 @@ var cases = []struct {
 	{"an operation is unsafe", "warning operation_unsafe a", "Transactions that use debit may take effect only in part", func(w *world) {
 		w.vitals[0].UnsafeOperations = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"debit"}, Error: "line 3"}}
 	}},
+	{"an operation is exposed", "notice operation_exposed a", "Transactions that use debit work", func(w *world) {
+		w.vitals[0].ExposedOperations = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"debit"}, Error: "line 3"}}
+	}},
+	{"a row was disturbed", "warning row_disturbed a", "may not match the outcome of t1", func(w *world) {
+		w.vitals[0].Incidents = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"t1"}, Error: "it committed"}}
+	}},
 	{"checks starve behind a pooler", "warning check_starved a", "can fill the pool", func(w *world) {
 		w.vitals[0].StarvedChecks = []string{"a"}
 	}},

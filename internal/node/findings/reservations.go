@@ -3,8 +3,6 @@ package findings
 import (
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -54,14 +52,8 @@ func settledReservationRemedies(service string) []Way {
 
 // operationsUnsafe reports the mistakes in agents' operations files that can lose data.
 func (s *Snapshot) operationsUnsafe() (all []Finding) {
-	byService := map[string]wire.DisabledOperations{}
-	for i := range s.Vitals {
-		for _, u := range s.Vitals[i].UnsafeOperations {
-			byService[u.Service] = u
-		}
-	}
-	for _, service := range slices.Sorted(maps.Keys(byService)) {
-		u := byService[service]
+	for _, u := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.UnsafeOperations }) {
+		service := u.Service
 		all = append(all, Finding{
 			Kind: OperationUnsafe, Severity: Warning, Subject: service, Said: u.Error,
 			Cause:    fmt.Sprintf("%s has %s that can lose data", service, count(u.Count, "operation")),

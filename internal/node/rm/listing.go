@@ -21,6 +21,10 @@ type Listing struct {
 	Disabled map[string]string
 	// Unsafe likewise has a warning for each operation that can lose data.
 	Unsafe map[string]string
+	// Exposed likewise has a notice for each operation that its database does not fully protect.
+	Exposed map[string]string
+	// Incidents likewise describes, for each of some transactions, how another writer has changed its undecided rows.
+	Incidents map[string]string
 	// ChecksStarved means that a check of a local commit has recently got no connection from a pooler.
 	ChecksStarved bool
 	// Cleanup is set if the service fails to delete old records. Its text is not sanitized.

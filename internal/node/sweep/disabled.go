@@ -16,14 +16,15 @@ const (
 	maxNameBytes     = 128
 )
 
-// recordDisabled keeps what a page of a listing says about the service: its disabled and unsafe operations, and whether
-// its checks starve or its clean-up fails.
+// recordDisabled keeps what a page of a listing says about the service: its disabled, unsafe and exposed operations, its
+// incidents, and whether its checks starve or its clean-up fails.
 func (s *Sweeper) recordDisabled(service Service, page *rm.Listing) {
 	disabled, unsafe := summarize(service.Name, page.Disabled), summarize(service.Name, page.Unsafe)
+	exposed, incidents := summarize(service.Name, page.Exposed), summarize(service.Name, page.Incidents)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e := s.services[service.Name]; e != nil && e.service.Generation == service.Generation {
-		e.disabled, e.unsafe = disabled, unsafe
+		e.disabled, e.unsafe, e.exposed, e.incidents = disabled, unsafe, exposed, incidents
 		e.starved = page.ChecksStarved
 		e.cleanup = cleanupError(service.Name, page.Cleanup)
 	}
@@ -48,4 +49,12 @@ func summarize(service string, causes map[string]string) wire.DisabledOperations
 		}
 	}
 	return summary
+}
+
+// withSummary adds a summary to a report's list, unless it is empty or the list is full.
+func withSummary(list []wire.DisabledOperations, summary wire.DisabledOperations) []wire.DisabledOperations {
+	if summary.Count == 0 || len(list) >= maxReported {
+		return list
+	}
+	return append(list, summary)
 }

@@ -48,9 +48,9 @@ type entry struct {
 	count   int // all orphans, including those that were not kept
 	failure wire.SweepError
 
-	disabled, unsafe wire.DisabledOperations // as of the latest listing
-	starved          bool                    // likewise
-	cleanup          wire.SweepError         // likewise
+	disabled, unsafe, exposed, incidents wire.DisabledOperations // as of the latest listing
+	starved                              bool                    // likewise
+	cleanup                              wire.SweepError         // likewise
 }
 
 // New returns a Sweeper for the cluster with the given id.
@@ -144,9 +144,10 @@ type Report struct {
 	Counts  map[string]int // total number of orphans, by service
 	Errors  []wire.SweepError
 
-	Disabled, Unsafe []wire.DisabledOperations
-	Starved          []string // the services whose checks get no connection from a pooler
-	CleanupErrors    []wire.SweepError
+	Disabled, Unsafe   []wire.DisabledOperations
+	Exposed, Incidents []wire.DisabledOperations
+	Starved            []string // the services whose checks get no connection from a pooler
+	CleanupErrors      []wire.SweepError
 }
 
 // Report returns the current findings. It does not wait for a sweep.
@@ -155,7 +156,8 @@ func (s *Sweeper) Report() Report {
 	defer s.mu.Unlock()
 	var withProblems []*entry
 	for _, e := range s.services {
-		if e.count > 0 || e.failure.Error != "" || e.disabled.Count+e.unsafe.Count > 0 || e.starved || e.cleanup.Service != "" {
+		listed := e.disabled.Count + e.unsafe.Count + e.exposed.Count + e.incidents.Count
+		if e.count > 0 || e.failure.Error != "" || listed > 0 || e.starved || e.cleanup.Service != "" {
 			withProblems = append(withProblems, e)
 		}
 	}
@@ -166,12 +168,8 @@ func (s *Sweeper) Report() Report {
 		if e.failure.Error != "" && len(r.Errors) < maxReported {
 			r.Errors = append(r.Errors, e.failure)
 		}
-		if e.disabled.Count > 0 && len(r.Disabled) < maxReported {
-			r.Disabled = append(r.Disabled, e.disabled)
-		}
-		if e.unsafe.Count > 0 && len(r.Unsafe) < maxReported {
-			r.Unsafe = append(r.Unsafe, e.unsafe)
-		}
+		r.Disabled, r.Unsafe = withSummary(r.Disabled, e.disabled), withSummary(r.Unsafe, e.unsafe)
+		r.Exposed, r.Incidents = withSummary(r.Exposed, e.exposed), withSummary(r.Incidents, e.incidents)
 		if e.starved && len(r.Starved) < maxReported {
 			r.Starved = append(r.Starved, e.service.Name)
 		}

@@ -36,13 +36,19 @@ func TestReservationsGuide(t *testing.T) {
 		{"stock", "item", "(1, 1)"},
 		{"seats", "seat", "('12A'), ('12B')"},
 		{"ledger", "wallet", "(1), (2)"},
+		{"wallets", "wallet_entry", ""},
+		{"warehouse", "stock", "(1, 7, 3)"},
 	} {
 		schema, operations := reservationRecipe(t, s.table)
 		expectRows(ctx, t, server, "postgres", "CREATE DATABASE "+s.service, "")
-		expectRows(ctx, t, server, s.service, schema+"INSERT INTO "+s.table+" VALUES "+s.rows, "")
+		rows := "INSERT INTO " + s.table + " VALUES " + s.rows
+		if s.service == "wallets" {
+			rows = "INSERT INTO wallet VALUES (1, 10, NULL, 100)"
+		}
+		expectRows(ctx, t, server, s.service, schema+rows, "")
 		startDeclaredAgent(t, dir, "postgres", s.service, server.DSN(s.service), operations, proc.URL)
 	}
-	registered(ctx, t, proc, []string{"customers", "merchants", "stock", "seats", "ledger"})
+	registered(ctx, t, proc, []string{"customers", "merchants", "stock", "seats", "ledger", "wallets", "warehouse"})
 	client, err := assent.New(assent.Config{Endpoints: []string{proc.URL}})
 	if err != nil {
 		t.Fatal(err)
@@ -120,6 +126,22 @@ func TestReservationsGuide(t *testing.T) {
 		refuses(t, "foreign key", ledgerEntry("debit", 1, 1), ledgerEntry("credit", 9, 1))
 		reads(t, declaredCall("ledger", `{"op":"balance","wallet":1}`), recipeRow{Balance: 70})
 	})
+	t.Run("wallet", func(t *testing.T) {
+		const pay = `{"op":"pay","id":1,"tenant":%d,"amount":30}`
+		checkExamples(t, "wallets", "wallet_entry")
+		refuses(t, "insufficient balance", unpaid(declaredCall("wallets", pay, 10))...)
+		refuses(t, "condition on tenant", declaredCall("wallets", pay, 20))
+		commits(t, declaredCall("wallets", pay, 10), declaredCall("wallets", `{"op":"top_up","id":1,"amount":5}`))
+		expectRows(ctx, t, server, "wallets", "SELECT cents - (SELECT sum(cents) FROM wallet_entry) || ' ' || cents FROM wallet", "100 75")
+	})
+	t.Run("allocated", func(t *testing.T) {
+		allocate := declaredCall("warehouse", `{"op":"allocate","warehouse":1,"item":7,"amount":2}`)
+		refuses(t, "insufficient balance", unpaid(allocate)...)
+		commits(t, allocate)
+		refuses(t, "would exceed its limit", allocate)
+		commits(t, declaredCall("warehouse", `{"op":"deliver","warehouse":1,"item":7,"amount":1}`))
+		commits(t, allocate)
+	})
 	t.Run("sale", func(t *testing.T) {
 		const buy = `{"op":"buy","item":1,"buyer":%d}`
 		stock := declaredCall("stock", `{"op":"stock","item":1}`)
@@ -169,8 +191,12 @@ func TestReservationsGuide(t *testing.T) {
 // reservationRecipe returns the schema and the operations file of the guide's recipe for a table.
 func reservationRecipe(t *testing.T, table string) (schema, operations string) {
 	t.Helper()
-	holds := map[string]string{"account": "account.balance", "item": "item.available", "seat": "seat/{", "wallet": "wallet/{"}[table]
-	return blocks(t, reservationsGuide, "sql", "CREATE TABLE "+table)[0], blocks(t, reservationsGuide, "yaml", holds)[0]
+	holds := map[string]string{
+		"account": "account.balance", "item": "item.available", "seat": "seat/{", "wallet": "wallet/{",
+		"wallet_entry": "wallet_entry", "stock": "stock.allocated",
+	}[table]
+	creates := cmp.Or(map[string]string{"wallet": "entry"}[table], table) // two recipes have a wallet
+	return blocks(t, reservationsGuide, "sql", "CREATE TABLE "+creates)[0], blocks(t, reservationsGuide, "yaml", holds)[0]
 }
 
 // startDeclaredAgent starts an agent with an operations file, and kills it when the test ends.

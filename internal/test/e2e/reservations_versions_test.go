@@ -7,6 +7,8 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -102,3 +104,59 @@ operations:
 	})
 	debitsIn("commute")
 }
+
+// TestAgentsEndEachOthersDeclaredChanges replaces the agent while its reservations are open, in both directions.
+func TestAgentsEndEachOthersDeclaredChanges(t *testing.T) {
+	t.Parallel()
+	eachRelease(t, func(r *release) bool { return r.commit == "693effde" }, endEachOthersChanges)
+}
+
+func endEachOthersChanges(t *testing.T, r *release) {
+	versions := [2]string{must(t, r.assent), build(t)}
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	dir := t.TempDir()
+	proc := serve(ctx, t, versions[1], filepath.Join(dir, "coordinator"))
+	server := pgtest.Start(t, "max_prepared_transactions = 0")
+	expectRows(ctx, t, server, "postgres", "CREATE DATABASE shop", "")
+	expectRows(ctx, t, server, "postgres", `CREATE TABLE wallet (id int PRIMARY KEY, handle int NOT NULL UNIQUE, cents int NOT NULL, owner int);
+		CREATE TABLE purse (id serial PRIMARY KEY, handle int NOT NULL UNIQUE, cents int NOT NULL DEFAULT 0);
+		INSERT INTO wallet SELECT n, n, 100 FROM generate_series(0, 3) n`, "")
+	const operations = `
+operations:
+  pay: {changes: [{take: wallet.cents, by: handle}, {claim: wallet.owner, by: handle, to: 7}, {insert: purse, values: handle}]}
+`
+	startDeclaredAgent(t, dir, "postgres", "shop", server.DSN("shop"), "operations: {}", proc.URL)
+	agent := startDeclaredAgent(t, dir, "postgres", "bank", server.DSN("postgres"), operations, proc.URL)
+	registered(ctx, t, proc, []string{"shop", "bank"})
+
+	for i, reserver := range []int{1, 0} {
+		var open [2]struct{ id, mark string }
+		for j := range open {
+			_, response := definiteResponse(ctx, t, http.MethodPost, proc.URL+"/v1/transactions", fmt.Sprintf(`{"timeout":"2m","idle_timeout":"2m",
+				"decided_by":{"service":"shop"},"operations":[{"service":"bank","payload":{"op":"pay","handle":%d,"amount":30}}]}`, 2*i+j))
+			id, mark := markedID.FindStringSubmatch(response), markSQL.FindStringSubmatch(response)
+			if id == nil || mark == nil {
+				t.Fatalf("no reservation: %s", response)
+			}
+			open[j].id, open[j].mark = id[1], mark[1]
+		}
+		agent.kill()
+		agent.start(t, versions[1-reserver])
+		if reserver == 1 { // its stored statements follow the row, whichever agent runs them
+			expectRows(ctx, t, server, "postgres", "UPDATE wallet SET handle = 9 WHERE id = 1", "")
+		}
+		expectRows(ctx, t, server, "shop", "DO $test$ BEGIN EXECUTE $mark$"+open[0].mark+"$mark$; END $test$", "")
+		for _, transaction := range open {
+			definiteResponse(ctx, t, http.MethodPost, proc.URL+"/v1/transactions/"+transaction.id+"/commit", `{"wait":"decided"}`)
+		}
+		if err := proc.Settled(ctx); err != nil {
+			t.Fatal(err)
+		}
+	}
+	expectRows(ctx, t, server, "postgres", "SELECT string_agg(concat(cents, '/', owner), ' ' ORDER BY id) FROM wallet", "70/7 100/ 70/7 100/")
+	expectRows(ctx, t, server, "postgres", "SELECT string_agg(handle::text, ' ' ORDER BY id) FROM purse", "0 2")
+	expectRows(ctx, t, server, "postgres", "SELECT count(*) FROM assent_change.fact", "0")
+}
+
+var markedID, markSQL = regexp.MustCompile(`"id": ?"([^"]*)"`), regexp.MustCompile(`"sql": ?"([^"]*)"`)

@@ -19,7 +19,8 @@ import (
 
 // The test draws a schema and a file, and plays the coordinator for two agents. It lets transactions overlap as far as
 // the locks that the agents register allow, and ends them in any order. Replayed one at a time in the order of their
-// commits, all that committed must succeed, read the same, and leave the same rows.
+// commits, all that committed must succeed, read the same, and leave the same rows. Meanwhile an application adds to
+// the rows, saves them whole under optimistic locking, and exchanges their keys.
 
 var (
 	modelSeeds = flag.Uint64("model.seeds", 6, "number of seeds of the serial model")
@@ -30,43 +31,48 @@ const (
 	modelSteps = 150
 	modelRows  = 2 // a transaction can also name one more, which does not exist
 	highestMin = 20
+	fixedMax   = 25 // of a use
 )
 
 // row is a row of the drawn table. Numbers count the smallest unit of their column.
 type row struct {
-	numbers [2]int // quantity and floor
+	numbers [3]int // see numberColumns
 	isNull  bool   // quantity
 	open    bool
 	owner   string
 }
 
-var numberColumns = [2]string{"quantity", "floor_"}
+var numberColumns = [3]string{"quantity", "floor_", "allocated"}
 
 type state struct {
-	rows  [modelRows]row
-	codes [4]bool // the rows of the second table
+	rows    [modelRows]row
+	codes   [4]int // the second table: the alias of each code, which is unique too, or 0
+	entries int    // the sum of the third table
 }
 
 // step is one declared change with its arguments.
 type step struct {
 	verb   string
-	column int // of a take, give or read
+	column int // of a take, give, use or read
 	min    int
-	minCol bool // floor is the minimum
+	minCol bool // floor is the minimum, or the maximum of a use
 	ifOpen bool
 	opens  bool // of the verb "switch", which claims the boolean
 
-	row, amount, code int
-	owner             string
+	row, amount, code, alias int
+	owner                    string
 }
 
 // reserve returns the code of a refusal, or else does what a reserve does.
 func (s *state) reserve(c step) string {
 	if c.verb == "insert" {
-		if s.codes[c.code] {
+		if s.codes[c.code] != 0 || slices.Contains(s.codes[:], c.alias) {
 			return "duplicate"
 		}
-		s.codes[c.code] = true
+		s.codes[c.code] = c.alias
+		return ""
+	}
+	if c.verb == "append" {
 		return ""
 	}
 	if c.row >= modelRows {
@@ -82,12 +88,14 @@ func (s *state) reserve(c step) string {
 		return "condition_failed"
 	case (c.verb == "take" || c.verb == "give") && c.column == 0 && r.isNull:
 		return "null_value"
-	case c.verb == "take" && r.numbers[c.column]-c.amount < floor:
+	case c.verb == "take" && r.numbers[c.column]-c.amount < floor, c.verb == "use" && r.numbers[c.column]+c.amount > floor:
 		return "insufficient"
 	case c.verb == "claim" && r.owner != "", c.verb == "switch" && r.open == c.opens:
 		return "taken"
 	case c.verb == "take":
 		r.numbers[c.column] -= c.amount
+	case c.verb == "use":
+		r.numbers[c.column] += c.amount
 	case c.verb == "claim":
 		r.owner = c.owner
 	case c.verb == "switch":
@@ -96,7 +104,7 @@ func (s *state) reserve(c step) string {
 	return ""
 }
 
-// run applies steps until one is refused. If serially is false, gives have no effect yet.
+// run applies steps until one is refused. If serially is false, gives and appends have no effect yet.
 func (s *state) run(steps []step, serially bool) (code string, reads []string) {
 	for _, c := range steps {
 		if code := s.reserve(c); code != "" {
@@ -105,6 +113,8 @@ func (s *state) run(steps []step, serially bool) (code string, reads []string) {
 		switch r := &s.rows[min(c.row, modelRows-1)]; {
 		case c.verb == "give" && serially:
 			r.numbers[c.column] += c.amount
+		case c.verb == "append" && serially:
+			s.entries -= c.amount
 		case c.verb == "read" && r.isNull:
 			reads = append(reads, "null")
 		case c.verb == "read":
@@ -126,6 +136,8 @@ type model struct {
 	table, codes string // quoted
 	composite    bool
 	decimal      bool
+	versioned    bool
+	surrogate    bool     // the changes do not select by the primary key
 	operations   [][]step // named by their positions
 	agents       [2]*instance
 
@@ -146,6 +158,7 @@ func serialModel(t *testing.T, d *database) {
 		}
 		m.end(len(m.open))
 		m.compareRows()
+		m.expect("SELECT (SELECT count(*) FROM "+d.factTable()+") + (SELECT count(*) FROM "+d.incidentTable()+")", "0")
 		if t.Failed() {
 			t.Fatalf("repeat with -model.seed=%d -model.seeds=1\n%s%s", seed, file, strings.Join(m.history, "\n"))
 		}
@@ -153,7 +166,9 @@ func serialModel(t *testing.T, d *database) {
 		m.agents[1].stop()
 	}
 	t.Log(outcomes)
-	for _, outcome := range []string{"commit", "rollback", "overlap", "insufficient", "not_found", "taken", "duplicate", "condition_failed"} {
+	for _, outcome := range []string{
+		"commit", "rollback", "overlap", "insufficient", "not_found", "taken", "duplicate", "condition_failed", "save", "stale save", "exchange",
+	} {
 		if outcomes[outcome] == 0 && *modelSeeds > 1 {
 			t.Errorf("no transaction has met %s", outcome)
 		}
@@ -179,6 +194,9 @@ func (m *model) drawSchema(seed uint64) (table, codes string, lowest int) {
 	m.decimal = strings.HasPrefix(kind, "numeric")
 	nullable, key := m.chance(4), map[bool]string{false: "id", true: "site, id"}[m.composite]
 	constraints := pick(m.Rand, "PRIMARY KEY", "UNIQUE") + " (" + key + ")"
+	if m.versioned, m.surrogate = seed%3 != 0, seed%2 == 0; m.surrogate {
+		constraints = "PRIMARY KEY (row_id), UNIQUE (" + key + ")"
+	}
 	lowest = -highestMin
 	if checked := m.chance(2); checked {
 		constraints += ", CHECK (quantity >= 0)"
@@ -188,13 +206,14 @@ func (m *model) drawSchema(seed uint64) (table, codes string, lowest int) {
 		lowest = 0
 	}
 	m.exec(fmt.Sprintf(`CREATE TABLE %s (site varchar(8) NOT NULL, id int NOT NULL, quantity %s %s, floor_ %[2]s NOT NULL,
-			is_open boolean NOT NULL, owner varchar(8), seen timestamp NULL, %[4]s)`,
+			is_open boolean NOT NULL, owner varchar(8), seen timestamp NULL, allocated %[2]s NOT NULL, v int NOT NULL, row_id int NOT NULL, %[4]s)`,
 		m.table, kind, map[bool]string{false: "NOT NULL"}[nullable], constraints),
-		"CREATE TABLE "+codes+" (code int PRIMARY KEY)")
+		"CREATE TABLE "+codes+" (code int PRIMARY KEY, alias int NOT NULL UNIQUE)",
+		"CREATE TABLE "+codes+"_entry (n serial PRIMARY KEY, amount numeric(12,2) NOT NULL CHECK (amount < 0))")
 	for i := range m.committed.rows {
-		r := row{numbers: [2]int{20 + m.IntN(30), m.IntN(20)}, open: true, isNull: nullable && i == 1}
+		r := row{numbers: [3]int{20 + m.IntN(30), m.IntN(20)}, open: true, isNull: nullable && i == 1}
 		m.committed.rows[i] = r
-		m.exec(fmt.Sprintf("INSERT INTO %s VALUES ('north', %d, %s, %s, true, NULL, NULL)", m.table, i, m.quantity(r), m.number(r.numbers[1])))
+		m.exec(fmt.Sprintf("INSERT INTO %s VALUES ('north', %d, %s, %s, true, NULL, NULL, 0, 0, %[2]d)", m.table, i, m.quantity(r), m.number(r.numbers[1])))
 	}
 	return table, codes, lowest
 }
@@ -214,6 +233,7 @@ func (m *model) drawFile(table, codes string, lowest int) string {
 	if m.chance(2) {
 		second.min, second.minCol = first.min, first.minCol
 	}
+	byColumn := m.chance(2)
 	m.operations = [][]step{
 		{first},
 		{second},
@@ -225,9 +245,14 @@ func (m *model) drawFile(table, codes string, lowest int) string {
 		{{verb: "switch", opens: true}},
 		{second, {verb: "insert"}},
 		{{verb: "claim", ifOpen: m.chance(2)}, {verb: "give"}},
+		{first, {verb: "append"}},
+		{{verb: "append"}},
+		{{verb: "insert"}},
+		{{verb: "use", column: 2, min: fixedMax, minCol: byColumn}},
+		{{verb: "use", column: 2, min: fixedMax, minCol: byColumn != m.chance(4), ifOpen: m.chance(3)}},
 	}
 	if m.chance(2) {
-		m.operations = append(m.operations, []step{{verb: "give", column: 1}}, []step{{verb: "take", column: 1}})
+		m.operations = append(m.operations, []step{{verb: "give", column: 1}}, []step{{verb: "take", column: 1}}, []step{{verb: "take", column: 2}})
 	}
 	file := "operations:\n"
 	for i, steps := range m.operations {
@@ -242,7 +267,9 @@ func (m *model) drawFile(table, codes string, lowest int) string {
 func (m *model) declaration(c step, table, codes string) (text string) {
 	switch c.verb {
 	case "insert":
-		return "insert: " + codes + ", values: code"
+		return "insert: " + codes + ", values: [code, alias]"
+	case "append":
+		return "append: " + codes + "_entry, set: {amount: {negated: amount}}"
 	case "claim":
 		text = "claim: " + table + ".owner"
 	case "switch":
@@ -251,14 +278,17 @@ func (m *model) declaration(c step, table, codes string) (text string) {
 		text = c.verb + ": " + table + "." + numberColumns[c.column]
 	}
 	text += ", by: " + map[bool]string{false: "id", true: pick(m.Rand, "[site, id]", "[id, site]")}[m.composite]
-	switch {
+	switch limit := map[bool]string{false: ", min: ", true: ", max: "}[c.verb == "use"]; {
 	case c.minCol:
-		text += ", min: floor_"
+		text += limit + "floor_"
 	case c.min != 0:
-		text += ", min: " + m.number(c.min)
+		text += limit + m.number(c.min)
 	}
 	if c.ifOpen {
-		text += ", if: is_open"
+		text += ", if: " + pick(m.Rand, "is_open", "is_open", "{is_open: {not: false}}", "{is_open: [true, null]}")
+	}
+	if c.verb != "read" && m.versioned {
+		text += ", version: v"
 	}
 	if c.verb != "read" && m.chance(4) {
 		text += ", touch: seen"
@@ -271,6 +301,9 @@ func (m *model) log(format string, args ...any) {
 }
 
 func (m *model) step() {
+	if m.versioned && m.chance(2) {
+		defer m.load()()
+	}
 	switch n := m.IntN(10); {
 	case n < 7:
 		m.begin()
@@ -289,12 +322,14 @@ func (m *model) visible() state {
 			switch r := &s.rows[min(c.row, modelRows-1)]; c.verb {
 			case "take":
 				r.numbers[c.column] -= c.amount
+			case "use":
+				r.numbers[c.column] += c.amount
 			case "claim":
 				r.owner = c.owner
 			case "switch":
 				r.open = c.opens
 			case "insert":
-				s.codes[c.code] = true
+				s.codes[c.code] = c.alias
 			}
 		}
 	}
@@ -304,16 +339,17 @@ func (m *model) visible() state {
 // drawOperation returns a payload with its steps, and the locks that the coordinator would derive.
 func (m *model) drawOperation() (payload string, steps []step, locks []wire.DeclaredLock) {
 	n := pick(m.Rand, m.IntN(2), m.IntN(len(m.operations))) // the first two take, and so keep the quantity near its minimums
-	args := step{row: m.IntN(modelRows), amount: 1 + m.IntN(16), code: m.IntN(4), owner: pick(m.Rand, "ada", "bo")}
+	args := step{row: m.IntN(modelRows), amount: 1 + m.IntN(16), code: m.IntN(4), alias: 1 + m.IntN(3), owner: pick(m.Rand, "ada", "bo")}
 	if m.chance(30) {
 		args.row = modelRows
 	}
 	for _, c := range m.operations[n] {
-		c.row, c.amount, c.code, c.owner = args.row, args.amount, args.code, args.owner
+		c.row, c.amount, c.code, c.alias, c.owner = args.row, args.amount, args.code, args.alias, args.owner
 		steps = append(steps, c)
 	}
 	values := map[string]string{
 		"site": `"north"`, "id": strconv.Itoa(args.row), "amount": m.number(args.amount), "code": strconv.Itoa(args.code), "owner": `"` + args.owner + `"`,
+		"alias": strconv.Itoa(args.alias),
 	}
 	name := fmt.Sprint("op", n)
 	registered := m.agents[0].Resource.(interface {
@@ -369,6 +405,7 @@ func (m *model) begin() {
 
 	// A branch is refused if its reserves fail, or may be if they would after its own gives.
 	early, late := m.visible(), m.visible()
+	early.codes, late.codes = m.committed.codes, m.committed.codes // an undecided row is no duplicate
 	code, _ := early.run(tx.steps, false)
 	serialCode, _ := late.run(tx.steps, true)
 	if v.Vote != "yes" {
@@ -436,8 +473,40 @@ func (m *model) end(n int) {
 		ends = append(ends, func() { finish(tx.call) })
 	}
 	m.open = m.open[n:]
+	exchanged := m.surrogate && m.chance(2)
+	if exchanged {
+		m.exchangeKeys()
+	}
 	concurrently(n, func(i int) { ends[i]() })
+	if exchanged {
+		m.exchangeKeys()
+	}
 	m.compareRows()
+}
+
+func (m *model) exchangeKeys() {
+	m.log("the rows exchange their keys")
+	m.outcomes["exchange"]++
+	m.exec("UPDATE "+m.table+" SET id = id + 10", "UPDATE "+m.table+" SET id = 11 - id")
+}
+
+// load reads a row as an ORM does. save writes its numbers back with one more unit, unless the version has changed.
+func (m *model) load() (save func()) {
+	i, version := m.IntN(modelRows), 0
+	must(m.t, m.db.QueryRow(fmt.Sprintf("SELECT v FROM %s WHERE id = %d", m.table, i)).Scan(&version))
+	r := m.visible().rows[i]
+	r.numbers[0]++
+	return func() {
+		result, err := m.db.Exec(fmt.Sprintf("UPDATE %s SET quantity = %s, floor_ = %s, allocated = %s, is_open = %t, v = v + 1 WHERE id = %d AND v = %d",
+			m.table, m.quantity(r), m.number(r.numbers[1]), m.number(r.numbers[2]), r.open, i, version))
+		must(m.t, err)
+		saved, err := result.RowsAffected()
+		must(m.t, err)
+		m.log("row %d is saved at version %d: %d", i, version, saved)
+		m.outcomes[map[int64]string{0: "stale save", 1: "save"}[saved]]++
+		m.committed.rows[i].numbers[0] += int(saved)
+		m.compareRows()
+	}
 }
 
 // writeOutside adds or subtracts without Assent. It keeps every minimum, as an application would.
@@ -447,7 +516,7 @@ func (m *model) writeOutside() {
 		return
 	}
 	m.log("row %d changes by %d", i, delta)
-	m.exec(fmt.Sprintf("UPDATE %s SET quantity = quantity + %s WHERE id = %d", m.table, m.number(delta), i))
+	m.exec(fmt.Sprintf("UPDATE %s SET quantity = quantity + %s, v = v + 1 WHERE id = %d", m.table, m.number(delta), i))
 	m.committed.rows[i].numbers[0] += delta
 }
 
@@ -458,14 +527,13 @@ func (m *model) compareRows() {
 		if r.isNull {
 			quantity = "quantity IS NULL"
 		}
-		rows = append(rows, fmt.Sprintf("id = %d AND %s AND floor_ = %s AND is_open = %t AND coalesce(owner, '') = '%s'",
-			i, quantity, m.number(r.numbers[1]), r.open, r.owner))
+		rows = append(rows, fmt.Sprintf("id = %d AND %s AND floor_ = %s AND allocated = %s AND is_open = %t AND coalesce(owner, '') = '%s'",
+			i, quantity, m.number(r.numbers[1]), m.number(r.numbers[2]), r.open, r.owner))
 	}
-	for code, exists := range s.codes {
-		if exists {
-			codes += 1 << code
-		}
+	for code, alias := range s.codes {
+		codes += alias << (2 * code)
 	}
 	m.expect("SELECT count(*) FROM "+m.table+" WHERE "+strings.Join(rows, " OR "), strconv.Itoa(modelRows))
-	m.expect("SELECT coalesce(sum(1 << code), 0) FROM "+m.codes, strconv.Itoa(codes))
+	m.expect("SELECT coalesce(sum(alias << (2 * code)), 0) FROM "+m.codes, strconv.Itoa(codes))
+	m.expect("SELECT count(*) FROM (SELECT coalesce(sum(amount), 0) AS total FROM "+m.codes+"_entry) e WHERE total = "+m.number(s.entries), "1")
 }

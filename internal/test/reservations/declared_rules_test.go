@@ -21,6 +21,8 @@ const (
 	takeN     = "take: @.n, by: id"
 	claimN    = "claim: @.n, by: id"
 	insertID  = "insert: @, values: id"
+	useN      = "use: @.n, by: id"
+	appendN   = "append: a@, values: n"
 	notABound = "is not just a lower bound"
 )
 
@@ -66,6 +68,31 @@ var commonRules = []rule{
 	{"n int", "CREATE TABLE c@ (p int, CONSTRAINT f@ FOREIGN KEY (p) REFERENCES @ (id))", insertID, "add acknowledge: [f@]"},
 	{"n int", "CREATE TABLE c@ (p int, CONSTRAINT f@ FOREIGN KEY (p) REFERENCES @ (id))", insertID + ", acknowledge: f@", ""},
 	{"n int", "CREATE TABLE c@ (p int, CONSTRAINT f@ FOREIGN KEY (p) REFERENCES @ (id))", takeN, ""},
+	{"n int, m int NOT NULL", "", "take: @.n, by: [id, m]", "test each other column with if"},
+	{"n int, m int", "", takeN + ", if: {m: {after: now}}", "needs a timestamp or date"},
+	{"n int, m float", "", takeN + ", if: {m: {param: m}}", "cannot be compared exactly"},
+	{"n int, v date", "", takeN + ", version: v", "name an integer column"},
+	{"n int, v int CHECK (v < 9)", "", takeN + ", version: v", "raising it could fail"},
+	{"n int", "", takeN + ", version: id", "raising it could fail"},
+	{"n int, v int CHECK (v >= 0)", "", takeN + ", version: v", ""},
+	{"n int", "", useN, "use needs a limit"},
+	{"n int CHECK (n <= 300)", "", useN, ""},
+	{"n int, m int, CHECK (n >= 0 AND (m IS NULL OR n <= m))", "", useN + ", max: m", ""},
+	{"n int CHECK (n > 0)", "", useN + ", max: 9", "is not just an upper bound"},
+	{"n int, m int, CHECK (n >= m)", "", useN + ", max: 9", "is not just an upper bound"},
+	{"n int CHECK (n NOT BETWEEN 1 AND 5)", "", useN + ", max: 9", "is not just an upper bound"},
+	{"n int UNIQUE", "", useN + ", max: 9", "is not just an upper bound"},
+	{"n int", "", "changes: [{give: @.n, by: id}, {" + useN + ", max: 9}]", "put it before that change"},
+	{"n int", "", "append: @, values: [id, n]", "could be a duplicate"},
+	{"n int", "CREATE TABLE a@ (id serial, n int UNIQUE)", appendN, "could be a duplicate"},
+	{"n int", "CREATE TABLE a@ (id serial, n int, UNIQUE (id))", "append: a@, values: id", "could be a duplicate"},
+	{"n int", "CREATE TABLE a@ (id serial, n int, UNIQUE (n, id))", appendN, ""},
+	{"n int", "CREATE TABLE a@ (n int, CONSTRAINT f@ FOREIGN KEY (n) REFERENCES @ (id))", appendN, "add acknowledge: [f@]"},
+	{"n int", "CREATE TABLE a@ (n int, FOREIGN KEY (n) REFERENCES @ (id))", "changes: [{" + takeN + "}, {" + appendN + "}]", "does not lock"},
+	{"n int", "CREATE TABLE a@ (n int, m int, FOREIGN KEY (m) REFERENCES @ (id))", appendN, ""},
+	{"n int, at timestamp NULL", "", insertID + ", set: {at: now}", "touch for the current time"},
+	{"n int, s varchar(9)", "", insertID + ", set: {s: {negated: n}}", "negated needs"},
+	{"n int", "", insertID + ", set: {id: 1}", "lists the column id twice"},
 	{"n int", "TRIGGER UPDATE", takeN, "add acknowledge: [g@]"},
 	{"n int", "TRIGGER UPDATE", takeN + ", acknowledge: another", "add acknowledge: [g@]"},
 	{"n int", "TRIGGER UPDATE", takeN + ", acknowledge: [g@]", ""},
@@ -75,7 +102,11 @@ var commonRules = []rule{
 }
 
 var postgresRules = []rule{
-	{"n int", "ALTER TABLE @ ENABLE ROW LEVEL SECURITY", takeN, "row-level security"},
+	{"n int", "CREATE TABLE a@ (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), n int)", appendN, ""},
+	{"n int", "CREATE TABLE a@ (n int) PARTITION BY RANGE (n); CREATE TABLE b@ PARTITION OF a@ FOR VALUES FROM (0) TO (9)", appendN, "no partition"},
+	{"n int", "CREATE TABLE a@ (n int) PARTITION BY RANGE (n); CREATE TABLE b@ PARTITION OF a@ DEFAULT", appendN, ""},
+	{"n int", "CREATE TABLE a@ (n int) PARTITION BY HASH (n); CREATE TABLE b@ PARTITION OF a@ FOR VALUES WITH (MODULUS 2, REMAINDER 0)", appendN, "no partition"},
+	{"n int", "CREATE TABLE a@ (n int) PARTITION BY HASH (n); CREATE TABLE b@ PARTITION OF a@ FOR VALUES WITH (MODULUS 1, REMAINDER 0)", appendN, ""},
 	{"n int", "CREATE RULE r AS ON UPDATE TO @ DO INSTEAD NOTHING", takeN, "has a rule"},
 	{"n int", "CREATE TABLE c@ () INHERITS (@)", takeN, "is inherited"},
 	{"n int, m int", "ALTER TABLE @ ADD CHECK (m > 0) NOT VALID", takeN, "run VALIDATE CONSTRAINT"},
@@ -96,7 +127,11 @@ var postgresRules = []rule{
 
 var mysqlRules = []rule{
 	{"n int", "ALTER TABLE @ ENGINE = MyISAM", takeN, "ENGINE=InnoDB"},
-	{"n tinyint(1)", "", takeN, "use an integer or decimal column"},
+	{"n tinyint(1)", "", takeN, ""},
+	{"n bit(1)", "", takeN, "use an integer or decimal column"},
+	{"n int", "CREATE TABLE a@ (id char(36) DEFAULT (uuid()) PRIMARY KEY, n int)", appendN, ""},
+	{"n int", "CREATE TABLE a@ (n int) PARTITION BY RANGE (n) (PARTITION p VALUES LESS THAN (9))", appendN, "no partition"},
+	{"n int", "CREATE TABLE a@ (n int) PARTITION BY RANGE (n) (PARTITION p VALUES LESS THAN MAXVALUE)", appendN, ""},
 	{"n bigint unsigned", "", takeN, ""},
 }
 

@@ -31,6 +31,15 @@ var declaredCases = cases{
 	"migrations disable only what misfits": migrationsDisableOnlyWhatMisfits,
 	"a locked table does not stop a start": lockedTableDoesNotStopStart,
 	"every write raises the version":       everyWriteRaisesTheVersion,
+	"conditions":                           conditions,
+	"a use counts up to its limit":         useCountsUpToItsLimit,
+	"an append writes only what commits":   appendWritesOnlyWhatCommits,
+	"an insert sets columns":               insertSetsColumns,
+	"later phases find their row":          laterPhasesFindTheirRow,
+	"incidents are listed":                 incidentsAreListed,
+	"a role without facts keeps working":   roleWithoutFactsKeepsWorking,
+	"a tag disables only its operation":    tagDisablesOnlyItsOperation,
+	"the largest operation still runs":     largestOperationStillRuns,
 	"rejections":                           rejections,
 	"schemas of frameworks":                schemasOfFrameworks,
 	"serial model":                         serialModel,
@@ -51,6 +60,9 @@ func TestDeclaredChangesOnPostgres(t *testing.T) {
 	postgresServer(t, false, "max_prepared_transactions = 0").runDeclared(t, cases{
 		"a search path selects no other table": searchPathSelectsNoOtherTable,
 		"a trigger's settings are reset":       settingsOfTriggerAreReset,
+		"a publication gets no new table":      publicationGetsNoNewTable,
+		"hazards are warnings":                 hazardsAreWarnings,
+		"row security needs an exempt role":    rowSecurityNeedsAnExemptRole,
 		"values are not rehearsed":             valuesAreNotRehearsed,
 	})
 }
@@ -59,6 +71,7 @@ func TestDeclaredChangesBehindPgBouncer(t *testing.T) { verbs(t, postgresServer(
 
 func TestDeclaredChangesOnMySQL(t *testing.T) {
 	mysqlServer(t).runDeclared(t, cases{
+		"types":                            typesOfMySQL,
 		"triggers are never overlooked":    triggersAreNeverOverlooked,
 		"constraints are never overlooked": constraintsAreNeverOverlooked,
 	})

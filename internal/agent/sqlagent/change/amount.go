@@ -15,6 +15,9 @@ const (
 	assumedScale     = 18
 )
 
+// maxPrecision is that of the widest decimal type on MySQL.
+const maxPrecision = 65
+
 func power(base, exponent int) *big.Rat {
 	n := new(big.Rat).SetInt(new(big.Int).Exp(big.NewInt(int64(base)), big.NewInt(int64(max(exponent, -exponent))), nil))
 	if exponent < 0 {
@@ -79,7 +82,7 @@ func (c *Column) half() *big.Rat {
 	return c.roundDown(times(highest, 1, 2))
 }
 
-// boundAmount sets the largest amount of a take or give.
+// boundAmount sets the largest amount of a take, give or use.
 func (ch *change) boundAmount() error {
 	if !ch.counts() {
 		return nil
@@ -90,6 +93,9 @@ func (ch *change) boundAmount() error {
 	}
 	if ch.amount.param == "" {
 		largest = parseNumber(ch.amount.text)
+	}
+	if largest == nil && ch.verb == use { // it adds at once, so it needs no room
+		largest = column.half()
 	}
 	if largest == nil {
 		largest = column.roundDown(times(column.half(), 1, openChanges))
@@ -106,13 +112,15 @@ func (ch *change) boundAmount() error {
 }
 
 // crowds reports whether openChanges of the change's largest amount need more than half of the type.
-func (ch *change) crowds() bool { return times(ch.largest, openChanges, 1).Cmp(ch.column.half()) > 0 }
+func (ch *change) crowds() bool {
+	return ch.verb != use && times(ch.largest, openChanges, 1).Cmp(ch.column.half()) > 0
+}
 
 // ceiling returns the highest value of the column at which a take or give may reserve.
 func (c *compiler) ceiling(ch *change) *big.Rat {
 	room := new(big.Rat)
 	for _, other := range c.onTable(ch.table) {
-		if other.largest == nil || other.column.Name != ch.column.Name {
+		if other.largest == nil || other.verb == use || other.column.Name != ch.column.Name {
 			continue
 		}
 		needed := times(other.largest, openChanges, 1)

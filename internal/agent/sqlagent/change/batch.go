@@ -131,7 +131,9 @@ type action struct{ assignments, conditions []string }
 // rowTests returns the conditions of a reserve that do not depend on its amount.
 func (b *batchWriter) rowTests() (tests []string) {
 	for _, t := range b.conditions {
-		tests = append(tests, b.equals(t.Column, operand{constant: t.value}))
+		if a := t.anyOf[0]; a.param == "" && a.side == "" { // the comparison declines every form but one constant
+			tests = append(tests, b.equals(t.Column, a.operand))
+		}
 	}
 	for _, column := range []*Column{b.column, b.minColumn} {
 		if column != nil && column.Nullable {

@@ -85,7 +85,7 @@ func TestDerivedForm(t *testing.T) {
 }
 
 func TestLockModes(t *testing.T) {
-	const take = "a: {take: stock.quantity, KEY"
+	const take, use = "a: {take: stock.quantity, KEY", "a: {use: stock.allocated, KEY, max: quantity}\nb: "
 	for text, why := range map[string]string{ // why the key is exclusive
 		take + "}\nb: {give: stock.quantity, KEY}":                                           "",
 		take + ", min: 5}\nb: {take: stock.quantity, KEY, min: 5.0}":                         "",
@@ -99,6 +99,15 @@ func TestLockModes(t *testing.T) {
 		"a: {give: stock.tiny, KEY}":                                                         "has no room for 1000 open changes of 63",
 		"a: {changes: [{take: stock.quantity, KEY}, {read: stock.quantity, KEY}]}":           "cannot return what it reads",
 		take + ", min: allocated}\nb: {give: stock.allocated, KEY, touch: active} # invalid": "it tests allocated, which b changes",
+
+		take + ", version: tiny}\nb: {give: stock.quantity, KEY, version: tiny}": "",
+		take + ", version: tiny, if: {tiny: {param: seen}}}":                     "it tests tiny, which a changes",
+		use + "{use: stock.allocated, KEY, max: quantity}":                       "",
+		use + "{give: stock.quantity, KEY}":                                      "",
+		use + "{use: stock.allocated, KEY, max: 9}":                              "b uses allocated with another maximum",
+		use + "{give: stock.allocated, KEY}":                                     "b also changes allocated",
+		use + "{take: stock.quantity, KEY}":                                      "quantity limits it, which b changes",
+		use + "{use: stock.quantity, KEY, max: 9}":                               "quantity limits it, which b changes",
 	} {
 		got, err := compile(text)
 		if err != nil || !strings.Contains(got, why) || strings.Contains(got, "mode: commute") != (why == "") {
@@ -117,7 +126,7 @@ func TestErrorsNameLineCauseAndRemedy(t *testing.T) {
 	for text, want := range map[string]string{
 		"a:\n  by: id\n  tame: stock.quantity":                     `line 3: operation a: "tame" is not a verb (did you mean "take"?)`,
 		"a: {take: stock.quantity, KEY, by: id}":                   `"by" is already declared in line`,
-		"a: {by: id}":                                              "the change has no verb: use take,",
+		"a: {by: id}":                                              "the change has no verb: write take,",
 		"a: {take: quantity, KEY}":                                 "write table.column or schema.table.column",
 		"a: {take: 'stock.\"quantity', KEY}":                       "write table.column",
 		"a: {take: [stock.quantity], KEY}":                         "write table.column",
@@ -142,6 +151,11 @@ func TestErrorsNameLineCauseAndRemedy(t *testing.T) {
 		"a: {changes: [{take: stock.quantity}], KEY}":              `"by" cannot be beside changes`,
 		"a: {take: stok.quantity, KEY}":                            ErrUnread.Error(),
 
+		"a: {take: stock.quantity, KEY, if: {seen: {after: today}}}":      "{after: now} or {before: now}",
+		"a: {take: stock.quantity, KEY, if: {seen: {not: {after: now}}}}": "write the other one",
+		"a: {take: stock.quantity, KEY, if: {op: []}}":                    "1 to 64 values",
+		"a: {append: stock, set: {tiny: {minus: amount}}}":                "{param: name} or {negated: name}",
+
 		"a: {changes: [{take: stock.quantity, KEY}, {claim: stock.op, KEY, to: {param: amount}}]}": "no value of the parameter amount fits",
 	} {
 		if _, err := compile(text); err == nil || !strings.Contains(err.Error(), want) || !strings.HasPrefix(err.Error(), "line ") {
@@ -157,6 +171,48 @@ func FuzzCompile(f *testing.F) {
 		if derived, _ := compile(text); yaml.Unmarshal([]byte(derived), new(yaml.Node)) != nil {
 			t.Errorf("the result is not YAML:\n%s", derived)
 		}
-		MySQL.tokenize(check).lowerBounds("quantity")
+		MySQL.tokenize(check).bounds("quantity", upward)
+		MySQL.tokenize(check).bounds("quantity", towardZero)
 	})
+}
+
+func TestBatchesDeclineWhatTheyWouldSkip(t *testing.T) {
+	wallet := &Table{
+		Schema: "public", Name: "wallet", HasPrimaryKey: true, Keys: [][]string{{"id"}, {"handle"}},
+		Columns: []Column{{Name: "token", Kind: UUID, Binary: true}, {Name: "until", Kind: Timestamp}},
+	}
+	wallet.Keys = append(wallet.Keys, []string{"token"})
+	for _, name := range []string{"id", "handle", "cents", "state", "v"} {
+		wallet.Columns = append(wallet.Columns, Column{Name: name, Kind: Integer, Bits: 64})
+	}
+	entry := &Table{Schema: "public", Name: "entry", Columns: []Column{{Name: "id", Kind: Integer, Bits: 64}}}
+	const take = "take: wallet.cents, by: id"
+	for text, batched := range map[string]bool{
+		take:                                                     true,
+		take + ", if: {state: 1}":                                true,
+		take + ", version: v":                                    false,
+		take + ", if: {state: {param: s}}":                       false,
+		take + ", if: {state: {not: 1}}":                         false,
+		take + ", if: {state: [1, 2]}":                           false,
+		take + ", if: {until: {after: now}}":                     false,
+		"give: wallet.cents, by: id, version: v":                 false,
+		"give: wallet.cents, by: handle":                         false,
+		"take: wallet.cents, by: token":                          false,
+		"use: wallet.cents, by: id, max: 9":                      false,
+		"changes: [{" + take + "}, {append: entry, values: id}]": false,
+	} {
+		var doc yaml.Node
+		if err := yaml.Unmarshal([]byte("{"+text+"}"), &doc); err != nil {
+			t.Fatal(err)
+		}
+		op, err := Parse(&yaml.Node{Value: "a"}, doc.Content[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		tables := map[TableName]*Table{{Name: "wallet"}: wallet, {Name: "entry"}: entry}
+		got := Compile(File{Operations: []*Operation{op}, Tables: tables, HasFacts: !strings.Contains(text, "token")})["a"]
+		if got.Err != nil || (got.Batches != nil) != batched {
+			t.Errorf("%s: got %d batches and the error %v", text, len(got.Batches), got.Err)
+		}
+	}
 }

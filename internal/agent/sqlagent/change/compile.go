@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/assent-tx/assent/internal/declare"
 )
 
 // Dialect is a server's SQL.
@@ -28,6 +30,8 @@ type File struct {
 	Tables map[TableName]*Table
 	// CommuteKeys has the lock templates that hand-written operations hold in the mode commute.
 	CommuteKeys []string
+	// HasFacts is true if the agent can use the tables of facts and incidents.
+	HasFacts bool
 }
 
 // Derived is the result for one operation.
@@ -39,18 +43,36 @@ type Derived struct {
 	// ArgumentTypes is a select list with a NULL of each column's type from which PostgreSQL infers that of an argument.
 	// A prepared statement that returns it fails once such a type has changed. It is empty for MySQL.
 	ArgumentTypes string
-	// Reads has a bit for each statement of the reserve that is a read. The others' results mean nothing to a client.
-	Reads uint64
+	// Statements describes those of the reserve, the confirm and the cancel, in that order.
+	Statements []Traits
 	// Batches has the form of each change for several calls, or is nil.
 	Batches []Batch
-	// Advice has a line for each thing that the author may have overlooked. It never fails a check.
-	Advice string
-	Err    error // names the line; the other fields are then empty
+	// Rehearses is true if the catalog does not bound the values of the confirm, so that each must be rehearsed.
+	Rehearses bool
+	// WantsFacts is true if the result depends on File.HasFacts.
+	WantsFacts bool
+
+	Warnings []string // about what the database can do to the operation
+	Advice   []string // about what the author may have overlooked; it never fails a check
+	Err      error    // names the line; the other fields are then empty
+}
+
+// Traits is what the YAML does not say about a statement.
+type Traits struct {
+	IsRead bool // the other statements' results mean nothing to a client
+	// UsualRows is set for a statement without an expectation. Another number of rows may mean an incident.
+	UsualRows *int64
+}
+
+// Reads reports whether the operation returns anything.
+func (d *Derived) Reads() bool {
+	return slices.ContainsFunc(d.Statements, func(t Traits) bool { return t.IsRead })
 }
 
 // Compile derives each operation, by its name. One that is rejected does not affect the others' results.
 func Compile(f File) map[string]Derived {
 	c := &compiler{File: f}
+	c.Tables = f.withSmallNumbers()
 	failed := map[*Operation]error{}
 	each := func(step func(*change) error) {
 		for _, ch := range c.changes {
@@ -63,6 +85,7 @@ func Compile(f File) map[string]Derived {
 		}
 	}
 	for _, op := range f.Operations {
+		failed[op] = op.Rejected
 		for _, d := range op.changes {
 			ch, err := c.resolve(op, d)
 			if err != nil {
@@ -75,6 +98,7 @@ func Compile(f File) map[string]Derived {
 	each(c.chooseInsertKey)
 	each(c.agreeOnKey)
 	each(c.check)
+	each(c.findNumbers)
 	each((*change).boundAmount)
 	results := map[string]Derived{}
 	for _, op := range f.Operations {
@@ -117,13 +141,16 @@ func (c *compiler) chooseInsertKey(ch *change) error {
 		}
 	}
 	return fmt.Errorf("values includes no NOT NULL unique key of %s, so a cancel could not find the row: "+
-		"add the columns of one (%s), or write the phases by hand", ch.table.Name, cmp.Or(ch.table.listKeys(), "it has none"))
+		"add the columns of one (%s), or use append if the database generates the key", ch.table.Name, cmp.Or(ch.table.listKeys(), "it has none"))
 }
 
 // agreeOnKey gives all changes of a table the key of the first, in its order. A row under two keys would not be isolated.
 func (c *compiler) agreeOnKey(ch *change) error {
+	if ch.verb == appendRow {
+		return nil
+	}
 	changes := c.onTable(ch.table)
-	at := slices.IndexFunc(changes, func(other *change) bool { return other.verb != insert })
+	at := slices.IndexFunc(changes, func(other *change) bool { return !other.creates() })
 	if at < 0 {
 		at = slices.IndexFunc(changes, func(other *change) bool { return other.key != nil })
 	}
@@ -143,6 +170,7 @@ func (c *compiler) derive(op *Operation) Derived {
 	r := &reservation{name: op.Name}
 	derived := Derived{Contained: true}
 	var types []string
+	var otherKeys []lock
 	for _, ch := range c.changes {
 		if ch.operation != op {
 			continue
@@ -150,26 +178,55 @@ func (c *compiler) derive(op *Operation) Derived {
 		if err := r.addParams(ch); err != nil {
 			return Derived{Err: op.errorf(ch.line, "%w", err)}
 		}
-		if advice := c.versionAdvice(ch); advice != "" {
-			r.note("Note: %s.", advice)
-			derived.Advice += oneLine(op.errorf(ch.line, "%s", advice).Error()) + "\n"
+		c.advise(ch, r, &derived)
+		if ch.needsLock() {
+			r.addLock(c.lock(ch))
 		}
-		r.addLock(c.lock(ch))
+		otherKeys = append(otherKeys, c.otherKeyLocks(ch)...)
 		phases := c.phases(ch, r)
 		r.reserve = append(r.reserve, phases.reserve...)
 		r.confirm = append(r.confirm, phases.confirm...)
 		r.cancel = append(phases.cancel, r.cancel...)
 		derived.Contained = derived.Contained && len(ch.sideEffects()) == 0
+		derived.WantsFacts = derived.WantsFacts || ch.wantsFacts()
 		types = append(types, c.Dialect.typedNulls(ch)...)
-		if ch.verb == read {
-			derived.Reads |= 1 << (len(r.reserve) - 1)
+	}
+	for _, l := range otherKeys {
+		if len(r.locks) < declare.MaxTemplates {
+			r.addLock(l)
 		}
 	}
-	derived.ArgumentTypes = strings.Join(types, ", ")
+	if derived.WantsFacts && !c.HasFacts {
+		r.note("Once the agent has created %s, these phases also protect the row from other writers.", c.Dialect.FactTable())
+	}
+	derived.ArgumentTypes, derived.Statements, derived.Rehearses = strings.Join(types, ", "), r.traits(), r.rehearses
 	derived.Batches = c.batches(op, r)
 	var err error
 	if derived.YAML, err = r.render(); err != nil {
 		return Derived{Err: op.errorf(op.Line, "%w", err)}
 	}
 	return derived
+}
+
+// advise adds the warnings and the advice about a change.
+func (c *compiler) advise(ch *change, r *reservation, derived *Derived) {
+	located := func(text string) string { return oneLine(ch.operation.errorf(ch.line, "%s", text).Error()) }
+	for _, warning := range c.hazards(ch) {
+		derived.Warnings = append(derived.Warnings, located(warning))
+	}
+	if advice := c.versionAdvice(ch); advice != "" {
+		r.note("Note: %s.", advice)
+		derived.Advice = append(derived.Advice, located(advice))
+	}
+}
+
+func (r *reservation) traits() (all []Traits) {
+	for _, s := range slices.Concat(r.reserve, r.confirm, r.cancel) {
+		t := Traits{IsRead: s.isRead}
+		if s.tolerant {
+			t.UsualRows = new(int64(s.rows))
+		}
+		all = append(all, t)
+	}
+	return all
 }

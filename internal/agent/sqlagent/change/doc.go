@@ -11,15 +11,20 @@
 //
 //	parse.go, name.go   what the file says
 //	table.go            what the catalog says
-//	expression.go       which columns a constraint uses, and whether it is a lower bound
+//	tinyint.go          whether a tinyint(1) is a boolean
+//	expression.go       which columns a constraint uses, and whether it is a bound
 //	compile.go          the order of the steps, and what the operations of a file must agree on
 //	resolve.go          from names to columns
+//	condition.go        the forms of if
 //	rules.go            what is rejected
+//	hazards.go          what is only a warning
 //	amount.go           the bounds of an amount
 //	version.go          the column for an application's optimistic locking
+//	use.go, append.go   the rules and statements of those verbs
 //	locks.go            keys and their modes
 //	params.go           parameters from the types of columns
 //	phases.go, sql.go   the statements
+//	facts.go            what a reserve leaves for the later phases, and what those report
 //	batch.go            the statements that serve several calls at once
 //	render.go           the YAML
 package change

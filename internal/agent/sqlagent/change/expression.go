@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// This file reads expressions as the servers print them. What it does not recognize is not a lower bound.
+// This file reads expressions as the servers print them. What it does not recognize is not a bound.
 
 type token struct {
 	text   string // without quotes
@@ -111,16 +111,24 @@ func (e expression) number() string {
 	return ""
 }
 
-// lowerBound is a number or a column that a value must not fall below.
-type lowerBound struct {
+// bound is a number or a column that a value must not pass.
+type bound struct {
 	number, column string
 	strict         bool // the value must not reach it either
 }
 
-// lowerBounds reports whether a condition that holds still does after the column has grown. It also returns those of
-// its bounds that always apply and are simple.
-func (e expression) lowerBounds(column string) (bounds []lowerBound, ok bool) {
-	if e = e.bare(); !e.mentions(column) {
+// direction is how a confirm or cancel may move a column.
+type direction int
+
+const (
+	upward     direction = iota
+	towardZero           // from a positive value, and not beyond 0
+)
+
+// bounds reports whether a condition that holds still does after the column has moved. It also returns those of its
+// bounds in the other direction that always apply and are simple.
+func (e expression) bounds(column string, moves direction) (bounds []bound, ok bool) {
+	if e = e.bare().withoutBetween(); !e.mentions(column) {
 		return nil, true
 	}
 	if len(e.outside("CASE", "XOR", "BETWEEN")) > 0 { // splitting at AND and OR would misread these
@@ -132,7 +140,7 @@ func (e expression) lowerBounds(column string) (bounds []lowerBound, ok bool) {
 			continue
 		}
 		for _, part := range parts {
-			more, ok := part.lowerBounds(column)
+			more, ok := part.bounds(column, moves)
 			if !ok {
 				return nil, false
 			}
@@ -142,27 +150,44 @@ func (e expression) lowerBounds(column string) (bounds []lowerBound, ok bool) {
 		}
 		return bounds, true
 	}
-	return e.comparison(column)
+	return e.comparison(column, moves)
 }
 
-// comparison is lowerBounds for a condition without AND and OR.
-func (e expression) comparison(column string) (bounds []lowerBound, ok bool) {
+// withoutBetween spells out a condition that consists of name BETWEEN x AND y, and returns any other as it is.
+func (e expression) withoutBetween() expression {
+	at := e.outside("BETWEEN", "AND", "OR", "XOR", "NOT", "CASE")
+	if len(at) != 2 || at[0] != 1 || !e[1].is("BETWEEN") || !e[at[1]].is("AND") {
+		return e
+	}
+	return slices.Concat(expression{e[0], {text: ">="}}, e[2:at[1]+1], expression{e[0], {text: "<="}}, e[at[1]+1:])
+}
+
+// comparison is bounds for a condition without AND and OR.
+func (e expression) comparison(column string, moves direction) (bounds []bound, ok bool) {
 	at := e.outside("<", "<=", ">", ">=", "=", "<>", "!=", "<=>", "IS", "IN", "LIKE")
 	if len(at) != 1 {
 		return nil, false
 	}
-	larger, operator, smaller := e[:at[0]], e[at[0]], e[at[0]+1:]
-	if operator.is("<", "<=") {
-		larger, smaller = smaller, larger
+	own, operator, other := e[:at[0]], e[at[0]], e[at[0]+1:]
+	if operator.is("IS") {
+		return nil, strings.EqualFold(own.name(), column) && !other.mentions(column) && e[len(e)-1].is("NULL")
 	}
-	if !strings.EqualFold(larger.name(), column) || smaller.mentions(column) || len(e.outside("NOT", "!")) > 0 && !operator.is("IS") {
+	isLower := operator.is(">", ">=")
+	if other.mentions(column) {
+		own, other, isLower = other, own, !isLower
+	}
+	if !operator.is("<", "<=", ">", ">=") || !strings.EqualFold(own.name(), column) || other.mentions(column) || len(e.outside("NOT", "!")) > 0 {
 		return nil, false
 	}
-	if operator.is("IS") {
-		return nil, e[len(e)-1].is("NULL")
-	}
-	if b := (lowerBound{smaller.number(), smaller.name(), operator.is("<", ">")}); b.number != "" || b.column != "" {
+	b := bound{other.number(), other.name(), operator.is("<", ">")}
+	switch {
+	case isLower && moves == towardZero: // 0 must pass it
+		n := parseNumber(b.number)
+		return nil, n != nil && (n.Sign() < 0 || n.Sign() == 0 && !b.strict)
+	case !isLower && moves == upward:
+		return nil, false
+	case b.number != "" || b.column != "":
 		bounds = append(bounds, b)
 	}
-	return bounds, operator.is("<", "<=", ">", ">=")
+	return bounds, true
 }

@@ -22,6 +22,7 @@ type param struct {
 	scale      int
 	maxLength  int // 0 if there is no bound
 	optional   bool
+	mayBeUUID  bool // it is a string only until another column needs a UUID
 }
 
 func (p *param) isNumeric() bool { return p.kind == "integer" || p.kind == "number" }
@@ -33,6 +34,9 @@ func paramFor(f field) param {
 	case Integer, Decimal:
 		p.kind = "integer"
 		p.min, p.max = f.limits()
+		if f.negated {
+			p.min, p.max = times(p.max, -1, 1), times(p.min, -1, 1)
+		}
 		if _, scale := f.digits(); scale > 0 {
 			p.kind, p.scale = "number", scale
 		}
@@ -45,33 +49,49 @@ func paramFor(f field) param {
 	return p
 }
 
+// valueParam returns the parameter for a column of a new row, which is not in its key.
+func valueParam(f field) param {
+	p := paramFor(f)
+	p.optional = f.isOptional()
+	if f.Binary { // see stored
+		p.kind, p.mayBeUUID = "string", true
+	}
+	return p
+}
+
 // addParams adds the parameters of a change. One that several columns use must fit them all.
 func (r *reservation) addParams(ch *change) error {
-	var params []param
-	for _, f := range ch.key {
-		params = append(params, paramFor(f))
-	}
-	for _, f := range ch.values {
-		if !slices.Contains(ch.key, f) {
-			p := paramFor(f)
-			p.optional = f.Nullable && !f.HasDefault
+	var params, named []param // the file names the latter explicitly, so they may repeat another
+	for _, f := range slices.Concat(ch.key, slices.DeleteFunc(slices.Clone(ch.values), func(f field) bool { return slices.Contains(ch.key, f) })) {
+		p := valueParam(f)
+		if slices.Contains(ch.key, f) {
+			p = paramFor(f)
+		}
+		switch {
+		case f.param == "":
+		case slices.ContainsFunc(ch.set, func(b binding) bool { return strings.EqualFold(b.column, f.Name) }):
+			named = append(named, p)
+		default:
 			params = append(params, p)
 		}
 	}
+	for _, f := range ch.conditionFields() {
+		named = append(named, paramFor(f))
+	}
 	if ch.verb == claim && ch.to.param != "" {
-		params = append(params, paramFor(field{ch.column, ch.to.param}))
+		params = append(params, paramFor(field{ch.column, ch.to}))
 	}
 	if ch.counts() && ch.amount.param != "" {
-		p := paramFor(field{ch.column, ch.amount.param})
+		p := paramFor(field{ch.column, ch.amount})
 		p.min, p.max = ch.column.unit(), ch.largest
 		params = append(params, p)
 	}
-	for i, p := range params {
+	for i, p := range slices.Concat(params, named) {
 		const rename = "give one another name, as in by: {name: column}, amount: name or to: {param: name}"
 		switch {
 		case !validParam.MatchString(p.name) || strings.EqualFold(p.name, "op"):
 			return fmt.Errorf(`%.64q cannot be a parameter, whose name has ASCII letters, digits, _ and -, and is not "op": %s`, p.name, rename)
-		case slices.ContainsFunc(params[:i], func(other param) bool { return other.name == p.name }):
+		case i < len(params) && slices.ContainsFunc(params[:i], func(other param) bool { return other.name == p.name }):
 			return fmt.Errorf("two of its values would come from the parameter %s: %s", p.name, rename)
 		case !r.addParam(p):
 			return fmt.Errorf("no value of the parameter %s fits all the columns that use it: %s", p.name, rename)
@@ -87,6 +107,10 @@ func (r *reservation) addParam(p param) (ok bool) {
 		return true
 	}
 	q := &r.params[i]
+	if p.mayBeUUID && q.kind == string(UUID) || q.mayBeUUID && p.kind == string(UUID) {
+		p.kind, q.kind = string(UUID), string(UUID)
+	}
+	q.mayBeUUID = q.mayBeUUID && p.mayBeUUID
 	if q.kind != p.kind && (!q.isNumeric() || !p.isNumeric()) {
 		return false
 	}
@@ -110,7 +134,7 @@ var uuidText = regexp.MustCompile(`^[[:xdigit:]]{8}(?:-[[:xdigit:]]{4}){3}-[[:xd
 
 // admit reports why a constant is not a value of the column. NULL always is.
 func (c *Column) admit(value constant) error {
-	if !value.set {
+	if !value.set || c.mayBeFlag() && booleans[strings.ToLower(value.text)] != "" {
 		return nil
 	}
 	var fits bool
@@ -121,15 +145,14 @@ func (c *Column) admit(value constant) error {
 		fits = n != nil && n.Cmp(lowest) >= 0 && n.Cmp(highest) <= 0 && new(big.Rat).Quo(n, c.unit()).IsInt()
 	case Text:
 		fits = c.Length == 0 || utf8.RuneCountInString(value.text) <= c.Length
-	case Boolean:
-		fits = booleans[strings.ToLower(value.text)] != ""
+	case Boolean: // its values have passed above
 	case UUID:
 		fits = uuidText.MatchString(value.text)
 	case Date:
 		_, err := time.Parse(time.DateOnly, value.text)
 		fits = err == nil
 	default:
-		return fmt.Errorf("%s has the type %s, which cannot be compared exactly: compare it only with null", c.Name, c.Type)
+		return c.incomparable()
 	}
 	if !fits {
 		return fmt.Errorf("%.64q is not a value of %s, which has the type %s", value.text, c.Name, c.Type)

@@ -2,6 +2,7 @@ package change
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"math/big"
 	"regexp"
@@ -17,25 +18,29 @@ import (
 
 // The verbs.
 const (
-	take   = "take"
-	give   = "give"
-	claim  = "claim"
-	insert = "insert"
-	read   = "read"
+	take      = "take"
+	give      = "give"
+	use       = "use"
+	claim     = "claim"
+	insert    = "insert"
+	appendRow = "append"
+	read      = "read"
 )
 
 const maxChanges = 16 // of one operation
 
 var (
-	verbs = []string{take, give, claim, insert, read}
+	verbs = []string{take, give, use, claim, insert, appendRow, read}
 
 	// options has the keys that may accompany each verb.
 	options = map[string][]string{
-		take:   {"by", "amount", "max_amount", "min", "if", "touch", "version", "acknowledge"},
-		give:   {"by", "amount", "max_amount", "if", "touch", "version", "acknowledge"},
-		claim:  {"by", "from", "to", "if", "touch", "version", "acknowledge"},
-		insert: {"values", "touch", "version", "acknowledge"},
-		read:   {"by"},
+		take:      {"by", "amount", "max_amount", "min", "if", "touch", "version", "acknowledge"},
+		give:      {"by", "amount", "max_amount", "if", "touch", "version", "acknowledge"},
+		use:       {"by", "amount", "max_amount", "max", "if", "touch", "version", "acknowledge"},
+		claim:     {"by", "from", "to", "if", "touch", "version", "acknowledge"},
+		insert:    {"values", "set", "touch", "version", "acknowledge"},
+		appendRow: {"values", "set", "touch", "version", "acknowledge"},
+		read:      {"by", "if"},
 	}
 
 	handWrittenKeys = []string{"params", "locks", "statements", "reserve", "confirm", "cancel", "rehearse", "may_differ"}
@@ -47,6 +52,8 @@ type Operation struct {
 	Name    string
 	Line    int
 	Example *yaml.Node // may be nil
+	// Rejected disables the operation. Its changes still affect the locks of the others.
+	Rejected error
 
 	changes []*declaration
 }
@@ -56,13 +63,16 @@ type declaration struct {
 	line   int
 	verb   string
 	table  TableName
-	column string // empty for an insert
+	column string // empty for an insert or append
 
 	by, values   []binding
+	set          []binding
 	amount       operand
 	maxAmount    *big.Rat // nil for the default
 	min          *big.Rat // nil if minColumn is set
 	minColumn    string
+	max          *big.Rat // may be nil
+	maxColumn    string
 	from         constant
 	to           operand
 	conditions   []condition
@@ -72,8 +82,11 @@ type declaration struct {
 	acknowledged []string
 }
 
-// binding gives a column the value of a parameter.
-type binding struct{ param, column string }
+// binding gives a column a value.
+type binding struct {
+	column string
+	operand
+}
 
 // constant is a value in the file. The zero value is NULL.
 type constant struct {
@@ -83,16 +96,19 @@ type constant struct {
 
 // operand is a parameter, or a constant if param is empty.
 type operand struct {
-	param string
+	param   string
+	negated bool // only a parameter is
 	constant
 }
 
-// condition demands that a column has a value.
-type condition struct {
-	column string
-	value  constant
-	bare   bool // the file names only the column, which must be true
-}
+// counts reports whether the change adds or subtracts an amount.
+func (d *declaration) counts() bool { return d.verb == take || d.verb == give || d.verb == use }
+
+// updates reports whether the change writes a row that exists.
+func (d *declaration) updates() bool { return d.counts() || d.verb == claim }
+
+// creates reports whether the change writes a new row.
+func (d *declaration) creates() bool { return d.verb == insert || d.verb == appendRow }
 
 // Tables returns the tables that the operation names.
 func (o *Operation) Tables() (names []TableName) {
@@ -181,9 +197,9 @@ func (o *Operation) parseChange(line int, entries []yamlfile.Entry) (*declaratio
 		}
 	}
 	switch {
-	case d.verb == insert && len(d.values) == 0:
-		return nil, o.errorf(d.line, "insert needs the columns that it fills, as in values: [id, name]")
-	case d.verb != insert && len(d.by) == 0:
+	case d.creates() && len(d.values)+len(d.set) == 0:
+		return nil, o.errorf(d.line, "%s needs the columns that it fills, as in values: [id, name]", d.verb)
+	case !d.creates() && len(d.by) == 0:
 		return nil, o.errorf(d.line, "%s needs the unique key that selects the row, as in by: id", d.verb)
 	case d.maxAmount != nil && d.amount.param == "":
 		return nil, o.errorf(d.line, "the amount is a constant, so max_amount has no effect: remove it")
@@ -192,7 +208,7 @@ func (o *Operation) parseChange(line int, entries []yamlfile.Entry) (*declaratio
 }
 
 func (o *Operation) missingVerb(line int, entries []yamlfile.Entry) error {
-	const advice = "use take, give, claim, insert or read, as in {take: account.balance, by: id}"
+	const advice = "write take, give, use, claim, insert, append or read, as in {take: account.balance, by: id}"
 	for _, e := range entries {
 		if key := e.Key.Value; !isOption(key) && !slices.Contains(handWrittenKeys, key) {
 			return o.errorf(e.Key.Line, "%.64q is not a verb (did you mean %q?): %s", key, input.Nearest(key, verbs), advice)
@@ -222,7 +238,7 @@ func (d *declaration) checkOption(key string) error {
 
 func (d *declaration) setTarget(node *yaml.Node) error {
 	form, length := "table.column", 2
-	if d.verb == insert {
+	if d.creates() {
 		form, length = "table", 1
 	}
 	parts, err := splitName(node.Value)
@@ -233,7 +249,7 @@ func (d *declaration) setTarget(node *yaml.Node) error {
 		d.table.Schema, parts = parts[0], parts[1:]
 	}
 	d.table.Name = parts[0]
-	if d.verb != insert {
+	if !d.creates() {
 		d.column = parts[1]
 		d.to.param = paramName(d.column)
 	}
@@ -246,6 +262,8 @@ func (d *declaration) setOption(key string, node *yaml.Node) (err error) {
 		d.by, err = parseBindings(node)
 	case "values":
 		d.values, err = parseBindings(node)
+	case "set":
+		d.set, err = parseSet(node)
 	case "amount":
 		d.amount, err = parseAmount(node)
 	case "max_amount":
@@ -255,6 +273,10 @@ func (d *declaration) setOption(key string, node *yaml.Node) (err error) {
 	case "min":
 		if d.min = parseNumber(node.Value); d.min == nil {
 			d.minColumn, err = parseColumn(node)
+		}
+	case "max":
+		if d.max = parseNumber(node.Value); d.max == nil {
+			d.maxColumn, err = parseColumn(node)
 		}
 	case "from":
 		d.from, err = parseConstant(node)
@@ -306,40 +328,51 @@ func parseBindings(node *yaml.Node) ([]binding, error) {
 	lists, err := parseList(node, func(item *yaml.Node) (list []binding, err error) {
 		if item.Kind != yaml.MappingNode {
 			column, err := parseColumn(item)
-			return []binding{{paramName(column), column}}, err
+			return []binding{{column, operand{param: paramName(column)}}}, err
 		}
 		entries, err := yamlfile.Entries(item, "it")
 		for _, e := range entries {
 			column, err := parseColumn(yamlfile.Resolve(e.Value))
+			if e.Key.Value == "" {
+				err = errors.New("a parameter has no name")
+			}
 			if err != nil {
 				return nil, err
 			}
-			list = append(list, binding{e.Key.Value, column})
+			list = append(list, binding{column, operand{param: e.Key.Value}})
 		}
 		return list, err
 	})
 	return slices.Concat(lists...), err
 }
 
-// parseConditions reads conditions, each of which is a boolean column or {column: value}.
-func parseConditions(node *yaml.Node) ([]condition, error) {
-	lists, err := parseList(node, func(item *yaml.Node) (list []condition, err error) {
-		if item.Kind != yaml.MappingNode {
-			column, err := parseColumn(item)
-			return []condition{{column, constant{"true", true}, true}}, err
+// parseSet reads {column: value}.
+func parseSet(node *yaml.Node) (list []binding, err error) {
+	entries, err := yamlfile.Entries(node, "it")
+	for _, e := range entries {
+		name, param := soleEntry(e.Value)
+		value, badValue := parseNewValue(e.Value)
+		switch {
+		case name == "negated" && param.Value != "":
+			value, badValue = operand{param: param.Value, negated: true}, nil
+		case badValue != nil && e.Value.Kind == yaml.MappingNode:
+			badValue = fmt.Errorf("the value in line %d must be a constant, {param: name} or {negated: name}", e.Value.Line)
 		}
-		entries, err := yamlfile.Entries(item, "it")
-		for _, e := range entries {
-			column, badColumn := parseColumn(e.Key)
-			value, badValue := parseConstant(yamlfile.Resolve(e.Value))
-			if err := cmp.Or(badColumn, badValue); err != nil {
-				return nil, err
-			}
-			list = append(list, condition{column: column, value: value})
+		column, badColumn := parseColumn(e.Key)
+		if err := cmp.Or(badColumn, badValue); err != nil {
+			return nil, err
 		}
-		return list, err
-	})
-	return slices.Concat(lists...), err
+		list = append(list, binding{column, value})
+	}
+	return list, err
+}
+
+// soleEntry returns the entry of a mapping that has exactly one. The key is empty for any other value.
+func soleEntry(node *yaml.Node) (key string, value *yaml.Node) {
+	if node.Kind != yaml.MappingNode || len(node.Content) != 2 {
+		return "", nil
+	}
+	return node.Content[0].Value, yamlfile.Resolve(node.Content[1])
 }
 
 func parseConstant(node *yaml.Node) (constant, error) {

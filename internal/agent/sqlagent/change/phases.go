@@ -30,10 +30,14 @@ type writer struct {
 	*change
 	phases
 	tests []string // the conditions that the row has passed so far, apart from its key
+
+	hasFacts  bool      // see File
+	keepsFact bool      // the reserve writes one
+	found     []*Column // the primary key, if that fact has it
 }
 
 func (c *compiler) phases(ch *change, r *reservation) phases {
-	w := &writer{Dialect: c.Dialect, change: ch}
+	w := &writer{Dialect: c.Dialect, change: ch, hasFacts: c.HasFacts}
 	w.requireISODates()
 	switch ch.verb {
 	case take, give:
@@ -42,13 +46,19 @@ func (c *compiler) phases(ch *change, r *reservation) phases {
 			r.note("While %s is at most %s, its type has room for %d open changes.", ch.column.Name, ceiling, openChanges)
 		}
 		w.count(ceiling)
+	case use:
+		w.use()
 	case claim:
 		w.claim()
+		c.watchClaim(w)
 	case insert:
 		w.insert()
+	case appendRow:
+		r.rehearses = c.append(w, r) || r.rehearses
 	case read:
-		w.require("SELECT "+w.quote(ch.column.Name)+" FROM "+w.qualified(ch.table)+w.where(ch.key), w.notFound())
+		w.read()
 	}
+	w.dropFacts()
 	return w.phases
 }
 
@@ -57,7 +67,7 @@ func (w *writer) notFound() refusal { return refusal{codeNotFound, "no such " + 
 func (w *writer) where(key []field, more ...string) string {
 	var conditions []string
 	for _, f := range key {
-		conditions = append(conditions, w.equals(f.Column, operand{param: f.param}))
+		conditions = append(conditions, w.equals(f.Column, f.operand))
 	}
 	return " WHERE " + strings.Join(append(conditions, more...), " AND ")
 }
@@ -66,11 +76,21 @@ func (w *writer) query(key []field, more ...string) string {
 	return "SELECT 1 FROM " + w.qualified(w.table) + w.where(key, more...)
 }
 
+// update returns the write of a reserve.
 func (w *writer) update(assignments []string, more ...string) string {
-	if w.version != nil {
+	return w.set(assignments, w.version != nil) + w.where(w.key, more...)
+}
+
+// updateLater returns the write of a confirm or cancel.
+func (w *writer) updateLater(assignments ...string) string {
+	return w.set(assignments, w.version != nil && !mutant.On("derived-ending-keeps-version")) + w.whereLater()
+}
+
+func (w *writer) set(assignments []string, raises bool) string {
+	if raises {
 		assignments = append(assignments, w.raiseVersion())
 	}
-	return "UPDATE " + w.qualified(w.table) + " SET " + strings.Join(assignments, ", ") + w.where(w.key, more...)
+	return "UPDATE " + w.qualified(w.table) + " SET " + strings.Join(assignments, ", ")
 }
 
 // require adds a statement to the reserve.
@@ -88,7 +108,13 @@ func (w *writer) test(condition string, otherwise refusal) {
 func (w *writer) testRow() {
 	w.require(w.query(w.key), w.notFound())
 	for _, t := range w.conditions {
-		w.test(w.equals(t.Column, operand{constant: t.value}), refusal{codeCondition, "the condition on " + t.Name + " does not hold"})
+		w.test(w.holds(t), refusal{codeCondition, "the condition on " + t.Name + " does not hold"})
+	}
+}
+
+func (w *writer) testNotNull(column *Column) {
+	if column != nil && column.Nullable {
+		w.test(w.quote(column.Name)+" IS NOT NULL", refusal{codeNull, column.Name + " is NULL"})
 	}
 }
 
@@ -98,34 +124,27 @@ func (w *writer) requireISODates() {
 	const pattern = "'^[0-9]{4}-[0-9]{2}-[0-9]{2}$'"
 	fields := slices.Clone(w.key)
 	if w.verb == claim && w.to.param != "" {
-		fields = append(fields, field{w.column, w.to.param})
+		fields = append(fields, field{w.column, w.to})
 	}
 	for _, f := range fields {
-		if f.Kind != Date {
+		if f.Kind != Date || f.param == "" {
 			continue
 		}
-		text := "SELECT 1 WHERE CAST(" + argument(f.param) + " AS text) ~ " + pattern
+		matches := "CAST(" + argument(f.param) + " AS text) ~ " + pattern
 		if w.Dialect == MySQL {
-			text = "SELECT 1 FROM DUAL WHERE " + argument(f.param) + " REGEXP " + pattern
+			matches = argument(f.param) + " REGEXP " + pattern
 		}
-		w.require(text, refusal{codeInvalid, f.param + " must be a date such as 2030-12-31"})
+		w.require(w.selectIf(matches), refusal{codeInvalid, f.param + " must be a date such as 2030-12-31"})
 	}
 }
 
 // requireNoOffset refuses a time whose offset from UTC PostgreSQL would silently ignore. The MySQL agent converts it.
 func (w *writer) requireNoOffset(f field) {
 	const pattern = "':[0-9.]+ *[+-][0:]*[1-9]'"
-	if w.Dialect == PostgreSQL && f.Kind == Timestamp && strings.HasSuffix(f.Type, "without time zone") {
+	if w.Dialect == PostgreSQL && f.param != "" && f.Kind == Timestamp && strings.HasSuffix(f.Type, "without time zone") {
 		text := "SELECT 1 WHERE (CAST(" + argument(f.param) + " AS text) ~ " + pattern + ") IS NOT TRUE"
 		w.require(text, refusal{codeInvalid, f.param + " must have no offset from UTC, because its column has no time zone"})
 	}
-}
-
-func (w *writer) now() string {
-	if w.Dialect == MySQL {
-		return "CURRENT_TIMESTAMP(6)"
-	}
-	return "CURRENT_TIMESTAMP"
 }
 
 // confirmWith sets the confirm to the given assignments and those of touch, if there are any.
@@ -134,7 +153,7 @@ func (w *writer) confirmWith(assignments ...string) {
 		assignments = append(assignments, w.quote(column.Name)+" = "+w.now())
 	}
 	if len(assignments) > 0 {
-		w.confirm = []statement{w.statement(w.update(assignments), refusal{})}
+		w.confirm = []statement{w.statement(w.updateLater(assignments...), refusal{})}
 	}
 }
 
@@ -145,46 +164,42 @@ func (w *writer) count(ceiling string) {
 	name, amount := w.quote(w.column.Name), w.value(w.column, w.amount)
 	add, subtract := name+" = "+name+" + "+amount, name+" = "+name+" - "+amount
 	w.testRow()
-	for _, column := range []*Column{w.column, w.minColumn} {
-		if column != nil && column.Nullable {
-			w.test(w.quote(column.Name)+" IS NOT NULL", refusal{codeNull, column.Name + " is NULL"})
-		}
-	}
+	w.testNotNull(w.column)
+	w.testNotNull(w.minColumn)
 	w.test(name+" <= "+ceiling, refusal{codeOverflow, w.column.Name + " is too close to the limit of its type"})
 	if w.verb == give {
+		w.keepFacts(w.tests...)
 		w.confirmWith(add)
 		return
 	}
 	w.require(w.update([]string{subtract}, append(w.tests, w.leavesEnough(amount)...)...),
 		refusal{codeInsufficient, "insufficient " + w.column.Name})
+	w.keepFacts()
 	w.confirmWith()
 	if mutant.On("derived-cancel-is-no-inverse") {
 		add = name + " = " + name + " + 1"
 	}
-	w.cancelWith(w.update([]string{add}))
+	w.cancelWith(w.updateLater(add))
 }
 
 // leavesEnough returns the conditions under which a take keeps its minimum. They include the table's own bounds, so that
 // those refuse with the same code. The amount is added to the bound, because a difference may not fit an unsigned type.
 func (w *writer) leavesEnough(amount string) (conditions []string) {
-	bounds := append([]lowerBound{w.minimum()}, w.bounds...)
+	bounds := append([]bound{w.minimum()}, w.bounds...)
 	if w.column.Unsigned {
-		bounds = append(bounds, lowerBound{number: "0"})
+		bounds = append(bounds, bound{number: "0"})
 	}
 	for _, b := range bounds {
-		floor, operator := b.number, " >= "
-		column, _ := w.table.column(b.column)
-		if b.number == "" && column == nil {
+		floor, column := w.limitOf(b)
+		if floor == "" {
 			continue
 		}
-		if b.number == "" {
-			floor = w.quote(column.Name)
-		}
+		operator := " >= "
 		if b.strict {
 			operator = " > "
 		}
 		condition := w.quote(w.column.Name) + operator + w.sum(floor, amount)
-		if b != w.minimum() && b.number == "" && column.Nullable { // NULL passes a constraint
+		if b != w.minimum() && column != nil && column.Nullable { // NULL passes a constraint
 			condition = "(" + floor + " IS NULL OR " + condition + ")"
 		}
 		if !slices.Contains(conditions, condition) {
@@ -192,6 +207,15 @@ func (w *writer) leavesEnough(amount string) (conditions []string) {
 		}
 	}
 	return conditions
+}
+
+// limitOf returns a bound as SQL, with its column if it is one. It returns "" if the table has no such column.
+func (w *writer) limitOf(b bound) (string, *Column) {
+	column, err := w.table.column(b.column)
+	if b.number != "" || err != nil {
+		return b.number, nil
+	}
+	return w.quote(column.Name), column
 }
 
 func (w *writer) sum(floor, amount string) string {
@@ -222,25 +246,41 @@ func (w *writer) claim() {
 	if w.to.param != "" && w.from.set { // only the column's collation can tell whether the two are equal
 		w.require(w.query(w.key, name+" <> "+w.value(w.column, from)), refusal{codeInvalid, w.to.param + " must not be the value of a free row"})
 	}
+	w.keepFacts()
 	w.confirmWith()
-	w.cancelWith(w.update([]string{name + " = CASE WHEN " + ours + " THEN " + w.value(w.column, from) + " ELSE " + name + " END"}))
+	w.cancelWith(w.updateLater(name + " = CASE WHEN " + ours + " THEN " + w.value(w.column, from) + " ELSE " + name + " END"))
 }
 
-func (w *writer) insert() {
+func (w *writer) read() {
+	if len(w.conditions) > 0 {
+		w.testRow()
+	}
+	w.require("SELECT "+w.quote(w.column.Name)+" FROM "+w.qualified(w.table)+w.where(w.key, w.tests...), w.notFound())
+	w.reserve[len(w.reserve)-1].isRead = true
+}
+
+// insertion returns the statement of an insert or append, after adding the tests of its values to the reserve.
+func (w *writer) insertion() string {
 	var names, values []string
 	for _, f := range w.values {
-		names = append(names, w.quote(f.Name))
-		values = append(values, argument(f.param))
+		value := w.stored(f)
+		if slices.Contains(w.key, f) {
+			value = w.value(f.Column, f.operand)
+		}
+		names, values = append(names, w.quote(f.Name)), append(values, value)
 		w.requireNoOffset(f)
 	}
-	for _, column := range w.touch { // not in the confirm, because the column may be NOT NULL
-		names = append(names, w.quote(column.Name))
-		values = append(values, w.now())
+	for _, column := range w.touch { // not in an insert's confirm, because the column may be NOT NULL
+		names, values = append(names, w.quote(column.Name)), append(values, w.now())
 	}
 	if w.startsVersion() {
 		names, values = append(names, w.quote(w.version.Name)), append(values, "1")
 	}
-	text := "INSERT INTO " + w.qualified(w.table) + " (" + strings.Join(names, ", ") + ") VALUES (" + strings.Join(values, ", ") + ")"
+	return "INSERT INTO " + w.qualified(w.table) + " (" + strings.Join(names, ", ") + ") VALUES (" + strings.Join(values, ", ") + ")"
+}
+
+func (w *writer) insert() {
+	text := w.insertion()
 	duplicate := refusal{codeDuplicate, "the " + w.table.Name + " already exists"}
 	if w.Dialect == PostgreSQL && !w.table.DefersUnique {
 		text += " ON CONFLICT DO NOTHING"
@@ -249,7 +289,14 @@ func (w *writer) insert() {
 	}
 	w.require(text, duplicate)
 	w.requireStored()
-	w.cancelWith("DELETE FROM " + w.qualified(w.table) + w.where(w.key))
+	w.keepFacts()
+	from := " FROM " + w.qualified(w.table)
+	if !w.hasFacts || len(w.numbers) == 0 {
+		w.cancelWith("DELETE" + from + w.whereLater())
+		return
+	}
+	w.cancelWith("SELECT 1" + from + w.whereLater()) // a row that is gone may only have another key
+	w.cancel = append(w.cancel, w.tolerant("DELETE"+from+w.whereLater(w.unchanged()...), 1), w.report(RowKept))
 }
 
 // requireAbsent refuses if a row has one of the unique keys that the insert fills.

@@ -15,10 +15,11 @@ const maxMessageBytes = 256
 
 // reservation is an operation in the form that a user could have written.
 type reservation struct {
-	name   string
-	notes  []string
-	params []param
-	locks  []lock
+	name      string
+	notes     []string
+	params    []param
+	locks     []lock
+	rehearses bool // see Derived
 	phases
 }
 
@@ -96,7 +97,11 @@ func statementsNode(statements []statement) *yaml.Node {
 			put(expect, "code", text(s.code))
 			put(expect, "message", text(strings.ToValidUTF8(message[:min(len(message), maxMessageBytes)], "")))
 		}
-		list.Content = append(list.Content, put(put(put(&yaml.Node{Kind: yaml.MappingNode}, "sql", sql), "args", args), "expect", expect))
+		entry := put(put(&yaml.Node{Kind: yaml.MappingNode}, "sql", sql), "args", args)
+		if !s.tolerant {
+			put(entry, "expect", expect)
+		}
+		list.Content = append(list.Content, entry)
 	}
 	return list
 }

@@ -2,7 +2,6 @@ package change
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"math/big"
 	"slices"
@@ -14,29 +13,29 @@ type change struct {
 	operation *Operation
 	table     *Table
 
-	column     *Column // nil for an insert
-	key        []field
-	values     []field
+	column     *Column // nil for an insert or append
+	key        []field // nil for an append
+	values     []field // including those of set
 	minColumn  *Column
+	maxColumn  *Column
 	conditions []test
 	touch      []*Column
 	version    *Column // may be nil
 
-	bounds  []lowerBound // that the table's constraints put on column
-	largest *big.Rat     // amount
+	bounds  []bound   // that the table's constraints put on column
+	caps    []*Column // on which the limit of a use depends
+	numbers []*Column // of an insert, which its cancel compares
+	largest *big.Rat  // amount
 }
 
-// field is a column with the parameter that gives its value.
+// field is a column with its value.
 type field struct {
 	*Column
-	param string
+	operand
 }
 
-// test demands that a column has a value.
-type test struct {
-	*Column
-	value constant
-}
+// isOptional reports whether a payload may omit the value, unless the column is a key.
+func (f field) isOptional() bool { return f.param != "" && !f.negated && f.Nullable && !f.HasDefault }
 
 func namesOf(fields []field) (names []string) {
 	for _, f := range fields {
@@ -76,7 +75,7 @@ func (c *compiler) resolve(op *Operation, d *declaration) (*change, error) {
 	}
 	bind := func(bindings []binding) (fields []field) {
 		for _, b := range bindings {
-			f := field{find(b.column), b.param}
+			f := field{find(b.column), b.operand}
 			if slices.ContainsFunc(fields, func(other field) bool { return other.Column == f.Column }) {
 				problem = cmp.Or(problem, fmt.Errorf("it lists the column %s twice: remove one", b.column))
 			}
@@ -85,10 +84,10 @@ func (c *compiler) resolve(op *Operation, d *declaration) (*change, error) {
 		return fields
 	}
 	ch := &change{declaration: d, operation: op, table: t}
-	if d.verb != insert {
+	if !d.creates() {
 		ch.column = find(d.column)
 	}
-	ch.key, ch.values = bind(d.by), bind(d.values)
+	ch.key, ch.values = bind(d.by), bind(slices.Concat(d.values, d.set))
 	for _, name := range d.touch {
 		if column := find(name); !slices.Contains(ch.touch, column) {
 			ch.touch = append(ch.touch, column)
@@ -100,17 +99,20 @@ func (c *compiler) resolve(op *Operation, d *declaration) (*change, error) {
 	if problem != nil {
 		return nil, problem
 	}
-	return ch, cmp.Or(ch.checkKey(), ch.resolveMin(), ch.resolveConditions())
+	return ch, cmp.Or(ch.checkKey(), ch.resolveMin(), ch.resolveMax(), ch.resolveConditions())
 }
 
 func (ch *change) checkKey() error {
-	if ch.verb == insert {
+	if ch.creates() {
 		return nil
 	}
 	if names := namesOf(ch.key); !ch.table.hasKey(names) {
 		advice := "add a primary key"
 		if len(ch.table.Keys) > 0 {
 			advice = "write by: " + ch.table.listKeys()
+		}
+		if slices.ContainsFunc(ch.table.Keys, func(key []string) bool { return containsAll(names, key) }) {
+			advice += ", and test each other column with if: {column: {param: name}}"
 		}
 		return fmt.Errorf("%s is not a unique key of %s: %s", listOf(names), ch.table.Name, advice)
 	}
@@ -127,37 +129,21 @@ func (ch *change) resolveMin() (err error) {
 	if ch.declaration.minColumn == "" {
 		return nil
 	}
-	if ch.minColumn, err = ch.table.column(ch.declaration.minColumn); err != nil {
-		return fmt.Errorf("min must be a number or a column of the same row, but %w", err)
-	}
-	if !ch.minColumn.isExactNumber() || ch.minColumn == ch.column {
-		return errors.New("min must be a number, or another column of an integer or decimal type")
-	}
-	return nil
+	ch.minColumn, err = ch.limitColumn("min", ch.declaration.minColumn)
+	return err
 }
 
-func (ch *change) resolveConditions() error {
-	const forms = "write if: is_active for a boolean column, or if: {status: open} to compare a column with a value"
-	for _, c := range ch.declaration.conditions {
-		column, err := ch.table.column(c.column)
-		switch {
-		case err != nil:
-			return fmt.Errorf("if takes no SQL, and %w: %s", err, forms)
-		case c.bare && column.Kind != Boolean:
-			return fmt.Errorf("if names %s, which has the type %s: %s", column.Name, column.Type, forms)
-		}
-		if err := column.admit(c.value); err != nil {
-			return fmt.Errorf("if: %w", err)
-		}
-		ch.conditions = append(ch.conditions, test{column, c.value})
+// limitColumn finds the column that the key min or max names.
+func (ch *change) limitColumn(key, name string) (*Column, error) {
+	column, err := ch.table.column(name)
+	if err != nil {
+		return nil, fmt.Errorf("%s must be a number or a column of the same row, but %w", key, err)
 	}
-	return nil
+	if !column.isExactNumber() || column == ch.column {
+		return nil, fmt.Errorf("%s must be a number, or another column of an integer or decimal type", key)
+	}
+	return column, nil
 }
-
-func (ch *change) counts() bool { return ch.verb == take || ch.verb == give }
-
-// updates reports whether the change writes a row that exists.
-func (ch *change) updates() bool { return ch.counts() || ch.verb == claim }
 
 // tested returns the columns on which the change's vote depends, apart from its own.
 func (ch *change) tested() (columns []*Column) {
@@ -172,7 +158,7 @@ func (ch *change) tested() (columns []*Column) {
 
 // touches reports whether the change's confirm sets a column to the current time.
 func (ch *change) touches(column *Column) bool {
-	return ch.verb != insert && slices.ContainsFunc(ch.touch, func(c *Column) bool { return c.Name == column.Name })
+	return !ch.creates() && slices.ContainsFunc(ch.touch, func(c *Column) bool { return c.Name == column.Name })
 }
 
 // raises reports whether a column is the version that the change raises.

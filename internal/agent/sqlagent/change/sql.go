@@ -2,6 +2,7 @@ package change
 
 import (
 	"encoding/hex"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -27,7 +28,7 @@ func (d Dialect) typedNulls(ch *change) (nulls []string) {
 	if d != PostgreSQL {
 		return nil
 	}
-	for _, f := range slices.Concat(ch.key, ch.values, []field{{Column: ch.column}}) {
+	for _, f := range slices.Concat(ch.key, ch.values, ch.conditionFields(), []field{{Column: ch.column}}) {
 		if f.Column != nil {
 			nulls = append(nulls, "(NULL::"+d.qualified(ch.table)+")."+d.quote(f.Name))
 		}
@@ -41,9 +42,9 @@ func (d Dialect) literal(c *Column, value constant) string {
 	switch {
 	case !value.set:
 		return "NULL"
-	case c.isExactNumber():
+	case c.isExactNumber() && parseNumber(value.text) != nil:
 		return format(parseNumber(value.text))
-	case c.Kind == Boolean:
+	case c.mayBeFlag():
 		return booleans[strings.ToLower(value.text)]
 	case !strings.Contains(value.text, `\`):
 		return quoted
@@ -60,10 +61,61 @@ func argument(param string) string { return argumentMark + param + argumentMark 
 
 // value returns an operand for a column.
 func (d Dialect) value(c *Column, o operand) string {
-	if o.param != "" {
-		return argument(o.param)
+	text := argument(o.param)
+	if o.param == "" {
+		text = d.literal(c, o.constant)
 	}
-	return d.literal(c, o.constant)
+	switch {
+	case c.Binary:
+		return "UNHEX(REPLACE(" + text + ", '-', ''))"
+	case o.negated && d == PostgreSQL:
+		return "(-CAST(" + text + " AS numeric))"
+	case o.negated:
+		return "(0 - " + text + ")"
+	}
+	return text
+}
+
+// stored is value for a new row. A binary(16) column also takes a string that is too short for a UUID, as its bytes.
+func (d Dialect) stored(f field) string {
+	if !f.Binary || f.param == "" {
+		return d.value(f.Column, f.operand)
+	}
+	raw := argument(f.param)
+	return "CASE WHEN LENGTH(" + raw + ") IN (32, 36) THEN " + d.value(f.Column, f.operand) + " ELSE CAST(" + raw + " AS BINARY) END"
+}
+
+// cast converts a value to the type of a column. On MySQL, it converts only to numbers.
+func (d Dialect) cast(value string, c *Column) string {
+	var to string
+	switch {
+	case d == PostgreSQL:
+		to = c.Type
+	case c.Kind == Decimal:
+		to = fmt.Sprintf("DECIMAL(%d, %d)", c.Precision, c.Scale)
+	case c.Kind != Integer && c.Kind != Boolean:
+		return value
+	case c.Unsigned:
+		to = "UNSIGNED"
+	default:
+		to = "SIGNED"
+	}
+	return "CAST(" + value + " AS " + to + ")"
+}
+
+func (d Dialect) now() string {
+	if d == MySQL {
+		return "CURRENT_TIMESTAMP(6)"
+	}
+	return "CURRENT_TIMESTAMP"
+}
+
+// selectIf returns a query that has one row if a condition holds.
+func (d Dialect) selectIf(condition string) string {
+	if d == MySQL {
+		return "SELECT 1 FROM DUAL WHERE " + condition
+	}
+	return "SELECT 1 WHERE " + condition
 }
 
 // equals returns the condition that a column has a value, which may be NULL.
@@ -76,9 +128,11 @@ func (d Dialect) equals(c *Column, o operand) string {
 
 // statement is a statement that must change or return a number of rows.
 type statement struct {
-	sql  string
-	args []string
-	rows int
+	sql      string
+	args     []string
+	rows     int
+	isRead   bool // the client gets its rows
+	tolerant bool // it succeeds with any other number of rows too
 	refusal
 }
 
@@ -97,5 +151,12 @@ func (d Dialect) statement(text string, otherwise refusal) statement {
 		}
 	}
 	s.sql = strings.Join(parts, "")
+	return s
+}
+
+// tolerant returns a statement of a confirm or cancel that usually changes the number of rows, but need not.
+func (d Dialect) tolerant(text string, rows int) statement {
+	s := d.statement(text, refusal{})
+	s.rows, s.tolerant = rows, true
 	return s
 }

@@ -29,8 +29,12 @@ type Table struct {
 	Constraints []Constraint
 	Triggers    []Trigger
 
-	HidesTriggers bool // the account may not list them
-	DefersUnique  bool // a unique or exclusion constraint is deferrable
+	HasPrimaryKey    bool
+	Partitioned      bool
+	MayLackPartition bool // some rows fit none of its partitions
+	Unlogged         bool // it or one of its partitions is
+	HidesTriggers    bool // the account may not list them
+	DefersUnique     bool // a unique or exclusion constraint is deferrable
 }
 
 // Kind is a family of column types.
@@ -56,14 +60,18 @@ type Column struct {
 	Type string // as the server writes it
 	Kind Kind
 
-	Bits             int // of an Integer
+	Bits             int // of an Integer, and of a Boolean that is really a tinyint
 	Unsigned         bool
 	Precision, Scale int // of a Decimal; the precision is 0 if it is unlimited
 	Length           int // of a Text, in characters; 0 if it is unlimited
 
+	Binary bool // it is a UUID in 16 bytes
+
 	Nullable   bool
 	HasDefault bool
 	Generated  bool // only the server may write it
+	Fresh      bool // its default differs in every row
+	Unreadable bool // the agent's role may not select it
 }
 
 // ConstraintKind says what a Constraint demands. Errors show it.
@@ -86,6 +94,10 @@ type Constraint struct {
 	Columns    []string // beside those in Expression
 	Expression string   // as the server prints it
 	Unverified bool     // existing rows may violate it
+	Unstable   bool     // it calls a function of the user's that is not immutable
+
+	Parent        TableName // of a ForeignKey
+	ParentColumns []string
 }
 
 // Trigger is an enabled trigger of the application.
@@ -148,4 +160,8 @@ func (c *Column) isExactNumber() bool { return c.Kind == Integer || c.Kind == De
 // isComparable reports whether a value that was stored in the column is found again by the same value.
 func (c *Column) isComparable() bool {
 	return c.isExactNumber() || slices.Contains([]Kind{Text, UUID, Boolean, Date}, c.Kind)
+}
+
+func (c *Column) incomparable() error {
+	return fmt.Errorf("%s has the type %s, which cannot be compared exactly: compare it only with null", c.Name, c.Type)
 }

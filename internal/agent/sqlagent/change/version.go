@@ -23,11 +23,11 @@ func (c *compiler) checkVersion(ch *change) error {
 			column.Name, column.Type)
 	case column == ch.column:
 		return fmt.Errorf("%s is the column that it changes, so it cannot also be the version: name another", column.Name)
-	case ch.verb == insert:
+	case ch.creates():
 		return nil
 	}
 	for _, k := range c.constraintsOn(ch.table, column) {
-		if _, ok := c.lowerBounds(k, column); !ok {
+		if _, ok := c.boundsOf(k, column, upward); !ok {
 			return fmt.Errorf("the %s %s uses %s, so raising it could fail after the decision: drop it, or %s", k.Kind, k.Name, column.Name, byHand)
 		}
 	}
@@ -36,7 +36,7 @@ func (c *compiler) checkVersion(ch *change) error {
 
 // likelyVersion returns the column that probably is the version of the change's row, or nil.
 func (c *compiler) likelyVersion(ch *change) *Column {
-	for _, other := range c.onTable(ch.table) {
+	for _, other := range append([]*change{ch}, c.onTable(ch.table)...) {
 		if other.version != nil {
 			return other.version
 		}

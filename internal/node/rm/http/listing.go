@@ -42,11 +42,13 @@ func decodeListing(c *rm.Call, status int, body []byte) rm.Result {
 		Branches json.RawMessage `json:"branches"`
 		Next     string          `json:"next"`
 
-		Disabled map[string]string `json:"disabled_operations"`
-		Unsafe   map[string]string `json:"unsafe_operations"`
-		Starved  bool              `json:"checks_starved"`
-		Verify   bool              `json:"verify"`
-		Cleanup  cleanup.Failure   `json:"cleanup_failure"`
+		Disabled  map[string]string `json:"disabled_operations"`
+		Unsafe    map[string]string `json:"unsafe_operations"`
+		Exposed   map[string]string `json:"exposed_operations"`
+		Incidents map[string]string `json:"incidents"`
+		Starved   bool              `json:"checks_starved"`
+		Verify    bool              `json:"verify"`
+		Cleanup   cleanup.Failure   `json:"cleanup_failure"`
 	}
 	var branches []struct {
 		Transaction string `json:"transaction"`
@@ -66,7 +68,7 @@ func decodeListing(c *rm.Call, status int, body []byte) rm.Result {
 		return indefinite("http.in_doubt lists the branches of a database other than the registered one", nil)
 	}
 	l := &rm.Listing{Next: page.Next, Disabled: page.Disabled, Unsafe: page.Unsafe, ChecksStarved: page.Starved, Verify: page.Verify}
-	l.Cleanup = page.Cleanup
+	l.Cleanup, l.Exposed, l.Incidents = page.Cleanup, page.Exposed, page.Incidents
 	for _, b := range branches {
 		if err := l.Add(b.Transaction, b.Branch, b.Cluster, b.SinceMs, b.AgeMs, b.HoldsLocks); err != nil {
 			return indefinite("invalid listing from http.in_doubt: "+err.Error(), nil)

@@ -185,6 +185,12 @@ func (p *Participant) list(ctx context.Context, after string) rm.Result {
 	if r, has := p.resource.(interface{ UnsafeOperations() map[string]string }); has {
 		l.Unsafe = r.UnsafeOperations()
 	}
+	if r, has := p.resource.(interface{ ExposedOperations() map[string]string }); has {
+		l.Exposed = r.ExposedOperations()
+	}
+	if r, has := p.resource.(interface{ Incidents() map[string]string }); has {
+		l.Incidents = r.Incidents()
+	}
 	if r, has := p.resource.(interface{ ChecksStarved() bool }); has {
 		l.ChecksStarved = r.ChecksStarved()
 	}

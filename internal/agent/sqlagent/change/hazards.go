@@ -1,0 +1,47 @@
+package change
+
+import (
+	"fmt"
+	"slices"
+)
+
+// A release has run declarations with these hazards, so they are warnings rather than errors.
+
+var clockFunctions = []string{
+	"now", "current_date", "current_time", "current_timestamp", "localtime", "localtimestamp", "clock_timestamp", "statement_timestamp",
+	"transaction_timestamp", "timeofday", "age", "curdate", "curtime", "sysdate", "utc_date", "utc_time", "utc_timestamp", "unix_timestamp",
+}
+
+// hazards describes what the table can do to the change, apart from what the file acknowledges.
+func (c *compiler) hazards(ch *change) (warnings []string) {
+	warn := func(name, format string, args ...any) {
+		if !slices.Contains(ch.acknowledged, name) {
+			warnings = append(warnings, fmt.Sprintf(format, args...)+", or add acknowledge: ["+name+"] to the change")
+		}
+	}
+	if ch.table.Unlogged && ch.verb != read {
+		warn(ch.table.Name, "%s is UNLOGGED or has such a partition, so a crash or failover erases committed changes: "+
+			"run ALTER TABLE … SET LOGGED", ch.table.Name)
+	}
+	for _, k := range ch.table.Constraints {
+		// The server tests every CHECK of a row at each update, but a domain's only when its column is written.
+		applies := k.Kind == Check && ch.updates() || ch.verb == appendRow
+		if applies && (k.Unstable || c.readsClock(ch.table, k)) {
+			warn(k.Name, "the %s %s depends on the clock or on other rows, so it could fail a phase after the decision: drop it", k.Kind, k.Name)
+		}
+	}
+	return warnings
+}
+
+func (c *compiler) readsClock(t *Table, k Constraint) bool {
+	e := c.Dialect.tokenize(k.Expression)
+	for i, word := range e {
+		if !word.is(clockFunctions...) {
+			continue
+		}
+		if _, err := t.column(word.text); err != nil || i+1 < len(e) && e[i+1].is("(") {
+			return true
+		}
+	}
+	return false
+}

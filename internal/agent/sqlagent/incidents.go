@@ -1,0 +1,186 @@
+package sqlagent
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
+)
+
+// A confirm or cancel that finds that another writer has interfered records an incident, and succeeds; see
+// change/facts.go. The agent lists the incidents of its service until an operator deletes them.
+
+const (
+	maxListedIncidents = 100
+	// incidentPatience bounds how long the response to a decision waits for its incident to be reported.
+	incidentPatience = time.Second
+)
+
+// FactTables gives access to the tables of facts and incidents.
+type FactTables struct {
+	DB *sql.DB
+	// Usable reports whether both tables exist, and the role may use them. If create is set, it first tries to create them.
+	// An error means that it could not find out.
+	Usable func(ctx context.Context, create bool) (bool, error)
+}
+
+// incidents is a copy of the first rows of that table.
+type incidents struct {
+	reading *semaphore.Weighted // so that an older result cannot replace a newer one
+	listed  atomic.Pointer[map[string]string]
+}
+
+var incidentTexts = map[string]string{
+	change.ClaimLost: "it committed, but another writer had freed its claim on %s",
+	change.RowKept:   "it aborted, but its row of %s was kept, because another writer had changed a number in it",
+}
+
+// Incidents returns the first incident of each transaction that has one, by the transaction's id.
+func (c *Catalog) Incidents() map[string]string {
+	if c == nil || c.incidents.listed.Load() == nil {
+		return nil
+	}
+	return *c.incidents.listed.Load()
+}
+
+// followIncidents reads the incidents, and has the coordinator read them if they have changed. After an error, the last
+// result stands.
+func (c *Catalog) followIncidents(ctx context.Context) {
+	if c.facts.Usable == nil || c.incidents.reading.Acquire(ctx, 1) != nil {
+		return
+	}
+	listed, err := c.readIncidents(ctx)
+	changed := err == nil && !maps.Equal(listed, c.Incidents())
+	if changed {
+		c.incidents.listed.Store(&listed)
+	}
+	c.incidents.reading.Release(1)
+	if err != nil {
+		c.log.Debug("cannot read the incidents; will retry", "error", err)
+	} else if changed {
+		c.requestSweep(ctx)
+	}
+}
+
+func (c *Catalog) readIncidents(ctx context.Context) (map[string]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	if usable, err := c.facts.Usable(ctx, false); !usable {
+		return nil, err
+	}
+	placeholder := map[Dialect]string{PostgreSQL: "$1", MySQL: "?"}[c.dialect]
+	rows, err := c.facts.DB.QueryContext(ctx, fmt.Sprintf( //nolint:gosec // the parts are constants
+		"SELECT txn, kind, subject FROM %s WHERE service = %s ORDER BY txn, operation, part LIMIT %d",
+		c.dialect.ofChanges().IncidentTable(), placeholder, maxListedIncidents), c.service)
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+	listed := map[string]string{}
+	for rows.Next() {
+		var transaction, kind, subject string
+		if err := rows.Scan(&transaction, &kind, &subject); err != nil {
+			return nil, err
+		}
+		if text, known := incidentTexts[kind]; listed[transaction] != "" {
+			continue
+		} else if known {
+			listed[transaction] = fmt.Sprintf(text, subject)
+		} else { // from a later version
+			listed[transaction] = kind + ": " + subject
+		}
+	}
+	return listed, rows.Err()
+}
+
+// mayHaveIncidents is also true for a file into which what was derived has been pasted.
+func (f operationsFile) mayHaveIncidents(dialect Dialect) bool {
+	reports := func(s templateStatement) bool { return strings.Contains(s.SQL, dialect.ofChanges().IncidentTable()) }
+	for _, t := range f {
+		if t.isDerived() || slices.ContainsFunc(t.allStatements, reports) {
+			return true
+		}
+	}
+	return false
+}
+
+// expectUsual makes steps fail unless they change their usual numbers of rows. The server can then check them, and a
+// decision that finds something unusual leaves its group. Alone, it runs the stored statements, which tolerate that.
+func expectUsual(steps []Step) []Step {
+	for _, step := range steps {
+		for i := range step.Statements {
+			if s := &step.Statements[i]; s.usualRows != nil {
+				s.Expect = &Expectation{Rows: s.usualRows}
+			}
+		}
+	}
+	return steps
+}
+
+// withoutReports removes the statements that usually change nothing. In one phase, no other writer can interfere.
+func withoutReports(statements []templateStatement) []templateStatement {
+	reports := func(s templateStatement) bool { return s.UsualRows != nil && *s.UsualRows == 0 }
+	if !slices.ContainsFunc(statements, reports) {
+		return statements
+	}
+	return slices.DeleteFunc(slices.Clone(statements), reports)
+}
+
+type unusualKey struct{}
+
+// reportingIncidents calls end, which ends a reservation alone. If that may have recorded an incident, it requests
+// a sweep at once. It does not wait for that sweep, because the transaction would keep its keys meanwhile.
+func (c *Catalog) reportingIncidents(ctx context.Context, end func(context.Context) error) error {
+	var unusual atomic.Bool
+	err := end(context.WithValue(ctx, unusualKey{}, &unusual))
+	if err == nil && c != nil && unusual.Load() {
+		ctx, cancel := context.WithTimeout(ctx, incidentPatience)
+		defer cancel()
+		c.followIncidents(ctx)
+	}
+	return err
+}
+
+// noteUnusual passes the results of a decision to reportingIncidents.
+func noteUnusual(ctx context.Context, results []Result) {
+	if unusual, ok := ctx.Value(unusualKey{}).(*atomic.Bool); ok && slices.ContainsFunc(results, func(r Result) bool { return r.unusual }) {
+		unusual.Store(true)
+	}
+}
+
+// ExposedOperations returns the first warning about what the database can do to each declared change.
+func (c *Catalog) ExposedOperations() map[string]string {
+	if c == nil {
+		return nil
+	}
+	return c.versions.Load().current.notices(c.dialect)
+}
+
+func (f operationsFile) notices(dialect Dialect) map[string]string {
+	notices := map[string]string{}
+	for name, t := range f {
+		switch {
+		case !t.isDerived():
+		case len(t.derived.Warnings) > 0:
+			notices[name] = t.derived.Warnings[0]
+		case t.derived.lacksFacts:
+			notices[name] = fmt.Sprintf("line %d: operation %s: it cannot notice that another writer has changed its row: %s",
+				t.derived.source.Line, name, factsAdvice[dialect])
+		}
+	}
+	return notices
+}
+
+var factsAdvice = map[Dialect]string{
+	PostgreSQL: "have an administrator run the output of `assent schema postgres --role ROLE` in this database, " +
+		"and copy the schema assent_change to any logical replicas",
+	MySQL: "grant the agent CREATE, SELECT, INSERT and DELETE on assent_v1_fact and assent_v1_incident",
+}
