@@ -422,11 +422,12 @@ type LockWait struct {
 
 // Abort says why a transaction aborted.
 type Abort struct {
-	Reason  string `json:"reason"`
-	Message string `json:"message"`
-	Service string `json:"service,omitempty"`
-	Retry   bool   `json:"retry,omitempty"` // a conflict caused it: the same work may succeed in a new transaction
-	Code    string `json:"code,omitempty"`  // see AbortedError.Code
+	Reason   string `json:"reason"`
+	Message  string `json:"message"`
+	Service  string `json:"service,omitempty"`
+	Retry    bool   `json:"retry,omitempty"`    // a conflict caused it: the same work may succeed in a new transaction
+	Code     string `json:"code,omitempty"`     // see AbortedError.Code
+	Position *int   `json:"position,omitempty"` // see AbortedError.Position
 }
 
 // Branch is the part of a transaction at one service, or one action. Branches are listed in the
@@ -484,7 +485,7 @@ func (t *Transaction) err() error {
 	e := &AbortedError{ID: t.ID, Unsettled: t.hazardous()}
 	if t.Abort != nil {
 		e.Reason, e.Message, e.Service, e.Retry = t.Abort.Reason, t.Abort.Message, t.Abort.Service, t.Abort.Retry
-		e.Code = t.Abort.Code
+		e.Code, e.Position = t.Abort.Code, t.Abort.Position
 	}
 	return e
 }

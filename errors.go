@@ -69,6 +69,9 @@ type AbortedError struct {
 	// Code is the stable code that the service gave its refusal, such as "insufficient". It is empty if
 	// the service gave none, or if the cause was not a refusal.
 	Code string
+	// Position says which of the transaction's operations at Service was refused, counting from 0. With
+	// ReasonActionRefused it counts that service's actions, and otherwise its other operations. It is nil if unknown.
+	Position *int
 }
 
 // Error implements error.

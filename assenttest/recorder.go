@@ -126,10 +126,10 @@ func (r *Recorder) begin(w http.ResponseWriter, t *recorded) bool {
 
 // vote returns the branches as the coordinator groups them: one for each action, and one for each service's other work.
 func (r *Recorder) vote(ctx context.Context, operations []assent.Operation) (branches []assent.Branch, _ *assent.Abort) {
-	for _, op := range operations {
+	for n, op := range operations {
 		result, err := r.call(ctx, op)
 		if err != nil {
-			return branches, abortFor(op, err)
+			return branches, abortFor(op, operations[:n], err)
 		}
 		if op.Action != "" {
 			branches = append(branches, assent.Branch{Service: op.Service, Action: op.Action, Result: result})
@@ -160,11 +160,19 @@ func (r *Recorder) call(ctx context.Context, op assent.Operation) (json.RawMessa
 	return json.Marshal(result)
 }
 
-func abortFor(op assent.Operation, err error) *assent.Abort {
+func abortFor(op assent.Operation, earlier []assent.Operation, err error) *assent.Abort {
 	abort := &assent.Abort{Reason: assent.ReasonVotedNo, Service: op.Service, Message: err.Error(), Code: refusal.CodeOf(err)}
 	abort.Retry, _ = refused(err)
 	if op.Action != "" {
 		abort.Reason = assent.ReasonActionRefused
+	}
+	if !abort.Retry {
+		abort.Position = new(0)
+		for _, other := range earlier {
+			if other.Service == op.Service && (other.Action == "") == (op.Action == "") {
+				*abort.Position++
+			}
+		}
 	}
 	return abort
 }

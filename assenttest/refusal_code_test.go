@@ -43,3 +43,45 @@ func TestRefusalCodeReachesTheClient(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusalPositionReachesTheClient(t *testing.T) {
+	c := assenttest.Start(t)
+	noPens := func(_ context.Context, payload json.RawMessage) (any, error) {
+		if string(payload) == `"pen"` {
+			return nil, participant.No("none is left")
+		}
+		return "ok", nil
+	}
+	c.Service("bank")
+	stock := c.Service("stock")
+	stock.Answer(noPens, participant.PhasePrepare, participant.PhaseExecute)
+	stock.Action("book").Answer(noPens)
+	stock.AfterCommit("mail").AnswerValidate(noPens)
+	for name, add := range map[string]func(context.Context, *assent.Tx, string) error{
+		"vote": func(ctx context.Context, tx *assent.Tx, item string) error { return tx.Defer(ctx, "stock", item) },
+		"validation": func(ctx context.Context, tx *assent.Tx, item string) error {
+			return tx.AfterCommit(ctx, "stock", "mail", item)
+		},
+		"step": func(ctx context.Context, tx *assent.Tx, item string) error {
+			_, err := tx.Now(ctx, "stock", item)
+			return err
+		},
+		"action": func(ctx context.Context, tx *assent.Tx, item string) error {
+			_, err := tx.Act(ctx, "stock", "book", item)
+			return err
+		},
+	} {
+		for want, cart := range [][]string{{"pen", "cup", "hat"}, {"cup", "pen", "hat"}, {"cup", "hat", "pen"}} {
+			err := c.Client.Run(t.Context(), func(ctx context.Context, tx *assent.Tx) error {
+				err := tx.Defer(ctx, "bank", "pay")
+				for i := 0; i < len(cart) && err == nil; i++ {
+					err = add(ctx, tx, cart[i])
+				}
+				return err
+			})
+			if aborted, ok := errors.AsType[*assent.AbortedError](err); !ok || aborted.Position == nil || *aborted.Position != want {
+				t.Errorf("%s of %q: %#v, want the position %d", name, cart, err, want)
+			}
+		}
+	}
+}

@@ -178,13 +178,13 @@ func (r *resource) work(ctx context.Context, b *branch, a Answer, operations []j
 	defer stop()
 	r.change(func() { b.stop = stop })
 	results, writes := make([]json.RawMessage, 0, len(operations)), b.writes
-	for _, payload := range operations {
+	for i, payload := range operations {
 		result, err := a(ctx, payload)
 		if _, no := refused(err); no {
 			r.change(func() { b.Outcome = participant.OutcomeRolledBack })
 		}
 		if err != nil && !errors.Is(err, participant.ReadOnly) {
-			return nil, err
+			return nil, participant.AtOperation(len(b.Payloads)+i, err)
 		}
 		writes = writes || err == nil
 		text, err := json.Marshal(result)
@@ -219,7 +219,9 @@ func (r *resource) Execute(ctx context.Context, c *participant.Call) (participan
 		if retryable {
 			reason = participant.ReasonExecutionConflict
 		}
-		return participant.Execution{Reason: reason, Message: err.Error(), Code: refusal.CodeOf(err), Retryable: retryable}, nil
+		return participant.Execution{
+			Reason: reason, Message: err.Error(), Code: refusal.CodeOf(err), Position: refusal.PositionOf(err).Index(), Retryable: retryable,
+		}, nil
 	}
 	if err != nil {
 		return participant.Execution{}, err
@@ -245,6 +247,7 @@ func (r *resource) Prepare(ctx context.Context, c *participant.Call) (participan
 	switch {
 	case no:
 		vote = participant.Vote{Vote: "no", Reason: err.Error(), Code: refusal.CodeOf(err), Retryable: retryable}
+		vote.Position = refusal.PositionOf(err).Index()
 	case err != nil:
 		return vote, err
 	case !b.writes:

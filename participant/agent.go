@@ -151,7 +151,9 @@ func (g *group) Accept(c *Call, results []json.RawMessage) Vote {
 // Refuse is like Accept for a prepare whose statement and work have been undone. no is an error from No.
 func (g *group) Refuse(c *Call, no error) Vote {
 	g.voted(c)
-	call := c.as(outcome.Prepare).WithVerdict(backend.Vote{Vote: outcome.No, Reason: no.Error(), Code: refusal.CodeOf(no)})
+	call := c.as(outcome.Prepare).WithVerdict(backend.Vote{
+		Vote: outcome.No, Reason: no.Error(), Code: refusal.CodeOf(no), Position: refusal.PositionOf(no).Index(),
+	})
 	g.closing = append(g.closing, g.driver.GroupRows([]backend.Member{{Call: call}})...)
 	return Vote(call.FirstStep().Vote())
 }

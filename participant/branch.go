@@ -8,7 +8,9 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/assent-tx/assent/internal/protocol/outcome"
 	"github.com/assent-tx/assent/internal/protocol/refusal"
+	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
@@ -115,6 +117,31 @@ func NoWithCode(code, reason string) error {
 // Conflict is like No, for a conflict with other transactions: the same work may succeed in a new
 // transaction. From Prepare it is a retryable no vote, which clients see as abort.retry.
 func Conflict(reason string) error { return refuse(reason, "", true) }
+
+// AtOperation adds to a refusal which of Branch.Operations was refused. Clients see that index as abort.position.
+// It returns any other error unchanged. Operations and Executor need not call it.
+func AtOperation(index int, err error) error {
+	if no, ok := errors.AsType[*refusalError](err); !ok || no.retryable {
+		return err
+	}
+	return &operationError{err, index}
+}
+
+// operationError is a refusal of one operation.
+type operationError struct {
+	error
+	index int
+}
+
+func (e *operationError) Unwrap() error { return e.error }
+
+// RefusedOperation lets other packages read the index.
+func (e *operationError) RefusedOperation() int { return e.index }
+
+// vote returns the no vote for err, which is r or wraps it.
+func (r *refusalError) vote(err error) backend.Vote {
+	return backend.Vote{Vote: outcome.No, Reason: r.reason, Code: r.code, Position: refusal.PositionOf(err).Index(), Retryable: r.retryable}
+}
 
 func refuse(reason, code string, retryable bool) error {
 	// Not every database can store a NUL.

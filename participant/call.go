@@ -125,6 +125,7 @@ type Vote struct {
 	// succeed in a new transaction. The vote is still final for this branch.
 	Retryable bool
 	Code      string // optional in a no; see NoWithCode
+	Position  *int   // optional in a no; see AtOperation
 }
 
 // Outcome is the durable state of a branch.

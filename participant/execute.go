@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/internal/protocol/outcome"
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/participant/internal/backend"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 	"github.com/assent-tx/assent/participant/internal/store"
@@ -27,6 +28,7 @@ type Execution struct {
 	Message   string // human-readable
 	Retryable bool   // the same work may succeed in a new transaction
 	Code      string // the service's own code, if any; see NoWithCode
+	Position  *int   // the index of the refused operation in the branch, if it is known
 }
 
 // Reasons for refusing an execute.
@@ -85,7 +87,9 @@ func (p *Participant) execution(ctx context.Context, c *Call) (Execution, error)
 	if err == nil && !x.Executed && x.Reason != ReasonBranchEnded {
 		// A refusal ends the branch durably, so that no later execute or prepare can succeed.
 		p.open.end(b)
-		err = p.refuse(ctx, c, backend.Vote{Vote: outcome.No, Reason: x.Reason + ": " + x.Message, Code: x.Code, Retryable: x.Retryable})
+		err = p.refuse(ctx, c, backend.Vote{
+			Vote: outcome.No, Reason: x.Reason + ": " + x.Message, Code: x.Code, Position: x.Position, Retryable: x.Retryable,
+		})
 	}
 	switch {
 	case err == nil:
@@ -178,8 +182,8 @@ func (p *Participant) executeFirst(ctx context.Context, c *Call, b *openBranch) 
 		}
 		return deref(ended), err
 	case err != nil && !errors.Is(err, store.ErrBranchBusy):
-		if refusal := p.refusalFor(err); refusal != nil {
-			return *refusal, nil
+		if no := p.refusalFor(err); no != nil {
+			return *no, nil
 		}
 	}
 	return x, err
@@ -209,8 +213,8 @@ func (p *Participant) executeNext(ctx context.Context, c *Call, b *openBranch) (
 	if err == nil {
 		return x, nil
 	}
-	if refusal := p.refusalFor(err); refusal != nil {
-		return *refusal, nil
+	if no := p.refusalFor(err); no != nil {
+		return *no, nil
 	}
 	if p.branches.Dialect.Retryable(err) { // a retry would keep the same snapshot, or the same place in the deadlock
 		p.log.Debug("execution hit a conflict", "service", p.cfg.Service, "transaction", c.Transaction, "error", c.Redact(err))
@@ -246,7 +250,7 @@ func (p *Participant) refusalFor(err error) *Execution {
 			return refusedExecution(ReasonExecutionConflict, no.reason)
 		}
 		x := refusedExecution(ReasonExecutionRefused, no.reason)
-		x.Code = no.code
+		x.Code, x.Position = no.code, refusal.PositionOf(err).Index()
 		return x
 	}
 	verdict := p.branches.RefusalReason(err)
@@ -290,7 +294,7 @@ func (p *Participant) runAll(ctx context.Context, c *Call, b *openBranch) (Execu
 	for i, payload := range c.Operations {
 		result, err := p.executeOne(ctx, c, b, all[:before+i+1])
 		if err != nil {
-			return Execution{}, err
+			return Execution{}, AtOperation(before+i, err)
 		}
 		results = append(results, result)
 		resultBytes += len(result)
@@ -313,7 +317,7 @@ func (p *Participant) endedExecution(ctx context.Context, c *Call) (*Execution, 
 	}
 	if reason, message, _ := strings.Cut(step.Response.Reason, ": "); slices.Contains(refusals, reason) { // repeat the original refusal
 		x := refusedExecution(reason, message)
-		x.Code = step.Response.Code
+		x.Code, x.Position = step.Response.Code, step.Response.Position.Index()
 		return x, nil
 	}
 	return refusedExecution(ReasonBranchEnded, "the branch is "+step.Row.State), nil

@@ -299,9 +299,10 @@ func replyVote(w http.ResponseWriter, v Vote) {
 		Vote      string            `json:"vote"`
 		Reason    string            `json:"reason,omitempty"`
 		Code      string            `json:"code,omitempty"`
+		Position  *int              `json:"position,omitempty"`
 		Retryable bool              `json:"retryable,omitempty"`
 		Results   []json.RawMessage `json:"results,omitempty"`
-	}{v.Vote, v.Reason, v.Code, v.Retryable, v.Results})
+	}{v.Vote, v.Reason, v.Code, v.Position, v.Retryable, v.Results})
 }
 
 func (h *binding) execute(ctx context.Context, w http.ResponseWriter, c *Call) {
@@ -325,8 +326,9 @@ func (h *binding) execute(ctx context.Context, w http.ResponseWriter, c *Call) {
 			Reason    string `json:"reason"`
 			Message   string `json:"message,omitempty"`
 			Code      string `json:"code,omitempty"`
+			Position  *int   `json:"position,omitempty"`
 			Retryable bool   `json:"retryable,omitempty"`
-		}{false, x.Reason, x.Message, x.Code, x.Retryable})
+		}{false, x.Reason, x.Message, x.Code, x.Position, x.Retryable})
 	}
 }
 

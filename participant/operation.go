@@ -129,7 +129,7 @@ func (d dispatcher) Prepare(ctx context.Context, tx *sql.Tx, b Branch) (results 
 	for i := range b.Operations {
 		op, r, err := d.find(b, i)
 		if err != nil {
-			return nil, err
+			return nil, AtOperation(i, err)
 		}
 		if !op.ReadOnly {
 			vote = nil
@@ -140,7 +140,7 @@ func (d dispatcher) Prepare(ctx context.Context, tx *sql.Tx, b Branch) (results 
 			}
 			result, err := op.prepare(ctx, tx, r)
 			if err != nil {
-				return nil, err
+				return nil, AtOperation(i, err)
 			}
 			results = append(results, result)
 		}

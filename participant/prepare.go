@@ -137,7 +137,7 @@ func (p *Participant) vote(ctx context.Context, tx *sql.Tx, c *Call) (v backend.
 	var no *refusalError
 	switch {
 	case errors.As(err, &no):
-		return backend.Vote{Vote: outcome.No, Reason: no.reason, Code: no.code, Retryable: no.retryable}, true, nil
+		return no.vote(err), true, nil
 	case errors.Is(err, ReadOnly):
 		return backend.Vote{Vote: outcome.ReadOnly, Results: results}, !errors.Is(err, ReadOnlyCommit), nil
 	case err != nil:

@@ -236,6 +236,9 @@ func abortText(a *rest.Abort) string {
 	if a.Service != "" {
 		text += " by " + a.Service
 	}
+	if a.Position != nil && *a.Position > 0 { // most services have only one operation
+		text += fmt.Sprintf(" at position %d", *a.Position)
+	}
 	if a.Code != "" {
 		text += " (" + quoteIfNeeded(a.Code) + ")"
 	}

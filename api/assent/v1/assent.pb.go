@@ -4416,7 +4416,11 @@ type Abort struct {
 	Retry bool `protobuf:"varint,4,opt,name=retry,proto3" json:"retry,omitempty"`
 	// The code that the service gave its refusal, such as insufficient: up to 64 ASCII letters, digits,
 	// underscores, dots and hyphens. Absent if it gave none, or if the caller may not see its message.
-	Code          string `protobuf:"bytes,5,opt,name=code,proto3" json:"code,omitempty"`
+	Code string `protobuf:"bytes,5,opt,name=code,proto3" json:"code,omitempty"`
+	// The position of the refused operation among the transaction's operations at that service, from 0.
+	// With ACTION_REFUSED it counts the service's actions, and otherwise its other operations. Absent if
+	// it is unknown, or if the caller may not see the message.
+	Position      *uint32 `protobuf:"varint,6,opt,name=position,proto3,oneof" json:"position,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4484,6 +4488,13 @@ func (x *Abort) GetCode() string {
 		return x.Code
 	}
 	return ""
+}
+
+func (x *Abort) GetPosition() uint32 {
+	if x != nil && x.Position != nil {
+		return *x.Position
+	}
+	return 0
 }
 
 // The part of a transaction at one service.
@@ -8512,13 +8523,15 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +
 	"\x13LockPartitionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"}\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xab\x01\n" +
 	"\x05Abort\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x18\n" +
 	"\aservice\x18\x03 \x01(\tR\aservice\x12\x14\n" +
 	"\x05retry\x18\x04 \x01(\bR\x05retry\x12\x12\n" +
-	"\x04code\x18\x05 \x01(\tR\x04code\"\xf9\x05\n" +
+	"\x04code\x18\x05 \x01(\tR\x04code\x12\x1f\n" +
+	"\bposition\x18\x06 \x01(\rH\x00R\bposition\x88\x01\x01B\v\n" +
+	"\t_position\"\xf9\x05\n" +
 	"\x06Branch\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12,\n" +
@@ -9367,6 +9380,7 @@ func file_assent_v1_assent_proto_init() {
 	}
 	file_assent_v1_assent_proto_msgTypes[0].OneofWrappers = []any{}
 	file_assent_v1_assent_proto_msgTypes[3].OneofWrappers = []any{}
+	file_assent_v1_assent_proto_msgTypes[43].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

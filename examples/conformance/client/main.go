@@ -74,16 +74,17 @@ type step struct {
 }
 
 type response struct {
-	N       int               `json:"n"`
-	Outcome string            `json:"outcome"`
-	ID      string            `json:"id,omitempty"`
-	Reason  string            `json:"reason,omitempty"`
-	Code    string            `json:"code,omitempty"`
-	Service string            `json:"service,omitempty"`
-	State   string            `json:"state,omitempty"`
-	Message string            `json:"message,omitempty"`
-	Tries   int               `json:"tries,omitempty"`
-	Results []json.RawMessage `json:"results,omitempty"`
+	N        int               `json:"n"`
+	Outcome  string            `json:"outcome"`
+	ID       string            `json:"id,omitempty"`
+	Reason   string            `json:"reason,omitempty"`
+	Code     string            `json:"code,omitempty"`
+	Position *int              `json:"position,omitempty"`
+	Service  string            `json:"service,omitempty"`
+	State    string            `json:"state,omitempty"`
+	Message  string            `json:"message,omitempty"`
+	Tries    int               `json:"tries,omitempty"`
+	Results  []json.RawMessage `json:"results,omitempty"`
 }
 
 // handler serves one request with a client that it creates from cfg.
@@ -101,7 +102,7 @@ func serve(ctx context.Context, databaseURL string, in io.Reader, out io.Writer,
 	requests, responses := json.NewDecoder(in), json.NewEncoder(out)
 	features := []string{
 		"submit", "run", "get", "labels", "order", "big_integers", "own", "join", "join_steps", "bounded_pool",
-		"idempotency_keys", "bounded_retries", "cancel", "stop_on_abort", "codes",
+		"idempotency_keys", "bounded_retries", "cancel", "stop_on_abort", "codes", "positions",
 	}
 	if err := responses.Encode(map[string][]string{"features": features}); err != nil {
 		return err
@@ -166,6 +167,7 @@ func (r *response) fail(err error) {
 		r.Outcome, r.ID = "unknown", unknown.ID
 	case errors.As(err, &aborted):
 		r.Outcome, r.ID, r.Reason, r.Service, r.Code = "aborted", aborted.ID, aborted.Reason, aborted.Service, aborted.Code
+		r.Position = aborted.Position
 	case errors.As(err, &rejected):
 		r.Outcome, r.Reason = "rejected", rejected.Reason
 	case errors.As(err, &replayed):

@@ -59,7 +59,7 @@ func serve(ctx context.Context) error {
 	mux := http.NewServeMux()
 	mux.Handle("/assent/", p.Handler())
 	mux.HandleFunc("GET /features", func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprint(w, `{"features":["forget","incarnations","one_cluster","external","shared_pool","codes"]}`)
+		fmt.Fprint(w, `{"features":["forget","incarnations","one_cluster","external","shared_pool","codes","positions"]}`)
 	})
 	mux.HandleFunc("GET /block", func(w http.ResponseWriter, r *http.Request) {
 		if _, err := db.ExecContext(r.Context(), `DO $$ BEGIN LOCK TABLE conformance_effect IN SHARE MODE; END $$`); err != nil {

@@ -99,7 +99,7 @@ func classify(err error) error {
 		string(server.SQLState[:2]) == "08":
 		return err
 	}
-	return sqlagent.No(sqlagent.ClassStatement, "%v", err)
+	return sqlagent.NoFor(err)
 }
 
 // unreachable reports whether an error at startup means that the database is temporarily unavailable.

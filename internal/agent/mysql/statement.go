@@ -56,7 +56,7 @@ func parseOperation(decoded *sqlagent.Operation, index int, read func(sql string
 			op.statements[i], err = a.bind(&decoded.Statements[i])
 		}
 		if err != nil {
-			return nil, sqlagent.No(sqlagent.ClassPayload, "operations[%d]: statements[%d]: %v", index, i, err)
+			return nil, sqlagent.NoAt(index, sqlagent.ClassPayload, "statements[%d]: %v", i, err)
 		}
 	}
 	return op, nil

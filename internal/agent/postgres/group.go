@@ -162,7 +162,7 @@ func (tx *groupTx) classify(err error) error {
 	case state == lockNotAvailable, state == canceled, state == deadlock:
 		return fmt.Errorf("%w: %w", sqlagent.ErrBlocked, err)
 	case errors.As(err, &inStatement) && (strings.HasPrefix(state, "23") || strings.HasPrefix(state, "P0")): // a constraint, or RAISE
-		return sqlagent.No(sqlagent.ClassStatement, "%v", err)
+		return sqlagent.NoFor(err)
 	case sqlagent.VoteFor(err) != nil:
 		return sqlagent.VoteFor(err)
 	}

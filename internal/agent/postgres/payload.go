@@ -20,7 +20,7 @@ func decode(ctx context.Context, catalog *sqlagent.Catalog, transaction string, 
 	}
 	for i := range op.Statements {
 		if err := checkText(&op.Statements[i]); err != nil {
-			return nil, sqlagent.No(sqlagent.ClassPayload, "operations[%d]: statements[%d]: %v", index, i, err)
+			return nil, sqlagent.NoAt(index, sqlagent.ClassPayload, "statements[%d]: %v", i, err)
 		}
 	}
 	return op, nil

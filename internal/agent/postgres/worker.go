@@ -184,7 +184,7 @@ func (w *worker) classify(ctx context.Context, tx *sql.Tx, err error) error {
 		if _, broken := tx.ExecContext(ctx, `SELECT 1`); broken != nil {
 			return err
 		}
-		return sqlagent.No(sqlagent.ClassStatement, "%v", err) // the driver rejected it, for example for a wrong number of arguments
+		return sqlagent.NoFor(err) // the driver rejected it, for example for a wrong number of arguments
 	}
 	switch {
 	case server.Code == serialization, server.Code == deadlock:
@@ -196,12 +196,12 @@ func (w *worker) classify(ctx context.Context, tx *sql.Tx, err error) error {
 	case server.Code == canceled:
 		return sqlagent.Conflict(sqlagent.ClassStatementTimeout, "%s, retryable: %v", server.Code, err)
 	case server.Code == "08P01" && server.SeverityUnlocalized == "ERROR": // wrong number of arguments
-		return sqlagent.No(sqlagent.ClassStatement, "%v", err)
+		return sqlagent.NoFor(err)
 	}
 	for _, class := range []string{"08", "57", "58", "F0", "XX"} { // errors of the connection or the server, not of the statement
 		if strings.HasPrefix(server.Code, class) {
 			return err
 		}
 	}
-	return sqlagent.No(sqlagent.ClassStatement, "%v", err)
+	return sqlagent.NoFor(err)
 }

@@ -44,8 +44,11 @@ func (d *database) Prepare(ctx context.Context, c *participant.Call) (participan
 	reason, _ := reply[2].(string)
 	values, _ := reply[3].([]any)
 	v := participant.Vote{Vote: vote, Reason: reason, Results: b.results(values)}
-	if vote == "conflict" {
+	switch vote {
+	case "conflict":
 		v.Vote, v.Retryable = "no", true
+	case "no":
+		v.Position = refusedOperation(reason, len(c.Operations))
 	}
 	d.metrics.voted(v.Vote, class)
 	if v.Vote != "no" && v.Results == nil && class != "" {

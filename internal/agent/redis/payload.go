@@ -75,7 +75,7 @@ func decodeBranch(payloads []json.RawMessage, prefix string) (branch, error) {
 		}
 		operation := ""
 		if len(payloads) > 1 {
-			operation = fmt.Sprintf("operation %d of this service: ", i+1)
+			operation = operationLabel(i)
 		}
 		list, err := decodePayload(payload)
 		if err != nil {
@@ -275,4 +275,17 @@ func (b *branch) results(values []any) []json.RawMessage {
 		results = append(results, encoded)
 	}
 	return results
+}
+
+// operationLabel starts the reason of a refusal in a branch with several operations.
+func operationLabel(index int) string { return fmt.Sprintf("operation %d of this service: ", index+1) }
+
+// refusedOperation returns the index of the operation that a reason is about, or nil. A record stores only the reason.
+func refusedOperation(reason string, operations int) *int {
+	for i := range operations {
+		if strings.HasPrefix(reason, operationLabel(i)) {
+			return &i
+		}
+	}
+	return nil
 }

@@ -268,7 +268,7 @@ func (c *Catalog) apply(ctx context.Context) error {
 func (c *Catalog) Resolve(ctx context.Context, transaction string, payload []byte, index int) (*Operation, error) {
 	orVote := func(op *Operation, err error) (*Operation, error) {
 		if err != nil {
-			return nil, No(ClassPayload, "operations[%d]: %v", index, err)
+			return nil, NoAt(index, ClassPayload, "%v", err)
 		}
 		return op, nil
 	}
@@ -300,17 +300,17 @@ func (c *Catalog) Resolve(ctx context.Context, transaction string, payload []byt
 func (c *Catalog) invoke(ctx context.Context, name string, fields declare.Payload, index int) (invocation, error) {
 	orVote := func(in invocation, err error) (invocation, error) {
 		if err != nil && !errors.Is(err, errOutdated) {
-			err = No(ClassPayload, "operations[%d]: %v", index, err)
+			err = NoAt(index, ClassPayload, "%v", err)
 		}
 		return in, err
 	}
 	v := c.versions.Load()
 	if t := v.current[name]; t != nil {
 		if cause := t.disabled.Load(); cause != nil && t.isDerived() {
-			return invocation{}, No(ClassStatement, "operations[%d]: %s is disabled, because it does not fit the database: %s", index, name, *cause)
+			return invocation{}, NoAt(index, ClassStatement, "%s is disabled, because it does not fit the database: %s", name, *cause)
 		} else if cause != nil {
-			return invocation{}, No(ClassStatement,
-				"operations[%d]: %s is disabled, because the database rejects one of its statements: %s", index, name, *cause)
+			return invocation{}, NoAt(index, ClassStatement,
+				"%s is disabled, because the database rejects one of its statements: %s", name, *cause)
 		}
 	}
 	switch old := v.previous[name]; {

@@ -117,7 +117,7 @@ func (c *Catalog) plan(ctx context.Context, transaction string, payloads []json.
 	for i, payload := range payloads {
 		var err error
 		if fields[i], err = declare.Fields(payload); err != nil {
-			return nil, No(ClassPayload, "operations[%d]: the payload %v", i, err)
+			return nil, NoAt(i, ClassPayload, "the payload %v", err)
 		}
 		name, _ := fields[i].Op()
 		reserves = reserves || v.current[name].reserves() || v.previous[name].reserves()

@@ -69,10 +69,29 @@ func VoteFor(err error) error {
 	if !errors.As(err, &rejected) {
 		return nil
 	}
+	reason := err
 	if rejected.verbatim {
-		err = rejected
+		reason = rejected
 	}
-	return NoWithCode(rejected.class, rejected.code, "%v", err)
+	return atStatementOf(err, NoWithCode(rejected.class, rejected.code, "%v", reason))
+}
+
+// NoFor returns the no vote for an error with which the server or its driver has rejected a statement.
+func NoFor(err error) error { return atStatementOf(err, No(ClassStatement, "%v", err)) }
+
+// NoAt is like No for the operation at index in its branch.
+func NoAt(index int, class Class, format string, args ...any) error {
+	no := participant.No(fmt.Sprintf("operations[%d]: ", index) + fmt.Sprintf(format, args...))
+	return &voteError{class: class, error: participant.AtOperation(index, no)}
+}
+
+// atStatementOf returns no, and adds to it the operation of the statement that has failed with err, if there is one.
+func atStatementOf(err, no error) error {
+	at, located := errors.AsType[*StatementError](err)
+	if vote, isVote := errors.AsType[*voteError](no); located && isVote {
+		vote.error = participant.AtOperation(at.Operation, vote.error)
+	}
+	return no
 }
 
 // voteError is a no vote with its class.

@@ -154,6 +154,14 @@ var basicCases = []styleCase{
 		got := s.play(y.request(s.op(bank), s.scripted(s.op(shop), script{refuse: true})), aborted)
 		equal(s, "the code", got.Code, "declined")
 	}},
+	{name: "an abort is reported with the position of the refusal", doc: outcomesDoc, also: "positions", run: func(s *scene, y style) {
+		got := s.play(y.request(s.op(bank), s.op(shop), s.scripted(s.op(shop), script{refuse: true})), aborted)
+		if got.Position == nil {
+			s.Fatalf("the abort has no position")
+			return
+		}
+		equal(s, "the position", *got.Position, 1)
+	}},
 	{name: "a rejection is reported with its reason", doc: outcomesDoc, run: func(s *scene, y style) {
 		got := s.play(y.request(s.op(bank), s.op("unregistered")), rejected)
 		equal(s, "the reason", got.Reason, "UNKNOWN_SERVICE")

@@ -117,15 +117,16 @@ const (
 
 // response is one line of the program's output.
 type response struct {
-	N       int               `json:"n"`
-	Outcome string            `json:"outcome"`
-	ID      string            `json:"id"`
-	Reason  string            `json:"reason"`
-	Code    string            `json:"code"`
-	Service string            `json:"service"`
-	State   string            `json:"state"`
-	Tries   int               `json:"tries"`
-	Results []json.RawMessage `json:"results"`
+	N        int               `json:"n"`
+	Outcome  string            `json:"outcome"`
+	ID       string            `json:"id"`
+	Reason   string            `json:"reason"`
+	Code     string            `json:"code"`
+	Position *int              `json:"position"`
+	Service  string            `json:"service"`
+	State    string            `json:"state"`
+	Tries    int               `json:"tries"`
+	Results  []json.RawMessage `json:"results"`
 }
 
 // program is the running program.

@@ -204,10 +204,10 @@ func (s *services) prepareLocked(c *call, r *record) string {
 		return r.vote
 	}
 	r.state, r.vote, r.payloads = "prepared", `{"vote":"yes"}`, append(r.payloads, c.payloads...)
-	for _, p := range r.payloads {
+	for i, p := range r.payloads {
 		switch l := s.ledgerOfLocked(p); {
 		case l.refuse:
-			r.vote = no
+			r.vote = fmt.Sprintf(`%s,"position":%d}`, strings.TrimSuffix(no, "}"), i)
 		case l.conflicted < l.conflicts:
 			l.conflicted++
 			r.vote = `{"vote":"no","reason":"conflict","retryable":true}`

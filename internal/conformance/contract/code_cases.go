@@ -3,11 +3,15 @@ package contract
 import (
 	"github.com/assent-tx/assent/internal/conformance"
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 )
 
 const codesDoc = protocolDoc + "refusal-codes"
 
-var codes = feature{"the feature codes", func(t *Target) bool { return t.Codes }}
+var (
+	codes     = feature{"the feature codes", func(t *Target) bool { return t.Codes }}
+	positions = feature{"the feature positions", func(t *Target) bool { return t.Positions }}
+)
 
 // codeCases check that every kind of refusal has its code, also when it is repeated from the branch's record.
 func (s *Suite) codeCases() []conformance.Case {
@@ -18,6 +22,13 @@ func (s *Suite) codeCases() []conformance.Case {
 		one("a no vote keeps its code", s.missing(prepares, []feature{codes}), func(e *env) {
 			b := e.branch(s.target.Refuse)
 			e.keepsCode(b.expect("prepare", "no").Code, b.expect("prepare", "no").Code)
+			b.expect("rollback", "done")
+		}),
+		one("a no vote names its operation", s.missing(prepares, []feature{positions}), func(e *env) {
+			b := e.branch(s.target.Succeed, s.target.Refuse, s.target.Succeed)
+			if vote := b.expect("prepare", "no"); vote.Position != refusal.At(1) {
+				e.Fatalf("the second of three operations was refused, but the vote lacks the position 1: %s", vote)
+			}
 			b.expect("rollback", "done")
 		}),
 		one("a one-phase refusal keeps its code", s.missing(prepares, []feature{codes, onePhase}), func(e *env) {

@@ -39,6 +39,8 @@ type Target struct {
 
 	// Codes means that the payloads that refuse do so with a code.
 	Codes bool
+	// Positions means that a no vote names the operation that was refused.
+	Positions bool
 
 	// URLs replaces BaseURL for the routes that it has, such as "prepare", "in-doubt" and "actions/NAME/do".
 	URLs map[string]string

@@ -33,7 +33,9 @@ func run(ctx context.Context, target *contract.Target, o conformance.Options) ([
 }
 
 // programFeatures are the features that a registration cannot express.
-var programFeatures = []string{"forget", "incarnations", "one_cluster", "terms", "tokens", "durable_results", "one_open", "codes"}
+var programFeatures = []string{
+	"forget", "incarnations", "one_cluster", "terms", "tokens", "durable_results", "one_open", "codes", "positions",
+}
 
 // applyFeatures sets the fields of target that correspond to programFeatures. It rejects a feature that is not in
 // known, because a misspelled one would silently skip its cases.
@@ -46,7 +48,7 @@ func applyFeatures(target *contract.Target, features, known []string) error {
 	has := func(name string) bool { return slices.Contains(features, name) }
 	target.NoForget, target.NoTerms, target.NoTokens = !has("forget"), !has("terms"), !has("tokens")
 	target.Incarnations, target.OneCluster, target.OneOpen = has("incarnations"), has("one_cluster"), has("one_open")
-	target.Codes = has("codes")
+	target.Codes, target.Positions = has("codes"), has("positions")
 	target.VolatileResults = !has("durable_results")
 	return nil
 }

@@ -116,6 +116,8 @@ func (s *Shard) abortRefused(r *run, i int, why, code string) {
 	c := txn.AbortCmd{Reason: reason.ActionRefused, Message: why, Service: rec.Service, Code: code}
 	if rec.Act.Kind == txn.Check {
 		c.Reason = reason.CheckRefused
+	} else {
+		c.Position = actionPosition(r.t, i)
 	}
 	s.proposeAbort(r, c)
 }

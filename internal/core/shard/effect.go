@@ -517,7 +517,7 @@ func (s *Shard) voted(r *run, i int, ev *CallDone) {
 		b.vote = VoteNo
 		s.proposeAbort(r, txn.AbortCmd{
 			Reason: reason.VotedNo, Message: ev.Reason, Service: r.t.Branches[i].Service, Refused: r.t.OnePhase,
-			Retryable: ev.Retryable && s.st.Level() >= txn.LevelDoubt, Code: ev.Code,
+			Retryable: ev.Retryable && s.st.Level() >= txn.LevelDoubt, Code: ev.Code, Position: refusedPrepare(&r.t.Branches[i], ev),
 		})
 	default:
 		s.retryLater(r, i, "responded to prepare with "+ev.Answer.String())
@@ -567,6 +567,9 @@ func (s *Shard) proposeAbort(r *run, c txn.AbortCmd) {
 	c.ID = r.t.ID
 	if s.st.Level() < txn.LevelRefusalCodes {
 		c.Code = ""
+	}
+	if s.st.Level() < txn.LevelRefusalPositions {
+		c.Position = 0
 	}
 	r.deciding = true
 	s.command(txn.AppendAbort(s.openEntry(), c))

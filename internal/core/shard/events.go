@@ -4,6 +4,7 @@ import (
 	"github.com/assent-tx/assent/internal/core/lock"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
@@ -244,6 +245,8 @@ type CallDone struct {
 	Retryable bool
 	// Code, with VoteNo, Refused or Conflict, is the code of the refusal. It may be empty.
 	Code string
+	// Position, with VoteNo or Refused, is that of the operation that the service has named. It is not validated.
+	Position refusal.Position
 
 	// The fields below describe the response to a do.
 

@@ -104,7 +104,9 @@ func (s *Shard) distrustsUnknown(b *branchRun, ev *CallDone) bool {
 
 func (s *Shard) abortRevoked(r *run) {
 	why := r.t.Revoked
-	s.proposeAbort(r, txn.AbortCmd{Reason: why.Reason, Message: why.Message, Service: why.Service, Code: why.Code, Refused: true})
+	s.proposeAbort(r, txn.AbortCmd{
+		Reason: why.Reason, Message: why.Message, Service: why.Service, Code: why.Code, Position: why.Position, Refused: true,
+	})
 }
 
 func (s *Shard) commitRevoked(r *run) {

@@ -396,6 +396,7 @@ func (s *Shard) executed(r *run, i int, ev *CallDone) {
 	case ev.Answer == Conflict:
 		abort.Reason = reason.ExecuteConflict
 	case ev.Answer == Refused:
+		abort.Position = refusedOperation(ev, b.executedOps, b.requestedOps)
 	case r.resultBytes()+size(ev.Results) > maxStepResultBytes:
 		abort.Message = "the transaction's operations returned more than " + strconv.Itoa(maxStepResultBytes) + " bytes"
 	case ev.Answer != Executed || len(ev.Results) != b.requestedOps-b.executedOps:

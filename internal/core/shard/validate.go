@@ -82,6 +82,7 @@ func (s *Shard) validationDone(ev *CallDone) {
 	}
 	if (ev.Answer == Refused || mutant.On("validation-outage-aborts")) && s.mayRefuse(r) {
 		c := txn.AbortCmd{Reason: reason.ActionRefused, Message: ev.Reason, Service: t.Branches[i].Service, Code: ev.Code}
+		c.Position = actionPosition(t, i)
 		c.Refused = t.OnePhase && mutant.On("validation-aborts-one-phase")
 		if c.Refused {
 			s.proposeAbort(r, c)

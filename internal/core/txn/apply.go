@@ -564,7 +564,7 @@ func covers(t *Txn, c *Commit) bool {
 
 func (s *State) applyAbort(c AbortCmd) {
 	t := s.txns[c.ID]
-	abort := &Abort{Reason: c.Reason, Message: c.Message, Service: c.Service, Retryable: c.Retryable, Code: c.Code}
+	abort := &Abort{Reason: c.Reason, Message: c.Message, Service: c.Service, Retryable: c.Retryable, Code: c.Code, Position: c.Position}
 	final := t != nil && t.Status.Decided()
 	if mutant.On("second-decision-wins") {
 		final = false

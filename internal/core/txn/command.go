@@ -11,6 +11,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/lock"
 	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
@@ -230,6 +231,8 @@ type AbortCmd struct {
 	Retryable bool
 	// Code is the code of the service's refusal, or empty. It requires LevelRefusalCodes.
 	Code string
+	// Position is that of the refused operation, if it is known. It requires LevelRefusalPositions.
+	Position refusal.Position
 	// Audit wraps the record if an operator requested the abort, and is nil otherwise.
 	Audit *Audit
 }
@@ -454,6 +457,9 @@ func AppendAbort(dst []byte, c AbortCmd) []byte {
 	var fields tail
 	if c.Code != "" {
 		fields = append(fields, field{tagAbortCode, str(nil, c.Code)})
+	}
+	if c.Position != 0 {
+		fields = append(fields, field{tagAbortPosition, uv(nil, uint64(c.Position))})
 	}
 	return appendTail(dst, start, fields)
 }
@@ -745,6 +751,7 @@ func (r *reader) abort(k kind) AbortCmd {
 		Retryable: k == kindAbortRetryable,
 	}
 	r.field(tagAbortCode, func() { c.Code = r.string() })
+	r.field(tagAbortPosition, func() { c.Position = refusal.Position(r.uint32("position")) })
 	return c
 }
 

@@ -82,7 +82,10 @@ const (
 	// LevelInstanceTraits adds the zone of an instance, and whether it has its own watermark; see instance_traits.go.
 	LevelInstanceTraits = LevelRefusalCodes
 
-	levelTop = LevelRefusalCodes // the highest in this source; a binary may support less, see Level
+	// LevelRefusalPositions adds the position of the refused operation to an abort.
+	LevelRefusalPositions = 14
+
+	levelTop = LevelRefusalPositions // the highest in this source; a binary may support less, see Level
 )
 
 // needs returns the lowest level at which a kind of record may be written.

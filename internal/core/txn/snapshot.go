@@ -8,6 +8,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/lock"
 	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
@@ -27,6 +28,7 @@ import (
 //	13  everything in LevelRestored, LevelCommute, LevelOutbox and LevelIdempotency
 //	14  the verified runs and lost commits of services, and local commits
 //	15  the codes of refusals, the zones of members, and the traits of instances
+//	16  the positions of refusals
 //
 // Versions 1 and 2 are read but never written. Each later version is written until the log's level allows the
 // next, so that a member running the previous release can read the snapshot and hashes the same bytes.
@@ -46,11 +48,14 @@ const (
 	snapshotVersion13 = 13
 	snapshotVersion14 = 14
 	snapshotVersion15 = 15
+	snapshotVersion16 = 16
 )
 
 // snapshotVersion returns the version that is written at a level.
 func snapshotVersion(level uint32) byte {
 	switch {
+	case level >= LevelRefusalPositions:
+		return snapshotVersion16
 	case level >= LevelRefusalCodes:
 		return snapshotVersion15
 	case level >= LevelLostCommits:
@@ -217,6 +222,9 @@ func appendTxn(dst []byte, t *Txn, level uint32, shared *sharedPayloads) []byte 
 		if level >= LevelRefusalCodes {
 			dst = str(dst, why.Code)
 		}
+		if level >= LevelRefusalPositions {
+			dst = uv(dst, uint64(why.Position))
+		}
 	}
 	dst = str(dst, t.Resolution)
 	dst = uv(dst, uint64(len(t.Branches)))
@@ -373,6 +381,9 @@ func (r *reader) txn(version byte, intern func(string) string) *Txn {
 		why := &Abort{Reason: reason.Code(r.string()), Message: r.string(), Service: r.string()}
 		if version >= snapshotVersion15 {
 			why.Code = r.string()
+		}
+		if version >= snapshotVersion16 {
+			why.Position = refusal.Position(r.uint32("position"))
 		}
 		if t.Status == Preparing {
 			t.Revoked = why

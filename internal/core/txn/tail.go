@@ -31,6 +31,7 @@ const (
 	tagMemberZone
 	tagServiceZone
 	tagServiceOwnWatermark
+	tagAbortPosition
 )
 
 // tags has the record that each field belongs to, as in kindNames, and the level that it requires. Wrappers such
@@ -43,6 +44,7 @@ var tags = map[tag]struct {
 	tagBeginLocal:      {"BEGIN", LevelLocalCommit},
 	tagComparedAborted: {"COMPARED", LevelLocalCommit},
 	tagAbortCode:       {"ABORT", LevelRefusalCodes},
+	tagAbortPosition:   {"ABORT", LevelRefusalPositions},
 	tagMemberZone:      {"PUT_MEMBER", LevelZones},
 
 	tagServiceZone:         {"PUT_SERVICE", LevelInstanceTraits},

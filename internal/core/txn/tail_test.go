@@ -20,6 +20,10 @@ func level13OfEach() [][]byte {
 	}
 }
 
+func level14OfEach() [][]byte {
+	return [][]byte{AppendLevel(nil, LevelRefusalPositions), AppendAbort(nil, AbortCmd{Code: "sold_out", Position: 2})}
+}
+
 func TestTailEncodingIsPinned(t *testing.T) {
 	for _, c := range []struct {
 		forget Forget

@@ -33,6 +33,7 @@ import (
 	"github.com/assent-tx/assent/internal/core/lock"
 	"github.com/assent-tx/assent/internal/fault/mutant"
 	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
@@ -141,6 +142,8 @@ type Abort struct {
 	Message string // at most MaxMessageBytes
 	Service string // may be empty
 	Code    string // of the service's refusal; may be empty
+	// Position is that of the refused operation, if it is known.
+	Position refusal.Position
 	// Retryable is true if the participant voted no because of a conflict with other transactions.
 	Retryable bool
 }

@@ -53,11 +53,12 @@ func convert(v *shard.View) wire.Transaction {
 	}
 	if t.Abort != nil {
 		out.Abort = &wire.Abort{
-			Reason:  t.Abort.Reason,
-			Message: t.Abort.Message,
-			Service: t.Abort.Service,
-			Retry:   advisesRetry(t),
-			Code:    t.Abort.Code,
+			Reason:   t.Abort.Reason,
+			Message:  t.Abort.Message,
+			Service:  t.Abort.Service,
+			Retry:    advisesRetry(t),
+			Code:     t.Abort.Code,
+			Position: t.Abort.Position,
 		}
 	}
 	if v.WaitKey != "" {

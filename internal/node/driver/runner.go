@@ -371,7 +371,7 @@ func (r *runner) call(c *shard.Call) {
 			res.RetryAfter.Microseconds(), res.Retryable
 		done.Definite, done.Resent, done.Unusable, done.Unmasked = res.Definite, res.Resent, res.Unusable, res.Unmasked
 		done.Instance, done.Unsent, done.TookUs = res.Instance, res.Unsent, res.Took.Microseconds()
-		done.Code = res.Code
+		done.Code, done.Position = res.Code, res.Position
 		if res.Kind == rm.Refused && res.Message != "" {
 			done.Reason += ": " + res.Message
 		}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -176,6 +177,7 @@ func (r *Record) appendTo(dst []byte) []byte {
 			e.text(3, a.Service)
 			e.uint(4, protowire.EncodeBool(a.Retry))
 			e.text(5, a.Code)
+			e.uint(6, uint64(a.Position))
 		})
 	}
 	return e.b
@@ -233,8 +235,8 @@ func (d *decoder) each(b []byte, visit func(protowire.Number, value)) {
 	}
 }
 
-// tuple returns the fields 1 to 5 of a small message, indexed by their numbers.
-func (d *decoder) tuple(b []byte) (fields [6]value) {
+// tuple returns the fields 1 to 6 of a small message, indexed by their numbers.
+func (d *decoder) tuple(b []byte) (fields [7]value) {
 	d.each(b, func(field protowire.Number, v value) {
 		if int(field) < len(fields) {
 			fields[field] = v
@@ -313,6 +315,7 @@ func decodeRecord(b []byte) (*Record, error) {
 			f := d.tuple(v.bytes)
 			t.Abort = &wire.Abort{
 				Reason: reason.Code(d.text(f[1])), Message: d.text(f[2]), Service: d.text(f[3]), Retry: f[4].uint != 0, Code: d.text(f[5]),
+				Position: refusal.Position(f[6].uint),
 			}
 		default:
 		}

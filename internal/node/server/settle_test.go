@@ -6,6 +6,7 @@ import (
 
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
 	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 )
 
 // A settlement is stored for others to read, so its fields are validated.
@@ -51,5 +52,19 @@ func TestBothAPIsShowTheCodeOfARefusal(t *testing.T) {
 	tx.Abort.Code = "sold_out"
 	if overREST, overGRPC := oneTransactionJSON(&tx).Abort.Code, transactionProto(&tx).GetAbort().GetCode(); overREST != "sold_out" || overGRPC != "sold_out" {
 		t.Errorf("the code is %q over REST, and %q over gRPC", overREST, overGRPC)
+	}
+}
+
+func TestBothAPIsTellTheFirstPositionFromNone(t *testing.T) {
+	tx := fullTransaction()
+	for _, want := range []refusal.Position{0, refusal.At(0), refusal.At(2)} {
+		tx.Abort.Position = want
+		var overGRPC refusal.Position
+		if index := transactionProto(&tx).GetAbort().Position; index != nil {
+			overGRPC = refusal.At(int(*index))
+		}
+		if overREST := refusal.AtOptional(oneTransactionJSON(&tx).Abort.Position); overREST != want || overGRPC != want {
+			t.Errorf("the position is %d over REST, and %d over gRPC; want %d", overREST, overGRPC, want)
+		}
 	}
 }

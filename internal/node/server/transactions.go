@@ -424,7 +424,9 @@ func transactionJSON(t *wire.Transaction, depth int) rest.Transaction {
 		out.Keys[i] = rest.ServiceLockBody{Service: k.Service, Key: k.Key, Mode: k.Mode.Name()}
 	}
 	if a := t.Abort; a != nil {
-		out.Abort = &rest.Abort{Reason: string(a.Reason), Message: a.Message, Service: a.Service, Retry: a.Retry, Code: a.Code}
+		out.Abort = &rest.Abort{
+			Reason: string(a.Reason), Message: a.Message, Service: a.Service, Retry: a.Retry, Code: a.Code, Position: a.Position.Index(),
+		}
 	}
 	if w := t.WaitsFor; w != nil {
 		out.WaitsFor = &rest.LockWait{Key: w.Key, Mode: w.Mode, For: w.For}
@@ -474,6 +476,9 @@ func transactionProto(t *wire.Transaction) *assentv1.Transaction {
 	}
 	if a := t.Abort; a != nil {
 		out.Abort = &assentv1.Abort{Reason: string(a.Reason), Message: utf8Only(a.Message), Service: a.Service, Retry: a.Retry, Code: a.Code}
+		if index := a.Position.Index(); index != nil {
+			out.Abort.Position = new(uint32(*index))
+		}
 	}
 	if w := t.WaitsFor; w != nil {
 		out.WaitsFor = &assentv1.LockWait{Key: w.Key, Mode: w.Mode, For: w.For}

@@ -1,6 +1,10 @@
 package outcome
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/assent-tx/assent/internal/protocol/refusal"
+)
 
 // Kind is what a call requests.
 type Kind string
@@ -40,6 +44,7 @@ type Response struct {
 	Value     string
 	Reason    string // of a No
 	Code      string
+	Position  refusal.Position
 	Retryable bool
 }
 
@@ -88,6 +93,7 @@ func begin(c Call) Step {
 		return Step{Response: c.Verdict}
 	case c.Verdict.Value == No:
 		s.Row.Reason, s.Row.Code, s.Row.Retryable = c.Verdict.Reason, c.Verdict.Code, c.Verdict.Retryable
+		s.Row.Position = c.Verdict.Position
 	case c.Verdict.Value == ReadOnly:
 		s.Row.State = ReadOnly
 	case c.Mismatch != "":
@@ -162,7 +168,7 @@ func (r Row) vote() Response {
 	case ReadOnly:
 		return Response{Value: ReadOnly}
 	case Refused:
-		return Response{No, r.Reason, r.Code, r.Retryable}
+		return Response{No, r.Reason, r.Code, r.Position, r.Retryable}
 	}
 	return no("the branch was rolled back")
 }

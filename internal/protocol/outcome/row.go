@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 )
 
 // The states of a row. They are stored, so they never change.
@@ -34,9 +36,10 @@ type Row struct {
 	State string
 	Stamp // the highest seen
 	Content
-	Reason    string // of a refusal
-	Code      string // of a refusal; may be empty
-	Retryable bool   // the refusal was caused by a conflict
+	Reason    string           // of a refusal
+	Code      string           // of a refusal; may be empty
+	Position  refusal.Position // of the refused operation, if it is known
+	Retryable bool             // the refusal was caused by a conflict
 }
 
 // Content identifies the work that a prepare requests.

@@ -1,4 +1,4 @@
-// Package refusal defines the code with which a service tells programs why it has refused.
+// Package refusal defines the code and the position with which a service tells programs why it has refused, and what.
 package refusal
 
 import (

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 )
 
 // WaitMode selects when the response to a submission is sent.
@@ -158,6 +159,8 @@ type Abort struct {
 	Service string      `json:"Service"`        // the service whose response or lock caused it; may be empty
 	Retry   bool        `json:"Retry,omitzero"` // a conflict caused it: the client should run the same work in a new transaction
 	Code    string      `json:"Code,omitzero"`  // of the service's refusal; may be empty
+	// Position is that of the refused operation, if it is known.
+	Position refusal.Position `json:"Position,omitzero"`
 }
 
 // Branch is the part of a transaction at one service.

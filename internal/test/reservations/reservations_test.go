@@ -26,6 +26,7 @@ var commonCases = cases{
 	"refusals change no other result":      refusalsChangeNoOtherResult,
 	"refusals cost few round trips":        refusalsCostFewRoundTrips,
 	"a refusal keeps its code":             refusalKeepsItsCode,
+	"a refusal names its operation":        refusalNamesItsOperation,
 	"duplicates at two instances":          duplicatesAtTwoInstances,
 	"a branch ends under its own file":     branchEndsUnderItsOwnFile,
 	"a retry uses the current file":        retryUsesCurrentFile,
@@ -165,6 +166,19 @@ func refusalKeepsItsCode(t *testing.T, d *database) {
 	for range 2 {
 		if v, err := retried(t, c, in.Prepare); err != nil || v.Code != "limit" {
 			t.Errorf("vote = %+v, %v; want the code limit", v, err)
+		}
+	}
+}
+
+// The first vote comes from a group, the second from the row that it has written.
+func refusalNamesItsOperation(t *testing.T, d *database) {
+	in := d.start(bank)
+	for _, refused := range []string{debit(1, 500), debit(1, 101), `{"op":"debit"}`} {
+		c := prepare(debit(2, 1), refused, debit(2, 1))
+		for range 2 {
+			if v, err := retried(t, c, in.Prepare); err != nil || v.Position == nil || *v.Position != 1 {
+				t.Errorf("%s: vote = %+v, %v; want the position 1", refused, v, err)
+			}
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 
 	"github.com/assent-tx/assent/internal/protocol/outcome"
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/participant/internal/localtx"
 	"github.com/assent-tx/assent/participant/internal/protocol"
@@ -127,7 +128,7 @@ type Call struct {
 
 // WithVerdict returns a copy of the call whose work has voted v, and has been rolled back.
 func (c Call) WithVerdict(v Vote) *Call {
-	c.Verdict = outcome.Response{Value: v.Vote, Reason: v.Reason, Code: v.Code, Retryable: v.Retryable}
+	c.Verdict = outcome.Response{Value: v.Vote, Reason: v.Reason, Code: v.Code, Position: refusal.AtOptional(v.Position), Retryable: v.Retryable}
 	c.Results = v.Results
 	return &c
 }
@@ -144,6 +145,7 @@ type Vote struct {
 	Results      []json.RawMessage
 	Retryable    bool
 	Code         string
+	Position     *int
 }
 
 // InDoubt converts to participant.InDoubt.

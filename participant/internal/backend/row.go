@@ -27,7 +27,7 @@ func (s Step) HasRow() bool { return s.Row.State != outcome.None }
 // Vote returns the response to a prepare.
 func (s Step) Vote() Vote {
 	if r := s.Response; r.Value == outcome.No {
-		return Vote{Vote: r.Value, Reason: r.Reason, Code: r.Code, Retryable: r.Retryable}
+		return Vote{Vote: r.Value, Reason: r.Reason, Code: r.Code, Position: r.Position.Index(), Retryable: r.Retryable}
 	}
 	return Vote{Vote: s.Response.Value, Results: s.Results}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/outcome"
+	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
@@ -16,7 +17,7 @@ import (
 //
 // The table's columns never change, because older versions share it and its role may not be allowed to
 // alter it. So some fields are stored in columns that older versions ignore in that state: the cluster
-// of a prepared row in reason, and retryable and the code of a refused row in results.
+// of a prepared row in reason, and retryable, the code and the position of a refused row in results.
 type Row struct {
 	outcome.Row
 	Operations []json.RawMessage
@@ -32,23 +33,25 @@ func (r *Row) ReasonColumn() string {
 	return r.Reason
 }
 
-// The results of a refused row are retryableMark and a codeMark, in that order and each only if it applies.
+// The results of a refused row are retryableMark and a causeMark, in that order and each only if it applies.
 const retryableMark = `"retryable"`
 
-type codeMark struct {
-	Code string `json:"code"`
+type causeMark struct {
+	Code     string `json:"code,omitempty"`
+	Position *int   `json:"position,omitempty"`
 }
 
 // resultsColumn returns the elements of the results column.
 func (r *Row) resultsColumn() (list []json.RawMessage) {
-	if !r.Retryable && r.Code == "" {
+	cause := causeMark{r.Code, r.Position.Index()}
+	if !r.Retryable && cause == (causeMark{}) {
 		return r.Results
 	}
 	if r.Retryable {
 		list = append(list, json.RawMessage(retryableMark))
 	}
-	if r.Code != "" {
-		mark, _ := json.Marshal(codeMark{r.Code}) //nolint:errchkjson // a string always encodes
+	if cause != (causeMark{}) {
+		mark, _ := json.Marshal(cause) //nolint:errchkjson // a string and a number always encode
 		list = append(list, mark)
 	}
 	return list
@@ -57,11 +60,11 @@ func (r *Row) resultsColumn() (list []json.RawMessage) {
 // readMarks reverses resultsColumn for a refused row.
 func (r *Row) readMarks() {
 	for _, element := range r.Results {
-		var mark codeMark
+		var mark causeMark
 		if string(element) == retryableMark {
 			r.Retryable = true
 		} else if json.Unmarshal(element, &mark) == nil {
-			r.Code = mark.Code
+			r.Code, r.Position = mark.Code, refusal.AtOptional(mark.Position)
 		}
 	}
 }

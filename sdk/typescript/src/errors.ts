@@ -8,17 +8,23 @@ export class Aborted extends Error {
   readonly reason: string;
   /** The refusing service's own stable code, such as `insufficient`, if it gave one. */
   readonly code: string | undefined;
+  /**
+   * Which of the transaction's operations at `service` was refused, counting from 0, if that is known.
+   * With `ACTION_REFUSED` it counts that service's actions, and otherwise its other operations.
+   */
+  readonly position?: number | undefined;
   /** The service that caused the abort, if one did. */
   readonly service: string | undefined;
   /** Whether the same work may succeed in a new transaction. */
   readonly retry: boolean;
 
   constructor(id: string, abort: Abort | undefined, options?: ErrorOptions) {
-    const { reason = "UNSPECIFIED", message = "", code, service, retry = false } = abort ?? {};
+    const { reason = "UNSPECIFIED", message = "", code, position, service, retry = false } = abort ?? {};
     super(`transaction ${id} aborted: ${reason}${service ? ` at ${service}` : ""}${message && `: ${message}`}`, options);
     this.id = id;
     this.reason = reason;
     this.code = code;
+    this.position = position;
     this.service = service;
     this.retry = retry;
   }

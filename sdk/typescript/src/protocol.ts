@@ -69,15 +69,25 @@ async function serveBranch<Db>(service: Service<Db>, call: IncomingCall, phase: 
     token: String(fields.token ?? ""),
     headers: call.headers,
   };
-  return service.branches.work({ ...request, count: operations.length, digest }, branch, async (db) => {
+  let position: number | undefined; // of the operation that is running or has failed
+  const answer = await service.branches.work({ ...request, count: operations.length, digest }, branch, async (db) => {
     const results = [];
     for (const { payload } of operations) {
+      position = results.length;
       const { schema, handler } = service.handlers.operationFor(payload);
       const input = await validate(schema, payload);
       results.push(await inside(context.transaction, () => handler(db, input, context)));
     }
+    position = undefined;
     return results;
   });
+  return position === undefined ? answer : withPosition(answer, position);
+}
+
+/** Names the refused operation, if the answer is a no vote. */
+function withPosition(answer: Answer, position: number): Answer {
+  const body = JSON.parse(answer.body) as { vote?: string };
+  return body.vote === "no" ? { ...answer, body: JSON.stringify({ ...body, position }) } : answer;
 }
 
 async function serveAction<Db>(

@@ -41,9 +41,9 @@ export class Recorder<Db = never> extends Assent<Db> {
     super({ endpoints: "http://127.0.0.1" }); // never contacted, but it overrides the environment's
   }
 
-  /** Makes the next submission abort as if `service` had refused it. */
-  refuseNext(service: string, message: string, code?: string): void {
-    this.#refusal = { reason: "VOTED_NO", service, message, code };
+  /** Makes the next submission abort as if `service` had refused its operation at `position`. */
+  refuseNext(service: string, message: string, code?: string, position = 0): void {
+    this.#refusal = { reason: "VOTED_NO", service, message, code, position };
   }
 
   override commit<LocalDb, T>(local: Local<LocalDb>, work: LocalWork<LocalDb, T>): Promise<T>;

@@ -46,6 +46,8 @@ export interface Abort {
   message?: string;
   /** The refusing service's own stable code. */
   code?: string;
+  /** See `Aborted.position`. */
+  position?: number;
   service?: string;
   retry?: boolean;
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strconv"
 	"unicode/utf8"
 
 	"github.com/assent-tx/assent/internal/protocol/refusal"
@@ -14,8 +15,9 @@ import (
 type answer struct {
 	vote, outcome, reason, message, execution *string
 	executed, retryable                       *bool
-	code                                      string   // empty if it is invalid
-	results                                   [][]byte // raw; they alias the body
+	code                                      string           // empty if it is invalid
+	position                                  refusal.Position // unknown if it is invalid
+	results                                   [][]byte         // raw; they alias the body
 }
 
 // parseResponseBody parses the known fields of a JSON object strictly, and ignores the others. Names are
@@ -47,6 +49,10 @@ func parseResponseBody(body []byte) (answer, error) {
 		case "code": // some services send another kind of code, such as a number, which must not void their vote
 			if value[0] == '"' {
 				a.code = refusal.Accept(unquote(value))
+			}
+		case "position": // as with a code, an invalid one does not void the vote
+			if index, err := strconv.Atoi(string(value)); err == nil {
+				a.position = refusal.At(index)
 			}
 		case "results":
 			if value[0] != '[' {

@@ -96,7 +96,7 @@ func (p *Participant) prepare(ctx context.Context, c *rm.Call, mayReadOnly bool)
 		return indefinite(fmt.Sprintf("unknown vote %q", v.Vote))
 	case r.Kind == rm.No:
 		if v.Vote == "no" {
-			r.Code, r.Retryable = refusal.Accept(v.Code), v.Retryable
+			r.Code, r.Position, r.Retryable = refusal.Accept(v.Code), refusal.AtOptional(v.Position), v.Retryable
 		}
 		return r
 	case len(v.Results) > rm.MaxResults:
@@ -124,7 +124,7 @@ func (p *Participant) execute(ctx context.Context, c *rm.Call) rm.Result {
 	case !x.Executed:
 		return rm.Result{
 			Kind: rm.Refused, Reason: rm.Printable(x.Reason, rm.MaxReasonBytes), Message: rm.Printable(x.Message, rm.MaxReasonBytes),
-			Code: refusal.Accept(x.Code), Retryable: x.Retryable,
+			Code: refusal.Accept(x.Code), Position: refusal.AtOptional(x.Position), Retryable: x.Retryable,
 		}
 	case len(x.Results) != len(c.Operations): // results could not be matched to operations
 		return indefinite(fmt.Sprintf("execute returned %d results for %d operations", len(x.Results), len(c.Operations)))

@@ -104,11 +104,12 @@ type Transaction struct {
 
 // Abort says why a transaction aborted.
 type Abort struct {
-	Reason  string `json:"reason"`
-	Message string `json:"message"`
-	Service string `json:"service,omitzero"`
-	Retry   bool   `json:"retry,omitzero"`
-	Code    string `json:"code,omitzero"`
+	Reason   string `json:"reason"`
+	Message  string `json:"message"`
+	Service  string `json:"service,omitzero"`
+	Retry    bool   `json:"retry,omitzero"`
+	Code     string `json:"code,omitzero"`
+	Position *int   `json:"position,omitzero"`
 }
 
 // Branch is the part of a transaction at one service.

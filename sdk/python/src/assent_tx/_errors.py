@@ -19,6 +19,8 @@ class Aborted(AssentError):
 
     `reason` is an abort reason of the coordinator, or `STEP_UNANSWERED` if the client gave up on a step. `retry` means
     that the same work may succeed in a new transaction. `code` is the refusing service's name for the cause, if any.
+    `position` says which of the transaction's operations at `service` was refused, counting from 0, if that is known.
+    With `ACTION_REFUSED` it counts that service's actions, and otherwise its other operations.
     """
 
     def __init__(
@@ -29,10 +31,11 @@ class Aborted(AssentError):
         service: str | None = None,
         retry: bool = False,
         code: str | None = None,
+        position: int | None = None,
     ):
-        super().__init__(id, reason, message, service, retry)  # a pickle restores the code as an attribute
+        super().__init__(id, reason, message, service, retry)  # a pickle restores the rest as attributes
         self.id, self.reason, self.message, self.service, self.retry = id, reason, message, service, retry
-        self.code = code
+        self.code, self.position = code, position
 
     def __str__(self) -> str:
         where = f" at {self.service}" if self.service else ""

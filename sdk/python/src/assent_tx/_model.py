@@ -169,7 +169,8 @@ def abort_of(view: View) -> Aborted | None:
         return None
     why = view.get("abort") or {}
     reason, message = why.get("reason", ""), why.get("message", "")
-    return Aborted(view["id"], reason, message, why.get("service"), bool(why.get("retry")), why.get("code") or None)
+    retry, code = bool(why.get("retry")), why.get("code") or None
+    return Aborted(view["id"], reason, message, why.get("service"), retry, code, why.get("position"))
 
 
 def transaction_of(view: View, replayed: bool = False) -> Transaction:

@@ -87,7 +87,10 @@ class _Rehearsal(LocalCommit):
             except Refusal as refusal:
                 reason = "ACTION_REFUSED" if op.action else "VOTED_NO"
                 id = self._view["id"]
-                raise Aborted(id, reason, refusal.reason, op.service, refusal.retryable, refusal.code) from None
+                earlier = self._recorded.operations[:index]
+                alike = sum(other.service == op.service and bool(other.action) == bool(op.action) for other in earlier)
+                retry, position = refusal.retryable, None if refusal.retryable else alike
+                raise Aborted(id, reason, refusal.reason, op.service, retry, refusal.code, position) from None
             if op.action:
                 branches[index] = {"service": op.service, "state": "done", "action": op.action, "result": result}
             else:

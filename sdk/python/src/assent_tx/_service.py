@@ -192,12 +192,23 @@ class Service:
                 self._votes.remove(branch)
             return response
 
-        async def work(db: Any, _: View) -> list[Any]:
-            steps = [self._resolve(payload) for payload in payloads]
-            context = _context(request, branch, call.get("token"))
-            return [await self._invoke(context, handler, db, payload) for handler, payload in steps]
+        unfinished: int | None = None  # the position of the operation that is running or has failed
 
-        return await self._admit(fields | {"count": len(payloads), "digest": _digest(payloads)}, branch, work)
+        async def work(db: Any, _: View) -> list[Any]:
+            nonlocal unfinished
+            steps, results = [], []
+            for position, text in enumerate(payloads):
+                unfinished = position
+                steps.append(self._resolve(text))
+            context = _context(request, branch, call.get("token"))
+            for position, (handler, payload) in enumerate(steps):
+                unfinished = position
+                results.append(await self._invoke(context, handler, db, payload))
+            unfinished = None
+            return results
+
+        response = await self._admit(fields | {"count": len(payloads), "digest": _digest(payloads)}, branch, work)
+        return response if unfinished is None else _with_position(response, unfinished)
 
     def _resolve(self, text: str) -> tuple[Handler, Any]:
         try:
@@ -381,6 +392,14 @@ def _check_body(request: Request) -> None:
     length = request.headers.get("content-length", "")
     if length.isdecimal() and int(length) != len(request.body):
         raise HTTPError(400, "the body is incomplete: the connection broke, or a middleware has already read the body")
+
+
+def _with_position(response: Response, position: int) -> Response:
+    """Name the refused operation, if the response is a no vote."""
+    vote = _json.loads(response.body)
+    if vote.get("vote") != "no":
+        return response
+    return Response(response.status, _json.dumps(vote | {"position": position}))
 
 
 def _context(request: Request, branch: str, token: str | None) -> Call:

@@ -101,9 +101,8 @@ class Request:
         except Exception as error:
             outcome = {Aborted: "aborted", Rejected: "rejected", OutcomeUnknown: "unknown"}.get(type(error), "thrown")
             self.response |= {"outcome": outcome, "message": f"{type(error).__name__}: {error}"}
-            self.response |= {
-                name: getattr(error, name) for name in ("id", "reason", "service", "code") if hasattr(error, name)
-            }
+            names = "id", "reason", "service", "code", "position"
+            self.response |= {name: getattr(error, name) for name in names if hasattr(error, name)}
         with output:
             print(json.dumps(self.response, default=float), flush=True)
 
@@ -149,6 +148,7 @@ async def main_async():
 
 features = [
     "codes",
+    "positions",
     "submit",
     "run",
     "get",

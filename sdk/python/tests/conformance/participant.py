@@ -11,7 +11,9 @@ from effects import ADAPTERS, check, finish
 from assent_tx import Participant
 
 PORT = int(os.environ["PORT"])
-FEATURES = json.dumps({"features": ["forget", "incarnations", "one_cluster", "external", "shared_pool", "codes"]})
+FEATURES = json.dumps(
+    {"features": ["forget", "incarnations", "one_cluster", "external", "shared_pool", "codes", "positions"]}
+)
 
 effects = ADAPTERS[sys.argv[1]](pool_size=10)
 service = Participant("ledger", effects.adapter, url=f"http://127.0.0.1:{PORT}/assent")

@@ -54,8 +54,8 @@ async function call(assent, request, progress, signal) {
 }
 
 function describe(error) {
-  const { id, reason, code, service, message } = error;
-  if (error instanceof Aborted) return { outcome: "aborted", id, reason, code, service, message };
+  const { id, reason, code, position, service, message } = error;
+  if (error instanceof Aborted) return { outcome: "aborted", id, reason, code, position, service, message };
   if (error instanceof Replayed) return { outcome: "replayed", id: error.transaction.id };
   if (error instanceof Rejected) return { outcome: "rejected", reason, message };
   return error instanceof OutcomeUnknown ? { outcome: "unknown", id, message } : { outcome: "thrown", message };
@@ -79,6 +79,7 @@ console.log(
       "cancel",
       "stop_on_abort",
       "codes",
+      "positions",
     ],
   }),
 );

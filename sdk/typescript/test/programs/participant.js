@@ -34,7 +34,7 @@ createServer(async (request, response) => {
   if (request.url.startsWith("/assent/")) return service.node(request, response);
   if (request.url === "/features")
     return response.end(
-      JSON.stringify({ features: ["forget", "incarnations", "one_cluster", "external", "shared_pool", "codes"] }),
+      JSON.stringify({ features: ["forget", "incarnations", "one_cluster", "external", "shared_pool", "codes", "positions"] }),
     );
   if (request.url === "/block") {
     await pool.query("DO $$ BEGIN LOCK TABLE conformance_effect IN SHARE MODE; END $$");

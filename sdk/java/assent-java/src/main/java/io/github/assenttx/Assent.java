@@ -119,7 +119,7 @@ public final class Assent {
         }
         Transaction transaction = Transaction.of(response);
         if (transaction.isAborted()) {
-          throw transaction.toException(Transaction.refusalCode(response));
+          throw transaction.toException(AbortedException.Cause.of(response));
         }
         return response;
       } catch (NoResponseException e) {
@@ -316,7 +316,12 @@ public final class Assent {
 
   /** Looks up a transaction like {@link #get}, and returns the {@linkplain AbortedException#code code} of its refusal, if it has one. */
   public @Nullable String refusalCode(String id) {
-    return Transaction.refusalCode(view(id));
+    return AbortedException.Cause.of(view(id)).code();
+  }
+
+  /** Like {@link #refusalCode}, for the {@linkplain AbortedException#position position} of the refused operation. */
+  public @Nullable Integer refusalPosition(String id) {
+    return AbortedException.Cause.of(view(id)).position();
   }
 
   private Json view(String id) {

@@ -38,7 +38,7 @@ final class Attempt {
   private volatile @Nullable RejectedException overloaded;
   private volatile @Nullable Transaction aborted;
   /** Set before {@link #aborted}. */
-  private volatile @Nullable String refusalCode;
+  private volatile AbortedException.Cause abortCause = AbortedException.Cause.UNKNOWN;
   private volatile @Nullable Canceler runningCanceler;
   private boolean maybeCommitted;
   private boolean watching;
@@ -469,7 +469,7 @@ final class Attempt {
   private Transaction noteAbort(Json view) {
     Transaction transaction = Transaction.of(view);
     if (transaction.isAborted()) {
-      refusalCode = Transaction.refusalCode(view);
+      abortCause = AbortedException.Cause.of(view);
       aborted = transaction;
     }
     return transaction;
@@ -477,7 +477,7 @@ final class Attempt {
 
   /** Returns the exception for an abort that this attempt has noted. */
   AbortedException abortOf(Transaction known) {
-    return known.toException(refusalCode);
+    return known.toException(abortCause);
   }
 
   private void heartbeat(Duration idleTimeout) {

@@ -35,7 +35,7 @@ public record KeyOutcome(State state, @Nullable Transaction transaction, @Nullab
     };
     Json transaction = view.get("transaction");
     Instant knownSince = Instant.parse(view.get("known_since").string());
-    String code = Transaction.refusalCode(transaction);
+    String code = AbortedException.Cause.of(transaction).code();
     return new KeyOutcome(state, transaction.isNull() ? null : Transaction.of(transaction), code, knownSince);
   }
 }

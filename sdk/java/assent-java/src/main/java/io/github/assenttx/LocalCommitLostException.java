@@ -11,7 +11,7 @@ public final class LocalCommitLostException extends RuntimeException {
   private final String id;
 
   LocalCommitLostException(Transaction aborted) {
-    super("the local COMMIT succeeded, but " + aborted.toException(null).getMessage()
+    super("the local COMMIT succeeded, but " + aborted.toException(AbortedException.Cause.UNKNOWN).getMessage()
         + "; check the local rows before you repeat the work");
     this.id = aborted.id();
   }

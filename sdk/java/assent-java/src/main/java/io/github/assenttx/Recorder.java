@@ -40,10 +40,16 @@ public final class Recorder {
     results = resultOf;
   }
 
-  /** Makes the next submission abort as if the service had refused it. */
+  /** Makes the next submission abort as if the service had refused its first operation. */
   public synchronized void refuseNext(String service, Refusal reason) {
+    refuseNext(service, 0, reason);
+  }
+
+  /** Makes the next submission abort as if the service had refused its operation at this position. */
+  public synchronized void refuseNext(String service, int position, Refusal reason) {
     Transaction.Abort abort = new Transaction.Abort("VOTED_NO", String.valueOf(reason.getMessage()), service, reason.isRetryable());
-    refusal = id -> new AbortedException(id, abort, reason.refusalCode());
+    AbortedException.Cause cause = new AbortedException.Cause(reason.refusalCode(), reason.isRetryable() ? null : position);
+    refusal = id -> new AbortedException(id, abort, cause);
   }
 
   /** Returns the transaction as the coordinator would report it. There, a service's operations share a branch. */

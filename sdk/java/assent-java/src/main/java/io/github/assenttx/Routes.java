@@ -16,6 +16,7 @@ import java.util.Locale;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
@@ -121,13 +122,28 @@ final class Routes {
     }
     Json described = Json.object("service", service.name(), "phase", phase, "call", call, "count", payloads.size(),
         "digest", HexFormat.of().formatHex(digest));
-    return branches.work(key, json.get("token").string(), described, context -> {
+    AtomicInteger unfinished = new AtomicInteger(-1); // the position of the operation that is running or has failed
+    Participant.Response response = branches.work(key, json.get("token").string(), described, context -> {
       List<Json> results = new ArrayList<>();
       for (Json payload : payloads) {
+        unfinished.set(results.size());
         results.add(operationOf(payload).run(context, payload, service.payloads()));
       }
+      unfinished.set(-1);
       return results;
     });
+    return unfinished.get() < 0 ? response : withPosition(response, unfinished.get());
+  }
+
+  /** Names the refused operation, if the response is a no vote. */
+  private static Participant.Response withPosition(Participant.Response response, int position) {
+    Json body = Json.parse(response.body());
+    if (!body.get("vote").string().equals("no")) {
+      return response;
+    }
+    Map<String, Object> vote = new LinkedHashMap<>(body.members());
+    vote.put("position", position);
+    return new Participant.Response(response.status(), Json.of(vote).toString());
   }
 
   private Handler<?> operationOf(Json payload) {

@@ -43,14 +43,8 @@ public record Transaction(String id, String state, @Nullable Abort abort, List<B
     return branches.stream().anyMatch(branch -> branch.service.equals(service) && branch.state.equals(branchState));
   }
 
-  AbortedException toException(@Nullable String code) {
-    return new AbortedException(id, abort == null ? new Abort("", "", null, false) : abort, code);
-  }
-
-  /** The code is no component of {@link Abort}, because a further one would break record patterns. */
-  static @Nullable String refusalCode(Json view) {
-    Json code = view.get("abort").get("code");
-    return code.isNull() ? null : code.string();
+  AbortedException toException(AbortedException.Cause cause) {
+    return new AbortedException(id, abort == null ? new Abort("", "", null, false) : abort, cause);
   }
 
   static Transaction of(Json view) {

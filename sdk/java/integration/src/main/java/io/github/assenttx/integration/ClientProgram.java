@@ -36,7 +36,8 @@ record ClientProgram(Database database, Effects effects) {
 
   void serve() throws IOException {
     OUT.println("{\"features\":[\"submit\",\"run\",\"get\",\"labels\",\"order\",\"big_integers\",\"own\",\"join\","
-        + "\"join_steps\",\"bounded_pool\",\"idempotency_keys\",\"bounded_retries\",\"cancel\",\"stop_on_abort\",\"codes\"]}");
+        + "\"join_steps\",\"bounded_pool\",\"idempotency_keys\",\"bounded_retries\",\"cancel\",\"stop_on_abort\","
+        + "\"codes\",\"positions\"]}");
     Map<Integer, Thread> running = new ConcurrentHashMap<>();
     BufferedReader in = new BufferedReader(new InputStreamReader(System.in, UTF_8));
     for (String line = in.readLine(); line != null; line = in.readLine()) {
@@ -61,6 +62,7 @@ record ClientProgram(Database database, Effects effects) {
       perform(request, response);
     } catch (AbortedException e) {
       response.put("outcome", "aborted").put("id", e.id()).put("reason", e.reason()).put("code", e.code()).put("service", e.service());
+      response.put("position", e.position());
     } catch (RejectedException e) {
       response.put("outcome", "rejected").put("reason", e.reason()).put("message", e.getMessage());
     } catch (ReplayedException e) {

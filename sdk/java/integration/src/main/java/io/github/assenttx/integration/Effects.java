@@ -16,7 +16,7 @@ import javax.sql.DataSource;
 /** The operations of docs/reference/conformance.md, on top of an adapter's way to write. */
 interface Effects {
   ObjectMapper MAPPER = new ObjectMapper().enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS);
-  String FEATURES = "{\"features\":[\"forget\",\"incarnations\",\"one_cluster\",\"external\",\"shared_pool\",\"codes\"]}";
+  String FEATURES = "{\"features\":[\"forget\",\"incarnations\",\"one_cluster\",\"external\",\"shared_pool\",\"codes\",\"positions\"]}";
 
   void insert(Connection db, String marker, int amount) throws SQLException;
 
