@@ -52,7 +52,7 @@ type benchCmd struct {
 	ServiceTime  time.Duration `help:"With --rate: time that the first HTTP participant takes for each call."`
 	Workers      int           `placeholder:"N" help:"With --service-time: number of calls that the participant serves at once, while the others queue inside it (default: no limit)."`
 	Payments     []string      `placeholder:"FORM" help:"With postgres-agents or mysql: compare these forms of a payment in alternating rounds: reservations, statements or loop. Each takes --duration."`
-	Orders       []string      `placeholder:"FORM" help:"With postgres or mysql: compare these forms of an order in alternating rounds: inside, separate, early or plain. Each takes --duration. Replaces the databases assent_bench_FORM_orders, _payments and _stock, on one to three servers."`
+	Orders       []string      `placeholder:"FORM" help:"With postgres or mysql: compare these forms of an order in alternating rounds: inside, separate, early, saga or plain. Each takes --duration. Replaces the databases assent_bench_FORM_orders, _payments and _stock, on one to three servers."`
 	Pause        time.Duration `help:"With --orders: time that each client waits between orders, so that one does not queue behind the background work of the last."`
 	Hot          bool          `help:"With --payments: credit one account instead of random ones. With --rate: lock the same key at the first participant."`
 	Delay        time.Duration `help:"With --payments: time to add to each round trip from the coordinator to an agent."`
@@ -106,8 +106,9 @@ is the hand-written loop. The audit also checks that nothing stays reserved.
 With --orders, Go clients insert an order into one database, and take money and stock from
 two others with declared changes. The order's COMMIT decides, with the agents inside the
 node or separate; early is inside with a client that returns early. plain makes the same
-writes as three independent commits. The last form is the baseline. With several forms,
-allow 200 connections on each server.
+writes as three independent commits, and saga as a saga over outbox tables. The last form
+is the baseline. The report includes the CPU time of all SQL servers on this machine.
+With several forms, allow 250 connections on each server.
 
   assent bench --participants postgres --dsn postgres://postgres@db1 --dsn postgres://postgres@db2 --orders inside,plain
 

@@ -18,8 +18,11 @@ const (
 	OrderInside   = "inside"   // a local commit, with the agents inside the node
 	OrderSeparate = "separate" // the same, with a process for each agent
 	OrderEarly    = "early"    // like OrderInside, with a client that returns early
+	OrderSaga     = "saga"     // the same writes as a hand-written saga over outbox tables
 	OrderPlain    = "plain"    // the same writes as three independent commits
 )
+
+var orderForms = []string{OrderInside, OrderSeparate, OrderEarly, OrderSaga, OrderPlain}
 
 // OrdersConfig configures RunOrders. Duration and Warmup apply to each form.
 type OrdersConfig struct {
@@ -31,8 +34,8 @@ type OrdersConfig struct {
 // Validate rejects settings that cannot be measured together.
 func (c *OrdersConfig) Validate() error {
 	for i, form := range c.Forms {
-		if !slices.Contains([]string{OrderInside, OrderSeparate, OrderEarly, OrderPlain}, form) || slices.Contains(c.Forms[:i], form) {
-			return fmt.Errorf("--orders has an unknown or repeated form %q: use inside, separate, early or plain, each at most once", form)
+		if !slices.Contains(orderForms, form) || slices.Contains(c.Forms[:i], form) {
+			return fmt.Errorf("--orders has an unknown or repeated form %q: use inside, separate, early, saga or plain, each at most once", form)
 		}
 	}
 	switch {
@@ -64,15 +67,21 @@ type OrderResult struct {
 	P50       float64 `json:"p50_ms"`
 	P99       float64 `json:"p99_ms"`
 	Committed int     `json:"committed"`
+
+	DatabaseCPU float64 `json:"database_cpu_us_per_order"` // of all SQL servers on this machine
 }
 
 // orderSeries collects the rounds of one form.
 type orderSeries struct {
-	form      string
-	pause     time.Duration
-	place     func(ctx context.Context, id string) error
-	rates     []float64
-	latencies []time.Duration
+	form  string
+	pause time.Duration
+	place func(ctx context.Context, id string) error
+	// around runs a round, and whatever the form needs beside its clients.
+	around func(ctx context.Context, round func(context.Context) error) error
+
+	rates      []float64
+	latencies  []time.Duration
+	databaseUs float64
 }
 
 // RunOrders measures the forms of the example shop's order in alternating rounds, with one coordinator. An order inserts
@@ -118,7 +127,12 @@ func (b *run) compareOrders(ctx context.Context, cfg *OrdersConfig, shops shopsB
 	for _, form := range cfg.Forms {
 		at := shops[shopOf(form)]
 		s := &orderSeries{form: form, pause: cfg.Pause, place: at.placePlain}
-		if form != OrderPlain {
+		s.around = func(ctx context.Context, round func(context.Context) error) error { return round(ctx) }
+		switch form {
+		case OrderSaga:
+			saga := newShopSaga(at)
+			s.place, s.around = saga.placeOrder, saga.withRelays
+		case OrderInside, OrderSeparate, OrderEarly:
 			client, err := assent.New(assent.Config{Endpoints: b.coord.urls, FailFast: true, ReturnEarly: form == OrderEarly})
 			if err != nil {
 				return nil, err
@@ -126,14 +140,14 @@ func (b *run) compareOrders(ctx context.Context, cfg *OrdersConfig, shops shopsB
 			defer client.Close()
 			s.place = func(ctx context.Context, id string) error { return at.place(ctx, client, id) }
 		}
-		if _, err := b.placeOrders(ctx, s, b.cfg.Warmup); err != nil {
+		if _, _, err := b.orderRound(ctx, s, b.cfg.Warmup); err != nil {
 			return nil, fmt.Errorf("warm-up of %s: %w", form, err)
 		}
 		series = append(series, s)
 	}
 	for round := range b.cfg.Rounds {
 		for _, s := range series {
-			placed, err := b.placeOrders(ctx, s, b.cfg.Duration/time.Duration(b.cfg.Rounds))
+			placed, databaseUs, err := b.orderRound(ctx, s, b.cfg.Duration/time.Duration(b.cfg.Rounds))
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", s.form, err)
 			}
@@ -142,6 +156,7 @@ func (b *run) compareOrders(ctx context.Context, cfg *OrdersConfig, shops shopsB
 			}
 			s.rates = append(s.rates, placed.rate())
 			s.latencies = append(s.latencies, placed.latencies...)
+			s.databaseUs += databaseUs
 			fmt.Fprintf(progress, "round %d of %d: %-8s %7.0f orders/s\n", round+1, b.cfg.Rounds, s.form, placed.rate())
 		}
 	}
@@ -150,6 +165,23 @@ func (b *run) compareOrders(ctx context.Context, cfg *OrdersConfig, shops shopsB
 		results = append(results, s.result(series[len(series)-1]))
 	}
 	return results, nil
+}
+
+// orderRound runs one round, and also returns the CPU time that the databases have used meanwhile.
+func (b *run) orderRound(ctx context.Context, s *orderSeries, duration time.Duration) (placed sample, databaseUs float64, err error) {
+	proc := os.DirFS("/proc")
+	before, err := databaseCPUUs(proc)
+	if err != nil {
+		return placed, 0, err
+	}
+	if err := s.around(ctx, func(ctx context.Context) (err error) {
+		placed, err = b.placeOrders(ctx, s, duration)
+		return err
+	}); err != nil {
+		return placed, 0, err
+	}
+	after, err := databaseCPUUs(proc)
+	return placed, after - before, err
 }
 
 func (b *run) placeOrders(ctx context.Context, s *orderSeries, duration time.Duration) (sample, error) {
@@ -184,6 +216,7 @@ func (s *orderSeries) result(baseline *orderSeries) OrderResult {
 	return OrderResult{
 		Form: s.form, PerSecond: median(s.rates), Ratio: median(ratios),
 		P50: ms(quantile(s.latencies, 0.5)), P99: ms(quantile(s.latencies, 0.99)), Committed: len(s.latencies),
+		DatabaseCPU: s.databaseUs / float64(len(s.latencies)),
 	}
 }
 
@@ -197,5 +230,10 @@ func (r *OrdersReport) Print(w io.Writer) {
 	baseline := r.Forms[len(r.Forms)-1]
 	for _, f := range r.Forms[:len(r.Forms)-1] {
 		fmt.Fprintf(w, "%s to %s: %.2f times the throughput, %.2f times the p50\n", f.Form, baseline.Form, f.Ratio, f.P50/baseline.P50)
+	}
+	for _, f := range r.Forms {
+		if f.DatabaseCPU > 0 {
+			fmt.Fprintf(w, "%s: the SQL servers on this machine used %.0f us of CPU time for each order\n", f.Form, f.DatabaseCPU)
+		}
 	}
 }

@@ -135,7 +135,7 @@ func (shops shopsByName) close() {
 func newShop(name string, engine *shopEngine) *shop {
 	return &shop{
 		name: name, engine: engine,
-		insert: engine.inDialect(`INSERT INTO orders VALUES ($1, $2, $3, $4)`),
+		insert: engine.inDialect(`INSERT INTO orders (id, customer, item, total) VALUES ($1, $2, $3, $4)`),
 		debit:  engine.inDialect(`UPDATE account SET balance = balance - $1 WHERE customer = $2 AND balance >= $3`),
 		take:   engine.inDialect(`UPDATE stock SET available = available - $1 WHERE item = $2 AND available >= $3`),
 	}
@@ -159,6 +159,9 @@ func (s *shop) create(ctx context.Context, database int, server string) (err err
 			rows[i] = fmt.Sprintf("(%d,%d)", i+1, openingAmount)
 		}
 		statements = append(statements, "INSERT INTO "+spec.table+" VALUES "+strings.Join(rows, ","), s.engine.analyze+spec.table)
+	}
+	if s.name == OrderSaga {
+		statements = append(statements, sagaTables(database)...)
 	}
 	return execAll(ctx, db, statements...)
 }
@@ -232,7 +235,10 @@ func (s *shop) audit(ctx context.Context) error {
 		{paymentsDB, `SELECT sum(balance) FROM account`, opening - placed*orderPrice},
 		{stockDB, `SELECT sum(available) FROM stock`, opening - placed},
 	}
-	if s.name != OrderPlain {
+	switch s.name {
+	case OrderSaga:
+		totals = append(totals, total{ordersDB, `SELECT count(*) FROM orders WHERE confirmed`, placed})
+	case OrderInside, OrderSeparate:
 		totals = append(totals, total{paymentsDB, reserved, 0}, total{stockDB, reserved, 0})
 	}
 	for _, t := range totals {

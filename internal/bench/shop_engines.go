@@ -18,13 +18,63 @@ type shopEngine struct {
 	recreate  func(ctx context.Context, server, name string) (db *sql.DB, dsn string, err error)
 	inDialect func(statement string) string
 	analyze   string // is followed by a table
+
+	// commitAll runs statements as one transaction, in one round trip.
+	commitAll func(ctx context.Context, db *sql.DB, statements ...boundStatement) error
+	// relaySetting prepares the session of a saga's relay.
+	relaySetting string
+	// deleteMessages deletes rows of a saga's outbox. Commas separate their ids.
+	deleteMessages func(ids string) boundStatement
+}
+
+type boundStatement struct {
+	sql  string
+	args []any
 }
 
 var shopEngines = map[string]*shopEngine{
-	"postgres": {recreatePostgres, func(statement string) string { return statement }, "ANALYZE "},
-	"mysql": {
-		recreateMySQL, func(statement string) string { return numberedPlaceholder.ReplaceAllString(statement, "?") }, "ANALYZE TABLE ",
+	"postgres": {
+		recreate: recreatePostgres, inDialect: func(statement string) string { return statement }, analyze: "ANALYZE ",
+		commitAll: commitAllPostgres,
+		// A plan that was cached while the outbox was small would scan all its dead rows.
+		relaySetting: `SET enable_seqscan = off`,
+		deleteMessages: func(ids string) boundStatement {
+			return boundStatement{`DELETE FROM outbox WHERE id = ANY ($1::text::bigint[])`, []any{"{" + ids + "}"}}
+		},
 	},
+	"mysql": {
+		recreate: recreateMySQL, analyze: "ANALYZE TABLE ",
+		inDialect: func(statement string) string { return numberedPlaceholder.ReplaceAllString(statement, "?") },
+		commitAll: commitAllMySQL,
+		// The relay's deletes must not lock the gaps that new messages go into.
+		relaySetting: `SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED`,
+		deleteMessages: func(ids string) boundStatement {
+			return boundStatement{sql: `DELETE FROM outbox WHERE id IN (` + ids + `)`}
+		},
+	},
+}
+
+func commitAllPostgres(ctx context.Context, db *sql.DB, statements ...boundStatement) error {
+	conn, err := db.Conn(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	var batch pgx.Batch
+	for _, s := range statements {
+		batch.Queue(s.sql, s.args...)
+	}
+	return conn.Raw(func(raw any) error { return raw.(*stdlib.Conn).Conn().SendBatch(ctx, &batch).Close() })
+}
+
+// commitAllMySQL leaves the transaction open after an error, which ends the benchmark.
+func commitAllMySQL(ctx context.Context, db *sql.DB, statements ...boundStatement) error {
+	texts, args := []string{"BEGIN"}, []any(nil)
+	for _, s := range statements {
+		texts, args = append(texts, s.sql), append(args, s.args...)
+	}
+	_, err := db.ExecContext(ctx, strings.Join(append(texts, "COMMIT"), ";"), args...)
+	return err
 }
 
 // recreatePostgres uses a database and not a schema, because the table of marks exists once in each.
@@ -70,6 +120,7 @@ func recreateMySQL(ctx context.Context, server, name string) (*sql.DB, string, e
 	cfg.DBName = name
 	dsn := cfg.FormatDSN()
 	cfg.InterpolateParams = true // one round trip for a statement, as with pgx
+	cfg.MultiStatements = true
 	connector, err := mysql.NewConnector(cfg)
 	if err != nil {
 		return nil, "", err
