@@ -63,7 +63,8 @@ class DeclaredChangeTest {
     try (Servers servers = new Servers("CREATE TABLE purchase (id bigint PRIMARY KEY, price bigint, charge text)")) {
       Postgres bank = servers.createDatabase("CREATE TABLE account (id int PRIMARY KEY, balance int); INSERT INTO account VALUES (1, 100)");
       Postgres mail = servers.createDatabase("CREATE TABLE receipt (id bigint)");
-      try (AutoCloseable agent = startBank(servers.coordinator.url(), bank, directory);
+      String operations = Files.readString(Path.of("../../../docs/guides/java.md")).split("```yaml\n")[1].split("```")[0];
+      try (AutoCloseable agent = startBank(servers.coordinator.url(), bank, operations, directory);
           HikariDataSource pool = mail.pool(4)) {
         Participant receipts = Participant.builder("mail", Database.of(pool))
             .action("receipt", Receipt.class, (call, sent) -> Postgres.update(call.db(), "INSERT INTO receipt VALUES (?)", sent.order()))
@@ -83,8 +84,7 @@ class DeclaredChangeTest {
     }
   }
 
-  private static AutoCloseable startBank(String coordinator, Postgres bank, Path directory) throws Exception {
-    String operations = Files.readString(Path.of("../../../docs/guides/java.md")).split("```yaml\n")[1].split("```")[0];
+  static AutoCloseable startBank(String coordinator, Postgres bank, String operations, Path directory) throws Exception {
     Path file = Files.writeString(directory.resolve("bank.yaml"), operations);
     ProcessBuilder builder = new ProcessBuilder(System.getenv("ASSENT_BIN"), "agent", "postgres", "--service", "bank",
         "--coordinator", coordinator, "--operations", file.toString(), "--log-level", "error");
@@ -100,7 +100,7 @@ class DeclaredChangeTest {
             "assent.endpoints=" + servers.coordinator.url(), "assent.decided-by=shop-db").run();
   }
 
-  private static int status(Servers servers, String service) throws Exception {
+  static int status(Servers servers, String service) throws Exception {
     HttpRequest request = HttpRequest.newBuilder(URI.create(servers.coordinator.url() + "/v1/services/" + service)).build();
     return HttpClient.newHttpClient().send(request, BodyHandlers.discarding()).statusCode();
   }
