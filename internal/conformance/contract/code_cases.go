@@ -3,7 +3,6 @@ package contract
 import (
 	"github.com/assent-tx/assent/internal/conformance"
 	"github.com/assent-tx/assent/internal/node/rm"
-	"github.com/assent-tx/assent/internal/protocol/refusal"
 )
 
 const codesDoc = protocolDoc + "refusal-codes"
@@ -26,7 +25,7 @@ func (s *Suite) codeCases() []conformance.Case {
 		}),
 		one("a no vote names its operation", s.missing(prepares, []feature{positions}), func(e *env) {
 			b := e.branch(s.target.Succeed, s.target.Refuse, s.target.Succeed)
-			if vote := b.expect("prepare", "no"); vote.Position != refusal.At(1) {
+			if vote := b.expect("prepare", "no"); vote.Position.Index() == nil || *vote.Position.Index() != 1 {
 				e.Fatalf("the second of three operations was refused, but the vote lacks the position 1: %s", vote)
 			}
 			b.expect("rollback", "done")

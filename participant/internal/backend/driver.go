@@ -128,7 +128,9 @@ type Call struct {
 
 // WithVerdict returns a copy of the call whose work has voted v, and has been rolled back.
 func (c Call) WithVerdict(v Vote) *Call {
-	c.Verdict = outcome.Response{Value: v.Vote, Reason: v.Reason, Code: v.Code, Position: refusal.AtOptional(v.Position), Retryable: v.Retryable}
+	c.Verdict = outcome.Response{
+		Value: v.Vote, Reason: v.Reason, Code: v.Code, Position: refusal.AtOptional(v.Position), Retryable: v.Retryable,
+	}
 	c.Results = v.Results
 	return &c
 }
