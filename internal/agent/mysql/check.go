@@ -74,7 +74,8 @@ func (s *Settings) CheckOperations(ctx context.Context, log *slog.Logger) (repor
 		Configure: fmt.Sprintf(`SET innodb_lock_wait_timeout = %[1]d, lock_wait_timeout = %[1]d`, lockTimeout/time.Second),
 	}
 	check := d.statementCheck(lockTimeout)
-	report, err = s.CheckFile(ctx, sqlagent.MySQL, check, check, d.tableReader(lockTimeout), d.factTables(lockTimeout), examples, d.writtenTables)
+	readTable, facts := d.tableReader(lockTimeout), d.factTables(lockTimeout)
+	report, err = s.CheckFile(ctx, sqlagent.MySQL, check, check, readTable, facts, examples, d.writtenTables)
 	if err != nil {
 		return report, agent.Redact(fmt.Errorf("%w%s", err, startupHint(err)), config.Passwd)
 	}

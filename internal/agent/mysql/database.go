@@ -81,8 +81,8 @@ func (d *database) start(ctx context.Context, s *sqlagent.Sessions, lockTimeout 
 	if err := d.warnAboutSettings(ctx, s); err != nil {
 		return err
 	}
-	d.worker.catalog, err = s.OpenCatalog(env, sqlagent.MySQL, d.statementCheck(lockTimeout), d.tableReader(lockTimeout), d.factTables(lockTimeout))
-	if err != nil {
+	check, readTable, facts := d.statementCheck(lockTimeout), d.tableReader(lockTimeout), d.factTables(lockTimeout)
+	if d.worker.catalog, err = s.OpenCatalog(env, sqlagent.MySQL, check, readTable, facts); err != nil {
 		return err
 	}
 	config := s.Config(env, d.db)

@@ -77,7 +77,7 @@ func (c *Catalog) readIncidents(ctx context.Context) (map[string]string, error) 
 		return nil, err
 	}
 	placeholder := map[Dialect]string{PostgreSQL: "$1", MySQL: "?"}[c.dialect]
-	rows, err := c.facts.DB.QueryContext(ctx, fmt.Sprintf( //nolint:gosec // the parts are constants
+	rows, err := c.facts.DB.QueryContext(ctx, fmt.Sprintf(
 		"SELECT txn, kind, subject FROM %s WHERE service = %s ORDER BY txn, operation, part LIMIT %d",
 		c.dialect.ofChanges().IncidentTable(), placeholder, maxListedIncidents), c.service)
 	if err != nil {

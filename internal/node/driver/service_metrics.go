@@ -59,7 +59,8 @@ var (
 	descExposed = prometheus.NewDesc("assent_service_exposed_operations",
 		"Declared changes that their database does not fully protect. Only the leader of shard 0 counts them.", []string{"service"}, nil)
 	descIncidents = prometheus.NewDesc("assent_service_disturbed_transactions",
-		"Transactions whose undecided rows another writer has changed, up to 100. Only the leader of shard 0 counts them.", []string{"service"}, nil)
+		"Transactions whose undecided rows another writer has changed, up to 100. Only the leader of shard 0 counts them.",
+		[]string{"service"}, nil)
 	descStarved = prometheus.NewDesc("assent_service_checks_starved",
 		"1 if a check has recently got no connection from a pooler, else 0. Only the leader of shard 0 reports it.", []string{"service"}, nil)
 	descCleanupFailing = prometheus.NewDesc("assent_service_cleanup_failing_seconds",

@@ -176,7 +176,8 @@ func (e expression) comparison(column string, moves direction) (bounds []bound, 
 	if other.mentions(column) {
 		own, other, isLower = other, own, !isLower
 	}
-	if !operator.is("<", "<=", ">", ">=") || !strings.EqualFold(own.name(), column) || other.mentions(column) || len(e.outside("NOT", "!")) > 0 {
+	if !operator.is("<", "<=", ">", ">=") || !strings.EqualFold(own.name(), column) || other.mentions(column) ||
+		len(e.outside("NOT", "!")) > 0 {
 		return nil, false
 	}
 	b := bound{other.number(), other.name(), operator.is("<", ">")}

@@ -62,7 +62,8 @@ func valueParam(f field) param {
 // addParams adds the parameters of a change. One that several columns use must fit them all.
 func (r *reservation) addParams(ch *change) error {
 	var params, named []param // the file names the latter explicitly, so they may repeat another
-	for _, f := range slices.Concat(ch.key, slices.DeleteFunc(slices.Clone(ch.values), func(f field) bool { return slices.Contains(ch.key, f) })) {
+	others := slices.DeleteFunc(slices.Clone(ch.values), func(f field) bool { return slices.Contains(ch.key, f) })
+	for _, f := range slices.Concat(ch.key, others) {
 		p := valueParam(f)
 		if slices.Contains(ch.key, f) {
 			p = paramFor(f)

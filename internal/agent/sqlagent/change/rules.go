@@ -75,7 +75,8 @@ func (c *compiler) checkCount(ch *change) error {
 	column := ch.column
 	for _, k := range c.constraintsOn(ch.table, column) {
 		if k.Kind != Check && k.Kind != Domain {
-			return fmt.Errorf("the %s %s uses %s, so adding to it could fail after the decision: drop it, or %s", k.Kind, k.Name, column.Name, byHand)
+			return fmt.Errorf("the %s %s uses %s, so adding to it could fail after the decision: drop it, or %s",
+				k.Kind, k.Name, column.Name, byHand)
 		}
 		bounds, ok := c.boundsOf(k, column, upward)
 		if !ok {
@@ -159,7 +160,8 @@ func (f field) checkSet() error {
 	case !f.set, f.Kind == JSON && json.Valid([]byte(f.text)), f.Kind == Float && decimalNumber.MatchString(f.text):
 		return nil
 	case !f.isComparable():
-		return fmt.Errorf("%.64q cannot be a constant for %s, of type %s: use {param: name}, or touch for the current time", f.text, f.Name, f.Type)
+		return fmt.Errorf("%.64q cannot be a constant for %s, of type %s: use {param: name}, or touch for the current time",
+			f.text, f.Name, f.Type)
 	}
 	return f.admit(f.constant)
 }

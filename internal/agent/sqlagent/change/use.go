@@ -81,7 +81,8 @@ func (w *writer) use() {
 	w.keepFacts()
 	w.confirmWith()
 	// The application may have reset the counter.
-	w.cancelWith(w.updateLater(fmt.Sprintf("%s = CASE WHEN %[1]s >= %s THEN %[1]s - %[2]s WHEN %[1]s > 0 THEN 0 ELSE %[1]s END", name, amount)))
+	subtract := fmt.Sprintf("%s = CASE WHEN %[1]s >= %s THEN %[1]s - %[2]s WHEN %[1]s > 0 THEN 0 ELSE %[1]s END", name, amount)
+	w.cancelWith(w.updateLater(subtract))
 }
 
 // staysWithin returns the conditions under which a use keeps its maximum, and those of the table and the type.

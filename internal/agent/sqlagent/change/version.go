@@ -10,7 +10,8 @@ import (
 // change only if every statement that writes the row raises the version, including a cancel.
 
 // versionName matches the names that frameworks and their manuals give to such a column.
-var versionName = regexp.MustCompile(`(?i)^_*(?:(?:lock|row|record|entity|obj|object|jpa|opt_?lock)_?)?version(?:_?(?:id|no|num|number))?$|^opt_?lock$`)
+var versionName = regexp.MustCompile(
+	`(?i)^_*(?:(?:lock|row|record|entity|obj|object|jpa|opt_?lock)_?)?version(?:_?(?:id|no|num|number))?$|^opt_?lock$`)
 
 // checkVersion rejects a version that a confirm or cancel might be unable to raise.
 func (c *compiler) checkVersion(ch *change) error {
