@@ -119,6 +119,7 @@ func endEachOthersChanges(t *testing.T, r *release) {
 	proc := serve(ctx, t, versions[1], filepath.Join(dir, "coordinator"))
 	server := pgtest.Start(t, "max_prepared_transactions = 0")
 	expectRows(ctx, t, server, "postgres", "CREATE DATABASE shop", "")
+	expectRows(ctx, t, server, "shop", "CREATE TABLE purchase (id serial PRIMARY KEY)", "")
 	expectRows(ctx, t, server, "postgres", `CREATE TABLE wallet (id int PRIMARY KEY, handle int NOT NULL UNIQUE, cents int NOT NULL, owner int);
 		CREATE TABLE purse (id serial PRIMARY KEY, handle int NOT NULL UNIQUE, cents int NOT NULL DEFAULT 0);
 		INSERT INTO wallet SELECT n, n, 100 FROM generate_series(0, 3) n`, "")
@@ -146,7 +147,7 @@ operations:
 		if reserver == 1 { // its stored statements follow the row, whichever agent runs them
 			expectRows(ctx, t, server, "postgres", "UPDATE wallet SET handle = 9 WHERE id = 1", "")
 		}
-		expectRows(ctx, t, server, "shop", "DO $test$ BEGIN EXECUTE $mark$"+open[0].mark+"$mark$; END $test$", "")
+		expectRows(ctx, t, server, "shop", "DO $test$ BEGIN INSERT INTO purchase DEFAULT VALUES; EXECUTE $mark$"+open[0].mark+"$mark$; END $test$", "")
 		for _, transaction := range open {
 			definiteResponse(ctx, t, http.MethodPost, proc.URL+"/v1/transactions/"+transaction.id+"/commit", `{"wait":"decided"}`)
 		}

@@ -186,7 +186,7 @@ func (w *writer) whereLater(more ...string) string {
 	for i, c := range w.found {
 		conditions[i] = w.quote(c.Name) + " = (SELECT " + w.decodeKey(i, c) + w.fromFact() + ")"
 	}
-	return w.where(nil, append(conditions, more...)...)
+	return w.where(nil, slices.Concat(conditions, more)...)
 }
 
 // unchanged returns the conditions under which an inserted row still has its numbers.
