@@ -21,6 +21,8 @@ const (
 	overloadedPercent = 10
 	// overloadLastsUs is how long a backlog counts as overloaded after a rejection.
 	overloadLastsUs = 2_000_000
+	// For relapseUs after that, it needs no new evidence, unless it has been empty. The flood may only have paused.
+	relapseUs = 30_000_000
 	// paceDoublesUs is the time in which the pace doubles while the queue stays short.
 	paceDoublesUs = 2_000_000
 )
@@ -39,6 +41,16 @@ type Backlog struct {
 
 	// length is the number of entries, and failing how many of them have had an error.
 	length, failing int
+	// If reorders is set, new work can overtake the entries from before setAsideUs, of which there are aside.
+	// epoch counts how often entries were set aside.
+	reorders   bool
+	epoch      int
+	setAsideUs int64
+	aside      int
+	// Until catchesUpUntilUs, nothing is set aside. The service has had an outage, and needs the pause for the decisions that it missed.
+	catchesUpUntilUs int64
+	// left counts the entries that have left.
+	left int
 	// last is the group at the back of the queue, or nil.
 	last     *group
 	requests recentRequests
@@ -66,6 +78,9 @@ type Backlog struct {
 // NewBacklog returns an empty backlog. A transaction waits in its queue that many times for each entry.
 func NewBacklog(passes int64) *Backlog { return &Backlog{passes: passes} }
 
+// NewCallBacklog returns an empty backlog for calls that a Lane can set aside.
+func NewCallBacklog() *Backlog { return &Backlog{passes: 1, reorders: true} }
+
 // period summarizes the entries that were served within tookUs.
 type period struct {
 	served, tookUs int64
@@ -78,8 +93,12 @@ type Place struct {
 	in        *Backlog
 	group     *group // nil if it is an entry by itself
 	enteredUs int64
-	short     bool // it found the backlog short
-	failing   bool
+	// frontAt is the value of in.left at which nearly all entries before this one have left.
+	frontAt int
+	// epoch is the value of in.epoch when it entered.
+	epoch   int
+	short   bool // it found the backlog short
+	failing bool
 }
 
 // group is one entry for consecutive waiters that get a key together. It lasts until the last of them has left.
@@ -99,17 +118,18 @@ func (b *Backlog) Enter(nowUs int64) Place {
 			b.useUs = 0
 		}
 	}
+	frontAt := b.left + b.length - b.length/frontDivisor
 	b.length++
 	b.last = nil
-	if b.length <= shortBacklog { // the queue is running dry, so another entry may follow at once
+	if b.length-b.aside <= shortBacklog { // the queue is running dry, so another entry may follow at once
 		b.pacedUntilUs -= b.paceUs
 	}
-	return Place{in: b, enteredUs: nowUs, short: b.length <= shortBacklog}
+	return Place{in: b, enteredUs: nowUs, frontAt: frontAt, epoch: b.epoch, short: b.length <= shortBacklog}
 }
 
 // Join adds a waiter whose lock mode is compatible with itself. It shares the last entry if that has the same mode.
 func (b *Backlog) Join(nowUs int64, mode string) Place {
-	p := Place{in: b, enteredUs: nowUs}
+	p := Place{in: b, enteredUs: nowUs, frontAt: b.left + b.length - 1}
 	if b.last == nil || b.last.members == 0 || b.last.mode != mode {
 		p = b.Enter(nowUs)
 		b.last = &group{mode: mode}
@@ -127,10 +147,24 @@ func (p *Place) EnteredUs() int64 { return p.enteredUs }
 
 func (p *Place) alone() bool { return p.group == nil || p.group.members == 1 }
 
+func (p *Place) isAside() bool { return p.in != nil && p.epoch < p.in.epoch }
+
+// SetAside keeps the place, but no longer counts it as being in the way of new work.
+func (p *Place) SetAside() {
+	if p.in != nil && !p.isAside() {
+		p.epoch = -1
+		p.in.aside++
+	}
+}
+
 // Leave gives up the place without measuring it. It is idempotent, and so is Served.
 func (p *Place) Leave() {
 	if p.in != nil && p.alone() {
 		p.in.length--
+		p.in.left++
+	}
+	if p.isAside() {
+		p.in.aside--
 	}
 	if p.group != nil {
 		p.group.members--
@@ -231,8 +265,8 @@ func (b *Backlog) sheds() bool {
 // Shed reports whether the entry has had an error because its service sheds load.
 func (p *Place) Shed() bool { return p.failing && p.in.sheds() }
 
-func (b *Backlog) predictUs(ahead int) int64 {
-	queued := b.length + ahead
+func (b *Backlog) predictUs() int64 {
+	queued := b.length - b.aside
 	if !b.sheds() {
 		queued -= b.failing
 	}
@@ -246,8 +280,6 @@ func (b *Backlog) predictUs(ahead int) int64 {
 type Work struct {
 	User      User
 	TimeoutUs int64 // of its transaction
-	// Ahead is the number of entries that are known to join the queue before this work.
-	Ahead int
 }
 
 // Verdict is a backlog's judgment of new work.
@@ -261,10 +293,9 @@ func (v Verdict) Rejects() bool { return v.WaitUs > v.LimitUs }
 func (b *Backlog) Judge(nowUs int64, w Work) Verdict {
 	var v Verdict
 	if limitUs, applies := b.limitUs(nowUs, w); applies {
-		v = Verdict{b.predictUs(w.Ahead), limitUs}
+		v = Verdict{b.predictUs(), limitUs}
 		if v.Rejects() {
-			b.paceUs = min(b.costUs(), limitUs) / 2
-			b.overflowedUs = nowUs
+			b.overflow(nowUs, v)
 		}
 		v.WaitUs = max(v.WaitUs, 2*(b.pacedUntilUs-nowUs))
 	}
@@ -275,20 +306,40 @@ func (b *Backlog) Judge(nowUs int64, w Work) Verdict {
 	return v
 }
 
+// overflow handles a queue that is too long for new work.
+func (b *Backlog) overflow(nowUs int64, v Verdict) {
+	b.paceUs = min(b.costUs(), v.LimitUs) / 2
+	b.overflowedUs = nowUs
+	// Much of such a queue expires in any order. Serving the rest first would only make new work late as well.
+	if b.reorders && nowUs >= b.catchesUpUntilUs && v.WaitUs > withMargin(b.evidence.affordableUs) {
+		b.epoch++
+		b.setAsideUs, b.aside = nowUs, b.length
+	}
+}
+
+// Overtakes returns the time before which the entries that this one overtakes have entered, or 0 if there are none.
+func (p *Place) Overtakes() int64 {
+	if p.in.aside == 0 || p.isAside() {
+		return 0
+	}
+	return p.in.setAsideUs
+}
+
 // limitUs returns the longest predicted wait with which work is accepted, if there is such a limit.
 func (b *Backlog) limitUs(nowUs int64, w Work) (us int64, applies bool) {
 	e := &b.evidence
 	if mutant.On("admission-needs-no-evidence") {
-		*e = evidence{timeoutUs: w.TimeoutUs, affordableUs: w.TimeoutUs / 2}
+		*e = evidence{timeoutUs: w.TimeoutUs, patienceUs: w.TimeoutUs, affordableUs: w.TimeoutUs / 2}
 	}
 	switch {
 	case !e.concerns(w.TimeoutUs) || b.IsSmall(w.User):
 		return 0, false
 	case b.Overloaded(nowUs):
-		shortUs := w.TimeoutUs / b.passes * overloadedPercent / 100
+		shortUs := min(w.TimeoutUs, similarTimeouts*e.patienceUs) / b.passes * overloadedPercent / 100
 		return min(max(shortUs, withMargin(b.baseUs)), max(e.affordableUs, b.baseUs)), true
 	}
-	return min(e.affordableUs, w.TimeoutUs), e.sufficient()
+	relapses := b.overloadedUntilUs > 0 && nowUs < b.overloadedUntilUs+relapseUs
+	return min(e.affordableUs, w.TimeoutUs), e.sufficient() || relapses
 }
 
 // IsSmall reports whether a user sends so little that others are the cause of the queue. Its work is not rejected.
@@ -306,13 +357,8 @@ func (b *Backlog) Accepted(nowUs int64, w Work) {
 // Used records how long a transaction that had waited for the key took from its grant to its commit.
 func (b *Backlog) Used(us int64) { b.useUs = movingAverage(b.useUs, us) }
 
-// Len returns the number of entries. It accepts a nil receiver.
-func (b *Backlog) Len() int {
-	if b == nil {
-		return 0
-	}
-	return b.length
-}
+// Len returns the number of entries.
+func (b *Backlog) Len() int { return b.length }
 
 // NeededUs returns how much of its timeout a waiter must have left for the key to be of use to it. A waiter that is not
 // late yet always has enough.

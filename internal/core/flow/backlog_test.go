@@ -10,27 +10,27 @@ const (
 
 var ordinary = Work{TimeoutUs: timeoutUs}
 
-// line is a backlog whose entries are served in order.
-type line struct {
+// queue is a backlog whose entries are served in order.
+type queue struct {
 	*Backlog
 	nowUs  int64
 	places []Place
 }
 
-func newLine(entries int) *line {
-	l := &line{Backlog: NewBacklog(1), nowUs: 1}
+func newLine(entries int) *queue {
+	l := &queue{Backlog: NewBacklog(1), nowUs: 1}
 	l.enter(entries)
 	return l
 }
 
-func (l *line) enter(n int) {
+func (l *queue) enter(n int) {
 	for range n {
 		l.places = append(l.places, l.Enter(l.nowUs))
 	}
 }
 
 // serve lets n transactions through, one every gapUs. Each then commits, after elsewhereUs in other places.
-func (l *line) serve(n int, gapUs, elsewhereUs int64) {
+func (l *queue) serve(n int, gapUs, elsewhereUs int64) {
 	for range n {
 		l.nowUs += gapUs
 		p := &l.places[0]
@@ -43,7 +43,7 @@ func (l *line) serve(n int, gapUs, elsewhereUs int64) {
 	}
 }
 
-func (l *line) rejects(w Work) bool { return l.Judge(l.nowUs, w).Rejects() }
+func (l *queue) rejects(w Work) bool { return l.Judge(l.nowUs, w).Rejects() }
 
 func TestQueueRejectsOnlyAfterSeveralTransactionsWereLate(t *testing.T) {
 	l := newLine(1000)
@@ -221,5 +221,31 @@ func TestUserThatHasStoppedFloodingBecomesSmall(t *testing.T) {
 	}
 	if !r.isSmall(former) || r.isSmall(current) {
 		t.Errorf("requests: %v", r.byUser)
+	}
+}
+
+func TestOnlyCallersThatGiveUpAtTheFrontAreLate(t *testing.T) {
+	l := newLine(100)
+	l.serve(20, 100*ms, 0)
+	if !l.places[0].Exhausted(l.nowUs) || l.places[40].Exhausted(l.nowUs) {
+		t.Error("the first waiter must count, and one that leaves from the middle must not")
+	}
+	l.serve(80, 100*ms, 0)
+	if l.enter(1); l.places[0].Exhausted(l.nowUs + 100*ms) {
+		t.Error("a caller counts that has not waited for any other")
+	}
+}
+
+func TestOnlyAQueueThatCannotFinishIsSetAside(t *testing.T) {
+	for entries, want := range map[int]bool{200: false, 300: true} {
+		l := &queue{Backlog: NewCallBacklog(), nowUs: 1}
+		l.enter(entries)
+		l.serve(80, 100*ms, 0)
+		if !l.rejects(ordinary) {
+			t.Fatalf("%d entries: nothing is rejected", entries)
+		}
+		if accepts := !l.rejects(ordinary); accepts != want {
+			t.Errorf("%d entries: new work is accepted: %v", entries, accepts)
+		}
 	}
 }

@@ -12,7 +12,10 @@
 //	backlog    predicts the wait in a queue, and rejects new work for it
 //	evidence   whether a queue has made transactions late, without which it rejects nothing
 //	lane       which call to a service gets a free slot
+//	order      which waiting call of one class goes first
+//	profile    what a lane has learned about each action, and whether that lets a call start
 //	window     keeps calls from piling up inside a service
+//	throttle   spaces out calls after 429s
 //	retries    the order in which failed calls are retried
 //	health     whether a service, an instance or one kind of call is failing
 //

@@ -16,6 +16,8 @@ const (
 	// Evidence also applies to timeouts up to this many times as long. One impatient client must not shorten the queue
 	// for all others.
 	similarTimeouts = 2
+	// An entry is at the front once all but 1/frontDivisor of those before it have left.
+	frontDivisor = 8
 )
 
 // ReserveUs returns what is left of a timeout when its transaction becomes late.
@@ -26,6 +28,8 @@ type evidence struct {
 	late int
 	// timeoutUs is their average timeout, and affordableUs the average wait in this queue that it left time for.
 	timeoutUs, affordableUs int64
+	// patienceUs is like timeoutUs, but counts the time after which a caller gave up.
+	patienceUs int64
 }
 
 func (e *evidence) concerns(timeoutUs int64) bool { return timeoutUs <= similarTimeouts*e.timeoutUs }
@@ -62,6 +66,7 @@ func (w *Waits) Add(nowUs int64, p *Place) {
 func (w *Waits) Excuse(nowUs int64) {
 	if b := w.longest; b != nil && !b.Overloaded(nowUs) {
 		b.evidence = evidence{}
+		b.catchesUpUntilUs = nowUs + relapseUs
 	}
 }
 
@@ -72,8 +77,15 @@ type Ending uint8
 const (
 	Committed Ending = iota
 	Expired          // it has aborted for lack of time
+	GaveUp           // its caller has rolled it back after a wait for which Place.Exhausted holds
 	Aborted          // it has aborted for another reason, and so does not show that there was time enough
 )
+
+// Exhausted reports whether a caller that gives up now shows that the queue is too long. That takes a real wait, and
+// a place at the front. One that leaves while others before it keep waiting is merely less patient than they are.
+func (p *Place) Exhausted(nowUs int64) bool {
+	return p.in != nil && p.in.left >= p.frontAt && nowUs-p.enteredUs > withMargin(p.in.baseUs)
+}
 
 // Decided reports to the queue of the longest wait how much of its timeout the transaction has used.
 func (w *Waits) Decided(usedUs, timeoutUs int64, how Ending) {
@@ -81,15 +93,18 @@ func (w *Waits) Decided(usedUs, timeoutUs int64, how Ending) {
 		return
 	}
 	e := &w.longest.evidence
-	late := how == Expired || usedUs*100 > timeoutUs*latePercent
+	late := how == Expired || how == GaveUp || usedUs*100 > timeoutUs*latePercent
 	switch {
 	case late && w.weightUs*blameDivisor >= usedUs:
-		affordableUs := w.waitedUs
-		if how != Expired {
+		affordableUs, patienceUs := w.waitedUs, timeoutUs
+		if how == GaveUp {
+			patienceUs = usedUs
+		} else if how != Expired {
 			affordableUs += max(timeoutUs-usedUs, 0) / w.longest.passes
 		}
 		e.late = min(e.late+1, 2*lateNeeded)
 		e.timeoutUs = movingAverage(e.timeoutUs, timeoutUs)
+		e.patienceUs = movingAverage(e.patienceUs, patienceUs)
 		e.affordableUs = movingAverage(e.affordableUs, affordableUs)
 	case !late && how == Committed && e.concerns(timeoutUs):
 		e.late = max(e.late-1, 0)

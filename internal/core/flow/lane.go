@@ -1,5 +1,7 @@
 package flow
 
+import "container/list"
+
 // Class is a kind of call that has its own queue and its own share of a lane's slots.
 type Class uint8
 
@@ -8,7 +10,7 @@ const (
 	// Finishing calls end transactions. They get a free slot first.
 	Finishing Class = iota
 	// Continuing calls belong to transactions that already have work at the service. They come next, because new work
-	// may be waiting for the connections and locks that those transactions hold.
+	// may be waiting for the connections and locks that those transactions hold. Urgent calls are in this class too.
 	Continuing
 	// Beginning calls do new work. So do the calls of batches and of small users, which take turns with them.
 	Beginning
@@ -30,6 +32,9 @@ const (
 	firstRetry = FinishingAgain
 )
 
+// begins reports whether the class has first attempts at new work.
+func (k Class) begins() bool { return k == Beginning || k == Batch || k == Small }
+
 var takingTurns = [...]Class{Beginning, Batch, Small, FinishingAgain, BeginningAgain, FinishingHung, BeginningHung, Tombstone}
 
 // Each of these divisors gives a part of a lane's slots. Every part is at least one slot.
@@ -40,7 +45,12 @@ const (
 	// A class of retries starts with few slots, because a service has fewer database connections than slots, and a retry
 	// that waits for a lock holds one. Hanging messages have as many as retries can earn.
 	retriesAtLeast, retriesAtMost = 8, 2
+	// An action that has fewer slots than this goes ahead of those that have more.
+	quietAction = 8
 )
+
+// maxTombstones limits the tombstones in flight at a service that has no other calls waiting.
+const maxTombstones = 8
 
 // Call is what a lane knows about a call. Users embed it.
 type Call struct {
@@ -50,18 +60,40 @@ type Call struct {
 	// Works is true if it does work for an undecided transaction: an execute, a prepare, or the do of Action.
 	Works  bool
 	Action string
-	// DeadlineUs is when its transaction times out, or 0 if the response is needed regardless.
-	DeadlineUs int64
+	// Undoes is true for the first attempt of an undo of Action.
+	Undoes bool
+	// Continues is true if its transaction already has work at the service.
+	Continues bool
+	// QueuedUs is when it was made.
+	QueuedUs int64
+	// DeadlineUs is when its transaction times out, after TimeoutUs. Both are 0 if the response is needed regardless.
+	DeadlineUs, TimeoutUs int64
 	// ReserveUs is the time that its transaction should have left to be worth starting under overload. It may be 0.
 	ReserveUs int64
+	// Overloaded is true if work like it is being rejected. The calls of its line from before OvertakesUs are set aside.
+	Overloaded  bool
+	OvertakesUs int64
 
+	// While it waits, it is either the element of a line, or in a Retries.
+	waits   bool
+	line    lineKey
+	element *list.Element
 	order   Retry
-	latency *latency // nil unless Works
-	sample  sample
+
+	action *action // nil unless limited
+	sample sample
 }
 
 func (c *Call) call() *Call   { return c }
 func (c *Call) retry() *Retry { return &c.order }
+
+// limited reports whether the state of the call's action decides when it may start.
+func (c *Call) limited() bool { return c.Works || c.Undoes }
+
+// Follows reports whether a call in flight was sent after another that has the same window.
+func (c *Call) Follows(other *Call) bool {
+	return c.action == other.action && c.Continues == other.Continues && c.sample.number > other.sample.number
+}
 
 // Scheduled is a pointer to a struct that embeds Call.
 type Scheduled interface {
@@ -69,14 +101,14 @@ type Scheduled interface {
 	call() *Call
 }
 
-// Lane decides which call to a service gets a free slot. Its zero value has no slots.
+// Lane decides which call to a service gets a free slot.
 //
 // Invariant: active <= slots, unless the limit was lowered while calls were running.
 type Lane[T Scheduled] struct {
 	slots, active, waiting int
 	inFlight               [classes]int
 
-	queues  [firstRetry]fifo[T]
+	queues  [firstRetry]lines[T]
 	retries [classes - firstRetry]retryClass[T]
 	queued  int64 // numbers the retries in their order of arrival
 	turn    int   // index in takingTurns of the class that is next
@@ -84,7 +116,7 @@ type Lane[T Scheduled] struct {
 	// Until overloadedUntilUs, calls are running out of time in the queues.
 	overloadedUntilUs int64
 
-	latencies map[workKind]*latency
+	profile *Profile
 }
 
 type retryClass[T Scheduled] struct {
@@ -95,6 +127,12 @@ type retryClass[T Scheduled] struct {
 	// overtook is true if the latest call was the likeliest one. Every other one is, so that a commit that has failed once
 	// does not keep its keys locked until all blocked calls have had their turn.
 	overtook bool
+}
+
+// NewLane returns a lane without slots. The profile must not be in use by another lane.
+func NewLane[T Scheduled](nowUs int64, p *Profile) Lane[T] {
+	p.resume(nowUs)
+	return Lane[T]{profile: p}
 }
 
 // SetSlots sets how many calls may be in flight.
@@ -108,18 +146,23 @@ func (l *Lane[T]) Waiting(k Class) int {
 	if k >= firstRetry {
 		return l.retries[k-firstRetry].Len()
 	}
-	return l.queues[k].len()
+	return l.queues[k].waiting
 }
 
 // MayStart reports whether a new call need not wait. The caller then calls Start, and otherwise Add.
-func (l *Lane[T]) MayStart(call T) bool { return l.waiting == 0 && l.hasRoomFor(call.call()) }
+func (l *Lane[T]) MayStart(nowUs int64, call T) bool {
+	c := call.call()
+	return l.waiting == 0 && !c.Overloaded && l.hasRoomFor(nowUs, c)
+}
 
 // Add puts a call into its queue.
 func (l *Lane[T]) Add(call T) {
 	l.waiting++
 	c := call.call()
+	c.waits = true
+	l.countWaiting(c, 1)
 	if c.Class < firstRetry {
-		l.queues[c.Class].push(call)
+		l.queues[c.Class].add(call)
 		return
 	}
 	l.queued++
@@ -129,79 +172,125 @@ func (l *Lane[T]) Add(call T) {
 	r.Advance(l.queued)
 }
 
+// Remove takes a call out of its queue, and reports whether it was waiting.
+func (l *Lane[T]) Remove(call T) bool {
+	c := call.call()
+	if !c.waits {
+		return false
+	}
+	l.waiting--
+	c.waits = false
+	l.countWaiting(c, -1)
+	if c.Class < firstRetry {
+		l.queues[c.Class].remove(call)
+	} else {
+		l.retries[c.Class-firstRetry].Remove(call)
+	}
+	return true
+}
+
+func (l *Lane[T]) countWaiting(c *Call, n int) {
+	if c.Works && c.Class == Continuing {
+		l.actionOf(c).continuing += n
+	}
+}
+
+// Hurry moves a first attempt that is still waiting ahead of new work.
+func (l *Lane[T]) Hurry(call T) {
+	if c := call.call(); c.Class.begins() && l.Remove(call) {
+		c.Class, c.OvertakesUs = Continuing, 0
+		l.Add(call)
+	}
+}
+
+// Calls returns the waiting calls.
+func (l *Lane[T]) Calls() []T {
+	var calls []T
+	for k := range l.queues {
+		calls = l.queues[k].appendTo(calls)
+	}
+	for k := range l.retries {
+		calls = append(calls, l.retries[k].oldest.Items...)
+	}
+	return calls
+}
+
 // Next removes the waiting call that may start now, if there is one. The caller starts it, or reports it as unsent.
-func (l *Lane[T]) Next() (call T, ok bool) {
+func (l *Lane[T]) Next(nowUs int64) (call T, ok bool) {
 	if l.waiting == 0 {
 		return call, false
 	}
 	for _, k := range [...]Class{Finishing, Continuing} {
-		if l.ready(k) {
-			return l.take(k), true
+		if call, ok = l.take(nowUs, k); ok {
+			return call, true
 		}
 	}
 	for i := range takingTurns {
-		if at := (l.turn + i) % len(takingTurns); l.ready(takingTurns[at]) {
+		at := (l.turn + i) % len(takingTurns)
+		if call, ok = l.take(nowUs, takingTurns[at]); ok {
 			l.turn = at + 1
-			return l.take(takingTurns[at]), true
+			return call, true
 		}
 	}
-	if l.ready(Hanging) {
-		return l.take(Hanging), true
+	return l.take(nowUs, Hanging)
+}
+
+// WakeAtUs returns when a waiting call may be able to start although no other has ended, or 0.
+func (l *Lane[T]) WakeAtUs(nowUs int64) (atUs int64) {
+	if l.waiting == 0 {
+		return 0
+	}
+	for _, a := range l.profile.actions { // order does not matter: the minimum is returned
+		if nextUs := a.throttle.nextUs(); nextUs > nowUs && (atUs == 0 || nextUs < atUs) {
+			atUs = nextUs
+		}
+	}
+	return atUs
+}
+
+// take removes the call of a class that may start now, if there is one.
+func (l *Lane[T]) take(nowUs int64, k Class) (call T, ok bool) {
+	switch {
+	case l.Waiting(k) == 0 || !l.hasSlotFor(k):
+	case k < firstRetry:
+		call, ok = l.queues[k].next(nowUs, func(c *Call) rank { return l.rankOf(nowUs, c) })
+	default:
+		call, ok = l.nextRetry(nowUs, &l.retries[k-firstRetry])
+	}
+	return call, ok && l.Remove(call)
+}
+
+func (l *Lane[T]) nextRetry(nowUs int64, r *retryClass[T]) (call T, ok bool) {
+	candidates := [...]T{r.Likeliest(), r.Oldest()}
+	if r.overtook {
+		candidates[0], candidates[1] = candidates[1], candidates[0]
+	}
+	for _, call := range candidates {
+		if l.hasRoomFor(nowUs, call.call()) {
+			r.overtook = !r.overtook
+			return call, true
+		}
 	}
 	return call, false
 }
 
-// Remove passes each waiting call to drop, and removes those for which it returns true.
-func (l *Lane[T]) Remove(drop func(T) bool) {
-	for k := range classes {
-		for range l.Waiting(k) { // a full rotation keeps the order
-			call := l.takeOldest(k)
-			if !drop(call) {
-				l.Add(call)
-			}
-		}
-	}
-}
-
-func (l *Lane[T]) ready(k Class) bool {
+func (l *Lane[T]) rankOf(nowUs int64, c *Call) rank {
 	switch {
-	case l.Waiting(k) == 0:
-		return false
-	case k >= firstRetry:
-		return l.hasRoomFor(l.retries[k-firstRetry].Oldest().call())
+	case !l.hasRoomFor(nowUs, c):
+		return blocked
+	case c.line.aside:
+		return setAside
+	case c.Works && c.action.inFlight < l.part(quietAction):
+		return quiet
 	}
-	return l.hasRoomFor(l.queues[k].first().call())
-}
-
-func (l *Lane[T]) take(k Class) T {
-	if k < firstRetry {
-		return l.takeOldest(k)
-	}
-	r := &l.retries[k-firstRetry]
-	r.overtook = !r.overtook
-	if !r.overtook {
-		return l.takeOldest(k)
-	}
-	l.waiting--
-	call := r.Likeliest()
-	r.Remove(call)
-	return call
-}
-
-func (l *Lane[T]) takeOldest(k Class) T {
-	l.waiting--
-	if k < firstRetry {
-		return l.queues[k].pop()
-	}
-	r := &l.retries[k-firstRetry]
-	call := r.Oldest()
-	r.Remove(call)
-	return call
+	return busy
 }
 
 func (l *Lane[T]) part(divisor int) int { return max(l.slots/divisor, 1) }
 
-func (l *Lane[T]) hasRoomFor(c *Call) bool { return l.hasSlotFor(c.Class) && l.latencyOf(c).allows() }
+func (l *Lane[T]) hasRoomFor(nowUs int64, c *Call) bool {
+	return l.hasSlotFor(c.Class) && (!c.limited() || l.actionOf(c).allows(nowUs, c))
+}
 
 func (l *Lane[T]) hasSlotFor(k Class) bool {
 	work := l.inFlight[Continuing] + l.inFlight[Beginning] + l.inFlight[Batch] + l.inFlight[Small]
@@ -213,14 +302,13 @@ func (l *Lane[T]) hasSlotFor(k Class) bool {
 	switch {
 	case l.active >= l.slots:
 		return false
-	case k == Beginning, k == Batch, k == Small:
-		// Continuing calls that wait for their window need the service's capacity more.
-		return roomForWork && (l.Waiting(Continuing) == 0 || l.inFlight[k] < minWindow)
+	case k.begins():
+		return roomForWork
 	case k == Continuing:
 		return roomForWork || roomToContinue
 	case k == Tombstone:
 		// A flood leaves thousands, and a service may have far more slots than workers. They must not queue inside it.
-		alone := l.waiting == l.Waiting(k) && l.active < min(l.part(newWorkLeaves), minWindow)
+		alone := l.waiting == l.Waiting(k) && l.active < min(l.part(newWorkLeaves), maxTombstones)
 		return alone || l.inFlight[k] == 0
 	case k == BeginningAgain, k == BeginningHung:
 		return roomForWork && roomForRetry
@@ -237,12 +325,17 @@ func (l *Lane[T]) hasSlotFor(k Class) bool {
 // be too late. So it must then have its reserve as well.
 func (l *Lane[T]) TooLate(nowUs int64, call T) bool {
 	c := call.call()
-	if !c.Works || c.DeadlineUs == 0 || l.waiting == 0 {
+	if !c.Works || c.DeadlineUs == 0 || l.waiting == 0 && !c.Overloaded && !c.line.aside {
 		return false
 	}
-	neededUs := withMargin(l.latencyOf(c).averageUs)
-	if nowUs < l.overloadedUntilUs {
+	neededUs := withMargin(l.actionOf(c).windowOf(c).averageUs)
+	switch {
+	case c.line.aside:
+		neededUs = max(neededUs, ReserveUs(c.TimeoutUs))
+	case nowUs < l.overloadedUntilUs:
 		neededUs = max(neededUs, c.ReserveUs)
+	case !c.Overloaded: // it may be faster than those before it, so it must really be late
+		neededUs = min(neededUs, ReserveUs(c.TimeoutUs))
 	}
 	if c.DeadlineUs-nowUs >= neededUs {
 		return false
@@ -254,32 +347,35 @@ func (l *Lane[T]) TooLate(nowUs int64, call T) bool {
 }
 
 // Start gives a slot to a call.
-func (l *Lane[T]) Start(call T) {
+func (l *Lane[T]) Start(nowUs int64, call T) {
 	c := call.call()
 	l.active++
 	l.inFlight[c.Class]++
-	if c.Works {
-		c.sample = l.latencyOf(c).start(l.active)
+	if c.limited() {
+		l.actionOf(c).start(nowUs, c, l.active)
 	}
 }
 
 // Outcome is how a call has ended.
 type Outcome struct {
 	Definite, TimedOut bool
+	Throttled          bool // it got a 429
 	// TookUs is the time to a definite response, and TimeoutUs the timeout of a first attempt.
 	TookUs, TimeoutUs int64
 }
 
-// Finish frees the slot of a call.
-func (l *Lane[T]) Finish(call T, o Outcome) {
+// Finish frees the slot of a call. It reports whether the call has come out of a queue inside the service, in which those
+// that follow it may time out.
+func (l *Lane[T]) Finish(nowUs int64, call T, o Outcome) (queued bool) {
 	c := call.call()
 	l.active--
 	l.inFlight[c.Class]--
-	if c.Works {
-		c.latency.finish(c.sample, o, l.slots)
+	l.profile.usedUs = nowUs
+	if c.limited() {
+		queued = c.action.finish(nowUs, c, o)
 	}
 	if c.Class < firstRetry {
-		return
+		return queued
 	}
 	r := &l.retries[c.Class-firstRetry]
 	if o.Definite {
@@ -287,26 +383,13 @@ func (l *Lane[T]) Finish(call T, o Outcome) {
 	} else {
 		r.earned = max(r.earned-1, 0)
 	}
+	return queued
 }
 
-// workKind separates the work of a lane that may take different times.
-type workKind struct {
-	action    string
-	continues bool
-}
-
-// latencyOf returns the latency of a call's kind of work, or nil if it does none.
-func (l *Lane[T]) latencyOf(c *Call) *latency {
-	if !c.Works || c.latency != nil {
-		return c.latency
+// actionOf returns the state of a call's action. The call must be limited.
+func (l *Lane[T]) actionOf(c *Call) *action {
+	if c.action == nil {
+		c.action = l.profile.action(c.Action)
 	}
-	kind := workKind{c.Action, c.Class == Continuing}
-	if l.latencies == nil {
-		l.latencies = map[workKind]*latency{}
-	}
-	if l.latencies[kind] == nil {
-		l.latencies[kind] = &latency{}
-	}
-	c.latency = l.latencies[kind]
-	return c.latency
+	return c.action
 }

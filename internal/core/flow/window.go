@@ -1,84 +1,190 @@
 package flow
 
-const (
-	// minWindow is the fewest calls that one kind of work may have in flight, unless the lane has fewer slots.
-	minWindow = 8
-	// A call measures the idle latency only if at most fewCalls of any kind were in flight.
-	fewCalls = 4 * minWindow
-	// The window aims at responses within half of a call's timeout, or slowService times the idle latency if that is more.
-	slowService = 3
-	// A response within 1/quickDivisor of that aim shows that there is no queue.
-	quickDivisor = 4
+import (
+	"cmp"
+	"slices"
 )
 
-// latency tracks how quickly a service responds to one kind of work.
+const (
+	// minWindow keeps one call that hangs from blocking all others.
+	minWindow = 2
+	// queueUs is how long a window lets calls wait inside their service. That keeps its workers busy.
+	queueUs = 1_000_000
+	// A response within 1/quickDivisor of the aim shows no queue, however quick the service is when idle.
+	quickDivisor = 4
+	// Calls that start within togetherUs may enter the service's queue in any order.
+	togetherUs = 20_000
+	// signsNeeded is how many calls in a row must show a queue before there is a limit.
+	signsNeeded = 2
+	// memoryUs is how long a window lasts after calls have queued for longer than its aim.
+	memoryUs = 300_000_000
+)
+
+// window limits the calls of one kind to what the service can work on.
 //
 // If max_in_flight far exceeds the service's workers, calls queue inside the service until every attempt times out,
 // and the service then works only for callers that have left. The window moves that queue back here, where a call
-// has no timeout running and can still be withdrawn.
-type latency struct {
-	inFlight int
-	// started numbers the calls, and lastQuick is the highest number that got a quick response.
-	started, lastQuick int
-	// Calls up to the number drainedAfter may queue behind those that have timed out, so they do not measure baseUs.
-	drainedAfter int
+// has no timeout running and can still be reordered or withdrawn.
+//
+// There is no limit until the service shows a queue: it responds in order, and more slowly the more calls it has. A call that
+// a later one has overtaken is in no queue. It is slow for reasons of its own, so it is neither counted nor measured.
+type window struct {
+	// limit is the most calls that may be pending, or 0. It is dropped when the lane is idle after keptUntilUs.
+	limit       int
+	keptUntilUs int64
+	// fits is how many calls the service completed within the aim when it last showed a queue.
+	fits int
+	// signs counts the latest consecutive calls that have shown a queue.
+	signs int
+
+	// started numbers the calls. responded is the highest number that got a response, and lost the highest that timed out.
+	started, responded, lost int
+	// pending has the calls in flight that have not been overtaken, oldest first.
+	pending []*sample
 
 	served    int   // definite responses so far
 	averageUs int64 // of the latest ones
-	baseUs    int64 // of the latest ones that started among few others
-	// window limits the calls in flight to what the service does in half of their timeout. 0 means no limit.
-	window int
+	idle      idleLatency
 }
 
-// sample is the state of a latency when a call started.
+// sample is the state of a window when a call started.
 type sample struct {
 	number, servedBefore int
-	amongFew             bool
+	startedUs            int64
+	// pending and active count the calls of its window and of its lane, including itself.
+	pending, active int
+	// afterLoss is true if the service may still have been working on calls that had timed out.
+	afterLoss bool
 }
 
-// allows reports whether the window has room for a call. It accepts a nil receiver.
-func (l *latency) allows() bool { return l == nil || l.window == 0 || l.inFlight < l.window }
-
-// start counts a call. active is the number of all calls in flight in the lane.
-func (l *latency) start(active int) sample {
-	l.inFlight++
-	l.started++
-	return sample{l.started, l.served, l.inFlight <= minWindow && active <= fewCalls && l.started > l.drainedAfter}
+// start counts a call. active is the number of calls in flight in the lane, including this one.
+func (w *window) start(nowUs int64, c *Call, active int) {
+	w.started++
+	w.pending = append(w.pending, &c.sample)
+	c.sample = sample{w.started, w.served, nowUs, len(w.pending), active, w.lost > w.responded}
 }
 
-func (l *latency) finish(s sample, o Outcome, slots int) {
-	l.inFlight--
+func (w *window) finish(nowUs int64, c *Call, o Outcome) (queued bool) {
+	s := &c.sample
+	tookUs := max(nowUs-s.startedUs, 1)
+	if o.Definite {
+		w.served++
+		w.averageUs = movingAverage(w.averageUs, o.TookUs)
+	}
+	at, inOrder := slices.BinarySearchFunc(w.pending, s.number, func(p *sample, n int) int { return p.number - n })
 	switch {
+	case !inOrder:
 	case o.Definite:
-		l.responded(s, o, slots)
-	case o.TimedOut && l.window > 0 && l.lastQuick < s.number:
-		// The call is probably still in the service's queue, which drains only if few others follow it.
-		l.window = minWindow
-		l.drainedAfter = l.started + 2*minWindow
+		w.responded = max(w.responded, s.number)
+		w.pending = slices.Delete(w.pending, at, at+1)
+		w.dropOvertaken(s)
+		if tookUs <= o.TimeoutUs && w.idle.learn(s, tookUs) { // what looked like a queue was none
+			w.keptUntilUs = 0
+			if w.limit > 0 {
+				w.limit = max(w.limit, 2*len(w.pending))
+			}
+		}
+		w.resize(nowUs, s, tookUs, o.TimeoutUs)
+		return w.isQueue(s, tookUs, o.TimeoutUs) && len(w.pending) > 0 && tookUs > o.TimeoutUs/2
+	default:
+		w.pending = slices.Delete(w.pending, at, at+1)
+		if !o.TimedOut {
+			return false
+		}
+		w.lost = max(w.lost, s.number)
+		// A service that responds to nothing, and has not shown a queue, is down rather than busy.
+		if (w.limit > 0 || w.served > s.servedBefore) && w.isQueue(s, tookUs, o.TimeoutUs) {
+			w.idle.doubt()
+			w.resize(nowUs, s, tookUs, o.TimeoutUs)
+		}
 	}
+	return false
 }
 
-func (l *latency) responded(s sample, o Outcome, slots int) {
-	l.served++
-	l.averageUs = movingAverage(l.averageUs, o.TookUs)
-	if s.amongFew {
-		l.baseUs = movingAverage(l.baseUs, o.TookUs)
+// dropOvertaken removes the pending calls that started before one that has had its response.
+func (w *window) dropOvertaken(by *sample) {
+	n := 0
+	for n < len(w.pending) && w.pending[n].number < by.number && (w.limit == 0 || w.pending[n].startedUs < by.startedUs-togetherUs) {
+		n++
 	}
-	l.baseUs = min(l.baseUs, l.averageUs)
+	w.pending = slices.Delete(w.pending, 0, n)
+}
 
-	// A few calls may be slow for reasons of their own, and some services always are. In a queue, all calls are
-	// slower than they are among few others, and no later call gets through quickly.
-	targetUs := max(o.TimeoutUs/2, slowService*l.baseUs)
-	if o.TookUs < targetUs/quickDivisor {
-		l.lastQuick = max(l.lastQuick, s.number)
-	}
+// aimUs returns the latency at which the window keeps the service.
+func (w *window) aimUs(timeoutUs int64) int64 {
+	return max(min(similarUs(w.idle.us)+queueUs, (w.idle.us+timeoutUs)/2), similarUs(w.idle.us))
+}
+
+// isQueue reports whether a call that was not overtaken has waited for those before it.
+func (w *window) isQueue(s *sample, tookUs, timeoutUs int64) bool {
+	return s.pending > 1 && tookUs > max(withMargin(w.idle.us), w.aimUs(timeoutUs)/quickDivisor)
+}
+
+// resize sets the limit to what the service completes within the aim, at its rate during one call.
+func (w *window) resize(nowUs int64, s *sample, tookUs, timeoutUs int64) {
+	aimUs := w.aimUs(timeoutUs)
+	fits := int((int64(w.served-s.servedBefore)*aimUs + tookUs - 1) / tookUs)
 	switch {
-	case min(l.averageUs, o.TookUs) > targetUs/2 && l.lastQuick < s.number:
-		servedMeanwhile := int64(l.served - s.servedBefore)
-		l.window = max(int(servedMeanwhile*targetUs/o.TookUs), minWindow)
-	case l.window >= slots:
-		l.window = 0
-	case l.window > 0:
-		l.window++
+	case w.isQueue(s, tookUs, timeoutUs):
+		w.signs++
+		if w.limit == 0 && w.signs < signsNeeded {
+			return
+		}
+		w.limit = max(fits, minWindow)
+		w.fits = w.limit
+		if tookUs > aimUs {
+			w.keptUntilUs = nowUs + memoryUs
+		}
+	case w.limit > 0: // the service had workers to spare, so its rate is only a lower bound
+		w.limit = max(w.limit, fits, 2*s.pending)
+		fallthrough
+	default:
+		w.signs = 0
 	}
 }
+
+// similarUs returns the longest latency that does not differ much from us.
+func similarUs(us int64) int64 { return us + us/4 }
+
+// idleLatency tells a service that is slow from one that has a queue.
+type idleLatency struct {
+	// us is the latency without a queue. It has been seen with activeMilli/1000 calls in flight, on average.
+	us, activeMilli int64
+	// leastUs is the lowest latency so far.
+	leastUs int64
+	// The latest responses all took about steadyUs. Of those calls, fewest started among the fewest others, and most among the most.
+	steadyUs     int64
+	fewest, most sample
+}
+
+// learn takes the latency of a call that was not overtaken, and reports whether the service itself has become slower.
+func (l *idleLatency) learn(s *sample, tookUs int64) (slower bool) {
+	l.us = min(cmp.Or(l.us, tookUs), tookUs)
+	l.leastUs = min(cmp.Or(l.leastUs, tookUs), tookUs)
+	if s.afterLoss {
+		return false
+	}
+	if tookUs > similarUs(l.steadyUs) || l.steadyUs > similarUs(tookUs) {
+		l.steadyUs, l.fewest, l.most = tookUs, *s, *s
+	}
+	if s.active < l.fewest.active {
+		l.fewest = *s
+	} else if s.active > l.most.active {
+		l.most = *s
+	}
+	// A queue would take twice as long with twice as many calls.
+	steady := l.most.active >= 2*l.fewest.active && l.most.pending >= 2*l.fewest.pending
+	activeMilli := int64(s.active) * 1000
+	wasQuick := activeMilli <= similarUs(l.activeMilli) // with as many calls
+	switch {
+	case tookUs <= similarUs(l.us):
+		l.activeMilli = movingAverage(l.activeMilli, activeMilli)
+	case tookUs > withMargin(l.us) && (wasQuick || steady):
+		l.us, l.activeMilli = tookUs, activeMilli
+		return true
+	}
+	return false
+}
+
+// doubt handles a timeout in a queue. If learn has taken a queue for the service's own latency, the window is too large.
+func (l *idleLatency) doubt() { l.us, l.activeMilli = max(l.us/2, l.leastUs), l.activeMilli/2 }

@@ -2,7 +2,7 @@ package shard
 
 import (
 	"iter"
-	"math/bits"
+	"slices"
 
 	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/lock"
@@ -52,7 +52,7 @@ type queueID struct {
 }
 
 func serviceQueue(l Lane, timeoutMs uint32, continues bool) queueID {
-	timeouts := bits.Len32(timeoutMs)
+	timeouts := flow.TimeoutClass(timeoutMs)
 	if timeoutMs > batchTimeoutMs {
 		timeouts++ // never shared with calls that are not part of a batch
 	}
@@ -79,11 +79,15 @@ func (s *Shard) backlog(q queueID) *flow.Backlog {
 		}
 		all.pruneAt = 1024 + 2*len(all.byQueue)
 	}
-	passes := int64(1)
-	if q.limit == flow.LogWait {
-		passes = nodeWaits
+	var b *flow.Backlog
+	switch {
+	case q.limit == flow.LogWait:
+		b = flow.NewBacklog(nodeWaits)
+	case q.limit == flow.KeyWait, q.continues && q.action == "": // open branches hold connections that new work needs
+		b = flow.NewBacklog(1)
+	default:
+		b = flow.NewCallBacklog()
 	}
-	b := flow.NewBacklog(passes)
 	all.byQueue[q] = b
 	return b
 }
@@ -200,13 +204,7 @@ func (s *Shard) checkWaits(w *newWork) *reason.Error {
 		if b == nil || !b.Moving() || q.limit == flow.KeyWait && w.run.overtakesAt(q.name) {
 			continue
 		}
-		work := w.in(q)
-		if q.continues { // the first calls that are waiting will come here too
-			first := q
-			first.continues = false
-			work.Ahead = s.backlogs.byQueue[first].Len()
-		}
-		if v := b.Judge(nowUs, work); v.Rejects() {
+		if v := b.Judge(nowUs, w.in(q)); v.Rejects() {
 			return s.rejectWait(q, b, v)
 		}
 		paced = paced || b.Overloaded(nowUs)
@@ -256,17 +254,23 @@ func (s *Shard) scheduleCall(r *run, i int, c *Call) {
 		c.Tombstone = untouched && !b.blocksOthers && !s.st.Contended(r.t.ID, c.Service)
 		b.tombstone = c.Tombstone
 	case PhaseExecute, PhasePrepare, PhaseDo:
+		c.Urgent = b.throttled || r.blocksOthers && b.failures == 0
 		if r.t.Status.Decided() || r.isCheck(i) {
 			b.place.Leave()
 			return
 		}
 		c.TimeLeftUs = max(r.deadlineUs-s.now.MonoUs, 0)
+		c.TimeoutUs = r.timeoutUs()
 		c.Batch = r.isBatch()
 		c.Continues = c.Own || r.hasWorkAt(c.Service)
 		if b.place.In() == nil {
 			b.place = s.backlog(serviceQueue(r.lane(i), r.t.TimeoutMs, c.Continues)).Enter(s.now.MonoUs)
 		}
 		c.Small = b.place.In().IsSmall(flow.User{Owner: r.t.Owner})
+		c.Overloaded = b.place.In().Overloaded(s.now.MonoUs)
+		if beforeUs := b.place.Overtakes(); beforeUs > 0 && !c.Small && !c.Urgent {
+			c.OvertakesUs = s.now.MonoUs - beforeUs + 1
+		}
 		if !c.Continues && b.place.In().Moving() && !s.cfg.NoWaitingTimeRule {
 			c.ReserveUs = flow.ReserveUs(r.timeoutUs())
 		}
@@ -274,10 +278,25 @@ func (s *Shard) scheduleCall(r *run, i int, c *Call) {
 	}
 }
 
-// hurryTombstones handles the news that another transaction waits for a key of this one. A rollback that has been waiting
-// with a low priority is then sent again with the usual one. r may be nil.
+// hurry handles the news that another transaction waits for a key of this one, whose calls then go first. r may be nil.
+func (s *Shard) hurry(r *run) {
+	switch {
+	case r == nil:
+	case r.t.Status.Decided():
+		s.hurryTombstones(r)
+	case !r.blocksOthers:
+		r.blocksOthers = true
+		for i := range r.branches {
+			if r.branches[i].place.In() != nil && r.branches[i].calling {
+				s.out.Hurried = append(s.out.Hurried, Hurry{ID: r.t.ID, Branch: uint32(i)})
+			}
+		}
+	}
+}
+
+// hurryTombstones sends each rollback that has been waiting with a low priority again, with the usual one.
 func (s *Shard) hurryTombstones(r *run) {
-	if r == nil || !r.t.Status.Decided() || s.now.MonoUs-r.decidedUs < s.cfg.ResendUs {
+	if s.now.MonoUs-r.decidedUs < s.cfg.ResendUs {
 		return
 	}
 	for i := range r.branches {
@@ -309,7 +328,10 @@ func (s *Shard) callEnded(r *run, ev *CallDone) {
 		s.served(r, &b.place, ev.TookUs)
 	case !ev.TimedOut && !ev.Unsent:
 		b.place.Fail()
+	case ev.Unsent && !b.sent: // it was too late, and is in no one's way
+		b.place.SetAside()
 	}
+	b.throttled = ev.Throttled || b.throttled && ev.Unsent
 	b.sent = b.sent || !ev.Unsent
 	b.mayHaveWorked = b.mayHaveWorked || ev.Answer != Indefinite || ev.TimedOut
 }
@@ -322,6 +344,7 @@ func (s *Shard) served(r *run, p *flow.Place, latencyUs int64) {
 
 // reportWaits handles the decision of a transaction, which shows whether a queue has made it late.
 func (s *Shard) reportWaits(r *run) {
+	exhausted := r.t.Abort != nil && s.waitExhausted(r)
 	for i := range r.branches {
 		r.waits.Add(s.now.MonoUs, &r.branches[i].place)
 	}
@@ -336,9 +359,23 @@ func (s *Shard) reportWaits(r *run) {
 		switch r.t.Abort.Reason {
 		case reason.Timeout, reason.LockTimeout, reason.IdleTimeout, reason.PreparedTooLong:
 			how = flow.Expired
+		case reason.ClientRollback:
+			if exhausted {
+				how = flow.GaveUp
+			}
 		}
 	}
 	r.waits.Decided(s.now.MonoUs-r.arrivedUs, r.timeoutUs(), how)
+}
+
+// waitExhausted reports whether a transaction is still in a queue, and has waited there as long as any before it.
+func (s *Shard) waitExhausted(r *run) bool {
+	for i := range r.branches {
+		if r.branches[i].place.Exhausted(s.now.MonoUs) {
+			return true
+		}
+	}
+	return r.keys != nil && slices.ContainsFunc(r.allKeyWaits(), func(w *keyWait) bool { return w.Exhausted(s.now.MonoUs) })
 }
 
 // outlastedOutage reports whether one of a transaction's services has come back since the transaction arrived.

@@ -237,6 +237,8 @@ type CallDone struct {
 	TookUs int64
 	// TimedOut, with Indefinite, means that no response arrived within the attempt's timeout.
 	TimedOut bool
+	// Throttled, with Indefinite, means that the service has asked for fewer calls.
+	Throttled bool
 	// RetryAfterUs, with Indefinite or Refused, is how long the service wants the caller to wait.
 	RetryAfterUs int64
 	// StillOpen, with Indefinite, means that the check of a local commit found the local transaction open.
@@ -338,6 +340,8 @@ type Ready struct {
 	// Withdrawn are actions that an operator or an abort has ended. A call of theirs that still waits for a
 	// slot, even one in Calls, must not be sent; its CallDone is Undelivered.
 	Withdrawn []Withdrawal
+	// Hurried are calls that have become urgent, and may still wait for a slot. They may be in Calls.
+	Hurried []Hurry
 
 	// Messages go to the leaders of other shards. Losing one is harmless, because it is resent for as long
 	// as it is needed.
@@ -370,6 +374,12 @@ type Forgotten struct {
 	Txn    *txn.Txn // immutable
 	Number uint64   // the same on every replica; see txn.State.LastForgotten
 	LogMs  uint64   // log time of the entry that forgot it
+}
+
+// Hurry names the branch of a call.
+type Hurry struct {
+	ID     txnid.ID
+	Branch uint32 // 0-based
 }
 
 // Withdrawal names an action whose calls are no longer wanted.
@@ -424,8 +434,8 @@ type Call struct {
 	MayWait bool
 
 	// These fields affect only when the call gets a slot; see rm.Call. TimeLeftUs is 0 if there is no deadline.
-	TimeLeftUs, ReserveUs              int64
-	Batch, Small, Continues, Tombstone bool
+	TimeLeftUs, TimeoutUs, ReserveUs, OvertakesUs          int64
+	Batch, Small, Continues, Urgent, Overloaded, Tombstone bool
 
 	// These fields are for a message from a backup; see txn.Txn.OriginalToken, txn.Txn.CommittedIn and RetryBranch.
 	OriginalToken string

@@ -479,7 +479,7 @@ func (s *Shard) handleInquiry(m *Message) {
 		s.releaseReady(t)
 		s.reportStuck(m)
 		if m.Waiting {
-			s.hurryTombstones(s.runs[m.ID])
+			s.hurry(s.runs[m.ID])
 		}
 	}
 }

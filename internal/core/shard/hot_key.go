@@ -76,8 +76,12 @@ func (s *Shard) keyGranted(r *run, w *keyWait) {
 }
 
 func (s *Shard) localKeysGranted(r *run) {
-	if r.keys != nil {
-		s.keyGranted(r, &r.keys.here)
+	if r.keys == nil {
+		return
+	}
+	s.keyGranted(r, &r.keys.here)
+	for i := range r.t.Branches { // those that queued behind it now wait for it
+		r.blocksOthers = r.blocksOthers || s.st.Contended(r.t.ID, r.t.Branches[i].Service)
 	}
 }
 

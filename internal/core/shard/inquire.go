@@ -115,8 +115,9 @@ func (s *Shard) inquire(id txnid.ID, minIntervalUs int64, blocks bool) bool {
 // scheduleInquiry schedules inquiries about the transactions of other homes that block a waiter. For a
 // reservation it also looks for stuck blockers, now and with each inquiry. A single shard does only that.
 func (s *Shard) scheduleInquiry(id txnid.ID) {
-	if _, behind, _ := s.st.Waiting(id, 1); len(behind) > 0 { // a blocker of this home needs no inquiry
-		s.hurryTombstones(s.runs[behind[0]])
+	_, behind, _ := s.st.Waiting(id, maxBehind)
+	for _, blocker := range behind { // one of this home needs no inquiry
+		s.hurry(s.runs[blocker])
 	}
 	reserves := s.waitsToReserve(id)
 	if reserves {

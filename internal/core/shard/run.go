@@ -56,6 +56,8 @@ type run struct {
 	parts map[uint32]*part
 	// keys is nil until the transaction waits for a key.
 	keys *keyWaits
+	// blocksOthers is set once another transaction has waited for one of its keys before its decision.
+	blocksOthers bool
 
 	// acts is true if some branch is an action or waits for one; it is never cleared. preparedDeadlineUs is
 	// when databases will have been prepared for too long while actions run. It is 0 if no branch has voted
@@ -123,6 +125,8 @@ type branchRun struct {
 	sent, mayHaveWorked bool
 	// tombstone is true if the latest rollback has a low priority. blocksOthers is set once a waiter has made it urgent.
 	tombstone, blocksOthers bool
+	// throttled is true if the latest call that was sent got a 429.
+	throttled bool
 
 	// results came with the response to prepare, which is vote. For an action, they hold the result of do.
 	results [][]byte

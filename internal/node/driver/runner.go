@@ -246,6 +246,9 @@ func (r *runner) act() {
 				r.d.caller.Withdraw(func(c *rm.Call) bool { return c.Txn == w.ID && c.Branch == w.Branch+1 })
 			}
 		}
+		for _, h := range rd.Hurried {
+			r.d.caller.Hurry(h.ID, h.Branch+1)
+		}
 		for _, c := range rd.Captures {
 			r.hash(c)
 		}
@@ -350,7 +353,8 @@ func (r *runner) call(c *shard.Call) {
 		Instance: c.Instance, Only: e.eligible(c), Failures: c.Failures, Inherited: c.Inherited,
 		OriginalToken: c.OriginalToken, CommittedIn: c.CommittedIn, Republish: c.Republish,
 		TimeLeft: time.Duration(c.TimeLeftUs) * time.Microsecond, Reserve: time.Duration(c.ReserveUs) * time.Microsecond,
-		Batch: c.Batch, Small: c.Small, Continues: c.Continues, Tombstone: c.Tombstone,
+		TxnTimeout: time.Duration(c.TimeoutUs) * time.Microsecond, Overtakes: time.Duration(c.OvertakesUs) * time.Microsecond,
+		Batch: c.Batch, Small: c.Small, Continues: c.Continues, Urgent: c.Urgent, Overloaded: c.Overloaded, Tombstone: c.Tombstone,
 	}
 	// A service with an identity keeps records, and rejects the tokens of earlier incarnations. Others only compare them.
 	if c.OriginalToken != "" && e.service.Identity == "" {
@@ -372,6 +376,7 @@ func (r *runner) call(c *shard.Call) {
 		done.Definite, done.Resent, done.Unusable, done.Unmasked = res.Definite, res.Resent, res.Unusable, res.Unmasked
 		done.Instance, done.Unsent, done.TookUs = res.Instance, res.Unsent, res.Took.Microseconds()
 		done.Code, done.Position = res.Code, res.Position
+		done.Throttled = res.Throttled
 		if res.Kind == rm.Refused && res.Message != "" {
 			done.Reason += ": " + res.Message
 		}

@@ -37,6 +37,11 @@ func (m *Metrics) Refused(why reason.Code) {
 	}
 }
 
+// queueing is implemented by an rm.Caller that notices when calls queue inside a service.
+type queueing interface {
+	Queueing(lately time.Duration) map[string]int
+}
+
 // AddVitals adds this node's measurements to v. It does not wait for any shard.
 func (d *Driver) AddVitals(v *wire.Vitals) {
 	v.Started, v.MaxKeyWaiters, v.MaxOutboxActions = d.started, d.cfg.Shard.MaxKeyWaiters, d.cfg.Shard.MaxOutboxActions
@@ -51,6 +56,9 @@ func (d *Driver) AddVitals(v *wire.Vitals) {
 	v.ExposedOperations, v.Incidents = swept.Exposed, swept.Incidents
 	v.StarvedChecks, v.CleanupErrors = swept.Starved, swept.CleanupErrors
 	v.DatabaseProblems, v.VerifyErrors = d.verifier.Report()
+	if q, ok := d.caller.(queueing); ok {
+		v.Queueing = q.Queueing(wire.Recent)
+	}
 	if d.metrics == nil {
 		return
 	}

@@ -364,6 +364,14 @@ var cases = []struct {
 		w.vitals[0].Overloads = []wire.Overload{{Cause: "service", Service: "a", Rejected: 3}, {Cause: "key", Service: "b", Rejected: 2}}
 		w.vitals[1].Overloads = []wire.Overload{{Cause: "key", Service: "b", Rejected: 2}}
 	}},
+	{"calls queue inside a service", "notice overload", "A max_in_flight of 6 would", func(w *world) {
+		w.a.MaxInFlight = 128
+		w.vitals[1].Queueing = map[string]int{"a": 6}
+	}},
+	{"max_in_flight has been lowered since", "", "", func(w *world) {
+		w.a.MaxInFlight = 6
+		w.vitals[1].Queueing = map[string]int{"a": 6}
+	}},
 	{"a service that is down is not overloaded", "warning overload", "a is down: 7 requests", func(w *world) {
 		w.vitals[0].Refusals = map[string]int{"OVERLOADED": 7}
 		w.vitals[0].Overloads = []wire.Overload{{Cause: "service_down", Service: "a", Rejected: 7}}

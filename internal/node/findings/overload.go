@@ -24,7 +24,14 @@ func (s *Snapshot) overload() []Finding {
 		}
 	}
 	if total == 0 {
-		return nil
+		f := Finding{
+			Kind: Overload, Severity: Notice, Cause: "Calls have queued inside a service in the last minute",
+			NotAffected: "No request was rejected.", Outlook: "This clears when the load drops.",
+		}
+		if s.nameQueueing(&f); len(f.Affected) == 0 {
+			return nil
+		}
+		return []Finding{f}
 	}
 	f := Finding{
 		Kind: Overload, Severity: Warning, Cause: count(total, "request") + " hit a limit in the last minute",
@@ -39,6 +46,7 @@ func (s *Snapshot) overload() []Finding {
 		f.Affected = append(f.Affected, Affected{Text: fmt.Sprintf("%d %s rejected with %s.", n, plural(n, "was", "were"), why)})
 	}
 	s.nameOverloads(&f)
+	s.nameQueueing(&f)
 	return []Finding{f}
 }
 
@@ -71,6 +79,28 @@ func (s *Snapshot) nameOverloads(f *Finding) {
 	}
 	if more := len(causes) - maxOverloads; more > 0 {
 		f.Affected = append(f.Affected, Affected{Text: "The other rejections have " + count(more, "further cause") + "."})
+	}
+}
+
+// nameQueueing adds the services to which a node has had to send fewer calls than their max_in_flight allows.
+func (s *Snapshot) nameQueueing(f *Finding) {
+	named := 0
+	for i := range s.Services {
+		name, limit := s.Services[i].Name, 0
+		for j := range s.Vitals {
+			limit = max(limit, s.Vitals[j].Queueing[name])
+		}
+		if limit == 0 || limit >= s.Services[i].MaxInFlight || named == maxOverloads {
+			continue
+		}
+		named++
+		f.Affected = append(f.Affected, Affected{Text: fmt.Sprintf(
+			"Calls queued inside %s, so it now gets fewer. A max_in_flight of %d would have prevented that.", name, limit)})
+	}
+	if named > 0 {
+		f.Ways = append(f.Ways, Way{
+			Case: "Calls queue inside a service", Advice: "Register it with that max_in_flight, or give it more workers.",
+		})
 	}
 }
 

@@ -120,6 +120,8 @@ type Call struct {
 	// TimeLeft is what remained of the transaction's timeout when the call was made, or 0 if the response is needed
 	// regardless. A call whose response would come too late leaves its slot to others.
 	TimeLeft time.Duration
+	// TxnTimeout is the whole timeout of the transaction, if TimeLeft is set.
+	TxnTimeout time.Duration
 	// Reserve is how much of its timeout the transaction needs for the call to be worth a slot under overload.
 	Reserve time.Duration
 	// Batch means that the transaction has time to spare. Such calls may form a long queue, so they have their own.
@@ -128,6 +130,13 @@ type Call struct {
 	Small bool
 	// Continues means that the transaction already has work at the service. The call goes ahead of new work.
 	Continues bool
+	// Urgent means that others wait for a key of the transaction, or that the last attempt was throttled. The call then goes
+	// ahead of new work too.
+	Urgent bool
+	// Overloaded means that work like this is being rejected. If Overtakes is not 0, the call goes ahead of such work that
+	// has waited for longer than that.
+	Overloaded bool
+	Overtakes  time.Duration
 	// Tombstone, in a rollback or an undo, means that no call of the branch is known to have done any work, and that
 	// nothing is known to wait for its keys. Unless one is in flight, this call goes behind useful work.
 	Tombstone bool
@@ -234,6 +243,8 @@ type Result struct {
 	Unknown bool
 	// TimedOut, with Indefinite, means that no response arrived within the attempt's timeout.
 	TimedOut bool
+	// Throttled, with Indefinite, means that the service has asked for fewer calls. This one may still have taken effect.
+	Throttled bool
 	// RetryAfter, with Indefinite and Refused, is the delay that the service requested before the next
 	// call. The shard caps it.
 	RetryAfter time.Duration
@@ -375,5 +386,7 @@ type Caller interface {
 	Withdraw(match func(*Call) bool)
 	// WithdrawDo does the same for the do of one undoable action, in constant time.
 	WithdrawDo(txn txnid.ID, branch uint32)
+	// Hurry makes the prepare, execute or do of a branch Urgent, if it still waits for a slot.
+	Hurry(txn txnid.ID, branch uint32)
 	Close() // ends in-flight calls, waits until every done has run
 }

@@ -38,6 +38,8 @@ type Vitals struct {
 	Presented []PresentedCertificate `json:"Presented,omitzero"` // earliest first; the list is capped
 
 	Overloads []Overload `json:"Overloads,omitzero"` // of the shards that it leads, in no order
+	// Queueing has the services inside which its calls have recently queued, with the max_in_flight that would prevent that.
+	Queueing map[string]int `json:"Queueing,omitzero"`
 
 	// The findings of the sweep. Only the leader of shard 0 has any. The lists are capped.
 	Orphans      []Orphan       `json:"Orphans,omitzero"`

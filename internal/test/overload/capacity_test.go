@@ -43,7 +43,7 @@ type bottleneck struct {
 
 const (
 	shedding  = "service responds with errors"
-	cheapStep = "prepare after a cheap step"
+	returning = "sagas return to the service"
 )
 
 var bottlenecks = []bottleneck{
@@ -53,10 +53,10 @@ var bottlenecks = []bottleneck{
 	{shedding, submits(transfer), 8, 128, 200 * ms, 100 * ms, 8 / 0.3},
 	{"steps", takesSteps(transfer), 8, 16, 100 * ms, 100 * ms, 8 / 0.3},
 	{"steps queue in the service", takesSteps(transfer), 8, 128, 100 * ms, 100 * ms, 8 / 0.3},
-	{cheapStep, takesSteps(readAndWrite), 8, 128, 200 * ms, 100 * ms, 8 / 0.3},
+	{"prepare after a cheap step", takesSteps(readAndWrite), 8, 128, 200 * ms, 100 * ms, 8 / 0.3},
 	{"sagas", submits(saga("bank", "stock", "bank")), 8, 16, 300 * ms, 300 * ms, 8 / 0.3},
 	{"sagas queue in the service", submits(saga("bank", "stock", "bank")), 8, 128, 300 * ms, 300 * ms, 8 / 0.3},
-	{"sagas return to the service", submits(saga("stock", "stock", "stock")), 8, 128, 100 * ms, 100 * ms, 8 / 0.3},
+	{returning, submits(saga("stock", "stock", "stock")), 8, 128, 100 * ms, 100 * ms, 8 / 0.3},
 	{"sagas after a slow action", submits(saga("slow", "stock")), 8, 16, 300 * ms, 300 * ms, 8 / 0.3},
 	{"sagas after a cheap action", submits(bookAndCharge), 8, 128, 300 * ms, 300 * ms, 8 / 0.3},
 	{"hot key", submits(hotTransfer), 0, 128, 40 * ms, 40 * ms, 1 / 0.084},
@@ -87,13 +87,9 @@ func TestThreefoldLoadCommitsNearCapacity(t *testing.T) { testSustainedOverload(
 
 func testSustainedOverload(t *testing.T, factor float64) {
 	eachBottleneck(t, func(t *testing.T, b *bottleneck, w *world, _ *service) {
-		from := 25.0
-		if b.name == cheapStep && factor > 3 { // the service must first roll back every transaction that has had its step
-			from = 40
-		}
 		l := w.offer(b.client, phase{60, factor * b.capacity})
 		t.Logf("%v; latency up to %.1f s", l, l.slowest(40))
-		if share := l.rate(from, 60) / b.capacity; share < 0.9 {
+		if share := l.rate(25, 60) / b.capacity; share < 0.9 {
 			t.Errorf("%.2f of the capacity commits", share)
 		}
 	})
@@ -104,17 +100,17 @@ func TestNormalLoadCommitsSoonAfterABurst(t *testing.T) {
 		normal := 0.7 * b.capacity
 		l := w.offer(b.client, phase{5, normal}, phase{15, 3 * b.capacity}, phase{25, normal})
 		t.Logf("%v; the last was sent %.1f s after the burst; latency up to %.1f s", l, l.lastFailure()-20, l.slowest(25))
-		// Work that was accepted before the first transactions were late may wait for its whole timeout of 10 s. If some of
-		// it has queued inside the service, it must then be undone.
-		recovery := 10.0
-		if b.workers > 0 && b.maxInFlight > 2*b.workers {
-			recovery = 15
+		recovery := 5.0
+		// The waiters for a key keep their order, so a hot key rejects work until they have expired. With several shards, each
+		// has so few of the returning sagas that ordinary gaps between arrivals keep it rejecting.
+		if b.name == shedding || b.workers == 0 || b.name == returning && len(w.groups) > 1 {
+			recovery = 10
 		}
 		if failed := l.failures(20 + recovery); len(failed) > 0 {
 			t.Errorf("failures from %.0f s after the burst: %v", recovery, failed)
 		}
-		if l.slowest(15+recovery) > 4 {
-			t.Errorf("the burst's queue has not drained %.0f s after it", recovery-5)
+		if l.slowest(25) > 4 {
+			t.Error("the burst's queue has not drained 5 s after it")
 		}
 	})
 }

@@ -4,7 +4,9 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"maps"
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,7 +16,7 @@ import (
 )
 
 var (
-	firstSeed = flag.Uint64("seed", 0, "the first seed of TestWorkThatFinishesInTimeIsNeverRejected")
+	firstSeed = flag.Uint64("seed", 0, "the first seed of TestWorkThatFinishesInAPlainQueueIsNotLost")
 	seeds     = flag.Uint64("seeds", 30, "how many it runs")
 )
 
@@ -38,6 +40,8 @@ type workload struct {
 	workers, maxInFlight int
 	work                 time.Duration
 	sources              []source
+	// If patience is set, a few further clients give up after that long.
+	patience time.Duration
 }
 
 func pick[T any](dice *rand.Rand, choices ...T) T { return choices[dice.IntN(len(choices))] }
@@ -65,6 +69,7 @@ func drawWorkload(seed uint64) *workload {
 		s.ops = drawOperations(dice, kind == 1, i)
 		w.sources = append(w.sources, s)
 	}
+	w.patience = pick(dice, 0, 50*ms, 500*ms)
 	return w
 }
 
@@ -90,10 +95,14 @@ func drawOperations(dice *rand.Rand, isSaga bool, source int) operations {
 	}
 }
 
-// run returns the results of each source.
-func (l *workload) run(t *testing.T, withRule bool) (loads []*load) {
+// run returns the results of each source, with flow control or in a plain queue.
+func (l *workload) run(t *testing.T, plain bool) (loads []*load) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, l.shards, func(cfg *shard.Config) { cfg.NoWaitingTimeRule = !withRule })
+		start := newWorld
+		if plain {
+			start = newPlainWorld
+		}
+		w := start(t, l.shards)
 		w.register("stock", &service{workers: l.workers, maxInFlight: l.maxInFlight, work: l.work, finish: l.work / 2})
 		w.register("bank", &service{work: 5 * ms})
 		for _, s := range l.sources {
@@ -107,6 +116,11 @@ func (l *workload) run(t *testing.T, withRule bool) (loads []*load) {
 				loads = append(loads, w.offer(c.as(s.identity), s.phases...))
 			}
 		}
+		if l.patience > 0 { // they do the same work as the others, and may fail
+			s := &l.sources[0]
+			c := takesStepsWithin(s.timeout, func(n int) []wire.Operation { return s.ops(1_000_000 + n) })
+			w.offer(c.givingUpAfter(l.patience).as(s.identity), phase{6, 2}).Wait()
+		}
 		for _, l := range loads {
 			l.Wait()
 		}
@@ -114,47 +128,40 @@ func (l *workload) run(t *testing.T, withRule bool) (loads []*load) {
 	return loads
 }
 
-// firstMiss returns when the first transaction had certainly not finished in time, and the first rejection. Either is
-// negative if there was none.
-func (l *workload) firstMiss(loads []*load) (late, rejected float64) {
-	late, rejected = -1, -1
-	earliest := func(first *float64, at float64) {
-		if *first < 0 || at < *first {
-			*first = at
-		}
-	}
+// finishesInTime reports whether no transaction was lost or has used more than inTime of its timeout.
+func (l *workload) finishesInTime(loads []*load) bool {
 	for i, s := range l.sources {
-		for _, r := range loads[i].results {
-			switch due := r.sent + inTime*s.timeout.Seconds(); {
-			case r.outcome == overloaded:
-				earliest(&rejected, r.ended)
-			case r.ended > due:
-				earliest(&late, due)
-			}
+		if len(lost(loads[i])) > 0 || loads[i].slowest(0) > inTime*s.timeout.Seconds() {
+			return false
 		}
 	}
-	return late, rejected
+	return true
 }
 
-// Each workload gets the shortest timeouts that it just meets without the rule, where a wrong rejection is most likely.
-func TestWorkThatFinishesInTimeIsNeverRejected(t *testing.T) {
+// lost counts the transactions that were rejected or have timed out.
+func lost(l *load) map[string]int {
+	failed := l.failures(0)
+	maps.DeleteFunc(failed, func(why string, _ int) bool { return why != overloaded && !strings.HasSuffix(why, "TIMEOUT") })
+	return failed
+}
+
+// Each workload gets the shortest timeouts that it just meets in a plain queue, where flow control is most likely to do harm.
+func TestWorkThatFinishesInAPlainQueueIsNotLost(t *testing.T) {
 	checked := uint64(0)
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		l := drawWorkload(seed)
-		for i, results := range l.run(t, false) {
+		for i, results := range l.run(t, true) {
 			needed := max(results.slowest(0), 0.1) / (inTime - 0.02)
 			l.sources[i].timeout = min(time.Duration(needed*1000)*ms, time.Minute)
 		}
-		if late, rejected := l.firstMiss(l.run(t, false)); late >= 0 || rejected >= 0 {
+		if !l.finishesInTime(l.run(t, true)) {
 			continue
 		}
-		// The order of goroutines can make this run slower than the last. Only a rejection before that is the rule's fault.
-		late, rejected := l.firstMiss(l.run(t, true))
-		if rejected >= 0 && (late < 0 || rejected < late) {
-			t.Fatalf("rejected after %.2f s; repeat: go test ./internal/test/overload -run NeverRejected -seeds=1 -seed=%d", rejected, seed)
-		}
-		if late < 0 {
-			checked++
+		checked++
+		for i, results := range l.run(t, false) {
+			if failed := lost(results); len(failed) > 0 {
+				t.Errorf("source %d: %v; repeat: go test ./internal/test/overload -run PlainQueue -seeds=1 -seed=%d", i, failed, seed)
+			}
 		}
 	}
 	t.Logf("%d of %d workloads finished in time", checked, *seeds)

@@ -49,16 +49,30 @@ func takesStepsWithin(timeout time.Duration, ops operations) client {
 		if err != nil {
 			return begun, err
 		}
+		rollBack := func() { _, _ = w.driver.Rollback(context.WithoutCancel(ctx), begun.ID) } // as the SDKs do
 		all := ops(n)
 		for i, o := range all {
 			now := i == 0 || all[i-1].Service != o.Service
 			step := wire.Step{Number: uint32(i + 1), Operations: []wire.StepOperation{{Operation: o, Now: now}}}
 			if t, err := w.driver.Enlist(ctx, begun.ID, step); err != nil || t.Abort != nil {
-				_, _ = w.driver.Rollback(ctx, begun.ID) // otherwise it ends when its client has been idle
+				rollBack()
 				return t, err
 			}
 		}
-		return w.driver.Commit(ctx, begun.ID, wire.WaitDecided)
+		t, err := w.driver.Commit(ctx, begun.ID, wire.WaitDecided)
+		if ctx.Err() != nil {
+			rollBack()
+		}
+		return t, err
+	}
+}
+
+// givingUpAfter returns a client whose context ends after that long, whatever the timeout of its transaction.
+func (c client) givingUpAfter(patience time.Duration) client {
+	return func(ctx context.Context, w *world, n int) (wire.Transaction, error) {
+		ctx, cancel := context.WithTimeout(ctx, patience)
+		defer cancel()
+		return c(ctx, w, n)
 	}
 }
 

@@ -40,12 +40,22 @@ type world struct {
 }
 
 func newWorld(t *testing.T, shards uint32, tune ...func(*shard.Config)) *world {
+	return startWorld(t, shards, func(w *world) rm.Caller { return queue.New(queue.Config{}, w) }, tune)
+}
+
+// newPlainWorld returns a world without flow control.
+func newPlainWorld(t *testing.T, shards uint32, tune ...func(*shard.Config)) *world {
+	tune = append(tune, func(cfg *shard.Config) { cfg.NoWaitingTimeRule = true })
+	return startWorld(t, shards, func(w *world) rm.Caller { return &plainQueue{w: w} }, tune)
+}
+
+func startWorld(t *testing.T, shards uint32, caller func(*world) rm.Caller, tune []func(*shard.Config)) *world {
 	w := &world{t: t, stop: make(chan struct{}), disk: make(chan struct{}, 1)}
 	cfg := shard.DefaultConfig()
 	for _, f := range tune {
 		f(&cfg)
 	}
-	w.driver = driver.New(driver.Config{Name: "n1", Shards: shards, Shard: cfg}, queue.New(queue.Config{}, w), driver.NewMetrics(prometheus.NewRegistry()))
+	w.driver = driver.New(driver.Config{Name: "n1", Shards: shards, Shard: cfg}, caller(w), driver.NewMetrics(prometheus.NewRegistry()))
 	for i := range shards {
 		w.groups = append(w.groups, &group{w: w, machine: w.driver.Machine(i), leadership: make(chan replog.Leadership)})
 	}
@@ -113,7 +123,9 @@ func (g *group) Propose(data []byte, done func(error)) {
 type service struct {
 	workers, maxInFlight int
 	work, finish         time.Duration // the cost of an execute, prepare or do, and of any other call
+	timeout              time.Duration // of one prepare or action, if not the default
 	sheds                bool          // it responds with an error to work that would have to wait long
+	quota                *bucket       // if set, it responds with 429 to further calls
 
 	mu           sync.Mutex
 	down         bool
@@ -122,13 +134,39 @@ type service struct {
 	calls        map[txnid.ID][]rm.Phase
 }
 
+// bucket is a rate limit.
+type bucket struct {
+	perSecond, size float64
+	used            float64
+	at              time.Time
+	calls, refused  int
+}
+
+// throttles reports whether a call exceeds the service's quota.
+func (s *service) throttles() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	b := s.quota
+	if b == nil {
+		return false
+	}
+	b.used, b.at = max(b.used-time.Since(b.at).Seconds()*b.perSecond, 0), time.Now()
+	b.calls++
+	if b.used+1 > b.size {
+		b.refused++
+		return true
+	}
+	b.used++
+	return false
+}
+
 func (w *world) register(name string, s *service) *service {
 	s.freeAt, s.calls = make([]time.Time, s.workers), map[txnid.ID][]rm.Phase{}
 	w.services.Store(name, s)
 	url := "http://" + name + ".invalid/"
 	_, err := w.driver.PutService(w.t.Context(), wire.ServiceSpec{
 		Name: name, PrepareURL: url, CommitURL: url, RollbackURL: url, ExecuteURL: url, VoteURL: url,
-		Identity: name, MaxInFlight: s.maxInFlight,
+		Identity: name, MaxInFlight: s.maxInFlight, PrepareTimeout: s.timeout,
 		Actions: []wire.Action{{Name: "charge", DoURL: url, UndoURL: url}, {Name: "book", DoURL: url, UndoURL: url}, {Name: "send", DoURL: url}},
 	})
 	if err != nil {
@@ -190,27 +228,36 @@ func (s *service) received(id string) []rm.Phase {
 
 // Ask implements queue.Transport.
 func (w *world) Ask(a *queue.Attempt, c *rm.Call, _ *rm.Endpoint) (rm.Result, bool) {
-	s, _ := w.services.Load(c.Service)
-	took, up := s.(*service).accept(c)
-	if !up {
-		return rm.Result{Reason: "status 503", Responded: true}, true
-	}
 	ctx, cancel := a.Context(context.Background())
 	defer cancel()
+	return respond(w, c, ctx.Done()), true
+}
+
+// respond returns a service's response to a call, unless the call times out first.
+func respond[T any](w *world, c *rm.Call, timeout <-chan T) rm.Result {
+	known, _ := w.services.Load(c.Service)
+	s := known.(*service)
+	if s.throttles() {
+		return rm.Result{Reason: "status 429", Responded: true, Throttled: true, RetryAfter: time.Second}
+	}
+	took, up := s.accept(c)
+	if !up {
+		return rm.Result{Reason: "status 503", Responded: true}
+	}
 	select {
 	case <-time.After(took):
-	case <-ctx.Done():
-		return rm.Result{Reason: "timeout", TimedOut: true}, true
+	case <-timeout:
+		return rm.Result{Reason: "timeout", TimedOut: true}
 	case <-w.stop:
-		return rm.Result{Reason: "closed"}, true
+		return rm.Result{Reason: "closed"}
 	}
 	switch c.Phase {
 	case rm.Prepare:
-		return rm.Result{Kind: rm.Yes}, true
+		return rm.Result{Kind: rm.Yes}
 	case rm.Execute, rm.Do:
-		return rm.Result{Kind: rm.Executed, Results: make([][]byte, len(c.Operations))}, true
+		return rm.Result{Kind: rm.Executed, Results: make([][]byte, len(c.Operations))}
 	}
-	return rm.Result{Kind: rm.Done}, true
+	return rm.Result{Kind: rm.Done}
 }
 
 // Close implements queue.Transport.

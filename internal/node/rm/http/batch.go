@@ -182,7 +182,7 @@ func (b *callBatch) Take(conn queue.Deadliner) error {
 		line := batch.Call{
 			ID:      i + 1,
 			Path:    m.path,
-			Timeout: m.attempt.Deadline().Sub(now),
+			Timeout: m.attempt.Announce().Sub(now),
 			Names:   m.req.names,
 			Values:  m.req.values,
 			Body:    m.req.body,

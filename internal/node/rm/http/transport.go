@@ -230,6 +230,7 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 		!resp.again && (!c.Phase.Acts() || c.Identity != "")
 	r.Unclear, r.Resent, r.RetryAfter = Unclear(&r, resp.status), resp.again, retryAfter(resp.header)
 	r.Responded, r.Identity = true, resp.identity
+	r.Throttled = r.Kind == rm.Indefinite && resp.status == http.StatusTooManyRequests
 	return r
 }
 

@@ -7,7 +7,7 @@ import (
 )
 
 // Attempt is an in-flight request. Its deadline can be shortened to a brief grace period once the
-// response is no longer needed. A transport honors the deadline by calling Take and Leave around
+// response is no longer needed, and extended while it waits in the service's queue. A transport honors the deadline by calling Take and Leave around
 // whatever it blocks on, or by using Context.
 type Attempt struct {
 	mu        sync.Mutex
@@ -15,6 +15,7 @@ type Attempt struct {
 	deadline  time.Time
 	abandoned time.Time // upper bound on deadline; zero if not hurried
 	why       string    // the reason for hurrying
+	announced bool      // the service knows the deadline, so it cannot be extended
 	waits     Deadliner // what the attempt is currently blocked on, or nil
 }
 
@@ -25,7 +26,7 @@ type Deadliner interface{ SetDeadline(time.Time) error }
 func (a *Attempt) begin(timeout time.Duration) *Attempt {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.timeout, a.deadline = timeout, time.Now().Add(timeout)
+	a.timeout, a.deadline, a.announced = timeout, time.Now().Add(timeout), false
 	if !a.abandoned.IsZero() && a.abandoned.Before(a.deadline) {
 		a.deadline = a.abandoned
 	}
@@ -40,6 +41,28 @@ func (a *Attempt) Deadline() time.Time {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.deadline
+}
+
+// Announce is like Deadline, for a transport that sends the deadline to the service.
+func (a *Attempt) Announce() time.Time {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.announced = true
+	return a.deadline
+}
+
+// extend restarts the timeout of a request that is still running.
+func (a *Attempt) extend() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	now := time.Now()
+	if a.announced || !a.abandoned.IsZero() || !now.Before(a.deadline) {
+		return
+	}
+	a.deadline = now.Add(a.timeout)
+	if a.waits != nil {
+		_ = a.waits.SetDeadline(a.deadline) // fails only if it is already closed
+	}
 }
 
 // Take sets the attempt's deadline on d, and keeps it up to date until Leave.

@@ -44,6 +44,7 @@ type Queue struct {
 	running   int               // workers plus reportRejected; not a WaitGroup, whose Add must not race with Wait
 	ended     sync.Cond         // signaled when running drops to zero
 
+	profiles profiles
 	failures map[string]map[string]*instanceHealth // by service and instance; no inner map is empty
 }
 
@@ -68,6 +69,7 @@ func New(cfg Config, transports ...Transport) *Queue {
 		services: map[lane]*service{}, undecided: map[branch]*job{}, failures: map[string]map[string]*instanceHealth{},
 	}
 	q.ended.L = &q.mu
+	q.profiles.byLane = map[lane]*flow.Profile{}
 	q.echoes.renewed, q.echoes.byService = cfg.Renewed, make(map[string]map[source]*echo)
 	return q
 }
@@ -86,7 +88,7 @@ func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 	}
 	s := q.services[laneOf(c)]
 	if s == nil {
-		s = &service{active: make(map[*job]struct{})}
+		s = &service{Lane: flow.NewLane[*job](j.QueuedUs, q.profileOf(laneOf(c))), id: laneOf(c), active: make(map[*job]struct{})}
 		q.services[laneOf(c)] = s
 	}
 	j.service = s
@@ -98,7 +100,7 @@ func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 		q.supersede(j)
 	}
 	switch {
-	case s.MayStart(j):
+	case s.MayStart(q.nowUs(), j):
 		q.start(j)
 	case c.Phase.Works() && s.Waiting(j.Class) >= q.cfg.MaxWaitingPrepares:
 		q.reject(j, "too many prepare calls of this service are waiting")
@@ -122,8 +124,11 @@ func (q *Queue) supersede(j *job) {
 	if earlier.started && j.Class == flow.Tombstone {
 		j.Class = flow.Finishing
 	}
-	if earlier.call.Phase.Works() {
-		earlier.void = true
+	switch {
+	case !earlier.call.Phase.Works():
+	case earlier.service.Remove(earlier):
+		q.reject(earlier, "the transaction was decided before the call was sent")
+	default:
 		earlier.attempt.abandon("the transaction was decided")
 	}
 }
@@ -154,41 +159,74 @@ func (q *Queue) Withdraw(match func(*rm.Call) bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for l, s := range q.services { // order does not matter: each call is reported by itself
-		s.Remove(func(j *job) bool {
-			matches := (l.acts || j.call.Phase.Works()) && match(j.call)
-			if matches {
+		for _, j := range s.Calls() {
+			if (l.acts || j.call.Phase.Works()) && match(j.call) {
+				s.Remove(j)
 				q.reject(j, withdrawn)
 			}
-			return matches
-		})
+		}
+		q.startWaiting(s)
 	}
 }
 
 const withdrawn = "the call was withdrawn before it was sent"
 
-// WithdrawDo implements rm.Caller. The call keeps its place in the queue until pop skips it.
+// WithdrawDo implements rm.Caller.
 func (q *Queue) WithdrawDo(txn txnid.ID, number uint32) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if j := q.undecided[branch{txn, number}]; j != nil && !j.started {
+	if j := q.undecided[branch{txn, number}]; j != nil && j.service.Remove(j) {
 		q.reject(j, withdrawn)
+		q.startWaiting(j.service)
 	}
 }
 
-// startWaiting starts what may start. q.mu is held.
+// Hurry implements rm.Caller.
+func (q *Queue) Hurry(txn txnid.ID, number uint32) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if j := q.undecided[branch{txn, number}]; j != nil {
+		j.service.Hurry(j)
+		q.startWaiting(j.service)
+	}
+}
+
+// startWaiting starts what may start. q.mu must be held.
 func (q *Queue) startWaiting(s *service) {
-	for {
-		j, ok := q.pop(s)
-		if !ok {
-			return
-		}
+	for j, ok := q.pop(s); ok; j, ok = q.pop(s) {
 		q.start(j)
 	}
+	q.settle(s)
+}
+
+// settle handles a lane in which no call may start. It removes the lane if it is idle, and sets a timer if calls wait only
+// for a time. q.mu must be held.
+func (q *Queue) settle(s *service) {
+	if s.Idle() && q.services[s.id] == s {
+		delete(q.services, s.id)
+	}
+	nowUs := q.nowUs()
+	atUs := s.WakeAtUs(nowUs)
+	if atUs == s.wakeAtUs {
+		return
+	}
+	if s.wake != nil {
+		s.wake.Stop()
+	}
+	s.wakeAtUs = atUs
+	if atUs == 0 {
+		return
+	}
+	s.wake = time.AfterFunc(time.Duration(atUs-nowUs)*time.Microsecond, func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.startWaiting(s)
+	})
 }
 
 // start passes j to a worker. q.mu must be held.
 func (q *Queue) start(j *job) {
-	j.service.start(j)
+	j.service.start(q.nowUs(), j)
 	if last := len(q.idle) - 1; last >= 0 {
 		q.idle[last] <- j // never blocks: an idle worker's channel is empty
 		q.idle = q.idle[:last]
@@ -202,13 +240,10 @@ func (q *Queue) start(j *job) {
 // unsent, and their callers decide whether to retry. q.mu must be held.
 func (q *Queue) pop(s *service) (*job, bool) {
 	for {
-		j, ok := s.Next()
+		j, ok := s.Next(q.nowUs())
 		switch {
 		case !ok:
 			return nil, false
-		case j.why != "": // already withdrawn
-		case j.void:
-			q.reject(j, "the transaction was decided before the call was sent")
 		case s.TooLate(q.nowUs(), j):
 			q.reject(j, "waited for a free call slot of this service until too little of the timeout was left")
 		case s.stale(q.nowUs(), j):
@@ -255,16 +290,14 @@ func (q *Queue) next(finished *job, r *rm.Result, worker chan *job) (*job, bool)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	s := finished.service
-	s.finish(finished, r)
+	s.finish(q.nowUs(), finished, r)
 	q.forget(finished)
 	if j, ok := q.pop(s); ok { // nothing is queued after Close
-		s.start(j)
+		s.start(q.nowUs(), j)
 		q.startWaiting(s) // retries may have earned another slot
 		return j, true
 	}
-	if s.Idle() && q.services[laneOf(finished.call)] == s {
-		delete(q.services, laneOf(finished.call))
-	}
+	q.settle(s)
 	if q.closed || len(q.idle) >= maxIdleWorkers {
 		close(worker)
 	} else {
@@ -283,9 +316,6 @@ func (q *Queue) forget(j *job) {
 
 // reject reports to j's caller, asynchronously, that the call was never sent. q.mu must be held.
 func (q *Queue) reject(j *job, why string) {
-	if j.why != "" { // it was withdrawn, but has stayed in its queue
-		return
-	}
 	q.forget(j)
 	j.why = why
 	q.rejected = append(q.rejected, j)
@@ -320,10 +350,11 @@ func (q *Queue) Close() {
 	q.mu.Lock()
 	q.closed = true
 	for name, s := range q.services {
-		s.Remove(func(j *job) bool {
+		for _, j := range s.Calls() {
+			s.Remove(j)
 			q.reject(j, "the coordinator is shutting down")
-			return true
-		})
+		}
+		q.settle(s)
 		delete(q.services, name)
 	}
 	for _, worker := range q.idle {

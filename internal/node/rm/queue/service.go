@@ -1,6 +1,8 @@
 package queue
 
 import (
+	"time"
+
 	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
@@ -16,9 +18,7 @@ type job struct {
 	url      string      // where the call is being sent; guarded by Queue.mu
 	instance string      // the instance at that URL; guarded likewise
 	sentUs   int64       // when it was sent there; guarded likewise
-	queuedUs int64       // when the call was made
 	why      string      // set if the call was rejected
-	void     bool        // its branch was decided while it was queued
 	started  bool        // it has had a slot
 	attempt  Attempt     // used while the call is in flight
 }
@@ -60,6 +60,8 @@ func classOf(c *rm.Call) flow.Class {
 	switch {
 	case c.AfterCommit && c.Timeouts > 0:
 		return flow.Hanging
+	case begins && c.Urgent && !c.Inherited:
+		return flow.Continuing
 	case begins && c.Timeouts > 0:
 		return flow.BeginningHung
 	case c.Timeouts > 0:
@@ -83,10 +85,16 @@ func classOf(c *rm.Call) flow.Class {
 }
 
 func newJob(c *rm.Call, done func(rm.Result), nowUs int64) *job {
-	j := &job{call: c, done: done, queuedUs: nowUs}
+	j := &job{call: c, done: done}
 	j.Call = flow.Call{Class: classOf(c), Failures: c.Failures, Works: precedesDecision(c), Action: c.Action}
+	j.Undoes = c.Phase == rm.Undo && j.Class == flow.Finishing
+	j.Continues, j.Overloaded, j.QueuedUs = c.Continues, c.Overloaded, nowUs
+	if c.Overtakes > 0 {
+		j.OvertakesUs = nowUs - c.Overtakes.Microseconds()
+	}
 	if c.TimeLeft > 0 {
 		j.DeadlineUs = nowUs + c.TimeLeft.Microseconds()
+		j.TimeoutUs = c.TxnTimeout.Microseconds()
 		j.ReserveUs = c.Reserve.Microseconds()
 	}
 	return j
@@ -95,25 +103,40 @@ func newJob(c *rm.Call, done func(rm.Result), nowUs int64) *job {
 // service is one lane with its calls in flight. Queue.mu guards it.
 type service struct {
 	flow.Lane[*job]
+	id      lane
 	end     rm.Endpoint       // the latest known endpoint
 	active  map[*job]struct{} // calls in flight
 	backlog backlog
+	// wake starts the calls that wait for a time, at wakeAtUs. That is 0 if the timer is not running.
+	wake     *time.Timer
+	wakeAtUs int64
 }
 
-func (s *service) start(j *job) {
+func (s *service) start(nowUs int64, j *job) {
 	j.end, j.url = s.end, s.end.URL(j.call)
 	s.active[j] = struct{}{}
 	j.started = true
-	s.Start(j)
+	s.Start(nowUs, j)
 }
 
 // finish frees the slot of a call.
-func (s *service) finish(j *job, r *rm.Result) {
+func (s *service) finish(nowUs int64, j *job, r *rm.Result) {
 	delete(s.active, j)
 	firstTimeout := j.end.Timeout(&rm.Call{Phase: j.call.Phase, Action: j.call.Action})
-	s.Finish(j, flow.Outcome{
-		Definite: r.Kind != rm.Indefinite, TimedOut: r.TimedOut, TookUs: r.Took.Microseconds(), TimeoutUs: firstTimeout.Microseconds(),
+	abandoned := r.Kind == rm.Indefinite && !r.Responded && !r.Undelivered && j.attempt.Hurried() != ""
+	moved := s.Finish(nowUs, j, flow.Outcome{
+		Definite: r.Kind != rm.Indefinite, TimedOut: r.TimedOut || abandoned, Throttled: r.Throttled,
+		TookUs: r.Took.Microseconds(), TimeoutUs: firstTimeout.Microseconds(),
 	})
+	if !moved {
+		return
+	}
+	// The service's queue is moving. A timeout would only add a retry to it, and lose the response that is on its way.
+	for other := range s.active { // order does not matter: each is extended independently
+		if other.Follows(&j.Call) {
+			other.attempt.extend()
+		}
+	}
 }
 
 // register adopts an endpoint unless a newer one is already known.
@@ -126,5 +149,5 @@ func (s *service) register(e rm.Endpoint) {
 
 // stale reports whether a prepare or execute without a deadline has been queued for longer than an attempt's timeout.
 func (s *service) stale(nowUs int64, j *job) bool {
-	return j.call.Phase.Works() && j.DeadlineUs == 0 && nowUs-j.queuedUs > s.end.PrepareTimeout.Microseconds()
+	return j.call.Phase.Works() && j.DeadlineUs == 0 && nowUs-j.QueuedUs > s.end.PrepareTimeout.Microseconds()
 }
