@@ -77,7 +77,6 @@ type member struct {
 	wasRefused bool // it is the decision of a branch that voted no
 	keys       []string
 	locks      KeyLocks
-	votedAt    time.Time // of a decision
 	queuedAt   time.Time
 	leave      func() // must not block
 
@@ -102,7 +101,7 @@ func (m *member) rehearsals() (n int) {
 }
 
 // groups runs the calls that are waiting in one local transaction, so that they share its round trips, its row locks
-// and its sync. The next group forms while this one runs. Only decisions without SQL may wait longer: see rides.
+// and its sync. It never waits to fill a group: the next one forms while this one runs.
 type groups struct {
 	sdk     agentlink.SDK[participant.Call, participant.Vote]
 	engine  Engine
@@ -130,10 +129,9 @@ func newGroupMetrics() groupMetrics {
 	}
 }
 
-func startGroups(sdk agentlink.SDK[participant.Call, participant.Vote], engine Engine, catalog *Catalog, openBranches func() int) *groups {
+func startGroups(sdk agentlink.SDK[participant.Call, participant.Vote], engine Engine, catalog *Catalog) *groups {
 	ctx, stop := context.WithCancel(context.Background())
 	g := &groups{sdk: sdk, engine: engine, log: catalog.log, metrics: catalog.groupMetrics, queue: newGroupQueue(), stop: stop}
-	g.queue.rides.openBranches = openBranches
 	g.running.Go(func() {
 		defer g.queue.close()
 		for ctx.Err() == nil {

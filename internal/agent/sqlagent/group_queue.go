@@ -18,7 +18,6 @@ const (
 // groupQueue has the calls that wait for a group. The limit on calls in flight bounds it.
 type groupQueue struct {
 	added chan struct{} // capacity 1
-	rides rides         // only take uses it
 
 	mu      sync.Mutex
 	waiting []*member
@@ -56,7 +55,6 @@ func (q *groupQueue) take(ctx context.Context) []*member {
 		case <-ctx.Done():
 		}
 	}
-	q.awaitRide(ctx)
 	// Yielding lets in the calls that are about to be queued. Unlike a timer, it adds no delay to a single call.
 	for n, yields := q.length(), 0; n > 0 && n < maxGroupCalls && yields <= idleYields; yields++ {
 		runtime.Gosched()
@@ -67,30 +65,11 @@ func (q *groupQueue) take(ctx context.Context) []*member {
 	// The database is stuck or overloaded. Alone, a call at least has a deadline.
 	leaveAll(q.takeWhile(func(m *member) bool { return time.Since(m.queuedAt) > groupTimeout }))
 	calls, rehearsals := 0, 0
-	members := q.takeWhile(func(m *member) bool {
+	return q.takeWhile(func(m *member) bool {
 		calls++
 		rehearsals += m.rehearsals()
 		return calls <= maxGroupCalls && rehearsals <= maxGroupRehearsals
 	})
-	q.rides.noteGroup(len(members))
-	return members
-}
-
-// awaitRide returns at once unless all queued calls can wait for a group with other work.
-func (q *groupQueue) awaitRide(ctx context.Context) {
-	for ctx.Err() == nil {
-		q.mu.Lock()
-		delay := q.rides.delay(q.waiting)
-		q.mu.Unlock()
-		if delay <= 0 {
-			return
-		}
-		select {
-		case <-q.added:
-		case <-time.After(delay):
-		case <-ctx.Done():
-		}
-	}
 }
 
 func (q *groupQueue) length() int {

@@ -2,7 +2,6 @@ package sqlagent
 
 import (
 	"sync"
-	"time"
 
 	"github.com/assent-tx/assent/participant"
 )
@@ -22,7 +21,6 @@ type branchKey struct {
 type openPlan struct {
 	plan    plan
 	refused bool
-	votedAt time.Time
 }
 
 // openPlans remembers the branches that have voted in this process's groups, so that their decisions need not read
@@ -51,12 +49,6 @@ func (o *openPlans) get(c *participant.Call) (p openPlan, found bool) {
 		p, found = o.older[branchKey{c.Transaction, c.Branch}]
 	}
 	return p, found
-}
-
-func (o *openPlans) count() int {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return len(o.newer) + len(o.older)
 }
 
 func (o *openPlans) remove(c *participant.Call) {

@@ -71,7 +71,7 @@ func NewReservations(env *agent.Environment, link *Link, catalog *Catalog, engin
 func (r *Reservations) Start(sdk *participant.Participant) {
 	r.sdk = sdk
 	if r.catalog != nil {
-		r.groups = startGroups(r.link.SDK, r.engine, r.catalog, r.open.count)
+		r.groups = startGroups(r.link.SDK, r.engine, r.catalog)
 	}
 }
 
@@ -156,7 +156,7 @@ func (r *Reservations) noteVote(m *member) {
 		m.plan.markProven(m.Steps, m.Results)
 	}
 	if !m.call.OnePhase {
-		r.open.put(m.call, openPlan{plan: m.plan, refused: m.refusal != nil, votedAt: time.Now()})
+		r.open.put(m.call, openPlan{plan: m.plan, refused: m.refusal != nil})
 	}
 }
 
@@ -247,7 +247,7 @@ func (r *Reservations) decision(c *participant.Call) *member {
 	if !known {
 		return nil
 	}
-	m := &member{call: c, plan: open.plan, wasRefused: open.refused, votedAt: open.votedAt}
+	m := &member{call: c, plan: open.plan, wasRefused: open.refused}
 	if !open.refused {
 		m.Steps = expectUsual(open.plan.endSteps(c.Phase))
 	}
