@@ -4,8 +4,8 @@ package e2e
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
@@ -51,10 +51,9 @@ func (p *provider) accept(phase string) (time.Time, bool) {
 }
 
 func (p *provider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	var call struct{ Operations []struct{} }
 	phase := path.Base(r.URL.Path)
 	done, accepted := p.accept(phase)
-	if err := json.NewDecoder(r.Body).Decode(&call); err != nil || !accepted {
+	if _, err := io.Copy(io.Discard, r.Body); err != nil || !accepted {
 		w.Header().Set("Retry-After", "1")
 		w.WriteHeader(http.StatusTooManyRequests)
 		return
@@ -64,16 +63,15 @@ func (p *provider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case <-r.Context().Done():
 		return
 	}
-	responses := map[string]any{
-		"prepare": map[string]any{"vote": "yes"},
-		"execute": map[string]any{"executed": true, "results": call.Operations, "execution": "e"},
-	}
-	response, special := responses[phase]
-	if !special {
-		response = struct{}{}
+	response := "{}"
+	switch phase {
+	case "prepare":
+		response = `{"vote":"yes"}`
+	case "execute":
+		response = `{"executed":true,"results":[{}],"execution":"e"}`
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(response) // fails only if the node has left
+	_, _ = io.WriteString(w, response) // fails only if the node has left
 }
 
 // flooded is a cluster with one shard.

@@ -7,8 +7,8 @@ import (
 )
 
 // Attempt is an in-flight request. Its deadline can be shortened to a brief grace period once the
-// response is no longer needed, and extended while it waits in the service's queue. A transport honors the deadline by calling Take and Leave around
-// whatever it blocks on, or by using Context.
+// response is no longer needed, and extended while it waits in the service's queue. A transport honors
+// the deadline by calling Take and Leave around whatever it blocks on, or by using Context.
 type Attempt struct {
 	mu        sync.Mutex
 	timeout   time.Duration
