@@ -241,8 +241,10 @@ func (l *Lane[T]) WakeAtUs(nowUs int64) (atUs int64) {
 		return 0
 	}
 	for _, a := range l.profile.actions { // order does not matter: the minimum is returned
-		if nextUs := a.throttle.nextUs(); nextUs > nowUs && (atUs == 0 || nextUs < atUs) {
-			atUs = nextUs
+		for _, nextUs := range [...]int64{a.throttle.nextUs(), a.first.widensAtUs(), a.further.widensAtUs()} {
+			if nextUs > nowUs && (atUs == 0 || nextUs < atUs) {
+				atUs = nextUs
+			}
 		}
 	}
 	return atUs

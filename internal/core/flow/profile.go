@@ -88,11 +88,13 @@ func (a *action) limit() int {
 
 // allows reports whether a call for which Call.limited holds may start.
 func (a *action) allows(nowUs int64, c *Call) bool {
+	a.first.widen(nowUs)
+	a.further.widen(nowUs)
 	w, limit := a.windowOf(c), a.limit()
 	switch {
 	case !c.Works:
 		return a.allowsUndo()
-	case nowUs < a.throttle.nextUs():
+	case a.throttle.applies(nowUs, c) && nowUs < a.throttle.nextUs():
 		return false
 	case c.Class == BeginningHung:
 		return limit == 0 || a.hung < limit
@@ -128,7 +130,9 @@ func (a *action) start(nowUs int64, c *Call, active int) {
 		return
 	}
 	a.inFlight++
-	a.throttle.startedUs = nowUs
+	if a.throttle.applies(nowUs, c) {
+		a.throttle.startedUs = nowUs
+	}
 	if c.Class == BeginningHung {
 		a.hung++
 	} else {
@@ -148,7 +152,7 @@ func (a *action) finish(nowUs int64, c *Call, o Outcome) (queued bool) {
 		return false
 	}
 	a.inFlight--
-	a.throttle.finish(nowUs, o)
+	a.throttle.finish(nowUs, c, o)
 	if c.Class == BeginningHung {
 		a.hung--
 	}

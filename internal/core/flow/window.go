@@ -16,6 +16,8 @@ const (
 	togetherUs = 20_000
 	// signsNeeded is how many calls in a row must show a queue before there is a limit.
 	signsNeeded = 2
+	// signsToRemember is how many must for the limit to be remembered and reported.
+	signsToRemember = 6
 	// memoryUs is how long a window lasts after calls have queued for longer than its aim.
 	memoryUs = 300_000_000
 )
@@ -36,6 +38,8 @@ type window struct {
 	fits int
 	// signs counts the latest consecutive calls that have shown a queue.
 	signs int
+	// The service has not responded to the pending calls since silentUs. With a queue, it would within patienceUs.
+	silentUs, patienceUs int64
 
 	// started numbers the calls. responded is the highest number that got a response, and lost the highest that timed out.
 	started, responded, lost int
@@ -59,6 +63,9 @@ type sample struct {
 
 // start counts a call. active is the number of calls in flight in the lane, including this one.
 func (w *window) start(nowUs int64, c *Call, active int) {
+	if len(w.pending) == 0 {
+		w.silentUs = nowUs
+	}
 	w.started++
 	w.pending = append(w.pending, &c.sample)
 	c.sample = sample{w.started, w.served, nowUs, len(w.pending), active, w.lost > w.responded}
@@ -69,6 +76,7 @@ func (w *window) finish(nowUs int64, c *Call, o Outcome) (queued bool) {
 	tookUs := max(nowUs-s.startedUs, 1)
 	if o.Definite {
 		w.served++
+		w.silentUs = nowUs
 		w.averageUs = movingAverage(w.averageUs, o.TookUs)
 	}
 	at, inOrder := slices.BinarySearchFunc(w.pending, s.number, func(p *sample, n int) int { return p.number - n })
@@ -101,6 +109,23 @@ func (w *window) finish(nowUs int64, c *Call, o Outcome) (queued bool) {
 	return false
 }
 
+// widensAtUs returns when widen next has an effect, or 0.
+func (w *window) widensAtUs() int64 {
+	if w.limit == 0 || 2*len(w.pending) < w.limit {
+		return 0
+	}
+	return w.silentUs + w.patienceUs
+}
+
+// widen doubles a window whose calls get no response at all. They are then hanging rather than queueing, which only
+// a further call can show, by overtaking them.
+func (w *window) widen(nowUs int64) {
+	if atUs := w.widensAtUs(); atUs != 0 && nowUs >= atUs {
+		w.limit *= 2
+		w.silentUs = nowUs
+	}
+}
+
 // dropOvertaken removes the pending calls that started before one that has had its response.
 func (w *window) dropOvertaken(by *sample) {
 	n := 0
@@ -123,6 +148,7 @@ func (w *window) isQueue(s *sample, tookUs, timeoutUs int64) bool {
 // resize sets the limit to what the service completes within the aim, at its rate during one call.
 func (w *window) resize(nowUs int64, s *sample, tookUs, timeoutUs int64) {
 	aimUs := w.aimUs(timeoutUs)
+	w.patienceUs = withMargin(aimUs)
 	fits := int((int64(w.served-s.servedBefore)*aimUs + tookUs - 1) / tookUs)
 	switch {
 	case w.isQueue(s, tookUs, timeoutUs):
@@ -132,7 +158,7 @@ func (w *window) resize(nowUs int64, s *sample, tookUs, timeoutUs int64) {
 		}
 		w.limit = max(fits, minWindow)
 		w.fits = w.limit
-		if tookUs > aimUs {
+		if tookUs > aimUs && w.signs >= signsToRemember {
 			w.keptUntilUs = nowUs + memoryUs
 		}
 	case w.limit > 0: // the service had workers to spare, so its rate is only a lower bound

@@ -215,3 +215,41 @@ func TestServiceWithoutAQueueIsNotSlowedDown(t *testing.T) {
 		})
 	}
 }
+
+func TestCallsThatAlwaysGetA429DoNotDelayOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		w.register("cards", &service{work: 50 * ms})
+		blocked := func(int) []wire.Operation { return []wire.Operation{taking(tooMany, action("cards", "charge"))} }
+		w.offer(submitsWithin(30*time.Second, blocked), phase{2, 20})
+		if l := w.offer(submits(saga("cards")), phase{25, 5}); len(l.failures(0)) > 0 || l.slowest(6) > 0.5 {
+			t.Errorf("latency up to %.1f s; %v", l.slowest(6), l)
+		}
+	})
+}
+
+func TestCallsResumeSoonAfterASpellOf429s(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		cards := w.register("cards", &service{work: 50 * ms, quota: &bucket{}})
+		l := w.offer(submits(saga("cards")), phase{15, 10})
+		time.Sleep(5900 * ms)
+		cards.change(func() { cards.quota = nil })
+		if len(l.failures(0)) > 0 || l.slowest(0) > 7.1 {
+			t.Errorf("latency up to %.1f s; %v", l.slowest(0), l)
+		}
+	})
+}
+
+func TestLongCallsDoNotBlockAWindow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		w.register("cards", &service{workers: 1, work: 500 * ms, timeout: 30 * time.Second})
+		w.offer(submits(saga("cards")), phase{0.5, 20}).Wait()
+		long := func(int) []wire.Operation { return []wire.Operation{taking(15*time.Second, action("cards", "charge"))} }
+		w.offer(submitsWithin(time.Minute, long), phase{0.5, 10})
+		if l := w.offer(submits(saga("cards")), phase{1, 0}, phase{15, 1}); len(l.failures(0)) > 0 || l.slowest(0) > 6 {
+			t.Errorf("latency up to %.1f s; %v", l.slowest(0), l)
+		}
+	})
+}

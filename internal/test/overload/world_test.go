@@ -134,6 +134,9 @@ type service struct {
 	calls        map[txnid.ID][]rm.Phase
 }
 
+// tooMany, in taking, makes the service respond with 429.
+const tooMany time.Duration = -429
+
 // bucket is a rate limit.
 type bucket struct {
 	perSecond, size float64
@@ -237,7 +240,7 @@ func (w *world) Ask(a *queue.Attempt, c *rm.Call, _ *rm.Endpoint) (rm.Result, bo
 func respond[T any](w *world, c *rm.Call, timeout <-chan T) rm.Result {
 	known, _ := w.services.Load(c.Service)
 	s := known.(*service)
-	if s.throttles() {
+	if s.throttles() || len(c.Operations) > 0 && string(c.Operations[0]) == fmt.Sprint(int64(tooMany)) {
 		return rm.Result{Reason: "status 429", Responded: true, Throttled: true, RetryAfter: time.Second}
 	}
 	took, up := s.accept(c)
