@@ -90,9 +90,9 @@ func (c *Call) retry() *Retry { return &c.order }
 // limited reports whether the state of the call's action decides when it may start.
 func (c *Call) limited() bool { return c.Works || c.Undoes }
 
-// Follows reports whether a call in flight was sent after another that has the same window.
+// Follows reports whether a call in flight was sent with or after another that has the same window.
 func (c *Call) Follows(other *Call) bool {
-	return c.action == other.action && c.Continues == other.Continues && c.sample.number > other.sample.number
+	return c.action == other.action && c.Continues == other.Continues && c.sample.startedUs >= other.sample.startedUs-togetherUs
 }
 
 // Scheduled is a pointer to a struct that embeds Call.

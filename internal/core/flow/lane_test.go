@@ -22,7 +22,7 @@ func TestFirstAttemptOfACommitAlwaysHasASlot(t *testing.T) {
 func TestFirstCallsYieldToContinuingOnesThatWait(t *testing.T) {
 	p := newPool()
 	continuing := func() *Call { return &Call{Class: Continuing, Works: true, Continues: true} }
-	p.actionOf(continuing()).further.limit = 1
+	p.actionOf(continuing()).further = window{limit: 1, patienceUs: second}
 	p.Start(1, continuing())
 	p.Add(continuing())
 	p.Add(work())

@@ -1,5 +1,7 @@
 package flow
 
+import "cmp"
+
 // Profile is what a lane has learned about its service. It must outlive a lane that is idle, or every flood would meet
 // a node that knows nothing. Its zero value is ready for use.
 type Profile struct {
@@ -15,6 +17,8 @@ type action struct {
 	inFlight, hung int
 	// undos counts the first attempts of undos in flight, and continuing the calls that wait in that class.
 	undos, continuing int
+	// undoUs is the lowest latency of an undo.
+	undoUs int64
 	// The first call of a transaction may take a different time from its further ones.
 	first, further window
 	throttle       throttle
@@ -143,8 +147,11 @@ func (a *action) start(nowUs int64, c *Call, active int) {
 // finish reports whether the call has come out of a long queue inside the service.
 func (a *action) finish(nowUs int64, c *Call, o Outcome) (queued bool) {
 	if !c.Works {
+		if o.Definite {
+			a.undoUs = min(cmp.Or(a.undoUs, o.TookUs), o.TookUs)
+		}
 		for _, w := range a.windows() {
-			if w.limit > 0 && o.Definite && o.TookUs <= similarUs(w.idle.us) { // no other call may come that could raise the limit
+			if w.limit > 0 && len(w.pending) == 0 && o.Definite && o.TookUs <= similarUs(a.undoUs) { // no other call can raise the limit
 				w.limit = max(w.limit, 2*(a.undos+1))
 			}
 		}

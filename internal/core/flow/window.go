@@ -86,6 +86,9 @@ func (w *window) finish(nowUs int64, c *Call, o Outcome) (queued bool) {
 		w.responded = max(w.responded, s.number)
 		w.pending = slices.Delete(w.pending, at, at+1)
 		w.dropOvertaken(s)
+		// Calls that start together enter the queue in any order, so the responses say better how many were ahead of this one.
+		ahead := w.served - s.servedBefore
+		s.pending, s.active = ahead, s.active-s.pending+ahead
 		if tookUs <= o.TimeoutUs && w.idle.learn(s, tookUs) { // what looked like a queue was none
 			w.keptUntilUs = 0
 			if w.limit > 0 {
@@ -129,7 +132,7 @@ func (w *window) widen(nowUs int64) {
 // dropOvertaken removes the pending calls that started before one that has had its response.
 func (w *window) dropOvertaken(by *sample) {
 	n := 0
-	for n < len(w.pending) && w.pending[n].number < by.number && (w.limit == 0 || w.pending[n].startedUs < by.startedUs-togetherUs) {
+	for n < len(w.pending) && w.pending[n].startedUs < by.startedUs-togetherUs {
 		n++
 	}
 	w.pending = slices.Delete(w.pending, 0, n)

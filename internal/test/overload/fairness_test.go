@@ -12,8 +12,9 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// untilOverflow is how long a threefold load takes to make transactions late, with some to spare.
-const untilOverflow = 14 * time.Second
+// untilOverflow is how long 1.7 times the capacity takes to make transactions late, with some to spare. The queue is then
+// too short to be set aside, so it rejects everything while it drains.
+const untilOverflow = 21 * time.Second
 
 func busyService() *service {
 	return &service{workers: 8, maxInFlight: 16, work: 200 * ms, finish: 100 * ms}
@@ -124,7 +125,7 @@ func TestRetriesOfAcceptedWorkAreNotRejected(t *testing.T) {
 				t.Fatal(got)
 			}
 		}
-		w.offer(submits(at("stock", "")), phase{20, 80})
+		w.offer(submits(at("stock", "")), phase{30, 45})
 		time.Sleep(untilOverflow) // the queue has overflowed, and accepts nothing while it drains
 		for _, s := range []wire.Submission{byID, byKey} {
 			if got, err := w.driver.Submit(t.Context(), s); err != nil || !got.Replayed {
@@ -152,7 +153,7 @@ func TestForgottenIDIsNotTakenForNewWork(t *testing.T) {
 		s := wire.Submission{Operations: at("stock", "old")(0)}
 		s.ID = w.begin(0, s.Operations...)
 		time.Sleep(time.Minute)
-		w.offer(submits(at("stock", "")), phase{20, 80})
+		w.offer(submits(at("stock", "")), phase{30, 45})
 		time.Sleep(untilOverflow)
 		if got := outcome(w.driver.Submit(t.Context(), s)); got != string(reason.IDExpired) {
 			t.Error(got)
@@ -164,7 +165,7 @@ func TestStepThatAbortsAFailedJoinIsNotRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		w.register("stock", busyService())
-		w.offer(takesSteps(at("stock", "")), phase{20, 80})
+		w.offer(takesSteps(at("stock", "")), phase{30, 34})
 		time.Sleep(untilOverflow)
 		begun, err := w.driver.Begin(t.Context(), wire.Beginning{Timeout: 10 * time.Second})
 		if err != nil {

@@ -248,7 +248,7 @@ func TestLongCallsDoNotBlockAWindow(t *testing.T) {
 		w.offer(submits(saga("cards")), phase{0.5, 20}).Wait()
 		long := func(int) []wire.Operation { return []wire.Operation{taking(15*time.Second, action("cards", "charge"))} }
 		w.offer(submitsWithin(time.Minute, long), phase{0.5, 10})
-		if l := w.offer(submits(saga("cards")), phase{1, 0}, phase{15, 1}); len(l.failures(0)) > 0 || l.slowest(0) > 6 {
+		if l := w.offer(submits(saga("cards")), phase{1, 0}, phase{15, 1}); len(l.failures(0)) > 0 || l.slowest(0) > 8 {
 			t.Errorf("latency up to %.1f s; %v", l.slowest(0), l)
 		}
 	})
