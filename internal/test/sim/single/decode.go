@@ -60,6 +60,8 @@ const (
 	cmdSettle = 32
 
 	cmdAudited = 41
+
+	hasTail = 0x80
 )
 
 type cursor struct{ b []byte }
@@ -109,6 +111,14 @@ func decode(entry []byte) (term uint64, cmds []command) {
 
 func (c *cursor) command() (v command) {
 	v.kind = c.byte()
+	if v.kind&hasTail != 0 { // the body has a length, and tagged fields follow, which the auditor does not need
+		body := &cursor{append([]byte{v.kind &^ hasTail}, c.text()...)}
+		for range c.uint() {
+			c.uint()
+			c.text()
+		}
+		return body.command()
+	}
 	switch v.kind {
 	case cmdBoot:
 		c.take(16)
