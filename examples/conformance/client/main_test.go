@@ -224,6 +224,7 @@ var faults = []fault{
 	{name: "treats any 200 as a commit", fails: `is not a commit`, response: reportsUnknownAs("committed")},
 	{name: "omits reasons", fails: `with its reason|401 at the first|get of an unknown|a caught abort`, response: func(r *response) { r.Reason = "" }},
 	{name: "omits codes", fails: `with the code of the refusal`, response: func(r *response) { r.Code = "" }},
+	{name: "omits positions", fails: `with the position of the refusal`, response: func(r *response) { r.Position = nil }},
 	{name: "swaps results", fails: `every kind of step`, response: func(r *response) { slices.Reverse(r.Results) }},
 	{name: "follows redirects", fails: `redirect`, exchange: func(x *exchange) {
 		if x.send(); x.status == http.StatusTemporaryRedirect {
