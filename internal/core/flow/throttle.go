@@ -10,6 +10,9 @@ const (
 	minGapUs, maxGapUs = 1_000, 1_000_000
 	// The gap stays within this part of the time for which 429s have lasted, since one burst says little about the limit.
 	gapDivisor = 4
+	// If a new call succeeds after this many retries in a row have not, the 429s concern only some calls. No strikes are then
+	// counted for selectiveUs, or until a retry succeeds.
+	selectiveAfter, selectiveUs = 8, 10_000_000
 )
 
 // throttle spaces out the calls of an action whose service responds with 429. It limits their rate and not their number,
@@ -22,6 +25,9 @@ type throttle struct {
 	sinceUs, startedUs int64
 	// retriedUs is when a retry last succeeded. A 429 soon after that shows that retries compete for the limit too, until sharedUntilUs.
 	retriedUs, sharedUntilUs int64
+	// throttledRetries counts the retries that have got a 429 since then.
+	throttledRetries int
+	selectiveUntilUs int64
 }
 
 func (t *throttle) gapUs() int64 {
@@ -50,12 +56,10 @@ func (t *throttle) finish(nowUs int64, c *Call, o Outcome) {
 	} else if o.Definite {
 		t.successes++
 	}
-	if o.Definite && c.Failures > 0 {
-		t.retriedUs = nowUs
-	} else if o.Throttled && t.retriedUs > 0 {
-		t.sharedUntilUs = t.retriedUs + 2*maxGapUs
-	}
+	t.learnScope(nowUs, c, o)
 	switch {
+	case nowUs < t.selectiveUntilUs:
+		t.strikes = 0
 	case o.Definite && t.successes >= liftedAfter && nowUs-t.throttledUs >= liftedAfterUs:
 		t.strikes /= 2
 	case o.Definite:
@@ -65,5 +69,23 @@ func (t *throttle) finish(nowUs int64, c *Call, o Outcome) {
 		t.strikes, t.sinceUs = 1, nowUs
 	case t.gapUs() < min(max((nowUs-t.sinceUs)/gapDivisor, minGapUs), maxGapUs):
 		t.strikes++
+	}
+}
+
+// learnScope tells a limit that all calls share from 429s that only some get, such as those of a blocked customer.
+func (t *throttle) learnScope(nowUs int64, c *Call, o Outcome) {
+	retry := c.Failures > 0
+	switch {
+	case o.Definite && retry:
+		t.retriedUs, t.throttledRetries, t.selectiveUntilUs = nowUs, 0, 0
+	case o.Definite && t.throttledRetries >= selectiveAfter && nowUs >= t.sharedUntilUs:
+		t.selectiveUntilUs = nowUs + selectiveUs
+	case o.Throttled:
+		if retry {
+			t.throttledRetries++
+		}
+		if t.retriedUs > 0 {
+			t.sharedUntilUs = t.retriedUs + 2*maxGapUs
+		}
 	}
 }

@@ -1,6 +1,9 @@
 package flow
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 // pool is a lane whose service responds when the test says so.
 type pool struct {
@@ -100,6 +103,30 @@ func TestOneSlowResponseStartsNoWindow(t *testing.T) {
 	p.serve(calls[1:], 2*second)
 	if got := len(p.send(99)); got != 96 {
 		t.Errorf("%d calls start", got)
+	}
+}
+
+func TestFewSlowResponsesAreNotRemembered(t *testing.T) {
+	p := newPool()
+	calls := p.send(5)
+	p.serve(calls[:1], 10*ms)
+	p.serve(calls[1:], 600*ms)
+	if got := p.profile.MaxInFlight(0); got != 0 {
+		t.Errorf("the advice is a max_in_flight of %d", got)
+	}
+}
+
+func TestCallsThatStartTogetherMayQueueInAnyOrder(t *testing.T) {
+	p := newPool()
+	var calls []*Call
+	for range 40 {
+		p.nowUs += 100
+		calls = append(calls, p.send(1)...)
+	}
+	slices.Reverse(calls)
+	p.serve(calls, 50*ms)
+	if got := len(p.send(99)); got != 22 {
+		t.Errorf("a service that completes 20 calls a second gets %d at once, want 22", got)
 	}
 }
 

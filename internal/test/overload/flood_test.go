@@ -217,15 +217,19 @@ func TestServiceWithoutAQueueIsNotSlowedDown(t *testing.T) {
 }
 
 func TestCallsThatAlwaysGetA429DoNotDelayOthers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1)
-		w.register("cards", &service{work: 50 * ms})
-		blocked := func(int) []wire.Operation { return []wire.Operation{taking(tooMany, action("cards", "charge"))} }
-		w.offer(submitsWithin(30*time.Second, blocked), phase{2, 20})
-		if l := w.offer(submits(saga("cards")), phase{25, 5}); len(l.failures(0)) > 0 || l.slowest(6) > 0.5 {
-			t.Errorf("latency up to %.1f s; %v", l.slowest(6), l)
-		}
-	})
+	for name, blockedLoad := range map[string]phase{"a burst": {2, 20}, "most new calls": {25, 15}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, 1)
+				w.register("cards", &service{work: 50 * ms})
+				blocked := func(int) []wire.Operation { return []wire.Operation{taking(tooMany, action("cards", "charge"))} }
+				w.offer(submitsWithin(20*time.Second, blocked), blockedLoad)
+				if l := w.offer(submits(saga("cards")), phase{25, 5}); len(l.failures(0)) > 0 || l.slowest(6) > 0.5 {
+					t.Errorf("latency up to %.1f s; %v", l.slowest(6), l)
+				}
+			})
+		})
+	}
 }
 
 func TestCallsResumeSoonAfterASpellOf429s(t *testing.T) {
