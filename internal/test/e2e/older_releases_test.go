@@ -22,4 +22,9 @@ func TestBranchesPreparedByOlderReleasesFinish(t *testing.T) {
 	eachRelease(t, (*release).isOlder, func(t *testing.T, r *release) { openStored(t, r, agentOnStoredDatabase) })
 }
 
+func TestDirectoryOfAnOlderReleaseIsSalvaged(t *testing.T) {
+	t.Parallel()
+	eachRelease(t, func(r *release) bool { return r.level == levelBeforeSalvage }, salvageRelease)
+}
+
 func olderWithActions(r *release) bool { return r.isOlder() && r.hasActions() }

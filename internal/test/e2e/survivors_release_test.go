@@ -12,7 +12,10 @@ func TestDirectoryOfTheLatestReleaseIsSalvaged(t *testing.T) {
 	eachRelease(t, (*release).isLatest, salvageRelease)
 }
 
-// salvageRelease salvages a directory that a release has written. That release must not restore the result.
+// levelBeforeSalvage is the level of the last release that cannot tell a salvaged backup from a complete one.
+const levelBeforeSalvage = 12
+
+// salvageRelease salvages a directory that a release has written. That release must not take the result for a complete backup.
 func salvageRelease(t *testing.T, r *release) {
 	binary, err := r.assent()
 	if err != nil {
@@ -26,7 +29,11 @@ func salvageRelease(t *testing.T, r *release) {
 
 	file, data := filepath.Join(dir, "salvaged.backup"), filepath.Join(dir, "new")
 	o.run("backup --data "+node.Data+" --out "+file, 0)
-	old.run("restore --from "+file+" --data "+data+" --node node-1", 1, "format 2")
+	if r.level <= levelBeforeSalvage {
+		old.run("restore --from "+file+" --data "+data+" --node node-1", 1, "format 2")
+	} else {
+		old.run("restore --from "+file+" --data "+data+"-old --node node-1", 0, "This backup was salvaged")
+	}
 	o.run("restore --from "+file+" --data "+data+" --node node-1", 0)
 	o.await("service get bank --url "+serve(o.ctx, t, o.binary, data).URL, 0, "bank")
 }
