@@ -31,7 +31,7 @@ func (s *Snapshot) rowsDisturbed() (all []Finding) {
 			Outlook:     "The agent reports each incident until you delete it.",
 			Ways: []Way{
 				{
-					Case: "Correct the data",
+					Case: "A row is still wrong",
 					Advice: "The table assent_change.incident (on MySQL, assent_v1_incident) names each row. " +
 						"Correct the row, and then delete its incident.",
 				},

@@ -254,6 +254,9 @@ var cases = []struct {
 	{"a row was disturbed", "warning row_disturbed a", "may not match the outcome of t1", func(w *world) {
 		w.vitals[0].Incidents = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"t1"}, Error: "it committed"}}
 	}},
+	{"a disturbed row has a remedy", "warning row_disturbed a", "A row is still wrong", func(w *world) {
+		w.vitals[0].Incidents = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"t1"}}}
+	}},
 	{"checks starve behind a pooler", "warning check_starved a", "can fill the pool", func(w *world) {
 		w.vitals[0].StarvedChecks = []string{"a"}
 	}},
