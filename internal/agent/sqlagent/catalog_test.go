@@ -114,6 +114,18 @@ func (c *testCatalog) expect(payload, want string) {
 	}
 }
 
+func TestUnknownTagInAHandWrittenOperationIsOnlyLogged(t *testing.T) {
+	c := newTestCatalog(t, "operations:\n  a: {statements: [{sql: !odd FIRST}]}\n", false)
+	c.expect(`{"op":"a"}`, "FIRST")
+	var logged strings.Builder
+	c.log, c.isPending = slog.New(slog.NewTextHandler(&logged, nil)), false
+	c.write("operations:\n  a: {statements: [{sql: !odd SECOND}]}\n", 3)
+	c.expect(`{"op":"a"}`, "SECOND")
+	if !strings.Contains(logged.String(), "line 2: YAML reads a word that begins with ! as a tag") {
+		t.Errorf("the log has no warning about the tag:\n%s", &logged)
+	}
+}
+
 func TestPayloadsResolveToDeclaredStatements(t *testing.T) {
 	const text = `
 operations:
