@@ -43,3 +43,39 @@ func TestOnlyKnownShapesHaveBatches(t *testing.T) {
 		}
 	}
 }
+
+func TestBatchesDependOnTheKey(t *testing.T) {
+	wallet := &Table{
+		Schema: "public", Name: "wallet", HasPrimaryKey: true, Keys: [][]string{{"id"}, {"handle"}, {"token"}},
+		Columns: []Column{{Name: "token", Kind: UUID, Binary: true}},
+	}
+	for _, name := range []string{"id", "handle", "cents"} {
+		wallet.Columns = append(wallet.Columns, Column{Name: name, Kind: Integer, Bits: 64})
+	}
+	for _, c := range []struct {
+		text              string
+		hasFacts, batched bool
+	}{
+		{"{take: wallet.cents, by: id}", true, true},
+		{"{take: wallet.cents, by: handle}", true, false}, // each call must record the primary key
+		{"{give: wallet.cents, by: handle}", true, false},
+		{"{take: wallet.cents, by: handle}", false, true},
+		{"{take: wallet.cents, by: token}", false, false},
+	} {
+		var doc yaml.Node
+		if err := yaml.Unmarshal([]byte(c.text), &doc); err != nil {
+			t.Fatal(err)
+		}
+		op, err := Parse(&yaml.Node{Value: "a"}, doc.Content[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, dialect := range []Dialect{PostgreSQL, MySQL} {
+			tables := map[TableName]*Table{{Name: "wallet"}: wallet}
+			got := Compile(File{Dialect: dialect, Operations: []*Operation{op}, Tables: tables, HasFacts: c.hasFacts})["a"]
+			if got.Err != nil || (got.Batches != nil) != c.batched {
+				t.Errorf("%+v: got %d batches and the error %v", c, len(got.Batches), got.Err)
+			}
+		}
+	}
+}
