@@ -121,7 +121,7 @@ func (r *tableReading) readColumns(ctx context.Context) error {
 		case c.Type == "tinyint(1)":
 			c.Kind, c.Bits = change.Boolean, integerBits[dataType]
 		case c.Type == "bit(1)":
-			c.Kind = change.Boolean
+			c.Kind, c.Bits = change.Boolean, 1
 		case c.Type == "binary(16)":
 			c.Kind, c.Binary = change.UUID, true
 		case integerBits[dataType] > 0:

@@ -39,7 +39,7 @@ WITH RECURSIVE spelled AS (
     'Fresh', a.attidentity <> '' OR EXISTS (
       SELECT FROM pg_catalog.pg_attrdef d WHERE d.adrelid = a.attrelid AND d.adnum = a.attnum AND pg_get_expr(d.adbin, d.adrelid) ~
         '^\(?(\w+\.)?(nextval|gen_random_uuid|uuid_generate_v[147]|uuid_generate_v1mc|uuidv[47])\([^()]*\)(\)::(text|character varying))?$'),
-    'Unreadable', NOT has_column_privilege(a.attrelid, a.attnum, 'SELECT'),
+    'Unreadable', NOT has_column_privilege(a.attrelid, a.attnum, 'SELECT') OR NOT has_schema_privilege(t.typnamespace, 'USAGE'),
     'Generated', a.attgenerated <> '' OR a.attidentity = 'a') AS description
   FROM typed c
   JOIN pg_catalog.pg_type t ON t.oid = c.type AND t.typtype <> 'd'

@@ -171,6 +171,8 @@ func (f operationsFile) notices(dialect Dialect) map[string]string {
 		case !t.isDerived():
 		case len(t.derived.Warnings) > 0:
 			notices[name] = t.derived.Warnings[0]
+		case t.derived.Notice != "":
+			notices[name] = t.derived.Notice
 		case t.derived.lacksFacts:
 			notices[name] = fmt.Sprintf("line %d: operation %s: it cannot notice that another writer has changed its row: %s",
 				t.derived.source.Line, name, factsAdvice[dialect])

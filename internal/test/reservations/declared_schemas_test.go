@@ -191,6 +191,11 @@ func laterPhasesFindTheirRow(_ *testing.T, d *database) {
 		{"a bigint, b numeric(30,2)", "9007199254740993, 0.10", "9007199254740992, 0.10"},
 		{"a varchar(9), b date", `'é,"'' ', '2030-01-02'`, `'é', '2030-01-02'`},
 		{"a boolean, b " + d.either("uuid", "binary(16)"), "true, " + d.either("gen_random_uuid()", "x'002c'"), "false, " + d.either("gen_random_uuid()", "x'002c'")},
+		{
+			"a " + d.either("timestamptz", "datetime(6)") + ", b " + d.either("bytea", "varbinary(9)"),
+			"'2030-01-02 03:04:05.000001', 'x'", "'2030-01-02 03:04:05.000002', 'x'",
+		},
+		{"a time(6), b " + d.either("inet", "year"), "'03:04:05.000001', " + d.either("'::1'", "2030"), "'03:04:05', " + d.either("'::1'", "2030")},
 	} {
 		named := strings.NewReplacer("@", fmt.Sprint("wallet", i)).Replace
 		d.exec(named("CREATE TABLE @ ("+key.columns+", handle varchar(9) NOT NULL UNIQUE, cents int NOT NULL, owner int, PRIMARY KEY (a, b))"),
@@ -293,6 +298,180 @@ func roleWithoutFactsKeepsWorking(t *testing.T, d *database) {
 	d.expect("SELECT cents FROM wallet", "70")
 }
 
+func secondLoginCancels(t *testing.T, d *database) {
+	named := strings.NewReplacer("#", "r"+strings.ToLower(rand.Text()[:10])).Replace
+	d.exec("CREATE TABLE wallet (id int PRIMARY KEY, handle int NOT NULL UNIQUE, cents int NOT NULL)",
+		"INSERT INTO wallet VALUES (1, 7, 100)",
+		named("CREATE ROLE #; CREATE USER #a IN ROLE #; CREATE USER #b IN ROLE #; GRANT ALL ON SCHEMA public TO #; GRANT ALL ON wallet TO #"),
+		named("DO $$ BEGIN EXECUTE format('GRANT ALL ON DATABASE %I TO #', current_database()); END $$"),
+		named("ALTER DEFAULT PRIVILEGES FOR ROLE #a IN SCHEMA public GRANT ALL ON TABLES TO #"))
+	const file = "operations: {pay: {take: wallet.cents, by: handle}}"
+	d.dsn = strings.Replace(d.dsn, "postgres@", named("#a@"), 1)
+	first := d.start(file)
+	const pay = `{"op":"pay","handle":7,"amount":30}`
+	paid, paidAgain := first.accepts(pay), first.accepts(pay)
+	d.expect("SELECT count(*) FROM "+d.factTable(), "2")
+	mayUseFacts := func(role string) (may bool) {
+		must(t, d.db.QueryRow("SELECT has_table_privilege($1, 'assent_change.fact', 'SELECT')", named(role)).Scan(&may))
+		return may
+	}
+	if !mayUseFacts("#b") {
+		t.Fatal("the group has no access to the facts")
+	}
+
+	d.exec(named("CREATE USER #later; CREATE USER #reader"),
+		named("GRANT SELECT ON ALL TABLES IN SCHEMA public TO #reader; GRANT ALL ON ALL TABLES IN SCHEMA public TO #later"))
+	eventually(t, "a later login has access to the facts", func() bool { return mayUseFacts("#later") })
+	if mayUseFacts("#reader") {
+		t.Error("a role that cannot record outcomes has access to the facts")
+	}
+	first.stop()
+	dsn := d.dsn
+	for login, call := range map[string]*participant.Call{"#b@": paid, "#later@": paidAgain} {
+		d.dsn = strings.Replace(dsn, named("#a@"), named(login), 1)
+		d.start(file).rollBack(call)
+	}
+	d.expect("SELECT cents FROM wallet", "100")
+}
+
+func ownTriggerKeepsNoRow(_ *testing.T, d *database) {
+	d.exec("CREATE TABLE purse (id int PRIMARY KEY, cents int NOT NULL, rev int NOT NULL DEFAULT 0)",
+		"CREATE FUNCTION revise() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.rev = OLD.rev + 1; RETURN NEW; END'",
+		"CREATE TRIGGER revise BEFORE UPDATE ON purse FOR EACH ROW EXECUTE FUNCTION revise()")
+	in := d.start("operations: {open: {insert: purse, values: [id, cents]}, pay: {take: purse.cents, by: id, acknowledge: revise}}")
+	const open, pay = `{"op":"open","id":1,"cents":100}`, `{"op":"pay","id":1,"amount":30}`
+	in.rollBack(in.accepts(open, pay))
+	d.expect("SELECT count(*) FROM purse", "0")
+
+	disturbed := in.accepts(open, pay)
+	d.exec("UPDATE purse SET cents = cents + 50")
+	in.rollBack(disturbed)
+	d.expect("SELECT count(*) FROM purse", "1")
+}
+
+func triggerOfChildKeepsNoRow(_ *testing.T, d *database) {
+	const count = "UPDATE purse SET entries = entries + 1 WHERE id = NEW.purse"
+	d.exec("CREATE TABLE purse (id int PRIMARY KEY, cents int NOT NULL, entries int NOT NULL DEFAULT 0)",
+		"CREATE TABLE entry (id int PRIMARY KEY, purse int NOT NULL, CONSTRAINT of_purse FOREIGN KEY (purse) REFERENCES purse (id))",
+		d.either("CREATE FUNCTION tally() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN "+count+"; RETURN NULL; END'", "SELECT 1"),
+		"CREATE TRIGGER tally AFTER INSERT ON entry FOR EACH ROW "+d.either("EXECUTE FUNCTION tally()", count))
+	in := d.start(`
+operations:
+  open: {insert: purse, values: [id, cents], acknowledge: of_purse}
+  enter: {insert: entry, values: [id, purse], acknowledge: tally}
+`)
+	in.rollBack(in.accepts(`{"op":"open","id":1,"cents":100}`, `{"op":"enter","id":1,"purse":1}`))
+	d.expect("SELECT count(*) FROM purse", "0")
+}
+
+func appendFollowsItsParent(_ *testing.T, d *database) {
+	d.exec("CREATE TABLE card (id int PRIMARY KEY, code varchar(9) NOT NULL UNIQUE, cents int NOT NULL)", "INSERT INTO card VALUES (1, 'A', 100)",
+		"CREATE TABLE entry (id "+d.either("serial", "int AUTO_INCREMENT")+` PRIMARY KEY, code varchar(9), cents int NOT NULL,
+			FOREIGN KEY (code) REFERENCES card (code) ON UPDATE CASCADE)`)
+	in := d.start(`
+operations:
+  fund: {changes: [{give: card.cents, by: code}, {append: entry, values: code, set: {cents: {param: amount}}}]}
+  pay: {changes: [{append: entry, values: code, set: {cents: {negated: amount}}}, {take: card.cents, by: code}]}
+  look: {changes: [{read: card.cents, by: code}, {append: entry, values: code, set: {cents: 0}}]}
+`)
+	const look = `{"op":"look","code":"A"}`
+	calls := []*participant.Call{
+		in.accepts(`{"op":"fund","code":"A","amount":30}`), in.accepts(`{"op":"pay","code":"A","amount":5}`), in.accepts(look),
+	}
+	in.rollBack(in.accepts(look))
+	d.exec("UPDATE card SET code = 'B'", "INSERT INTO card VALUES (2, 'A', 0)")
+	for _, call := range calls {
+		in.commit(call)
+	}
+	d.expect("SELECT concat(count(*), ' ', sum(cents)) FROM entry WHERE code = 'B'", "3 25")
+	d.expect("SELECT cents FROM card WHERE code = 'B'", "125")
+	d.expect("SELECT count(*) FROM "+d.factTable(), "0")
+
+	orphan := in.accepts(look)
+	d.exec("DELETE FROM card WHERE id = 2")
+	in.cannotEnd(orphan, participant.PhaseCommit, "deleted or replaced")
+}
+
+// cannotEnd checks the error with which a decision fails.
+func (in *instance) cannotEnd(c *participant.Call, phase participant.Phase, want string) {
+	in.t.Helper()
+	if _, err := in.Finish(in.t.Context(), decision(c, phase)); err == nil || !strings.Contains(err.Error(), want) {
+		in.t.Errorf("got the error %v, want %q", err, want)
+	}
+}
+
+// Nothing tells a row that REPLACE has written from the next owner of a deleted row's key.
+func replacedRowIsReported(_ *testing.T, d *database) {
+	d.exec("CREATE TABLE card (id int AUTO_INCREMENT PRIMARY KEY, code varchar(9) NOT NULL UNIQUE, cents int NOT NULL)",
+		"INSERT INTO card VALUES (1, 'A', 100)")
+	in := d.start("operations: {pay: {take: card.cents, by: code}}")
+	paid := in.accepts(`{"op":"pay","code":"A","amount":30}`)
+	d.exec("REPLACE INTO card (code, cents) VALUES ('A', 70)")
+	in.cannotEnd(paid, participant.PhaseRollback, "deleted or replaced: give its successor the old primary key (row_key in assent_v1_fact)")
+	d.expect("SELECT cents FROM card", "70")
+	d.exec("UPDATE card SET id = (SELECT row_key FROM assent_v1_fact WHERE txn = '" + paid.Transaction + "')")
+	in.rollBack(paid)
+	d.expect("SELECT cents FROM card", "100")
+}
+
+func unfitPrimaryKeyIsReported(t *testing.T, d *database) {
+	d.exec("CREATE TABLE wallet (weight float PRIMARY KEY, handle int NOT NULL UNIQUE, cents int NOT NULL)", "INSERT INTO wallet VALUES (0.1, 7, 100)")
+	const file = "operations: {pay: {take: wallet.cents, by: handle}, calm: {take: wallet.cents, by: handle, acknowledge: weight}}"
+	const want = "operation pay: a confirm or cancel would change another row if handle moved to it"
+	if report := d.check(file); len(report.Problems)+len(report.Warnings) > 0 || len(report.Notes) != 1 || !strings.Contains(report.Notes[0], want) {
+		t.Errorf("got %q, %q and %q; want only a note about pay", report.Problems, report.Warnings, report.Notes)
+	}
+	in := d.start(file)
+	if notices := in.listing().ExposedOperations(); len(notices) != 1 || !strings.Contains(notices["pay"], want) {
+		t.Errorf("the notices are %q", notices)
+	}
+	in.rollBack(in.accepts(`{"op":"pay","handle":7,"amount":30}`))
+	d.expect("SELECT cents FROM wallet", "100")
+}
+
+// A release has passed a string to a column of these types, as its bytes.
+func insertsStillTakeBytes(_ *testing.T, d *database) {
+	d.exec("CREATE TABLE flag (id int PRIMARY KEY, owner int NOT NULL, live bit(1) NOT NULL, spare bit(1), UNIQUE (owner, live))",
+		"CREATE TABLE token (id binary(16) PRIMARY KEY, n int NOT NULL UNIQUE)")
+	in := d.start(`
+operations:
+  raise: {insert: flag, values: [id, owner, live, spare]}
+  mint: {insert: token, values: [id, n]}
+`)
+	raise := func(id, owner int, live string) string {
+		return fmt.Sprintf(`{"op":"raise","id":%d,"owner":%d,"live":%s}`, id, owner, live)
+	}
+	for owner, pair := range [][2]string{{`"\u0000"`, `"\u0001"`}, {`""`, `"\u0000\u0001"`}, {"false", "true"}, {"0", "1"}} {
+		for bit, value := range pair {
+			in.commit(in.accepts(raise(2*owner+bit, owner, value)))
+			in.refuses("duplicate", raise(99, owner, value))
+		}
+	}
+	d.expect("SELECT concat(sum(live = id % 2), ' ', count(spare)) FROM flag", "8 0")
+	for _, value := range []string{`"yes"`, `"\u0002"`, "2", "[]"} {
+		in.refuses("invalid_value", raise(99, 99, `true,"spare":`+value))
+	}
+	in.commit(in.accepts(`{"op":"mint","id":"sixteen bytes...","n":1}`))
+	in.refuses("duplicate", `{"op":"mint","id":"sixteen bytes...","n":2}`)
+}
+
+func keyTypeWithoutUsage(t *testing.T, d *database) {
+	const file = "operations: {pay: {take: wallet.cents, by: handle}}"
+	d.exec("CREATE SCHEMA hidden", "CREATE TYPE hidden.color AS ENUM ('blue')",
+		"CREATE TABLE wallet (id hidden.color PRIMARY KEY, handle int NOT NULL UNIQUE, cents int NOT NULL)",
+		"INSERT INTO wallet VALUES ('blue', 7, 100)")
+	d.start(file).stop() // creates the agent's tables
+	role := "r" + strings.ToLower(rand.Text()[:10])
+	d.exec("CREATE USER "+role, "GRANT ALL ON ALL TABLES IN SCHEMA public, assent_change TO "+role)
+	d.dsn = strings.Replace(d.dsn, "postgres@", role+"@", 1)
+	in := d.start(file)
+	in.rollBack(in.accepts(`{"op":"pay","handle":7,"amount":30}`))
+	d.expect("SELECT cents FROM wallet", "100")
+	if notice := in.listing().ExposedOperations()["pay"]; !strings.Contains(notice, "USAGE") {
+		t.Errorf("the notice is %q", notice)
+	}
+}
+
 func tagDisablesOnlyItsOperation(t *testing.T, d *database) {
 	const file = bank + `
   unequal: {take: account.balance, by: id, if: {held: != 0}}
@@ -364,6 +543,7 @@ func typesOfMySQL(_ *testing.T, d *database) {
 	const id = "0190a8c2-7f3e-7abc-8def-0123456789ab"
 	d.exec("CREATE TABLE purse (id binary(16) PRIMARY KEY, cents int NOT NULL, enabled bit(1) NOT NULL, live tinyint(1) unsigned NOT NULL, "+
 		"phase tinyint(1) NOT NULL, token binary(16))",
+		"CREATE TABLE memo (n int AUTO_INCREMENT PRIMARY KEY, token binary(16))",
 		"CREATE TABLE entry (n int AUTO_INCREMENT PRIMARY KEY, purse binary(16) NOT NULL, FOREIGN KEY (purse) REFERENCES purse (id))")
 	in := d.start(`
 operations:
@@ -372,8 +552,15 @@ operations:
   advance: {claim: purse.phase, by: id, from: 1, to: 2}
   jump: {claim: purse.phase, by: id, from: 2}
   close: {claim: purse.enabled, by: id, from: true, to: false}
+  note: {append: memo, values: token}
 `)
 	of := func(op, more string) string { return `{"op":"` + op + `","id":"` + id + `"` + more + `}` }
+	for _, malformed := range []string{strings.Repeat("z", 32), id[:35] + "g", id[:32], id[:35] + "-"} {
+		in.refuses("invalid_value", of("open", `,"enabled":true,"token":"`+malformed+`"`))
+		in.refuses("invalid_value", `{"op":"note","token":"`+malformed+`"}`)
+	}
+	in.commit(in.accepts(`{"op":"note"}`, `{"op":"note","token":"`+strings.ReplaceAll(id, "-", "")+`"}`))
+	d.expect("SELECT concat(count(*), ' ', count(token)) FROM memo", "2 1")
 	in.rollBack(in.accepts(of("open", `,"enabled":true,"token":"`+id+`"`)))
 	in.commit(in.accepts(of("open", `,"enabled":true,"token":"sixteen bytes..."`)))
 	in.commit(in.accepts(of("pay", `,"amount":30`), of("advance", "")))

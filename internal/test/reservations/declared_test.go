@@ -36,6 +36,9 @@ var declaredCases = cases{
 	"an append writes only what commits":   appendWritesOnlyWhatCommits,
 	"an insert sets columns":               insertSetsColumns,
 	"later phases find their row":          laterPhasesFindTheirRow,
+	"an append follows its parent":         appendFollowsItsParent,
+	"an unfit primary key is reported":     unfitPrimaryKeyIsReported,
+	"a child's trigger keeps no row":       triggerOfChildKeepsNoRow,
 	"incidents are listed":                 incidentsAreListed,
 	"a role without facts keeps working":   roleWithoutFactsKeepsWorking,
 	"a tag disables only its operation":    tagDisablesOnlyItsOperation,
@@ -60,6 +63,9 @@ func TestDeclaredChangesOnPostgres(t *testing.T) {
 	postgresServer(t, false, "max_prepared_transactions = 0").runDeclared(t, cases{
 		"a search path selects no other table": searchPathSelectsNoOtherTable,
 		"a trigger's settings are reset":       settingsOfTriggerAreReset,
+		"a second login cancels":               secondLoginCancels,
+		"its own trigger keeps no row":         ownTriggerKeepsNoRow,
+		"the type of a key needs no USAGE":     keyTypeWithoutUsage,
 		"a publication gets no new table":      publicationGetsNoNewTable,
 		"hazards are warnings":                 hazardsAreWarnings,
 		"row security needs an exempt role":    rowSecurityNeedsAnExemptRole,
@@ -72,6 +78,8 @@ func TestDeclaredChangesBehindPgBouncer(t *testing.T) { verbs(t, postgresServer(
 func TestDeclaredChangesOnMySQL(t *testing.T) {
 	mysqlServer(t).runDeclared(t, cases{
 		"types":                            typesOfMySQL,
+		"inserts still take bytes":         insertsStillTakeBytes,
+		"a replaced row is reported":       replacedRowIsReported,
 		"triggers are never overlooked":    triggersAreNeverOverlooked,
 		"constraints are never overlooked": constraintsAreNeverOverlooked,
 	})
@@ -340,13 +348,11 @@ func besideHandWrittenPhases(_ *testing.T, d *database) {
 	d.expectAccount(2, 130, 0)
 }
 
-func deletedRowIsReported(t *testing.T, d *database) {
+func deletedRowIsReported(_ *testing.T, d *database) {
 	in := d.start(declaredBank)
 	c := in.accepts(credit(1, 30))
 	d.exec("DELETE FROM account WHERE id = 1")
-	if _, err := in.Finish(t.Context(), decision(c, participant.PhaseCommit)); err == nil || !strings.Contains(err.Error(), "confirm of credit") {
-		t.Errorf("got %v, want the confirm's failure", err)
-	}
+	in.cannotEnd(c, participant.PhaseCommit, "confirm of credit")
 	d.exec("INSERT INTO account VALUES (1, 0, 0)")
 	in.commit(c)
 	d.expectAccount(1, 30, 0)

@@ -49,19 +49,63 @@ func (ch *change) leavesNull(column *Column) bool {
 	return !ch.fills(column) && !column.HasDefault && !column.Generated
 }
 
+// parent is a row to which an append refers, and which another change of its operation locks.
+type parent struct {
+	*change
+	reference Constraint
+}
+
+// lockOfParent returns the change that locks the row to which a foreign key of an append refers, or nil.
+func (c *compiler) lockOfParent(ch *change, k Constraint) *change {
+	child := selectFields(ch.values, k.Columns)
+	for _, other := range c.changes {
+		key := selectFields(other.key, k.ParentColumns)
+		if other.operation == ch.operation && k.refersTo(other.table) && key != nil &&
+			slices.EqualFunc(child, key, func(a, b field) bool { return a.operand == b.operand }) {
+			return other
+		}
+	}
+	return nil
+}
+
+func (k Constraint) refersTo(t *Table) bool {
+	return k.Kind == ForeignKey && k.Parent == TableName{t.Schema, t.Name}
+}
+
+func (c *compiler) findParents(ch *change) error {
+	for _, k := range ch.table.Constraints {
+		if other := c.lockOfParent(ch, k); ch.verb == appendRow && other != nil {
+			ch.parents, other.isParent = append(ch.parents, parent{other, k}), true
+		}
+	}
+	return nil
+}
+
+// followParents makes an append refer to the rows that the reserve has found, because the application may change their
+// keys before the confirm. It returns the values of the referring columns.
+func (w *writer) followParents() map[string]string {
+	values := map[string]string{}
+	for _, p := range w.parents {
+		other := &writer{Dialect: w.Dialect, change: p.change, found: p.primaryKey()}
+		if !w.hasFacts || other.found == nil {
+			continue
+		}
+		from := " FROM " + w.qualified(p.table) + other.whereLater()
+		w.confirm = append(w.confirm, other.later("SELECT 1"+from)) // or a missing parent would become NULL
+		for i, name := range p.reference.Columns {
+			values[name] = "(SELECT " + w.quote(p.reference.ParentColumns[i]) + from + ")"
+		}
+	}
+	return values
+}
+
 // unlockedParents returns the foreign keys of an append whose parents no other change of its operation locks.
 func (c *compiler) unlockedParents(ch *change) (keys []Constraint) {
 	for _, k := range ch.table.Constraints {
 		if ch.verb != appendRow || k.Kind != ForeignKey || slices.ContainsFunc(c.columnsOf(ch.table, k), ch.leavesNull) {
 			continue
 		}
-		child := selectFields(ch.values, k.Columns)
-		locks := func(other *change) bool {
-			parent := selectFields(other.key, k.ParentColumns)
-			return other.operation == ch.operation && (TableName{other.table.Schema, other.table.Name}) == k.Parent && parent != nil &&
-				slices.EqualFunc(child, parent, func(a, b field) bool { return a.operand == b.operand })
-		}
-		if !slices.ContainsFunc(c.changes, locks) {
+		if c.lockOfParent(ch, k) == nil {
 			keys = append(keys, k)
 		}
 	}
@@ -99,7 +143,8 @@ func (c *compiler) append(w *writer, r *reservation) (rehearses bool) {
 	if rehearses {
 		r.note("Every confirm is rehearsed, because %s may reject its values.", w.table.Name)
 	}
-	w.confirm = append(w.confirm, w.statement(w.insertion(), refusal{}))
+	references := w.followParents()
+	w.confirm = append(w.confirm, w.statement(w.insertion(references), refusal{}))
 	return rehearses
 }
 

@@ -54,6 +54,7 @@ type Derived struct {
 
 	Warnings []string // about what the database can do to the operation
 	Advice   []string // about what the author may have overlooked; it never fails a check
+	Notice   string   // the advice that status also shows
 	Err      error    // names the line; the other fields are then empty
 }
 
@@ -98,6 +99,7 @@ func Compile(f File) map[string]Derived {
 	each(c.chooseInsertKey)
 	each(c.agreeOnKey)
 	each(c.check)
+	each(c.findParents)
 	each(c.findNumbers)
 	each((*change).boundAmount)
 	results := map[string]Derived{}
@@ -133,7 +135,11 @@ func (c *compiler) chooseInsertKey(ch *change) error {
 			candidates = append(candidates, namesOf(other.key))
 		}
 	}
-	for _, names := range append(candidates, ch.table.Keys...) {
+	// The parameter of a key takes no bytes, so such a column is the last resort.
+	takesBytes := func(names []string) bool {
+		return slices.ContainsFunc(selectFields(ch.values, names), field.takesBytes)
+	}
+	for _, names := range slices.Concat(candidates, slices.DeleteFunc(slices.Clone(ch.table.Keys), takesBytes), ch.table.Keys) {
 		key := selectFields(ch.values, names)
 		if key != nil && !slices.ContainsFunc(key, func(f field) bool { return f.Nullable || !f.isComparable() }) {
 			ch.key = key
@@ -171,6 +177,7 @@ func (c *compiler) derive(op *Operation) Derived {
 	derived := Derived{Contained: true}
 	var types []string
 	var otherKeys []lock
+	var afterConfirms []statement
 	for _, ch := range c.changes {
 		if ch.operation != op {
 			continue
@@ -187,10 +194,12 @@ func (c *compiler) derive(op *Operation) Derived {
 		r.reserve = append(r.reserve, phases.reserve...)
 		r.confirm = append(r.confirm, phases.confirm...)
 		r.cancel = append(phases.cancel, r.cancel...)
+		afterConfirms = append(afterConfirms, phases.afterConfirms...)
 		derived.Contained = derived.Contained && len(ch.sideEffects()) == 0
 		derived.WantsFacts = derived.WantsFacts || ch.wantsFacts()
 		types = append(types, c.Dialect.typedNulls(ch)...)
 	}
+	r.confirm = append(r.confirm, afterConfirms...)
 	for _, l := range otherKeys {
 		if len(r.locks) < declare.MaxTemplates {
 			r.addLock(l)
@@ -217,6 +226,11 @@ func (c *compiler) advise(ch *change, r *reservation, derived *Derived) {
 	if advice := c.versionAdvice(ch); advice != "" {
 		r.note("Note: %s.", advice)
 		derived.Advice = append(derived.Advice, located(advice))
+	}
+	if advice := ch.primaryKeyAdvice(); advice != "" {
+		r.note("Note: %s.", advice)
+		derived.Advice = append(derived.Advice, located(advice))
+		derived.Notice = cmp.Or(derived.Notice, located(advice))
 	}
 }
 

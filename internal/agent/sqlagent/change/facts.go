@@ -2,6 +2,7 @@ package change
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -48,18 +49,52 @@ func (ch *change) wantsFacts() bool {
 }
 
 // primaryKey returns the columns by which later phases should find the row, or nil if the change's key must do.
-func (ch *change) primaryKey() (columns []*Column) {
-	if !ch.updates() && ch.verb != insert || !ch.table.HasPrimaryKey || sameSet(ch.table.Keys[0], namesOf(ch.key)) {
+func (ch *change) primaryKey() []*Column {
+	if columns := ch.wantedKey(); !slices.ContainsFunc(columns, (*Column).eludesFacts) {
+		return columns
+	}
+	return nil
+}
+
+// wantedKey returns the primary key, if a later phase needs the row and the change selects it by another key.
+func (ch *change) wantedKey() (columns []*Column) {
+	needsRow := ch.updates() || ch.verb == insert || ch.isParent
+	if !needsRow || !ch.table.HasPrimaryKey || sameSet(ch.table.Keys[0], namesOf(ch.key)) {
 		return nil
 	}
 	for _, name := range ch.table.Keys[0] {
 		column, err := ch.table.column(name)
-		if err != nil || column.Unreadable || !column.isComparable() {
+		if err != nil {
 			return nil
 		}
 		columns = append(columns, column)
 	}
 	return columns
+}
+
+// encodableType matches the other types that encodeKey preserves. MySQL's timestamp depends on the session's time zone.
+var encodableType = regexp.MustCompile(`^(?:timestamp.* zone|time(?:\(\d\))?(?: with.* zone)?|bytea|inet[46]?|cidr|macaddr8?|` +
+	`name|"char"|oid|(?:datetime|year|(?:var)?binary)(?:\(\d+\))?)$`)
+
+// eludesFacts reports whether a fact cannot hold the column's value.
+func (c *Column) eludesFacts() bool {
+	return c.Unreadable || !c.isComparable() && !encodableType.MatchString(c.Type)
+}
+
+// primaryKeyAdvice says why later phases must select the row by a key that may move. It returns "" if they need not.
+func (ch *change) primaryKeyAdvice() string {
+	for _, c := range ch.wantedKey() {
+		if !c.eludesFacts() || slices.Contains(ch.acknowledged, c.Name) {
+			continue
+		}
+		cause := "has the type " + c.Type + ": "
+		if c.Unreadable {
+			cause = "is hidden from the agent's role: grant it SELECT on the column and USAGE on the schema of its type, or "
+		}
+		return fmt.Sprintf("a confirm or cancel would change another row if %s moved to it, because %s in the primary key %s"+
+			"add acknowledge: [%[2]s] to the change if %[1]s never moves", listOf(namesOf(ch.key)), c.Name, cause)
+	}
+	return ""
 }
 
 // findNumbers sets the columns of an insert that may hold another writer's money.
@@ -79,7 +114,23 @@ func (c *compiler) findNumbers(ch *change) error {
 			ch.numbers = append(ch.numbers, column)
 		}
 	}
+	// The branch's own reserve and cancel may fire a trigger that changes any other number, which would look like another writer.
+	if slices.ContainsFunc(c.changes, ch.isWithinReachOf) {
+		others := c.onTable(ch.table)
+		ch.numbers = slices.DeleteFunc(ch.numbers, func(column *Column) bool {
+			return !slices.ContainsFunc(others, func(other *change) bool { return other.updates() && other.column.Name == column.Name })
+		})
+	}
 	return nil
+}
+
+// isWithinReachOf reports whether another change's reserve fires a trigger on the inserted row, or on one that refers to it.
+func (ch *change) isWithinReachOf(other *change) bool {
+	if other.verb == give || other.verb == appendRow || len(other.triggers()) == 0 {
+		return false
+	}
+	isChild := slices.ContainsFunc(other.table.Constraints, func(k Constraint) bool { return k.refersTo(ch.table) })
+	return isChild || other.updates() && other.table.is(ch.table)
 }
 
 // predictsNumbers reports whether the arguments determine the numbers of an inserted row, so that they need no fact.
@@ -125,11 +176,11 @@ func (w *writer) keepFacts(conditions ...string) {
 	}
 }
 
-// dropFacts ends both later phases.
+// dropFacts ends both later phases. The confirm of an append may still need the fact of its parent.
 func (w *writer) dropFacts() {
 	if w.keepsFact {
 		drop := w.tolerant("DELETE"+w.fromFact(), 1)
-		w.confirm, w.cancel = append(w.confirm, drop), append(w.cancel, drop)
+		w.afterConfirms, w.cancel = []statement{drop}, append(w.cancel, drop)
 	}
 }
 
@@ -187,6 +238,17 @@ func (w *writer) whereLater(more ...string) string {
 		conditions[i] = w.quote(c.Name) + " = (SELECT " + w.decodeKey(i, c) + w.fromFact() + ")"
 	}
 	return w.where(nil, slices.Concat(conditions, more)...)
+}
+
+// later returns a statement of a confirm or cancel that needs the row. A row that has taken over the key is no substitute:
+// nothing tells one that REPLACE has written from that of another owner.
+func (w *writer) later(text string) statement {
+	var missing refusal
+	if w.found != nil {
+		missing.message = "the reserved row was deleted or replaced: give its successor the old primary key (row_key in " + w.FactTable() +
+			"), or discard the reservation"
+	}
+	return w.statement(text, missing)
 }
 
 // unchanged returns the conditions under which an inserted row still has its numbers.

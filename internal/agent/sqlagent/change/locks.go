@@ -85,6 +85,7 @@ func (c *compiler) otherKeyLocks(ch *change) (locks []lock) {
 			slices.ContainsFunc(key, func(f field) bool { return f.Nullable || f.Kind == JSON }) {
 			continue
 		}
+		key = slices.DeleteFunc(key, field.isBit) // its parameter has several spellings
 		columns := keyWord(strings.Join(names, "-"))
 		columns = strings.ToValidUTF8(columns[:min(len(columns), maxColumnsBytes)], "")
 		locks = append(locks, lock{key: keyRoot(ch.table) + "." + columns + c.keySegments(ch.table, key), mode: exclusive})

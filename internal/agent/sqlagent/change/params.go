@@ -22,7 +22,7 @@ type param struct {
 	scale      int
 	maxLength  int // 0 if there is no bound
 	optional   bool
-	mayBeUUID  bool // it is a string only until another column needs a UUID
+	narrowsTo  []string // the kinds that it adopts if another column needs one
 }
 
 func (p *param) isNumeric() bool { return p.kind == "integer" || p.kind == "number" }
@@ -53,8 +53,11 @@ func paramFor(f field) param {
 func valueParam(f field) param {
 	p := paramFor(f)
 	p.optional = f.isOptional()
-	if f.Binary { // see stored
-		p.kind, p.mayBeUUID = "string", true
+	switch { // see stored
+	case f.Binary:
+		p.kind, p.narrowsTo = "string", []string{string(UUID)}
+	case f.isBit():
+		p.kind, p.narrowsTo = string(JSON), []string{string(Boolean), "string"}
 	}
 	return p
 }
@@ -108,10 +111,15 @@ func (r *reservation) addParam(p param) (ok bool) {
 		return true
 	}
 	q := &r.params[i]
-	if p.mayBeUUID && q.kind == string(UUID) || q.mayBeUUID && p.kind == string(UUID) {
-		p.kind, q.kind = string(UUID), string(UUID)
+	switch {
+	case slices.Contains(p.narrowsTo, q.kind):
+		p.kind = q.kind
+	case slices.Contains(q.narrowsTo, p.kind):
+		q.kind = p.kind
 	}
-	q.mayBeUUID = q.mayBeUUID && p.mayBeUUID
+	if !slices.Equal(p.narrowsTo, q.narrowsTo) {
+		q.narrowsTo = nil
+	}
 	if q.kind != p.kind && (!q.isNumeric() || !p.isNumeric()) {
 		return false
 	}

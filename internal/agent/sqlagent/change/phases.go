@@ -1,6 +1,7 @@
 package change
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -19,7 +20,10 @@ const (
 	codeInvalid      = "invalid_value"
 )
 
-type phases struct{ reserve, confirm, cancel []statement }
+type phases struct {
+	reserve, confirm, cancel []statement
+	afterConfirms            []statement // it runs after the confirms of the operation's other changes
+}
 
 // writer builds the statements of one change.
 //
@@ -147,17 +151,35 @@ func (w *writer) requireNoOffset(f field) {
 	}
 }
 
+// requireUUID refuses a string that stored would take for a UUID although it is none. UNHEX would turn it into NULL, or pad it.
+func (w *writer) requireUUID(f field) {
+	if !f.Binary || f.param == "" || slices.Contains(w.key, f) { // the parameter of a key admits only UUIDs
+		return
+	}
+	raw := argument(f.param)
+	isUUID := "LENGTH(REPLACE(" + raw + ", '-', '')) = 32 AND " + w.value(f.Column, f.operand) + " IS NOT NULL"
+	w.require(w.selectIf("("+hasUUIDLength(raw)+") IS NOT TRUE OR "+isUUID), refusal{codeInvalid, f.param + " is not a valid UUID"})
+}
+
+// requireBit refuses a value that stored would turn into NULL.
+func (w *writer) requireBit(f field) {
+	if f.isBit() && f.param != "" && !slices.Contains(w.key, f) {
+		w.require(w.selectIf(argument(f.param)+" IS NULL OR "+w.stored(f)+" IS NOT NULL"),
+			refusal{codeInvalid, f.param + " must be true or false"})
+	}
+}
+
 // confirmWith sets the confirm to the given assignments and those of touch, if there are any.
 func (w *writer) confirmWith(assignments ...string) {
 	for _, column := range w.touch {
 		assignments = append(assignments, w.quote(column.Name)+" = "+w.now())
 	}
 	if len(assignments) > 0 {
-		w.confirm = []statement{w.statement(w.updateLater(assignments...), refusal{})}
+		w.confirm = []statement{w.later(w.updateLater(assignments...))}
 	}
 }
 
-func (w *writer) cancelWith(text string) { w.cancel = []statement{w.statement(text, refusal{})} }
+func (w *writer) cancelWith(text string) { w.cancel = []statement{w.later(text)} }
 
 // count builds a take or a give.
 func (w *writer) count(ceiling string) {
@@ -257,18 +279,18 @@ func (w *writer) read() {
 	}
 	w.require("SELECT "+w.quote(w.column.Name)+" FROM "+w.qualified(w.table)+w.where(w.key, w.tests...), w.notFound())
 	w.reserve[len(w.reserve)-1].isRead = true
+	w.keepFacts()
 }
 
-// insertion returns the statement of an insert or append, after adding the tests of its values to the reserve.
-func (w *writer) insertion() string {
+// insertion returns the statement of an insert or append, after adding the tests of its values to the reserve. The
+// expressions in references replace the values of their columns.
+func (w *writer) insertion(references map[string]string) string {
 	var names, values []string
 	for _, f := range w.values {
-		value := w.stored(f)
-		if slices.Contains(w.key, f) {
-			value = w.value(f.Column, f.operand)
-		}
-		names, values = append(names, w.quote(f.Name)), append(values, value)
+		names, values = append(names, w.quote(f.Name)), append(values, cmp.Or(references[f.Name], w.inserted(f)))
 		w.requireNoOffset(f)
+		w.requireUUID(f)
+		w.requireBit(f)
 	}
 	for _, column := range w.touch { // not in an insert's confirm, because the column may be NOT NULL
 		names, values = append(names, w.quote(column.Name)), append(values, w.now())
@@ -279,8 +301,16 @@ func (w *writer) insertion() string {
 	return "INSERT INTO " + w.qualified(w.table) + " (" + strings.Join(names, ", ") + ") VALUES (" + strings.Join(values, ", ") + ")"
 }
 
+// inserted returns the value of a column of the new row.
+func (w *writer) inserted(f field) string {
+	if slices.Contains(w.key, f) {
+		return w.value(f.Column, f.operand)
+	}
+	return w.stored(f)
+}
+
 func (w *writer) insert() {
-	text := w.insertion()
+	text := w.insertion(nil)
 	duplicate := refusal{codeDuplicate, "the " + w.table.Name + " already exists"}
 	if w.Dialect == PostgreSQL && !w.table.DefersUnique {
 		text += " ON CONFLICT DO NOTHING"
@@ -303,7 +333,15 @@ func (w *writer) insert() {
 func (w *writer) requireAbsent(otherwise refusal) {
 	for _, names := range w.table.Keys {
 		if key := selectFields(w.values, names); key != nil {
-			s := w.statement(w.query(key), otherwise)
+			var conditions []string
+			for _, f := range key {
+				if f.param == "" {
+					conditions = append(conditions, w.equals(f.Column, f.operand))
+				} else {
+					conditions = append(conditions, w.quote(f.Name)+" = "+w.inserted(f))
+				}
+			}
+			s := w.statement(w.query(nil, conditions...), otherwise)
 			s.rows = 0
 			w.reserve = append(w.reserve, s)
 		}

@@ -93,8 +93,9 @@ func statementsNode(statements []statement) *yaml.Node {
 		}
 		expect := put(inline(), "rows", plain(strconv.Itoa(s.rows)))
 		if s.code != "" {
-			message := oneLine(s.message)
 			put(expect, "code", text(s.code))
+		}
+		if message := oneLine(s.message); message != "" {
 			put(expect, "message", text(strings.ToValidUTF8(message[:min(len(message), maxMessageBytes)], "")))
 		}
 		entry := put(put(&yaml.Node{Kind: yaml.MappingNode}, "sql", sql), "args", args)

@@ -26,6 +26,9 @@ type change struct {
 	caps    []*Column // on which the limit of a use depends
 	numbers []*Column // of an insert, which its cancel compares
 	largest *big.Rat  // amount
+
+	parents  []parent // of an append
+	isParent bool     // an append of its operation refers to its row
 }
 
 // field is a column with its value.

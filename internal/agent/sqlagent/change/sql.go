@@ -76,14 +76,20 @@ func (d Dialect) value(c *Column, o operand) string {
 	return text
 }
 
-// stored is value for a new row. A binary(16) column also takes a string that is too short for a UUID, as its bytes.
+// stored is value for a new row. It also takes a string as the bytes of a bit(1), or of a binary(16) if it is too short for a UUID.
 func (d Dialect) stored(f field) string {
-	if !f.Binary || f.param == "" {
+	if !f.takesBytes() || f.param == "" {
 		return d.value(f.Column, f.operand)
 	}
 	raw := argument(f.param)
-	return "CASE WHEN LENGTH(" + raw + ") IN (32, 36) THEN " + d.value(f.Column, f.operand) + " ELSE CAST(" + raw + " AS BINARY) END"
+	if f.isBit() { // the argument is JSON text, unless another column has narrowed its type
+		return "CASE TRIM(LEADING X'00' FROM CAST(JSON_UNQUOTE(CONCAT(" + raw + ")) AS BINARY)) " +
+			"WHEN 'true' THEN 1 WHEN '1' THEN 1 WHEN X'01' THEN 1 WHEN 'false' THEN 0 WHEN '0' THEN 0 WHEN '' THEN 0 END"
+	}
+	return "CASE WHEN " + hasUUIDLength(raw) + " THEN " + d.value(f.Column, f.operand) + " ELSE CAST(" + raw + " AS BINARY) END"
 }
+
+func hasUUIDLength(text string) string { return "LENGTH(" + text + ") IN (32, 36)" }
 
 // cast converts a value to the type of a column. On MySQL, it converts only to numbers.
 func (d Dialect) cast(value string, c *Column) string {

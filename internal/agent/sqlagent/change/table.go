@@ -60,7 +60,7 @@ type Column struct {
 	Type string // as the server writes it
 	Kind Kind
 
-	Bits             int // of an Integer, and of a Boolean that is really a tinyint
+	Bits             int // of an Integer, and of a Boolean that is really a tinyint or a bit
 	Unsigned         bool
 	Precision, Scale int // of a Decimal; the precision is 0 if it is unlimited
 	Length           int // of a Text, in characters; 0 if it is unlimited
@@ -71,7 +71,7 @@ type Column struct {
 	HasDefault bool
 	Generated  bool // only the server may write it
 	Fresh      bool // its default differs in every row
-	Unreadable bool // the agent's role may not select it
+	Unreadable bool // the agent's role may not select it, or may not name its type
 }
 
 // ConstraintKind says what a Constraint demands. Errors show it.
@@ -156,6 +156,11 @@ func containsAll(set, members []string) bool {
 }
 
 func (c *Column) isExactNumber() bool { return c.Kind == Integer || c.Kind == Decimal }
+
+// takesBytes reports whether the column has a type of MySQL to which a release has passed strings, as their bytes.
+func (c *Column) takesBytes() bool { return c.Binary || c.isBit() }
+
+func (c *Column) isBit() bool { return c.Kind == Boolean && c.Bits == 1 }
 
 // isComparable reports whether a value that was stored in the column is found again by the same value.
 func (c *Column) isComparable() bool {
