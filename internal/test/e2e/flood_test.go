@@ -168,8 +168,9 @@ func TestFloodOfAFlashSale(t *testing.T) {
 	t.Run("slow provider", func(t *testing.T) {
 		t.Parallel()
 		f := startFlooded(t)
-		f.register("cards", 2, &provider{work: time.Second})
-		arrive(30, 6*2, f.charge).expectShare(t, 0.8, 2, 1, 30)
+		// The window needs two rounds of responses. With calls of a second, more than a timeout's work would be sent by then.
+		f.register("cards", 2, &provider{work: 500 * time.Millisecond})
+		arrive(30, 6*4, f.charge).expectShare(t, 0.8, 4, 1, 30)
 		_, status := definiteResponse(t.Context(), t, http.MethodGet, f.Nodes[0].URL+"/v1/findings", "")
 		if !strings.Contains(status, "max_in_flight of") {
 			t.Errorf("status does not name a max_in_flight: %s", status)
