@@ -30,7 +30,7 @@ table="
 abort-told-before-applied    |$sim
 aborted-do-is-sent           |internal/test/overload|^TestQueuedActionOfAnAbortedSagaIsNeverSent$|
 admission-ignores-waiting    |internal/test/overload|^TestNormalLoadCommitsSoonAfterABurst$/^sagas,|
-admission-needs-no-evidence  |internal/test/overload|^TestWorkThatFinishesInTimeIsNeverRejected$|-seeds=30
+admission-needs-no-evidence  |internal/test/overload|^TestWorkThatFinishesInAPlainQueueIsNotLost$|-seeds=30
 key-goes-to-expiring-waiter  |internal/test/overload|^TestHotKeySkipsWaitersWithoutTimeToUseIt$|
 apply-reads-unreplicated     |$sim
 apply-reads-unreplicated     |internal/core/shard|^TestReplicasAgreeOnTheStateHash$|

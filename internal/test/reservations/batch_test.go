@@ -155,7 +155,7 @@ func batchIsOneGroup(t *testing.T, d *database) {
 	calls := slices.Insert(payments(4), 2, prepare(takes(1, 20000)))
 	s.send(calls, func(i int) string {
 		if i == 2 {
-			return `200 {"vote":"no","reason":"insufficient balance","code":"insufficient"}`
+			return `200 {"vote":"no","reason":"insufficient balance","code":"insufficient","position":0}`
 		}
 		return votesYes
 	})
