@@ -195,6 +195,14 @@ groups:
           summary: "Another writer has changed an undecided row at {{ $labels.service }}"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentrowdisturbed
 
+      - alert: AssentHoldOverdue
+        expr: max by (job, cluster, service) (assent_service_overdue_hold_columns) > 0
+        for: 1m
+        labels: {severity: warning, finding: hold_overdue}
+        annotations:
+          summary: "{{ $labels.service }} has expired holds that have not been returned"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentholdoverdue
+
       - alert: AssentInstanceFailing
         expr: max by (job, cluster, service) (assent_service_failing_instance_seconds) >= 180
         for: 5m

@@ -756,6 +756,20 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentrowdisturbed
       - {alertname: AssentRowDisturbed, eval_time: 2m, exp_alerts: []}
 
+  - name: a hold is overdue
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_overdue_hold_columns{cluster="a", instance="a1", service="bank"}', values: 1x1 0}
+    alert_rule_test:
+      - alertname: AssentHoldOverdue
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: hold_overdue, severity: warning, service: bank}
+            exp_annotations:
+              summary: "bank has expired holds that have not been returned"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentholdoverdue
+      - {alertname: AssentHoldOverdue, eval_time: 2m, exp_alerts: []}
+
   - name: an instance fails
     interval: 1m
     input_series:

@@ -48,6 +48,7 @@ var serviceKinds = map[findings.Kind]string{
 	findings.OperationUnsafe:   "Operation unsafe",
 	findings.OperationExposed:  "Operation exposed",
 	findings.RowDisturbed:      "Row disturbed",
+	findings.HoldOverdue:       "Hold overdue",
 	findings.KeyQueue:          "Long queue",
 	findings.NoKeys:            "Declares no keys",
 }

@@ -53,7 +53,7 @@ func (d *Driver) AddVitals(v *wire.Vitals) {
 	swept := d.SweepReport()
 	v.Orphans, v.OrphanCounts, v.SweepErrors = swept.Orphans, swept.Counts, swept.Errors
 	v.DisabledOperations, v.UnsafeOperations = swept.Disabled, swept.Unsafe
-	v.ExposedOperations, v.Incidents = swept.Exposed, swept.Incidents
+	v.ExposedOperations, v.Incidents, v.OverdueHolds = swept.Exposed, swept.Incidents, swept.OverdueHolds
 	v.StarvedChecks, v.CleanupErrors = swept.Starved, swept.CleanupErrors
 	v.DatabaseProblems, v.VerifyErrors = d.verifier.Report()
 	if q, ok := d.caller.(queueing); ok {

@@ -257,6 +257,9 @@ var cases = []struct {
 	{"a disturbed row has a remedy", "warning row_disturbed a", "A row is still wrong", func(w *world) {
 		w.vitals[0].Incidents = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"t1"}}}
 	}},
+	{"a hold is overdue", "warning hold_overdue a", "What they hold of item.stock", func(w *world) {
+		w.vitals[0].OverdueHolds = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"item.stock"}, Error: "the row is missing"}}
+	}},
 	{"checks starve behind a pooler", "warning check_starved a", "can fill the pool", func(w *world) {
 		w.vitals[0].StarvedChecks = []string{"a"}
 	}},

@@ -6,7 +6,7 @@
 //   - snapshot.go, cache.go: the cluster's state, gathered once for all callers
 //   - find.go: derives the findings from a snapshot, without a clock or I/O
 //   - services.go, instances.go, agents.go, messages.go, checks.go, sweep.go, hazards.go, restore.go, waits.go,
-//     disabled.go, declared.go, lost_commits.go, cluster.go, lag.go, zones.go, nodes.go, overload.go,
+//     disabled.go, declared.go, holds.go, lost_commits.go, cluster.go, lag.go, zones.go, nodes.go, overload.go,
 //     impaired.go, history.go, held_cleanup.go: the rules for each subject
 //   - advice.go: keeps remedies to commands that the cluster accepts
 //   - format.go: formats numbers and durations for sentences
@@ -45,6 +45,7 @@ const (
 	OperationUnsafe    Kind = "operation_unsafe"
 	OperationExposed   Kind = "operation_exposed"
 	RowDisturbed       Kind = "row_disturbed"
+	HoldOverdue        Kind = "hold_overdue"
 	ClusterHeld        Kind = "cluster_held"
 	Restored           Kind = "restored"
 	NoLeader           Kind = "no_leader"
@@ -101,6 +102,7 @@ var Alerts = map[Kind]string{
 	OperationUnsafe:    "AssentOperationUnsafe",
 	OperationExposed:   "AssentOperationExposed",
 	RowDisturbed:       "AssentRowDisturbed",
+	HoldOverdue:        "AssentHoldOverdue",
 	ClusterHeld:        "AssentClusterHeld",
 	Restored:           "AssentRestoredUnresolved",
 	NoLeader:           "AssentShardWithoutLeader",

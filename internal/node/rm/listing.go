@@ -25,6 +25,8 @@ type Listing struct {
 	Exposed map[string]string
 	// Incidents likewise describes, for each of some transactions, how another writer has changed its undecided rows.
 	Incidents map[string]string
+	// OverdueHolds likewise describes, for each column, the holds that have not been returned in time.
+	OverdueHolds map[string]string
 	// ChecksStarved means that a check of a local commit has recently got no connection from a pooler.
 	ChecksStarved bool
 	// Cleanup is set if the service fails to delete old records. Its text is not sanitized.

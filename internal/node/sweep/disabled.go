@@ -17,14 +17,15 @@ const (
 )
 
 // recordDisabled keeps what a page of a listing says about the service: its disabled, unsafe and exposed operations, its
-// incidents, and whether its checks starve or its clean-up fails.
+// incidents and overdue holds, and whether its checks starve or its clean-up fails.
 func (s *Sweeper) recordDisabled(service Service, page *rm.Listing) {
 	disabled, unsafe := summarize(service.Name, page.Disabled), summarize(service.Name, page.Unsafe)
 	exposed, incidents := summarize(service.Name, page.Exposed), summarize(service.Name, page.Incidents)
+	overdue := summarize(service.Name, page.OverdueHolds)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e := s.services[service.Name]; e != nil && e.service.Generation == service.Generation {
-		e.disabled, e.unsafe, e.exposed, e.incidents = disabled, unsafe, exposed, incidents
+		e.disabled, e.unsafe, e.exposed, e.incidents, e.overdue = disabled, unsafe, exposed, incidents, overdue
 		e.starved = page.ChecksStarved
 		e.cleanup = cleanupError(service.Name, page.Cleanup)
 	}

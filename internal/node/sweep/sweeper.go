@@ -49,6 +49,7 @@ type entry struct {
 	failure wire.SweepError
 
 	disabled, unsafe, exposed, incidents wire.DisabledOperations // as of the latest listing
+	overdue                              wire.DisabledOperations // likewise
 	starved                              bool                    // likewise
 	cleanup                              wire.SweepError         // likewise
 }
@@ -146,6 +147,7 @@ type Report struct {
 
 	Disabled, Unsafe   []wire.DisabledOperations
 	Exposed, Incidents []wire.DisabledOperations
+	OverdueHolds       []wire.DisabledOperations
 	Starved            []string // the services whose checks get no connection from a pooler
 	CleanupErrors      []wire.SweepError
 }
@@ -156,7 +158,7 @@ func (s *Sweeper) Report() Report {
 	defer s.mu.Unlock()
 	var withProblems []*entry
 	for _, e := range s.services {
-		listed := e.disabled.Count + e.unsafe.Count + e.exposed.Count + e.incidents.Count
+		listed := e.disabled.Count + e.unsafe.Count + e.exposed.Count + e.incidents.Count + e.overdue.Count
 		if e.count > 0 || e.failure.Error != "" || listed > 0 || e.starved || e.cleanup.Service != "" {
 			withProblems = append(withProblems, e)
 		}
@@ -170,6 +172,7 @@ func (s *Sweeper) Report() Report {
 		}
 		r.Disabled, r.Unsafe = withSummary(r.Disabled, e.disabled), withSummary(r.Unsafe, e.unsafe)
 		r.Exposed, r.Incidents = withSummary(r.Exposed, e.exposed), withSummary(r.Incidents, e.incidents)
+		r.OverdueHolds = withSummary(r.OverdueHolds, e.overdue)
 		if e.starved && len(r.Starved) < maxReported {
 			r.Starved = append(r.Starved, e.service.Name)
 		}

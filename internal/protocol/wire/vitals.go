@@ -54,6 +54,7 @@ type Vitals struct {
 	UnsafeOperations   []DisabledOperations `json:"UnsafeOperations,omitzero"`   // these run, but can lose data
 	ExposedOperations  []DisabledOperations `json:"ExposedOperations,omitzero"`  // their database does not fully protect these
 	Incidents          []DisabledOperations `json:"Incidents,omitzero"`          // the names are ids of transactions
+	OverdueHolds       []DisabledOperations `json:"OverdueHolds,omitzero"`       // the names are columns
 	StarvedChecks      []string             `json:"StarvedChecks,omitzero"`      // services whose checks get no connection from a pooler
 	CleanupErrors      []SweepError         `json:"CleanupErrors,omitzero"`      // services that fail to delete old records
 

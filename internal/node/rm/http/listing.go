@@ -46,6 +46,7 @@ func decodeListing(c *rm.Call, status int, body []byte) rm.Result {
 		Unsafe    map[string]string `json:"unsafe_operations"`
 		Exposed   map[string]string `json:"exposed_operations"`
 		Incidents map[string]string `json:"incidents"`
+		Overdue   map[string]string `json:"overdue_holds"`
 		Starved   bool              `json:"checks_starved"`
 		Verify    bool              `json:"verify"`
 		Cleanup   cleanup.Failure   `json:"cleanup_failure"`
@@ -68,7 +69,7 @@ func decodeListing(c *rm.Call, status int, body []byte) rm.Result {
 		return indefinite("http.in_doubt lists the branches of a database other than the registered one", nil)
 	}
 	l := &rm.Listing{Next: page.Next, Disabled: page.Disabled, Unsafe: page.Unsafe, ChecksStarved: page.Starved, Verify: page.Verify}
-	l.Cleanup, l.Exposed, l.Incidents = page.Cleanup, page.Exposed, page.Incidents
+	l.Cleanup, l.Exposed, l.Incidents, l.OverdueHolds = page.Cleanup, page.Exposed, page.Incidents, page.Overdue
 	for _, b := range branches {
 		if err := l.Add(b.Transaction, b.Branch, b.Cluster, b.SinceMs, b.AgeMs, b.HoldsLocks); err != nil {
 			return indefinite("invalid listing from http.in_doubt: "+err.Error(), nil)

@@ -191,6 +191,9 @@ func (p *Participant) list(ctx context.Context, after string) rm.Result {
 	if r, has := p.resource.(interface{ Incidents() map[string]string }); has {
 		l.Incidents = r.Incidents()
 	}
+	if r, has := p.resource.(interface{ OverdueHolds() map[string]string }); has {
+		l.OverdueHolds = r.OverdueHolds()
+	}
 	if r, has := p.resource.(interface{ ChecksStarved() bool }); has {
 		l.ChecksStarved = r.ChecksStarved()
 	}
