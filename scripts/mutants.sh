@@ -26,6 +26,7 @@ local_commit='internal/test/sim/order|^TestSeedsFollowTheLocalCommit$|-seeds=199
 order='internal/test/sim/order|^TestSeeds$|-seeds=299'
 search='internal/test/sim/exhaust|^TestSearch$/^actions|'
 declared='internal/test/reservations|^TestDeclaredChangesOnPostgres$/^serial_model$|'
+holds='internal/test/reservations|^TestDeclaredChangesOnPostgres$/^holds_model$|'
 table="
 abort-told-before-applied    |$sim
 aborted-do-is-sent           |internal/test/overload|^TestQueuedActionOfAnAbortedSagaIsNeverSent$|
@@ -64,6 +65,11 @@ foreign-release-early        |$sessions
 foreign-token-ignored        |$sessions
 foreign-yield-prepared       |$sessions
 hazard-forgotten             |$sim
+hold-expires-while-used      |$holds
+hold-expiry-skips-rows       |$holds
+hold-loses-surplus           |$holds
+hold-outlives-next-claim     |internal/test/reservations|^TestDeclaredChangesOnPostgres$/^holds_of_a_claim$|
+hold-returns-twice           |$holds
 ignore-digest                |$sim
 leading-before-lead-applied  |$sim
 leading-before-lead-applied  |$cluster

@@ -57,14 +57,14 @@ func (c *schemaPostgresCmd) Run(std *streams) error {
 	script := sdksql.PostgreSQL
 	switch {
 	case len(c.Role) > 0:
-		script += "\nSELECT assent_v1.create_tables();\n\n" + localcommit.PostgreSQLSchema + "\n" + postgres.FactsSchema
+		script += "\nSELECT assent_v1.create_tables();\n\n" + localcommit.PostgreSQLSchema + "\n" + postgres.FactsSchema + postgres.HoldsSchema
 	case !c.NoTables:
 		script += createTablesForCreators
 	}
 	for _, role := range c.Role {
 		script += "GRANT SELECT, INSERT, UPDATE, DELETE " +
 			"ON assent_outcome, assent_action, assent_watermark, assent_cluster, assent_local.decision,\n" +
-			"  assent_change.fact, assent_change.incident TO " +
+			"  assent_change.fact, assent_change.incident, assent_change.hold TO " +
 			`"` + strings.ReplaceAll(role, `"`, `""`) + "\";\n"
 	}
 	_, err := io.WriteString(std.out, script)

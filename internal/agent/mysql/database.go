@@ -27,6 +27,8 @@ type database struct {
 
 	groups       *sql.DB // the connection of reservations' groups
 	reservations *sqlagent.Reservations
+	expiring     *sql.DB // the connection of expiry, while holds are due
+	expiry       *sqlagent.Expiry
 	ownBranches  atomic.Bool // the database is set up for them
 	localCommits bool        // likewise
 }
@@ -65,7 +67,7 @@ func newDatabase(c connector, s *sqlagent.Sessions, log *slog.Logger) *database 
 	db.SetMaxIdleConns(max(s.MaxConnections, minConnections))
 	db.SetConnMaxIdleTime(5 * time.Minute)
 	kills.SetMaxOpenConns(1)
-	return &database{db: db, groups: sql.OpenDB(c), watchdog: c.watchdog, log: log, worker: &worker{
+	return &database{db: db, groups: sql.OpenDB(c), expiring: expiryPool(c), watchdog: c.watchdog, log: log, worker: &worker{
 		killer:  killer{db: kills, timeout: s.StatementTimeout, log: log},
 		engines: engineCheck{log: log},
 		irreversible: prometheus.NewCounter(prometheus.CounterOpts{
@@ -101,6 +103,9 @@ func (d *database) start(ctx context.Context, s *sqlagent.Sessions, lockTimeout 
 		return err
 	}
 	if err := d.worker.catalog.Start(ctx, d); err != nil {
+		return err
+	}
+	if d.expiry, err = s.StartExpiry(env, sqlagent.MySQL, &d.worker.Link, d.worker.catalog, facts.Holds, d.tableReader(time.Second)); err != nil {
 		return err
 	}
 	return d.registerMetrics(env.Registerer)
@@ -202,6 +207,7 @@ func (d *database) Rebind(ctx context.Context, from, to string) error {
 // Close implements agent.Backend.
 func (d *database) Close() {
 	d.watchdog.Stop()
+	d.expiry.Close()
 	d.worker.catalog.Close()
 	d.reservations.Close()
 	if d.Participant != nil {
@@ -211,7 +217,7 @@ func (d *database) Close() {
 }
 
 func (d *database) closeConnections() {
-	if err := errors.Join(d.db.Close(), d.groups.Close(), d.worker.killer.db.Close()); err != nil {
+	if err := errors.Join(d.db.Close(), d.groups.Close(), d.expiring.Close(), d.worker.killer.db.Close()); err != nil {
 		d.log.Warn("failed to close the connections", "error", err)
 	}
 }

@@ -22,7 +22,7 @@ var factColumns = map[string]string{
 }
 
 func (d *database) factTables(lockTimeout time.Duration) sqlagent.FactTables {
-	return sqlagent.FactTables{DB: d.db, Usable: func(ctx context.Context, create bool) (usable bool, err error) {
+	return sqlagent.FactTables{DB: d.db, Holds: d.holdTable(lockTimeout), Usable: func(ctx context.Context, create bool) (usable bool, err error) {
 		err = d.inspectSchema(ctx, lockTimeout, func(s *session) error {
 			for table := range factColumns {
 				if usable, err = s.canUseFactTable(ctx, table, create); !usable {
@@ -51,17 +51,22 @@ func (s *session) canUseFactTable(ctx context.Context, table string, create bool
 	case rows[0][0] != "InnoDB":
 		return false, nil
 	}
-	// Preparing tests the privileges, including those of roles, which information_schema omits.
-	for _, text := range []string{`INSERT INTO ` + table + ` SELECT * FROM ` + table, `DELETE FROM ` + table} {
+	err = s.mayRun(ctx, `INSERT INTO `+table+` SELECT * FROM `+table, `DELETE FROM `+table)
+	return err == nil, err
+}
+
+// mayRun prepares statements. That tests the privileges, including those of roles, which information_schema omits.
+func (s *session) mayRun(ctx context.Context, texts ...string) error {
+	for _, text := range texts {
 		prepared, err := s.PrepareContext(ctx, text)
 		if err == nil {
 			err = prepared.Close()
 		}
 		if err != nil {
-			return false, err
+			return err
 		}
 	}
-	return true, nil
+	return nil
 }
 
 // ExposedOperations is included in the listing of prepared branches.

@@ -35,6 +35,7 @@ type database struct {
 
 	groups       *pgxpool.Pool // the connection of reservations' groups
 	reservations *sqlagent.Reservations
+	expiry       *sqlagent.Expiry
 
 	stallChecks *rate.Limiter // see stalled.go
 	pooler      *poolerWatch
@@ -130,6 +131,9 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 		err = d.catalog.Start(ctx, d)
 	}
 	if err == nil {
+		d.expiry, err = s.StartExpiry(env, sqlagent.PostgreSQL, &d.worker.Link, d.catalog, holdTable(d.db), d.tableReader(holdLockWait))
+	}
+	if err == nil {
 		err = d.metrics.register(env.Registerer, pool, d.catalog)
 	}
 	if err != nil {
@@ -220,6 +224,7 @@ func (d *database) InDoubt(ctx context.Context, transaction string, branch uint3
 // Close implements agent.Database.
 func (d *database) Close() {
 	d.primary.Stop()
+	d.expiry.Close()
 	d.catalog.Close()
 	d.reservations.Close()
 	if d.groups != nil {

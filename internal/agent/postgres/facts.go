@@ -28,7 +28,7 @@ const factsState = `SELECT count(c.oid) = 2,
 	WHERE n.nspname = 'assent_change'`
 
 func factTables(db *sql.DB) sqlagent.FactTables {
-	return sqlagent.FactTables{DB: db, Usable: func(ctx context.Context, create bool) (bool, error) {
+	return sqlagent.FactTables{DB: db, Holds: holdTable(db), Usable: func(ctx context.Context, create bool) (bool, error) {
 		var exist, granted, mayCreate, mustShare bool
 		err := db.QueryRowContext(ctx, factsState).Scan(&exist, &granted, &mayCreate, &mustShare)
 		if hasWork := exist && mustShare || !exist && mayCreate; err != nil || !create || !hasWork {

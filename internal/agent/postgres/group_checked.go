@@ -45,12 +45,15 @@ var (
 // checkedKey holds the inputs that determine the text of a checked statement.
 type checkedKey struct {
 	sql   string
-	rows  int64  // or eachElement
+	rows  int64  // or eachElement, or anyRows
 	types string // see sqlagent.Step.ArgumentTypes
 }
 
 // eachElement expects a row for each element of the first argument. The statement returns the element's position.
 const eachElement = -1
+
+// anyRows expects nothing, so that only the types are checked.
+const anyRows = -2
 
 // checkedTexts caches the texts. Only the running group uses it.
 type checkedTexts map[checkedKey]string
@@ -66,6 +69,9 @@ func (texts checkedTexts) get(key checkedKey) string {
 		found, rows = "array_to_string(array_agg(assent_position), ' ')", "cardinality($1)"
 	} else if firstWord(work) != "SELECT" {
 		work += "\nRETURNING 1"
+	}
+	if key.rows == anyRows {
+		rows = "count(*)"
 	}
 	if key.types != "" {
 		types = ", " + key.types
@@ -257,10 +263,13 @@ func (tx checkingTx) prepareChecked(
 func (tx checkingTx) bindChecked(ctx context.Context, w *sqlagent.Work) (bound []boundStatement, err error) {
 	for n, step := range w.Steps {
 		for i, s := range step.Statements {
-			if s.Expect == nil {
+			rows := int64(anyRows)
+			if s.Expect != nil {
+				rows = *s.Expect.Rows
+			} else if !s.AnyRows {
 				return nil, errUncheckable
 			}
-			text := tx.checked.get(checkedKey{s.SQL, *s.Expect.Rows, step.ArgumentTypes})
+			text := tx.checked.get(checkedKey{s.SQL, rows, step.ArgumentTypes})
 			if tx.prepared[text] == nil {
 				if err := checkText(&s); err != nil {
 					return nil, err

@@ -55,6 +55,7 @@ type Catalog struct {
 	service       string
 	quotedService json.RawMessage
 	incidents     incidents
+	holdsFull     atomic.Bool // as of the last count
 
 	noRehearsals bool        // the value of --no-rehearsals
 	onlyReserves bool        // every operation of the first file reserves, so the server may not allow prepared transactions
@@ -311,6 +312,8 @@ func (c *Catalog) invoke(ctx context.Context, name string, fields declare.Payloa
 		} else if cause != nil {
 			return invocation{}, NoAt(index, ClassStatement,
 				"%s is disabled, because the database rejects one of its statements: %s", name, *cause)
+		} else if c.isFullFor(t) {
+			return invocation{}, NoAt(index, ClassStatement, "%s is disabled, because %s", name, tooManyHolds)
 		}
 	}
 	switch old := v.previous[name]; {

@@ -69,6 +69,10 @@ func (s *Sessions) CheckFile(
 	if err != nil {
 		return report, err
 	}
+	if state, _ := (deriver{facts: facts}).holdTableState(ctx, file.operations.sources()); state == TableCreatable { // deriving reports an error
+		check, checkDerived = dialect.exceptHolds(check), dialect.exceptHolds(checkDerived)
+		report.Notes = append(report.Notes, "the statements on "+dialect.ofChanges().HoldTable()+" are not checked until an agent has created it")
+	}
 	if file.operations, err = (deriver{dialect, readTable, check, facts, false}).deriveForReport(ctx, file.operations, &report); err != nil {
 		return report, err
 	}
@@ -206,6 +210,8 @@ func (c *Catalog) DisabledOperations() map[string]string {
 	for name, t := range c.versions.Load().current {
 		if cause := t.disabled.Load(); cause != nil {
 			disabled[name] = *cause
+		} else if c.isFullFor(t) {
+			disabled[name] = tooManyHolds
 		}
 	}
 	return disabled

@@ -135,6 +135,8 @@ func (d deriver) derive(ctx context.Context, file operationsFile) (derived opera
 	var unread error
 	in.Tables, unread = d.readTables(ctx, in.Operations)
 	derived, problems = maps.Clone(file), map[string]error{}
+	holds, holdsUnknown := d.holdTableState(ctx, in.Operations)
+	in.HasHolds = holds == TableUsable
 	results, hasFacts, unknown := d.compile(ctx, in)
 	for name, result := range results {
 		switch old := file[name].derived; {
@@ -142,6 +144,10 @@ func (d deriver) derive(ctx context.Context, file operationsFile) (derived opera
 			problems[name] = fmt.Errorf("%w: %w", result.Err, unread)
 		case result.Err != nil:
 			problems[name] = result.Err
+		case result.WantsHolds && holdsUnknown != nil:
+			problems[name] = fmt.Errorf("%w: %w", ErrUnchecked, holdsUnknown)
+		case old.source.IsVariant() && (holds == TableUnusable || holds == TableCreatable && d.creates):
+			problems[name] = d.lacksHoldTable(old.source)
 		case result.WantsFacts && unknown != nil:
 			problems[name] = fmt.Errorf("%w: %w", ErrUnchecked, unknown)
 		case !reflect.DeepEqual(result, old.Derived):
@@ -207,7 +213,7 @@ func (d deriver) template(ctx context.Context, source *change.Operation, result 
 	for i := range t.allStatements {
 		s := &t.allStatements[i]
 		s.line = source.Line
-		s.silent, s.UsualRows = !result.Statements[i].IsRead, result.Statements[i].UsualRows
+		s.silent, s.UsualRows, s.anyRows = !result.Statements[i].IsRead, result.Statements[i].UsualRows, result.Statements[i].AnyRows
 		if err := s.check(ctx, source.Name, d.check); err != nil {
 			return nil, err
 		}
@@ -256,6 +262,7 @@ func (d deriver) deriveForReport(ctx context.Context, file operationsFile, repor
 		switch problem := problems[source.Name]; {
 		case errors.Is(problem, ErrUnchecked):
 			return nil, problem
+		case problem != nil && slices.Contains(report.Problems, problem.Error()): // the variants of an operation share its problem
 		case problem != nil:
 			report.Problems = append(report.Problems, problem.Error())
 		default:

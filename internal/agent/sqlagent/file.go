@@ -52,6 +52,7 @@ type templateStatement struct {
 	readsGeneratedKey bool
 	settings          []string // see settingsOf
 	silent            bool     // see Statement
+	anyRows           bool     // likewise
 }
 
 // arguments has what the database gets for each parameter.
@@ -68,7 +69,9 @@ func (a arguments) bind(statements []templateStatement) *Operation {
 				args[j] = json.RawMessage(null)
 			}
 		}
-		op.Statements[i] = Statement{SQL: s.SQL, Args: args, Expect: s.Expect, Lists: s.Lists, silent: s.silent, usualRows: s.UsualRows}
+		op.Statements[i] = Statement{
+			SQL: s.SQL, Args: args, Expect: s.Expect, Lists: s.Lists, AnyRows: s.anyRows, silent: s.silent, usualRows: s.UsualRows,
+		}
 	}
 	return op
 }

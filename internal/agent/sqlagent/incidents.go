@@ -30,6 +30,7 @@ type FactTables struct {
 	// Usable reports whether both tables exist, and the role may use them. If create is set, it first tries to create them.
 	// An error means that it could not find out.
 	Usable func(ctx context.Context, create bool) (bool, error)
+	Holds  HoldTable
 }
 
 // incidents is a copy of the first rows of that table.

@@ -58,13 +58,17 @@ func (p *parser) parse(text []byte) (file operationsFile, warnings []string, err
 	p.source = yamlfile.NewSource(text)
 	p.tagged = p.source.UnknownTags(doc)
 	file = operationsFile{}
+	names := map[string]*yaml.Node{}
 	for _, entry := range entries {
 		t, err := p.operation(entry.Key, entry.Value)
 		if err != nil {
 			return nil, nil, err
 		}
 		t.risk, p.risk = p.risk, ""
-		file[entry.Key.Value] = t
+		file[entry.Key.Value], names[entry.Key.Value] = t, entry.Key
+	}
+	if err := file.addVariants(names); err != nil {
+		return nil, nil, err
 	}
 	return file, p.warnings, file.checkLimits()
 }
@@ -111,9 +115,14 @@ func (p *parser) operation(name, node *yaml.Node) (*template, error) {
 		Example    yaml.Node   `yaml:"example"`
 		Rehearse   yaml.Node   `yaml:"rehearse"`
 		MayDiffer  []string    `yaml:"may_differ"`
+		Hold       yaml.Node   `yaml:"hold"`
 	}
 	if err := yamlfile.DecodePart(node, fmt.Sprintf("operation %.64q", name.Value), &fields); err != nil {
 		return nil, err
+	}
+	if !fields.Hold.IsZero() {
+		return nil, fmt.Errorf("line %d: operation %s: hold needs a declared take, use or claim, as in {take: item.stock, by: id, hold: 15m}",
+			fields.Hold.Line, name.Value)
 	}
 	t := &template{Declaration: wire.Declaration{Params: map[string]string{}}}
 	checkSoFar := func(line int) error {

@@ -39,6 +39,8 @@ type Statement struct {
 
 	// Lists marks the arguments that are declared as lists. It is nil unless the statement is from a file.
 	Lists []bool `json:"-"`
+	// AnyRows marks a derived write for which no number of rows is unusual.
+	AnyRows bool `json:"-"`
 
 	silent    bool   // the operation's result leaves it out
 	usualRows *int64 // see change.Traits

@@ -49,7 +49,7 @@ func (op *Operation) run(index int, encode bool, execute func(statement int, r *
 		}
 		bytes = r.bytes
 		hasRows = hasRows || r.Rows != nil || r.LastInsertID != 0
-		missed = missed || r.RowCount == 0 && s.usualRows == nil
+		missed = missed || r.RowCount == 0 && s.usualRows == nil && !s.AnyRows
 		unusual = unusual || s.usualRows != nil && r.RowCount != *s.usualRows
 	}
 	if !encode {

@@ -17,6 +17,7 @@ type Sessions struct {
 
 	AllowSuspectedTypos bool `help:"Only warn about SQL that YAML has changed, and about locks that look mistyped. For such locks, the nodes need this flag too."`
 	NoRehearsals        bool `help:"Do not rehearse a hand-written confirm or cancel before the vote, unless its operation has rehearse: true or shares a key with another of its branch."`
+	MaxHolds            int  `default:"1000000" help:"Number of holds at which the operations that make or extend one are refused; 0 for no limit."`
 
 	Isolation        string        `group:"database" enum:"auto,serializable,repeatable read,read committed" default:"auto" help:"Isolation level for branches that run entirely during prepare: serializable, repeatable read or read committed. auto is read committed if only declared operations are accepted, and otherwise serializable. A branch that executes before prepare uses read committed."`
 	MaxConnections   int           `group:"database" default:"32" help:"Maximum number of database connections for branches; at least 2 on PostgreSQL, and 4 on MySQL."`
@@ -25,6 +26,8 @@ type Sessions struct {
 	StatementTimeout time.Duration `group:"database" default:"2s" help:"Maximum duration of one statement, after which the branch votes no."`
 
 	AllowRecreatedTables bool `group:"database" help:"Keep serving branches after Assent's tables were dropped and created again. Only for tests: a restore that is still loading looks the same."`
+
+	ExpiryInterval time.Duration `kong:"-" json:"-"` // for tests; 0 is the default
 }
 
 // minOpenIdle is long enough for the gap between consecutive calls of one transaction.
@@ -38,6 +41,8 @@ func (s *Sessions) Check(dialect Dialect) error {
 	case s.MaxOpenBranches < 0 || s.MaxOpenBranches > half:
 		return fmt.Errorf("--max-open-branches is %d: use 1 to %d, half of --max-connections, or 0 for that half; "+
 			"the other half prepares and ends branches", s.MaxOpenBranches, half)
+	case s.MaxHolds < 0:
+		return fmt.Errorf("--max-holds is %d: use a positive number, or 0 for no limit", s.MaxHolds)
 	case s.OpenIdle < minOpenIdle:
 		return fmt.Errorf("--open-idle is %s: use %s or more", s.OpenIdle, minOpenIdle)
 	case s.Operations != "":

@@ -351,7 +351,12 @@ func (m *model) drawOperation() (payload string, steps []step, locks []wire.Decl
 		"site": `"north"`, "id": strconv.Itoa(args.row), "amount": m.number(args.amount), "code": strconv.Itoa(args.code), "owner": `"` + args.owner + `"`,
 		"alias": strconv.Itoa(args.alias),
 	}
-	name := fmt.Sprint("op", n)
+	payload, locks = m.payloadOf(fmt.Sprint("op", n), values)
+	return payload, steps, locks
+}
+
+// payloadOf returns a payload with those of the values that an operation takes, and its locks.
+func (m *model) payloadOf(name string, values map[string]string) (payload string, locks []wire.DeclaredLock) {
 	registered := m.agents[0].Resource.(interface {
 		Registration(string) participant.Registration
 	}).Registration("http://agent.test").Operations[name]
@@ -371,7 +376,7 @@ func (m *model) drawOperation() (payload string, steps []step, locks []wire.Decl
 	must(m.t, err)
 	locks, err = derive(fields)
 	must(m.t, err)
-	return payload, steps, locks
+	return payload, locks
 }
 
 // shares reports whether an open transaction holds one of the keys, and whether one does in a mode that conflicts.

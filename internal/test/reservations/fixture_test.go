@@ -182,6 +182,7 @@ func (d *database) start(file string, flags ...string) *instance {
 	t.Cleanup(coordinator.Close)
 	settings := d.settings(file, append([]string{"--coordinator=" + coordinator.URL}, flags...)...)
 	settings.FinishOnly = file == ""
+	hastenExpiry(settings, file)
 	registry := prometheus.NewRegistry()
 	a, err := agent.Open(t.Context(), settings, "http://agent.test", registry, slog.New(slog.DiscardHandler))
 	must(t, err)

@@ -32,6 +32,8 @@ type File struct {
 	CommuteKeys []string
 	// HasFacts is true if the agent can use the tables of facts and incidents.
 	HasFacts bool
+	// HasHolds is true if it can use the table of holds. Otherwise only the variants of an operation mention that table.
+	HasHolds bool
 }
 
 // Derived is the result for one operation.
@@ -51,6 +53,8 @@ type Derived struct {
 	Rehearses bool
 	// WantsFacts is true if the result depends on File.HasFacts.
 	WantsFacts bool
+	// WantsHolds is true if it uses the table of holds, or would if File.HasHolds were set.
+	WantsHolds bool
 
 	Warnings []string // about what the database can do to the operation
 	Advice   []string // about what the author may have overlooked; it never fails a check
@@ -60,7 +64,8 @@ type Derived struct {
 
 // Traits is what the YAML does not say about a statement.
 type Traits struct {
-	IsRead bool // the other statements' results mean nothing to a client
+	IsRead  bool // the other statements' results mean nothing to a client
+	AnyRows bool // no number of rows is unusual
 	// UsualRows is set for a statement without an expectation. Another number of rows may mean an incident.
 	UsualRows *int64
 }
@@ -102,6 +107,7 @@ func Compile(f File) map[string]Derived {
 	each(c.findParents)
 	each(c.findNumbers)
 	each((*change).boundAmount)
+	each(c.checkHeld)
 	results := map[string]Derived{}
 	for _, op := range f.Operations {
 		results[op.Name] = Derived{Err: failed[op]}
@@ -109,6 +115,7 @@ func Compile(f File) map[string]Derived {
 			results[op.Name] = c.derive(op)
 		}
 	}
+	rejectVariantsTogether(f.Operations, results)
 	return results
 }
 
@@ -185,7 +192,9 @@ func (c *compiler) derive(op *Operation) Derived {
 		if err := r.addParams(ch); err != nil {
 			return Derived{Err: op.errorf(ch.line, "%w", err)}
 		}
-		c.advise(ch, r, &derived)
+		if !op.IsVariant() { // once is enough
+			c.advise(ch, r, &derived)
+		}
 		if ch.needsLock() {
 			r.addLock(c.lock(ch))
 		}
@@ -197,9 +206,15 @@ func (c *compiler) derive(op *Operation) Derived {
 		afterConfirms = append(afterConfirms, phases.afterConfirms...)
 		derived.Contained = derived.Contained && len(ch.sideEffects()) == 0
 		derived.WantsFacts = derived.WantsFacts || ch.wantsFacts()
+		derived.WantsHolds = derived.WantsHolds || c.wantsHolds(ch)
 		types = append(types, c.Dialect.typedNulls(ch)...)
 	}
 	r.confirm = append(r.confirm, afterConfirms...)
+	if op.IsVariant() {
+		if err := c.addHold(op, r); err != nil {
+			return Derived{Err: op.errorf(op.Line, "%w", err)}
+		}
+	}
 	for _, l := range otherKeys {
 		if len(r.locks) < declare.MaxTemplates {
 			r.addLock(l)
@@ -236,8 +251,8 @@ func (c *compiler) advise(ch *change, r *reservation, derived *Derived) {
 
 func (r *reservation) traits() (all []Traits) {
 	for _, s := range slices.Concat(r.reserve, r.confirm, r.cancel) {
-		t := Traits{IsRead: s.isRead}
-		if s.tolerant {
+		t := Traits{IsRead: s.isRead, AnyRows: s.rows == anyNumber}
+		if s.tolerant && !t.AnyRows {
 			t.UsualRows = new(int64(s.rows))
 		}
 		all = append(all, t)

@@ -25,6 +25,9 @@
 //	params.go           parameters from the types of columns
 //	phases.go, sql.go   the statements
 //	facts.go            what a reserve leaves for the later phases, and what those report
+//	hold.go             the variants that the key hold adds to an operation
+//	hold_phases.go      their statements
+//	hold_return.go      the statements that return expired holds
 //	batch.go            the statements that serve several calls at once
 //	render.go           the YAML
 package change

@@ -155,6 +155,9 @@ func ofBranch() string {
 }
 
 func (w *writer) fromFact() string {
+	if w.isHeld() {
+		return w.fromHold()
+	}
 	return " FROM " + w.FactTable() + ofBranch() + " AND operation = " + argument(PositionArgument) + " AND part = " + w.part()
 }
 
@@ -165,7 +168,7 @@ func (w *writer) keepFacts(conditions ...string) {
 	}
 	key, numbers := "NULL", "NULL"
 	if w.found = w.primaryKey(); w.found != nil {
-		key = w.encodeKey()
+		key = w.encode(w.found...)
 	}
 	if len(w.numbers) > 0 && !w.predictsNumbers() {
 		numbers = w.encodeNumbers()
@@ -184,10 +187,10 @@ func (w *writer) dropFacts() {
 	}
 }
 
-// encodeKey returns the primary key as text that no setting of the session affects.
-func (w *writer) encodeKey() string {
-	values := make([]string, len(w.found))
-	for i, c := range w.found {
+// encode returns the values of columns as text that no setting of the session affects.
+func (w *writer) encode(columns ...*Column) string {
+	values := make([]string, len(columns))
+	for i, c := range columns {
 		switch name := w.quote(c.Name); {
 		case w.Dialect == PostgreSQL:
 			values[i] = name
@@ -203,12 +206,12 @@ func (w *writer) encodeKey() string {
 	return "CONCAT_WS(',', " + strings.Join(values, ", ") + ")"
 }
 
-// decodeKey returns one column's value from the result of encodeKey.
-func (w *writer) decodeKey(i int, c *Column) string {
+// decode returns one column's value from a result of encode.
+func (w *writer) decode(encoded string, i int, c *Column) string {
 	if w.Dialect == PostgreSQL {
-		return w.cast("CAST(row_key AS json) ->> "+strconv.Itoa(i), c)
+		return w.cast("CAST("+encoded+" AS json) ->> "+strconv.Itoa(i), c)
 	}
-	value := fmt.Sprintf("SUBSTRING_INDEX(SUBSTRING_INDEX(row_key, ',', %d), ',', -1)", i+1)
+	value := fmt.Sprintf("SUBSTRING_INDEX(SUBSTRING_INDEX(%s, ',', %d), ',', -1)", encoded, i+1)
 	if c.isExactNumber() || c.Kind == Boolean {
 		return w.cast(value, c)
 	}
@@ -235,7 +238,7 @@ func (w *writer) whereLater(more ...string) string {
 	}
 	conditions := make([]string, len(w.found))
 	for i, c := range w.found {
-		conditions[i] = w.quote(c.Name) + " = (SELECT " + w.decodeKey(i, c) + w.fromFact() + ")"
+		conditions[i] = w.quote(c.Name) + " = (SELECT " + w.decode("row_key", i, c) + w.fromFact() + ")"
 	}
 	return w.where(nil, slices.Concat(conditions, more)...)
 }
@@ -285,7 +288,7 @@ func (w *writer) subject() string {
 		if w.Dialect == MySQL { // the columns may have different collations
 			value = "CAST(CONVERT(" + value + " USING utf8mb4) AS BINARY)"
 		}
-		parts = append(parts, w.literal(&Column{Kind: Text}, constant{label, true}), value)
+		parts = append(parts, w.TextLiteral(label), value)
 	}
 	return fmt.Sprintf("LEFT(CONCAT(%s), %d)", strings.Join(parts, ", "), maxSubjectLength)
 }

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
 
 	"go.yaml.in/yaml/v3"
@@ -56,6 +57,9 @@ type Operation struct {
 	Rejected error
 
 	changes []*declaration
+	holdFor time.Duration // 0 unless it has the key hold
+	base    *Operation    // of a variant; see hold.go
+	variant string
 }
 
 // declaration is one change as the file has it.
@@ -139,11 +143,14 @@ func Parse(name, node *yaml.Node) (*Operation, error) {
 	}
 	op := &Operation{Name: name.Value, Line: name.Line}
 	op.Example, entries = extract(entries, "example")
+	hold, entries := extract(entries, "hold")
 	list, entries := extract(entries, "changes")
 	if list == nil {
 		d, err := op.parseChange(name.Line, entries)
-		op.changes = []*declaration{d}
-		return op, err
+		if op.changes = []*declaration{d}; err != nil {
+			return op, err
+		}
+		return op, op.setHold(hold)
 	}
 	if len(entries) > 0 {
 		return nil, op.errorf(entries[0].Key.Line, "%.64q cannot be beside changes: move it into one of them", entries[0].Key.Value)
@@ -161,7 +168,7 @@ func Parse(name, node *yaml.Node) (*Operation, error) {
 		}
 		op.changes = append(op.changes, d)
 	}
-	return op, nil
+	return op, op.setHold(hold)
 }
 
 // extract returns the value of a key, which is nil if it is absent, and the other entries.
@@ -226,6 +233,10 @@ func (d *declaration) checkOption(key string) error {
 	switch {
 	case slices.Contains(allowed, key):
 		return nil
+	case key == "hold":
+		return errors.New("hold applies to the whole operation: move it beside changes")
+	case input.Edits(key, "hold") == 1:
+		return fmt.Errorf(`%s has no key %.64q (did you mean "hold"?)`, d.verb, key)
 	case options[key] != nil:
 		return fmt.Errorf("%s and %s are two changes: list them under changes", d.verb, key)
 	case slices.Contains(handWrittenKeys, key):

@@ -43,6 +43,10 @@ type writer struct {
 func (c *compiler) phases(ch *change, r *reservation) phases {
 	w := &writer{Dialect: c.Dialect, change: ch, hasFacts: c.HasFacts}
 	w.requireISODates()
+	if ch.isHeld() {
+		c.heldPhases(w)
+		return w.phases
+	}
 	switch ch.verb {
 	case take, give:
 		ceiling := format(c.ceiling(ch))
@@ -53,7 +57,7 @@ func (c *compiler) phases(ch *change, r *reservation) phases {
 	case use:
 		w.use()
 	case claim:
-		w.claim()
+		c.replaceHolds(w, w.claim)
 		c.watchClaim(w)
 	case insert:
 		w.insert()
@@ -127,7 +131,7 @@ func (w *writer) testNotNull(column *Column) {
 func (w *writer) requireISODates() {
 	const pattern = "'^[0-9]{4}-[0-9]{2}-[0-9]{2}$'"
 	fields := slices.Clone(w.key)
-	if w.verb == claim && w.to.param != "" {
+	if w.verb == claim && w.to.param != "" && w.operation.variant != releasing {
 		fields = append(fields, field{w.column, w.to})
 	}
 	for _, f := range fields {
@@ -181,21 +185,36 @@ func (w *writer) confirmWith(assignments ...string) {
 
 func (w *writer) cancelWith(text string) { w.cancel = []statement{w.later(text)} }
 
+func (w *writer) overflow() refusal {
+	return refusal{codeOverflow, w.column.Name + " is too close to the limit of its type"}
+}
+
+func (w *writer) insufficient() refusal {
+	if w.verb == use {
+		return refusal{codeInsufficient, w.column.Name + " would exceed its limit"}
+	}
+	return refusal{codeInsufficient, "insufficient " + w.column.Name}
+}
+
+// testCount adds the tests of a take or give that do not depend on its amount.
+func (w *writer) testCount(ceiling string) {
+	w.testRow()
+	w.testNotNull(w.column)
+	w.testNotNull(w.minColumn)
+	w.test(w.quote(w.column.Name)+" <= "+ceiling, w.overflow())
+}
+
 // count builds a take or a give.
 func (w *writer) count(ceiling string) {
 	name, amount := w.quote(w.column.Name), w.value(w.column, w.amount)
 	add, subtract := name+" = "+name+" + "+amount, name+" = "+name+" - "+amount
-	w.testRow()
-	w.testNotNull(w.column)
-	w.testNotNull(w.minColumn)
-	w.test(name+" <= "+ceiling, refusal{codeOverflow, w.column.Name + " is too close to the limit of its type"})
+	w.testCount(ceiling)
 	if w.verb == give {
 		w.keepFacts(w.tests...)
 		w.confirmWith(add)
 		return
 	}
-	w.require(w.update([]string{subtract}, append(w.tests, w.leavesEnough(amount)...)...),
-		refusal{codeInsufficient, "insufficient " + w.column.Name})
+	w.require(w.update([]string{subtract}, append(w.tests, w.leavesEnough(amount)...)...), w.insufficient())
 	w.keepFacts()
 	w.confirmWith()
 	if mutant.On("derived-cancel-is-no-inverse") {
@@ -258,16 +277,22 @@ func (w *writer) requireStored(more ...string) {
 	}
 }
 
+// takeClaim sets the column of a claim if the row is available.
+func (w *writer) takeClaim(available string) {
+	name, from := w.quote(w.column.Name), operand{constant: w.from}
+	set := w.update([]string{name + " = " + w.value(w.column, w.to)}, append(w.tests, available)...)
+	w.require(set, refusal{codeTaken, "the " + w.table.Name + " is taken"})
+	w.requireStored(w.equals(w.column, w.to))
+	if w.to.param != "" && w.from.set { // only the column's collation can tell whether the two are equal
+		w.require(w.query(w.key, name+" <> "+w.value(w.column, from)), refusal{codeInvalid, w.to.param + " must not be the value of a free row"})
+	}
+}
+
 func (w *writer) claim() {
 	name, from := w.quote(w.column.Name), operand{constant: w.from}
 	ours := w.equals(w.column, w.to)
 	w.testRow()
-	set := w.update([]string{name + " = " + w.value(w.column, w.to)}, append(w.tests, w.equals(w.column, from))...)
-	w.require(set, refusal{codeTaken, "the " + w.table.Name + " is taken"})
-	w.requireStored(ours)
-	if w.to.param != "" && w.from.set { // only the column's collation can tell whether the two are equal
-		w.require(w.query(w.key, name+" <> "+w.value(w.column, from)), refusal{codeInvalid, w.to.param + " must not be the value of a free row"})
-	}
+	w.takeClaim(w.equals(w.column, from))
 	w.keepFacts()
 	w.confirmWith()
 	w.cancelWith(w.updateLater(name + " = CASE WHEN " + ours + " THEN " + w.value(w.column, from) + " ELSE " + name + " END"))

@@ -171,7 +171,7 @@ func (ch *change) raises(column *Column) bool {
 
 // writesLate reports whether the change's confirm writes a column.
 func (ch *change) writesLate(column *Column) bool {
-	return ch.verb == give && ch.moves(column) || ch.touches(column) || len(ch.touch) > 0 && ch.raises(column)
+	return (ch.verb == give || ch.isHeld()) && ch.moves(column) || ch.touches(column) || len(ch.touch) > 0 && ch.raises(column)
 }
 
 // moves reports whether the change writes a column in a way that can commute with other changes.

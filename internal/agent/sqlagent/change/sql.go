@@ -116,6 +116,19 @@ func (d Dialect) now() string {
 	return "CURRENT_TIMESTAMP"
 }
 
+// TextLiteral returns a string as SQL.
+func (d Dialect) TextLiteral(text string) string {
+	return d.literal(&Column{Kind: Text}, constant{text, true})
+}
+
+// asText gives an argument a type where PostgreSQL could not infer one.
+func (d Dialect) asText(value string) string {
+	if d == MySQL {
+		return value
+	}
+	return "CAST(" + value + " AS text)"
+}
+
 // selectIf returns a query that has one row if a condition holds.
 func (d Dialect) selectIf(condition string) string {
 	if d == MySQL {
@@ -166,3 +179,9 @@ func (d Dialect) tolerant(text string, rows int) statement {
 	s.rows, s.tolerant = rows, true
 	return s
 }
+
+// anyNumber is statement.rows for a result of anyRows.
+const anyNumber = -1
+
+// anyRows returns a write for which no number of rows is unusual.
+func (d Dialect) anyRows(text string) statement { return d.tolerant(text, anyNumber) }

@@ -69,20 +69,27 @@ func (ch *change) useObstacle(other *change) string {
 	return ""
 }
 
-func (w *writer) use() {
-	name, amount := w.quote(w.column.Name), w.value(w.column, w.amount)
+// testUse adds the tests of a use that do not depend on its amount.
+func (w *writer) testUse() {
 	w.testRow()
 	w.testNotNull(w.column)
 	if !w.column.Unsigned { // or the cancel would take the column for one that has been reset
-		w.test(name+" >= 0", refusal{codeInvalid, w.column.Name + " is negative"})
+		w.test(w.quote(w.column.Name)+" >= 0", refusal{codeInvalid, w.column.Name + " is negative"})
 	}
-	w.require(w.update([]string{name + " = " + name + " + " + amount}, append(w.tests, w.staysWithin(amount)...)...),
-		refusal{codeInsufficient, w.column.Name + " would exceed its limit"})
+}
+
+func (w *writer) use() {
+	name, amount := w.quote(w.column.Name), w.value(w.column, w.amount)
+	w.testUse()
+	w.require(w.update([]string{name + " = " + name + " + " + amount}, append(w.tests, w.staysWithin(amount)...)...), w.insufficient())
 	w.keepFacts()
 	w.confirmWith()
-	// The application may have reset the counter.
-	subtract := fmt.Sprintf("%s = CASE WHEN %[1]s >= %s THEN %[1]s - %[2]s WHEN %[1]s > 0 THEN 0 ELSE %[1]s END", name, amount)
-	w.cancelWith(w.updateLater(subtract))
+	w.cancelWith(w.updateLater(unused(name, amount)))
+}
+
+// unused returns the assignment that undoes a use. The application may have reset the counter.
+func unused(name, amount string) string {
+	return fmt.Sprintf("%s = CASE WHEN %[1]s >= %s THEN %[1]s - %[2]s WHEN %[1]s > 0 THEN 0 ELSE %[1]s END", name, amount)
 }
 
 // staysWithin returns the conditions under which a use keeps its maximum, and those of the table and the type.

@@ -1,0 +1,170 @@
+package change
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/assent-tx/assent/internal/text/input"
+)
+
+// A hold keeps an amount or a claim for some time after its transaction has committed. An operation with the key hold
+// gains three variants, which are ordinary reservations. hold_phases.go has their statements.
+
+// The variants. Each is named after its operation, as in allocate.hold.
+const (
+	holding   = "hold"
+	keeping   = "keep"
+	releasing = "release"
+)
+
+const (
+	holdParam = "hold"
+
+	maxHoldTime       = 30 * 24 * time.Hour
+	maxHoldNameLength = 128 // in characters
+	maxOperationName  = 63  // in bytes, as in package declare
+	// maxHeldDigits is what the table of holds has before the decimal point on MySQL.
+	maxHeldDigits = 35
+)
+
+// HoldTable returns the name of the table of holds.
+func (d Dialect) HoldTable() string { return d.ownTable("hold") }
+
+// setHold reads the value of the key hold, which may be nil. The operation must have its changes.
+func (o *Operation) setHold(node *yaml.Node) (err error) {
+	if node == nil {
+		return nil
+	}
+	if o.holdFor, err = parseHoldTime(node); err != nil {
+		return o.errorf(node.Line, "hold: %w", err)
+	}
+	if longest := maxOperationName - len("."+releasing); len(o.Name) > longest {
+		return o.errorf(node.Line, "its name leaves no room for .%s: use at most %d characters", releasing, longest)
+	}
+	if !slices.ContainsFunc(o.changes, (*declaration).canBeHeld) {
+		return o.errorf(node.Line, "it has nothing to hold: remove hold, or add a take, use or claim")
+	}
+	for _, d := range o.changes {
+		if d.verb == claim && d.to == (operand{}) {
+			return o.errorf(d.line, "a claim to null cannot be held: remove hold, or give the value of a taken row, as in to: reserved")
+		}
+	}
+	return nil
+}
+
+func parseHoldTime(node *yaml.Node) (time.Duration, error) {
+	if node.Kind != yaml.ScalarNode {
+		return 0, errors.New("write how long a hold lasts, as in hold: 15m")
+	}
+	duration, err := input.Duration(node.Value)
+	if err == nil && (duration < time.Microsecond || duration > maxHoldTime) {
+		err = fmt.Errorf("%.64q is out of range: write a positive time of at most 30 days, as in hold: 15m", node.Value)
+	}
+	return duration, err
+}
+
+func (d *declaration) canBeHeld() bool { return d.verb == take || d.verb == use || d.verb == claim }
+
+// Variants returns the operations that the key hold adds, if the operation has it.
+func (o *Operation) Variants() (variants []*Operation) {
+	if o.holdFor == 0 {
+		return nil
+	}
+	for _, variant := range []string{holding, keeping, releasing} {
+		v := &Operation{Name: o.Name + "." + variant, Line: o.Line, Rejected: o.Rejected, base: o, variant: variant}
+		for _, d := range o.changes {
+			if variant != keeping && !d.canBeHeld() {
+				continue
+			}
+			own := *d
+			if variant != keeping {
+				own.touch = nil
+			}
+			if variant == releasing {
+				own.conditions = nil
+			}
+			v.changes = append(v.changes, &own)
+		}
+		variants = append(variants, v)
+	}
+	return variants
+}
+
+// IsVariant reports whether the operation is a result of Variants.
+func (o *Operation) IsVariant() bool { return o.base != nil }
+
+// MakesHolds reports whether the operation is the variant .hold.
+func (o *Operation) MakesHolds() bool { return o.variant == holding }
+
+// isHeld reports whether the change reads or writes a hold of its own.
+func (ch *change) isHeld() bool { return ch.operation.IsVariant() && ch.canBeHeld() }
+
+// wantsHolds is also true for any claim of a column that the file holds.
+func (c *compiler) wantsHolds(ch *change) bool {
+	holdsColumn := func(other *change) bool { return other.isHeld() && other.column.Name == ch.column.Name }
+	return ch.isHeld() || ch.verb == claim && slices.ContainsFunc(c.onTable(ch.table), holdsColumn)
+}
+
+// checkHeld rejects a change whose holds could not be stored.
+func (c *compiler) checkHeld(ch *change) error {
+	if !ch.isHeld() || !ch.counts() || c.Dialect != MySQL {
+		return nil
+	}
+	if ch.largest.Cmp(power(10, maxHeldDigits)) >= 0 {
+		return fmt.Errorf("a hold has at most %d digits before the decimal point: add a lower max_amount", maxHeldDigits)
+	}
+	return nil
+}
+
+// rejectVariantsTogether gives all variants of an operation its error, or else the first of theirs. Otherwise a client
+// could make a hold that it cannot keep.
+func rejectVariantsTogether(operations []*Operation, results map[string]Derived) {
+	first := map[*Operation]error{}
+	for _, op := range operations {
+		if !op.IsVariant() || first[op.base] != nil {
+			continue
+		}
+		if first[op.base] = results[op.base.Name].Err; first[op.base] == nil {
+			first[op.base] = results[op.Name].Err
+		}
+	}
+	for _, op := range operations {
+		if err := first[op.base]; err != nil {
+			results[op.Name] = Derived{Err: err}
+		}
+	}
+}
+
+// addHold gives a variant, which has all its other parameters, the name of the hold and the locks on that name.
+func (c *compiler) addHold(op *Operation, r *reservation) error {
+	var keyParams []string
+	for _, ch := range c.changes {
+		if ch.operation != op || !ch.isHeld() {
+			continue
+		}
+		for _, f := range ch.key {
+			keyParams = append(keyParams, f.param)
+		}
+		// It is not below the row's key, because it would then conflict with all that commutes on the row.
+		row := c.keySegments(ch.table, ch.key[:min(len(ch.key), maxKeyColumns-1)])
+		r.addLock(lock{key: keyRoot(ch.table) + ".hold/{" + holdParam + "}" + row, mode: exclusive})
+	}
+	if slices.ContainsFunc(r.params, func(p param) bool { return strings.EqualFold(p.name, holdParam) }) {
+		return fmt.Errorf("the parameter %s names a hold, so it cannot also be a value: "+
+			"give that another name, as in by: {name: column}, amount: name or to: {param: name}", holdParam)
+	}
+	if op.variant == releasing {
+		r.params = slices.DeleteFunc(r.params, func(p param) bool { return !slices.Contains(keyParams, p.name) })
+	}
+	r.params = slices.Insert(r.params, 0, param{name: holdParam, kind: "string", maxLength: maxHoldNameLength})
+	// All clients whose name is missing would otherwise share one hold.
+	named := c.Dialect.statement(c.Dialect.selectIf("LENGTH("+c.Dialect.asText(argument(holdParam))+") > 0"),
+		refusal{codeInvalid, holdParam + " is empty: send a name such as cart/42"})
+	r.reserve = slices.Insert(r.reserve, 0, named)
+	return nil
+}

@@ -1,0 +1,204 @@
+package change
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/big"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// recipe says how to return a hold without its operations file. Holds store it as JSON, so it must stay readable. It has
+// names rather than SQL, so that it outlives a change of types, and one statement can return many holds.
+type recipe struct {
+	Verb    string   `json:"verb"`
+	Schema  string   `json:"schema,omitempty"`
+	Table   string   `json:"table"`
+	Column  string   `json:"column"`
+	Key     []string `json:"key"` // the columns of row_key
+	Version string   `json:"version,omitempty"`
+	From    *string  `json:"from,omitempty"` // of a claim
+}
+
+func (h holdWriter) recipe() string {
+	r := recipe{Verb: h.verb, Schema: h.name.Schema, Table: h.name.Name, Column: h.column.Name}
+	for _, column := range h.rowKey {
+		r.Key = append(r.Key, column.Name)
+	}
+	if h.version != nil {
+		r.Version = h.version.Name
+	}
+	if h.from.set {
+		r.From = &h.from.text
+	}
+	encoded, _ := json.Marshal(r) //nolint:errchkjson // it has only strings
+	return string(encoded)
+}
+
+// HoldTime returns an expression for the time after an interval, as the table of holds stores it.
+func (d Dialect) HoldTime(after time.Duration) string {
+	if d == MySQL {
+		return fmt.Sprintf("UTC_TIMESTAMP(6) + INTERVAL %d MICROSECOND", after.Microseconds())
+	}
+	return fmt.Sprintf("CURRENT_TIMESTAMP + INTERVAL '%.6f seconds'", after.Seconds())
+}
+
+// Returner builds the statements that return the expired holds of one recipe. They have no placeholders.
+type Returner struct {
+	w   writer
+	key []*Column
+}
+
+// NewReturner reads a recipe, and the table that it names. readTable returns nil if there is none.
+func (d Dialect) NewReturner(encoded string, readTable func(TableName) (*Table, error)) (*Returner, error) {
+	var r recipe
+	if err := json.Unmarshal([]byte(encoded), &r); err != nil || len(r.Key) == 0 || !(&declaration{verb: r.Verb}).canBeHeld() {
+		return nil, errors.New("this version of the agent cannot read its recipe")
+	}
+	table, err := readTable(TableName{r.Schema, r.Table})
+	switch {
+	case err != nil:
+		return nil, err
+	case table == nil:
+		return nil, fmt.Errorf("there is no table %s, or the agent's role cannot see it", r.Table)
+	case table.Unusable != "":
+		return nil, fmt.Errorf("table %s %s", r.Table, table.Unusable)
+	}
+	ch := &change{declaration: &declaration{verb: r.Verb}, table: table}
+	if r.From != nil {
+		ch.from = constant{*r.From, true}
+	}
+	if version, err := table.column(r.Version); err == nil && version.Kind == Integer { // a migration may have dropped it
+		ch.version = version
+	}
+	if ch.column, err = table.column(r.Column); err != nil {
+		return nil, err
+	}
+	returner := &Returner{w: writer{Dialect: d, change: ch}}
+	for _, name := range r.Key {
+		column, err := table.column(name)
+		if err != nil {
+			return nil, err
+		}
+		returner.key = append(returner.key, column)
+	}
+	if !table.hasKey(r.Key) {
+		return nil, fmt.Errorf("%s is no longer a unique key of %s", listOf(r.Key), table.Name)
+	}
+	return returner, nil
+}
+
+// HeldRow is a row that has expired holds.
+type HeldRow struct {
+	condition string
+	literals  []string
+	amount    big.Rat
+	values    []string // of its claims, as literals
+}
+
+var hexText = regexp.MustCompile(`^[[:xdigit:]]*$`)
+
+// Row returns the row that a hold's row_key names.
+func (r *Returner) Row(rowKey string) (*HeldRow, error) {
+	values := strings.Split(rowKey, ",")
+	if r.w.Dialect == PostgreSQL {
+		values = jsonTexts(rowKey)
+	}
+	misfit := fmt.Errorf("its row_key does not fit the key of %s", r.w.table.Name)
+	if len(values) != len(r.key) {
+		return nil, misfit
+	}
+	row, conditions := &HeldRow{}, make([]string, len(values))
+	for i, column := range r.key {
+		literal := values[i]
+		switch isNumber := column.isExactNumber() || column.Kind == Boolean; {
+		case r.w.Dialect == PostgreSQL: // the server gives it the column's type
+			literal = r.w.TextLiteral(literal)
+		case isNumber && decimalNumber.MatchString(literal):
+		case !isNumber && hexText.MatchString(literal):
+			literal = "UNHEX('" + literal + "')"
+		default:
+			return nil, misfit
+		}
+		row.literals, conditions[i] = append(row.literals, literal), r.w.quote(column.Name)+" = "+literal
+	}
+	row.condition = strings.Join(conditions, " AND ")
+	return row, nil
+}
+
+// jsonTexts returns the elements of a JSON array without their quotes, or nil.
+func jsonTexts(array string) (texts []string) {
+	var elements []json.RawMessage
+	if json.Unmarshal([]byte(array), &elements) != nil {
+		return nil
+	}
+	for _, element := range elements {
+		var text string
+		if json.Unmarshal(element, &text) != nil {
+			text = string(element)
+		}
+		texts = append(texts, text)
+	}
+	return texts
+}
+
+// Add adds a hold to what Return gives back to its row.
+func (r *Returner) Add(row *HeldRow, amount, heldValue string) error {
+	n, ok := new(big.Rat).SetString(amount)
+	if !ok {
+		return fmt.Errorf("its amount %.64q is not a number", amount)
+	}
+	row.amount.Add(&row.amount, n)
+	row.values = append(row.values, r.w.TextLiteral(heldValue))
+	return nil
+}
+
+func (r *Returner) whereAny(rows []*HeldRow) string {
+	terms := make([]string, len(rows))
+	for i, row := range rows {
+		if terms[i] = row.condition; len(r.key) == 1 {
+			terms[i] = row.literals[0]
+		}
+	}
+	if len(r.key) == 1 { // the servers plan this faster
+		return " WHERE " + r.w.quote(r.key[0].Name) + " IN (" + strings.Join(terms, ", ") + ")"
+	}
+	return " WHERE (" + strings.Join(terms, " OR ") + ")"
+}
+
+func choose(rows []*HeldRow, value func(i int) string) string {
+	var out strings.Builder
+	for i, row := range rows {
+		out.WriteString(" WHEN " + row.condition + " THEN " + value(i))
+	}
+	return "CASE" + out.String() + " END"
+}
+
+// Find returns a query for the position of each row that exists, from 0.
+func (r *Returner) Find(rows []*HeldRow) string {
+	return "SELECT " + choose(rows, strconv.Itoa) + " FROM " + r.w.qualified(r.w.table) + r.whereAny(rows)
+}
+
+// Lock is Find for a query that also locks the rows as Return will.
+func (r *Returner) Lock(rows []*HeldRow) string {
+	if r.w.Dialect == PostgreSQL { // FOR UPDATE would conflict with the application's foreign keys
+		return r.Find(rows) + " FOR NO KEY UPDATE"
+	}
+	return r.Find(rows) + " FOR UPDATE"
+}
+
+// Return returns the statement that gives back what Add has added to the rows.
+func (r *Returner) Return(rows []*HeldRow) string {
+	w := &r.w
+	if w.verb != claim {
+		amount := choose(rows, func(i int) string { return format(&rows[i].amount) })
+		return w.set([]string{w.returned(amount)}, w.version != nil) + r.whereAny(rows)
+	}
+	// Any other value is the application's.
+	stillHeld := choose(rows, func(i int) string { return w.encode(w.column) + " IN (" + strings.Join(rows[i].values, ", ") + ")" })
+	free := w.quote(w.column.Name) + " = " + w.value(w.column, operand{constant: w.from})
+	return w.set([]string{free}, w.version != nil) + r.whereAny(rows) + " AND " + stillHeld
+}

@@ -1,0 +1,100 @@
+package sqlagent
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
+)
+
+// The operations of holds are derived like any other; see change/hold.go. Unlike facts, they cannot do without their table.
+
+// HoldTable gives access to the table of holds.
+type HoldTable struct {
+	DB *sql.DB
+	// State looks the table up. If create is set, it first tries to create it. An error means that it could not find out.
+	State func(ctx context.Context, create bool) (TableState, error)
+	// Begin starts a local transaction at read committed. Its lock waits are short, and the server ends it if the agent freezes.
+	Begin func(ctx context.Context) (*sql.Tx, error)
+	// IsTransient reports whether an error of that transaction says nothing about the holds, such as a lock timeout.
+	IsTransient func(error) bool
+}
+
+// TableState says whether the agent can use one of its tables.
+type TableState int
+
+// The states.
+const (
+	TableUnusable  TableState = iota // the role may not use or create it
+	TableCreatable                   // it does not exist yet
+	TableUsable
+)
+
+var holdsAdvice = map[Dialect]string{
+	PostgreSQL: factsAdvice[PostgreSQL],
+	MySQL:      "grant the agent CREATE, SELECT, INSERT, UPDATE and DELETE on it",
+}
+
+// addVariants adds the operations that the key hold gives to those of a file. names has the key of each of those.
+func (f operationsFile) addVariants(names map[string]*yaml.Node) error {
+	for _, source := range f.sources() {
+		for _, variant := range source.Variants() {
+			if other := names[variant.Name]; other != nil {
+				return fmt.Errorf("line %d: the hold of %s in line %d adds the operation %s: give this one another name",
+					other.Line, source.Name, source.Line, variant.Name)
+			}
+			f[variant.Name] = placeholder(variant)
+		}
+	}
+	return nil
+}
+
+func (s templateStatement) usesHolds(dialect Dialect) bool {
+	return strings.Contains(s.SQL, dialect.ofChanges().HoldTable())
+}
+
+// mayHold is also true for a file into which what was derived has been pasted.
+func (f operationsFile) mayHold(dialect Dialect) bool {
+	for _, t := range f {
+		if slices.ContainsFunc(t.allStatements, func(s templateStatement) bool { return s.usesHolds(dialect) }) {
+			return true
+		}
+	}
+	return false
+}
+
+// holdTableState looks for the table only if an operation needs it, so that other files leave no trace in the database.
+func (d deriver) holdTableState(ctx context.Context, operations []*change.Operation) (TableState, error) {
+	if !slices.ContainsFunc(operations, (*change.Operation).IsVariant) {
+		return TableUnusable, nil
+	}
+	return d.facts.Holds.State(ctx, d.creates)
+}
+
+func (d deriver) lacksHoldTable(source *change.Operation) error {
+	base := source.Name[:strings.LastIndexByte(source.Name, '.')]
+	return fmt.Errorf("line %d: operation %s: its holds need the table %s, which the agent cannot create or use: %s",
+		source.Line, base, d.dialect.ofChanges().HoldTable(), holdsAdvice[d.dialect])
+}
+
+// exceptHolds returns a check that passes every statement on the table of holds. It is for --check, which creates nothing.
+func (d Dialect) exceptHolds(check CheckFunc) CheckFunc {
+	return func(ctx context.Context, s *Statement) error {
+		if strings.Contains(s.SQL, d.ofChanges().HoldTable()) {
+			return nil
+		}
+		return check(ctx, s)
+	}
+}
+
+const tooManyHolds = "the service has reached its --max-holds: raise that, or wait until holds end"
+
+// isFullFor reports whether the operation must be refused because the service has too many holds.
+func (c *Catalog) isFullFor(t *template) bool {
+	return c.holdsFull.Load() && t.isDerived() && t.derived.source.MakesHolds()
+}

@@ -1,0 +1,223 @@
+package sqlagent
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"fmt"
+	"log/slog"
+	"maps"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/assent-tx/assent/internal/agent"
+	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
+	"github.com/assent-tx/assent/internal/sdk/agentlink"
+	"github.com/assent-tx/assent/participant"
+)
+
+const (
+	expiryInterval = 500 * time.Millisecond
+	// dormantInterval is how often an agent without holds looks for those of an instance that has another file.
+	dormantInterval = time.Minute
+	// The pause after a count of the holds lasts at least countEvery intervals, and countPause times as long as the count.
+	countEvery = 4
+	countPause = 50
+	// overdueAfter is when a hold is reported although no attempt to return it has failed.
+	overdueAfter     = time.Minute
+	maxListedTargets = 100
+	expiryTimeout    = 10 * time.Second // of one step
+)
+
+// Expiry returns the expired holds of a service, and counts the others. It needs neither the coordinator nor the
+// operations file, and any number of instances may run it. holds_pass.go has its steps, and holds_return.go their SQL.
+type Expiry struct {
+	dialect      change.Dialect
+	table        HoldTable
+	readTable    SchemaFunc
+	catalog      *Catalog // may be nil
+	sdk          agentlink.SDK[participant.Call, participant.Vote]
+	ofService    string // the condition that selects the service's holds
+	maxHolds     int
+	interval     time.Duration
+	log          *slog.Logger
+	requestSweep func(context.Context)
+
+	held, overdue prometheus.Gauge
+	expired       prometheus.Counter
+	listed        atomic.Pointer[map[string]string]
+
+	// Only run uses the following fields.
+	count     int
+	nextCount time.Time
+	waits     int // for single rows
+	returners map[string]*change.Returner // by recipe; each count forgets them, so that a migration takes effect
+
+	stop    context.CancelFunc
+	running sync.WaitGroup
+}
+
+// StartExpiry runs an Expiry until its Close. link must have its SDK. It returns nil for an agent that only ends branches.
+func (s *Sessions) StartExpiry(
+	env *agent.Environment, dialect Dialect, link *Link, catalog *Catalog, table HoldTable, readTable SchemaFunc,
+) (*Expiry, error) {
+	if env.FinishOnly {
+		return nil, nil //nolint:nilnil // a nil Expiry is valid
+	}
+	gauge := func(name, help string) prometheus.Gauge {
+		return prometheus.NewGauge(prometheus.GaugeOpts{Name: name, Help: help})
+	}
+	e := &Expiry{
+		dialect: dialect.ofChanges(), table: table, readTable: readTable, catalog: catalog, sdk: link.SDK, maxHolds: s.MaxHolds,
+		ofService: "service = " + dialect.ofChanges().TextLiteral(env.Service), interval: cmp.Or(s.ExpiryInterval, expiryInterval),
+		log: env.Logger.With("service", env.Service), requestSweep: env.RequestSweep, returners: map[string]*change.Returner{},
+		held:    gauge("assent_agent_holds", "Holds of the service. Each of its instances reports all of them."),
+		overdue: gauge("assent_agent_holds_overdue", "Those that could not be returned, or are more than a minute past their time."),
+		expired: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "assent_agent_holds_expired_total", Help: "Holds that this instance has returned after their time.",
+		}),
+	}
+	for _, c := range []prometheus.Collector{e.held, e.overdue, e.expired} {
+		if err := env.Registerer.Register(c); err != nil {
+			return nil, err
+		}
+	}
+	var ctx context.Context
+	ctx, e.stop = context.WithCancel(context.Background())
+	e.running.Go(func() { e.run(ctx, dialect) })
+	return e, nil
+}
+
+// Close waits for the Expiry to stop.
+func (e *Expiry) Close() {
+	if e != nil {
+		e.stop()
+		e.running.Wait()
+	}
+}
+
+// Overdue describes the overdue holds of each column that has some.
+func (e *Expiry) Overdue() map[string]string {
+	if e == nil || e.listed.Load() == nil {
+		return nil
+	}
+	return *e.listed.Load()
+}
+
+func (e *Expiry) run(ctx context.Context, dialect Dialect) {
+	var nextLook time.Time
+	var seen *versions
+	var fileHolds, failing bool
+	for tick := time.Tick(e.interval); ; {
+		if e.catalog != nil && e.catalog.versions.Load() != seen {
+			seen = e.catalog.versions.Load()
+			fileHolds = seen.current.mayHold(dialect)
+		}
+		var err error
+		if !fileHolds && e.count == 0 && time.Now().After(nextLook) {
+			if err = e.look(ctx); err == nil {
+				nextLook = time.Now().Add(dormantInterval)
+			}
+		}
+		if fileHolds || e.count > 0 {
+			if err = e.returnDue(ctx); err != nil && !failing && ctx.Err() == nil {
+				e.log.Warn("cannot return expired holds; will retry", "error", err)
+			}
+			failing = err != nil
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick:
+		}
+	}
+}
+
+// look counts the holds that an earlier file or another instance has left, if their table exists.
+func (e *Expiry) look(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
+	defer cancel()
+	if state, err := e.table.State(ctx, false); state != TableUsable {
+		return err
+	}
+	return e.countHolds(ctx)
+}
+
+// countIfDue is countHolds at a pace that keeps its cost low.
+func (e *Expiry) countIfDue(ctx context.Context) error {
+	began := time.Now()
+	if began.Before(e.nextCount) {
+		return nil
+	}
+	clear(e.returners)
+	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
+	defer cancel()
+	err := e.countHolds(ctx)
+	e.nextCount = time.Now().Add(min(max(countEvery*e.interval, countPause*time.Since(began)), dormantInterval))
+	return err
+}
+
+// countHolds sets the gauges, and has the coordinator read the overdue holds if they have changed.
+func (e *Expiry) countHolds(ctx context.Context) error {
+	from := " FROM " + e.dialect.HoldTable() + " WHERE " + e.ofService
+	if err := e.table.DB.QueryRowContext(ctx, "SELECT count(due_at)"+from).Scan(&e.count); err != nil {
+		return err
+	}
+	e.held.Set(float64(e.count))
+	if full := e.maxHolds > 0 && e.count >= e.maxHolds; e.catalog != nil && e.catalog.holdsFull.Swap(full) != full {
+		e.requestSweep(ctx)
+	}
+	listed, total := map[string]string{}, 0
+	// The bound on due_at lets the index skip most holds.
+	query := fmt.Sprintf("SELECT target, count(*), max(failure), max(used_by)%s AND due_at <= %s AND (failure IS NOT NULL OR expires_at < %s) "+
+		"GROUP BY target ORDER BY target LIMIT %d", from, e.dialect.HoldTime(maxRetryDelay), e.dialect.HoldTime(-overdueAfter), maxListedTargets)
+	err := eachRow(ctx, e.table.DB, query, func(rows *sql.Rows) error {
+		var target string
+		var count int
+		var failure, usedBy sql.NullString
+		err := rows.Scan(&target, &count, &failure, &usedBy)
+		listed[target], total = fmt.Sprintf("%s has %d overdue: %s", target, count, overdueCause(failure, usedBy)), total+count
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	e.overdue.Set(float64(total))
+	if !maps.Equal(listed, e.Overdue()) {
+		e.listed.Store(&listed)
+		e.requestSweep(ctx)
+	}
+	return nil
+}
+
+func overdueCause(failure, usedBy sql.NullString) string {
+	switch transaction, _, _ := strings.Cut(usedBy.String, " "); {
+	case failure.Valid:
+		return failure.String
+	case usedBy.Valid:
+		return "transaction " + transaction + " is using one"
+	}
+	return "their rows are locked, or the agent is behind"
+}
+
+type querier interface {
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+}
+
+func eachRow(ctx context.Context, q querier, query string, scan func(*sql.Rows) error) error {
+	rows, err := q.QueryContext(ctx, query)
+	if err != nil {
+		return err
+	}
+	defer rows.Close()
+	for rows.Next() {
+		if err := scan(rows); err != nil {
+			return err
+		}
+	}
+	return rows.Err()
+}

@@ -1,0 +1,232 @@
+package sqlagent
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
+	"github.com/assent-tx/assent/internal/fault/mutant"
+)
+
+const (
+	// A hold that cannot be returned is tried again after a tenth of the time since it expired, within these bounds.
+	minRetryDelay = time.Second
+	maxRetryDelay = 5 * time.Minute
+	// missingFor is how long a hold waits for its row, which may be in a dump that is still loading.
+	missingFor = 24 * time.Hour
+
+	missingRow      = "the row is missing" // it is stored, so it must not change
+	maxFailureBytes = 500
+)
+
+// errInterrupted marks an error that says nothing about the holds, such as a lock timeout.
+var errInterrupted = errors.New("the database is not ready")
+
+// transact runs f in a local transaction, which commits only if a group's would: on the primary, durably, and not while
+// a dump is loading.
+func (e *Expiry) transact(ctx context.Context, f func(context.Context, *sql.Tx) error) error {
+	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
+	defer cancel()
+	interrupted := func(err error) error { return fmt.Errorf("%w: %w", errInterrupted, err) }
+	tx, err := e.table.Begin(ctx)
+	if err != nil {
+		return interrupted(err)
+	}
+	defer tx.Rollback() //nolint:errcheck // a broken connection rolls back too
+	if err = f(ctx, tx); err == nil {
+		for _, guard := range e.sdk.NewGroup().Closing() { // without calls, these have no parameters
+			if _, err := tx.ExecContext(ctx, guard.SQL); err != nil {
+				return interrupted(err)
+			}
+		}
+		err = tx.Commit()
+	}
+	if err != nil && e.table.IsTransient(err) {
+		return interrupted(err)
+	}
+	return err
+}
+
+// isDue returns the condition for a hold that may be returned now.
+func (e *Expiry) isDue() string {
+	due := "due_at <= " + e.dialect.HoldTime(0)
+	if mutant.On("hold-expires-while-used") {
+		return due
+	}
+	return "used_by IS NULL AND " + due
+}
+
+// whereDue selects those of the holds that no one has used or replaced since their page was read.
+//
+// After many holds have expired, the statistics still say that few are due. IS TRUE leaves one index to choose from.
+func (e *Expiry) whereDue(due *dueRows) string {
+	text := e.dialect.TextLiteral
+	var names, keys []string
+	for _, row := range due.rows {
+		for _, id := range row.holds {
+			names = append(names, text(id.name))
+			keys = append(keys, "("+text(row.key)+", "+text(id.name)+", "+text(id.kind)+")")
+		}
+	}
+	selects := "target = " + text(due.target) + " AND (row_key, name, kind) IN (" + strings.Join(keys, ", ") + ")"
+	unchanged := "COALESCE(recipe, '') = " + text(due.recipe) + " AND " + e.isDue()
+	if e.dialect == change.PostgreSQL {
+		selects, unchanged = "name IN ("+strings.Join(names, ", ")+")", unchanged+" AND "+selects
+	}
+	return " WHERE " + selects + " AND (" + unchanged + ") IS TRUE"
+}
+
+// heldRows returns the rows in the form that r takes.
+func heldRows(r *change.Returner, due *dueRows) (rows []*change.HeldRow, err error) {
+	rows = make([]*change.HeldRow, len(due.rows))
+	for i, row := range due.rows {
+		if rows[i], err = r.Row(row.key); err != nil {
+			return nil, err
+		}
+	}
+	return rows, nil
+}
+
+// split runs a query for the positions of rows, and separates those from the others.
+func (d *dueRows) split(ctx context.Context, q querier, query string) (found, others []*dueRow, err error) {
+	isFound := map[int]bool{}
+	err = eachRow(ctx, q, query, func(rows *sql.Rows) error {
+		var position int
+		err := rows.Scan(&position)
+		isFound[position] = true
+		return err
+	})
+	for i, row := range d.rows {
+		if isFound[i] {
+			found = append(found, row)
+		} else {
+			others = append(others, row)
+		}
+	}
+	return found, others, err
+}
+
+// withoutMissing postpones the holds whose rows do not exist, and returns the other rows.
+func (p *pass) withoutMissing(ctx context.Context, r *change.Returner, due *dueRows) (found []*dueRow, err error) {
+	rows, err := heldRows(r, due)
+	if err != nil {
+		return nil, err
+	}
+	var missing []*dueRow
+	err = p.transact(ctx, func(ctx context.Context, tx *sql.Tx) (err error) {
+		found, missing, err = due.split(ctx, tx, r.Find(rows))
+		return err
+	})
+	if err != nil || len(missing) == 0 {
+		return found, err
+	}
+	return found, p.postpone(ctx, due.with(missing...), missingRow)
+}
+
+// attempt returns holds in one local transaction. left has the rows that it could not lock, or all after an error.
+func (p *pass) attempt(ctx context.Context, r *change.Returner, due *dueRows, lockOption string) (left []*dueRow, err error) {
+	rows, err := heldRows(r, due)
+	if err != nil || len(rows) == 0 {
+		return due.rows, err
+	}
+	byKey := map[string]*change.HeldRow{}
+	for i, row := range due.rows {
+		byKey[row.key] = rows[i]
+	}
+	var returned int64
+	err = p.transact(ctx, func(ctx context.Context, tx *sql.Tx) (err error) {
+		var locked []*dueRow
+		if locked, left, err = due.split(ctx, tx, r.Lock(rows)+lockOption); err != nil || len(locked) == 0 {
+			return err
+		}
+		expired := due.with()
+		query := "SELECT row_key, name, kind, amount, held_value FROM " + p.dialect.HoldTable() + p.whereDue(due.with(locked...)) +
+			" FOR UPDATE SKIP LOCKED"
+		err = eachRow(ctx, tx, query, func(rows *sql.Rows) error {
+			var key, amount string
+			var id holdID
+			var value sql.NullString
+			if err := rows.Scan(&key, &id.name, &id.kind, &amount, &value); err != nil {
+				return err
+			}
+			expired.add(key, id)
+			return r.Add(byKey[key], amount, value.String)
+		})
+		if err != nil || len(expired.rows) == 0 {
+			return err
+		}
+		returned, err = p.giveBack(ctx, tx, r, expired, byKey)
+		return err
+	})
+	if err != nil {
+		return due.rows, err
+	}
+	p.expired.Add(float64(returned))
+	p.progressed = p.progressed || returned > 0
+	return left, nil
+}
+
+// giveBack returns and deletes holds that the transaction has locked.
+func (e *Expiry) giveBack(
+	ctx context.Context, tx *sql.Tx, r *change.Returner, expired *dueRows, byKey map[string]*change.HeldRow,
+) (count int64, err error) {
+	rows := make([]*change.HeldRow, len(expired.rows))
+	for i, row := range expired.rows {
+		rows[i], count = byKey[row.key], count+int64(len(row.holds))
+	}
+	if mutant.On("hold-expiry-skips-rows") {
+		rows = rows[:1]
+	}
+	if _, err := tx.ExecContext(ctx, r.Return(rows)); err != nil {
+		return 0, err
+	}
+	result, err := tx.ExecContext(ctx, "DELETE FROM "+e.dialect.HoldTable()+e.whereDue(expired))
+	if err != nil {
+		return 0, err
+	}
+	if deleted, err := result.RowsAffected(); err != nil || deleted != count { // the clock may have been set back
+		return 0, errors.Join(err, fmt.Errorf("%w: %d of %d holds were deleted", errInterrupted, deleted, count))
+	}
+	return count, nil
+}
+
+// postpone sets when holds are tried again, so that they delay no others. failure is empty if they have only met a lock.
+func (p *pass) postpone(ctx context.Context, due *dueRows, failure string) error {
+	if len(due.rows) == 0 {
+		return nil
+	}
+	d, where := p.dialect, p.whereDue(due)
+	assignments := "due_at = " + d.HoldTime(minRetryDelay)
+	if failure != "" {
+		failure = d.TextLiteral(strings.ToValidUTF8(strings.ReplaceAll(failure[:min(len(failure), maxFailureBytes)], "\x00", ""), ""))
+		// MySQL assigns from left to right, so failure must be the last.
+		assignments = fmt.Sprintf("due_at = %s, failing_since = CASE WHEN failure = %s THEN failing_since ELSE %s END, failure = %[2]s",
+			p.retryTime(), failure, d.HoldTime(0))
+	}
+	err := p.transact(ctx, func(ctx context.Context, tx *sql.Tx) error {
+		if missing := d.TextLiteral(missingRow); failure == missing {
+			drop := "DELETE FROM " + d.HoldTable() + where + " AND failure = " + missing + " AND failing_since < " + d.HoldTime(-missingFor)
+			if _, err := tx.ExecContext(ctx, drop); err != nil {
+				return err
+			}
+		}
+		_, err := tx.ExecContext(ctx, "UPDATE "+d.HoldTable()+" SET "+assignments+where)
+		return err
+	})
+	p.progressed = p.progressed || err == nil
+	return err
+}
+
+// retryTime returns an expression for when a hold that has failed is tried again.
+func (e *Expiry) retryTime() string {
+	expression := "CURRENT_TIMESTAMP + INTERVAL '1 second' * " +
+		"LEAST(GREATEST(EXTRACT(epoch FROM CURRENT_TIMESTAMP - expires_at) / 10, %.0f), %.0f)"
+	if e.dialect == change.MySQL {
+		expression = "UTC_TIMESTAMP(6) + INTERVAL LEAST(GREATEST(TIMESTAMPDIFF(SECOND, expires_at, UTC_TIMESTAMP(6)) DIV 10, %.0f), %.0f) SECOND"
+	}
+	return fmt.Sprintf(expression, minRetryDelay.Seconds(), maxRetryDelay.Seconds())
+}
