@@ -54,7 +54,7 @@ type Expiry struct {
 	// Only run uses the following fields.
 	count     int
 	nextCount time.Time
-	waits     int // for single rows
+	waits     int                         // for single rows
 	returners map[string]*change.Returner // by recipe; each count forgets them, so that a migration takes effect
 
 	stop    context.CancelFunc

@@ -26,6 +26,8 @@ type replicatedDatabase struct {
 	replicate func(synchronous bool) (link *proxytest.Proxy, promote func())
 	// These list the transfers in each state at the current primary. Redis has only the first.
 	applied, reserved, prepared func() []string
+	// query returns the rows of statements at the current primary. It is nil for Redis.
+	query func(statements ...string) []string
 }
 
 const (
@@ -79,6 +81,7 @@ func replicatedPostgreSQLWith(ctx context.Context, t *testing.T, settings ...str
 		agent: "postgres", dsn: "postgres://postgres@" + front.Address + "/postgres?sslmode=disable",
 		data:  rows(primary, transferTable, "SHOW data_directory")[0],
 		crash: primary.Stop, restart: func() { failOn(t, primary.Restart()) },
+		query:    func(statements ...string) []string { return rows(primary, statements...) },
 		applied:  func() []string { return rows(primary, appliedTransfers) },
 		reserved: func() []string { return rows(primary, heldTransfers) },
 		prepared: func() []string { return rows(primary, "SELECT gid FROM pg_prepared_xacts") },
@@ -113,6 +116,9 @@ func replicatedMySQL(ctx context.Context, t *testing.T) *replicatedDatabase {
 		agent: "mysql", dsn: "root@tcp(" + front.Address + ")/bank",
 		data:  filepath.Clean(rows(primary, "CREATE DATABASE bank", "USE bank", transferTable, "SELECT @@datadir")[0]),
 		crash: primary.Kill, restart: func() { failOn(t, primary.Restart()) },
+		query: func(statements ...string) []string {
+			return rows(primary, append([]string{"USE bank"}, statements...)...)
+		},
 		applied:  func() []string { return rows(primary, "USE bank", appliedTransfers) },
 		reserved: func() []string { return rows(primary, "USE bank", heldTransfers) },
 		prepared: func() []string { return rows(primary, "XA RECOVER") },
