@@ -57,7 +57,7 @@ func (c *schemaPostgresCmd) Run(std *streams) error {
 	script := sdksql.PostgreSQL
 	switch {
 	case len(c.Role) > 0:
-		script += "\nSELECT assent_v1.create_tables();\n\n" + localcommit.PostgreSQLSchema + "\n" + postgres.FactsSchema + postgres.HoldsSchema
+		script += "\nSELECT assent_v1.create_tables();\n\n" + localcommit.PostgreSQLSchema + "\n" + postgres.ChangeSchema
 	case !c.NoTables:
 		script += createTablesForCreators
 	}

@@ -1,7 +1,5 @@
 -- What declared changes hold for some time. An application may read it, as in WHERE name = 'cart/42' AND expires_at > now().
 DO $$
-DECLARE
-	agents text;
 BEGIN
 	PERFORM pg_advisory_xact_lock(hashtext('assent_change'));
 	IF to_regnamespace('assent_change') IS NULL THEN
@@ -32,11 +30,4 @@ BEGIN
 	CREATE INDEX hold_name ON assent_change.hold (name);
 	CREATE INDEX hold_due ON assent_change.hold (service, due_at) WHERE due_at IS NOT NULL;
 	CREATE INDEX hold_used ON assent_change.hold (used_by) WHERE used_by IS NOT NULL;
-	-- Any role that can record an outcome may have to end a reservation that another role has made.
-	SELECT string_agg(DISTINCT CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE a.grantee::regrole::text END, ', ') INTO agents
-		FROM pg_catalog.pg_class c, aclexplode(coalesce(c.relacl, acldefault('r', c.relowner))) a
-		WHERE c.oid = to_regclass('assent_outcome') AND a.privilege_type = 'INSERT';
-	IF agents IS NOT NULL THEN
-		EXECUTE 'GRANT SELECT, INSERT, UPDATE, DELETE ON assent_change.hold TO ' || agents;
-	END IF;
 END $$;

@@ -19,7 +19,7 @@ import (
 
 const (
 	// pageHolds keeps a page's locks shorter than the time for which a group waits.
-	pageHolds = 200
+	pageHolds = 100
 
 	skipLocked = " SKIP LOCKED"
 )

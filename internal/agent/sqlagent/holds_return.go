@@ -60,6 +60,22 @@ func (e *Expiry) isDue() string {
 	return "used_by IS NULL AND " + due
 }
 
+// byKey returns the table of holds for a statement with whereDue. MySQL would weigh every index, or scan a small table and
+// wait for the locks of other holds.
+func (e *Expiry) byKey() string {
+	if e.dialect == change.MySQL {
+		return e.dialect.HoldTable() + " FORCE INDEX (PRIMARY)"
+	}
+	return e.dialect.HoldTable()
+}
+
+func (e *Expiry) deletion() string {
+	if e.dialect == change.MySQL { // only this form takes a hint
+		return "DELETE " + e.dialect.HoldTable() + " FROM " + e.byKey()
+	}
+	return "DELETE FROM " + e.byKey()
+}
+
 // whereDue selects those of the holds that no one has used or replaced since their page was read.
 //
 // After many holds have expired, the statistics still say that few are due. IS TRUE leaves one index to choose from.
@@ -69,10 +85,10 @@ func (e *Expiry) whereDue(due *dueRows) string {
 	for _, row := range due.rows {
 		for _, id := range row.holds {
 			names = append(names, text(id.name))
-			keys = append(keys, "("+text(row.key)+", "+text(id.name)+", "+text(id.kind)+")")
+			keys = append(keys, "row_key = "+text(row.key)+" AND name = "+text(id.name)+" AND kind = "+text(id.kind))
 		}
 	}
-	selects := "target = " + text(due.target) + " AND (row_key, name, kind) IN (" + strings.Join(keys, ", ") + ")"
+	selects := "target = " + text(due.target) + " AND (" + strings.Join(keys, " OR ") + ")" // MariaDB would scan for a list of tuples
 	unchanged := "COALESCE(recipe, '') = " + text(due.recipe) + " AND " + e.isDue()
 	if e.dialect == change.PostgreSQL {
 		selects, unchanged = "name IN ("+strings.Join(names, ", ")+")", unchanged+" AND "+selects
@@ -144,7 +160,7 @@ func (p *pass) attempt(ctx context.Context, r *change.Returner, due *dueRows, lo
 			return err
 		}
 		expired := due.with()
-		query := "SELECT row_key, name, kind, amount, held_value FROM " + p.dialect.HoldTable() + p.whereDue(due.with(locked...)) +
+		query := "SELECT row_key, name, kind, amount, held_value FROM " + p.byKey() + p.whereDue(due.with(locked...)) +
 			" FOR UPDATE SKIP LOCKED"
 		err = eachRow(ctx, tx, query, func(rows *sql.Rows) error {
 			var key, amount string
@@ -184,7 +200,7 @@ func (e *Expiry) giveBack(
 	if _, err := tx.ExecContext(ctx, r.Return(rows)); err != nil {
 		return 0, err
 	}
-	result, err := tx.ExecContext(ctx, "DELETE FROM "+e.dialect.HoldTable()+e.whereDue(expired))
+	result, err := tx.ExecContext(ctx, e.deletion()+e.whereDue(expired))
 	if err != nil {
 		return 0, err
 	}
@@ -209,12 +225,12 @@ func (p *pass) postpone(ctx context.Context, due *dueRows, failure string) error
 	}
 	err := p.transact(ctx, func(ctx context.Context, tx *sql.Tx) error {
 		if missing := d.TextLiteral(missingRow); failure == missing {
-			drop := "DELETE FROM " + d.HoldTable() + where + " AND failure = " + missing + " AND failing_since < " + d.HoldTime(-missingFor)
+			drop := p.deletion() + where + " AND failure = " + missing + " AND failing_since < " + d.HoldTime(-missingFor)
 			if _, err := tx.ExecContext(ctx, drop); err != nil {
 				return err
 			}
 		}
-		_, err := tx.ExecContext(ctx, "UPDATE "+d.HoldTable()+" SET "+assignments+where)
+		_, err := tx.ExecContext(ctx, "UPDATE "+p.byKey()+" SET "+assignments+where)
 		return err
 	})
 	p.progressed = p.progressed || err == nil

@@ -74,7 +74,11 @@ func TestDeclaredChangesOnPostgres(t *testing.T) {
 	})
 }
 
-func TestDeclaredChangesBehindPgBouncer(t *testing.T) { verbs(t, postgresServer(t, true)(t)) }
+func TestDeclaredChangesBehindPgBouncer(t *testing.T) {
+	pooled := postgresServer(t, true)
+	verbs(t, pooled(t))
+	holdsOfUse(t, pooled(t))
+}
 
 func TestDeclaredChangesOnMySQL(t *testing.T) {
 	mysqlServer(t).runDeclared(t, cases{

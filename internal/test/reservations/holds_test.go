@@ -188,13 +188,14 @@ func holdsOfAnAmount(t *testing.T, d *database) {
 }
 
 func holdsOfUse(_ *testing.T, d *database) {
-	d.exec(`CREATE TABLE stock (site varchar(8), item int, quantity numeric(12,2) NOT NULL, allocated numeric(12,2) NOT NULL,
-		PRIMARY KEY (site, item), CHECK (allocated <= quantity))`, "INSERT INTO stock VALUES ('north', 7, 5, 0)",
-		"CREATE TABLE entry (n serial PRIMARY KEY, note varchar(9))")
+	d.exec(`CREATE TABLE stock (id int PRIMARY KEY, site varchar(8), item int, quantity numeric(12,2) NOT NULL, allocated numeric(12,2) NOT NULL,
+		UNIQUE (site, item), CHECK (allocated <= quantity))`, "INSERT INTO stock VALUES (1, 'north', 7, 5, 0)",
+		`CREATE TABLE entry (n serial PRIMARY KEY, site varchar(8), item int, note varchar(9),
+		FOREIGN KEY (site, item) REFERENCES stock (site, item))`)
 	in := d.start(`operations:
   allocate:
     hold: 30 minutes
-    changes: [{use: stock.allocated, by: [item, site]}, {append: entry, values: note}]`)
+    changes: [{use: stock.allocated, by: [item, site]}, {append: entry, values: [site, item, note]}]`)
 	allocate := func(variant, name, more string) string {
 		return fmt.Sprintf(`{"op":"allocate.%s","hold":%q,"site":"north","item":7%s}`, variant, name, more)
 	}
@@ -367,7 +368,7 @@ func holdsNeedTheirTable(t *testing.T, d *database) {
 	in.vote(prepare(buy("hold", "a", 1, 1)), "no .*is disabled.*its holds need the table")
 	in.commits(`{"op":"buy","id":1,"amount":1}`, `{"op":"book","name":"1A","guest":"Ada"}`)
 	if d.kind == "postgres" {
-		d.exec(postgres.HoldsSchema)
+		d.exec(postgres.ChangeSchema)
 	} else {
 		admin.start(heldShop).stop()
 		d.exec("GRANT SELECT, INSERT, UPDATE, DELETE ON " + d.holdTable() + " TO " + account)

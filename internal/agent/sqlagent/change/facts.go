@@ -72,7 +72,7 @@ func (ch *change) wantedKey() (columns []*Column) {
 	return columns
 }
 
-// encodableType matches the other types that encodeKey preserves. MySQL's timestamp depends on the session's time zone.
+// encodableType matches the other types that encode preserves. MySQL's timestamp depends on the session's time zone.
 var encodableType = regexp.MustCompile(`^(?:timestamp.* zone|time(?:\(\d\))?(?: with.* zone)?|bytea|inet[46]?|cidr|macaddr8?|` +
 	`name|"char"|oid|(?:datetime|year|(?:var)?binary)(?:\(\d+\))?)$`)
 
@@ -247,8 +247,11 @@ func (w *writer) whereLater(more ...string) string {
 // nothing tells one that REPLACE has written from that of another owner.
 func (w *writer) later(text string) statement {
 	var missing refusal
-	if w.found != nil {
-		missing.message = "the reserved row was deleted or replaced: give its successor the old primary key (row_key in " + w.FactTable() +
+	if table := w.FactTable(); w.found != nil {
+		if w.isHeld() {
+			table = w.HoldTable()
+		}
+		missing.message = "the reserved row was deleted or replaced: give its successor the old primary key (row_key in " + table +
 			"), or discard the reservation"
 	}
 	return w.statement(text, missing)

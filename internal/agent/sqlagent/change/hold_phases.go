@@ -45,7 +45,7 @@ func (c *compiler) heldPhases(w *writer) {
 		if w.verb == claim {
 			c.watchClaim(w)
 		}
-		w.confirm = append(w.confirm, w.statement("DELETE"+w.fromHold(), refusal{}))
+		w.afterConfirms = []statement{w.statement("DELETE"+w.fromHold(), refusal{})} // an append may need it to find its parent
 	}
 	w.cancel = append(w.cancel, w.anyRows("DELETE"+w.fromHold()+" AND expires_at IS NULL"), h.unmark(w.mark("")))
 }
@@ -153,7 +153,7 @@ func (h holdWriter) markIfFree() string {
 // markOwn marks the change's hold. It follows the tests of the row.
 func (h holdWriter) markOwn() {
 	key := h.encode(h.rowKey...)
-	if slices.ContainsFunc(h.rowKey, func(c *Column) bool { return c.Kind == Text }) {
+	if slices.ContainsFunc(h.rowKey, func(c *Column) bool { return c.Kind == Text || c.Kind == Other }) {
 		h.require(h.query(h.key, fmt.Sprintf("OCTET_LENGTH(%s) <= %d", key, maxRowKeyBytes)),
 			refusal{codeInvalid, "the key of this " + h.table.Name + " is too long for a hold"})
 	}
