@@ -82,6 +82,7 @@ func (r *tableReading) find(ctx context.Context, name change.TableName) error {
 		return err
 	}
 	r.table = &change.Table{Schema: rows[0][0], Name: rows[0][1], Partitioned: strings.Contains(rows[0][4], "partitioned")}
+	r.table.InOwnDatabase = name.Schema == "" || r.table.Schema == r.session.schema
 	switch kind, engine := rows[0][2], rows[0][3]; {
 	case kind == "SYSTEM VERSIONED":
 		r.table.Unusable = "is system-versioned, so its history would show canceled work: use an operation with statements"

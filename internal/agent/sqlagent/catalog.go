@@ -56,6 +56,7 @@ type Catalog struct {
 	quotedService json.RawMessage
 	incidents     incidents
 	holdsFull     atomic.Bool // as of the last count
+	heldTargets   sync.Map    // see deriver
 
 	noRehearsals bool        // the value of --no-rehearsals
 	onlyReserves bool        // every operation of the first file reserves, so the server may not allow prepared transactions

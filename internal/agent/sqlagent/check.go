@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/assent-tx/assent/internal/agent"
@@ -69,11 +70,12 @@ func (s *Sessions) CheckFile(
 	if err != nil {
 		return report, err
 	}
-	if state, _ := (deriver{facts: facts}).holdTableState(ctx, file.operations.sources()); state == TableCreatable { // deriving reports an error
+	if facts.Holds.isMissingFor(ctx, file.operations) {
 		check, checkDerived = dialect.exceptHolds(check), dialect.exceptHolds(checkDerived)
 		report.Notes = append(report.Notes, "the statements on "+dialect.ofChanges().HoldTable()+" are not checked until an agent has created it")
 	}
-	if file.operations, err = (deriver{dialect, readTable, check, facts, false}).deriveForReport(ctx, file.operations, &report); err != nil {
+	d := deriver{dialect, readTable, check, facts, false, new(sync.Map)}
+	if file.operations, err = d.deriveForReport(ctx, file.operations, &report); err != nil {
 		return report, err
 	}
 	for _, name := range slices.Sorted(maps.Keys(file.operations)) {

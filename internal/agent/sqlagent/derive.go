@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"go.yaml.in/yaml/v3"
@@ -109,7 +110,9 @@ type deriver struct {
 	readTable SchemaFunc
 	check     CheckFunc
 	facts     FactTables
-	creates   bool // it may create the tables of facts
+	creates   bool // it may create the tables of facts and holds
+	// heldTargets has each claimed column on which it has ever seen a hold.
+	heldTargets *sync.Map
 }
 
 func (d Dialect) ofChanges() change.Dialect {
@@ -135,8 +138,7 @@ func (d deriver) derive(ctx context.Context, file operationsFile) (derived opera
 	var unread error
 	in.Tables, unread = d.readTables(ctx, in.Operations)
 	derived, problems = maps.Clone(file), map[string]error{}
-	holds, holdsUnknown := d.holdTableState(ctx, in.Operations)
-	in.HasHolds = holds == TableUsable
+	holds, holdsUnknown := d.findHolds(ctx, &in)
 	results, hasFacts, unknown := d.compile(ctx, in)
 	for name, result := range results {
 		switch old := file[name].derived; {

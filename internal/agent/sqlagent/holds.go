@@ -68,12 +68,45 @@ func (f operationsFile) mayHold(dialect Dialect) bool {
 	return false
 }
 
-// holdTableState looks for the table only if an operation needs it, so that other files leave no trace in the database.
-func (d deriver) holdTableState(ctx context.Context, operations []*change.Operation) (TableState, error) {
-	if !slices.ContainsFunc(operations, (*change.Operation).IsVariant) {
+func hasVariants(operations []*change.Operation) bool {
+	return slices.ContainsFunc(operations, (*change.Operation).IsVariant)
+}
+
+// findHolds sets what the compiler must know about holds. It creates their table only for a file that makes some, and
+// looks for it only if that or a claim needs it.
+func (d deriver) findHolds(ctx context.Context, in *change.File) (TableState, error) {
+	claimed, makesHolds := in.ClaimedTargets(), hasVariants(in.Operations)
+	if !makesHolds && len(claimed) == 0 {
 		return TableUnusable, nil
 	}
-	return d.facts.Holds.State(ctx, d.creates)
+	state, err := d.facts.Holds.State(ctx, d.creates && makesHolds)
+	if in.HasHolds = state == TableUsable; !in.HasHolds {
+		return state, err
+	}
+	for _, target := range claimed {
+		// A column stays held, or its claims would be derived again whenever its last hold ends.
+		_, held := d.heldTargets.Load(target)
+		if dialect := d.dialect.ofChanges(); !held {
+			query := "SELECT EXISTS (SELECT 1 FROM " + dialect.HoldTable() + " WHERE target = " + dialect.TextLiteral(target) + ")"
+			if err := d.facts.Holds.DB.QueryRowContext(ctx, query).Scan(&held); err != nil {
+				return state, err
+			}
+		}
+		if held {
+			d.heldTargets.Store(target, true)
+			in.HeldTargets = append(in.HeldTargets, target)
+		}
+	}
+	return state, nil
+}
+
+// isMissingFor reports whether an agent with the file would create the table of holds. Deriving reports any error.
+func (t HoldTable) isMissingFor(ctx context.Context, file operationsFile) bool {
+	if !hasVariants(file.sources()) {
+		return false
+	}
+	state, _ := t.State(ctx, false)
+	return state == TableCreatable
 }
 
 func (d deriver) lacksHoldTable(source *change.Operation) error {

@@ -76,7 +76,7 @@ func (s *Sessions) StartExpiry(
 		ofService: "service = " + dialect.ofChanges().TextLiteral(env.Service), interval: cmp.Or(s.ExpiryInterval, expiryInterval),
 		log: env.Logger.With("service", env.Service), requestSweep: env.RequestSweep, returners: map[string]*change.Returner{},
 		held:    gauge("assent_agent_holds", "Holds of the service. Each of its instances reports all of them."),
-		overdue: gauge("assent_agent_holds_overdue", "Those that could not be returned, or are more than a minute past their time."),
+		overdue: gauge("assent_agent_holds_overdue", "Holds that could not be returned, or are more than a minute past their time."),
 		expired: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "assent_agent_holds_expired_total", Help: "Holds that this instance has returned after their time.",
 		}),
@@ -171,37 +171,43 @@ func (e *Expiry) countHolds(ctx context.Context) error {
 	if full := e.maxHolds > 0 && e.count >= e.maxHolds; e.catalog != nil && e.catalog.holdsFull.Swap(full) != full {
 		e.requestSweep(ctx)
 	}
-	listed, total := map[string]string{}, 0
-	// The bound on due_at lets the index skip most holds.
-	query := fmt.Sprintf("SELECT target, count(*), max(failure), max(used_by)%s AND due_at <= %s AND (failure IS NOT NULL OR expires_at < %s) "+
-		"GROUP BY target ORDER BY target LIMIT %d", from, e.dialect.HoldTime(maxRetryDelay), e.dialect.HoldTime(-overdueAfter), maxListedTargets)
-	err := eachRow(ctx, e.table.DB, query, func(rows *sql.Rows) error {
-		var target string
-		var count int
-		var failure, usedBy sql.NullString
-		err := rows.Scan(&target, &count, &failure, &usedBy)
-		listed[target], total = fmt.Sprintf("%s has %d overdue: %s", target, count, overdueCause(failure, usedBy)), total+count
-		return err
-	})
+	listed, total, err := e.readOverdue(ctx)
 	if err != nil {
 		return err
 	}
-	e.overdue.Set(float64(total))
 	if !maps.Equal(listed, e.Overdue()) {
 		e.listed.Store(&listed)
 		e.requestSweep(ctx)
 	}
+	e.overdue.Set(float64(total))
 	return nil
 }
 
-func overdueCause(failure, usedBy sql.NullString) string {
-	switch transaction, _, _ := strings.Cut(usedBy.String, " "); {
-	case failure.Valid:
-		return failure.String
-	case usedBy.Valid:
-		return "transaction " + transaction + " is using one"
-	}
-	return "their rows are locked, or the agent is behind"
+// readOverdue also lists the holds that another service has left, because that may have been renamed.
+func (e *Expiry) readOverdue(ctx context.Context) (listed map[string]string, total int, err error) {
+	late := e.dialect.HoldTime(-overdueAfter)
+	query := fmt.Sprintf(`SELECT target, count(*), max(failure), max(used_by), max(CASE WHEN NOT (%[2]s) THEN service END) FROM %[1]s
+		WHERE due_at < %[3]s OR %[2]s AND (failure IS NOT NULL OR expires_at < %[3]s) GROUP BY target ORDER BY target LIMIT %[4]d`,
+		e.dialect.HoldTable(), e.ofService, late, maxListedTargets)
+	listed = map[string]string{}
+	err = eachRow(ctx, e.table.DB, query, func(rows *sql.Rows) error {
+		var target string
+		var count int
+		var failure, usedBy, otherService sql.NullString
+		err := rows.Scan(&target, &count, &failure, &usedBy, &otherService)
+		cause := "their rows are locked, or the agent is behind"
+		switch transaction, _, _ := strings.Cut(usedBy.String, " "); {
+		case otherService.Valid:
+			cause = "the service " + otherService.String + " has made one, and no agent of that name returns it"
+		case failure.Valid:
+			cause = failure.String
+		case usedBy.Valid:
+			cause = "transaction " + transaction + " is using one"
+		}
+		listed[target], total = fmt.Sprintf("%s has %d overdue: %s", target, count, cause), total+count
+		return err
+	})
+	return listed, total, err
 }
 
 type querier interface {

@@ -26,6 +26,8 @@ const (
 // errInterrupted marks an error that says nothing about the holds, such as a lock timeout.
 var errInterrupted = errors.New("the database is not ready")
 
+var errRowsSkipped = errors.New("the return has changed too few rows")
+
 // transact runs f in a local transaction, which commits only if a group's would: on the primary, durably, and not while
 // a dump is loading.
 func (e *Expiry) transact(ctx context.Context, f func(context.Context, *sql.Tx) error) error {
@@ -45,7 +47,7 @@ func (e *Expiry) transact(ctx context.Context, f func(context.Context, *sql.Tx) 
 		}
 		err = tx.Commit()
 	}
-	if err != nil && e.table.IsTransient(err) {
+	if err != nil && !errors.Is(err, errRowsSkipped) && e.table.IsTransient(err) {
 		return interrupted(err)
 	}
 	return err
@@ -197,17 +199,22 @@ func (e *Expiry) giveBack(
 	if mutant.On("hold-expiry-skips-rows") {
 		rows = rows[:1]
 	}
-	if _, err := tx.ExecContext(ctx, r.Return(rows)); err != nil {
+	if err := execExpecting(ctx, tx, r.Return(rows), int64(len(rows))); err != nil { // a trigger can skip a row
 		return 0, err
 	}
-	result, err := tx.ExecContext(ctx, e.deletion()+e.whereDue(expired))
+	return count, execExpecting(ctx, tx, e.deletion()+e.whereDue(expired), count) // the clock may have been set back
+}
+
+func execExpecting(ctx context.Context, tx *sql.Tx, statement string, rows int64) error {
+	result, err := tx.ExecContext(ctx, statement)
 	if err != nil {
-		return 0, err
+		return err
 	}
-	if deleted, err := result.RowsAffected(); err != nil || deleted != count { // the clock may have been set back
-		return 0, errors.Join(err, fmt.Errorf("%w: %d of %d holds were deleted", errInterrupted, deleted, count))
+	changed, err := result.RowsAffected()
+	if err == nil && changed != rows {
+		err = fmt.Errorf("%w: %d instead of %d", errRowsSkipped, changed, rows)
 	}
-	return count, nil
+	return err
 }
 
 // postpone sets when holds are tried again, so that they delay no others. failure is empty if they have only met a lock.

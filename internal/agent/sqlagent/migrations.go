@@ -35,7 +35,9 @@ func (c *Catalog) deriveAtStart(ctx context.Context) {
 	c.markMisfits(file, file, problems)
 }
 
-func (c *Catalog) deriver() deriver { return deriver{c.dialect, c.readTable, c.check, c.facts, true} }
+func (c *Catalog) deriver() deriver {
+	return deriver{c.dialect, c.readTable, c.check, c.facts, true, &c.heldTargets}
+}
 
 // followMigrations runs apart from the goroutine that watches the file, which may wait long for the coordinator.
 func (c *Catalog) followMigrations(ctx context.Context) {

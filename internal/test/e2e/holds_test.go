@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -150,6 +151,42 @@ func TestHoldsAddUpDespiteCrashes(t *testing.T) {
 			}
 		}
 		t.Logf("%d commits, of which %d are sales, and %d aborts", load.Committed.Load(), len(sales), load.Aborted.Load())
+	})
+}
+
+// TestHoldsAreEndedByAnOlderAgent rolls an agent back while a keep and a change of the amount are undecided.
+func TestHoldsAreEndedByAnOlderAgent(t *testing.T) {
+	eachRelease(t, func(r *release) bool { return r.commit == "693effde" }, func(t *testing.T, r *release) {
+		older := must(t, r.assent)
+		eachHeldShop(t, func(ctx context.Context, s *heldShop) {
+			t := s.t
+			agent := s.start("stock")
+			s.start("payments")
+			registered(ctx, t, s.node, []string{"stock", "payments"})
+			const line = `"operations":[{"service":"stock","payload":{"op":"buy.%s","hold":"%s","id":0,"amount":%d}}]}`
+			var open [][]string // the id and the mark of each
+			for _, c := range []struct {
+				name, variant string
+				amount        int
+			}{{"kept", "keep", 1}, {"raised", "hold", 9}} {
+				post(ctx, t, s.node, "/v1/transactions", "{"+fmt.Sprintf(line, "hold", c.name, 4))
+				_, response := definiteResponse(ctx, t, http.MethodPost, s.node.URL+"/v1/transactions",
+					`{"timeout":"2m","idle_timeout":"2m","decided_by":{"service":"payments"},`+fmt.Sprintf(line, c.variant, c.name, c.amount))
+				open = append(open, []string{markedID.FindStringSubmatch(response)[1], markSQL.FindStringSubmatch(response)[1]})
+			}
+			agent.kill()
+			replaceFile(t, agent.args[len(agent.args)-1], "operations: {buy: {take: item.stock, by: id}}")
+			agent.start(t, older)
+			s.query("BEGIN", "UPDATE transfer SET held = 1", open[0][1], "COMMIT")
+			for _, transaction := range open {
+				definiteResponse(ctx, t, http.MethodPost, s.node.URL+"/v1/transactions/"+transaction[0]+"/commit", `{"wait":"decided"}`)
+			}
+			failOn(t, s.node.Settled(ctx))
+			taken := heldStock - s.number("SELECT stock FROM item WHERE id = 0")
+			if held := s.number("SELECT sum(amount) FROM " + s.holds + " WHERE used_by IS NULL"); taken != 5 || held != 4 {
+				t.Errorf("%d are taken, and %d of them held; want 5 and 4", taken, held)
+			}
+		})
 	})
 }
 

@@ -374,14 +374,14 @@ func (m *holdModel) compare() {
 		}
 		holds = append(holds, fmt.Sprintf("name = '%s' AND amount = %d", key.name, amount))
 	}
-	m.expect("SELECT count(due_at) FROM "+m.holdTable(), fmt.Sprint(len(holds)))
-	m.expect("SELECT count(due_at) FROM "+m.holdTable()+" WHERE "+strings.Join(append(holds, "false"), " OR "), fmt.Sprint(len(holds)))
+	m.expect("SELECT count(expires_at) FROM "+m.holdTable(), fmt.Sprint(len(holds)))
+	m.expect("SELECT count(expires_at) FROM "+m.holdTable()+" WHERE "+strings.Join(append(holds, "false"), " OR "), fmt.Sprint(len(holds)))
 	for row := range modelRows {
 		m.expect(fmt.Sprintf("SELECT n FROM %s WHERE id = %d", m.items, row), fmt.Sprint(m.column(s.free[row])))
 		m.expect(fmt.Sprintf("SELECT state FROM %s WHERE id = %d", m.seats, row), map[bool]string{false: "free", true: "taken"}[s.seated[row]])
 	}
 	if len(m.undecided) == 0 {
-		m.expect("SELECT count(*) - count(due_at) + count(used_by) FROM "+m.holdTable(), "0")
+		m.expect("SELECT count(*) - count(expires_at) + count(used_by) FROM "+m.holdTable(), "0")
 		free := m.database.number("SELECT sum(n) FROM " + m.items)
 		if m.usesUp {
 			free = modelRows*holdStock - free

@@ -13,21 +13,26 @@ import (
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/mysql"
 	"github.com/assent-tx/assent/internal/agent/postgres"
+	"github.com/assent-tx/assent/participant"
 )
 
 var holdCases = cases{
-	"holds of an amount":                  holdsOfAnAmount,
-	"holds of a use":                      holdsOfUse,
-	"holds of a claim":                    holdsOfClaim,
-	"holds expire without their file":     holdsExpireWithoutTheirFile,
-	"holds find their rows":               holdsFindTheirRows,
-	"holds that fail delay no other":      holdsThatFailDelayNoOther,
-	"holds need their table":              holdsNeedTheirTable,
-	"holds are limited":                   holdsAreLimited,
-	"holds wait for a dump to load":       holdsWaitForDumpToLoad,
-	"holds of a file without them":        holdsOfFileWithoutThem,
-	"holds in pages, beside their orders": holdsInPages,
-	"holds model":                         holdsModel,
+	"holds of an amount":                   holdsOfAnAmount,
+	"holds of a use":                       holdsOfUse,
+	"holds of a claim":                     holdsOfClaim,
+	"holds expire without their file":      holdsExpireWithoutTheirFile,
+	"holds find their rows":                holdsFindTheirRows,
+	"holds that fail delay no other":       holdsThatFailDelayNoOther,
+	"holds need their table":               holdsNeedTheirTable,
+	"holds are limited":                    holdsAreLimited,
+	"holds wait for a dump to load":        holdsWaitForDumpToLoad,
+	"holds of a file without them":         holdsOfFileWithoutThem,
+	"holds in pages, beside their orders":  holdsInPages,
+	"holds yield to another file's claim":  holdsYieldToAnotherFilesClaim,
+	"holds are not lost with their row":    holdsAreNotLostWithTheirRow,
+	"holds outlive a key's type":           holdsOutliveKeysType,
+	"holds that are stranded are reported": strandedHoldsAreReported,
+	"holds model":                          holdsModel,
 }
 
 const heldShop = `
@@ -99,7 +104,7 @@ func (d *database) past(seconds int) string {
 // age ends the time of the holds that meet a condition.
 func (d *database) age(condition string) {
 	d.t.Helper()
-	d.exec(fmt.Sprintf("UPDATE %s SET expires_at = %s, due_at = %[2]s WHERE due_at IS NOT NULL AND %s", d.holdTable(), d.past(1), condition))
+	d.exec(fmt.Sprintf("UPDATE %s SET expires_at = %s, due_at = %[2]s WHERE expires_at IS NOT NULL AND %s", d.holdTable(), d.past(1), condition))
 }
 
 func (d *database) awaitHolds(want int) {
@@ -260,9 +265,84 @@ func holdsOfClaim(_ *testing.T, d *database) {
 
 	in.commits(unbook)
 	in.commits(book("hold", "a", "Ada"))
+	paying := in.accepts(book("keep", "a", "Ada"))
+	d.exec("UPDATE seat SET guest = NULL", "DELETE FROM "+d.holdTable())
+	in.commit(paying)
+	d.expect("SELECT kind FROM "+d.incidentTable(), "claim_lost")
+
+	in.commits(book("hold", "a", "Ada"))
 	d.exec("UPDATE seat SET guest = 'Grace'")
 	in.refuses("taken", book("keep", "a", "Ada"))
 	expire("Grace")
+}
+
+func holdsYieldToAnotherFilesClaim(_ *testing.T, d *database) {
+	d.exec("CREATE TABLE seat (id int PRIMARY KEY, state "+d.either("smallint", "tinyint(1)")+" NOT NULL)", "INSERT INTO seat VALUES (1, 2), (2, 2)")
+	const file = `operations:
+  book: {claim: seat.state, by: id, from: 2, to: 3, hold: 1h}
+  unbook: {claim: seat.state, by: id, from: 3, to: 2}`
+	d.start(file).commits(`{"op":"book.hold","hold":"a","id":1}`, `{"op":"book.hold","hold":"a","id":2}`)
+	without := d.start(strings.Replace(file, ", hold: 1h", "", 1))
+	without.commits(`{"op":"unbook","id":1}`)
+	without.commits(`{"op":"book","id":1}`)
+	d.age("true")
+	d.awaitHolds(0)
+	d.expect("SELECT sum(id) FROM seat WHERE state = 3", "1")
+}
+
+func holdsAreNotLostWithTheirRow(t *testing.T, d *database) {
+	d.withShop()
+	in := d.start(strings.Replace(heldShop, "version: v", "version: v, acknowledge: frozen", 1))
+	for _, c := range []struct {
+		payload string
+		free    int
+	}{{buy("release", "a", 1, 0), 10}, {buy("keep", "a", 1, 1), 9}, {buy("hold", "a", 1, 1), 8}} {
+		in.commits(buy("hold", "a", 1, 4))
+		open := in.accepts(c.payload)
+		d.exec("UPDATE item SET id = 9 WHERE id = 1")
+		if _, err := in.Finish(t.Context(), decision(open, participant.PhaseCommit)); err == nil {
+			t.Errorf("%s has committed without its row", c.payload)
+		}
+		d.exec("UPDATE item SET id = 1 WHERE id = 9")
+		in.commit(open)
+		d.expect("SELECT stock FROM item WHERE id = 1", fmt.Sprint(c.free))
+	}
+	if d.kind == "postgres" { // a trigger can skip an update
+		d.exec("CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'",
+			"CREATE TRIGGER frozen BEFORE UPDATE ON item FOR EACH ROW EXECUTE FUNCTION skip()")
+		d.age("true")
+		eventually(t, "the hold is reported or gone", func() bool { return d.number("SELECT count(*) - count(failure) FROM "+d.holdTable()) == 0 })
+		d.exec("DROP TRIGGER frozen ON item")
+		d.awaitHolds(0)
+		d.expectStock(9, 0)
+	}
+}
+
+func holdsOutliveKeysType(_ *testing.T, d *database) {
+	d.withShop()
+	d.exec("INSERT INTO item VALUES (31, 10, true, NULL, 0)", "UPDATE seat SET name = '7'") // 31 is "1" in hexadecimal
+	in := d.start(heldShop)
+	in.commits(buy("hold", "a", 31, 4), strings.Replace(book("hold", "a", "Ada"), "1A", "7", 1))
+	in.stop()
+	d.exec("ALTER TABLE item "+d.either("ALTER id TYPE", "MODIFY id")+" varchar(20)",
+		"ALTER TABLE seat "+d.either("ALTER name TYPE int USING name::int", "MODIFY name int"))
+	d.age("true")
+	d.start(heldShop)
+	d.awaitHolds(0)
+	d.expect("SELECT concat(max(stock), ' ', (SELECT count(guest) FROM seat)) FROM item", "10 0")
+}
+
+func strandedHoldsAreReported(t *testing.T, d *database) {
+	d.withShop()
+	in := d.start(heldShop)
+	in.commits(book("hold", "a", "Ada"))
+	undecided := in.accepts(buy("hold", "a", 1, 4))
+	d.exec("UPDATE "+d.holdTable()+" SET service = 'former' WHERE used_by IS NULL",
+		"UPDATE "+d.holdTable()+" SET due_at = "+d.past(100)+" WHERE due_at IS NOT NULL")
+	in.awaitGauge("holds_overdue", 2)
+	if got := in.overdue(); !strings.Contains(got, "the service former") || !strings.Contains(got, undecided.Transaction) {
+		t.Errorf("the agent lists %s", got)
+	}
 }
 
 func holdsExpireWithoutTheirFile(_ *testing.T, d *database) {

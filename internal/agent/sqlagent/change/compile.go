@@ -34,6 +34,8 @@ type File struct {
 	HasFacts bool
 	// HasHolds is true if it can use the table of holds. Otherwise only the variants of an operation mention that table.
 	HasHolds bool
+	// HeldTargets has the claimed columns on which another file has made holds. Its claims must replace those too.
+	HeldTargets []string
 }
 
 // Derived is the result for one operation.
@@ -53,7 +55,7 @@ type Derived struct {
 	Rehearses bool
 	// WantsFacts is true if the result depends on File.HasFacts.
 	WantsFacts bool
-	// WantsHolds is true if it uses the table of holds, or would if File.HasHolds were set.
+	// WantsHolds is true if the result depends on the table of holds.
 	WantsHolds bool
 
 	Warnings []string // about what the database can do to the operation
@@ -206,7 +208,7 @@ func (c *compiler) derive(op *Operation) Derived {
 		afterConfirms = append(afterConfirms, phases.afterConfirms...)
 		derived.Contained = derived.Contained && len(ch.sideEffects()) == 0
 		derived.WantsFacts = derived.WantsFacts || ch.wantsFacts()
-		derived.WantsHolds = derived.WantsHolds || c.wantsHolds(ch)
+		derived.WantsHolds = derived.WantsHolds || ch.isHeld() || ch.verb == claim
 		types = append(types, c.Dialect.typedNulls(ch)...)
 	}
 	r.confirm = append(r.confirm, afterConfirms...)

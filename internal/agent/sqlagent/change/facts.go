@@ -187,6 +187,8 @@ func (w *writer) dropFacts() {
 	}
 }
 
+func (c *Column) encodesAsNumber() bool { return c.isExactNumber() || c.Kind == Boolean }
+
 // encode returns the values of columns as text that no setting of the session affects.
 func (w *writer) encode(columns ...*Column) string {
 	values := make([]string, len(columns))
@@ -194,7 +196,7 @@ func (w *writer) encode(columns ...*Column) string {
 		switch name := w.quote(c.Name); {
 		case w.Dialect == PostgreSQL:
 			values[i] = name
-		case c.isExactNumber(), c.Kind == Boolean:
+		case c.encodesAsNumber():
 			values[i] = name + " + 0"
 		default:
 			values[i] = "HEX(CAST(" + name + " AS BINARY))"
@@ -212,7 +214,7 @@ func (w *writer) decode(encoded string, i int, c *Column) string {
 		return w.cast("CAST("+encoded+" AS json) ->> "+strconv.Itoa(i), c)
 	}
 	value := fmt.Sprintf("SUBSTRING_INDEX(SUBSTRING_INDEX(%s, ',', %d), ',', -1)", encoded, i+1)
-	if c.isExactNumber() || c.Kind == Boolean {
+	if c.encodesAsNumber() {
 		return w.cast(value, c)
 	}
 	return "UNHEX(" + value + ")"

@@ -104,10 +104,40 @@ func (o *Operation) MakesHolds() bool { return o.variant == holding }
 // isHeld reports whether the change reads or writes a hold of its own.
 func (ch *change) isHeld() bool { return ch.operation.IsVariant() && ch.canBeHeld() }
 
-// wantsHolds is also true for any claim of a column that the file holds.
-func (c *compiler) wantsHolds(ch *change) bool {
-	holdsColumn := func(other *change) bool { return other.isHeld() && other.column.Name == ch.column.Name }
-	return ch.isHeld() || ch.verb == claim && slices.ContainsFunc(c.onTable(ch.table), holdsColumn)
+// heldSchema returns the schema as holds store it. On MySQL, the holds in a copy of a database must not return to the original.
+func (t *Table) heldSchema() string {
+	if t.InOwnDatabase {
+		return ""
+	}
+	return t.Schema
+}
+
+// target returns how holds name a column, which is as a file would.
+func (t *Table) target(column *Column) string {
+	var parts []string
+	for _, part := range []string{t.heldSchema(), t.Name, column.Name} {
+		if strings.ContainsAny(part, `."`) {
+			part = PostgreSQL.quote(part)
+		}
+		if part != "" {
+			parts = append(parts, part)
+		}
+	}
+	return strings.Join(parts, ".")
+}
+
+// ClaimedTargets returns the candidates for HeldTargets.
+func (f File) ClaimedTargets() (targets []string) {
+	for _, op := range f.Operations {
+		for _, d := range op.changes {
+			if t := f.Tables[d.table]; t != nil && d.verb == claim {
+				if column, err := t.column(d.column); err == nil && !slices.Contains(targets, t.target(column)) {
+					targets = append(targets, t.target(column))
+				}
+			}
+		}
+	}
+	return targets
 }
 
 // checkHeld rejects a change whose holds could not be stored.

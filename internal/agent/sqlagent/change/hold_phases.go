@@ -21,11 +21,12 @@ import (
 // maxRowKeyBytes keeps a hold's key within the limits of both servers' indexes.
 const maxRowKeyBytes = 1024
 
-var usedTwice = refusal{codeDuplicate, "the transaction names this hold twice: send one operation for each row, with the total amount"}
+var usedTwice = refusal{codeDuplicate,
+	"an earlier operation of the transaction, or a discarded reservation, uses this hold: send one operation for each row, with the total amount"}
 
 // heldPhases builds a change of a variant.
 func (c *compiler) heldPhases(w *writer) {
-	h, ceiling := c.holdWriter(w), ""
+	h, ceiling := w.withHolds(), ""
 	if w.verb == take {
 		ceiling = format(c.ceiling(w.change))
 	}
@@ -45,15 +46,16 @@ func (c *compiler) heldPhases(w *writer) {
 		if w.verb == claim {
 			c.watchClaim(w)
 		}
-		w.afterConfirms = []statement{w.statement("DELETE"+w.fromHold(), refusal{})} // an append may need it to find its parent
+		w.afterConfirms = []statement{h.ending("DELETE" + w.fromHold())} // an append may need it to find its parent
 	}
 	w.cancel = append(w.cancel, w.anyRows("DELETE"+w.fromHold()+" AND expires_at IS NULL"), h.unmark(w.mark("")))
 }
 
 // replaceHolds calls build for a claim that is not held itself.
 func (c *compiler) replaceHolds(w *writer, build func()) {
-	if c.HasHolds && c.wantsHolds(w.change) {
-		c.holdWriter(w).replacingOlder(build)
+	holdsColumn := func(other *change) bool { return other.isHeld() && other.column.Name == w.column.Name }
+	if c.HasHolds && (slices.ContainsFunc(c.onTable(w.table), holdsColumn) || slices.Contains(c.HeldTargets, w.table.target(w.column))) {
+		w.withHolds().replacingOlder(build)
 	} else {
 		build()
 	}
@@ -62,16 +64,11 @@ func (c *compiler) replaceHolds(w *writer, build func()) {
 // holdWriter builds the statements that use the table of holds.
 type holdWriter struct {
 	*writer
-	name   TableName // of the change's table, as its holds store it
 	rowKey []*Column
 }
 
-func (c *compiler) holdWriter(w *writer) holdWriter {
-	h := holdWriter{writer: w, name: TableName{w.table.Schema, w.table.Name}, rowKey: w.primaryKey()}
-	// The schema is the database there. The holds in a copy under another name must not return to the original.
-	if c.Dialect == MySQL && slices.ContainsFunc(c.onTable(w.table), func(ch *change) bool { return ch.declaration.table.Schema == "" }) {
-		h.name.Schema = ""
-	}
+func (w *writer) withHolds() holdWriter {
+	h := holdWriter{writer: w, rowKey: w.primaryKey()}
 	if h.rowKey == nil { // in the table's order, which no edit of the file changes
 		at := slices.IndexFunc(w.table.Keys, func(key []string) bool { return sameSet(key, namesOf(w.key)) })
 		for _, f := range selectFields(w.key, w.table.Keys[at]) {
@@ -105,19 +102,7 @@ func (h holdWriter) unmark(mark string) statement {
 	return h.anyRows(h.updateHolds("used_by = NULL") + " WHERE used_by = " + mark)
 }
 
-// target returns the literal that names the column, as a file would.
-func (h holdWriter) target() string {
-	var parts []string
-	for _, part := range []string{h.name.Schema, h.name.Name, h.column.Name} {
-		if strings.ContainsAny(part, `."`) {
-			part = PostgreSQL.quote(part)
-		}
-		if part != "" {
-			parts = append(parts, part)
-		}
-	}
-	return h.TextLiteral(strings.Join(parts, "."))
-}
+func (h holdWriter) target() string { return h.TextLiteral(h.table.target(h.column)) }
 
 // kind returns the literal that keeps apart the holds of one column that are returned in different ways.
 func (h holdWriter) kind() string {
@@ -158,8 +143,9 @@ func (h holdWriter) markOwn() {
 			refusal{codeInvalid, "the key of this " + h.table.Name + " is too long for a hold"})
 	}
 	insert := func(mark string) string {
-		values := strings.Join([]string{h.target(), key, argument(holdParam), h.kind(), argument(ServiceArgument), mark}, ", ")
-		return "INSERT INTO " + h.HoldTable() + " (target, row_key, name, kind, service, used_by) SELECT " + values +
+		due := h.HoldTime(h.operation.base.holdFor) // so that it is reported if its reservation never ends
+		values := strings.Join([]string{h.target(), key, argument(holdParam), h.kind(), argument(ServiceArgument), due, mark}, ", ")
+		return "INSERT INTO " + h.HoldTable() + " (target, row_key, name, kind, service, due_at, used_by) SELECT " + values +
 			" FROM " + h.qualified(h.table) + h.where(h.key)
 	}
 	if h.Dialect == PostgreSQL {
@@ -190,7 +176,7 @@ func (h holdWriter) count(ceiling string) {
 	h.require(h.update([]string{assignment}, append(h.tests, "("+strings.Join(limits, " AND ")+" OR "+lacking+" = 0)")...), refused)
 	h.confirmWith()
 	if !mutant.On("hold-loses-surplus") {
-		h.confirm = append(h.confirm, h.returnIfAny(h.ofHold("amount - "+wanted)))
+		h.confirm = append(h.confirm, h.returnIfAny(h.ofHold("amount - "+wanted))...)
 	}
 	if mutant.On("hold-returns-twice") { // its expiry returns it again
 		lacking = h.ofHold("GREATEST(" + wanted + ", amount)")
@@ -207,8 +193,15 @@ func (w *writer) returned(amount string) string {
 	return name + " = " + name + " + " + amount
 }
 
-func (h holdWriter) returnIfAny(amount string) statement {
-	return h.anyRows(h.set([]string{h.returned(amount)}, h.version != nil) + h.whereLater(amount+" > 0"))
+func (h holdWriter) returnIfAny(amount string) []statement {
+	return h.returnIf(amount+" > 0", h.returned(amount))
+}
+
+// returnIf returns the statements of a confirm that needs its row only if a condition on the hold is true.
+func (h holdWriter) returnIf(condition, assignment string, onRow ...string) []statement {
+	update := h.set([]string{assignment}, h.version != nil) + h.whereLater(append(onRow, condition)...)
+	hasRow := "EXISTS " + h.ofRow("1", h.whereLater())
+	return []statement{h.anyRows(update), h.later(h.selectIf("(" + condition + ") IS NOT TRUE OR " + hasRow))}
 }
 
 // noteIntact records whether the column of a claim still has the value that its hold stands for.
@@ -257,11 +250,23 @@ func (h holdWriter) replacingOlder(build func()) {
 	}
 	h.reserve = append(h.reserve, h.anyRows(h.updateHolds("used_by = "+mark)+" WHERE "+others))
 	build()
-	deletion := "DELETE FROM " + h.HoldTable() + " WHERE "
+	deletion, onRow := "DELETE FROM "+h.HoldTable()+" WHERE ", h.onRow(h.whereLater())
+	if h.isHeld() { // MySQL lets a write read its own table only through a derived one, which LIMIT keeps it from merging
+		onRow = "target = " + h.target() + " AND row_key = (SELECT row_key FROM (SELECT row_key" + h.fromHold() + " LIMIT 1) own)"
+	}
 	h.confirm = append(h.confirm,
 		h.anyRows(deletion+"used_by = "+mark),
-		h.anyRows(deletion+h.onRow(h.whereLater())+" AND used_by IS NULL")) // an earlier confirm of the branch may have stored one
+		h.anyRows(deletion+onRow+" AND used_by IS NULL")) // an earlier confirm of the branch may have stored one
 	h.cancel = append(h.cancel, h.unmark(mark))
+}
+
+// ending returns the statement with which a confirm stores or deletes its hold. An application that frees a claimed column
+// may have deleted the hold too.
+func (h holdWriter) ending(text string) statement {
+	if h.verb == claim {
+		return h.anyRows(text)
+	}
+	return h.statement(text, refusal{})
 }
 
 // store ends the confirm of .hold.
@@ -275,7 +280,7 @@ func (h holdWriter) store() {
 		held, "service = " + argument(ServiceArgument), "recipe = " + h.TextLiteral(h.recipe()), "expires_at = " + until, "due_at = " + until,
 		"failure = NULL", "failing_since = NULL", "used_by = NULL",
 	}, ", ")
-	h.confirm = append(h.confirm, h.statement(h.updateHolds(assignments)+h.whereMarked(), refusal{}))
+	h.confirm = append(h.confirm, h.ending(h.updateHolds(assignments)+h.whereMarked()))
 }
 
 // release builds a change that returns its hold at the commit, like a give. Neither the hold nor the row need exist.
@@ -294,9 +299,9 @@ func (h holdWriter) release(ceiling string) {
 	if h.verb == claim {
 		h.reserve = append(h.reserve, h.anyRows(h.noteIntact()))
 		free := name + " = " + h.value(h.column, operand{constant: h.from})
-		h.confirm = []statement{h.anyRows(h.set([]string{free}, h.version != nil) + h.whereLater(h.stillHeld()))}
+		h.confirm = h.returnIf(h.ofHold("intact"), free, h.stillHeld())
 	} else {
-		h.confirm = []statement{h.returnIfAny(h.ofHold("amount"))}
+		h.confirm = h.returnIfAny(h.ofHold("amount"))
 	}
 	h.confirm = append(h.confirm, h.anyRows("DELETE"+h.fromHold()))
 	h.cancel = []statement{h.unmark(h.mark(""))}

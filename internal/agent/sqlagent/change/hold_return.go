@@ -1,11 +1,12 @@
 package change
 
 import (
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"math/big"
-	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -18,15 +19,19 @@ type recipe struct {
 	Schema  string   `json:"schema,omitempty"`
 	Table   string   `json:"table"`
 	Column  string   `json:"column"`
-	Key     []string `json:"key"` // the columns of row_key
+	Key     []string `json:"key"`           // the columns of row_key
+	Hex     []string `json:"hex,omitempty"` // those that it has in hexadecimal
 	Version string   `json:"version,omitempty"`
 	From    *string  `json:"from,omitempty"` // of a claim
 }
 
 func (h holdWriter) recipe() string {
-	r := recipe{Verb: h.verb, Schema: h.name.Schema, Table: h.name.Name, Column: h.column.Name}
+	r := recipe{Verb: h.verb, Schema: h.table.heldSchema(), Table: h.table.Name, Column: h.column.Name}
 	for _, column := range h.rowKey {
 		r.Key = append(r.Key, column.Name)
+		if h.Dialect == MySQL && !column.encodesAsNumber() {
+			r.Hex = append(r.Hex, column.Name)
+		}
 	}
 	if h.version != nil {
 		r.Version = h.version.Name
@@ -50,6 +55,7 @@ func (d Dialect) HoldTime(after time.Duration) string {
 type Returner struct {
 	w   writer
 	key []*Column
+	hex []string // see recipe
 }
 
 // NewReturner reads a recipe, and the table that it names. readTable returns nil if there is none.
@@ -67,6 +73,7 @@ func (d Dialect) NewReturner(encoded string, readTable func(TableName) (*Table, 
 	case table.Unusable != "":
 		return nil, fmt.Errorf("table %s %s", r.Table, table.Unusable)
 	}
+	table = table.withNumbers(func(string) bool { return true }) // such a column still takes true and false
 	ch := &change{declaration: &declaration{verb: r.Verb}, table: table}
 	if r.From != nil {
 		ch.from = constant{*r.From, true}
@@ -77,7 +84,7 @@ func (d Dialect) NewReturner(encoded string, readTable func(TableName) (*Table, 
 	if ch.column, err = table.column(r.Column); err != nil {
 		return nil, err
 	}
-	returner := &Returner{w: writer{Dialect: d, change: ch}}
+	returner := &Returner{w: writer{Dialect: d, change: ch}, hex: r.Hex}
 	for _, name := range r.Key {
 		column, err := table.column(name)
 		if err != nil {
@@ -99,8 +106,6 @@ type HeldRow struct {
 	values    []string // of its claims, as literals
 }
 
-var hexText = regexp.MustCompile(`^[[:xdigit:]]*$`)
-
 // Row returns the row that a hold's row_key names.
 func (r *Returner) Row(rowKey string) (*HeldRow, error) {
 	values := strings.Split(rowKey, ",")
@@ -113,20 +118,31 @@ func (r *Returner) Row(rowKey string) (*HeldRow, error) {
 	}
 	row, conditions := &HeldRow{}, make([]string, len(values))
 	for i, column := range r.key {
-		literal := values[i]
-		switch isNumber := column.isExactNumber() || column.Kind == Boolean; {
-		case r.w.Dialect == PostgreSQL: // the server gives it the column's type
-			literal = r.w.TextLiteral(literal)
-		case isNumber && decimalNumber.MatchString(literal):
-		case !isNumber && hexText.MatchString(literal):
-			literal = "UNHEX('" + literal + "')"
-		default:
+		literal, ok := r.keyLiteral(column, values[i])
+		if !ok {
 			return nil, misfit
 		}
 		row.literals, conditions[i] = append(row.literals, literal), r.w.quote(column.Name)+" = "+literal
 	}
 	row.condition = strings.Join(conditions, " AND ")
 	return row, nil
+}
+
+// keyLiteral returns one value of a row_key for the column's present type.
+func (r *Returner) keyLiteral(column *Column, value string) (literal string, ok bool) {
+	if r.w.Dialect == PostgreSQL { // the server converts it
+		return r.w.TextLiteral(value), true
+	}
+	if slices.Contains(r.hex, column.Name) {
+		decoded, err := hex.DecodeString(value)
+		if value = string(decoded); err != nil {
+			return "", false
+		}
+	}
+	if column.encodesAsNumber() {
+		return value, decimalNumber.MatchString(value)
+	}
+	return fmt.Sprintf("UNHEX('%x')", value), true
 }
 
 // jsonTexts returns the elements of a JSON array without their quotes, or nil.
@@ -190,7 +206,7 @@ func (r *Returner) Lock(rows []*HeldRow) string {
 	return r.Find(rows) + " FOR UPDATE"
 }
 
-// Return returns the statement that gives back what Add has added to the rows.
+// Return returns the statement that gives back what Add has added to the rows. It must change each.
 func (r *Returner) Return(rows []*HeldRow) string {
 	w := &r.w
 	if w.verb != claim {
@@ -199,6 +215,7 @@ func (r *Returner) Return(rows []*HeldRow) string {
 	}
 	// Any other value is the application's.
 	stillHeld := choose(rows, func(i int) string { return w.encode(w.column) + " IN (" + strings.Join(rows[i].values, ", ") + ")" })
-	free := w.quote(w.column.Name) + " = " + w.value(w.column, operand{constant: w.from})
-	return w.set([]string{free}, w.version != nil) + r.whereAny(rows) + " AND " + stillHeld
+	name := w.quote(w.column.Name)
+	free := name + " = CASE WHEN " + stillHeld + " THEN " + w.value(w.column, operand{constant: w.from}) + " ELSE " + name + " END"
+	return w.set([]string{free}, w.version != nil) + r.whereAny(rows)
 }

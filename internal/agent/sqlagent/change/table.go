@@ -29,6 +29,7 @@ type Table struct {
 	Constraints []Constraint
 	Triggers    []Trigger
 
+	InOwnDatabase    bool // on MySQL, Schema is the database of the DSN
 	HasPrimaryKey    bool
 	Partitioned      bool
 	MayLackPartition bool // some rows fit none of its partitions

@@ -15,19 +15,23 @@ func (c *Column) mayBeFlag() bool { return c.Kind == Boolean || c.Kind == Intege
 func (f File) withSmallNumbers() map[TableName]*Table {
 	tables := maps.Clone(f.Tables)
 	for name, t := range f.Tables {
-		if t == nil {
-			continue
+		if t != nil {
+			tables[name] = t.withNumbers(func(column string) bool { return f.treatsAsNumber(t, column) })
 		}
-		copied := *t
-		copied.Columns = slices.Clone(t.Columns)
-		for i, c := range t.Columns {
-			if c.Kind == Boolean && c.Bits == 8 && f.treatsAsNumber(t, c.Name) {
-				copied.Columns[i].Kind = Integer
-			}
-		}
-		tables[name] = &copied
 	}
 	return tables
+}
+
+// withNumbers returns a copy of the table, in which each tinyint(1) that isNumber selects is an Integer.
+func (t *Table) withNumbers(isNumber func(column string) bool) *Table {
+	copied := *t
+	copied.Columns = slices.Clone(t.Columns)
+	for i, c := range t.Columns {
+		if c.Kind == Boolean && c.Bits == 8 && isNumber(c.Name) {
+			copied.Columns[i].Kind = Integer
+		}
+	}
+	return &copied
 }
 
 func (f File) treatsAsNumber(t *Table, column string) bool {
