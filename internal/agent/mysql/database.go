@@ -105,7 +105,8 @@ func (d *database) start(ctx context.Context, s *sqlagent.Sessions, lockTimeout 
 	if err := d.worker.catalog.Start(ctx, d); err != nil {
 		return err
 	}
-	if d.expiry, err = s.StartExpiry(env, sqlagent.MySQL, &d.worker.Link, d.worker.catalog, facts.Holds, d.tableReader(time.Second)); err != nil {
+	d.expiry, err = s.StartExpiry(env, sqlagent.MySQL, &d.worker.Link, d.worker.catalog, facts.Holds, d.tableReader(time.Second))
+	if err != nil {
 		return err
 	}
 	return d.registerMetrics(env.Registerer)

@@ -22,7 +22,8 @@ var factColumns = map[string]string{
 }
 
 func (d *database) factTables(lockTimeout time.Duration) sqlagent.FactTables {
-	return sqlagent.FactTables{DB: d.db, Holds: d.holdTable(lockTimeout), Usable: func(ctx context.Context, create bool) (usable bool, err error) {
+	holds := d.holdTable(lockTimeout)
+	return sqlagent.FactTables{DB: d.db, Holds: holds, Usable: func(ctx context.Context, create bool) (usable bool, err error) {
 		err = d.inspectSchema(ctx, lockTimeout, func(s *session) error {
 			for table := range factColumns {
 				if usable, err = s.canUseFactTable(ctx, table, create); !usable {

@@ -161,8 +161,9 @@ func TestHoldsAreEndedByAnOlderAgent(t *testing.T) {
 		eachHeldShop(t, func(ctx context.Context, s *heldShop) {
 			t := s.t
 			agent := s.start("stock")
-			s.start("payments")
-			registered(ctx, t, s.node, []string{"stock", "payments"})
+			shop := replicatedPostgreSQL(ctx, t)
+			startDeclaredAgent(t, t.TempDir(), shop.agent, "shop", shop.dsn, "operations: {}", s.node.URL)
+			registered(ctx, t, s.node, []string{"stock", "shop"})
 			const line = `"operations":[{"service":"stock","payload":{"op":"buy.%s","hold":"%s","id":0,"amount":%d}}]}`
 			var open [][]string // the id and the mark of each
 			for _, c := range []struct {
@@ -171,13 +172,17 @@ func TestHoldsAreEndedByAnOlderAgent(t *testing.T) {
 			}{{"kept", "keep", 1}, {"raised", "hold", 9}} {
 				post(ctx, t, s.node, "/v1/transactions", "{"+fmt.Sprintf(line, "hold", c.name, 4))
 				_, response := definiteResponse(ctx, t, http.MethodPost, s.node.URL+"/v1/transactions",
-					`{"timeout":"2m","idle_timeout":"2m","decided_by":{"service":"payments"},`+fmt.Sprintf(line, c.variant, c.name, c.amount))
-				open = append(open, []string{markedID.FindStringSubmatch(response)[1], markSQL.FindStringSubmatch(response)[1]})
+					`{"timeout":"2m","idle_timeout":"2m","decided_by":{"service":"shop"},`+fmt.Sprintf(line, c.variant, c.name, c.amount))
+				id, mark := markedID.FindStringSubmatch(response), markSQL.FindStringSubmatch(response)
+				if id == nil || mark == nil {
+					t.Fatalf("no reservation: %s", response)
+				}
+				open = append(open, []string{id[1], mark[1]})
 			}
 			agent.kill()
 			replaceFile(t, agent.args[len(agent.args)-1], "operations: {buy: {take: item.stock, by: id}}")
 			agent.start(t, older)
-			s.query("BEGIN", "UPDATE transfer SET held = 1", open[0][1], "COMMIT")
+			shop.query("BEGIN", "INSERT INTO transfer VALUES ('order', 0)", open[0][1], "COMMIT")
 			for _, transaction := range open {
 				definiteResponse(ctx, t, http.MethodPost, s.node.URL+"/v1/transactions/"+transaction[0]+"/commit", `{"wait":"decided"}`)
 			}
@@ -190,7 +195,7 @@ func TestHoldsAreEndedByAnOlderAgent(t *testing.T) {
 	})
 }
 
-// holdBench submits transactions of one operation from many clients.
+// holdBench submits transactions from many clients. Each line of a payload is an operation.
 type holdBench struct {
 	*heldShop
 	client *assent.Client
@@ -200,7 +205,7 @@ type holdBench struct {
 const (
 	benchClients = 32
 	benchHolds   = 100_000 // a tenth of them are on item 0
-	benchWindow  = 3000    // transactions
+	benchWindow  = 2000    // transactions
 )
 
 // rate returns the transactions a second while more reports true for their numbers, and the longest latency.
@@ -212,7 +217,11 @@ func (b *holdBench) rate(ctx context.Context, more func(n int) bool, payload fun
 		clients.Go(func() {
 			for n := int(next.Add(1)) - 1; more(n) && !b.t.Failed(); n = int(next.Add(1)) - 1 {
 				sent, text := time.Now(), payload(n)
-				if _, err := b.client.Submit(ctx, assent.Submission{Operations: []assent.Operation{{Service: "stock", Payload: json.RawMessage(text)}}}); err != nil {
+				var ops []assent.Operation
+				for line := range strings.Lines(text) {
+					ops = append(ops, assent.Operation{Service: "stock", Payload: json.RawMessage(line)})
+				}
+				if _, err := b.client.Submit(ctx, assent.Submission{Operations: ops}); err != nil {
 					b.t.Errorf("%s: %v", text, err)
 				}
 				if strings.Contains(text, `"buy"`) || strings.Contains(text, `"buy.keep"`) {
@@ -255,8 +264,11 @@ func TestHoldsAtScale(t *testing.T) {
 		defer client.Close()
 		b := &holdBench{heldShop: s, client: client}
 		b.compare(ctx, "without other holds")
-		b.rate(ctx, func(n int) bool { return n < benchHolds }, func(n int) string {
-			return fmt.Sprintf(`{"op":"buy.hold","hold":"old/%d","id":%d,"amount":1}`, n, min(n%10, 1)*(1+n%(heldItems-1)))
+		b.rate(ctx, func(n int) bool { return n < benchHolds/10 }, func(n int) (cart string) {
+			for line := range 10 {
+				cart += fmt.Sprintf(`{"op":"buy.hold","hold":"old/%d","id":%d,"amount":1}`+"\n", n, min(line, 1)*(1+(9*n+line)%(heldItems-1)))
+			}
+			return cart
 		})
 		b.compare(ctx, "beside 100,000 holds")
 

@@ -21,8 +21,8 @@ import (
 // maxRowKeyBytes keeps a hold's key within the limits of both servers' indexes.
 const maxRowKeyBytes = 1024
 
-var usedTwice = refusal{codeDuplicate,
-	"an earlier operation of the transaction, or a discarded reservation, uses this hold: send one operation for each row, with the total amount"}
+var usedTwice = refusal{codeDuplicate, "an earlier operation of the transaction, or a discarded reservation, uses this hold: " +
+	"send one operation for each row, with the total amount"}
 
 // heldPhases builds a change of a variant.
 func (c *compiler) heldPhases(w *writer) {
