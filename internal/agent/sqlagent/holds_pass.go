@@ -121,6 +121,9 @@ func (p *pass) returnRows(ctx context.Context, due *dueRows) error {
 		return p.findFailures(ctx, r, due)
 	case len(left) == 0:
 		return nil
+	case len(left) == 1: // usually a busy row
+		_, err = p.returnAlone(ctx, r, due.with(left...))
+		return err
 	}
 	if left, err = p.withoutMissing(ctx, r, due.with(left...)); err != nil {
 		return p.skipTable(ctx, due, err)

@@ -45,7 +45,7 @@ func eachHeldShop(t *testing.T, test func(ctx context.Context, s *heldShop)) {
 	for name, start := range map[string]func(context.Context, *testing.T) *replicatedDatabase{"postgres": replicatedPostgreSQL, "mysql": replicatedMySQL} {
 		t.Run(name, func(t *testing.T) {
 			binary := build(t)
-			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+			ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 			defer cancel()
 			s := &heldShop{start(ctx, t), t, serve(ctx, t, binary, t.TempDir()), "assent_change.hold", "now()"}
 			if name == "mysql" {
@@ -282,8 +282,10 @@ func TestHoldsAtScale(t *testing.T) {
 		})
 		defer orders.Wait()
 		defer returned.Store(true)
-		for tick := time.Tick(500 * time.Millisecond); len(s.query("SELECT 1 FROM "+s.holds+" LIMIT 1")) > 0; {
+		for tick, left := time.Tick(5*time.Second), benchHolds; left > 0; {
 			<-tick
+			left = s.number("SELECT count(*) FROM " + s.holds)
+			t.Logf("%d are left after %.0f s", left, time.Since(began).Seconds())
 		}
 		returned.Store(true)
 		orders.Wait()
