@@ -16,7 +16,8 @@ import (
 const holdLockWait = 500 * time.Millisecond
 
 var expirySettings = fmt.Sprintf(`SET LOCAL lock_timeout = %d; SET LOCAL idle_in_transaction_session_timeout = %d; `+
-	`SET LOCAL enable_seqscan = off; SET LOCAL jit = off`, holdLockWait.Milliseconds(), sqlagent.GroupIdleLimit.Milliseconds())
+	`SET LOCAL enable_seqscan = off; SET LOCAL enable_sort = off; SET LOCAL jit = off`,
+	holdLockWait.Milliseconds(), sqlagent.GroupIdleLimit.Milliseconds())
 
 func holdTable(db *sql.DB) sqlagent.HoldTable {
 	return sqlagent.HoldTable{

@@ -79,7 +79,16 @@ func (p *pass) readPage(ctx context.Context) (page []*dueRows, count int, err er
 	if len(p.skipped) > 0 {
 		query += " AND target NOT IN (" + strings.Join(p.skipped, ", ") + ")"
 	}
-	err = eachRow(ctx, p.table.DB, fmt.Sprint(query, " ORDER BY due_at LIMIT ", pageHolds), func(rows *sql.Rows) error {
+	var q querier = p.table.DB
+	if p.progressed { // many are due, so the plan matters, and only the settings of Begin keep it from sorting them all
+		tx, err := p.table.Begin(ctx)
+		if err != nil {
+			return nil, 0, err
+		}
+		defer tx.Rollback() //nolint:errcheck // it only reads
+		q = tx
+	}
+	err = eachRow(ctx, q, fmt.Sprint(query, " ORDER BY due_at LIMIT ", pageHolds), func(rows *sql.Rows) error {
 		var target, key string
 		var recipe sql.NullString
 		var id holdID
