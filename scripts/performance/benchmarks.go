@@ -27,8 +27,10 @@ const (
 // benchmarks is in the order of the table. The page states the rounds and sizes, so change both together.
 var benchmarks = []benchmark{
 	ordersBenchmark("PostgreSQL", " --participants postgres"+twoPostgres),
+	orderSagaBenchmark("PostgreSQL", " --participants postgres"+twoPostgres),
 	orderLatencyBenchmark("PostgreSQL", " --participants postgres"+twoPostgres),
 	ordersBenchmark("MariaDB", twoMariaDB),
+	orderSagaBenchmark("MariaDB", twoMariaDB),
 	orderLatencyBenchmark("MariaDB", twoMariaDB),
 	{
 		"hot-account",
@@ -81,6 +83,12 @@ func ordersBenchmark(title, flags string) benchmark {
 		{title + " orders, agents inside", "plain commits", perSecond}, {title + " orders, separate agents", "plain commits", perSecond},
 	}
 	return benchmark{strings.ToLower(title) + "-orders", assentBench("--orders inside,separate,plain" + flags), fromJSON(orders), rows}
+}
+
+func orderSagaBenchmark(title, flags string) benchmark {
+	cpu := title + "'s CPU time for each order"
+	rows := []row{{title + " orders, against a saga", "outbox saga", perSecond}, {cpu, "outbox saga", millis}, {cpu, "plain commits", millis}}
+	return benchmark{strings.ToLower(title) + "-saga", assentBench("--orders inside,plain,saga" + flags), fromJSON(ordersWithCPU), rows}
 }
 
 func orderLatencyBenchmark(title, flags string) benchmark {

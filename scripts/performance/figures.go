@@ -42,6 +42,18 @@ func orders(r *bench.OrdersReport) (figures []figure) {
 	return figures
 }
 
+// ordersWithCPU compares the first form's rate with that of the last, and its CPU time with that of each other form, in reverse order.
+func ordersWithCPU(r *bench.OrdersReport) (figures []figure) {
+	if len(r.Forms) < 2 {
+		return nil
+	}
+	figures = orders(r)[:1]
+	for i := len(r.Forms) - 1; i > 0; i-- {
+		figures = append(figures, quotient(r.Forms[0].DatabaseCPU/1000, r.Forms[i].DatabaseCPU/1000))
+	}
+	return figures
+}
+
 // orderLatency compares each form with the next, in reverse order.
 func orderLatency(r *bench.OrdersReport) (figures []figure) {
 	for i := len(r.Forms) - 1; i > 0; i-- {
