@@ -88,7 +88,10 @@ func cartOperations(id string) []any {
 	}
 	ops := []any{object{"name": "cart", "service": "stock", "payload": payload}}
 	if n := rand.N(5); n < 3 {
-		payee := map[bool]string{true: "nobody", false: "merchant"}[n == 0]
+		payee := "merchant"
+		if n == 0 {
+			payee = "missing" // the payment is refused, so the transaction aborts
+		}
 		ops = append(ops, object{"service": "payments", "after": []string{"cart"}, "payload": object{"op": "pay", "id": payee}})
 	}
 	return ops
