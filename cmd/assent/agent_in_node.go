@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 
@@ -32,6 +33,10 @@ func (agents nodeAgents) down() (list []wire.AgentDown) {
 		}
 	}
 	return list
+}
+
+func (agents nodeAgents) started() bool {
+	return !slices.ContainsFunc(agents, func(a *agent.Supervisor) bool { return !a.Started() })
 }
 
 // startAgents runs the configured agents in this process until ctx is done or stop is called. stop waits

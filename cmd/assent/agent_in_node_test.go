@@ -24,7 +24,7 @@ type faultySettings struct {
 	Operations string `help:"Unused."`
 
 	tally *tally
-	fault *atomic.Value // "open", "registration", "cluster" or ""
+	fault *atomic.Value // "open", "registration", "cluster", "operation" or ""
 }
 
 func (*faultySettings) Validate() error { return nil }
@@ -38,9 +38,17 @@ func (s *faultySettings) Open(context.Context, *agent.Environment) (agent.Backen
 	case "cluster":
 		return boundElsewhere{backend}, nil
 	default:
-		return backend, nil
+		return checked{backend, s.fault}, nil
 	}
 }
+
+// checked has an operation that its database may reject.
+type checked struct {
+	*openTally
+	fault *atomic.Value
+}
+
+func (c checked) OperationsAccepted() bool { return c.fault.Load() != "operation" }
 
 // misregistered has a registration that the coordinator rejects permanently.
 type misregistered struct{ *openTally }
@@ -103,6 +111,21 @@ func TestAgentInNodeIsRetried(t *testing.T) {
 		}
 		return strings.Contains(string(text), `assent_node_agent_down_seconds{service="fruit"}`)
 	}
+	statusOf := func(path string) int {
+		t.Helper()
+		response, err := http.Get("http://" + address + path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer response.Body.Close()
+		return response.StatusCode
+	}
+	expectGate := func(when string, want int) {
+		t.Helper()
+		if ready, gate := statusOf("/readyz"), statusOf("/readyz/agents"); ready != http.StatusOK || gate != want {
+			t.Errorf("%s, /readyz returns %d and the gate %d, want 200 and %d", when, ready, gate, want)
+		}
+	}
 
 	awaitLog("the setting operations is blank", 1)
 	awaitLog("does not exist", 1)
@@ -124,8 +147,14 @@ func TestAgentInNodeIsRetried(t *testing.T) {
 	if !strings.Contains(status, "wrong or empty --data") || strings.Contains(status+logged.String(), "not retrying") {
 		t.Errorf("want advice on --data, and no claim that the node gives up:\n%s\n%s", status, logged)
 	}
-	fault.Store("")
+	expectGate("while the agent cannot start", http.StatusServiceUnavailable)
+	fault.Store("operation")
 	awaitLog("msg=registered", 1)
+	expectGate("while an operation is rejected", http.StatusServiceUnavailable)
+	fault.Store("")
+	expectGate("once the agent has started", http.StatusOK)
+	fault.Store("operation")
+	expectGate("after a later migration", http.StatusOK)
 	if reportedDown() {
 		t.Error("a running agent is reported as down")
 	}

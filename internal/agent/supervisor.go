@@ -28,6 +28,7 @@ type Supervisor struct {
 	server    *Server   // nil between attempts
 	since     time.Time // when the current or latest outage began; zero before Run
 	lastError string    // of that outage
+	proven    *Server   // the latest one for which Started was true
 }
 
 // NewSupervisor returns a Supervisor, which does nothing until Run is called.
@@ -46,6 +47,20 @@ func (v *Supervisor) Outage() (outage Outage, down bool) {
 	defer v.mu.Unlock()
 	down = !v.since.IsZero() && (v.server == nil || !v.server.registered.Load())
 	return Outage{Service: v.settings.Service, Since: v.since, Error: v.lastError}, down
+}
+
+// Started reports whether the agent has registered, and the database has accepted all its operations. That stays true
+// until the agent stops, because a later outage or migration affects every instance alike.
+func (v *Supervisor) Started() bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.server == nil || !v.server.registered.Load() {
+		return false
+	}
+	if file, has := v.server.backend.(interface{ OperationsAccepted() bool }); !has || file.OperationsAccepted() {
+		v.proven = v.server
+	}
+	return v.proven == v.server
 }
 
 // Run runs the agent until ctx is done, and restarts it whenever it fails. attach is called after each start, and

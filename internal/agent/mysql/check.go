@@ -117,6 +117,9 @@ func (d *database) runExample(ctx context.Context, tx *sql.Tx, op *sqlagent.Oper
 	return err
 }
 
+// OperationsAccepted is part of a node's rollout gate.
+func (d *database) OperationsAccepted() bool { return d.worker.catalog.Accepted() }
+
 // DisabledOperations is included in the listing of prepared branches.
 func (d *database) DisabledOperations() map[string]string {
 	return d.worker.catalog.DisabledOperations()

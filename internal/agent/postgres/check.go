@@ -126,6 +126,9 @@ func runExample(ctx context.Context, tx *sql.Tx, op *sqlagent.Operation) error {
 	return err
 }
 
+// OperationsAccepted is part of a node's rollout gate.
+func (d *database) OperationsAccepted() bool { return d.catalog.Accepted() }
+
 // DisabledOperations is included in the listing of prepared branches.
 func (d *database) DisabledOperations() map[string]string { return d.catalog.DisabledOperations() }
 

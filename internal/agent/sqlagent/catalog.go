@@ -51,6 +51,7 @@ type Catalog struct {
 	versions  atomic.Pointer[versions]
 	rederived atomic.Pointer[rederived] // see migrations.go
 	valid     prometheus.Gauge
+	unchecked atomic.Bool // the current file is the first, and has not passed its check yet
 
 	service       string
 	quotedService json.RawMessage
@@ -110,6 +111,7 @@ func (c *Catalog) Start(ctx context.Context, branches participant.Resource) erro
 	}
 	ctx, c.stop = context.WithCancel(context.WithoutCancel(ctx))
 	if first := c.versions.Load().current; !passed {
+		c.unchecked.Store(true)
 		c.watching.Go(func() { c.checkUntilPassed(ctx, first.handWritten()) })
 	}
 	c.watching.Go(func() { c.followMigrations(ctx) })
@@ -234,6 +236,7 @@ func (c *Catalog) reload(ctx context.Context, text []byte) error {
 		return fmt.Errorf("register the operations: %w", err)
 	}
 	c.loaded, c.rejected = text, nil
+	c.unchecked.Store(false)
 	return nil
 }
 

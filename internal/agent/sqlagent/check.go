@@ -167,6 +167,7 @@ func (c *Catalog) checkUntilPassed(ctx context.Context, file operationsFile) {
 		case <-time.After(recheckInterval):
 		}
 	}
+	c.unchecked.Store(false)
 }
 
 // checkRemaining disables the operations that the server rejects, and removes those that pass from remaining.
@@ -200,6 +201,19 @@ func (c *Catalog) checkRemaining(ctx context.Context, remaining operationsFile) 
 	if changed {
 		c.requestSweep(ctx)
 	}
+}
+
+// Accepted reports whether the server has accepted every operation of the file.
+func (c *Catalog) Accepted() bool {
+	if c == nil {
+		return true
+	}
+	for _, t := range c.versions.Load().current { // order does not matter: any one decides
+		if t.disabled.Load() != nil {
+			return false
+		}
+	}
+	return !c.unchecked.Load()
 }
 
 // DisabledOperations returns the cause for each operation that has a statement which the server rejects, or that does

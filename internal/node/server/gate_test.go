@@ -48,7 +48,7 @@ var letIn = map[string]string{
 	"":                                       "RemoveNode SetReplicas Backup",
 
 	"nobody submit register credential read read-data operate":       "GetCluster",
-	"wrong nobody submit register credential read read-data operate": "Live Ready Check List Watch",
+	"wrong nobody submit register credential read read-data operate": "Live Ready AgentsReady Check List Watch",
 }
 
 // wantAtGate returns 401, 403, or 0 if the caller is authorized.

@@ -24,6 +24,7 @@ type healthCoordinator interface {
 var healthMethods = []method{
 	{name: "Live", rule: rule{open: true}, verb: http.MethodGet, pattern: "/healthz", page: livePage},
 	{name: "Ready", rule: rule{open: true}, verb: http.MethodGet, pattern: "/readyz", page: readyPage},
+	{name: "AgentsReady", rule: rule{open: true}, verb: http.MethodGet, pattern: "/readyz/agents", page: agentsReadyPage},
 	{name: "Metrics", rule: needs(access.Read), verb: http.MethodGet, pattern: "/metrics", page: metricsPage},
 }
 
@@ -50,13 +51,29 @@ func livePage(s *Server, _ *method) http.Handler {
 func readyPage(s *Server, _ *method) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := s.health()
-		if !h.Ready {
-			p := problemOf(reason.New(reason.NotReady, "wait until /readyz returns 200", "%s", h.Message))
-			s.writeError(w, r, &p)
-			return
-		}
-		s.write(w, r, http.StatusOK, healthJSON(&h))
+		s.writeReadiness(w, r, &h, "wait until /readyz returns 200")
 	})
+}
+
+// agentsReadyPage serves the gate of a rollout. It is separate from readyPage, because a node without its agents can still
+// serve clients. Anyone may call it, so only the node's log and its findings name the services.
+func agentsReadyPage(s *Server, _ *method) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		h := s.health()
+		if h.Ready && s.agentsStarted != nil && !s.agentsStarted() {
+			h.Ready, h.Message = false, "an agent inside this node has not started, or cannot run all its operations"
+		}
+		s.writeReadiness(w, r, &h, "do not restart another node yet; if this persists, see assent status and the node's log")
+	})
+}
+
+func (s *Server) writeReadiness(w http.ResponseWriter, r *http.Request, h *wire.Health, hint string) {
+	if !h.Ready {
+		p := problemOf(reason.New(reason.NotReady, hint, "%s", h.Message))
+		s.writeError(w, r, &p)
+		return
+	}
+	s.write(w, r, http.StatusOK, healthJSON(h))
 }
 
 func (s *Server) health() wire.Health {

@@ -38,6 +38,8 @@ type Config struct {
 	NoIdempotencyHeader bool // ignore that header
 
 	Refused func(reason.Code) // called for each rejected request; may be nil
+	// AgentsStarted reports whether all agents inside the node have started. It may be nil.
+	AgentsStarted func() bool
 
 	Logins Logins
 	Trail  io.Writer // audit log: one JSON line per login, rejection and operator action; may be nil
@@ -65,6 +67,7 @@ type Server struct {
 	emptyOrderAt atomic.Int64 // Unix time of the latest warnOfEmptyOrder
 
 	noIdempotencyHeader bool
+	agentsStarted       func() bool // may be nil
 
 	logins Logins
 	rates  *rates
@@ -89,7 +92,7 @@ func New(cfg Config) (*Server, error) {
 		cluster: cfg.ClusterID, limits: cfg.Limits.withDefaults(), gatherer: cfg.Gatherer,
 		exemplars: cfg.Exemplars, log: cfg.Logger, version: cfg.Version,
 		crossOrigin: http.NewCrossOriginProtection(), hosts: cfg.Hosts, tls: cfg.TLS, idleWorkers: make(chan func()), configFile: cfg.ConfigFile,
-		noIdempotencyHeader: cfg.NoIdempotencyHeader,
+		noIdempotencyHeader: cfg.NoIdempotencyHeader, agentsStarted: cfg.AgentsStarted,
 	}
 	if s.hosts == nil {
 		s.hosts = NewHosts(HostHint, cfg.Logger)
