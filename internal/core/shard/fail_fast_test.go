@@ -54,3 +54,16 @@ func TestFailFastDoesNotWaitBehindACheckThatKeepsFailing(t *testing.T) {
 	p.do("after 4000; answer t1 2 lost; after 500").lacks("ABORT")
 	p.do("after 2000; answer t1 2 lost; after 500").shows("ABORT t2").lacks("ABORT t1")
 }
+
+// The rollback cannot reach a voter that is down, and the client holds a database connection until the response.
+func TestFailFastRespondsAtTheAbortByDefault(t *testing.T) {
+	const response = "reply 1: t1 aborting"
+	voterFailing(t, "commutes wait=default fail-fast").shows(response)
+	voterFailing(t, "commutes wait=completed fail-fast").shows("ABORT t1").lacks(response)
+	voterFailing(t, "commutes wait=default").do("rollback t1").shows("ABORT t1").lacks(response)
+
+	const retry = "submit t1 a X a/k commutes decided-by=db wait=default fail-fast"
+	p := newPlay(t, scenarioDefaults()).do(retry + "; answer t1 0 yes; seal t1; answer t1 1 committed")
+	p.do(retry).lacks("t1 committing")
+	p.do("answer t1 0 ok; after 1000").shows("t1 committed")
+}

@@ -28,7 +28,7 @@ const epochMs = 1_750_000_000_000
 //	commit [n=N]                  the N oldest proposals (1) are applied; all=true: until none is left
 //	stale                         the oldest proposal is appended in a later term: needs a lead before
 //	lose                          all proposals are lost
-//	submit tN a b [X|S key]... [one-phase] [wait=completed|none] [body=N] [timeout=MS]
+//	submit tN a b [X|S key]... [one-phase] [commutes] [wait=completed|default|none] [body=N] [timeout=MS]
 //	       [undoable=SERVICE|tombstone=SERVICE|follows=SERVICE [after=(BRANCH, ...)] [delay=MS] [attempts=N]]...
 //	as [name=N] [others] [orphans] [reason=R]
 //	                              who makes the requests from here on
@@ -494,12 +494,14 @@ func (s *scenario) parse(t *testing.T, d *datadriven.TestData, from int, b *txn.
 		case name == "fail-fast":
 			ev.Demand.FailFast = true
 			ev.Demand.Lanes = []Lane{{Service: b.Branches[0].Service}}
+		case name == "commutes":
+			b.Branches[0].Commuting = []uint32{0}
 		case name == "validated":
 			b.Branches[len(b.Branches)-1].Act.Validate = true
 		case name == "now":
 			b.Branches[len(b.Branches)-1].Act.Now = true
 		case name == "wait":
-			ev.Wait = map[string]WaitMode{"completed": WaitCompleted, "none": WaitNone}[d.CmdArgs[i].Vals[0]]
+			ev.Wait = map[string]WaitMode{"completed": WaitCompleted, "default": WaitDefault, "none": WaitNone}[d.CmdArgs[i].Vals[0]]
 		case name == "body":
 			var n int
 			d.ScanArgs(t, "body", &n)

@@ -227,7 +227,9 @@ func (s *Shard) tryRespond(t *txn.Txn, r *run, w waiter) bool {
 			s.respond(w.token, v)
 			return true
 		}
-		if !w.mode.reached(t, decided, ended) {
+		// The client holds a database connection, and the rollback may be waiting for the service that caused the abort.
+		failedFast := w.failFast && w.mode == WaitDefault && t.Abort != nil
+		if !failedFast && !w.mode.reached(t, decided, ended) {
 			return false
 		}
 	case waitGet:
