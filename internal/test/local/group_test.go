@@ -61,6 +61,18 @@ func (c *checks) behindPooler(t *testing.T, pg *pgtest.Cluster) {
 	c.with(t, func(string) agent.Opener { return c.settings(dsn) }).concurrentChecks(t)
 }
 
+// The database's timeout is shorter than the check's wait for an open mark. A check that fails counts as an outage.
+func (c *checks) shortStatementTimeout(t *testing.T) {
+	impatient := c.with(t, func(dsn string) agent.Opener { return c.settings(dsn + "&statement_timeout=95") })
+	tx, id := begin(t, c.db, sql.LevelDefault)
+	check(t, c.mark(t, tx, id))
+	eventually(t, "a check finds the mark open", func() bool { // on a busy machine, another statement may time out
+		result, _ := impatient.call(t.Context(), id, "", "")
+		return result == localcommit.Open
+	})
+	check(t, tx.Rollback())
+}
+
 func (c *checks) withoutMultiStatements(t *testing.T) {
 	c.with(t, func(dsn string) agent.Opener {
 		return &mysql.Settings{Connection: agent.Connection{DSN: dsn}, NoMultiStatements: true}

@@ -81,6 +81,7 @@ func TestPostgreSQLLocalCommits(t *testing.T) {
 	t.Run("orders are rejected while their agent is down", s.deciderOutage)
 	t.Run("a check that starves behind a pooler is a finding", func(t *testing.T) { s.starvedCheck(t, pg) })
 	t.Run("checks work behind a pooler", func(t *testing.T) { s.checks.behindPooler(t, pg) })
+	t.Run("an open mark is no failure under a short statement_timeout", s.checks.shortStatementTimeout)
 	t.Run("the check uses the key whatever the statistics say", s.checks.usesTheKey)
 	t.Run("a prepare on a default server votes no", s.prepareVotesNo)
 	t.Run("a mark names a wrong search path", s.wrongSearchPath)

@@ -45,11 +45,20 @@ func marksIn(rows [][][]byte, err error) (backend.Marks, error) {
 	return marks, nil
 }
 
+// awaitOpenMark makes a lock timeout the only end of the wait for an open mark. Any other timeout would be a failure of the
+// check, and so an outage. A statement's own settings come too late for its timer. transaction_timeout is new in version 17.
+var awaitOpenMark = `SELECT set_config('statement_timeout', '0', true),
+	CASE WHEN current_setting('transaction_timeout', true) IS NOT NULL THEN set_config('transaction_timeout', '0', true) END
+	FROM ` + setLockTimeout(duplicateWait)
+
 func insertRefusal(ctx context.Context, tx *sql.Tx, transaction string) (inserted bool, err error) {
+	if _, err := tx.ExecContext(ctx, awaitOpenMark); err != nil {
+		return false, err
+	}
 	// With a target, the insert fails while the table lacks its key.
 	err = tx.QueryRowContext(ctx,
-		`INSERT INTO assent_local.decision (txn, committed) SELECT $1::text, FALSE FROM `+setLockTimeout(duplicateWait)+`
-		ON CONFLICT (txn) DO NOTHING RETURNING TRUE`, transaction).Scan(&inserted)
+		`INSERT INTO assent_local.decision (txn, committed) VALUES ($1::text, FALSE) ON CONFLICT (txn) DO NOTHING RETURNING TRUE`,
+		transaction).Scan(&inserted)
 	if errors.Is(err, sql.ErrNoRows) {
 		return false, nil
 	}
