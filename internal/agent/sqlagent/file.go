@@ -82,6 +82,8 @@ type invocation struct {
 	args   arguments
 	locks  []wire.DeclaredLock // in every spelling; only of an operation that reserves
 	policy rehearsalPolicy
+	// effects are those of the confirm. They are set only if a CHECK requires a rehearsal of the branch.
+	effects []confirmEffects
 }
 
 // countReserving returns the number of operations that reserve.

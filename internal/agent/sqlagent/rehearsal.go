@@ -52,6 +52,9 @@ func (p plan) prepareSteps(onePhase, mayDefer bool) []Step {
 		// One confirm can break the expectation of the next, which sequentialSteps leaves unchecked.
 		strict := dependent && phase == participant.PhaseCommit
 		if !strict && !slices.ContainsFunc(p, func(in invocation) bool { return in.needsRehearsal(phase) }) {
+			if phase == participant.PhaseCommit && slices.ContainsFunc(p, func(in invocation) bool { return in.policy == rehearseForCheck }) {
+				steps = append(steps, p.checkRehearsal()...)
+			}
 			continue
 		}
 		if mayDefer { // or the rehearsal would be blamed for what the reserves have done
@@ -78,9 +81,14 @@ func (p plan) decisionRehearsal(phase participant.Phase, strict, mayDefer bool) 
 	if mayDefer {
 		trial = append(trial, Step{Operation: &Operation{Statements: checkDeferred.Statements, advice: advice}, Control: true})
 	}
+	return rehearseDecision(trial, !strict)
+}
+
+// rehearseDecision is rehearse for steps that will run as a phase of their own.
+func rehearseDecision(trial []Step, optional bool) []Step {
 	trial = rehearse(trial)
 	trial[0].ResetsSettings = true
-	trial[0].Optional = !strict
+	trial[0].Optional = optional
 	return trial
 }
 

@@ -22,6 +22,7 @@ const (
 	rehearseUnproven rehearsalPolicy = iota // see provenValues
 	rehearseNever
 	rehearseEveryConfirm // and a cancel that is unproven
+	rehearseForCheck     // like rehearseUnproven, and otherwise see checkRehearsal
 )
 
 const (
@@ -31,35 +32,36 @@ const (
 	checkPatience = time.Second
 )
 
-// checkCache remembers whether an operation's confirm may violate a CHECK.
+// checkCache remembers the effects of an operation's confirm.
 type checkCache struct {
-	mu        sync.Mutex
-	unchecked bool // false until the catalog has said so
-	readAt    time.Time
+	mu      sync.Mutex
+	effects []confirmEffects // of each statement; nil until the catalog has responded, and then only replaced
+	readAt  time.Time
 }
 
 // setPolicies sets the rehearsal policy of each operation of a prepare.
 func (r *Reservations) setPolicies(ctx context.Context, p plan) {
-	r.setPoliciesBy(p, func(t *template) bool { return t.confirmMeetsCheck(ctx, r.catalog.dialect, r.engine.Tables) })
+	r.setPoliciesBy(p, func(t *template) []confirmEffects { return t.currentEffects(ctx, r.catalog.dialect, r.engine.Tables) })
 }
 
 // setKnownPolicies is setPolicies if that need not wait for the database, and otherwise returns false.
 func (r *Reservations) setKnownPolicies(p plan) (known bool) {
 	known = true
-	r.setPoliciesBy(p, func(t *template) bool {
+	r.setPoliciesBy(p, func(t *template) []confirmEffects {
 		c := &t.checks
 		if !c.mu.TryLock() {
 			known = false
-			return false
+			return nil
 		}
 		defer c.mu.Unlock()
 		known = known && time.Since(c.readAt) < checkLifetime
-		return !c.unchecked
+		return c.effects
 	})
 	return known
 }
 
-func (r *Reservations) setPoliciesBy(p plan, meetsCheck func(*template) bool) {
+func (r *Reservations) setPoliciesBy(p plan, effectsOf func(*template) []confirmEffects) {
+	var checked []int
 	for i, in := range p {
 		switch {
 		case in.isDerived() && in.derived.Rehearses:
@@ -67,9 +69,22 @@ func (r *Reservations) setPoliciesBy(p plan, meetsCheck func(*template) bool) {
 		case !in.handWritten:
 		case !in.allowsRehearsals(r.catalog.noRehearsals):
 			p[i].policy = rehearseNever
-		case in.isExclusive() && meetsCheck(in.template):
-			p[i].policy = rehearseEveryConfirm
+		case in.isExclusive() && mayViolateCheck(effectsOf(in.template)):
+			checked = append(checked, i)
 		}
+	}
+	if len(checked) == 0 {
+		return
+	}
+	for i, in := range p {
+		p[i].effects = effectsOf(in.template)
+	}
+	policy := rehearseEveryConfirm
+	if p.checkWouldLeaveGap() {
+		policy = rehearseForCheck
+	}
+	for _, i := range checked {
+		p[i].policy = policy
 	}
 }
 
@@ -85,38 +100,39 @@ func (t *template) isExclusive() bool {
 	return len(t.Locks) == 0 || slices.ContainsFunc(t.Locks, func(l wire.DeclaredLock) bool { return l.Mode == wire.Exclusive })
 }
 
-// confirmMeetsCheck reports whether the confirm may update a table with a CHECK. Whether it passes then depends on the row,
+// mayViolateCheck reports whether a confirm may update a table with a CHECK. Whether it passes then depends on the row,
 // so earlier rehearsals prove nothing.
-func (t *template) confirmMeetsCheck(ctx context.Context, dialect Dialect, lookUp TablesFunc) bool {
+func mayViolateCheck(effects []confirmEffects) bool {
+	return effects == nil || slices.ContainsFunc(effects, func(e confirmEffects) bool { return e.meetsCheck })
+}
+
+// currentEffects returns the effects of the confirm, or nil if the catalog has never responded.
+func (t *template) currentEffects(ctx context.Context, dialect Dialect, lookUp TablesFunc) []confirmEffects {
 	c := &t.checks
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if time.Since(c.readAt) < checkLifetime {
-		return !c.unchecked
+		return c.effects
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), checkPatience) // other calls wait for the result
 	defer cancel()
-	if checked, err := updatesCheckedTable(ctx, dialect, lookUp, t.definition.Confirm); err == nil { // or the last result stands
-		c.unchecked = !checked
+	if effects, err := readEffects(ctx, dialect, lookUp, t.definition.Confirm); err == nil { // or the last result stands
+		c.effects = effects
 	}
 	c.readAt = time.Now()
-	return !c.unchecked
+	return c.effects
 }
 
-func updatesCheckedTable(ctx context.Context, dialect Dialect, lookUp TablesFunc, statements []templateStatement) (bool, error) {
-	for _, s := range statements {
-		if dialect.callsRoutine(s) { // which tables it writes is unknown
-			return true, nil
-		}
+func readEffects(ctx context.Context, dialect Dialect, lookUp TablesFunc, statements []templateStatement) ([]confirmEffects, error) {
+	effects := make([]confirmEffects, len(statements))
+	for i, s := range statements {
 		tables, err := s.tables(ctx, lookUp)
 		if err != nil {
-			return false, err
+			return nil, err
 		}
-		if slices.ContainsFunc(tables, func(t Table) bool { return t.Updates && t.HasCheck || t.hasHiddenEffects() }) {
-			return true, nil
-		}
+		effects[i] = dialect.confirmEffects(s, tables)
 	}
-	return false, nil
+	return effects, nil
 }
 
 // needsRehearsal reports whether a decision must be rehearsed with the operation's values.
@@ -168,22 +184,27 @@ func (d Dialect) rehearsalHarm(s templateStatement, tables []Table) string {
 	case d.callsRoutine(s):
 		return "calls a function, so " + either
 	}
-	assigned := strings.ToLower(assignments.FindString(s.SQL))
-	isAssigned := func(column string) bool { return containsName(assigned, strings.ToLower(column)) }
 	for _, t := range tables {
-		refers := t.Inserts && len(t.ForeignKeys) > 0 || t.Updates && slices.ContainsFunc(t.ForeignKeys, isAssigned)
+		refers := s.meetsForeignKey(t)
 		switch draws := t.Inserts && t.HasSequence; {
 		case draws && refers:
 			return fmt.Sprintf("inserts into %q, which has a sequence and a foreign key, so %s", t.Name, either)
 		case draws:
 			return fmt.Sprintf("inserts into %q, which has a sequence, so %s", t.Name, gaps)
-		case refers, t.Deletes && t.Referenced:
+		case refers:
 			return fmt.Sprintf("writes %q under a foreign key, so %s", t.Name, refuses)
 		case t.hasHiddenEffects():
 			return fmt.Sprintf("writes %q, which has a trigger or is a view, so %s", t.Name, either)
 		}
 	}
 	return ""
+}
+
+// meetsForeignKey reports whether a foreign key may reject what the statement does to one of its tables.
+func (s templateStatement) meetsForeignKey(t Table) bool {
+	assigned := strings.ToLower(assignments.FindString(s.SQL))
+	isAssigned := func(column string) bool { return containsName(assigned, strings.ToLower(column)) }
+	return t.Inserts && len(t.ForeignKeys) > 0 || t.Updates && slices.ContainsFunc(t.ForeignKeys, isAssigned) || t.Deletes && t.Referenced
 }
 
 func containsName(sql, name string) bool {

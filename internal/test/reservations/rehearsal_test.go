@@ -14,6 +14,7 @@ var rehearsalCases = cases{
 	"a rehearsal that meets a lock":    rehearsalThatMeetsALockDoesNotRefuse,
 	"rehearsals can be turned off":     rehearsalsCanBeTurnedOff,
 	"a capped row is always rehearsed": cappedRowIsAlwaysRehearsed,
+	"a cap leaves no gaps in numbers":  capLeavesNoGapsInNumbers,
 	"a strict check compares numbers":  strictCheckComparesNumbers,
 	"a check finds indirect writes":    checkFindsIndirectWrites,
 	"a check names harmful rehearsals": checkNamesHarmfulRehearsals,
@@ -100,6 +101,38 @@ func cappedRowIsAlwaysRehearsed(_ *testing.T, d *database) {
 	in.commit(in.vote(prepare(uncapped), "yes"))
 	in.commit(in.vote(prepare(uncapped), "yes"))
 	d.expect("SELECT count(*) FROM receipt a, receipt b WHERE b.n = a.n + 1", "1") // the last one needed no rehearsal
+}
+
+func capLeavesNoGapsInNumbers(t *testing.T, d *database) {
+	d.exec("CREATE TABLE wallet (id int PRIMARY KEY, balance int CHECK (balance <= 100))", "INSERT INTO wallet VALUES (1, 0)",
+		"CREATE TABLE invoice (n serial, PRIMARY KEY (n))", "CREATE TABLE latest (n bigint NOT NULL)", "INSERT INTO latest VALUES (0)",
+		"CREATE TABLE line (n "+d.either("int", "bigint unsigned")+" NOT NULL, FOREIGN KEY (n) REFERENCES invoice (n))")
+	const (
+		add     = `{sql: "UPDATE wallet SET balance = balance + 20 WHERE id = 1"}`
+		invoice = `{sql: "INSERT INTO invoice VALUES (DEFAULT)"}`
+		latest  = `{sql: "UPDATE latest SET n = (SELECT max(n) FROM invoice)"}` // fails without an invoice
+	)
+	line := `{sql: "INSERT INTO line VALUES (` + d.either("lastval()", "LAST_INSERT_ID()") + `)"}`
+	operation := func(name string, confirm ...string) string {
+		return fmt.Sprintf("\n  %[1]s: {locks: [%[1]s], reserve: [{sql: SELECT 1}], confirm: [%s]}", name, strings.Join(confirm, ", "))
+	}
+	in := d.start(bank + operation("last", add, invoice) + operation("first", invoice, line, latest, add) +
+		operation("add", add) + operation("bill", invoice, line))
+	for _, names := range []string{"last", "first", "bill add"} {
+		var payloads []string
+		for name := range strings.FieldsSeq(names) {
+			payloads = append(payloads, `{"op":"`+name+`"}`)
+		}
+		in.commit(in.vote(prepare(payloads...), "yes")) // its first rehearsal is complete
+		d.exec("UPDATE wallet SET balance = 40", "DELETE FROM line", "DELETE FROM invoice")
+		for range 3 {
+			in.commit(in.vote(prepare(payloads...), "yes"))
+		}
+		t.Log(names)
+		d.expect("SELECT max(n) - min(n) FROM invoice", "2")
+		in.vote(prepare(payloads...), `no .*confirm\[[03]\].*(?i:constraint)`)
+		d.exec("UPDATE wallet SET balance = 0")
+	}
 }
 
 // tenants chooses a schema in reserve. Its argument is what confirm begins with.
