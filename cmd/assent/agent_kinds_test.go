@@ -52,6 +52,7 @@ func TestDeploymentsOfferEveryAgent(t *testing.T) {
 	for name, text := range map[string]string{
 		"assent.yaml": strings.ReplaceAll(example, "/etc/assent", dir),
 		"bank.dsn":    "postgres://app@127.0.0.1:1/bank", "billing.dsn": "mysql://app@127.0.0.1:1/billing", "coupons.dsn": "redis://127.0.0.1:1",
+		"bank.yaml": "operations: {}", "billing.yaml": "operations: {}",
 		"events.dsn": "kafka://127.0.0.1:1", "audit.dsn": "nats://127.0.0.1:1", "mail.dsn": "amqp://app:secret@127.0.0.1:1",
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {

@@ -179,7 +179,7 @@ A configuration file uses the same names, one per line:
     - postgres:                 # the settings of: assent agent postgres --help
         service: bank
         dsn-file: /etc/assent/bank.dsn
-        isolation: read committed   # where lock keys protect the data
+        operations: /etc/assent/bank.yaml
 
 Flags override the environment, which overrides the file. A blank value is treated as
 unset, except that a blank --grpc (ASSENT_GRPC) disables gRPC. In the file, a path that
