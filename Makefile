@@ -20,8 +20,10 @@ MEMORY = 0
 ARGS   =
 
 # Everything is compiled as a release is, so that checks, tests and packages share what has been compiled.
+# The compiler and the linker are much faster if they collect garbage only near a limit. That does not change
+# their output, and GOFLAGS also reaches the builds that tests and linters start.
 export CGO_ENABLED := 0
-export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath
+export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath '-toolexec=env GOGC=off GOMEMLIMIT=1500MiB'
 
 # `make deps` puts Node.js here if the system's is too old.
 export PATH := $(CURDIR)/bin/node/bin:$(PATH)
@@ -52,9 +54,8 @@ TOOLCHAIN_PACKAGES = /internal/(node/console|agent/kafka)$$
 TOOLCHAIN_TESTS    = TestKafkaGuide|TestShopBrokers/kafka|TestSDK
 
 # `make lint` includes every check of vet, so `go test` need not repeat them. Go's test cache is off, because
-# it does not know the sources of the programs that tests build. The compiler and the linker are faster with
-# less garbage collection.
-GOTEST = $(GO) test -vet=off -count=1 -toolexec='env GOGC=400'
+# it does not know the sources of the programs that tests build.
+GOTEST = $(GO) test -vet=off -count=1
 
 # The tags of the tiers. Each tier builds on the fixtures of the one before.
 INTEGRATION = -tags integration
@@ -77,7 +78,7 @@ RACETEST = env CGO_ENABLED=1 $(GOTEST) -race -gcflags=all=-dwarf=false -gcflags=
 	-exec='env CGO_ENABLED=0'
 
 # The linters are pinned here, and not in go.mod, so that users of the module do not carry them.
-GOLANGCI = $(GO) run -toolexec='env GOGC=400' github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
+GOLANGCI = $(GO) run -exec='env GOGC=400 GOMEMLIMIT=3GiB' github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0
 
 # Go files under version control or about to be; generated ones are formatted too.
 GOFILES = $(shell find . \( -name '.?*' -o -name testdata -o -name node_modules \) -prune -o -name '*.go' -print)
@@ -113,7 +114,7 @@ check: lint ## formatting, linters and the quickest tests
 # Some tests build the binary, and would compile its packages a second time if those were not in the cache yet.
 # The longest package is named first, so that it starts first. Two more packages than CPUs fill the waits.
 test: ## the tests that need only Go
-	$(GO) build -toolexec='env GOGC=400' ./...
+	$(GO) build ./...
 	@rm -f $(TIMINGS)/$@.json
 	@$(RECORD) $(GOTEST) $(JSON) -p $$(($(CPUS) + 2)) ./internal/test/e2e ./...
 	@$(TIERS) check default $(TIMINGS)/$@.json
@@ -285,4 +286,4 @@ proto: ## generate Go code and api/openapi.json from the proto files
 	scripts/proto.sh
 
 demo: ## a coordinator that is killed again and again, two ledgers, an audit
-	$(GO) run -toolexec='env GOGC=400' ./cmd/assent demo
+	$(GO) run ./cmd/assent demo

@@ -25,7 +25,7 @@ var built, released = sync.OnceValues(buildWith("failpoints")), sync.OnceValues(
 func buildWith(tags string) func() (string, error) {
 	return func() (string, error) {
 		binary := filepath.Join(buildDir, "assent"+tags)
-		out, err := exec.Command("go", "build", "-ldflags=-w", "-tags", tags, "-o", binary, "github.com/assent-tx/assent/cmd/assent").CombinedOutput()
+		out, err := exec.Command("go", "build", "-ldflags=-s", "-tags", tags, "-o", binary, "github.com/assent-tx/assent/cmd/assent").CombinedOutput()
 		if err != nil {
 			return "", fmt.Errorf("go build: %w\n%s", err, out)
 		}

@@ -63,7 +63,7 @@ var currentHotel = sync.OnceValues(func() (string, error) { return buildProgram(
 
 func buildProgram(pkg, version string, flags ...string) (string, error) {
 	binary := filepath.Join(buildDir, filepath.Base(pkg)+"-"+version)
-	args := slices.Concat([]string{"build", "-buildvcs=false", "-ldflags=-w", "-o", binary}, flags, []string{"../../../" + pkg})
+	args := slices.Concat([]string{"build", "-buildvcs=false", "-ldflags=-s", "-o", binary}, flags, []string{"../../../" + pkg})
 	if out, err := exec.Command("go", args...).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build %s of version %s: %w\n%s", pkg, version, err, out)
 	}

@@ -50,7 +50,7 @@ var build = sync.OnceValues(func() (string, error) {
 		return given, nil
 	}
 	file := filepath.Join(buildDir, "assent")
-	out, err := exec.Command("go", "build", "-ldflags=-w", "-o", file, "github.com/assent-tx/assent/cmd/assent").CombinedOutput()
+	out, err := exec.Command("go", "build", "-ldflags=-s", "-o", file, "github.com/assent-tx/assent/cmd/assent").CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("go build: %w\n%s", err, out)
 	}
