@@ -22,6 +22,8 @@ import (
 
 const (
 	expiryInterval = 500 * time.Millisecond
+	// maxExpiryBackoff is the longest pause after a failure, in intervals.
+	maxExpiryBackoff = 8
 	// dormantInterval is how often an agent without holds looks for those of an instance that has another file.
 	dormantInterval = time.Minute
 	// The pause after a count of the holds lasts at least countEvery intervals, and countPause times as long as the count.
@@ -112,7 +114,7 @@ func (e *Expiry) run(ctx context.Context, dialect Dialect) {
 	var nextLook time.Time
 	var seen *versions
 	var fileHolds, failing bool
-	for tick := time.Tick(e.interval); ; {
+	for pause := e.interval; ; {
 		if e.catalog != nil && e.catalog.versions.Load() != seen {
 			seen = e.catalog.versions.Load()
 			fileHolds = seen.current.mayHold(dialect)
@@ -124,15 +126,20 @@ func (e *Expiry) run(ctx context.Context, dialect Dialect) {
 			}
 		}
 		if fileHolds || e.count > 0 {
-			if err = e.returnDue(ctx); err != nil && !failing && ctx.Err() == nil {
-				e.log.Warn("cannot return expired holds; will retry", "error", err)
-			}
-			failing = err != nil
+			err = e.returnDue(ctx)
+		}
+		if err != nil && !failing && ctx.Err() == nil {
+			e.log.Warn("cannot check for expired holds; will retry", "error", err)
+		}
+		if failing = err != nil; failing {
+			pause = min(2*pause, maxExpiryBackoff*e.interval)
+		} else {
+			pause = e.interval
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick:
+		case <-time.After(pause):
 		}
 	}
 }
