@@ -17,9 +17,10 @@ import (
 
 // These bound one request of a group. The server cannot bound a lock wait below a second, so the killer does.
 const (
-	groupPatience = 100 * time.Millisecond
-	callPatience  = 2 * time.Millisecond   // more for each call
-	lockPatience  = 200 * time.Millisecond // for key locks, which the group of another instance may hold
+	groupPatience     = 100 * time.Millisecond
+	callPatience      = 2 * time.Millisecond   // more for each call
+	statementPatience = 500 * time.Microsecond // instead, for each statement of a larger call
+	lockPatience      = 200 * time.Millisecond // for key locks, which the group of another instance may hold
 	// lookupPatience is for looking up tables, which takes several round trips and waits for no row.
 	lookupPatience = time.Second
 )
@@ -184,7 +185,7 @@ func (tx *groupTx) Try(ctx context.Context, rows []agentlink.Statement, work []*
 	savepoint := tx.nextSavepoint()
 	var failure error
 	sent, locks := false, tx.locksInBegin && tx.begin != ""
-	tx.killer.timeout = groupPatience + time.Duration(len(work))*callPatience
+	tx.killer.timeout = patienceFor(work)
 	err := tx.killer.limit(ctx, tx.session, func(ctx context.Context) error {
 		begin := tx.begin + savepoint + "; " + forgetKey
 		tx.begin, sent = "", true
@@ -217,6 +218,15 @@ func (tx *groupTx) Try(ctx context.Context, rows []agentlink.Statement, work []*
 		return classify(err)
 	}
 	return err
+}
+
+// patienceFor returns how long a request may take before it counts as blocked.
+func patienceFor(work []*sqlagent.Work) time.Duration {
+	patience := groupPatience
+	for _, w := range work {
+		patience += max(callPatience, time.Duration(w.OwnStatements())*statementPatience)
+	}
+	return patience
 }
 
 // checkEngines has its own time limit, or a distant server's lookups would make a call seem blocked.

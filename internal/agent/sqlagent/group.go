@@ -17,6 +17,8 @@ import (
 const (
 	// maxGroupCalls leaves a savepoint for each call, in case they must run one by one.
 	maxGroupCalls = maxSavepoints - 2
+	// maxGroupStatements bounds how long a group keeps its rows. It counts the statements that cannot be merged.
+	maxGroupStatements = 10 * maxGroupCalls
 	// maxMemberBytes bounds the size of a group. A larger branch runs alone.
 	maxMemberBytes = 32 << 10
 	// groupTimeout detects a dead connection.
@@ -64,9 +66,21 @@ type Work struct {
 	Results []Result // of each step
 	Failed  bool     // it probably caused the error of Try; this only guides what is tried next
 
-	merges bool   // Merge replaces its steps with parts
-	parts  []part // see member.split
-	apart  bool   // a merged statement has skipped one of its rows
+	parts    []part // see member.split
+	canMerge bool   // the parts are all of its work
+	merges   bool   // in this request, Merge replaces its steps with the parts
+	apart    bool   // a merged statement has skipped one of its rows
+}
+
+// OwnStatements returns the number of its statements that Merge leaves.
+func (w *Work) OwnStatements() (n int) {
+	if w.merges {
+		return 0
+	}
+	for i := range w.Steps {
+		n += len(w.Steps[i].Statements)
+	}
+	return n
 }
 
 // member is a call on its way through a group. The group owns it from when it is queued until it calls leave.

@@ -31,6 +31,7 @@ func (q *groupQueue) add(members ...*member) {
 	now := time.Now()
 	for _, m := range members {
 		m.queuedAt = now
+		m.parts, m.canMerge = m.split()
 	}
 	q.mu.Lock()
 	closed := q.closed
@@ -64,11 +65,14 @@ func (q *groupQueue) take(ctx context.Context) []*member {
 	}
 	// The database is stuck or overloaded. Alone, a call at least has a deadline.
 	leaveAll(q.takeWhile(func(m *member) bool { return time.Since(m.queuedAt) > groupTimeout }))
-	calls, rehearsals := 0, 0
+	calls, rehearsals, statements := 0, 0, 0
 	return q.takeWhile(func(m *member) bool {
 		calls++
 		rehearsals += m.rehearsals()
-		return calls <= maxGroupCalls && rehearsals <= maxGroupRehearsals
+		if !m.canMerge {
+			statements += m.OwnStatements()
+		}
+		return calls <= maxGroupCalls && rehearsals <= maxGroupRehearsals && (calls == 1 || statements <= maxGroupStatements)
 	})
 }
 

@@ -92,10 +92,8 @@ func request(script groupScript, members []*member, merge bool) (rows []agentlin
 	work = make([]*Work, len(members))
 	calls := make([]agentlink.Member[participant.Call], len(members))
 	for i, m := range members {
-		m.Failed, m.merges = false, false
-		if merge && !m.apart {
-			m.parts, m.merges = m.split()
-		}
+		m.Failed = false
+		m.merges = merge && m.canMerge && !m.apart
 		work[i] = &m.Work
 		calls[i] = agentlink.Member[participant.Call]{Call: m.call, WasRefused: m.wasRefused}
 	}

@@ -151,3 +151,17 @@ func TestGroupBoundsRunsAndSavepoints(t *testing.T) {
 		}
 	}
 }
+
+// A group of large carts would keep its rows for seconds, and seem blocked to the engine.
+func TestGroupBoundsItsStatements(t *testing.T) {
+	for statements, want := range map[int]int{1: 60, 10: 60, 90: 6, 1000: 1} {
+		queue := newGroupQueue()
+		for range 100 {
+			steps := []Step{{Operation: &Operation{Statements: make([]Statement, statements)}}}
+			queue.add(&member{call: &participant.Call{Phase: participant.PhasePrepare}, plan: plan{{}}, Work: Work{Steps: steps}})
+		}
+		if got := len(queue.take(t.Context())); got != want {
+			t.Errorf("a group has %d calls of %d statements, want %d", got, statements, want)
+		}
+	}
+}
