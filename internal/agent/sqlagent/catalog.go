@@ -94,6 +94,7 @@ func (s *Sessions) OpenCatalog(
 	c, err := loadCatalog(s, env, dialect, check)
 	if err == nil {
 		c.readTable, c.facts = readTable, facts
+		c.facts.Holds.mayRecreate = s.AllowRecreatedTables
 	}
 	return c, err
 }

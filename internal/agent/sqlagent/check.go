@@ -70,6 +70,7 @@ func (s *Sessions) CheckFile(
 	if err != nil {
 		return report, err
 	}
+	facts.Holds.mayRecreate = s.AllowRecreatedTables
 	if facts.Holds.isMissingFor(ctx, file.operations) {
 		check, checkDerived = dialect.exceptHolds(check), dialect.exceptHolds(checkDerived)
 		report.Notes = append(report.Notes, "the statements on "+dialect.ofChanges().HoldTable()+" are not checked until an agent has created it")

@@ -148,8 +148,8 @@ func (d deriver) derive(ctx context.Context, file operationsFile) (derived opera
 			problems[name] = result.Err
 		case result.WantsHolds && holdsUnknown != nil:
 			problems[name] = fmt.Errorf("%w: %w", ErrUnchecked, holdsUnknown)
-		case old.source.IsVariant() && (holds == TableUnusable || holds == TableCreatable && d.creates):
-			problems[name] = d.lacksHoldTable(old.source)
+		case old.source.IsVariant() && holds != TableUsable && (holds != TableCreatable || d.creates):
+			problems[name] = d.lacksHoldTable(old.source, holds)
 		case result.WantsFacts && unknown != nil:
 			problems[name] = fmt.Errorf("%w: %w", ErrUnchecked, unknown)
 		case !reflect.DeepEqual(result, old.Derived):

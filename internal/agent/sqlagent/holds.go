@@ -23,6 +23,8 @@ type HoldTable struct {
 	Begin func(ctx context.Context) (*sql.Tx, error)
 	// IsTransient reports whether an error of that transaction says nothing about the holds, such as a lock timeout.
 	IsTransient func(error) bool
+
+	mayRecreate bool // see Sessions.AllowRecreatedTables
 }
 
 // TableState says whether the agent can use one of its tables.
@@ -33,6 +35,7 @@ const (
 	TableUnusable  TableState = iota // the role may not use or create it
 	TableCreatable                   // it does not exist yet
 	TableUsable
+	tableLost // it no longer exists
 )
 
 var holdsAdvice = map[Dialect]string{
@@ -79,7 +82,10 @@ func (d deriver) findHolds(ctx context.Context, in *change.File) (TableState, er
 	if !makesHolds && len(claimed) == 0 {
 		return TableUnusable, nil
 	}
-	state, err := d.facts.Holds.State(ctx, d.creates && makesHolds)
+	state, err := d.facts.Holds.find(ctx, d.dialect)
+	if d.creates && makesHolds && err == nil && state != tableLost {
+		state, err = d.facts.Holds.State(ctx, true)
+	}
 	if in.HasHolds = state == TableUsable; !in.HasHolds {
 		return state, err
 	}
@@ -100,6 +106,24 @@ func (d deriver) findHolds(ctx context.Context, in *change.File) (TableState, er
 	return state, nil
 }
 
+// find is State, but also notices that the table is lost, as after pg_dump -n public. An empty one must not hide that,
+// because what was held would never be returned. The stored statements of operations show that the table has existed.
+func (t HoldTable) find(ctx context.Context, dialect Dialect) (TableState, error) {
+	state, err := t.State(ctx, false)
+	if state != TableCreatable || t.mayRecreate {
+		return state, err
+	}
+	var used bool
+	query := "SELECT EXISTS (SELECT 1 FROM assent_outcome WHERE txn LIKE 'op:%' AND operations LIKE '%" + dialect.ofChanges().HoldTable() + "%')"
+	if err := t.DB.QueryRowContext(ctx, query).Scan(&used); err != nil && t.IsTransient(err) { // a new database lacks that table too
+		return TableUnusable, err
+	}
+	if used {
+		return tableLost, nil
+	}
+	return state, nil
+}
+
 // isMissingFor reports whether an agent with the file would create the table of holds. Deriving reports any error.
 func (t HoldTable) isMissingFor(ctx context.Context, file operationsFile) bool {
 	if !hasVariants(file.sources()) {
@@ -109,8 +133,13 @@ func (t HoldTable) isMissingFor(ctx context.Context, file operationsFile) bool {
 	return state == TableCreatable
 }
 
-func (d deriver) lacksHoldTable(source *change.Operation) error {
+func (d deriver) lacksHoldTable(source *change.Operation, state TableState) error {
 	base := source.Name[:strings.LastIndexByte(source.Name, '.')]
+	if state == tableLost {
+		return fmt.Errorf("line %d: operation %s: this database has had holds, but lacks their table %s, as after pg_dump -n public: "+
+			"restore it; or correct the columns for what was held, and start the agent once with --allow-recreated-tables",
+			source.Line, base, d.dialect.ofChanges().HoldTable())
+	}
 	return fmt.Errorf("line %d: operation %s: its holds need the table %s, which the agent cannot create or use: %s",
 		source.Line, base, d.dialect.ofChanges().HoldTable(), holdsAdvice[d.dialect])
 }

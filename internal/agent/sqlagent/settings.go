@@ -25,7 +25,7 @@ type Sessions struct {
 	OpenIdle         time.Duration `group:"database" default:"30s" help:"Idle time after which an open branch is rolled back; keep it above the idle timeout of interactive transactions."`
 	StatementTimeout time.Duration `group:"database" default:"2s" help:"Maximum duration of one statement, after which the branch votes no."`
 
-	AllowRecreatedTables bool `group:"database" help:"Keep serving branches after Assent's tables were dropped and created again. Only for tests: a restore that is still loading looks the same."`
+	AllowRecreatedTables bool `group:"database" help:"Keep serving branches after Assent's tables were dropped and created again. Only for tests, or to start over after the table of holds was lost: a restore that is still loading looks the same."`
 
 	ExpiryInterval time.Duration `kong:"-" json:"-"` // for tests; 0 is the default
 }

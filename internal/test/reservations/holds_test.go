@@ -17,22 +17,23 @@ import (
 )
 
 var holdCases = cases{
-	"holds of an amount":                   holdsOfAnAmount,
-	"holds of a use":                       holdsOfUse,
-	"holds of a claim":                     holdsOfClaim,
-	"holds expire without their file":      holdsExpireWithoutTheirFile,
-	"holds find their rows":                holdsFindTheirRows,
-	"holds that fail delay no other":       holdsThatFailDelayNoOther,
-	"holds need their table":               holdsNeedTheirTable,
-	"holds are limited":                    holdsAreLimited,
-	"holds wait for a dump to load":        holdsWaitForDumpToLoad,
-	"holds of a file without them":         holdsOfFileWithoutThem,
-	"holds in pages, beside their orders":  holdsInPages,
-	"holds yield to another file's claim":  holdsYieldToAnotherFilesClaim,
-	"holds are not lost with their row":    holdsAreNotLostWithTheirRow,
-	"holds outlive a key's type":           holdsOutliveKeysType,
-	"holds that are stranded are reported": strandedHoldsAreReported,
-	"holds model":                          holdsModel,
+	"holds of an amount":                    holdsOfAnAmount,
+	"holds of a use":                        holdsOfUse,
+	"holds of a claim":                      holdsOfClaim,
+	"holds expire without their file":       holdsExpireWithoutTheirFile,
+	"holds find their rows":                 holdsFindTheirRows,
+	"holds that fail delay no other":        holdsThatFailDelayNoOther,
+	"holds need their table":                holdsNeedTheirTable,
+	"holds are missed after a partial dump": holdsAreMissedAfterPartialDump,
+	"holds are limited":                     holdsAreLimited,
+	"holds wait for a dump to load":         holdsWaitForDumpToLoad,
+	"holds of a file without them":          holdsOfFileWithoutThem,
+	"holds in pages, beside their orders":   holdsInPages,
+	"holds yield to another file's claim":   holdsYieldToAnotherFilesClaim,
+	"holds are not lost with their row":     holdsAreNotLostWithTheirRow,
+	"holds outlive a key's type":            holdsOutliveKeysType,
+	"holds that are stranded are reported":  strandedHoldsAreReported,
+	"holds model":                           holdsModel,
 }
 
 const heldShop = `
@@ -458,6 +459,24 @@ func holdsNeedTheirTable(t *testing.T, d *database) {
 	d.age("true")
 	d.awaitHolds(0)
 	d.expectStock(9, 0)
+}
+
+// A dump of the application's schema alone lacks the table. An empty one would hide that the held stock is lost.
+func holdsAreMissedAfterPartialDump(t *testing.T, d *database) {
+	d.withShop()
+	in := d.start(heldShop)
+	in.commits(buy("hold", "a", 1, 4))
+	in.stop()
+	d.exec("DROP TABLE " + d.holdTable())
+	if problems := d.check(heldShop).Problems; len(problems) == 0 || !strings.Contains(problems[0], "has had holds") {
+		t.Errorf("--check reports %q", problems)
+	}
+	in = d.start(heldShop)
+	in.vote(prepare(buy("keep", "a", 1, 4)), "no .*is disabled.*has had holds.*--allow-recreated-tables")
+	in.commits(`{"op":"buy","id":1,"amount":1}`)
+	in.stop()
+	d.start(heldShop, "--allow-recreated-tables").commits(buy("hold", "b", 1, 2))
+	d.expectStock(3, 2)
 }
 
 func holdsAreLimited(t *testing.T, d *database) {
