@@ -70,7 +70,7 @@ type reservation struct {
 // that, and stores record for Reservations.End. In a one-phase branch, reserve must also confirm.
 func (*agentSDK) AsReservation(c *Call, record json.RawMessage, reserve agentlink.Work) *Call {
 	reserving := *c
-	reserving.reservation = &reservation{json.RawMessage(" " + store.RecordPrefix + string(record) + "}"), reserve}
+	reserving.reservation = &reservation{json.RawMessage(" " + store.RecordPrefix + store.RecordWithDecider(record, c.DecidedBy) + "}"), reserve}
 	return &reserving
 }
 

@@ -56,6 +56,9 @@ type Call struct {
 	// MayWait, in a prepare, says that no other branch of the transaction is prepared. Waiting for other
 	// transactions then cannot be part of a deadlock across databases.
 	MayWait bool
+	// DecidedBy, in a prepare, names the service whose local commit decides the transaction, or is empty. A Resource
+	// should store it with the branch, and list it in InDoubt.
+	DecidedBy string
 	// Own, in a prepare, says that the application has prepared the branch itself. There are no operations, and
 	// the call goes to the resource's method Vote.
 	Own bool
@@ -153,6 +156,8 @@ type InDoubt struct {
 	// HoldsLocks means that the branch has kept other transactions from its data since its prepare. If a failover
 	// has lost its commit, the coordinator may then repeat that at any later time.
 	HoldsLocks bool `json:"holds_locks,omitempty"`
+	// DecidedBy is that of the branch's prepare. If it is set, an orphan ends only as that service's database says.
+	DecidedBy string `json:"decided_by,omitempty"`
 }
 
 // Resource stores branches and their outcomes. Participant implements it for databases that have a
@@ -211,7 +216,7 @@ func (c *Call) as(kind outcome.Kind) *backend.Call {
 	content := outcome.Content{Digest: c.Digest, OpCount: c.Executed + c.Count, OnePhase: c.OnePhase}
 	call := &backend.Call{
 		Call:      outcome.Call{Kind: kind, Stamp: c.stamp(), Content: content, Retried: !c.mayRefuse()},
-		BranchKey: keyOf(c), Cluster: c.Cluster, Home: c.home(), MayWait: c.MayWait, Operations: c.Operations,
+		BranchKey: keyOf(c), Cluster: c.Cluster, Home: c.home(), MayWait: c.MayWait, DecidedBy: c.DecidedBy, Operations: c.Operations,
 	}
 	if c.reservation != nil {
 		call.Reserves, call.Operations = true, []json.RawMessage{c.reservation.record}

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/internal/protocol/evidence"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/outcome"
 	"github.com/assent-tx/assent/internal/protocol/signature"
 	"github.com/assent-tx/assent/participant/internal/fence"
@@ -40,6 +41,8 @@ func parseCall(body []byte, maxOperations int) (*Call, error) {
 		OnePhase bool   `json:"one_phase"`
 		MayWait  bool   `json:"may_wait"`
 		Own      bool   `json:"own"`
+
+		DecidedBy string `json:"decided_by"`
 
 		First     *int   `json:"first"`
 		Executed  int    `json:"executed"`
@@ -73,7 +76,10 @@ func parseCall(body []byte, maxOperations int) (*Call, error) {
 			}
 			return c, nil
 		}
-		c.Executed, c.MayWait = w.Executed, w.MayWait
+		if !localcommit.ValidDecider(w.DecidedBy) {
+			return nil, fmt.Errorf("decided_by: %q is not a service's name", protocol.Clip(w.DecidedBy, 64))
+		}
+		c.Executed, c.MayWait, c.DecidedBy = w.Executed, w.MayWait, w.DecidedBy
 	case PhaseExecute:
 		if w.First == nil {
 			return nil, errors.New("first: missing")

@@ -25,7 +25,7 @@ type agentFinishCmd struct {
 
 	Commit   []string `placeholder:"ID/BRANCH" xor:"outcome" help:"Commit this branch; repeatable. An ID alone means every branch of that transaction in the database."`
 	Rollback []string `placeholder:"ID/BRANCH" xor:"outcome" help:"Roll back this branch, named as for --commit."`
-	Force    bool     `help:"Finish the branch even if the coordinator cannot be reached, has not decided, or has decided otherwise."`
+	Force    bool     `help:"Finish the branch even if the coordinator or the deciding database cannot be reached, has not decided, or has decided otherwise."`
 
 	Operations string `type:"path" placeholder:"FILE" xor:"repair" help:"End a reservation with the confirm or cancel in this operations file, instead of the stored one."`
 	Discard    bool   `xor:"repair" help:"End a reservation without running any statements."`
@@ -41,22 +41,14 @@ or --rollback, this command lists the database's prepared branches.
   assent agent finish --kind redis --dsn-file shop.dsn
   assent agent finish --kind redis --dsn-file shop.dsn --commit 0197b0c4-8000-7abc-8000-000000000001/1
 
-` + markAdvice + `
+A branch of a transaction with decided_by ends only as the deciding database says. The
+command runs the check there, and stops if that is not possible.
 
 Use the agent's DSN. The agent may keep running. The outcome is recorded in the database,
 so the branch cannot run again. It must agree with the coordinator's decision, unless
 that has expired or a restore has put it in doubt. Services that use the Go SDK with
 PostgreSQLPrepared or MySQLPrepared have the same tables and are finished in the same way.`
 }
-
-// markAdvice accompanies every decision by hand. A branch does not record which database decides its transaction.
-const markAdvice = `If applications use local commits (decided_by), look each transaction up in their databases:
-
-  SELECT committed FROM assent_local.decision WHERE txn = 'ID';
-
-On MySQL and MariaDB, the table is assent_v1_decision. If the result is true, the transaction
-has committed: use --commit. If there is no row, its local transaction may still be open:
-see "After a restore" in docs/guides/local-commit.md.`
 
 // finishTimeout bounds the whole command, which may wait for a lock or a standby.
 const finishTimeout = time.Minute
@@ -96,9 +88,6 @@ func (c *agentFinishCmd) Run(ctx context.Context, std *streams, databases config
 		}
 		return printPrepared(std, branches)
 	}
-	if c.Force {
-		fmt.Fprintln(std.err, markAdvice)
-	}
 	for _, name := range wanted {
 		if err := c.finish(ctx, std, a, name, phase); err != nil {
 			return err
@@ -129,7 +118,7 @@ func (c *agentFinishCmd) finish(ctx context.Context, std *streams, a *agent.Agen
 	}
 	if len(branches) == 0 {
 		return &exitError{exitRefused, fmt.Errorf(
-			"%s is not prepared in this database: without --%s, the command lists the branches that are", name.text, phase)}
+			"%s is not prepared in this database: without --commit or --rollback, the command lists the branches that are", name.text)}
 	}
 	done := "committed"
 	if phase == participant.PhaseRollback {
@@ -158,12 +147,14 @@ func (c *agentFinishCmd) confirm(ctx context.Context, std *streams, a *agent.Age
 		return nil
 	}
 	warning, err := a.Confirm(ctx, b, phase)
+	if _, ruled := errors.AsType[*agent.RulingError](err); ruled {
+		return &exitError{exitRefused, fmt.Errorf("%s; only --force overrules the deciding database", quoteIfNeeded(err.Error()))}
+	}
 	if errors.Is(err, agent.ErrUnconfirmed) {
-		fmt.Fprintln(std.err, markAdvice)
 		return &exitError{exitRefused, fmt.Errorf("%w; check the transaction's other services, and use --force if you are sure", err)}
 	}
 	if warning != "" {
-		fmt.Fprintln(std.err, "warning:", warning)
+		fmt.Fprintln(std.err, "warning:", quoteIfNeeded(warning))
 	}
 	return err
 }
@@ -217,10 +208,9 @@ func printPrepared(std *streams, branches []participant.InDoubt) error {
 		fmt.Fprintln(std.out, "no branch is prepared in this database")
 		return nil
 	}
-	fmt.Fprintln(std.err, markAdvice)
-	w := table(std.out, "BRANCH", "PREPARED")
+	w := table(std.out, "BRANCH", "PREPARED", "DECIDED BY")
 	for _, b := range branches {
-		row(w, fmt.Sprintf("%s/%d", b.Transaction, b.Branch), time.UnixMilli(b.SinceMs).UTC().Format(time.RFC3339))
+		row(w, fmt.Sprintf("%s/%d", b.Transaction, b.Branch), time.UnixMilli(b.SinceMs).UTC().Format(time.RFC3339), b.DecidedBy)
 	}
 	return w.Flush()
 }

@@ -31,6 +31,7 @@ import (
 type realDatabase struct {
 	kind, dsn string
 	increment string // a payload that adds 1 to the counter
+	decidedBy string // of its prepares
 	counter   func() (string, error)
 
 	query   func(statement string) (string, error) // nil unless it is an SQL database
@@ -83,7 +84,7 @@ func (d *realDatabase) prepare(t *testing.T, cluster, id string) string {
 	operations := []json.RawMessage{json.RawMessage(d.increment)}
 	v, err := a.Resource().Prepare(t.Context(), &participant.Call{
 		Phase: participant.PhasePrepare, Cluster: cluster, Transaction: id, Branch: 1, Service: "bank", Term: 1, Shards: 1,
-		Operations: operations, Count: 1, Digest: participant.Digest(operations),
+		DecidedBy: d.decidedBy, Operations: operations, Count: 1, Digest: participant.Digest(operations),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -114,6 +115,9 @@ func testAgentFinish(t *testing.T, d *realDatabase) {
 			fmt.Fprintf(w, `{"cluster":%q}`, cluster)
 		case strings.HasSuffix(r.URL.Path, "/rollback"):
 			fmt.Fprint(w, `{"state":"aborted"}`)
+		case strings.HasSuffix(r.URL.Path, "/check"): // as in 0.7.0
+			w.WriteHeader(http.StatusNotFound)
+			fmt.Fprint(w, refusedBy("NOT_FOUND", ""))
 		default:
 			w.WriteHeader(answer.Load().status)
 			fmt.Fprint(w, answer.Load().body)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
@@ -65,7 +64,7 @@ type agentRebindCmd struct {
 	Commit   []string `placeholder:"ID" help:"Commit the prepared branches of this transaction; repeatable. \"all\" means all that --rollback does not name."`
 	Rollback []string `placeholder:"ID" help:"Roll back the prepared branches of this transaction; repeatable. \"all\" means all that --commit does not name."`
 	DryRun   bool     `help:"Show which coordinator owns the database and what is in doubt; change nothing."`
-	Force    bool     `help:"Roll back even a transaction whose local commit has succeeded."`
+	Force    bool     `help:"Follow --commit and --rollback even if a deciding database cannot be reached, or says otherwise."`
 }
 
 // Help is shown by --help.
@@ -79,15 +78,13 @@ backup), this command binds the database to the current coordinator:
   assent agent rebind --commit 0197b0c4-8000-7abc-8000-000000000001 --rollback all
   assent agent rebind --kind mysql --dsn-file bank.dsn --dry-run
 
-You must decide every in-doubt transaction yourself. Check its other participants: if
-any of them has committed, it must be committed here too. The old coordinator must
+You must decide the in-doubt transactions yourself. Check their other participants: if
+any of them has committed, you must commit here too. The old coordinator must
 never run again. Services that use the Go SDK with PostgreSQLPrepared have the same
 tables and are rebound in the same way.
 
-` + markAdvice + `
-
-Rebind the deciding databases first, and wait until their agents have registered. This
-command then rejects the rollback of a transaction whose local commit it finds there.`
+Transactions with decided_by are the exception: the command runs their check, and ends
+them as it says. So rebind the deciding databases first, and start their agents.`
 }
 
 // allBranches is the value of --commit or --rollback that matches every transaction not listed by ID.
@@ -120,32 +117,23 @@ func (c *agentRebindCmd) Run(ctx context.Context, std *streams, databases config
 		fmt.Fprintln(std.out, "the database belongs to this coordinator")
 		return nil
 	}
-	undecided := 0
-	if len(b.InDoubt) > 0 {
-		fmt.Fprintln(std.out)
-		w := table(std.out, "IN DOUBT", "BRANCH", "PREPARED", "TO DO")
-		for _, d := range b.InDoubt {
-			phase := c.outcome(d)
-			if phase == "" {
-				undecided++
-			}
-			row(w, d.Transaction, strconv.FormatUint(uint64(d.Branch), 10), time.UnixMilli(d.SinceMs).UTC().Format(time.RFC3339), string(phase))
-		}
-		_ = w.Flush()
-		fmt.Fprintln(std.err, markAdvice)
-	}
+	outcomes, objections := c.decide(ctx, std, a, b)
+	undecided := printInDoubt(std, b.InDoubt, outcomes)
 	printRecentMarks(std, a.RecentMarks(ctx, shownMarks))
 	switch {
 	case c.DryRun:
 		return nil
+	case len(objections) > 0:
+		for _, objection := range objections {
+			fmt.Fprintln(std.err, quoteIfNeeded(objection.Error()))
+		}
+		return &exitError{exitRefused, errors.New("no branch was ended, because a deciding database does not confirm its outcome: " +
+			"rebind that database and start its agent first, correct the flags as shown above, or use --force if you are sure")}
 	case undecided > 0:
 		return &exitError{exitRefused, fmt.Errorf(
 			"%d branches are in doubt: decide each transaction with --commit ID or --rollback ID, or \"all\" for the rest", undecided)}
 	}
-	if err := c.checkRollbacks(ctx, std, a, b); err != nil {
-		return err
-	}
-	if err := a.Rebind(ctx, b, c.outcome); err != nil {
+	if err := a.Rebind(ctx, b, func(d participant.InDoubt) participant.Phase { return outcomes[d.Transaction] }); err != nil {
 		return err
 	}
 	fmt.Fprintln(std.out, "the database now belongs to this coordinator: start its agent")
@@ -159,39 +147,55 @@ func printRecentMarks(std *streams, ids []string) {
 	if len(ids) == 0 {
 		return
 	}
-	fmt.Fprintln(std.out, "\nThis database has decided local commits. Where their branches are still in doubt, pass --commit ID.")
-	fmt.Fprintln(std.out, "Start its agent before you rebind other databases, so that the coordinator can find them. The newest are:")
+	fmt.Fprintln(std.out, "\nThis database has decided local commits. Start its agent before you rebind other databases,")
+	fmt.Fprintln(std.out, "so that the coordinator can find them. The newest are:")
 	for _, id := range ids {
 		fmt.Fprintln(std.out, "  "+quoteIfNeeded(id))
 	}
 }
 
-// checkRollbacks fails if a transaction that is to be rolled back is known to have committed locally.
-func (c *agentRebindCmd) checkRollbacks(ctx context.Context, std *streams, a *agent.Agent, b *agent.Binding) error {
-	if c.Force {
-		return nil
-	}
-	var corrections []string
-	sameTransaction := func(x, y participant.InDoubt) bool { return x.Transaction == y.Transaction }
-	for _, d := range slices.CompactFunc(slices.Clone(b.InDoubt), sameTransaction) {
-		if c.outcome(d) != participant.PhaseRollback {
+// decide returns the outcome of each in-doubt transaction that has one, and what the deciding databases object to.
+// A dry run asks none of them, because a check writes.
+func (c *agentRebindCmd) decide(
+	ctx context.Context, std *streams, a *agent.Agent, b *agent.Binding,
+) (outcomes map[string]participant.Phase, objections []error) {
+	outcomes = map[string]participant.Phase{}
+	for _, d := range b.InDoubt {
+		if _, decided := outcomes[d.Transaction]; decided && d.DecidedBy == "" {
 			continue
 		}
-		warning, err := a.CheckUnmarked(ctx, b, d.Transaction)
-		switch {
-		case errors.Is(err, agent.ErrUnconfirmed):
-			corrections = append(corrections, "--commit "+d.Transaction)
-		case err != nil:
-			return err
-		case warning != "":
-			fmt.Fprintln(std.err, "warning:", warning)
+		chosen := c.outcome(d)
+		if c.DryRun || c.Force && chosen != "" {
+			outcomes[d.Transaction] = chosen
+			continue
+		}
+		phase, warning, err := a.Decide(ctx, b, d, chosen)
+		outcomes[d.Transaction] = phase
+		if warning != "" {
+			fmt.Fprintln(std.err, "warning:", quoteIfNeeded(warning))
+		}
+		if err != nil {
+			objections = append(objections, err)
 		}
 	}
-	if len(corrections) > 0 {
-		return &exitError{exitRefused, fmt.Errorf("no branch was ended, because a rollback would undo part of a transaction "+
-			"whose local commit has succeeded: pass %s, or --force if you are sure", strings.Join(corrections, " "))}
+	return outcomes, objections
+}
+
+func printInDoubt(std *streams, branches []participant.InDoubt, outcomes map[string]participant.Phase) (undecided int) {
+	if len(branches) == 0 {
+		return 0
 	}
-	return nil
+	fmt.Fprintln(std.out)
+	w := table(std.out, "IN DOUBT", "BRANCH", "PREPARED", "TO DO", "DECIDED BY")
+	for _, d := range branches {
+		if outcomes[d.Transaction] == "" {
+			undecided++
+		}
+		row(w, d.Transaction, strconv.FormatUint(uint64(d.Branch), 10), time.UnixMilli(d.SinceMs).UTC().Format(time.RFC3339),
+			string(outcomes[d.Transaction]), d.DecidedBy)
+	}
+	_ = w.Flush() // a failure to print must not stop the command
+	return undecided
 }
 
 // outcome returns the outcome that the flags select for an in-doubt branch, or "" if they select none.

@@ -25,8 +25,7 @@ func TestRebindDoesNotUndoALocalCommit(t *testing.T) {
 
 func testRebindDoesNotUndoALocalCommit(t *testing.T, shop, bank *realDatabase, marks string) {
 	const lost = "c0ffee00c0ffee00c0ffee00c0ffee00"
-	const lookUp = "SELECT committed FROM assent_local.decision WHERE txn = 'ID'"
-	if _, err := bank.query("INSERT INTO counter VALUES (2, 0), (3, 0)"); err != nil {
+	if _, err := bank.query("INSERT INTO counter VALUES (2, 0), (3, 0), (4, 0)"); err != nil {
 		t.Fatal(err)
 	}
 	paid, forced, abandoned := recentID(1), recentID(2), recentID(3)
@@ -36,6 +35,9 @@ func testRebindDoesNotUndoALocalCommit(t *testing.T, shop, bank *realDatabase, m
 			t.Fatalf("vote = %q, want yes", vote)
 		}
 	}
+	named := recentID(5)
+	bank.increment, bank.decidedBy = `{"statements":[{"sql":"UPDATE counter SET n = n + 1 WHERE id = 4"}]}`, "shop"
+	bank.prepare(t, lost, named)
 	shop.increment = `{"statements":[{"sql":"SELECT 1 AS n"}]}`
 	shop.prepare(t, lost, recentID(4)) // binds the database
 	if _, err := shop.query("INSERT INTO " + marks + " (txn, committed, scope) VALUES ('" + paid + "', TRUE, 'old'), ('" + forced + "', TRUE, 'old')"); err != nil {
@@ -75,18 +77,20 @@ func testRebindDoesNotUndoALocalCommit(t *testing.T, shop, bank *realDatabase, m
 	start("serve", "--data", data, "--http", address, "--grpc", "")
 	await("service", "list")
 	run(shop, "rebind", exitOK, "has decided local commits", paid)
-	run(bank, "rebind --dry-run", exitOK, lookUp)
-	run(bank, "finish", exitOK, lookUp)
-	run(bank, "finish --rollback "+paid, exitRefused, lookUp)
+	run(bank, "rebind --dry-run", exitOK, "DECIDED BY", "shop")
+	run(bank, "finish", exitOK, "DECIDED BY", "shop")
+	run(bank, "finish --rollback "+paid, exitRefused, "does not confirm")
+	run(bank, "rebind --rollback all", exitRefused, named+": shop decides it, and cannot be checked (it is not registered)")
 	await("txn", "rollback", forced) // recorded as aborted, because no agent can show its mark yet
 	start("agent", shop.kind, "--service", "shop", "--dsn", shop.dsn, "--coordinator", url)
 	await("service", "get", "shop")
 
-	run(bank, "rebind --rollback all", exitRefused, "pass --commit "+paid+" --commit "+forced+", or --force")
+	run(bank, "rebind --rollback all", exitRefused, "use --commit "+paid, "use --commit "+forced, "--force")
+	run(bank, "rebind --commit all", exitRefused, "use --rollback "+named)
 	run(bank, "finish", exitOK, paid, forced, abandoned)
-	run(bank, "finish --force --rollback "+abandoned, exitOK, lookUp)
+	run(bank, "finish --force --rollback "+abandoned, exitOK, "is rolled back")
 	run(bank, "rebind --rollback all --commit "+paid, exitRefused, "--commit "+forced)
-	run(bank, "rebind --rollback all --force --commit "+paid, exitOK, lookUp, "now belongs")
+	run(bank, "rebind --force --rollback "+forced+" --commit "+paid, exitOK, "now belongs")
 	if got, err := bank.query("SELECT id FROM counter WHERE n > 0"); got != "1" {
 		t.Errorf("the committed rows are %q, want 1: %v", got, err)
 	}

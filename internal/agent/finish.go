@@ -1,12 +1,11 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 
-	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/participant"
 )
@@ -34,69 +33,61 @@ func (a *Agent) Prepared(ctx context.Context, id string) ([]participant.InDoubt,
 // Cluster returns the id of the cluster that the database is bound to, or "".
 func (a *Agent) Cluster(ctx context.Context) (string, error) { return a.db.Cluster(ctx) }
 
-// Confirm returns an error that wraps ErrUnconfirmed unless the coordinator agrees that b ends with phase, or leaves
-// the decision to the operator. Before the rollback of an unknown transaction, it has the abort recorded.
+// Confirm returns an error that wraps ErrUnconfirmed unless the deciding database or the coordinator agrees that b ends with
+// phase, or both leave the decision to the operator. Before the rollback of an unknown transaction, it has the abort recorded.
+//
+// For a branch that names no deciding service, a database that cannot be searched only causes a warning. Every SQL agent offers
+// local commits, so an error would keep even those who never use them from ending an orphan while some agent is down.
 func (a *Agent) Confirm(ctx context.Context, b participant.InDoubt, phase participant.Phase) (warning string, err error) {
-	t := transaction{b.Cluster, b.Transaction}
-	var found struct {
-		State    string
-		Restored bool
+	t, rollback := transaction{b.Cluster, b.Transaction}, phase == participant.PhaseRollback
+	state, err := a.coord.state(ctx, t)
+	check := orphanCheck{Ruling: localcommit.NoRuling}
+	if err == nil && mayBeMarked(state) {
+		check, err = a.coord.checkOrphan(ctx, t, b.DecidedBy, rollback && state == "expired")
 	}
-	err = a.coord.request(ctx, t, http.MethodGet, "/v1/transactions/"+t.id, &found)
-	var rejected *discovery.RefusedError
-	if errors.As(err, &rejected) {
-		switch {
-		case rejected.Reason == discovery.ReasonIDExpired:
-			found.State, err = "expired", nil
-		case rejected.Reason == discovery.ReasonNotFound && phase == participant.PhaseRollback:
-			found.State, err = a.coord.abort(ctx, t)
-		case rejected.Reason == discovery.ReasonNotFound:
-			found.State, err = "unknown", nil
-		}
+	if err == nil && check.Ruling == localcommit.NoRuling && state == "" && rollback {
+		state, err = a.coord.abort(ctx, t)
 	}
-	if err != nil {
+	switch {
+	case err != nil:
 		return "", fmt.Errorf("%w: %w", ErrUnconfirmed, err)
+	case !check.allows(phase):
+		return "", &RulingError{b.Transaction, check}
+	case check.Ruling != localcommit.NoRuling:
+		return "", nil
 	}
 	var agrees bool
-	switch found.State {
-	case "expired":
-		if phase == participant.PhaseRollback {
-			return a.checkUnmarked(ctx, t)
-		}
+	switch state {
+	case "expired", "restored": // the cluster that a restore has replaced may have committed it
 		agrees = true
 	case "committing", "committed":
-		agrees = phase == participant.PhaseCommit
-	case "aborting", "aborted": // the cluster that a restore has replaced may have committed it
-		agrees = phase == participant.PhaseRollback || found.Restored
+		agrees = !rollback
+	case "aborting", "aborted":
+		agrees = rollback
 	}
 	if !agrees {
-		return "", fmt.Errorf("%w: the transaction is %s", ErrUnconfirmed, found.State)
+		return "", fmt.Errorf("%w: the transaction is %s", ErrUnconfirmed, cmp.Or(state, "unknown"))
 	}
-	return "", nil
-}
-
-// checkUnmarked fails if a database is known to have the mark of a transaction that the coordinator does not know. The
-// coordinator looks for that when it is asked for the rollback, which changes nothing if the id has expired.
-//
-// A database that cannot be searched only causes a warning. Every SQL agent offers local commits, so an error would
-// keep even those who never use them from ending an orphan while some agent is down.
-func (a *Agent) checkUnmarked(ctx context.Context, t transaction) (warning string, err error) {
-	failure := a.coord.request(ctx, t, http.MethodPost, "/v1/transactions/"+t.id+"/rollback", &struct{}{})
-	rejection, rejected := errors.AsType[*discovery.RefusedError](failure)
-	var unchecked string
-	switch {
-	case rejected && rejection.Reason == discovery.ReasonAlreadyCommitted:
-		return "", fmt.Errorf("%w: the transaction has decided_by, and its local transaction has committed, so use --commit", ErrUnconfirmed)
-	case rejected && rejection.Reason == discovery.ReasonIDExpired:
-		unchecked = rejection.Details[localcommit.UncheckedDetail]
-	case failure != nil:
-		unchecked = failure.Error()
-	}
-	if unchecked != "" {
-		warning = fmt.Sprintf("not every database was searched for a local commit of %s (%q). "+
-			`If applications use decided_by, look it up there: see "After a restore" in docs/guides/local-commit.md`, t.id, unchecked)
+	if rollback {
+		warning = check.warning(b.Transaction)
 	}
 	return warning, nil
+}
+
+// RulingError means that the deciding database does not allow the outcome that an operator has chosen.
+type RulingError struct {
+	id    string
+	check orphanCheck
+}
+
+func (e *RulingError) Unwrap() error { return ErrUnconfirmed }
+
+func (e *RulingError) Error() string {
+	advice := "try again later"
+	if phase := e.check.phase(); phase != "" {
+		advice = "use --" + string(phase) + " " + e.id
+	}
+	return fmt.Sprintf("transaction %s: %s: %s", e.id, e.check.Explanation, advice)
 }
 
 // Finish ends a prepared branch with PhaseCommit or PhaseRollback. It can be retried after a failure.

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -61,10 +62,23 @@ func (a *Agent) RecentMarks(ctx context.Context, limit int) []string {
 	return ids
 }
 
-// CheckUnmarked returns an error that wraps ErrUnconfirmed if the new coordinator finds the local commit of one of the old
-// one's transactions. Otherwise that coordinator records the transaction as aborted.
-func (a *Agent) CheckUnmarked(ctx context.Context, b *Binding, id string) (warning string, err error) {
-	return a.checkUnmarked(ctx, transaction{b.Coordinator, id})
+// Decide returns how an in-doubt branch ends, or "" if the operator has to choose. chosen is the operator's choice, and may be
+// empty. The new coordinator asks the deciding database, and the error is a *RulingError if that does not allow the outcome.
+func (a *Agent) Decide(
+	ctx context.Context, b *Binding, branch participant.InDoubt, chosen participant.Phase,
+) (phase participant.Phase, warning string, err error) {
+	if branch.DecidedBy == "" && chosen != participant.PhaseRollback { // a mark could only forbid the rollback
+		return chosen, "", nil
+	}
+	check, err := a.coord.checkOrphan(ctx, transaction{b.Coordinator, branch.Transaction}, branch.DecidedBy, true)
+	phase = cmp.Or(chosen, check.phase())
+	switch {
+	case err != nil:
+		return chosen, "", err
+	case !check.allows(phase):
+		return chosen, "", &RulingError{branch.Transaction, check}
+	}
+	return phase, check.warning(branch.Transaction), nil
 }
 
 // Rebind finishes each in-doubt branch as end specifies, with PhaseCommit or PhaseRollback, and then binds the

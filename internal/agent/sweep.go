@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -25,8 +26,10 @@ const (
 //	  committed, or expired             leave it and report a hazard
 //	  aborted after a restore           the same: the old cluster may have committed it
 //
+// Where the record is missing or may be wrong, a local commit takes precedence: see followRuling.
+//
 // Every instance of a service sweeps the whole database, including the branches that other instances prepared. That is
-// safe because a branch is rolled back only once its abort is recorded, and a rollback can be repeated.
+// safe because a branch is rolled back only once its abort is recorded or its check has said no, and a rollback can be repeated.
 func (a *Agent) sweepForever(ctx context.Context) {
 	tick := time.NewTicker(a.settings.SweepInterval)
 	defer tick.Stop()
@@ -106,6 +109,15 @@ func (a *Agent) settle(ctx context.Context, b participant.InDoubt, repeated bool
 	if err != nil {
 		return err
 	}
+	if mayBeMarked(state) {
+		check, err := a.coord.checkOrphan(ctx, t, b.DecidedBy, false)
+		if err != nil {
+			return err
+		}
+		if check.Ruling != localcommit.NoRuling {
+			return a.followRuling(ctx, cluster, b, check, repeated)
+		}
+	}
 	if state == "" {
 		// "Not found" may already be stale. Only a recorded ABORT is final (Abort on record).
 		if state, err = a.coord.abort(ctx, t); err != nil {
@@ -126,6 +138,22 @@ func (a *Agent) settle(ctx context.Context, b participant.InDoubt, repeated bool
 	}
 	// Still active, preparing, committing or aborting: the coordinator will finish the branch.
 	// Held: a later sweep will.
+	return nil
+}
+
+// followRuling rolls back a branch whose check has said no. It leaves any other to the coordinator's sweep, which knows whether
+// an operator has settled it, and which reports it if it stays.
+func (a *Agent) followRuling(ctx context.Context, cluster string, b participant.InDoubt, check orphanCheck, repeated bool) error {
+	if check.allows(participant.PhaseRollback) {
+		return a.rollback(ctx, cluster, b)
+	}
+	if !repeated || check.allows(participant.PhaseCommit) && b.DecidedBy != "" {
+		a.requestSweep(ctx)
+	}
+	if repeated {
+		a.metrics.hazards.Inc()
+		a.log.Error("an orphan stays prepared: see assent status", "transaction", b.Transaction, "branch", b.Branch, "cause", check.Explanation)
+	}
 	return nil
 }
 

@@ -14,7 +14,7 @@ import (
 func TestSweepReportsBranchOfRestoredTransaction(t *testing.T) {
 	for _, state := range []string{"aborting", "aborted"} {
 		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			fmt.Fprintf(w, `{"cluster":%q,"state":%q,"restored":true}`, cluster, state)
+			fmt.Fprintf(w, `{"cluster":%q,"state":%q,"restored":true,"ruling":"none"}`, cluster, state)
 		}))
 		t.Cleanup(srv.Close)
 		h := &holding{belongsTo: cluster, held: []string{"01a20000-0000-7000-8000-000000000001"}}

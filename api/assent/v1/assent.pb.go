@@ -4021,6 +4021,116 @@ func (x *RepairReservationResponse) GetError() string {
 	return ""
 }
 
+// Names the transaction of a prepared branch.
+type CheckOrphanRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// UUIDv7 in canonical text.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The deciding service, from the branch's prepare. Absent: only look for a mark, in every database.
+	DecidedBy     string `protobuf:"bytes,2,opt,name=decided_by,proto3" json:"decided_by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckOrphanRequest) Reset() {
+	*x = CheckOrphanRequest{}
+	mi := &file_assent_v1_assent_proto_msgTypes[41]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckOrphanRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckOrphanRequest) ProtoMessage() {}
+
+func (x *CheckOrphanRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[41]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckOrphanRequest.ProtoReflect.Descriptor instead.
+func (*CheckOrphanRequest) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{41}
+}
+
+func (x *CheckOrphanRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *CheckOrphanRequest) GetDecidedBy() string {
+	if x != nil {
+		return x.DecidedBy
+	}
+	return ""
+}
+
+// What the deciding database allows.
+type CheckOrphanResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One of commit, rollback, wait and none. With none, the transaction's state applies.
+	Ruling string `protobuf:"bytes,1,opt,name=ruling,proto3" json:"ruling,omitempty"`
+	// What has led to the ruling, for people. With none, it names the databases that were not searched, if any.
+	Explanation   string `protobuf:"bytes,2,opt,name=explanation,proto3" json:"explanation,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckOrphanResponse) Reset() {
+	*x = CheckOrphanResponse{}
+	mi := &file_assent_v1_assent_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckOrphanResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckOrphanResponse) ProtoMessage() {}
+
+func (x *CheckOrphanResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckOrphanResponse.ProtoReflect.Descriptor instead.
+func (*CheckOrphanResponse) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *CheckOrphanResponse) GetRuling() string {
+	if x != nil {
+		return x.Ruling
+	}
+	return ""
+}
+
+func (x *CheckOrphanResponse) GetExplanation() string {
+	if x != nil {
+		return x.Explanation
+	}
+	return ""
+}
+
 // The result of a manual retry.
 type RetryBranchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4038,7 +4148,7 @@ type RetryBranchResponse struct {
 
 func (x *RetryBranchResponse) Reset() {
 	*x = RetryBranchResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[41]
+	mi := &file_assent_v1_assent_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4050,7 +4160,7 @@ func (x *RetryBranchResponse) String() string {
 func (*RetryBranchResponse) ProtoMessage() {}
 
 func (x *RetryBranchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[41]
+	mi := &file_assent_v1_assent_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4063,7 +4173,7 @@ func (x *RetryBranchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryBranchResponse.ProtoReflect.Descriptor instead.
 func (*RetryBranchResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{41}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RetryBranchResponse) GetTransaction() *Transaction {
@@ -4169,7 +4279,7 @@ type Transaction struct {
 
 func (x *Transaction) Reset() {
 	*x = Transaction{}
-	mi := &file_assent_v1_assent_proto_msgTypes[42]
+	mi := &file_assent_v1_assent_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4181,7 +4291,7 @@ func (x *Transaction) String() string {
 func (*Transaction) ProtoMessage() {}
 
 func (x *Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[42]
+	mi := &file_assent_v1_assent_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4194,7 +4304,7 @@ func (x *Transaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transaction.ProtoReflect.Descriptor instead.
 func (*Transaction) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{42}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Transaction) GetId() string {
@@ -4427,7 +4537,7 @@ type Abort struct {
 
 func (x *Abort) Reset() {
 	*x = Abort{}
-	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	mi := &file_assent_v1_assent_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4439,7 +4549,7 @@ func (x *Abort) String() string {
 func (*Abort) ProtoMessage() {}
 
 func (x *Abort) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	mi := &file_assent_v1_assent_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4452,7 +4562,7 @@ func (x *Abort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Abort.ProtoReflect.Descriptor instead.
 func (*Abort) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{43}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Abort) GetReason() string {
@@ -4557,7 +4667,7 @@ type Branch struct {
 
 func (x *Branch) Reset() {
 	*x = Branch{}
-	mi := &file_assent_v1_assent_proto_msgTypes[44]
+	mi := &file_assent_v1_assent_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4569,7 +4679,7 @@ func (x *Branch) String() string {
 func (*Branch) ProtoMessage() {}
 
 func (x *Branch) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[44]
+	mi := &file_assent_v1_assent_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4582,7 +4692,7 @@ func (x *Branch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Branch.ProtoReflect.Descriptor instead.
 func (*Branch) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{44}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Branch) GetId() string {
@@ -4754,7 +4864,7 @@ type Settlement struct {
 
 func (x *Settlement) Reset() {
 	*x = Settlement{}
-	mi := &file_assent_v1_assent_proto_msgTypes[45]
+	mi := &file_assent_v1_assent_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4766,7 +4876,7 @@ func (x *Settlement) String() string {
 func (*Settlement) ProtoMessage() {}
 
 func (x *Settlement) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[45]
+	mi := &file_assent_v1_assent_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4779,7 +4889,7 @@ func (x *Settlement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settlement.ProtoReflect.Descriptor instead.
 func (*Settlement) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{45}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Settlement) GetOutcome() Outcome {
@@ -4818,7 +4928,7 @@ type LockWait struct {
 
 func (x *LockWait) Reset() {
 	*x = LockWait{}
-	mi := &file_assent_v1_assent_proto_msgTypes[46]
+	mi := &file_assent_v1_assent_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4830,7 +4940,7 @@ func (x *LockWait) String() string {
 func (*LockWait) ProtoMessage() {}
 
 func (x *LockWait) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[46]
+	mi := &file_assent_v1_assent_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4843,7 +4953,7 @@ func (x *LockWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockWait.ProtoReflect.Descriptor instead.
 func (*LockWait) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{46}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *LockWait) GetKey() string {
@@ -4918,7 +5028,7 @@ type PutServiceRequest struct {
 
 func (x *PutServiceRequest) Reset() {
 	*x = PutServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[47]
+	mi := &file_assent_v1_assent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4930,7 +5040,7 @@ func (x *PutServiceRequest) String() string {
 func (*PutServiceRequest) ProtoMessage() {}
 
 func (x *PutServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[47]
+	mi := &file_assent_v1_assent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4943,7 +5053,7 @@ func (x *PutServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutServiceRequest.ProtoReflect.Descriptor instead.
 func (*PutServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{47}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *PutServiceRequest) GetName() string {
@@ -5073,7 +5183,7 @@ type Declaration struct {
 
 func (x *Declaration) Reset() {
 	*x = Declaration{}
-	mi := &file_assent_v1_assent_proto_msgTypes[48]
+	mi := &file_assent_v1_assent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5085,7 +5195,7 @@ func (x *Declaration) String() string {
 func (*Declaration) ProtoMessage() {}
 
 func (x *Declaration) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[48]
+	mi := &file_assent_v1_assent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5098,7 +5208,7 @@ func (x *Declaration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Declaration.ProtoReflect.Descriptor instead.
 func (*Declaration) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{48}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Declaration) GetParams() map[string]string {
@@ -5154,7 +5264,7 @@ type Action struct {
 
 func (x *Action) Reset() {
 	*x = Action{}
-	mi := &file_assent_v1_assent_proto_msgTypes[49]
+	mi := &file_assent_v1_assent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5166,7 +5276,7 @@ func (x *Action) String() string {
 func (*Action) ProtoMessage() {}
 
 func (x *Action) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[49]
+	mi := &file_assent_v1_assent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5179,7 +5289,7 @@ func (x *Action) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Action.ProtoReflect.Descriptor instead.
 func (*Action) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{49}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Action) GetDo() string {
@@ -5299,7 +5409,7 @@ type HttpEndpoints struct {
 
 func (x *HttpEndpoints) Reset() {
 	*x = HttpEndpoints{}
-	mi := &file_assent_v1_assent_proto_msgTypes[50]
+	mi := &file_assent_v1_assent_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5311,7 +5421,7 @@ func (x *HttpEndpoints) String() string {
 func (*HttpEndpoints) ProtoMessage() {}
 
 func (x *HttpEndpoints) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[50]
+	mi := &file_assent_v1_assent_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5324,7 +5434,7 @@ func (x *HttpEndpoints) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HttpEndpoints.ProtoReflect.Descriptor instead.
 func (*HttpEndpoints) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{50}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *HttpEndpoints) GetPrepare() string {
@@ -5398,7 +5508,7 @@ type ServiceLimits struct {
 
 func (x *ServiceLimits) Reset() {
 	*x = ServiceLimits{}
-	mi := &file_assent_v1_assent_proto_msgTypes[51]
+	mi := &file_assent_v1_assent_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5410,7 +5520,7 @@ func (x *ServiceLimits) String() string {
 func (*ServiceLimits) ProtoMessage() {}
 
 func (x *ServiceLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[51]
+	mi := &file_assent_v1_assent_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5423,7 +5533,7 @@ func (x *ServiceLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceLimits.ProtoReflect.Descriptor instead.
 func (*ServiceLimits) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{51}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ServiceLimits) GetMaxInFlight() uint32 {
@@ -5508,7 +5618,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	mi := &file_assent_v1_assent_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5520,7 +5630,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	mi := &file_assent_v1_assent_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5533,7 +5643,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{52}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Service) GetName() string {
@@ -5736,7 +5846,7 @@ type Instance struct {
 
 func (x *Instance) Reset() {
 	*x = Instance{}
-	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	mi := &file_assent_v1_assent_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5748,7 +5858,7 @@ func (x *Instance) String() string {
 func (*Instance) ProtoMessage() {}
 
 func (x *Instance) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	mi := &file_assent_v1_assent_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5761,7 +5871,7 @@ func (x *Instance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Instance.ProtoReflect.Descriptor instead.
 func (*Instance) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{53}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Instance) GetName() string {
@@ -5833,7 +5943,7 @@ type InstanceHealth struct {
 
 func (x *InstanceHealth) Reset() {
 	*x = InstanceHealth{}
-	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	mi := &file_assent_v1_assent_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5845,7 +5955,7 @@ func (x *InstanceHealth) String() string {
 func (*InstanceHealth) ProtoMessage() {}
 
 func (x *InstanceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	mi := &file_assent_v1_assent_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5858,7 +5968,7 @@ func (x *InstanceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstanceHealth.ProtoReflect.Descriptor instead.
 func (*InstanceHealth) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{54}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *InstanceHealth) GetFailingSince() *timestamppb.Timestamp {
@@ -5888,7 +5998,7 @@ type RenewInstanceRequest struct {
 
 func (x *RenewInstanceRequest) Reset() {
 	*x = RenewInstanceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	mi := &file_assent_v1_assent_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5900,7 +6010,7 @@ func (x *RenewInstanceRequest) String() string {
 func (*RenewInstanceRequest) ProtoMessage() {}
 
 func (x *RenewInstanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	mi := &file_assent_v1_assent_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5913,7 +6023,7 @@ func (x *RenewInstanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewInstanceRequest.ProtoReflect.Descriptor instead.
 func (*RenewInstanceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{55}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RenewInstanceRequest) GetName() string {
@@ -5941,7 +6051,7 @@ type RenewInstanceResponse struct {
 
 func (x *RenewInstanceResponse) Reset() {
 	*x = RenewInstanceResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[56]
+	mi := &file_assent_v1_assent_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5953,7 +6063,7 @@ func (x *RenewInstanceResponse) String() string {
 func (*RenewInstanceResponse) ProtoMessage() {}
 
 func (x *RenewInstanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[56]
+	mi := &file_assent_v1_assent_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5966,7 +6076,7 @@ func (x *RenewInstanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewInstanceResponse.ProtoReflect.Descriptor instead.
 func (*RenewInstanceResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{56}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RenewInstanceResponse) GetRenewAfter() *durationpb.Duration {
@@ -5991,7 +6101,7 @@ type AcceptBrokerRequest struct {
 
 func (x *AcceptBrokerRequest) Reset() {
 	*x = AcceptBrokerRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[57]
+	mi := &file_assent_v1_assent_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6003,7 +6113,7 @@ func (x *AcceptBrokerRequest) String() string {
 func (*AcceptBrokerRequest) ProtoMessage() {}
 
 func (x *AcceptBrokerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[57]
+	mi := &file_assent_v1_assent_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6016,7 +6126,7 @@ func (x *AcceptBrokerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptBrokerRequest.ProtoReflect.Descriptor instead.
 func (*AcceptBrokerRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{57}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *AcceptBrokerRequest) GetName() string {
@@ -6051,7 +6161,7 @@ type VerifyServiceRequest struct {
 
 func (x *VerifyServiceRequest) Reset() {
 	*x = VerifyServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[58]
+	mi := &file_assent_v1_assent_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6063,7 +6173,7 @@ func (x *VerifyServiceRequest) String() string {
 func (*VerifyServiceRequest) ProtoMessage() {}
 
 func (x *VerifyServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[58]
+	mi := &file_assent_v1_assent_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6076,7 +6186,7 @@ func (x *VerifyServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyServiceRequest.ProtoReflect.Descriptor instead.
 func (*VerifyServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{58}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *VerifyServiceRequest) GetName() string {
@@ -6099,7 +6209,7 @@ type ListLostCommitsRequest struct {
 
 func (x *ListLostCommitsRequest) Reset() {
 	*x = ListLostCommitsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[59]
+	mi := &file_assent_v1_assent_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6111,7 +6221,7 @@ func (x *ListLostCommitsRequest) String() string {
 func (*ListLostCommitsRequest) ProtoMessage() {}
 
 func (x *ListLostCommitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[59]
+	mi := &file_assent_v1_assent_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6124,7 +6234,7 @@ func (x *ListLostCommitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLostCommitsRequest.ProtoReflect.Descriptor instead.
 func (*ListLostCommitsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{59}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ListLostCommitsRequest) GetName() string {
@@ -6156,7 +6266,7 @@ type ResolveLostCommitsRequest struct {
 
 func (x *ResolveLostCommitsRequest) Reset() {
 	*x = ResolveLostCommitsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[60]
+	mi := &file_assent_v1_assent_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6168,7 +6278,7 @@ func (x *ResolveLostCommitsRequest) String() string {
 func (*ResolveLostCommitsRequest) ProtoMessage() {}
 
 func (x *ResolveLostCommitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[60]
+	mi := &file_assent_v1_assent_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6181,7 +6291,7 @@ func (x *ResolveLostCommitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveLostCommitsRequest.ProtoReflect.Descriptor instead.
 func (*ResolveLostCommitsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{60}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ResolveLostCommitsRequest) GetName() string {
@@ -6236,7 +6346,7 @@ type LostCommits struct {
 
 func (x *LostCommits) Reset() {
 	*x = LostCommits{}
-	mi := &file_assent_v1_assent_proto_msgTypes[61]
+	mi := &file_assent_v1_assent_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6248,7 +6358,7 @@ func (x *LostCommits) String() string {
 func (*LostCommits) ProtoMessage() {}
 
 func (x *LostCommits) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[61]
+	mi := &file_assent_v1_assent_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6261,7 +6371,7 @@ func (x *LostCommits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostCommits.ProtoReflect.Descriptor instead.
 func (*LostCommits) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{61}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *LostCommits) GetService() string {
@@ -6354,7 +6464,7 @@ type RemoveInstanceRequest struct {
 
 func (x *RemoveInstanceRequest) Reset() {
 	*x = RemoveInstanceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[62]
+	mi := &file_assent_v1_assent_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6366,7 +6476,7 @@ func (x *RemoveInstanceRequest) String() string {
 func (*RemoveInstanceRequest) ProtoMessage() {}
 
 func (x *RemoveInstanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[62]
+	mi := &file_assent_v1_assent_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6379,7 +6489,7 @@ func (x *RemoveInstanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveInstanceRequest.ProtoReflect.Descriptor instead.
 func (*RemoveInstanceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{62}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RemoveInstanceRequest) GetName() string {
@@ -6438,7 +6548,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_assent_v1_assent_proto_msgTypes[63]
+	mi := &file_assent_v1_assent_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6450,7 +6560,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[63]
+	mi := &file_assent_v1_assent_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6463,7 +6573,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{63}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ServiceHealth) GetAnsweredAt() *timestamppb.Timestamp {
@@ -6575,7 +6685,7 @@ type GetServiceRequest struct {
 
 func (x *GetServiceRequest) Reset() {
 	*x = GetServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[64]
+	mi := &file_assent_v1_assent_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6587,7 +6697,7 @@ func (x *GetServiceRequest) String() string {
 func (*GetServiceRequest) ProtoMessage() {}
 
 func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[64]
+	mi := &file_assent_v1_assent_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6600,7 +6710,7 @@ func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceRequest.ProtoReflect.Descriptor instead.
 func (*GetServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{64}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *GetServiceRequest) GetName() string {
@@ -6621,7 +6731,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[65]
+	mi := &file_assent_v1_assent_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6633,7 +6743,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[65]
+	mi := &file_assent_v1_assent_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6646,7 +6756,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{65}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ListServicesRequest) GetPageToken() string {
@@ -6669,7 +6779,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[66]
+	mi := &file_assent_v1_assent_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6681,7 +6791,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[66]
+	mi := &file_assent_v1_assent_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6694,7 +6804,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{66}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ListServicesResponse) GetServices() []*Service {
@@ -6722,7 +6832,7 @@ type WakeServiceRequest struct {
 
 func (x *WakeServiceRequest) Reset() {
 	*x = WakeServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[67]
+	mi := &file_assent_v1_assent_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6734,7 +6844,7 @@ func (x *WakeServiceRequest) String() string {
 func (*WakeServiceRequest) ProtoMessage() {}
 
 func (x *WakeServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[67]
+	mi := &file_assent_v1_assent_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6747,7 +6857,7 @@ func (x *WakeServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeServiceRequest.ProtoReflect.Descriptor instead.
 func (*WakeServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{67}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *WakeServiceRequest) GetName() string {
@@ -6774,7 +6884,7 @@ type WakeServiceResponse struct {
 
 func (x *WakeServiceResponse) Reset() {
 	*x = WakeServiceResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[68]
+	mi := &file_assent_v1_assent_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6786,7 +6896,7 @@ func (x *WakeServiceResponse) String() string {
 func (*WakeServiceResponse) ProtoMessage() {}
 
 func (x *WakeServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[68]
+	mi := &file_assent_v1_assent_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6799,7 +6909,7 @@ func (x *WakeServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeServiceResponse.ProtoReflect.Descriptor instead.
 func (*WakeServiceResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{68}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *WakeServiceResponse) GetService() *Service {
@@ -6841,7 +6951,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[69]
+	mi := &file_assent_v1_assent_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6853,7 +6963,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[69]
+	mi := &file_assent_v1_assent_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6866,7 +6976,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{69}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *DeleteServiceRequest) GetName() string {
@@ -6885,7 +6995,7 @@ type GetClusterRequest struct {
 
 func (x *GetClusterRequest) Reset() {
 	*x = GetClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[70]
+	mi := &file_assent_v1_assent_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6897,7 +7007,7 @@ func (x *GetClusterRequest) String() string {
 func (*GetClusterRequest) ProtoMessage() {}
 
 func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[70]
+	mi := &file_assent_v1_assent_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6910,7 +7020,7 @@ func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{70}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{72}
 }
 
 // Names the node to drain.
@@ -6924,7 +7034,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[71]
+	mi := &file_assent_v1_assent_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6936,7 +7046,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[71]
+	mi := &file_assent_v1_assent_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6949,7 +7059,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{71}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *DrainNodeRequest) GetName() string {
@@ -6970,7 +7080,7 @@ type UndrainNodeRequest struct {
 
 func (x *UndrainNodeRequest) Reset() {
 	*x = UndrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[72]
+	mi := &file_assent_v1_assent_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6982,7 +7092,7 @@ func (x *UndrainNodeRequest) String() string {
 func (*UndrainNodeRequest) ProtoMessage() {}
 
 func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[72]
+	mi := &file_assent_v1_assent_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6995,7 +7105,7 @@ func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*UndrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{72}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *UndrainNodeRequest) GetName() string {
@@ -7016,7 +7126,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[73]
+	mi := &file_assent_v1_assent_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7028,7 +7138,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[73]
+	mi := &file_assent_v1_assent_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7041,7 +7151,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{73}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RemoveNodeRequest) GetName() string {
@@ -7062,7 +7172,7 @@ type SetReplicasRequest struct {
 
 func (x *SetReplicasRequest) Reset() {
 	*x = SetReplicasRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[74]
+	mi := &file_assent_v1_assent_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7074,7 +7184,7 @@ func (x *SetReplicasRequest) String() string {
 func (*SetReplicasRequest) ProtoMessage() {}
 
 func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[74]
+	mi := &file_assent_v1_assent_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7087,7 +7197,7 @@ func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicasRequest.ProtoReflect.Descriptor instead.
 func (*SetReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{74}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *SetReplicasRequest) GetReplicas() uint32 {
@@ -7110,7 +7220,7 @@ type TransferShardRequest struct {
 
 func (x *TransferShardRequest) Reset() {
 	*x = TransferShardRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[75]
+	mi := &file_assent_v1_assent_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7122,7 +7232,7 @@ func (x *TransferShardRequest) String() string {
 func (*TransferShardRequest) ProtoMessage() {}
 
 func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[75]
+	mi := &file_assent_v1_assent_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7135,7 +7245,7 @@ func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferShardRequest.ProtoReflect.Descriptor instead.
 func (*TransferShardRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{75}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *TransferShardRequest) GetShard() uint32 {
@@ -7161,7 +7271,7 @@ type ReleaseClusterRequest struct {
 
 func (x *ReleaseClusterRequest) Reset() {
 	*x = ReleaseClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[76]
+	mi := &file_assent_v1_assent_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7173,7 +7283,7 @@ func (x *ReleaseClusterRequest) String() string {
 func (*ReleaseClusterRequest) ProtoMessage() {}
 
 func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[76]
+	mi := &file_assent_v1_assent_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7186,7 +7296,7 @@ func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseClusterRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{76}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{78}
 }
 
 // The nodes that form one coordinator.
@@ -7216,7 +7326,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_assent_v1_assent_proto_msgTypes[77]
+	mi := &file_assent_v1_assent_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7228,7 +7338,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[77]
+	mi := &file_assent_v1_assent_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7241,7 +7351,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{77}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Cluster) GetCluster() string {
@@ -7342,7 +7452,7 @@ type ClusterNode struct {
 
 func (x *ClusterNode) Reset() {
 	*x = ClusterNode{}
-	mi := &file_assent_v1_assent_proto_msgTypes[78]
+	mi := &file_assent_v1_assent_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7354,7 +7464,7 @@ func (x *ClusterNode) String() string {
 func (*ClusterNode) ProtoMessage() {}
 
 func (x *ClusterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[78]
+	mi := &file_assent_v1_assent_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7367,7 +7477,7 @@ func (x *ClusterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterNode.ProtoReflect.Descriptor instead.
 func (*ClusterNode) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{78}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ClusterNode) GetId() string {
@@ -7475,7 +7585,7 @@ type ShardPlacement struct {
 
 func (x *ShardPlacement) Reset() {
 	*x = ShardPlacement{}
-	mi := &file_assent_v1_assent_proto_msgTypes[79]
+	mi := &file_assent_v1_assent_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7487,7 +7597,7 @@ func (x *ShardPlacement) String() string {
 func (*ShardPlacement) ProtoMessage() {}
 
 func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[79]
+	mi := &file_assent_v1_assent_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7500,7 +7610,7 @@ func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPlacement.ProtoReflect.Descriptor instead.
 func (*ShardPlacement) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{79}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ShardPlacement) GetShard() uint32 {
@@ -7560,7 +7670,7 @@ type LaggingVoter struct {
 
 func (x *LaggingVoter) Reset() {
 	*x = LaggingVoter{}
-	mi := &file_assent_v1_assent_proto_msgTypes[80]
+	mi := &file_assent_v1_assent_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7572,7 +7682,7 @@ func (x *LaggingVoter) String() string {
 func (*LaggingVoter) ProtoMessage() {}
 
 func (x *LaggingVoter) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[80]
+	mi := &file_assent_v1_assent_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7585,7 +7695,7 @@ func (x *LaggingVoter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaggingVoter.ProtoReflect.Descriptor instead.
 func (*LaggingVoter) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{80}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *LaggingVoter) GetMember() string {
@@ -7622,7 +7732,7 @@ type ListAuditEntriesRequest struct {
 
 func (x *ListAuditEntriesRequest) Reset() {
 	*x = ListAuditEntriesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[81]
+	mi := &file_assent_v1_assent_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7634,7 +7744,7 @@ func (x *ListAuditEntriesRequest) String() string {
 func (*ListAuditEntriesRequest) ProtoMessage() {}
 
 func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[81]
+	mi := &file_assent_v1_assent_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7647,7 +7757,7 @@ func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{81}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ListAuditEntriesRequest) GetPageSize() int32 {
@@ -7677,7 +7787,7 @@ type ListAuditEntriesResponse struct {
 
 func (x *ListAuditEntriesResponse) Reset() {
 	*x = ListAuditEntriesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[82]
+	mi := &file_assent_v1_assent_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7689,7 +7799,7 @@ func (x *ListAuditEntriesResponse) String() string {
 func (*ListAuditEntriesResponse) ProtoMessage() {}
 
 func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[82]
+	mi := &file_assent_v1_assent_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7702,7 +7812,7 @@ func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesResponse.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{82}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ListAuditEntriesResponse) GetEntries() []*AuditEntry {
@@ -7741,7 +7851,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_assent_v1_assent_proto_msgTypes[83]
+	mi := &file_assent_v1_assent_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7753,7 +7863,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[83]
+	mi := &file_assent_v1_assent_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7766,7 +7876,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{83}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *AuditEntry) GetAt() *timestamppb.Timestamp {
@@ -7820,7 +7930,7 @@ type ListFindingsRequest struct {
 
 func (x *ListFindingsRequest) Reset() {
 	*x = ListFindingsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[84]
+	mi := &file_assent_v1_assent_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7832,7 +7942,7 @@ func (x *ListFindingsRequest) String() string {
 func (*ListFindingsRequest) ProtoMessage() {}
 
 func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[84]
+	mi := &file_assent_v1_assent_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7845,7 +7955,7 @@ func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsRequest.ProtoReflect.Descriptor instead.
 func (*ListFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{84}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{86}
 }
 
 // The cluster's problems, as one node sees them.
@@ -7871,7 +7981,7 @@ type ListFindingsResponse struct {
 
 func (x *ListFindingsResponse) Reset() {
 	*x = ListFindingsResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[85]
+	mi := &file_assent_v1_assent_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7883,7 +7993,7 @@ func (x *ListFindingsResponse) String() string {
 func (*ListFindingsResponse) ProtoMessage() {}
 
 func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[85]
+	mi := &file_assent_v1_assent_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7896,7 +8006,7 @@ func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsResponse.ProtoReflect.Descriptor instead.
 func (*ListFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{85}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ListFindingsResponse) GetStatus() string {
@@ -7974,7 +8084,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_assent_v1_assent_proto_msgTypes[86]
+	mi := &file_assent_v1_assent_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7986,7 +8096,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[86]
+	mi := &file_assent_v1_assent_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7999,7 +8109,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{86}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Finding) GetKind() string {
@@ -8101,7 +8211,7 @@ type Affected struct {
 
 func (x *Affected) Reset() {
 	*x = Affected{}
-	mi := &file_assent_v1_assent_proto_msgTypes[87]
+	mi := &file_assent_v1_assent_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8113,7 +8223,7 @@ func (x *Affected) String() string {
 func (*Affected) ProtoMessage() {}
 
 func (x *Affected) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[87]
+	mi := &file_assent_v1_assent_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8126,7 +8236,7 @@ func (x *Affected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Affected.ProtoReflect.Descriptor instead.
 func (*Affected) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{87}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Affected) GetCount() uint32 {
@@ -8172,7 +8282,7 @@ type WayOut struct {
 
 func (x *WayOut) Reset() {
 	*x = WayOut{}
-	mi := &file_assent_v1_assent_proto_msgTypes[88]
+	mi := &file_assent_v1_assent_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8184,7 +8294,7 @@ func (x *WayOut) String() string {
 func (*WayOut) ProtoMessage() {}
 
 func (x *WayOut) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[88]
+	mi := &file_assent_v1_assent_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8197,7 +8307,7 @@ func (x *WayOut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WayOut.ProtoReflect.Descriptor instead.
 func (*WayOut) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{88}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *WayOut) GetCase() string {
@@ -8476,7 +8586,15 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x19RepairReservationResponse\x128\n" +
 	"\vtransaction\x18\x01 \x01(\v2\x16.assent.v1.TransactionR\vtransaction\x12\x16\n" +
 	"\x06result\x18\x02 \x01(\tR\x06result\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"\x97\x01\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"D\n" +
+	"\x12CheckOrphanRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1e\n" +
+	"\n" +
+	"decided_by\x18\x02 \x01(\tR\n" +
+	"decided_by\"O\n" +
+	"\x13CheckOrphanResponse\x12\x16\n" +
+	"\x06ruling\x18\x01 \x01(\tR\x06ruling\x12 \n" +
+	"\vexplanation\x18\x02 \x01(\tR\vexplanation\"\x97\x01\n" +
 	"\x13RetryBranchResponse\x128\n" +
 	"\vtransaction\x18\x01 \x01(\v2\x16.assent.v1.TransactionR\vtransaction\x12\x14\n" +
 	"\x05asked\x18\x02 \x01(\rR\x05asked\x12\x1a\n" +
@@ -8969,7 +9087,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x16NODE_STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rNODE_STATE_UP\x10\x01\x12\x13\n" +
 	"\x0fNODE_STATE_DOWN\x10\x02\x12\x16\n" +
-	"\x12NODE_STATE_LEAVING\x10\x032\x8d\x12\n" +
+	"\x12NODE_STATE_LEAVING\x10\x032\x83\x13\n" +
 	"\x12TransactionService\x12m\n" +
 	"\x11SubmitTransaction\x12#.assent.v1.SubmitTransactionRequest\x1a\x16.assent.v1.Transaction\"\x1b\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/transactions\x12q\n" +
 	"\x10BeginTransaction\x12\".assent.v1.BeginTransactionRequest\x1a\x16.assent.v1.Transaction\"!\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/transactions:begin\x12\x88\x01\n" +
@@ -8989,7 +9107,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\fSettleBranch\x12\x1e.assent.v1.SettleBranchRequest\x1a\x16.assent.v1.Transaction\"9\x82\xd3\xe4\x93\x023:\x01*\"./v1/transactions/{id}/branches/{branch}:settle\x12\x83\x01\n" +
 	"\vRetryBranch\x12\x1d.assent.v1.RetryBranchRequest\x1a\x1e.assent.v1.RetryBranchResponse\"5\x82\xd3\xe4\x93\x02/\"-/v1/transactions/{id}/branches/{branch}:retry\x12\x91\x01\n" +
 	"\x10RepublishMessage\x12\".assent.v1.RepublishMessageRequest\x1a\x1e.assent.v1.RetryBranchResponse\"9\x82\xd3\xe4\x93\x023\"1/v1/transactions/{id}/branches/{branch}:republish\x12\x99\x01\n" +
-	"\x11RepairReservation\x12#.assent.v1.RepairReservationRequest\x1a$.assent.v1.RepairReservationResponse\"9\x82\xd3\xe4\x93\x023:\x01*\"./v1/transactions/{id}/branches/{branch}:repair2\xe6\t\n" +
+	"\x11RepairReservation\x12#.assent.v1.RepairReservationRequest\x1a$.assent.v1.RepairReservationResponse\"9\x82\xd3\xe4\x93\x023:\x01*\"./v1/transactions/{id}/branches/{branch}:repair\x12t\n" +
+	"\vCheckOrphan\x12\x1d.assent.v1.CheckOrphanRequest\x1a\x1e.assent.v1.CheckOrphanResponse\"&\x82\xd3\xe4\x93\x02 :\x01*\"\x1b/v1/transactions/{id}/check2\xe6\t\n" +
 	"\x0fRegistryService\x12^\n" +
 	"\n" +
 	"PutService\x12\x1c.assent.v1.PutServiceRequest\x1a\x12.assent.v1.Service\"\x1e\x82\xd3\xe4\x93\x02\x18:\x01*\x1a\x13/v1/services/{name}\x12[\n" +
@@ -9030,7 +9149,7 @@ func file_assent_v1_assent_proto_rawDescGZIP() []byte {
 }
 
 var file_assent_v1_assent_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
-var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 99)
+var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 101)
 var file_assent_v1_assent_proto_goTypes = []any{
 	(When)(0),                           // 0: assent.v1.When
 	(LockMode)(0),                       // 1: assent.v1.LockMode
@@ -9087,207 +9206,209 @@ var file_assent_v1_assent_proto_goTypes = []any{
 	(*RepublishMessageRequest)(nil),     // 52: assent.v1.RepublishMessageRequest
 	(*RepairReservationRequest)(nil),    // 53: assent.v1.RepairReservationRequest
 	(*RepairReservationResponse)(nil),   // 54: assent.v1.RepairReservationResponse
-	(*RetryBranchResponse)(nil),         // 55: assent.v1.RetryBranchResponse
-	(*Transaction)(nil),                 // 56: assent.v1.Transaction
-	(*Abort)(nil),                       // 57: assent.v1.Abort
-	(*Branch)(nil),                      // 58: assent.v1.Branch
-	(*Settlement)(nil),                  // 59: assent.v1.Settlement
-	(*LockWait)(nil),                    // 60: assent.v1.LockWait
-	(*PutServiceRequest)(nil),           // 61: assent.v1.PutServiceRequest
-	(*Declaration)(nil),                 // 62: assent.v1.Declaration
-	(*Action)(nil),                      // 63: assent.v1.Action
-	(*HttpEndpoints)(nil),               // 64: assent.v1.HttpEndpoints
-	(*ServiceLimits)(nil),               // 65: assent.v1.ServiceLimits
-	(*Service)(nil),                     // 66: assent.v1.Service
-	(*Instance)(nil),                    // 67: assent.v1.Instance
-	(*InstanceHealth)(nil),              // 68: assent.v1.InstanceHealth
-	(*RenewInstanceRequest)(nil),        // 69: assent.v1.RenewInstanceRequest
-	(*RenewInstanceResponse)(nil),       // 70: assent.v1.RenewInstanceResponse
-	(*AcceptBrokerRequest)(nil),         // 71: assent.v1.AcceptBrokerRequest
-	(*VerifyServiceRequest)(nil),        // 72: assent.v1.VerifyServiceRequest
-	(*ListLostCommitsRequest)(nil),      // 73: assent.v1.ListLostCommitsRequest
-	(*ResolveLostCommitsRequest)(nil),   // 74: assent.v1.ResolveLostCommitsRequest
-	(*LostCommits)(nil),                 // 75: assent.v1.LostCommits
-	(*RemoveInstanceRequest)(nil),       // 76: assent.v1.RemoveInstanceRequest
-	(*ServiceHealth)(nil),               // 77: assent.v1.ServiceHealth
-	(*GetServiceRequest)(nil),           // 78: assent.v1.GetServiceRequest
-	(*ListServicesRequest)(nil),         // 79: assent.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),        // 80: assent.v1.ListServicesResponse
-	(*WakeServiceRequest)(nil),          // 81: assent.v1.WakeServiceRequest
-	(*WakeServiceResponse)(nil),         // 82: assent.v1.WakeServiceResponse
-	(*DeleteServiceRequest)(nil),        // 83: assent.v1.DeleteServiceRequest
-	(*GetClusterRequest)(nil),           // 84: assent.v1.GetClusterRequest
-	(*DrainNodeRequest)(nil),            // 85: assent.v1.DrainNodeRequest
-	(*UndrainNodeRequest)(nil),          // 86: assent.v1.UndrainNodeRequest
-	(*RemoveNodeRequest)(nil),           // 87: assent.v1.RemoveNodeRequest
-	(*SetReplicasRequest)(nil),          // 88: assent.v1.SetReplicasRequest
-	(*TransferShardRequest)(nil),        // 89: assent.v1.TransferShardRequest
-	(*ReleaseClusterRequest)(nil),       // 90: assent.v1.ReleaseClusterRequest
-	(*Cluster)(nil),                     // 91: assent.v1.Cluster
-	(*ClusterNode)(nil),                 // 92: assent.v1.ClusterNode
-	(*ShardPlacement)(nil),              // 93: assent.v1.ShardPlacement
-	(*LaggingVoter)(nil),                // 94: assent.v1.LaggingVoter
-	(*ListAuditEntriesRequest)(nil),     // 95: assent.v1.ListAuditEntriesRequest
-	(*ListAuditEntriesResponse)(nil),    // 96: assent.v1.ListAuditEntriesResponse
-	(*AuditEntry)(nil),                  // 97: assent.v1.AuditEntry
-	(*ListFindingsRequest)(nil),         // 98: assent.v1.ListFindingsRequest
-	(*ListFindingsResponse)(nil),        // 99: assent.v1.ListFindingsResponse
-	(*Finding)(nil),                     // 100: assent.v1.Finding
-	(*Affected)(nil),                    // 101: assent.v1.Affected
-	(*WayOut)(nil),                      // 102: assent.v1.WayOut
-	nil,                                 // 103: assent.v1.SubmitTransactionRequest.LabelsEntry
-	nil,                                 // 104: assent.v1.BeginTransactionRequest.LabelsEntry
-	nil,                                 // 105: assent.v1.Transaction.LabelsEntry
-	nil,                                 // 106: assent.v1.Transaction.LockPartitionsEntry
-	nil,                                 // 107: assent.v1.PutServiceRequest.ActionsEntry
-	nil,                                 // 108: assent.v1.PutServiceRequest.OperationsEntry
-	nil,                                 // 109: assent.v1.Declaration.ParamsEntry
-	nil,                                 // 110: assent.v1.Action.ParamsEntry
-	nil,                                 // 111: assent.v1.Service.ActionsEntry
-	nil,                                 // 112: assent.v1.Service.OperationsEntry
-	(*durationpb.Duration)(nil),         // 113: google.protobuf.Duration
-	(*structpb.ListValue)(nil),          // 114: google.protobuf.ListValue
-	(*timestamppb.Timestamp)(nil),       // 115: google.protobuf.Timestamp
+	(*CheckOrphanRequest)(nil),          // 55: assent.v1.CheckOrphanRequest
+	(*CheckOrphanResponse)(nil),         // 56: assent.v1.CheckOrphanResponse
+	(*RetryBranchResponse)(nil),         // 57: assent.v1.RetryBranchResponse
+	(*Transaction)(nil),                 // 58: assent.v1.Transaction
+	(*Abort)(nil),                       // 59: assent.v1.Abort
+	(*Branch)(nil),                      // 60: assent.v1.Branch
+	(*Settlement)(nil),                  // 61: assent.v1.Settlement
+	(*LockWait)(nil),                    // 62: assent.v1.LockWait
+	(*PutServiceRequest)(nil),           // 63: assent.v1.PutServiceRequest
+	(*Declaration)(nil),                 // 64: assent.v1.Declaration
+	(*Action)(nil),                      // 65: assent.v1.Action
+	(*HttpEndpoints)(nil),               // 66: assent.v1.HttpEndpoints
+	(*ServiceLimits)(nil),               // 67: assent.v1.ServiceLimits
+	(*Service)(nil),                     // 68: assent.v1.Service
+	(*Instance)(nil),                    // 69: assent.v1.Instance
+	(*InstanceHealth)(nil),              // 70: assent.v1.InstanceHealth
+	(*RenewInstanceRequest)(nil),        // 71: assent.v1.RenewInstanceRequest
+	(*RenewInstanceResponse)(nil),       // 72: assent.v1.RenewInstanceResponse
+	(*AcceptBrokerRequest)(nil),         // 73: assent.v1.AcceptBrokerRequest
+	(*VerifyServiceRequest)(nil),        // 74: assent.v1.VerifyServiceRequest
+	(*ListLostCommitsRequest)(nil),      // 75: assent.v1.ListLostCommitsRequest
+	(*ResolveLostCommitsRequest)(nil),   // 76: assent.v1.ResolveLostCommitsRequest
+	(*LostCommits)(nil),                 // 77: assent.v1.LostCommits
+	(*RemoveInstanceRequest)(nil),       // 78: assent.v1.RemoveInstanceRequest
+	(*ServiceHealth)(nil),               // 79: assent.v1.ServiceHealth
+	(*GetServiceRequest)(nil),           // 80: assent.v1.GetServiceRequest
+	(*ListServicesRequest)(nil),         // 81: assent.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),        // 82: assent.v1.ListServicesResponse
+	(*WakeServiceRequest)(nil),          // 83: assent.v1.WakeServiceRequest
+	(*WakeServiceResponse)(nil),         // 84: assent.v1.WakeServiceResponse
+	(*DeleteServiceRequest)(nil),        // 85: assent.v1.DeleteServiceRequest
+	(*GetClusterRequest)(nil),           // 86: assent.v1.GetClusterRequest
+	(*DrainNodeRequest)(nil),            // 87: assent.v1.DrainNodeRequest
+	(*UndrainNodeRequest)(nil),          // 88: assent.v1.UndrainNodeRequest
+	(*RemoveNodeRequest)(nil),           // 89: assent.v1.RemoveNodeRequest
+	(*SetReplicasRequest)(nil),          // 90: assent.v1.SetReplicasRequest
+	(*TransferShardRequest)(nil),        // 91: assent.v1.TransferShardRequest
+	(*ReleaseClusterRequest)(nil),       // 92: assent.v1.ReleaseClusterRequest
+	(*Cluster)(nil),                     // 93: assent.v1.Cluster
+	(*ClusterNode)(nil),                 // 94: assent.v1.ClusterNode
+	(*ShardPlacement)(nil),              // 95: assent.v1.ShardPlacement
+	(*LaggingVoter)(nil),                // 96: assent.v1.LaggingVoter
+	(*ListAuditEntriesRequest)(nil),     // 97: assent.v1.ListAuditEntriesRequest
+	(*ListAuditEntriesResponse)(nil),    // 98: assent.v1.ListAuditEntriesResponse
+	(*AuditEntry)(nil),                  // 99: assent.v1.AuditEntry
+	(*ListFindingsRequest)(nil),         // 100: assent.v1.ListFindingsRequest
+	(*ListFindingsResponse)(nil),        // 101: assent.v1.ListFindingsResponse
+	(*Finding)(nil),                     // 102: assent.v1.Finding
+	(*Affected)(nil),                    // 103: assent.v1.Affected
+	(*WayOut)(nil),                      // 104: assent.v1.WayOut
+	nil,                                 // 105: assent.v1.SubmitTransactionRequest.LabelsEntry
+	nil,                                 // 106: assent.v1.BeginTransactionRequest.LabelsEntry
+	nil,                                 // 107: assent.v1.Transaction.LabelsEntry
+	nil,                                 // 108: assent.v1.Transaction.LockPartitionsEntry
+	nil,                                 // 109: assent.v1.PutServiceRequest.ActionsEntry
+	nil,                                 // 110: assent.v1.PutServiceRequest.OperationsEntry
+	nil,                                 // 111: assent.v1.Declaration.ParamsEntry
+	nil,                                 // 112: assent.v1.Action.ParamsEntry
+	nil,                                 // 113: assent.v1.Service.ActionsEntry
+	nil,                                 // 114: assent.v1.Service.OperationsEntry
+	(*durationpb.Duration)(nil),         // 115: google.protobuf.Duration
+	(*structpb.ListValue)(nil),          // 116: google.protobuf.ListValue
+	(*timestamppb.Timestamp)(nil),       // 117: google.protobuf.Timestamp
 }
 var file_assent_v1_assent_proto_depIdxs = []int32{
 	34,  // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
-	113, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	115, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
 	2,   // 2: assent.v1.SubmitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	103, // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
+	105, // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
 	15,  // 4: assent.v1.SubmitTransactionRequest.decided_by:type_name -> assent.v1.DecidedBy
-	113, // 5: assent.v1.SubmitTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	115, // 5: assent.v1.SubmitTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
 	35,  // 6: assent.v1.DecidedBy.locks:type_name -> assent.v1.Lock
-	113, // 7: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
-	113, // 8: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	115, // 7: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	115, // 8: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
 	18,  // 9: assent.v1.BeginTransactionRequest.check:type_name -> assent.v1.Check
-	104, // 10: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
+	106, // 10: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
 	20,  // 11: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
 	21,  // 12: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
 	35,  // 13: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
 	0,   // 14: assent.v1.StepOperation.when:type_name -> assent.v1.When
-	114, // 15: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
-	113, // 16: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
+	116, // 15: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
+	115, // 16: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
 	1,   // 17: assent.v1.ServiceLock.mode:type_name -> assent.v1.LockMode
-	56,  // 18: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
+	58,  // 18: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
 	21,  // 19: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
 	2,   // 20: assent.v1.CommitTransactionRequest.wait:type_name -> assent.v1.WaitMode
 	28,  // 21: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
 	29,  // 22: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
 	29,  // 23: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
-	115, // 24: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
-	115, // 25: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
+	117, // 24: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
+	117, // 25: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
 	32,  // 26: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
-	115, // 27: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
+	117, // 27: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
 	33,  // 28: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
 	35,  // 29: assent.v1.Operation.locks:type_name -> assent.v1.Lock
 	0,   // 30: assent.v1.Operation.when:type_name -> assent.v1.When
-	114, // 31: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
-	113, // 32: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
+	116, // 31: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
+	115, // 32: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
 	1,   // 33: assent.v1.Lock.mode:type_name -> assent.v1.LockMode
 	3,   // 34: assent.v1.KeyOutcome.state:type_name -> assent.v1.KeyState
-	56,  // 35: assent.v1.KeyOutcome.transaction:type_name -> assent.v1.Transaction
-	115, // 36: assent.v1.KeyOutcome.known_since:type_name -> google.protobuf.Timestamp
-	113, // 37: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
-	56,  // 38: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
+	58,  // 35: assent.v1.KeyOutcome.transaction:type_name -> assent.v1.Transaction
+	117, // 36: assent.v1.KeyOutcome.known_since:type_name -> google.protobuf.Timestamp
+	115, // 37: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
+	58,  // 38: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
 	41,  // 39: assent.v1.ListTransactionsResponse.history:type_name -> assent.v1.HistoryCoverage
-	115, // 40: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
+	117, // 40: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
 	42,  // 41: assent.v1.HistoryCoverage.gaps:type_name -> assent.v1.HistoryGap
-	115, // 42: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
-	115, // 43: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
-	56,  // 44: assent.v1.ExportHistoryResponse.transactions:type_name -> assent.v1.Transaction
+	117, // 42: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
+	117, // 43: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	58,  // 44: assent.v1.ExportHistoryResponse.transactions:type_name -> assent.v1.Transaction
 	42,  // 45: assent.v1.ExportHistoryResponse.skipped:type_name -> assent.v1.HistoryGap
 	41,  // 46: assent.v1.ExportHistoryResponse.history:type_name -> assent.v1.HistoryCoverage
 	47,  // 47: assent.v1.HistoryStatus.nodes:type_name -> assent.v1.NodeHistory
 	4,   // 48: assent.v1.NodeHistory.state:type_name -> assent.v1.HistoryState
-	113, // 49: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
-	115, // 50: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
-	115, // 51: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
-	115, // 52: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
+	115, // 49: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
+	117, // 50: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
+	117, // 51: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
+	117, // 52: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
 	42,  // 53: assent.v1.NodeHistory.gaps:type_name -> assent.v1.HistoryGap
-	115, // 54: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
+	117, // 54: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
 	5,   // 55: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
 	9,   // 56: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
-	56,  // 57: assent.v1.RepairReservationResponse.transaction:type_name -> assent.v1.Transaction
-	56,  // 58: assent.v1.RetryBranchResponse.transaction:type_name -> assent.v1.Transaction
+	58,  // 57: assent.v1.RepairReservationResponse.transaction:type_name -> assent.v1.Transaction
+	58,  // 58: assent.v1.RetryBranchResponse.transaction:type_name -> assent.v1.Transaction
 	6,   // 59: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
-	57,  // 60: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
-	58,  // 61: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
-	113, // 62: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
-	60,  // 63: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
-	115, // 64: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
-	115, // 65: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
-	115, // 66: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
-	115, // 67: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
-	113, // 68: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
-	115, // 69: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
-	105, // 70: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
+	59,  // 60: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
+	60,  // 61: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
+	115, // 62: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
+	62,  // 63: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
+	117, // 64: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
+	117, // 65: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
+	117, // 66: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
+	117, // 67: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
+	115, // 68: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
+	117, // 69: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
+	107, // 70: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
 	21,  // 71: assent.v1.Transaction.keys:type_name -> assent.v1.ServiceLock
-	106, // 72: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
-	115, // 73: assent.v1.Transaction.ready_at:type_name -> google.protobuf.Timestamp
+	108, // 72: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
+	117, // 73: assent.v1.Transaction.ready_at:type_name -> google.protobuf.Timestamp
 	16,  // 74: assent.v1.Transaction.mark:type_name -> assent.v1.Mark
 	7,   // 75: assent.v1.Branch.state:type_name -> assent.v1.BranchState
 	8,   // 76: assent.v1.Branch.vote:type_name -> assent.v1.Vote
 	9,   // 77: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
-	115, // 78: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
-	59,  // 79: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
+	117, // 78: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
+	61,  // 79: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
 	0,   // 80: assent.v1.Branch.when:type_name -> assent.v1.When
-	115, // 81: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
+	117, // 81: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
 	9,   // 82: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
-	115, // 83: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
-	64,  // 84: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
+	117, // 83: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
+	66,  // 84: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
 	10,  // 85: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
 	11,  // 86: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
-	65,  // 87: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
-	107, // 88: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
-	108, // 89: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
-	109, // 90: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
+	67,  // 87: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
+	109, // 88: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
+	110, // 89: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
+	111, // 90: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
 	35,  // 91: assent.v1.Declaration.locks:type_name -> assent.v1.Lock
-	113, // 92: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
-	110, // 93: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
+	115, // 92: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
+	112, // 93: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
 	35,  // 94: assent.v1.Action.locks:type_name -> assent.v1.Lock
-	113, // 95: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
-	113, // 96: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
-	64,  // 97: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
+	115, // 95: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
+	115, // 96: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
+	66,  // 97: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
 	10,  // 98: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
 	11,  // 99: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
-	65,  // 100: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
+	67,  // 100: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
 	12,  // 101: assent.v1.Service.state:type_name -> assent.v1.ServiceState
-	115, // 102: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
-	115, // 103: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
-	77,  // 104: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
-	111, // 105: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
-	67,  // 106: assent.v1.Service.instances:type_name -> assent.v1.Instance
-	112, // 107: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
-	115, // 108: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
-	115, // 109: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
-	68,  // 110: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
-	115, // 111: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	113, // 112: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
-	56,  // 113: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
-	115, // 114: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
-	115, // 115: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
-	115, // 116: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	115, // 117: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
-	115, // 118: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
-	66,  // 119: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
-	66,  // 120: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
-	92,  // 121: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
-	93,  // 122: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
+	117, // 102: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
+	117, // 103: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
+	79,  // 104: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
+	113, // 105: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
+	69,  // 106: assent.v1.Service.instances:type_name -> assent.v1.Instance
+	114, // 107: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
+	117, // 108: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
+	117, // 109: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
+	70,  // 110: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
+	117, // 111: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	115, // 112: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
+	58,  // 113: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
+	117, // 114: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
+	117, // 115: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
+	117, // 116: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	117, // 117: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
+	117, // 118: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
+	68,  // 119: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
+	68,  // 120: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
+	94,  // 121: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
+	95,  // 122: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
 	13,  // 123: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
-	94,  // 124: assent.v1.ShardPlacement.lagging:type_name -> assent.v1.LaggingVoter
-	97,  // 125: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
-	115, // 126: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
-	115, // 127: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
-	100, // 128: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
-	113, // 129: assent.v1.ListFindingsResponse.keys_kept_for:type_name -> google.protobuf.Duration
-	115, // 130: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
-	101, // 131: assent.v1.Finding.affected:type_name -> assent.v1.Affected
-	115, // 132: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
-	102, // 133: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
-	63,  // 134: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
-	62,  // 135: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
-	63,  // 136: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
-	62,  // 137: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
+	96,  // 124: assent.v1.ShardPlacement.lagging:type_name -> assent.v1.LaggingVoter
+	99,  // 125: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
+	117, // 126: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
+	117, // 127: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
+	102, // 128: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
+	115, // 129: assent.v1.ListFindingsResponse.keys_kept_for:type_name -> google.protobuf.Duration
+	117, // 130: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
+	103, // 131: assent.v1.Finding.affected:type_name -> assent.v1.Affected
+	117, // 132: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
+	104, // 133: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
+	65,  // 134: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
+	64,  // 135: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
+	65,  // 136: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
+	64,  // 137: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
 	14,  // 138: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
 	17,  // 139: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
 	19,  // 140: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
@@ -9307,67 +9428,69 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	51,  // 154: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
 	52,  // 155: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
 	53,  // 156: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
-	61,  // 157: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
-	78,  // 158: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
-	79,  // 159: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
-	83,  // 160: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
-	81,  // 161: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
-	69,  // 162: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
-	76,  // 163: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
-	71,  // 164: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
-	72,  // 165: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
-	73,  // 166: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
-	74,  // 167: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
-	84,  // 168: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
-	85,  // 169: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
-	86,  // 170: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
-	87,  // 171: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
-	88,  // 172: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
-	89,  // 173: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
-	90,  // 174: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
-	95,  // 175: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
-	98,  // 176: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
-	56,  // 177: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
-	56,  // 178: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
-	22,  // 179: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
-	56,  // 180: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
-	56,  // 181: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
-	56,  // 182: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
-	27,  // 183: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
-	31,  // 184: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
-	56,  // 185: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
-	38,  // 186: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
-	40,  // 187: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
-	44,  // 188: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
-	46,  // 189: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
-	56,  // 190: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
-	56,  // 191: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
-	56,  // 192: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
-	55,  // 193: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
-	55,  // 194: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
-	54,  // 195: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
-	66,  // 196: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
-	66,  // 197: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
-	80,  // 198: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
-	66,  // 199: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
-	82,  // 200: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
-	70,  // 201: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
-	66,  // 202: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
-	66,  // 203: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
-	75,  // 204: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
-	75,  // 205: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
-	75,  // 206: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
-	91,  // 207: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
-	91,  // 208: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
-	91,  // 209: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
-	91,  // 210: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
-	91,  // 211: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
-	91,  // 212: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
-	91,  // 213: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
-	96,  // 214: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
-	99,  // 215: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
-	177, // [177:216] is the sub-list for method output_type
-	138, // [138:177] is the sub-list for method input_type
+	55,  // 157: assent.v1.TransactionService.CheckOrphan:input_type -> assent.v1.CheckOrphanRequest
+	63,  // 158: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
+	80,  // 159: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
+	81,  // 160: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
+	85,  // 161: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
+	83,  // 162: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
+	71,  // 163: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
+	78,  // 164: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
+	73,  // 165: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
+	74,  // 166: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
+	75,  // 167: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
+	76,  // 168: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
+	86,  // 169: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
+	87,  // 170: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
+	88,  // 171: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
+	89,  // 172: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
+	90,  // 173: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
+	91,  // 174: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
+	92,  // 175: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
+	97,  // 176: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
+	100, // 177: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
+	58,  // 178: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
+	58,  // 179: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
+	22,  // 180: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
+	58,  // 181: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
+	58,  // 182: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
+	58,  // 183: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
+	27,  // 184: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
+	31,  // 185: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
+	58,  // 186: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
+	38,  // 187: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
+	40,  // 188: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
+	44,  // 189: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
+	46,  // 190: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
+	58,  // 191: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
+	58,  // 192: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
+	58,  // 193: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
+	57,  // 194: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
+	57,  // 195: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
+	54,  // 196: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
+	56,  // 197: assent.v1.TransactionService.CheckOrphan:output_type -> assent.v1.CheckOrphanResponse
+	68,  // 198: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
+	68,  // 199: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
+	82,  // 200: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
+	68,  // 201: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
+	84,  // 202: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
+	72,  // 203: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
+	68,  // 204: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
+	68,  // 205: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
+	77,  // 206: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
+	77,  // 207: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
+	77,  // 208: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
+	93,  // 209: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
+	93,  // 210: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
+	93,  // 211: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
+	93,  // 212: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
+	93,  // 213: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
+	93,  // 214: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
+	93,  // 215: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
+	98,  // 216: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
+	101, // 217: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
+	178, // [178:218] is the sub-list for method output_type
+	138, // [138:178] is the sub-list for method input_type
 	138, // [138:138] is the sub-list for extension type_name
 	138, // [138:138] is the sub-list for extension extendee
 	0,   // [0:138] is the sub-list for field type_name
@@ -9380,14 +9503,14 @@ func file_assent_v1_assent_proto_init() {
 	}
 	file_assent_v1_assent_proto_msgTypes[0].OneofWrappers = []any{}
 	file_assent_v1_assent_proto_msgTypes[3].OneofWrappers = []any{}
-	file_assent_v1_assent_proto_msgTypes[43].OneofWrappers = []any{}
+	file_assent_v1_assent_proto_msgTypes[45].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_assent_v1_assent_proto_rawDesc), len(file_assent_v1_assent_proto_rawDesc)),
 			NumEnums:      14,
-			NumMessages:   99,
+			NumMessages:   101,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -46,6 +46,7 @@ const (
 	TransactionService_RetryBranch_FullMethodName          = "/assent.v1.TransactionService/RetryBranch"
 	TransactionService_RepublishMessage_FullMethodName     = "/assent.v1.TransactionService/RepublishMessage"
 	TransactionService_RepairReservation_FullMethodName    = "/assent.v1.TransactionService/RepairReservation"
+	TransactionService_CheckOrphan_FullMethodName          = "/assent.v1.TransactionService/CheckOrphan"
 )
 
 // TransactionServiceClient is the client API for TransactionService service.
@@ -127,6 +128,11 @@ type TransactionServiceClient interface {
 	// The agent runs the statements of its current operations file, or with `discard` none. The
 	// decision stands. The request is audited, and safe to repeat.
 	RepairReservation(ctx context.Context, in *RepairReservationRequest, opts ...grpc.CallOption) (*RepairReservationResponse, error)
+	// Ask the deciding database how an orphan of a transaction with `decided_by` may end.
+	//
+	// This runs the check, so a local transaction that has not run its mark can no longer commit.
+	// It changes nothing for a transaction that the cluster runs or has decided. It is safe to repeat.
+	CheckOrphan(ctx context.Context, in *CheckOrphanRequest, opts ...grpc.CallOption) (*CheckOrphanResponse, error)
 }
 
 type transactionServiceClient struct {
@@ -327,6 +333,16 @@ func (c *transactionServiceClient) RepairReservation(ctx context.Context, in *Re
 	return out, nil
 }
 
+func (c *transactionServiceClient) CheckOrphan(ctx context.Context, in *CheckOrphanRequest, opts ...grpc.CallOption) (*CheckOrphanResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CheckOrphanResponse)
+	err := c.cc.Invoke(ctx, TransactionService_CheckOrphan_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // TransactionServiceServer is the server API for TransactionService service.
 // All implementations must embed UnimplementedTransactionServiceServer
 // for forward compatibility.
@@ -406,6 +422,11 @@ type TransactionServiceServer interface {
 	// The agent runs the statements of its current operations file, or with `discard` none. The
 	// decision stands. The request is audited, and safe to repeat.
 	RepairReservation(context.Context, *RepairReservationRequest) (*RepairReservationResponse, error)
+	// Ask the deciding database how an orphan of a transaction with `decided_by` may end.
+	//
+	// This runs the check, so a local transaction that has not run its mark can no longer commit.
+	// It changes nothing for a transaction that the cluster runs or has decided. It is safe to repeat.
+	CheckOrphan(context.Context, *CheckOrphanRequest) (*CheckOrphanResponse, error)
 	mustEmbedUnimplementedTransactionServiceServer()
 }
 
@@ -472,6 +493,9 @@ func (UnimplementedTransactionServiceServer) RepublishMessage(context.Context, *
 }
 func (UnimplementedTransactionServiceServer) RepairReservation(context.Context, *RepairReservationRequest) (*RepairReservationResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RepairReservation not implemented")
+}
+func (UnimplementedTransactionServiceServer) CheckOrphan(context.Context, *CheckOrphanRequest) (*CheckOrphanResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CheckOrphan not implemented")
 }
 func (UnimplementedTransactionServiceServer) mustEmbedUnimplementedTransactionServiceServer() {}
 func (UnimplementedTransactionServiceServer) testEmbeddedByValue()                            {}
@@ -836,6 +860,24 @@ func _TransactionService_RepairReservation_Handler(srv interface{}, ctx context.
 	return interceptor(ctx, in, info, handler)
 }
 
+func _TransactionService_CheckOrphan_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CheckOrphanRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TransactionServiceServer).CheckOrphan(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: TransactionService_CheckOrphan_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TransactionServiceServer).CheckOrphan(ctx, req.(*CheckOrphanRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // TransactionService_ServiceDesc is the grpc.ServiceDesc for TransactionService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -918,6 +960,10 @@ var TransactionService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RepairReservation",
 			Handler:    _TransactionService_RepairReservation_Handler,
+		},
+		{
+			MethodName: "CheckOrphan",
+			Handler:    _TransactionService_CheckOrphan_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -17,7 +17,7 @@ func (d *database) Prepare(ctx context.Context, c *participant.Call) (participan
 		return participant.Vote{}, err
 	}
 	call := d.scriptCall(c)
-	call.Digest, call.OnePhase, call.Forgotten = c.Digest, c.OnePhase, d.fence.Forgotten(c)
+	call.Digest, call.OnePhase, call.DecidedBy, call.Forgotten = c.Digest, c.OnePhase, c.DecidedBy, d.fence.Forgotten(c)
 	// Even a refusal goes through the script, which stores it, or finds that the branch has voted before.
 	b, err := decodeBranch(c.Operations, d.prefix)
 	switch mismatch := c.Mismatch(); {
@@ -111,12 +111,12 @@ func (d *database) InDoubt(ctx context.Context, transaction string, branch uint3
 	if err != nil {
 		return nil, fmt.Errorf("list in-doubt branches: %w", err)
 	}
-	if len(reply)%3 != 1 {
+	if len(reply)%4 != 1 {
 		return nil, fmt.Errorf("the list script returned %d values", len(reply))
 	}
 	now, _ := strconv.ParseInt(reply[0], 10, 64) // the script has formatted it
 	var list []participant.InDoubt
-	for rest := reply[1:]; len(rest) > 0; rest = rest[3:] {
+	for rest := reply[1:]; len(rest) > 0; rest = rest[4:] {
 		id, number, _ := strings.Cut(rest[0], "/")
 		n, numberErr := strconv.ParseUint(number, 10, 32)
 		since, sinceErr := strconv.ParseInt(rest[1], 10, 64)
@@ -124,7 +124,7 @@ func (d *database) InDoubt(ctx context.Context, transaction string, branch uint3
 			return nil, fmt.Errorf("list in-doubt branches: the record of %.64q is damaged", rest[0])
 		}
 		list = append(list, participant.InDoubt{
-			Transaction: id, Branch: uint32(n), SinceMs: since, AgeMs: max(now-since, 0), Cluster: rest[2],
+			Transaction: id, Branch: uint32(n), SinceMs: since, AgeMs: max(now-since, 0), Cluster: rest[2], DecidedBy: rest[3],
 			HoldsLocks: true, // no other branch can use a reserved key
 		})
 	}

@@ -23,10 +23,11 @@ func TestInDoubtBranchesAreListedInOrder(t *testing.T) {
 	f := newFixture(t)
 	start := f.direct.Time(t.Context()).Val().UnixMilli()
 	first, second := newID(), newID()
-	want := []string{first + "/2", first + "/10", second + "/1"}
+	want := []string{first + "/2", first + "/10", second + "/1shop"}
 	for i, id := range []string{second, first, first} {
 		c := newBranch(commands(addTo(fmt.Sprint("key", i))))
 		c.Transaction, c.Branch = id, []uint32{1, 10, 2}[i]
+		c.DecidedBy = []string{"shop", "", ""}[i]
 		f.vote(c, "yes")
 	}
 	f.commit(f.prepare(addTo("ended")))
@@ -41,7 +42,7 @@ func TestInDoubtBranchesAreListedInOrder(t *testing.T) {
 			break
 		}
 		last = page[0]
-		got = append(got, fmt.Sprintf("%s/%d", last.Transaction, last.Branch))
+		got = append(got, fmt.Sprintf("%s/%d%s", last.Transaction, last.Branch, last.DecidedBy))
 		if now := f.direct.Time(t.Context()).Val().UnixMilli(); last.Cluster != cluster || last.SinceMs < start || last.SinceMs+last.AgeMs > now {
 			t.Errorf("%+v between %d and %d", last, start, now)
 		}

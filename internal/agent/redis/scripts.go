@@ -43,12 +43,12 @@ var (
 
 	statusScript = smallScript(`return redis.call('HMGET', recordKey(call.id), 'state', 'one_phase')`)
 
-	// listScript returns the server's time, and then the id, time and cluster of up to ARGV[2] branches.
+	// listScript returns the server's time, and then the id, time, cluster and deciding service of up to ARGV[2] branches.
 	listScript = smallScript(`
 local reply = {decimal(nowMs())}
 for _, id in ipairs(redis.call('ZRANGE', preparedKey, '(' .. call.id, '+', 'BYLEX', 'LIMIT', 0, ARGV[2])) do
-  local record = redis.call('HMGET', recordKey(id), 'since', 'cluster')
-  for _, value in ipairs({id, record[1] or '0', record[2] or ''}) do table.insert(reply, value) end
+  local record = redis.call('HMGET', recordKey(id), 'since', 'cluster', 'decided_by')
+  for _, value in ipairs({id, record[1] or '0', record[2] or '', record[3] or ''}) do table.insert(reply, value) end
 end
 return reply`)
 
@@ -98,6 +98,7 @@ type scriptCall struct {
 
 	Commit    bool   `json:"commit,omitempty"` // finish: commit rather than roll back
 	Digest    string `json:"digest,omitempty"`
+	DecidedBy string `json:"decided_by,omitempty"`
 	OnePhase  bool   `json:"one_phase"`
 	Forgotten bool   `json:"forgotten,omitempty"` // below a watermark that may not be stored yet
 	Refusal   string `json:"refusal,omitempty"`   // why the branch must vote no, unless it has voted before

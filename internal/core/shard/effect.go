@@ -394,6 +394,9 @@ func (s *Shard) call(r *run, i int, phase Phase) {
 	if phase == PhasePrepare {
 		b.awaitedPrepare = b.attempt
 		c.MayWait = !r.holdsPrepared() && !r.hasOwnBranch() && t.Local == nil
+		if t.Local != nil {
+			c.DecidedBy = t.Branches[t.LocalCheck()].Service
+		}
 	}
 	s.scheduleCall(r, i, &c)
 	s.out.Calls = append(s.out.Calls, c)

@@ -432,6 +432,8 @@ type Call struct {
 	// MayWait is set on a prepare if no branch of the transaction is known to be prepared. The participant may
 	// then wait for a conflicting transaction without closing a cycle between databases.
 	MayWait bool
+	// DecidedBy is set on the prepares of a transaction with a local commit, and names the service of its check.
+	DecidedBy string
 
 	// These fields affect only when the call gets a slot; see rm.Call. TimeLeftUs is 0 if there is no deadline.
 	TimeLeftUs, TimeoutUs, ReserveUs, OvertakesUs          int64

@@ -132,6 +132,9 @@ func (s *State) markRestored(hold bool) error {
 // Held reports whether the shard was restored with Reincarnation.Hold and has not been released.
 func (s *State) Held() bool { return s.held }
 
+// RestartedMs returns the log time at which transactions resumed after the latest restore, or 0.
+func (s *State) RestartedMs() uint64 { return s.restartedMs }
+
 // AppendReleaseHold appends a RELEASE_HOLD command, which ends the hold.
 func AppendReleaseHold(dst []byte) []byte { return append(dst, byte(kindReleaseHold)) }
 

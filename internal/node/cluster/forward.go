@@ -22,6 +22,7 @@ const (
 	withKey     = "-key"     // drop an idempotency key
 	withDecider = "-decider" // drop decided_by, and commit without the client
 	withTraits  = "-traits"  // drop the zone of an instance, and its own watermark
+	withRuling  = "-ruling"  // roll back an orphan that its check has committed
 )
 
 // The calls that a transaction's home shard executes.
@@ -63,7 +64,8 @@ var (
 	republishCall = driverCall("republish", func(d *driver.Driver, ctx context.Context, q retryBranch) (wire.Retried, error) {
 		return d.RepublishMessage(ctx, q.ID, q.Branch)
 	})
-	endOrphanCall = driverCall("end-orphan", (*driver.Driver).EndOrphan)
+	endOrphanCall = driverCall("end-orphan", (*driver.Driver).EndOrphan).
+			variant(withRuling, func(b *wire.ListedBranch) bool { return b.Ruling != "" })
 )
 
 // The calls that every shard executes for its own part.
@@ -430,6 +432,15 @@ func (c *Cluster) WakeAt(ctx context.Context, shard uint32, service string, idle
 // service can register a listing only once every member knows log level 8.
 func (c *Cluster) EndOrphan(ctx context.Context, b wire.ListedBranch) (bool, error) {
 	return endOrphanCall.atHome(ctx, c, b.Transaction, b)
+}
+
+// CheckOrphan returns what the deciding database allows for a transaction's orphans. It needs no leader's state, so it runs here.
+func (c *Cluster) CheckOrphan(ctx context.Context, q wire.OrphanQuery) (wire.OrphanCheck, error) {
+	r := c.running.Load()
+	if r == nil {
+		return wire.OrphanCheck{}, notStarted()
+	}
+	return r.driver.CheckOrphan(ctx, q)
 }
 
 // RequestSweep implements driver.Peers.

@@ -1,11 +1,7 @@
 package driver
 
 import (
-	"context"
-	"errors"
-	"maps"
 	"slices"
-	"strings"
 
 	"github.com/assent-tx/assent/internal/core/lock"
 	"github.com/assent-tx/assent/internal/core/shard"
@@ -39,8 +35,7 @@ func (d *Driver) addDecider(reg *registry, s *wire.Submission, b *txn.Begin, nee
 	if err != nil {
 		return nil, err
 	}
-	at := slices.IndexFunc(v.Actions, func(a txn.ServiceAction) bool { return localcommit.IsCheck(a.Name) })
-	if at < 0 || !localcommit.ValidIdentity(v.Identity) {
+	if checkAction(v) == "" || !localcommit.ValidIdentity(v.Identity) {
 		return nil, reason.New(reason.CannotDecide,
 			"name a current `assent agent postgres` or `assent agent mysql` of the application's database, and check its log",
 			"service %q cannot check a local commit", v.Name).About("decided_by.service")
@@ -56,9 +51,18 @@ func (d *Driver) addDecider(reg *registry, s *wire.Submission, b *txn.Begin, nee
 		}
 	}
 	check := &b.Branches[len(b.Branches)-1]
-	check.Generation, check.Version, check.Act.Name = v.Generation, v.Version, v.Actions[at].Name
+	check.Generation, check.Version, check.Act.Name = v.Generation, v.Version, checkAction(v)
 	b.LocalIdleMs = millis(s.DecidedBy.IdleTimeout, d.cfg.IdleTimeout)
 	return d.needs(needs, &wire.Operation{Action: check.Act.Name, Locks: s.DecidedBy.Locks}, v, operationRef{id: b.ID})
+}
+
+// checkAction returns the name of a service's check, or "".
+func checkAction(v *txn.Service) string {
+	at := slices.IndexFunc(v.Actions, func(a txn.ServiceAction) bool { return localcommit.IsCheck(a.Name) })
+	if at < 0 {
+		return ""
+	}
+	return v.Actions[at].Name
 }
 
 // reservedAction rejects an agent's check as an ordinary action, which would take any of its results for a success.
@@ -84,9 +88,17 @@ func (d *Driver) markOf(reg *registry, v *shard.View) string {
 }
 
 // completeLocalCheck adds what an agent needs to delete old marks without hiding lost commits.
-func completeLocalCheck(out *rm.Call) {
+//
+// The cluster has issued no mark there before sinceMs, so a lower watermark would delete none. It would only keep the check from
+// saying no to the orphans of an earlier cluster.
+func completeLocalCheck(out *rm.Call, sinceMs uint64) {
+	if out.Forgotten.UnixMs() <= sinceMs {
+		out.Forgotten = txnid.ID{}
+	}
 	out.Operations = [][]byte{localcommit.Request{VerifiedRun: out.VerifiedRun}.Encode()}
 }
+
+const notACheck = "the response is not that of an agent's check"
 
 // readLocalCheck reinterprets the response to a do as that of an agent's check.
 func readLocalCheck(done *shard.CallDone) {
@@ -105,63 +117,6 @@ func readLocalCheck(done *shard.CallDone) {
 	case localcommit.Open:
 		done.StillOpen, done.Reason = true, wire.LocalStillOpen
 	default:
-		done.Reason = "the response is not that of an agent's check"
+		done.Reason = notACheck
 	}
-}
-
-// orCommittedLocally replaces the rejection of an expired id if a database has that transaction's mark. After a restore,
-// that row is the only record of a decision that the backup lacks.
-func (d *Driver) orCommittedLocally(ctx context.Context, id txnid.ID, expired *reason.Error) *reason.Error {
-	unchecked := func(why string) *reason.Error {
-		noted := *expired
-		noted.Details = map[string]string{localcommit.UncheckedDetail: why}
-		maps.Copy(noted.Details, expired.Details)
-		return &noted
-	}
-	if d.Shard(id.Shard(d.cfg.Shards)).Held {
-		return unchecked("the cluster is paused")
-	}
-	var services []*txn.Service
-	for _, e := range d.registry.Load().byName.Scan {
-		services = append(services, e.service)
-	}
-	name, silent := d.verifier.FindMark(ctx, services, id)
-	if name != "" {
-		return committedLocally(id, name)
-	}
-	if len(silent) > 0 {
-		return unchecked("no response from " + rm.Printable(strings.Join(silent, ", "), txn.MaxMessageBytes))
-	}
-	return expired
-}
-
-// checkUnmarkedElsewhere rejects the rollback of a transaction that another cluster has committed locally, in a database
-// that was then rebound to this one. Only a service that is younger than the id can have such a mark, so an ordinary
-// rollback waits for no lookup.
-func (d *Driver) checkUnmarkedElsewhere(ctx context.Context, id txnid.ID) *reason.Error {
-	var younger []*txn.Service
-	for _, e := range d.registry.Load().byName.Scan {
-		if e.service.RegisteredMs > id.UnixMs() {
-			younger = append(younger, e.service)
-		}
-	}
-	if len(younger) == 0 {
-		return nil
-	}
-	t, err := d.get(ctx, id, false)
-	rejection, rejected := errors.AsType[*reason.Error](err)
-	unknown := rejected && rejection.Code == reason.NotFound
-	onlyRolledBack := err == nil && len(t.Branches) == 0 // perhaps before the deciding database had registered
-	if !unknown && !onlyRolledBack {
-		return nil
-	}
-	if name, _ := d.verifier.FindMark(ctx, younger, id); name != "" {
-		return committedLocally(id, name)
-	}
-	return nil
-}
-
-func committedLocally(id txnid.ID, service string) *reason.Error {
-	return reason.New(reason.AlreadyCommitted, "commit its remaining branches with: assent agent finish",
-		"transaction %s is committed in the database of service %q", id, service)
 }

@@ -60,6 +60,8 @@ type runner struct {
 	knownFromMs atomic.Uint64
 	// keysInUse is true once the shard has had a transaction with an idempotency key.
 	keysInUse atomic.Bool
+	// restartedMs is the state's RestartedMs.
+	restartedMs atomic.Uint64
 }
 
 // request is an event with the channel for its reply. The channel is nil if the event has no reply.
@@ -232,6 +234,7 @@ func (r *runner) act() {
 			r.d.send(&m)
 		}
 		r.archive(rd.Forgotten)
+		r.restartedMs.Store(r.sh.State().RestartedMs())
 		r.list(rd.Listed)
 		for i := range rd.Replies {
 			r.deliverReply(&rd.Replies[i])
@@ -346,8 +349,8 @@ func (r *runner) call(c *shard.Call) {
 		Phase: phases[c.Phase], Cluster: r.d.cluster, Service: c.Service, Identity: e.service.Identity,
 		Generation: c.Generation, Txn: c.ID, Branch: c.Branch + 1, Attempt: c.Attempt,
 		Term: c.Term, Shard: r.idx, Shards: r.d.cfg.Shards, Token: c.Token, Forgotten: forgotten, OnePhase: c.OnePhase, Own: c.Own,
-		VerifiedRun: e.service.Verification.Run,
-		Operations:  c.Operations, Digest: c.Digest, First: c.First, Executed: c.Executed,
+		VerifiedRun: e.service.Verification.Run, DecidedBy: c.DecidedBy,
+		Operations: c.Operations, Digest: c.Digest, First: c.First, Executed: c.Executed,
 		Opened: c.Opened, Execution: c.Execution, TraceParent: c.TraceParent,
 		Action: c.Action, Result: c.Result, AfterCommit: c.AfterCommit, Timeouts: c.Timeouts, MayWait: c.MayWait,
 		Instance: c.Instance, Only: e.eligible(c), Failures: c.Failures, Inherited: c.Inherited,
@@ -362,7 +365,7 @@ func (r *runner) call(c *shard.Call) {
 	}
 	localCheck := c.LocalCheck
 	if localCheck {
-		completeLocalCheck(out)
+		completeLocalCheck(out, max(r.sh.State().RestartedMs(), e.service.RegisteredMs))
 	}
 	traced := r.traceCall(out)
 	r.d.caller.Call(out, e.endpoint, func(res rm.Result) {

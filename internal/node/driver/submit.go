@@ -8,6 +8,7 @@ import (
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/fault/mutant"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -456,14 +457,15 @@ func (d *Driver) Rollback(ctx context.Context, id string) (wire.Transaction, err
 	if err != nil {
 		return wire.Transaction{}, err
 	}
-	if refused := d.checkUnmarkedElsewhere(ctx, tid); refused != nil {
-		return wire.Transaction{}, asError(refused)
+	check := d.checkBeforeRollback(ctx, tid)
+	if check != nil && check.Ruling == localcommit.MustCommit {
+		return wire.Transaction{}, committedLocally(tid, check.Service)
 	}
 	token := shard.Token(d.tokens.Add(1))
 	rep := d.home(tid).do(ctx, token, &shard.Rollback{Token: token, ID: tid}, &shard.Cancel{ID: tid})
 	t, refused := d.orArchived(ctx, tid, withData(rep.View, false), rep.Err, archivedRollback)
 	if refused != nil && refused.Code == reason.IDExpired {
-		refused = d.orCommittedLocally(ctx, tid, refused)
+		refused = d.explainExpiry(ctx, tid, refused, check)
 	}
 	return t, asError(refused)
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/sweep"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -91,6 +92,11 @@ func (s *sweeping) Transaction(ctx context.Context, id string) (wire.Transaction
 	return s.d.Transaction(ctx, id)
 }
 
+// CheckOrphan implements sweep.Coordinator.
+func (s *sweeping) CheckOrphan(ctx context.Context, q wire.OrphanQuery) (wire.OrphanCheck, error) {
+	return s.d.CheckOrphan(ctx, q)
+}
+
 // EndOrphan implements sweep.Coordinator.
 func (s *sweeping) EndOrphan(ctx context.Context, b wire.ListedBranch) (bool, error) {
 	if peers := s.d.cfg.Peers; peers != nil {
@@ -154,30 +160,15 @@ func (d *Driver) SweepReport() sweep.Report {
 }
 
 // EndOrphan ends a listed branch as sweep.Coordinator describes, and reports whether it
-// did. This node must lead the transaction's home shard. An unknown id is first recorded as aborted,
-// so that it can never begin. A transaction that has begun is never aborted.
+// did. This node must lead the transaction's home shard.
 func (d *Driver) EndOrphan(ctx context.Context, b wire.ListedBranch) (bool, error) {
 	id, err := parseID(b.Transaction)
 	if err != nil {
 		return false, err
 	}
-	t, err := d.Transaction(ctx, b.Transaction)
-	if errors.Is(err, &reason.Error{Code: reason.NotFound}) {
-		t, err = d.Rollback(wire.WithCaller(ctx, wire.Caller{Orphans: true}), b.Transaction)
-	}
-	if errors.Is(err, &reason.Error{Code: reason.NotOwner}) { // it has just begun
-		return false, nil
-	}
-	var phase rm.Phase
-	switch {
-	case err != nil:
+	phase, err := d.orphanPhase(ctx, b)
+	if phase == 0 {
 		return false, err
-	case sweep.Abandoned(&t, b.Service, b.Branch):
-		phase = rm.Rollback
-	case b.HoldsLocks && sweep.Revived(&t, b.Service, b.Branch):
-		phase = rm.Commit
-	default:
-		return false, nil
 	}
 	call := &rm.Call{
 		Phase: phase, Service: b.Service, Generation: b.Generation,
@@ -191,6 +182,31 @@ func (d *Driver) EndOrphan(ctx context.Context, b wire.ListedBranch) (bool, erro
 		err = fmt.Errorf("the service reports the branch as %s", r.Outcome)
 	}
 	return err == nil, err
+}
+
+// orphanPhase returns the call that ends a listed branch, or 0. Without a ruling, an unknown id is first recorded as aborted,
+// so that it can never begin. A transaction that has begun is never aborted.
+func (d *Driver) orphanPhase(ctx context.Context, b wire.ListedBranch) (rm.Phase, error) {
+	switch b.Ruling {
+	case localcommit.MustCommit:
+		return rm.Commit, nil
+	case localcommit.MustRollBack:
+		return rm.Rollback, nil
+	}
+	t, err := d.Transaction(ctx, b.Transaction)
+	if errors.Is(err, &reason.Error{Code: reason.NotFound}) {
+		t, err = d.Rollback(wire.WithCaller(ctx, wire.Caller{Orphans: true}), b.Transaction)
+	}
+	switch {
+	case errors.Is(err, &reason.Error{Code: reason.NotOwner}): // it has just begun
+	case err != nil:
+		return 0, err
+	case sweep.Abandoned(&t, b.Service, b.Branch):
+		return rm.Rollback, nil
+	case b.HoldsLocks && sweep.Revived(&t, b.Service, b.Branch):
+		return rm.Commit, nil
+	}
+	return 0, nil
 }
 
 // callService makes one call that belongs to no running transaction, and fills in its cluster and

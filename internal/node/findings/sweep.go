@@ -22,8 +22,7 @@ var orphanCauses = map[string]struct{ text, when, advice string }{
 	wire.OrphanCommitted: {"belongs to a committed transaction.", "Its transaction committed", "Commit the branch at the service."},
 	wire.OrphanExpired: {
 		"belongs to a transaction whose outcome is no longer known.", "Its outcome is not known",
-		"Compare the data of the other services, then commit or roll back the branch at this one. " +
-			"If applications use decided_by, run the check first (docs/guides/local-commit.md).",
+		"Compare the data of the other services, then commit or roll back the branch at this one.",
 	},
 	wire.OrphanOtherCluster: {
 		"was prepared by another cluster.", "Another cluster prepared it",
@@ -44,6 +43,19 @@ var orphanCauses = map[string]struct{ text, when, advice string }{
 	wire.OrphanRollbackFailed: {
 		"belongs to an aborted transaction, but its rollback fails.", "Its rollback fails",
 		"Fix the error, or roll the branch back at the service.",
+	},
+	wire.OrphanMarked: {"belongs to a local transaction that has committed.", "Its local transaction committed", "Commit the branch at the service."},
+	wire.OrphanMarkOpen: {
+		"waits for a local transaction that is still open.", "Its local transaction is open",
+		"End that session in the deciding database. Assent then ends the branch.",
+	},
+	wire.OrphanMarkForgotten: {
+		"has no mark, but one may have been cleaned up.", "Its mark may be cleaned up",
+		"Commit the branch if the deciding database has the application's rows for it, and otherwise roll it back. This needs --force.",
+	},
+	wire.OrphanUnchecked: {
+		"waits for a database that does not respond.", "Its deciding database does not respond",
+		"Start that database and its agent. Assent then ends the branch. If the database is lost, choose the outcome with --force.",
 	},
 }
 
@@ -121,7 +133,11 @@ func orphans(service string, v *wire.Vitals) Finding {
 		}
 		if named < maxNamedOrphans {
 			named++
-			f.Affected = append(f.Affected, Affected{Text: fmt.Sprintf("Branch %s/%d %s", o.Transaction, o.Branch, cause.text)})
+			text := fmt.Sprintf("Branch %s/%d %s", o.Transaction, o.Branch, cause.text)
+			if o.DecidedBy != "" {
+				text += " The deciding service is " + o.DecidedBy + "."
+			}
+			f.Affected = append(f.Affected, Affected{Text: text})
 		}
 		if remedy := (Way{Case: cause.when, Advice: cause.advice}); !slices.Contains(f.Ways, remedy) {
 			f.Ways = append(f.Ways, remedy)

@@ -26,7 +26,7 @@ const (
 func (v *Verifier) FindMark(ctx context.Context, services []*txn.Service, id txnid.ID) (marked string, silent []string) {
 	ctx, cancel := context.WithTimeout(ctx, markTimeout)
 	defer cancel()
-	services = slices.DeleteFunc(slices.Clone(services), func(s *txn.Service) bool { return len(checkingInstances(s)) == 0 })
+	services = slices.DeleteFunc(slices.Clone(services), func(s *txn.Service) bool { return len(CheckingInstances(s)) == 0 })
 	outcomes := make([]string, len(services))
 	var lookups sync.WaitGroup
 	for i, service := range services {
@@ -56,7 +56,7 @@ func (v *Verifier) FindMark(ctx context.Context, services []*txn.Service, id txn
 // once, so that one that hangs cannot use up the time.
 func (v *Verifier) readMark(ctx context.Context, service *txn.Service, id txnid.ID) string {
 	wanted := []evidence.Branch{{Transaction: id.String(), Branch: evidence.LocalCommit}}
-	instances := checkingInstances(service)
+	instances := CheckingInstances(service)
 	outcomes := make([]string, len(instances))
 	var calls sync.WaitGroup
 	for i, instance := range instances {
@@ -74,8 +74,8 @@ func (v *Verifier) readMark(ctx context.Context, service *txn.Service, id txnid.
 	return cmp.Or(outcomes...)
 }
 
-// checkingInstances returns the names of the instances that know local commits.
-func checkingInstances(service *txn.Service) (names []string) {
+// CheckingInstances returns the names of the instances that know local commits.
+func CheckingInstances(service *txn.Service) (names []string) {
 	for _, instance := range service.EachInstance() {
 		if slices.ContainsFunc(instance.Actions, func(a txn.ServiceAction) bool { return localcommit.IsCheck(a.Name) }) {
 			names = append(names, cmp.Or(instance.Instance, wire.Nameless))

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/cleanup"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
@@ -40,13 +41,14 @@ type Prepared struct {
 	Cluster string    // the cluster that prepared it; empty if the service does not know
 	Since   time.Time // zero if the service does not report it
 
-	HoldsLocks bool // no other transaction has used its data since its prepare
+	HoldsLocks bool   // no other transaction has used its data since its prepare
+	DecidedBy  string // Call.DecidedBy of its prepare, if the service has stored that
 }
 
 const maxClusterBytes = 64
 
 // Add validates a branch as the service reported it, and appends it.
-func (l *Listing) Add(transaction string, branch uint32, cluster string, sinceMs, ageMs int64, holdsLocks bool) error {
+func (l *Listing) Add(transaction string, branch uint32, cluster string, sinceMs, ageMs int64, holdsLocks bool, decidedBy string) error {
 	id, err := txnid.Parse(transaction)
 	switch {
 	case err != nil:
@@ -57,6 +59,7 @@ func (l *Listing) Add(transaction string, branch uint32, cluster string, sinceMs
 		return fmt.Errorf("more than the %d branches that were requested", MaxListed)
 	}
 	b := Prepared{Txn: id, Branch: branch, Cluster: Printable(cluster, maxClusterBytes), HoldsLocks: holdsLocks}
+	b.DecidedBy = Printable(decidedBy, localcommit.MaxDeciderBytes)
 	// The age does not depend on the service's clock being right. Either way the time stays
 	// between 1970 and now, which every encoding can represent.
 	switch now := time.Now().UnixMilli(); {

@@ -107,6 +107,8 @@ type Call struct {
 	// MayWait, in a prepare, means that no other branch of the transaction has voted yes, so the
 	// participant can wait out a conflict without risking a deadlock.
 	MayWait bool
+	// DecidedBy, in a prepare, names the service whose local commit decides the transaction. It may be empty.
+	DecidedBy string
 
 	After string // list only: Listing.Next of the previous page
 

@@ -32,7 +32,7 @@ func TestTimeoutGrowsWithinLimits(t *testing.T) {
 func TestListedTimesAreBounded(t *testing.T) {
 	for _, ms := range [][2]int64{{math.MaxInt64, 0}, {1, math.MaxInt64}, {1, math.MinInt64}, {0, 1}} {
 		var l Listing
-		if err := l.Add("019ab685-0800-7000-8000-000000000000", 1, "", ms[0], ms[1], false); err != nil {
+		if err := l.Add("019ab685-0800-7000-8000-000000000000", 1, "", ms[0], ms[1], false, ""); err != nil {
 			t.Fatal(err)
 		}
 		if since := l.Branches[0].Since; since.Unix() < 0 || since.After(time.Now()) {

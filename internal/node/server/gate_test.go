@@ -39,7 +39,7 @@ var roleOf = map[string]string{
 var letIn = map[string]string{
 	"submit":                                 "SubmitTransaction SubmitBatch BeginTransaction EnlistOperations AcquireLocks CommitTransaction HeartbeatTransaction GetKeyOutcome",
 	"submit register read read-data operate": "GetTransaction",
-	"submit register operate":                "RollbackTransaction",
+	"submit register operate":                "RollbackTransaction CheckOrphan",
 	"register":                               "PutService DeleteService RenewInstance",
 	"register read read-data operate":        "GetService",
 	"register operate":                       "WakeService RemoveInstance",

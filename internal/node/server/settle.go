@@ -21,6 +21,7 @@ type settleCoordinator interface {
 	RetryBranch(ctx context.Context, id, branch string) (wire.Retried, error)
 	RepublishMessage(ctx context.Context, id, branch string) (wire.Retried, error)
 	RepairReservation(ctx context.Context, q wire.Repair) (wire.Repaired, error)
+	CheckOrphan(ctx context.Context, q wire.OrphanQuery) (wire.OrphanCheck, error)
 }
 
 var settleMethods = []method{
@@ -44,6 +45,11 @@ var settleMethods = []method{
 	{
 		name: "RepairReservation", rule: needs(access.Operate), verb: http.MethodPost, pattern: "/v1/transactions/{id}/branches/{branch}:repair",
 		serve: bind(requiredBody, repairBody, (*Server).repairReservation, repairedJSON, repairedProto),
+	},
+	{
+		name: "CheckOrphan", rule: needs(access.Submit | access.Register | access.Operate),
+		verb: http.MethodPost, pattern: "/v1/transactions/{id}/check",
+		serve: bind(requiredBody, checkOrphanBody, (*Server).checkOrphan, orphanCheckJSON, orphanCheckProto),
 	},
 }
 

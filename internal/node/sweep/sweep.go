@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -37,8 +38,10 @@ type Coordinator interface {
 	List(ctx context.Context, s Service, after string) (*rm.Listing, error)
 	// Transaction returns the current state of a transaction of any shard.
 	Transaction(ctx context.Context, id string) (wire.Transaction, error)
-	// EndOrphan records the abort of an unknown transaction, and then rolls back the branch if it is
-	// Abandoned. It commits one that is Revived and holds its locks. Otherwise it changes nothing and returns false.
+	// CheckOrphan returns what the deciding database allows for a branch.
+	CheckOrphan(ctx context.Context, q wire.OrphanQuery) (wire.OrphanCheck, error)
+	// EndOrphan follows the branch's Ruling. Without one, it records the abort of an unknown transaction, and then rolls back
+	// the branch if it is Abandoned. It commits one that is Revived and holds its locks. Otherwise it changes nothing and returns false.
 	EndOrphan(ctx context.Context, b wire.ListedBranch) (bool, error)
 }
 
@@ -63,6 +66,9 @@ type branchID struct {
 type suspect struct {
 	branchID
 	verdict
+	decidedBy string             // as the check has found it
+	ruling    localcommit.Ruling // see wire.ListedBranch
+	failure   string             // why the branch may still be listed after its check, rollback or commit
 }
 
 // verdict is what a branch's transaction implies for it.
@@ -70,6 +76,24 @@ type verdict struct {
 	open   bool   // the transaction will end the branch
 	cause  string // why it must not be rolled back; empty if it may be
 	commit bool   // it may be committed
+
+	inconclusive bool // a mark would overrule the fields above
+	handled      bool // an operator may have made the branch's changes by hand
+}
+
+// Inconclusive reports whether a transaction's abort says nothing about its local commit. That is so if it has never begun
+// here, or if the cluster that a restore has replaced may have committed it.
+func Inconclusive(t *wire.Transaction) bool {
+	return (t.State == "aborted" || t.State == "aborting") && (t.Restored || len(t.Branches) == 0)
+}
+
+// isHandled reports whether an operator has settled or resolved a branch.
+func isHandled(t *wire.Transaction, branch uint32) bool {
+	if branch == 0 || int64(branch) > int64(len(t.Branches)) {
+		return false
+	}
+	b := &t.Branches[branch-1]
+	return b.Settlement != nil || b.Resolution != ""
 }
 
 // Abandoned reports whether a branch that a service lists may be rolled back there: its
@@ -88,8 +112,7 @@ func Revived(t *wire.Transaction, service string, branch uint32) bool {
 		return false
 	}
 	b := &t.Branches[branch-1]
-	handled := b.Settlement != nil || b.Resolution != ""
-	return b.Service == service && !handled && (b.State == "committed" || b.Hazard == "unknown")
+	return b.Service == service && !isHandled(t, branch) && (b.State == "committed" || b.Hazard == "unknown")
 }
 
 // willEnd reports whether a restored transaction has yet to end a listed branch. It never ends one that the backup
@@ -176,7 +199,7 @@ func (s *Sweeper) suspects(ctx context.Context, service Service, listed map[bran
 				return list, failure
 			}
 		case !v.open:
-			list = append(list, suspect{id, v})
+			list = append(list, suspect{branchID: id, verdict: v})
 		}
 	}
 	return list, failure
@@ -209,7 +232,7 @@ func (s *Sweeper) classify(ctx context.Context, service Service, b rm.Prepared) 
 	if cause == "" && b.Cluster == "" {
 		cause = wire.OrphanUnnamedCluster
 	}
-	return verdict{cause: cause}, nil
+	return verdict{cause: cause, inconclusive: err != nil || Inconclusive(&t), handled: isHandled(&t, b.Branch)}, nil
 }
 
 // resolve ends the suspects that are still listed and safe to end, and returns the rest.
@@ -218,29 +241,22 @@ func (s *Sweeper) resolve(ctx context.Context, service Service, suspects []suspe
 	if err != nil {
 		return nil, err
 	}
-	failures := make(map[branchID]string) // why a branch would still be listed after its rollback or commit
-	for _, b := range suspects {
-		mayEnd := b.cause == "" || b.commit
-		if !mayEnd || listed[b.branchID].Cluster != s.cluster { // also if it is no longer listed
+	var silent []string // each would cost a timeout for every branch
+	changed := false
+	for i := range suspects {
+		b, p := &suspects[i], listed[suspects[i].branchID]
+		if p.Cluster != s.cluster { // also if it is no longer listed
 			continue
 		}
-		ended, err := s.coordinator.EndOrphan(ctx, wire.ListedBranch{
-			Service: service.Name, Generation: service.Generation, Transaction: b.txn.String(), Branch: b.number, HoldsLocks: b.commit,
-		})
-		switch {
-		case err != nil:
-			failures[b.branchID] = rm.Printable(err.Error(), rm.MaxReasonBytes)
-		case ended && b.commit:
-			failures[b.branchID] = "the service acknowledged the commit, but still lists the branch"
-			s.log.Warn("committed a branch that was prepared although its transaction had committed",
-				"service", service.Name, "transaction", b.txn.String(), "branch", b.number)
-		case ended:
-			failures[b.branchID] = "the service acknowledged the rollback, but still lists the branch"
-			s.log.Warn("rolled back a branch that was still prepared although its transaction had aborted",
-				"service", service.Name, "transaction", b.txn.String(), "branch", b.number)
+		if b.inconclusive {
+			silent = s.check(ctx, b, p.DecidedBy, silent)
+		}
+		if b.cause == "" || b.commit {
+			s.end(ctx, service, b)
+			changed = changed || b.failure != ""
 		}
 	}
-	if len(failures) > 0 {
+	if changed {
 		if listed, _, err = s.list(ctx, service); err != nil {
 			return nil, err
 		}
@@ -254,10 +270,11 @@ func (s *Sweeper) resolve(ctx context.Context, service Service, suspects []suspe
 			Branch:      b.number,
 			Cause:       b.cause,
 			Since:       p.Since,
-			Error:       failures[b.branchID],
+			Error:       b.failure,
+			DecidedBy:   b.decidedBy,
 		}
 		o.HoldsLocks = p.HoldsLocks
-		if o.Error != "" && !b.commit {
+		if o.Error != "" && o.Cause == "" {
 			o.Cause = wire.OrphanRollbackFailed
 		}
 		if o.Cause == wire.OrphanOtherCluster {
@@ -268,4 +285,44 @@ func (s *Sweeper) resolve(ctx context.Context, service Service, suspects []suspe
 		}
 	}
 	return orphans, nil
+}
+
+// check lets the deciding database overrule a suspect's verdict. It returns silent with the services that did not respond.
+func (s *Sweeper) check(ctx context.Context, b *suspect, decidedBy string, silent []string) []string {
+	check, err := s.coordinator.CheckOrphan(ctx, wire.OrphanQuery{ID: b.txn.String(), DecidedBy: decidedBy, Skip: silent})
+	b.decidedBy = cmp.Or(decidedBy, check.Service)
+	switch {
+	case err != nil:
+		b.cause, b.failure = wire.OrphanUnchecked, rm.Printable(err.Error(), rm.MaxReasonBytes)
+	case check.Ruling == localcommit.NoRuling:
+	case check.Ruling == localcommit.MustRollBack:
+		b.cause, b.ruling = "", check.Ruling
+	case check.Ruling == localcommit.MustCommit && decidedBy != "" && !b.handled:
+		b.cause, b.ruling, b.commit = check.Cause, check.Ruling, true
+	default:
+		b.cause, b.failure = check.Cause, check.Error
+	}
+	silent = append(silent, check.Silent...)
+	slices.Sort(silent)
+	return slices.Compact(silent)
+}
+
+// end commits or rolls back a suspect.
+func (s *Sweeper) end(ctx context.Context, service Service, b *suspect) {
+	ended, err := s.coordinator.EndOrphan(ctx, wire.ListedBranch{
+		Service: service.Name, Generation: service.Generation, Transaction: b.txn.String(), Branch: b.number,
+		HoldsLocks: b.commit && b.ruling == "", Ruling: b.ruling,
+	})
+	switch {
+	case err != nil:
+		b.failure = rm.Printable(err.Error(), rm.MaxReasonBytes)
+	case ended && b.commit:
+		b.failure = "the service acknowledged the commit, but still lists the branch"
+		s.log.Warn("committed a branch that was prepared although its transaction had committed",
+			"service", service.Name, "transaction", b.txn.String(), "branch", b.number)
+	case ended:
+		b.failure = "the service acknowledged the rollback, but still lists the branch"
+		s.log.Warn("rolled back a branch that was still prepared although its transaction had aborted",
+			"service", service.Name, "transaction", b.txn.String(), "branch", b.number)
+	}
 }

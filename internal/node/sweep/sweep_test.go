@@ -17,6 +17,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/schedule"
 	"github.com/assent-tx/assent/internal/protocol/cleanup"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -37,6 +38,7 @@ type world struct {
 	endless         bool   // every page has a next one
 	sticky          bool   // rollbacks are acknowledged and change nothing
 	onLookup        func() // runs before a transaction is looked up
+	onCheck         func(wire.OrphanQuery) (wire.OrphanCheck, error)
 
 	lists []time.Time // of first pages
 	ended int
@@ -104,6 +106,15 @@ func (w *world) Transaction(_ context.Context, id string) (wire.Transaction, err
 		return wire.Transaction{}, &reason.Error{Code: code}
 	}
 	return wire.Transaction{State: w.states[id], Branches: []wire.Branch{{Service: w.owner, State: w.states[id]}}}, nil
+}
+
+func (w *world) CheckOrphan(_ context.Context, q wire.OrphanQuery) (wire.OrphanCheck, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.onCheck != nil {
+		return w.onCheck(q)
+	}
+	return wire.OrphanCheck{Ruling: localcommit.NoRuling}, nil
 }
 
 func (w *world) EndOrphan(_ context.Context, b wire.ListedBranch) (bool, error) {

@@ -129,7 +129,7 @@ func (s *Sweeper) finish(e *entry, orphans []wire.Orphan, complete bool, err err
 	}
 	// Another service's branch is usually gone once that service has been swept.
 	transient := func(o wire.Orphan) bool {
-		return o.Error != "" || o.Cause == wire.OrphanOtherService
+		return o.Error != "" || o.Cause == wire.OrphanOtherService || o.Cause == wire.OrphanMarkOpen
 	}
 	if err != nil || e.disabled.Count+e.unsafe.Count > 0 || slices.ContainsFunc(orphans, transient) {
 		e.backoff = backoff.Of(firstBackoff, interval).Next(e.backoff)

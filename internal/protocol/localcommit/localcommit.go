@@ -44,6 +44,9 @@ const (
 	Forgotten  Result = `"forgotten"`   // there is no row, but one may have been deleted
 )
 
+// Valid reports whether r is one of those results.
+func (r Result) Valid() bool { return r == Committed || r == RolledBack || r == Open || r == Forgotten }
+
 // Scope identifies the rows that a call's forgotten_below may delete: those of its service and of its token's
 // incarnation. A restored cluster must not delete older rows, because they decide the transactions that it lacks.
 //

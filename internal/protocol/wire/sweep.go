@@ -1,6 +1,10 @@
 package wire
 
-import "time"
+import (
+	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
+)
 
 // Orphan is a branch that stays prepared at a service although no transaction will end it.
 type Orphan struct {
@@ -10,9 +14,10 @@ type Orphan struct {
 	Cause       string    `json:"Cause"`            // why the sweep has not ended it: one of the constants below
 	Cluster     string    `json:"Cluster,omitzero"` // with OrphanOtherCluster
 	Since       time.Time `json:"Since"`            // when it was prepared; zero if unknown
-	Error       string    `json:"Error,omitzero"`   // why the sweep's rollback or commit failed
+	Error       string    `json:"Error,omitzero"`   // why the sweep's check, rollback or commit failed
 
-	HoldsLocks bool `json:"HoldsLocks,omitzero"` // see rm.Prepared
+	HoldsLocks bool   `json:"HoldsLocks,omitzero"` // see rm.Prepared
+	DecidedBy  string `json:"DecidedBy,omitzero"`  // the deciding service, if it is known
 }
 
 // The causes of an Orphan.
@@ -24,6 +29,12 @@ const (
 	OrphanOtherService   = "other_service"   // its transaction has aborted, but records it as another service's
 	OrphanRestored       = "restored"        // its transaction has aborted after a restore, but the old cluster may have committed it
 	OrphanRollbackFailed = "rollback_failed" // its transaction has aborted, and the rollback did not end it
+
+	OrphanMarked        = "marked"         // the deciding database has its mark
+	OrphanUnmarked      = "unmarked"       // the check has said no
+	OrphanMarkOpen      = "mark_open"      // its local transaction has run the mark, and has not ended
+	OrphanMarkForgotten = "mark_forgotten" // there is no mark, but one may have been deleted
+	OrphanUnchecked     = "unchecked"      // a database that may decide it does not respond
 )
 
 // SweepError describes why the latest sweep of a service failed.
@@ -40,4 +51,6 @@ type ListedBranch struct {
 	Transaction string `json:"Transaction"`
 	Branch      uint32 `json:"Branch"`
 	HoldsLocks  bool   `json:"HoldsLocks,omitzero"` // see rm.Prepared
+
+	Ruling localcommit.Ruling `json:"Ruling,omitzero"` // MustCommit or MustRollBack if a check has decided, and otherwise empty
 }

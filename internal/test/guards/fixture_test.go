@@ -73,6 +73,7 @@ type fixture struct {
 	agent, otherAgent, service participant.Resource
 	agentDB, serviceDB         *sql.DB
 	agentDSN                   string
+	name                       string // of the agents' service
 }
 
 func must(t *testing.T, err error) {
@@ -123,7 +124,7 @@ func (e *engine) newDatabase(t *testing.T) (string, *sql.DB) {
 }
 
 func (e *engine) newFixture(t *testing.T) *fixture {
-	f := &fixture{engine: e, t: t}
+	f := &fixture{engine: e, t: t, name: "bank"}
 	f.agentDSN, f.agentDB = e.newDatabase(t)
 	_, f.serviceDB = e.newDatabase(t)
 	f.agent, f.otherAgent = f.startAgent(), f.startAgent()
@@ -154,7 +155,7 @@ func (f *fixture) openAgent() (*agent.Agent, error) {
 	file := filepath.Join(f.t.TempDir(), "operations.yaml")
 	must(f.t, os.WriteFile(file, []byte(strings.ReplaceAll(operations, "$1", f.placeholder)), 0o600))
 	settings, err := config.Databases{postgres.Kind(), mysql.Kind()}.Agent(f.kind, append([]string{
-		"--service=bank", "--dsn=" + f.agentDSN, "--operations=" + file, "--coordinator=" + coordinator.URL, "--statement-timeout=1m", "--orphan-after=1h",
+		"--service=" + f.name, "--dsn=" + f.agentDSN, "--operations=" + file, "--coordinator=" + coordinator.URL, "--statement-timeout=1m", "--orphan-after=1h",
 	}, f.flags...)...)
 	must(f.t, err)
 	a, err := agent.Open(f.t.Context(), settings, coordinator.URL, nil, slog.New(slog.DiscardHandler))
@@ -230,18 +231,27 @@ func (f *fixture) identity() string { return participant.RegistrationFor(f.agent
 
 // mark commits an application's transaction with its mark.
 func (f *fixture) mark(ctx context.Context, c *participant.Call) error {
-	tx, err := f.agentDB.BeginTx(ctx, nil)
+	tx, err := f.beginMarked(ctx, c)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = tx.Rollback() }()
-	mark := localcommit.Mark(f.check, c.Transaction, f.identity(), localcommit.Scope(c.Service, c.Token))
+	return tx.Commit()
+}
+
+// beginMarked returns an application's transaction that has run its mark.
+func (f *fixture) beginMarked(ctx context.Context, c *participant.Call) (*sql.Tx, error) {
+	tx, err := f.agentDB.BeginTx(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	mark := localcommit.Mark(f.check, c.Transaction, f.identity(), localcommit.Scope(f.name, c.Token))
 	for _, statement := range []string{`INSERT INTO effect VALUES ('')`, mark} {
 		if _, err := tx.ExecContext(ctx, statement); err != nil {
-			return err
+			_ = tx.Rollback()
+			return nil, err
 		}
 	}
-	return tx.Commit()
+	return tx, nil
 }
 
 // ownBranch returns a branch that an application has prepared.

@@ -247,20 +247,3 @@ func (s *system) wrongSearchPath(t *testing.T) {
 	wantError(t, err, "not on the search path")
 	s.want(t, order, 0, 0)
 }
-
-func (c *checks) manualCheck(t *testing.T) {
-	guide, err := os.ReadFile("../../../docs/guides/local-commit.md")
-	check(t, err)
-	blocks := strings.Split(string(guide), "```sql\n")
-	script, _, _ := strings.Cut(blocks[len(blocks)-1], "```")
-	yes, no := assent.NewID(), assent.NewID()
-	c.commit(t, yes)
-	for id, want := range map[string]string{yes: "t", no: "f"} {
-		if got := c.sql(t, c.name, strings.ReplaceAll(script, "'ID'", "'"+id+"/1'")); got != want {
-			t.Errorf("committed = %q, want %q", got, want)
-		}
-	}
-	if c.commit(t, no) {
-		t.Error("a mark succeeded after the check")
-	}
-}

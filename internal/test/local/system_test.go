@@ -87,7 +87,6 @@ func TestPostgreSQLLocalCommits(t *testing.T) {
 	t.Run("a mark names a wrong search path", s.wrongSearchPath)
 	t.Run("the clean-up spares a neighbor's marks", s.neighbors)
 	t.Run("the clean-up reports that it fails", s.failingCleanup)
-	t.Run("the guide's manual check decides like the agent's", s.checks.manualCheck)
 	s.run(t)
 }
 

@@ -118,6 +118,7 @@ type Call struct {
 	Cluster    string
 	Home       protocol.Home
 	MayWait    bool              // see participant.Call
+	DecidedBy  string            // likewise
 	Reserves   bool              // the branch is a reservation
 	Operations []json.RawMessage // what a prepared row stores
 	Results    []json.RawMessage // of the work that gave the Verdict
@@ -157,6 +158,7 @@ type InDoubt struct {
 	SinceMs, AgeMs int64
 	Cluster        string
 	HoldsLocks     bool
+	DecidedBy      string
 }
 
 // Claim is the result of inserting a branch's row.

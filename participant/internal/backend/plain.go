@@ -171,8 +171,9 @@ func (b *Backend) preparedRows(ctx context.Context, query string, args ...any) (
 		b.indexIfNeeded(ctx, q, true)
 		list = nil // discard rows read over a connection that broke
 		var row InDoubt
-		return store.ForEachRow(ctx, q, query, args, []any{&row.Transaction, &row.Branch, &row.SinceMs, &row.Cluster}, func() {
-			row.AgeMs = AgeMs(row.SinceMs)
+		var head []byte
+		return store.ForEachRow(ctx, q, query, args, []any{&row.Transaction, &row.Branch, &row.SinceMs, &row.Cluster, &head}, func() {
+			row.AgeMs, row.DecidedBy = AgeMs(row.SinceMs), store.DeciderOfRecord(head)
 			list = append(list, row)
 		})
 	})

@@ -44,7 +44,7 @@ func (b *Backend) FirstRow(c *Call) store.Row {
 	switch {
 	case r.State != outcome.Prepared: // no handler needs the operations again, and they may be too large for one statement
 	case b.HidesRow(c):
-		r.State = outcome.Committed
+		r.State, r.DecidedBy = outcome.Committed, c.DecidedBy
 	default:
 		r.Operations = c.Operations
 	}

@@ -205,10 +205,11 @@ func (d *xaDriver) InDoubt(ctx context.Context, after protocol.BranchKey, limit 
 	err = d.readUncommitted(ctx, noGuards, func(tx *sql.Tx) error {
 		for i := range list {
 			b := &list[i]
-			switch err := tx.QueryRowContext(ctx, `SELECT updated_ms FROM assent_outcome WHERE txn = ? AND branch = ?`,
-				b.Transaction, b.Branch).Scan(&b.SinceMs); {
+			var reason sql.NullString
+			switch err := tx.QueryRowContext(ctx, `SELECT updated_ms, reason FROM assent_outcome WHERE txn = ? AND branch = ?`,
+				b.Transaction, b.Branch).Scan(&b.SinceMs, &reason); {
 			case err == nil:
-				b.AgeMs = backend.AgeMs(b.SinceMs)
+				b.AgeMs, b.DecidedBy = backend.AgeMs(b.SinceMs), store.DeciderOfReason(reason.String)
 			case !errors.Is(err, sql.ErrNoRows): // no row: rolled back since it was listed
 				return err
 			}

@@ -46,7 +46,7 @@ func newScript(b *backend.Backend) (s agentlink.Script) {
 func (d *preparedDriver) Script(c *backend.Call) (agentlink.Script, bool) {
 	s := d.script
 	s.Insert = d.bindInsert(s.Insert.SQL, c)
-	s.Settle = bind(s.Settle.SQL, int64(c.Home.Shards), int64(c.Home.Shard), c.Transaction, d.B.Scope(c))
+	s.Settle = bind(s.Settle.SQL+lockDecider(c.DecidedBy), int64(c.Home.Shards), int64(c.Home.Shard), c.Transaction, d.B.Scope(c))
 	s.End = "PREPARE TRANSACTION '" + gidOf(c) + "'"
 	return s, true
 }

@@ -32,6 +32,9 @@ const failIfMadeReadOnly = `SELECT 1 / (current_setting('default_transaction_rea
 func (d *preparedDriver) Conclude(ctx context.Context, tx *sql.Tx, c *backend.Call, end backend.Conclusion) (commit bool, err error) {
 	text := `SET CONSTRAINTS ALL IMMEDIATE; SET LOCAL search_path = pg_catalog, pg_temp; ` +
 		`SELECT 1 / (pg_current_xact_id()::xid = '` + end.LocalID + `'::xid)::int, ` + ownRole + `, ` + keepDurable
+	if end.Prepares {
+		text += lockDecider(c.DecidedBy)
+	}
 	if end.Open {
 		text += "; " + failIfMadeReadOnly
 	}

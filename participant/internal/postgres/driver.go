@@ -172,12 +172,16 @@ func (d *preparedDriver) InDoubt(ctx context.Context, after protocol.BranchKey, 
 	if cluster != "" {
 		all, err = d.list(ctx, clusterPrefix(cluster))
 	}
+	var deciders map[string]string
+	if err == nil && len(all) > 0 {
+		deciders, err = d.deciders(ctx)
+	}
 	if err != nil {
 		return nil, err
 	}
 	var list []backend.InDoubt
 	for _, held := range all {
-		held.Cluster = cluster
+		held.Cluster, held.DecidedBy = cluster, deciders[held.GID]
 		list = append(list, held.InDoubt)
 	}
 	return d.B.WithReservations(ctx, backend.PageAfter(list, after, limit), after, limit)

@@ -84,7 +84,7 @@ func PlainQueries() Queries {
 		Vote:   `UPDATE assent_outcome SET state = ?, results = ?, reason = ? WHERE txn = ? AND branch = ?`,
 		Settle: `UPDATE assent_outcome SET state = ?, digest = ?, op_count = ?, one_phase = ?, token = ?, term = ?,
 			operations = ?, results = ?, reason = ?, updated_ms = ? WHERE txn = ? AND branch = ?`,
-		InDoubt: `SELECT txn, branch, updated_ms, coalesce(reason, '') FROM assent_outcome
+		InDoubt: `SELECT txn, branch, updated_ms, coalesce(reason, ''), ` + recordHead + ` FROM assent_outcome
 			WHERE state = 'prepared' AND (txn > ? OR (txn = ? AND branch > ?)) AND (home < ` + legacyScopeEnd + ` OR home BETWEEN ? AND ?)
 			ORDER BY txn, branch LIMIT ?`,
 		InsertCluster:       `INSERT INTO assent_cluster (cluster) VALUES (?) ON CONFLICT DO NOTHING`,

@@ -23,12 +23,16 @@ type Row struct {
 	Operations []json.RawMessage
 	Results    []json.RawMessage
 	Cluster    string // the cluster that prepared the branch; not read back
+	DecidedBy  string // of a prepared transaction, whose row says committed; see decider.go
 }
 
 // ReasonColumn returns the value of the reason column.
 func (r *Row) ReasonColumn() string {
 	if r.State == outcome.Prepared {
 		return r.Cluster
+	}
+	if r.State == outcome.Committed && r.DecidedBy != "" {
+		return deciderReason + r.DecidedBy
 	}
 	return r.Reason
 }

@@ -85,7 +85,8 @@ end
 if call.one_phase then
   writes = plan.writes
   createWithResults('committed')
-  return flush({'yes', 'yes', '', results})
+  if call.decided_by then update('decided_by', call.decided_by) end
+return flush({'yes', 'yes', '', results})
 end
 
 local expiries = suspendExpiry(plan)

@@ -98,6 +98,9 @@ func appendCall(dst []byte, c *rm.Call) []byte {
 		if c.MayWait {
 			dst = append(dst, `,"may_wait":true`...)
 		}
+		if c.DecidedBy != "" {
+			dst = appendString(append(dst, `,"decided_by":`...), c.DecidedBy)
+		}
 	}
 	return append(dst, '}')
 }
@@ -106,7 +109,7 @@ func appendCall(dst []byte, c *rm.Call) []byte {
 func callSize(c *rm.Call) int {
 	n := 385 + len(c.Service) + len(c.Token) + len(c.Identity)
 	if c.Phase.Works() {
-		n += 256
+		n += 256 + len(`,"decided_by":""`) + len(c.DecidedBy)
 		for _, payload := range c.Operations {
 			n += len(payload) + len(`{"payload":},`)
 		}

@@ -58,6 +58,7 @@ func decodeListing(c *rm.Call, status int, body []byte) rm.Result {
 		SinceMs     int64  `json:"since_ms"`
 		AgeMs       int64  `json:"age_ms"`
 		HoldsLocks  bool   `json:"holds_locks"`
+		DecidedBy   string `json:"decided_by"`
 	}
 	switch {
 	case json.Unmarshal(withoutMark(body), &page) != nil ||
@@ -71,7 +72,7 @@ func decodeListing(c *rm.Call, status int, body []byte) rm.Result {
 	l := &rm.Listing{Next: page.Next, Disabled: page.Disabled, Unsafe: page.Unsafe, ChecksStarved: page.Starved, Verify: page.Verify}
 	l.Cleanup, l.Exposed, l.Incidents, l.OverdueHolds = page.Cleanup, page.Exposed, page.Incidents, page.Overdue
 	for _, b := range branches {
-		if err := l.Add(b.Transaction, b.Branch, b.Cluster, b.SinceMs, b.AgeMs, b.HoldsLocks); err != nil {
+		if err := l.Add(b.Transaction, b.Branch, b.Cluster, b.SinceMs, b.AgeMs, b.HoldsLocks, b.DecidedBy); err != nil {
 			return indefinite("invalid listing from http.in_doubt: "+err.Error(), nil)
 		}
 	}

@@ -76,7 +76,7 @@ type voting interface {
 
 func (p *Participant) prepare(ctx context.Context, c *rm.Call, mayReadOnly bool) rm.Result {
 	call := translateWork(c, participant.PhasePrepare)
-	call.OnePhase, call.Executed, call.MayWait = c.OnePhase, int(c.Executed), c.MayWait
+	call.OnePhase, call.Executed, call.MayWait, call.DecidedBy = c.OnePhase, int(c.Executed), c.MayWait, c.DecidedBy
 	prepare := p.resource.Prepare
 	if c.Own {
 		r, ok := p.resource.(voting)
@@ -198,7 +198,7 @@ func (p *Participant) list(ctx context.Context, after string) rm.Result {
 		l.ChecksStarved = r.ChecksStarved()
 	}
 	for _, b := range branches {
-		if err := l.Add(b.Transaction, b.Branch, b.Cluster, b.SinceMs, b.AgeMs, b.HoldsLocks); err != nil {
+		if err := l.Add(b.Transaction, b.Branch, b.Cluster, b.SinceMs, b.AgeMs, b.HoldsLocks, b.DecidedBy); err != nil {
 			return indefinite("invalid listing: " + err.Error())
 		}
 		if len(l.Branches) == rm.MaxListed {

@@ -21,6 +21,8 @@ var bodies = map[string]struct {
 	"RetryBranchRequest":         {struct{}{}, []string{"id", "branch"}},
 	"RepublishMessageRequest":    {struct{}{}, []string{"id", "branch"}},
 	"RepairReservationRequest":   {RepairBody{}, []string{"id", "branch"}},
+	"CheckOrphanRequest":         {CheckOrphanBody{}, []string{"id"}},
+	"CheckOrphanResponse":        {OrphanCheck{}, nil},
 	"AcceptBrokerRequest":        {AcceptBrokerBody{}, []string{"name"}},
 	"VerifyServiceRequest":       {struct{}{}, []string{"name"}},
 	"ResolveLostCommitsRequest":  {ResolveLostCommitsBody{}, []string{"name"}},

@@ -1,0 +1,87 @@
+package agent
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/participant"
+)
+
+// orphanCheck is what the deciding database allows for an orphan, according to the coordinator.
+type orphanCheck struct {
+	Ruling      localcommit.Ruling
+	Explanation string // with NoRuling, it is a warning or empty
+}
+
+// allows reports whether the branch may end with phase, as far as local commits are concerned.
+func (c orphanCheck) allows(phase participant.Phase) bool {
+	return c.Ruling.Allows(phase == participant.PhaseCommit)
+}
+
+// phase returns the outcome that the ruling demands, or "".
+func (c orphanCheck) phase() participant.Phase {
+	switch c.Ruling {
+	case localcommit.MustCommit:
+		return participant.PhaseCommit
+	case localcommit.MustRollBack:
+		return participant.PhaseRollback
+	}
+	return ""
+}
+
+// warning returns what an operator must know before a rollback that has no ruling, or "".
+func (c orphanCheck) warning(id string) string {
+	if c.Ruling != localcommit.NoRuling || c.Explanation == "" {
+		return ""
+	}
+	return "transaction " + id + ": " + c.Explanation
+}
+
+// mayBeMarked reports whether a local commit may contradict a result of coordinator.state.
+func mayBeMarked(state string) bool {
+	return state == "" || state == "aborted" || state == "expired" || state == "restored"
+}
+
+// checkOrphan has the coordinator run the check of a branch's deciding service, or look for a mark if decidedBy is empty.
+// A node of 0.7.0 only looks when it is asked for a rollback, and mayAbort permits that request.
+func (c *coordinator) checkOrphan(ctx context.Context, t transaction, decidedBy string, mayAbort bool) (check orphanCheck, err error) {
+	body, err := json.Marshal(map[string]string{"decided_by": decidedBy})
+	if err != nil {
+		return check, err
+	}
+	err = c.send(ctx, t, http.MethodPost, "/v1/transactions/"+t.id+"/check", body, &check)
+	rejection, rejected := errors.AsType[*discovery.RefusedError](err)
+	switch {
+	case !rejected || rejection.Status != http.StatusNotFound:
+		return check, err
+	case decidedBy != "":
+		return orphanCheck{localcommit.Rule(true, ""), decidedBy + " decides it, and only an upgraded node can check there"}, nil
+	case mayAbort:
+		return c.checkByRollback(ctx, t), nil
+	}
+	return orphanCheck{Ruling: localcommit.NoRuling}, nil
+}
+
+func (c *coordinator) checkByRollback(ctx context.Context, t transaction) orphanCheck {
+	failure := c.request(ctx, t, http.MethodPost, "/v1/transactions/"+t.id+"/rollback", &struct{}{})
+	rejection, rejected := errors.AsType[*discovery.RefusedError](failure)
+	var unchecked string
+	switch {
+	case rejected && rejection.Reason == discovery.ReasonAlreadyCommitted:
+		return orphanCheck{localcommit.Rule(false, localcommit.Committed), "its local transaction has committed"}
+	case rejected && rejection.Reason == discovery.ReasonIDExpired:
+		unchecked = rejection.Details[localcommit.UncheckedDetail]
+	case failure != nil:
+		unchecked = failure.Error()
+	}
+	check := orphanCheck{Ruling: localcommit.NoRuling}
+	if unchecked != "" {
+		check.Explanation = fmt.Sprintf("not every database was searched for its local commit (%q)", unchecked)
+	}
+	return check
+}
