@@ -143,7 +143,7 @@ func (c *Client) newLocalCall(local LocalTx, s Submission) (*localCall, error) {
 	if local.Exec == nil || local.Commit == nil || local.Rollback == nil {
 		return nil, errors.New("assent: a LocalTx needs Exec, Commit and Rollback")
 	}
-	return &localCall{c: c, local: local, submission: s, added: &additions{local: &local}}, nil
+	return &localCall{c: c, local: local, submission: s, added: &additions{}}, nil
 }
 
 func (l *localCall) commit(ctx context.Context) (*Transaction, error) {
@@ -289,7 +289,7 @@ func (l *localCall) beforeCommit(ctx context.Context, prepared Transaction) erro
 		return fmt.Errorf("BeforeCommit: %w", err)
 	}
 	if err := l.local.Exec(ctx, `RELEASE SAVEPOINT assent_submitted`); err != nil {
-		return fmt.Errorf("BeforeCommit has undone earlier work, or has ignored an error: %w", err)
+		return fmt.Errorf("check that BeforeCommit has not undone earlier work or ignored an error: %w", err)
 	}
 	return l.checkConstraints(ctx)
 }

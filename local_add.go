@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"sync"
 )
 
@@ -55,8 +54,7 @@ type additionsKey struct{}
 // additions holds the operations of the calls of Add. The database counts those calls, so a rollback to a savepoint
 // lowers the count however it is made. It can undo only the latest calls, so the count tells which ones have survived.
 type additions struct {
-	local   *LocalTx
-	counter *transactionalCounter
+	counter transactionalCounter
 
 	mu    sync.Mutex
 	calls [][]Operation
@@ -64,32 +62,14 @@ type additions struct {
 	err   error // of the first Add that failed
 }
 
-// transactionalCounter has the statements for a number that is part of the local transaction. read fails if begin has
-// been undone.
-type transactionalCounter struct {
-	begin, end  []string
-	read, write string // write is a format
-	increment   string // optional: replaces read and write, and returns the new value
+// transactionalCounter is a number that is part of the local transaction. docs/internals/savepoints.md explains both
+// kinds. A method fails if begin has been undone.
+type transactionalCounter interface {
+	begin(context.Context) error
+	// increment and end return the number that they have found.
+	increment(context.Context) (int, error)
+	end(context.Context) (int, error)
 }
-
-var (
-	postgresCounter = &transactionalCounter{
-		begin: []string{`SET LOCAL assent.added = 0`},
-		read:  `SELECT current_setting('assent.added')`,
-		// A setting that has been reset is empty, and stays so.
-		increment: `SELECT set_config('assent.added', (nullif(current_setting('assent.added'), '')::int + 1)::text, true)`,
-	}
-	// MySQL's variables ignore rollbacks. The table outlasts the transaction, so end leaves it empty.
-	mysqlCounter = &transactionalCounter{
-		begin: []string{
-			`CREATE TEMPORARY TABLE IF NOT EXISTS assent_added (id INT PRIMARY KEY, n INT NOT NULL) /*! ENGINE = InnoDB */`,
-			`REPLACE INTO assent_added VALUES (1, 0)`,
-		},
-		read:  `SELECT n FROM assent_added`,
-		write: `UPDATE assent_added SET n = %d WHERE id = 1`,
-		end:   []string{`DELETE FROM assent_added WHERE id = 1`},
-	}
-)
 
 // collect calls f, and appends the operations that survive to the submission. Unless it succeeds, it rolls back.
 func (l *localCall) collect(ctx context.Context, f func(context.Context) error) error {
@@ -107,12 +87,12 @@ func (l *localCall) collect(ctx context.Context, f func(context.Context) error) 
 		return errors.New("assent: RunLocal needs a LocalTx with Query")
 	}
 	a := l.added
-	a.counter = mysqlCounter
+	a.counter = mysqlCounter{&l.local}
 	if l.onPostgreSQL(ctx) {
-		a.counter = postgresCounter
+		a.counter = newPostgresCounter(&l.local)
 	}
-	if err := a.exec(ctx, a.counter.begin); err != nil {
-		return err
+	if err := a.counter.begin(ctx); err != nil {
+		return fmt.Errorf("assent: count the operations in the local transaction: %w", err)
 	}
 	a.open = true
 	if err := f(context.WithValue(ctx, additionsKey{}, a)); err != nil {
@@ -121,10 +101,7 @@ func (l *localCall) collect(ctx context.Context, f func(context.Context) error) 
 	if err := a.close(); err != nil {
 		return err
 	}
-	if err := a.dropUndone(ctx, a.counter.read, 0); err != nil {
-		return err
-	}
-	if err := a.exec(ctx, a.counter.end); err != nil {
+	if err := a.dropUndone(a.counter.end(ctx)); err != nil {
 		return err
 	}
 	l.submission.Operations = slices.Concat(l.submission.Operations, slices.Concat(a.calls...))
@@ -145,41 +122,22 @@ func (a *additions) add(ctx context.Context, operations []Operation) error {
 		}
 		op.Payload, op.Locks, op.After = json.RawMessage(payload), slices.Clone(op.Locks), slices.Clone(op.After)
 	}
-	if a.counter.increment != "" {
-		if err := a.dropUndone(ctx, a.counter.increment, 1); err != nil {
-			return err
-		}
-		a.calls = append(a.calls, operations)
-		return nil
-	}
-	if err := a.dropUndone(ctx, a.counter.read, 0); err != nil {
+	if err := a.dropUndone(a.counter.increment(ctx)); err != nil {
 		return err
 	}
 	a.calls = append(a.calls, operations)
-	return a.exec(ctx, []string{fmt.Sprintf(a.counter.write, len(a.calls))})
-}
-
-// dropUndone removes the calls that the database no longer counts. query returns their number, plus those that it adds.
-func (a *additions) dropUndone(ctx context.Context, query string, adds int) error {
-	text, err := a.local.Query(ctx, query)
-	if err != nil {
-		return fmt.Errorf("assent: read which operations the local transaction has kept: %w", err)
-	}
-	n, err := strconv.Atoi(text)
-	n -= adds
-	if err != nil || n < 0 || n > len(a.calls) {
-		return errors.New("assent: the local transaction has lost count of its operations: do not end it or reset its settings inside RunLocal")
-	}
-	a.calls = a.calls[:n]
 	return nil
 }
 
-func (a *additions) exec(ctx context.Context, statements []string) error {
-	for _, statement := range statements {
-		if err := a.local.Exec(ctx, statement); err != nil {
-			return fmt.Errorf("assent: count the operations in the local transaction: %w", err)
-		}
+// dropUndone takes the results of a counter's method, and removes the calls that the database no longer counts.
+func (a *additions) dropUndone(count int, err error) error {
+	if err == nil && (count < 0 || count > len(a.calls)) {
+		err = errLostCount
 	}
+	if err != nil {
+		return fmt.Errorf("assent: count the operations in the local transaction: %w", err)
+	}
+	a.calls = a.calls[:count]
 	return nil
 }
 

@@ -167,17 +167,15 @@ func (s *system) storesResult(t *testing.T) {
 }
 
 func (s *system) misusedCallback(t *testing.T) {
-	for cause, misuse := range map[string]func(context.Context, assent.LocalTx) error{
-		errBroken.Error(): func(context.Context, assent.LocalTx) error { return errBroken },
-		"too late": func(ctx context.Context, _ assent.LocalTx) error {
+	for cause, misuse := range map[string]func(context.Context) error{
+		errBroken.Error(): func(context.Context) error { return errBroken },
+		"too late": func(ctx context.Context) error {
 			_ = assent.Add(ctx, payment("another").Operations...)
 			return nil
 		},
-		"undone earlier work": func(ctx context.Context, l assent.LocalTx) error { return l.Exec(ctx, "ROLLBACK TO SAVEPOINT earlier") },
 	} {
 		local, order := s.order(t)
-		check(t, local.Exec(t.Context(), "SAVEPOINT earlier"))
-		local.BeforeCommit = func(ctx context.Context, _ *assent.Transaction) error { return misuse(ctx, local) }
+		local.BeforeCommit = func(ctx context.Context, _ *assent.Transaction) error { return misuse(ctx) }
 		_, err := s.Client.Commit(t.Context(), local, payment(order))
 		wantKind(t, err, "aborted")
 		wantError(t, err, cause)

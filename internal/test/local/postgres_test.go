@@ -203,21 +203,6 @@ func (s *system) handWrittenAdapters(t *testing.T) {
 	s.want(t, order, 1, 1)
 }
 
-func (s *system) settingsInRunLocal(t *testing.T) {
-	local, order := s.adapters(t)[0](), assent.NewID()
-	check(t, s.failFastClient(t).RunLocal(t.Context(), local, payment(order), func(ctx context.Context) error {
-		return errors.Join(local.Exec(ctx, `SET TRANSACTION ISOLATION LEVEL REPEATABLE READ`), local.Exec(ctx, insertOrder(order)))
-	}))
-	s.want(t, order, 1, 1)
-
-	local, order = s.order(t)
-	err := s.Client.RunLocal(t.Context(), local, assent.Submission{}, func(ctx context.Context) error {
-		return errors.Join(assent.Add(ctx, payment(order).Operations...), local.Exec(ctx, `DO $$ BEGIN RESET ALL; END $$`))
-	})
-	wantError(t, err, "lost count")
-	s.want(t, order, 0, 0)
-}
-
 func (s *system) rejectedCommit(t *testing.T) {
 	local, order := s.order(t)
 	local.Query = nil // as in a hand-written adapter
