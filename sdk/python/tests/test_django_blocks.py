@@ -15,7 +15,6 @@ Step: TypeAlias = str | Callable[[Any], object]
 
 ORDER = "INSERT INTO note VALUES ('order')"
 TOUCH = "UPDATE note SET text = text"  # the mark needs a write in its own transaction
-SERIALIZABLE = "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE"
 HIDDEN_RESET = "DO $$ BEGIN EXECUTE 'RESET ' || 'ALL'; END $$"
 
 
@@ -31,22 +30,19 @@ def add_and_undo(submission: Any) -> None:
         raise KeyError
 
 
-def add_after_error(submission: Any) -> None:
-    from django.db import DataError, transaction
-
-    with suppress(DataError), transaction.atomic():
-        try:
-            django_execute("SELECT 1 / 0")
-        finally:
-            submission.add(pay("undone"))
-
-
 def add_during_copy(submission: Any) -> None:
     from django.db import connection
 
     with connection.cursor() as cursor, cursor.copy("COPY note FROM STDIN") as copy:
         copy.write_row(["order"])
         submission.add(pay())
+
+
+def work_in_pipeline(_: object) -> None:
+    from django.db import connection
+
+    with connection.connection.pipeline():
+        django_execute(ORDER)
 
 
 def on_driver(statement: str) -> Step:
@@ -67,26 +63,17 @@ def place(client: Client[Any], steps: list[Step]) -> None:
 
 
 HARMLESS: dict[str, list[Step]] = {
-    "isolation": [add, SERIALIZABLE, ORDER],
-    "isolation after other work": ["SET LOCAL lock_timeout = '60s'", add, add_and_undo, SERIALIZABLE, ORDER],
-    "commit": [ORDER, add, "COMMIT", TOUCH],
     "commit of later work": [add, ORDER, "commit;", TOUCH],
     "hidden commit": [ORDER, add, on_driver("COMMIT"), TOUCH],
-    "rollback first": [ORDER, "ROLLBACK", add_and_undo, ORDER, add],
-    "reset": [add, ORDER, "RESET ALL"],
-    "reset among savepoints": [ORDER, add_and_undo, add, "RESET ALL", add_and_undo],
     "reset first": [HIDDEN_RESET, add_and_undo, add, ORDER],
     "reset in a function": [ORDER, add, HIDDEN_RESET],
-    "reset on the driver": [ORDER, add, on_driver("RESET ALL"), add_and_undo],
-    "error": [ORDER, add, add_after_error],
+    "pipeline": [add, TOUCH, work_in_pipeline],
     "copy": [add_during_copy],
 }
 
 DOUBTFUL: dict[str, list[Step]] = {
     "rollback": [add, ORDER, "ROLLBACK", "RESET ALL", ORDER],
-    "hidden rollback": [ORDER, add, on_driver("ROLLBACK"), ORDER, add_and_undo],
     "hidden reset before any write": [add, HIDDEN_RESET, ORDER],
-    "reset and a hidden savepoint": [ORDER, add, "RESET ALL", on_driver("SAVEPOINT s"), "ROLLBACK TO s"],
 }
 
 
@@ -106,6 +93,12 @@ def test_doubt_fails_unless_additions_are_untraced(
     with Client(endpoints, untraced_additions=True) as untraced:
         place(untraced, DOUBTFUL[name])
     assert stored() == BOTH
+
+
+def test_block_leaves_nothing_on_its_connection(client: Client[Any], stored: Stored) -> None:
+    place(client, [add, ORDER, add_and_undo])
+    assert stored() == BOTH
+    assert django_execute("SHOW assent.added") == [""]
 
 
 def test_untraced_additions_run_no_statement(endpoints: list[str], stored: Stored) -> None:

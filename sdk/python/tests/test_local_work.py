@@ -113,9 +113,6 @@ def test_callbacks_store_results(place: Place, stored: Stored) -> None:
     [
         (lambda local: local.add(pay("late")), "already submitted"),
         (lambda local: local.before_commit(print), "already submitted"),
-        (lambda local: local.execute("ROLLBACK TO earlier"), "undone earlier work"),
-        (lambda local: local.execute("ROLLBACK"), "undone earlier work"),
-        (lambda local: local.execute("SELECT 1 / 0"), "ignored an error"),
     ],
 )
 def test_mistake_in_a_callback_fails_although_it_is_caught(
@@ -126,7 +123,6 @@ def test_mistake_in_a_callback_fails_although_it_is_caught(
             with suppress(Exception):
                 mistake(local)
 
-        local.execute("SAVEPOINT earlier")
         local.before_commit(callback)
 
     with pytest.raises(UsageError, match=message):

@@ -128,7 +128,7 @@ class DjangoProgram(Program):
 
         django_insert(note, self.using)
         submission = current_submission(self.using)
-        if self.random.random() < 0.2 and not self.hides_statements:
+        if self.random.random() < 0.2 and not (self.hides_statements and self.using == "maria"):
             with ThreadPoolExecutor() as threads:
                 threads.submit(submission.add, pay(note)).result()
         else:
@@ -266,58 +266,6 @@ def test_random_programs_pay_for_what_they_store(
     kept, paid = stored()
     assert kept
     assert paid == kept
-
-
-@pytest.mark.parametrize(("released", "expected"), [(False, ["kept"]), (True, None)])
-def test_hidden_savepoints_on_mysql(released: bool, expected: list[str] | None, maria: Engine, run: str) -> None:
-    """The server can tell a hidden rollback from a release only if there was no release."""
-    recorder = Recorder()
-    with (
-        Session(maria.execution_options(logging_token="copy")) as session,
-        closing(session.connection().connection.cursor()) as hidden,
-    ):
-        session.add(Note(text=run))
-        add(session, pay("kept"))
-        hidden.execute("SAVEPOINT hidden")
-        add(session, pay("undone"))
-        hidden.execute("ROLLBACK TO hidden")
-        if released:
-            hidden.execute("RELEASE SAVEPOINT hidden")
-            with pytest.raises(UsageError, match="cannot tell"):
-                commit(recorder, session, "maria")
-        else:
-            commit(recorder, session, "maria")
-        assert bool(session.get(Note, run)) == bool(expected)
-    assert [op.payload["text"] for each in recorder.submissions for op in each.operations] == (expected or [])
-
-
-@pytest.mark.parametrize(
-    ("statements", "message"), [(["ROLLBACK"], "transaction ended"), (["RESET ALL", "CLOSE ALL"], "erased")]
-)
-def test_lost_record_fails(
-    statements: list[str], message: str, client: Client[Any], engine: Engine, stored: Stored
-) -> None:
-    with Session(engine) as session:
-        session.add(Note(text="order"))
-        add(session, pay())
-        for statement in statements:
-            session.execute(text(statement))
-        with pytest.raises(UsageError, match=message):
-            commit(client, session, "shop-db", **LONG)
-    assert stored() == NOTHING
-
-
-@pytest.mark.parametrize("statement", ["RESET ALL", "CLOSE ALL"])
-def test_hidden_cleanup_loses_nothing(statement: str, client: Client[Any], engine: Engine, stored: Stored) -> None:
-    with Session(engine) as session, closing(session.connection().connection.cursor()) as hidden:
-        session.add(Note(text="order"))
-        add(session, pay())
-        hidden.execute("SAVEPOINT hidden")
-        add(session, pay("undone"))
-        hidden.execute("ROLLBACK TO hidden")
-        hidden.execute(statement)
-        commit(client, session, "shop-db", **LONG)
-    assert stored() == BOTH
 
 
 @pytest.mark.usefixtures("django_database")

@@ -41,9 +41,11 @@ class Added:
     def follow(self, statement: str) -> None:
         self._traces.follow(statement, len(self._additions))
 
-    def add(self, execute: Execute, addition: Addition) -> None:
+    def add(self, execute: Execute | None, addition: Addition) -> None:
+        """Without `execute`, the addition leaves no trace. On PostgreSQL, it then counts as undone."""
         self.check_open()
-        self._traces.leave(execute, len(self._additions))
+        if execute:
+            self._traces.leave(execute, len(self._additions))
         self._additions.append(addition)
 
     def check_open(self) -> None:

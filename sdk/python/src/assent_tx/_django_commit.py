@@ -1,24 +1,21 @@
 """Local commits for Django."""
 
-import threading
-from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from typing import Any, TypeVar, Unpack
 
-from django.core.exceptions import SynchronousOnlyOperation
 from django.db import DEFAULT_DB_ALIAS, Error, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from ._added import Added, Addition, BeforeCommit, snapshot
+from ._added import Addition, BeforeCommit, snapshot
 from ._client import Client
+from ._django_additions import fetch, tracer_for
 from ._errors import OutcomeUnknown, UsageError
 from ._io import Coro, block
 from ._local_commit import CommitOptions, needs_submission
 from ._model import Operation, Transaction
 from ._protocol import LocalSettings, check_options
 from ._recorder import Recorder
-from ._traces import Execute, Traces, rolls_back_to_savepoint, traces_for
 
 T = TypeVar("T")
 
@@ -27,7 +24,6 @@ _HAS_SESSION_STATE = (
     "SELECT EXISTS (SELECT FROM pg_cursors WHERE is_holdable)"
     " OR EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid())"
 )
-_BUSY_OR_FAILED = (1, 3)  # libpq's PQTRANS_ACTIVE, as during a COPY, and PQTRANS_INERROR
 
 _blocks: dict[BaseDatabaseWrapper, "_Block"] = {}  # those that are open
 
@@ -61,7 +57,7 @@ class Submission:
         current = _blocks.get(self._connection)
         if not current or current.submission is not self:
             raise UsageError("an operation was added after its atomic block had ended")
-        current.add(addition)
+        current.tracer.add(addition)
 
 
 def current_submission(using: str = DEFAULT_DB_ALIAS) -> Submission:
@@ -132,26 +128,6 @@ def _client_for(connection: Any, client: Client[Any]) -> Client[Any]:
     )
 
 
-class _Hooks(Traces):
-    """For `untraced_additions`. Django discards the commit hooks of an `atomic` block that rolls back."""
-
-    def __init__(self, connection: BaseDatabaseWrapper):
-        super().__init__()
-        self._connection = connection
-        self._numbers: dict[object, int] = {}
-
-    def leave(self, execute: Execute, number: int) -> None:
-        def hook() -> None:
-            """Only its presence matters."""
-
-        self._numbers[hook] = number
-        self._connection.on_commit(hook)
-
-    def find(self, execute: Execute, count: int) -> set[int]:
-        left = {id(hook[1]) for hook in self._connection.run_on_commit}
-        return {number for hook, number in self._numbers.items() if id(hook) in left}
-
-
 class _Block:
     """An open `atomic` block, until `outermost` is closed."""
 
@@ -159,68 +135,23 @@ class _Block:
         self._connection, self.service, self._outermost = connection, service, outermost
         self._settings = settings
         self.submission = Submission(connection.alias)
-        traces = _Hooks(connection) if settings.untraced_additions else traces_for(connection.vendor, from_start=True)
-        self.added = Added(connection.vendor, traces)
-        self._thread = threading.get_ident()
-        self._waiting: deque[Addition] = deque()  # they came after the latest statement, and have left no trace yet
-        self._is_tracing = False
         self._hooks: list[Any] = []
 
         outermost.enter_context(transaction.atomic(connection.alias))
         _blocks[connection] = self
         outermost.callback(_blocks.pop, connection)
-        connection.execute_wrappers.append(self._follow)
-        outermost.callback(connection.execute_wrappers.remove, self._follow)
         if connection.vendor == "mysql":  # the mark requires it, as proof that no deadlock has rolled the block back
             self.execute("SAVEPOINT assent_begun")
-        traces.begin(self.execute)
-
-    def add(self, addition: Addition) -> None:
-        """If the caller cannot use the connection, the addition leaves its trace before the next statement."""
-        if self._settings.untraced_additions:
-            self.added.add(self.execute, addition)
-            return
-        self.added.check_open()
-        self._waiting.append(addition)
-        if threading.get_ident() == self._thread and self._accepts_statements():
-            with suppress(SynchronousOnlyOperation):
-                self._trace()
-
-    def _accepts_statements(self) -> bool:
-        driver = self._connection.connection
-        if self._connection.vendor == "postgresql":
-            return driver.info.transaction_status not in _BUSY_OR_FAILED
-        # PyMySQL would discard the unread rows of a streaming cursor, and has no public way to detect one.
-        return not getattr(getattr(driver, "_result", None), "unbuffered_active", False)
-
-    def _trace(self) -> None:
-        if self._is_tracing or self._connection.needs_rollback:
-            return
-        self._is_tracing = True
-        try:
-            while self._waiting:
-                self.added.add(self.execute, self._waiting[0])
-                self._waiting.popleft()
-        finally:
-            self._is_tracing = False
-
-    def _follow(self, execute: Callable[..., Any], sql: Any, *arguments: Any) -> Any:
-        statement = sql if isinstance(sql, str) else ""
-        undone = len(self._waiting) if self._waiting and rolls_back_to_savepoint(statement) else 0
-        if not undone:  # an aborted transaction accepts no trace before its rollback
-            self._trace()
-        result = execute(sql, *arguments)
-        for _ in range(undone):
-            self._waiting.popleft()
-        self.added.follow(statement)
-        return result
+        self.tracer = tracer_for(connection, untraced=settings.untraced_additions)
+        self.added = self.tracer.added
+        connection.execute_wrappers.append(self.tracer)
+        outermost.callback(connection.execute_wrappers.remove, self.tracer)
 
     def seal(self) -> list[Addition]:
         doomed = self._connection.needs_rollback
         self._connection.needs_rollback = False  # the rollback is an error only if operations are lost with it
         try:
-            self._trace()
-            return self.added.seal(self.execute)
+            return self.tracer.seal()
         except Error as error:
             if doomed:
                 raise UsageError(_ROLLED_BACK) from error
@@ -236,9 +167,7 @@ class _Block:
             raise UsageError(_ROLLED_BACK)
 
     def execute(self, statement: str) -> Sequence[Sequence[Any]]:
-        with self._connection.cursor() as cursor:
-            cursor.execute(statement)
-            return cursor.fetchall() if cursor.description else []
+        return fetch(self._connection.cursor(), statement)
 
     async def commit(self, prepare: Callable[[], Coro[None]], *, rehearsal: bool) -> None:
         await prepare()

@@ -34,6 +34,7 @@ from ._nodes import Scope, Unanswered
 from ._protocol import Labels, Protocol, check_options
 from ._return_early import BackgroundChecks
 from ._settings import log
+from ._traces import lacks_savepoint
 from ._tx import Attempt
 
 T = TypeVar("T")
@@ -194,6 +195,8 @@ class LocalCommit:
         try:
             await self._execute("RELEASE SAVEPOINT assent_submitted")
         except Exception as error:
+            if not lacks_savepoint(error):
+                raise
             raise UsageError("before_commit has undone earlier work or ignored an error: all is rolled back") from error
         await self._check_constraints()
 

@@ -12,6 +12,7 @@ from sqlalchemy.util import await_only, greenlet_spawn
 
 from ._added import Added, Addition, BeforeCommit, snapshot
 from ._client import AsyncClient, Client
+from ._counter import Counter
 from ._database import check_outside
 from ._errors import UsageError
 from ._io import Coro, block
@@ -206,7 +207,7 @@ def _added_to(connection: Connection) -> Added:
     assert transaction
     if transaction not in _added:
         dialect = connection.dialect.name
-        _added[transaction] = Added(dialect, traces_for(dialect, from_start=False))
+        _added[transaction] = Added(dialect, Counter() if dialect == "postgresql" else traces_for(dialect))
     return _added[transaction]
 
 
