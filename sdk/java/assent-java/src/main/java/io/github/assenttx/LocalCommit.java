@@ -132,6 +132,9 @@ public final class LocalCommit {
     try {
       Sql.execute(connection, "RELEASE SAVEPOINT assent_submitted");
     } catch (SQLException e) {
+      if (!Sql.lacksSavepoint(e)) {
+        throw e;
+      }
       throw new SQLException("beforeCommit has undone earlier work, or ignored an SQL error: " + Sql.message(e), "AS011", e);
     }
   }

@@ -13,8 +13,6 @@ import java.util.Map;
  * it just as a rollback does. The session's counters tell those apart, unless both have happened in statements that were not reported.
  */
 final class MySqlRecords implements Records {
-  private static final int NO_SUCH_SAVEPOINT = 1305;
-
   private final Connection connection;
   private final Map<Integer, Counters> written = new HashMap<>();
   private long reportedRollbacks;
@@ -65,7 +63,7 @@ final class MySqlRecords implements Records {
       Sql.execute(connection, "RELEASE SAVEPOINT " + savepoint);
       return true;
     } catch (SQLException e) {
-      if (e.getErrorCode() != NO_SUCH_SAVEPOINT) {
+      if (!Sql.lacksSavepoint(e)) {
         throw e;
       }
       return false;

@@ -20,6 +20,7 @@ final class Sql {
       + "tool may have dropped them: restore them, and exclude assent_* from your migrations: see " + RECOVERY_GUIDE;
 
   private static final int MAX_CAUSES = 32;
+  private static final int MYSQL_NO_SUCH_SAVEPOINT = 1305;
   private static final Pattern TABLE = Pattern.compile("assent_(outcome|action|watermark|cluster)");
 
   private Sql() {}
@@ -53,14 +54,11 @@ final class Sql {
     }
   }
 
-  /** Returns the rows of a query that has two columns. One other statement may precede it. */
+  /** Returns the rows of a query that has two columns. */
   static List<List<String>> rows(Connection connection, String sql) throws SQLException {
     try (Statement statement = connection.createStatement()) {
-      if (!statement.execute(sql)) {
-        statement.getMoreResults();
-      }
       List<List<String>> rows = new ArrayList<>();
-      for (ResultSet row = statement.getResultSet(); row.next(); ) {
+      for (ResultSet row = statement.executeQuery(sql); row.next(); ) {
         rows.add(List.of(row.getString(1), row.getString(2)));
       }
       return rows;
@@ -84,6 +82,11 @@ final class Sql {
   /** Returns whether an earlier error has aborted the transaction. */
   static boolean isRollbackOnly(SQLException e) {
     return String.valueOf(e.getSQLState()).matches("25P02|XAE07|XA1..");
+  }
+
+  /** Returns whether RELEASE SAVEPOINT has failed because of earlier statements, and not because of the connection. */
+  static boolean lacksSavepoint(SQLException e) {
+    return String.valueOf(e.getSQLState()).matches("3B001|25P01|25P02") || e.getErrorCode() == MYSQL_NO_SUCH_SAVEPOINT;
   }
 
   /** Returns the first matching cause, which frameworks wrap in exceptions of their own. */

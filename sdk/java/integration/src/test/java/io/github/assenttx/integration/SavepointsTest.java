@@ -1,9 +1,11 @@
 package io.github.assenttx.integration;
 
 import static io.github.assenttx.integration.Await.failure;
+import static org.junit.jupiter.api.Assertions.assertAll;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assertions.fail;
 
 import com.zaxxer.hikari.HikariDataSource;
 import io.github.assenttx.AbortedException;
@@ -19,10 +21,12 @@ import io.github.assenttx.TxOptions;
 import io.github.assenttx.spring.AssentAutoConfiguration;
 import io.github.assenttx.spring.AssentCustomizer;
 import io.github.assenttx.spring.LocalCommits;
+import java.io.IOException;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.Savepoint;
 import java.util.ArrayList;
+import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
 import java.util.Random;
@@ -49,6 +53,7 @@ import org.springframework.orm.jpa.vendor.HibernateJpaVendorAdapter;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.TransactionSystemException;
 import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
@@ -124,10 +129,17 @@ class SavepointsTest {
 
     /** Asserts that the rows match the operations, and returns them. */
     List<Integer> audit() {
-      List<Integer> stored = new JdbcTemplate(pool).queryForList("SELECT n FROM " + table + " ORDER BY n", Integer.class);
-      assertEquals(stored, recorder.submissions().stream().flatMap(submission -> submission.operations().stream())
-          .map(operation -> Integer.valueOf(operation.payload().toString())).sorted().toList());
-      return stored;
+      assertEquals(stored(), paid().stream().sorted().toList());
+      return stored();
+    }
+
+    List<Integer> stored() {
+      return new JdbcTemplate(pool).queryForList("SELECT n FROM " + table + " ORDER BY n", Integer.class);
+    }
+
+    List<Integer> paid() {
+      return recorder.submissions().stream().flatMap(submission -> submission.operations().stream())
+          .map(operation -> Integer.valueOf(operation.payload().toString())).toList();
     }
 
     @Override
@@ -145,7 +157,15 @@ class SavepointsTest {
     }
 
     void add(int n) throws SQLException {
+      insert(n);
+      pay(n);
+    }
+
+    void insert(int n) throws SQLException {
       sql("INSERT INTO " + shop.table + " VALUES (" + n + ")");
+    }
+
+    void pay(int n) throws SQLException {
       if (shop.spring) {
         shop.context.getBean(LocalCommits.class).add(Operation.of("bank", n));
       } else {
@@ -158,6 +178,58 @@ class SavepointsTest {
         shop.context.getBean(LocalCommits.class).beforeCommit(callback);
       } else {
         Operations.current().beforeCommit(callback);
+      }
+    }
+
+    /** Runs a scenario's steps up to the end of the nested transaction, and returns whether that is to be undone. */
+    boolean perform(Iterator<String> steps) throws SQLException {
+      while (steps.hasNext()) {
+        String step = steps.next().replace("FROM line", "FROM " + shop.table);
+        String rest = step.substring(step.indexOf(' ') + 1);
+        switch (step.split(" ")[0]) {
+          case "keep", "undo" -> {
+            return step.equals("undo");
+          }
+          case "nest" -> nest(steps);
+          case "add" -> {
+            for (int n : Scenario.numbers(rest)) {
+              add(n);
+            }
+          }
+          case "insert" -> insert(Integer.parseInt(rest));
+          case "pay" -> pay(Integer.parseInt(rest));
+          case "fail" -> attempt("SELECT missing");
+          case "callback" -> beforeCommit(transaction -> attempt(rest));
+          case "hidden" -> sql(rest);
+          default -> sql(step);
+        }
+      }
+      return false;
+    }
+
+    /** JPA has no nested transactions. */
+    private void nest(Iterator<String> steps) throws SQLException {
+      if (shop.spring && shop.manager instanceof JdbcTransactionManager) {
+        shop.inSpring(TransactionDefinition.PROPAGATION_NESTED, inner -> {
+          if (inner.perform(steps)) {
+            inner.status.setRollbackOnly();
+          }
+        });
+        return;
+      }
+      Savepoint savepoint = db.setSavepoint();
+      if (perform(steps)) {
+        db.rollback(savepoint);
+      }
+      db.releaseSavepoint(savepoint);
+    }
+
+    private boolean attempt(String statement) {
+      try {
+        sql(statement);
+        return true;
+      } catch (SQLException ignored) {
+        return false;
       }
     }
   }
@@ -240,48 +312,60 @@ class SavepointsTest {
   }
 
   @ParameterizedTest
-  @CsvSource({POSTGRES + ",true", POSTGRES + ",false", MARIADB + ",true", MARIADB + ",false"})
-  void callbackIsUndoneLikeAnOperationAndCannotChangeTheSubmission(String server, boolean spring) throws SQLException {
-    try (Shop shop = new Shop(server, spring, true)) {
-      shop.commit(session -> {
-        session.add(1);
-        session.sql("SAVEPOINT s");
-        session.add(2);
-        session.beforeCommit(transaction -> session.sql("SELECT undone"));
-        session.sql("ROLLBACK TO SAVEPOINT s");
-      });
-      failure(Exception.class, "undone earlier work", () -> shop.commit(session -> {
-        session.sql("SAVEPOINT s");
-        session.add(3);
-        session.beforeCommit(transaction -> session.sql("ROLLBACK TO SAVEPOINT s"));
-      }));
+  @CsvSource({POSTGRES + ",jdbc", POSTGRES + ",spring", POSTGRES + ",jpa", MARIADB + ",jdbc", MARIADB + ",spring", MARIADB + ",jpa"})
+  void sharedScenarios(String server, String adapter) throws IOException {
+    try (Shop shop = new Shop(server, !adapter.equals("jdbc"), Map.of(), manager(server, adapter.equals("jpa")))) {
+      List<Scenario> scenarios = Scenario.select(server.equals(POSTGRES) ? "postgres" : "mysql");
+      assertAll(scenarios.stream().map(scenario -> () -> check(shop, scenario)));
+    }
+  }
+
+  private static void check(Shop shop, Scenario scenario) {
+    new JdbcTemplate(shop.pool).execute("DELETE FROM " + shop.table);
+    int earlier = shop.paid().size();
+    String outcome = "stored";
+    try {
+      shop.commit(session -> session.perform(scenario.steps().iterator()));
+    } catch (SQLException | RuntimeException e) {
+      outcome = sqlState(e).equals("AS011") ? "rejected" : "failed";
+    }
+    assertEquals(scenario.outcome(), outcome, scenario.name());
+    assertEquals(scenario.rows(), shop.paid().stream().skip(earlier).sorted().toList(), scenario.name());
+    if (!scenario.commitsEarly()) {
+      assertEquals(scenario.rows(), shop.stored(), scenario.name());
+    }
+  }
+
+  private static String sqlState(Throwable failure) {
+    if (failure instanceof TransactionSystemException rollback && rollback.getApplicationException() != null) {
+      return sqlState(rollback.getApplicationException());
+    }
+    if (failure instanceof SQLException sql) {
+      return String.valueOf(sql.getSQLState());
+    }
+    return failure.getCause() == null ? fail(failure) : sqlState(failure.getCause());
+  }
+
+  @ParameterizedTest
+  @ValueSource(booleans = {false, true})
+  void callbackCannotAddAnOperation(boolean spring) throws SQLException {
+    try (Shop shop = new Shop(POSTGRES, spring, true)) {
       failure(IllegalStateException.class, "already submitted", () -> shop.commit(session -> {
-        session.add(4);
-        session.beforeCommit(transaction -> assertThrows(IllegalStateException.class, () -> session.add(5)));
+        session.add(1);
+        session.beforeCommit(transaction -> assertThrows(IllegalStateException.class, () -> session.add(2)));
       }));
-      assertEquals(List.of(1), shop.audit());
+      assertEquals(List.of(), shop.audit());
     }
   }
 
   @Test
-  void statementsThatResetTheSessionDropNothingSilently() throws SQLException {
+  void functionCannotCommit() throws SQLException {
     try (Shop shop = new Shop(POSTGRES, false, true)) {
-      List<String> statements = List.of("RESET ALL", "CLOSE ALL");
-      for (String statement : statements) {
-        shop.commit(session -> {
-          session.add(statements.indexOf(statement));
-          session.sql(statement);
-        });
-      }
-      failure(SQLException.class, "ended early", () -> shop.commit(session -> {
-        session.add(2);
-        session.sql("ROLLBACK");
-      }));
       failure(SQLException.class, "must not commit", () -> shop.commit(session -> {
-        session.add(3);
+        session.add(1);
         assertThrows(SQLException.class, session.db::commit);
       }));
-      assertEquals(List.of(0, 1), shop.audit());
+      assertEquals(List.of(), shop.audit());
       failure(IllegalStateException.class, "no open local commit", Operations::current);
     }
   }
@@ -310,7 +394,7 @@ class SavepointsTest {
   @ParameterizedTest
   @ValueSource(booleans = {false, true})
   void wrappedConnectionIsSuspendedAndReleasedLikeAnyOther(boolean jpa) {
-    try (Shop shop = new Shop(MARIADB, true, Map.of("assent.fail-fast", true), jpa ? SavepointsTest::jpa : JdbcTransactionManager::new)) {
+    try (Shop shop = new Shop(MARIADB, true, Map.of("assent.fail-fast", true), manager(MARIADB, jpa))) {
       JdbcTemplate sql = new JdbcTemplate(shop.pool);
       TransactionTemplate template = new TransactionTemplate(shop.manager);
       List<Integer> held = new ArrayList<>();
@@ -339,13 +423,17 @@ class SavepointsTest {
     }
   }
 
-  private static PlatformTransactionManager jpa(DataSource source) {
+  private static Function<DataSource, PlatformTransactionManager> manager(String server, boolean jpa) {
+    return jpa ? source -> jpa(source, server.equals(POSTGRES) ? "PostgreSQLDialect" : "MariaDBDialect") : JdbcTransactionManager::new;
+  }
+
+  private static PlatformTransactionManager jpa(DataSource source, String dialect) {
     LocalContainerEntityManagerFactoryBean factory = new LocalContainerEntityManagerFactoryBean();
     factory.setDataSource(source);
     factory.setManagedTypes(PersistenceManagedTypes.of());
     factory.setJpaVendorAdapter(new HibernateJpaVendorAdapter());
     factory.setJpaPropertyMap(
-        Map.of("hibernate.dialect", "org.hibernate.dialect.MariaDBDialect", "hibernate.boot.allow_jdbc_metadata_access", false));
+        Map.of("hibernate.dialect", "org.hibernate.dialect." + dialect, "hibernate.boot.allow_jdbc_metadata_access", false));
     factory.afterPropertiesSet();
     return new JpaTransactionManager(factory.getObject());
   }
