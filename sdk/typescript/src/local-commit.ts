@@ -14,6 +14,8 @@ import type { Operation, Transaction } from "./transaction.js";
 
 /** MySQL's error for a savepoint in a prepared statement. */
 const CANNOT_PREPARE = "1295";
+/** No such savepoint, no transaction and a failed transaction on PostgreSQL. No such savepoint on MySQL. */
+const LACKS_SAVEPOINT = ["3B001", "25P01", "25P02", "1305"];
 
 export type LocalWork<Db, T> = (db: Db, operations: Operations<Db>) => T | PromiseLike<T>;
 
@@ -139,6 +141,7 @@ export class LocalCommit<Db> {
     try {
       await this.#local.execute(db, "RELEASE SAVEPOINT assent_submitted");
     } catch (cause) {
+      if (!LACKS_SAVEPOINT.some((code) => hasCode(cause, code))) throw cause;
       throw new UsageError("beforeCommit has undone earlier work, or ignored an SQL error, so the transaction is rolled back", {
         cause,
       });

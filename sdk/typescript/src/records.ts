@@ -107,6 +107,7 @@ interface Counters {
   savepoints: number;
   rollbacks: number;
   releases: number;
+  fullRollbacks: number;
 }
 
 /**
@@ -154,6 +155,7 @@ export class MysqlRecords extends Records {
   protected async read(): Promise<number[]> {
     const [before, after] = [(await this.#before)!, await this.#readCounters()];
     const ran = (name: keyof Counters): number => after[name] - before[name];
+    if (ran("fullRollbacks") > 0) throw new UsageError(ENDED); // the mark would accept a transaction that began afterwards
     if (ran("rollbacks") === 0) return Array.from({ length: this.count }, (_, record) => record);
     // A lost transaction has lost its records too, and later statements have committed by themselves.
     if (this.#areWritten) {
@@ -188,13 +190,15 @@ export class MysqlRecords extends Records {
 
   async #readCounters(): Promise<Counters> {
     const rows = await this.query(
-      "SHOW SESSION STATUS WHERE Variable_name IN ('Com_savepoint', 'Com_rollback_to_savepoint', 'Com_release_savepoint')",
+      "SHOW SESSION STATUS WHERE Variable_name IN " +
+        "('Com_savepoint', 'Com_rollback_to_savepoint', 'Com_release_savepoint', 'Com_rollback')",
     );
     const values = new Map(rows.map((row) => Object.values(row).map(String) as [string, string]));
     return {
       savepoints: Number(values.get("Com_savepoint")),
       rollbacks: Number(values.get("Com_rollback_to_savepoint")),
       releases: Number(values.get("Com_release_savepoint")),
+      fullRollbacks: Number(values.get("Com_rollback")),
     };
   }
 }

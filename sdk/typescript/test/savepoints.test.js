@@ -12,22 +12,26 @@ import Knex from "knex";
 import { createPool } from "mysql2/promise";
 import { PrismaClient as MysqlClient } from "./prisma/dist/generated/mysql/client.js";
 import { PrismaClient } from "./prisma/dist/generated/prisma/client.js";
+import { numbers, scenariosFor } from "./scenarios.js";
 import { createDatabase, serverUrl } from "./support.js";
 
 const PROGRAMS = Number(process.env.ASSENT_TEST_PROGRAMS ?? 30);
-const TABLE = "CREATE TABLE typescript_line (n int PRIMARY KEY)";
+const TABLE = "CREATE TABLE line (n int PRIMARY KEY)";
 const PATIENT = { maxWait: 240_000, timeout: 240_000 };
+const NEST = { Drizzle: "transaction", Prisma: "$transaction", Knex: "transaction" };
+const ignore = () => {};
 const locals = {};
 const servers = {};
 const cleanups = [];
 
 before(async () => {
   const postgres = await createDatabase(TABLE);
+  postgres.pool.on("acquire", (client) => client.off("error", ignore).on("error", ignore)); // Drizzle has no listener
   servers.PostgreSQL = async (statement) => (await postgres.pool.query(statement)).rows;
   const url = serverUrl("ASSENT_TEST_MARIADB_DSN");
   const mysql = createPool(url);
   servers.MariaDB = async (statement) => (await mysql.query(statement))[0];
-  await mysql.query("DROP TABLE IF EXISTS typescript_line");
+  await mysql.query("DROP TABLE IF EXISTS line");
   await mysql.query(TABLE);
 
   const knex = Knex({ client: "pg", connection: postgres.dsn });
@@ -65,7 +69,7 @@ function expectUndo(error) {
 }
 
 const undo = () => Promise.reject(new Undo());
-const insert = (n) => `INSERT INTO typescript_line VALUES (${n})`;
+const insert = (n) => `INSERT INTO line VALUES (${n})`;
 const charge = (n) => currentOperations().push({ service: "bank", payload: n });
 
 async function add(local, db, n) {
@@ -74,21 +78,21 @@ async function add(local, db, n) {
 }
 
 /** Commits `work`, asserts that its rows match its operations, and returns those, or the error. */
-async function audit(server, local, work, label) {
-  await servers[server]("DELETE FROM typescript_line");
+async function audit(server, local, work, { label, commitsEarly } = {}) {
+  await servers[server]("DELETE FROM line");
   const recorder = new Recorder();
   const error = await recorder.commit(local, work).then(
     () => undefined,
     (thrown) => thrown,
   );
-  const stored = (await servers[server]("SELECT n FROM typescript_line ORDER BY n")).map(({ n }) => n);
+  const stored = (await servers[server]("SELECT n FROM line ORDER BY n")).map(({ n }) => n);
   const paid = recorder.submissions.flatMap(({ operations }) => operations.map(({ payload }) => payload));
   assert.deepEqual(
     paid.toSorted((a, b) => a - b),
-    stored,
+    error ? [] : stored,
     label,
   );
-  if (error) assert.deepEqual(stored, [], label);
+  if (error && !commitsEarly) assert.deepEqual(stored, [], label);
   return error ?? stored;
 }
 
@@ -96,11 +100,11 @@ async function audit(server, local, work, label) {
 function generate(seed, orm, local, isConcurrent) {
   let state = Math.imul(seed, 0x9e3779b1) >>> 0;
   const below = (n) => Math.floor(((state = (Math.imul(state, 1664525) + 1013904223) >>> 0) / 2 ** 32) * n);
-  const nest = { Drizzle: "transaction", Prisma: "$transaction", Knex: "transaction" }[orm];
-  let numbers = 0;
+  const nest = NEST[orm];
+  let count = 0;
 
   const line = () => {
-    const n = ++numbers;
+    const n = ++count;
     if (below(2)) return (db) => add(local, db, n);
     return (db) => {
       charge(n);
@@ -108,7 +112,7 @@ function generate(seed, orm, local, isConcurrent) {
     };
   };
   const plain = (body, fails) => {
-    const name = `plain_${++numbers}`;
+    const name = `plain_${++count}`;
     const releases = below(2);
     return async (db) => {
       await local.execute(db, `SAVEPOINT ${name}`);
@@ -155,12 +159,36 @@ function generate(seed, orm, local, isConcurrent) {
   return block(isConcurrent ? 2 : 3);
 }
 
+/** Runs a scenario's steps, up to the end of the nested transaction. `nest` names the handle's method for one. */
+async function perform(steps, local, db, nest) {
+  const attempt = (statement) => Promise.allSettled([local.execute(db, statement)]);
+  const inSavepoint = async (work) => {
+    await local.execute(db, "SAVEPOINT nested");
+    await work(db).catch((error) => (error instanceof Undo ? local.execute(db, "ROLLBACK TO nested") : Promise.reject(error)));
+    await local.execute(db, "RELEASE nested");
+  };
+  const nested = (inner) => perform(steps, local, inner, nest);
+  for (const step of steps) {
+    const [verb, ...rest] = step.split(" ");
+    if (verb === "keep") return;
+    else if (verb === "undo") await undo();
+    else if (verb === "nest") await (nest ? db[nest](nested).catch(expectUndo) : inSavepoint(nested));
+    else if (verb === "add") for (const n of numbers(rest)) await add(local, db, n);
+    else if (verb === "insert") await local.execute(db, insert(rest[0]));
+    else if (verb === "pay") await nextTurn(charge(Number(rest[0])));
+    else if (verb === "fail") await attempt("SELECT missing FROM line");
+    else if (verb === "callback") currentOperations().beforeCommit(() => attempt(rest.join(" ")));
+    else await local.execute(db, step.replace(/^hidden/, "/* hidden */"));
+  }
+}
+
 const ADAPTERS = { PostgreSQL: ["pg", "Drizzle", "Prisma", "Knex"], MariaDB: ["Drizzle", "Prisma", "Knex"] };
 
 for (const [server, orm] of Object.entries(ADAPTERS).flatMap(([name, orms]) => orms.map((one) => [name, one]))) {
   void describe(`${orm} on ${server}`, () => {
-    const run = (work, label) => audit(server, locals[server][orm], (db) => work(locals[server][orm], db), label);
-    const random = (seed, isConcurrent) => run((local, db) => generate(seed, orm, local, isConcurrent)(db), `seed ${seed}`);
+    const run = (work, options) => audit(server, locals[server][orm], (db) => work(locals[server][orm], db), options);
+    const random = (seed, isConcurrent) =>
+      run((local, db) => generate(seed, orm, local, isConcurrent)(db), { label: `seed ${seed}` });
 
     test("random programs of savepoints commit exactly the operations of their rows", async () => {
       for (let seed = 1; seed <= PROGRAMS; seed++) {
@@ -175,32 +203,13 @@ for (const [server, orm] of Object.entries(ADAPTERS).flatMap(([name, orms]) => o
       assert.ok(committed > PROGRAMS / 3, `only ${committed} programs committed`);
     });
 
-    test("an operation that follows an SQL error is undone with it", async () => {
-      const stored = await run(async (local, db) => {
-        await add(local, db, 1);
-        await local.execute(db, "SAVEPOINT s");
-        await assert.rejects(async () => local.execute(db, insert(1)));
-        charge(2);
-        await nextTurn();
-        await local.execute(db, "ROLLBACK TO SAVEPOINT s");
-        await add(local, db, 3);
+    for (const scenario of scenariosFor(server === "PostgreSQL" ? "postgres" : "mysql")) {
+      test(scenario.name, async () => {
+        const result = await run((local, db) => perform(scenario.steps.values(), local, db, NEST[orm]), scenario);
+        if (scenario.stored) assert.deepEqual(result, scenario.stored);
+        else assert.ok(result instanceof Error && (result.name === "UsageError") === scenario.isMistake, result);
       });
-      assert.deepEqual(stored, [1, 3]);
-    });
-
-    test("a callback is undone like an operation, and cannot undo earlier work", async () => {
-      const calls = [];
-      const work = (last) => async (local, db) => {
-        await local.execute(db, "SAVEPOINT s");
-        currentOperations().beforeCommit(() => calls.push("undone"));
-        await local.execute(db, "ROLLBACK TO SAVEPOINT s");
-        await add(local, db, 1);
-        currentOperations().beforeCommit((_transaction, handle) => local.execute(handle, last));
-      };
-      assert.deepEqual(await run(work("UPDATE typescript_line SET n = 1")), [1]);
-      assert.match((await run(work("ROLLBACK TO SAVEPOINT s"))).message, /undone earlier work/);
-      assert.deepEqual(calls, []);
-    });
+    }
   });
 }
 
@@ -270,7 +279,7 @@ for (const server of Object.keys(ADAPTERS)) {
     };
     assert.ok((await audit(server, local, failBesideNested)) instanceof Undo);
     await stragglers.pop()();
-    assert.deepEqual(await servers[server]("SELECT n FROM typescript_line"), []);
+    assert.deepEqual(await servers[server]("SELECT n FROM line"), []);
 
     const stored = await audit(server, local, async (db) => {
       await add(local, db, 1);
@@ -287,25 +296,6 @@ test("a batch on Prisma's handle stays in the transaction", async () => {
     await undo();
   });
   assert.ok(error instanceof Undo);
-});
-
-test("RESET ALL does not drop operations silently", async () => {
-  const local = locals.PostgreSQL.pg;
-  const error = await audit("PostgreSQL", local, (db) => add(local, db, 1).then(() => db.query("RESET ALL")));
-  assert.match(error.message, /RESET ALL/);
-});
-
-test("MariaDB answers for statements that the adapter cannot read, or else the transaction fails", async () => {
-  const local = locals.MariaDB.Knex;
-  const work = (last) => async (trx) => {
-    await add(local, trx, 1);
-    await trx.raw("SAVEPOINT /* hidden */ s");
-    await add(local, trx, 2);
-    await trx.raw("ROLLBACK TO /* hidden */ s");
-    await trx.raw(last);
-  };
-  assert.deepEqual(await audit("MariaDB", local, work("SELECT 1")), [1]);
-  assert.match((await audit("MariaDB", local, work("RELEASE SAVEPOINT s"))).message, /cannot tell/);
 });
 
 test("a hand-written adapter follows its nested method, and plain SQL too once it has tracking", async () => {
@@ -328,7 +318,7 @@ test("a hand-written adapter follows its nested method, and plain SQL too once i
 
 test("a Recorder works inside a test's transaction, and can be scripted", async () => {
   const { Knex: outermost } = locals.PostgreSQL;
-  await servers.PostgreSQL("DELETE FROM typescript_line");
+  await servers.PostgreSQL("DELETE FROM line");
   const recorder = new Recorder();
   recorder.resultOf = ({ payload }) => ({ charged: payload });
   const results = [];
@@ -343,7 +333,7 @@ test("a Recorder works inside a test's transaction, and can be scripted", async 
     await assert.rejects(order(11), { name: "Replayed" });
     recorder.refuseNext("bank", "no funds", "insufficient");
     await assert.rejects(order(2), { name: "Aborted", code: "insufficient" });
-    assert.deepEqual(await outer("typescript_line").pluck("n"), [1]);
+    assert.deepEqual(await outer("line").pluck("n"), [1]);
     await undo();
   });
   await assert.rejects(inTest, Undo);
