@@ -91,7 +91,7 @@ func Merge(work []*Work) (merged []*Merged, rest []*Work) {
 		}
 		w.Results = make([]Result, len(w.Steps))
 		for _, p := range w.parts {
-			at := slices.IndexFunc(merged, func(s *Merged) bool { return s.stage == p.stage && s.SQL == p.statement.SQL })
+			at := slices.IndexFunc(merged, func(s *Merged) bool { return s.stage == p.stage && s.Equal(p.statement) })
 			if at < 0 {
 				at, merged = len(merged), append(merged, &Merged{BatchStatement: p.statement, stage: p.stage})
 			}

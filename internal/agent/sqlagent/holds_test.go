@@ -11,16 +11,19 @@ import (
 
 // deriveHolds parses and derives the entries of a file, for a database that has the table of holds.
 func deriveHolds(ctx context.Context, entries string) (operationsFile, error) {
-	file, _, err := parseText([]byte(asFile(entries)), MySQL, false)
-	if err != nil {
-		return nil, err
-	}
-	item := &change.Table{Schema: "shop", Name: "item", Keys: [][]string{{"id"}}, HasPrimaryKey: true, Columns: []change.Column{
+	return deriveOn(ctx, entries, &change.Table{Schema: "shop", Name: "item", Keys: [][]string{{"id"}}, HasPrimaryKey: true, Columns: []change.Column{
 		{Name: "id", Kind: change.Integer, Bits: 32},
 		{Name: "n", Kind: change.Integer, Bits: 32},
 		{Name: "wide", Kind: change.Decimal, Precision: 60},
 		{Name: "owner", Kind: change.Text, Nullable: true},
-	}}
+	}})
+}
+
+func deriveOn(ctx context.Context, entries string, item *change.Table) (operationsFile, error) {
+	file, _, err := parseText([]byte(asFile(entries)), MySQL, false)
+	if err != nil {
+		return nil, err
+	}
 	return deriver{
 		dialect:   MySQL,
 		readTable: func(context.Context, change.TableName) (*change.Table, error) { return item, nil },

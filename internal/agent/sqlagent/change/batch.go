@@ -18,7 +18,7 @@ type Batch struct {
 
 // BatchStatement changes or tests a list of rows, and skips those that would refuse their amounts.
 type BatchStatement struct {
-	// SQL identifies the statement. On PostgreSQL it takes an array for each column of the key, and then one of the amounts
+	// On PostgreSQL, SQL takes an array for each column of the key, and then one of the amounts
 	// if HasAmounts is set. It returns the position of each row that it has not skipped, from 1. For MySQL, see Expand.
 	SQL        string
 	HasAmounts bool
@@ -27,6 +27,11 @@ type BatchStatement struct {
 
 	key  []string // the quoted columns
 	test string   // on MySQL, the query for the positions
+}
+
+// Equal reports whether one statement can stand for the other. On MySQL, their text does not name the key.
+func (s *BatchStatement) Equal(other *BatchStatement) bool {
+	return s == other || s.SQL == other.SQL && s.Types == other.Types && slices.Equal(s.key, other.key)
 }
 
 // In a statement for MySQL, these stand for the condition that selects the rows, and for a row's amount and position.
