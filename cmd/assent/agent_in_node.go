@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"net"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -59,6 +61,7 @@ func (c *serveCmd) startAgents(
 		case s.Coordinator == "":
 			s.Coordinator = self
 		}
+		s.Advertise = advertisedInNode(s, c.AdvertiseHTTP)
 		s.Zone = cmp.Or(strings.TrimSpace(s.Zone), c.Zone)
 		process := agent.Process{Registry: registry, Private: c.Identities != "", Logger: log, Guard: traced(guards[i], s.Service, here.Tracer)}
 		running.Go(func() {
@@ -72,4 +75,20 @@ func (c *serveCmd) startAgents(
 		cancel()
 		running.Wait()
 	}
+}
+
+// advertisedInNode returns the agent's --advertise. One that listens on all addresses gets the host of its node's
+// --advertise-http, so that every node can have the same list of agents.
+func advertisedInNode(s *agent.Settings, nodeURL string) string {
+	host, port, err := net.SplitHostPort(s.Listen)
+	everywhere := err == nil && port != "0" && (host == "" || net.ParseIP(host).IsUnspecified())
+	node, err := url.Parse(nodeURL)
+	if s.Advertise != "" || !everywhere || err != nil || node.Hostname() == "" {
+		return s.Advertise
+	}
+	scheme := "http://"
+	if s.TLSCert != "" {
+		scheme = "https://"
+	}
+	return scheme + net.JoinHostPort(node.Hostname(), port)
 }

@@ -162,3 +162,22 @@ func TestAgentInNodeIsRetried(t *testing.T) {
 		t.Errorf("exit code %d\n%s%s", code, out, errText)
 	}
 }
+
+func TestAgentOnAllAddressesIsAdvertisedAtItsNodesHost(t *testing.T) {
+	for _, test := range []struct {
+		settings   agent.Settings
+		node, want string
+	}{
+		{agent.Settings{Listen: ":7081"}, "https://n1.example:7070", "http://n1.example:7081"},
+		{agent.Settings{Listen: "0.0.0.0:7081", Protection: agent.Protection{TLSCert: "api.pem"}}, "https://10.0.0.1", "https://10.0.0.1:7081"},
+		{agent.Settings{Listen: "[::]:7081"}, "http://[fd00::1]:7070/", "http://[fd00::1]:7081"},
+		{agent.Settings{Listen: ":7081", Advertise: "http://own:1"}, "http://n1:7070", "http://own:1"},
+		{agent.Settings{Listen: "10.0.0.9:7081"}, "http://n1:7070", ""},
+		{agent.Settings{Listen: ":0"}, "http://n1:7070", ""},
+		{agent.Settings{Listen: ":7081"}, "", ""},
+	} {
+		if got := advertisedInNode(&test.settings, test.node); got != test.want {
+			t.Errorf("an agent at %q in a node at %q advertises %q, want %q", test.settings.Listen, test.node, got, test.want)
+		}
+	}
+}
