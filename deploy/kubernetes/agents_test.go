@@ -70,7 +70,27 @@ func TestChartRendersAgentsFromValues(t *testing.T) {
 	}
 }
 
+func TestChartRendersAgentsInsideTheNodes(t *testing.T) {
+	const values = "--set=agents.events.inside=true,agents.billing.inside=true,agents.billing.port=7082,agents.billing.operations=first"
+	m := render(t, "tx", "--values=testdata/agents.yaml", values)
+	if len(m.agents) != 4 {
+		t.Errorf("%d agents have pods of their own, want 4", len(m.agents))
+	}
+	for _, setting := range []string{"service: events", "listen: :7081", "listen: :7082", "max-in-flight: 2000000", "log-format: json"} {
+		if file := m.settings.Data["assent.yaml"]; !strings.Contains(file, setting+"\n") {
+			t.Errorf("the nodes' file lacks %q:\n%s", setting, file)
+		}
+	}
+	for change, restarts := range map[string]bool{"agents.billing.operations=other": false, "agents.billing.settings.max-connections=8": true} {
+		changed := render(t, "tx", "--values=testdata/agents.yaml", values, "--set="+change)
+		if got := !reflect.DeepEqual(m.set, changed.set); got != restarts {
+			t.Errorf("%s restarts the nodes: %t, want %t", change, got, restarts)
+		}
+	}
+}
+
 func TestBadAgentsAreRejected(t *testing.T) {
+	const inside = "agents.a.kind=redis,agents.a.inside=true,"
 	for value, named := range map[string]string{
 		"agents.a.kind=oracle":                              "kind",
 		"agents.a.secretName=keys":                          "kind",
@@ -80,6 +100,14 @@ func TestBadAgentsAreRejected(t *testing.T) {
 		"agents.a.kind=redis,agents.a.replicas=0":           "replicas",
 		"agents.a.kind=redis,agents.a.settings.dsn=x":       "the agent's Secret",
 		"agents.a.kind=redis,agents.a.settings.listen=:1":   "agents.a.settings.listen",
+
+		"agents.a.kind=redis,agents.a.port=7082":            "only for an agent inside",
+		inside + "agents.a.replicas=2":                      "agents.a.replicas",
+		inside + "agents.a.operations=x":                    "only for the kinds",
+		inside + "agents.a.port=7070":                       "as the node does",
+		inside + "agents.b.kind=redis,agents.b.inside=true": "another agents.b.port",
+		inside + "agents.a.settings.dsn=x":                  "the agent's Secret",
+		inside + "agents.a.settings.advertise=x":            "agents.a.settings.advertise",
 	} {
 		if _, err := helm(t, "template", "assent", chart, "--set", value); err == nil || !strings.Contains(err.Error(), named) {
 			t.Errorf("%s: error = %v, want one that names the value", value, err)

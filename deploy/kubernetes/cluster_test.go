@@ -21,10 +21,7 @@ import (
 // TestReadmeProceduresFailNoTransfer follows the chart's README while clients move money. No transfer may fail.
 func TestReadmeProceduresFailNoTransfer(t *testing.T) {
 	deploytest.OnNetwork(t, func(n *deploytest.Network) {
-		k := &kubernetes{Network: n, t: t, pods: map[string]*pod{}, claims: map[string]string{}, secrets: map[string]map[string]string{}, projected: t.TempDir()}
-		o := &operator{kubernetes: k, dir: t.TempDir(), desk: n.Host("desk")}
-		o.follow("Install")
-		o.follow("First call")
+		o := install(t, n)
 		l := startLoad(o)
 		works := func(nodes, voters int) {
 			t.Helper()
@@ -72,6 +69,14 @@ func TestReadmeProceduresFailNoTransfer(t *testing.T) {
 		o.awaitCluster(5, 3)
 		o.run("assent service get bank-a")
 	})
+}
+
+func install(t *testing.T, n *deploytest.Network) *operator {
+	k := &kubernetes{Network: n, t: t, pods: map[string]*pod{}, claims: map[string]string{}, secrets: map[string]map[string]string{}, projected: t.TempDir()}
+	o := &operator{kubernetes: k, dir: t.TempDir(), desk: n.Host("desk")}
+	o.follow("Install")
+	o.follow("First call")
+	return o
 }
 
 // followKeeping runs a section of the README and checks that want pods were not restarted.

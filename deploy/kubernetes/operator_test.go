@@ -3,6 +3,7 @@
 package kubernetes_test
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -75,13 +76,23 @@ func (o *operator) do(line string) {
 }
 
 func (o *operator) upgrade(values ...string) {
-	o.values = append(o.values, values...)
+	for i, v := range values {
+		if key, file, _ := strings.Cut(v, "="); i > 0 && values[i-1] == "--set-file" {
+			v = key + "=" + filepath.Join(o.dir, file)
+		}
+		o.values = append(o.values, v)
+	}
 	o.manifests = render(o.t, "assent", o.values...)
 	o.scale()
 }
 
-func (o *operator) putSecret(name, dir string) {
-	files, err := filepath.Glob(filepath.Join(o.dir, dir, "*"))
+// putSecret takes a directory, or KEY=FILE.
+func (o *operator) putSecret(name, source string) {
+	key, pattern, single := strings.Cut(source, "=")
+	if !single {
+		key, pattern = "", source+"/*"
+	}
+	files, err := filepath.Glob(filepath.Join(o.dir, pattern))
 	check(o.t, err)
 	o.secrets[name] = map[string]string{}
 	for _, file := range files {
@@ -90,7 +101,7 @@ func (o *operator) putSecret(name, dir string) {
 		}
 		content, err := os.ReadFile(file)
 		check(o.t, err)
-		o.secrets[name][filepath.Base(file)] = string(content)
+		o.secrets[name][cmp.Or(key, filepath.Base(file))] = string(content)
 	}
 	if o.manifests != nil {
 		o.projectVolumes()

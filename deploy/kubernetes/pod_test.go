@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -29,6 +30,7 @@ type pod struct {
 	*deploytest.Process
 	template  core.PodTemplateSpec
 	container deploytest.Container
+	started   bool // its startup probe has passed
 }
 
 func (k *kubernetes) startPod(name string) *pod {
@@ -92,8 +94,13 @@ func (k *kubernetes) projectVolumes() map[string]string {
 		switch {
 		case v.Secret != nil:
 			k.project(dirs[v.Name], k.secrets[v.Secret.SecretName], v.Secret.DefaultMode)
-		case v.ConfigMap.Name == k.settings.Name:
-			k.project(dirs[v.Name], k.settings.Data, v.ConfigMap.DefaultMode)
+		default:
+			all := append([]*core.ConfigMap{&k.settings}, k.operations...)
+			at := slices.IndexFunc(all, func(m *core.ConfigMap) bool { return m.Name == v.ConfigMap.Name })
+			if at < 0 {
+				k.t.Fatal("there is no ConfigMap", v.ConfigMap.Name)
+			}
+			k.project(dirs[v.Name], all[at].Data, v.ConfigMap.DefaultMode)
 		}
 	}
 	return dirs
@@ -132,8 +139,18 @@ func (p *pod) probe(probe *core.Probe) error {
 	return err
 }
 
-func (p *pod) live() error  { return p.probe(p.template.Spec.Containers[0].LivenessProbe) }
-func (p *pod) ready() error { return p.probe(p.template.Spec.Containers[0].ReadinessProbe) }
+func (p *pod) live() error { return p.probe(p.template.Spec.Containers[0].LivenessProbe) }
+
+func (p *pod) ready() error {
+	c := &p.template.Spec.Containers[0]
+	if c.StartupProbe != nil && !p.started {
+		if err := p.probe(c.StartupProbe); err != nil {
+			return err
+		}
+		p.started = true
+	}
+	return p.probe(c.ReadinessProbe)
+}
 
 func (p *pod) runs() bool {
 	select {

@@ -17,14 +17,18 @@ settings:
   participant-cert: /etc/assent/secret/peer.pem
   participant-key: /etc/assent/secret/peer.key
 
-# Agents by service name, each in pods of its own. See "Agents" in README.md.
+# Agents by service name. See "Agents" in README.md.
 agents: {}
 #  bank:
 #    kind: mysql       # postgres, mysql, redis, kafka, nats or rabbitmq
-#    replicas: 1       # each pod is an instance of the service
 #    operations: ""    # the text of an SQL agent's --operations file
 #    settings: {}      # further flags of `assent agent KIND` by name
 #    secretName: ""    # default: RELEASE-agent-bank
+#    inside: false     # true runs it inside every node; otherwise it has pods of its own
+#    # Only inside the nodes:
+#    port: 7081        # each agent needs another
+#    # Only with pods of its own:
+#    replicas: 1       # each pod is an instance of the service
 #    resources: {}     # default: a request of 100m CPU, and a limit of 512Mi of memory
 #    podAnnotations: {}
 #    nodeSelector: {}

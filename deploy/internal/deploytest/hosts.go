@@ -144,3 +144,9 @@ func (h *Host) Unplug() {
 	h.Publish()
 	h.network.ip("link set %s down", h.link)
 }
+
+// Plug brings the link of an unplugged host up again.
+func (h *Host) Plug() {
+	h.network.t.Helper()
+	h.network.ip("link set %s up", h.link)
+}

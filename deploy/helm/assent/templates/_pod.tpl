@@ -1,10 +1,11 @@
 {{/* The pod template of the StatefulSet. */}}
 {{- define "assent.pod" -}}
+{{- $inside := include "assent.agentsInside" . | fromYaml -}}
 metadata:
   labels:
     {{- include "assent.labels" . | nindent 4 }}
   annotations:
-    checksum/settings: {{ toYaml .Values.settings | sha256sum | quote }}
+    checksum/settings: {{ include "assent.settings" . | sha256sum | quote }}
     {{- with .Values.podAnnotations }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
@@ -64,6 +65,15 @@ spec:
         - {name: https, containerPort: 7070}
         - {name: grpc, containerPort: 7071}
         - {name: peer, containerPort: 7072}
+      {{- if $inside }}
+      # A rollout stops at the first pod whose agents do not start. This is not the readiness probe, because one disabled
+      # operation would then take every pod out of the Service. The node votes meanwhile, so it must not be restarted.
+      startupProbe:
+        httpGet: {scheme: HTTPS, port: 7070, path: /readyz/agents}
+        periodSeconds: 2
+        timeoutSeconds: 2
+        failureThreshold: 1000000
+      {{- end }}
       readinessProbe:
         httpGet: {scheme: HTTPS, port: 7070, path: /readyz}
         # During this delay, DNS caches may still give other nodes this pod's old address, so the next pod
@@ -91,6 +101,12 @@ spec:
         - {name: data, mountPath: /var/lib/assent}
         - {name: {{ if .Values.zoneLookupImage }}zoned-{{ end }}settings, mountPath: /etc/assent/settings, readOnly: true}
         - {name: secret, mountPath: /etc/assent/secret, readOnly: true}
+        {{- range $service, $agent := $inside }}
+        - {name: agent-{{ $service }}, mountPath: /etc/assent/agents/{{ $service }}, readOnly: true}
+        {{- if $agent.operations }}
+        - {name: operations-{{ $service }}, mountPath: /etc/assent/operations/{{ $service }}, readOnly: true}
+        {{- end }}
+        {{- end }}
         {{- with .Values.extraVolumeMounts }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -102,6 +118,17 @@ spec:
       secret:
         secretName: {{ include "assent.secret" . | quote }}
         defaultMode: 288 # 0440: a node rejects world-readable keys
+    {{- range $service, $agent := $inside }}
+    - name: agent-{{ $service }}
+      secret:
+        secretName: {{ quote $agent.secretName }}
+        defaultMode: 288
+    {{- if $agent.operations }}
+    - name: operations-{{ $service }}
+      configMap:
+        name: {{ $agent.name }}
+    {{- end }}
+    {{- end }}
     {{- if .Values.zoneLookupImage }}
     {{- include "assent.zoneLookupVolumes" . | nindent 4 }}
     {{- end }}

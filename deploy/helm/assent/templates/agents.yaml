@@ -20,6 +20,7 @@ metadata:
 data:
   operations.yaml: {{ toJson . }}
 {{- end }}
+{{- if not $agent.inside }}
 ---
 apiVersion: v1
 kind: Service
@@ -136,4 +137,5 @@ spec:
           configMap:
             name: {{ $name }}
         {{- end }}
+{{- end }}
 {{- end }}

@@ -1,5 +1,5 @@
 {{- if .Values.settings.agents }}
-  {{- fail "settings.agents would have every pod register the same service: use the chart's agents instead, which get pods of their own" }}
+  {{- fail "settings.agents cannot mount an agent's files: use the chart's agents instead, with inside: true" }}
 {{- end }}
 {{- range keys .Values.settings }}
   {{- if contains (printf "- --%s=" .) (include "assent.args" $) }}
@@ -14,4 +14,4 @@ metadata:
     {{- include "assent.labels" . | nindent 4 }}
 data:
   assent.yaml: |
-    {{- toYaml .Values.settings | nindent 4 }}
+    {{- include "assent.settings" . | nindent 4 }}
