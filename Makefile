@@ -19,11 +19,9 @@ SDK    =
 MEMORY = 0
 ARGS   =
 
-# Everything is compiled as a release is, so that checks, tests and packages share what has been compiled.
-# The compiler and the linker are much faster if they collect garbage only near a limit. That does not change
-# their output, and GOFLAGS also reaches the builds that tests and linters start.
+# Every target uses the same flags, so that checks, tests and examples share what has been compiled.
 export CGO_ENABLED := 0
-export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath '-toolexec=env GOGC=off GOMEMLIMIT=1500MiB'
+export GOFLAGS := $(shell GO='$(GO)' scripts/go.sh env GOFLAGS)
 
 # `make deps` puts Node.js here if the system's is too old.
 export PATH := $(CURDIR)/bin/node/bin:$(PATH)
@@ -71,10 +69,10 @@ RECORD  = $(TIERS) run $(TIMINGS)/$@.json
 CPUS    = $$(getconf _NPROCESSORS_ONLN)
 JSON    = -json -parallel 4 -timeout 60m
 
-# The race detector needs its own build of every package. That is faster without debug information, which
-# `go test` discards. Only that build needs cgo: the programs that tests build reuse the plain packages.
+# The race detector needs its own build of every package. Only that build needs cgo: the programs that tests
+# build reuse the plain packages.
 # Pointer checks are off in SQLite, which is translated from C and would spend half its time on them.
-RACETEST = env CGO_ENABLED=1 $(GOTEST) -race -gcflags=all=-dwarf=false -gcflags='modernc.org/...=-dwarf=false -d=checkptr=0' \
+RACETEST = env CGO_ENABLED=1 $(GOTEST) -race -gcflags='modernc.org/...=-dwarf=false -d=checkptr=0' \
 	-exec='env CGO_ENABLED=0'
 
 # The linters are pinned here, and not in go.mod, so that users of the module do not carry them.

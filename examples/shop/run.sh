@@ -9,7 +9,7 @@ require_postgres
 require_free_ports SHOP_PORT MAIL_PORT COORDINATOR_PORT
 
 echo "Building Assent and the shop. The first build takes a few minutes."
-CGO_ENABLED=0 go build -trimpath -o "$tmp/bin/" ../../cmd/assent .
+../../scripts/go.sh build -o "$tmp/bin/" ../../cmd/assent .
 
 echo "Starting PostgreSQL, Assent and the shop. Logs are in $tmp."
 start_postgres # sets PGHOST and PGUSER
