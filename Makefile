@@ -85,7 +85,7 @@ GOFILES = $(shell find . \( -name '.?*' -o -name testdata -o -name node_modules 
 VET = $(sort $(dir $(shell grep -lE '^// Code generated |^//go:build .*(mutants|failpoints|previouslevel)' $(GOFILES))))
 
 .DEFAULT_GOAL := help
-.PHONY: help deps deps-go build release check test test-integration test-deep test-go test-real-time test-simulated test-sdks
+.PHONY: help deps deps-go build install release check test test-integration test-deep test-go test-real-time test-simulated test-sdks
 .PHONY: test-long test-packaging test-servers test-deploy lint lint-go lint-console fmt fuzz sim mutants kill kill-postgres kill-sdks
 .PHONY: docs lint-site chaos failover versions neighbours history bench bench-sdks performance proto demo
 
@@ -102,6 +102,9 @@ deps-go:
 
 build: ## bin/assent, static
 	$(GO) build -o bin/assent ./cmd/assent
+
+install: ## the assent command, in Go's directory for programs (GOBIN, or ~/go/bin)
+	$(GO) install ./cmd/assent
 
 release: ## dist/: binaries, packages, image, SDKs, SBOM and checksums; VERSION, TARGETS and PUSH are optional
 	$(GO) -C deploy run ./release --out ../dist --version "$(VERSION)" --targets "$(TARGETS)" --push "$(PUSH)"
