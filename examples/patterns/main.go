@@ -1,6 +1,6 @@
 // Command patterns runs one of the patterns of docs/start/choosing-a-pattern.md against a coordinator:
 //
-//	go run ./examples/patterns saga
+//	scripts/go.sh run ./examples/patterns saga
 //
 // Each pattern has its own file. It starts the services that it needs, and runs transactions that commit
 // and transactions that abort.

@@ -21,7 +21,7 @@ func TestPatternsMatchTheManualsCodeAndOutput(t *testing.T) {
 	page := read(t, "../../docs/start/choosing-a-pattern.md")
 	for _, name := range append(slices.Sorted(maps.Keys(patterns)), "saga") {
 		t.Run(name, func(t *testing.T) {
-			before, after, found := strings.Cut(page, "$ go run ./examples/patterns "+name+"\n")
+			before, after, found := strings.Cut(page, "$ scripts/go.sh run ./examples/patterns "+name+"\n")
 			if !found {
 				t.Fatal("the manual does not run it")
 			}

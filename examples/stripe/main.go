@@ -1,7 +1,7 @@
 // Command stripe is an adapter that makes a Stripe card payment an action: POST /charge is its do,
 // and POST /refund is its undo (compensation). docs/guides/sagas.md explains how to register it.
 //
-//	STRIPE_API_KEY=... ADAPTER_TOKEN=... go run ./examples/stripe
+//	STRIPE_API_KEY=... ADAPTER_TOKEN=... scripts/go.sh run ./examples/stripe
 //
 // The coordinator must send ADAPTER_TOKEN as a bearer token.
 package main

@@ -1,7 +1,7 @@
 // Command client is the Go client's program for `assent conformance client`, and the model for such programs in
 // other languages. docs/reference/conformance.md specifies it.
 //
-//	go build -o client ./examples/conformance/client
+//	scripts/go.sh build -o client ./examples/conformance/client
 //	assent conformance client --dsn postgres://postgres@127.0.0.1/postgres -- ./client
 package main
 

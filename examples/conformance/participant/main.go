@@ -1,7 +1,7 @@
 // Command participant is the Go SDK's program for `assent conformance participant`, and the model for such programs
 // in other languages. docs/reference/conformance.md specifies it.
 //
-//	go build -o participant ./examples/conformance/participant
+//	scripts/go.sh build -o participant ./examples/conformance/participant
 //	assent conformance participant --dsn postgres://postgres@127.0.0.1/postgres -- ./participant
 package main
 

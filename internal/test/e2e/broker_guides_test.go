@@ -32,8 +32,8 @@ func runBrokerGuide(t *testing.T, page, defaultAddress, address string) {
 	dir := t.TempDir()
 	api, grpc := porttest.Address(t), porttest.Address(t)
 	adapt := strings.NewReplacer(
-		"go build -o bin/assent ./cmd/assent\n", "", // both programs are built below
-		"go build -o bin/billing ./billing\n", "",
+		"make build\n", "", // both programs are built below
+		"scripts/go.sh build -o bin/billing ./billing\n", "",
 		"assent serve", "assent serve --http "+api+" --grpc "+grpc,
 		"127.0.0.1:7070", api,
 		defaultAddress, address,

@@ -59,7 +59,7 @@ func abridges(short, full any) bool {
 func quickstart(t *testing.T) (steps, cleanup string) {
 	t.Helper()
 	all := blocks(t, "docs/start/quickstart.md", "", "")
-	if all[0] != "go build -o bin/assent ./cmd/assent\n" { // runExamples replaces this step
+	if all[0] != "make build\n" { // runExamples replaces this step
 		t.Fatalf("the quickstart begins with %q instead of the build", all[0])
 	}
 	return strings.Join(all[1:len(all)-1], "\n"), all[len(all)-1]

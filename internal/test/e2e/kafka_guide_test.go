@@ -72,7 +72,7 @@ func TestKafkaGuide(t *testing.T) {
 	}
 	rest, grpc := porttest.Address(t), porttest.Address(t)
 	script := strings.NewReplacer(
-		"go build -o bin/assent ./cmd/assent\n", "", // replaced by the symbolic link
+		"make build\n", "", // replaced by the symbolic link
 		"assent serve", "assent serve --http "+rest+" --grpc "+grpc,
 		"127.0.0.1:7070", rest, "127.0.0.1:9092", kafka.Addr,
 		// A validation that takes over a second passes, so on a loaded machine the first may not refuse.

@@ -27,7 +27,7 @@ func TestRedisGuide(t *testing.T) {
 	}
 	api, grpc, server := porttest.Address(t), porttest.Address(t), porttest.Address(t)
 	script := strings.NewReplacer(
-		"go build -o bin/assent ./cmd/assent\n", "", // replaced by the symbolic link
+		"make build\n", "", // replaced by the symbolic link
 		"assent serve", "assent serve --http "+api+" --grpc "+grpc,
 		"127.0.0.1:7070", api,
 		"6390", strings.TrimPrefix(server, "127.0.0.1:"),

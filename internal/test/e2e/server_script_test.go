@@ -38,7 +38,7 @@ func runWithServer(t *testing.T, script string, wanted []string) string {
 	api, grpc, server := porttest.Address(t), porttest.Address(t), porttest.Address(t)
 	port := strings.TrimPrefix(server, "127.0.0.1:")
 	script = strings.NewReplacer(
-		"go build -o bin/assent ./cmd/assent\n", "", // replaced by a link
+		"make build\n", "", // replaced by a link
 		"assent serve", "assent serve --http "+api+" --grpc "+grpc,
 		"127.0.0.1:7070", api,
 		"6541", port, "3316", port,
