@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/alecthomas/kong"
@@ -19,13 +20,44 @@ of serve is also an environment variable: --max-keys is ASSENT_MAX_KEYS.
 Exit codes: 0 success; 1 an abort or a failure; 2 invalid usage; 3 no response,
 or no outcome yet; 4 a rejected request. For status: 1 warning; 2 critical.`
 
+// compatibilityFlags restore the behavior of earlier releases. A new user needs none of them, so only --help-all shows them.
+var compatibilityFlags = []string{
+	"allow-json-null", "allow-recreated-tables", "allow-suspected-typos", "no-batch", "no-idempotency-header",
+	"no-multi-statements", "no-one-phase-messages", "no-rehearsals", "no-tables", "no-waiting-time-rule",
+}
+
+// helpAllFlag is --help-all.
+type helpAllFlag bool
+
+// BeforeReset prints the help before the parser checks for required flags.
+func (helpAllFlag) BeforeReset(ctx *kong.Context) error {
+	if err := ctx.PrintUsage(false); err != nil {
+		return err
+	}
+	ctx.Exit(exitOK)
+	return nil
+}
+
+// arrangeCompatibilityFlags hides those flags, or gives them a heading under --help-all.
+func arrangeCompatibilityFlags(ctx *kong.Context) {
+	all := slices.ContainsFunc(ctx.Path, func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == "help-all" })
+	group := &kong.Group{Key: "compatibility", Title: "For programs that were written for earlier releases"}
+	for _, flag := range ctx.Flags() {
+		if slices.Contains(compatibilityFlags, flag.Name) {
+			flag.Group = group
+			flag.Hidden = !all
+		}
+	}
+}
+
 // printHelp shows the top-level commands by task, on one screen. The help of each lists its subcommands.
 func printHelp(options kong.HelpOptions, ctx *kong.Context) error {
 	if ctx.Selected() != nil {
+		arrangeCompatibilityFlags(ctx)
 		return kong.DefaultHelpPrinter(options, ctx)
 	}
 	var help strings.Builder
-	fmt.Fprintf(&help, "Usage: assent <command> [--help]\n\n%s\n\n", description)
+	fmt.Fprintf(&help, "Usage: assent <command> [--help | --help-all]\n\n%s\n\n", description)
 	previous := ""
 	for _, command := range ctx.Model.Children {
 		if command.Hidden {

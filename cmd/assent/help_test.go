@@ -1,6 +1,10 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -19,5 +23,51 @@ func TestHelpGroupsCommandsOnOneScreen(t *testing.T) {
 	}
 	if _, out, _ := assent(t, "", "txn", "--help"); !strings.Contains(out, "txn submit") {
 		t.Errorf("the help of txn lacks its subcommands:\n%s", out)
+	}
+}
+
+func TestOnlyHelpAllShowsCompatibilityFlags(t *testing.T) {
+	help := func(flag string) string {
+		var text strings.Builder
+		for _, command := range []string{"", "txn", "serve", "agent mysql", "agent kafka", "schema postgres"} {
+			code, out, errText := assent(t, "", strings.Fields(command+" "+flag)...)
+			if code != exitOK || !strings.Contains(out, "--help-all") {
+				t.Fatalf("%s %s: exit code %d: %s%s", command, flag, code, out, errText)
+			}
+			text.WriteString(out)
+		}
+		return text.String()
+	}
+	short, all := help("--help"), help("--help-all")
+	for _, name := range compatibilityFlags {
+		if strings.Contains(short, "--"+name) || !strings.Contains(all, "--"+name) {
+			t.Errorf("--%s must be in --help-all, and only there", name)
+		}
+	}
+}
+
+func TestCompatibilityFlagsIncludeThoseOfTheManual(t *testing.T) {
+	page, err := os.ReadFile("../../docs/reference/compatibility.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	switches := regexp.MustCompile("`--((?:no|allow)-[a-z-]+)`").FindAllStringSubmatch(string(page), -1)
+	if len(switches) == 0 {
+		t.Fatal("the page names no switch")
+	}
+	for _, match := range switches {
+		if !slices.Contains(compatibilityFlags, match[1]) {
+			t.Errorf("compatibilityFlags lacks %s", match[1])
+		}
+	}
+}
+
+func TestHelpAllIsNotASetting(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "assent.yaml")
+	if err := os.WriteFile(file, []byte("help-all: true\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if code, _, errText := assent(t, "", "serve", "--config", file); code != exitUsage || !strings.Contains(errText, "is not a setting") {
+		t.Errorf("exit code %d: %s", code, errText)
 	}
 }

@@ -21,16 +21,16 @@ const (
 	referencePage    = "../../docs/reference/commands.md"
 	referenceCommand = "go test ./cmd/assent -run TestCommandReference -update"
 
-	// A flag that is defined identically by at least this many commands is described once.
-	minSharingCommands = 5
+	// The flags of this command are those that all clients of the API have.
+	plainClient = "assent service list"
 )
 
 const referenceIntro = `# Commands
 
 <!-- Generated from the commands' definitions. Do not edit; run: ` + referenceCommand + ` -->
 
-This page lists every command of ` + "`assent`" + ` with its flags, defaults, environment variables and keys in the settings file.
-[Settings](settings.md) explains how these sources are read and combined.
+This page lists every command of ` + "`assent`" + ` with its flags, defaults and environment variables. In a node's settings file, a key has the name of its flag.
+[Settings](settings.md) explains how values are read. Only ` + "`--help-all`" + ` shows the [switches for old programs](compatibility.md).
 `
 
 func TestCommandReference(t *testing.T) {
@@ -78,21 +78,55 @@ func commandReference(t *testing.T) string {
 		t.Fatal(err)
 	}
 	commands := visibleCommands(parser.Model.Node)
-	shared := sharedFlags(commands)
+	client := visibleFlags(commands[slices.IndexFunc(commands, func(c *kong.Node) bool { return commandName(c) == plainClient })])
 
 	var page strings.Builder
 	fmt.Fprintf(&page, "%s\n```text\n%s\n```\n", referenceIntro, description+"\n\n"+conventions)
-	page.WriteString("\n| command | purpose |\n|---|---|\n")
+	writeIndex(&page, parser.Model.Node)
+	page.WriteString("\n## Client flags\n")
+	writeFlagTable(&page, client)
+	agents := slices.DeleteFunc(slices.Clone(commands), func(c *kong.Node) bool { return !isAgent(c) })
+	ofAgents := writeAgentFlags(&page, agents, commandLineOnly(t, agents))
 	for _, c := range commands {
-		name := commandName(c)
-		fmt.Fprintf(&page, "| [`%s`](#%s) | %s |\n", name, strings.ReplaceAll(name, " ", "-"), markdownText(c.Help))
-	}
-	page.WriteString("\n## Shared flags\n\nEach command below names the shared flags that it accepts.\n")
-	writeFlagTable(&page, shared, nil)
-	for _, c := range commands {
-		writeCommand(&page, c, shared, fileKeys(t, c))
+		writeCommand(&page, c)
+		flags := visibleFlags(c)
+		switch {
+		case isAgent(c):
+			page.WriteString("\nTakes the [agent flags](#agent-flags).\n")
+			flags = flagsExcept(flags, ofAgents)
+		case len(flagsExcept(client, flags)) == 0:
+			page.WriteString("\nTakes the [client flags](#client-flags).\n")
+			flags = flagsExcept(flags, client)
+		}
+		writeFlagGroups(&page, flags, func(f *kong.Flag) string {
+			if f.Group == nil || isAgent(c) {
+				return ""
+			}
+			return f.Group.Title
+		})
 	}
 	return page.String()
+}
+
+// writeIndex writes a line for each top-level command, with links to its subcommands.
+func writeIndex(page *strings.Builder, root *kong.Node) {
+	link := func(c *kong.Node) string {
+		return fmt.Sprintf("[`%s`](#%s)", c.Name, strings.ReplaceAll(commandName(c), " ", "-"))
+	}
+	page.WriteString("\n")
+	for _, top := range root.Children {
+		switch {
+		case top.Hidden:
+		case top.Leaf():
+			fmt.Fprintf(page, "* %s\n", link(top))
+		default:
+			var links []string
+			for _, c := range visibleCommands(top) {
+				links = append(links, link(c))
+			}
+			fmt.Fprintf(page, "* `%s`: %s\n", top.Name, strings.Join(links, ", "))
+		}
+	}
 }
 
 // visibleCommands returns the commands below node that can be run, in the order of --help.
@@ -116,58 +150,72 @@ func commandName(c *kong.Node) string {
 	return commandName(c.Parent) + " " + c.Name
 }
 
-// visibleFlags returns the flags of a command, including inherited ones, without --help.
+// visibleFlags returns the flags of a command, including inherited ones, without those for help.
 func visibleFlags(c *kong.Node) []*kong.Flag {
-	return slices.DeleteFunc(slices.Concat(c.AllFlags(true)...), func(f *kong.Flag) bool { return f.Name == "help" })
+	return slices.DeleteFunc(slices.Concat(c.AllFlags(true)...), func(f *kong.Flag) bool { return strings.HasPrefix(f.Name, "help") })
 }
 
-// sharedFlags returns the flags that many commands define identically, at most one for each name.
-func sharedFlags(commands []*kong.Node) (shared []*kong.Flag) {
-	uses := map[string]int{}
-	for _, c := range commands {
-		for _, f := range visibleFlags(c) {
-			uses[flagCells(f)]++
-		}
-	}
-	for _, c := range commands {
-		for _, f := range visibleFlags(c) {
-			if uses[flagCells(f)] >= minSharingCommands && !slices.ContainsFunc(shared, func(s *kong.Flag) bool { return s.Name == f.Name }) {
-				shared = append(shared, f)
-			}
-		}
-	}
-	return shared
+func hasFlag(flags []*kong.Flag, f *kong.Flag) bool {
+	cells := flagCells(f)
+	return slices.ContainsFunc(flags, func(other *kong.Flag) bool { return other.Name == f.Name && slices.Equal(flagCells(other), cells) })
 }
 
-// fileKeys maps the flags of a command to their keys in the settings file. It is nil if the command has none.
-func fileKeys(t *testing.T, c *kong.Node) map[string]string {
+func flagsExcept(flags, others []*kong.Flag) []*kong.Flag {
+	return slices.DeleteFunc(slices.Clone(flags), func(f *kong.Flag) bool { return hasFlag(others, f) })
+}
+
+func isAgent(c *kong.Node) bool {
+	return slices.ContainsFunc(databases, func(kind agent.Kind) bool { return commandName(c) == "assent agent "+kind.Name })
+}
+
+// commandLineOnly returns the flags that an agent inside a node lacks, because they are not in agent.Settings.
+func commandLineOnly(t *testing.T, agents []*kong.Node) (names []string) {
 	t.Helper()
-	keys := map[string]string{}
-	if commandName(c) == "assent serve" {
-		for _, f := range c.Flags {
-			keys[f.Name] = f.Name
-		}
-		delete(keys, "config")
-		return keys
-	}
-	for _, kind := range databases {
-		if commandName(c) != "assent agent "+kind.Name {
-			continue
-		}
-		// An agent in the coordinator's process has only the flags of agent.Settings.
+	for _, c := range agents {
+		kind := databases[slices.IndexFunc(databases, func(kind agent.Kind) bool { return kind.Name == c.Name })]
 		parser, err := kong.New(&agent.Settings{Database: kind.Settings()}, config.Flags(kind), config.Groups)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, f := range parser.Model.Flags {
-			keys[f.Name] = "agents[]." + kind.Name + "." + f.Name
+		for _, f := range visibleFlags(c) {
+			if !slices.ContainsFunc(parser.Model.Flags, func(setting *kong.Flag) bool { return setting.Name == f.Name }) {
+				names = append(names, "--"+f.Name)
+			}
 		}
-		return keys
 	}
-	return nil
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
-func writeCommand(page *strings.Builder, c *kong.Node, shared []*kong.Flag, keys map[string]string) {
+// writeAgentFlags describes and returns the flags that several agents have, under headings that name those agents.
+func writeAgentFlags(page *strings.Builder, agents []*kong.Node, notInFile []string) (shared []*kong.Flag) {
+	users := func(f *kong.Flag) (names []string) {
+		for _, c := range agents {
+			if hasFlag(visibleFlags(c), f) {
+				names = append(names, c.Name)
+			}
+		}
+		return names
+	}
+	for _, c := range agents {
+		for _, f := range flagsExcept(visibleFlags(c), shared) {
+			if len(users(f)) > 1 {
+				shared = append(shared, f)
+			}
+		}
+	}
+	fmt.Fprintf(page, "\n## Agent flags\n\nAn agent's flags are also its keys under `agents` in a node's file, except for %s.\n", codeList(notInFile...))
+	writeFlagGroups(page, shared, func(f *kong.Flag) string {
+		if names := users(f); len(names) < len(agents) {
+			return "For " + strings.Join(names, ", ")
+		}
+		return "For all agents"
+	})
+	return shared
+}
+
+// writeCommand writes everything about a command but its flags.
+func writeCommand(page *strings.Builder, c *kong.Node) {
 	fmt.Fprintf(page, "\n## %s\n\n%s\n", commandName(c), markdownText(c.Help))
 	if c.Parent.DefaultCmd == c {
 		fmt.Fprintf(page, "This is the default command of `%s`.\n", commandName(c.Parent))
@@ -179,61 +227,43 @@ func writeCommand(page *strings.Builder, c *kong.Node, shared []*kong.Flag, keys
 		fmt.Fprintf(page, "\n```text\n%s\n```\n", detail)
 	}
 	if len(c.Positional) > 0 {
-		page.WriteString("\n| argument | description |\n|---|---|\n")
-		for _, p := range c.Positional {
-			fmt.Fprintf(page, "| %s | %s |\n", codeList(p.Summary()), valueHelp(p))
-		}
+		page.WriteString("\n")
 	}
+	for _, p := range c.Positional {
+		fmt.Fprintf(page, "* %s: %s\n", codeList(p.Summary()), valueHelp(p))
+	}
+}
 
-	var sharedNames []string
-	titles := []string{""} // flags without a group come first
+// writeFlagGroups writes a table for each title. Flags without one come first.
+func writeFlagGroups(page *strings.Builder, flags []*kong.Flag, titleOf func(*kong.Flag) string) {
+	titles := []string{""}
 	groups := map[string][]*kong.Flag{}
-	for _, f := range visibleFlags(c) {
-		if keys == nil && slices.ContainsFunc(shared, func(s *kong.Flag) bool { return flagCells(s) == flagCells(f) }) {
-			sharedNames = append(sharedNames, "--"+f.Name)
-			continue
-		}
-		title := ""
-		if f.Group != nil {
-			title = f.Group.Title
-		}
+	for _, f := range flags {
+		title := titleOf(f)
 		if !slices.Contains(titles, title) {
 			titles = append(titles, title)
 		}
 		groups[title] = append(groups[title], f)
 	}
-	if len(sharedNames) > 0 {
-		fmt.Fprintf(page, "\n[Shared flags](#shared-flags): %s.\n", codeList(sharedNames...))
-	}
 	for _, title := range titles {
 		if title != "" {
 			fmt.Fprintf(page, "\n### %s\n", markdownText(title))
 		}
-		writeFlagTable(page, groups[title], keys)
+		writeFlagTable(page, groups[title])
 	}
 }
 
-// writeFlagTable writes one row for each flag. The table has a column of file keys unless keys is nil.
-func writeFlagTable(page *strings.Builder, flags []*kong.Flag, keys map[string]string) {
-	switch {
-	case len(flags) == 0:
-		return
-	case keys == nil:
-		page.WriteString("\n| flag | description | default | variable |\n|---|---|---|---|\n")
-	default:
-		page.WriteString("\n| flag | description | default | variable | file key |\n|---|---|---|---|---|\n")
+func writeFlagTable(page *strings.Builder, flags []*kong.Flag) {
+	if len(flags) > 0 {
+		page.WriteString("\n| flag | description |\n|---|---|\n")
 	}
 	for _, f := range flags {
-		page.WriteString(flagCells(f))
-		if keys != nil {
-			fmt.Fprintf(page, " %s |", codeList(keys[f.Name]))
-		}
-		page.WriteString("\n")
+		fmt.Fprintf(page, "| %s |\n", strings.Join(flagCells(f), " | "))
 	}
 }
 
-// flagCells renders the cells that every table of flags has. Flags with equal cells count as the same flag.
-func flagCells(f *kong.Flag) string {
+// flagCells returns a flag's names and its description. Flags with equal cells count as the same flag.
+func flagCells(f *kong.Flag) []string {
 	names := []string{"--" + f.Name}
 	if f.PlaceHolder != "" && !f.IsBool() {
 		names[0] += " " + f.PlaceHolder
@@ -244,11 +274,17 @@ func flagCells(f *kong.Flag) string {
 	for _, alias := range f.Aliases {
 		names = append(names, "--"+alias)
 	}
-	byDefault := codeList(f.Default)
-	if f.Required {
-		byDefault = "required"
+	for _, variable := range f.Envs {
+		names = append(names, "$"+variable)
 	}
-	return fmt.Sprintf("| %s | %s | %s | %s |", codeList(names...), valueHelp(f.Value), byDefault, codeList(f.Envs...))
+	help := valueHelp(f.Value)
+	switch {
+	case f.Required:
+		help += " Required."
+	case f.Default != "":
+		help += " Default: " + codeList(f.Default) + "."
+	}
+	return []string{codeList(names...), help}
 }
 
 // valueHelp returns the help text, followed by the allowed values unless the text already names them all.

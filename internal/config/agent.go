@@ -97,7 +97,7 @@ func readAgent(kind *agent.Kind, item *yaml.Node) (*agent.Settings, error) {
 	}
 	for name, line := range lines { // any one of several unknown names may be reported
 		if !known[name] {
-			return nil, fmt.Errorf("line %d: %q is not a setting of a %s agent (assent agent %s --help lists them)",
+			return nil, fmt.Errorf("line %d: %q is not a setting of a %s agent (assent agent %s --help-all lists them)",
 				line, name, kind.Name, kind.Name)
 		}
 		if !slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "--"+name+"=") }) {

@@ -45,13 +45,13 @@ func readFile(path string, flags []*kong.Flag) (*file, error) {
 	}
 	var known []string
 	for _, flag := range flags {
-		if flag.Name != "help" && flag.Name != "config" {
+		if flag.Name != "help" && flag.Name != "help-all" && flag.Name != "config" {
 			known = append(known, flag.Name)
 		}
 	}
 	for name, v := range f.values {
 		if !slices.Contains(known, name) {
-			return nil, fmt.Errorf("%s:%d: %q is not a setting; did you mean %q? (assent serve --help lists them)",
+			return nil, fmt.Errorf("%s:%d: %q is not a setting; did you mean %q? (assent serve --help-all lists them)",
 				path, v.line, name, input.Nearest(strings.ToLower(strings.ReplaceAll(name, "_", "-")), known))
 		}
 	}

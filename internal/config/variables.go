@@ -57,7 +57,7 @@ func Unread(command *kong.Context) (notes []string) {
 		case input.Edits(normalized, suggestion) <= max(2, len(suggestion)/6):
 			notes = append(notes, fmt.Sprintf("the variable %s is set but not used: did you mean %s?", name, suggestion))
 		case command.Selected().Name == "serve":
-			notes = append(notes, fmt.Sprintf("the variable %s is set but not used (assent serve --help lists the supported variables)", name))
+			notes = append(notes, fmt.Sprintf("the variable %s is set but not used (assent serve --help-all lists the supported variables)", name))
 		}
 	}
 	slices.SortFunc(notes, cmp.Compare[string])
