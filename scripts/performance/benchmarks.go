@@ -147,7 +147,7 @@ func selectBenchmarks(names []string) (selected []benchmark, err error) {
 
 // check rejects figures that cannot be shown in the benchmark's rows.
 func (b benchmark) check(figures []figure) error {
-	if len(figures) != len(b.rows) || slices.ContainsFunc(figures, func(f figure) bool { return min(f.Assent, f.Baseline, f.Ratio) <= 0 }) {
+	if len(figures) != len(b.rows) || slices.ContainsFunc(figures, func(f figure) bool { return min(f.Assent, f.Baseline) <= 0 }) {
 		return fmt.Errorf("got the figures %v, want %d positive ones", figures, len(b.rows))
 	}
 	return nil

@@ -37,8 +37,8 @@ func chart(r *results) string {
 	rows := slices.DeleteFunc(r.rows(), func(m measuredRow) bool { return m.unit != perSecond })
 	low, high, description := 0.1, 10.0, r.caption()
 	for _, m := range rows {
-		low, high = min(low, m.Ratio), max(high, m.Ratio)
-		description += fmt.Sprintf("\n%s: %s times the baseline (%s).", m.workload, ratio(m.Ratio), m.baseline)
+		low, high = min(low, m.ratio()), max(high, m.ratio())
+		description += fmt.Sprintf("\n%s: %s times the baseline (%s).", m.workload, ratio(m.ratio()), m.baseline)
 	}
 	x := func(ratio float64) int {
 		return plotLeft + int(math.Round((plotRight-plotLeft)*math.Log(ratio/low)/math.Log(high/low)))
@@ -59,11 +59,11 @@ func chart(r *results) string {
 	s.line(x(1), plotTop, x(1), bottom)
 	for i, m := range rows {
 		y := plotTop + i*rowHeight + 15
-		left, right := x(min(m.Ratio, 1)), x(max(m.Ratio, 1))
+		left, right := x(min(m.ratio(), 1)), x(max(m.ratio(), 1))
 		s.text("start", margin, y, m.workload)
 		s.text("start", baselineColumn, y, m.baseline)
 		s.rect("bar", left, y-11, max(right-left, 1), 14)
-		if label := ratio(m.Ratio); m.Ratio < 1 {
+		if label := ratio(m.ratio()); m.ratio() < 1 {
 			s.text("end", left-5, y, label)
 		} else {
 			s.text("start", right+5, y, label)

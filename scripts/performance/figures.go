@@ -17,10 +17,10 @@ import (
 type figure struct {
 	Assent   float64 `json:"assent"`
 	Baseline float64 `json:"baseline"`
-	Ratio    float64 `json:"ratio"` // where rounds alternate, the median of their ratios
 }
 
-func quotient(assent, baseline float64) figure { return figure{assent, baseline, assent / baseline} }
+// ratio is derived, so that it always agrees with the columns beside it.
+func (f figure) ratio() float64 { return f.Assent / f.Baseline }
 
 // fromJSON returns a parser for a report of `assent bench`, which the test binary surrounds with its own lines.
 func fromJSON[R any](pick func(*R) []figure) func(string) ([]figure, error) {
@@ -37,7 +37,7 @@ func fromJSON[R any](pick func(*R) []figure) func(string) ([]figure, error) {
 // orders compares each form with the last.
 func orders(r *bench.OrdersReport) (figures []figure) {
 	for i := range len(r.Forms) - 1 {
-		figures = append(figures, figure{r.Forms[i].PerSecond, r.Forms[len(r.Forms)-1].PerSecond, r.Forms[i].Ratio})
+		figures = append(figures, figure{r.Forms[i].PerSecond, r.Forms[len(r.Forms)-1].PerSecond})
 	}
 	return figures
 }
@@ -49,7 +49,7 @@ func ordersWithCPU(r *bench.OrdersReport) (figures []figure) {
 	}
 	figures = orders(r)[:1]
 	for i := len(r.Forms) - 1; i > 0; i-- {
-		figures = append(figures, quotient(r.Forms[0].DatabaseCPU/1000, r.Forms[i].DatabaseCPU/1000))
+		figures = append(figures, figure{r.Forms[0].DatabaseCPU / 1000, r.Forms[i].DatabaseCPU / 1000})
 	}
 	return figures
 }
@@ -57,14 +57,14 @@ func ordersWithCPU(r *bench.OrdersReport) (figures []figure) {
 // orderLatency compares each form with the next, in reverse order.
 func orderLatency(r *bench.OrdersReport) (figures []figure) {
 	for i := len(r.Forms) - 1; i > 0; i-- {
-		figures = append(figures, quotient(r.Forms[i-1].P50, r.Forms[i].P50))
+		figures = append(figures, figure{r.Forms[i-1].P50, r.Forms[i].P50})
 	}
 	return figures
 }
 
 func payments(r *bench.PaymentsReport) (figures []figure) {
 	for i := 1; i < len(r.Forms); i++ {
-		figures = append(figures, figure{r.Forms[0].PerSecond, r.Forms[i].PerSecond, r.Forms[i].Ratio})
+		figures = append(figures, figure{r.Forms[0].PerSecond, r.Forms[i].PerSecond})
 	}
 	return figures
 }
@@ -72,45 +72,45 @@ func payments(r *bench.PaymentsReport) (figures []figure) {
 func paymentsWithCPU(r *bench.PaymentsReport) []figure {
 	figures := payments(r)
 	for i := 1; i < len(r.Forms); i++ {
-		figures = append(figures, quotient(r.Forms[0].DatabaseCPU/1000, r.Forms[i].DatabaseCPU/1000))
+		figures = append(figures, figure{r.Forms[0].DatabaseCPU / 1000, r.Forms[i].DatabaseCPU / 1000})
 	}
 	return figures
 }
 
 func floor(r *bench.Report) []figure {
-	return []figure{{r.TxnPerSecond, r.FloorTxnPerSecond, r.RatioToFloor}}
+	return []figure{{r.TxnPerSecond, r.FloorTxnPerSecond}}
 }
 
 func broker(r *bench.QueueReport) []figure {
 	c := r.WithUpdate
-	return []figure{{c.Assent.EventsPerSecond, c.Outbox.EventsPerSecond, c.Ratio}, quotient(c.Assent.DelayP50, c.Outbox.DelayP50)}
+	return []figure{{c.Assent.EventsPerSecond, c.Outbox.EventsPerSecond}, {c.Assent.DelayP50, c.Outbox.DelayP50}}
 }
 
 // byHandRate and byHandLatency use the variant that waits for every commit, as the loop does.
 func byHandRate(r *bench.ByHand) []figure {
-	return []figure{{r.Completed.TxnPerSecond, r.Loop.TxnPerSecond, r.Completed.RateToLoop}}
+	return []figure{{r.Completed.TxnPerSecond, r.Loop.TxnPerSecond}}
 }
 
 func byHandLatency(r *bench.ByHand) []figure {
-	return []figure{{r.Completed.P50, r.Loop.P50, r.Completed.P50ToLoop}}
+	return []figure{{r.Completed.P50, r.Loop.P50}}
 }
 
 func protection(r *bench.ProtectedReport) []figure {
-	return []figure{{r.Protected.TxnPerSecond, r.Plain.TxnPerSecond, r.Ratio}}
+	return []figure{{r.Protected.TxnPerSecond, r.Plain.TxnPerSecond}}
 }
 
 func history(r *bench.History) []figure {
-	return []figure{{r.With.TxnPerSecond, r.Without.TxnPerSecond, median(r.Ratios)}, quotient(r.Large.LookupP50, r.Small.LookupP50)}
+	return []figure{{r.With.TxnPerSecond, r.Without.TxnPerSecond}, {r.Large.LookupP50, r.Small.LookupP50}}
 }
 
 func idempotency(r *bench.Idempotency) []figure {
-	return []figure{{r.With.TxnPerSecond, r.Without.TxnPerSecond, median(r.Ratios)}}
+	return []figure{{r.With.TxnPerSecond, r.Without.TxnPerSecond}}
 }
 
 func batching(r *bench.Batching) (figures []figure) {
 	for _, row := range r.Rows {
 		if row.Batched.Concurrency > 1 { // one client has nothing to batch
-			figures = append(figures, figure{row.Batched.TxnPerSecond, row.Unbatched.TxnPerSecond, row.Ratio})
+			figures = append(figures, figure{row.Batched.TxnPerSecond, row.Unbatched.TxnPerSecond})
 		}
 	}
 	return figures
@@ -118,7 +118,7 @@ func batching(r *bench.Batching) (figures []figure) {
 
 func scaleOut(r *bench.Scaling) (figures []figure) {
 	for i := 1; i < len(r.Rows); i++ {
-		figures = append(figures, quotient(r.Rows[i].Report.TxnPerSecond, r.Rows[0].Report.TxnPerSecond))
+		figures = append(figures, figure{r.Rows[i].Report.TxnPerSecond, r.Rows[0].Report.TxnPerSecond})
 	}
 	return figures
 }
@@ -136,11 +136,11 @@ func sdk(output string) ([]figure, error) {
 	if err != nil {
 		return nil, err
 	}
-	var rates, baselines, ratios []float64
+	var rates, baselines []float64
 	for _, f := range rounds {
-		rates, baselines, ratios = append(rates, f.Assent), append(baselines, f.Baseline), append(ratios, f.Ratio)
+		rates, baselines = append(rates, f.Assent), append(baselines, f.Baseline)
 	}
-	return []figure{{median(rates), median(baselines), median(ratios)}}, nil
+	return []figure{{median(rates), median(baselines)}}, nil
 }
 
 // failover parses the log of TestFailoverGap.
@@ -160,7 +160,7 @@ func pairs(output string, assent, baseline *regexp.Regexp, parse func(string) (f
 	for i := range values {
 		a, errA := parse(values[i][1])
 		b, errB := parse(baselines[i][1])
-		figures, err = append(figures, quotient(a, b)), errors.Join(err, errA, errB)
+		figures, err = append(figures, figure{a, b}), errors.Join(err, errA, errB)
 	}
 	return figures, err
 }

@@ -14,8 +14,8 @@ import (
 
 func sample() *results {
 	return &results{origin: origin{"2 cores (A & B)", "2026-01-02"}, Figures: map[string][]figure{
-		"nats":        {{1234, 12345, 0.0999}, {6.04, 50, 0.12}},
-		"hot-account": {{999.7, 99.7, 10}},
+		"nats":        {{1234, 12345}, {6.04, 50}},
+		"hot-account": {{999.7, 99.7}},
 	}}
 }
 
@@ -46,7 +46,7 @@ func TestMeasureSavesEachResultAndContinuesAfterFailures(t *testing.T) {
 
 func TestRowsFromAnotherDayOrMachineAreMarked(t *testing.T) {
 	old, file := sample(), filepath.Join(t.TempDir(), "data.json")
-	old.set("sagas", []figure{{1, 2, 0.5}}, origin{old.Machine, "2026-01-03"})
+	old.set("sagas", []figure{{1, 2}}, origin{old.Machine, "2026-01-03"})
 	if err := old.save(file); err != nil {
 		t.Fatal(err)
 	}
@@ -54,8 +54,8 @@ func TestRowsFromAnotherDayOrMachineAreMarked(t *testing.T) {
 	if err := r.resume(file); err != nil {
 		t.Fatal(err)
 	}
-	r.set("tls", []figure{{1, 2, 0.5}}, origin{"4 cores", old.Date})
-	r.set("redis", []figure{{1, 2, 0.5}}, old.origin)
+	r.set("tls", []figure{{1, 2}}, origin{"4 cores", old.Date})
+	r.set("redis", []figure{{1, 2}}, old.origin)
 	for _, want := range []string{
 		"Measured on 2026-01-02.", "Rows with †: 2026-01-03, 2 cores (A & B).", "Rows with ††: 2026-01-02, 4 cores.",
 		"| NATS |", "| Redis, 256 clients |", "| Sagas † |", "signed calls †† |",
@@ -67,11 +67,11 @@ func TestRowsFromAnotherDayOrMachineAreMarked(t *testing.T) {
 }
 
 func TestOrdersAreComparedWithTheirBaselines(t *testing.T) {
-	r := &bench.OrdersReport{Forms: []bench.OrderResult{{PerSecond: 4, Ratio: 0.4, P50: 3}, {PerSecond: 3, Ratio: 0.3, P50: 6}, {PerSecond: 10, P50: 2}}}
-	if got, want := orders(r), []figure{{4, 10, 0.4}, {3, 10, 0.3}}; !slices.Equal(got, want) {
+	r := &bench.OrdersReport{Forms: []bench.OrderResult{{PerSecond: 4, P50: 3}, {PerSecond: 3, P50: 6}, {PerSecond: 10, P50: 2}}}
+	if got, want := orders(r), []figure{{4, 10}, {3, 10}}; !slices.Equal(got, want) {
 		t.Errorf("rates = %v, want %v", got, want)
 	}
-	if got, want := orderLatency(r), []figure{{6, 2, 3}, {3, 6, 0.5}}; !slices.Equal(got, want) {
+	if got, want := orderLatency(r), []figure{{6, 2}, {3, 6}}; !slices.Equal(got, want) {
 		t.Errorf("latencies = %v, want %v", got, want)
 	}
 }
@@ -82,10 +82,10 @@ func TestTextOutputIsParsed(t *testing.T) {
 		output string
 		want   []figure
 	}{
-		{sdk, "warm-up: SDK 1/s, hand-written 9/s\nround 1: SDK 80/s, hand-written 100/s\n", []figure{{80, 100, 0.8}}},
-		{sdk, "round 2: hand-written   100.0 transactions/s\nround 2: sdk      50.0 transactions/s\n", []figure{{50, 100, 0.5}}},
+		{sdk, "warm-up: SDK 1/s, hand-written 9/s\nround 1: SDK 80/s, hand-written 100/s\n", []figure{{80, 100}}},
+		{sdk, "round 2: hand-written   100.0 transactions/s\nround 2: sdk      50.0 transactions/s\n", []figure{{50, 100}}},
 		{sdk, "round 1: sdk 50.0 transactions/s\n", nil},
-		{failover, "after the kill: p50 1.2s, p90 2s\nbefore the kill: p50 12ms, p90 1s\n", []figure{{1200, 12, 100}}},
+		{failover, "after the kill: p50 1.2s, p90 2s\nbefore the kill: p50 12ms, p90 1s\n", []figure{{1200, 12}}},
 	} {
 		if got, err := tc.parse(tc.output); !slices.Equal(got, tc.want) || (err != nil) != (tc.want == nil) {
 			t.Errorf("%q: got %v, %v, want %v", tc.output, got, err, tc.want)

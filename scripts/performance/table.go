@@ -17,7 +17,7 @@ func table(r *results) string {
 	fmt.Fprintf(&b, "%s\n\n| workload | result | baseline | ratio |\n|---|--:|---|--:|\n", r.caption())
 	for _, m := range r.rows() {
 		fmt.Fprintf(&b, "| %s | %s%s | %s: %s%s | %s |\n",
-			m.workload, amount(m.Assent), m.unit, m.baseline, amount(m.Baseline), m.unit, ratio(m.Ratio))
+			m.workload, amount(m.Assent), m.unit, m.baseline, amount(m.Baseline), m.unit, ratio(m.ratio()))
 	}
 	if missing := r.missing(); len(missing) > 0 {
 		fmt.Fprintf(&b, "\nNot measured yet: %s.\n", strings.Join(missing, ", "))
