@@ -25,6 +25,9 @@ keys='internal/test/sim/keys|^TestSeeds$|-seeds=199'
 local_commit='internal/test/sim/order|^TestSeedsFollowTheLocalCommit$|-seeds=199'
 order='internal/test/sim/order|^TestSeeds$|-seeds=299'
 search='internal/test/sim/exhaust|^TestSearch$/^actions|'
+search_mark='internal/test/sim/exhaust|^TestSearch$/^local_commit$|'
+search_crash='internal/test/sim/exhaust|^TestSearch$/^local_crash$|'
+search_restore='internal/test/sim/exhaust|^TestSearch$/^local_restore$|'
 declared='internal/test/reservations|^TestDeclaredChangesOnPostgres$/^serial_model$|'
 holds='internal/test/reservations|^TestDeclaredChangesOnPostgres$/^holds_model$|'
 table="
@@ -193,7 +196,16 @@ order-left-at-first-message  |$order
 order-not-rebuilt            |$order
 order-provisional-turn       |$order
 mark-before-ready            |$local_commit
+mark-before-ready            |$search_crash
 ready-aborts-without-check   |$local_commit
+ready-aborts-without-check   |$search_mark
+check-admits-late-mark       |$search_mark
+commit-request-is-proof      |$search_mark
+open-mark-is-rollback        |$search_mark
+forgotten-mark-is-rollback   |$search_restore
+orphan-silence-is-rollback   |$search_restore
+prepare-omits-decider        |$search_restore
+restored-is-never-marked     |$search_restore
 validation-aborts-checked    |$order
 validation-outage-aborts     |$order
 log-ack-after-failure        |internal/node/replog|^TestWriteErrorsAreFatal$|
@@ -260,6 +272,8 @@ check_row() {
 		tail -n 30 "$out" >&2
 	elif found=$(grep -m1 -oE 'after [0-9]+ choices:' "$out"); then
 		verdict=${found%:}
+	elif grep -q 'distinct states, want' "$out"; then
+		verdict='SURVIVES (only the number of states differs)'
 	elif found=$(grep -m1 -oE '^ *--- FAIL: [^ ]+' "$out"); then
 		verdict=${found##* }
 	elif grep -q '^panic: test timed out' "$out"; then

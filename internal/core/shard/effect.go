@@ -394,7 +394,7 @@ func (s *Shard) call(r *run, i int, phase Phase) {
 	if phase == PhasePrepare {
 		b.awaitedPrepare = b.attempt
 		c.MayWait = !r.holdsPrepared() && !r.hasOwnBranch() && t.Local == nil
-		if t.Local != nil {
+		if t.Local != nil && !mutant.On("prepare-omits-decider") {
 			c.DecidedBy = t.Branches[t.LocalCheck()].Service
 		}
 	}

@@ -85,6 +85,9 @@ func (s *Shard) proceedMarked(r *run) {
 // not have reached the standby.
 func (s *Shard) commitLocal(ev *Seal, t *txn.Txn) {
 	if r := s.runs[t.ID]; r != nil {
+		if mutant.On("commit-request-is-proof") {
+			s.command(txn.AppendChecked(s.openEntry(), t.ID, txn.LocalCommitted))
+		}
 		s.checkLocal(r)
 	}
 	w := waiter{token: ev.Token, kind: waitSeal, mode: ev.Wait}
@@ -117,6 +120,9 @@ var localOutcomes = map[AnswerKind]txn.LocalOutcome{
 
 // localChecked handles the outcome of a call of the check.
 func (s *Shard) localChecked(r *run, ev *CallDone) {
+	if mutant.On("open-mark-is-rollback") && ev.StillOpen || mutant.On("forgotten-mark-is-rollback") && ev.Answer == SaysUnknown {
+		ev.Answer = SaysRolledBack
+	}
 	i := r.t.LocalCheck()
 	b := &r.branches[i]
 	outdated := b.checkAgain

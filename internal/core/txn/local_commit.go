@@ -61,7 +61,7 @@ func (t *Txn) Ready() bool { return t.Local != nil && t.Local.ReadyMs != 0 }
 
 // MayBeMarked reports whether the client of an undecided transaction may have received the mark.
 func (t *Txn) MayBeMarked() bool {
-	return t.Local != nil && !t.Status.Decided() && (t.Ready() || t.UndecidedInBackup)
+	return t.Local != nil && !t.Status.Decided() && (t.Ready() || t.UndecidedInBackup && !mutant.On("restored-is-never-marked"))
 }
 
 // IgnoresAbort reports whether only the check can abort the transaction.

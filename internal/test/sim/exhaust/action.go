@@ -56,7 +56,7 @@ func (w *world) act(c *call, r *row, first shard.AnswerKind) shard.AnswerKind {
 			w.unless(w.rows[c.txn][b].outcome != sim.Done, "action %d of t%d is %s while the later action %d is in effect",
 				c.Branch+1, c.txn+1, next, b+1)
 		}
-		w.unless(next == sim.Undone || !w.tip.Get(c.ID).Status.Ended() || w.facts[c.txn].decision == sim.Commit,
+		w.unless(next == sim.Undone || w.facts[c.txn].rewound || !w.tip.Get(c.ID).Status.Ended() || w.facts[c.txn].decision == sim.Commit,
 			"t%d is aborted, and its action %d takes effect", c.txn+1, c.Branch+1)
 	}
 	r.outcome = next
@@ -70,6 +70,8 @@ func (w *world) calledAction(t int, c *shard.Call) {
 	unless(actions[i] != nil, "which is not an action")
 	unless(len(c.Operations) == 1, "without its payload")
 	switch {
+	case c.LocalCheck:
+		unless(f.mayBeMarked(), "before READY is in the log")
 	case c.Phase == shard.PhaseUndo:
 		unless(f.decision == sim.Abort, "before ABORT is in the log")
 		unless(f.done.has(i) && bytes.Equal(c.Result, result(c.Branch)) || actions[i].Tombstone, "without the response to its do")
@@ -79,12 +81,13 @@ func (w *world) calledAction(t int, c *shard.Call) {
 	case actions[i].Kind == txn.Retriable:
 		unless(f.decision == sim.Commit, "before COMMIT is in the log")
 		for b := range w.rows[t] {
-			unless(actions[b] != nil || f.acked.has(b), "before a prepared branch has acknowledged")
+			unless(actions[b] != nil || f.acked.has(b) || w.rows[t][b].vote == shard.VoteReadOnly, "before a prepared branch has acknowledged")
 		}
 	default:
 		unless(f.started, "before START is in the log")
 		for b := range i {
-			unless(f.done.has(b) || w.rows[t][b].vote == shard.VoteYes, "before its dependencies")
+			vote := w.rows[t][b].vote
+			unless(f.done.has(b) || vote == shard.VoteYes || vote == shard.VoteReadOnly, "before its dependencies")
 		}
 	}
 }

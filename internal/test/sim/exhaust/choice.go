@@ -39,6 +39,19 @@ const (
 	applyOld                          // a: node
 	defect                            // a: transaction, b: branch, c: outcome
 	settle                            // a: transaction, b: branch
+
+	requestCommit   // as for submit
+	runMark         // a: transaction
+	commitLocally   // as for runMark
+	rollBackLocally // as for runMark
+	cleanUp         // as for runMark
+	backUp
+	restore
+	restoreEarly
+	findOrphan  // a: transaction, b: branch
+	checkOrphan // as for findOrphan
+	missCheck   // as for findOrphan; the database is silent
+	endOrphan   // as for findOrphan; c: phase
 )
 
 type lostKind = int8
@@ -67,7 +80,7 @@ func (w *world) choices() (list []choice) {
 			if !sent && (t == 0 || w.sent(t-1)) {
 				add(submit, t, i, 0)
 			}
-			if sent && w.left.Resubmits > 0 {
+			if sent && w.left.Resubmits > 0 && w.mayResubmit(t) {
 				add(submitAgain, t, i, 0)
 			}
 			if w.left.Conflicts > 0 {
@@ -78,6 +91,9 @@ func (w *world) choices() (list []choice) {
 			}
 			if w.left.Gets > 0 {
 				add(get, t, i, 0)
+			}
+			if w.left.Commits > 0 && w.locals[t].stage != awaitsMark {
+				add(requestCommit, t, i, 0)
 			}
 		}
 	}
@@ -96,7 +112,7 @@ func (w *world) choices() (list []choice) {
 	}
 	for t, id := range w.ids {
 		rec := l.sh.State().Get(id)
-		if w.left.Deadlines > 0 && l.led && rec != nil && !rec.Status.Decided() && l.nowUs < w.deadlineUs(t) {
+		if (w.left.Deadlines > 0 || w.needsDeadline(t)) && l.led && rec != nil && !rec.Status.Decided() && l.nowUs < w.deadlineUs(t) {
 			add(deadline, t, 0, 0)
 		}
 	}
@@ -128,8 +144,11 @@ func (w *world) choices() (list []choice) {
 			add(applyOld, 1-w.leader, 0, 0)
 		}
 	}
+	w.restoreChoices(add)
 	for t := range w.rows {
+		w.localChoices(t, add)
 		for b := range w.rows[t] {
+			w.orphanChoices(t, b, add)
 			if w.left.Settles > 0 && l.led && w.owes(t, b) {
 				add(settle, t, b, 0)
 			}
@@ -144,9 +163,9 @@ func (w *world) choices() (list []choice) {
 }
 
 func (w *world) callChoices(k int, c *call, add func(choiceKind, int, int, int)) {
-	if c.inNetwork {
+	if c.inNetwork && !(c.LocalCheck && w.checkWaits(c.txn)) {
 		votes := []shard.AnswerKind{shard.Indefinite}
-		if (c.Phase == shard.PhasePrepare || c.Phase == shard.PhaseDo) &&
+		if (c.Phase == shard.PhasePrepare || c.Phase == shard.PhaseDo) && !c.LocalCheck &&
 			w.rows[c.txn][c.Branch].vote == shard.Indefinite && w.rows[c.txn][c.Branch].outcome == sim.Nothing {
 			votes = w.cfg.Work[c.txn].Branches[c.Branch].Votes
 		}
@@ -176,6 +195,9 @@ func (w *world) sent(t int) bool {
 	}
 	return false
 }
+
+// needsDeadline reports whether a transaction may never end without its timeout, which then uses no budget.
+func (w *world) needsDeadline(t int) bool { return w.facts[t].ready && !w.facts[t].undecidedInBackup }
 
 func (w *world) deadlineUs(t int) int64 {
 	us := int64(deadlineMs * 1000)
@@ -227,7 +249,9 @@ func (w *world) take(ch *choice) {
 	case tick:
 		w.tick(&ch.c)
 	case deadline:
-		w.left.Deadlines--
+		if !w.needsDeadline(a) {
+			w.left.Deadlines--
+		}
 		w.nodes[w.leader].nowUs = w.deadlineUs(a)
 		w.step(w.leader, &shard.Tick{})
 	case crash:
@@ -256,6 +280,32 @@ func (w *world) take(ch *choice) {
 	case settle:
 		w.left.Settles--
 		w.settle(a, b)
+	case requestCommit:
+		w.left.Commits--
+		w.send(commits, a, b)
+	case runMark:
+		w.locals[a].runMark()
+	case commitLocally:
+		w.locals[a].commit()
+	case rollBackLocally:
+		w.locals[a].stage = rolledBackLocally
+	case cleanUp:
+		w.left.Cleanups--
+		w.cleanUp(a)
+	case backUp:
+		w.backUp()
+	case restore:
+		w.restore(wallMs)
+	case restoreEarly:
+		w.restore(wallMs - earlyMs)
+	case findOrphan:
+		w.rows[a][b].orphan.found = true
+	case checkOrphan:
+		w.checkOrphan(a, b)
+	case missCheck:
+		w.rows[a][b].rule("")
+	case endOrphan:
+		w.rows[a][b].endOrphan(shard.Phase(ch.c))
 	}
 	w.holds()
 }
@@ -276,6 +326,8 @@ func (w *world) send(kind requestKind, t, node int) {
 		w.step(node, &shard.Rollback{Token: q.token, ID: w.ids[t]})
 	case gets:
 		w.step(node, &shard.Get{Token: q.token, ID: w.ids[t]})
+	case commits:
+		w.step(node, &shard.Seal{Token: q.token, ID: w.ids[t], Wait: shard.WaitDecided})
 	case settles: // the operator sends these itself; see world.settle
 	}
 }
@@ -296,6 +348,7 @@ func (w *world) done(c *call, a shard.AnswerKind, why string) {
 		Answer:      a,
 		Reason:      why,
 		Undelivered: why == refused,
+		StillOpen:   c.LocalCheck && a == shard.Indefinite && why == "",
 	}
 	// A doubted action is resolved by the passage of time, which the search does not model, so every
 	// refusal is definite here. sim/actions covers doubted actions.
@@ -315,13 +368,17 @@ func (w *world) explain(ch choice) string {
 		tick: "tick", deadline: "deadline of", crash: "leader crashes,", depose: "leader is deposed,",
 		relead: "leader starts over,", late: "late entry", follow: "follow", applyOld: "deposed node applies",
 		defect: "participant breaks the contract:",
-		settle: "operator ends",
+		settle: "operator ends", requestCommit: "request the commit of",
+		runMark: "client runs the mark of", commitLocally: "client commits", rollBackLocally: "client rolls back",
+		cleanUp: "the database's watermark passes", backUp: "back up", restore: "restore", restoreEarly: "restore, prepared early",
+		findOrphan: "find the orphaned", checkOrphan: "check the orphaned", missCheck: "get no check of the orphaned",
+		endOrphan: "of the orphaned",
 	}[ch.kind]
 	a, b := int(ch.a), int(ch.b)
 	switch ch.kind {
 	case commitNext:
 		return name + " " + w.entryText(w.nodes[w.leader].inFlight[0])
-	case submit, submitAgain, submitOther, rollback, get:
+	case submit, submitAgain, submitOther, rollback, get, requestCommit:
 		return fmt.Sprintf("%s t%d at node %d (request %d)", name, a+1, b, len(w.requests)+1)
 	case cancel:
 		return fmt.Sprintf("%s %d", name, w.requests[a].token)
@@ -337,7 +394,7 @@ func (w *world) explain(ch choice) string {
 			text += ", and keep it in the network"
 		}
 		return text
-	case deadline:
+	case deadline, runMark, commitLocally, rollBackLocally, cleanUp:
 		return fmt.Sprintf("%s t%d", name, a+1)
 	case crash, depose:
 		return fmt.Sprintf("%s %d of %d proposals survive", name, a, len(w.nodes[w.leader].inFlight))
@@ -352,9 +409,11 @@ func (w *world) explain(ch choice) string {
 		return name + " " + w.entryText(w.log[n.applied].data)
 	case defect:
 		return fmt.Sprintf("%s branch %d of t%d becomes %s", name, b+1, a+1, sim.Outcome(ch.c))
-	case settle:
+	case endOrphan:
+		return fmt.Sprintf("%s %s branch %d of t%d", shard.Phase(ch.c), name, b+1, a+1)
+	case settle, findOrphan, checkOrphan, missCheck:
 		return fmt.Sprintf("%s branch %d of t%d", name, b+1, a+1)
-	case tick:
+	case tick, backUp, restore, restoreEarly:
 	}
 	return name
 }

@@ -10,7 +10,7 @@ import (
 type Config struct {
 	Name  string
 	Work  []Work
-	Large bool // searched only on request
+	Large bool // searched in the deep tier, or on request
 
 	MaxAppendsInFlight int
 
@@ -30,6 +30,12 @@ type Config struct {
 	Cancels    int // a client cancels a waiting request
 	Unilateral int // a participant violates the contract by ending or losing a prepared branch
 	Settles    int // an operator ends a branch at the participant and then settles it
+
+	// These are only for transactions with decided_by.
+	Commits    int  // a client that has received the mark requests the commit, whatever it has done with the mark
+	OpenChecks int  // a check reports an open local transaction, instead of waiting for it
+	Cleanups   int  // the database's watermark passes a transaction
+	Restore    bool // one backup is taken at any moment, and restored at any later one
 }
 
 // Work describes one transaction.
@@ -39,11 +45,19 @@ type Work struct {
 	Wait     shard.WaitMode
 	// Actions turns the branches with these indexes into actions. Their Votes are their responses to do.
 	Actions map[int]*txn.Action
+	Local   bool // it has decided_by, and its last branch is the check
 }
+
+func (w *Work) isMessage(branch int) bool {
+	return w.Actions[branch] != nil && w.Actions[branch].Kind == txn.Retriable
+}
+
+// database is the service that decides local commits.
+const database = 2
 
 // Part describes one branch: its service, the lock mode for its single key, and its possible votes.
 type Part struct {
-	Service int // 0 or 1
+	Service int // 0, 1 or database
 	Mode    lock.Mode
 	Votes   []shard.AnswerKind
 }
@@ -55,7 +69,9 @@ var (
 	any3      = []shard.AnswerKind{shard.VoteYes, shard.VoteNo, shard.VoteReadOnly}
 	does      = []shard.AnswerKind{shard.Executed}
 	mayRefuse = []shard.AnswerKind{shard.Executed, shard.Refused}
-	services  = [2]string{"a", "b"}
+	services  = [...]string{"a", "b", database: "db"}
+	charge    = &txn.Action{Name: "charge", Kind: txn.Undoable, InOrder: true}
+	mail      = &txn.Action{Name: "mail", Kind: txn.Retriable}
 )
 
 // transfer returns a transaction with one branch at each service.
@@ -72,9 +88,21 @@ func trip(votes, first, second []shard.AnswerKind) Work {
 		Actions: map[int]*txn.Action{
 			1: {Name: "pay", Kind: txn.Undoable, InOrder: true},
 			2: {Name: "book", Kind: txn.Undoable, InOrder: true, Tombstone: true},
-			3: {Name: "mail", Kind: txn.Retriable},
+			3: mail,
 		},
 	}
+}
+
+// order returns a transaction with decided_by, a prepared branch and the given actions.
+func order(votes []shard.AnswerKind, actions ...*txn.Action) Work {
+	w := Work{Local: true, Wait: shard.WaitDecided, Branches: []Part{{0, lock.X, votes}}, Actions: map[int]*txn.Action{}}
+	for _, a := range actions {
+		w.Actions[len(w.Branches)] = a
+		w.Branches = append(w.Branches, Part{1, lock.X, does})
+	}
+	w.Actions[len(w.Branches)] = &txn.Action{Name: "check", Kind: txn.Check}
+	w.Branches = append(w.Branches, Part{database, lock.X, nil})
+	return w
 }
 
 // single returns a one-phase transaction.

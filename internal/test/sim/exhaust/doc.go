@@ -3,7 +3,8 @@
 // two nodes.
 //
 //	choices: client request | proposal commits | call delivered, duplicated, completed or
-//	         timed out | timer, deadline | crash, deposed leader, lost or late proposals
+//	         timed out | timer, deadline | crash, deposed leader, lost or late proposals |
+//	         mark, local commit or rollback | backup, restore | a step in ending an orphan
 //	state -- choice --> state'    checked, fingerprinted, expanded once
 //
 // The search is breadth-first, so a violation is reported with a shortest sequence of choices that leads

@@ -12,7 +12,7 @@ import (
 	"github.com/assent-tx/assent/internal/core/shard"
 )
 
-var which = flag.String("exhaust", "small", `"small": bounded configurations; "large": the larger ones too (two minutes); or the name of one`)
+var which = flag.String("exhaust", "small", `"small": bounded configurations; "large": the larger ones too (minutes); or the name of one`)
 
 // configurations lists every search with its number of distinct states. A change in the
 // behavior of the core or the model changes a count: confirm that it is intended, then copy
@@ -126,6 +126,26 @@ var configurations = []struct {
 		MaxAppendsInFlight: 3, Depose: 1,
 	}, 1318},
 	{Config{
+		Name: "local commit", Work: []Work{order(any3)},
+		MaxAppendsInFlight: 3, Commits: 1, OpenChecks: 1,
+	}, 249},
+	{Config{
+		Name: "local ended early", Work: []Work{order(yes)},
+		MaxAppendsInFlight: 3, Deadlines: 1, Rollbacks: 1, Timeouts: 1,
+	}, 1276},
+	{Config{
+		Name: "local crash", Work: []Work{order(yes, charge, mail)},
+		MaxAppendsInFlight: 3, Crashes: 1, Deadlines: 1,
+	}, 2152},
+	{Config{
+		Name: "local deposed", Work: []Work{order(yes)},
+		MaxAppendsInFlight: 3, Depose: 1, Commits: 1,
+	}, 2439},
+	{Config{
+		Name: "local restore", Work: []Work{order(yes)},
+		MaxAppendsInFlight: 3, Restore: true, OpenChecks: 1, Cleanups: 1,
+	}, 1085},
+	{Config{
 		Name: "large actions", Large: true, Work: []Work{trip(yesNo, mayRefuse, mayRefuse)},
 		MaxAppendsInFlight: 3, Crashes: 1, Deadlines: 1,
 	}, 12369},
@@ -165,6 +185,30 @@ var configurations = []struct {
 		Name: "large conflict one-phase", Large: true, Work: []Work{{Wait: shard.WaitDecided, Branches: []Part{{0, lock.X, yes}}}, single(0, yes)},
 		MaxAppendsInFlight: 3, Depose: 1, Late: 1, Deadlines: 1,
 	}, 60430},
+	{Config{
+		Name: "large local crash", Large: true, Work: []Work{order(any3)},
+		MaxAppendsInFlight: 3, Crashes: 1, Commits: 1, Resubmits: 1, OpenChecks: 1, Deadlines: 1,
+	}, 14641},
+	{Config{
+		Name: "large local deposed", Large: true, Work: []Work{order(yes)},
+		MaxAppendsInFlight: 3, Depose: 1, Late: 1, Rollbacks: 1, OpenChecks: 1,
+	}, 14110},
+	{Config{
+		Name: "large local restore", Large: true, Work: []Work{order(any3, charge, mail)},
+		MaxAppendsInFlight: 3, Restore: true, Rollbacks: 1, Cleanups: 1,
+	}, 14117},
+	{Config{
+		Name: "large local restore and retry", Large: true, Work: []Work{order(yes)},
+		MaxAppendsInFlight: 3, Restore: true, Resubmits: 1, Deadlines: 1,
+	}, 4795},
+	{Config{
+		Name: "large local restore and crash", Large: true, Work: []Work{order(yes)},
+		MaxAppendsInFlight: 3, Restore: true, Crashes: 1, Commits: 1,
+	}, 9044},
+	{Config{
+		Name: "large local restore of two", Large: true, Work: []Work{order(yes), order(yes)},
+		MaxAppendsInFlight: 3, Restore: true,
+	}, 12763},
 }
 
 // Replays allocate heavily and retain nothing, so collect garbage less often.
@@ -175,10 +219,14 @@ func TestMain(m *testing.M) {
 }
 
 func TestSearch(t *testing.T) {
+	search(t, func(c *Config) bool { return *which == c.Name || *which == "large" || *which == "small" && !c.Large })
+}
+
+func search(t *testing.T, wanted func(*Config) bool) {
 	ran := 0
 	for i := range configurations {
 		c := &configurations[i]
-		if *which != c.Name && *which != "large" && (c.Large || *which != "small") {
+		if !wanted(&c.Config) {
 			continue
 		}
 		ran++

@@ -1,6 +1,7 @@
 package exhaust
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/assent-tx/assent/internal/core/lock"
@@ -17,6 +18,11 @@ type fact struct {
 	decision sim.Decision
 	told     [3]bool // by decision: whether any client has received it
 	actionFacts
+
+	ready             bool
+	checked           string // the outcome in the first CHECKED
+	rewound           bool   // a backup without its decision was restored
+	undecidedInBackup bool   // that backup had its BEGIN
 }
 
 // judge updates the oracle's records with an appended entry and checks that the replicated state machine
@@ -75,7 +81,9 @@ func (w *world) record(words []string, was []txn.Status, effects []txn.Effect) {
 	}
 	switch words[0] {
 	case "BEGIN":
-		f.begun = true
+		f.begun = f.begun || !w.tip.Expired(id)
+	case "READY", "CHECKED":
+		f.recordLocal(words)
 	case "COMMIT":
 		w.unless(f.begun, "COMMIT of t%d, which never began", t+1)
 		for b := range w.rows[t] {
@@ -88,6 +96,9 @@ func (w *world) record(words []string, was []txn.Status, effects []txn.Effect) {
 		}
 		f.decision = sim.Commit
 	case "ABORT":
+		if f.mayBeMarked() || !f.begun && w.tip.Expired(id) {
+			return
+		}
 		granted := was[t] == txn.Preparing
 		for i := range effects {
 			granted = granted || effects[i].Kind == txn.EffectGranted && effects[i].ID == id
@@ -194,6 +205,9 @@ func (w *world) replied(i int, r *shard.Reply) {
 		w.unless(conflict != (v.NeverBegun || v.Digest == digest),
 			"a submission of t%d got the outcome of another body, or a conflict with its own", t+1)
 	}
+	if r.View.MarkToken != "" && w.locals[t].stage == awaitsMark {
+		w.locals[t].stage = hasMark
+	}
 	if !v.Status.Decided() {
 		w.unless(q.cancelled || !q.decided || q.kind != gets,
 			"stale read: t%d was decided before the request, but was reported as %s", t+1, v.Status)
@@ -231,7 +245,9 @@ func (w *world) refused(i int, q *request, code reason.Code) {
 		_, digest := w.begin(t, q.variant())
 		ok = rec != nil && rec.Digest != digest && !rec.NeverBegun
 	case reason.NotFound:
-		ok = q.kind == gets && !q.known
+		ok = (q.kind == gets || q.kind == commits) && !q.known
+	case reason.IDExpired:
+		ok = w.facts[t].rewound && !q.known
 	}
 	w.unless(ok, "request %d for t%d was rejected with %s", q.token, t+1, code)
 }
@@ -257,6 +273,9 @@ func (w *world) excludes(c *call) {
 
 // settled checks that an ended transaction has left no unfinished work at any participant.
 func (w *world) settled(t int) {
+	if w.facts[t].rewound { // see restsRewound
+		return
+	}
 	for b := range w.rows[t] {
 		w.unless(!w.rows[t][b].outcome.InDoubt() || w.defects, "t%d has ended, but its branch %d is prepared", t+1, b+1)
 		w.unless(w.rows[t][b].outcome != sim.Done || w.facts[t].decision == sim.Commit,
@@ -270,6 +289,12 @@ func (w *world) holds() {
 		return
 	}
 	for t := range w.rows {
+		if w.cfg.Work[t].Local {
+			w.followsLocal(t)
+		}
+		if w.facts[t].rewound { // its branches may be ahead of the log
+			continue
+		}
 		f := w.facts[t].decision
 		for b := range w.rows[t] {
 			if o := w.rows[t][b].outcome; !o.Fits(f, w.cfg.Work[t].OnePhase) {
@@ -287,13 +312,17 @@ func (w *world) rests() {
 	n := w.nodes[w.leader]
 	w.unless(n.sh.Leading(), "no leader")
 	w.unless(n.sh.State().Live() == 0, "%d transactions never end", n.sh.State().Live())
-	w.unless(n.sh.State().Mail() == 0, "%d actions stay in the outbox", n.sh.State().Mail())
+	w.unless(n.sh.State().Mail() == 0 || slices.ContainsFunc(w.ids, w.heldByLostVote), "%d actions stay in the outbox", n.sh.State().Mail())
 	w.unless(n.sh.State().LockOwners() == 0, "%d owners never release their locks", n.sh.State().LockOwners())
 	for i := range w.requests {
 		q := &w.requests[i]
 		w.unless(q.node != w.leader, "request %d for t%d never got a reply", q.token, q.txn+1)
 	}
 	for t := range w.rows {
+		if w.facts[t].rewound {
+			w.restsRewound(t)
+			continue
+		}
 		rec := w.tip.Get(w.ids[t])
 		defect := false
 		for b := range w.rows[t] {
@@ -318,25 +347,18 @@ func (w *world) rests() {
 // restoring a snapshot, and replaying the rest.
 func (w *world) replayed(i int) {
 	n := w.nodes[i]
-	st := txn.New(0, 1)
+	st, first := txn.New(0, 1), 0
+	if w.restored != nil {
+		st, first = w.load(w.restored.snapshot), w.restored.entries
+	}
 	var effects []txn.Effect
-	for k := range n.applied {
+	for k := first; k < n.applied; k++ {
 		if err := st.Apply(uint64(k+1), w.log[k].term, w.log[k].data, &effects); err != nil {
 			w.fail("replay of entry %d: %v", k+1, err)
 		}
-		if k != n.applied/2 {
-			continue
+		if k == (first+n.applied)/2 {
+			st = w.load(snapshotOf(st))
 		}
-		var snapshot []byte
-		_ = st.Capture().Write(func(b []byte) error {
-			snapshot = append(snapshot, b...)
-			return nil
-		})
-		restored, err := txn.Restore(0, 1, snapshot)
-		if err != nil {
-			w.fail("snapshot after entry %d: %v", k+1, err)
-		}
-		st = restored
 	}
 	w.unless(st.Hash() == n.sh.State().Hash(), "replaying from a snapshot and replaying the whole log produce different states")
 }

@@ -7,11 +7,14 @@ import (
 
 // row is a participant's durable state for a branch.
 type row struct {
-	outcome  sim.Outcome      // stays Nothing after a read-only vote, which writes no row
-	vote     shard.AnswerKind // the first vote; a deterministic service always repeats it
-	token    string           // fencing token of the execution
-	endedBy  bool             // the participant ended the branch unilaterally
-	executed int
+	outcome   sim.Outcome      // stays Nothing after a read-only vote, which writes no row
+	vote      shard.AnswerKind // the first vote; a deterministic service always repeats it
+	token     string           // fencing token of the execution
+	endedBy   bool             // the participant ended the branch unilaterally
+	executed  int
+	decidedBy string // as in the prepare
+	fenced    bool   // a restored cluster has called, so calls of the old one are rejected
+	orphan    orphan
 }
 
 // deliver has the participant execute a call. vote is its vote if it executes the branch for the first
@@ -27,6 +30,13 @@ func (w *world) deliver(c *call, vote shard.AnswerKind, keep bool) {
 
 func (w *world) execute(c *call, vote shard.AnswerKind) shard.AnswerKind {
 	r := &w.rows[c.txn][c.Branch]
+	if c.LocalCheck {
+		return checkAnswers[w.check(c.txn)]
+	}
+	if c.replaced && r.fenced {
+		return shard.Indefinite
+	}
+	r.fenced = w.restored != nil && !c.replaced
 	if c.Action != "" {
 		return w.act(c, r, vote)
 	}
@@ -34,7 +44,10 @@ func (w *world) execute(c *call, vote shard.AnswerKind) shard.AnswerKind {
 	if answer == shard.Indefinite {
 		return w.prepare(c, r, vote)
 	}
-	w.unless(w.defects || !sim.Contradicts(&c.Call, answer), "%s of t%d reaches service %s, where it is %s",
+	// A restored cluster cannot know about a read-only vote, or about a commit whose mark is gone.
+	f := &w.facts[c.txn]
+	unknowable := f.rewound && (r.vote == shard.VoteReadOnly || f.checked == "forgotten")
+	w.unless(w.defects || unknowable || !sim.Contradicts(&c.Call, answer), "%s of t%d reaches service %s, where it is %s",
 		c.Phase, c.txn+1, c.Service, r.outcome)
 	r.outcome = next
 	return answer
@@ -50,6 +63,7 @@ func (w *world) prepare(c *call, r *row, vote shard.AnswerKind) shard.AnswerKind
 	}
 	if vote == shard.VoteYes {
 		r.token = c.Token
+		r.decidedBy = c.DecidedBy
 		r.executed++
 		w.unless(r.executed == 1 || w.defects, "t%d executed %d times at service %s", c.txn+1, r.executed, c.Service)
 	}

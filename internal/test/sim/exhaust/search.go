@@ -140,7 +140,10 @@ func explain(cfg *Config, path []choice, cause error) error {
 // fingerprint returns a hash that is equal for states that print the same.
 func (w *world) fingerprint() [16]byte {
 	b := make([]byte, 0, 8192)
-	b = fmt.Appendln(b, w.left, w.raftTerm, w.leader, w.facts, w.rows, w.defects)
+	b = fmt.Appendln(b, w.left, w.raftTerm, w.leader, w.facts, w.rows, w.defects, w.locals, w.restored != nil, w.tip.Expired(w.ids[0]))
+	if w.backup != nil {
+		b = fmt.Appendln(b, "backup", w.backup.facts, w.load(w.backup.snapshot))
+	}
 	b = append(b, w.tip.String()...)
 	for i, n := range w.nodes {
 		if n == nil || !n.claims {
@@ -165,7 +168,7 @@ func (w *world) fingerprint() [16]byte {
 	}
 	var calls []string
 	for _, c := range w.calls {
-		calls = append(calls, fmt.Sprintln(c.text(), c.from, c.opened, c.inNetwork, c.delivered && w.left.Refusals > 0,
+		calls = append(calls, fmt.Sprintln(c.text(), c.from, c.opened, c.replaced, c.inNetwork, c.delivered && w.left.Refusals > 0,
 			c.answered, c.answer, c.OnePhase, c.Token))
 	}
 	slices.Sort(calls)

@@ -19,6 +19,11 @@ const (
 	neverUs    = 1 << 60
 )
 
+// generation exceeds those that a restore skips, so the services need no registration.
+const generation = 1 << 20
+
+var cluster = [16]byte{1}
+
 // world is one state of the model, reached by a sequence of choices.
 type world struct {
 	cfg   *Config
@@ -32,9 +37,12 @@ type world struct {
 	nodes    [2]*node
 	tip      *txn.State // applies each entry as soon as it is appended
 	stale    [][]byte   // entries of earlier terms that may still be appended
+	backup   *backup    // taken, and not yet restored
+	restored *backup    // where the log of a restored cluster begins
 
-	calls    []*call // in flight: not yet delivered, or still awaiting a response
-	rows     [][]row // indexed by transaction and branch
+	calls    []*call    // in flight: not yet delivered, or still awaiting a response
+	rows     [][]row    // indexed by transaction and branch
+	locals   []localTxn // by transaction
 	requests []request
 	facts    []fact
 	defects  bool // a participant has violated the contract
@@ -65,8 +73,9 @@ type node struct {
 type call struct {
 	shard.Call
 	txn       int
-	from      int // the calling node; -1 if no node is waiting for the response
-	opened    int // the calling node's leadership count at the time of the call
+	from      int  // the calling node; -1 if no node is waiting for the response
+	opened    int  // the calling node's leadership count at the time of the call
+	replaced  bool // a restore has replaced the calling cluster
 	inNetwork bool
 	delivered bool
 	answered  bool // the response is in flight
@@ -95,11 +104,12 @@ const (
 	rollsBack
 	gets
 	settles
+	commits
 )
 
 func coreConfig(cfg *Config, name string) shard.Config {
 	c := shard.DefaultConfig()
-	c.Node, c.Cluster, c.Incarnation = name, [16]byte{1}, 1
+	c.Node, c.Cluster, c.Incarnation = name, cluster, 1
 	c.MaxAppendsInFlight, c.OverlapCommands = max(cfg.MaxAppendsInFlight, 1), 0
 	c.AckLingerUs = 50
 	c.PrepareBackoffUs, c.MaxPrepareBackoffUs = 10, 20
@@ -118,6 +128,8 @@ func newWorld(cfg *Config) *world {
 		w.rows = append(w.rows, make([]row, len(cfg.Work[i].Branches)))
 	}
 	w.facts = make([]fact, len(cfg.Work))
+	w.locals = make([]localTxn, len(cfg.Work))
+	w.left.Work = nil // no budget, and slow to print in every fingerprint
 	w.start(0)
 	w.lead(0)
 	w.commit()
@@ -125,7 +137,16 @@ func newWorld(cfg *Config) *world {
 }
 
 func (w *world) start(i int) {
-	n := &node{sh: shard.New(coreConfig(w.cfg, string(rune('p'+i)))), nowUs: startUs, startUs: make([]int64, len(w.ids))}
+	cfg := coreConfig(w.cfg, string(rune('p'+i)))
+	if w.restored != nil {
+		cfg.Incarnation++
+	}
+	n := &node{sh: shard.New(cfg), nowUs: startUs, startUs: make([]int64, len(w.ids))}
+	if w.restored != nil {
+		err := n.sh.Restore(w.restored.snapshot)
+		w.unless(err == nil, "node %d cannot read the backup: %v", i, err)
+		n.applied = w.restored.entries
+	}
 	w.nodes[i] = n
 }
 
@@ -138,10 +159,13 @@ func (w *world) begin(t int, variant byte) (cmd []byte, digest [32]byte) {
 	for range t {
 		b.TimeoutMs *= 10
 	}
+	if work.Local {
+		b.LocalIdleMs = b.TimeoutMs / 2
+	}
 	var needs []lock.Need
 	for i, p := range work.Branches {
 		b.Branches = append(b.Branches,
-			txn.BeginBranch{Service: services[p.Service], Generation: 1, Ops: [][]byte{{variant}}, Act: work.Actions[i]})
+			txn.BeginBranch{Service: services[p.Service], Generation: generation, Ops: [][]byte{{variant}}, Act: work.Actions[i]})
 		needs = append(needs, lock.Need{Key: services[p.Service] + "/k", Mode: p.Mode})
 	}
 	b.Locks = lock.Fold(needs)
