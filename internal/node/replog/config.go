@@ -47,6 +47,7 @@ type Config struct {
 	// OnFatal is called once, on its own goroutine, when the process must exit: a write or sync failed or
 	// hung, corruption was found, or a state machine cannot apply the log. No proposal succeeds afterwards.
 	// If OnFatal is nil, the error is logged and the process exits with ExitFatal.
+	// ErrDirectoryGone does not end the process: see Log.DirectoryGone.
 	OnFatal func(error)
 	// Observer is notified of completed work. Its functions must return quickly.
 	Observer Observer

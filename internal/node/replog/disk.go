@@ -36,6 +36,8 @@ type disk struct {
 	minFree uint64  // bytes that should stay free in dir
 	spares  *spares // nil if no file descriptors are reserved
 
+	wal atomic.Pointer[openWAL] // nil on a simulated file system
+
 	reclaiming atomic.Bool // suspends WAL recycling and preallocation, even if space is available again
 }
 
@@ -87,6 +89,9 @@ func (d *disk) setFileMode(name string) error {
 // has started, the caller instead blocks here until the process exits.
 func (d *disk) afterCreate(f vfs.File, name string, err error) (vfs.File, error) {
 	if err == nil {
+		if isWAL(name) {
+			d.noteWAL(name)
+		}
 		return d.wrap(f, name), nil
 	}
 	if isWAL(name) && d.started != nil && d.started.Load() {

@@ -25,6 +25,8 @@ var (
 	ErrDamaged = errors.New("data directory damaged")
 	// ErrPutBack means that the directory was reverted: another member has seen a later state of it.
 	ErrPutBack = errors.New("data directory put back to an earlier state")
+	// ErrDirectoryGone means that the files of a running log were deleted, moved or replaced.
+	ErrDirectoryGone = errors.New("data directory gone")
 	// ErrAppendStalled means that a write did not reach the disk within AppendStallMs.
 	ErrAppendStalled = errors.New("append stalled")
 	// ErrTooLarge means that a proposal exceeds MaxEntryBytes. It wraps ErrNotAppended.

@@ -1,6 +1,7 @@
 package replog
 
 import (
+	"cmp"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -45,6 +46,8 @@ type Log struct {
 	closeErr  error
 	wg        sync.WaitGroup
 
+	stopGroups func() <-chan struct{} // calls shutDownGroups once
+
 	floorMu   sync.Mutex
 	floorLast []floorMark
 	floorKick chan struct{}
@@ -69,6 +72,7 @@ func Open(config Config) (*Log, error) {
 		cfg: cfg, epoch: time.Now(),
 		failed: make(chan struct{}), closing: make(chan struct{}), floorKick: make(chan struct{}, 1),
 	}
+	l.stopGroups = sync.OnceValue(l.shutDownGroups)
 	l.disk = &disk{
 		FS:      cfg.FS,
 		fail:    l.fail,
@@ -161,6 +165,7 @@ func (l *Log) open() error {
 	l.wg.Add(2)
 	go l.watchStalls()
 	go l.maintainFloor()
+	go l.watchDirectory() // not awaited, so that a hung disk cannot block Close
 	return nil
 }
 
@@ -457,6 +462,9 @@ func (l *Log) failure() error {
 
 // fail permanently marks the log as failed. Only the first error is kept.
 func (l *Log) fail(err error) {
+	if errors.Is(err, os.ErrNotExist) { // a write may notice before watchDirectory does
+		err = cmp.Or(l.disk.checkDirectory(), err)
+	}
 	l.failOnce.Do(func() {
 		l.failErr.Store(&err)
 		close(l.failed)
@@ -467,6 +475,10 @@ func (l *Log) fail(err error) {
 		case <-l.closing: // Close returns it
 			return
 		default:
+		}
+		if l.DirectoryGone() {
+			l.withdraw(err)
+			return
 		}
 		for _, g := range l.groups {
 			g.disableElections()
@@ -650,8 +662,8 @@ func (l *Log) close() error {
 	return nil
 }
 
-// stopGroups shuts down all groups, and returns a channel that is closed when they have stopped.
-func (l *Log) stopGroups() <-chan struct{} {
+// shutDownGroups shuts down all groups, and returns a channel that is closed when they have stopped.
+func (l *Log) shutDownGroups() <-chan struct{} {
 	var futures []raft.Future
 	for _, g := range l.groups {
 		if g.raft != nil {

@@ -1,0 +1,78 @@
+package replog
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+)
+
+// Writes to a deleted file succeed, but no restart finds them. So the log fails once its files are no longer at their paths.
+// Unlike any other failure, this one does not end the process, because the state machines may hold the last copy of the data.
+
+const directoryCheckInterval = 250 * time.Millisecond
+
+// openWAL identifies the WAL file that is being written.
+type openWAL struct {
+	path string
+	info fs.FileInfo
+}
+
+func (d *disk) noteWAL(path string) {
+	if !d.private {
+		return
+	}
+	info, _ := os.Stat(path) // without it, only a replacement of the file goes unnoticed
+	d.wal.Store(&openWAL{path, info})
+}
+
+// checkDirectory returns an error that wraps ErrDirectoryGone, or nil. A path that cannot be examined proves nothing.
+func (d *disk) checkDirectory() error {
+	wal := d.wal.Load()
+	if wal == nil {
+		return nil
+	}
+	identity := filepath.Join(d.dir, identityName)
+	if _, err := os.Stat(identity); errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%w: %s is missing", ErrDirectoryGone, identity)
+	}
+	info, err := os.Stat(wal.path)
+	switch {
+	case d.wal.Load() != wal: // the database has moved on, and may have deleted the file itself
+	case errors.Is(err, fs.ErrNotExist):
+		return fmt.Errorf("%w: %s is missing", ErrDirectoryGone, wal.path)
+	case err == nil && wal.info != nil && !os.SameFile(info, wal.info):
+		return fmt.Errorf("%w: %s has been replaced", ErrDirectoryGone, wal.path)
+	}
+	return nil
+}
+
+// watchDirectory runs apart from watchStalls, because it blocks on a disk that hangs.
+func (l *Log) watchDirectory() {
+	tick := time.NewTicker(directoryCheckInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+		case <-l.closing:
+			return
+		case <-l.failed:
+			return
+		}
+		if err := l.disk.checkDirectory(); err != nil {
+			l.fail(err)
+		}
+	}
+}
+
+// DirectoryGone reports whether the log has stopped because its files were deleted, moved or replaced.
+func (l *Log) DirectoryGone() bool { return errors.Is(l.failure(), ErrDirectoryGone) }
+
+// withdraw takes this node out of all groups, so that it neither leads nor votes.
+func (l *Log) withdraw(cause error) {
+	l.cfg.Logger.Error("this node acknowledges nothing more, and keeps its state only in memory", "error", cause,
+		"hint", "do not stop it yet: run 'assent backup --out FILE', then follow 'assent status'")
+	l.stopGroups()
+}

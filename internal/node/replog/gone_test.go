@@ -1,0 +1,63 @@
+package replog
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+)
+
+func TestLogStopsWithoutExitingWhenItsFilesAreGone(t *testing.T) {
+	for name, fault := range map[string]func(l *Log, dir string) error{
+		"deleted":     func(_ *Log, dir string) error { return os.RemoveAll(dir) },
+		"moved":       func(_ *Log, dir string) error { return os.Rename(dir, dir+".old") },
+		"no identity": func(_ *Log, dir string) error { return os.Remove(filepath.Join(dir, identityName)) },
+		"no WAL":      func(l *Log, _ string) error { return os.Remove(l.disk.wal.Load().path) },
+		"replaced WAL": func(l *Log, dir string) error {
+			return os.Rename(filepath.Join(dir, floorName), l.disk.wal.Load().path)
+		},
+		"a snapshot notices first": func(l *Log, dir string) error {
+			err := os.RemoveAll(dir)
+			_ = l.Snapshot(0)
+			return err
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg := config(filepath.Join(t.TempDir(), "data"), newRecorder())
+			cfg.OnFatal = func(err error) { t.Errorf("the process would exit: %v", err) }
+			l := open(t, cfg)
+			lead(t, l.Group(0))
+			mustPropose(t, l.Group(0), "before")
+			if err := fault(l, cfg.Dir); err != nil {
+				t.Fatal(err)
+			}
+			select {
+			case now := <-l.Group(0).Leadership():
+				if now.Leading || !l.DirectoryGone() {
+					t.Errorf("leadership %+v, failure %v", now, l.Err())
+				}
+			case <-time.After(time.Minute):
+				t.Error("the node still leads")
+			}
+			if err := propose(l.Group(0), "after"); !errors.Is(err, ErrNotAppended) {
+				t.Errorf("a proposal: %v", err)
+			}
+			if err := l.Close(); !errors.Is(err, ErrDirectoryGone) {
+				t.Errorf("close: %v", err)
+			}
+		})
+	}
+}
+
+func TestRetiredWALFilesAreNotMissed(t *testing.T) {
+	l := open(t, config(t.TempDir(), newRecorder()))
+	defer closeLog(t, l)
+	lead(t, l.Group(0))
+	for range 2 * memTables {
+		mustPropose(t, l.Group(0), "entry")
+		if err := errors.Join(l.db.flush(), l.disk.checkDirectory()); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
