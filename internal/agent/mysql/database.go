@@ -14,12 +14,15 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
+	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/participant"
 )
 
 // database is the SDK's participant, with the agent's worker and connections.
 type database struct {
 	*participant.Participant
+	evidence.Source // in place of the Participant's
+
 	db       *sql.DB
 	worker   *worker
 	watchdog *agent.Watchdog
@@ -95,6 +98,7 @@ func (d *database) start(ctx context.Context, s *sqlagent.Sessions, lockTimeout 
 	if d.Participant, err = participant.New(ctx, config); err != nil {
 		return err
 	}
+	d.Source = evidence.WithFile(d.Participant, d.worker.catalog.Status)
 	d.reservations.Start(d.Participant)
 	if err := d.allowOwnBranches(ctx); err != nil {
 		return err

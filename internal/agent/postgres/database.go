@@ -17,6 +17,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
+	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/participant"
 )
@@ -24,6 +25,8 @@ import (
 // database is the SDK's participant, extended with a fast path for the common case (fastpath.go).
 type database struct {
 	*participant.Participant
+	evidence.Source // in place of the Participant's
+
 	db        *sql.DB // backed by pool
 	pool      *pgxpool.Pool
 	primary   *primaryFinder
@@ -118,6 +121,7 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 	cfg.PoolSize = s.MaxConnections
 	d.Participant, err = participant.New(ctx, cfg)
 	if err == nil {
+		d.Source = evidence.WithFile(d.Participant, d.catalog.Status)
 		d.reservations.Start(d.Participant)
 		err = d.allowOwnBranches(ctx)
 	}

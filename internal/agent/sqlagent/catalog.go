@@ -51,7 +51,8 @@ type Catalog struct {
 	versions  atomic.Pointer[versions]
 	rederived atomic.Pointer[rederived] // see migrations.go
 	valid     prometheus.Gauge
-	unchecked atomic.Bool // the current file is the first, and has not passed its check yet
+	unusable  atomic.Pointer[string] // why the file on disk cannot be loaded; nil if it can
+	unchecked atomic.Bool            // the current file is the first, and has not passed its check yet
 
 	service       string
 	quotedService json.RawMessage
@@ -71,6 +72,7 @@ type Catalog struct {
 	// Only one goroutine at a time uses the following fields.
 	loaded, seen []byte // the text of the current file, and of the last poll
 	rejected     []byte // the last text that the coordinator rejected
+	rejection    error  // of that text
 	lastError    string
 
 	stop     context.CancelFunc
@@ -190,6 +192,9 @@ func (c *Catalog) warnAboutIsolation(file operationsFile) {
 
 // poll reloads the file if it has changed.
 func (c *Catalog) poll(ctx context.Context) {
+	if isPipe(c.path) {
+		return
+	}
 	text, err := input.ReadFile(c.path, maxFileBytes)
 	stable := bytes.Equal(text, c.seen)
 	c.seen = text
@@ -197,16 +202,20 @@ func (c *Catalog) poll(ctx context.Context) {
 	case !stable: // a file that is being written may be valid although it lacks its last statements
 		return
 	case c.rejected != nil && bytes.Equal(text, c.rejected):
-		return
+		err = c.rejection
 	case err == nil && !bytes.Equal(text, c.loaded):
 		err = c.reload(ctx, text) // repeated after an error, because a missing table may yet be created
 	}
 	if err == nil {
 		c.lastError = ""
 		c.valid.Set(1)
+		c.unusable.Store(nil)
 	} else if err.Error() != c.lastError && ctx.Err() == nil {
 		c.lastError = err.Error()
-		c.valid.Set(0)
+		if !errors.Is(err, ErrUnchecked) { // a table that a migration has locked says nothing about the file
+			c.valid.Set(0)
+			c.unusable.Store(new(participant.No(c.lastError).Error())) // No truncates the text to the limit of a reason
+		}
 		c.log.Error("cannot reload the operations file; keeping the previous one", "file", c.path, "error", err)
 	}
 }
@@ -231,10 +240,11 @@ func (c *Catalog) reload(ctx context.Context, text []byte) error {
 	c.warnAboutIsolation(file)
 	c.log.Info("the operations file has changed; it takes effect once the coordinator has applied it", "file", c.path)
 	if err := c.install(ctx, file); err != nil {
+		err = fmt.Errorf("register the operations: %w", err)
 		if ctx.Err() == nil {
-			c.rejected = text
+			c.rejected, c.rejection = text, err
 		}
-		return fmt.Errorf("register the operations: %w", err)
+		return err
 	}
 	c.loaded, c.rejected = text, nil
 	c.unchecked.Store(false)

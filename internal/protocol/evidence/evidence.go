@@ -37,6 +37,24 @@ type Report struct {
 	Outcomes []string `json:"outcomes,omitempty"`
 	// Watermarks were read after the outcomes, so they cover every record that had been deleted.
 	Watermarks []Watermark `json:"watermarks,omitempty"`
+	// File travels here because this is the one call that every instance gets regularly.
+	File OperationsFile `json:"operations_file,omitzero"`
+}
+
+// OperationsFile is the state of an agent's operations file. It is zero if the instance has none.
+type OperationsFile struct {
+	Digest string `json:"digest,omitempty"` // of the statements in effect
+	Error  string `json:"error,omitempty"`  // why the file on disk cannot be loaded
+}
+
+// WithFile returns a Source that adds the state of a file to the reports of resource, which must embed a Source.
+func WithFile(resource any, file func() OperationsFile) Source {
+	read := Of(resource)
+	return NewSource(func(ctx context.Context, identity string, branches []Branch) (Report, error) {
+		report, err := read(ctx, identity, branches)
+		report.File = file()
+		return report, err
+	})
 }
 
 // Watermark is a stored forgotten_below.

@@ -1,0 +1,51 @@
+package sqlagent
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"os"
+
+	"github.com/assent-tx/assent/internal/protocol/evidence"
+)
+
+// digestBytes is enough to distinguish the few versions of one service, and short enough for a table.
+const digestBytes = 4
+
+// Status returns what the coordinator shows about the file.
+func (c *Catalog) Status() (status evidence.OperationsFile) {
+	if c == nil {
+		return status
+	}
+	v := c.versions.Load()
+	running := v.current
+	if v.previous != nil {
+		running = v.previous
+	}
+	status.Digest = running.digest()
+	if cause := c.unusable.Load(); cause != nil {
+		status.Error = *cause
+	}
+	return status
+}
+
+// digest covers what the operations do, but not the file's layout, comments or examples.
+func (f operationsFile) digest() string {
+	effects := map[string][]any{}
+	for name, t := range f { // order does not matter: JSON sorts the keys
+		defaults := map[string]string{}
+		for _, p := range t.params {
+			defaults[p.name] = string(p.fallback)
+		}
+		effects[name] = []any{t.Declaration, defaults, t.statements, t.definition}
+	}
+	encoded, _ := json.Marshal(effects) //nolint:errchkjson // strings and numbers cannot fail
+	sum := sha256.Sum256(encoded)
+	return hex.EncodeToString(sum[:digestBytes])
+}
+
+// isPipe reports whether a file can be read only once, like one from a shell's process substitution.
+func isPipe(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode()&os.ModeNamedPipe != 0
+}
