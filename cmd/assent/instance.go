@@ -59,6 +59,18 @@ func instanceRows(w io.Writer, s *rest.Service) {
 		}
 		row(w, "OPERATIONS", version)
 	}
+	if statementsDiffer(s) {
+		row(w, "STATEMENTS", "differ between the instances")
+	}
+}
+
+func statementsDiffer(s *rest.Service) bool {
+	digests := map[string]bool{}
+	for _, v := range s.Instances {
+		digests[v.StatementsDigest] = true
+	}
+	delete(digests, "")
+	return len(digests) > 1
 }
 
 func instancesText(out io.Writer, s *rest.Service) {
@@ -67,6 +79,7 @@ func instancesText(out io.Writer, s *rest.Service) {
 	}
 	fmt.Fprintln(out)
 	zoned := slices.ContainsFunc(s.Instances, func(v rest.Instance) bool { return v.Zone != "" })
+	differ := statementsDiffer(s)
 	columns := func(name, zone string, others ...string) []string {
 		if zoned {
 			return append([]string{name, zone}, others...)
@@ -84,6 +97,12 @@ func instancesText(out io.Writer, s *rest.Service) {
 			operations = "outdated: " + cmp.Or(strings.Join(v.Operations, ", "), "none")
 		case s.OperationsVersion > 0:
 			operations = "current"
+		}
+		if v.StatementsDigest != "" && differ {
+			operations = strings.TrimSpace(operations + " (statements " + v.StatementsDigest + ")")
+		}
+		if v.FileError != "" {
+			health = "CANNOT LOAD its operations file: " + v.FileError
 		}
 		if since := v.Health.FailingSince; !since.IsZero() {
 			health = "FAILING since " + since.Format(time.RFC3339) + ": " + v.Health.LastError

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -81,6 +82,27 @@ func TestFailingInstanceIsReported(t *testing.T) {
 		t.Error("there is no metric for pending operations")
 	}
 	o.says("service get mail", exitOK, "FAILING since", "no failure")
+}
+
+func TestOperationsFilesOfInstancesAreReported(t *testing.T) {
+	url, _ := serving(t, "--shards", "1")
+	o := operator{t, url}
+	for name, file := range map[string]string{"old": `{}`, "good": `{"digest":"aa"}`, "stale": `{"digest":"bb","error":"line 2"}`} {
+		agent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			fmt.Fprintf(w, `{"verify":{"run":"1","operations_file":%s}}`, file)
+		}))
+		defer agent.Close()
+		o.says("service put bank --instance "+name+" --base "+agent.URL+" --status "+agent.URL, exitOK)
+	}
+	o.says("service verify bank", exitOK)
+	awaitBody(t, url+"/v1/findings", func(body string) bool {
+		return strings.Contains(body, "1 instance of bank cannot load") && strings.Contains(body, "good and stale differ")
+	})
+	o.says("service get bank", exitOK, "STATEMENTS differ", "(statements aa) no failure", "(statements bb) CANNOT LOAD its operations file: line 2")
+	o.says("service remove-instance bank stale", exitOK)
+	awaitBody(t, url+"/v1/findings", func(body string) bool {
+		return !strings.Contains(body, "file_unusable") && !strings.Contains(body, "operations_pending")
+	})
 }
 
 // awaitBody fetches a URL until accept returns true for its body. It gives up before the default lifetime of

@@ -295,6 +295,14 @@ groups:
           summary: "The state of node {{ $labels.node }} differed from the leader's"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentreplicadiverged
 
+      - alert: AssentVotersMissing
+        expr: max by (job, cluster) (assent_shards_missing_voters) > 0
+        for: 30m
+        labels: {severity: warning, finding: voters_missing}
+        annotations:
+          summary: "Voters are missing in {{ $value }} of the shards"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentvotersmissing
+
       - alert: AssentVoterLagging
         expr: max by (job, cluster, node) (assent_voter_lag_seconds) > 0
         for: 5m
@@ -370,6 +378,21 @@ groups:
         labels: {severity: warning, finding: file_unusable}
         annotations:
           summary: "The {{ $labels.flag }} file on {{ $labels.instance }} is unusable"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfileunusable
+
+      - alert: AssentFileUnusable
+        expr: assent_agent_operations_file_valid == 0
+        for: 1m
+        labels: {severity: warning, finding: file_unusable}
+        annotations:
+          summary: "The agent of {{ $labels.service }} on {{ $labels.instance }} cannot load its operations file"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfileunusable
+
+      - alert: AssentFileUnusable
+        expr: assent_data_directory_gone == 1
+        labels: {severity: critical, finding: file_unusable}
+        annotations:
+          summary: "The data directory of {{ $labels.instance }} is gone: take a backup before you stop it"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfileunusable
 
       - alert: AssentFileExposed

@@ -486,6 +486,48 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfileunusable
       - {alertname: AssentFileUnusable, eval_time: 4m, exp_alerts: []}
 
+  - name: an operations file is broken
+    interval: 1m
+    input_series:
+      - {series: 'assent_agent_operations_file_valid{cluster="a", instance="a1", service="bank"}', values: 1 0 0}
+    alert_rule_test:
+      - {alertname: AssentFileUnusable, eval_time: 1m, exp_alerts: []}
+      - alertname: AssentFileUnusable
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: file_unusable, severity: warning, instance: a1, service: bank}
+            exp_annotations:
+              summary: "The agent of bank on a1 cannot load its operations file"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfileunusable
+
+  - name: a data directory is deleted
+    interval: 1m
+    input_series:
+      - {series: 'assent_data_directory_gone{cluster="a", instance="a1"}', values: 0 1}
+    alert_rule_test:
+      - {alertname: AssentFileUnusable, eval_time: 0m, exp_alerts: []}
+      - alertname: AssentFileUnusable
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: file_unusable, severity: critical, instance: a1}
+            exp_annotations:
+              summary: "The data directory of a1 is gone: take a backup before you stop it"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfileunusable
+
+  - name: a removed node is not replaced
+    interval: 1m
+    input_series:
+      - {series: 'assent_shards_missing_voters{cluster="a", instance="a1"}', values: 2x30}
+    alert_rule_test:
+      - {alertname: AssentVotersMissing, eval_time: 29m, exp_alerts: []}
+      - alertname: AssentVotersMissing
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: voters_missing, severity: warning}
+            exp_annotations:
+              summary: "Voters are missing in 2 of the shards"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentvotersmissing
+
   - name: the latest backup that any node knows of counts (the test begins at time 0)
     interval: 1m
     input_series:

@@ -29,6 +29,8 @@ var (
 	descDiskFree    = prometheus.NewDesc("assent_disk_free_bytes", "Free space on the data directory's disk.", nil, nil)
 	descDiskMinFree = prometheus.NewDesc("assent_disk_min_free_bytes",
 		"Free space below which new transactions are rejected (--min-free-space).", nil, nil)
+	descDirectoryGone = prometheus.NewDesc("assent_data_directory_gone",
+		"1 if this node has stopped its replicas because its data directory was deleted, moved or replaced.", nil, nil)
 	descAgentDown = prometheus.NewDesc("assent_node_agent_down_seconds",
 		"How long an agent inside this node has been unable to start. Absent while it runs.", []string{"service"}, nil)
 	descQueueLimit = prometheus.NewDesc("assent_lock_queue_limit",
@@ -52,7 +54,7 @@ func countBatches(registry *prometheus.Registry, calls *rmhttp.Transport) {
 func (collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		descShards, descLeaderless, descDiverged, descImpaired, descBackup, descUnprotected,
-		descDiskSize, descDiskFree, descDiskMinFree, descAgentDown, descQueueLimit,
+		descDiskSize, descDiskFree, descDiskMinFree, descDirectoryGone, descAgentDown, descQueueLimit,
 	} {
 		ch <- d
 	}
@@ -69,7 +71,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
-	var unprotected, leaderless, impaired float64
+	var unprotected, leaderless, impaired, gone float64
 	if p := c.m.cfg.Protection; p == wire.ProtectionNone || p == wire.ProtectionUpgrading {
 		unprotected = 1
 	}
@@ -87,6 +89,10 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		impaired = 1
 	}
 	gauge(descImpaired, impaired)
+	if v.DirectoryGone {
+		gone = 1
+	}
+	gauge(descDirectoryGone, gone)
 	gauge(descShards, float64(c.m.Shards()))
 	gauge(descLeaderless, leaderless)
 	gauge(descBackup, float64(max(v.Backup.UnixMilli(), 0))/1000)

@@ -5839,7 +5839,11 @@ type Instance struct {
 	// How it has been responding.
 	Health *InstanceHealth `protobuf:"bytes,7,opt,name=health,proto3" json:"health,omitempty"`
 	// Where it runs. Absent: unknown.
-	Zone          string `protobuf:"bytes,8,opt,name=zone,proto3" json:"zone,omitempty"`
+	Zone string `protobuf:"bytes,8,opt,name=zone,proto3" json:"zone,omitempty"`
+	// The same for agents that run the same statements. Absent: it has not reported an operations file.
+	StatementsDigest string `protobuf:"bytes,9,opt,name=statements_digest,proto3" json:"statements_digest,omitempty"`
+	// Why it cannot load its operations file. It keeps the previous contents.
+	FileError     string `protobuf:"bytes,10,opt,name=file_error,proto3" json:"file_error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5926,6 +5930,20 @@ func (x *Instance) GetHealth() *InstanceHealth {
 func (x *Instance) GetZone() string {
 	if x != nil {
 		return x.Zone
+	}
+	return ""
+}
+
+func (x *Instance) GetStatementsDigest() string {
+	if x != nil {
+		return x.StatementsDigest
+	}
+	return ""
+}
+
+func (x *Instance) GetFileError() string {
+	if x != nil {
+		return x.FileError
 	}
 	return ""
 }
@@ -8794,7 +8812,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\x1aU\n" +
 	"\x0fOperationsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
-	"\x05value\x18\x02 \x01(\v2\x16.assent.v1.DeclarationR\x05value:\x028\x01\"\xb3\x02\n" +
+	"\x05value\x18\x02 \x01(\v2\x16.assent.v1.DeclarationR\x05value:\x028\x01\"\x81\x03\n" +
 	"\bInstance\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12:\n" +
@@ -8809,7 +8827,12 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"operations\x12\x1a\n" +
 	"\boutdated\x18\x06 \x01(\bR\boutdated\x121\n" +
 	"\x06health\x18\a \x01(\v2\x19.assent.v1.InstanceHealthR\x06health\x12\x12\n" +
-	"\x04zone\x18\b \x01(\tR\x04zone\"r\n" +
+	"\x04zone\x18\b \x01(\tR\x04zone\x12,\n" +
+	"\x11statements_digest\x18\t \x01(\tR\x11statements_digest\x12\x1e\n" +
+	"\n" +
+	"file_error\x18\n" +
+	" \x01(\tR\n" +
+	"file_error\"r\n" +
 	"\x0eInstanceHealth\x12@\n" +
 	"\rfailing_since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\rfailing_since\x12\x1e\n" +
 	"\n" +

@@ -146,7 +146,11 @@ func (c *Cluster) doBackup(ctx context.Context, d *driver.Driver, q backupReques
 		if err := c.snapshots.claim(q.ID); err != nil {
 			return backupResponse{}, err
 		}
-		data, err := d.BackupAt(ctx, q.Shard)
+		capture := d.BackupAt
+		if c.directoryGone() {
+			capture = d.BackupOfReplica
+		}
+		data, err := capture(ctx, q.Shard)
 		if err != nil {
 			return backupResponse{}, err
 		}
@@ -185,11 +189,13 @@ func (c *Cluster) Backup(ctx context.Context) (*wire.Backup, error) {
 		c.backingUp.Store(false)
 	})
 	errs := make([]error, len(b.Sizes))
+	lastCopies := make([]string, len(b.Sizes))
 	var all sync.WaitGroup
 	for i := range b.Sizes {
 		all.Go(func() {
 			var response backupResponse
-			response, errs[i] = backupCall.at(ctx, c, uint32(i), backupRequest{ID: id, Shard: uint32(i)})
+			lastCopies[i] = c.lastCopy(r, uint32(i))
+			response, errs[i] = c.requestBackup(ctx, r, lastCopies[i], backupRequest{ID: id, Shard: uint32(i)})
 			b.Sizes[i] = response.Size
 		})
 	}
@@ -202,7 +208,7 @@ func (c *Cluster) Backup(ctx context.Context) (*wire.Backup, error) {
 	var read atomic.Uint32 // number of parts read completely
 	b.Part = func(ctx context.Context, shard uint32, put func([]byte) error) error {
 		for offset := int64(0); ; {
-			response, err := backupCall.at(ctx, c, shard, backupRequest{ID: id, Shard: shard, Read: true, Offset: offset})
+			response, err := c.requestBackup(ctx, r, lastCopies[shard], backupRequest{ID: id, Shard: shard, Read: true, Offset: offset})
 			switch {
 			case err != nil:
 				return err

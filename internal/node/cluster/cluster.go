@@ -15,6 +15,7 @@
 //	notes.go     the time of the latest backup, and diverged members
 //	witness.go   detecting data directories that were reverted to an earlier state
 //	failover.go  replacing a dead leader without waiting for the election timeout
+//	gone.go      saving the state of nodes whose data directory is gone
 //	probe.go     finding members that cannot connect to a service
 //	suspicion.go when such a fault is confirmed, and when it is forgotten
 //	handover.go  moving leadership away from an impaired node
@@ -307,6 +308,10 @@ func (c *Cluster) Health() wire.Health {
 	h := r.driver.Health()
 	for i := range h.Shards {
 		h.Shards[i].Leader = nameOf(c.leader(uint32(i)))
+	}
+	if r.log.DirectoryGone() {
+		h.Ready, h.Message = false, directoryGoneText+": "+directoryGoneHint
+		return h
 	}
 	if c.cfg.Port == nil {
 		return h

@@ -46,6 +46,7 @@ type machine struct {
 	names      func(context.Context, string) ([]string, error)
 	full       atomic.Bool // simulates a full disk
 	fatal      chan error  // receives the log's fatal error; if nil, none is expected
+	deleted    bool        // the test has deleted its directory while it ran
 	lacks      []string    // calls that its version does not support
 
 	change   func(*node.Config) // may be nil
@@ -137,7 +138,7 @@ func (m *machine) stop() {
 		return
 	}
 	m.Port.Close() // first, so that the peers see a crash
-	if err := m.Close(); err != nil && m.fatal == nil {
+	if err := m.Close(); err != nil && m.fatal == nil && !m.deleted {
 		m.t.Error(m.name, err)
 	}
 	m.Node = nil

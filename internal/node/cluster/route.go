@@ -188,6 +188,9 @@ func (c *Cluster) lastLeader(shard uint32) string {
 func (c *Cluster) noLeader(shard uint32, leader string) *reason.Error {
 	e := reason.New(reason.NotReady, "retry, or try another node: this one may be cut off from the quorum",
 		"shard %d has no leader that this node can reach", shard)
+	if c.directoryGone() {
+		e.Message, e.Hint = directoryGoneText, directoryGoneHint
+	}
 	e.RetryAfterMs = 1000
 	if leader == "" {
 		leader = c.lastLeader(shard)

@@ -31,7 +31,7 @@ func (c *Cluster) ownStatus(r *running) status {
 	s := status{
 		Member:     c.self.Member,
 		Level:      txn.Level,
-		Closing:    c.closing.Load(),
+		Closing:    c.closing.Load() || r.log.DirectoryGone(), // so that no version gives it work
 		Low:        r.driver.LowSpace(),
 		Replicas:   c.configuredReplicas(r),
 		Protection: c.self.Protection,
@@ -40,6 +40,7 @@ func (c *Cluster) ownStatus(r *running) status {
 	s.Places, s.Notes = c.advertisedAddresses(r), c.gossip.read()
 	s.MemoryBudget, s.NoHistory = c.memoryBudget(r), r.driver.History() == nil
 	s.Zone, s.FormerZone, s.LeaderZones = c.self.Zone, c.formerZone, c.cfg.LeaderZones
+	s.DirectoryGone = r.log.DirectoryGone()
 	s.Probes, s.Faults = true, c.foundFaults()
 	impaired := c.impaired(c.self.Member)
 	for i := range r.driver.Shards() {

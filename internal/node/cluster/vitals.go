@@ -100,6 +100,7 @@ func (c *Cluster) vitalsFromStatus(r *running, member string) wire.Vitals {
 		Backup:   noted.Backup,
 		Diverged: slices.Contains(noted.Diverged, member),
 	}
+	v.DirectoryGone = last.status.DirectoryGone && c.up(member)
 	v.Impairment = c.impairment(member)
 	for _, s := range last.status.Shards {
 		v.Shards = append(v.Shards, wire.ReplicaVitals{Shard: s.Shard, Leading: s.Leading && c.up(member), Applied: s.Applied})

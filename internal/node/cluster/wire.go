@@ -86,6 +86,8 @@ type status struct {
 	MemoryBudget int64 `json:"memory_budget,omitempty"` // in bytes; see memory.go
 	NoHistory    bool  `json:"no_history,omitempty"`
 
+	DirectoryGone bool `json:"directory_gone,omitempty"` // its replicas have stopped, and exist only in its memory
+
 	Probes bool    `json:"probes,omitempty"` // its version can probe services
 	Faults []fault `json:"faults,omitempty"` // those that it has confirmed, in any member
 }

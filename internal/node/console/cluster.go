@@ -137,6 +137,8 @@ func (n *nodeRow) Badge() template.HTML {
 		return badge("stop grave", "Diverged")
 	case n.down():
 		return badge("off care", "Down")
+	case n.Vitals.DirectoryGone:
+		return badge("stop grave", "Data gone")
 	case n.Vitals.DiskLow:
 		return badge("stop grave", "Disk full")
 	case n.State != "up":

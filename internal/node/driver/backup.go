@@ -14,12 +14,24 @@ const maxBackupBytes int64 = 4 << 30
 // BackupAt returns a snapshot of a shard that this node leads. As with log snapshots, the state is
 // captured on the shard's loop and serialized outside it.
 func (d *Driver) BackupAt(ctx context.Context, at uint32) (*txn.IndexedCapture, error) {
+	return d.backup(ctx, at, func(capture func(*shard.Shard)) error { return d.lead(ctx, at, capture) })
+}
+
+// BackupOfReplica is like BackupAt, but returns what this node has applied even if it does not lead.
+func (d *Driver) BackupOfReplica(ctx context.Context, at uint32) (*txn.IndexedCapture, error) {
+	if at >= d.cfg.Shards {
+		return nil, reason.New(reason.InvalidField, "", "there is no shard %d", at)
+	}
+	return d.backup(ctx, at, func(capture func(*shard.Shard)) error { return d.runners[at].run(ctx, capture) })
+}
+
+func (d *Driver) backup(ctx context.Context, at uint32, onLoop func(func(*shard.Shard)) error) (*txn.IndexedCapture, error) {
 	leave, err := d.oneScan(ctx)
 	if err != nil {
 		return nil, err
 	}
 	var c *txn.Capture
-	err = d.lead(ctx, at, func(sh *shard.Shard) { c = sh.State().Capture() })
+	err = onLoop(func(sh *shard.Shard) { c = sh.State().Capture() })
 	leave()
 	if err != nil {
 		return nil, err

@@ -140,6 +140,7 @@ type Driver struct {
 	dates    dates
 	sweeping *sweeping
 	verifier *lostcommits.Verifier
+	files    operationsFiles
 	stop     chan struct{}
 	stopOnce sync.Once
 	loops    sync.WaitGroup

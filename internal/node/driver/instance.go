@@ -93,6 +93,7 @@ func (d *Driver) addInstanceHealth(ctx context.Context, services []wire.Service)
 			return err
 		}
 		for i := range batch {
+			d.addOperationsFiles(&batch[i])
 			failures := d.instanceFailures(batch[i].Name)
 			for j := range batch[i].Instances {
 				instance := &batch[i].Instances[j]

@@ -67,7 +67,11 @@ func (v verifying) HorizonAt(ctx context.Context, at uint32) (lostcommits.Horizo
 }
 
 func (v verifying) Call(ctx context.Context, c *rm.Call) (rm.Result, error) {
-	return v.d.callService(ctx, c)
+	result, err := v.d.callService(ctx, c)
+	if err == nil && c.Verify != nil {
+		v.d.files.record(c, &result)
+	}
+	return result, err
 }
 
 func (v verifying) Record(ctx context.Context, c *txn.Compared) error {

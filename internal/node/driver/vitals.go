@@ -56,6 +56,7 @@ func (d *Driver) AddVitals(v *wire.Vitals) {
 	v.ExposedOperations, v.Incidents, v.OverdueHolds = swept.Exposed, swept.Incidents, swept.OverdueHolds
 	v.StarvedChecks, v.CleanupErrors = swept.Starved, swept.CleanupErrors
 	v.DatabaseProblems, v.VerifyErrors = d.verifier.Report()
+	v.UnusableOperations, v.DifferentStatements = d.fileProblems()
 	if q, ok := d.caller.(queueing); ok {
 		v.Queueing = q.Queueing(wire.Recent)
 	}

@@ -18,6 +18,9 @@ func (s *Snapshot) deferUntilLed(all []Finding) {
 		return
 	}
 	for i := range all {
+		if all[i].Kind == FileUnusable && s.quorumGone() { // then a backup needs no leader
+			continue
+		}
 		for j, w := range all[i].Ways {
 			if w.Command != "" && !slices.ContainsFunc(leaderlessCommands, func(prefix string) bool {
 				return strings.HasPrefix(w.Command, prefix)

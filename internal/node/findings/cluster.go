@@ -35,6 +35,8 @@ func (s *Snapshot) clusterFindings() (all []Finding) {
 		switch {
 		case s.vitalsOf(m.ID).Diverged:
 			all = append(all, diverged(s.nodeArgument(m.ID, m.Name)))
+		case s.vitalsOf(m.ID).DirectoryGone:
+			all = append(all, s.directoryGone(&m))
 		case m.State == "down" && !needed:
 			all = append(all, s.nodeDown(&m))
 		default:
@@ -42,12 +44,13 @@ func (s *Snapshot) clusterFindings() (all []Finding) {
 		}
 	}
 	switch {
+	case s.quorumGone(): // the remedies of NoLeader would stop the nodes that hold the last copies
 	case slices.ContainsFunc(s.Cluster.Shards, leaderless):
 		all = append(all, s.noLeader(missing))
 	case len(s.Missing) > 0 && !s.onlyIsolatedNodesMissing():
 		all = append(all, s.incomplete())
 	}
-	return append(all, s.unprotected()...)
+	return slices.Concat(all, s.votersMissing(), s.unprotected())
 }
 
 func (s *Snapshot) noLeader(down []string) Finding {

@@ -19,6 +19,7 @@ func (s *Snapshot) find() []Finding {
 		s.holdsOverdue(), s.hazardFindings(), s.restored(), s.clusterFindings(), s.nodeFindings())
 	all = append(all, s.cleanupsHeld()...)
 	all = append(all, s.databaseProblems()...)
+	all = append(all, s.operationsFiles()...)
 	all = append(all, s.zoneFindings()...)
 	all = s.withImpairedNodes(all)
 	slices.SortStableFunc(all, func(a, b Finding) int {

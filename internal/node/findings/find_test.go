@@ -97,6 +97,11 @@ func (w *world) stop(i int) {
 	w.cluster.Members[i].State, w.vitals[i].Answered, w.vitals[i].Heard = "down", false, ago(3*time.Minute)
 }
 
+func (w *world) sized(nodes, voters, replicas int) {
+	w.cluster.Members, w.vitals = w.cluster.Members[:nodes], w.vitals[:nodes]
+	w.cluster.Shards[0].Voters, w.cluster.Replicas = w.cluster.Shards[0].Voters[:voters], replicas
+}
+
 func (w *world) expires(in time.Duration) {
 	w.vitals[0].Certificates = []wire.Certificate{{Use: "api", Expires: ago(-90 * day)}, {Use: "peer", Expires: ago(-in)}}
 }
@@ -343,6 +348,26 @@ var cases = []struct {
 	{"unusable file", "warning file_unusable n2", "--identities: line 3", func(w *world) {
 		w.vitals[1].Unusable = []wire.UnusableFile{{Flag: "--identities", Why: "line 3"}}
 	}},
+	{"unusable operations file", "warning file_unusable a", "pod-2 may fail to restart", func(w *world) {
+		w.vitals[0].UnusableOperations = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"pod-2"}, Error: "line 3"}}
+	}},
+	{"a canary", "notice operations_pending a", "pod-1 and pod-2 differ", func(w *world) {
+		w.vitals[0].DifferentStatements = []wire.DisabledOperations{{Service: "a", Count: 2, Names: []string{"pod-1", "pod-2"}}}
+	}},
+	{"one directory is gone", "critical file_unusable n2", "assent cluster remove n2", func(w *world) { w.vitals[1].DirectoryGone = true }},
+	{"the only directory is gone", "critical file_unusable n1", "assent backup --out FILE", func(w *world) {
+		w.sized(1, 1, 3)
+		w.vitals[0].DirectoryGone, w.cluster.Shards[0].Leader = true, ""
+	}},
+	{"a single node", "", "", func(w *world) { w.sized(1, 1, 3) }},
+	{"a second node has joined", "notice voters_missing", "Add 1 node.", func(w *world) { w.sized(2, 1, 3) }},
+	{"a third node is catching up", "notice voters_missing", "The balancer is adding", func(w *world) { w.sized(3, 2, 3) }},
+	{"growing to five", "notice voters_missing", "assent cluster replicas 3", func(w *world) { w.sized(3, 3, 5) }},
+	{"two voters are left", "warning voters_missing", "Shard 0 has only 2 of 3 voters", func(w *world) { w.sized(2, 2, 3) }},
+	{"the third node is drained", "warning voters_missing", "assent cluster undrain n3", func(w *world) {
+		w.sized(3, 2, 3)
+		w.cluster.Members[2].Draining = true
+	}},
 	{"never backed up", "notice backup_old", "No backup", func(w *world) { w.vitals[0].Started = ago(9 * day) }},
 	{"old backup", "warning backup_old", "3 days old", func(w *world) { w.vitals[0].Backup, w.vitals[1].Backup = ago(3*day), ago(9*day) }},
 	{"a healthy history", "", "", func(w *world) { w.vitals[0].History = &wire.Archive{Oldest: ago(time.Hour)} }},
@@ -436,14 +461,15 @@ func TestRedactedFindingsOmitServiceErrorText(t *testing.T) {
 	w := calm()
 	w.failingMessages(time.Hour, "secret")
 	w.failingInstance(time.Hour, "secret")
+	w.vitals[0].UnusableOperations = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"pod-2"}, Error: "secret"}}
 	w.vitals[0].SweepErrors = []wire.SweepError{{Service: "b", Error: "secret"}}
 	w.vitals[0].OrphanCounts, w.vitals[0].Orphans = map[string]int{"a": 1}, []wire.Orphan{{Service: "a", Cause: wire.OrphanRollbackFailed, Error: "secret"}}
 	s := NewCache(w).Get()
 	if redacted := fmt.Sprint(*s.Redacted(func(string, string) string { return "" })); strings.Contains(redacted, "secret") {
 		t.Errorf("the copy: %s", redacted)
 	}
-	if n := strings.Count(fmt.Sprint(*s), "secret"); n != 8 {
-		t.Errorf("the shared snapshot has %d of its 8 quotations", n)
+	if n := strings.Count(fmt.Sprint(*s), "secret"); n != 10 {
+		t.Errorf("the shared snapshot has %d of its 10 quotations", n)
 	}
 }
 

@@ -7,7 +7,7 @@
 //   - find.go: derives the findings from a snapshot, without a clock or I/O
 //   - services.go, instances.go, agents.go, messages.go, checks.go, sweep.go, hazards.go, restore.go, waits.go,
 //     disabled.go, declared.go, holds.go, lost_commits.go, cluster.go, lag.go, zones.go, nodes.go, overload.go,
-//     impaired.go, history.go, held_cleanup.go: the rules for each subject
+//     impaired.go, history.go, held_cleanup.go, voters.go, directory.go, operations_files.go: the rules for each subject
 //   - advice.go: keeps remedies to commands that the cluster accepts
 //   - format.go: formats numbers and durations for sentences
 package findings
@@ -55,6 +55,7 @@ const (
 	ZoneHoldsQuorum    Kind = "zone_holds_quorum"
 	ZoneSettings       Kind = "zone_settings"
 	VoterLagging       Kind = "voter_lagging"
+	VotersMissing      Kind = "voters_missing"
 	LogSlow            Kind = "log_slow"
 	DiskLow            Kind = "disk_low"
 	MemoryLow          Kind = "memory_low"
@@ -112,6 +113,7 @@ var Alerts = map[Kind]string{
 	ZoneHoldsQuorum:    "AssentZoneHoldsQuorum",
 	ZoneSettings:       "AssentZoneSettings",
 	VoterLagging:       "AssentVoterLagging",
+	VotersMissing:      "AssentVotersMissing",
 	LogSlow:            "AssentLogSlow",
 	DiskLow:            "AssentDiskLow",
 	MemoryLow:          "AssentMemoryLow",

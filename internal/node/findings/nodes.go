@@ -74,7 +74,7 @@ func diskLow(v *wire.Vitals) []Finding {
 }
 
 func unusableFiles(v *wire.Vitals) []Finding {
-	if len(v.Unusable) == 0 {
+	if len(v.Unusable) == 0 || v.DirectoryGone { // directoryGone has the same kind and subject
 		return nil
 	}
 	f := Finding{

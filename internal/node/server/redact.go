@@ -111,6 +111,7 @@ func (c *caller) redactedService(s wire.Service) wire.Service {
 	s.Health.MessageError = c.redactedText(s.Name, s.Health.MessageError)
 	s.Instances = each(s.Instances, func(v wire.Instance) wire.Instance {
 		v.Health.LastError = c.redactedText(s.Name, v.Health.LastError)
+		v.FileError = c.redactedText(s.Name, v.FileError)
 		return v
 	})
 	return s

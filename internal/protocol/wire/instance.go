@@ -26,6 +26,10 @@ type Instance struct {
 	Operations []string `json:"Operations"`
 	Outdated   bool     `json:"Outdated"`
 
+	// These describe an agent's operations file: the statements in effect, and why the file on disk cannot be loaded.
+	StatementsDigest string `json:"StatementsDigest,omitzero"`
+	FileError        string `json:"FileError,omitzero"`
+
 	Health InstanceHealth `json:"Health"`
 	// Irreplaceable is set for a failing instance if no other has one of the URLs that open transactions may need.
 	Irreplaceable bool `json:"Irreplaceable,omitzero"`

@@ -19,6 +19,8 @@ type Vitals struct {
 	Backup   time.Time       `json:"Backup"`   // time of the cluster's latest completely read backup; zero if none
 
 	Impairment *Impairment `json:"Impairment,omitzero"` // nil if it has none; also set without a response
+	// DirectoryGone means that it runs, but its replicas have stopped and exist only in its memory. It is likewise always set.
+	DirectoryGone bool `json:"DirectoryGone,omitzero"`
 
 	// Answered is false if the member is down, too slow, or runs an earlier version. The fields below
 	// are then zero.
@@ -57,6 +59,10 @@ type Vitals struct {
 	OverdueHolds       []DisabledOperations `json:"OverdueHolds,omitzero"`       // the names are columns
 	StarvedChecks      []string             `json:"StarvedChecks,omitzero"`      // services whose checks get no connection from a pooler
 	CleanupErrors      []SweepError         `json:"CleanupErrors,omitzero"`      // services that fail to delete old records
+
+	// The leader of shard 0 also learns about the operations files of agents. The names are instances.
+	UnusableOperations  []DisabledOperations `json:"UnusableOperations,omitzero"`  // they cannot load their file
+	DifferentStatements []DisabledOperations `json:"DifferentStatements,omitzero"` // one for each version of the statements
 
 	AgentsDown []AgentDown `json:"AgentsDown,omitzero"` // the agents inside the node that are not serving
 

@@ -10,6 +10,9 @@ type Instance struct {
 	Outdated   bool           `json:"outdated,omitzero"`
 	Health     InstanceHealth `json:"health"`
 	Zone       string         `json:"zone,omitzero"`
+
+	StatementsDigest string `json:"statements_digest,omitzero"`
+	FileError        string `json:"file_error,omitzero"`
 }
 
 // InstanceHealth describes how an instance has been responding.

@@ -1,0 +1,116 @@
+package driver
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/evidence"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+const (
+	// fileReportLifetime spans several probes, even if an instance that hangs delays each round.
+	fileReportLifetime = 2 * time.Minute
+
+	maxDigestBytes   = 64
+	maxFileServices  = 1000 // in each list of the vitals
+	maxFileInstances = 16   // that are named for a service
+)
+
+// operationsFiles keeps what instances say about their operations files when the verifier probes them.
+type operationsFiles struct {
+	mu      sync.Mutex
+	reports map[fileOwner]fileReport
+	pruned  time.Time
+}
+
+type fileOwner struct {
+	generation uint64 // unique among all services
+	instance   string
+}
+
+type fileReport struct {
+	evidence.OperationsFile
+	at time.Time
+}
+
+// record takes the result of a call that requested evidence.
+func (f *operationsFiles) record(c *rm.Call, r *rm.Result) {
+	owner, now := fileOwner{c.Generation, cmp.Or(r.Instance, wire.Nameless)}, time.Now()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if now.Sub(f.pruned) > fileReportLifetime {
+		f.pruned = now
+		maps.DeleteFunc(f.reports, func(_ fileOwner, old fileReport) bool { return now.Sub(old.at) > fileReportLifetime })
+	}
+	if r.Evidence == nil || r.Evidence.File == (evidence.OperationsFile{}) {
+		delete(f.reports, owner)
+		return
+	}
+	if f.reports == nil {
+		f.reports = map[fileOwner]fileReport{}
+	}
+	file := r.Evidence.File
+	file.Digest, file.Error = rm.Printable(file.Digest, maxDigestBytes), rm.Printable(file.Error, rm.MaxReasonBytes)
+	f.reports[owner] = fileReport{file, now}
+}
+
+// of returns the zero value if the instance has not reported a file recently.
+func (f *operationsFiles) of(generation uint64, instance string) evidence.OperationsFile {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if r, known := f.reports[fileOwner{generation, instance}]; known && time.Since(r.at) <= fileReportLifetime {
+		return r.OperationsFile
+	}
+	return evidence.OperationsFile{}
+}
+
+// addOperationsFiles adds the state of its file to each instance of a service.
+func (d *Driver) addOperationsFiles(s *wire.Service) {
+	e := d.registry.Load().find(s.Name)
+	if e == nil {
+		return
+	}
+	for i := range s.Instances {
+		file := d.files.of(e.service.Generation, s.Instances[i].Name)
+		s.Instances[i].StatementsDigest, s.Instances[i].FileError = file.Digest, file.Error
+	}
+}
+
+// fileProblems returns the two lists of wire.Vitals about operations files.
+func (d *Driver) fileProblems() (unusable, different []wire.DisabledOperations) {
+	for _, service := range (verifying{d}).Services() {
+		broken, versions := wire.DisabledOperations{Service: service.Name}, wire.DisabledOperations{Service: service.Name}
+		var digests []string
+		for _, instance := range service.EachInstance() {
+			name := cmp.Or(instance.Instance, wire.Nameless)
+			file := d.files.of(service.Generation, name)
+			if file.Error != "" {
+				broken.Error = cmp.Or(broken.Error, file.Error)
+				countInstance(&broken, name)
+			}
+			if file.Digest != "" && !slices.Contains(digests, file.Digest) {
+				digests = append(digests, file.Digest)
+				countInstance(&versions, name)
+			}
+		}
+		if broken.Count > 0 && len(unusable) < maxFileServices {
+			unusable = append(unusable, broken)
+		}
+		if versions.Count > 1 && len(different) < maxFileServices {
+			different = append(different, versions)
+		}
+	}
+	return unusable, different
+}
+
+func countInstance(summary *wire.DisabledOperations, name string) {
+	summary.Count++
+	if len(summary.Names) < maxFileInstances {
+		summary.Names = append(summary.Names, name)
+	}
+}

@@ -1,0 +1,46 @@
+package findings
+
+import (
+	"slices"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// quorumGone reports whether some shard has too few voters left that have their data directory.
+func (s *Snapshot) quorumGone() bool {
+	return slices.ContainsFunc(s.Cluster.Shards, func(r wire.ShardReplicas) bool {
+		gone := 0
+		for _, voter := range r.Voters {
+			if s.vitalsOf(voter).DirectoryGone {
+				gone++
+			}
+		}
+		return gone > 0 && 2*gone >= len(r.Voters)
+	})
+}
+
+func (s *Snapshot) directoryGone(m *wire.Member) Finding {
+	node := s.nodeArgument(m.ID, m.Name)
+	f := Finding{
+		Kind: FileUnusable, Severity: Critical, Subject: node, Outlook: needsOperator,
+		Cause:    "The data directory of node " + node + " was deleted, moved or replaced",
+		Affected: []Affected{{Text: "The node acknowledges nothing more. Its state is only in its memory, and is lost when it stops."}},
+		Ways: []Way{
+			{Case: "You have no backup of this state", Advice: "Take one before you stop any node.", Command: "assent backup --out FILE"},
+			{Case: "It was only moved", Advice: "Move it back, and restart the node."},
+		},
+	}
+	if s.quorumGone() {
+		f.Affected = append(f.Affected, Affected{Text: "Transactions cannot begin or end."})
+		f.Ways = append(f.Ways, Way{
+			Case: "It is lost", Advice: "Once you have the backup, stop all nodes and restore it.", Command: "assent restore --help",
+		})
+		return f
+	}
+	f.NotAffected = "The other nodes have the data."
+	f.Ways = append(f.Ways, Way{
+		Case: "It is lost", Advice: "Stop the node and remove it. Then start it with an empty directory and --join.",
+		Command: "assent cluster remove " + node, Action: RemoveNode, Target: node,
+	})
+	return f
+}

@@ -1,0 +1,63 @@
+package findings
+
+import (
+	"fmt"
+	"strconv"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// ShardsMissingVoters returns the shards that have fewer voters than they should. A single node is not expected to
+// have more, and the voters of a shard without a leader may be unknown.
+func ShardsMissingVoters(c *wire.Cluster) (shards []wire.ShardReplicas) {
+	for _, r := range c.Shards {
+		if len(c.Members) > 1 && !leaderless(r) && len(r.Voters) > 0 && len(r.Voters) < c.Replicas {
+			shards = append(shards, r)
+		}
+	}
+	return shards
+}
+
+// votersMissing is a warning only if a shard is left with two voters, which both must run. A growing cluster never
+// rests there, because the balancer keeps one voter until it can add two.
+func (s *Snapshot) votersMissing() []Finding {
+	var shards []string
+	want, fewest := s.Cluster.Replicas, s.Cluster.Replicas
+	for _, r := range ShardsMissingVoters(&s.Cluster) {
+		shards = append(shards, strconv.Itoa(int(r.Shard)))
+		fewest = min(fewest, len(r.Voters))
+	}
+	n := len(shards)
+	if n == 0 {
+		return nil
+	}
+	f := Finding{
+		Kind: VotersMissing, Severity: Notice, Outlook: needsOperator, NotAffected: "Nothing is blocked now.",
+		Cause: fmt.Sprintf("%s %s %s only %d of %d voters",
+			plural(n, "Shard", "Shards"), joinNames(shards), plural(n, "has", "have"), fewest, want),
+		Affected: []Affected{{Text: "Transactions stop with the failure or restart of " + count((fewest+1)/2, "voter") + "."}},
+	}
+	nodes := 0
+	for i := range s.Cluster.Members {
+		if staying(&s.Cluster.Members[i]) {
+			nodes++
+		}
+	}
+	f.Ways = s.unavailableNodeRemedies()
+	if usable := nodes - len(f.Ways); fewest == 2 && usable <= fewest {
+		f.Severity = Warning
+	}
+	if nodes < want {
+		f.Ways = append(f.Ways,
+			Way{Case: "There are too few nodes", Advice: "Add " + count(want-nodes, "node") + ".", Command: "assent cluster add"},
+			Way{
+				Case: "The cluster is meant to be smaller", Advice: "Lower the number of voters.",
+				Command: fmt.Sprint("assent cluster replicas ", max(1, nodes-(nodes+1)%2)),
+			})
+	}
+	if len(f.Ways) == 0 {
+		f.Outlook = "The balancer is adding voters, which clears this."
+		f.Ways = []Way{showClusterRemedy("It persists", "Check that the learners are catching up.")}
+	}
+	return []Finding{f}
+}
