@@ -162,8 +162,11 @@ func (m *Node) assemble() error {
 	countBatches(c.Registry, calls)
 	c.Queue.Renewed = m.instanceRenewed
 	c.Queue.Zone = c.Zone
+	c.Queue.InProcess = m.Agents.Serves
+	c.Queue.Ping = calls.Ping
 	c.Cluster.Services = reach.NewMonitor(calls, m.Agents.Serves)
 	m.caller = queue.New(c.Queue, m.Agents, c.Cluster.Services) // the first transport that reaches a service is used
+	c.Cluster.RedundantAgents = m.caller.RedundantAgents
 	if err := m.setUpCluster(); err != nil {
 		return err
 	}

@@ -102,6 +102,8 @@ type Config struct {
 	Exposed map[string]func() error
 	// AgentsDown, if not nil, returns the agents inside this node that are not serving.
 	AgentsDown func() []wire.AgentDown
+	// RedundantAgents, if not nil, returns those whose services have had other instances.
+	RedundantAgents func() []wire.RedundantAgent
 
 	// MemoryBudgetBytes is the part of the node's MemoryLimitBytes that transactions may use; 0 means no limit.
 	MemoryLimitBytes, MemoryBudgetBytes int64

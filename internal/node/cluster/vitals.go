@@ -67,6 +67,9 @@ func (c *Cluster) OwnVitals() (wire.Vitals, error) {
 	if c.cfg.AgentsDown != nil {
 		v.AgentsDown = c.cfg.AgentsDown()
 	}
+	if c.cfg.RedundantAgents != nil {
+		v.RedundantAgents = c.cfg.RedundantAgents()
+	}
 	return v, nil
 }
 

@@ -312,6 +312,9 @@ func (r *runner) report() {
 	if old.Leading != leading || leading && old.Term != h.Term {
 		r.d.signalLeadershipChange()
 	}
+	if r.idx == 0 && old.Leading != leading {
+		r.d.forgetProbes()
+	}
 }
 
 func (r *runner) untilWake() time.Duration {

@@ -24,7 +24,7 @@ func (d *Driver) FailingInstances() (wire.FailingInstances, error) {
 			if failing.ByService[service] == nil {
 				failing.ByService[service] = map[string]wire.InstanceHealth{}
 			}
-			failing.ByService[service][instance] = wire.InstanceHealth{FailingSince: f.Since, LastError: f.Error}
+			failing.ByService[service][instance] = wire.InstanceHealth{FailingSince: f.Since, LastError: f.Error, Confirmed: f.Confirmed}
 		}
 	}
 	return failing, nil
@@ -39,6 +39,13 @@ func (d *Driver) instanceFailures(service string) map[string]queue.Failure {
 		return nil
 	}
 	return calls.Failures(service)
+}
+
+// forgetProbes runs when this node starts or stops leading shard 0, since only that leader keeps the results current.
+func (d *Driver) forgetProbes() {
+	if calls, ok := d.caller.(interface{ ForgetProbes() }); ok {
+		calls.ForgetProbes()
+	}
 }
 
 // ServiceSummaries is like l.Services, but may leave declarations encoded, and omit the addresses, renewals and

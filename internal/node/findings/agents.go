@@ -55,6 +55,37 @@ func (s *Snapshot) agentsDown() (all []Finding) {
 	return all
 }
 
+// allAgentsStarted reports whether this is a cluster in which no node is about to add an agent of the service.
+func (s *Snapshot) allAgentsStarted(service string) bool {
+	isStarting := func(a wire.AgentDown) bool { return a.Service == service }
+	return len(s.Vitals) > 1 &&
+		!slices.ContainsFunc(s.Vitals, func(node wire.Vitals) bool { return !node.Answered || slices.ContainsFunc(node.AgentsDown, isStarting) })
+}
+
+// agentsAlone reports the services that have lost all instances but the agent inside one node of a cluster.
+func (s *Snapshot) agentsAlone() (all []Finding) {
+	for i := range s.Vitals {
+		node := "node " + s.Vitals[i].Name
+		for _, a := range s.Vitals[i].RedundantAgents {
+			if a.AloneSince.IsZero() || s.At.Sub(a.AloneSince) < restartGrace || !s.allAgentsStarted(a.Service) {
+				continue
+			}
+			all = append(all, Finding{
+				Kind: AgentDown, Severity: Warning, Subject: a.Service, Since: a.AloneSince,
+				Cause:       "The agent in " + node + " has been the last one of " + a.Service + " for " + s.age(a.AloneSince),
+				Affected:    []Affected{{Text: "If " + node + " stops, transactions cannot use " + a.Service + "."}},
+				NotAffected: "Transactions complete while that node runs.",
+				Outlook:     "This clears when a second instance registers.",
+				Ways: []Way{
+					{Case: "Other nodes were restarted without their agents", Advice: "Restart them with the --config file that lists the agent."},
+					{Case: "One agent is enough", Advice: "Restart " + node + ", which then forgets the others."},
+				},
+			})
+		}
+	}
+	return all
+}
+
 // otherCoordinatorRemedies is for an agent whose database is bound to another coordinator. Rebinding comes last, because
 // it gives up that coordinator's decisions.
 func otherCoordinatorRemedies(where string) []Way {
@@ -79,5 +110,7 @@ func inNodeRemedies(v *wire.Service) []Way {
 	if !slices.ContainsFunc(v.Instances, onLoopback) {
 		return nil
 	}
-	return []Way{{Case: "Its agent ran inside a node", Advice: "Restart that node with the --config file that lists the agent."}}
+	return []Way{restartWithConfig}
 }
+
+var restartWithConfig = Way{Case: "Its agent ran inside a node", Advice: "Restart that node with the --config file that lists the agent."}

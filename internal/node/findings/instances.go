@@ -2,6 +2,7 @@ package findings
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
@@ -24,27 +25,42 @@ func (s *Snapshot) instanceFindings() (all []Finding) {
 		v := &s.Services[i]
 		all = append(append(all, s.instancesFailing(v)...), s.operationsPending(v)...)
 	}
-	return all
+	return append(all, s.agentsAlone()...)
 }
 
-// reportedAfter returns how long an instance must have been failing. One that reports the cause itself is alive, and
-// will not expire.
-func reportedAfter(h *wire.InstanceHealth) time.Duration {
-	if rm.Cause(h.LastError) == rm.Unavailable {
+// reportedAfter returns how long an instance must have been failing. A dead one gets the time to expire, unless its
+// service needs it. One that responds or accepts connections is alive, and may never expire.
+func reportedAfter(h *wire.InstanceHealth, needed bool) time.Duration {
+	cause := rm.Cause(h.LastError)
+	if cause == rm.Unavailable || h.Confirmed && (needed || cause == rm.Slow || cause == rm.SignatureRefused) {
 		return restartGrace
 	}
 	return instanceFailureAge
 }
 
+// lacksInstances reports whether probes have found that a service has no working instance, or only one that would stop
+// with its node.
+func (s *Snapshot) lacksInstances(v *wire.Service) bool {
+	working := slices.DeleteFunc(slices.Clone(v.Instances), func(in wire.Instance) bool { return in.Health.Confirmed })
+	if len(working) != 1 || !s.allAgentsStarted(v.Name) {
+		return len(working) == 0
+	}
+	isLast := func(a wire.RedundantAgent) bool { return a.Service == v.Name && a.Instance == working[0].Name }
+	return slices.ContainsFunc(s.Vitals, func(node wire.Vitals) bool { return slices.ContainsFunc(node.RedundantAgents, isLast) })
+}
+
 func (s *Snapshot) instancesFailing(v *wire.Service) []Finding {
-	if failingCalls(&v.Health) { // the whole service has its own finding
+	confirmed := slices.ContainsFunc(v.Instances, func(in wire.Instance) bool { return in.Health.Confirmed })
+	// The whole service has its own finding. Without pending work that is only a notice, since the failures may be over.
+	if failingCalls(&v.Health) && (!confirmed || v.OpenTransactions+v.Health.InDoubt+v.Health.Outbox > 0) {
 		return nil
 	}
+	needed := confirmed && s.lacksInstances(v)
 	var names []string
 	var first *wire.Instance // the one that has failed for longest
 	for i := range v.Instances {
 		instance := &v.Instances[i]
-		if since := instance.Health.FailingSince; !since.IsZero() && s.At.Sub(since) >= reportedAfter(&instance.Health) {
+		if since := instance.Health.FailingSince; !since.IsZero() && s.At.Sub(since) >= reportedAfter(&instance.Health, needed) {
 			names = append(names, instance.Name)
 			if first == nil || since.Before(first.Health.FailingSince) {
 				first = instance
@@ -71,12 +87,15 @@ func (s *Snapshot) instancesFailing(v *wire.Service) []Finding {
 		},
 	}
 	if rm.Cause(f.Said) == rm.Unavailable {
-		f.Outlook = "This clears when a call to the instance succeeds."
+		f.Outlook = "This clears when a call or a probe of the instance succeeds."
 		f.Ways[0] = Way{
 			Case:    "It cannot use its server",
 			Advice:  "Fix the cause that the last error names.",
 			Command: "assent service get " + v.Name,
 		}
+	}
+	if needed && rm.Cause(f.Said) == "" {
+		f.Ways = slices.Insert(f.Ways, 1, restartWithConfig)
 	}
 	if n < len(v.Instances) {
 		f.NotAffected = "Calls go to the other instances."

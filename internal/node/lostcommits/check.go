@@ -8,7 +8,8 @@
 //
 // Calls carry that name, so the evidence is safe even before the coordinator has noticed the change.
 //
-// verify.go checks one service, compare.go compares its commits, and schedule.go decides when. mark.go looks for one local commit.
+// check.go checks one service, compare.go compares its commits, and verifier.go decides when. mark.go looks for one local commit.
+// A check probes every instance, which also shows its health to package queue. unwatched.go probes the other services.
 package lostcommits
 
 import (

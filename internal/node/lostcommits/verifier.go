@@ -63,7 +63,12 @@ func New(c Coordinator, log *slog.Logger) *Verifier {
 }
 
 // Run checks services until stop is closed, and returns when no check is running.
-func (v *Verifier) Run(stop <-chan struct{}) { v.schedule.Run(stop) }
+func (v *Verifier) Run(stop <-chan struct{}) {
+	var others sync.WaitGroup
+	defer others.Wait()
+	others.Go(func() { v.probeUnwatched(stop) })
+	v.schedule.Run(stop)
+}
 
 // Notify schedules a check of a service that says that it reports its run.
 func (v *Verifier) Notify(name string) {

@@ -39,6 +39,15 @@ type Instance struct {
 type InstanceHealth struct {
 	FailingSince time.Time `json:"FailingSince"` // zero if its latest call got a response, or it has had none
 	LastError    string    `json:"LastError"`
+	// Confirmed means that its latest probes have failed too, so the failure is neither over nor that of one call.
+	Confirmed bool `json:"Confirmed,omitzero"`
+}
+
+// RedundantAgent is an agent inside a node whose service has had other instances since the agent started.
+type RedundantAgent struct {
+	Service    string    `json:"Service"`
+	Instance   string    `json:"Instance"`
+	AloneSince time.Time `json:"AloneSince,omitzero"` // when the last of the others left; zero while one is registered
 }
 
 // InstanceRef names an instance of a service.

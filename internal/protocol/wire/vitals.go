@@ -66,6 +66,8 @@ type Vitals struct {
 
 	AgentsDown []AgentDown `json:"AgentsDown,omitzero"` // the agents inside the node that are not serving
 
+	RedundantAgents []RedundantAgent `json:"RedundantAgents,omitzero"`
+
 	History *Archive `json:"History,omitzero"` // nil if the member runs a version without history
 
 	Memory Memory `json:"Memory,omitzero"`

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"net/url"
 	"testing"
+	"time"
 )
 
 func TestReachTakesTheRouteOfACallWithoutMakingOne(t *testing.T) {
@@ -23,8 +24,8 @@ func TestReachTakesTheRouteOfACallWithoutMakingOne(t *testing.T) {
 	}
 	plain, secure := start(httptest.NewServer, service), start(httptest.NewTLSServer, service)
 	trust := &tls.Config{RootCAs: secure.Client().Transport.(*http.Transport).TLSClientConfig.RootCAs}
-	forwarder := start(httptest.NewServer, proxyTo(t, plain, make(chan string, 1)))
-	tunnel := start(httptest.NewServer, proxyTo(t, secure, make(chan string, 1)))
+	forwarder := start(httptest.NewServer, proxyTo(t, plain, make(chan string, 2)))
+	tunnel := start(httptest.NewServer, proxyTo(t, secure, make(chan string, 2)))
 	cutOff := start(httptest.NewServer, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Proxy-Status", "proxy; error=connection_refused")
 		w.WriteHeader(http.StatusBadGateway)
@@ -52,6 +53,19 @@ func TestReachTakesTheRouteOfACallWithoutMakingOne(t *testing.T) {
 		if err := transport.Reach(t.Context(), u); (err == nil) != c.want {
 			t.Errorf("%s: error = %v", c.name, err)
 		}
+		if err := transport.Ping(u.String(), time.Minute); (err == nil) != c.want {
+			t.Errorf("%s: ping: error = %v", c.name, err)
+		}
 		transport.Close()
+	}
+}
+
+func TestPingNeedsMoreThanAConnection(t *testing.T) {
+	frozen := httptest.NewUnstartedServer(nil)
+	defer frozen.Close()
+	transport := New(Config{})
+	defer transport.Close()
+	if transport.Ping("http://"+frozen.Listener.Addr().String(), 50*time.Millisecond) == nil {
+		t.Error("a server that reads no request has passed")
 	}
 }

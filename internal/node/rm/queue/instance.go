@@ -5,42 +5,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/node/rm"
 )
 
 // This file spreads the calls of a service over its instances. They share the service's data, so any of them
 // can take any call, with one exception: only the instance that holds an open local transaction can continue it.
-
-// Failure describes an instance whose latest call failed.
-type Failure struct {
-	Since time.Time
-	Error string
-}
-
-// instanceHealth exists while an instance's latest call has failed.
-type instanceHealth struct {
-	flow.Health
-	unavailable bool // see rm.Result
-}
-
-// avoidedBy reports whether a call prefers other instances. Otherwise it finds out whether this one is back.
-func (f *instanceHealth) avoidedBy(c *rm.Call, nowUs int64) bool {
-	// A validation may succeed from a cache, which proves nothing. A retry's backoff may be longer than the
-	// avoidance, so every other retry must skip the instance, or the call might never reach another.
-	return f.Avoided(nowUs) || f.unavailable && (c.Phase == rm.Validate || c.Failures%2 == 1)
-}
-
-// Failures returns the failing instances of a service, by name.
-func (q *Queue) Failures(service string) map[string]Failure {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	failures := make(map[string]Failure, len(q.failures[service]))
-	for name, f := range q.failures[service] { // order does not matter: the result is a map
-		failures[name] = Failure{Since: q.began.Add(time.Duration(f.FailingUs-1) * time.Microsecond), Error: f.LastError}
-	}
-	return failures
-}
 
 // route sends a call to the service's instances in turn, until one takes it. The result is Undelivered only if
 // the call has reached none of them.
@@ -56,11 +25,10 @@ func (q *Queue) route(j *job) rm.Result {
 		q.mu.Lock()
 		j.url, j.instance, j.sentUs = in.URL(j.call), in.Name, q.nowUs()
 		q.mu.Unlock()
+		began := time.Now()
 		r := q.send(j, in.Name, &in.Endpoint)
 		r.Instance = in.Name
-		if showsHealth(j.call, in) {
-			q.observe(j, in.Name, &r)
-		}
+		q.observe(j, in, &r, hasHung(&r, time.Since(began)))
 		switch {
 		case r.Lost() && in.Name != j.call.Instance: // another instance may hold the branch
 			out = r
@@ -71,12 +39,6 @@ func (q *Queue) route(j *job) rm.Result {
 		}
 	}
 	return out
-}
-
-// showsHealth is false for periodic calls that must not mask the failures of others. The listing of a service with
-// only actions may succeed without its broker.
-func showsHealth(c *rm.Call, in *rm.Instance) bool {
-	return c.Verify == nil && (c.Phase != rm.List || in.CommitURL != "")
 }
 
 // candidates returns the instances that can take the call, in the order in which to try them. It is never empty.
@@ -96,6 +58,12 @@ func (q *Queue) candidates(j *job) []*rm.Instance {
 	if len(list) == 0 {
 		return []*rm.Instance{&all[0]} // the transport reports what is missing
 	}
+	var inside *rm.Instance
+	if len(list) > 1 {
+		if at := slices.IndexFunc(list, func(in *rm.Instance) bool { return q.inProcess(in.URL(c)) }); at >= 0 {
+			inside = list[at]
+		}
+	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	failures, now := q.failures[c.Service], q.nowUs()
@@ -108,22 +76,36 @@ func (q *Queue) candidates(j *job) []*rm.Instance {
 		}
 		return false
 	})
-	// The calls of a branch start at the same instance, under any leader in the same zone. Each failure moves on to the next.
+	// The calls of a branch start at the same instance, under the same leader. Each failure moves on to the next.
 	// An exclusive service is called in the order of names, on which all nodes agree.
 	if start := binary.BigEndian.Uint64(c.Txn[8:])%(1<<31) + uint64(c.Branch); !j.end.Exclusive {
-		list, avoided = q.nearFirst(j, list, start, now), rotated(avoided, start+uint64(c.Failures))
+		list, avoided = q.nearFirst(j, list, inside, start, now), rotated(avoided, start+uint64(c.Failures))
 	} else if len(list) == 0 && failures[avoided[0].Name].unavailable { // any of them may be the first to recover
 		avoided = rotated(avoided, uint64(c.Failures))
 	}
+	slices.SortStableFunc(avoided, func(a, b *rm.Instance) int { return failures[a.Name].risk() - failures[b.Name].risk() })
 	list = append(list, avoided...)
-	if at := slices.IndexFunc(list, func(in *rm.Instance) bool { return in.Name == c.Instance }); at > 0 && !j.end.Exclusive {
-		holder := list[at]
-		list = slices.Insert(slices.Delete(list, at, at+1), 0, holder)
+	if !j.end.Exclusive {
+		moveToFront(list, func(in *rm.Instance) bool { return in.Name == c.Instance })
+	}
+	for _, in := range avoided {
+		if in != list[0] {
+			q.startProbe(j, in, failures[in.Name])
+		}
 	}
 	if f := failures[list[0].Name]; f != nil && showsHealth(c, list[0]) && !f.avoidedBy(c, now) {
 		f.Probe(now) // this call finds out whether it is back, and others keep away meanwhile
 	}
 	return list
+}
+
+// moveToFront moves the first instance that matches, if there is one.
+func moveToFront(list []*rm.Instance, match func(*rm.Instance) bool) {
+	if at := slices.IndexFunc(list, match); at > 0 {
+		first := list[at]
+		copy(list[1:], list[:at])
+		list[0] = first
+	}
 }
 
 func rotated(list []*rm.Instance, by uint64) []*rm.Instance {
@@ -132,61 +114,6 @@ func rotated(list []*rm.Instance, by uint64) []*rm.Instance {
 	}
 	at := by % uint64(len(list))
 	return slices.Concat(list[at:], list[:at])
-}
-
-// observe updates an instance's health from the result of a call.
-func (q *Queue) observe(j *job, instance string, r *rm.Result) {
-	service := j.call.Service
-	// An error response may be about one message. That must not move an exclusive service to another instance.
-	failed := r.Kind == rm.Indefinite && (r.Undelivered || r.TimedOut || r.Unavailable || !j.end.Exclusive)
-	if failed && j.attempt.Hurried() != "" {
-		return
-	}
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	f := q.failures[service][instance]
-	if !failed {
-		if f != nil && (!f.unavailable || j.call.Phase != rm.Validate) {
-			q.recovered(service, instance, j.end.Exclusive)
-		}
-		return
-	}
-	if f == nil {
-		if q.failures[service] == nil {
-			q.failures[service] = map[string]*instanceHealth{}
-		}
-		f = &instanceHealth{}
-		q.failures[service][instance] = f
-	}
-	now := q.nowUs()
-	f.Failed(now, r.Reason)
-	f.Probe(now)
-	f.unavailable = r.Unavailable
-}
-
-// recovered clears an instance's failure. q.mu must be held.
-func (q *Queue) recovered(service, instance string, exclusive bool) {
-	for name := range q.failures[service] { // order does not matter: instances are independent
-		// The standbys get no more calls, so nothing else would clear theirs.
-		if name == instance || exclusive && name > instance {
-			delete(q.failures[service], name)
-		}
-	}
-	if len(q.failures[service]) == 0 {
-		delete(q.failures, service)
-	}
-}
-
-// forgetFailures drops what is known about instances that the service no longer has. q.mu must be held.
-func (q *Queue) forgetFailures(service string, e *rm.Endpoint) {
-	for name := range q.failures[service] { // order does not matter: instances are independent
-		if !slices.ContainsFunc(e.Instances, func(in rm.Instance) bool { return in.Name == name }) {
-			delete(q.failures[service], name)
-		}
-	}
-	if len(q.failures[service]) == 0 {
-		delete(q.failures, service)
-	}
 }
 
 // serves reports whether the service still has the URL to which a call in flight was sent.

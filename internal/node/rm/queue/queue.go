@@ -8,6 +8,7 @@ import (
 	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/protocol/zone"
 )
 
@@ -22,6 +23,10 @@ type Config struct {
 
 	// Zone is the zone of this node, whose instances it prefers. It may be empty.
 	Zone string
+	// InProcess reports whether a URL is that of an agent inside this node, which it prefers to all others. It may be nil.
+	InProcess func(url string) bool
+	// Ping waits for any response from the server of a URL, without making a call. It may be nil.
+	Ping func(url string, timeout time.Duration) error
 
 	// Renewed returns when an instance last renewed its registration, or the zero time. It may be nil.
 	Renewed func(ctx context.Context, service, instance string) (time.Time, error)
@@ -41,11 +46,13 @@ type Queue struct {
 	rejected  []*job            // rejected, unsent calls whose done has yet to run
 	rejecting bool              // reportRejected is running
 	idle      []chan *job       // idle workers, most recent last; at most maxIdleWorkers
-	running   int               // workers plus reportRejected; not a WaitGroup, whose Add must not race with Wait
+	running   int               // workers, probes and reportRejected; not a WaitGroup, whose Add must not race with Wait
 	ended     sync.Cond         // signaled when running drops to zero
 
 	profiles profiles
 	failures map[string]map[string]*instanceHealth // by service and instance; no inner map is empty
+
+	redundant map[string]wire.RedundantAgent // by service
 }
 
 // maxIdleWorkers bounds the workers that are kept for reuse, along with their grown stacks. Calls arrive
@@ -68,6 +75,7 @@ func New(cfg Config, transports ...Transport) *Queue {
 		cfg: cfg, transports: transports, began: time.Now(),
 		services: map[lane]*service{}, undecided: map[branch]*job{}, failures: map[string]map[string]*instanceHealth{},
 	}
+	q.redundant = map[string]wire.RedundantAgent{}
 	q.ended.L = &q.mu
 	q.profiles.byLane = map[lane]*flow.Profile{}
 	q.echoes.renewed, q.echoes.byService = cfg.Renewed, make(map[string]map[source]*echo)
@@ -84,6 +92,9 @@ func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 	defer q.mu.Unlock()
 	if q.closed {
 		q.reject(j, "the coordinator is shutting down")
+		return
+	}
+	if q.divertProbe(j, &e) {
 		return
 	}
 	s := q.services[laneOf(c)]
@@ -135,8 +146,10 @@ func (q *Queue) supersede(j *job) {
 
 // Update applies a service's new endpoint immediately. See rm.Caller.
 func (q *Queue) Update(name string, e rm.Endpoint) {
+	inside := q.insideOf(&e)
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	q.noteInside(name, inside, &e)
 	q.forgetFailures(name, &e)
 	q.echoes.forget(name, &e)
 	for _, l := range lanesOf(name) {

@@ -4,10 +4,11 @@ import (
 	"slices"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 )
 
-// A node prefers the instances in its own zone, unless they fail or fall behind. Without such an instance, calls are
-// spread as if there were no zones.
+// A node prefers the agent inside it, and then the instances in its own zone, unless they fail or fall behind. Without
+// such an instance, calls are spread over all.
 
 const (
 	// lateUs is longer than a round trip to another continent, so a call that is this late gains nothing from being near.
@@ -25,9 +26,12 @@ type backlog struct {
 }
 
 // isBehind reports whether an instance hangs or is saturated. That shows here long before a call times out.
-func (s *service) isBehind(instance string, nowUs int64) bool {
+func (s *service) isBehind(instance string, check bool, nowUs int64) bool {
 	b := &s.backlog
 	limit := max(s.end.MaxInFlight/lateShare, 1)
+	if check { // fail_fast gives up on a service that has as many late checks as instances, so each must get one
+		limit = 1
+	}
 	if len(s.active) <= limit { // one of them is the call that is being routed
 		return false
 	}
@@ -42,17 +46,18 @@ func (s *service) isBehind(instance string, nowUs int64) bool {
 	return b.byInstance[instance] >= limit
 }
 
-// nearFirst orders the healthy instances for a call. start is the same for all calls of a branch. q.mu must be held.
-func (q *Queue) nearFirst(j *job, healthy []*rm.Instance, start uint64, nowUs int64) []*rm.Instance {
-	failures := uint64(j.call.Failures)
-	isNear := func(in *rm.Instance) bool { return q.cfg.Zone != "" && in.Zone == q.cfg.Zone }
-	if !slices.ContainsFunc(healthy, isNear) {
+// nearFirst orders the healthy instances for a call. inside is the instance in this process, or nil. start is the same
+// for all calls of a branch. q.mu must be held.
+func (q *Queue) nearFirst(j *job, healthy []*rm.Instance, inside *rm.Instance, start uint64, nowUs int64) []*rm.Instance {
+	failures, check := uint64(j.call.Failures), localcommit.IsCheck(j.call.Action)
+	isNear := func(in *rm.Instance) bool { return in == inside || q.cfg.Zone != "" && in.Zone == q.cfg.Zone }
+	if !check && !slices.ContainsFunc(healthy, isNear) {
 		return rotated(healthy, start+failures)
 	}
 	var near, others, behind []*rm.Instance
 	for _, in := range healthy {
 		switch {
-		case j.service.isBehind(in.Name, nowUs):
+		case j.service.isBehind(in.Name, check, nowUs):
 			behind = append(behind, in)
 		case isNear(in):
 			near = append(near, in)
@@ -67,9 +72,18 @@ func (q *Queue) nearFirst(j *job, healthy []*rm.Instance, start uint64, nowUs in
 			inZone++
 		}
 	}
+	near = rotated(near, start)
+	moveToFront(near, func(in *rm.Instance) bool { return in == inside })
 	if len(near) > 0 && failures < inZone {
-		return append(rotated(near, start+failures), others...)
+		list := append(rotated(near, failures), others...)
+		if failed := q.failures[j.call.Service]; failures == 0 {
+			// A far instance that has failed needs one more call, or it would be reported for ever.
+			moveToFront(list, func(in *rm.Instance) bool {
+				return failed[in.Name] != nil && showsHealth(j.call, in) && !slices.Contains(behind, in)
+			})
+		}
+		return list
 	}
 	// The whole zone may fail this one call, so its retries go round all instances.
-	return rotated(append(rotated(near, start), others...), failures)
+	return rotated(append(near, others...), failures)
 }

@@ -1,0 +1,69 @@
+package findings
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+func TestInstancesAreReportedSoonOnlyIfAnOrderOrAFailoverNeedsThem(t *testing.T) {
+	now := time.Now()
+	since := now.Add(-40 * time.Second)
+	type change = func(*Snapshot)
+	fail := func(lastError string, instances ...int) change {
+		return func(s *Snapshot) {
+			for _, i := range instances {
+				s.Services[0].Instances[i].Health = wire.InstanceHealth{FailingSince: since, LastError: lastError, Confirmed: true}
+			}
+		}
+	}
+	inside := func(aloneSince time.Time) change {
+		return func(s *Snapshot) {
+			s.Vitals[0].RedundantAgents = []wire.RedundantAgent{{Service: "bank", Instance: "a", AloneSince: aloneSince}}
+		}
+	}
+	allDead, slow := fail("refused", 0, 1, 2), rm.TimedOut(rm.Status, time.Second).Reason
+	callsFailed := func(s *Snapshot) { s.Services[0].Health.Failures = minFailures }
+	unconfirmed := func(s *Snapshot) { s.Services[0].Instances[1].Health.Confirmed = false }
+	for name, c := range map[string]struct {
+		want    Kind
+		advice  string
+		changes []change
+	}{
+		"all are dead":               {InstanceFailing, "--config", []change{allDead}},
+		"orders have given up":       {InstanceFailing, "--config", []change{allDead, callsFailed}},
+		"orders wait":                {"", "", []change{allDead, callsFailed, func(s *Snapshot) { s.Services[0].OpenTransactions = 1 }}},
+		"one hangs":                  {InstanceFailing, "log", []change{fail(slow, 1)}},
+		"one call was slow":          {"", "", []change{fail(slow, 1), unconfirmed}},
+		"one has the wrong key":      {InstanceFailing, "log", []change{fail(rm.Denied("").Reason, 1)}},
+		"crashed ones were replaced": {"", "", []change{fail("refused", 1, 2)}},
+		"a canary was killed":        {"", "", []change{fail("refused", 2), inside(time.Time{})}},
+		"the other agents died":      {InstanceFailing, "--config", []change{fail("refused", 1, 2), inside(time.Time{})}},
+		"the other agents left":      {AgentDown, "--config", []change{inside(since)}},
+		"they have just left":        {"", "", []change{inside(now)}},
+		"their node is restarting":   {"", "", []change{inside(since), func(s *Snapshot) { s.Vitals[1].Answered = false }}},
+		"one is starting":            {"", "", []change{inside(since), func(s *Snapshot) { s.Vitals[1].AgentsDown = []wire.AgentDown{{Service: "bank"}} }}},
+		"there is only one node":     {"", "", []change{inside(since), func(s *Snapshot) { s.Vitals = s.Vitals[:1] }}},
+	} {
+		s := &Snapshot{At: now, Vitals: []wire.Vitals{{Answered: true}, {Answered: true}, {Answered: true}}}
+		s.Services = []wire.Service{{Instances: []wire.Instance{{Name: "a"}, {Name: "b"}, {Name: "c"}}}}
+		s.Services[0].Name = "bank"
+		for _, apply := range c.changes {
+			apply(s)
+		}
+		var kinds Kind
+		advice := ""
+		for _, f := range s.instanceFindings() {
+			kinds += f.Kind
+			for _, w := range f.Ways {
+				advice += w.Advice
+			}
+		}
+		if kinds != c.want || !strings.Contains(advice, c.advice) {
+			t.Errorf("%s: found %q with the advice %q, want %q with %q", name, kinds, advice, c.want, c.advice)
+		}
+	}
+}
