@@ -1,8 +1,8 @@
 package flow
 
 const (
-	// outageUs is how long calls must fail before their receiver counts as down. A restart is shorter.
-	outageUs = 5_000_000
+	// OutageUs is how long calls must fail before their receiver counts as down. A restart is shorter.
+	OutageUs = 5_000_000
 	// Probes are as far apart as the failures have lasted, within these limits.
 	minProbeUs, maxProbeUs = 250_000, 8_000_000
 )
@@ -47,10 +47,10 @@ func (h *Health) FailingForUs() int64 {
 }
 
 // Down reports whether all calls have failed for longer than a restart takes.
-func (h *Health) Down() bool { return h.FailingForUs() >= outageUs }
+func (h *Health) Down() bool { return h.FailingForUs() >= OutageUs }
 
 // DownSince is like Down, but also counts the time since the latest failure. That is right while a response is awaited.
-func (h *Health) DownSince(nowUs int64) bool { return h.Failing() && nowUs-h.FailingUs >= outageUs }
+func (h *Health) DownSince(nowUs int64) bool { return h.Failing() && nowUs-h.FailingUs >= OutageUs }
 
 // Avoid keeps calls away until a time, when the next one finds out whether the receiver is back. A response ends that.
 func (h *Health) Avoid(untilUs int64) { h.probeUs = untilUs }

@@ -19,7 +19,7 @@ func TestProbesAreAtMostEightSecondsApart(t *testing.T) {
 
 func TestOneFailureIsNoOutage(t *testing.T) {
 	var h Health
-	if h.Failed(1, "refused"); h.Down() || !h.DownSince(1+outageUs) {
+	if h.Failed(1, "refused"); h.Down() || !h.DownSince(1+OutageUs) {
 		t.Errorf("%+v", h)
 	}
 }

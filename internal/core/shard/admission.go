@@ -25,6 +25,8 @@ type Demand struct {
 	Foreign   []txn.LockPart // the locks at other shards
 	Decider   string         // the service in decided_by, or empty
 	FailFast  bool           // see fail_fast.go
+
+	DeciderInstances int // 0 means 1
 }
 
 // Lane identifies the calls to one action of a service, or to its prepared branches if Action is empty.
@@ -176,7 +178,10 @@ func (r *run) timeoutUs() int64 { return int64(r.t.TimeoutMs) * 1000 }
 // admitWork returns an error if new work must be rejected for its share or its wait. Otherwise it counts the work as
 // accepted, so it must be the last check.
 func (s *Shard) admitWork(w *newWork) *reason.Error {
-	if err := s.checkDecider(w.Decider); err != nil {
+	if w.Decider != "" {
+		s.participant(w.Decider).checks.instances = w.DeciderInstances
+	}
+	if err := s.checkDecider(w.Decider, w.FailFast); err != nil {
 		return err
 	}
 	if err := s.admitVoters(w.Demand); err != nil {

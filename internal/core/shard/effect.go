@@ -373,6 +373,9 @@ func (s *Shard) call(r *run, i int, phase Phase) {
 		c.Operations = rec.Ops
 		c.Forgotten = s.st.ForgottenActions(rec.Service)
 		c.LocalCheck = i == t.LocalCheck()
+		if c.LocalCheck {
+			b.awaiting.checks.noteLocalCall(t.ID, s.now.MonoUs)
+		}
 		if phase == PhaseUndo {
 			c.Result = rec.Act.Result
 		}

@@ -66,7 +66,7 @@ func (s *Shard) checkKeyWait(ev *Submit) *reason.Error {
 			return voterDown(l.Service)
 		}
 	}
-	return s.checkDecider(ev.Demand.Decider)
+	return s.checkDecider(ev.Demand.Decider, true)
 }
 
 func voterDown(service string) *reason.Error {
@@ -93,7 +93,7 @@ func (s *Shard) checkVoters(r *run) {
 		s.proposeAbort(r, c)
 	}
 	// It may be waiting for a lock that only another transaction's check can release.
-	if check := r.t.LocalCheck(); check >= 0 && s.checkDecider(r.t.Branches[check].Service) != nil {
+	if check := r.t.LocalCheck(); check >= 0 && s.checkDecider(r.t.Branches[check].Service, true) != nil {
 		giveUp(check)
 		return
 	}

@@ -67,3 +67,27 @@ func TestFailFastRespondsAtTheAbortByDefault(t *testing.T) {
 	p.do(retry).lacks("t1 committing")
 	p.do("answer t1 0 ok; after 1000").shows("t1 committed")
 }
+
+func TestFailFastGivesUpOnADeciderThatHangs(t *testing.T) {
+	for _, end := range []string{"answer t1 2 committed", "answer t1 2 lost open", "settle t1 2 committed force"} {
+		p := marked(t).do("seal t1; after 4000")
+		p.do("submit t2 a X db/k decided-by=db timeout=600000 fail-fast; after 500").shows("BEGIN t2").lacks("ABORT")
+		p.do("after 500").shows("ABORT t2").lacks("ABORT t1")
+		p.do("submit t3 b decided-by=db fail-fast").shows("OVERLOADED")
+		p.do("submit t4 b decided-by=db").shows("BEGIN t4") // the database may only be slow
+		p.do("%s; submit t5 b decided-by=db fail-fast", end).shows("BEGIN t5")
+	}
+}
+
+func TestFailFastIgnoresOneHangingCheckWhileOthersSucceed(t *testing.T) {
+	p := marked(t).do("seal t1; after 4000; submit t2 b decided-by=db; answer t2 0 yes; seal t2; answer t2 1 committed")
+	p.do("after 4000; submit t3 c decided-by=db fail-fast").shows("BEGIN t3")
+}
+
+func TestFailFastGivesEachInstanceOfTheDeciderACheck(t *testing.T) {
+	const order = "decided-by=db two-deciders timeout=600000 fail-fast"
+	p := newPlay(t, scenarioDefaults()).do("submit t1 a %s; answer t1 0 yes; seal t1; after 6000", order)
+	p.do("submit t2 a %s; answer t2 0 yes; seal t2; after 4000", order).shows("call do t2/1")
+	p.do("submit t3 a %s", order).shows("BEGIN t3")
+	p.do("after 1000; submit t4 a %s", order).shows("OVERLOADED")
+}

@@ -15,6 +15,33 @@ type failingChecks struct {
 	// outage covers the checks of local commits that have failed since one last got a response. It is zero while no
 	// check is pending, because only a retry can show that the service is back.
 	outage flow.Health
+
+	// unanswered has the checks of local commits that have been called and have had no response. A frozen agent shows here
+	// long before its calls time out.
+	unanswered map[txnid.ID]struct{}
+	// instances is the service's number of instances at the latest submission. Fewer unanswered checks than that prove
+	// nothing, because the next one goes to another instance.
+	instances int
+	// silentUs is the later of the latest response and the time when unanswered reached that size.
+	silentUs int64
+}
+
+// noteLocalCall records that a local commit's check is being called.
+func (f *failingChecks) noteLocalCall(id txnid.ID, nowUs int64) {
+	if f.unanswered == nil {
+		f.unanswered = map[txnid.ID]struct{}{}
+	}
+	if !f.awaitsEveryInstance() {
+		f.silentUs = nowUs
+	}
+	f.unanswered[id] = struct{}{}
+}
+
+func (f *failingChecks) awaitsEveryInstance() bool { return len(f.unanswered) >= max(f.instances, 1) }
+
+// hanging reports whether no check has had a response for as long as failures take to count as an outage.
+func (f *failingChecks) hanging(nowUs int64) bool {
+	return f.awaitsEveryInstance() && nowUs-f.silentUs >= flow.OutageUs
 }
 
 // noteLocalCheck records the outcome of a call of a local commit's check.
@@ -22,6 +49,8 @@ func (f *failingChecks) noteLocalCheck(ev *CallDone, nowUs int64) {
 	switch _, definite := localOutcomes[ev.Answer]; {
 	case definite, ev.StillOpen:
 		f.outage.Responded(nowUs)
+		f.silentUs = nowUs
+		delete(f.unanswered, ev.ID)
 	case ev.Unsent: // a wait for a slot is not the service's failure
 	default:
 		f.outage.Failed(nowUs, ev.Reason)
@@ -29,9 +58,11 @@ func (f *failingChecks) noteLocalCheck(ev *CallDone, nowUs int64) {
 }
 
 // checkDecider rejects a submission whose check would fail. It would keep its locks at healthy services with no timeout.
-func (s *Shard) checkDecider(service string) *reason.Error {
+// A check that hangs may only be slow, so that counts only with fail_fast.
+func (s *Shard) checkDecider(service string, failFast bool) *reason.Error {
 	p := s.participants.byService[service]
-	if p == nil || !p.checks.outage.Down() {
+	down := p != nil && (p.checks.outage.Down() || failFast && p.checks.hanging(s.now.MonoUs))
+	if !down {
 		return nil
 	}
 	return flow.DeciderDown.RejectFor(flow.User{Service: service}, service)
@@ -51,6 +82,7 @@ func (f *failingChecks) add(id txnid.ID, nowMs uint64) {
 
 // remove is idempotent.
 func (f *failingChecks) remove(id txnid.ID) {
+	delete(f.unanswered, id)
 	if ms, known := f.sinceMs[id]; known {
 		delete(f.sinceMs, id)
 		f.byTime.add(ms, -1)

@@ -491,6 +491,8 @@ func (s *scenario) parse(t *testing.T, d *datadriven.TestData, from int, b *txn.
 			ev.Demand.Decider = d.CmdArgs[i].Vals[0]
 		case name == "key":
 			ev.Claim = KeyClaim{Key: d.CmdArgs[i].Vals[0], AbsentBelow: 1}
+		case name == "two-deciders":
+			ev.Demand.DeciderInstances = 2
 		case name == "fail-fast":
 			ev.Demand.FailFast = true
 			ev.Demand.Lanes = []Lane{{Service: b.Branches[0].Service}}

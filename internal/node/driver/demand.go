@@ -8,7 +8,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-func beginDemand(b *txn.Begin, s *wire.Submission) shard.Demand {
+func beginDemand(reg *registry, b *txn.Begin, s *wire.Submission) shard.Demand {
 	d := shard.Demand{TimeoutMs: b.TimeoutMs, Foreign: b.Foreign, Lanes: make([]shard.Lane, 0, len(b.Branches))}
 	for i := range b.Branches {
 		d.Lanes = appendLane(d.Lanes, b.Branches[i].Service, b.Branches[i].Act)
@@ -16,6 +16,9 @@ func beginDemand(b *txn.Begin, s *wire.Submission) shard.Demand {
 	if b.LocalIdleMs != 0 { // the check is the last branch
 		d.Decider = b.Branches[len(b.Branches)-1].Service
 		d.FailFast = s.DecidedBy.FailFast
+		if e := reg.find(d.Decider); e != nil {
+			d.DeciderInstances = len(e.service.Instances)
+		}
 	}
 	return d
 }

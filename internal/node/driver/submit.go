@@ -97,7 +97,7 @@ func (d *Driver) submitOnce(
 		Work:   shard.WorkOf(b.Branches),
 		Begin:  txn.AppendBegin(make([]byte, 0, 640), b),
 		Locks:  b.Locks,
-		Demand: beginDemand(b, s),
+		Demand: beginDemand(d.registry.Load(), b, s),
 		Wait:   wait,
 		Labels: txn.LabelsOf(s.Labels),
 		Claim:  claim,
