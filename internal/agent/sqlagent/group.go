@@ -205,8 +205,12 @@ func (g *groups) run(ctx context.Context, m *member, alone func(context.Context)
 }
 
 func (m *member) setKeys() {
-	if !m.wasRefused {
-		m.keys = m.plan.keys()
+	if m.wasRefused {
+		return
+	}
+	m.keys = m.plan.keys()
+	// The confirm of a take changes only its outcome row, so it need not take turns with other calls.
+	if slices.ContainsFunc(m.Steps, func(s Step) bool { return len(s.Statements) > 0 }) {
 		m.locks = m.plan.keyLocks()
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/participant"
 )
@@ -162,6 +163,18 @@ func TestGroupBoundsItsStatements(t *testing.T) {
 		}
 		if got := len(queue.take(t.Context())); got != want {
 			t.Errorf("a group has %d calls of %d statements, want %d", got, statements, want)
+		}
+	}
+}
+
+func TestOnlyCallsWithStatementsTakeKeyLocks(t *testing.T) {
+	take := &template{definition: &definition{Cancel: make([]templateStatement, 1)}}
+	p := plan{{template: take, locks: []wire.DeclaredLock{{Key: "account/1", Mode: wire.Commute}}}}
+	for phase, want := range map[participant.Phase]int{participant.PhaseCommit: 0, participant.PhaseRollback: 1} {
+		m := &member{plan: p, Work: Work{Steps: p.endSteps(phase)}}
+		m.setKeys()
+		if len(m.locks) != want {
+			t.Errorf("its %s takes %d key locks, want %d", phase, len(m.locks), want)
 		}
 	}
 }
