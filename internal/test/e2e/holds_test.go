@@ -97,7 +97,41 @@ func cartOperations(id string) []any {
 	return ops
 }
 
-// TestHoldsAddUpDespiteCrashes kills both agents, the node and the database under load, and then promotes a standby.
+// crashUnder kills the agents, the node and the database under a load, and then promotes a standby.
+func (s *heldShop) crashUnder(ctx context.Context, load *ledger.Load, agents []*child, whileNodeIsDown func()) {
+	t := s.t
+	running, stop := context.WithCancel(ctx)
+	defer stop()
+	done := make(chan error, 1)
+	go func() { done <- load.Run(running, time.Minute) }()
+	proceed := func() {
+		for target := load.Committed.Load() + 300; load.Committed.Load() < target; {
+			reach(ctx, t, load, load.Committed.Load()+load.Aborted.Load()+1, done)
+		}
+	}
+	for _, agent := range slices.Concat(agents, agents) {
+		proceed()
+		agent.kill()
+		agent.start(t, build(t))
+	}
+	proceed()
+	s.node.Kill()
+	whileNodeIsDown()
+	failOn(t, s.node.Start(ctx))
+	proceed()
+	s.crash()
+	s.restart()
+	proceed()
+	_, promote := s.replicate(true)
+	proceed()
+	s.crash()
+	promote()
+	proceed()
+	stop()
+	failOn(t, <-done)
+	failOn(t, s.node.Settled(ctx))
+}
+
 func TestHoldsAddUpDespiteCrashes(t *testing.T) {
 	eachHeldShop(t, func(ctx context.Context, s *heldShop) {
 		t := s.t
@@ -110,38 +144,11 @@ func TestHoldsAddUpDespiteCrashes(t *testing.T) {
 			keeps.Store(id, strings.Contains(fmt.Sprint(ops), "order.keep"))
 			return ops
 		}}
-		running, stop := context.WithCancel(ctx)
-		defer stop()
-		done := make(chan error, 1)
-		go func() { done <- load.Run(running, time.Minute) }()
-		proceed := func() {
-			for target := load.Committed.Load() + 300; load.Committed.Load() < target; {
-				reach(ctx, t, load, load.Committed.Load()+load.Aborted.Load()+1, done)
-			}
-		}
-		for _, agent := range slices.Concat(agents, agents) {
-			proceed()
-			agent.kill()
-			agent.start(t, build(t))
-		}
-		proceed()
-		s.node.Kill()
-		awaitText(ctx, t, "[0]", func() string {
-			return fmt.Sprint(s.query("SELECT count(*) FROM " + s.holds + " WHERE used_by IS NULL"))
+		s.crashUnder(ctx, load, agents, func() {
+			awaitText(ctx, t, "[0]", func() string {
+				return fmt.Sprint(s.query("SELECT count(*) FROM " + s.holds + " WHERE used_by IS NULL"))
+			})
 		})
-		failOn(t, s.node.Start(ctx))
-		proceed()
-		s.crash()
-		s.restart()
-		proceed()
-		_, promote := s.replicate(true)
-		proceed()
-		s.crash()
-		promote()
-		proceed()
-		stop()
-		failOn(t, <-done)
-		failOn(t, s.node.Settled(ctx))
 		s.awaitNoHolds(ctx)
 
 		if free, sold := s.number("SELECT sum(stock) FROM item"), s.number("SELECT sum(amount) FROM sale"); free+sold != heldItems*heldStock {
