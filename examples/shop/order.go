@@ -48,16 +48,21 @@ func (s *shop) place(ctx context.Context, o order) error {
 	defer func() { _ = tx.Rollback() }()
 
 	var total int64
-	err = tx.QueryRowContext(ctx, insertOrder, o.Customer, o.ID, o.Item, o.Quantity).Scan(&total) // ordinary SQL
-	if err != nil {
-		return err // sql.ErrNoRows if the order is a duplicate, or its item is unknown
+	row := tx.QueryRowContext(ctx, insertOrder, o.Customer, o.ID, o.Item, o.Quantity)
+	if err := row.Scan(&total); err != nil {
+		return err // sql.ErrNoRows for a duplicate, or an unknown item
 	}
-	_, err = s.client.Commit(ctx, assent.Local("shop", tx), assent.Submission{ // in place of tx.Commit
+	debit := map[string]any{"op": "debit", "customer": o.Customer, "amount": total}
+	take := map[string]any{"op": "take", "item": o.Item, "quantity": o.Quantity}
+	mail := receipt{Customer: o.Customer, Order: o.ID, Total: total}
+
+	// In place of tx.Commit:
+	_, err = s.client.Commit(ctx, assent.Local("shop", tx), assent.Submission{
 		IdempotencyKey: new(o.key()),
 		Operations: []assent.Operation{
-			{Service: "payments", Payload: map[string]any{"op": "debit", "customer": o.Customer, "amount": total}},
-			{Service: "stock", Payload: map[string]any{"op": "take", "item": o.Item, "quantity": o.Quantity}},
-			{Service: "mail", Action: "receipt", Payload: receipt{Customer: o.Customer, Order: o.ID, Total: total}},
+			{Service: "payments", Payload: debit},
+			{Service: "stock", Payload: take},
+			{Service: "mail", Action: "receipt", Payload: mail},
 		},
 	})
 	return err

@@ -15,8 +15,10 @@ echo "Starting PostgreSQL, Assent and the shop. Logs are in $tmp."
 start_postgres # sets PGHOST and PGUSER
 psql -Xq -v ON_ERROR_STOP=1 -f schema.sql
 
-# The coordinator, which also runs the agents.
-assent serve --config assent.yaml --data "$tmp/data" --http "127.0.0.1:$COORDINATOR_PORT" --grpc "" &>"$tmp/assent.log" &
+# The coordinator, which also runs the agents. With its key, they accept calls from no one else.
+(umask 077 && assent secure signing-key >"$tmp/signing.keys")
+assent serve --config assent.yaml --data "$tmp/data" --signing-keys "$tmp/signing.keys" \
+  --http "127.0.0.1:$COORDINATOR_PORT" --grpc "" &>"$tmp/assent.log" &
 export ASSENT_ENDPOINTS=http://127.0.0.1:$COORDINATOR_PORT
 for db in shop payments stock; do
   wait_for assent service get $db

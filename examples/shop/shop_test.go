@@ -34,6 +34,10 @@ func TestReadmeQuotesTheShopsFiles(t *testing.T) {
 func TestShopRunsAsTheReadmeSays(t *testing.T) {
 	address, mail, coordinator := porttest.Address(t), porttest.Address(t), porttest.Address(t)
 	banner, interrupt := start(t, script(t, address, mail, coordinator))
+	dir := regexp.MustCompile(`/tmp/assent-shop\.\w+`).FindString(banner)
+	if log := banner + read(t, dir+"/assent.log"); strings.Contains(log, "WARN") || strings.Contains(log, "ERROR") {
+		t.Errorf("the shop starts with a warning:\n%s", log)
+	}
 
 	for _, step := range strings.Split(readmeBlock(t, "console"), "$ ")[1:] {
 		command, want, _ := strings.Cut(step, "\n")
@@ -112,7 +116,6 @@ func TestShopRunsAsTheReadmeSays(t *testing.T) {
 		}
 	})
 
-	dir := regexp.MustCompile(`/tmp/assent-shop\.\w+`).FindString(banner)
 	for _, database := range []string{"misspelled", "payments"} {
 		wrong := exec.CommandContext(t.Context(), dir+"/bin/shop", "-listen", address, "-mail-listen", mail)
 		wrong.Env = []string{"ASSENT_ENDPOINTS=http://" + coordinator, "SHOP_DSN=user=postgres host=" + dir + "/pg dbname=" + database}
