@@ -84,17 +84,15 @@ rate divided by the rate that the slower of the two would allow.
 With --actions, each participant gets one call, also in the floor. The audit checks
 that every action ran exactly once and in order, and that none was undone.
 
-With databases, the floor is a hand-written loop that prepares and commits the same
-writes, without a coordinator or a log. MySQL and Redis participants may share a server.
+docs/reference/performance.md describes the workloads below, and their baselines.
+MySQL and Redis participants may share a server.
 
   assent bench --participants mysql --concurrency 16 --dsn mysql://root@db1 --dsn mysql://root@db2
   assent bench --participants nats --concurrency 16 --dsn nats://mq --outbox postgres://app@db/app
 
-With a broker, Assent is compared with an outbox table in PostgreSQL and a relay that
-polls it. Transactions publish one event on one of 1,000 order keys, with and without
-a row update. Throughput is measured at full load, up to the consumer. The delay from
-commit to consumer is measured at the same load for both: half the slower one's
-throughput. The audit checks that the consumer gets every event, in order. The
+With a broker, transactions publish one event on one of 1,000 order keys, with and
+without a row update. Throughput is measured at full load, up to the consumer.
+The audit checks that the consumer gets every event, in order. The
 benchmark connects to brokers without TLS, and to Kafka without SASL.
 
 With --payments, Go clients call declared operations that debit one database and credit
@@ -103,18 +101,12 @@ is the hand-written loop. The audit also checks that nothing stays reserved.
 
   assent bench --participants mysql --dsn mysql://root@db1 --dsn mysql://root@db2 --payments reservations,statements --hot --delay 10ms
 
-With --orders, Go clients insert an order into one database, and take money and stock from
-two others with declared changes. The order's COMMIT decides, with the agents inside the
-node or separate; early is inside with a client that returns early. plain makes the same
-writes as three independent commits, and saga as a saga over outbox tables. The last form
-is the baseline. The report includes the CPU time of all SQL servers on this machine.
+With --orders, the last form is the baseline; early is inside with a client that returns early.
 With several forms, allow 250 connections on each server.
 
   assent bench --participants postgres --dsn postgres://postgres@db1 --dsn postgres://postgres@db2 --orders inside,plain
 
-With --rate, transactions arrive at random times, like independent users, and nothing
-is retried. The report has the offered, committed, rejected and aborted transactions
-per second, and the latency of commits. For a rate such as 3x, --concurrency clients
+For a --rate such as 3x, --concurrency clients
 that wait for their responses first measure the capacity. To see sustained overload,
 make --warmup longer than the transactions' timeout (10s by default). The audit
 compares the branches that are in effect with the number of commits.

@@ -90,14 +90,12 @@ func commandReference(t *testing.T) string {
 	for _, c := range commands {
 		writeCommand(&page, c)
 		flags := visibleFlags(c)
-		switch {
-		case isAgent(c):
+		if isAgent(c) {
 			page.WriteString("\nTakes the [agent flags](#agent-flags).\n")
 			flags = flagsExcept(flags, ofAgents)
-		case len(flagsExcept(client, flags)) == 0:
-			page.WriteString("\nTakes the [client flags](#client-flags).\n")
-			flags = flagsExcept(flags, client)
 		}
+		writeClientFlagNames(&page, flags, client)
+		flags = flagsExcept(flags, client)
 		writeFlagGroups(&page, flags, func(f *kong.Flag) string {
 			if f.Group == nil || isAgent(c) {
 				return ""
@@ -106,6 +104,22 @@ func commandReference(t *testing.T) string {
 		})
 	}
 	return page.String()
+}
+
+// writeClientFlagNames says which of the client flags are among a command's flags.
+func writeClientFlagNames(page *strings.Builder, flags, client []*kong.Flag) {
+	var names []string
+	for _, f := range client {
+		if hasFlag(flags, f) {
+			names = append(names, "--"+f.Name)
+		}
+	}
+	switch {
+	case len(names) == len(client):
+		page.WriteString("\nTakes the [client flags](#client-flags).\n")
+	case len(names) > 0:
+		fmt.Fprintf(page, "\nTakes the [client flags](#client-flags) %s.\n", codeList(names...))
+	}
 }
 
 // writeIndex writes a line for each top-level command, with links to its subcommands.

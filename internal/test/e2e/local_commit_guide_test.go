@@ -10,7 +10,7 @@ import (
 
 func TestLocalCommitGuidePaysOnlyForTheCommittedOrder(t *testing.T) {
 	t.Parallel()
-	const page = "docs/guides/local-commit.md"
+	const page = "docs/reference/without-an-sdk.md"
 	schema, operations := reservationRecipe(t, "account")
 	files := "cat > account.sql <<'EOF'\n" + schema + "EOF\ncat > account.yaml <<'EOF'\n" + operations + "EOF\n"
 	steps := blocks(t, page, "", "")

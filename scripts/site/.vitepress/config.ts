@@ -59,8 +59,14 @@ export default defineConfig({
       options: {
         miniSearch: {
           searchOptions: {
-            // Every command repeats the common flags, and would crowd out the guides.
-            boostDocument: (id: string) => (/reference\/commands|internals?\/|CHANGELOG/.test(id) ? 0.3 : 1),
+            // Help texts and history would crowd out the guides. A page about a term goes before sections that mention it.
+            boostDocument: (id: string, _term: string, section?: Record<string, unknown>) => {
+              if (/reference\/commands|internals?\/|CHANGELOG/.test(id)) {
+                return 0.3;
+              }
+              const isPageTitle = Array.isArray(section?.titles) && section.titles.length === 0;
+              return isPageTitle ? 2 : 1;
+            },
           },
         },
       },
