@@ -89,6 +89,9 @@ func (d *Driver) submitOnce(
 		}
 		return wire.Transaction{}, err
 	}
+	if err := d.checkResubmission(ctx, reg, id, s.DecidedBy); err != nil {
+		return wire.Transaction{}, err
+	}
 	token := shard.Token(d.tokens.Add(1))
 	rep := r.do(ctx, token, &shard.Submit{
 		Token:  token,

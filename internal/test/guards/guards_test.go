@@ -61,6 +61,7 @@ func TestPostgreSQLGuards(t *testing.T) {
 			must(t, pg.WaitFor(t.Context(), ""))
 		})
 	})
+	t.Run("resubmission", e.rejectsResubmission)
 	t.Run("orphans", e.endsOrphans)
 	t.Run("identity", e.rejectsWithoutIdentity)
 	t.Run("truncated", e.servesTruncatedTables)
@@ -110,6 +111,7 @@ func TestMySQLGuards(t *testing.T) {
 		const waiting = `SELECT count(*) FROM information_schema.processlist WHERE state LIKE '%semi-sync ACK%'`
 		e.waits(t, waiting, set(semiSync+"enabled = ON"), set(semiSync+"enabled = OFF"))
 	})
+	t.Run("resubmission", e.rejectsResubmission)
 	t.Run("orphans", e.endsOrphans)
 	t.Run("identity", e.rejectsWithoutIdentity)
 	t.Run("truncated", e.servesTruncatedTables)

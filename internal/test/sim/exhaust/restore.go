@@ -35,7 +35,8 @@ func (w *world) restoreChoices(add func(choiceKind, int, int, int)) {
 }
 
 // mayResubmit excludes a known violation. After an early restore, an id whose client has the old cluster's mark can
-// begin again. The restored cluster may then abort it before READY, and so without a check.
+// begin again. The restored cluster may then abort it before READY, and so without a check. The driver's
+// checkResubmission prevents that, but only once the client has committed.
 func (w *world) mayResubmit(t int) bool {
 	f := &w.facts[t]
 	return !f.rewound || f.begun || w.tip.Expired(w.ids[t]) || w.locals[t].stage == awaitsMark
