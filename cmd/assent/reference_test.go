@@ -23,6 +23,9 @@ const (
 
 	// The flags of this command are those that all clients of the API have.
 	plainClient = "assent service list"
+
+	// A command refers to an earlier section that describes at least this many of its flags.
+	minSharedFlags = 3
 )
 
 const referenceIntro = `# Commands
@@ -87,6 +90,7 @@ func commandReference(t *testing.T) string {
 	writeFlagTable(&page, client)
 	agents := slices.DeleteFunc(slices.Clone(commands), func(c *kong.Node) bool { return !isAgent(c) })
 	ofAgents := writeAgentFlags(&page, agents, commandLineOnly(t, agents))
+	earlier := []flagSection{{"[client flags](#client-flags)", client}, {"[agent flags](#agent-flags)", ofAgents}}
 	for _, c := range commands {
 		writeCommand(&page, c)
 		flags := visibleFlags(c)
@@ -94,8 +98,10 @@ func commandReference(t *testing.T) string {
 			page.WriteString("\nTakes the [agent flags](#agent-flags).\n")
 			flags = flagsExcept(flags, ofAgents)
 		}
-		writeClientFlagNames(&page, flags, client)
-		flags = flagsExcept(flags, client)
+		for _, section := range earlier {
+			flags = section.writeReference(&page, flags)
+		}
+		earlier = append(earlier, flagSection{fmt.Sprintf("flags of [`%s`](%s)", commandName(c), commandAnchor(c)), flags})
 		writeFlagGroups(&page, flags, func(f *kong.Flag) string {
 			if f.Group == nil || isAgent(c) {
 				return ""
@@ -106,26 +112,37 @@ func commandReference(t *testing.T) string {
 	return page.String()
 }
 
-// writeClientFlagNames says which of the client flags are among a command's flags.
-func writeClientFlagNames(page *strings.Builder, flags, client []*kong.Flag) {
+// flagSection is a part of the page that describes flags.
+type flagSection struct {
+	link  string
+	flags []*kong.Flag
+}
+
+// writeReference names those of a command's flags that the section describes, and returns the others.
+func (s flagSection) writeReference(page *strings.Builder, flags []*kong.Flag) []*kong.Flag {
 	var names []string
-	for _, f := range client {
+	for _, f := range s.flags {
 		if hasFlag(flags, f) {
 			names = append(names, "--"+f.Name)
 		}
 	}
 	switch {
-	case len(names) == len(client):
-		page.WriteString("\nTakes the [client flags](#client-flags).\n")
-	case len(names) > 0:
-		fmt.Fprintf(page, "\nTakes the [client flags](#client-flags) %s.\n", codeList(names...))
+	case len(names) < minSharedFlags:
+		return flags
+	case len(names) == len(s.flags):
+		fmt.Fprintf(page, "\nTakes the %s.\n", s.link)
+	default:
+		fmt.Fprintf(page, "\nTakes these %s: %s.\n", s.link, codeList(names...))
 	}
+	return flagsExcept(flags, s.flags)
 }
+
+func commandAnchor(c *kong.Node) string { return "#" + strings.ReplaceAll(commandName(c), " ", "-") }
 
 // writeIndex writes a line for each top-level command, with links to its subcommands.
 func writeIndex(page *strings.Builder, root *kong.Node) {
 	link := func(c *kong.Node) string {
-		return fmt.Sprintf("[`%s`](#%s)", c.Name, strings.ReplaceAll(commandName(c), " ", "-"))
+		return fmt.Sprintf("[`%s`](%s)", c.Name, commandAnchor(c))
 	}
 	page.WriteString("\n")
 	for _, top := range root.Children {
