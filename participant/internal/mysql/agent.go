@@ -69,7 +69,9 @@ func (d driver) GroupClosing(lowest map[protocol.Home]string) (statements []agen
 		guard := appendQuery(nil, failIf(store.IsBelowWatermark), h.Shards, h.Shard, d.B.ShardScope(h), id)
 		statements = append(statements, agentlink.Statement{SQL: string(guard)})
 	}
+	reload := &d.server.guards.reload
 	unfit := readOnlyCondition + ` OR ` + notSyncingCondition + ` OR ` + d.server.guards.current().incomplete
+	unfit += ` OR ` + reload.conditionIfDue(&reload.byGroup)
 	return append(statements, agentlink.Statement{SQL: failIf(unfit)})
 }
 

@@ -34,6 +34,7 @@ type participantGuards struct {
 	strict, lenient guards
 	creation        string      // what readCreation selected at startup
 	useLenient      atomic.Bool // assent_watermark was only emptied, or it may be created again
+	reload          reloadGuard
 }
 
 func (p *participantGuards) start(b *backend.Backend) {
@@ -65,8 +66,9 @@ func noGuards() guards { return guards{} }
 
 // completeQuery fails with subqueryRows while the tables are incomplete. It must run outside of a transaction, where it
 // takes neither a lock nor the transaction's snapshot.
-func (g guards) completeQuery() string {
-	return `SELECT (SELECT 1 UNION ALL SELECT 2 FROM DUAL WHERE ` + g.incomplete + `) INTO @assent_check`
+func (p *participantGuards) completeQuery(g guards) string {
+	incomplete := g.incomplete + ` OR ` + p.reload.conditionIfDue(&p.reload.byTransaction)
+	return `SELECT (SELECT 1 UNION ALL SELECT 2 FROM DUAL WHERE ` + incomplete + `) INTO @assent_check`
 }
 
 // unfitCondition returns the SQL condition for the settings under which a transaction must neither begin nor commit.
@@ -89,7 +91,7 @@ func (d driver) CheckComplete(ctx context.Context, q store.Querier) error {
 
 // checkComplete switches to the lenient guards if the tables were only emptied.
 func (m *Server) checkComplete(ctx context.Context, q store.Querier, g guards) error {
-	if err := g.checkComplete(ctx, q); g.ofCheck || !errors.Is(err, store.ErrIncomplete) {
+	if err := m.guards.check(ctx, q, g); g.ofCheck || !errors.Is(err, store.ErrIncomplete) {
 		return err
 	}
 	var creation string
@@ -99,22 +101,27 @@ func (m *Server) checkComplete(ctx context.Context, q store.Querier, g guards) e
 	if creation != m.guards.creation {
 		return store.ErrIncomplete
 	}
-	if err := m.guards.lenient.checkComplete(ctx, q); err != nil {
+	if err := m.guards.check(ctx, q, m.guards.lenient); err != nil {
 		return err
 	}
 	m.guards.useLenient.Store(true)
 	return nil
 }
 
-func (g guards) checkComplete(ctx context.Context, q store.Querier) error {
+func (p *participantGuards) check(ctx context.Context, q store.Querier, g guards) error {
 	if g.incomplete == "" {
 		return nil
 	}
-	var incomplete bool
-	if err := q.QueryRowContext(ctx, `SELECT `+g.incomplete).Scan(&incomplete); err != nil || !incomplete {
+	var incomplete, changed bool
+	switch err := q.QueryRowContext(ctx, `SELECT `+g.incomplete+`, `+p.reload.condition()).Scan(&incomplete, &changed); {
+	case err != nil:
 		return err
+	case incomplete:
+		return store.ErrIncomplete
+	case changed:
+		return p.reload.check(ctx, q)
 	}
-	return store.ErrIncomplete
+	return nil
 }
 
 // CheckKeys runs only at startup, because a dump creates each table with its key.

@@ -162,7 +162,7 @@ func (m *Server) recheck(ctx context.Context, conn *sql.Conn, g guards) error {
 	if err := m.checkComplete(ctx, conn, g); err != nil {
 		return err
 	}
-	return fmt.Errorf("%w: the server's settings have just changed", protocol.ErrOverloaded)
+	return fmt.Errorf("%w: the server's tables or settings have just changed", protocol.ErrOverloaded)
 }
 
 // sessionSettings returns the statement that configures a session for one local transaction, and the one

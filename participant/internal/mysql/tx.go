@@ -67,7 +67,7 @@ func (m *Server) begin(ctx context.Context, level sql.IsolationLevel, idle time.
 	set, t.restore = m.sessionSettings(t.lock, level, idle, xid != "", t.unfit)
 	opening := []string{set}
 	if g.incomplete != "" {
-		opening = []string{g.completeQuery(), set}
+		opening = []string{m.guards.completeQuery(g), set}
 	}
 	t.deferStart(strings.Join(opening, "; "), xid)
 	for i := 0; i < len(opening) && !t.bare && err == nil; i++ {

@@ -38,6 +38,11 @@ func (d *xaDriver) Start(ctx context.Context) error {
 	if _, err := d.list(ctx); err != nil { // the account needs the privilege
 		return err
 	}
+	if !d.B.AllowRecreatedTables {
+		if err := d.server.guards.reload.start(ctx, d.B.Pool, d.server.MariaDB); err != nil {
+			return err
+		}
+	}
 	return d.useServer(ctx)
 }
 

@@ -25,6 +25,12 @@ var ErrIncomplete = protocol.Unavailable(fmt.Errorf("%w: one lacks its primary k
 	"tests without local commits that recreate the tables can set --allow-recreated-tables (AllowRecreatedTables in Go): see %s",
 	agentlink.ErrIncomplete, incompleteDoc))
 
+// StillLoading is what every call gets until a dump that is loaded over existing tables has replaced the last one.
+func StillLoading(table string) error {
+	return protocol.Unavailable(fmt.Errorf("%w: a dump has replaced them, but not yet the table %q; "+
+		"if the load has ended without it, restart the agent or service: see %s", agentlink.ErrIncomplete, table, incompleteDoc))
+}
+
 // PrimaryKeys has the columns of each table's key.
 var PrimaryKeys = map[string]string{
 	OutcomeTable: "txn, branch", ActionTable: "txn, branch", "assent_watermark": "shards, shard", "assent_cluster": "one",
