@@ -70,7 +70,8 @@ type reservation struct {
 // that, and stores record for Reservations.End. In a one-phase branch, reserve must also confirm.
 func (*agentSDK) AsReservation(c *Call, record json.RawMessage, reserve agentlink.Work) *Call {
 	reserving := *c
-	reserving.reservation = &reservation{json.RawMessage(" " + store.RecordPrefix + store.RecordWithDecider(record, c.DecidedBy) + "}"), reserve}
+	stored := " " + store.RecordPrefix + store.RecordWithDecider(record, c.DecidedBy) + "}"
+	reserving.reservation = &reservation{json.RawMessage(stored), reserve}
 	return &reserving
 }
 

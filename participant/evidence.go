@@ -14,11 +14,11 @@ import (
 type evidenceSource = evidence.Source
 
 // readEvidence lets the coordinator find the commits that the database has lost in a failover or a restore.
-func (p *Participant) readEvidence(ctx context.Context, identity string, branches []evidence.Branch) (evidence.Report, error) {
+func (p *Participant) readEvidence(ctx context.Context, identity string, r evidence.Request) (evidence.Report, error) {
 	if err := p.checkIdentity(&Call{Identity: identity}); err != nil {
 		return evidence.Report{}, err
 	}
-	return p.branches.Evidence(p.mayOverflow(ctx, PhaseStatus), branches)
+	return p.branches.Evidence(p.mayOverflow(ctx, PhaseStatus), r)
 }
 
 // checkEvidenceRequest accepts nil.
@@ -38,7 +38,7 @@ func checkEvidenceRequest(r *evidence.Request) error {
 }
 
 func (h *binding) serveEvidence(ctx context.Context, w http.ResponseWriter, c *Call, read evidence.ReadFunc) {
-	report, err := read(ctx, c.Identity, c.verify.Branches)
+	report, err := read(ctx, c.Identity, *c.verify)
 	if err != nil {
 		h.writeError(w, string(c.Phase), nil, err)
 		return

@@ -15,7 +15,7 @@ func TestRowsAreDeletedOnlyOnTheVerifiedRun(t *testing.T) {
 		db := openLedger(t, ledgerFile(t))
 		begin := func() (*participant.Participant, string) {
 			p := start(t, db, func(c *participant.Config) { c.Handler = handler{} })
-			report, err := evidence.Of(p)(t.Context(), "", nil)
+			report, err := evidence.Of(p)(t.Context(), "", evidence.Request{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -49,7 +49,7 @@ func TestTablesThatAreStillBeingLoadedAreNoEvidence(t *testing.T) {
 	if _, err := db.ExecContext(t.Context(), `DELETE FROM assent_watermark`); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := evidence.Of(p)(t.Context(), "", nil); !errors.Is(err, participant.ErrIdentity) {
+	if _, err := evidence.Of(p)(t.Context(), "", evidence.Request{}); !errors.Is(err, participant.ErrIdentity) {
 		t.Errorf("error = %v, want %v", err, participant.ErrIdentity)
 	}
 }

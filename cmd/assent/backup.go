@@ -184,6 +184,7 @@ type shardBackup struct {
 
 	reservations []txn.Reservation // places in the order queues of other shards, which a restore rebuilds
 	usedVersions txn.UsedVersions
+	extent       txn.Extent
 }
 
 // readBackup reads an entire backup and verifies that every shard in it can be restored. If the error wraps
@@ -228,7 +229,7 @@ func readBackup(from io.Reader) (backup.Header, []shardBackup, error) {
 func summarize(shard uint32, bytes int64, st *txn.State) shardBackup {
 	s := shardBackup{
 		Shard: shard, Bytes: bytes, Services: len(st.Services()), Open: st.Live(), Hazards: st.Hazards(), reservations: st.ForeignReservations(),
-		usedVersions: st.UsedVersions(),
+		usedVersions: st.UsedVersions(), extent: st.Extent(),
 	}
 	for _, id := range st.LiveIDs() {
 		t := st.Get(id)
@@ -385,6 +386,7 @@ func (c *restoreCmd) Run(std *streams) error {
 	for i := range shards {
 		change.Reservations = append(change.Reservations, shards[i].reservations...)
 		maps.Copy(change.UsedVersions, shards[i].usedVersions)
+		change.Extents = append(change.Extents, shards[i].extent)
 	}
 	if _, err := hex.Decode(change.Cluster[:], []byte(head.Cluster)); err != nil {
 		return err

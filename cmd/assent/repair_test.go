@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/testbed/freeport"
 )
 
@@ -215,7 +216,8 @@ func TestOrphanOfALocalCommitIsNotRolledBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer db.Close()
-	if _, err := db.ExecContext(t.Context(), `INSERT INTO assent_local.decision (txn, committed, scope) VALUES ($1, TRUE, 'earlier')`, marked); err != nil {
+	scope := localcommit.Scope("bank", "00000001")
+	if _, err := db.ExecContext(t.Context(), `INSERT INTO assent_local.decision (txn, committed, scope) VALUES ($1, TRUE, $2)`, marked, scope); err != nil {
 		t.Fatal(err)
 	}
 	s.stopNode()
@@ -224,6 +226,8 @@ func TestOrphanOfALocalCommitIsNotRolledBack(t *testing.T) {
 	}
 	s.serve(data)
 	s.await("bank holds 3 prepared branches", "status")
+	s.run(exitFailed, "(?s)"+marked+".*not in the backup.*bank: 1 lost", "service verify bank")
+	s.await("backup lacks 1 local commit of bank", "status")
 
 	s.run(exitOK, "is rolled back", "agent finish --rollback "+unmarked)
 	s.run(exitRefused, "its local transaction has committed", "agent finish --rollback "+marked)

@@ -60,7 +60,7 @@ func (c *serviceVerifyCmd) Run(ctx context.Context, std *streams) error {
 	if err := show(&c.clientFlags, std.out, response, lostCommitsText); err != nil || all.Count == 0 {
 		return err
 	}
-	return &exitError{exitFailed, errors.New("the database has lost commits")}
+	return &exitError{exitFailed, errors.New("there are lost commits")}
 }
 
 func (c *serviceVerifyCmd) firstPage(
@@ -132,6 +132,8 @@ func lostCommitRow(w io.Writer, service string, t *rest.Transaction) {
 	}
 	committed, note := t.DecidedAt.UTC().Format(time.RFC3339), ""
 	switch {
+	case t.DecidedAt.IsZero() && t.Restored:
+		committed, note = "-", "not in the backup"
 	case t.DecidedAt.IsZero():
 		committed, note = "-", "no longer in the history"
 	case t.Hazard:

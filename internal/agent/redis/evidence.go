@@ -28,10 +28,11 @@ for _, value in ipairs(redis.call('HGETALL', metaKey)) do table.insert(reply, va
 return reply`)
 
 // readEvidence is an evidence.ReadFunc.
-func (d *database) readEvidence(ctx context.Context, identity string, branches []evidence.Branch) (evidence.Report, error) {
+func (d *database) readEvidence(ctx context.Context, identity string, r evidence.Request) (evidence.Report, error) {
 	if err := d.fence.CheckIdentity(&participant.Call{Identity: identity}); err != nil {
 		return evidence.Report{}, err
 	}
+	branches := r.Branches
 	ids := make([]any, len(branches))
 	for i, b := range branches {
 		ids[i] = branchID(b.Transaction, b.Branch)

@@ -198,16 +198,21 @@ func (s *State) ExpiredThroughMs() uint64 {
 	return s.watermark
 }
 
-// startNumbering starts the numbers of forgotten transactions from 1.
-func (s *State) startNumbering() {
+// expiredUpToNowMs is ExpiredThroughMs without the ids of a clock that is still ahead.
+func (s *State) expiredUpToNowMs() uint64 {
 	expired := s.watermark
 	for _, p := range s.expiredAbove {
 		if p.from <= s.wallMs {
 			expired = p.to
 		}
 	}
+	return expired
+}
+
+// startNumbering starts the numbers of forgotten transactions from 1.
+func (s *State) startNumbering() {
 	s.lastForgotten, s.numberedFromMs = 0, 0
-	if expired > 0 {
+	if expired := s.expiredUpToNowMs(); expired > 0 {
 		s.numberedFromMs = expired + 1
 	}
 }

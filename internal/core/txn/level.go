@@ -84,6 +84,8 @@ const (
 
 	// LevelRefusalPositions adds the position of the refused operation to an abort.
 	LevelRefusalPositions = 14
+	// LevelBackupExtents adds where a restored backup ended, and the local commits that it lacks; see backup_extent.go.
+	LevelBackupExtents = LevelRefusalPositions
 
 	levelTop = LevelRefusalPositions // the highest in this source; a binary may support less, see Level
 )

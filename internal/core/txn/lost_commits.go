@@ -37,6 +37,8 @@ type Verification struct {
 	Unguarded bool
 	// Aborted has those of Lost that the other services lack instead: they aborted despite their local commit here.
 	Aborted []txnid.ID
+	// Unknown has those of Aborted that a restore has cut short instead: the coordinator's backup lacks them.
+	Unknown []txnid.ID
 
 	// An operator has resolved these, and the ids up to ResolvedThrough. They are not reported again.
 	Resolved        []txnid.ID
@@ -63,6 +65,9 @@ func (v *Verification) IsLost(id txnid.ID) bool { return hasID(v.Lost, id) }
 // IsAborted reports whether a commit is listed in Aborted.
 func (v *Verification) IsAborted(id txnid.ID) bool { return hasID(v.Aborted, id) }
 
+// IsUnknown reports whether a commit is listed in Unknown.
+func (v *Verification) IsUnknown(id txnid.ID) bool { return hasID(v.Unknown, id) }
+
 // IsResolved reports whether an operator has already dealt with a commit.
 func (v *Verification) IsResolved(id txnid.ID) bool {
 	return !v.ResolvedThrough.Less(id) || hasID(v.Resolved, id)
@@ -77,6 +82,7 @@ type Compared struct {
 	Found       []txnid.ID // listed as lost, but present after all
 	Unguarded   bool       // the server may raise its watermark even under NoRun
 	Aborted     bool       // Lost also belongs in Verification.Aborted
+	Unknown     bool       // and in Verification.Unknown
 }
 
 // AppendCompared appends a COMPARED command.
@@ -85,10 +91,14 @@ func AppendCompared(dst []byte, c *Compared) []byte {
 	dst = uv(str(append(dst, byte(kindCompared)), c.Service), c.Generation)
 	dst = flag(str(str(dst, c.Run), truncate(c.Caveat)), c.Unguarded)
 	dst = appendIDs(appendIDs(dst, c.Lost), c.Found)
+	var fields tail
 	if c.Aborted {
-		dst = appendTail(dst, start, tail{{tagComparedAborted, flag(nil, true)}})
+		fields = append(fields, field{tagComparedAborted, flag(nil, true)})
 	}
-	return dst
+	if c.Unknown {
+		fields = append(fields, field{tagComparedUnknown, nil})
+	}
+	return appendTail(dst, start, fields)
 }
 
 func (r *reader) compared() *Compared {
@@ -97,6 +107,7 @@ func (r *reader) compared() *Compared {
 		Lost: r.lostIDs(), Found: r.lostIDs(),
 	}
 	r.field(tagComparedAborted, func() { c.Aborted = r.bool() })
+	r.field(tagComparedUnknown, func() { c.Unknown = true })
 	return c
 }
 
@@ -123,6 +134,10 @@ func (s *State) applyCompared(c *Compared) {
 		v.Aborted = unionOfIDs(v.Aborted, c.Lost)
 	}
 	v.Aborted = slices.DeleteFunc(slices.Clone(v.Aborted), func(id txnid.ID) bool { return !v.IsLost(id) })
+	if c.Unknown {
+		v.Unknown = unionOfIDs(v.Unknown, c.Lost)
+	}
+	v.Unknown = slices.DeleteFunc(slices.Clone(v.Unknown), func(id txnid.ID) bool { return !v.IsAborted(id) })
 	v.SinceMs = cmp.Or(v.SinceMs, s.NowMs())
 	if len(v.Lost) == 0 {
 		v.Lost = nil
@@ -208,5 +223,11 @@ func (r *reader) serviceWithVerification() *Service {
 	v.Resolved = r.lostIDs()
 	copy(v.ResolvedThrough[:], r.take(len(v.ResolvedThrough)))
 	service.Verification = v
+	return service
+}
+
+func (r *reader) serviceWithUnknown() *Service {
+	service := r.serviceWithTraits()
+	service.Verification.Unknown = r.lostIDs()
 	return service
 }

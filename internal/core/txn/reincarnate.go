@@ -24,6 +24,8 @@ type Reincarnation struct {
 	Reservations []Reservation
 	// UsedVersions is the union of State.UsedVersions for all shards of the backup.
 	UsedVersions UsedVersions
+	// Extents are the results of State.Extent for all shards of the backup.
+	Extents Extents
 	// OldShards, for the audit trail, is the backup's number of shards if Reshard has changed it, and otherwise 0.
 	OldShards uint32
 }
@@ -69,6 +71,7 @@ func (s *State) Reincarnate(c Reincarnation) error {
 	if err := s.markRestored(c.Hold); err != nil {
 		return err
 	}
+	s.keepExtents(c.Extents)
 	s.incarnation = c.Incarnation
 	s.rebuildQueues(c.Reservations)
 	s.restartVersions(c.UsedVersions)

@@ -28,7 +28,7 @@ import (
 //	13  everything in LevelRestored, LevelCommute, LevelOutbox and LevelIdempotency
 //	14  the verified runs and lost commits of services, and local commits
 //	15  the codes of refusals, the zones of members, and the traits of instances
-//	16  the positions of refusals
+//	16  the positions of refusals, the extents of a backup, and the local commits that it lacks
 //
 // Versions 1 and 2 are read but never written. Each later version is written until the log's level allows the
 // next, so that a member running the previous release can read the snapshot and hashes the same bytes.
@@ -113,6 +113,9 @@ func (s *State) appendHead(dst []byte, shared *sharedPayloads) []byte {
 	dst = uv(dst, uint64(len(services)))
 	for _, v := range services {
 		switch {
+		case s.level >= LevelBackupExtents:
+			dst = appendTraits(appendVerification(appendServiceWithBroker(dst, v), &v.Verification), v)
+			dst = appendIDs(dst, v.Verification.Unknown)
 		case s.level >= LevelInstanceTraits:
 			dst = appendTraits(appendVerification(appendServiceWithBroker(dst, v), &v.Verification), v)
 		case s.level >= LevelLostCommits:
@@ -172,6 +175,9 @@ func (s *State) appendHead(dst []byte, shared *sharedPayloads) []byte {
 	}
 	if s.level >= LevelIdempotency {
 		dst = flag(dst, s.keysUsed)
+	}
+	if s.level >= LevelBackupExtents {
+		dst = appendExtents(dst, s.backupExtents)
 	}
 	return s.locks.AppendSnapshot(s.appendClaims(dst))
 }
@@ -590,6 +596,9 @@ func RestoreFrom(shard, shards uint32, source Source) (*State, error) {
 	if version >= snapshotVersion13 {
 		s.keysUsed = r.bool()
 	}
+	if version >= snapshotVersion16 {
+		s.backupExtents = r.extents()
+	}
 	if version > snapshotVersion2 {
 		s.restoreClaims(r)
 	}
@@ -661,8 +670,10 @@ func (r *reader) registration(version byte) func() *Service {
 		return r.serviceWithBroker
 	case snapshotVersion14:
 		return r.serviceWithVerification
+	case snapshotVersion15:
+		return r.serviceWithTraits
 	}
-	return r.serviceWithTraits
+	return r.serviceWithUnknown
 }
 
 func (s *State) restoreEnded(version byte, r *reader) *Txn {

@@ -32,6 +32,7 @@ const (
 	tagServiceZone
 	tagServiceOwnWatermark
 	tagAbortPosition
+	tagComparedUnknown
 )
 
 // tags has the record that each field belongs to, as in kindNames, and the level that it requires. Wrappers such
@@ -43,6 +44,7 @@ var tags = map[tag]struct {
 	tagForgetSagas:     {"FORGET", LevelTags},
 	tagBeginLocal:      {"BEGIN", LevelLocalCommit},
 	tagComparedAborted: {"COMPARED", LevelLocalCommit},
+	tagComparedUnknown: {"COMPARED", LevelBackupExtents},
 	tagAbortCode:       {"ABORT", LevelRefusalCodes},
 	tagAbortPosition:   {"ABORT", LevelRefusalPositions},
 	tagMemberZone:      {"PUT_MEMBER", LevelZones},

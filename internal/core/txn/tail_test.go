@@ -21,7 +21,10 @@ func level13OfEach() [][]byte {
 }
 
 func level14OfEach() [][]byte {
-	return [][]byte{AppendLevel(nil, LevelRefusalPositions), AppendAbort(nil, AbortCmd{Code: "sold_out", Position: 2})}
+	return [][]byte{
+		AppendLevel(nil, LevelRefusalPositions), AppendAbort(nil, AbortCmd{Code: "sold_out", Position: 2}),
+		AppendCompared(nil, &Compared{Aborted: true, Unknown: true}),
+	}
 }
 
 func TestTailEncodingIsPinned(t *testing.T) {

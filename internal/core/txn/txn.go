@@ -418,6 +418,7 @@ type State struct {
 	// any restore until transactions run again, and restartedMs is the log time at which they did.
 	held, restarting bool
 	restartedMs      uint64
+	backupExtents    Extents
 
 	// grants counts lock grants, and is raised to the counters that other shards report. It never decreases,
 	// because fencing tokens are built from it.

@@ -15,7 +15,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// verifying implements lostcommits.Coordinator. The leader of shard 0 verifies the services of the whole cluster.
+// verifying implements lostcommits.Cluster. The leader of shard 0 verifies the services of the whole cluster.
 type verifying struct{ d *Driver }
 
 // shardLeaders reaches the leader of any shard.
@@ -82,6 +82,19 @@ func (v verifying) Record(ctx context.Context, c *txn.Compared) error {
 		return rep.Err
 	}
 	return ctx.Err()
+}
+
+func (v verifying) LatestRestore(ctx context.Context) (lostcommits.Restore, error) {
+	r := lostcommits.Restore{Cluster: v.d.cluster}
+	err := v.d.lead(ctx, 0, func(sh *shard.Shard) {
+		st := sh.State()
+		r.Backup, r.RestartedMs = st.BackupExtents(), st.RestartedMs()
+		_, r.Incarnation = st.Cluster()
+	})
+	if err != nil {
+		return lostcommits.Restore{}, err
+	}
+	return r, nil
 }
 
 // HorizonAt returns what this node, which must lead the shard, tells services.
@@ -172,6 +185,10 @@ func (d *Driver) LostCommits(ctx context.Context, q wire.LostCommitsQuery) (wire
 		if i == lostPerPage || branches >= lostBranchesPerPage {
 			page.NextPageToken = ids[i-1].String()
 			break
+		}
+		if stored.IsUnknown(id) {
+			page.Transactions = append(page.Transactions, wire.Transaction{ID: id.String(), State: "committed", Restored: true})
+			continue
 		}
 		t, err := d.sweeping.Transaction(ctx, id.String())
 		if errors.Is(err, &reason.Error{Code: reason.IDExpired}) { // it has left the history

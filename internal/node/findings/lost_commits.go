@@ -51,15 +51,18 @@ func commitsLost(p *wire.DatabaseProblem) Finding {
 			},
 		},
 	}
-	if p.Aborted > 0 {
+	if p.Aborted > p.Unknown {
 		f.addWrongAborts(p)
+	}
+	if p.Unknown > 0 {
+		f.addUnknownCommits(p)
 	}
 	return f
 }
 
-// addWrongAborts adapts commitsLost. Both kinds are one finding, because one request resolves them.
+// addWrongAborts adapts commitsLost. All kinds are one finding, because one request resolves them.
 func (f *Finding) addWrongAborts(p *wire.DatabaseProblem) {
-	aborted := count(p.Aborted, "transaction") + " aborted despite a local commit"
+	aborted := count(p.Aborted-p.Unknown, "transaction") + " aborted despite a local commit"
 	if p.Aborted == p.Lost {
 		f.Cause = aborted + " at " + p.Service
 		f.Affected, f.Ways = nil, f.Ways[1:]
@@ -73,6 +76,25 @@ func (f *Finding) addWrongAborts(p *wire.DatabaseProblem) {
 		Case: "An agent has used a copy of the database", Command: "assent service verify " + p.Service,
 		Advice: `List the transactions. ` +
 			`For each that is "committed only here", repeat its work at the other services, or reverse it at this one.`,
+	})
+}
+
+// addUnknownCommits adapts commitsLost to the marks that a restored backup lacks.
+func (f *Finding) addUnknownCommits(p *wire.DatabaseProblem) {
+	lacks := "restored backup lacks " + count(p.Unknown, "local commit")
+	if p.Unknown == p.Lost {
+		f.Cause = "The " + lacks + " of " + p.Service
+		f.Affected, f.Ways = nil, f.Ways[1:]
+	} else {
+		f.Cause += ", and the " + lacks
+	}
+	f.Affected = append(f.Affected, Affected{
+		Text: "The transactions that the backup lacks have their rows at " + p.Service + ", but their unsent messages are lost.",
+	})
+	f.Ways = slices.Insert(f.Ways, 0, Way{
+		Case: "The coordinator was restored", Command: "assent service verify " + p.Service,
+		Advice: `List the transactions. For each that is "not in the backup", send the messages that have not arrived. ` +
+			`Their idempotency keys begin with the transaction's id.`,
 	})
 }
 

@@ -44,7 +44,9 @@ var orphanCauses = map[string]struct{ text, when, advice string }{
 		"belongs to an aborted transaction, but its rollback fails.", "Its rollback fails",
 		"Fix the error, or roll the branch back at the service.",
 	},
-	wire.OrphanMarked: {"belongs to a local transaction that has committed.", "Its local transaction committed", "Commit the branch at the service."},
+	wire.OrphanMarked: {
+		"belongs to a local transaction that has committed.", "Its local transaction committed", "Commit the branch at the service.",
+	},
 	wire.OrphanMarkOpen: {
 		"waits for a local transaction that is still open.", "Its local transaction is open",
 		"End that session in the deciding database. Assent then ends the branch.",

@@ -19,7 +19,7 @@ import (
 
 // movedServices is a coordinator whose services have all moved to another server. Their comparisons never end.
 type movedServices struct {
-	Coordinator
+	Cluster
 	byName              map[string]*txn.Service
 	checks, comparisons atomic.Int32
 }

@@ -31,7 +31,7 @@ const (
 // Verifier watches the services that report their server's run, and compares any other on request. It is safe for
 // concurrent use.
 type Verifier struct {
-	coordinator Coordinator
+	coordinator Cluster
 	log         *slog.Logger
 	comparing   chan struct{} // a semaphore
 	lookingUp   chan struct{} // likewise
@@ -49,11 +49,12 @@ type entry struct {
 	notified  bool         // check it even if it has never reported a run
 	suspected bool         // the next check compares even if the run is the verified one
 	awaited   bool         // an operator waits for the running check
+	searched  bool         // for the marks that a restored backup lacks
 	failure   wire.SweepError
 }
 
 // New returns a Verifier. It does nothing until Run is called.
-func New(c Coordinator, log *slog.Logger) *Verifier {
+func New(c Cluster, log *slog.Logger) *Verifier {
 	v := &Verifier{
 		coordinator: c, log: log, services: map[uint64]*entry{},
 		comparing: make(chan struct{}, maxComparing), lookingUp: make(chan struct{}, maxMarkLookups),
@@ -147,12 +148,19 @@ func (v *Verifier) begin(e *entry, requested bool) schedule.Work {
 	service, p, suspected := e.service, e.progress, e.suspected
 	e.suspected = false
 	e.awaited = requested
+	searched := e.searched && !requested
 	return func(ctx context.Context) func() {
 		err := v.check(ctx, service, &p, requested || suspected)
 		if err != nil && suspected {
 			v.Suspect(service.Name)
 		}
-		return func() { v.finish(e, &p, err) }
+		if err == nil && !searched {
+			searched, err = v.searchMarks(ctx, service, &p)
+		}
+		return func() {
+			e.searched = searched
+			v.finish(e, &p, err)
+		}
 	}
 }
 
@@ -196,7 +204,7 @@ func (v *Verifier) Report() (problems []wire.DatabaseProblem, failures []wire.Sw
 	defer v.mu.Unlock()
 	for _, service := range v.coordinator.Services() {
 		stored, e := &service.Verification, v.services[service.Generation]
-		p := wire.DatabaseProblem{Service: service.Name, Lost: len(stored.Lost), Aborted: len(stored.Aborted)}
+		p := wire.DatabaseProblem{Service: service.Name, Lost: len(stored.Lost), Aborted: len(stored.Aborted), Unknown: len(stored.Unknown)}
 		if p.Lost > 0 {
 			p.LostSince, p.Partial = unixMs(stored.SinceMs), stored.More || stored.Caveat != ""
 		}

@@ -26,6 +26,7 @@ type database struct {
 	run        string
 	rows       map[string]rm.Outcome
 	watermarks []evidence.Watermark
+	marks      []evidence.Mark // nil if the agent cannot list them
 }
 
 // world is a coordinator with the service "db", on a real registry and a fake clock.
@@ -40,6 +41,7 @@ type world struct {
 	coverage    wire.Coverage
 	watermarkMs uint64
 	instances   map[string]*database // nil if the instance is down
+	restore     Restore
 	searches    int
 	onSearch    func()
 }
@@ -219,7 +221,7 @@ func (w *world) Call(_ context.Context, c *rm.Call) (rm.Result, error) {
 	case db.run == "" || c.Verify == nil:
 		return rm.Result{Kind: rm.Known, Outcome: db.rows[c.Txn.String()]}, nil
 	}
-	report := &evidence.Report{Run: db.run, Watermarks: db.watermarks}
+	report := &evidence.Report{Run: db.run, Watermarks: db.watermarks, Marks: db.marksAfter(c.Verify.MarksAfter)}
 	for _, b := range c.Verify.Branches {
 		report.Outcomes = append(report.Outcomes, db.rows[b.Transaction].String())
 	}

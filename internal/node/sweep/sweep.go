@@ -1,7 +1,7 @@
 // Package sweep finds branches that stay prepared at a participant although no transaction will end
 // them. It rolls back or commits those for which that is safe, and reports the others.
 //
-// sweep.go sweeps one service, and schedule.go decides when.
+// sweep.go sweeps one service, and sweeper.go decides when.
 // disabled.go keeps the disabled operations that listings name.
 package sweep
 

@@ -12,12 +12,15 @@ import (
 // Limits of one call.
 const (
 	MaxBranches = 500
+	MaxMarks    = 500
 	MaxRunBytes = 64
 )
 
 // Request is the member "verify" of a status call. Without branches, it only requests the run and the watermarks.
 type Request struct {
 	Branches []Branch `json:"branches,omitempty"`
+	// MarksAfter, if set, requests the next marks after this id. Only an agent that checks local commits gets it.
+	MarksAfter string `json:"marks_after,omitempty"`
 }
 
 // LocalCommit is the branch number that stands for a transaction's local commit. Real branches start at 1.
@@ -37,6 +40,8 @@ type Report struct {
 	Outcomes []string `json:"outcomes,omitempty"`
 	// Watermarks were read after the outcomes, so they cover every record that had been deleted.
 	Watermarks []Watermark `json:"watermarks,omitempty"`
+	// Marks are in the order of their ids. The list is empty at their end, and nil if the agent does not know MarksAfter.
+	Marks []Mark `json:"marks,omitzero"`
 	// File travels here because this is the one call that every instance gets regularly.
 	File OperationsFile `json:"operations_file,omitzero"`
 }
@@ -50,11 +55,17 @@ type OperationsFile struct {
 // WithFile returns a Source that adds the state of a file to the reports of resource, which must embed a Source.
 func WithFile(resource any, file func() OperationsFile) Source {
 	read := Of(resource)
-	return NewSource(func(ctx context.Context, identity string, branches []Branch) (Report, error) {
-		report, err := read(ctx, identity, branches)
+	return NewSource(func(ctx context.Context, identity string, r Request) (Report, error) {
+		report, err := read(ctx, identity, r)
 		report.File = file()
 		return report, err
 	})
+}
+
+// Mark is the row of a local transaction that has committed.
+type Mark struct {
+	Transaction string `json:"transaction"`
+	Scope       string `json:"scope"`
 }
 
 // Watermark is a stored forgotten_below.
@@ -65,7 +76,7 @@ type Watermark struct {
 }
 
 // ReadFunc responds to a Request that is meant for the data with the given identity.
-type ReadFunc func(ctx context.Context, identity string, branches []Branch) (Report, error)
+type ReadFunc func(ctx context.Context, identity string, r Request) (Report, error)
 
 // Source is embedded by a participant.Resource that responds to a Request. It adds nothing to the resource's API.
 type Source struct{ read ReadFunc }

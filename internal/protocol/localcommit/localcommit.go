@@ -10,6 +10,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"strconv"
 	"strings"
 )
 
@@ -63,6 +64,14 @@ func Scope(service, token string) string {
 func OwnScope(service, token, cluster, identity string) string {
 	sum := sha256.Sum256([]byte(cluster + " " + identity))
 	return Scope(service, token) + "-" + hex.EncodeToString(sum[:8])
+}
+
+// IncarnationOf returns the incarnation in a scope, and whether that is the Scope or the OwnScope of the given service.
+func IncarnationOf(scope, service, cluster, identity string) (incarnation uint32, matches bool) {
+	_, token, _ := strings.Cut(scope, "-")
+	token, _, _ = strings.Cut(token, "-")
+	n, err := strconv.ParseUint(token, 16, 32)
+	return uint32(n), err == nil && (scope == Scope(service, token) || scope == OwnScope(service, token, cluster, identity))
 }
 
 // ValidIdentity reports whether a service's identity may appear in a mark. It comes from the registration, so it is untrusted.

@@ -40,6 +40,7 @@ type DatabaseProblem struct {
 	Service   string    `json:"Service"`
 	Lost      int       `json:"Lost,omitzero"`
 	Aborted   int       `json:"Aborted,omitzero"` // those of Lost that aborted despite their local commit
+	Unknown   int       `json:"Unknown,omitzero"` // those of Aborted that the coordinator's backup lacks instead
 	Partial   bool      `json:"Partial,omitzero"` // more may be lost
 	LostSince time.Time `json:"LostSince,omitzero"`
 

@@ -63,6 +63,7 @@ func TestPostgreSQLGuards(t *testing.T) {
 	})
 	t.Run("resubmission", e.rejectsResubmission)
 	t.Run("orphans", e.endsOrphans)
+	t.Run("marks", e.listsMarks)
 	t.Run("identity", e.rejectsWithoutIdentity)
 	t.Run("truncated", e.servesTruncatedTables)
 	t.Run("recreated", e.servesRecreatedTables)
@@ -116,6 +117,9 @@ func TestMySQLGuards(t *testing.T) {
 	t.Run("identity", e.rejectsWithoutIdentity)
 	t.Run("truncated", e.servesTruncatedTables)
 	t.Run("recreated", e.servesRecreatedTables)
+	t.Run("marks", e.listsMarks)
+	t.Run("dump", e.waitsForDump)
+	t.Run("rebuilt", e.servesRebuiltTables)
 	t.Run("key", func(t *testing.T) {
 		f := e.newFixture(t)
 		exec(t, f.agentDB, `ALTER TABLE assent_outcome DROP PRIMARY KEY`)
@@ -227,10 +231,9 @@ func (e *engine) rejectsWithoutIdentity(t *testing.T) {
 // recreateWatermarks puts an empty table in the place of assent_watermark, which becomes "loaded".
 func (f *fixture) recreateWatermarks() {
 	like := "(LIKE loaded INCLUDING ALL)"
-	if f.kind == "mysql" { // it records a table's creation in whole seconds
+	if f.kind == "mysql" {
 		like = "LIKE loaded"
-		created := value(f.t, f.admin, `SELECT now()`)
-		eventually(f.t, "the next second has begun", func() bool { return value(f.t, f.admin, `SELECT now()`) != created })
+		f.awaitNextSecond()
 	}
 	inBoth(`ALTER TABLE assent_watermark RENAME TO loaded`)(f)
 	inBoth(`CREATE TABLE assent_watermark ` + like)(f)

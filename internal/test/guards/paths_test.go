@@ -152,7 +152,7 @@ func listing(r participant.Resource) call {
 func evidenceOfMark(f *fixture) call {
 	branches := []evidence.Branch{{Transaction: f.branch("write").Transaction, Branch: evidence.LocalCommit}}
 	return func(ctx context.Context) (string, error) {
-		report, err := evidence.Of(f.agent)(ctx, "", branches)
+		report, err := evidence.Of(f.agent)(ctx, "", evidence.Request{Branches: branches})
 		return fmt.Sprint(report.Outcomes), err
 	}
 }

@@ -186,7 +186,7 @@ func (c *checks) deletion(t *testing.T) {
 	tx, _ := begin(t, c.db, sql.LevelDefault)
 	check(t, c.mark(t, tx, open))
 	read := func() evidence.Report {
-		report, err := evidence.Of(c.agent)(t.Context(), c.identity, []evidence.Branch{{Transaction: yes, Branch: evidence.LocalCommit}})
+		report, err := evidence.Of(c.agent)(t.Context(), c.identity, evidence.Request{Branches: []evidence.Branch{{Transaction: yes, Branch: evidence.LocalCommit}}})
 		check(t, err)
 		return report
 	}

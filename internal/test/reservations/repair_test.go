@@ -73,7 +73,7 @@ func discardRunsNoStatements(t *testing.T, d *database) {
 	holder.expectRepair(c, outcome.Repair{Decision: outcome.Commit}, outcome.AlreadyDiscarded)
 	d.expectAccount(1, 100, 0)
 	holder.expectInDoubt(0)
-	report, err := evidence.Of(holder.Resource)(t.Context(), "", []evidence.Branch{{Transaction: c.Transaction, Branch: 1}})
+	report, err := evidence.Of(holder.Resource)(t.Context(), "", evidence.Request{Branches: []evidence.Branch{{Transaction: c.Transaction, Branch: 1}}})
 	if err != nil || report.Outcomes[0] != outcome.Committed {
 		t.Errorf("evidence = %+v, %v; a discard must not look like a lost commit", report, err)
 	}

@@ -25,6 +25,8 @@ type DecisionTable struct {
 	Refuse func(ctx context.Context, tx *sql.Tx, transaction string) (inserted bool, err error)
 	// Committed selects those of evidence.MaxBranches ids whose rows say yes.
 	Committed string
+	// CommittedAfter selects the ids and scopes of the rows that say yes, in order. It takes an id and a limit.
+	CommittedAfter string
 	// Complete, if set, is a query of one value that fails while a dump is loading the table.
 	Complete string
 }
@@ -42,15 +44,41 @@ func (b *Backend) readLocalCommits(ctx context.Context, s store.Querier, ids []a
 		return nil
 	}
 	table := driver.DecisionTable()
-	if table.Complete != "" {
-		if err := s.QueryRowContext(ctx, table.Complete).Scan(new(sql.NullString)); err != nil {
-			return err
-		}
+	if err := table.checkComplete(ctx, s); err != nil {
+		return err
 	}
 	key := evidence.Branch{Branch: evidence.LocalCommit}
 	return store.ForEachRow(ctx, s, table.Committed, ids, []any{&key.Transaction}, func() {
 		found[key] = outcome.Row{State: outcome.Committed}
 	})
+}
+
+// listMarks returns evidence.Report.Marks.
+func (b *Backend) listMarks(ctx context.Context, s store.Querier, after string) ([]evidence.Mark, error) {
+	driver, ok := b.Driver.(decisionDriver)
+	if !ok {
+		return nil, nil
+	}
+	table := driver.DecisionTable()
+	if err := table.checkComplete(ctx, s); err != nil {
+		return nil, err
+	}
+	marks := []evidence.Mark{}
+	var m evidence.Mark
+	err := store.ForEachRow(ctx, s, table.CommittedAfter, []any{after, evidence.MaxMarks}, []any{&m.Transaction, &m.Scope}, func() {
+		marks = append(marks, m)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list marks: %w", err)
+	}
+	return marks, nil
+}
+
+func (t *DecisionTable) checkComplete(ctx context.Context, s store.Querier) error {
+	if t.Complete == "" {
+		return nil
+	}
+	return s.QueryRowContext(ctx, t.Complete).Scan(new(sql.NullString))
 }
 
 // Checker checks local commits. It is safe for concurrent use.

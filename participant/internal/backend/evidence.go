@@ -14,8 +14,8 @@ import (
 )
 
 // Evidence returns the outcomes of up to evidence.MaxBranches branches, with the server's run and watermarks.
-func (b *Backend) Evidence(ctx context.Context, branches []evidence.Branch) (evidence.Report, error) {
-	first, err := b.readEvidence(ctx, branches)
+func (b *Backend) Evidence(ctx context.Context, r evidence.Request) (evidence.Report, error) {
+	first, err := b.readEvidence(ctx, r)
 	if err != nil || !slices.Contains(first.Outcomes, outcome.Unknown) {
 		return first, err
 	}
@@ -24,14 +24,14 @@ func (b *Backend) Evidence(ctx context.Context, branches []evidence.Branch) (evi
 	if err != nil {
 		return evidence.Report{}, err
 	}
-	report, err := b.readEvidence(ctx, branches)
+	report, err := b.readEvidence(ctx, r)
 	if err != nil {
 		return evidence.Report{}, err
 	}
 	if report.Run != first.Run {
 		return evidence.Report{}, errors.New("the server changed while outcomes were being read")
 	}
-	for i, branch := range branches {
+	for i, branch := range r.Branches {
 		if prepared[branch] && report.Outcomes[i] == outcome.Unknown {
 			report.Outcomes[i] = outcome.Prepared
 		}
@@ -55,14 +55,17 @@ func (b *Backend) preparedBranches(ctx context.Context) (map[evidence.Branch]boo
 	}
 }
 
-func (b *Backend) readEvidence(ctx context.Context, branches []evidence.Branch) (report evidence.Report, err error) {
+func (b *Backend) readEvidence(ctx context.Context, r evidence.Request) (report evidence.Report, err error) {
 	read := func(s store.Querier) (err error) {
 		report.Run, err = b.readRun(ctx, s)
 		if err == nil {
 			err = b.checkLoaded(ctx, s)
 		}
-		if err == nil && len(branches) > 0 {
-			report.Outcomes, err = b.readOutcomes(ctx, s, branches)
+		if err == nil && len(r.Branches) > 0 {
+			report.Outcomes, err = b.readOutcomes(ctx, s, r.Branches)
+		}
+		if err == nil && r.MarksAfter != "" {
+			report.Marks, err = b.listMarks(ctx, s, r.MarksAfter)
 		}
 		if err == nil {
 			report.Watermarks, err = b.readWatermarks(ctx, s)

@@ -15,7 +15,8 @@ import (
 func (d driver) DecisionTable() backend.DecisionTable {
 	return backend.DecisionTable{
 		Action: localcommit.MySQLCheck, Confirm: d.confirmMarks, Refuse: insertRefusal,
-		Committed: `SELECT txn FROM assent_v1_decision WHERE committed AND ` + store.AmongMany,
+		Committed:      `SELECT txn FROM assent_v1_decision WHERE committed AND ` + store.AmongMany,
+		CommittedAfter: `SELECT txn, coalesce(scope, '') FROM assent_v1_decision WHERE committed AND txn > ? ORDER BY txn LIMIT ?`,
 	}
 }
 

@@ -32,7 +32,8 @@ func lockDecider(service string) string {
 }
 
 // readDeciders finds a transaction's locks through the lock on its own id.
-var readDeciders = fmt.Sprintf(`WITH held AS MATERIALIZED (SELECT * FROM pg_locks WHERE granted AND locktype IN ('transactionid', 'advisory'))
+var readDeciders = fmt.Sprintf(`WITH held AS MATERIALIZED
+		(SELECT * FROM pg_locks WHERE granted AND locktype IN ('transactionid', 'advisory'))
 	SELECT p.gid, part.objid::bigint FROM pg_prepared_xacts p
 		JOIN held own ON own.transactionid = p.transaction AND own.mode = 'ExclusiveLock'
 		JOIN held part ON part.virtualtransaction = own.virtualtransaction

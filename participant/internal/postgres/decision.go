@@ -21,7 +21,8 @@ func (d driver) DecisionTable() backend.DecisionTable {
 	}
 	return backend.DecisionTable{
 		Action: localcommit.PostgreSQLCheck, Confirm: confirm, Refuse: insertRefusal, Complete: `SELECT ` + complete,
-		Committed: numbered(`SELECT txn FROM assent_local.decision WHERE committed AND ` + store.AmongMany),
+		Committed:      numbered(`SELECT txn FROM assent_local.decision WHERE committed AND ` + store.AmongMany),
+		CommittedAfter: `SELECT txn, coalesce(scope, '') FROM assent_local.decision WHERE committed AND txn > $1 ORDER BY txn LIMIT $2`,
 	}
 }
 

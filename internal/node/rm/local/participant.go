@@ -153,7 +153,7 @@ func (p *Participant) outcome(
 
 func (p *Participant) evidence(ctx context.Context, c *rm.Call, read evidence.ReadFunc) rm.Result {
 	call := translate(c, participant.PhaseStatus)
-	report, err := read(ctx, c.Identity, c.Verify.Branches)
+	report, err := read(ctx, c.Identity, *c.Verify)
 	if err != nil {
 		return p.failed(call, err)
 	}

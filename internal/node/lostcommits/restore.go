@@ -1,0 +1,124 @@
+package lostcommits
+
+import (
+	"context"
+	"errors"
+	"math"
+	"slices"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/evidence"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// After a restore, it is the coordinator that has lost commits. Their marks remain, because a restored cluster never deletes
+// those of an earlier incarnation. This file lists the ones that the backup lacks, since their messages may be lost.
+
+// Cluster is a Coordinator that may have been restored.
+type Cluster interface {
+	Coordinator
+	LatestRestore(ctx context.Context) (Restore, error)
+}
+
+// Restore describes the restore that a cluster comes from.
+type Restore struct {
+	Backup      txn.Extents // empty if there was none
+	Cluster     string
+	Incarnation uint32
+	RestartedMs uint64
+}
+
+// clockMarginMs is how far an id of the old cluster may lie after the restart, given a client's and a leader's clock.
+const clockMarginMs = 5 * 60_000
+
+var errCannotListMarks = errors.New("no instance is new enough to list marks")
+
+const marksUnlisted = "The local commits that the coordinator's backup lacks cannot be listed until the agent is upgraded."
+
+// searchMarks adds the marks that the backup lacks to a service's list. It reports whether the search is complete.
+func (v *Verifier) searchMarks(ctx context.Context, service *txn.Service, p *progress) (complete bool, err error) {
+	if len(CheckingInstances(service)) == 0 {
+		return false, nil // one may yet register
+	}
+	restore, err := v.coordinator.LatestRestore(ctx)
+	if err != nil || len(restore.Backup) == 0 {
+		return err == nil, err
+	}
+	ids, err := v.unknownMarks(ctx, service, &restore)
+	if errors.Is(err, errCannotListMarks) {
+		if !slices.Contains(p.comparison.Unverified, marksUnlisted) {
+			p.comparison.Unverified = append(slices.Clip(p.comparison.Unverified), marksUnlisted)
+		}
+		return false, nil
+	}
+	if err == nil && len(ids) > 0 {
+		v.log.Error("the restored backup lacks local commits, whose messages may be lost: see assent service verify",
+			"service", service.Name, "commits", len(ids))
+		err = v.recordUnknown(ctx, service, ids)
+	}
+	return err == nil, err
+}
+
+// unknownMarks returns the ids to add. More than the limit shows the log that the list continues.
+func (v *Verifier) unknownMarks(ctx context.Context, service *txn.Service, restore *Restore) (ids []txnid.ID, err error) {
+	fromMs := uint64(math.MaxUint64)
+	for _, e := range restore.Backup {
+		fromMs = min(fromMs, e.ThroughMs)
+	}
+	after, stored := txnid.Floor(fromMs), &service.Verification
+	for len(ids) <= txn.MaxLost && after.UnixMs() <= restore.RestartedMs+clockMarginMs {
+		marks, err := v.listMarks(ctx, service, after)
+		if err != nil || len(marks) == 0 {
+			return ids, err
+		}
+		for _, mark := range marks {
+			id, err := txnid.Parse(mark.Transaction)
+			if err != nil || !after.Less(id) {
+				return nil, errors.New("the service lists marks whose ids are invalid or out of order")
+			}
+			after = id
+			incarnation, ours := localcommit.IncarnationOf(mark.Scope, service.Name, restore.Cluster, service.Identity)
+			if ours && incarnation < restore.Incarnation && restore.Backup.Lack(id) && !stored.IsLost(id) && !stored.IsResolved(id) {
+				ids = append(ids, id)
+			}
+		}
+	}
+	return ids, nil
+}
+
+// listMarks returns a page from the first instance that can list it.
+func (v *Verifier) listMarks(ctx context.Context, service *txn.Service, after txnid.ID) ([]evidence.Mark, error) {
+	failure := errCannotListMarks
+	for _, instance := range CheckingInstances(service) {
+		result, err := v.coordinator.Call(ctx, &rm.Call{
+			Phase: rm.Status, Service: service.Name, Generation: service.Generation, Shards: v.coordinator.Shards(), Attempt: 1,
+			Txn: txnid.Floor(1), Branch: 1, Only: []string{instance}, Verify: &evidence.Request{MarksAfter: after.String()},
+		})
+		if err != nil {
+			failure = err
+		} else if result.Evidence != nil && result.Evidence.Marks != nil {
+			return result.Evidence.Marks, nil
+		}
+	}
+	return nil, failure
+}
+
+// recordUnknown repeats the run and the caveat, which every record sets.
+func (v *Verifier) recordUnknown(ctx context.Context, service *txn.Service, ids []txnid.ID) error {
+	latest := v.coordinator.Service(service.Name)
+	if latest == nil {
+		return errors.New("the service or the leader has changed")
+	}
+	for some := range slices.Chunk(ids, idsPerRecord) {
+		err := v.coordinator.Record(ctx, &txn.Compared{
+			Service: service.Name, Generation: service.Generation, Run: latest.Verification.Run, Caveat: latest.Verification.Caveat,
+			Lost: some, Aborted: true, Unknown: true,
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
