@@ -80,6 +80,18 @@ func (m *meteredActions) Validate(ctx context.Context, c *participant.Call) erro
 	return m.observe(c, start, m.actions.Validate(ctx, c))
 }
 
+// InDoubt also pings a broker, because the coordinator probes an agent without a status call through its listing.
+func (m *meteredActions) InDoubt(ctx context.Context, transaction string, branch uint32, limit int) ([]participant.InDoubt, error) {
+	if broker, ok := m.actions.(interface {
+		Ping(ctx context.Context) error
+	}); ok {
+		if err := broker.Ping(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return m.Resource.InDoubt(ctx, transaction, branch, limit)
+}
+
 // Embedding hides the optional methods of a Resource, so the next two forward them.
 
 func (m *meteredActions) Execute(ctx context.Context, c *participant.Call) (participant.Execution, error) {

@@ -109,3 +109,18 @@ func TestAgentWithOnlyActionsListsItsFailingCleanup(t *testing.T) {
 		t.Errorf("the resource reports %+v", got)
 	}
 }
+
+type lockedOutQueue struct{ queueBackend }
+
+func (lockedOutQueue) Ping(context.Context) error {
+	return participant.Unavailable(errors.New("wrong password"))
+}
+
+func TestListingReportsAnOutageOfTheBroker(t *testing.T) {
+	handler := participant.NewHandler("events", newMeteredActions(nil, lockedOutQueue{}), participant.Limits{}, slog.New(slog.DiscardHandler))
+	w := httptest.NewRecorder()
+	handler.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/in-doubt", nil))
+	if w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), `"unavailable":true`) {
+		t.Errorf("response: %d %s", w.Code, w.Body)
+	}
+}

@@ -162,3 +162,11 @@ func (b *broker) Close() {
 	b.running.Wait()
 	b.topics.client.Close()
 }
+
+// Ping implements publish.Broker.
+func (b *broker) Ping(ctx context.Context) error {
+	if _, err := b.topics.metadata(ctx, b.topics.marker); errors.Is(err, participant.ErrUnavailable) || ctx.Err() != nil {
+		return err
+	}
+	return nil // a problem of the topic must not hide the failing clean-up that it causes
+}

@@ -43,8 +43,7 @@ type backend struct {
 func (b backend) Registration(baseURL string) participant.Registration {
 	r := b.Publisher.Registration(baseURL)
 	r.Exclusive = true
-	r.HTTP.InDoubt = baseURL + "/in-doubt" // it lists no branches, but reports a failing clean-up
-	r.OwnWatermark = true                  // services that share a marker topic have one identity, and still wait for each other
+	r.OwnWatermark = true // services that share a marker topic have one identity, and still wait for each other
 	return r
 }
 

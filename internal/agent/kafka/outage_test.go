@@ -26,11 +26,15 @@ func TestAgentWithoutARouteToKafkaIsUnavailable(t *testing.T) {
 		}
 		return proxy.Dial(ctx, network, address)
 	}))
+	f.must(a.Publisher.Ping(f.ctx()))
 	cut.Store(true)
 	proxy.Intercept((*kafkatest.Request).Cut)
 	c := f.pair(0)
 	if err := a.do(f.ctx(), c); !errors.Is(participant.Diagnose(err), participant.ErrUnavailable) {
 		t.Fatalf("publishing returned %v, want an outage", err)
+	}
+	if err := a.Publisher.Ping(f.ctx()); !errors.Is(participant.Diagnose(err), participant.ErrUnavailable) {
+		t.Errorf("the ping returned %v, want an outage", err)
 	}
 	f.deliverAll(f.open(), c)
 	f.audit(f.topic, c)

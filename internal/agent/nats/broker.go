@@ -201,3 +201,6 @@ func encode(m *message) (*nats.Msg, error) {
 
 // size returns the bytes that count against the limits of server and stream: the headers and the value.
 func size(m *nats.Msg) int { return m.Size() - len(m.Subject) }
+
+// Ping implements publish.Broker.
+func (b *broker) Ping(context.Context) error { return b.client.outage() }

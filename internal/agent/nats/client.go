@@ -144,11 +144,14 @@ func (c *client) close() {
 	<-s.closed
 }
 
-func (c *client) connected() bool {
+func (c *client) connected() bool { return c.outage() == nil }
+
+// outage returns why the connection is down, or nil.
+func (c *client) outage() error {
 	s := c.current.Load()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.down == nil
+	return s.down
 }
 
 // call runs send, which makes one request to subject. If the server denies the request or the connection is

@@ -33,6 +33,8 @@ type Broker[D Destination] interface {
 	// ID identifies the broker, or is empty if the agent cannot. It is the same for all nodes of a cluster and
 	// survives restarts. The other methods fail with ErrReplaced rather than use a broker with another id.
 	ID() string
+	// Ping returns an error if the agent cannot reach the broker or log in.
+	Ping(ctx context.Context) error
 	// Validate checks that the messages could be published now. It changes nothing.
 	Validate(ctx context.Context, op *Operation[D]) error
 	// Publish returns nil once the broker has stored all messages. The same operation may be passed again,
@@ -104,8 +106,12 @@ func (p *Publisher[D]) Identity() string { return p.identity }
 func (p *Publisher[D]) Registration(baseURL string) participant.Registration {
 	r := participant.RegistrationFor(participant.ActionsOnly(p), baseURL)
 	r.Broker = p.broker.ID()
+	r.HTTP.InDoubt = baseURL + "/in-doubt" // it lists no branches, but reports an outage or a failing clean-up
 	return r
 }
+
+// Ping lets an agent that gets no messages report an outage.
+func (p *Publisher[D]) Ping(ctx context.Context) error { return p.broker.Ping(ctx) }
 
 // Validate implements participant.ActionResource.
 func (p *Publisher[D]) Validate(ctx context.Context, c *participant.Call) error {

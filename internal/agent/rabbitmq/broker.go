@@ -167,3 +167,9 @@ func (b *broker) Close() {
 	b.publishing.close()
 	b.validating.close()
 }
+
+// Ping implements publish.Broker.
+func (b *broker) Ping(ctx context.Context) error {
+	_, err := b.publishing.connection(ctx)
+	return err
+}

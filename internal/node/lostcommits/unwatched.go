@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/assent-tx/assent/internal/node/rm"
 )
 
 // unwatchedPace is the time between two probes of all unwatched services together, so that their cost does not grow with
@@ -29,13 +31,13 @@ func (v *Verifier) probeUnwatched(stop <-chan struct{}) {
 		for _, service := range v.coordinator.Services() {
 			for _, instance := range service.Instances {
 				// An instance without a listing gets no calls while it is idle, and may rely on that to scale to zero.
-				expectsProbes := instance.Instance != "" && instance.StatusURL != "" && instance.InDoubtURL != ""
+				expectsProbes := instance.Instance != "" && instance.InDoubtURL != ""
 				if !expectsProbes || service.Verification.Run != "" || v.coordinator.Service(service.Name) == nil {
 					continue
 				}
-				calls.Go(func() {
-					_, _ = readEvidence(ctx, v.coordinator, service, []string{instance.Instance}, nil) // package queue keeps the result
-				})
+				probe := rm.Probe(instance.Instance, instance.StatusURL != "")
+				probe.Service, probe.Generation, probe.Shards = service.Name, service.Generation, v.coordinator.Shards()
+				calls.Go(func() { _, _ = v.coordinator.Call(ctx, probe) }) // package queue keeps the result
 				if !wait(unwatchedPace) {
 					return
 				}

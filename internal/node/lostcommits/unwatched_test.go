@@ -42,7 +42,7 @@ func TestUnwatchedInstancesAreProbedAtABoundedRate(t *testing.T) {
 			for n := range services {
 				u.services = append(u.services, &txn.Service{Name: fmt.Sprint("s", n), Instances: []*txn.Service{
 					{Instance: "a", CommitURL: "a", StatusURL: "a", InDoubtURL: "a"},
-					{Instance: "b", CommitURL: "b", StatusURL: "b", InDoubtURL: "b"},
+					{Instance: "b", InDoubtURL: "b"},
 					{Instance: "without a listing", CommitURL: "c", StatusURL: "c"},
 				}})
 			}

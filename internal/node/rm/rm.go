@@ -112,7 +112,7 @@ type Call struct {
 
 	After string // list only: Listing.Next of the previous page
 
-	Verify *evidence.Request // status only: requests Result.Evidence in place of the outcome; may be nil
+	Verify *evidence.Request // makes a status call request Result.Evidence in place of the outcome; may be nil. See also Probe
 	Repair *outcome.Repair   // status only: requests a repair, and Result.Repair in place of the outcome; may be nil
 
 	Timeouts uint32 // earlier attempts of this call that timed out; each extends the next timeout

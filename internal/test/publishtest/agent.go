@@ -210,3 +210,7 @@ func Must(t testing.TB, err error) {
 		t.Fatal(err)
 	}
 }
+
+func (a *Agent) ping(ctx context.Context) error {
+	return a.ActionResource.(interface{ Ping(context.Context) error }).Ping(ctx)
+}

@@ -228,6 +228,9 @@ func outage(t *testing.T, q *Queue) {
 	if err := a.Attempt(t.Context(), op); !errors.Is(participant.Diagnose(err), participant.ErrUnavailable) {
 		t.Errorf("publishing during the outage: got %v, want an error that moves calls to another agent", err)
 	}
+	if err := a.ping(t.Context()); !errors.Is(participant.Diagnose(err), participant.ErrUnavailable) {
+		t.Errorf("a ping during the outage: got %v, want an outage", err)
+	}
 	Must(t, Unavailable(a.Check(t.Context(), missing)))
 	Must(t, Refused(a.Check(t.Context(), NewOperation(`{`+q.To+`,"value":0,"headers":{"Assent-Token":"1"}}`)), "reserved"))
 	Eventually(t, func() error {
@@ -244,6 +247,7 @@ func outage(t *testing.T, q *Queue) {
 	proxy.SetDown(false)
 	a.Deliver(t, op)
 	Eventually(t, func() error { return Refused(a.Check(t.Context(), missing), "no_destination") })
+	Must(t, a.ping(t.Context()))
 	if a.Metric(t, gauge) != 1 {
 		t.Errorf("%s is not 1", gauge)
 	}

@@ -119,7 +119,7 @@ func (q *Queue) observe(j *job, in *rm.Instance, r *rm.Result, hung bool) {
 		if hung && serves(&j.service.end, j) {
 			q.healthOf(c.Service, in.Name).hangs = true
 		}
-	case isProbe(c):
+	case c.IsProbe():
 		q.observeProbe(c.Service, in.Name, r, hung)
 	case !showsHealth(c, in):
 	case failed:

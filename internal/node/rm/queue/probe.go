@@ -4,30 +4,25 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
-	"github.com/assent-tx/assent/internal/protocol/evidence"
-	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
-// A probe is a status call that requests evidence for no branch. The leader of shard 0 sends one to each instance
-// regularly; see package lostcommits. Any node also sends its own to an instance that its calls pass over:
+// The leader of shard 0 sends an rm.Probe to each instance regularly; see package lostcommits. Any node also sends its
+// own to an instance that its calls pass over:
 //
 //	a call hangs --> calls go elsewhere, and start probes --> a probe gets a response --> calls return
 
 // minProbeTimeout keeps a short finish_timeout from making a slow instance look as if it still hangs.
 const minProbeTimeout = 10 * time.Second
 
-func isProbe(c *rm.Call) bool { return c.Verify != nil && len(c.Verify.Branches) == 0 }
-
 // startProbe probes an instance that the call of j passes over, if that is due. q.mu must be held.
 func (q *Queue) startProbe(j *job, in *rm.Instance, f *instanceHealth) {
 	if q.closed || f.probing || !f.awaitsProbe() || f.Avoided(q.nowUs()) {
 		return
 	}
-	c := j.call
-	probe := &job{end: j.end, url: in.URL(c), call: &rm.Call{
-		Phase: rm.Status, Cluster: c.Cluster, Service: c.Service, Identity: c.Identity, Generation: c.Generation, Shards: c.Shards,
-		Txn: txnid.Floor(1), Branch: 1, Attempt: 1, Verify: &evidence.Request{}, // no transaction has this id
-	}}
+	c := rm.Probe(in.Name, in.StatusURL != "")
+	c.Cluster, c.Shards = j.call.Cluster, j.call.Shards
+	c.Service, c.Identity, c.Generation = j.call.Service, j.call.Identity, j.call.Generation
+	probe := &job{call: c, end: j.end, url: in.URL(j.call)}
 	probe.done = func(rm.Result) {
 		q.mu.Lock()
 		defer q.mu.Unlock()
@@ -41,7 +36,7 @@ func (q *Queue) startProbe(j *job, in *rm.Instance, f *instanceHealth) {
 // divertProbe starts a call without a slot if it probes an instance that hangs, and reports whether it did. q.mu must be held.
 func (q *Queue) divertProbe(j *job, e *rm.Endpoint) bool {
 	c := j.call
-	if !isProbe(c) || len(c.Only) != 1 {
+	if !c.IsProbe() || len(c.Only) != 1 {
 		return false
 	}
 	f := q.failures[c.Service][c.Only[0]]
@@ -49,7 +44,7 @@ func (q *Queue) divertProbe(j *job, e *rm.Endpoint) bool {
 		return false
 	}
 	for i := range e.Instances {
-		if in := &e.Instances[i]; in.Name == c.Only[0] && in.StatusURL != "" {
+		if in := &e.Instances[i]; in.Name == c.Only[0] && in.URL(c) != "" {
 			j.end = *e
 			q.running++
 			go q.runProbe(j, in, f)
@@ -73,11 +68,11 @@ func (q *Queue) runProbe(j *job, in *rm.Instance, f *instanceHealth) {
 	j.done(r)
 }
 
-// sendProbe falls back on a ping if the instance has no status URL. That can end a hang, but proves no more.
+// sendProbe falls back on a ping if the instance has no URL for a probe. That can end a hang, but proves no more.
 func (q *Queue) sendProbe(j *job, in *rm.Instance) rm.Result {
 	e := in.Endpoint
 	e.FinishTimeout = max(e.FinishTimeout, minProbeTimeout)
-	if e.StatusURL != "" {
+	if e.URL(j.call) != "" {
 		return q.send(j, in.Name, &e)
 	}
 	if q.cfg.Ping != nil && !q.inProcess(j.url) {

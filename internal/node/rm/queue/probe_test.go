@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
-	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
@@ -72,7 +71,7 @@ func (s *trio) ping(url string, timeout time.Duration) error {
 }
 
 func (s *trio) Ask(a *Attempt, c *rm.Call, e *rm.Endpoint) (rm.Result, bool) {
-	f := s.receive(e.URL(c), isProbe(c))
+	f := s.receive(e.URL(c), c.IsProbe())
 	ctx, cancel := a.Context(context.Background())
 	defer cancel()
 	select {
@@ -84,9 +83,9 @@ func (s *trio) Ask(a *Attempt, c *rm.Call, e *rm.Endpoint) (rm.Result, bool) {
 		return rm.TimedOut(c.Phase, a.Timeout()), true
 	}
 	switch {
-	case isProbe(c) && f.probes != nil:
+	case c.IsProbe() && f.probes != nil:
 		return *f.probes, true
-	case !isProbe(c) && f.calls != nil:
+	case !c.IsProbe() && f.calls != nil:
 		return *f.calls, true
 	}
 	return well(c), true
@@ -107,7 +106,7 @@ func (s *trio) start(c rm.Call) <-chan rm.Result {
 }
 
 func (s *trio) probe(instance string) <-chan rm.Result {
-	return s.start(rm.Call{Phase: rm.Status, Only: []string{instance}, Verify: &evidence.Request{}})
+	return s.start(*rm.Probe(instance, s.end.Instances[0].StatusURL != ""))
 }
 
 func (s *trio) prepareAt(instance string) { <-s.start(rm.Call{Phase: rm.Prepare, Instance: instance}) }
@@ -172,6 +171,23 @@ func TestProbesClearAFailureOnlyOnceCallsStopFailing(t *testing.T) {
 		}
 		<-s.probe("b")
 		s.expectFailing("after the calls", false)
+	})
+}
+
+func TestStandbyOfABrokerStaysReportedWhileCallsSucceed(t *testing.T) {
+	withTrio(t, "", func(s *trio) {
+		s.end.Exclusive = true
+		for i := range s.end.Instances {
+			in := &s.end.Instances[i]
+			in.CommitURL, in.StatusURL, in.InDoubtURL = "", "", in.Name
+		}
+		s.set("b", fault{probes: &outage})
+		<-s.probe("b")
+		s.orders(20)
+		s.expectFailing("locked out", true)
+		s.set("b", fault{})
+		<-s.probe("b")
+		s.expectFailing("repaired", false)
 	})
 }
 
