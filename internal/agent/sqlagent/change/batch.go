@@ -109,6 +109,10 @@ func (c *compiler) batches(op *Operation, r *reservation) (batches []Batch) {
 		if !ch.counts() || len(ch.sideEffects()) > 0 || len(ch.acknowledged) > 0 {
 			return nil
 		}
+		// A plan for any keys locks every partition, so it would wait for the maintenance of one that no call uses.
+		if ch.table.Partitioned && c.Dialect == PostgreSQL {
+			return nil
+		}
 		b := batchWriter{writer: writer{Dialect: c.Dialect, change: ch}, ceiling: format(c.ceiling(ch))}
 		one := b.single()
 		single.reserve = append(single.reserve, one.reserve...)

@@ -79,3 +79,24 @@ func TestBatchesDependOnTheKey(t *testing.T) {
 		}
 	}
 }
+
+func TestPartitionsOfPostgreSQLHaveNoBatches(t *testing.T) {
+	tables := map[TableName]*Table{{Name: "wallet"}: {
+		Schema: "public", Name: "wallet", Keys: [][]string{{"id"}}, Partitioned: true,
+		Columns: []Column{{Name: "id", Kind: Integer, Bits: 64}, {Name: "cents", Kind: Integer, Bits: 64}},
+	}}
+	var doc yaml.Node
+	if err := yaml.Unmarshal([]byte("{take: wallet.cents, by: id}"), &doc); err != nil {
+		t.Fatal(err)
+	}
+	op, err := Parse(&yaml.Node{Value: "a"}, doc.Content[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	for dialect, want := range map[Dialect]int{PostgreSQL: 0, MySQL: 1} {
+		got := Compile(File{Dialect: dialect, Operations: []*Operation{op}, Tables: tables})["a"]
+		if got.Err != nil || len(got.Batches) != want {
+			t.Errorf("dialect %v: got %d batches and the error %v, want %d", dialect, len(got.Batches), got.Err, want)
+		}
+	}
+}
