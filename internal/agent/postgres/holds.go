@@ -19,11 +19,14 @@ var expirySettings = fmt.Sprintf(`SET LOCAL lock_timeout = %d; SET LOCAL idle_in
 	`SET LOCAL enable_seqscan = off; SET LOCAL enable_sort = off; SET LOCAL jit = off`,
 	holdLockWait.Milliseconds(), sqlagent.GroupIdleLimit.Milliseconds())
 
+// skipLossCheck is for the agent, which has looked for a lost table itself, and may have --allow-recreated-tables.
+const skipLossCheck = `SELECT set_config('assent.allow_recreated_tables', 'on', TRUE);`
+
 func holdTable(db *sql.DB) sqlagent.HoldTable {
 	return sqlagent.HoldTable{
 		DB: db,
 		State: func(ctx context.Context, create bool) (sqlagent.TableState, error) {
-			return tableState(ctx, db, "{hold}", createHolds, create)
+			return tableState(ctx, db, "{hold}", skipLossCheck+createHolds, create)
 		},
 		Begin:       func(ctx context.Context) (*sql.Tx, error) { return beginExpiry(ctx, db) },
 		IsTransient: func(err error) bool { return isInconclusive(err) || isReadOnly(err) },

@@ -9,6 +9,14 @@ BEGIN
 	IF to_regclass('assent_change.hold') IS NOT NULL THEN
 		RETURN;
 	END IF;
+	-- An empty table in the place of a lost one would keep what was held for ever, and a keep would take it again.
+	IF current_setting('assent.allow_recreated_tables', TRUE) IS DISTINCT FROM 'on'
+			AND has_table_privilege(to_regclass('assent_outcome'), 'SELECT') THEN
+		IF EXISTS (SELECT FROM assent_outcome WHERE txn LIKE 'op:%' AND operations LIKE '%assent_change.hold SET %recipe = %') THEN
+			RAISE 'this database has had holds, but lacks their table, as after pg_dump -n public' USING ERRCODE = 'AS014',
+				HINT = 'Restore the schema assent_change: see docs/guides/migrations.md#if-the-marks-are-missing.';
+		END IF;
+	END IF;
 	CREATE TABLE assent_change.hold (
 		target        text COLLATE "C",
 		row_key       text COLLATE "C",

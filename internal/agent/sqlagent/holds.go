@@ -107,14 +107,15 @@ func (d deriver) findHolds(ctx context.Context, in *change.File) (TableState, er
 }
 
 // find is State, but also notices that the table is lost, as after pg_dump -n public. An empty one must not hide that,
-// because what was held would never be returned. The stored statements of operations show that the table has existed.
+// because what was held would never be returned. The stored statements of operations show that there have been holds.
 func (t HoldTable) find(ctx context.Context, dialect Dialect) (TableState, error) {
 	state, err := t.State(ctx, false)
 	if state != TableCreatable || t.mayRecreate {
 		return state, err
 	}
 	var used bool
-	query := "SELECT EXISTS (SELECT 1 FROM assent_outcome WHERE txn LIKE 'op:%' AND operations LIKE '%" + dialect.ofChanges().HoldTable() + "%')"
+	storesHold := "'%" + dialect.ofChanges().HoldTable() + " SET %recipe = %'" // a plain claim also names the table
+	query := "SELECT EXISTS (SELECT 1 FROM assent_outcome WHERE txn LIKE 'op:%' AND operations LIKE " + storesHold + ")"
 	if err := t.DB.QueryRowContext(ctx, query).Scan(&used); err != nil && t.IsTransient(err) { // a new database lacks that table too
 		return TableUnusable, err
 	}

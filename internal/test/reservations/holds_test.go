@@ -465,9 +465,18 @@ func holdsNeedTheirTable(t *testing.T, d *database) {
 func holdsAreMissedAfterPartialDump(t *testing.T, d *database) {
 	d.withShop()
 	in := d.start(heldShop)
+	in.commits(`{"op":"book","name":"1A","guest":"Ada"}`)
+	in.stop()
+	d.exec("DROP TABLE " + d.holdTable()) // nothing was held yet
+	in = d.start(heldShop)
 	in.commits(buy("hold", "a", 1, 4))
 	in.stop()
 	d.exec("DROP TABLE " + d.holdTable())
+	if d.kind == "postgres" {
+		if _, err := d.db.Exec(postgres.ChangeSchema); !strings.Contains(fmt.Sprint(err), "has had holds") {
+			t.Errorf("the schema's script: %v; want it to report the loss", err)
+		}
+	}
 	if problems := d.check(heldShop).Problems; len(problems) == 0 || !strings.Contains(problems[0], "has had holds") {
 		t.Errorf("--check reports %q", problems)
 	}
