@@ -44,6 +44,9 @@ type problem struct {
 	txn  *wire.Transaction
 
 	brief bool // send txn without results
+
+	// abandoned means that the client has canceled the request. Any queue then rejects it, even one that has room.
+	abandoned bool
 }
 
 // problemOf converts an error to a problem. It copies the reason, which may be shared, before modifying it.

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -59,6 +60,7 @@ func (s *Server) rpc(service string, m *method) grpc.MethodHandler {
 			return response, nil
 		}
 		p := problemOf(err)
+		p.abandoned = errors.Is(ctx.Err(), context.Canceled)
 		if p.err.Code == reason.Internal {
 			s.log.Error("internal error", "method", m.name, "error", p.err.Message)
 		}

@@ -83,7 +83,7 @@ func (m *meter) done(since time.Time, p *problem) {
 		code = reason.Internal
 	}
 	m.requests.WithLabelValues(string(code)).Inc()
-	if m.onReject != nil {
+	if m.onReject != nil && !p.abandoned {
 		m.onReject(code)
 	}
 }

@@ -1,6 +1,8 @@
 package server
 
 import (
+	"context"
+	"errors"
 	"io"
 	"mime"
 	"net/http"
@@ -33,6 +35,7 @@ func (s *Server) route(m *method) http.Handler {
 		response, err := s.process(m, w, r)
 		if err != nil {
 			p := problemOf(err)
+			p.abandoned = errors.Is(r.Context().Err(), context.Canceled)
 			if p.err.Code == reason.RequestTooLarge {
 				s.rejectUpload(w, r, &p)
 			} else {
