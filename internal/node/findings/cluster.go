@@ -121,6 +121,10 @@ func (s *Snapshot) nodeDown(m *wire.Member) Finding {
 		}
 		shards, atQuorumLimit = shards+1, atQuorumLimit || up-1 <= len(r.Voters)/2
 	}
+	// A node that joins is a member before it responds, and its first response may arrive while the snapshot is taken.
+	if shards == 0 && (f.Since.IsZero() || s.At.Sub(f.Since) < restartGrace) {
+		f.Severity = Notice
+	}
 	if shards > 0 {
 		f.Affected = []Affected{{Text: count(shards, "shard") + plural(shards, " is", " are") + " missing a replica."}}
 	}

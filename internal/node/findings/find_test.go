@@ -361,6 +361,15 @@ var cases = []struct {
 	}},
 	{"a single node", "", "", func(w *world) { w.sized(1, 1, 3) }},
 	{"a second node has joined", "notice voters_missing", "Add 1 node.", func(w *world) { w.sized(2, 1, 3) }},
+	{"a node is joining", "notice node_down n4", "", func(w *world) {
+		w.cluster.Members = append(w.cluster.Members, wire.Member{ID: "n4@4", Name: "n4", State: "down"})
+	}},
+	{"nodes without a vote", "warning node_down n2, notice node_down n3", "", func(w *world) {
+		w.sized(3, 1, 1)
+		w.stop(1)
+		w.stop(2)
+		w.vitals[2].Heard = ago(time.Second)
+	}},
 	{"a third node is catching up", "notice voters_missing", "The balancer is adding", func(w *world) { w.sized(3, 2, 3) }},
 	{"growing to five", "notice voters_missing", "assent cluster replicas 3", func(w *world) { w.sized(3, 3, 5) }},
 	{"two voters are left", "warning voters_missing", "Shard 0 has only 2 of 3 voters", func(w *world) { w.sized(2, 2, 3) }},
@@ -473,6 +482,25 @@ func TestRedactedFindingsOmitServiceErrorText(t *testing.T) {
 	}
 }
 
+// transferring has no leader when it is first read.
+type transferring struct{ *world }
+
+func (w transferring) Cluster(ctx context.Context) (wire.Cluster, error) {
+	c, err := w.world.Cluster(ctx)
+	if w.asked.Load() == 1 {
+		c.Shards = []wire.ShardReplicas{{Voters: c.Shards[0].Voters}}
+	}
+	return c, err
+}
+
+func TestTransferOfLeadershipIsNoFinding(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		if found := NewCache(transferring{calm()}).Get().Findings; len(found) > 0 {
+			t.Errorf("got %+v", found)
+		}
+	})
+}
+
 func TestViewersShareASnapshot(t *testing.T) {
 	w := calm()
 	synctest.Test(t, func(t *testing.T) {
@@ -499,10 +527,12 @@ func TestViewersShareASnapshot(t *testing.T) {
 
 func TestSnapshotDoesNotWaitForALeaderlessShard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, began := calm(), time.Now()
-		w.hangs, w.cluster.Shards[0].Leader = true, ""
-		if s := NewCache(w).Get(); !s.At.Equal(began) || !slices.Equal(s.Missing, []string{"services", "waits", "hazards"}) {
-			t.Errorf("after %v, %v are missing", s.At.Sub(began), s.Missing)
+		for state, wait := range map[string]time.Duration{"down": 0, "up": transferWait} {
+			w, began := calm(), time.Now()
+			w.hangs, w.cluster.Shards[0].Leader, w.cluster.Members[0].State = true, "", state
+			if s := NewCache(w).Get(); s.At.Sub(began) != wait || !slices.Equal(s.Missing, []string{"services", "waits", "hazards"}) {
+				t.Errorf("with a node %s: after %v, %v are missing", state, s.At.Sub(began), s.Missing)
+			}
 		}
 	})
 }

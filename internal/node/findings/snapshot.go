@@ -63,7 +63,7 @@ const (
 func takeSnapshot(ctx context.Context, from Source) *Snapshot {
 	s := &Snapshot{}
 	var err error
-	if s.Cluster, err = from.Cluster(ctx); err != nil {
+	if s.Cluster, err = readCluster(ctx, from); err != nil {
 		s.Missing = append(s.Missing, "cluster")
 	}
 	led := err == nil && !slices.ContainsFunc(s.Cluster.Shards, leaderless) // lists block without a leader
@@ -91,6 +91,23 @@ func takeSnapshot(ctx context.Context, from Source) *Snapshot {
 	s.Findings = shorten(all)
 	s.hazards, s.samples, s.checks = wire.TransactionPage{}, nil, nil
 	return s
+}
+
+// A transfer of leadership leaves its shard without a leader for a moment, which must not fail a health check.
+const (
+	transferWait = 500 * time.Millisecond
+	transferPoll = 25 * time.Millisecond
+)
+
+func readCluster(ctx context.Context, from Source) (wire.Cluster, error) {
+	for deadline := time.Now().Add(transferWait); ; time.Sleep(transferPoll) {
+		c, err := from.Cluster(ctx)
+		down := slices.ContainsFunc(c.Members, func(m wire.Member) bool { return m.State == "down" })
+		mayBeTransfer := err == nil && !down && slices.ContainsFunc(c.Shards, leaderless)
+		if !mayBeTransfer || ctx.Err() != nil || !time.Now().Before(deadline) {
+			return c, err
+		}
+	}
 }
 
 func (s *Snapshot) readVitals(ctx context.Context, from Source) bool {
