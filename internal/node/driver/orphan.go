@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/lostcommits"
 	"github.com/assent-tx/assent/internal/node/rm"
@@ -130,10 +131,11 @@ func (d *Driver) lookForMark(ctx context.Context, id txnid.ID, skip []string) wi
 	return check
 }
 
-// predatesRestart reports whether an id is older than the moment when this cluster resumed after a restore. The old cluster
+// predatesRestart reports whether an id may be older than the moment when this cluster resumed after a restore. The old cluster
 // may have run it, even if it is younger than the restore itself.
 func (d *Driver) predatesRestart(id txnid.ID) bool {
-	return id.UnixMs() < max(d.runners[0].restartedMs.Load(), d.home(id).restartedMs.Load())
+	restartedMs := max(d.runners[0].restartedMs.Load(), d.home(id).restartedMs.Load())
+	return restartedMs != 0 && id.UnixMs() < restartedMs+d.cfg.Shard.MaxIDAheadMs // its client's clock may be ahead
 }
 
 // checkBeforeRollback looks for a mark if another cluster may have run the id, so an ordinary rollback waits for no lookup.
@@ -180,4 +182,11 @@ func (d *Driver) explainExpiry(ctx context.Context, id txnid.ID, expired *reason
 func committedLocally(id txnid.ID, service string) *reason.Error {
 	return reason.New(reason.AlreadyCommitted, "commit its remaining branches with: assent agent finish",
 		"transaction %s is committed in the database of service %q", id, service)
+}
+
+// markUnchecked rejects a request that could abort an id while the database that may have committed it is silent.
+func markUnchecked(id txnid.ID, service string) *reason.Error {
+	err := flow.DeciderDown.RejectFor(flow.User{Service: service}, service)
+	err.Message += ", and transaction " + id.String() + " may have committed there before the restore"
+	return err
 }

@@ -35,8 +35,7 @@ func (d *Driver) checkResubmission(ctx context.Context, reg *registry, id txnid.
 	case !errors.Is(err, &reason.Error{Code: reason.NotFound}):
 		return asReason(err)
 	case unchecked:
-		return reason.New(reason.NotReady, "retry once its agent and database are up",
-			"transaction %s may have committed before the restore, and service %q does not respond", id, by.Service)
+		return markUnchecked(id, by.Service)
 	}
 	return committedLocally(id, marked)
 }

@@ -464,6 +464,9 @@ func (d *Driver) Rollback(ctx context.Context, id string) (wire.Transaction, err
 	if check != nil && check.Ruling == localcommit.MustCommit {
 		return wire.Transaction{}, committedLocally(tid, check.Service)
 	}
+	if check != nil && check.Ruling == localcommit.MustWait && len(check.Silent) > 0 { // an older agent would act on the abort
+		return wire.Transaction{}, markUnchecked(tid, check.Silent[0])
+	}
 	token := shard.Token(d.tokens.Add(1))
 	rep := d.home(tid).do(ctx, token, &shard.Rollback{Token: token, ID: tid}, &shard.Cancel{ID: tid})
 	t, refused := d.orArchived(ctx, tid, withData(rep.View, false), rep.Err, archivedRollback)

@@ -1,0 +1,64 @@
+package driver_test
+
+import (
+	"encoding/hex"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/replog"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+// restore replaces a node that has one shard with one that is restored from its backup.
+func (s *system) restore() {
+	s.t.Helper()
+	must := func(err error) {
+		if err != nil {
+			s.t.Fatal(err)
+		}
+	}
+	capture, err := s.driver.BackupAt(s.t.Context(), 0)
+	must(err)
+	snapshot := capture.Range(0, capture.Size())
+	cluster := s.log.ClusterID()
+	change := txn.Reincarnation{Incarnation: 2, ExpireMs: uint64(time.Now().Add(-time.Hour).UnixMilli())}
+	_, err = hex.Decode(change.Cluster[:], []byte(cluster))
+	must(err)
+	s.close()
+	s.dir = s.t.TempDir()
+	_, err = replog.Restore(s.dir, "n1", replog.Restoration{
+		Cluster: cluster, Incarnation: 2, Shards: 1, Term: 1 << 32, Logger: slog.New(slog.DiscardHandler),
+		Snapshot: func(uint32) (uint64, replog.Contents, error) {
+			data, applied, err := txn.Reincarnate(0, 1, snapshot, change)
+			return applied, func(put func([]byte) error) error { return put(data) }, err
+		},
+	})
+	must(err)
+	s.open()
+}
+
+// The old cluster may have issued the mark of such an id, so it must not abort while its database is silent.
+func TestIDFromBeforeARestoreWaitsForItsDatabase(t *testing.T) {
+	s := start(t, nil)
+	order := localOrder()
+	order.IdempotencyKey = ""
+	for _, op := range order.Operations {
+		s.register(newFake(t, op.Service), nil)
+	}
+	s.registerDecider(t, "shop", shopIdentity, localcommit.Committed) // it responds to no lookup
+	before := time.Now()
+	s.restore()
+	for _, clockAhead := range []time.Duration{0, 40 * time.Second} {
+		order.ID = txnid.New(uint64(before.Add(clockAhead).UnixMilli()), [10]byte{}).String()
+		_, err := s.driver.Submit(t.Context(), order)
+		wantCode(t, err, reason.Overloaded)
+		_, err = s.driver.Rollback(t.Context(), order.ID)
+		wantCode(t, err, reason.Overloaded)
+		_, err = s.driver.Transaction(t.Context(), order.ID)
+		wantCode(t, err, reason.NotFound)
+	}
+}
