@@ -68,6 +68,8 @@ type progress struct {
 	runSince   time.Time // when the first comparison of that run began
 	final      bool      // that run needs no further comparison
 
+	nextSearch time.Time // for the marks that a restored backup lacks
+
 	servers    [][]string // see wire.DatabaseProblem
 	splitSince time.Time
 	splitFor   time.Duration // as of the latest check

@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	markTimeout    = 5 * time.Second // of one FindMark
-	maxMarkLookups = 64              // services at a time, of all FindMarks
+	markTimeout    = 5 * time.Second        // of one FindMark
+	markGrace      = 100 * time.Millisecond // for the other instances, once one has responded
+	maxMarkLookups = 64                     // services at a time, of all FindMarks
 )
 
 // FindMark returns the name of one of the services whose database has the local commit of a transaction. Otherwise it
@@ -55,6 +56,8 @@ func (v *Verifier) FindMark(ctx context.Context, services []*txn.Service, id txn
 // readMark returns the outcome of a transaction's mark, or "" if no instance reports it. It calls all instances at
 // once, so that one that hangs cannot use up the time.
 func (v *Verifier) readMark(ctx context.Context, service *txn.Service, id txnid.ID) string {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	wanted := []evidence.Branch{{Transaction: id.String(), Branch: evidence.LocalCommit}}
 	instances := CheckingInstances(service)
 	outcomes := make([]string, len(instances))
@@ -64,6 +67,7 @@ func (v *Verifier) readMark(ctx context.Context, service *txn.Service, id txnid.
 			report, err := readEvidence(ctx, v.coordinator, service, []string{instance}, wanted)
 			if err == nil && len(report.Outcomes) > 0 {
 				outcomes[i] = report.Outcomes[0]
+				time.AfterFunc(markGrace, cancel) // a restored registry may still list the instances of lost machines
 			}
 		})
 	}

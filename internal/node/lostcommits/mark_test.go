@@ -3,6 +3,7 @@ package lostcommits
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/rm"
@@ -33,6 +34,12 @@ func TestMarkIsFoundWhileAnyInstanceResponds(t *testing.T) {
 		expect(other, "")
 		w.use(db, nil)
 		expect(committed, "db")
+		w.use(db, &database{hangs: true})
+		began := time.Now()
+		expect(other, "")
+		if waited := time.Since(began); waited > markGrace { // in virtual time
+			w.t.Errorf("the lookup has waited %v for an instance that hangs", waited)
+		}
 		w.use(nil, nil)
 		expect(committed, "", "db")
 	})

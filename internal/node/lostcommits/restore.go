@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/rm"
@@ -33,6 +34,10 @@ type Restore struct {
 // clockMarginMs is how far an id of the old cluster may lie after the restart, given a client's and a leader's clock.
 const clockMarginMs = 5 * 60_000
 
+// lateMarkAge is how long after the restart the search is repeated, at growing intervals. A client of the old cluster may
+// commit its mark only after the first search.
+const lateMarkAge = 15 * time.Minute
+
 var errCannotListMarks = errors.New("no instance is new enough to list marks")
 
 const marksUnlisted = "The local commits that the coordinator's backup lacks cannot be listed until the agent is upgraded."
@@ -58,7 +63,12 @@ func (v *Verifier) searchMarks(ctx context.Context, service *txn.Service, p *pro
 			"service", service.Name, "commits", len(ids))
 		err = v.recordUnknown(ctx, service, ids)
 	}
-	return err == nil, err
+	if err != nil {
+		return false, err
+	}
+	age := time.Since(time.UnixMilli(int64(restore.RestartedMs)))
+	p.nextSearch = time.Now().Add(age / 2)
+	return age > lateMarkAge, nil
 }
 
 // unknownMarks returns the ids to add. More than the limit shows the log that the list continues.

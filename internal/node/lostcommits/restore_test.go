@@ -29,7 +29,7 @@ func TestMarksThatTheBackupLacksAreListedUntilResolved(t *testing.T) {
 		id := func(ms uint64, shard byte) txnid.ID { return txnid.New(ms, [10]byte{1: shard}) }
 		w.restore = Restore{
 			Backup:  txn.Extents{{ThroughMs: 10, Known: []txnid.ID{id(30, 0)}}, {ThroughMs: 20}},
-			Cluster: "ours", Incarnation: 3, RestartedMs: 100,
+			Cluster: "ours", Incarnation: 3, RestartedMs: uint64(time.Now().UnixMilli()),
 		}
 		w.apply(txn.AppendLevel(nil, txn.LevelBackupExtents))
 		const url = "http://one.test"
@@ -54,7 +54,7 @@ func TestMarksThatTheBackupLacksAreListedUntilResolved(t *testing.T) {
 			{id(33, 0), localcommit.OwnScope("db", "00000002", "theirs", ""), false},
 			{id(34, 0), localcommit.OwnScope("db", "00000003", "ours", ""), false},
 			{id(35, 0), "", false},
-			{id(200, 1), old, true}, // from a clock that was ahead
+			{id(w.restore.RestartedMs+100, 1), old, true}, // from a clock that was ahead
 		} {
 			db.marks = append(db.marks, evidence.Mark{Transaction: m.id.String(), Scope: m.scope})
 			if m.listed {
@@ -71,9 +71,16 @@ func TestMarksThatTheBackupLacksAreListedUntilResolved(t *testing.T) {
 		w.apply(txn.AppendResolveLost(nil, "db", uint64(len(want))))
 		w.pass(time.Minute)
 		w.expect("a")
-		late := id(201, 0).String()
+		late := id(w.restore.RestartedMs+101, 0).String()
 		db.marks = append(db.marks, evidence.Mark{Transaction: late, Scope: old})
-		w.verify()
+		w.pass(2 * lateMarkAge)
 		w.expect("a", late)
+
+		latest := id(w.restore.RestartedMs+102, 0).String()
+		db.marks = append(db.marks, evidence.Mark{Transaction: latest, Scope: old})
+		w.pass(2 * lateMarkAge)
+		w.expect("a", late)
+		w.verify()
+		w.expect("a", late, latest)
 	})
 }

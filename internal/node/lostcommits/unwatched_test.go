@@ -15,7 +15,7 @@ import (
 
 // unwatched is a coordinator whose services report no run.
 type unwatched struct {
-	Coordinator
+	Cluster
 	services []*txn.Service
 
 	mu     sync.Mutex

@@ -154,7 +154,7 @@ func (v *Verifier) begin(e *entry, requested bool) schedule.Work {
 		if err != nil && suspected {
 			v.Suspect(service.Name)
 		}
-		if err == nil && !searched {
+		if err == nil && !searched && (requested || !time.Now().Before(p.nextSearch)) {
 			searched, err = v.searchMarks(ctx, service, &p)
 		}
 		return func() {

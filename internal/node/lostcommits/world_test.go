@@ -23,6 +23,7 @@ const shards = 2
 
 // database is one run of a server. Without a run, its service has only the ordinary status call.
 type database struct {
+	hangs      bool
 	run        string
 	rows       map[string]rm.Outcome
 	watermarks []evidence.Watermark
@@ -208,7 +209,7 @@ func (w *world) HorizonAt(context.Context, uint32) (Horizon, error) {
 	return Horizon{Term: 1, WatermarkMs: w.watermarkMs}, nil
 }
 
-func (w *world) Call(_ context.Context, c *rm.Call) (rm.Result, error) {
+func (w *world) Call(ctx context.Context, c *rm.Call) (rm.Result, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	db := w.instances["one"]
@@ -218,6 +219,9 @@ func (w *world) Call(_ context.Context, c *rm.Call) (rm.Result, error) {
 	switch {
 	case db == nil:
 		return rm.Result{}, errors.New("connection refused")
+	case db.hangs:
+		w.unlocked(func() { <-ctx.Done() })
+		return rm.Result{}, ctx.Err()
 	case db.run == "" || c.Verify == nil:
 		return rm.Result{Kind: rm.Known, Outcome: db.rows[c.Txn.String()]}, nil
 	}
