@@ -54,6 +54,7 @@ func (f *fixture) reload(tables ...string) {
 // waitsForDump loads a dump over the tables, and holds it before the application's.
 func (e *engine) waitsForDump(t *testing.T) {
 	f := e.newFixture(t)
+	exec(t, f.agentDB, `CREATE TABLE _migrations (id int)`) // a dump has it first, although a collation may sort it last
 	ofService := regexp.MustCompile(`^(handler|action|undo)`)
 	list := e.pathsThat(func(p path) bool { return !p.holdsLocks && !p.marks && !ofService.MatchString(p.name) })
 	f.rejects(list, "TABLES_INCOMPLETE.*effect", func(f *fixture) {

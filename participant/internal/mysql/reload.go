@@ -118,8 +118,9 @@ func readVersion(ctx context.Context, q store.Querier) (v tableVersion, filled b
 func checkLastTable(ctx context.Context, q store.Querier, began int64) error {
 	var table string
 	var created, now int64
-	err := q.QueryRowContext(ctx, `SELECT max(table_name)`+ownSchemaTables+` AND table_type IN ('BASE TABLE', 'SYSTEM VERSIONED')`).
-		Scan(&table)
+	// A dump orders the names by their bytes. MariaDB's collation would put user_roles after users.
+	const last = ` AND table_type IN ('BASE TABLE', 'SYSTEM VERSIONED') ORDER BY CAST(table_name AS BINARY) DESC LIMIT 1`
+	err := q.QueryRowContext(ctx, `SELECT table_name`+ownSchemaTables+last).Scan(&table)
 	if err == nil {
 		err = q.QueryRowContext(ctx, `SELECT `+createdAt+`, UNIX_TIMESTAMP()`+ownSchemaTables+` AND table_name = ?`, table).
 			Scan(&created, &now)
