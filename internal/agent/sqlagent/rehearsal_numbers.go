@@ -37,35 +37,53 @@ func (in invocation) leavesGap(e confirmEffects) bool {
 	return e.drawsNumber && !acceptsGaps && in.policy != rehearseNever
 }
 
-// checkWouldLeaveGap reports whether the confirms need checkRehearsal in the place of a complete one.
-func (p plan) checkWouldLeaveGap() bool {
-	unknown := slices.ContainsFunc(p, func(in invocation) bool { return len(in.effects) < len(in.definition.Confirm) })
-	return !unknown && slices.ContainsFunc(p, func(in invocation) bool { return slices.ContainsFunc(in.effects, in.leavesGap) })
+// canAvoidGaps reports whether checkRehearsal should take the place of a complete one. A gap does less harm than a confirm
+// that fails, so it must omit no statement that may violate a CHECK.
+func (p plan) canAvoidGaps() bool {
+	if slices.ContainsFunc(p, func(in invocation) bool { return len(in.effects) < len(in.definition.Confirm) }) {
+		return false
+	}
+	omitted := p.omissions()
+	return len(omitted) > 0 && !slices.ContainsFunc(omitted, func(o omission) bool { return p[o.operation].effects[o.statement].meetsCheck })
 }
 
-// checkRehearsal rehearses the confirms without the statements that draw a number, and without later ones that may depend
-// on those. It leaves deferred constraints alone, because they may need the omitted rows.
-func (p plan) checkRehearsal() []Step {
-	var (
-		trial      []Step
-		omittedAny bool
-		incomplete []string // the tables that omitted statements write
-	)
-	for _, step := range p.trialSteps(participant.PhaseCommit, false) {
-		in := p[step.Index]
+// omission is the position of a confirm's statement in a plan.
+type omission struct{ operation, statement int }
+
+// omissions returns the statements that draw a number, and the later ones that may depend on those.
+func (p plan) omissions() (omitted []omission) {
+	var incomplete []string // the tables that they write
+	for operation, in := range p {
 		if in.policy == rehearseNever {
 			continue
 		}
-		kept := 0
-		for i, s := range step.source {
+		for i, s := range in.definition.Confirm {
 			named := func(table string) bool { return containsName(strings.ToLower(s.SQL), table) }
-			dependent := omittedAny && (in.effects[i].needsRows || slices.ContainsFunc(incomplete, named))
-			if !dependent && !in.leavesGap(in.effects[i]) {
+			dependent := len(omitted) > 0 && (in.effects[i].needsRows || slices.ContainsFunc(incomplete, named))
+			if dependent || in.leavesGap(in.effects[i]) {
+				omitted = append(omitted, omission{operation, i})
+				incomplete = append(incomplete, in.effects[i].written...)
+			}
+		}
+	}
+	return omitted
+}
+
+// checkRehearsal rehearses the confirms without their omissions. It leaves deferred constraints alone, because they may
+// need the omitted rows.
+func (p plan) checkRehearsal() []Step {
+	var trial []Step
+	omitted := p.omissions()
+	for _, step := range p.trialSteps(participant.PhaseCommit, false) {
+		if p[step.Index].policy == rehearseNever {
+			continue
+		}
+		kept := 0
+		for i := range step.source {
+			if !slices.Contains(omitted, omission{step.Index, i}) {
 				kept = i + 1
 				continue
 			}
-			omittedAny = true
-			incomplete = append(incomplete, in.effects[i].written...)
 			step.Statements[i] = Statement{SQL: "SELECT 1"} // a refusal names later statements by their position
 			step.Declared, step.ArgumentTypes = false, ""
 		}

@@ -80,7 +80,7 @@ func (r *Reservations) setPoliciesBy(p plan, effectsOf func(*template) []confirm
 		p[i].effects = effectsOf(in.template)
 	}
 	policy := rehearseEveryConfirm
-	if p.checkWouldLeaveGap() {
+	if p.canAvoidGaps() {
 		policy = rehearseForCheck
 	}
 	for _, i := range checked {

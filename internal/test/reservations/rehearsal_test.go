@@ -110,6 +110,7 @@ func capLeavesNoGapsInNumbers(t *testing.T, d *database) {
 	const (
 		add     = `{sql: "UPDATE wallet SET balance = balance + 20 WHERE id = 1"}`
 		invoice = `{sql: "INSERT INTO invoice VALUES (DEFAULT)"}`
+		rebate  = `{sql: "UPDATE wallet SET balance = balance + 40 WHERE EXISTS (SELECT 1 FROM invoice)"}`
 		latest  = `{sql: "UPDATE latest SET n = (SELECT max(n) FROM invoice)"}` // fails without an invoice
 	)
 	line := `{sql: "INSERT INTO line VALUES (` + d.either("lastval()", "LAST_INSERT_ID()") + `)"}`
@@ -117,7 +118,7 @@ func capLeavesNoGapsInNumbers(t *testing.T, d *database) {
 		return fmt.Sprintf("\n  %[1]s: {locks: [%[1]s], reserve: [{sql: SELECT 1}], confirm: [%s]}", name, strings.Join(confirm, ", "))
 	}
 	in := d.start(bank + operation("last", add, invoice) + operation("first", invoice, line, latest, add) +
-		operation("add", add) + operation("bill", invoice, line))
+		operation("add", add) + operation("bill", invoice, line) + operation("rebate", invoice, rebate))
 	for _, names := range []string{"last", "first", "bill add"} {
 		var payloads []string
 		for name := range strings.FieldsSeq(names) {
@@ -133,6 +134,11 @@ func capLeavesNoGapsInNumbers(t *testing.T, d *database) {
 		in.vote(prepare(payloads...), `no .*confirm\[[03]\].*(?i:constraint)`)
 		d.exec("UPDATE wallet SET balance = 0")
 	}
+	// This update needs the invoice, so only a complete rehearsal can protect the cap.
+	for range 2 {
+		in.commit(in.vote(prepare(`{"op":"rebate"}`), "yes"))
+	}
+	in.vote(prepare(`{"op":"rebate"}`), `no .*confirm\[1\].*(?i:constraint)`)
 }
 
 // tenants chooses a schema in reserve. Its argument is what confirm begins with.
