@@ -25,6 +25,11 @@ def fetch(cursor: Any, statement: str) -> Sequence[Sequence[Any]]:
         return cursor.fetchall() if cursor.description else []
 
 
+def _erases_setting(statement: str) -> bool:
+    command, _, comment = statement.strip("; \n").partition("/*")  # tracing libraries append one
+    return command.strip("; \n").upper() in ("RESET ALL", "COMMIT") and ";" not in comment
+
+
 class Tracer:
     """For `untraced_additions`, and the base of the others. It is one of the connection's `execute_wrappers`."""
 
@@ -92,7 +97,7 @@ class _OnPostgres(Tracer):
         if self.added.sealed is not None:
             return execute(*arguments)
         self._trace()
-        erases = isinstance(arguments[0], str) and arguments[0].strip("; \n").upper() in ("RESET ALL", "COMMIT")
+        erases = isinstance(arguments[0], str) and _erases_setting(arguments[0])
         with self._counter.preserved(self._execute) if erases and self._state() != _FAILED else nullcontext():
             result = execute(*arguments)
             has_ended = self._state() == _IDLE
