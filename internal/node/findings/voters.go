@@ -52,7 +52,7 @@ func (s *Snapshot) votersMissing() []Finding {
 			Way{Case: "There are too few nodes", Advice: "Add " + count(want-nodes, "node") + ".", Command: "assent cluster add"},
 			Way{
 				Case: "The cluster is meant to be smaller", Advice: "Lower the number of voters.",
-				Command: fmt.Sprint("assent cluster replicas ", max(1, nodes-(nodes+1)%2)),
+				Command: fmt.Sprintf("assent cluster replicas %d", max(1, nodes-(nodes+1)%2)),
 			})
 	}
 	if len(f.Ways) == 0 {
