@@ -88,6 +88,7 @@ func TestEveryPeerCallHasAPinnedFormat(t *testing.T) {
 	pinned["submit-decider"] = true
 	pinned["put-service-level11"] = true
 	pinned["put-service-traits"] = true
+	pinned["end-orphan-ruling"] = true
 	delete(pinned, "file")
 	delete(pinned, "numbers")
 	if answered := slices.Sorted(maps.Keys((&Cluster{}).Handlers())); !slices.Equal(answered, slices.Sorted(maps.Keys(pinned))) {
