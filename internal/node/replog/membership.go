@@ -79,7 +79,10 @@ func (g *group) Transfer(to string) error {
 	if time.Since(g.transferFailedAt[to]) < resendTimeout {
 		return fmt.Errorf("shard %d: %w: a recent transfer to %s failed", g.shard, ErrNotTaken, to)
 	}
-	err := g.raft.LeadershipTransferToServer(raft.ServerID(to), raft.ServerAddress(to)).Error()
+	if err := g.log.failure(); err != nil {
+		return fmt.Errorf("shard %d: %w: %w", g.shard, ErrNotAppended, err)
+	}
+	err := g.await(g.raft.LeadershipTransferToServer(raft.ServerID(to), raft.ServerAddress(to)))
 	switch {
 	case err == nil:
 		return nil
@@ -91,8 +94,20 @@ func (g *group) Transfer(to string) error {
 	return fmt.Errorf("shard %d: %w: %w", g.shard, ErrNotTaken, err)
 }
 
+// await also returns if the log fails. That may stop the Raft library, which then never resolves a queued future.
+func (g *group) await(f raft.Future) error {
+	resolved := make(chan error, 1)
+	go func() { resolved <- f.Error() }()
+	select {
+	case err := <-resolved:
+		return err
+	case <-g.log.failed:
+		return g.log.failure()
+	}
+}
+
 func (g *group) awaitChange(f raft.Future) error {
-	err := f.Error()
+	err := g.await(f)
 	switch {
 	case err == nil:
 		return nil
