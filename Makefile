@@ -31,7 +31,7 @@ packages = $$($(GO) list -tags integration ./... | grep $(1) -E '$(2)')
 
 # These tests only compute, and the race detector makes them many times slower, so they run without
 # it. Some seeds of internal/test/sim/single also run with it, to show that shards share no memory.
-SIMULATIONS = /internal/test/sim/(actions|cluster|exhaust|keys|order|sessions|single|steady)$$
+SIMULATIONS = /internal/test/(overload|sim/(actions|cluster|exhaust|keys|order|sessions|single|steady))$$
 
 # The race detector covers these packages in the integration tier. The deep tier adds OTHER_RACES, which
 # start few goroutines or are expensive with it.
@@ -51,8 +51,11 @@ SLOW = /(cmd/assent|participant|rm/rmtest|examples/.*|internal/(node/(cluster|re
 TOOLCHAIN_PACKAGES = /internal/(node/console|agent/kafka)$$
 TOOLCHAIN_TESTS    = TestKafkaGuide|TestShopBrokers/kafka|TestSDK
 
-# `make lint` includes every check of vet, so `go test` need not repeat them. Go's test cache is off, because
-# it does not know the sources of the programs that tests build.
+# Tests of the default tier in these packages run the go command or a script. Go's test cache cannot see what those read.
+UNCACHED = ./internal/test/e2e ./internal/test/client ./internal/test/arch ./internal/test/compat ./scripts/tiers
+
+# `make lint` includes every check of vet, so `go test` need not repeat them. The cache is off, because it knows
+# neither the installed servers nor the sources of the programs that tests build.
 GOTEST = $(GO) test -vet=off -count=1
 
 # The tags of the tiers. Each tier builds on the fixtures of the one before.
@@ -87,7 +90,7 @@ VET = $(sort $(dir $(shell grep -lE '^// Code generated |^//go:build .*(mutants|
 .DEFAULT_GOAL := help
 .PHONY: help deps deps-go build install release check test test-integration test-deep test-go test-real-time test-simulated test-sdks
 .PHONY: test-long test-packaging test-servers test-deploy lint lint-go lint-console fmt fuzz sim mutants kill kill-postgres kill-sdks
-.PHONY: docs lint-site chaos failover versions neighbours history bench bench-sdks performance proto demo
+.PHONY: test-programs test-packages docs lint-site chaos failover versions neighbours history bench bench-sdks performance proto demo
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -113,16 +116,23 @@ check: lint ## formatting, linters and the quickest tests
 	$(GOTEST) $(call packages,-v,$(SLOW))
 
 # Some tests build the binary, and would compile its packages a second time if those were not in the cache yet.
-# The longest package is named first, so that it starts first. Two more packages than CPUs fill the waits.
-test: ## the tests that need only Go
+test: ## the tests that need only Go; most run again only if their sources have changed
 	$(GO) build ./...
-	@rm -f $(TIMINGS)/$@.json
-	@$(RECORD) $(GOTEST) $(JSON) -p $$(($(CPUS) + 2)) ./internal/test/e2e ./...
-	@$(TIERS) check default $(TIMINGS)/$@.json
+	@$(MAKE) --no-print-directory -j2 test-programs test-packages
+	@$(TIERS) check default $(TIMINGS)/test-programs.json $(TIMINGS)/test-packages.json
 	@echo 'The other tiers add (docs/internals/testing.md):'
 	@echo '  make deps test-integration  linters, the race detector, real databases and brokers, the console, the SDKs,'
 	@echo '                              more seeds, planted bugs, and clusters mixed with the previous release'
 	@echo '  make test-deep              fresh seeds, fuzzing, chaos, older releases, other server versions, deployment'
+
+test-programs:
+	@rm -f $(TIMINGS)/$@.json
+	@$(RECORD) $(GOTEST) $(JSON) $(UNCACHED)
+
+# One more package than CPUs fills the waits.
+test-packages:
+	@rm -f $(TIMINGS)/$@.json
+	@$(RECORD) $(GO) test -vet=off $(JSON) -p $$(($(CPUS) + 1)) $$($(GO) list ./... | grep -vxF "$$($(GO) list $(UNCACHED))")
 
 # -j2 pairs a job that often waits with one that only computes. The third takes the place of whichever ends first.
 test-integration: ## linters, the race detector, and the tests that need `make deps`

@@ -1,3 +1,5 @@
+//go:build integration
+
 package cluster_test
 
 // These tests need loopback addresses other than 127.0.0.1, which only Linux has by default.
