@@ -50,6 +50,13 @@ func (c *serveCmd) startAgents(
 	ctx context.Context, agents nodeAgents, self string, guards []guard,
 	here *local.Transport, registry *prometheus.Registry, log *slog.Logger,
 ) (stop func()) {
+	var services []string
+	for _, s := range c.Agents {
+		services = append(services, s.Service)
+	}
+	if err := here.RecordAgents(c.Data, services); err != nil {
+		log.Warn("cannot record this node's agents; the status may not warn after a restart without them", "error", err)
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	for i, s := range c.Agents {

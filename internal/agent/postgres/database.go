@@ -100,6 +100,7 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 	single.ShouldPing = func(_ context.Context, p pgxpool.ShouldPingParams) bool { return p.IdleDuration > groupPingAfter }
 	if d.groups, err = pgxpool.NewWithConfig(ctx, single); err == nil {
 		d.catalog, err = s.OpenCatalog(env, sqlagent.PostgreSQL, d.statementCheck(s.LockTimeout), d.tableReader(s.LockTimeout), factTables(d.db))
+		d.catalog.WatchPrivileges(d.privilegeCheck(s.LockTimeout))
 	}
 	if err == nil {
 		err = pool.Ping(ctx) // or the SDK would take the search for the primary for a lock wait

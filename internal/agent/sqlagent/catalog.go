@@ -54,6 +54,9 @@ type Catalog struct {
 	unusable  atomic.Pointer[string] // why the file on disk cannot be loaded; nil if it can
 	unchecked atomic.Bool            // the current file is the first, and has not passed its check yet
 
+	checkPrivileges CheckFunc                         // may be nil; see privileges.go
+	denied          atomic.Pointer[map[string]string] // the cause for each operation that has failed that check
+
 	service       string
 	quotedService json.RawMessage
 	incidents     incidents
@@ -118,6 +121,9 @@ func (c *Catalog) Start(ctx context.Context, branches participant.Resource) erro
 		c.watching.Go(func() { c.checkUntilPassed(ctx, first.handWritten()) })
 	}
 	c.watching.Go(func() { c.followMigrations(ctx) })
+	if c.checkPrivileges != nil {
+		c.watching.Go(func() { c.followPrivileges(ctx) })
+	}
 	c.watching.Go(func() {
 		if c.apply(ctx) != nil {
 			return // canceled, or the agent stops because it cannot register

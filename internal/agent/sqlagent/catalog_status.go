@@ -4,7 +4,9 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"maps"
 	"os"
+	"slices"
 
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 )
@@ -25,6 +27,14 @@ func (c *Catalog) Status() (status evidence.OperationsFile) {
 	status.Digest = running.digest()
 	if cause := c.unusable.Load(); cause != nil {
 		status.Error = *cause
+	}
+	causes := c.DisabledOperations()
+	if denied := c.denied.Load(); denied != nil {
+		maps.Copy(causes, *denied)
+	}
+	if len(causes) > 0 {
+		status.Failing = slices.Sorted(maps.Keys(causes))[:min(len(causes), evidence.MaxFailing)]
+		status.FailingCount, status.FailingCause = len(causes), causes[status.Failing[0]]
 	}
 	return status
 }

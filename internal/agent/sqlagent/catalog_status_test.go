@@ -33,3 +33,24 @@ func TestStatusFollowsTheFile(t *testing.T) {
 	c.check = func(context.Context, *Statement) error { return ErrUnchecked }
 	expect(file("LOCKED"), true, "")
 }
+
+func TestStatusNamesDisabledAndDeniedOperations(t *testing.T) {
+	c := newTestCatalog(t, "operations:\n  a: {statements: [{sql: A}]}\n  b: {statements: [{sql: B}]}\n", false)
+	file := c.versions.Load().current
+	file["a"].derived = &derivation{}
+	expect := func(result error, names, cause string) {
+		t.Helper()
+		c.WatchPrivileges(func(context.Context, *Statement) error { return result })
+		c.findDenied(t.Context())
+		got := c.Status()
+		if strings.Join(got.Failing, "") != names || got.FailingCount != len(names) || !strings.Contains(got.FailingCause, cause) {
+			t.Errorf("after %v: got %+v, want %q with %q", result, got, names, cause)
+		}
+		c.expect(`{"op":"a"}`, "A")
+	}
+	expect(ErrUnchecked, "", "")
+	expect(errors.New("denied"), "a", "denied")
+	file["b"].disabled.Store(new("no such table"))
+	expect(ErrUnchecked, "ab", "denied")
+	expect(nil, "b", "no such table")
+}

@@ -16,9 +16,10 @@ const (
 	// fileReportLifetime spans several probes, even if an instance that hangs delays each round.
 	fileReportLifetime = 2 * time.Minute
 
-	maxDigestBytes   = 64
-	maxFileServices  = 1000 // in each list of the vitals
-	maxFileInstances = 16   // that are named for a service
+	maxDigestBytes        = 64
+	maxOperationNameBytes = 128
+	maxFileServices       = 1000 // in each list of the vitals
+	maxFileInstances      = 16   // that are named for a service
 )
 
 // operationsFiles keeps what instances say about their operations files when the verifier probes them.
@@ -47,7 +48,7 @@ func (f *operationsFiles) record(c *rm.Call, r *rm.Result) {
 		f.pruned = now
 		maps.DeleteFunc(f.reports, func(_ fileOwner, old fileReport) bool { return now.Sub(old.at) > fileReportLifetime })
 	}
-	if r.Evidence == nil || r.Evidence.File == (evidence.OperationsFile{}) {
+	if r.Evidence == nil || r.Evidence.File.Digest == "" && r.Evidence.File.Error == "" {
 		delete(f.reports, owner)
 		return
 	}
@@ -56,6 +57,11 @@ func (f *operationsFiles) record(c *rm.Call, r *rm.Result) {
 	}
 	file := r.Evidence.File
 	file.Digest, file.Error = rm.Printable(file.Digest, maxDigestBytes), rm.Printable(file.Error, rm.MaxReasonBytes)
+	file.FailingCause = rm.Printable(file.FailingCause, rm.MaxReasonBytes)
+	file.Failing = slices.Clone(file.Failing[:min(len(file.Failing), evidence.MaxFailing)])
+	for i, name := range file.Failing {
+		file.Failing[i] = rm.Printable(name, maxOperationNameBytes)
+	}
 	f.reports[owner] = fileReport{file, now}
 }
 
@@ -106,6 +112,25 @@ func (d *Driver) fileProblems() (unusable, different []wire.DisabledOperations) 
 		}
 	}
 	return unusable, different
+}
+
+// withFailingOperations adds the first instance of each service that cannot run an operation, unless the service is
+// listed already. A listing comes from only one instance.
+func (d *Driver) withFailingOperations(listed []wire.DisabledOperations) []wire.DisabledOperations {
+	all, known := slices.Clone(listed), countsByService(listed)
+	for _, service := range (verifying{d}).Services() {
+		for _, instance := range service.EachInstance() {
+			name := cmp.Or(instance.Instance, wire.Nameless)
+			file := d.files.of(service.Generation, name)
+			if len(file.Failing) > 0 && known[service.Name] == 0 && len(all) < maxFileServices {
+				all = append(all, wire.DisabledOperations{
+					Service: service.Name, Instance: name, Count: file.FailingCount, Names: file.Failing, Error: file.FailingCause,
+				})
+				break
+			}
+		}
+	}
+	return all
 }
 
 func countInstance(summary *wire.DisabledOperations, name string) {

@@ -52,7 +52,7 @@ func (d *Driver) AddVitals(v *wire.Vitals) {
 	v.History = d.archiveStatus()
 	swept := d.SweepReport()
 	v.Orphans, v.OrphanCounts, v.SweepErrors = swept.Orphans, swept.Counts, swept.Errors
-	v.DisabledOperations, v.UnsafeOperations = swept.Disabled, swept.Unsafe
+	v.DisabledOperations, v.UnsafeOperations = d.withFailingOperations(swept.Disabled), swept.Unsafe
 	v.ExposedOperations, v.Incidents, v.OverdueHolds = swept.Exposed, swept.Incidents, swept.OverdueHolds
 	v.StarvedChecks, v.CleanupErrors = swept.Starved, swept.CleanupErrors
 	v.DatabaseProblems, v.VerifyErrors = d.verifier.Report()

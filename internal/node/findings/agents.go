@@ -62,28 +62,55 @@ func (s *Snapshot) allAgentsStarted(service string) bool {
 		!slices.ContainsFunc(s.Vitals, func(node wire.Vitals) bool { return !node.Answered || slices.ContainsFunc(node.AgentsDown, isStarting) })
 }
 
-// agentsAlone reports the services that have lost all instances but the agent inside one node of a cluster.
-func (s *Snapshot) agentsAlone() (all []Finding) {
+// agentNodes returns the nodes that are configured with an agent of the service, and those that no longer are.
+func (s *Snapshot) agentNodes(service string) (running, missing []string) {
 	for i := range s.Vitals {
-		node := "node " + s.Vitals[i].Name
 		for _, a := range s.Vitals[i].RedundantAgents {
-			if a.AloneSince.IsZero() || s.At.Sub(a.AloneSince) < restartGrace || !s.allAgentsStarted(a.Service) {
-				continue
+			switch {
+			case a.Service != service:
+			case a.Missing:
+				missing = append(missing, s.Vitals[i].Name)
+			default:
+				running = append(running, s.Vitals[i].Name)
 			}
-			all = append(all, Finding{
-				Kind: AgentDown, Severity: Warning, Subject: a.Service, Since: a.AloneSince,
-				Cause:       "The agent in " + node + " has been the last one of " + a.Service + " for " + s.age(a.AloneSince),
-				Affected:    []Affected{{Text: "If " + node + " stops, transactions cannot use " + a.Service + "."}},
-				NotAffected: "Transactions complete while that node runs.",
-				Outlook:     "This clears when a second instance registers.",
-				Ways: []Way{
-					{Case: "Other nodes were restarted without their agents", Advice: "Restart them with the --config file that lists the agent."},
-					{Case: "One agent is enough", Advice: "Restart " + node + ", which then forgets the others."},
-				},
-			})
 		}
 	}
-	return all
+	return running, missing
+}
+
+// agentAlone reports a service whose only instance is inside one node of a cluster. That is a warning only if other
+// nodes used to run the agent.
+func (s *Snapshot) agentAlone(v *wire.Service) []Finding {
+	running, missing := s.agentNodes(v.Name)
+	if len(v.Instances) != 1 || len(running) != 1 || !s.allAgentsStarted(v.Name) {
+		return nil
+	}
+	node := "node " + running[0]
+	f := Finding{
+		Kind: AgentDown, Severity: Notice, Subject: v.Name,
+		Cause:       "The only agent of " + v.Name + " is in " + node,
+		Affected:    []Affected{{Text: "If " + node + " stops, transactions cannot use " + v.Name + "."}},
+		NotAffected: "Transactions complete while that node runs.",
+		Outlook:     "This clears when a second instance registers.",
+		Ways:        []Way{{Case: "The service must outlast that node", Advice: "List the agent in the --config file of another node."}},
+	}
+	// An agent that moves out of a node gets the time to start in its own process.
+	justStarted := func(n wire.Vitals) bool {
+		return slices.Contains(missing, n.Name) && s.At.Sub(n.Started) < restartGrace
+	}
+	if len(missing) > 0 && !slices.ContainsFunc(s.Vitals, justStarted) {
+		others := plural(len(missing), "node ", "nodes ") + joinNames(missing)
+		f.Severity = Warning
+		f.Cause += ", since " + others + " restarted without one"
+		f.Ways = []Way{
+			{Case: "That was a mistake", Advice: "Restart " + others + " with the --config file that lists the agent."},
+			{
+				Case:   "One agent is enough",
+				Advice: "On " + others + ", delete " + wire.AgentMarkers + "/" + v.Name + " from the data directory. No restart is needed.",
+			},
+		}
+	}
+	return []Finding{f}
 }
 
 // otherCoordinatorRemedies is for an agent whose database is bound to another coordinator. Rebinding comes last, because

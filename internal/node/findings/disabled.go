@@ -23,14 +23,19 @@ func (s *Snapshot) listedByServices(of func(*wire.Vitals) []wire.DisabledOperati
 	return summaries
 }
 
-// operationsDisabled reports the operations that services name in their listings.
+// operationsDisabled reports the operations that services name in their listings, or instances in response to probes.
 func (s *Snapshot) operationsDisabled() (all []Finding) {
 	for _, d := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.DisabledOperations }) {
 		service := d.Service
+		cause, where := fmt.Sprintf("%s has disabled %s", service, count(d.Count, "operation")), ""
+		if d.Instance != "" {
+			cause = fmt.Sprintf("Instance %s of %s cannot run %s", d.Instance, service, count(d.Count, "operation"))
+			where = " if they reach that instance, as they may after a failover"
+		}
 		all = append(all, Finding{
 			Kind: OperationDisabled, Severity: Warning, Subject: service, Said: d.Error,
-			Cause:       fmt.Sprintf("%s has disabled %s", service, count(d.Count, "operation")),
-			Affected:    []Affected{{Text: "Transactions that use " + joinNames(d.Names) + " abort."}},
+			Cause:       cause,
+			Affected:    []Affected{{Text: "Transactions that use " + joinNames(d.Names) + " abort" + where + "."}},
 			NotAffected: "Its other operations, and its commits and rollbacks.",
 			Outlook:     "An agent enables an operation again as soon as the database accepts its statements.",
 			Ways: []Way{

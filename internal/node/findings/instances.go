@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -23,9 +24,9 @@ func (s *Snapshot) instanceFindings() (all []Finding) {
 	}
 	for i := range s.Services {
 		v := &s.Services[i]
-		all = append(append(all, s.instancesFailing(v)...), s.operationsPending(v)...)
+		all = append(all, slices.Concat(s.instancesFailing(v), s.operationsPending(v), s.agentAlone(v))...)
 	}
-	return append(all, s.agentsAlone()...)
+	return all
 }
 
 // reportedAfter returns how long an instance must have been failing. A dead one gets the time to expire, unless its
@@ -38,15 +39,26 @@ func reportedAfter(h *wire.InstanceHealth, needed bool) time.Duration {
 	return instanceFailureAge
 }
 
-// lacksInstances reports whether probes have found that a service has no working instance, or only one that would stop
-// with its node.
+// lacksInstances reports whether probes have found that a service has no working instance, or only one of the agents
+// that several nodes have run.
 func (s *Snapshot) lacksInstances(v *wire.Service) bool {
 	working := slices.DeleteFunc(slices.Clone(v.Instances), func(in wire.Instance) bool { return in.Health.Confirmed })
 	if len(working) != 1 || !s.allAgentsStarted(v.Name) {
 		return len(working) == 0
 	}
-	isLast := func(a wire.RedundantAgent) bool { return a.Service == v.Name && a.Instance == working[0].Name }
-	return slices.ContainsFunc(s.Vitals, func(node wire.Vitals) bool { return slices.ContainsFunc(node.RedundantAgents, isLast) })
+	running, missing := s.agentNodes(v.Name)
+	return len(running) > 0 && len(running)+len(missing) > 1
+}
+
+// mayBeScaledToZero reports whether all instances of an idle service have stopped, and none is known to be an agent.
+// The last instance cannot remove its registration, so this is also how a deliberate stop looks.
+func (s *Snapshot) mayBeScaledToZero(v *wire.Service) bool {
+	running, missing := s.agentNodes(v.Name)
+	isCheck := func(a wire.Action) bool { return localcommit.IsCheck(a.Name) }
+	isAlive := func(in wire.Instance) bool { return !in.Health.Confirmed || rm.Cause(in.Health.LastError) != "" }
+	agent := len(running)+len(missing) > 0 || slices.ContainsFunc(v.Actions, isCheck)
+	idle := !failingCalls(&v.Health) && v.OpenTransactions+v.Health.InDoubt+v.Health.Outbox == 0
+	return idle && !agent && !slices.ContainsFunc(v.Instances, isAlive)
 }
 
 func (s *Snapshot) instancesFailing(v *wire.Service) []Finding {
@@ -96,6 +108,9 @@ func (s *Snapshot) instancesFailing(v *wire.Service) []Finding {
 	}
 	if needed && rm.Cause(f.Said) == "" {
 		f.Ways = slices.Insert(f.Ways, 1, restartWithConfig)
+	}
+	if s.mayBeScaledToZero(v) {
+		f.Severity, f.Outlook = Notice, "This is expected if the service was scaled to zero. No transaction is waiting for it."
 	}
 	if n < len(v.Instances) {
 		f.NotAffected = "Calls go to the other instances."

@@ -20,11 +20,15 @@ func TestInstancesAreReportedSoonOnlyIfAnOrderOrAFailoverNeedsThem(t *testing.T)
 			}
 		}
 	}
-	inside := func(aloneSince time.Time) change {
-		return func(s *Snapshot) {
-			s.Vitals[0].RedundantAgents = []wire.RedundantAgent{{Service: "bank", Instance: "a", AloneSince: aloneSince}}
-		}
+	inside := func(s *Snapshot) { s.Vitals[0].RedundantAgents = []wire.RedundantAgent{{Service: "bank"}} }
+	dropped := func(s *Snapshot) {
+		s.Vitals[1].RedundantAgents = []wire.RedundantAgent{{Service: "bank", Missing: true}}
 	}
+	alone := func(s *Snapshot) {
+		inside(s)
+		s.Services[0].Instances = s.Services[0].Instances[:1]
+	}
+	sqlAgent := func(s *Snapshot) { s.Services[0].Actions = []wire.Action{{Name: "assent.check.postgres"}} }
 	allDead, slow := fail("refused", 0, 1, 2), rm.TimedOut(rm.Status, time.Second).Reason
 	callsFailed := func(s *Snapshot) { s.Services[0].Health.Failures = minFailures }
 	unconfirmed := func(s *Snapshot) { s.Services[0].Instances[1].Health.Confirmed = false }
@@ -33,20 +37,26 @@ func TestInstancesAreReportedSoonOnlyIfAnOrderOrAFailoverNeedsThem(t *testing.T)
 		advice  string
 		changes []change
 	}{
-		"all are dead":               {InstanceFailing, "--config", []change{allDead}},
+		"scaled to zero":             {"notice " + InstanceFailing, "", []change{allDead}},
+		"scaled to zero long ago":    {"notice " + InstanceFailing, "", []change{allDead, func(s *Snapshot) { s.At = now.Add(time.Hour) }}},
+		"all hang":                   {InstanceFailing, "log", []change{fail(slow, 0, 1, 2)}},
+		"all SQL agents are dead":    {InstanceFailing, "log", []change{allDead, sqlAgent}},
+		"no node has its agent":      {InstanceFailing, "--config", []change{allDead, dropped}},
+		"one node ever had it":       {"notice " + AgentDown, "another node", []change{alone}},
+		"two nodes still have it":    {"", "", []change{inside, dropped}},
 		"orders have given up":       {InstanceFailing, "--config", []change{allDead, callsFailed}},
 		"orders wait":                {"", "", []change{allDead, callsFailed, func(s *Snapshot) { s.Services[0].OpenTransactions = 1 }}},
 		"one hangs":                  {InstanceFailing, "log", []change{fail(slow, 1)}},
 		"one call was slow":          {"", "", []change{fail(slow, 1), unconfirmed}},
 		"one has the wrong key":      {InstanceFailing, "log", []change{fail(rm.Denied("").Reason, 1)}},
 		"crashed ones were replaced": {"", "", []change{fail("refused", 1, 2)}},
-		"a canary was killed":        {"", "", []change{fail("refused", 2), inside(time.Time{})}},
-		"the other agents died":      {InstanceFailing, "--config", []change{fail("refused", 1, 2), inside(time.Time{})}},
-		"the other agents left":      {AgentDown, "--config", []change{inside(since)}},
-		"they have just left":        {"", "", []change{inside(now)}},
-		"their node is restarting":   {"", "", []change{inside(since), func(s *Snapshot) { s.Vitals[1].Answered = false }}},
-		"one is starting":            {"", "", []change{inside(since), func(s *Snapshot) { s.Vitals[1].AgentsDown = []wire.AgentDown{{Service: "bank"}} }}},
-		"there is only one node":     {"", "", []change{inside(since), func(s *Snapshot) { s.Vitals = s.Vitals[:1] }}},
+		"a canary was killed":        {"", "", []change{fail("refused", 1, 2), inside}},
+		"the other agents died":      {InstanceFailing, "--config", []change{fail("refused", 1, 2), inside, dropped}},
+		"the other agents left":      {AgentDown, "agents-seen/bank", []change{alone, dropped}},
+		"they have just left":        {"notice " + AgentDown, "", []change{alone, dropped, func(s *Snapshot) { s.Vitals[1].Started = now }}},
+		"their node is restarting":   {"", "", []change{alone, func(s *Snapshot) { s.Vitals[1].Answered = false }}},
+		"one is starting":            {"", "", []change{alone, func(s *Snapshot) { s.Vitals[1].AgentsDown = []wire.AgentDown{{Service: "bank"}} }}},
+		"there is only one node":     {"", "", []change{alone, func(s *Snapshot) { s.Vitals = s.Vitals[:1] }}},
 	} {
 		s := &Snapshot{At: now, Vitals: []wire.Vitals{{Answered: true}, {Answered: true}, {Answered: true}}}
 		s.Services = []wire.Service{{Instances: []wire.Instance{{Name: "a"}, {Name: "b"}, {Name: "c"}}}}
@@ -57,6 +67,9 @@ func TestInstancesAreReportedSoonOnlyIfAnOrderOrAFailoverNeedsThem(t *testing.T)
 		var kinds Kind
 		advice := ""
 		for _, f := range s.instanceFindings() {
+			if f.Severity == Notice {
+				kinds += "notice "
+			}
 			kinds += f.Kind
 			for _, w := range f.Ways {
 				advice += w.Advice

@@ -50,7 +50,15 @@ type Report struct {
 type OperationsFile struct {
 	Digest string `json:"digest,omitempty"` // of the statements in effect
 	Error  string `json:"error,omitempty"`  // why the file on disk cannot be loaded
+
+	// These describe the operations that the instance has disabled, or for which its role lacks a privilege.
+	FailingCount int      `json:"failing_count,omitempty"`
+	Failing      []string `json:"failing,omitempty"`       // the first MaxFailing names, in order
+	FailingCause string   `json:"failing_cause,omitempty"` // for the first
 }
+
+// MaxFailing limits OperationsFile.Failing.
+const MaxFailing = 16
 
 // WithFile returns a Source that adds the state of a file to the reports of resource, which must embed a Source.
 func WithFile(resource any, file func() OperationsFile) Source {

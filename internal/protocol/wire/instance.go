@@ -43,12 +43,14 @@ type InstanceHealth struct {
 	Confirmed bool `json:"Confirmed,omitzero"`
 }
 
-// RedundantAgent is an agent inside a node whose service has had other instances since the agent started.
+// RedundantAgent is an agent that a node runs or used to run. Those of all nodes show whether a service has lost its redundancy.
 type RedundantAgent struct {
-	Service    string    `json:"Service"`
-	Instance   string    `json:"Instance"`
-	AloneSince time.Time `json:"AloneSince,omitzero"` // when the last of the others left; zero while one is registered
+	Service string `json:"Service"`
+	Missing bool   `json:"Missing,omitzero"` // the node's configuration no longer lists it
 }
+
+// AgentMarkers is the folder in a data directory that has an empty file for each service whose agent the node has run.
+const AgentMarkers = "agents-seen"
 
 // InstanceRef names an instance of a service.
 type InstanceRef struct {

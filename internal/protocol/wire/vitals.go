@@ -118,6 +118,8 @@ type DisabledOperations struct {
 	Count   int      `json:"Count"`
 	Names   []string `json:"Names"` // the first few, in order
 	Error   string   `json:"Error"` // the cause for the first
+
+	Instance string `json:"Instance,omitzero"` // set if this comes from a probe of one instance
 }
 
 // AgentDown is an agent inside a node that has not started and registered.

@@ -46,6 +46,21 @@ var latentFaults = []struct {
 			n.Terminate()
 			failOn(s.t, n.Start(ctx, "ASSENT_ZONE=zone-"+n.Name))
 		}
+		s.leader.Terminate() // the last node of a rollout must not take the evidence with it
+		s.launch(s.leader)
+		s.awaitGate(ctx, s.leader)
+	}},
+	{"a follower disables an operation", "warning operation_disabled", func(ctx context.Context, s *zonedShop) {
+		n := s.followers[0]
+		n.Terminate()
+		s.write(n, "payments.yaml", "operations:\n  debit: {take: account.absent, by: customer}\n")
+		s.launch(n)
+		failOn(s.t, n.Ready(ctx))
+	}},
+	{"a follower loses a privilege", "warning operation_disabled", func(ctx context.Context, s *zonedShop) {
+		role := s.followers[0].Name
+		s.sql(ctx, "payments", "GRANT pg_read_all_data TO "+role, "GRANT ALL ON ALL TABLES IN SCHEMA public TO "+role,
+			"REVOKE UPDATE ON account FROM "+role, "ALTER ROLE "+role+" NOSUPERUSER")
 	}},
 	{"nodes restart with a wrong DSN", "warning agent_down", func(ctx context.Context, s *zonedShop) {
 		for _, n := range s.followers {

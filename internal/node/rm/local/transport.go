@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/url"
 	"sync"
+	"sync/atomic"
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/rm/queue"
@@ -24,6 +25,8 @@ type Transport struct {
 
 	mu     sync.RWMutex
 	served map[string]*Participant // by host as written in the URLs ("127.0.0.1:7201")
+
+	roster atomic.Pointer[roster]
 }
 
 var _ queue.Transport = (*Transport)(nil)

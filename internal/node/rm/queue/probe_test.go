@@ -315,18 +315,3 @@ func TestChecksPassOverAnInstanceWithALateOne(t *testing.T) {
 		})
 	}
 }
-
-func TestAgentIsAloneOnlyAfterOthersHaveLeft(t *testing.T) {
-	withTrio(t, "a", func(s *trio) {
-		for i, step := range []struct {
-			instances int
-			alone     bool
-		}{{1, false}, {3, false}, {1, true}, {1, true}, {2, false}, {0, false}, {1, false}} {
-			s.q.Update("bank", rm.Endpoint{Instances: s.end.Instances[:step.instances]})
-			agents := s.q.RedundantAgents()
-			if alone := len(agents) == 1 && !agents[0].AloneSince.IsZero(); alone != step.alone {
-				s.Errorf("step %d: agents = %+v", i, agents)
-			}
-		}
-	})
-}

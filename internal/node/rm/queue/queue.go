@@ -8,7 +8,6 @@ import (
 	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
-	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/protocol/zone"
 )
 
@@ -52,7 +51,6 @@ type Queue struct {
 	profiles profiles
 	failures map[string]map[string]*instanceHealth // by service and instance; no inner map is empty
 
-	redundant map[string]wire.RedundantAgent // by service
 }
 
 // maxIdleWorkers bounds the workers that are kept for reuse, along with their grown stacks. Calls arrive
@@ -75,7 +73,6 @@ func New(cfg Config, transports ...Transport) *Queue {
 		cfg: cfg, transports: transports, began: time.Now(),
 		services: map[lane]*service{}, undecided: map[branch]*job{}, failures: map[string]map[string]*instanceHealth{},
 	}
-	q.redundant = map[string]wire.RedundantAgent{}
 	q.ended.L = &q.mu
 	q.profiles.byLane = map[lane]*flow.Profile{}
 	q.echoes.renewed, q.echoes.byService = cfg.Renewed, make(map[string]map[source]*echo)
@@ -146,10 +143,8 @@ func (q *Queue) supersede(j *job) {
 
 // Update applies a service's new endpoint immediately. See rm.Caller.
 func (q *Queue) Update(name string, e rm.Endpoint) {
-	inside := q.insideOf(&e)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.noteInside(name, inside, &e)
 	q.forgetFailures(name, &e)
 	q.echoes.forget(name, &e)
 	for _, l := range lanesOf(name) {
