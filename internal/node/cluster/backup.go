@@ -136,6 +136,12 @@ func (k *snapshotStore) close() {
 }
 
 func (c *Cluster) doBackup(ctx context.Context, d *driver.Driver, q backupRequest) (backupResponse, error) {
+	return c.serveBackup(ctx, q, d.BackupAt)
+}
+
+func (c *Cluster) serveBackup(
+	ctx context.Context, q backupRequest, capture func(context.Context, uint32) (*txn.IndexedCapture, error),
+) (backupResponse, error) {
 	if q.Drop {
 		c.snapshots.drop(q.ID)
 		return backupResponse{}, nil
@@ -145,10 +151,6 @@ func (c *Cluster) doBackup(ctx context.Context, d *driver.Driver, q backupReques
 	case !q.Read && !ok:
 		if err := c.snapshots.claim(q.ID); err != nil {
 			return backupResponse{}, err
-		}
-		capture := d.BackupAt
-		if c.directoryGone() {
-			capture = d.BackupOfReplica
 		}
 		data, err := capture(ctx, q.Shard)
 		if err != nil {
@@ -193,9 +195,11 @@ func (c *Cluster) Backup(ctx context.Context) (*wire.Backup, error) {
 	var all sync.WaitGroup
 	for i := range b.Sizes {
 		all.Go(func() {
+			if lastCopies[i], errs[i] = c.lastCopy(ctx, r, uint32(i)); errs[i] != nil {
+				return
+			}
 			var response backupResponse
-			lastCopies[i] = c.lastCopy(r, uint32(i))
-			response, errs[i] = c.requestBackup(ctx, r, lastCopies[i], backupRequest{ID: id, Shard: uint32(i)})
+			response, errs[i] = c.requestBackup(ctx, lastCopies[i], backupRequest{ID: id, Shard: uint32(i)})
 			b.Sizes[i] = response.Size
 		})
 	}
@@ -208,7 +212,7 @@ func (c *Cluster) Backup(ctx context.Context) (*wire.Backup, error) {
 	var read atomic.Uint32 // number of parts read completely
 	b.Part = func(ctx context.Context, shard uint32, put func([]byte) error) error {
 		for offset := int64(0); ; {
-			response, err := c.requestBackup(ctx, r, lastCopies[shard], backupRequest{ID: id, Shard: shard, Read: true, Offset: offset})
+			response, err := c.requestBackup(ctx, lastCopies[shard], backupRequest{ID: id, Shard: shard, Read: true, Offset: offset})
 			switch {
 			case err != nil:
 				return err

@@ -2,12 +2,20 @@ package cluster
 
 import (
 	"context"
+	"maps"
 	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/node/replog"
+	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
 const (
 	directoryGoneText = "this node's data directory is gone"
 	directoryGoneHint = "do not stop the node yet; run 'assent backup --out FILE', then follow 'assent status'"
+	staleCopyHint     = "bring unreachable nodes back and retry; otherwise stop only the nodes that still have their directories, " +
+		"and salvage those with 'assent backup --data DIR --out FILE'"
 )
 
 func (c *Cluster) directoryGone() bool {
@@ -15,51 +23,108 @@ func (c *Cluster) directoryGone() bool {
 	return r != nil && r.log.DirectoryGone()
 }
 
-// lastCopy returns the member to back up a shard from, if so many voters have lost their directories that it can
-// never have a leader again. That is the one among them which has applied the most. Otherwise it returns "".
-func (c *Cluster) lastCopy(r *running, shard uint32) (member string) {
-	if c.leader(shard) != "" {
-		return ""
+// These calls go to a chosen replica, which need not lead.
+var (
+	replicaProgressCall = clusterCall("replica-progress", (*Cluster).doReplicaProgress)
+	replicaBackupCall   = clusterCall("replica-backup", (*Cluster).doReplicaBackup)
+)
+
+// replicaProgress says how much of a shard a node has. The indexes are those of replog.Stats.
+type replicaProgress struct {
+	Applied       uint64           `json:"applied"`
+	Last          uint64           `json:"last"`
+	Start         uint64           `json:"start"`
+	Members       []replog.Replica `json:"members,omitempty"` // empty if the node has no replica
+	DirectoryGone bool             `json:"directory_gone,omitempty"`
+}
+
+func (c *Cluster) doReplicaProgress(_ context.Context, d *driver.Driver, shard uint32) (replicaProgress, error) {
+	if shard >= d.Shards() {
+		return replicaProgress{}, reason.New(reason.InvalidField, "", "there is no shard %d", shard)
 	}
-	var gone []string
-	var latest shardStatus
-	for _, m := range c.allMembers(r) {
-		s, up := c.statusOf(m)
-		if m == c.self.Member {
-			s, up = c.ownStatus(r), true
+	g := c.running.Load().log.Group(shard)
+	stats := g.Stats()
+	return replicaProgress{
+		Applied: stats.AppliedIndex, Last: stats.LastIndex, Start: stats.StartIndex,
+		Members: g.Members(), DirectoryGone: c.directoryGone(),
+	}, nil
+}
+
+func (c *Cluster) doReplicaBackup(ctx context.Context, d *driver.Driver, q backupRequest) (backupResponse, error) {
+	return c.serveBackup(ctx, q, d.BackupOfReplica)
+}
+
+// lastCopy returns the member to back up a shard from, if lost directories have left it without a quorum. Otherwise it returns "".
+func (c *Cluster) lastCopy(ctx context.Context, r *running, shard uint32) (string, error) {
+	anyGone := c.directoryGone() || slices.ContainsFunc(c.others(r), func(m string) bool {
+		s, _ := c.statusOf(m)
+		return s.DirectoryGone
+	})
+	if !anyGone || c.leader(shard) != "" {
+		return "", nil
+	}
+	replicas := map[string]replicaProgress{}
+	for _, m := range c.allMembers(r) { // their last statuses may predate the last commit
+		attempt, cancel := context.WithTimeout(ctx, c.cfg.DownAfter)
+		p, err := replicaProgressCall.atMember(attempt, c, m, shard, shard)
+		cancel()
+		if err == nil && len(p.Members) > 0 {
+			replicas[m] = p
 		}
-		if !s.DirectoryGone {
+	}
+	return chooseLastCopy(shard, replicas)
+}
+
+// chooseLastCopy picks the replica that has applied the most, among those that responded. It fails if a later entry may have been
+// acknowledged. Such an entry is in the logs of a quorum, and its leader has applied it, so that leader is silent or has restarted.
+func chooseLastCopy(shard uint32, replicas map[string]replicaProgress) (member string, err error) {
+	for _, m := range slices.Sorted(maps.Keys(replicas)) {
+		if member == "" || replicas[m].Applied > replicas[member].Applied {
+			member = m
+		}
+	}
+	best := replicas[member]
+	var voters, intact, ahead int
+	var unknown []string // the voters that may have applied more
+	for _, m := range best.Members {
+		if !m.Voter {
 			continue
 		}
-		gone = append(gone, m)
-		for _, replica := range s.Shards {
-			if up && replica.Shard == shard && replica.Applied > latest.Applied {
-				member, latest = m, replica
-			}
+		voters++
+		p, responded := replicas[m.Member]
+		if responded && !p.DirectoryGone {
+			intact++
+		}
+		if !responded || p.Last > best.Applied {
+			ahead++
+		}
+		if !responded || p.Start > best.Applied {
+			unknown = append(unknown, nameOf(m.Member))
 		}
 	}
-	voters, lost := 0, 0
-	for _, m := range latest.Members {
-		if m.Voter {
-			voters++
-		}
-		if m.Voter && slices.Contains(gone, m.Member) {
-			lost++
-		}
+	switch quorum := voters/2 + 1; {
+	case intact >= quorum: // they will elect a leader
+		return "", nil
+	case ahead >= quorum && len(unknown) > 0:
+		return "", reason.New(reason.NotReady, staleCopyHint,
+			"a backup of shard %d may lack acknowledged commits, because voters are unreachable or have restarted: %s",
+			shard, strings.Join(unknown, ", "))
 	}
-	if 2*lost < voters {
-		return ""
+	return member, nil
+}
+
+// atMember executes a request on a member, which may be this node, without retrying.
+func (k *leaderCall[Q, A]) atMember(ctx context.Context, c *Cluster, member string, shard uint32, request Q) (A, error) {
+	if member == c.self.Member {
+		return k.run(c, ctx, c.running.Load().driver, request)
 	}
-	return member
+	return k.send(ctx, c, member, shard, request)
 }
 
 // requestBackup sends a request to the member from lastCopy, or to the shard's leader if there is none.
-func (c *Cluster) requestBackup(ctx context.Context, r *running, lastCopy string, q backupRequest) (backupResponse, error) {
-	switch lastCopy {
-	case "":
+func (c *Cluster) requestBackup(ctx context.Context, lastCopy string, q backupRequest) (backupResponse, error) {
+	if lastCopy == "" {
 		return backupCall.at(ctx, c, q.Shard, q)
-	case c.self.Member:
-		return c.doBackup(ctx, r.driver, q)
 	}
-	return backupCall.send(ctx, c, lastCopy, q.Shard, q)
+	return replicaBackupCall.atMember(ctx, c, lastCopy, q.Shard, q)
 }

@@ -6,16 +6,18 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// quorumGone reports whether some shard has too few voters left that have their data directory.
+// quorumGone reports whether some shard has lost a data directory, and has too few voters left that are up and have theirs.
 func (s *Snapshot) quorumGone() bool {
 	return slices.ContainsFunc(s.Cluster.Shards, func(r wire.ShardReplicas) bool {
-		gone := 0
+		gone, down := 0, 0
 		for _, voter := range r.Voters {
 			if s.vitalsOf(voter).DirectoryGone {
 				gone++
+			} else if slices.ContainsFunc(s.Cluster.Members, func(m wire.Member) bool { return m.ID == voter && m.State == "down" }) {
+				down++
 			}
 		}
-		return gone > 0 && 2*gone >= len(r.Voters)
+		return gone > 0 && 2*(gone+down) >= len(r.Voters)
 	})
 }
 
@@ -32,6 +34,21 @@ func (s *Snapshot) directoryGone(m *wire.Member) Finding {
 	}
 	if s.quorumGone() {
 		f.Affected = append(f.Affected, Affected{Text: "Transactions cannot begin or end."})
+		for _, other := range s.Cluster.Members {
+			if other.State == "down" {
+				f.Ways = append(f.Ways, Way{
+					Case:   "Node " + other.Name + ", which is down, still has its directory",
+					Advice: "Start or reconnect it first. That may bring the quorum back.",
+				})
+			}
+		}
+		if len(s.Cluster.Members) > 1 {
+			f.Ways = append(f.Ways, Way{
+				Case:    "The backup is rejected because it may lack commits",
+				Advice:  "Stop only the nodes that still have their directories, and salvage those.",
+				Command: "assent backup --data DIR --out FILE",
+			})
+		}
 		f.Ways = append(f.Ways, Way{
 			Case: "It is lost", Advice: "Once you have the backup, stop all nodes and restore it.", Command: "assent restore --help",
 		})

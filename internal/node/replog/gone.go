@@ -14,6 +14,24 @@ import (
 
 const directoryCheckInterval = 250 * time.Millisecond
 
+// realPath returns dir as an absolute path without symbolic links, so that the log outlives the links and the working
+// directory that led to it. It returns dir itself if that fails, as it does below a parent that the process may not search.
+func realPath(dir string) string {
+	path := filepath.Clean(dir)
+	if !filepath.IsAbs(path) {
+		wd, err := os.Getwd()
+		if err != nil {
+			return dir
+		}
+		path = wd + string(filepath.Separator) + path // filepath.Abs would apply ".." before it follows the links in wd
+	}
+	resolved, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return dir
+	}
+	return resolved
+}
+
 // openWAL identifies the WAL file that is being written.
 type openWAL struct {
 	path string

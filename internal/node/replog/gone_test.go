@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 )
@@ -59,5 +60,30 @@ func TestRetiredWALFilesAreNotMissed(t *testing.T) {
 		if err := errors.Join(l.db.flush(), l.disk.checkDirectory()); err != nil {
 			t.Fatal(err)
 		}
+	}
+}
+
+func TestLogOutlivesThePathThatLedToIt(t *testing.T) {
+	for _, dir := range []string{"link", "../../data", "ROOT/current/link"} {
+		t.Run(dir, func(t *testing.T) {
+			root := t.TempDir()
+			data, release, current := filepath.Join(root, "data"), filepath.Join(root, "releases", "1"), filepath.Join(root, "current")
+			if err := errors.Join(os.Mkdir(data, dirMode), os.MkdirAll(release, dirMode),
+				os.Symlink(release, current), os.Symlink(data, filepath.Join(release, "link"))); err != nil {
+				t.Fatal(err)
+			}
+			t.Chdir(current)
+			l := open(t, config(strings.Replace(dir, "ROOT", root, 1), newRecorder()))
+			defer closeLog(t, l)
+			lead(t, l.Group(0))
+			t.Chdir(root)
+			if err := errors.Join(os.RemoveAll(release), l.disk.checkDirectory()); err != nil {
+				t.Fatal(err)
+			}
+			mustPropose(t, l.Group(0), "entry")
+			if err := errors.Join(l.db.flush(), l.Snapshot(0)); err != nil {
+				t.Fatal(err)
+			}
+		})
 	}
 }

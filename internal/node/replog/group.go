@@ -55,6 +55,8 @@ type group struct {
 	// The values of store.bytes and store.entries when the last snapshot began. At startup they are negative,
 	// to account for the entries that the log already holds after its snapshot.
 	baseBytes, baseEntries atomic.Int64
+
+	startIndex uint64 // see Stats
 }
 
 type proposal struct {
@@ -257,6 +259,7 @@ func (g *group) Stats() Stats {
 		Snapshots:     g.snapshots.Load(),
 		FirstIndex:    first,
 		LastIndex:     g.store.last.Load(),
+		StartIndex:    g.startIndex,
 		AppliedIndex:  g.fsm.applied.Load(),
 		SnapshotIndex: g.snaps.index.Load(),
 	}

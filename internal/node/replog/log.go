@@ -100,6 +100,10 @@ func (l *Log) open() error {
 	if err := makeDirectory(l.disk, l.cfg.Dir); err != nil {
 		return err
 	}
+	if l.disk.private {
+		l.cfg.Dir = realPath(l.cfg.Dir)
+		l.disk.dir = l.cfg.Dir
+	}
 	// Check before creating the lock file. The check is repeated under the lock.
 	err := rejectForeign(l.disk, l.cfg.Dir)
 	if err != nil {
@@ -333,6 +337,7 @@ func (l *Log) recoverGroup(shard uint32, snapshots string, floor []floorMark) (*
 	g.store.limitTruncation = g.catchUps.limitTruncation
 	g.fsm = &fsmAdapter{log: l, shard: shard, machine: l.cfg.Machines[shard], snaps: g.snaps}
 	g.fsm.applied.Store(snapshotIndex)
+	g.startIndex = g.store.last.Load()
 
 	last, term := max(g.store.last.Load(), snapshotIndex), g.store.term.Load()
 	if floor != nil {

@@ -124,6 +124,7 @@ type Stats struct {
 	Snapshots     uint64
 	FirstIndex    uint64
 	LastIndex     uint64
+	StartIndex    uint64 // LastIndex when the log was opened
 	AppliedIndex  uint64
 	SnapshotIndex uint64
 }
