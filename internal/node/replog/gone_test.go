@@ -44,6 +44,9 @@ func TestLogStopsWithoutExitingWhenItsFilesAreGone(t *testing.T) {
 			if err := propose(l.Group(0), "after"); !errors.Is(err, ErrNotAppended) {
 				t.Errorf("a proposal: %v", err)
 			}
+			if err := l.Group(0).Transfer("other"); !errors.Is(err, ErrDirectoryGone) {
+				t.Errorf("a transfer: %v", err)
+			}
 			if err := l.Close(); !errors.Is(err, ErrDirectoryGone) {
 				t.Errorf("close: %v", err)
 			}
