@@ -56,7 +56,7 @@ func findingsText(out io.Writer, list *rest.FindingList) {
 	summary := fmt.Sprintf("%d findings", len(list.Findings))
 	agentDown := func(f rest.Finding) bool { return f.Kind == string(findings.AgentDown) }
 	switch {
-	case list.Status == "ok" && !slices.ContainsFunc(list.Findings, agentDown): // that notice is about to become a warning
+	case list.Status == "ok" && !slices.ContainsFunc(list.Findings, agentDown): // with that notice, an order or a failover can fail
 		summary = "all is well"
 	case len(list.Findings) == 1:
 		summary = "1 finding"

@@ -30,6 +30,7 @@ func (c orphanCheck) phase() participant.Phase {
 		return participant.PhaseCommit
 	case localcommit.MustRollBack:
 		return participant.PhaseRollback
+	case localcommit.MustWait, localcommit.NoRuling:
 	}
 	return ""
 }

@@ -166,7 +166,7 @@ func (m *Node) assemble() error {
 	c.Queue.Ping = calls.Ping
 	c.Cluster.Services = reach.NewMonitor(calls, m.Agents.Serves)
 	m.caller = queue.New(c.Queue, m.Agents, c.Cluster.Services) // the first transport that reaches a service is used
-	c.Cluster.RedundantAgents = m.caller.RedundantAgents
+	c.Cluster.RedundantAgents = m.Agents.Agents
 	if err := m.setUpCluster(); err != nil {
 		return err
 	}

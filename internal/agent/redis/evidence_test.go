@@ -17,7 +17,7 @@ func TestWatermarkDoesNotRiseOnAnUnverifiedRun(t *testing.T) {
 	if err := f.db.ForgetOnRun(t.Context(), participant.Shard{Count: 1}, newID(), "another"); !errors.Is(err, evidence.ErrUnverified) {
 		t.Errorf("error = %v, want %v", err, evidence.ErrUnverified)
 	}
-	if report, err := f.db.readEvidence(t.Context(), "", nil); err != nil || len(report.Watermarks) > 0 {
+	if report, err := f.db.readEvidence(t.Context(), "", evidence.Request{}); err != nil || len(report.Watermarks) > 0 {
 		t.Errorf("report = %+v, %v; want no watermark", report, err)
 	}
 }

@@ -116,7 +116,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, e := range swept.CleanupErrors {
 		uncleaned[e.Service] = e.Since
 	}
-	disabled, unsafe := countsByService(swept.Disabled), countsByService(swept.Unsafe)
+	disabled, unsafe := countsByService(n.withFailingOperations(swept.Disabled)), countsByService(swept.Unsafe)
 	exposed, incidents := countsByService(swept.Exposed), countsByService(swept.Incidents)
 	overdue := countsByService(swept.OverdueHolds)
 	starved := map[string]int{}

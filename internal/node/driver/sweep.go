@@ -192,6 +192,9 @@ func (d *Driver) orphanPhase(ctx context.Context, b wire.ListedBranch) (rm.Phase
 		return rm.Commit, nil
 	case localcommit.MustRollBack:
 		return rm.Rollback, nil
+	case localcommit.MustWait:
+		return 0, nil
+	case localcommit.NoRuling:
 	}
 	t, err := d.Transaction(ctx, b.Transaction)
 	if errors.Is(err, &reason.Error{Code: reason.NotFound}) {

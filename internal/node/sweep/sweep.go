@@ -232,6 +232,7 @@ func (s *Sweeper) classify(ctx context.Context, service Service, b rm.Prepared) 
 	if cause == "" && b.Cluster == "" {
 		cause = wire.OrphanUnnamedCluster
 	}
+	//nolint:nilerr // the remaining errors only mean that the transaction has no record
 	return verdict{cause: cause, inconclusive: err != nil || Inconclusive(&t), handled: isHandled(&t, b.Branch)}, nil
 }
 

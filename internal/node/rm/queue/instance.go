@@ -120,3 +120,5 @@ func rotated(list []*rm.Instance, by uint64) []*rm.Instance {
 func serves(e *rm.Endpoint, j *job) bool {
 	return e.URL(j.call) == j.url || slices.ContainsFunc(e.Instances, func(in rm.Instance) bool { return in.URL(j.call) == j.url })
 }
+
+func (q *Queue) inProcess(url string) bool { return q.cfg.InProcess != nil && q.cfg.InProcess(url) }

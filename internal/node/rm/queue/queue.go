@@ -50,7 +50,6 @@ type Queue struct {
 
 	profiles profiles
 	failures map[string]map[string]*instanceHealth // by service and instance; no inner map is empty
-
 }
 
 // maxIdleWorkers bounds the workers that are kept for reuse, along with their grown stacks. Calls arrive
