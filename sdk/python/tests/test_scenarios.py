@@ -122,6 +122,15 @@ def with_django(recorder: Recorder, using: str, steps: Iterator[str]) -> None:
 
 
 @pytest.mark.usefixtures("django_maria")
+@pytest.fixture(scope="module", autouse=True)
+def drop_lines(engine: Engine, maria: Engine) -> Iterator[None]:
+    """Other tests compare all tables of these databases."""
+    yield
+    for server in engine, maria:
+        with server.begin() as connection:
+            connection.exec_driver_sql("DROP TABLE IF EXISTS line")
+
+
 @pytest.mark.parametrize(
     ("adapter", "scenario"),
     [
