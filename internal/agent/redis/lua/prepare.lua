@@ -85,8 +85,7 @@ end
 if call.one_phase then
   writes = plan.writes
   createWithResults('committed')
-  if call.decided_by then update('decided_by', call.decided_by) end
-return flush({'yes', 'yes', '', results})
+  return flush({'yes', 'yes', '', results})
 end
 
 local expiries = suspendExpiry(plan)
@@ -98,4 +97,5 @@ for _, w in ipairs(writes) do
 end
 for _, key in ipairs(plan.keys) do write('HSET', reservedKey, key.name, call.id) end
 createWithResults('prepared', 'cluster', call.cluster, 'since', decimal(nowMs()), 'commands', ARGV[2], 'expiries', cmsgpack.pack(expiries))
+if call.decided_by then update('decided_by', call.decided_by) end
 return flush({'yes', 'yes', '', results})
