@@ -77,13 +77,18 @@ func (r *reloadGuard) condition() string {
 	return fmt.Sprintf(`EXISTS (SELECT 1 FROM assent_cluster) AND `+other, v.server, v.created)
 }
 
-// conditionIfDue is condition, unless the latest lookup is recent.
+// conditionIfDue is condition, unless the latest lookup is recent. It is false on another server, so that a failover fails
+// no call. The next listing accepts that server's version.
 func (r *reloadGuard) conditionIfDue(latest *atomic.Pointer[time.Time]) string {
 	if at := latest.Load(); at != nil && time.Since(*at) < r.interval && !r.changed.Load() {
 		return `FALSE`
 	}
+	v := r.accepted.Load()
+	if v == nil {
+		return `FALSE`
+	}
 	latest.Store(new(time.Now()))
-	return r.condition()
+	return serverName + ` = '` + v.server + `' AND ` + r.condition()
 }
 
 // check fails while a dump is loading, and otherwise accepts the table's current version.
