@@ -121,7 +121,6 @@ def with_django(recorder: Recorder, using: str, steps: Iterator[str]) -> None:
         Adapter(execute, driver, lambda: transaction.atomic(using), submission.add, submission.before_commit).run(steps)
 
 
-@pytest.mark.usefixtures("django_maria")
 @pytest.fixture(scope="module", autouse=True)
 def drop_lines(engine: Engine, maria: Engine) -> Iterator[None]:
     """Other tests compare all tables of these databases."""
@@ -131,6 +130,7 @@ def drop_lines(engine: Engine, maria: Engine) -> Iterator[None]:
             connection.exec_driver_sql("DROP TABLE IF EXISTS line")
 
 
+@pytest.mark.usefixtures("django_maria")
 @pytest.mark.parametrize(
     ("adapter", "scenario"),
     [
