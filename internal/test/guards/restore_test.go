@@ -80,7 +80,7 @@ func (e *engine) servesRebuiltTables(t *testing.T) {
 	f := e.newFixture(t)
 	wantVote := func(after string) {
 		send := votes("hold")(f)
-		if _, err := send(t.Context()); strings.Contains(fmt.Sprint(participant.Diagnose(err)), "TABLES_INCOMPLETE") {
+		if _, err := send(t.Context()); err != nil && strings.Contains(fmt.Sprint(participant.Diagnose(err)), "TABLES_INCOMPLETE") {
 			t.Fatalf("after %s: %v", after, err)
 		}
 		f.response(send)
