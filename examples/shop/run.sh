@@ -8,7 +8,7 @@ command -v go >/dev/null || fail "Go was not found. Install it from https://go.d
 require_postgres
 require_free_ports SHOP_PORT MAIL_PORT COORDINATOR_PORT
 
-echo "Building Assent and the shop. The first build takes a few minutes."
+echo "Building Assent and the shop. The first build takes about five minutes on two cores."
 ../../scripts/go.sh build -o "$tmp/bin/" ../../cmd/assent .
 
 echo "Starting PostgreSQL, Assent and the shop. Logs are in $tmp."
