@@ -383,7 +383,7 @@ groups:
       - alert: AssentFileUnusable
         expr: assent_agent_operations_file_valid == 0
         for: 1m
-        labels: {severity: warning, finding: file_unusable}
+        labels: {severity: warning, finding: file_unusable, flag: --operations}
         annotations:
           summary: "The agent of {{ $labels.service }} on {{ $labels.instance }} cannot load its operations file"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfileunusable

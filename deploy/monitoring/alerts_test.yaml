@@ -495,7 +495,7 @@ tests:
       - alertname: AssentFileUnusable
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {cluster: a, finding: file_unusable, severity: warning, instance: a1, service: bank}
+          - exp_labels: {cluster: a, finding: file_unusable, severity: warning, instance: a1, service: bank, flag: --operations}
             exp_annotations:
               summary: "The agent of bank on a1 cannot load its operations file"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentfileunusable
