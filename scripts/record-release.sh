@@ -5,7 +5,8 @@
 #   scripts/record-release.sh COMMIT
 set -eu
 cd "$(dirname "$0")/.."
-export CGO_ENABLED=0 GOFLAGS=-trimpath
+GOFLAGS=$(scripts/go.sh env GOFLAGS)
+export CGO_ENABLED=0 GOFLAGS
 out=$PWD/internal/test/compat/testdata/$(git rev-parse --short=8 "$1^{commit}")
 mkdir -p "$out/go"
 tmp=$(mktemp -d)
@@ -33,6 +34,6 @@ for file in compat.go usage.go api_test.go; do
 	cp "internal/test/compat/$file" "$release/internal/test/compat"
 done
 cp cmd/assent/usage_test.go "$release/cmd/assent"
-record() { (cd "$release" && env -i PATH="$PATH" HOME="$HOME" CGO_ENABLED=0 go test -trimpath -vet=off -count=1 "$@"); }
+record() { (cd "$release" && env -i PATH="$PATH" HOME="$HOME" CGO_ENABLED=0 GOFLAGS="$GOFLAGS" go test -vet=off -count=1 "$@"); }
 record ./internal/test/compat -run 'TestAPI$' -api.record "$out/api.binpb"
 record ./cmd/assent -run 'TestReleasedUsage$' -usage.record "$out/usage.jsonl"

@@ -27,7 +27,7 @@ func TestGoInstallWorksFromGitAndProxy(t *testing.T) {
 	install := func(t *testing.T, query string, env ...string) {
 		bin := t.TempDir()
 		command(t, bin, slices.Concat(gitEnv, env, []string{
-			"GOBIN=" + bin, "GOMODCACHE=" + moduleCache(t, users), "GOFLAGS=-trimpath -modcacherw", "CGO_ENABLED=0",
+			"GOBIN=" + bin, "GOMODCACHE=" + moduleCache(t, users), "GOFLAGS=-modcacherw " + compilerFlags, "CGO_ENABLED=0",
 			"GOSUMDB=off", "GOTOOLCHAIN=local", "GIT_ALLOW_PROTOCOL=file",
 		}), "go", "install", "-gcflags="+modulePath+"/...=-N -l -dwarf=false", "-ldflags=-s", modulePath+"/cmd/assent@"+query)
 		try(t, bin, version, commit[:12])

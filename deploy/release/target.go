@@ -41,11 +41,16 @@ func parseTargets(list string) (targets []target, sdks []sdk, err error) {
 	return targets, sdks, nil
 }
 
+// compilerFlags match those of scripts/go.sh, so that a release reuses what the tests have compiled.
+// The linker would drop the debug information anyway.
+const compilerFlags = "-trimpath -gcflags=all=-dwarf=false"
+
 // env returns the target's build environment. It overrides local settings that would change the binary.
 func (t target) env() []string {
 	return []string{
-		"GOOS=" + t.os, "GOARCH=" + t.arch, "CGO_ENABLED=0", "GOFLAGS=-trimpath",
+		"GOOS=" + t.os, "GOARCH=" + t.arch, "CGO_ENABLED=0", "GOFLAGS=" + compilerFlags,
 		"GOAMD64=v1", "GOARM64=v8.0", "GOFIPS140=off", "GOEXPERIMENT=", "GOWORK=off",
+		"GOGC=off", "GOMEMLIMIT=1500MiB", // these only make the compiler faster
 	}
 }
 
