@@ -313,10 +313,10 @@ func TestExecuteOutlivesItsCaller(t *testing.T) {
 		}
 		again <- x
 	}()
-	close(goOn)
 	if err := <-ended; !errors.Is(err, context.Canceled) {
-		t.Error(err)
+		t.Errorf("the first call returned %v, want its cancellation", err)
 	}
+	close(goOn) // any earlier, and the first call could see the result before its cancellation
 	if x := <-again; !x.Executed || string(x.Results[0]) != `"a"` || runs.Load() != 1 {
 		t.Errorf("%+v after %d runs", x, runs.Load())
 	}
