@@ -7,4 +7,6 @@
 # GOFLAGS reaches the builds that tests and linters start, too.
 set -eu
 flags="-trimpath -gcflags=all=-dwarf=false -ldflags=-w '-toolexec=env GOGC=off GOMEMLIMIT=1500MiB'"
+# go-redis has thousands of promoted methods. Inlining copies each one's body into several types, and again into every importer.
+flags="$flags '-gcflags=github.com/redis/go-redis/v9=-dwarf=false -l'"
 GOFLAGS="$flags $("${GO:-go}" env GOFLAGS)" CGO_ENABLED=0 exec "${GO:-go}" "$@"

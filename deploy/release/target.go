@@ -41,9 +41,8 @@ func parseTargets(list string) (targets []target, sdks []sdk, err error) {
 	return targets, sdks, nil
 }
 
-// compilerFlags match those of scripts/go.sh, so that a release reuses what the tests have compiled.
-// The linker would drop the debug information anyway.
-const compilerFlags = "-trimpath -gcflags=all=-dwarf=false"
+// compilerFlags match those of scripts/go.sh, so that a release consists of the packages that the tests have compiled.
+const compilerFlags = "-trimpath -gcflags=all=-dwarf=false '-gcflags=github.com/redis/go-redis/v9=-dwarf=false -l'"
 
 // env returns the target's build environment. It overrides local settings that would change the binary.
 func (t target) env() []string {
