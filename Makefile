@@ -21,7 +21,8 @@ ARGS   =
 
 # Every target uses the same flags, so that checks, tests and examples share what has been compiled.
 export CGO_ENABLED := 0
-export GOFLAGS := $(shell GO='$(GO)' scripts/go.sh env GOFLAGS)
+override GOFLAGS := $(shell GO='$(GO)' GOFLAGS="$(GOFLAGS)" scripts/go.sh env GOFLAGS)
+export GOFLAGS
 
 # `make deps` puts Node.js here if the system's is too old.
 export PATH := $(CURDIR)/bin/node/bin:$(PATH)
@@ -89,7 +90,7 @@ VET = $(sort $(dir $(shell grep -lE '^// Code generated |^//go:build .*(mutants|
 
 .DEFAULT_GOAL := help
 .PHONY: help deps deps-go build install release check test test-integration test-deep test-go test-real-time test-simulated test-sdks
-.PHONY: test-long test-packaging test-servers test-deploy lint lint-go lint-console fmt fuzz sim mutants kill kill-postgres kill-sdks
+.PHONY: announce-first-build test-long test-packaging test-servers test-deploy lint lint-go lint-console fmt fuzz sim mutants kill kill-postgres kill-sdks
 .PHONY: test-programs test-packages docs lint-site chaos failover versions neighbours history bench bench-sdks performance proto demo
 
 help: ## this list
@@ -102,6 +103,11 @@ deps: ## install what `make test-integration` needs (a C compiler, databases, br
 
 deps-go:
 	@scripts/install-test-deps.sh go
+
+# Go is silent while it compiles. If the cache lacks even the runtime, it lacks everything.
+build install test demo: announce-first-build
+announce-first-build:
+	@test "$$($(GO) list -f '{{.Stale}}' runtime)" != true || echo 'The first build takes about five minutes on two cores.'
 
 build: ## bin/assent, static
 	$(GO) build -o bin/assent ./cmd/assent
