@@ -20,7 +20,7 @@ of serve is also an environment variable: --max-keys is ASSENT_MAX_KEYS.
 Exit codes: 0 success; 1 an abort or a failure; 2 invalid usage; 3 no response,
 or no outcome yet; 4 a rejected request. For status: 1 warning; 2 critical.`
 
-// compatibilityFlags restore the behavior of earlier releases. A new user needs none of them, so only --help-all shows them.
+// compatibilityFlags restore the behavior of earlier releases. Few new users need one, so only --help-all shows them.
 var compatibilityFlags = []string{
 	"allow-json-null", "allow-recreated-tables", "allow-suspected-typos", "no-batch", "no-idempotency-header",
 	"no-multi-statements", "no-one-phase-messages", "no-rehearsals", "no-tables", "no-waiting-time-rule",
@@ -41,7 +41,7 @@ func (helpAllFlag) BeforeReset(ctx *kong.Context) error {
 // arrangeCompatibilityFlags hides those flags, or gives them a heading under --help-all.
 func arrangeCompatibilityFlags(ctx *kong.Context) {
 	all := slices.ContainsFunc(ctx.Path, func(p *kong.Path) bool { return p.Flag != nil && p.Flag.Name == "help-all" })
-	group := &kong.Group{Key: "compatibility", Title: "For programs that were written for earlier releases"}
+	group := &kong.Group{Key: "compatibility", Title: "For rare setups, and programs that were written for earlier releases"}
 	for _, flag := range ctx.Flags() {
 		if slices.Contains(compatibilityFlags, flag.Name) {
 			flag.Group = group
