@@ -19,7 +19,7 @@ var updateReference = flag.Bool("update", false, "rewrite docs/reference/command
 
 const (
 	referencePage    = "../../docs/reference/commands.md"
-	referenceCommand = "go test ./cmd/assent -run TestCommandReference -update"
+	referenceCommand = "scripts/go.sh test ./cmd/assent -run TestCommandReference -update"
 
 	// The flags of this command are those that all clients of the API have.
 	plainClient = "assent service list"

@@ -52,7 +52,7 @@ func TestLimitsPageHasTheTable(t *testing.T) {
 			t.Fatal(err)
 		}
 	case table+"\n" != limitsTable():
-		t.Errorf("%s is out of date: run go test ./internal/core/flow -update", page)
+		t.Errorf("%s is out of date: run scripts/go.sh test ./internal/core/flow -update", page)
 	}
 }
 

@@ -124,7 +124,7 @@ func TestGeneratedFilesAreUpToDate(t *testing.T) {
 		switch {
 		case bytes.Equal(old, want):
 		case !*update:
-			t.Errorf("%s is out of date: run go test ./internal/protocol/reason -update", name)
+			t.Errorf("%s is out of date: run scripts/go.sh test ./internal/protocol/reason -update", name)
 		default:
 			if err := os.WriteFile(file, want, 0o644); err != nil {
 				t.Fatal(err)

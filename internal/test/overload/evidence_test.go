@@ -162,7 +162,7 @@ func TestWorkThatFinishesInAPlainQueueIsNotLost(t *testing.T) {
 		checked++
 		for i, results := range l.run(t, false) {
 			if failed := lost(results); len(failed) > 0 {
-				t.Errorf("source %d: %v; repeat: go test ./internal/test/overload -run PlainQueue -seeds=1 -seed=%d", i, failed, seed)
+				t.Errorf("source %d: %v; repeat: scripts/go.sh test ./internal/test/overload -run PlainQueue -seeds=1 -seed=%d", i, failed, seed)
 			}
 		}
 	}
