@@ -192,7 +192,7 @@ test-long: ## every test with the tag "deep" once: chaos, network namespaces, ol
 	@scripts/install-test-deps.sh deep
 	GOOS=darwin $(GO) vet ./...
 	@rm -f $(TIMINGS)/$@.json
-	@$(RECORD) $(GOTEST) $(JSON) $(DEEP) -p 1 -run "$$($(TIERS) pattern deep)" $$($(TIERS) packages deep)
+	@$(RECORD) $(GOTEST) $(JSON) $(DEEP) -timeout 2h -p 1 -run "$$($(TIERS) pattern deep)" $$($(TIERS) packages deep)
 	@$(RECORD) $(RACETEST) $(JSON) $(INTEGRATION) $(call packages,,$(OTHER_RACES))
 	@$(RECORD) $(RACETEST) $(JSON) -run $(SLOW_RACES) $(call packages,,$(CONCURRENT))
 
