@@ -164,7 +164,7 @@ var configurations = []struct {
 	{Config{
 		Name: "large read-only", Large: true, Work: []Work{transfer(shard.WaitCompleted, lock.X, yesRead, yesRead)},
 		MaxAppendsInFlight: 3, Crashes: 1, Timeouts: 1, Doubles: 1,
-	}, 34215},
+	}, 38953},
 	{Config{
 		Name: "large deposed", Large: true, Work: []Work{transfer(shard.WaitDecided, lock.X, yes, yes)},
 		MaxAppendsInFlight: 3, Depose: 1, Late: 1,
@@ -176,11 +176,11 @@ var configurations = []struct {
 	{Config{
 		Name: "large clients", Large: true, Work: []Work{{Wait: shard.WaitCompleted, Branches: []Part{{0, lock.X, yesNo}}}},
 		MaxAppendsInFlight: 1, Crashes: 1, Resubmits: 1, Conflicts: 1, Rollbacks: 1, Gets: 1,
-	}, 79094},
+	}, 92258},
 	{Config{
 		Name: "large conflict", Large: true, Work: []Work{transfer(shard.WaitDecided, lock.X, yes, yes), transfer(shard.WaitCompleted, lock.X, yes, yes)},
 		MaxAppendsInFlight: 3, Crashes: 1, Deadlines: 1,
-	}, 110728},
+	}, 123434},
 	{Config{
 		Name: "large conflict one-phase", Large: true, Work: []Work{{Wait: shard.WaitDecided, Branches: []Part{{0, lock.X, yes}}}, single(0, yes)},
 		MaxAppendsInFlight: 3, Depose: 1, Late: 1, Deadlines: 1,
