@@ -48,7 +48,8 @@ func Seeds(t *testing.T, usual int, run Run) *Batch {
 	}
 	b.run(*seedFlag, n, run)
 	if f := b.failed; f != nil {
-		repeat := fmt.Sprintf("repeat: scripts/go.sh test %s -run '^%s$' -seeds=1 -seed=%d -lines", pkg(), t.Name(), f.Seed) // scripts/mutants.sh reads it
+		// scripts/mutants.sh reads this hint.
+		repeat := fmt.Sprintf("repeat: scripts/go.sh test %s -run '^%s$' -seeds=1 -seed=%d -lines", pkg(), t.Name(), f.Seed)
 		lines := &Lines{}
 		if again := run(f.Seed, lines); again.Failure == "" || again.Trace != f.Trace {
 			t.Fatalf("%s\nbut the failure does not reproduce, so the simulator is not deterministic: %s\n%s", f.Failure, again.Failure, repeat)
