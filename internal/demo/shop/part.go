@@ -2,6 +2,7 @@ package shop
 
 import (
 	"context"
+	"syscall"
 	"time"
 
 	"github.com/assent-tx/assent/internal/testbed/localserver"
@@ -139,6 +140,22 @@ func (p *Part) Start(ctx context.Context) error {
 	})
 }
 
+// setUp starts a new server, and creates the shop's tables, keys or destination.
+func (p *Part) setUp(ctx context.Context, customers int) error {
+	if err := p.Start(ctx); err != nil {
+		return err
+	}
+	if err := p.client.create(ctx, customers); err != nil {
+		return err
+	}
+	if p.Kind != RabbitMQ {
+		return nil
+	}
+	// RabbitMQ does not recover a quorum queue if its only node is killed just after the declaration. A shutdown makes it durable.
+	p.Server.Stop(syscall.SIGTERM)
+	return p.Start(ctx)
+}
+
 // ReplaceBroker kills a broker and its agents, and starts the empty server of next in its place. The audit still counts
 // the messages of the old one. Close only p afterwards.
 func (p *Part) ReplaceBroker(ctx context.Context, next *Part) error {
@@ -151,10 +168,7 @@ func (p *Part) ReplaceBroker(ctx context.Context, next *Part) error {
 	if err != nil {
 		return err
 	}
-	if err := p.Start(ctx); err != nil {
-		return err
-	}
-	return p.client.create(ctx, 0)
+	return p.setUp(ctx, 0)
 }
 
 // Close ends the server and removes its data.

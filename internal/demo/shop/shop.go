@@ -61,12 +61,7 @@ func Open(ctx context.Context, cfg Config) (*Shop, error) {
 }
 
 func (s *Shop) start(ctx context.Context) error {
-	err := s.eachPart(func(p *Part) error {
-		if err := p.Start(ctx); err != nil {
-			return err
-		}
-		return p.client.create(ctx, s.Customers)
-	})
+	err := s.eachPart(func(p *Part) error { return p.setUp(ctx, s.Customers) })
 	if err != nil {
 		return err
 	}
