@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -97,6 +98,22 @@ func TestEveryLinkedModuleHasItsLicence(t *testing.T) {
 	write(t, dir, "module/pkg/license.go", "")
 	if found, err := licencesAbove(filepath.Join(dir, "module/pkg"), filepath.Join(dir, "module")); err == nil {
 		t.Errorf("a module without a licence passed: %v", found)
+	}
+}
+
+// A package's build id changes with its compiler flags.
+func TestReleaseHasThePackagesThatMakeCompiles(t *testing.T) {
+	root, env := deploytest.Root(t), target{runtime.GOOS, runtime.GOARCH}.env()
+	list := []string{"list", "-buildvcs=false", "-deps", "-export", "-f", "{{if .DepOnly}}{{.ImportPath}}:{{.BuildID}}{{end}}", mainPackage}
+	released := strings.Fields(command(t, root, env, "go", list...))
+	compiled := strings.Fields(command(t, root, append(env, "GOFLAGS="), "scripts/go.sh", list...))
+	if len(released) == 0 {
+		t.Fatal("go list printed no packages")
+	}
+	for _, build := range released {
+		if !slices.Contains(compiled, build) {
+			t.Fatalf("only the release has the build %s: make compilerFlags match scripts/go.sh", build)
+		}
 	}
 }
 
