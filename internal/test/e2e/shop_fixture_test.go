@@ -361,7 +361,7 @@ func (s *testShop) restartCoordinator() {
 func (s *testShop) embedAgents() {
 	s.t.Helper()
 	s.begin("move the agents into the coordinator")
-	text := "agents:\n"
+	text := "instance-lifetime: 5s\nagents:\n" // the killed agents stay registered until they expire
 	for _, p := range s.parts {
 		for _, a := range p.Agents {
 			a.Kill()
