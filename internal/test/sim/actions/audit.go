@@ -1,6 +1,7 @@
 package actions
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -93,8 +94,11 @@ func (a *auditor) follow(j *job, t *txn.Txn) {
 		}
 		j.decision, j.decidedAt, j.decidedUs, j.decidedMs = d, at, w.NowUs(), t.DecidedMs
 		a.decided(j)
-		for i := len(t.Branches); i < len(j.parts); i++ { // the client never enlisted these branches
-			j.ended[i] = at
+	}
+	if t.Status == txn.Preparing || t.Status.Decided() {
+		// The client never enlisted these branches, or a restore has lost them. They can no longer be added.
+		for i := len(t.Branches); i < len(j.parts); i++ {
+			j.ended[i] = cmp.Or(j.ended[i], at)
 		}
 	}
 	for i := range t.Branches {
@@ -310,7 +314,7 @@ func (a *auditor) ready(j *job, i int, known func(int) bool) bool {
 		yes := known(j.answered[k])
 		if o.kind == 0 {
 			has := o.service.row(j.id, k).outcome
-			overtaken := o.prepared && j.decidedAt != 0 && !known(j.decidedAt) // a newer leader has decided and ended the branch
+			overtaken := o.votedYes && j.decidedAt != 0 && !known(j.decidedAt) // a newer leader has decided and ended the branch
 			yes = has == sim.Prepared || has == sim.ReadOnly || o.byHand || overtaken
 		}
 		if !yes {
@@ -374,7 +378,8 @@ func (a *auditor) final() {
 		for i := range j.parts {
 			p := &j.parts[i]
 			r := p.service.row(j.id, uint32(i))
-			if j.doubted[i] != 0 && p.byHand && !j.listed {
+			compensated := j.answered[i] != 0 && r.outcome == sim.Undone // a retry has ended the doubt before a settlement was recorded
+			if j.doubted[i] != 0 && p.byHand && !j.listed && !compensated {
 				w.Fail("%s needs an operator but was never listed", w.name(j.id, uint32(i)))
 			}
 			if !j.fits(i) && !p.byHand || r.effects > 1 {

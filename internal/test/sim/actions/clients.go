@@ -42,7 +42,7 @@ type part struct {
 	unusable bool // the action's result cannot be stored
 	poison   bool // a message that cannot be delivered until the world heals
 	sent     bool // a node has sent at least one attempt of do
-	prepared bool // the branch has been prepared at some point
+	votedYes bool // the branch has been prepared or read-only at some point
 	byHand   bool // it was, or may have been, ended outside the protocol, such as by an operator
 }
 

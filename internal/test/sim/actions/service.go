@@ -115,8 +115,8 @@ func (s *service) serve(c *shard.Call) (d shard.CallDone) {
 			answer = shard.VoteNo
 		}
 		next = sim.Voted(answer, false)
+		p.votedYes = p.votedYes || answer != shard.VoteNo
 		if next == sim.Prepared {
-			p.prepared = true
 			s.use(j, p)
 			s.mayBreak(p, r)
 		}
