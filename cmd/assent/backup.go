@@ -183,6 +183,7 @@ type shardBackup struct {
 	Unregistered []string  `json:"unregistered,omitempty"` // in shard 0: services that it lacks, although others need them
 
 	reservations []txn.Reservation // places in the order queues of other shards, which a restore rebuilds
+	lockRequests []txn.LockRequest
 	usedVersions txn.UsedVersions
 	extent       txn.Extent
 }
@@ -229,7 +230,7 @@ func readBackup(from io.Reader) (backup.Header, []shardBackup, error) {
 func summarize(shard uint32, bytes int64, st *txn.State) shardBackup {
 	s := shardBackup{
 		Shard: shard, Bytes: bytes, Services: len(st.Services()), Open: st.Live(), Hazards: st.Hazards(), reservations: st.ForeignReservations(),
-		usedVersions: st.UsedVersions(), extent: st.Extent(),
+		lockRequests: st.LocalCommitRequests(), usedVersions: st.UsedVersions(), extent: st.Extent(),
 	}
 	for _, id := range st.LiveIDs() {
 		t := st.Get(id)
@@ -385,6 +386,7 @@ func (c *restoreCmd) Run(std *streams) error {
 	change.UsedVersions = txn.UsedVersions{}
 	for i := range shards {
 		change.Reservations = append(change.Reservations, shards[i].reservations...)
+		change.LockRequests = append(change.LockRequests, shards[i].lockRequests...)
 		maps.Copy(change.UsedVersions, shards[i].usedVersions)
 		change.Extents = append(change.Extents, shards[i].extent)
 	}

@@ -22,6 +22,8 @@ type Reincarnation struct {
 	Hold bool
 	// Reservations are the results of State.ForeignReservations for all shards of the backup.
 	Reservations []Reservation
+	// LockRequests are the results of State.LocalCommitRequests for all shards of the backup.
+	LockRequests []LockRequest
 	// UsedVersions is the union of State.UsedVersions for all shards of the backup.
 	UsedVersions UsedVersions
 	// Extents are the results of State.Extent for all shards of the backup.
@@ -74,6 +76,7 @@ func (s *State) Reincarnate(c Reincarnation) error {
 	s.keepExtents(c.Extents)
 	s.incarnation = c.Incarnation
 	s.rebuildQueues(c.Reservations)
+	s.alignClaims(c.LockRequests)
 	s.restartVersions(c.UsedVersions)
 	if s.shard == 0 {
 		s.lastGeneration += lostGenerations

@@ -175,7 +175,9 @@ func (w *world) restore(snapshots [][]byte) {
 	shards := uint32(len(snapshots))
 	change := txn.Reincarnation{Cluster: clusterID, Incarnation: w.incarnation, ExpireMs: w.time().WallMs}
 	for i, b := range snapshots {
-		change.Reservations = append(change.Reservations, w.decode(uint32(i), b).ForeignReservations()...)
+		st := w.decode(uint32(i), b)
+		change.Reservations = append(change.Reservations, st.ForeignReservations()...)
+		change.LockRequests = append(change.LockRequests, st.LocalCommitRequests()...)
 	}
 	if len(change.Reservations) > 0 {
 		w.Hit(restoredPending)
