@@ -183,7 +183,9 @@ func (w *world) auditLocalEnd(j *job) {
 	if (t.Abort == nil) != j.localCommitted || debited != j.localCommitted || l.debit.InDoubt() || !chargeFits {
 		w.Fail("%s is %s, its debit %s and its charge %s, but its local commit is %t", j.id, t.Status, l.debit, l.charge, j.localCommitted)
 	}
-	if t.Hazard() && !t.UndecidedInBackup {
+	// A charge that the old cluster has undone refuses the restored one's retries, so its doubt cannot end.
+	doubted := w.incarnation > 1 && l.charge == sim.Undone && t.Branches[1].Act.Progress == txn.Doubted
+	if t.Hazard() && !t.UndecidedInBackup && !doubted {
 		w.Fail("%s is a hazard without a restore", j.id)
 	}
 }
