@@ -183,9 +183,13 @@ func (w *world) auditLocalEnd(j *job) {
 	if (t.Abort == nil) != j.localCommitted || debited != j.localCommitted || l.debit.InDoubt() || !chargeFits {
 		w.Fail("%s is %s, its debit %s and its charge %s, but its local commit is %t", j.id, t.Status, l.debit, l.charge, j.localCommitted)
 	}
-	// A charge that the old cluster has undone refuses the restored one's retries, so its doubt cannot end.
+	// If the old cluster has undone a charge, the bank refuses the restored cluster's retries. Only that branch may be a hazard.
 	doubted := w.incarnation > 1 && l.charge == sim.Undone && t.Branches[1].Act.Progress == txn.Doubted
-	if t.Hazard() && !t.UndecidedInBackup && !doubted {
+	unexpected := t.Hazard() && !doubted
+	for i := range t.Branches {
+		unexpected = unexpected || i != 1 && t.Branches[i].Hazard()
+	}
+	if unexpected && !t.UndecidedInBackup {
 		w.Fail("%s is a hazard without a restore", j.id)
 	}
 }
