@@ -245,12 +245,14 @@ lint-console: $(NPM)/node_modules/.package-lock.json
 fmt: ## format as `make lint` wants it
 	$(GOLANGCI) fmt ./...
 
-sim: ## SEEDS simulated coordinators, as many each with actions, order keys and idempotency keys, and CLUSTERS simulated clusters, from FIRST_SEED on; a failing seed prints how to run it alone
-	$(GO) test ./internal/test/sim/single -count=1 -timeout 0 -v -run TestSeeds -seed $(or $(FIRST_SEED),0) -seeds $(SEEDS)
-	$(GO) test ./internal/test/sim/actions -count=1 -timeout 0 -v -run 'Seeds$$' -seed $(or $(FIRST_SEED),0) -seeds $(SEEDS)
-	$(GO) test ./internal/test/sim/order -count=1 -timeout 0 -v -run TestSeeds -seed $(or $(FIRST_SEED),0) -seeds $(SEEDS)
-	$(GO) test ./internal/test/sim/keys -count=1 -timeout 0 -v -run TestSeeds -seed $(or $(FIRST_SEED),0) -seeds $(SEEDS)
-	$(GO) test ./internal/test/sim/cluster -count=1 -timeout 0 -v -run TestSeeds -seed $(or $(FIRST_SEED),0) -seeds $(CLUSTERS)
+# The simulators run one after the other, because each uses all CPUs. A failure does not stop the later ones.
+sim: ## SEEDS simulated coordinators, as many each with actions, order keys and idempotency keys, and CLUSTERS simulated clusters, from FIRST_SEED on; it prints one seed for each kind of failure
+	@failed=; for batch in single:$(SEEDS) actions:$(SEEDS) order:$(SEEDS) keys:$(SEEDS) cluster:$(CLUSTERS); do \
+		echo "== $${batch%:*}: $${batch#*:} seeds from $(or $(FIRST_SEED),0)"; \
+		$(GOTEST) ./internal/test/sim/$${batch%:*} -timeout 0 -v -run '^Test(Restore)?Seeds' \
+			-seed $(or $(FIRST_SEED),0) -seeds $${batch#*:} || failed="$$failed $${batch%:*}"; \
+	done; \
+	test -z "$$failed" || { echo "these simulators failed:$$failed"; exit 1; }
 
 fuzz: ## every fuzz target for FUZZTIME
 	@set -e; for dir in $$(grep -rl --include='*_test.go' --exclude-dir=node_modules '^func Fuzz' . | xargs -n1 dirname | sort -u); do \

@@ -1,12 +1,15 @@
 package sim
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"maps"
 	"os"
+	"regexp"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -28,39 +31,55 @@ type Batch struct {
 	Virtual time.Duration
 	Met     Counters
 
-	t      *testing.T
-	usual  int
-	failed *Result // result of the lowest failing seed; nil if all passed
+	t        testing.TB
+	usual    int
+	failures map[string]*failure // by kind
+}
+
+// failure stands for the seeds that failed in the same way.
+type failure struct {
+	first *Result // of the lowest seed
+	seeds int
 }
 
 // Seeds runs a batch of seeds in parallel on all CPUs, each seed on one goroutine. With the build tag
-// "integration" it runs usual seeds, and otherwise a share of them; the -seeds flag overrides both. If a seed
-// fails, the test stops and prints the last lines of that run and the command that reproduces it.
+// "integration" it runs usual seeds, and otherwise a share of them; the -seeds flag overrides both.
+//
+// The batch continues after a failure, so that a frequent failure cannot hide a rare one; -failfast stops it. The test
+// then prints the last lines of the lowest failing seed, and one seed for each kind of failure.
 func Seeds(t *testing.T, usual int, run Run) *Batch {
 	t.Helper()
 	if *linesFlag {
-		run(*seedFlag, &Lines{all: func(s string) { fmt.Fprintln(os.Stdout, s) }})
+		run.guarded(*seedFlag, &Lines{all: func(s string) { fmt.Fprintln(os.Stdout, s) }})
 	}
-	b := &Batch{Met: Counters{}, t: t, usual: usual}
+	b := newBatch(t, usual)
 	n := max(1, usual/seedDivisor)
 	if *seedsFlag > 0 {
 		n = *seedsFlag
 	}
-	b.run(*seedFlag, n, run)
-	if f := b.failed; f != nil {
-		// scripts/mutants.sh reads this hint.
-		repeat := fmt.Sprintf("repeat: scripts/go.sh test %s -run '^%s$' -seeds=1 -seed=%d -lines", pkg(), t.Name(), f.Seed)
-		lines := &Lines{}
-		if again := run(f.Seed, lines); again.Failure == "" || again.Trace != f.Trace {
-			t.Fatalf("%s\nbut the failure does not reproduce, so the simulator is not deterministic: %s\n%s", f.Failure, again.Failure, repeat)
-		}
-		t.Fatalf("%s\n%s\n%s", strings.Join(lines.Last(), "\n"), f.Failure, repeat)
+	b.run(*seedFlag, n, flag.Lookup("test.failfast").Value.String() == "true", run)
+	if len(b.failures) > 0 {
+		t.Fatal(b.report(run))
 	}
 	return b
 }
 
-// run runs n seeds starting at first. It stops early when a seed fails, but lower seeds still complete.
-func (b *Batch) run(first uint64, n int, run Run) {
+func newBatch(t testing.TB, usual int) *Batch {
+	return &Batch{Met: Counters{}, t: t, usual: usual, failures: map[string]*failure{}}
+}
+
+// guarded runs a seed. It reports a panic outside of World.Run as that seed's failure, too.
+func (run Run) guarded(seed uint64, lines *Lines) (res Result) {
+	defer func() {
+		if p := recover(); p != nil {
+			res = Result{Seed: seed, Failure: fmt.Sprintf("seed %d: %s", seed, describe(p))}
+		}
+	}()
+	return run(seed, lines)
+}
+
+// run runs n seeds starting at first. With failFast, it starts no seed after a failure, but lower seeds still complete.
+func (b *Batch) run(first uint64, n int, failFast bool, run Run) {
 	defer debug.SetGCPercent(debug.SetGCPercent(400)) // a run allocates much and keeps little
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -71,12 +90,12 @@ func (b *Batch) run(first uint64, n int, run Run) {
 				mu.Lock()
 				i := next
 				next++
-				done := i >= n || b.failed != nil
+				done := i >= n || failFast && len(b.failures) > 0
 				mu.Unlock()
 				if done {
 					return
 				}
-				res := run(first+uint64(i), nil)
+				res := run.guarded(first+uint64(i), nil)
 				mu.Lock()
 				b.add(&res)
 				mu.Unlock()
@@ -90,10 +109,52 @@ func (b *Batch) add(r *Result) {
 	b.Runs++
 	b.Virtual += time.Duration(r.VirtualUs) * time.Microsecond
 	b.Met.Add(r.Met)
-	if r.Failure != "" && (b.failed == nil || r.Seed < b.failed.Seed) {
-		b.failed = r
+	if r.Failure == "" {
+		return
+	}
+	f := b.failures[r.kind()]
+	if f == nil {
+		b.t.Log(r.headline()) // with -v, a long run shows the failure at once
+		f = &failure{first: r}
+		b.failures[r.kind()] = f
+	}
+	f.seeds++
+	if r.Seed < f.first.Seed {
+		f.first = r
 	}
 }
+
+// report describes the failures of a batch. It runs one seed of each kind again, to check that the seed reproduces it.
+func (b *Batch) report(run Run) string {
+	kinds := slices.SortedFunc(maps.Values(b.failures), func(f, g *failure) int { return cmp.Compare(f.first.Seed, g.first.Seed) })
+	var out strings.Builder
+	for i, f := range kinds {
+		lines := &Lines{}
+		again := run.guarded(f.first.Seed, lines)
+		if i == 0 {
+			fmt.Fprintf(&out, "%s\n%s\n\nkinds of failure: %d\n", strings.Join(lines.Last(), "\n"), f.first.Failure, len(kinds))
+		}
+		fmt.Fprintf(&out, "\n%d of %d seeds, such as %s\n", f.seeds, b.Runs, f.first.headline())
+		if again.Failure == "" || again.Trace != f.first.Trace {
+			fmt.Fprintf(&out, "the failure does not reproduce, so the simulator is not deterministic: %s\n", again.headline())
+		}
+		// scripts/mutants.sh reads this hint.
+		fmt.Fprintf(&out, "repeat: scripts/go.sh test %s -run '^%s$' -seeds=1 -seed=%d -lines\n", pkg(), b.t.Name(), f.first.Seed)
+	}
+	return out.String()
+}
+
+// headline returns the first line of a failure.
+func (r *Result) headline() string {
+	line, _, _ := strings.Cut(r.Failure, "\n")
+	return line
+}
+
+// particulars matches a list of words that contain digits: numbers, ids, and the names of nodes, services and keys.
+var particulars = regexp.MustCompile(`([\w/-]*\d[\w./-]*[, ]*)+`)
+
+// kind returns what failures of the same check have in common.
+func (r *Result) kind() string { return particulars.ReplaceAllString(r.headline(), "#") }
 
 // MustMeet fails the test if any of the situations was never reached. The check is skipped for a batch
 // that is smaller than usual, which cannot be expected to reach them all.

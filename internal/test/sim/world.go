@@ -2,7 +2,10 @@ package sim
 
 import (
 	"fmt"
+	"path"
+	"runtime"
 	"runtime/debug"
+	"strings"
 )
 
 // StartMs is the wall-clock time at the start of a run, in Unix milliseconds.
@@ -45,17 +48,26 @@ func (w *World) Fail(format string, args ...any) { panic(broken(fmt.Sprintf(form
 func (w *World) Run(do func()) (res Result) {
 	defer func() {
 		res = Result{Seed: w.Seed, Trace: w.trace, VirtualUs: w.nowUs, Met: w.Met}
-		var what string
-		switch p := recover().(type) {
-		case nil:
-			return
-		case broken:
-			what = string(p)
-		default:
-			what = fmt.Sprintf("panic: %v\n%s", p, debug.Stack())
+		if p := recover(); p != nil {
+			res.Failure = fmt.Sprintf("seed %d, step %d, after %.6f s: %s", w.Seed, w.taken, float64(w.nowUs)/1e6, describe(p))
 		}
-		res.Failure = fmt.Sprintf("seed %d, step %d, after %.6f s: %s", w.Seed, w.taken, float64(w.nowUs)/1e6, what)
 	}()
 	do()
 	return res
+}
+
+// describe returns the text of a recovered panic. It must be called by the deferred function that recovered.
+// The first line names the function that panicked, so that two nil pointers count as two kinds of failure.
+func describe(p any) string {
+	if what, ok := p.(broken); ok {
+		return string(what)
+	}
+	const skipped = 3 // runtime.Callers, describe and the deferred function
+	stack := make([]uintptr, 16)
+	frames := runtime.CallersFrames(stack[:runtime.Callers(skipped, stack)])
+	frame, more := frames.Next()
+	for more && strings.Contains(frame.Function, "runtime") {
+		frame, more = frames.Next()
+	}
+	return fmt.Sprintf("panic in %s: %v\n%s", path.Base(frame.Function), p, debug.Stack())
 }
