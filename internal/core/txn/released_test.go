@@ -79,6 +79,20 @@ func level13State(t testing.TB) *State {
 	return s
 }
 
+// level14State has the position of a refusal, the extent of a restored backup, and a local commit that the backup lacks.
+func level14State(t testing.TB) *State {
+	s := level12State(t) // has the service shop, and the local commits 1 to 3
+	refused := AbortCmd{ID: testID(4), Reason: reason.VotedNo, Message: "none left", Service: "shop", Code: "sold_out", Position: 2}
+	generation := s.Service("shop").Generation
+	lacked := &Compared{Service: "shop", Generation: generation, Run: NoRun, Lost: []txnid.ID{testID(8)}, Aborted: true, Unknown: true}
+	s = withEntry(t, s, append(level14OfEach(), openCommand(refused.ID), AppendAbort(nil, refused), AppendCompared(nil, lacked))...)
+	s.backupExtents = Extents{{ThroughMs: testID(0).UnixMs(), Known: s.Extent().Known}}
+	if s.Get(refused.ID).Abort.Position != refused.Position || !s.Service("shop").Verification.IsUnknown(testID(8)) {
+		t.Fatalf("a record was ignored:\n%s", s)
+	}
+	return s
+}
+
 func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
 	for _, release := range []struct {
 		commit, file string // the commit wrote the file
@@ -89,6 +103,7 @@ func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
 		{"386d762", "snapshot-v13.bin", level11State(t)},
 		{"8260a213", "snapshot-v14.bin", level12State(t)},
 		{"693effde", "snapshot-v15.bin", level13State(t)},
+		{"57de110f", "snapshot-v16.bin", level14State(t)},
 	} {
 		t.Run(release.commit, func(t *testing.T) {
 			released, err := os.ReadFile("testdata/golden/" + release.file)

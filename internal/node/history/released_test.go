@@ -71,3 +71,19 @@ func TestReleasedArchiveKeepsRefusalCodes(t *testing.T) {
 		t.Errorf("record = %+v, want the abort %+v", got, want)
 	}
 }
+
+// Commit 57de110f wrote the samples 1 to 5, of which the last was refused with a code and a position.
+func TestReleasedArchiveKeepsRefusalPositions(t *testing.T) {
+	f := open(t, nil)
+	f.restart(func() {
+		must(t, os.RemoveAll(f.config.Data))
+		must(t, os.CopyFS(f.config.Data, os.DirFS("testdata/57de110f")))
+	})
+	want := *sample(0, 5).Transaction.Abort
+	want.Code, want.Position = "sold_out", 2
+	got, _, err := f.Get(t.Context(), 0, sample(0, 5).ID)
+	must(t, err)
+	if got == nil || *got.Transaction.Abort != want {
+		t.Errorf("record = %+v, want the abort %+v", got, want)
+	}
+}

@@ -59,7 +59,7 @@ func storedSagas(t *testing.T, r *release, restore bool) {
 
 // TestVersionsWithSagas: nodes and the SDK change to this version and back, each time with sagas
 // and outbox messages open in every state on every shard. The last change upgrades the last
-// node, so the log level rises while they are open.
+// node, so the log level rises while they are open if the release has a lower level.
 func TestVersionsWithSagas(t *testing.T) {
 	eachRelease(t, (*release).isLatest, mixVersionsWithSagas)
 }
