@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -70,12 +71,52 @@ func quickstart(t *testing.T) (steps, cleanup string) {
 func TestQuickstartRunsAsWritten(t *testing.T) {
 	t.Parallel()
 	steps, cleanup := quickstart(t)
-	curl := fmt.Sprintf(`curl() { '%s' %s "$@"; }`, must(t, os.Executable), curlArg)
 	const page = "docs/start/quickstart.md"
-	out := runExamples(t, "sh", []string{"set -eu", curl, steps, cleanup}, shownLines(t, page)...)
+	out := runExamples(t, "sh", []string{"set -eu", curlFunction(t), steps, cleanup}, shownLines(t, page)...)
 	for _, shown := range blocks(t, page, "json", "") {
 		expectTransaction(t, out, shown)
 	}
+}
+
+// TestReadmeExampleRunsAsWritten runs the README's transaction across two services, changing only the ports.
+func TestReadmeExampleRunsAsWritten(t *testing.T) {
+	t.Parallel()
+	const page = "README.md"
+	steps, builds := strings.CutPrefix(strings.Join(blocks(t, page, "", "bank-a"), "\n"), "make build\n")
+	if !builds { // runExamples replaces this step
+		t.Fatalf("the example does not begin with the build:\n%s", steps)
+	}
+	shown := slices.Collect(strings.Lines(blocks(t, page, "text", "bank-a")[0]))
+	runExamples(t, "sh", []string{"set -eu", curlFunction(t), steps, blocks(t, page, "", "kill ")[0]}, shown...)
+}
+
+// TestServicesAreAddedReplacedAndRemovedUnderLoad runs the guide to services, changing only the ports. The guide's load
+// stops at the first transfer that fails, which must be the one that meets the removal.
+func TestServicesAreAddedReplacedAndRemovedUnderLoad(t *testing.T) {
+	t.Parallel()
+	steps := strings.Join(blocks(t, "docs/guides/services.md", "", ""), "\n")
+	out := runExamples(t, "sh", []string{"set -eu", curlFunction(t), steps}, "bank-b is removed")
+	if !regexp.MustCompile(`assent: (SERVICE_DRAINING|UNKNOWN_SERVICE): .*bank-b`).MatchString(out) {
+		t.Errorf("the load did not run until the removal:\n%s", out)
+	}
+	const opening = 100_000
+	gained := map[string]int{}
+	for _, m := range regexp.MustCompile(`"ledger":"([\w-]+)","account":1,"balance":(\d+)`).FindAllStringSubmatch(out, -1) {
+		balance, err := strconv.Atoi(m[2])
+		if err != nil {
+			t.Fatal(err)
+		}
+		gained[m[1]] = balance - opening
+	}
+	if load := gained["bank-b"]; load < 1 || gained["bank-c"] != 1 || gained["bank-a"] != -load-1 {
+		t.Errorf("the balances changed by %v; want the load at bank-b, 1 at bank-c, and both taken from bank-a", gained)
+	}
+}
+
+// curlFunction returns a shell function that runs this binary in place of curl.
+func curlFunction(t *testing.T) string {
+	t.Helper()
+	return fmt.Sprintf(`curl() { '%s' %s "$@"; }`, must(t, os.Executable), curlArg)
 }
 
 // shownLines returns the lines of a page's first output block. They are compared singly, because the logs
@@ -113,7 +154,7 @@ func runExamples(t *testing.T, interpreter string, commands []string, wanted ...
 		t.Errorf("an example names an id, %s…, which is too old once the coordinator has forgotten its first transaction", id)
 	}
 	var ports []string
-	for _, port := range []string{"7070", "7071", "7081", "7082"} {
+	for _, port := range []string{"7070", "7071", "7081", "7082", "7083", "7084"} {
 		address, err := freeport.Address()
 		if err != nil {
 			t.Fatal(err)
