@@ -90,12 +90,17 @@ func TestReadmeExampleRunsAsWritten(t *testing.T) {
 	runExamples(t, "sh", []string{"set -eu", curlFunction(t), steps, blocks(t, page, "", "kill ")[0]}, shown...)
 }
 
-// TestServicesAreAddedReplacedAndRemovedUnderLoad runs the guide to services, changing only the ports. The guide's load
-// stops at the first transfer that fails, which must be the one that meets the removal.
+// TestServicesAreAddedReplacedAndRemovedUnderLoad runs the guide to services, changing only the addresses. The guide's
+// load stops at the first transfer that fails, which must be the one that meets the removal.
 func TestServicesAreAddedReplacedAndRemovedUnderLoad(t *testing.T) {
 	t.Parallel()
-	steps := strings.Join(blocks(t, "docs/guides/services.md", "", ""), "\n")
-	out := runExamples(t, "sh", []string{"set -eu", curlFunction(t), steps}, "bank-b is removed")
+	const page = "docs/guides/services.md"
+	steps := blocks(t, page, "", "")
+	// The registrations by hand run once the node is up. Their services get no calls, and a loopback address.
+	byHand := strings.NewReplacer("assent service", "bin/assent service", "stock.internal:8080", "127.0.0.1:7081",
+		"hotel.internal", "127.0.0.1:7081").Replace(blocks(t, page, "sh", "service put")[0])
+	script := slices.Concat([]string{"set -eu", curlFunction(t), steps[0], byHand}, steps[1:])
+	out := runExamples(t, "sh", script, "service=stock", "service=hotel", "bank-b is removed")
 	if !regexp.MustCompile(`assent: (SERVICE_DRAINING|UNKNOWN_SERVICE): .*bank-b`).MatchString(out) {
 		t.Errorf("the load did not run until the removal:\n%s", out)
 	}
