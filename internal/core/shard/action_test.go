@@ -26,14 +26,25 @@ func newPlay(t *testing.T, cfg Config) play {
 // do runs directives, separated by semicolons; shows and lacks look at what they printed.
 func (p play) do(format string, args ...any) play {
 	p.t.Helper()
+	return p.perform(true, fmt.Sprintf(format, args...))
+}
+
+// doSlowly is like do, but proposals stay in flight until a commit directive.
+func (p play) doSlowly(directives string) play {
+	p.t.Helper()
+	return p.perform(false, directives)
+}
+
+func (p play) perform(commit bool, directives string) play {
+	p.t.Helper()
 	p.out.Reset()
-	for line := range strings.SplitSeq(fmt.Sprintf(format, args...), "; ") {
+	for line := range strings.SplitSeq(directives, "; ") {
 		cmd, words, err := datadriven.ParseLine(line)
 		if err != nil {
 			p.t.Fatal(err)
 		}
 		p.run(p.t, &datadriven.TestData{Pos: line, Cmd: cmd, CmdArgs: words})
-		for len(p.proposed) > 0 {
+		for commit && len(p.proposed) > 0 {
 			p.commit()
 		}
 		if err := p.sh.State().Check(); err != nil {

@@ -326,10 +326,8 @@ func (s *Shard) passBarriers() {
 			s.releaseUnknown(b.id, b.inquirer-1)
 		case b.inquirer > 0:
 			s.handleInquiry(&Message{ID: b.id, From: b.inquirer - 1})
-		case t != nil && b.waiter.kind != 0:
-			s.attach(t, b.waiter)
 		case t != nil:
-			s.attach(t, waiter{token: b.token, kind: waitGet})
+			s.attach(t, b.request())
 		case s.st.Expired(b.id):
 			s.reject(b.token, rejection(reason.IDExpired, ""))
 		case b.waiter.kind != 0 && b.waiter.kind != waitSettle: // the original request is in flight or was rejected

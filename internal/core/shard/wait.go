@@ -89,6 +89,14 @@ type barrier struct {
 	inquirer uint32
 }
 
+// request returns the client's request that waits at the barrier.
+func (b *barrier) request() waiter {
+	if b.waiter.kind == 0 {
+		return waiter{token: b.token, kind: waitGet}
+	}
+	return b.waiter
+}
+
 // serviceWaiter is a pending registry request. It removes the service if drain is set.
 type serviceWaiter struct {
 	token Token
@@ -285,24 +293,26 @@ func (s *Shard) tryRespond(t *txn.Txn, r *run, w waiter) bool {
 }
 
 // cancel ends the wait of a pending request. The response is the current state or an unknown outcome, never
-// anything that could be mistaken for an abort.
+// anything that could be mistaken for an abort. Only cancelWaiter reports a transaction's state as a success, and it
+// first applies the checks of tryRespond.
 func (s *Shard) cancel(ev *Cancel) {
 	for i, b := range s.requests.barriers {
 		if b.token == ev.Token && b.inquirer == 0 {
 			s.requests.barriers = append(s.requests.barriers[:i:i], s.requests.barriers[i+1:]...)
-			s.cancelRead(ev.Token, b.id)
+			s.cancelRead(&b)
 			return
 		}
 	}
-	if w, ok := take(s.requests.records, ev.ID, ev.Token); ok {
-		s.cancelWaiter(ev.Token, ev.ID, w.kind)
+	if i := slices.IndexFunc(s.requests.records[ev.ID], func(w waiter) bool { return w.token == ev.Token }); i >= 0 {
+		s.requests.records[ev.ID] = slices.Delete(s.requests.records[ev.ID], i, i+1)
+		s.cancelUnrecorded(ev.Token, ev.ID)
 		return
 	}
 	for i, w := range s.requests.steps[ev.ID] {
 		if w.token == ev.Token {
 			// The queue position belongs to a proposed record, so keep it and clear only the token.
 			s.requests.steps[ev.ID][i].token = 0
-			s.cancelWaiter(ev.Token, ev.ID, w.kind)
+			s.cancelUnrecorded(ev.Token, ev.ID)
 			return
 		}
 	}
@@ -310,7 +320,7 @@ func (s *Shard) cancel(ev *Cancel) {
 		for i, held := range r.heldSteps {
 			if held.Token == ev.Token { // it was never proposed
 				r.heldSteps = append(r.heldSteps[:i:i], r.heldSteps[i+1:]...)
-				s.cancelWaiter(ev.Token, ev.ID, waitStep)
+				s.cancelUnrecorded(ev.Token, ev.ID)
 				return
 			}
 		}
@@ -320,7 +330,7 @@ func (s *Shard) cancel(ev *Cancel) {
 				if fromOwnClient(w) {
 					r.clientActiveUs = s.now.MonoUs
 				}
-				s.cancelWaiter(ev.Token, ev.ID, w.kind)
+				s.cancelWaiter(r.t, w)
 				return
 			}
 		}
@@ -329,7 +339,7 @@ func (s *Shard) cancel(ev *Cancel) {
 		if token == ev.Token {
 			// The queue position belongs to a proposed record, so keep it and clear only the token.
 			s.requests.members[i] = 0
-			s.cancelWaiter(token, txnid.ID{}, waitSubmit)
+			s.cancelUnrecorded(token, txnid.ID{})
 			return
 		}
 	}
@@ -345,57 +355,67 @@ func (s *Shard) cancel(ev *Cancel) {
 		if w.token == ev.Token {
 			// The queue position belongs to a proposed record, so keep it and clear only the token.
 			s.requests.services[ev.Name][i].token = 0
-			s.cancelWaiter(ev.Token, txnid.ID{}, waitSubmit)
+			s.cancelUnrecorded(ev.Token, txnid.ID{})
 			return
 		}
 	}
 }
 
-func take(m map[txnid.ID][]waiter, id txnid.ID, token Token) (waiter, bool) {
-	for i, w := range m[id] {
-		if w.token == token {
-			m[id] = append(m[id][:i:i], m[id][i+1:]...)
-			return w, true
-		}
-	}
-	return waiter{}, false
-}
-
 // cancelRead responds to a canceled read. Its barrier has not passed, so only a decision may be reported.
-func (s *Shard) cancelRead(token Token, id txnid.ID) {
-	s.requests.waiting--
-	if t := s.st.Get(id); t != nil && t.Status.Decided() {
-		s.respond(token, s.view(t, false))
+func (s *Shard) cancelRead(b *barrier) {
+	if t := s.st.Get(b.id); t != nil && t.Status.Decided() {
+		s.cancelWaiter(t, b.request())
 		return
 	}
+	s.requests.waiting--
 	err := reason.New(reason.OutcomeUnknown, "retry the request", "the query timed out")
-	err.Details = map[string]string{"id": id.String()}
+	err.Details = map[string]string{"id": b.id.String()}
+	s.reply(Reply{Token: b.token, Err: err})
+}
+
+// cancelUnrecorded responds to a canceled request whose own record has not been applied. The log may still reject
+// that record, so the transaction's state says nothing about the request. id is zero if there is no transaction.
+func (s *Shard) cancelUnrecorded(token Token, id txnid.ID) {
+	s.requests.waiting--
+	if t := s.st.Get(id); t != nil {
+		rep := Reply{Token: token, Err: notCompleted(id), View: s.view(t, false)}
+		if mutant.On("cancel-needs-no-record") {
+			rep.Err = nil
+		}
+		s.reply(rep)
+		return
+	}
+	err := reason.New(reason.OutcomeUnknown, "look up the transaction by id, or retry the same request: it is executed only once",
+		"the request timed out; it may or may not take effect")
+	if !id.IsZero() {
+		err.Details = map[string]string{"id": id.String()}
+	}
 	s.reply(Reply{Token: token, Err: err})
 }
 
-func (s *Shard) cancelWaiter(token Token, id txnid.ID, kind waitKind) {
+// cancelWaiter responds to a canceled request from its transaction's record.
+func (s *Shard) cancelWaiter(t *txn.Txn, w waiter) {
 	s.requests.waiting--
-	t := s.st.Get(id)
+	if !mutant.On("cancel-skips-checks") && s.tryRespond(t, s.runs[t.ID], w) {
+		return
+	}
 	switch {
-	case t == nil:
-		err := reason.New(reason.OutcomeUnknown, "look up the transaction by id, or retry the same request: it is executed only once",
-			"the request timed out; it may or may not take effect")
-		if !id.IsZero() {
-			err.Details = map[string]string{"id": id.String()}
-		}
-		s.reply(Reply{Token: token, Err: err})
-	case (kind == waitStep || kind == waitSeal) && !t.Status.Decided(), kind == waitSettle:
-		err := reason.New(reason.OutcomeUnknown, "retry the same request: it is executed only once",
-			"the request did not complete in time; it may or may not take effect")
-		err.Details = map[string]string{"id": id.String()}
-		s.reply(Reply{Token: token, Err: err, View: s.view(t, false)})
-	case kind == waitRollback && !t.Status.Decided():
+	case (w.kind == waitStep || w.kind == waitSeal) && !t.Status.Decided(), w.kind == waitSettle:
+		s.reply(Reply{Token: w.token, Err: notCompleted(t.ID), View: s.view(t, false)})
+	case w.kind == waitRollback && !t.Status.Decided():
 		err := reason.New(reason.OutcomeUnknown, "look up the transaction by id", "the rollback was not decided in time")
 		if t.OnePhase && t.Status == txn.Preparing {
 			err = onePhasePending(t)
 		}
-		s.reply(Reply{Token: token, Err: err, View: s.view(t, false)})
+		s.reply(Reply{Token: w.token, Err: err, View: s.view(t, false)})
 	default:
-		s.respond(token, s.view(t, false))
+		s.respond(w.token, s.view(t, w.repeated))
 	}
+}
+
+func notCompleted(id txnid.ID) *reason.Error {
+	err := reason.New(reason.OutcomeUnknown, "retry the same request: it is executed only once",
+		"the request did not complete in time; it may or may not take effect")
+	err.Details = map[string]string{"id": id.String()}
+	return err
 }
