@@ -275,11 +275,26 @@ func (s *Shard) decisionIgnored(e *txn.Effect) {
 	if r == nil || e.Txn.Status.Decided() {
 		return
 	}
-	r.deciding = false
 	for i := range r.branches { // the ACKs of unsent actions were ignored along with their ABORT
 		r.branches[i].ackedFate = 0
 	}
-	if e.Txn.Status == txn.Preparing {
+	s.stopDeciding(r)
+}
+
+// startDeciding notes that the next command is meant to decide a transaction.
+func (s *Shard) startDeciding(r *run) {
+	r.deciding, r.decidingEntry = true, s.proposals.openNumber()
+}
+
+// stopDeciding resumes a transaction after a record that has left it undecided, unless a later decision of this leader
+// is in flight. The rollback of an id without a record proposes an ABORT that no run knows of. If that ABORT resumed the
+// prepares, a later ABORT could wrongly say that none was delivered.
+func (s *Shard) stopDeciding(r *run) {
+	if s.proposals.pending(r.decidingEntry) && !mutant.On("ignored-abort-resumes") {
+		return
+	}
+	r.deciding = false
+	if r.t.Status == txn.Preparing {
 		s.continuePreparing(r)
 	}
 }
@@ -543,7 +558,7 @@ func (s *Shard) proposeCommit(r *run) {
 		s.proposeReady(r, c.ReadOnly)
 		return
 	}
-	r.deciding = true
+	s.startDeciding(r)
 	s.command(txn.AppendCommit(s.openEntry(), c))
 	// A one-phase participant that voted yes has committed durably, and BEGIN records that its response
 	// decides. Any later leader gets the same response, even to a rollback, so the client need not wait for
@@ -577,7 +592,7 @@ func (s *Shard) proposeAbort(r *run, c txn.AbortCmd) {
 	if s.st.Level() < txn.LevelRefusalPositions {
 		c.Position = 0
 	}
-	r.deciding = true
+	s.startDeciding(r)
 	s.command(txn.AppendAbort(s.openEntry(), c))
 	for i := range r.branches { // directly after the ABORT, so that the client sees them as not contacted
 		s.endedUnsent(r, i)

@@ -64,6 +64,12 @@ func (p *proposals) bytesInFlight() (bytes int) {
 	return bytes
 }
 
+// openNumber returns the number of the entry under construction. This leadership's entries count from 1.
+func (p *proposals) openNumber() uint64 { return p.proposed + uint64(len(p.sealed)) + 1 }
+
+// pending reports whether the state does not yet reflect the entry with the given number.
+func (p *proposals) pending(number uint64) bool { return number > p.proposed-uint64(len(p.inFlight)) }
+
 // flushLazy makes the lazy commands, if any, due immediately, because something waits for one of them.
 func (p *proposals) flushLazy() { p.lazyUrgent = p.lazyUrgent || len(p.lazy.entry) > 0 }
 

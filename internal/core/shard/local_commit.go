@@ -16,7 +16,7 @@ import (
 
 // proposeReady takes the place of the COMMIT.
 func (s *Shard) proposeReady(r *run, readOnly []uint32) {
-	r.deciding = true
+	s.startDeciding(r)
 	s.command(txn.AppendReady(s.openEntry(), r.t.ID, readOnly))
 	if mutant.On("mark-before-ready") {
 		s.respondToWaiters(r)

@@ -80,3 +80,23 @@ func TestCheckDoesNotReportLocksThatAnAbortFollows(t *testing.T) {
 		t.Errorf("the step must get the abort as its response:\n%s", out)
 	}
 }
+
+// An ABORT that says "certainly undelivered" is in flight while the log ignores an earlier ABORT. Another prepare could
+// commit at the participant, and the later ABORT would still decide.
+func TestIgnoredAbortDoesNotResumeThePrepareBeforeALaterAbort(t *testing.T) {
+	for name, c := range map[string]struct{ early, late string }{
+		"two early rollbacks":       {"rollback t1; rollback t1; commit n=2", "rollback t1"},
+		"a canceled early rollback": {"rollback t1; cancel 2 t1; commit", "rollback t1"},
+		"a timeout":                 {"rollback t1; cancel 2 t1; commit", "after 1000; answer t1 0 unreached"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg := scenarioDefaults()
+			cfg.MaxAppendsInFlight, cfg.OverlapAppends = 4, 4
+			p := play{newScenario(cfg), t}.do("lead level=%d", txn.LevelRevoke-1)
+			p.doSlowly("submit t1 a one-phase; " + c.early).shows("call prepare t1/0")
+			p.doSlowly("answer t1 0 unreached; " + c.late).shows("propose [ABORT t1").shows(" refused]")
+			p.doSlowly("commit; after 900").shows("decision ignored t1").lacks("call prepare")
+			p.doSlowly("commit").shows("reply 1: t1 aborted")
+		})
+	}
+}

@@ -38,9 +38,8 @@ func (r *run) unreached() bool {
 // revoked handles the revocation of a one-phase transaction. Its prepare is never sent again.
 func (s *Shard) revoked(t *txn.Txn) {
 	s.attachAll(t)
-	if r := s.runs[t.ID]; t.Status == txn.Preparing { // a later record of the same entry may have decided it
-		r.deciding = false
-		s.continuePreparing(r)
+	if t.Status == txn.Preparing { // a later record of the same entry may have decided it
+		s.stopDeciding(s.runs[t.ID])
 	}
 }
 

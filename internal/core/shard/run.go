@@ -24,8 +24,10 @@ type run struct {
 	awaited int
 	// deciding is set when this leader proposes a decision, a revocation or READY, and keeps it from proposing a
 	// competing one. It is cleared if the transaction is still undecided once that record is applied; see
-	// decisionIgnored, revoked and awaitLocalCommit.
+	// stopDeciding and awaitLocalCommit.
 	deciding bool
+	// decidingEntry is the value that proposals.applied reaches with the latest of those records.
+	decidingEntry uint64
 	// settling is the operator's settlement that was proposed to decide a revoked transaction, or nil.
 	settling *Settle
 	// reportedCommitted is true once the participant of a one-phase transaction has reported that it committed.

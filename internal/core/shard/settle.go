@@ -71,7 +71,8 @@ func (s *Shard) settleBranch(ev *Settle) {
 		decides = false
 	}
 	if decides {
-		r.deciding, r.settling = true, ev // from now on, the participant's response cannot decide
+		s.startDeciding(r)
+		r.settling = ev // from now on, the participant's response cannot decide
 	}
 	b.settling = true
 	if message {
