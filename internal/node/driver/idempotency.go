@@ -8,6 +8,7 @@ import (
 	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/fault/mutant"
 	"github.com/assent-tx/assent/internal/node/history"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
@@ -148,8 +149,10 @@ func (d *Driver) awaitHolder(ctx context.Context, q *keyedRequest) (holder *shar
 	switch rep := r.do(ctx, token, &shard.AwaitHolder{Token: token, ID: id, Wait: q.wait, Differs: !same}, &shard.Cancel{ID: id}); {
 	case rep.Err == nil && rep.View.Txn.HoldsKey():
 		return rep.View, same, nil
-		// released, forgotten, or the leader has changed
+	case rep.Err != nil && rep.Err.Code == reason.OutcomeUnknown && ctx.Err() != nil && !mutant.On("timeout-means-free-key"):
+		return nil, false, keyInUse(&wire.Transaction{ID: id.String(), State: "open"})
 	case rep.Err == nil, rep.Err.Code == reason.IDExpired, rep.Err.Code == reason.OutcomeUnknown:
+		// The holder has released the key or is forgotten, or the leader has changed.
 		return nil, false, nil
 	default:
 		return nil, false, rep.Err

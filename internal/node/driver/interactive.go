@@ -238,10 +238,7 @@ func (d *Driver) knownStep(ctx context.Context, id txnid.ID, number uint32, dige
 			known = t.Status.Decided() || step != nil && slices.Contains(digests[:], step.Digest)
 		}
 	})
-	if err != nil && err.Code == reason.OutcomeUnknown {
-		return false, err
-	}
-	return known, nil
+	return known, err
 }
 
 // step computes the ENLIST record. locksOf lists the services at which the step has only locks.

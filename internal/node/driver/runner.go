@@ -12,6 +12,7 @@ import (
 	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/fault/mutant"
 	"github.com/assent-tx/assent/internal/node/replog"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/reason"
@@ -458,6 +459,9 @@ func (r *runner) end() {
 // do sends an event and waits for its reply. If ctx ends first, do cancels the wait in the shard and
 // returns the shard's final reply.
 func (r *runner) do(ctx context.Context, token shard.Token, ev shard.Event, cancel *shard.Cancel) shard.Reply {
+	if tooLate(ctx) {
+		return shard.Reply{Err: flow.ShardInbox.Reject()}
+	}
 	reply := make(chan shard.Reply, 1)
 	select {
 	case r.inbox <- request{ev: withCaller(ctx, token, ev), token: token, reply: reply}:
@@ -492,8 +496,17 @@ func (r *runner) do(ctx context.Context, token shard.Token, ev shard.Event, canc
 	}
 }
 
+// tooLate reports whether a request has ended, and so must not reach the shard. Its end may have cut an earlier check
+// short, such as the lookup of a mark before a rollback. A select would still choose the shard at random.
+func tooLate(ctx context.Context) bool {
+	return ctx.Err() != nil && !mutant.On("ended-request-is-sent")
+}
+
 // run runs f on the shard's goroutine.
 func (r *runner) run(ctx context.Context, f func(*shard.Shard)) error {
+	if tooLate(ctx) {
+		return flow.ShardInbox.Reject()
+	}
 	done := make(chan struct{})
 	select {
 	case r.funcs <- func(sh *shard.Shard) { f(sh); close(done) }:

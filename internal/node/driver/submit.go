@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/lock"
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
@@ -117,7 +118,7 @@ func (d *Driver) submitOnce(
 type knownID struct{ err *reason.Error }
 
 // known returns the existing transaction with a submission's id, along with a conflict error if it was
-// created by a different request. The *knownID is nil if there is no such transaction.
+// created by a different request. The *knownID is nil only if the lookup has ended and found no such transaction.
 func (d *Driver) known(ctx context.Context, id txnid.ID, s *wire.Submission) (wire.Transaction, *knownID) {
 	var record *txn.Txn // a copy, which is compared outside the shard's loop
 	expired := false
@@ -128,7 +129,7 @@ func (d *Driver) known(ctx context.Context, id txnid.ID, s *wire.Submission) (wi
 			record.Branches = slices.Clone(t.Branches)
 		}
 	})
-	if err != nil && err.Code == reason.OutcomeUnknown {
+	if err != nil && !mutant.On("timeout-means-new-id") {
 		return wire.Transaction{}, &knownID{err}
 	}
 	if expired {
@@ -136,8 +137,11 @@ func (d *Driver) known(ctx context.Context, id txnid.ID, s *wire.Submission) (wi
 			t, err := archivedSubmit(s)(ctx, archived)
 			return t, &knownID{err}
 		}
+		if ctx.Err() != nil { // the archive may have the id
+			return wire.Transaction{}, &knownID{flow.ShardInbox.Reject()}
+		}
 	}
-	if err != nil || record == nil {
+	if record == nil {
 		return wire.Transaction{}, nil
 	}
 	asOwner := wire.WithCaller(ctx, wire.Caller{Name: wire.CallerOf(ctx).Name}) // read access does not permit a replay

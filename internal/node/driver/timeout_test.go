@@ -1,0 +1,75 @@
+package driver_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// selects is enough attempts to take both branches of a select that chooses at random.
+const selects = 40
+
+func ended(t *testing.T) context.Context {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	return ctx
+}
+
+// The old cluster may have committed the id. A rollback that had no time to look for the mark must not record an abort.
+func TestTimeoutDoesNotSkipTheLookupOfAMark(t *testing.T) {
+	s := start(t, nil)
+	s.registerDecider(t, "shop", shopIdentity, localcommit.Committed)
+	id := driver.NewID().String()
+	s.restore()
+	for range selects {
+		_, err := s.driver.Rollback(ended(t), id)
+		wantCode(t, err, reason.Overloaded)
+	}
+	_, err := s.driver.Transaction(t.Context(), id)
+	wantCode(t, err, reason.NotFound)
+}
+
+// The rejection by a limit that was lowered would say that a committed transaction, or an accepted step, had no effect.
+func TestTimeoutDoesNotSkipTheLookupOfARetriedID(t *testing.T) {
+	s := start(t, nil)
+	s.register(newFake(t, "f"), nil)
+	sub := wire.Submission{ID: driver.NewID().String(), Operations: []wire.Operation{op("f", "k")}, Wait: wire.WaitCompleted}
+	s.submit(sub)
+	open := s.begin(wire.Beginning{})
+	step := wire.Step{Number: 1, Operations: []wire.StepOperation{{Operation: op("f", "k")}}}
+	if _, err := s.driver.Enlist(t.Context(), open.ID, step); err != nil {
+		t.Fatal(err)
+	}
+	sub.Refusal = reason.New(reason.TooManyOperations, "", "over a limit that was lowered")
+	step.Refusal = sub.Refusal
+	for range selects {
+		_, err := s.driver.Submit(ended(t), sub)
+		wantCode(t, err, reason.Overloaded)
+		_, err = s.driver.Enlist(ended(t), open.ID, step)
+		wantCode(t, err, reason.Overloaded)
+	}
+}
+
+// The holder of a key overrides any other rejection, even if the log is too slow to confirm the holder's state.
+func TestTimeoutDoesNotSkipTheHolderOfAKey(t *testing.T) {
+	s, log := startSlow(t, 1, 0)
+	if _, err := s.driver.Begin(t.Context(), wire.Beginning{IdempotencyKey: orderKey, Timeout: time.Hour, IdleTimeout: time.Hour}); err != nil {
+		t.Fatal(err)
+	}
+	log.gate.Lock()
+	defer log.gate.Unlock()
+	s.eventually("the request times out while it waits for the holder", func() bool {
+		_, err := s.driver.Submit(short(t, 100), keyed("", orderKey)) // its services are not registered
+		if errors.Is(err, &reason.Error{Code: reason.Overloaded}) {
+			return false
+		}
+		wantCode(t, err, reason.IdempotencyKeyInUse)
+		return true
+	})
+}
