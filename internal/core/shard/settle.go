@@ -58,6 +58,9 @@ func (s *Shard) settleBranch(ev *Settle) {
 	if ev.DryRun {
 		v := s.view(t, false)
 		v.Releases, v.ReleasesOf = ev.releases, ev.releasesOf
+		if mutant.On("dry-run-lists-whole-service") {
+			v.Releases = []string{t.Branches[ev.Branch].Service}
+		}
 		s.respond(ev.Token, v)
 		return
 	}

@@ -581,7 +581,7 @@ func (s *State) applyAbort(c AbortCmd) {
 		s.end(t)
 	case s.revokes(t, &c):
 		s.revoke(t, abort)
-	case t.Status == Preparing && t.OnePhase && !c.Refused,
+	case t.Status == Preparing && t.OnePhase && !c.Refused && !mutant.On("one-phase-any-abort-decides"),
 		t.Status == Preparing && c.Reason == reason.Wounded, // its SEAL came first, and a preparing transaction cannot be wounded
 		t.IgnoresAbort(),
 		final:

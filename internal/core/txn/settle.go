@@ -149,7 +149,7 @@ func (s *State) ackSettled(t *Txn, c Ack) {
 	v.Denied = true
 	b.Settled = &v
 	b.Fate = c.Fate
-	if t.Status.Ended() && !slices.Contains(s.hazards, t.ID) {
+	if t.Status.Ended() && !slices.Contains(s.hazards, t.ID) && !mutant.On("denial-stays-resolved") {
 		s.reopen(t, &v)
 	}
 	s.emit(Effect{Kind: EffectHazard, ID: t.ID, Txn: t, Branch: c.Branch})
@@ -183,6 +183,9 @@ func (s *State) copyForUpdate(t *Txn) *Txn {
 func (t *Txn) Reminds(branch uint32) bool {
 	b := &t.Branches[branch]
 	settledAsDecided := b.Settled != nil && !b.Settled.Denied && b.Fate == FateDone
+	if mutant.On("removal-reminds-every-branch") {
+		settledAsDecided = b.Fate == FateDone
+	}
 	sendsDecision := !t.OnePhase || t.Abort != nil
 	return b.Act == nil && settledAsDecided && sendsDecision
 }

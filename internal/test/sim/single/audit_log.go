@@ -1,6 +1,7 @@
 package single
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/assent-tx/assent/internal/core/shard"
@@ -82,9 +83,9 @@ func (a *auditor) durable(index uint64, e *logged, apply func()) {
 		case cmdCommit:
 			a.commits(c, index)
 		case cmdAbort:
-			a.aborts(c, index, before[i].granted && before[i].status == txn.Preparing)
+			a.aborts(c, index, before[i].granted && before[i].status == txn.Preparing, cmds[i+1:])
 		case cmdAck:
-			a.acks(c)
+			a.acks(c, forgot)
 		case cmdSettle:
 			a.settles(c, index)
 		case cmdForget:
@@ -189,7 +190,8 @@ func (a *auditor) commits(c *command, index uint64) {
 	}
 }
 
-func (a *auditor) aborts(c *command, index uint64, preparing bool) {
+// aborts processes an ABORT. preparing is the transaction's state before the entry, and later has the rest of the entry.
+func (a *auditor) aborts(c *command, index uint64, preparing bool, later []command) {
 	r, t := a.rec(c.id), a.h.log.oracle.Get(c.id)
 	if r.decision != sim.Undecided || t == nil || t.Abort == nil {
 		if r.begun && r.onePhase && preparing && c.reason == string(reason.LockTimeout) {
@@ -201,6 +203,10 @@ func (a *auditor) aborts(c *command, index uint64, preparing bool) {
 		return
 	}
 	if r.begun && r.onePhase && preparing {
+		// The oracle shows the state after the whole entry, so the abort may be the work of a later command.
+		if !c.refused && slices.ContainsFunc(later, r.abortsInOnePhase) {
+			return
+		}
 		if b := &r.branches[0]; !c.refused || b.effects > 0 && !b.defect {
 			a.w.Fail("one-phase transaction %s aborted by %s although its participant may have committed", short(r.id), c.reason)
 		}
@@ -232,7 +238,13 @@ func (a *auditor) aborts(c *command, index uint64, preparing bool) {
 	}
 }
 
-func (a *auditor) acks(c *command) {
+// abortsInOnePhase reports whether a command may abort r while its one-phase prepare could be in flight.
+func (r *record) abortsInOnePhase(c command) bool {
+	return c.id == r.id && (c.kind == cmdAbort && c.refused || c.kind == cmdSettle && !c.committed && r.revokedIndex > 0)
+}
+
+// acks processes an ACK. afterForget is true if a FORGET precedes it in its entry.
+func (a *auditor) acks(c *command, afterForget bool) {
 	r := a.rec(c.id)
 	if int(c.branch) >= len(r.branches) || r.decision == sim.Undecided {
 		a.w.Fail("acknowledgement of %s branch %d, which has no decision", short(c.id), c.branch+1)
@@ -240,7 +252,8 @@ func (a *auditor) acks(c *command) {
 	b := &r.branches[c.branch]
 	if b.settled {
 		fate := txn.Fate(c.fate)
-		a.answersLate(r, b, fate == txn.FateHazardCommitted || fate == txn.FateDone && r.decision == sim.Commit)
+		forgotten := r.forgotten || afterForget && a.h.log.oracle.Get(r.id) == nil
+		a.answersLate(r, b, fate == txn.FateHazardCommitted || fate == txn.FateDone && r.decision == sim.Commit, forgotten)
 		return
 	}
 	if b.acked {

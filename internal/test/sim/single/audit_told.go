@@ -69,10 +69,10 @@ func (a *auditor) toldState(q *request, rep *shard.Reply) {
 	if q.kind == reqSubmit && rep.Err == nil { // an id conflict also carries a view of the transaction
 		a.submitTold(q, rep, r)
 	}
-	if q.kind == reqSettle && !q.givenUp {
+	if q.kind == reqSettle {
 		a.settleTold(q, rep, r)
 	}
-	if rep.Err == nil && q.kind == reqRollback && !q.givenUp && known != sim.Abort {
+	if rep.Err == nil && q.kind == reqRollback && known != sim.Abort {
 		a.w.Fail("rollback of %s returned %s", short(r.id), t.Status)
 	}
 	if rep.Err == nil && q.kind == reqGet && !q.givenUp && r.onePhase && t.Status == txn.Preparing {

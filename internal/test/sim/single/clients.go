@@ -100,6 +100,7 @@ type request struct {
 
 	branch         int // the branch to settle
 	committed, dry bool
+	held           []string // for a dry run: the keys that the transaction held when the shard took the request
 }
 
 func (c *clients) start(w *world) {

@@ -309,9 +309,13 @@ func (h *home) call(c *shard.Call) {
 	w.callSeq++
 	o := &outgoing{h: h, life: h.life, call: *c, seq: w.callSeq}
 	w.trace("call "+c.Phase.String(), c.Service, c.ID, uint64(c.Attempt))
-	v := h.sh.State().Service(c.Service)
-	if v == nil {
-		w.Fail("%s of %s: service %s is not registered any more", c.Phase, short(c.ID), c.Service)
+	if h.sh.State().Service(c.Service) == nil {
+		// The removal of a service does not wait for the reminder of a settled branch. A driver reports it as undelivered.
+		if !h.audit.rec(c.ID).branches[c.Branch].settled {
+			w.Fail("%s of %s: service %s is not registered any more", c.Phase, short(c.ID), c.Service)
+		}
+		w.At(0, func() { o.done(shard.Indefinite, noConnection) })
+		return
 	}
 	timeout := w.opt.CallTimeoutUs
 	w.At(timeout, func() { o.done(shard.Indefinite, "timeout") })

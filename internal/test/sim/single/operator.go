@@ -1,6 +1,8 @@
 package single
 
 import (
+	"slices"
+
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/test/sim"
 )
@@ -63,6 +65,11 @@ func (c *clients) settle(h *home, r *record, branch int, dry, force, wrong bool)
 		committed = c.w.part(b.service).endByHand(r, b, wrong)
 	}
 	q := c.ask(h, &request{kind: reqSettle, id: r.id, branch: branch, committed: committed, dry: dry})
+	for _, n := range r.needs { // later entries may release the keys before the driver passes the response on
+		if dry && h.sh.State().HoldsLock(r.id, n.key) {
+			q.held = append(q.held, n.key)
+		}
+	}
 	c.w.trace("settle", b.service, r.id, uint64(q.token))
 	h.step(&shard.Settle{
 		Token:     q.token,
@@ -144,8 +151,9 @@ func (a *auditor) settles(c *command, index uint64) {
 	}
 }
 
-// answersLate processes the acknowledgement of a branch that has already been settled.
-func (a *auditor) answersLate(r *record, b *branchBook, says bool) {
+// answersLate processes the acknowledgement of a branch that has already been settled. If the transaction was forgotten
+// before the acknowledgement, no record is left that could become a hazard.
+func (a *auditor) answersLate(r *record, b *branchBook, says, forgotten bool) {
 	if says == b.settledAs || b.denied {
 		return
 	}
@@ -153,7 +161,9 @@ func (a *auditor) answersLate(r *record, b *branchBook, says bool) {
 	if !b.defect {
 		a.w.Fail("%s contradicts the operator's settlement of %s", b.service, short(r.id))
 	}
-	b.hazard, b.denied, r.resolved = true, true, false
+	if !forgotten {
+		b.hazard, b.denied, r.resolved = true, true, false
+	}
 }
 
 // settleTold checks the response to a settle request.
@@ -163,7 +173,7 @@ func (a *auditor) settleTold(q *request, rep *shard.Reply, r *record) {
 	case rep.Err != nil:
 	case q.dry && got == nil:
 		for _, key := range rep.View.Releases {
-			if !a.h.sh.State().HoldsLock(r.id, key) {
+			if !slices.Contains(q.held, key) {
 				a.w.Fail("%s would release %s, which it does not hold", short(r.id), key)
 			}
 		}
