@@ -28,6 +28,7 @@ search='internal/test/sim/exhaust|^TestSearch$/^actions|'
 search_mark='internal/test/sim/exhaust|^TestSearch$/^local_commit$|'
 search_crash='internal/test/sim/exhaust|^TestSearch$/^local_crash$|'
 search_restore='internal/test/sim/exhaust|^TestSearch$/^local_restore$|'
+search_skew='internal/test/sim/exhaust|^TestSearch$/^skew$|'
 declared='internal/test/reservations|^TestDeclaredChangesOnPostgres$/^serial_model$|'
 holds='internal/test/reservations|^TestDeclaredChangesOnPostgres$/^holds_model$|'
 table="
@@ -179,6 +180,10 @@ one-phase-before-ticket      |$order
 one-phase-before-validation  |$order
 one-phase-leaves-no-tombstone|$order
 one-phase-loses-messages     |$order
+restore-keeps-claims         |$search_skew
+restored-claim-keeps-request |$search_skew
+restored-claim-is-releasing  |$search_skew
+restored-claim-is-releasing  |internal/core/txn|^TestRestoredClaimRespondsToItsHome$|-rapid.nofailfile
 restore-raises-tokens        |$order
 survivor-generations-kept    |internal/core/txn|^TestShardsFollowARegistryThatEndsEarlier$|
 survivor-locks-not-rebuilt   |$survivors

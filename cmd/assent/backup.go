@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -181,11 +180,6 @@ type shardBackup struct {
 	Tail         int       `json:"tail,omitzero"` // entries that may never have been committed
 	LastEntry    time.Time `json:"last_entry,omitzero"`
 	Unregistered []string  `json:"unregistered,omitempty"` // in shard 0: services that it lacks, although others need them
-
-	reservations []txn.Reservation // places in the order queues of other shards, which a restore rebuilds
-	lockRequests []txn.LockRequest
-	usedVersions txn.UsedVersions
-	extent       txn.Extent
 }
 
 // readBackup reads an entire backup and verifies that every shard in it can be restored. If the error wraps
@@ -228,10 +222,7 @@ func readBackup(from io.Reader) (backup.Header, []shardBackup, error) {
 }
 
 func summarize(shard uint32, bytes int64, st *txn.State) shardBackup {
-	s := shardBackup{
-		Shard: shard, Bytes: bytes, Services: len(st.Services()), Open: st.Live(), Hazards: st.Hazards(), reservations: st.ForeignReservations(),
-		lockRequests: st.LocalCommitRequests(), usedVersions: st.UsedVersions(), extent: st.Extent(),
-	}
+	s := shardBackup{Shard: shard, Bytes: bytes, Services: len(st.Services()), Open: st.Live(), Hazards: st.Hazards()}
 	for _, id := range st.LiveIDs() {
 		t := st.Get(id)
 		if t.Status != txn.Active {
@@ -359,52 +350,28 @@ func (c *restoreCmd) Run(std *streams) error {
 	}
 	c.Hold = c.Hold || head.Salvaged() && !c.NoHold
 	count := cmp.Or(c.Shards, head.Shards)
-	next, err := statesOf(f, count)
+	if c.Check && count == head.Shards {
+		return showBackup(std.out, c.Output, c.From, head, shards)
+	}
+	incarnation := head.Incarnation + 1
+	if c.Incarnation != 0 && !c.Check {
+		incarnation = uint64(c.Incarnation)
+	}
+	if incarnation <= head.Incarnation || incarnation > maxIncarnation {
+		return &exitError{exitUsage, fmt.Errorf("incarnation %d: use %d to %d", incarnation, head.Incarnation+1, maxIncarnation)}
+	}
+	states, err := c.plan(f, head, uint32(incarnation))
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.From, err)
 	}
 	if c.Check {
 		return showBackup(std.out, c.Output, c.From, head, shards)
 	}
-	incarnation := uint64(c.Incarnation)
-	if incarnation == 0 {
-		incarnation = head.Incarnation + 1
-	}
-	if incarnation <= head.Incarnation || incarnation > maxIncarnation {
-		return &exitError{exitUsage, fmt.Errorf("incarnation %d: use %d to %d", incarnation, head.Incarnation+1, maxIncarnation)}
-	}
-	change := txn.Reincarnation{
-		Incarnation: uint32(incarnation),
-		ExpireMs:    uint64(time.Now().UnixMilli()),
-		By:          localUser(),
-		Reason:      string(c.Reason),
-		Hold:        c.Hold,
-	}
-	if count != head.Shards {
-		change.OldShards = head.Shards
-	}
-	change.UsedVersions = txn.UsedVersions{}
-	for i := range shards {
-		change.Reservations = append(change.Reservations, shards[i].reservations...)
-		change.LockRequests = append(change.LockRequests, shards[i].lockRequests...)
-		maps.Copy(change.UsedVersions, shards[i].usedVersions)
-		change.Extents = append(change.Extents, shards[i].extent)
-	}
-	if _, err := hex.Decode(change.Cluster[:], []byte(head.Cluster)); err != nil {
-		return err
-	}
 	id, err := replog.Restore(c.Data, c.Node, replog.Restoration{
 		Cluster: head.Cluster, Incarnation: incarnation, Shards: count, Term: (incarnation - 1) * termsPerIncarnation,
 		Authenticated: head.Authenticated,
 		Snapshot: func(shard uint32) (uint64, replog.Contents, error) {
-			st, err := next(shard)
-			if err == nil {
-				err = st.Reincarnate(change)
-			}
-			if err != nil {
-				return 0, nil, fmt.Errorf("%s: shard %d: %w", c.From, shard, err)
-			}
-			return st.Applied(), st.Capture().Write, nil
+			return states[shard].Applied(), states[shard].Capture().Write, nil
 		},
 		Logger: slog.New(slog.DiscardHandler),
 	})
@@ -414,9 +381,43 @@ func (c *restoreCmd) Run(std *streams) error {
 	return c.show(std.out, head, id, shards)
 }
 
-// statesOf reads a verified backup from its start. The function that it returns yields the states of a
-// cluster with the given number of shards, in order.
-func statesOf(f io.ReadSeeker, shards uint32) (next func(shard uint32) (*txn.State, error), err error) {
+// plan returns the states with which the restored cluster starts. f is a verified backup.
+func (c *restoreCmd) plan(f io.ReadSeeker, head backup.Header, incarnation uint32) ([]*txn.State, error) {
+	change := txn.Reincarnation{
+		Incarnation: incarnation,
+		ExpireMs:    uint64(time.Now().UnixMilli()),
+		By:          localUser(),
+		Reason:      string(c.Reason),
+		Hold:        c.Hold,
+		Shards:      c.Shards,
+	}
+	if _, err := hex.Decode(change.Cluster[:], []byte(head.Cluster)); err != nil {
+		return nil, err
+	}
+	stored, err := statesOf(f)
+	if err != nil {
+		return nil, err
+	}
+	states, err := txn.PlanRestore(stored, change)
+	if unfinished := new(txn.UnfinishedError); errors.As(err, &unfinished) {
+		return nil, fmt.Errorf("cannot change the number of shards from %d to %d: %w\n%s",
+			head.Shards, c.Shards, err, finishAdvice(unfinished.Unfinished))
+	}
+	if err != nil || len(states) == len(stored) {
+		return states, err
+	}
+	for i, st := range states {
+		var size int64
+		_ = st.Capture().Write(func(b []byte) error { size += int64(len(b)); return nil }) // fails only if the callback does
+		if size > backup.MaxPartBytes {
+			return nil, fmt.Errorf("the state of new shard %d would be larger than %d bytes: use more shards", i, int64(backup.MaxPartBytes))
+		}
+	}
+	return states, nil
+}
+
+// statesOf reads a verified backup from its start, and returns the states of all its shards.
+func statesOf(f io.ReadSeeker) ([]*txn.State, error) {
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return nil, err
 	}
@@ -424,45 +425,21 @@ func statesOf(f io.ReadSeeker, shards uint32) (next func(shard uint32) (*txn.Sta
 	if err != nil {
 		return nil, err
 	}
-	stored := func(shard uint32) (*txn.State, error) {
-		part, err := r.Next()
-		if err != nil {
-			return nil, err
-		}
-		return txn.RestoreFrom(shard, r.Header().Shards, part.Chunk)
-	}
 	if r.Header().Salvaged() {
 		states, _, err := readSalvaged(r)
-		if err != nil {
-			return nil, err
-		}
-		stored = func(shard uint32) (*txn.State, error) { return states[shard], nil }
+		return states, err
 	}
-	if r.Header().Shards == shards {
-		return stored, nil
-	}
-	old := make([]*txn.State, r.Header().Shards)
+	states := make([]*txn.State, r.Header().Shards)
 	for i := range r.Header().Shards {
-		old[i], err = stored(i)
+		part, err := r.Next()
+		if err == nil {
+			states[i], err = txn.RestoreFrom(i, r.Header().Shards, part.Chunk)
+		}
 		if err != nil {
 			return nil, fmt.Errorf("shard %d: %w", i, err)
 		}
 	}
-	snapshots, err := txn.Reshard(old, shards)
-	if unfinished := new(txn.UnfinishedError); errors.As(err, &unfinished) {
-		return nil, fmt.Errorf("cannot change the number of shards from %d to %d: %w\n%s",
-			len(old), shards, err, finishAdvice(unfinished.Unfinished))
-	} else if err != nil {
-		return nil, err
-	}
-	for i, snapshot := range snapshots {
-		if int64(len(snapshot)) > backup.MaxPartBytes {
-			return nil, fmt.Errorf("the state of new shard %d would be larger than %d bytes: use more shards", i, int64(backup.MaxPartBytes))
-		}
-	}
-	return func(shard uint32) (*txn.State, error) {
-		return txn.Restore(shard, shards, snapshots[shard])
-	}, nil
+	return states, nil
 }
 
 // finishAdvice explains how to get a backup without the given unfinished work.

@@ -18,8 +18,11 @@ import (
 	"github.com/assent-tx/assent/internal/node/replog"
 )
 
-// aBackup returns a backup of an empty two-shard cluster that has elected leaders.
-func aBackup(t *testing.T) []byte {
+// backupMs is the time of the entries in aBackup.
+const backupMs = 1_750_000_000_000
+
+// aBackup returns a backup of a two-shard cluster that has elected leaders. Shard i has also applied commands[i], if there are any.
+func aBackup(t *testing.T, commands ...[]byte) []byte {
 	t.Helper()
 	var file bytes.Buffer
 	w, err := backup.NewWriter(&file, backup.Header{
@@ -32,9 +35,12 @@ func aBackup(t *testing.T) []byte {
 	for boot.Shard = range 2 {
 		st := txn.New(boot.Shard, 2)
 		entry := make([]byte, txn.HeaderBytes)
-		txn.PutHeader(entry, 1, 1_750_000_000_000)
-		var effects []txn.Effect
-		if err := st.Apply(7, 1, txn.AppendLead(txn.AppendBoot(entry, boot), txn.Lead{Node: "n1"}), &effects); err != nil {
+		txn.PutHeader(entry, 1, backupMs)
+		entry = txn.AppendLead(txn.AppendBoot(entry, boot), txn.Lead{Node: "n1"})
+		if int(boot.Shard) < len(commands) {
+			entry = append(txn.AppendLevel(entry, txn.Level), commands[boot.Shard]...)
+		}
+		if err := st.Apply(7, 1, entry, new([]txn.Effect)); err != nil {
 			t.Fatal(err)
 		}
 		var part []byte

@@ -13,12 +13,12 @@ func (p play) restore(afterMs int64, hold bool) play {
 	_ = p.sh.State().Capture().Write(func(b []byte) error { backup = append(backup, b...); return nil })
 	p.nowUs += afterMs * 1000
 	_, incarnation := p.sh.State().Cluster()
-	restored, _, err := txn.Reincarnate(0, p.cfg.Shards, backup, txn.Reincarnation{Incarnation: incarnation + 1, ExpireMs: p.time().WallMs, Hold: hold})
+	restored, err := txn.Reincarnate(txn.Reincarnation{Incarnation: incarnation + 1, ExpireMs: p.time().WallMs, Hold: hold}, backup)
 	if err != nil {
 		p.t.Fatal(err)
 	}
 	p.sh = New(p.cfg)
-	if err := p.sh.Restore(restored); err != nil {
+	if err := p.sh.Restore(restored[0]); err != nil {
 		p.t.Fatal(err)
 	}
 	return p

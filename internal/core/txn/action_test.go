@@ -129,11 +129,11 @@ func TestActionsSurviveSnapshots(t *testing.T) {
 			t.Errorf("no record of kind %d", k)
 		}
 	}
-	backup, _, err := Reincarnate(0, 1, snapshotOf(s), Reincarnation{Cluster: s.cluster, Incarnation: 3, ExpireMs: epochMs + sagaMs})
+	backup, err := Reincarnate(Reincarnation{Cluster: s.cluster, Incarnation: 3, ExpireMs: epochMs + sagaMs}, snapshotOf(s))
 	if err != nil || len(s.Posted()) != 2 {
 		t.Fatal(err, s.Posted())
 	}
-	restore(backup)
+	restore(backup[0])
 }
 
 func TestRestoreRejectsInvalidActions(t *testing.T) {

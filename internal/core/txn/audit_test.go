@@ -25,13 +25,7 @@ func ownedState(t testing.TB) *State { return withEntry(t, busyState(t), ownedOf
 
 func TestOwnersAndTrailAreInBackups(t *testing.T) {
 	s := ownedState(t)
-	backup, _, err := Reincarnate(0, 1, snapshotOf(s), Reincarnation{Cluster: s.cluster, Incarnation: 3})
-	if err == nil {
-		s, err = Restore(0, 1, backup)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	s = restoredFrom(t, []*State{s}, Reincarnation{Cluster: s.cluster, Incarnation: 3})[0]
 	for _, want := range []string{"t90 by shop preparing", "t91 by shop aborted", `audit 1 rollback t91 by ops "why"`, "audit 2 transfer", "audit 3 restore"} {
 		if !strings.Contains(short(s.String()), want) {
 			t.Errorf("no %q in\n%s", want, short(s.String()))

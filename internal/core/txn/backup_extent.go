@@ -27,8 +27,8 @@ func (e Extents) Lack(id txnid.ID) bool {
 	return id.UnixMs() > home.ThroughMs && !hasID(home.Known, id)
 }
 
-// Extent returns the extent of a backup that has this state.
-func (s *State) Extent() Extent {
+// extent returns the extent of a backup that has this state.
+func (s *State) extent() Extent {
 	e := Extent{ThroughMs: s.expiredUpToNowMs()}
 	for id, t := range s.txns { // order does not matter: the ids are sorted below
 		if t.Local != nil {
@@ -49,7 +49,7 @@ func (s *State) BackupExtents() Extents { return s.backupExtents }
 // keepExtents raises the level for the same reason as markRestored.
 func (s *State) keepExtents(e Extents) {
 	s.backupExtents = nil
-	if len(e) == 0 || Level < LevelBackupExtents {
+	if Level < LevelBackupExtents {
 		return
 	}
 	s.applyLevel(LevelBackupExtents, &reader{})

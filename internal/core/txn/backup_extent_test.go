@@ -6,14 +6,8 @@ func TestRestoreKeepsWhereTheBackupEnded(t *testing.T) {
 	s := level12State(t) // has the local commits 1 to 3
 	s.booted = true
 	s.watermark = testID(0).UnixMs()
-	change := Reincarnation{Cluster: s.cluster, Incarnation: 9, ExpireMs: testID(99).UnixMs(), Extents: Extents{s.Extent()}}
-	if err := s.Reincarnate(change); err != nil {
-		t.Fatal(err)
-	}
-	restored, err := Restore(0, 1, snapshotOf(s))
-	if err != nil {
-		t.Fatal(err)
-	}
+	change := Reincarnation{Cluster: s.cluster, Incarnation: 9, ExpireMs: testID(99).UnixMs()}
+	restored := restoredFrom(t, []*State{s}, change)[0]
 	for n, want := range []bool{false, false, false, false, true} {
 		if got := restored.BackupExtents().Lack(testID(n)); got != want {
 			t.Errorf("the backup lacks transaction %d: %t, want %t", n, got, want)
@@ -28,7 +22,7 @@ func TestExtentIsLimitedToTheNewestIDs(t *testing.T) {
 		s.txns[testID(n)] = &Txn{Local: &LocalCommit{}}
 	}
 	delete(s.txns, testID(missing))
-	e := Extents{s.Extent()}
+	e := Extents{s.extent()}
 	if len(e[0].Known) != maxExtentIDs {
 		t.Errorf("%d ids are kept, want %d", len(e[0].Known), maxExtentIDs)
 	}

@@ -168,13 +168,9 @@ func TestAgeUsesWallClock(t *testing.T) {
 func TestRestoreWithAFastClockKeepsNewIDsValid(t *testing.T) {
 	c := newClocked(t, 0, epochMs)
 	c.apply(epochMs, AppendBoot(nil, Boot{Incarnation: 1, Shards: 2}))
-	snapshot, _, err := Reincarnate(0, 2, snapshotOf(c.s), Reincarnation{Incarnation: 2, ExpireMs: epochMs + 2*hourMs})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if c.s, err = Restore(0, 2, snapshot); err != nil {
-		t.Fatal(err)
-	}
+	other := newClocked(t, 1, epochMs)
+	other.apply(epochMs, AppendBoot(nil, Boot{Incarnation: 1, Shard: 1, Shards: 2}))
+	c.s = restoredFrom(t, []*State{c.s, other.s}, Reincarnation{Incarnation: 2, ExpireMs: epochMs + 2*hourMs})[0]
 	c.lead(epochMs + 1000)
 	id := c.end(epochMs+1000, c.s.IDTimeMs(epochMs+1000))
 	if c.s.Get(id) == nil {

@@ -185,11 +185,11 @@ type UsedVersion struct {
 	Generation, Version uint64
 }
 
-// UsedVersions is a set of versions. A nil set is unknown, and may include any.
+// UsedVersions is a set of versions.
 type UsedVersions map[UsedVersion]struct{}
 
-// UsedVersions returns the version with which each open branch began, and the latest that its later steps may have used.
-func (s *State) UsedVersions() UsedVersions {
+// usedVersions returns the version with which each open branch began, and the latest that its later steps may have used.
+func (s *State) usedVersions() UsedVersions {
 	used := UsedVersions{}
 	for _, t := range s.txns { // order does not matter: the result is a set
 		for i := range t.Branches {
@@ -213,7 +213,7 @@ func (used UsedVersions) areKnownTo(v *Service) bool {
 			return false
 		}
 	}
-	return used != nil
+	return true
 }
 
 // restartVersions prepares a restored shard's versions. The other shards of a backup may know versions that its

@@ -210,13 +210,7 @@ func TestForgottenTransactionsGetSequenceNumbers(t *testing.T) {
 	if got := forget(4); !slices.Equal(got, []uint64{3}) || s.NumberedFromMs() != startMs+2 || s.ExpiredThroughMs() != startMs+4 {
 		t.Errorf("after a snapshot: %v, from %d through %d", got, s.NumberedFromMs(), s.ExpiredThroughMs())
 	}
-	restored, _, err := Reincarnate(0, 1, snapshotOf(s), Reincarnation{Incarnation: 2, ExpireMs: startMs + 10})
-	if err == nil {
-		s, err = Restore(0, 1, restored)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	s = restoredFrom(t, []*State{s}, Reincarnation{Incarnation: 2, ExpireMs: startMs + 10})[0]
 	if got := forget(11); !slices.Equal(got, []uint64{1}) || s.NumberedFromMs() != startMs+11 {
 		t.Errorf("after a restore: %v, from %d", got, s.NumberedFromMs())
 	}

@@ -18,15 +18,9 @@ func TestReshardingKeepsKeysAndTheirUse(t *testing.T) {
 	if err := old.Apply(1, 1, entry, new([]Effect)); err != nil {
 		t.Fatal(err)
 	}
-	snapshots, err := Reshard([]*State{old}, shards)
-	if err != nil {
-		t.Fatal(err)
-	}
+	states := restoredFrom(t, []*State{old}, Reincarnation{Incarnation: 2, Shards: shards})
 	for i := range uint32(shards) {
-		s, err := Restore(i, shards, snapshots[i])
-		if err != nil {
-			t.Fatal(err)
-		}
+		s := states[i]
 		if holds, home := s.KeyHolder("shop", key) != nil, i == id.Shard(shards); holds != home || !s.KeysUsed() {
 			t.Errorf("shard %d: has the holder: %t, keys used: %t; want %t and true", i, holds, s.KeysUsed(), home)
 		}

@@ -249,7 +249,7 @@ func (s *State) leaveOwnQueue(t *Txn, b *Branch) {
 }
 
 // ForeignReservations returns the places that this shard's transactions need in the queues of other shards.
-// A restore rebuilds those queues from them; see Reincarnation.Reservations.
+// A restore rebuilds those queues from them.
 func (s *State) ForeignReservations() (list []Reservation) {
 	for _, id := range slices.Concat(s.LiveIDs(), s.Posted()) {
 		t := s.txns[id]

@@ -8,9 +8,8 @@ import (
 	"github.com/assent-tx/assent/internal/fault/mutant"
 )
 
-// A backup that was salvaged from surviving replicas differs from one that the leaders took. Its shards end at
-// different moments, and each has a tail: entries that may or may not have been committed. Reconcile turns it into
-// an ordinary backup:
+// A backup that was salvaged from surviving replicas differs from one that the leaders took. Each shard has a
+// tail: entries that may or may not have been committed. Reconcile turns such a backup into an ordinary one:
 //
 //  1. What shards keep for each other is rebuilt from the committed states of the homes: locks and order queues.
 //  2. The tails are applied, except for the records that are unsafe if they were overwritten; see skipsInTail.
@@ -24,7 +23,7 @@ type LogEntry struct {
 }
 
 // Reconcile rewrites the committed states of all shards of a salvaged backup, in shard order, each with its tail.
-// They must still pass through Reincarnate.
+// They must still pass through PlanRestore.
 func Reconcile(states []*State, tails [][]LogEntry) error {
 	for _, s := range states {
 		s.effects = new([]Effect) // they are discarded: the first leader derives everything from the state

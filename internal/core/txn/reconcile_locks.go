@@ -5,11 +5,13 @@ import (
 	"slices"
 
 	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/fault/mutant"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
 // A lock shard that ends before a transaction's home may lack its claim. One that ends later may have released the
-// claim, and have granted its keys to others. So every lock table is built anew, from what the homes say is held.
+// claim, and have granted its keys to others. It may also have accepted a later request, and would then never respond to
+// the home's. So every lock table is built anew, from what the homes say is held.
 //
 // Two homes can then name holders of one key, because one of them has missed a release. Tokens tell which: the later
 // holder has the greater one. It gets the key, and the other has nothing left to protect there.
@@ -72,7 +74,8 @@ func (s *State) foreignHolding(t *Txn, part *Foreign) holding {
 	case t.mayYield():
 		part.Granted = false // it may have yielded since
 		h.pending = part.Needs
-	case claim != nil && claim.Granted && claim.Request >= part.Request:
+	// A claim that is being released counts as granted even if it has only stopped waiting.
+	case claim != nil && claim.Granted && claim.Request >= part.Request && (part.Granted || !claim.Releasing):
 		h.held, _ = s.locks.Needs(t.ID)
 		h.token = max(t.Token, claim.Token)
 	case t.KeysOmitted || t.Keys == "":
@@ -101,6 +104,7 @@ func (s *State) replaceLocks(holdings []holding) {
 	for _, claim := range s.claims { // order does not matter: a sum
 		s.memory.use.Open -= claim.chargedBytes
 	}
+	old := s.claims
 	s.claims = map[txnid.ID]*Claim{}
 	s.locks = lock.NewTable()
 	if s.level >= levelWoundWait {
@@ -130,7 +134,25 @@ func (s *State) replaceLocks(holdings []holding) {
 			s.claims[id] = &Claim{
 				ID: id, AgeMs: h.t.AgeMs, Request: h.part.Request, OneShot: h.t.mayYield(), Granted: s.locks.Granted(id), Token: s.nextToken(),
 			}
+			if mutant.On("restored-claim-keeps-request") && old[id] != nil {
+				s.claims[id].Request = max(old[id].Request, h.part.Request)
+			}
+			if mutant.On("restored-claim-is-releasing") && old[id] != nil {
+				s.claims[id].Releasing = old[id].Releasing
+			}
 		}
+	}
+}
+
+// woundClaims wounds the claims of other homes that block an older transaction. It spares this shard's own transactions,
+// because a wound may abort them, and a restore decides nothing.
+func (s *State) woundClaims() {
+	for {
+		w, found := s.locks.NextWound(func(id txnid.ID) bool { return s.claims[id] != nil && s.canYield(id) })
+		if !found {
+			return
+		}
+		s.wound(w)
 	}
 }
 

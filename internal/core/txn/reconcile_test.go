@@ -21,20 +21,7 @@ func salvaged(t *testing.T, logs []*clocked, tail ...[]byte) []*State {
 	if err := Reconcile(states, tails); err != nil {
 		t.Fatal(err)
 	}
-	change := Reincarnation{Cluster: [16]byte{7}, Incarnation: 2, ExpireMs: epochMs + 3_600_000, Hold: true}
-	for _, s := range states {
-		change.Reservations = append(change.Reservations, s.ForeignReservations()...)
-	}
-	for i, s := range states {
-		err := s.Reincarnate(change)
-		if err == nil {
-			states[i], err = Restore(s.shard, s.shards, snapshotOf(s))
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	return states
+	return restoredFrom(t, states, Reincarnation{Cluster: [16]byte{7}, Incarnation: 2, ExpireMs: epochMs + 3_600_000, Hold: true})
 }
 
 func TestTailDecidesNothing(t *testing.T) {

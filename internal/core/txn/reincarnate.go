@@ -4,9 +4,22 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
+
+	"github.com/assent-tx/assent/internal/fault/mutant"
 )
 
-// Reincarnation describes the changes to a shard's snapshot when its cluster is restored from a backup.
+// The shards of a backup are captured at different moments, so what one shard keeps for another may be ahead of the
+// transaction's home, or behind it. A restore trusts only the homes. PlanRestore takes these steps:
+//
+//  1. It notes where each shard ended, and which declarations the open transactions may have used.
+//  2. It redistributes the shards, if their number changes (reshard.go).
+//  3. Each shard marks its undecided transactions, and starts the new incarnation (restored.go).
+//  4. It rebuilds the order queues and the lock tables from the homes (reconcile_locks.go).
+//
+// Step 4 may grant a transaction its locks. It comes last, because the marks depend on the status in the backup.
+
+// Reincarnation has the parameters of a restore that do not follow from the backup.
 type Reincarnation struct {
 	Cluster [16]byte
 	// Incarnation must be greater than that of every earlier cluster with this id, because it is the most
@@ -20,16 +33,8 @@ type Reincarnation struct {
 	By, Reason string
 	// Hold keeps the restored shard from doing anything until an operator releases it.
 	Hold bool
-	// Reservations are the results of State.ForeignReservations for all shards of the backup.
-	Reservations []Reservation
-	// LockRequests are the results of State.LocalCommitRequests for all shards of the backup.
-	LockRequests []LockRequest
-	// UsedVersions is the union of State.UsedVersions for all shards of the backup.
-	UsedVersions UsedVersions
-	// Extents are the results of State.Extent for all shards of the backup.
-	Extents Extents
-	// OldShards, for the audit trail, is the backup's number of shards if Reshard has changed it, and otherwise 0.
-	OldShards uint32
+	// Shards is the number of shards of the restored cluster. 0 means the number in the backup.
+	Shards uint32
 }
 
 // lostGenerations exceeds the number of services that can be registered while a backup is taken. The shards
@@ -37,26 +42,80 @@ type Reincarnation struct {
 // the restored registry has yet to assign. The registry therefore skips this many.
 const lostGenerations = 1 << 16
 
-// Reincarnate is State.Reincarnate for a snapshot that is in memory. applied is the index of its last entry.
-func Reincarnate(shard, shards uint32, snapshot []byte, c Reincarnation) (rewritten []byte, applied uint64, err error) {
-	s, err := Restore(shard, shards, snapshot)
-	if err != nil {
-		return nil, 0, err
+// PlanRestore returns the states with which a restored cluster starts. backup has the states of all shards, in shard order,
+// and is consumed. The results may only be captured. If the number of shards cannot change, the error is an *UnfinishedError.
+func PlanRestore(backup []*State, c Reincarnation) ([]*State, error) {
+	extents, used := make(Extents, len(backup)), UsedVersions{}
+	for i, s := range backup {
+		if int(s.shard) != i || int(s.shards) != len(backup) {
+			return nil, fmt.Errorf("%w: shard %d of %d in the place of shard %d of %d", ErrFormat, s.shard, s.shards, i, len(backup))
+		}
+		extents[i] = s.extent()
+		maps.Copy(used, s.usedVersions())
 	}
-	if err := s.Reincarnate(c); err != nil {
-		return nil, 0, err
+	states := backup
+	if c.Shards != 0 && int(c.Shards) != len(backup) {
+		var err error
+		if states, err = reshard(backup, c.Shards); err != nil {
+			return nil, err
+		}
 	}
-	_ = s.Capture().Write(func(b []byte) error { // Write fails only if the callback does
-		rewritten = append(rewritten, b...)
-		return nil
-	})
-	return rewritten, s.applied, nil
+	for i, s := range states {
+		if err := s.reincarnate(c, extents, used); err != nil {
+			return nil, fmt.Errorf("shard %d: %w", i, err)
+		}
+	}
+	rebuildAllQueues(states)
+	if len(states) > 1 && !mutant.On("restore-keeps-claims") {
+		rebuildLocks(states)
+	}
+	for i, s := range states {
+		s.woundClaims()
+		s.chargeAll()
+		if err := s.Check(); err != nil {
+			return nil, fmt.Errorf("shard %d: %w", i, err)
+		}
+	}
+	return states, nil
 }
 
-// Reincarnate rewrites the state of a backup for a cluster that is restored from it. It drops the old cluster's
-// members and placement, since the new cluster starts with a member of its own. Afterwards, the state may only be
-// captured.
-func (s *State) Reincarnate(c Reincarnation) error {
+// Reincarnate is PlanRestore for the snapshots of all shards.
+func Reincarnate(c Reincarnation, snapshots ...[]byte) (rewritten [][]byte, err error) {
+	states, err := restoreAll(snapshots)
+	if err != nil {
+		return nil, err
+	}
+	if states, err = PlanRestore(states, c); err != nil {
+		return nil, err
+	}
+	return captureAll(states), nil
+}
+
+func restoreAll(snapshots [][]byte) ([]*State, error) {
+	states := make([]*State, len(snapshots))
+	for i, snapshot := range snapshots {
+		var err error
+		if states[i], err = Restore(uint32(i), uint32(len(snapshots)), snapshot); err != nil {
+			return nil, fmt.Errorf("shard %d: %w", i, err)
+		}
+	}
+	return states, nil
+}
+
+func captureAll(states []*State) [][]byte {
+	snapshots := make([][]byte, len(states))
+	for i, s := range states {
+		_ = s.Capture().Write(func(b []byte) error { // Write fails only if the callback does
+			snapshots[i] = append(snapshots[i], b...)
+			return nil
+		})
+	}
+	return snapshots
+}
+
+// reincarnate starts a new incarnation of one shard. It drops the old cluster's members and placement, since the new
+// cluster starts with a member of its own. extents has one element for each shard of the backup.
+func (s *State) reincarnate(c Reincarnation, extents Extents, used UsedVersions) error {
 	switch {
 	case !s.booted:
 		return fmt.Errorf("%w: snapshot of a shard that never had a leader", ErrFormat)
@@ -73,18 +132,16 @@ func (s *State) Reincarnate(c Reincarnation) error {
 	if err := s.markRestored(c.Hold); err != nil {
 		return err
 	}
-	s.keepExtents(c.Extents)
+	s.keepExtents(extents)
 	s.incarnation = c.Incarnation
-	s.rebuildQueues(c.Reservations)
-	s.alignClaims(c.LockRequests)
-	s.restartVersions(c.UsedVersions)
+	s.restartVersions(used)
 	if s.shard == 0 {
 		s.lastGeneration += lostGenerations
 	}
 	if s.shard == 0 && s.level >= LevelOwners {
 		detail := fmt.Sprintf("incarnation %d", c.Incarnation)
-		if c.OldShards > 0 {
-			detail += fmt.Sprintf(", shards from %d to %d", c.OldShards, s.shards)
+		if len(extents) != int(s.shards) {
+			detail += fmt.Sprintf(", shards from %d to %d", len(extents), s.shards)
 		}
 		s.addToTrail(Audit{Deed: DeedRestore, Detail: detail, By: c.By, Reason: c.Reason}, c.ExpireMs)
 	}
@@ -103,8 +160,7 @@ func (s *State) Reincarnate(c Reincarnation) error {
 		s.placement = map[uint32][]string{}
 		s.membersChangedAt = s.applied
 	}
-	s.chargeAll()
-	return s.Check()
+	return nil
 }
 
 // markRestored marks the transactions that the old cluster may have advanced after the backup. It raises the

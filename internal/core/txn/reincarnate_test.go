@@ -26,13 +26,16 @@ func TestReincarnateKeepsTransactionsAndFencesOldIDs(t *testing.T) {
 	}
 	expire := uint64(epochMs + 3_600_000)
 	change := Reincarnation{Cluster: [16]byte{7}, Incarnation: 5, ExpireMs: expire, By: "ops", Reason: "fire"}
-	after, applied, err := Reincarnate(0, 1, before, change)
-	if err != nil || applied != index {
-		t.Fatal(applied, err)
-	}
-	r, err := Restore(0, 1, after)
+	after, err := Reincarnate(change, before)
 	if err != nil {
 		t.Fatal(err)
+	}
+	r, err := Restore(0, 1, after[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r.Applied() != index {
+		t.Errorf("the last entry is %d, want %d", r.Applied(), index)
 	}
 	if c, incarnation := r.Cluster(); c != [16]byte{7} || incarnation != 5 {
 		t.Errorf("cluster %x, incarnation %d", c, incarnation)
@@ -65,7 +68,7 @@ func TestReincarnateKeepsTransactionsAndFencesOldIDs(t *testing.T) {
 		t.Error("the restore did not increase the fencing token")
 	}
 	// Everything else is unchanged.
-	r, err = Restore(0, 1, after)
+	r, err = Restore(0, 1, after[0])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -82,7 +85,7 @@ func TestReincarnateKeepsTransactionsAndFencesOldIDs(t *testing.T) {
 		}
 		got.UndecidedInBackup, got.Restored = false, false
 	}
-	r.level = s.level
+	r.level, r.backupExtents = s.level, nil
 	if string(snapshotOf(r)) != string(before) {
 		t.Error("something else was changed")
 	}
@@ -93,14 +96,14 @@ func TestReincarnateKeepsTransactionsAndFencesOldIDs(t *testing.T) {
 		"an earlier incarnation":      {Cluster: [16]byte{7}, Incarnation: 1},
 		"a time out of range for ids": {Cluster: [16]byte{7}, Incarnation: 5, ExpireMs: 1 << 48},
 	} {
-		if _, _, err := Reincarnate(0, 1, before, change); !errors.Is(err, ErrFormat) {
+		if _, err := Reincarnate(change, before); !errors.Is(err, ErrFormat) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if _, _, err := Reincarnate(0, 1, snapshotOf(New(0, 1)), change); !errors.Is(err, ErrFormat) {
+	if _, err := Reincarnate(change, snapshotOf(New(0, 1))); !errors.Is(err, ErrFormat) {
 		t.Errorf("without a leader: %v", err)
 	}
-	if _, _, err := Reincarnate(1, 2, before, change); !errors.Is(err, ErrFormat) {
+	if _, err := Reincarnate(change, before, before); !errors.Is(err, ErrFormat) {
 		t.Errorf("of another shard: %v", err)
 	}
 }
@@ -114,20 +117,11 @@ func TestServicesRegisteredAfterARestoreAreAdmitted(t *testing.T) {
 	for _, c := range []*clocked{registry, other} {
 		c.apply(epochMs, AppendBoot(nil, Boot{Incarnation: 1, Shard: c.s.shard, Shards: 2}))
 	}
-	restore := func(c *clocked, snapshot []byte) {
-		rewritten, _, err := Reincarnate(c.s.shard, 2, snapshot, Reincarnation{Incarnation: 2, ExpireMs: epochMs})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if c.s, err = Restore(c.s.shard, 2, rewritten); err != nil {
-			t.Fatal(err)
-		}
-	}
-	snapshot := snapshotOf(registry.s)
+	early := backedUp(t, []*clocked{registry})[0]
 	registry.apply(epochMs, AppendPutService(nil, &Service{Name: "short"}))
 	other.apply(epochMs, AppendDrainHere(nil, "short", registry.s.Service("short").Generation))
-	restore(registry, snapshot)
-	restore(other, snapshotOf(other.s))
+	states := restoredFrom(t, []*State{early, other.s}, Reincarnation{Incarnation: 2, ExpireMs: epochMs})
+	registry.s, other.s = states[0], states[1]
 	for _, name := range []string{"new", "short"} {
 		registry.apply(epochMs, AppendPutService(nil, &Service{Name: name}))
 		if why := other.s.Admits(name, registry.s.Service(name).Generation); why != "" {

@@ -86,7 +86,7 @@ func level14State(t testing.TB) *State {
 	generation := s.Service("shop").Generation
 	lacked := &Compared{Service: "shop", Generation: generation, Run: NoRun, Lost: []txnid.ID{testID(8)}, Aborted: true, Unknown: true}
 	s = withEntry(t, s, append(level14OfEach(), openCommand(refused.ID), AppendAbort(nil, refused), AppendCompared(nil, lacked))...)
-	s.backupExtents = Extents{{ThroughMs: testID(0).UnixMs(), Known: s.Extent().Known}}
+	s.backupExtents = Extents{{ThroughMs: testID(0).UnixMs(), Known: s.extent().Known}}
 	if s.Get(refused.ID).Abort.Position != refused.Position || !s.Service("shop").Verification.IsUnknown(testID(8)) {
 		t.Fatalf("a record was ignored:\n%s", s)
 	}

@@ -52,16 +52,15 @@ func (u Unfinished) String() string {
 	return strings.Join(parts, "; ")
 }
 
-// UnfinishedError is returned by Reshard for a backup with work in progress.
+// UnfinishedError is returned by PlanRestore if work in progress keeps the number of shards from changing.
 type UnfinishedError struct{ Unfinished }
 
 func (e *UnfinishedError) Error() string {
 	return "the backup has unfinished work (" + e.Unfinished.String() + ")"
 }
 
-// Reshard redistributes the states of all shards of a backup, in shard order, over a new number of shards. It
-// returns their snapshots, which must still pass through Reincarnate. It consumes the old states.
-func Reshard(old []*State, shards uint32) ([][]byte, error) {
+// reshard redistributes the states of all shards of a backup over a new number of shards. It consumes the old states.
+func reshard(old []*State, shards uint32) ([]*State, error) {
 	if shards < 1 || shards > MaxShards {
 		return nil, fmt.Errorf("%d shards, must be 1 to %d", shards, MaxShards)
 	}
@@ -97,15 +96,7 @@ func Reshard(old []*State, shards uint32) ([][]byte, error) {
 	registry.replicas = old[0].replicas
 	registry.membersChangedAt = registry.applied
 	moveOutcomes(old, states)
-
-	snapshots := make([][]byte, shards)
-	for i, s := range states {
-		_ = s.Capture().Write(func(b []byte) error { // Write fails only if the callback does
-			snapshots[i] = append(snapshots[i], b...)
-			return nil
-		})
-	}
-	return snapshots, nil
+	return restoreAll(captureAll(states)) // decoding derives the counters and indexes
 }
 
 func checkReshardable(old []*State) error {
@@ -115,8 +106,6 @@ func checkReshardable(old []*State) error {
 	var u Unfinished
 	for i, s := range old {
 		switch {
-		case int(s.shard) != i || int(s.shards) != len(old):
-			return fmt.Errorf("%w: shard %d of %d in the place of shard %d of %d", ErrFormat, s.shard, s.shards, i, len(old))
 		case !s.booted:
 			return fmt.Errorf("%w: shard %d never had a leader", ErrFormat, i)
 		case s.cluster != old[0].cluster || s.incarnation != old[0].incarnation:

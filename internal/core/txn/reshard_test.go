@@ -36,23 +36,25 @@ func backedUp(t *testing.T, logs []*clocked) (states []*State) {
 	return states
 }
 
-// resharded restores a backup of the logs at the given time, with another number of shards.
-func resharded(t *testing.T, logs []*clocked, shards uint32, atMs uint64) (restored []*clocked) {
+// restoredFrom restores a backup, and returns the states as the first node reads them.
+func restoredFrom(t *testing.T, backup []*State, change Reincarnation) []*State {
 	t.Helper()
-	snapshots, err := Reshard(backedUp(t, logs), shards)
+	states, err := PlanRestore(backup, change)
+	if err == nil {
+		states, err = restoreAll(captureAll(states))
+	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i := range shards {
-		snapshot, applied, err := Reincarnate(i, shards, snapshots[i], Reincarnation{Cluster: [16]byte{7}, Incarnation: 2, ExpireMs: atMs})
-		if err != nil {
-			t.Fatal(err)
-		}
-		s, err := Restore(i, shards, snapshot)
-		if err != nil {
-			t.Fatal(err)
-		}
-		c := &clocked{t: t, s: s, index: applied, term: 1 << 32}
+	return states
+}
+
+// resharded restores a backup of the logs at the given time, with another number of shards.
+func resharded(t *testing.T, logs []*clocked, shards uint32, atMs uint64) (restored []*clocked) {
+	t.Helper()
+	change := Reincarnation{Cluster: [16]byte{7}, Incarnation: 2, ExpireMs: atMs, Shards: shards}
+	for _, s := range restoredFrom(t, backedUp(t, logs), change) {
+		c := &clocked{t: t, s: s, index: s.Applied(), term: 1 << 32}
 		c.lead(atMs)
 		restored = append(restored, c)
 	}
@@ -199,7 +201,10 @@ func TestReshardKeepsServicesCountersAndTheTrail(t *testing.T) {
 				trail = append(trail, fmt.Sprintf("%d/%d %s", c.s.shard, e.Number, e.Detail))
 			}
 		}
-		want := map[uint32][]string{1: {"0/1 0", "0/2 1", "0/3 2", "0/4 incarnation 2"}, 5: {"0/1 1", "0/2 incarnation 2", "1/1 0", "1/2 2"}}[shards]
+		want := map[uint32][]string{
+			1: {"0/1 0", "0/2 1", "0/3 2", "0/4 incarnation 2, shards from 2 to 1"},
+			5: {"0/1 1", "0/2 incarnation 2, shards from 2 to 5", "1/1 0", "1/2 2"},
+		}[shards]
 		if !slices.Equal(trail, want) {
 			t.Errorf("%d shards have the trail %q, want %q", shards, trail, want)
 		}
@@ -220,7 +225,7 @@ func TestReshardRejectsUnfinishedWork(t *testing.T) {
 		old := bootedShards(t, 2)
 		old[1].apply(epochMs, commands...)
 		var unfinished *UnfinishedError
-		if _, err := Reshard(backedUp(t, old), 3); !errors.As(err, &unfinished) || unfinished.Unfinished != want {
+		if _, err := PlanRestore(backedUp(t, old), Reincarnation{Shards: 3}); !errors.As(err, &unfinished) || unfinished.Unfinished != want {
 			t.Errorf("%s: %v", want, err)
 		}
 	}
@@ -234,12 +239,12 @@ func TestReshardRejectsMismatchedInput(t *testing.T) {
 		"no shard": nil, "a missing shard": states[:1], "swapped shards": {states[1], states[0]},
 		"a shard without a leader": {states[0], New(1, 2)}, "a shard of another cluster": {states[0], foreign},
 	} {
-		if _, err := Reshard(old, 3); err == nil {
+		if _, err := PlanRestore(old, Reincarnation{Cluster: [16]byte{7}, Incarnation: 2, Shards: 3}); err == nil {
 			t.Errorf("%s is accepted", name)
 		}
 	}
 	for _, shards := range []uint32{0, MaxShards + 1} {
-		if _, err := Reshard(states, shards); err == nil {
+		if _, err := reshard(states, shards); err == nil {
 			t.Errorf("%d shards are accepted", shards)
 		}
 	}

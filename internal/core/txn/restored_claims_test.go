@@ -1,12 +1,25 @@
 package txn
 
-import "testing"
+import (
+	"slices"
+	"testing"
 
-func TestRestoreAlignsOnlyTheClaimsOfLocalCommits(t *testing.T) {
-	id, older, needs := testID(2).At(0, 2), testID(1).At(0, 2), exclusive("a/k", "db/k")
-	for name, later := range map[string][]byte{
-		"a later request":   AppendClaim(nil, &ClaimCmd{ID: id, AgeMs: 2, Request: 2, Whole: true, Needs: needs}),
-		"a partial release": AppendRelease(nil, Release{ID: id, Service: "db"}),
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
+var secondIncarnation = Reincarnation{Cluster: [16]byte{7}, Incarnation: 2}
+
+// The home is captured while its first request is outstanding, and the lock shard at any other moment.
+func TestRestoredClaimRespondsToItsHome(t *testing.T) {
+	id, needs := testID(2).At(0, 2), exclusive("a/k", "db/k")
+	claim := func(request uint32) []byte {
+		return AppendClaim(nil, &ClaimCmd{ID: id, AgeMs: 2, Request: request, Whole: true, Needs: needs})
+	}
+	for name, atLockShard := range map[string][][]byte{
+		"no request yet":    nil,
+		"a later request":   {claim(1), claim(2)},
+		"a partial release": {claim(1), AppendRelease(nil, Release{ID: id, Service: "db"})},
+		"a full release":    {claim(1), AppendRelease(nil, Release{ID: id})},
 	} {
 		for _, local := range []bool{true, false} {
 			begin := beginOf(id, []string{"a", "db"})
@@ -17,28 +30,64 @@ func TestRestoreAlignsOnlyTheClaimsOfLocalCommits(t *testing.T) {
 			}
 			logs := bootedShards(t, 2)
 			logs[0].apply(epochMs, AppendBegin(nil, begin))
-			logs[1].apply(epochMs, AppendClaim(nil, &ClaimCmd{ID: id, AgeMs: 2, Request: 1, Whole: true, Needs: needs}), later,
-				AppendClaim(nil, &ClaimCmd{ID: older, AgeMs: 1, Request: 1, Whole: true, Needs: needs}))
+			logs[1].apply(epochMs, atLockShard...)
 
-			states := backedUp(t, logs)
-			change := Reincarnation{Cluster: [16]byte{7}, Incarnation: 2, LockRequests: states[0].LocalCommitRequests()}
-			if err := states[1].Reincarnate(change); err != nil {
-				t.Fatalf("%s: %v", name, err)
+			s := restoredFrom(t, backedUp(t, logs), secondIncarnation)[1]
+			if c := s.ForeignClaim(id); c == nil || c.Request != 1 || c.Releasing || !c.Granted {
+				t.Errorf("%s, decided_by %t: the claim is %+v, want a grant of request 1", name, local, c)
 			}
-			s, err := Restore(1, 2, snapshotOf(states[1]))
-			if err != nil {
-				t.Fatalf("%s: %v", name, err)
-			}
-			claim := s.ForeignClaim(id)
-			if responds := claim.Request == 1 && !claim.Releasing; responds != local {
-				t.Errorf("%s, decided_by %t: the claim is %+v", name, local, claim)
-			}
-			if local && !claim.AskedToGiveWay {
-				t.Errorf("%s: the claim does not yield to an older one", name)
-			}
-			if s.ForeignClaim(older).Granted {
-				t.Errorf("%s, decided_by %t: the claim has lost its keys", name, local)
+			if got := s.HeldKeys(id, "", 9); !slices.Equal(got, []string{"a/k", "db/k"}) {
+				t.Errorf("%s, decided_by %t: the claim holds %q, want both keys", name, local, got)
 			}
 		}
+	}
+}
+
+// The old cluster has aborted the transaction while its step waited. That canceled the wait, and granted nothing.
+func TestCanceledWaitIsNotRestoredAsAGrant(t *testing.T) {
+	logs := bootedShards(t, 2)
+	id, needs := testID(2).At(0, 2), exclusive("a/k")
+	holder := beginOf(testID(1).At(1, 2), []string{"a", "X", "a/k"})
+	logs[0].apply(epochMs, AppendOpen(nil, &Open{ID: id, TimeoutMs: 1000, IdleMs: 1000}),
+		AppendEnlist(nil, &Enlist{ID: id, Step: 1, Foreign: []LockPart{{Shard: 1, Needs: needs}}}))
+	logs[1].apply(epochMs, AppendBegin(nil, holder),
+		AppendClaim(nil, &ClaimCmd{ID: id, AgeMs: epochMs + 1, Request: 1, Needs: needs}), AppendRelease(nil, Release{ID: id, Waiting: true}))
+
+	s := restoredFrom(t, backedUp(t, logs), secondIncarnation)[1]
+	if _, behind, _ := s.Waiting(id, 9); !slices.Equal(behind, []txnid.ID{holder.ID}) {
+		t.Errorf("the step waits for %v, want %s", behind, holder.ID)
+	}
+}
+
+// The holder began after its home was captured, so its claim is dropped. The waiter must still count as having waited.
+func TestWaiterThatARestoreGrantsIsMarked(t *testing.T) {
+	logs := bootedShards(t, 2)
+	waiter := beginOf(testID(2).At(1, 2), []string{"a", "X", "a/k"})
+	logs[1].apply(epochMs,
+		AppendClaim(nil, &ClaimCmd{ID: testID(1).At(0, 2), Request: 1, Whole: true, Needs: exclusive("a/k")}), AppendBegin(nil, waiter))
+
+	got := restoredFrom(t, backedUp(t, logs), secondIncarnation)[1].Get(waiter.ID)
+	if want := "preparing restored open"; outline(got) != want {
+		t.Errorf("the waiter is %q, want %q", outline(got), want)
+	}
+}
+
+// A rebuilt table may put an older transaction behind a younger one, which could close a cycle across the shards.
+func TestRestoreWoundsAYoungerClaimButAbortsNothing(t *testing.T) {
+	logs := bootedShards(t, 3)
+	older := beginOf(testID(1).At(0, 3), []string{"a", "b"})
+	older.Foreign = []LockPart{{Shard: 1, Needs: exclusive("b/k")}, {Shard: 2, Needs: exclusive("a/k")}}
+	logs[0].apply(epochMs, AppendBegin(nil, older))
+	younger := testID(2).At(1, 3)
+	logs[1].apply(epochMs+1, AppendOpen(nil, &Open{ID: younger, TimeoutMs: 1000, IdleMs: 1000}),
+		AppendEnlist(nil, &Enlist{ID: younger, Step: 1, Locks: exclusive("b/k"), Foreign: older.Foreign[1:]}),
+		AppendLocked(nil, Locked{ID: younger, Shard: 2, Request: 1, Token: 1}))
+
+	states := restoredFrom(t, backedUp(t, logs), secondIncarnation)
+	if c := states[2].ForeignClaim(younger); c == nil || !c.AskedToGiveWay {
+		t.Errorf("the younger claim is %+v, want a wounded one", c)
+	}
+	if _, behind, _ := states[1].Waiting(older.ID, 9); !slices.Equal(behind, []txnid.ID{younger}) {
+		t.Errorf("at the younger transaction's home, the older one waits for %v, want %s", behind, younger)
 	}
 }

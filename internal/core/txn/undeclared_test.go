@@ -17,7 +17,7 @@ func TestUndeclaredTransactionsStayVisibleUntilSettled(t *testing.T) {
 	if withEntry(t, s, settle(s), declaring("third")); undeclared(s) {
 		t.Errorf("after settling, retired = %q, want no empty one", s.Service("bank").Retired)
 	}
-	if s.restartVersions(nil); !undeclared(s) {
+	if s.restartVersions(UsedVersions{{Service: "bank", Version: 99}: {}}); !undeclared(s) {
 		t.Error("after a restore, nothing shows that other shards may know later declarations")
 	}
 
@@ -52,7 +52,7 @@ func TestRestoreRetiresOnlyDeclarationsThatTheRegistryLacks(t *testing.T) {
 		if withEntry(t, other, AppendBegin(nil, begin), AppendFence(nil, "bank", c.generation, c.fenced)); other.Live() != 1 {
 			t.Fatalf("%s: the transaction has not begun", name)
 		}
-		registry.restartVersions(other.UsedVersions())
+		registry.restartVersions(other.usedVersions())
 		if v := registry.Service("bank"); hasDeclaration(v.Retired, nil) != c.unknown || v.Settled() {
 			t.Errorf("%s: retired = %q, settled = %t", name, v.Retired, v.Settled())
 		}

@@ -28,11 +28,20 @@ func restoreHeld(t *testing.T, b *wire.Backup, parts [][]byte) *world {
 	if _, err := hex.Decode(change.Cluster[:], []byte(b.Cluster)); err != nil {
 		t.Fatal(err)
 	}
+	var err error
+	states := make([]*txn.State, w.shards)
+	for i := range w.shards {
+		if states[i], err = txn.Restore(i, w.shards, parts[i]); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if states, err = txn.PlanRestore(states, change); err != nil {
+		t.Fatal(err)
+	}
 	if _, err := replog.Restore(m.dir, m.name, replog.Restoration{
 		Cluster: b.Cluster, Incarnation: 2, Shards: w.shards, Term: 1 << 32, Logger: slog.New(slog.DiscardHandler),
 		Snapshot: func(shard uint32) (uint64, replog.Contents, error) {
-			data, applied, err := txn.Reincarnate(shard, w.shards, parts[shard], change)
-			return applied, func(put func([]byte) error) error { return put(data) }, err
+			return states[shard].Applied(), states[shard].Capture().Write, nil
 		},
 	}); err != nil {
 		t.Fatal(err)

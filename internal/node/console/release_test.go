@@ -30,11 +30,14 @@ func (w *world) restoreHeld() {
 	must(w.t, err)
 	cfg := w.config
 	cfg.Data = w.t.TempDir()
+	st, err := txn.Restore(0, 1, part)
+	must(w.t, err)
+	states, err := txn.PlanRestore([]*txn.State{st}, change)
+	must(w.t, err)
 	_, err = replog.Restore(cfg.Data, cfg.Name, replog.Restoration{
 		Cluster: backup.Cluster, Incarnation: 2, Shards: 1, Term: 1 << 20, Logger: slog.New(slog.DiscardHandler),
 		Snapshot: func(uint32) (uint64, replog.Contents, error) {
-			data, applied, err := txn.Reincarnate(0, 1, part, change)
-			return applied, func(put func([]byte) error) error { return put(data) }, err
+			return states[0].Applied(), states[0].Capture().Write, nil
 		},
 	})
 	must(w.t, err)

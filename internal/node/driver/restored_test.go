@@ -30,11 +30,14 @@ func (s *system) restore() {
 	must(err)
 	s.close()
 	s.dir = s.t.TempDir()
+	st, err := txn.Restore(0, 1, snapshot)
+	must(err)
+	states, err := txn.PlanRestore([]*txn.State{st}, change)
+	must(err)
 	_, err = replog.Restore(s.dir, "n1", replog.Restoration{
 		Cluster: cluster, Incarnation: 2, Shards: 1, Term: 1 << 32, Logger: slog.New(slog.DiscardHandler),
 		Snapshot: func(uint32) (uint64, replog.Contents, error) {
-			data, applied, err := txn.Reincarnate(0, 1, snapshot, change)
-			return applied, func(put func([]byte) error) error { return put(data) }, err
+			return states[0].Applied(), states[0].Capture().Write, nil
 		},
 	})
 	must(err)

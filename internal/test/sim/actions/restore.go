@@ -62,10 +62,10 @@ func (w *world) restore(b *backup) {
 	w.Hit(Restored)
 	w.Line("restored from entry %d, hold: %t", b.entries, hold)
 	cluster, _ := w.log.tip.Cluster()
-	snapshot, _, err := txn.Reincarnate(0, 1, b.snapshot,
-		txn.Reincarnation{Cluster: cluster, Incarnation: w.incarnation, ExpireMs: w.time().WallMs, Hold: hold})
+	change := txn.Reincarnation{Cluster: cluster, Incarnation: w.incarnation, ExpireMs: w.time().WallMs, Hold: hold}
+	snapshots, err := txn.Reincarnate(change, b.snapshot)
 	if err == nil {
-		w.log.tip, err = txn.Restore(0, 1, snapshot)
+		w.log.tip, err = txn.Restore(0, 1, snapshots[0])
 	}
 	if err != nil {
 		w.Fail("restore: %v", err)
@@ -76,7 +76,7 @@ func (w *world) restore(b *backup) {
 	w.log.entries, w.log.inFlight, w.log.stale = w.log.entries[:b.entries], nil, nil
 	for _, n := range w.nodes {
 		n.Stop()
-		n.snapshot, n.snapshotAt = snapshot, b.entries
+		n.snapshot, n.snapshotAt = snapshots[0], b.entries
 		n.start()
 	}
 	for _, s := range w.services {

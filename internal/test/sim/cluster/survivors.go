@@ -170,14 +170,15 @@ func (s *survivors) restore() {
 	if err := txn.Reconcile(states, tails); err != nil {
 		w.Fail("reconcile: %v", err)
 	}
+	if slices.ContainsFunc(states, func(st *txn.State) bool { return !st.Booted() }) {
+		return // a shard's first entry was stale
+	}
+	change := txn.Reincarnation{Cluster: [16]byte{1}, Incarnation: 2, ExpireMs: uint64(sim.StartMs + w.NowUs()/1000)}
+	states, err := txn.PlanRestore(states, change)
+	if err != nil {
+		w.Fail("restore: %v", err)
+	}
 	for i, g := range c.groups {
-		change := txn.Reincarnation{Cluster: [16]byte{1}, Incarnation: 2, ExpireMs: uint64(sim.StartMs + w.NowUs()/1000)}
-		if !states[i].Booted() {
-			return // its first entry was stale
-		}
-		if err := states[i].Reincarnate(change); err != nil {
-			w.Fail("restore shard %d: %v\n%s", i, err, states[i])
-		}
 		states[i] = g.decode(snapshotOf(states[i]))
 	}
 	if name := rejectedService(states); name != "" {

@@ -52,6 +52,7 @@ const (
 	checkOrphan // as for findOrphan
 	missCheck   // as for findOrphan; the database is silent
 	endOrphan   // as for findOrphan; c: phase
+	receive     // a: message between shards
 )
 
 type lostKind = int8
@@ -62,7 +63,6 @@ const (
 	lostAll
 )
 
-// choices returns all possible next events, in a deterministic order.
 func (w *world) choices() (list []choice) {
 	add := func(kind choiceKind, a, b, c int) {
 		list = append(list, choice{kind, int8(a), int8(b), int8(c)})

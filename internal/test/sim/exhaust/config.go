@@ -36,6 +36,9 @@ type Config struct {
 	OpenChecks int  // a check reports an open local transaction, instead of waiting for it
 	Cleanups   int  // the database's watermark passes a transaction
 	Restore    bool // one backup is taken at any moment, and restored at any later one
+
+	// Skew searches the restore of two shards that are captured at different moments. It uses none of the budgets.
+	Skew bool
 }
 
 // Work describes one transaction.
@@ -45,7 +48,14 @@ type Work struct {
 	Wait     shard.WaitMode
 	// Actions turns the branches with these indexes into actions. Their Votes are their responses to do.
 	Actions map[int]*txn.Action
-	Local   bool // it has decided_by, and its last branch is the check
+	Local   bool   // it has decided_by, and its last branch is the check
+	Home    uint32 // its shard, with Skew
+}
+
+// at returns the transaction with another home.
+func at(home uint32, w Work) Work {
+	w.Home = home
+	return w
 }
 
 func (w *Work) isMessage(branch int) bool {

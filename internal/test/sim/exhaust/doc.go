@@ -7,6 +7,9 @@
 //	         mark, local commit or rollback | backup, restore | a step in ending an orphan
 //	state -- choice --> state'    checked, fingerprinted, expanded once
 //
+// A second, smaller model (skew.go) has two shards, and restores them from a backup that captures them at
+// different moments.
+//
 // The search is breadth-first, so a violation is reported with a shortest sequence of choices that leads
 // to it. The core cannot be cloned, so the search returns to a state by replaying its choices from the
 // start. This works because every input, including time, is passed as a value.

@@ -146,6 +146,12 @@ var configurations = []struct {
 		MaxAppendsInFlight: 3, Restore: true, OpenChecks: 1, Cleanups: 1,
 	}, 1085},
 	{Config{
+		Name: "skew", Skew: true, Work: []Work{at(1, single(0, yes)), transfer(shard.WaitDecided, lock.X, yes, yes)},
+	}, 5720},
+	{Config{
+		Name: "large skew of a local commit", Large: true, Skew: true, Work: []Work{at(1, single(0, yes)), order(yes)},
+	}, 20069},
+	{Config{
 		Name: "large actions", Large: true, Work: []Work{trip(yesNo, mayRefuse, mayRefuse)},
 		MaxAppendsInFlight: 3, Crashes: 1, Deadlines: 1,
 	}, 12369},

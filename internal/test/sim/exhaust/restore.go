@@ -49,9 +49,9 @@ func (w *world) backUp() {
 // restore starts a new cluster, in which the ids up to expireMs cannot begin.
 func (w *world) restore(expireMs uint64) {
 	b := w.backup
-	var err error
-	b.snapshot, _, err = txn.Reincarnate(0, 1, b.snapshot, txn.Reincarnation{Cluster: cluster, Incarnation: 2, ExpireMs: expireMs})
+	snapshots, err := txn.Reincarnate(txn.Reincarnation{Cluster: cluster, Incarnation: 2, ExpireMs: expireMs}, b.snapshot)
 	w.unless(err == nil, "restore: %v", err)
+	b.snapshot = snapshots[0]
 	w.backup, w.restored = nil, b
 	w.tip = w.load(b.snapshot)
 	w.log, w.stale = w.log[:b.entries], nil

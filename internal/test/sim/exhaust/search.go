@@ -27,6 +27,19 @@ func (v *ViolationError) Error() string {
 	return fmt.Sprintf("%s: %s\nafter %d choices:\n  %s", v.Config, v.Text, len(v.Choices), strings.Join(v.Choices, "\n  "))
 }
 
+// model is a state of what is searched: a world, or the two shards of skew.go.
+type model interface {
+	// choices returns all possible next events, in a deterministic order.
+	choices() []choice
+	take(*choice)
+	// explore is take for a choice that is new in this state.
+	explore(*choice)
+	// rests checks a state in which no choice changes anything.
+	rests()
+	fingerprint() [16]byte
+	explain(choice) string
+}
+
 // found identifies a state by its predecessor and the choice that first led to it.
 type found struct {
 	from  int32
@@ -59,7 +72,7 @@ func Search(cfg *Config) (Result, error) {
 					return res, explain(cfg, path, err)
 				}
 			}
-			if err := try(w, &ch); err != nil {
+			if err := guard(func() { w.explore(&ch) }); err != nil {
 				return res, explain(cfg, append(path, ch), err)
 			}
 			res.Transitions++
@@ -91,9 +104,13 @@ func Search(cfg *Config) (Result, error) {
 }
 
 // reach replays a path from the initial state.
-func reach(cfg *Config, path []choice) (w *world, err error) {
+func reach(cfg *Config, path []choice) (w model, err error) {
 	err = guard(func() {
-		w = newWorld(cfg)
+		if cfg.Skew {
+			w = newSkew(cfg)
+		} else {
+			w = newWorld(cfg)
+		}
 		for i := range path {
 			w.take(&path[i])
 		}
@@ -101,12 +118,9 @@ func reach(cfg *Config, path []choice) (w *world, err error) {
 	return w, err
 }
 
-// try executes a choice that has not yet been explored from this state.
-func try(w *world, ch *choice) error {
-	return guard(func() {
-		w.fresh = true
-		w.take(ch)
-	})
+func (w *world) explore(ch *choice) {
+	w.fresh = true
+	w.take(ch)
 }
 
 // guard runs f and converts the model's violations and the core's panics into errors.

@@ -154,8 +154,13 @@ func (n *node) time() shard.Time { return shard.Time{MonoUs: n.nowUs, WallMs: wa
 
 // begin encodes a transaction's BEGIN. Each variant produces a different body.
 func (w *world) begin(t int, variant byte) (cmd []byte, digest [32]byte) {
-	work := &w.cfg.Work[t]
-	b := txn.Begin{ID: w.ids[t], Digest: [32]byte{byte(t + 1), variant}, TimeoutMs: deadlineMs, OnePhase: work.OnePhase}
+	b := w.cfg.begin(t, w.ids[t], variant)
+	return txn.AppendBegin(nil, b), b.Digest
+}
+
+func (c *Config) begin(t int, id txnid.ID, variant byte) *txn.Begin {
+	work := &c.Work[t]
+	b := &txn.Begin{ID: id, Digest: [32]byte{byte(t + 1), variant}, TimeoutMs: deadlineMs, OnePhase: work.OnePhase}
 	for range t {
 		b.TimeoutMs *= 10
 	}
@@ -169,7 +174,7 @@ func (w *world) begin(t int, variant byte) (cmd []byte, digest [32]byte) {
 		needs = append(needs, lock.Need{Key: services[p.Service] + "/k", Mode: p.Mode})
 	}
 	b.Locks = lock.Fold(needs)
-	return txn.AppendBegin(nil, &b), b.Digest
+	return b
 }
 
 // ---- the log

@@ -172,22 +172,16 @@ func (w *world) backUp() {
 func (w *world) restore(snapshots [][]byte) {
 	w.incarnation++
 	w.Line("restore")
-	shards := uint32(len(snapshots))
 	change := txn.Reincarnation{Cluster: clusterID, Incarnation: w.incarnation, ExpireMs: w.time().WallMs}
-	for i, b := range snapshots {
-		st := w.decode(uint32(i), b)
-		change.Reservations = append(change.Reservations, st.ForeignReservations()...)
-		change.LockRequests = append(change.LockRequests, st.LocalCommitRequests()...)
-	}
-	if len(change.Reservations) > 0 {
-		w.Hit(restoredPending)
+	snapshots, err := txn.Reincarnate(change, snapshots...)
+	if err != nil {
+		w.Fail("restore: %v", err)
 	}
 	for i, l := range w.logs {
-		b, _, err := txn.Reincarnate(uint32(i), shards, snapshots[i], change)
-		if err != nil {
-			w.Fail("restore of shard %d: %v", i, err)
+		l.state, l.leader.stopped = w.decode(uint32(i), snapshots[i]), true
+		if len(l.state.ForeignReservations()) > 0 {
+			w.Hit(restoredPending)
 		}
-		l.state, l.leader.stopped = w.decode(uint32(i), b), true
 		if l.deposed != nil {
 			l.deposed.stopped = true
 		}

@@ -12,6 +12,7 @@ import (
 // backup is the state of the coordinator and its participants at one instant, taken under load.
 type backup struct {
 	shards   [][]byte
+	applied  []uint64 // by shard
 	services []serviceBackup
 	ends     map[txnid.ID][2]int // by job: how many services had committed and rolled back
 }
@@ -34,6 +35,7 @@ func (w *world) backUp() {
 			w.Hit(BackedUpWithOpen)
 		}
 		b.shards = append(b.shards, n.snapshot())
+		b.applied = append(b.applied, n.Shard.State().Applied())
 	}
 	for i, s := range w.services {
 		b.services = append(b.services, serviceBackup{maps.Clone(s.rows), slices.Clone(s.below), map[string][]*job{}})
@@ -64,13 +66,12 @@ func (w *world) restore(b *backup) {
 		j.committed, j.rolledBack = b.ends[id][0], b.ends[id][1]
 		j.unsure = j.unsure || !j.over
 	}
+	disks, err := txn.Reincarnate(txn.Reincarnation{Cluster: clusterID, Incarnation: w.incarnation, ExpireMs: expireMs}, b.shards...)
+	if err != nil {
+		w.Fail("restore: %v", err)
+	}
 	for i, n := range w.nodes {
-		disk, applied, err := txn.Reincarnate(uint32(i), uint32(len(w.nodes)), b.shards[i],
-			txn.Reincarnation{Cluster: clusterID, Incarnation: w.incarnation, ExpireMs: expireMs})
-		if err != nil {
-			w.Fail("restore of shard %d: %v", i, err)
-		}
-		n.disk, n.applied, n.term = disk, applied, uint64(w.incarnation-1)<<32
+		n.disk, n.applied, n.term = disks[i], b.applied[i], uint64(w.incarnation-1)<<32
 		w.At(100*ms, func() {
 			if w.away != i && n.Shard == nil {
 				n.start()
