@@ -184,6 +184,7 @@ restore-keeps-claims         |$search_skew
 restored-claim-keeps-request |$search_skew
 restored-claim-is-releasing  |$search_skew
 restored-claim-is-releasing  |internal/core/txn|^TestRestoredClaimRespondsToItsHome$|-rapid.nofailfile
+answered-check-repeated      |internal/core/shard|^TestCheckIsNotCalledAgainAfterItsResponse$|
 restore-raises-tokens        |$order
 survivor-generations-kept    |internal/core/txn|^TestShardsFollowARegistryThatEndsEarlier$|
 survivor-locks-not-rebuilt   |$survivors

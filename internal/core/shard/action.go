@@ -105,7 +105,7 @@ func (s *Shard) callImmediateAction(r *run, i int) {
 	case r.deciding:
 	case a.Progress == txn.Refused: // an earlier leader recorded the refusal but not the abort
 		s.abortRefused(r, i, string(a.Result), "")
-	case r.branches[i].responded: // its ACTED may not be applied yet
+	case r.branches[i].responded && !mutant.On("answered-check-repeated"): // its ACTED may not be applied yet
 	case a.Progress == txn.Started && r.branches[i].idle():
 		s.call(r, i, PhaseDo)
 	}

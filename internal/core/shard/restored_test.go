@@ -3,6 +3,8 @@ package shard
 import (
 	"testing"
 
+	"github.com/cockroachdb/datadriven"
+
 	"github.com/assent-tx/assent/internal/core/txn"
 )
 
@@ -97,4 +99,20 @@ func TestResolvingDoesNotPretendToSendAbortedMessages(t *testing.T) {
 	p := newPlay(t, scenarioDefaults()).do("open t1; enlist t1 1 a follows=m").restore(1000, false)
 	p.do("lead; answer t1 0 committed; after 100; resolve t1 run").shows("AFTER_COMMIT_UNDECIDED").lacks("RESOLVE t1")
 	p.do("resolve t1 drop").shows("RESOLVE t1")
+}
+
+// A client repeats its request to commit. That SEAL is applied between the check's response and the record of the response.
+func TestCheckIsNotCalledAgainAfterItsResponse(t *testing.T) {
+	p := newPlay(t, scenarioDefaults()).do("open t1 check=a; enlist t1 1 follows=m").restore(1000, false)
+	p.do("lead; seal t1").shows("call do t1/0")
+	p.out.Reset()
+	p.run(t, &datadriven.TestData{Cmd: "seal", CmdArgs: []datadriven.CmdArg{{Key: "t1"}}})
+	p.run(t, &datadriven.TestData{Cmd: "answer", CmdArgs: []datadriven.CmdArg{{Key: "t1"}, {Key: "0"}, {Key: "done"}}})
+	p.shows("propose [SEAL t1]").shows("propose [ACTED t1")
+	p.commit()
+	if got := p.txn(1).Branches[0].Act.Progress; got != txn.Started {
+		t.Fatalf("after the SEAL the check is %s, want it started, with its response still unrecorded", got)
+	}
+	p.lacks("call do t1/0")
+	p.do("commit").shows("COMMIT t1")
 }

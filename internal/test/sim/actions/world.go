@@ -35,14 +35,18 @@ func RunRestores(seed uint64, lines *sim.Lines) sim.Result {
 	return run(seed, restoreSwarm(seed), lines)
 }
 
-func run(seed uint64, opt Options, lines *sim.Lines) sim.Result {
-	w := &world{
+func newWorld(seed uint64, opt Options, lines *sim.Lines) *world {
+	return &world{
 		World:       sim.NewWorld(seed, 29, lines),
 		opt:         opt,
 		incarnation: 1,
 		byID:        map[txnid.ID]*job{},
 		waiting:     map[shard.Token]func(*shard.Reply){},
 	}
+}
+
+func run(seed uint64, opt Options, lines *sim.Lines) sim.Result {
+	w := newWorld(seed, opt, lines)
 	res := w.Run(w.live)
 	if res.Failure != "" {
 		res.Failure += fmt.Sprintf("\n%+v", w.opt)
@@ -50,9 +54,8 @@ func run(seed uint64, opt Options, lines *sim.Lines) sim.Result {
 	return res
 }
 
-// live drives the whole run. It injects faults while clients arrive and for a while afterwards, then runs
-// without faults until everything has ended.
-func (w *world) live() {
+// start starts the services and the nodes. No node leads yet.
+func (w *world) start() {
 	w.log = newLog(w)
 	w.audit = newAuditor(w)
 	for i := range 4 {
@@ -62,6 +65,12 @@ func (w *world) live() {
 		w.nodes[i] = newNode(w, i)
 		w.nodes[i].start()
 	}
+}
+
+// live drives the whole run. It injects faults while clients arrive and for a while afterwards, then runs
+// without faults until everything has ended.
+func (w *world) live() {
+	w.start()
 	w.log.elect(0)
 	w.again(w.opt.CrashUs, w.crash)
 	w.again(w.opt.DeposeUs, w.depose)
