@@ -66,39 +66,162 @@ func findingsText(out io.Writer, list *rest.FindingList) {
 	if list.KeysKeptFor.Set {
 		fmt.Fprintf(out, "Idempotency keys are kept for %s.\n", findings.Span(list.KeysKeptFor.Duration))
 	}
-	line := func(label, text string) {
-		if text != "" {
-			fmt.Fprintf(out, "  %-13s %s\n", label, text)
+	p := findingPrinter{out, list.At.Time}
+	for _, g := range findings.Arrange(arrangeable(list.Findings)) {
+		fmt.Fprintln(out)
+		members := make([]*rest.Finding, len(g.Members))
+		for i, m := range g.Members {
+			members[i] = &list.Findings[m]
 		}
-	}
-	command := func(text string) {
-		if text != "" {
-			line("", "  $ "+text)
-		}
-	}
-	for _, f := range list.Findings {
-		fmt.Fprintf(out, "\n%s: %s\n", quoteIfNeeded(f.Severity), quoteIfNeeded(f.Cause))
-		line("Last error", quoteIfNeeded(f.Said))
-		label := "Affected"
-		for _, a := range f.Affected {
-			line(label, quoteIfNeeded(a.Text))
-			command(listCommand(a.List))
-			label = ""
-		}
-		line("Not affected", quoteIfNeeded(f.NotAffected))
-		if f.NextTry.IsZero() {
-			line("Outlook", quoteIfNeeded(f.Outlook))
+		if g.Shared() {
+			p.group(&g, members)
 		} else {
-			line("Next try", "In "+findings.Span(f.NextTry.Sub(list.At.Time))+". "+quoteIfNeeded(f.Outlook))
+			p.finding(members[0])
 		}
-		label = "What to do"
-		for _, w := range f.Ways {
-			line(label, quoteIfNeeded(findings.Way{Case: w.Case}.Condition()+": "+w.Advice))
-			command(quoteIfNeeded(w.Command))
-			label = ""
-		}
-		line("Guide", quoteIfNeeded(f.Runbook))
 	}
+}
+
+// arrangeable returns the parts of the findings that findings.Arrange reads.
+func arrangeable(list []rest.Finding) []findings.Finding {
+	all := make([]findings.Finding, len(list))
+	for i, f := range list {
+		all[i] = findings.Finding{
+			Kind: findings.Kind(f.Kind), Severity: findings.Severity(f.Severity), Subject: f.Subject, NotAffected: f.NotAffected, Outlook: f.Outlook,
+		}
+		for _, w := range f.Ways {
+			all[i].Ways = append(all[i].Ways, findings.Way{Case: w.Case, Advice: w.Advice, Command: w.Command})
+		}
+	}
+	return all
+}
+
+// findingPrinter prints findings as text.
+type findingPrinter struct {
+	out io.Writer
+	now time.Time // by the node's clock
+}
+
+func (p findingPrinter) finding(f *rest.Finding) {
+	p.facts(f, nil)
+	p.line("Not affected", quoteIfNeeded(f.NotAffected))
+	p.outlook(f.Outlook, f)
+	p.ways(f.Ways)
+	p.line("Guide", quoteIfNeeded(f.Runbook))
+}
+
+// group prints what is particular to each member, and then the advice that all members share.
+func (p findingPrinter) group(g *findings.Group, members []*rest.Finding) {
+	lists := sharedLists(members, g.Placeholder)
+	for _, f := range members {
+		p.facts(f, func(command string) bool {
+			return slices.Contains(lists, generalList(command, f.Subject, g.Placeholder))
+		})
+		if g.NotAffected == "" {
+			p.line("Not affected", quoteIfNeeded(f.NotAffected))
+		}
+		if g.Outlook == "" {
+			p.outlook(f.Outlook, f)
+		}
+		var own []rest.WayOut
+		for i, w := range f.Ways {
+			if !g.SharesWay(i) {
+				own = append(own, w)
+			}
+		}
+		p.ways(own)
+	}
+
+	fmt.Fprintf(p.out, "\nFor each of the %d findings above, where %s is the name in its first line:\n", len(members), g.Placeholder)
+	if len(lists) > 0 {
+		p.line("Affected", "To list the transactions or locks:")
+	}
+	for _, command := range lists {
+		p.command(command)
+	}
+	p.line("Not affected", quoteIfNeeded(g.NotAffected))
+	if g.Outlook != "" {
+		p.outlook(g.Outlook, members...)
+	}
+	var shared []rest.WayOut
+	for _, w := range g.Ways {
+		shared = append(shared, rest.WayOut{Case: w.Case, Advice: w.Advice, Command: w.Command})
+	}
+	p.ways(shared)
+	p.line("Guide", quoteIfNeeded(members[0].Runbook)) // the same for all findings of a kind
+}
+
+// facts prints a finding's cause and consequences. It omits the list commands that isShared selects, if that is not nil.
+func (p findingPrinter) facts(f *rest.Finding, isShared func(command string) bool) {
+	fmt.Fprintf(p.out, "%s: %s\n", quoteIfNeeded(f.Severity), quoteIfNeeded(f.Cause))
+	p.line("Last error", quoteIfNeeded(f.Said))
+	label := "Affected"
+	for _, a := range f.Affected {
+		p.line(label, quoteIfNeeded(a.Text))
+		if command := listCommand(a.List); isShared == nil || !isShared(command) {
+			p.command(command)
+		}
+		label = ""
+	}
+}
+
+// outlook prints an outlook, after the time or the range of times at which the findings' calls are retried.
+func (p findingPrinter) outlook(text string, of ...*rest.Finding) {
+	var waits []time.Duration
+	for _, f := range of {
+		if !f.NextTry.IsZero() {
+			waits = append(waits, f.NextTry.Sub(p.now))
+		}
+	}
+	if len(waits) == 0 {
+		p.line("Outlook", quoteIfNeeded(text))
+		return
+	}
+	spans := slices.Compact([]string{findings.Span(slices.Min(waits)), findings.Span(slices.Max(waits))})
+	p.line("Next try", "In "+strings.Join(spans, " to ")+". "+quoteIfNeeded(text))
+}
+
+func (p findingPrinter) ways(ways []rest.WayOut) {
+	label := "What to do"
+	for _, w := range ways {
+		p.line(label, quoteIfNeeded(findings.Way{Case: w.Case}.Condition()+": "+w.Advice))
+		p.command(quoteIfNeeded(w.Command))
+		label = ""
+	}
+}
+
+func (p findingPrinter) line(label, text string) {
+	if text != "" {
+		fmt.Fprintf(p.out, "  %-13s %s\n", label, text)
+	}
+}
+
+func (p findingPrinter) command(text string) {
+	if text != "" {
+		p.line("", "  $ "+text)
+	}
+}
+
+// sharedLists returns the list commands that all members have, with the placeholder for each member's service.
+func sharedLists(members []*rest.Finding, placeholder string) (shared []string) {
+	lists := func(f *rest.Finding) (commands []string) {
+		for _, a := range f.Affected {
+			if command := generalList(listCommand(a.List), f.Subject, placeholder); command != "" && !slices.Contains(commands, command) {
+				commands = append(commands, command)
+			}
+		}
+		return commands
+	}
+	shared = lists(members[0])
+	for _, f := range members[1:] {
+		own := lists(f)
+		shared = slices.DeleteFunc(shared, func(command string) bool { return !slices.Contains(own, command) })
+	}
+	return shared
+}
+
+// generalList returns a list command with the placeholder in place of the service, if the command selects that service.
+func generalList(command, service, placeholder string) string {
+	return strings.TrimSuffix(strings.Replace(command+" ", " --service="+shellWord(service)+" ", " --service="+placeholder+" ", 1), " ")
 }
 
 // listCommand returns the command line equivalent to a REST list request, or "" if there is none.

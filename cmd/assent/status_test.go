@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -36,6 +37,57 @@ func TestStatusPrintsFindingsAndSetsTheExitCode(t *testing.T) {
 	code, out, errText := assent(t, "", "status", "--url", "http://"+unreachable, "--retry-for", "0s")
 	if code != exitUnknown || !strings.Contains(errText, "--config") {
 		t.Errorf("unreachable coordinator: %d %s%s", code, out, errText)
+	}
+}
+
+func TestStatusPrintsSharedAdviceOnce(t *testing.T) {
+	var list []string
+	for i, name := range []string{"bank-a", "bank-b", "bank-c", "bank-d"} {
+		state := "in_doubt"
+		if name == "bank-c" {
+			state = "outbox"
+		}
+		list = append(list, fmt.Sprintf(`{"kind":"service_silent","severity":"warning","subject":"%[1]s","cause":"%[1]s is silent",`+
+			`"said":"no\nway","affected":[{"text":"Some wait.","list":"/v1/transactions?service=%[1]s&state=preparing"},`+
+			`{"text":"Others too.","list":"/v1/transactions?service=%[1]s&state=%[3]s"}],"not_affected":"Work without %[1]s.",`+
+			`"next_try":"2026-03-02T09:14:0%[2]dZ","outlook":"Assent keeps retrying.","runbook":"silent-guide","ways":[`+
+			`{"case":"It is down","advice":"Start\u001bit.","command":"assent service wake %[1]s"},`+
+			`{"case":"It is gone","advice":"Remove it.","command":"assent service remove-instance %[1]s pod-%[2]d"}]}`, name, i+1, state))
+	}
+	body := `{"status":"warning","node":"n1","at":"2026-03-02T09:14:00Z","findings":[` + strings.Join(list, ",") +
+		`,{"kind":"node_down","severity":"warning","subject":"n3","cause":"Node n3 is down","outlook":"It may return.","runbook":"down-guide"}]}`
+	member := func(name, state string, pod int) string {
+		return fmt.Sprintf(`warning: %[1]s is silent
+  Last error    "no\nway"
+  Affected      Some wait.
+                Others too.
+                  $ assent txn list --service=%[1]s --state=%[2]s
+  What to do    If it is gone: Remove it.
+                  $ assent service remove-instance %[1]s pod-%[3]d
+`, name, state, pod)
+	}
+	want := `WARNING: 5 findings (n1 at 2026-03-02T09:14:00Z)
+
+warning: Node n3 is down
+  Outlook       It may return.
+  Guide         down-guide
+
+` + member("bank-a", "in_doubt", 1) + member("bank-b", "in_doubt", 2) + member("bank-c", "outbox", 3) + member("bank-d", "in_doubt", 4) + `
+For each of the 4 findings above, where SERVICE is the name in its first line:
+  Affected      To list the transactions or locks:
+                  $ assent txn list --service=SERVICE --state=preparing
+  Not affected  Work without SERVICE.
+  Next try      In 1 s to 4 s. Assent keeps retrying.
+  What to do    "If it is down: Start\x1bit."
+                  $ assent service wake SERVICE
+  Guide         silent-guide
+`
+	_, url := startFake(t, response{200, body}, response{200, body})
+	if code, out, _ := assent(t, "", "status", "--url", url); code != exitWarning || out != want {
+		t.Errorf("exit code %d with\n%s\nwant\n%s", code, out, want)
+	}
+	if code, out, _ := assent(t, "", "status", "--url", url, "-o", "json"); code != exitWarning || out != body+"\n" {
+		t.Errorf("as JSON: exit code %d with\n%s", code, out)
 	}
 }
 

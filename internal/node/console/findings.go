@@ -19,6 +19,18 @@ type findingView struct {
 	findings.Finding
 	Visit *pageRequest
 	Ways  []remedyView
+
+	// These are set if the finding shares advice with others. The fields above then omit that advice.
+	Shared  *sharedAdvice
+	First   bool         // the shared advice is shown before this finding
+	Buttons []remedyView // the shared remedies, whose buttons still act on this finding's subject
+}
+
+// sharedAdvice is the advice that the page shows once for a group of findings.
+type sharedAdvice struct {
+	findings.Group
+	ID   string // of its element
+	Kind findings.Kind
 }
 
 // remedyView is a remedy as the page shows it. It has a button if the console supports the action and the
@@ -50,15 +62,11 @@ var buttons = map[findings.Action]struct{ label, page, parameter string }{
 
 func readFindings(_ context.Context, v *pageRequest) (view, error) {
 	p := findingsPage{Checks: passingChecks(v.snapshot)}
-	for _, f := range v.snapshot.Findings {
-		shown := findingView{Finding: f, Visit: v}
-		for _, w := range f.Ways {
-			shown.Ways = append(shown.Ways, v.remedyView(&f, w))
-		}
-		if f.Severity == findings.Critical {
-			p.Urgent = append(p.Urgent, shown)
+	for _, g := range findings.Arrange(v.snapshot.Findings) {
+		if shown := v.findingViews(&g); shown[0].Severity == findings.Critical {
+			p.Urgent = append(p.Urgent, shown...)
 		} else {
-			p.Later = append(p.Later, shown)
+			p.Later = append(p.Later, shown...)
 		}
 	}
 	title := "Nothing needs attention"
@@ -68,6 +76,39 @@ func readFindings(_ context.Context, v *pageRequest) (view, error) {
 		title = count(len(p.Later), "finding", "findings") + " to review"
 	}
 	return view{Title: title, Data: p}, nil
+}
+
+// findingViews returns the members of a group.
+func (v *pageRequest) findingViews(g *findings.Group) (views []findingView) {
+	var shared *sharedAdvice
+	if g.Shared() {
+		first := &v.snapshot.Findings[g.Members[0]]
+		shared = &sharedAdvice{Group: *g, ID: "advice-" + string(first.Kind) + "-" + first.Subject, Kind: first.Kind}
+	}
+	for n, m := range g.Members {
+		f := &v.snapshot.Findings[m]
+		shown := findingView{Finding: *f, Visit: v, Shared: shared, First: shared != nil && n == 0}
+		if g.NotAffected != "" {
+			shown.NotAffected = ""
+		}
+		if g.Outlook != "" {
+			shown.Outlook = ""
+		}
+		for i, w := range f.Ways {
+			if remedy := v.remedyView(f, w); g.SharesWay(i) {
+				shown.Buttons = append(shown.Buttons, remedy)
+			} else {
+				shown.Ways = append(shown.Ways, remedy)
+			}
+		}
+		views = append(views, shown)
+	}
+	return views
+}
+
+// LacksRole reports whether the viewer is denied the button of a shared remedy.
+func (f findingView) LacksRole() bool {
+	return slices.ContainsFunc(f.Buttons, func(r remedyView) bool { return r.Denied })
 }
 
 // Warns reports whether any finding has severity Warning.

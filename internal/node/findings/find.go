@@ -55,7 +55,7 @@ func shorten(all []Finding) (listed []Finding) {
 		}
 	}
 	return append(listed, Finding{
-		Kind: Incomplete, Severity: Notice, Subject: "findings", Cause: count(len(all)-len(listed), "more finding") + " are not listed",
+		Kind: Incomplete, Severity: Notice, Subject: omittedSubject, Cause: count(len(all)-len(listed), "more finding") + " are not listed",
 		Outlook: "They are of the same kinds as those above, and appear as those clear.",
 		Ways: []Way{
 			{Case: "Many services are affected", Advice: "Look for a common cause, such as the network.", Command: "assent service list"},

@@ -9,6 +9,7 @@
 //     disabled.go, declared.go, holds.go, lost_commits.go, cluster.go, lag.go, zones.go, nodes.go, overload.go,
 //     impaired.go, history.go, held_cleanup.go, voters.go, directory.go, operations_files.go: the rules for each subject
 //   - advice.go: keeps remedies to commands that the cluster accepts
+//   - group.go: orders the findings for people, and extracts the advice that many of them share
 //   - format.go: formats numbers and durations for sentences
 package findings
 
