@@ -22,6 +22,8 @@ var (
 	linesFlag = flag.Bool("lines", false, "print every line of the first seed's run")
 )
 
+const ballastBytes = 24 << 20
+
 // Run runs one seed. If lines is not nil, it receives the run's log.
 type Run func(seed uint64, lines *Lines) Result
 
@@ -80,7 +82,9 @@ func (run Run) guarded(seed uint64, lines *Lines) (res Result) {
 
 // run runs n seeds starting at first. With failFast, it starts no seed after a failure, but lower seeds still complete.
 func (b *Batch) run(first uint64, n int, failFast bool, run Run) {
-	defer debug.SetGCPercent(debug.SetGCPercent(400)) // a run allocates much and keeps little
+	// A run allocates much and keeps little. The ballast is never touched, and makes collections of a small heap rarer.
+	defer debug.SetGCPercent(debug.SetGCPercent(400))
+	defer runtime.KeepAlive(make([]byte, ballastBytes))
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	next := 0
