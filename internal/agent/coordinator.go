@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/protocol/orphan"
 )
 
 // coordinator is the agent's client for the coordinator's API.
@@ -72,40 +73,36 @@ func (a *Agent) requestSweep(ctx context.Context) {
 // no record of the id, and would wrongly confirm that it never commits.
 type transaction struct{ cluster, id string }
 
-// state returns the transaction's state. It returns "" if the coordinator has no record of it, and "expired" if
-// the outcome is no longer known.
-func (c *coordinator) state(ctx context.Context, t transaction) (string, error) {
+// state returns what the coordinator knows about the transaction.
+func (c *coordinator) state(ctx context.Context, t transaction) (orphan.State, error) {
 	return c.stateOf(ctx, t, http.MethodGet, "/v1/transactions/"+t.id)
 }
 
 // abort ensures that an undecided transaction never commits, and returns its state. The coordinator records the
-// abort even for an unknown id. A cluster on hold records nothing, and the state is then "held".
-func (c *coordinator) abort(ctx context.Context, t transaction) (string, error) {
+// abort even for an unknown id. A cluster on hold records nothing, and the state is then orphan.Paused.
+func (c *coordinator) abort(ctx context.Context, t transaction) (orphan.State, error) {
 	return c.stateOf(ctx, t, http.MethodPost, "/v1/transactions/"+t.id+"/rollback")
 }
 
-func (c *coordinator) stateOf(ctx context.Context, t transaction, method, path string) (string, error) {
+func (c *coordinator) stateOf(ctx context.Context, t transaction, method, path string) (orphan.State, error) {
 	var body struct {
 		State    string
 		Restored bool
 	}
 	err := c.request(ctx, t, method, path, &body)
-	if body.Restored && (body.State == "aborting" || body.State == "aborted") {
-		body.State = "restored" // the cluster that the restore has replaced may have committed it
-	}
 	var rejected *discovery.RefusedError
 	if !errors.As(err, &rejected) {
-		return body.State, err
+		return orphan.StateOf(body.State, body.Restored), err
 	}
 	switch rejected.Reason {
 	case discovery.ReasonNotFound:
-		return "", nil
+		return orphan.Unknown, nil
 	case discovery.ReasonIDExpired:
-		return "expired", nil
+		return orphan.Expired, nil
 	case discovery.ReasonAlreadyCommitted:
-		return "committed", nil
+		return orphan.Committed, nil
 	case discovery.ReasonClusterHeld: // nothing was recorded; an operator has yet to release the cluster
-		return "held", nil
+		return orphan.Paused, nil
 	}
 	return "", fmt.Errorf("the coordinator responded with %d %s", rejected.Status, cmp.Or(rejected.Reason, rejected.Message))
 }

@@ -1,12 +1,12 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/orphan"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -42,31 +42,20 @@ func (a *Agent) Confirm(ctx context.Context, b participant.InDoubt, phase partic
 	t, rollback := transaction{b.Cluster, b.Transaction}, phase == participant.PhaseRollback
 	state, err := a.coord.state(ctx, t)
 	check := orphanCheck{Ruling: localcommit.NoRuling}
-	if err == nil && mayBeMarked(state) {
-		check, err = a.coord.checkOrphan(ctx, t, b.DecidedBy, rollback && state == "expired")
+	if err == nil && state.NeedsRuling() {
+		check, err = a.coord.checkOrphan(ctx, t, b.DecidedBy, rollback && state == orphan.Expired)
 	}
-	if err == nil && check.Ruling == localcommit.NoRuling && state == "" && rollback {
+	if err == nil && rollback && orphan.Next(state, check.Ruling).Step == orphan.RecordAbort {
 		state, err = a.coord.abort(ctx, t)
 	}
-	switch {
+	switch ending := orphan.Next(state, check.Ruling); {
 	case err != nil:
 		return "", fmt.Errorf("%w: %w", ErrUnconfirmed, err)
-	case !check.allows(phase):
-		return "", &RulingError{b.Transaction, check}
+	case ending.Allows(!rollback):
 	case check.Ruling != localcommit.NoRuling:
-		return "", nil
-	}
-	var agrees bool
-	switch state {
-	case "expired", "restored": // the cluster that a restore has replaced may have committed it
-		agrees = true
-	case "committing", "committed":
-		agrees = !rollback
-	case "aborting", "aborted":
-		agrees = rollback
-	}
-	if !agrees {
-		return "", fmt.Errorf("%w: the transaction is %s", ErrUnconfirmed, cmp.Or(state, "unknown"))
+		return "", &RulingError{b.Transaction, check, ending}
+	default:
+		return "", fmt.Errorf("%w: the transaction is %s", ErrUnconfirmed, state)
 	}
 	if rollback {
 		warning = check.warning(b.Transaction)
@@ -76,15 +65,16 @@ func (a *Agent) Confirm(ctx context.Context, b participant.InDoubt, phase partic
 
 // RulingError means that the deciding database does not allow the outcome that an operator has chosen.
 type RulingError struct {
-	id    string
-	check orphanCheck
+	id     string
+	check  orphanCheck
+	ending orphan.Ending
 }
 
 func (e *RulingError) Unwrap() error { return ErrUnconfirmed }
 
 func (e *RulingError) Error() string {
 	advice := "try again later"
-	if phase := e.check.phase(); phase != "" {
+	if phase := phaseOf(e.ending.Step); phase != "" {
 		advice = "use --" + string(phase) + " " + e.id
 	}
 	return fmt.Sprintf("transaction %s: %s: %s", e.id, e.check.Explanation, advice)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/assent-tx/assent/discovery"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/orphan"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -18,21 +19,9 @@ type orphanCheck struct {
 	Explanation string // with NoRuling, it is a warning or empty
 }
 
-// allows reports whether the branch may end with phase, as far as local commits are concerned.
-func (c orphanCheck) allows(phase participant.Phase) bool {
-	return c.Ruling.Allows(phase == participant.PhaseCommit)
-}
-
-// phase returns the outcome that the ruling demands, or "".
-func (c orphanCheck) phase() participant.Phase {
-	switch c.Ruling {
-	case localcommit.MustCommit:
-		return participant.PhaseCommit
-	case localcommit.MustRollBack:
-		return participant.PhaseRollback
-	case localcommit.MustWait, localcommit.NoRuling:
-	}
-	return ""
+// phaseOf returns the call that a step makes, or "".
+func phaseOf(step orphan.Step) participant.Phase {
+	return map[orphan.Step]participant.Phase{orphan.Commit: participant.PhaseCommit, orphan.RollBack: participant.PhaseRollback}[step]
 }
 
 // warning returns what an operator must know before a rollback that has no ruling, or "".
@@ -41,11 +30,6 @@ func (c orphanCheck) warning(id string) string {
 		return ""
 	}
 	return "transaction " + id + ": " + c.Explanation
-}
-
-// mayBeMarked reports whether a local commit may contradict a result of coordinator.state.
-func mayBeMarked(state string) bool {
-	return state == "" || state == "aborted" || state == "expired" || state == "restored"
 }
 
 // checkOrphan has the coordinator run the check of a branch's deciding service, or look for a mark if decidedBy is empty.

@@ -8,6 +8,7 @@ import (
 	"net/http"
 
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/protocol/orphan"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -71,12 +72,13 @@ func (a *Agent) Decide(
 		return chosen, "", nil
 	}
 	check, err := a.coord.checkOrphan(ctx, transaction{b.Coordinator, branch.Transaction}, branch.DecidedBy, true)
-	phase = cmp.Or(chosen, check.phase())
+	ending := orphan.Next(orphan.Expired, check.Ruling) // the outcome was lost with the old coordinator
+	phase = cmp.Or(chosen, phaseOf(ending.Step))
 	switch {
 	case err != nil:
 		return chosen, "", err
-	case !check.allows(phase):
-		return chosen, "", &RulingError{branch.Transaction, check}
+	case !ending.Allows(phase == participant.PhaseCommit):
+		return chosen, "", &RulingError{branch.Transaction, check, ending}
 	}
 	return phase, check.warning(branch.Transaction), nil
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/assent-tx/assent/discovery"
+	"github.com/assent-tx/assent/internal/protocol/orphan"
 	"github.com/assent-tx/assent/internal/protocol/outcome"
 	"github.com/assent-tx/assent/internal/sdk/agentlink"
 	"github.com/assent-tx/assent/participant"
@@ -56,7 +57,7 @@ func (a *Agent) settleForDiscard(ctx context.Context, b participant.InDoubt, req
 		return err
 	}
 	state, err := a.coord.state(ctx, transaction{b.Cluster, b.Transaction})
-	if err != nil || state != "committing" && state != "aborting" && state != "restored" { // an orphan has no branch to settle
+	if err != nil || state != orphan.Committing && state != orphan.Aborting && state != orphan.Restored { // no branch is left to settle
 		return err
 	}
 	decided := outcome.Committed

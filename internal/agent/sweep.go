@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/orphan"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -16,17 +17,7 @@ const (
 )
 
 // sweepForever periodically looks for orphans: prepared branches that no coordinator is going to finish.
-//
-//	prepared, older than OrphanAfter, seen by two sweeps ──► transaction's state in its cluster
-//	  open, or decided and not ended    leave it: the coordinator will finish it
-//	  no record                         have ABORT recorded for the id, then roll back
-//	  no record, cluster on hold        leave it until the cluster is released
-//	  aborted                           roll back
-//	  committed, and it holds locks     request the coordinator's sweep; report a hazard if that leaves it
-//	  committed, or expired             leave it and report a hazard
-//	  aborted after a restore           the same: the old cluster may have committed it
-//
-// Where the record is missing or may be wrong, a local commit takes precedence: see followRuling.
+// A branch is suspect once it is older than OrphanAfter and two sweeps have seen it. Package orphan says how it ends.
 //
 // Every instance of a service sweeps the whole database, including the branches that other instances prepared. That is
 // safe because a branch is rolled back only once its abort is recorded or its check has said no, and a rollback can be repeated.
@@ -109,52 +100,43 @@ func (a *Agent) settle(ctx context.Context, b participant.InDoubt, repeated bool
 	if err != nil {
 		return err
 	}
-	if mayBeMarked(state) {
-		check, err := a.coord.checkOrphan(ctx, t, b.DecidedBy, false)
-		if err != nil {
+	check := orphanCheck{Ruling: localcommit.NoRuling}
+	if state.NeedsRuling() {
+		if check, err = a.coord.checkOrphan(ctx, t, b.DecidedBy, false); err != nil {
 			return err
 		}
-		if check.Ruling != localcommit.NoRuling {
-			return a.followRuling(ctx, cluster, b, check, repeated)
-		}
 	}
-	if state == "" {
+	if orphan.Next(state, check.Ruling).Step == orphan.RecordAbort {
 		// "Not found" may already be stale. Only a recorded ABORT is final (Abort on record).
 		if state, err = a.coord.abort(ctx, t); err != nil {
 			return err
 		}
 	}
-	if state == "committed" && b.HoldsLocks && !repeated {
-		a.requestSweep(ctx) // only the coordinator knows whether an operator has settled the branch
-		return nil
-	}
-	switch state {
-	case "aborted":
+	switch step := orphan.Next(state, check.Ruling).Step; {
+	case step == orphan.RollBack:
 		return a.rollback(ctx, cluster, b)
-	case "committed", "expired", "restored":
+	case check.Ruling != localcommit.NoRuling:
+		a.leaveToCoordinator(ctx, b, check, step == orphan.Commit, repeated)
+	case step == orphan.Commit && b.HoldsLocks && !repeated:
+		a.requestSweep(ctx) // only the coordinator knows whether an operator has settled the branch
+	case step == orphan.Commit, step == orphan.Report:
 		a.metrics.hazards.Inc()
 		a.log.Error("a branch is prepared although its transaction has ended: leaving it unchanged; compare the data, then end it manually",
-			"transaction", b.Transaction, "branch", b.Branch, "state", state)
+			"transaction", b.Transaction, "branch", b.Branch, "state", string(state))
 	}
-	// Still active, preparing, committing or aborting: the coordinator will finish the branch.
-	// Held: a later sweep will.
 	return nil
 }
 
-// followRuling rolls back a branch whose check has said no. It leaves any other to the coordinator's sweep, which knows whether
-// an operator has settled it, and which reports it if it stays.
-func (a *Agent) followRuling(ctx context.Context, cluster string, b participant.InDoubt, check orphanCheck, repeated bool) error {
-	if check.allows(participant.PhaseRollback) {
-		return a.rollback(ctx, cluster, b)
-	}
-	if !repeated || check.allows(participant.PhaseCommit) && b.DecidedBy != "" {
+// leaveToCoordinator handles a branch whose ruling forbids a rollback. The coordinator's sweep knows whether an operator has
+// settled the branch, and reports the branch if it stays.
+func (a *Agent) leaveToCoordinator(ctx context.Context, b participant.InDoubt, check orphanCheck, commits, repeated bool) {
+	if !repeated || commits && b.DecidedBy != "" {
 		a.requestSweep(ctx)
 	}
 	if repeated {
 		a.metrics.hazards.Inc()
 		a.log.Error("an orphan stays prepared: see assent status", "transaction", b.Transaction, "branch", b.Branch, "cause", check.Explanation)
 	}
-	return nil
 }
 
 func (a *Agent) rollback(ctx context.Context, cluster string, b participant.InDoubt) error {

@@ -14,6 +14,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/sweep"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/orphan"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -37,19 +38,18 @@ func (d *Driver) CheckOrphan(ctx context.Context, q wire.OrphanQuery) (wire.Orph
 		return wire.OrphanCheck{}, err
 	}
 	t, err := d.sweeping.Transaction(ctx, q.ID)
-	expired := errors.Is(err, &reason.Error{Code: reason.IDExpired})
-	switch {
-	case expired, errors.Is(err, &reason.Error{Code: reason.NotFound}):
-	case err != nil:
+	state, err := sweep.StateOf(&t, err)
+	if err != nil {
 		return wire.OrphanCheck{}, err
-	case !sweep.Inconclusive(&t):
+	}
+	if !sweep.Inconclusive(state, &t) {
 		return wire.OrphanCheck{Ruling: localcommit.NoRuling}, nil
 	}
 	if q.DecidedBy != "" {
 		return d.runCheck(ctx, id, q), nil
 	}
 	check := d.lookForMark(ctx, id, q.Skip)
-	if check.Error != "" && !expired && !t.Restored && d.predatesRestart(id) {
+	if check.Error != "" && state != orphan.Expired && state != orphan.Restored && d.predatesRestart(id) {
 		// A sweep would roll the branch back before the deciding agent has even found the restored cluster.
 		check.Ruling, check.Cause = localcommit.MustWait, wire.OrphanUnchecked
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/sweep"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/orphan"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -187,30 +188,26 @@ func (d *Driver) EndOrphan(ctx context.Context, b wire.ListedBranch) (bool, erro
 // orphanPhase returns the call that ends a listed branch, or 0. Without a ruling, an unknown id is first recorded as aborted,
 // so that it can never begin. A transaction that has begun is never aborted.
 func (d *Driver) orphanPhase(ctx context.Context, b wire.ListedBranch) (rm.Phase, error) {
-	switch b.Ruling {
-	case localcommit.MustCommit:
-		return rm.Commit, nil
-	case localcommit.MustRollBack:
-		return rm.Rollback, nil
-	case localcommit.MustWait:
-		return 0, nil
-	case localcommit.NoRuling:
+	if b.Ruling != "" && b.Ruling != localcommit.NoRuling {
+		return orphanPhases[orphan.Ruled(b.Ruling).Step], nil
 	}
 	t, err := d.Transaction(ctx, b.Transaction)
-	if errors.Is(err, &reason.Error{Code: reason.NotFound}) {
+	if state, _ := sweep.StateOf(&t, err); orphan.Next(state, localcommit.NoRuling).Step == orphan.RecordAbort {
 		t, err = d.Rollback(wire.WithCaller(ctx, wire.Caller{Orphans: true}), b.Transaction)
 	}
-	switch {
+	switch step := orphan.Next(orphan.StateOf(t.State, t.Restored), localcommit.NoRuling).Step; {
 	case errors.Is(err, &reason.Error{Code: reason.NotOwner}): // it has just begun
 	case err != nil:
 		return 0, err
-	case sweep.Abandoned(&t, b.Service, b.Branch):
-		return rm.Rollback, nil
-	case b.HoldsLocks && sweep.Revived(&t, b.Service, b.Branch):
-		return rm.Commit, nil
+	case step == orphan.RollBack && sweep.Abandoned(&t, b.Service, b.Branch),
+		step == orphan.Commit && b.HoldsLocks && sweep.Revived(&t, b.Service, b.Branch):
+		return orphanPhases[step], nil
 	}
 	return 0, nil
 }
+
+// orphanPhases has the steps that call the participant.
+var orphanPhases = map[orphan.Step]rm.Phase{orphan.Commit: rm.Commit, orphan.RollBack: rm.Rollback}
 
 // callService makes one call that belongs to no running transaction, and fills in its cluster and
 // identity. An indefinite result is an error.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/orphan"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -81,10 +82,23 @@ type verdict struct {
 	handled      bool // an operator may have made the branch's changes by hand
 }
 
-// Inconclusive reports whether a transaction's abort says nothing about its local commit. That is so if it has never begun
-// here, or if the cluster that a restore has replaced may have committed it.
-func Inconclusive(t *wire.Transaction) bool {
-	return (t.State == "aborted" || t.State == "aborting") && (t.Restored || len(t.Branches) == 0)
+// StateOf returns the state for the result of a transaction's lookup. The error is err if the lookup has failed.
+func StateOf(t *wire.Transaction, err error) (orphan.State, error) {
+	switch {
+	case errors.Is(err, &reason.Error{Code: reason.NotFound}):
+		return orphan.Unknown, nil
+	case errors.Is(err, &reason.Error{Code: reason.IDExpired}):
+		return orphan.Expired, nil
+	case err != nil:
+		return "", err
+	}
+	return orphan.StateOf(t.State, t.Restored), nil
+}
+
+// Inconclusive reports whether a local commit may overrule a transaction's state. An abort is conclusive if the transaction has
+// begun here, unless the cluster that a restore has replaced may have committed it.
+func Inconclusive(state orphan.State, t *wire.Transaction) bool {
+	return state.NeedsRuling() && (state != orphan.Aborted || len(t.Branches) == 0)
 }
 
 // isHandled reports whether an operator has settled or resolved a branch.
@@ -100,7 +114,7 @@ func isHandled(t *wire.Transaction, branch uint32) bool {
 // transaction has aborted, and does not record it as another service's. The abort of a restored transaction proves
 // nothing, even after it is resolved: operators resolve those in bulk.
 func Abandoned(t *wire.Transaction, service string, branch uint32) bool {
-	return t.State == "aborted" && !t.Restored &&
+	return orphan.StateOf(t.State, t.Restored) == orphan.Aborted &&
 		(int64(branch) > int64(len(t.Branches)) || branch > 0 && t.Branches[branch-1].Service == service)
 }
 
@@ -211,20 +225,21 @@ func (s *Sweeper) classify(ctx context.Context, service Service, b rm.Prepared) 
 		return verdict{cause: wire.OrphanOtherCluster}, nil
 	}
 	t, err := s.coordinator.Transaction(ctx, b.Txn.String())
-	var cause string
-	var rejected *reason.Error
-	switch {
-	case errors.As(err, &rejected) && rejected.Code == reason.NotFound:
-	case errors.As(err, &rejected) && rejected.Code == reason.IDExpired:
-		cause = wire.OrphanExpired
-	case err != nil:
+	state, err := StateOf(&t, err)
+	if err != nil {
 		return verdict{}, err
-	case t.State == "committed":
+	}
+	var cause string
+	switch step := orphan.Next(state, localcommit.NoRuling).Step; {
+	case step == orphan.RecordAbort:
+	case state == orphan.Expired:
+		cause = wire.OrphanExpired
+	case step == orphan.Commit:
 		// Without locks, later transactions may have changed the data, and the commit would come out of order.
 		return verdict{cause: wire.OrphanCommitted, commit: b.HoldsLocks && Revived(&t, service.Name, b.Branch)}, nil
 	case t.Restored && !willEnd(&t, service.Name, b.Branch):
 		cause = wire.OrphanRestored
-	case t.State != "aborted":
+	case step != orphan.RollBack:
 		return verdict{open: true}, nil
 	case !Abandoned(&t, service.Name, b.Branch):
 		cause = wire.OrphanOtherService
@@ -232,8 +247,7 @@ func (s *Sweeper) classify(ctx context.Context, service Service, b rm.Prepared) 
 	if cause == "" && b.Cluster == "" {
 		cause = wire.OrphanUnnamedCluster
 	}
-	//nolint:nilerr // the remaining errors only mean that the transaction has no record
-	return verdict{cause: cause, inconclusive: err != nil || Inconclusive(&t), handled: isHandled(&t, b.Branch)}, nil
+	return verdict{cause: cause, inconclusive: Inconclusive(state, &t), handled: isHandled(&t, b.Branch)}, nil
 }
 
 // resolve ends the suspects that are still listed and safe to end, and returns the rest.
@@ -292,13 +306,13 @@ func (s *Sweeper) resolve(ctx context.Context, service Service, suspects []suspe
 func (s *Sweeper) check(ctx context.Context, b *suspect, decidedBy string, silent []string) []string {
 	check, err := s.coordinator.CheckOrphan(ctx, wire.OrphanQuery{ID: b.txn.String(), DecidedBy: decidedBy, Skip: silent})
 	b.decidedBy = cmp.Or(decidedBy, check.Service)
-	switch {
+	switch step := orphan.Ruled(check.Ruling).Step; {
 	case err != nil:
 		b.cause, b.failure = wire.OrphanUnchecked, rm.Printable(err.Error(), rm.MaxReasonBytes)
 	case check.Ruling == localcommit.NoRuling:
-	case check.Ruling == localcommit.MustRollBack:
+	case step == orphan.RollBack:
 		b.cause, b.ruling = "", check.Ruling
-	case check.Ruling == localcommit.MustCommit && decidedBy != "" && !b.handled:
+	case step == orphan.Commit && decidedBy != "" && !b.handled:
 		b.cause, b.ruling, b.commit = check.Cause, check.Ruling, true
 	default:
 		b.cause, b.failure = check.Cause, check.Error

@@ -27,11 +27,6 @@ func Rule(named bool, found Result) Ruling {
 	return MustWait
 }
 
-// Allows reports whether the ruling permits a commit, or else a rollback. A ruling of a later version permits neither.
-func (r Ruling) Allows(commit bool) bool {
-	return r == NoRuling || commit && r == MustCommit || !commit && r == MustRollBack
-}
-
 // MaxDeciderBytes limits the name of a deciding service, like that of any other.
 const MaxDeciderBytes = 63
 

@@ -83,6 +83,7 @@ var Rings = map[string]Ring{
 	"internal/declare":          Quiet,
 	"internal/fault":            Quiet, // compiled to constants in every ordinary build
 	"internal/text":             Quiet,
+	"internal/protocol/orphan":  Quiet, // uses the rulings of localcommit, which is not pure
 	"internal/protocol/wire":    Quiet,
 	"internal/node/auth/access": Quiet,
 	"internal/node/auth/pki":    Quiet,

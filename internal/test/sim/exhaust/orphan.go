@@ -4,18 +4,22 @@ import (
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/fault/mutant"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/orphan"
 )
 
-// This file models a sweep or an operator who ends an orphan in any way that the real localcommit.Rule allows. Other
-// events may come between the steps:
+// This file models a sweep or an operator who ends an orphan in any way that localcommit.Rule and package orphan allow.
+// Other events may come between the steps:
 //
 //	look up the transaction --> check, and get a ruling --> commit or roll back
 
-// orphan is the progress of those steps for one branch.
-type orphan struct {
+// orphanProgress is the progress of those steps for one branch.
+type orphanProgress struct {
 	found  bool
 	ruling localcommit.Ruling
 }
+
+// ending assumes that the id has expired, because no state leaves more choices to an operator.
+func ending(r localcommit.Ruling) orphan.Ending { return orphan.Next(orphan.Expired, r) }
 
 func (w *world) orphanChoices(t, b int, add func(choiceKind, int, int, int)) {
 	switch r := &w.rows[t][b]; {
@@ -29,10 +33,10 @@ func (w *world) orphanChoices(t, b int, add func(choiceKind, int, int, int)) {
 			add(checkOrphan, t, b, 0)
 		}
 	default:
-		if r.orphan.ruling.Allows(true) {
+		if ending(r.orphan.ruling).MayCommit {
 			add(endOrphan, t, b, int(shard.PhaseCommit))
 		}
-		if r.orphan.ruling.Allows(false) {
+		if ending(r.orphan.ruling).MayRollBack {
 			add(endOrphan, t, b, int(shard.PhaseRollback))
 		}
 	}
@@ -56,12 +60,12 @@ func (r *row) rule(found localcommit.Result) {
 	if mutant.On("orphan-silence-is-rollback") && found == "" {
 		found = localcommit.RolledBack
 	}
-	if ruling := localcommit.Rule(r.decidedBy != "", found); ruling.Allows(true) || ruling.Allows(false) {
+	if ruling := localcommit.Rule(r.decidedBy != "", found); ending(ruling).MayCommit || ending(ruling).MayRollBack {
 		r.orphan.ruling = ruling
 	}
 }
 
 func (r *row) endOrphan(phase shard.Phase) {
 	_, r.outcome = r.outcome.Told(phase)
-	r.orphan = orphan{}
+	r.orphan = orphanProgress{}
 }

@@ -14,7 +14,7 @@ type row struct {
 	executed  int
 	decidedBy string // as in the prepare
 	fenced    bool   // a restored cluster has called, so calls of the old one are rejected
-	orphan    orphan
+	orphan    orphanProgress
 }
 
 // deliver has the participant execute a call. vote is its vote if it executes the branch for the first

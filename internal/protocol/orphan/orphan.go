@@ -1,0 +1,107 @@
+// Package orphan says how a prepared branch ends if no open transaction will end it. The sweeps of the node and of the
+// agents, `assent agent finish`, `assent agent rebind` and the exhaustive search all follow this table:
+//
+//	state          needs a ruling   a sweep             an operator may
+//	unknown        yes              records the abort   (first has the abort recorded)
+//	aborted        yes              rolls back          roll back
+//	expired        yes              reports             commit or roll back
+//	restored       yes              reports             commit or roll back
+//	committed      no               commits             commit
+//	committing     no               leaves it           commit
+//	aborting       no               leaves it           roll back
+//	any other      no               leaves it           do neither
+//
+// A ruling of the deciding database replaces the state's row:
+//
+//	commit                          commits             commit
+//	rollback                        rolls back          roll back
+//	any other                       reports             do neither
+//
+// The table knows only the transaction. A sweep reports a branch instead of ending it if the branch itself gives a reason:
+// it belongs to another service, an operator has handled it, or it has lost its locks. Only a node has those facts, so an
+// agent leaves every commit to the node's sweep.
+package orphan
+
+import "github.com/assent-tx/assent/internal/protocol/localcommit"
+
+// State is what the coordinator knows about a branch's transaction. It may also be any other state of the API.
+type State string
+
+// The states that the table names.
+const (
+	Unknown    State = "unknown" // there is no record, and the id may still begin
+	Expired    State = "expired"
+	Restored   State = "restored" // aborted, but the cluster that a restore has replaced may have committed it
+	Paused     State = "held"     // the cluster records no abort until an operator releases it
+	Committing State = "committing"
+	Committed  State = "committed"
+	Aborting   State = "aborting"
+	Aborted    State = "aborted"
+)
+
+// StateOf returns the State for the fields state and restored of a transaction in the API.
+func StateOf(state string, restored bool) State {
+	s := State(state)
+	if restored && (s == Aborting || s == Aborted) {
+		return Restored
+	}
+	return s
+}
+
+// Step is what a sweep does with a branch.
+type Step uint8
+
+// The steps of a sweep.
+const (
+	Leave       Step = iota // the coordinator will end the branch
+	RecordAbort             // so that the id can never begin; the resulting state has the next step
+	RollBack
+	Commit
+	Report // only an operator can end the branch
+)
+
+// Ending is a row of the table.
+type Ending struct {
+	Step Step
+	// MayCommit and MayRollBack say what an operator may do without --force.
+	MayCommit, MayRollBack bool
+}
+
+// Allows reports whether an operator may commit the branch, or else roll it back.
+func (e Ending) Allows(commit bool) bool { return commit && e.MayCommit || !commit && e.MayRollBack }
+
+var byState = map[State]struct {
+	needsRuling bool
+	Ending
+}{
+	Unknown:    {true, Ending{Step: RecordAbort}},
+	Aborted:    {true, Ending{Step: RollBack, MayRollBack: true}},
+	Expired:    {true, Ending{Step: Report, MayCommit: true, MayRollBack: true}},
+	Restored:   {true, Ending{Step: Report, MayCommit: true, MayRollBack: true}},
+	Committed:  {false, Ending{Step: Commit, MayCommit: true}},
+	Committing: {false, Ending{Step: Leave, MayCommit: true}},
+	Aborting:   {false, Ending{Step: Leave, MayRollBack: true}},
+}
+
+// NeedsRuling reports whether a local commit may contradict the state.
+func (s State) NeedsRuling() bool { return byState[s].needsRuling }
+
+// Next returns how a branch ends.
+func Next(s State, r localcommit.Ruling) Ending {
+	if r == localcommit.NoRuling {
+		return byState[s].Ending
+	}
+	return Ruled(r)
+}
+
+// Ruled returns what a ruling alone allows.
+func Ruled(r localcommit.Ruling) Ending {
+	switch r {
+	case localcommit.MustCommit:
+		return Ending{Step: Commit, MayCommit: true}
+	case localcommit.MustRollBack:
+		return Ending{Step: RollBack, MayRollBack: true}
+	case localcommit.MustWait, localcommit.NoRuling:
+	}
+	return Ending{Step: Report} // also for a ruling of a later version
+}
