@@ -187,7 +187,7 @@ restored-claim-is-releasing  |internal/core/txn|^TestRestoredClaimRespondsToItsH
 answered-check-repeated      |internal/core/shard|^TestCheckIsNotCalledAgainAfterItsResponse$|
 restore-raises-tokens        |$order
 survivor-generations-kept    |internal/core/txn|^TestShardsFollowARegistryThatEndsEarlier$|
-survivor-locks-not-rebuilt   |$survivors
+survivor-locks-not-rebuilt   |internal/core/txn|^TestLocksAreRebuiltFromTheHomes$|-rapid.nofailfile
 survivor-tail-is-final       |$survivors
 survivor-tail-is-no-hazard   |$survivors
 validation-aborts-one-phase  |internal/core/shard|^TestRefusedValidationCannotUndoOnePhaseCommit$|
