@@ -266,7 +266,8 @@ func (w *skew) explain(ch choice) string {
 		return fmt.Sprintf("the client of t%d commits with its mark", ch.a+1)
 	case receive:
 		m := &w.messages[ch.a]
-		return fmt.Sprintf("shard %d receives %q for t%d, request %d, service %q", m.To, m.Kind, slices.Index(w.ids, m.ID)+1, m.Request, m.Service)
+		t := slices.Index(w.ids, m.ID)
+		return fmt.Sprintf("shard %d receives %q for t%d, request %d, service %q", m.To, m.Kind, t+1, m.Request, m.Service)
 	case deliver:
 		c := &w.calls[ch.a]
 		return fmt.Sprintf("%s serves the %s of t%d", c.Service, c.Phase, slices.Index(w.ids, c.ID)+1)
