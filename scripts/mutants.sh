@@ -42,6 +42,16 @@ apply-reads-unreplicated     |internal/core/shard|^TestReplicasAgreeOnTheStateHa
 balancing-ignores-zones      |internal/node/cluster/placement|^TestZonesHoldThroughChurn$|
 balancing-ignores-zones      |internal/test/sim/cluster|^TestZones$|-seeds=29
 begin-beats-abort-record     |$sim
+cancel-skips-checks          |internal/core/shard|^TestCanceledRequestPassesTheOrdinaryChecks$|
+cancel-needs-no-record       |internal/core/shard|^TestCanceledRequestPassesTheOrdinaryChecks$|
+ignored-abort-resumes        |internal/core/shard|^TestIgnoredAbortDoesNotResumeThePrepareBeforeALaterAbort$|
+ended-request-is-sent        |internal/node/driver|^TestTimeoutDoesNotSkipTheLookupOfAMark$|
+timeout-means-new-id         |internal/node/driver|^TestTimeoutDoesNotSkipTheLookupOfARetriedID$|
+timeout-means-free-key       |internal/node/driver|^TestTimeoutDoesNotSkipTheHolderOfAKey$|
+removal-reminds-every-branch |$sim
+dry-run-lists-whole-service  |$sim
+one-phase-any-abort-decides  |$sim
+denial-stays-resolved        |$sim
 commit-on-first-yes          |$sim
 commit-sent-before-applied   |$sim
 completed-at-first-ack       |$sim
