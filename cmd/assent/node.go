@@ -12,6 +12,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/history"
 	"github.com/assent-tx/assent/internal/node/replog"
 	rmhttp "github.com/assent-tx/assent/internal/node/rm/http"
+	"github.com/assent-tx/assent/internal/node/rm/queue"
 	"github.com/assent-tx/assent/internal/node/server"
 )
 
@@ -44,6 +45,7 @@ func (c *serveCmd) nodeConfig(
 			NoConsole: c.NoConsole, NoIdempotencyHeader: c.NoIdempotencyHeader,
 		},
 		Calls:   rmhttp.Config{AllowedNetworks: c.AllowNetwork, Credentials: credentials, SigningKeys: keys, Proxy: proxy},
+		Queue:   queue.Config{NoInferredLimits: c.NoInferredLimits},
 		Cluster: cluster.Config{Replicas: c.Replicas, LeaderZones: c.LeaderZones, Files: files.loadErrors, Exposed: files.exposed},
 		Node: driver.Config{
 			Shard: c.shard(), DefaultMaxInFlight: c.MaxInFlight, DefaultPrepareTimeout: c.PrepareTimeout, DefaultFinishTimeout: c.FinishTimeout,

@@ -91,6 +91,7 @@ type Serve struct {
 	MaxOperations        int           `group:"transactions" default:"64" help:"Maximum number of operations in a one-shot transaction or in one step."`
 	MaxKeys              int           `group:"transactions" default:"256" help:"Maximum number of keys that a one-shot transaction or one step declares."`
 	NoWaitingTimeRule    bool          `group:"transactions" help:"Accept new work however long it would wait for a service, a key or the log. The other limits still apply."`
+	NoInferredLimits     bool          `group:"transactions" help:"Send each service as many calls as its max_in_flight allows, even if they queue inside it or get 429s."`
 	MaxKeyWaiters        int           `group:"transactions" default:"1000" help:"Maximum number of transactions waiting for one key; more are rejected, unless they are older than those waiting."`
 	MaxLockWait          time.Duration `group:"transactions" default:"0s" help:"How long a one-shot transaction or one step may wait for locks before it is aborted; 0 means until its timeout."`
 

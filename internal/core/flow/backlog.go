@@ -86,6 +86,7 @@ type period struct {
 	served, tookUs int64
 	waitedUs       int64 // a sum
 	recovered      bool  // one of them had had an error
+	throttled      bool  // some entry got a 429
 }
 
 // Place is a transaction's position in a backlog. The zero value is in none.
@@ -183,6 +184,15 @@ func (p *Place) Fail() {
 	}
 }
 
+// Throttled is like Fail, for a 429. The limit may be one customer's own, so the entry is not in the way of new work.
+func (p *Place) Throttled() {
+	if p.in != nil {
+		p.in.current.throttled = true
+	}
+	p.Fail()
+	p.SetAside()
+}
+
 // Served gives up a place whose work is done. latencyUs is its time here, less any that was certainly queueing.
 func (p *Place) Served(nowUs, latencyUs int64) {
 	if b := p.in; b != nil && p.alone() {
@@ -218,7 +228,8 @@ func (b *Backlog) measure(nowUs, waitedUs int64) {
 	b.waitUs = b.current.waitedUs / b.current.served
 	// A service's own latency is no queue. The rate is then that of the arrivals, and shows only that the capacity is
 	// no lower. That still corrects a rate that is too low, and would keep the queue too short ever to be measured again.
-	queueing := b.waitUs > withMargin(b.baseUs)
+	// A throttle serves the newest calls, so their waits do not show its queue.
+	queueing := b.waitUs > withMargin(b.baseUs) || b.current.throttled
 	faster := b.current.tookUs < b.current.served*b.costUs()
 	if queueing || faster && b.Overloaded(nowUs) {
 		b.periods = append(b.periods[max(len(b.periods)+1-keptPeriods, 0):], b.current)

@@ -15,7 +15,7 @@
 //	order      which waiting call of one class goes first
 //	profile    what a lane has learned about each action, and whether that lets a call start
 //	window     keeps calls from piling up inside a service
-//	throttle   spaces out calls after 429s
+//	throttle   spaces out calls while a quota is flooded
 //	retries    the order in which failed calls are retried
 //	health     whether a service, an instance or one kind of call is failing
 //

@@ -241,7 +241,7 @@ func (l *Lane[T]) WakeAtUs(nowUs int64) (atUs int64) {
 		return 0
 	}
 	for _, a := range l.profile.actions { // order does not matter: the minimum is returned
-		for _, nextUs := range [...]int64{a.throttle.nextUs(), a.first.widensAtUs(), a.further.widensAtUs()} {
+		for _, nextUs := range [...]int64{a.throttle.nextTurnUs(), a.first.widensAtUs(), a.further.widensAtUs()} {
 			if nextUs > nowUs && (atUs == 0 || nextUs < atUs) {
 				atUs = nextUs
 			}
@@ -255,7 +255,7 @@ func (l *Lane[T]) take(nowUs int64, k Class) (call T, ok bool) {
 	switch {
 	case l.Waiting(k) == 0 || !l.hasSlotFor(k):
 	case k < firstRetry:
-		call, ok = l.queues[k].next(nowUs, func(c *Call) rank { return l.rankOf(nowUs, c) })
+		call, ok = l.queues[k].next(nowUs, l)
 	default:
 		call, ok = l.nextRetry(nowUs, &l.retries[k-firstRetry])
 	}
@@ -282,7 +282,7 @@ func (l *Lane[T]) rankOf(nowUs int64, c *Call) rank {
 		return blocked
 	case c.line.aside:
 		return setAside
-	case c.Works && c.action.inFlight < l.part(quietAction):
+	case c.Works && l.actionOf(c).inFlight < l.part(quietAction):
 		return quiet
 	}
 	return busy
@@ -291,7 +291,12 @@ func (l *Lane[T]) rankOf(nowUs int64, c *Call) rank {
 func (l *Lane[T]) part(divisor int) int { return max(l.slots/divisor, 1) }
 
 func (l *Lane[T]) hasRoomFor(nowUs int64, c *Call) bool {
-	return l.hasSlotFor(c.Class) && (!c.limited() || l.actionOf(c).allows(nowUs, c))
+	return l.hasSlotFor(c.Class) && (!c.limited() || l.profile.NoInferredLimits || l.actionOf(c).allows(nowUs, c))
+}
+
+// isThrottled reports whether a call is a first attempt at new work, whose action's throttle is on.
+func (l *Lane[T]) isThrottled(nowUs int64, c *Call) bool {
+	return c.Works && c.Class.begins() && !l.profile.NoInferredLimits && l.actionOf(c).throttle.isOn(nowUs)
 }
 
 func (l *Lane[T]) hasSlotFor(k Class) bool {

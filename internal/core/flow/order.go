@@ -35,12 +35,16 @@ type line[T Scheduled] struct {
 	calls list.List
 }
 
-func (l *line[T]) next() T {
-	e := l.calls.Front()
-	if l.key.aside {
-		e = l.calls.Back()
+func (l *line[T]) oldest() T { return l.calls.Front().Value.(T) } //nolint:forcetypeassert // the list holds nothing else
+func (l *line[T]) newest() T { return l.calls.Back().Value.(T) }  //nolint:forcetypeassert // the list holds nothing else
+
+// next returns the line's candidate for a slot. Under a throttle that is the newest call: it has the most time left for
+// retries, and one customer's job then cannot keep later customers waiting.
+func (l *line[T]) next(nowUs int64, lane *Lane[T]) T {
+	if l.key.aside || lane.isThrottled(nowUs, l.oldest().call()) {
+		return l.newest()
 	}
-	return e.Value.(T) //nolint:forcetypeassert // the list holds nothing else
+	return l.oldest()
 }
 
 // lines holds the waiting calls of one class.
@@ -78,8 +82,8 @@ func (ls *lines[T]) setAside(like lineKey, beforeUs int64) {
 		if l.key.aside || l.key.action != like.action || TimeoutClass(l.key.timeoutMs) != TimeoutClass(like.timeoutMs) {
 			continue
 		}
-		for l.calls.Len() > 0 && l.next().call().QueuedUs < beforeUs {
-			call := l.next()
+		for l.calls.Len() > 0 && l.oldest().call().QueuedUs < beforeUs {
+			call := l.oldest()
 			ls.remove(call)
 			ls.push(call, lineKey{l.key.action, l.key.timeoutMs, true})
 		}
@@ -129,13 +133,13 @@ const (
 )
 
 // next returns the call that goes first, if any may start.
-func (ls *lines[T]) next(nowUs int64, rankOf func(*Call) rank) (call T, ok bool) {
+func (ls *lines[T]) next(nowUs int64, lane *Lane[T]) (call T, ok bool) {
 	var earliest, oldest T
 	best := blocked
 	for _, l := range ls.all {
-		call := l.next()
+		call := l.next(nowUs, lane)
 		c := call.call()
-		switch r := rankOf(c); {
+		switch r := lane.rankOf(nowUs, c); {
 		case r > best:
 			best, earliest, oldest = r, call, call
 		case r == best && r != blocked:

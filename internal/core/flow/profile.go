@@ -5,6 +5,10 @@ import "cmp"
 // Profile is what a lane has learned about its service. It must outlive a lane that is idle, or every flood would meet
 // a node that knows nothing. Its zero value is ready for use.
 type Profile struct {
+	// NoInferredLimits makes the lane ignore windows and throttles, so that only its slots limit calls. The profile still
+	// learns, since MaxInFlight helps to choose their number.
+	NoInferredLimits bool
+
 	actions map[string]*action
 	// usedUs is when the latest call ended.
 	usedUs int64
@@ -47,23 +51,17 @@ func (p *Profile) resume(nowUs int64) {
 				w.limit = 0
 			}
 		}
-		if nowUs-p.usedUs > strikesLastUs {
-			a.throttle.strikes = 0
-		}
 	}
 }
 
-// strikesLastUs is how long a lane must be idle for its 429s to be forgotten.
-const strikesLastUs = 10_000_000
-
 // MaxInFlight returns the max_in_flight that would have kept calls from queueing inside the service since a time. It
-// returns 0 if they have not queued for longer than a window allows.
+// returns 0 unless they have queued for longer than a window allows, and more calls at once have not raised the throughput.
 func (p *Profile) MaxInFlight(sinceUs int64) int {
 	calls := 0
 	for _, a := range p.actions { // order does not matter: they are added up
 		for _, w := range a.windows() {
 			if w.keptUntilUs-memoryUs >= max(sinceUs, 1) {
-				calls += w.fits
+				calls += w.enough
 			}
 		}
 	}
@@ -90,31 +88,47 @@ func (a *action) limit() int {
 	return min(a.first.limit, a.further.limit)
 }
 
-// allows reports whether a call for which Call.limited holds may start.
+// allows reports whether a call for which Call.limited holds may start. The call has a free slot, and must pass three checks:
+//
+//  1. the throttle, if the service's quota is flooded;
+//  2. the window, if calls have queued inside the service;
+//  3. the transactions that are half done, which need the service's capacity more than one that has not begun.
+//
+// An undo has only a share of the window to pass.
 func (a *action) allows(nowUs int64, c *Call) bool {
 	a.first.widen(nowUs)
 	a.further.widen(nowUs)
-	w, limit := a.windowOf(c), a.limit()
-	switch {
-	case !c.Works:
+	if !c.Works {
 		return a.allowsUndo()
-	case a.throttle.applies(nowUs, c) && nowUs < a.throttle.nextUs():
-		return false
+	}
+	return a.throttle.allows(nowUs, c) && a.fitsWindow(c) && !a.yields(nowUs, c)
+}
+
+func (a *action) fitsWindow(c *Call) bool {
+	w := a.windowOf(c)
+	switch {
 	case c.Class == BeginningHung:
-		return limit == 0 || a.hung < limit
-	case w.limit > 0 && len(w.pending)+min(a.undos, w.limit/2) >= w.limit:
-		return false
-	case c.line.aside && w.limit > 0 && 2*len(w.pending) >= w.limit: // it must not make new work wait inside the service
-		return false
-	case c.Class == Continuing || c.Continues:
+		return a.limit() == 0 || a.hung < a.limit()
+	case w.limit == 0:
 		return true
-	case a.continuing > 0: // work that is half done needs the service's capacity more
+	case c.line.aside && 2*len(w.pending) >= w.limit: // it must not make new work wait inside the service
 		return false
+	}
+	return len(w.pending)+min(a.undos, w.limit/2) < w.limit
+}
+
+// yields reports whether the first call of a transaction must wait for the further calls of others.
+func (a *action) yields(nowUs int64, c *Call) bool {
+	if c.Class == Continuing || c.Continues || c.Class == BeginningHung {
+		return false
+	}
+	if a.continuing > 0 && !a.throttle.hasPass(nowUs, c) {
+		return true
 	}
 	// First calls that skip the service's queue would begin far more transactions than it can finish. So they get only
 	// the places that further calls leave.
 	skipsQueue := a.first.averageUs*quickDivisor < a.further.averageUs
-	return !skipsQueue || a.further.limit == 0 || len(a.first.pending)+len(a.further.pending) < a.further.limit
+	return skipsQueue && a.further.limit > 0 && len(a.first.pending)+len(a.further.pending) >= a.further.limit
 }
 
 // allowsUndo keeps the undos that follow a flood from queueing inside the service too. They get up to half of the window.
@@ -134,9 +148,7 @@ func (a *action) start(nowUs int64, c *Call, active int) {
 		return
 	}
 	a.inFlight++
-	if a.throttle.applies(nowUs, c) {
-		a.throttle.startedUs = nowUs
-	}
+	a.throttle.start(nowUs, c)
 	if c.Class == BeginningHung {
 		a.hung++
 	} else {

@@ -34,10 +34,12 @@ type window struct {
 	// limit is the most calls that may be pending, or 0. It is dropped when the lane is idle after keptUntilUs.
 	limit       int
 	keptUntilUs int64
-	// fits is how many calls the service completed within the aim when it last showed a queue.
-	fits int
 	// signs counts the latest consecutive calls that have shown a queue.
 	signs int
+	// shortest is the quickest of those calls.
+	shortest measurement
+	// enough is a limit that costs the service no throughput. It is 0 until more calls at once have failed to raise that.
+	enough int
 	// The service has not responded to the pending calls since silentUs. With a queue, it would within patienceUs.
 	silentUs, patienceUs int64
 
@@ -45,6 +47,8 @@ type window struct {
 	started, responded, lost int
 	// pending has the calls in flight that have not been overtaken, oldest first.
 	pending []*sample
+	// overtaken counts the other calls in flight.
+	overtaken int
 
 	served    int   // definite responses so far
 	averageUs int64 // of the latest ones
@@ -59,7 +63,12 @@ type sample struct {
 	pending, active int
 	// afterLoss is true if the service may still have been working on calls that had timed out.
 	afterLoss bool
+	// skipped is set at the response, if the call has overtaken more calls than it has waited for. A cached response does that.
+	skipped bool
 }
+
+// measurement is how many calls the service completed during one call, and how long that took.
+type measurement struct{ calls, tookUs int64 }
 
 // start counts a call. active is the number of calls in flight in the lane, including this one.
 func (w *window) start(nowUs int64, c *Call, active int) {
@@ -68,7 +77,7 @@ func (w *window) start(nowUs int64, c *Call, active int) {
 	}
 	w.started++
 	w.pending = append(w.pending, &c.sample)
-	c.sample = sample{w.started, w.served, nowUs, len(w.pending), active, w.lost > w.responded}
+	c.sample = sample{w.started, w.served, nowUs, len(w.pending), active, w.lost > w.responded, false}
 }
 
 func (w *window) finish(nowUs int64, c *Call, o Outcome) (queued bool) {
@@ -81,7 +90,9 @@ func (w *window) finish(nowUs int64, c *Call, o Outcome) (queued bool) {
 	}
 	at, inOrder := slices.BinarySearchFunc(w.pending, s.number, func(p *sample, n int) int { return p.number - n })
 	switch {
+	case c.Class == BeginningHung: // it was never in the window
 	case !inOrder:
+		w.overtaken--
 	case o.Definite:
 		w.responded = max(w.responded, s.number)
 		w.pending = slices.Delete(w.pending, at, at+1)
@@ -89,14 +100,21 @@ func (w *window) finish(nowUs int64, c *Call, o Outcome) (queued bool) {
 		// Calls that start together enter the queue in any order, so the responses say better how many were ahead of this one.
 		ahead := w.served - s.servedBefore
 		s.pending, s.active = ahead, s.active-s.pending+ahead
-		if tookUs <= o.TimeoutUs && w.idle.learn(s, tookUs) { // what looked like a queue was none
-			w.keptUntilUs = 0
+		s.skipped = w.overtaken > ahead
+		if tookUs <= o.TimeoutUs && w.idle.learn(s, tookUs, w.averageUs) { // what looked like a queue was none
+			w.keptUntilUs, w.enough = 0, 0
 			if w.limit > 0 {
 				w.limit = max(w.limit, 2*len(w.pending))
 			}
 		}
 		w.resize(nowUs, s, tookUs, o.TimeoutUs)
-		return w.isQueue(s, tookUs, o.TimeoutUs) && len(w.pending) > 0 && tookUs > o.TimeoutUs/2
+		if !w.isQueue(s, tookUs, o.TimeoutUs) {
+			return false
+		}
+		if !s.skipped && !s.afterLoss {
+			w.compare(measurement{int64(ahead), tookUs})
+		}
+		return len(w.pending) > 0 && tookUs > o.TimeoutUs/2
 	default:
 		w.pending = slices.Delete(w.pending, at, at+1)
 		if !o.TimedOut {
@@ -136,6 +154,7 @@ func (w *window) dropOvertaken(by *sample) {
 		n++
 	}
 	w.pending = slices.Delete(w.pending, 0, n)
+	w.overtaken += n
 }
 
 // aimUs returns the latency at which the window keeps the service.
@@ -145,6 +164,9 @@ func (w *window) aimUs(timeoutUs int64) int64 {
 
 // isQueue reports whether a call that was not overtaken has waited for those before it.
 func (w *window) isQueue(s *sample, tookUs, timeoutUs int64) bool {
+	if s.skipped && w.idle.us == 0 { // there is no latency to compare it with
+		return false
+	}
 	return s.pending > 1 && tookUs > max(withMargin(w.idle.us), w.aimUs(timeoutUs)/quickDivisor)
 }
 
@@ -160,7 +182,6 @@ func (w *window) resize(nowUs int64, s *sample, tookUs, timeoutUs int64) {
 			return
 		}
 		w.limit = max(fits, minWindow)
-		w.fits = w.limit
 		if tookUs > aimUs && w.signs >= signsToRemember {
 			w.keptUntilUs = nowUs + memoryUs
 		}
@@ -168,7 +189,22 @@ func (w *window) resize(nowUs int64, s *sample, tookUs, timeoutUs int64) {
 		w.limit = max(w.limit, fits, 2*s.pending)
 		fallthrough
 	default:
-		w.signs = 0
+		w.signs, w.shortest = 0, measurement{}
+	}
+}
+
+// compare takes the measurement of a call that has shown a queue, after resize. If that call has waited for twice as many
+// calls as the shortest one, their throughputs show whether the service had capacity to spare.
+func (w *window) compare(m measurement) {
+	if w.shortest.calls == 0 || m.tookUs < w.shortest.tookUs {
+		w.shortest = m
+	}
+	switch base := w.shortest; {
+	case m.calls < 2*base.calls:
+	case m.calls*base.tookUs > base.calls*withMargin(m.tookUs):
+		w.enough = 0
+	default:
+		w.enough = w.limit
 	}
 }
 
@@ -187,9 +223,15 @@ type idleLatency struct {
 }
 
 // learn takes the latency of a call that was not overtaken, and reports whether the service itself has become slower.
-func (l *idleLatency) learn(s *sample, tookUs int64) (slower bool) {
-	l.us = min(cmp.Or(l.us, tookUs), tookUs)
-	l.leastUs = min(cmp.Or(l.leastUs, tookUs), tookUs)
+func (l *idleLatency) learn(s *sample, tookUs, averageUs int64) (slower bool) {
+	// A few instant responses must not make all others look like a queue. So the idle latency does not fall for a call that has
+	// skipped the others, and falls no further than the average.
+	if s.skipped && (l.us == 0 || tookUs < l.us) {
+		return false
+	}
+	usualUs := max(tookUs, averageUs)
+	l.us = min(cmp.Or(l.us, usualUs), usualUs)
+	l.leastUs = min(cmp.Or(l.leastUs, usualUs), usualUs)
 	if s.afterLoss {
 		return false
 	}

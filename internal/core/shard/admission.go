@@ -331,6 +331,8 @@ func (s *Shard) callEnded(r *run, ev *CallDone) {
 		s.served(r, &b.place, s.now.MonoUs-b.place.EnteredUs())
 	case ev.Answer != Indefinite:
 		s.served(r, &b.place, ev.TookUs)
+	case ev.Throttled:
+		b.place.Throttled()
 	case !ev.TimedOut && !ev.Unsent:
 		b.place.Fail()
 	case ev.Unsent && !b.sent: // it was too late, and is in no one's way

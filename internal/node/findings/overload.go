@@ -82,7 +82,7 @@ func (s *Snapshot) nameOverloads(f *Finding) {
 	}
 }
 
-// nameQueueing adds the services to which a node has had to send fewer calls than their max_in_flight allows.
+// nameQueueing adds the services whose max_in_flight lets calls queue inside them.
 func (s *Snapshot) nameQueueing(f *Finding) {
 	named := 0
 	for i := range s.Services {
@@ -95,7 +95,7 @@ func (s *Snapshot) nameQueueing(f *Finding) {
 		}
 		named++
 		f.Affected = append(f.Affected, Affected{Text: fmt.Sprintf(
-			"Calls queued inside %s, so it now gets fewer. A max_in_flight of %d would have prevented that.", name, limit)})
+			"Calls queued inside %s: more at once did not raise its throughput. A max_in_flight of %d would have prevented that.", name, limit)})
 	}
 	if named > 0 {
 		f.Ways = append(f.Ways, Way{

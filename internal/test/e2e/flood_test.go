@@ -193,7 +193,7 @@ func TestFloodAtAProviderThatBecomesSlower(t *testing.T) {
 func TestFloodAtARateLimit(t *testing.T) {
 	f := startFlooded(t)
 	f.register("cards", 99, &provider{work: 50 * time.Millisecond, gap: time.Second / 5})
-	arrive(40, 15, f.charge).expectShare(t, 0.7, 5, 15, 40)
+	arrive(40, 15, f.charge).expectShare(t, 0.8, 5, 15, 40)
 }
 
 // The transactions have the default timeout of a minute.

@@ -18,8 +18,8 @@ import (
 )
 
 var (
-	firstSeed = flag.Uint64("seed", 0, "the first seed of TestWorkThatFinishesInAPlainQueueIsNotLost")
-	seeds     = flag.Uint64("seeds", 30, "how many it runs")
+	firstSeed = flag.Uint64("seed", 0, "the first seed of the comparisons with a plain queue")
+	seeds     = flag.Uint64("seeds", 30, "how many each runs")
 )
 
 // inTime is the part of their timeouts within which transactions must finish for the rule to protect them.
@@ -162,7 +162,7 @@ func TestWorkThatFinishesInAPlainQueueIsNotLost(t *testing.T) {
 		checked++
 		for i, results := range l.run(t, false) {
 			if failed := lost(results); len(failed) > 0 {
-				t.Errorf("source %d: %v; repeat: scripts/go.sh test ./internal/test/overload -run PlainQueue -seeds=1 -seed=%d", i, failed, seed)
+				t.Errorf("source %d: %v; repeat: scripts/go.sh test -tags integration ./internal/test/overload -run InAPlainQueue -seeds=1 -seed=%d", i, failed, seed)
 			}
 		}
 	}

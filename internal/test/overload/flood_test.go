@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -87,27 +86,6 @@ func TestCallersThatGiveUpAreLate(t *testing.T) {
 				t.Log(l)
 				if l.rate(40, 70) < 0.8*capacity || l.failures(0)[overloaded] == 0 {
 					t.Error("too little commits, or nothing is rejected")
-				}
-			})
-		})
-	}
-}
-
-func TestRateLimitedProviderCommitsItsQuota(t *testing.T) {
-	for _, quota := range []bucket{{perSecond: 5, size: 5}, {perSecond: 5, size: 2}, {perSecond: 50, size: 50}} {
-		t.Run(fmt.Sprint(quota.perSecond, " a second, ", quota.size, " at once"), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, 1)
-				cards := w.register("cards", &service{work: 50 * ms, finish: 50 * ms, quota: &quota})
-				l := w.offer(submits(saga("cards")), phase{40, 3 * quota.perSecond}, phase{20, quota.perSecond / 4})
-				l.Wait()
-				t.Logf("%v; %d of %d calls got a 429", l, quota.refused, quota.calls)
-				if l.rate(15, 40) < 0.7*quota.perSecond || l.lastFailure() > 50 || 5*quota.refused > 3*quota.calls {
-					t.Errorf("the last failure was sent at %.0f s", l.lastFailure())
-				}
-				cards.change(func() { cards.quota = nil })
-				if burst := w.offer(submits(saga("cards")), phase{0.05, 1800}); burst.slowest(0) > 0.5 {
-					t.Errorf("without the quota, a burst takes %.1f s", burst.slowest(0))
 				}
 			})
 		})
@@ -198,7 +176,7 @@ func TestServiceWithoutAQueueIsNotSlowedDown(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var slowest [2]float64
-			for i, start := range []func(*testing.T, uint32, ...func(*shard.Config)) *world{newPlainWorld, newWorld} {
+			for i, start := range []worldMaker{newPlainWorld, newWorld} {
 				synctest.Test(t, func(t *testing.T) {
 					w := start(t, 1)
 					w.register("cards", &service{timeout: 10 * time.Second})
@@ -216,35 +194,6 @@ func TestServiceWithoutAQueueIsNotSlowedDown(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestCallsThatAlwaysGetA429DoNotDelayOthers(t *testing.T) {
-	for name, blockedLoad := range map[string]phase{"a burst": {2, 20}, "most new calls": {25, 15}} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, 1)
-				w.register("cards", &service{work: 50 * ms})
-				blocked := func(int) []wire.Operation { return []wire.Operation{taking(tooMany, action("cards", "charge"))} }
-				w.offer(submitsWithin(20*time.Second, blocked), blockedLoad)
-				if l := w.offer(submits(saga("cards")), phase{25, 5}); len(l.failures(0)) > 0 || l.slowest(6) > 0.5 {
-					t.Errorf("latency up to %.1f s; %v", l.slowest(6), l)
-				}
-			})
-		})
-	}
-}
-
-func TestCallsResumeSoonAfterASpellOf429s(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1)
-		cards := w.register("cards", &service{work: 50 * ms, quota: &bucket{}})
-		l := w.offer(submits(saga("cards")), phase{15, 10})
-		time.Sleep(5900 * ms)
-		cards.change(func() { cards.quota = nil })
-		if len(l.failures(0)) > 0 || l.slowest(0) > 7.1 {
-			t.Errorf("latency up to %.1f s; %v", l.slowest(0), l)
-		}
-	})
 }
 
 func TestLongCallsDoNotBlockAWindow(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"strings"
 	"sync"
@@ -178,6 +179,20 @@ func (l *load) rate(from, to float64) float64 {
 		}
 	}
 	return n / (to - from)
+}
+
+// commits counts the transactions that have committed.
+func (l *load) commits() int { return l.commitsWithin(math.Inf(1)) }
+
+// commitsWithin counts the transactions that have committed with at most that latency.
+func (l *load) commitsWithin(seconds float64) (n int) {
+	l.Wait()
+	for _, r := range l.results {
+		if r.outcome == committed && r.ended-r.sent <= seconds {
+			n++
+		}
+	}
+	return n
 }
 
 // failures counts the transactions that were sent at or after a time and did not commit, by outcome.

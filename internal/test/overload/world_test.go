@@ -30,6 +30,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 type world struct {
 	t        *testing.T
 	driver   *driver.Driver
+	caller   rm.Caller
 	groups   []*group
 	services sync.Map // of *service, by name
 	ids      atomic.Uint64
@@ -41,8 +42,15 @@ type world struct {
 	byteCost atomic.Int64
 }
 
+// worldMaker is newWorld or one of its variants.
+type worldMaker func(t *testing.T, shards uint32, tune ...func(*shard.Config)) *world
+
 func newWorld(t *testing.T, shards uint32, tune ...func(*shard.Config)) *world {
 	return startWorld(t, shards, func(w *world) rm.Caller { return queue.New(queue.Config{}, w) }, tune)
+}
+
+func newWorldWithoutInferredLimits(t *testing.T, shards uint32, tune ...func(*shard.Config)) *world {
+	return startWorld(t, shards, func(w *world) rm.Caller { return queue.New(queue.Config{NoInferredLimits: true}, w) }, tune)
 }
 
 // newPlainWorld returns a world without flow control.
@@ -57,7 +65,8 @@ func startWorld(t *testing.T, shards uint32, caller func(*world) rm.Caller, tune
 	for _, f := range tune {
 		f(&cfg)
 	}
-	w.driver = driver.New(driver.Config{Name: "n1", Shards: shards, Shard: cfg}, caller(w), driver.NewMetrics(prometheus.NewRegistry()))
+	w.caller = caller(w)
+	w.driver = driver.New(driver.Config{Name: "n1", Shards: shards, Shard: cfg}, w.caller, driver.NewMetrics(prometheus.NewRegistry()))
 	for i := range shards {
 		w.groups = append(w.groups, &group{w: w, machine: w.driver.Machine(i), leadership: make(chan replog.Leadership)})
 	}
@@ -127,42 +136,16 @@ type service struct {
 	work, finish         time.Duration // the cost of an execute, prepare or do, and of any other call
 	timeout              time.Duration // of one prepare or action, if not the default
 	sheds                bool          // it responds with an error to work that would have to wait long
-	quota                *bucket       // if set, it responds with 429 to further calls
+	limit                rateLimit     // if set, it responds with 429 to the calls that exceed this
+	retryAfter           time.Duration // of a 429
 
 	mu           sync.Mutex
 	down         bool
 	cannotCommit string      // a transaction whose commit fails
 	freeAt       []time.Time // for each worker
 	calls        map[txnid.ID][]rm.Phase
-}
-
-// tooMany, in taking, makes the service respond with 429.
-const tooMany time.Duration = -429
-
-// bucket is a rate limit.
-type bucket struct {
-	perSecond, size float64
-	used            float64
-	at              time.Time
-	calls, refused  int
-}
-
-// throttles reports whether a call exceeds the service's quota.
-func (s *service) throttles() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	b := s.quota
-	if b == nil {
-		return false
-	}
-	b.used, b.at = max(b.used-time.Since(b.at).Seconds()*b.perSecond, 0), time.Now()
-	b.calls++
-	if b.used+1 > b.size {
-		b.refused++
-		return true
-	}
-	b.used++
-	return false
+	// limited counts the calls that were checked against the limit, and throttled those that got a 429.
+	limited, throttled int
 }
 
 func (w *world) register(name string, s *service) *service {
@@ -242,8 +225,8 @@ func (w *world) Ask(a *queue.Attempt, c *rm.Call, _ *rm.Endpoint) (rm.Result, bo
 func respond[T any](w *world, c *rm.Call, timeout <-chan T) rm.Result {
 	known, _ := w.services.Load(c.Service)
 	s := known.(*service)
-	if s.throttles() || len(c.Operations) > 0 && string(c.Operations[0]) == fmt.Sprint(int64(tooMany)) {
-		return rm.Result{Reason: "status 429", Responded: true, Throttled: true, RetryAfter: time.Second}
+	if s.throttles(c) {
+		return rm.Result{Reason: "status 429", Responded: true, Throttled: true, RetryAfter: s.retryAfter}
 	}
 	took, up := s.accept(c)
 	if !up {

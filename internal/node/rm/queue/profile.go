@@ -25,7 +25,7 @@ func (q *Queue) profileOf(id lane) *flow.Profile {
 		maps.DeleteFunc(all.byLane, func(other lane, p *flow.Profile) bool { return q.services[other] == nil && p.Expired(nowUs) })
 		all.pruneAt = 1024 + 2*len(all.byLane)
 	}
-	p := &flow.Profile{}
+	p := &flow.Profile{NoInferredLimits: q.cfg.NoInferredLimits}
 	all.byLane[id] = p
 	return p
 }

@@ -19,6 +19,8 @@ type Config struct {
 	// MaxWaitingFinishes is the same limit for each of a service's other queues: commit, rollback and
 	// status; do; and undo. The default is 100,000.
 	MaxWaitingFinishes int
+	// NoInferredLimits turns the throttle and the windows off. See flow.Profile.
+	NoInferredLimits bool
 
 	// Zone is the zone of this node, whose instances it prefers. It may be empty.
 	Zone string

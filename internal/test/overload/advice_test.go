@@ -1,0 +1,88 @@
+//go:build integration
+
+package overload
+
+import (
+	"math/rand/v2"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node/rm/queue"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// watchAdvice asks every second for the max_in_flight that status would name for the service "cards". It returns the lowest, or 0.
+func (w *world) watchAdvice(seconds int) (lowest int) {
+	for range seconds {
+		time.Sleep(time.Second)
+		if n := w.caller.(*queue.Queue).Queueing(wire.Recent)["cards"]; n > 0 && (lowest == 0 || n < lowest) {
+			lowest = n
+		}
+	}
+	return lowest
+}
+
+// These providers have as many workers as they get calls, so any limit would only cost throughput.
+func TestProviderWithoutAQueueGetsNoAdviceAndLosesNothing(t *testing.T) {
+	const slow = 2 * time.Second
+	mix := func(share float64, quick time.Duration) func(*rand.Rand, int) time.Duration {
+		return func(dice *rand.Rand, _ int) time.Duration {
+			if dice.Float64() < share {
+				return quick
+			}
+			return slow
+		}
+	}
+	for name, takes := range map[string]func(dice *rand.Rand, n int) time.Duration{
+		"a few instant responses": mix(0.05, 20*ms),
+		"very few":                mix(0.01, 20*ms),
+		"many":                    mix(0.4, 20*ms),
+		"a few quicker responses": mix(0.05, 600*ms),
+		"the first is instant": func(dice *rand.Rand, n int) time.Duration {
+			if n == 0 {
+				return ms
+			}
+			return mix(0.05, 20*ms)(dice, n)
+		},
+		"it becomes slower": func(_ *rand.Rand, n int) time.Duration { return min(200*ms+time.Duration(n)*5*ms, slow) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			for seed := range uint64(4) {
+				synctest.Test(t, func(t *testing.T) {
+					w := newWorld(t, 1)
+					w.register("cards", &service{})
+					l := w.offer(submitsWithin(5*time.Second, func(n int) []wire.Operation {
+						return []wire.Operation{taking(takes(rand.New(rand.NewPCG(seed, uint64(n))), n), action("cards", "charge"))}
+					}), phase{18, 25})
+					if advice := w.watchAdvice(25); len(l.failures(0)) > 0 || advice > 0 {
+						t.Errorf("seed %d: the advice is %d; %v", seed, advice, l)
+					}
+				})
+			}
+		})
+	}
+}
+
+func TestAdviceForASaturatedProviderKeepsItsThroughput(t *testing.T) {
+	for name, start := range map[string]worldMaker{"with windows": newWorld, "without": newWorldWithoutInferredLimits} {
+		for _, work := range []time.Duration{100 * ms, time.Second} {
+			const workers = 4
+			capacity := workers / work.Seconds()
+			flood := func(maxInFlight int) (share float64, advice int) {
+				synctest.Test(t, func(t *testing.T) {
+					w := start(t, 1)
+					w.register("cards", &service{workers: workers, maxInFlight: maxInFlight, work: work, finish: work})
+					l := w.offer(submits(saga("cards")), phase{30, 5 * capacity})
+					advice = w.watchAdvice(30)
+					share = l.rate(2, 30) / capacity
+				})
+				return share, advice
+			}
+			_, advice := flood(512)
+			if share, _ := flood(advice); advice == 0 || share < 0.9 {
+				t.Errorf("%s, calls of %v: with the advice %d, %.2f of the capacity commits", name, work, advice, share)
+			}
+		}
+	}
+}
