@@ -10,7 +10,7 @@ import (
 
 // functionContext is like the result of context.WithCancel, but need not be canceled to be freed. Programs may use a
 // function's context after it has returned, for example to read the body of a response. With context.WithCancel, we
-// would either break them, or add a child to a long-lived parent for every transaction.
+// would either break such programs, or add a child to a long-lived parent for every transaction.
 //
 // It stays linked to its parent for as long as its channel is reachable, because a waiter may hold nothing else.
 type functionContext struct {

@@ -46,7 +46,8 @@ func (c *Client) Join(
 		if c.lenientJoins && !entered {
 			return
 		}
-		// A branch that is not prepared votes no. That suffices unless a retry could prepare it, and commit f's steps.
+		// A branch that is not prepared votes no. That vote is enough to stop the commit, unless f has taken steps: a retry of
+		// the request could then prepare the branch, and those steps would commit with it.
 		votesNo := entered && tx.step.Load() == 0 && !errors.Is(err, errMaybePrepared)
 		if !prepared && !votesNo && tx.atAbort.Load() == nil {
 			tx.abortJoin(ctx, d)
@@ -88,7 +89,8 @@ func (tx *Tx) abortJoin(ctx context.Context, d OwnDatabase) {
 	defer cancel()
 	_, err := tx.c.Rollback(within, tx.id)
 	if rejectedWith(err, ReasonNotOwner) {
-		// If the service has a branch, a second one aborts the transaction. Otherwise this one votes no.
+		// Add an own branch that is never prepared. If the service already has a branch, the request for a second one aborts
+		// the transaction. Otherwise the new branch votes no.
 		step := newOwnStep(stepID{Key: tx.joinKey + "/abort"}, d, []Lock{Shared("assent-abort/" + tx.id)})
 		err = tx.c.call(within, tx.id, http.MethodPost, tx.path("/operations"), step, &struct{}{})
 	}

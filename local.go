@@ -19,7 +19,8 @@ import (
 //	check deferred constraints --> submit with decided_by --> BeforeCommit --> run the mark --> COMMIT
 //	                                             request the commit, which calls the agent's check <--+
 //
-// A failure before COMMIT rolls the local transaction back, so nothing can commit. After that only the check knows.
+// A failure before COMMIT rolls the local transaction back, so nothing can commit. Once COMMIT has been sent, only the
+// check can tell the outcome.
 
 // LocalTx is an open transaction in the application's own database, for Client.Commit. Local and LocalPgx return one.
 // For any other library, set the functions yourself. They must act on the outermost transaction, not on a savepoint.
@@ -240,10 +241,12 @@ func (l *localCall) checkInput() error {
 	return checkKey(l.submission.IdempotencyKey)
 }
 
-// byDialect returns a statement that only PostgreSQL reads as postgres, because only its comments nest.
+// byDialect returns a statement that PostgreSQL reads as the argument postgres, and that MySQL and MariaDB read as
+// other. This works because comments nest only in PostgreSQL.
 func byDialect(postgres, other string) string { return "/* /* */ " + other + " -- */ " + postgres }
 
-// onPostgreSQL asks the database until one of the service's marks has shown its dialect. It requires Query.
+// onPostgreSQL reports whether the local database is PostgreSQL. It queries the database on each call, until a mark
+// for the service has shown the dialect. It requires Query.
 func (l *localCall) onPostgreSQL(ctx context.Context) bool {
 	if known, ok := l.c.onPostgreSQL.Load(l.local.Service); ok {
 		return known == true
@@ -274,7 +277,8 @@ func (l *localCall) checkConstraints(ctx context.Context) error {
 	return nil
 }
 
-// beforeCommit calls LocalTx.BeforeCommit. Its savepoint is gone if the callback has undone any earlier work.
+// beforeCommit calls LocalTx.BeforeCommit. A savepoint detects a callback that has undone earlier work, because such a
+// rollback also removes the savepoint.
 func (l *localCall) beforeCommit(ctx context.Context, prepared Transaction) error {
 	if l.local.BeforeCommit == nil {
 		return nil

@@ -52,7 +52,8 @@ func Add(ctx context.Context, operations ...Operation) error {
 type additionsKey struct{}
 
 // additions holds the operations of the calls of Add. The database counts those calls, so a rollback to a savepoint
-// lowers the count however it is made. It can undo only the latest calls, so the count tells which ones have survived.
+// lowers the count however it is made. A rollback can undo only the latest calls, so a count of n means that exactly
+// the first n calls have survived.
 type additions struct {
 	counter transactionalCounter
 

@@ -9,7 +9,7 @@ import (
 	"strconv"
 )
 
-var errLostCount = errors.New("it has lost count: do not end it or reset its settings inside RunLocal")
+var errLostCount = errors.New("cannot tell which added operations have survived: do not commit, roll back or RESET ALL inside RunLocal")
 
 // maxCounterLocks bounds the locks of one transaction, because all sessions share the server's lock table.
 const maxCounterLocks = 128
@@ -23,7 +23,8 @@ var (
 		pg_try_advisory_xact_lock_shared(least(value, (value >> 32 << 32) + %d))`, counterValue, maxCounterLocks)
 )
 
-// postgresCounter keeps zero plus the count in a setting. Each value is also locked, because RESET ALL erases the setting.
+// postgresCounter keeps the count in a transaction-local setting, as an offset from the field zero. RESET ALL erases
+// the setting, so each value also takes an advisory lock, from which restore can recover the count.
 type postgresCounter struct {
 	local *LocalTx
 	zero  int64 // random, because a test's transaction can outlast many counters

@@ -22,7 +22,7 @@ const (
 	maxOverloadBackoff = 5 * time.Second
 	// maxStepBackoff is the total backoff after which a step is given up, because its transaction holds locks.
 	maxStepBackoff = 2 * time.Second
-	// overloadMargin is the least time that a retry needs. One that the deadline cuts off has an unknown outcome.
+	// overloadMargin is the least time that a retry needs. A retry that the deadline cuts off has an unknown outcome.
 	overloadMargin = 100 * time.Millisecond
 )
 

@@ -10,12 +10,13 @@ import (
 )
 
 // The coordinator cannot see a wait for a connection, so it cannot resolve a deadlock that includes one. A branch that
-// is its transaction's first step therefore takes its connection before its keys. Any other may already hold keys, so it
-// waits for its own keys without a connection, and then has an extra slot that first steps cannot take. A pool of three
-// or more also keeps a connection for queries and participants.
+// is its transaction's first step therefore takes its connection before its keys. A branch in a later step may belong
+// to a transaction that already holds keys. Such a branch waits for its own keys without a connection, and can then
+// use an extra slot that first steps cannot take. A pool of three or more also keeps a connection for queries and
+// participants.
 
 const (
-	// spareConns is the number of connections that first steps leave, if the pool has more.
+	// spareConns is the number of connections that first steps leave free, if the pool has more connections than that.
 	spareConns = 2
 	// watchInterval is how often a transaction is looked up while its function runs or waits for a connection.
 	watchInterval = time.Second

@@ -88,8 +88,8 @@ func (a *agentSDK) fitsGroup(c *Call) bool {
 	return a.isCurrent(c) && !a.p.open.has(c) && (c.Phase != PhasePrepare || c.Mismatch() == "")
 }
 
-// TakeTurn stands for Carry and CanGroup if neither would have to wait. The caller must put the call in a group, and
-// then call release.
+// TakeTurn does the work of Carry and CanGroup without waiting. It reports false if the call would have to wait, or
+// cannot be part of a group. The caller must put the call in a group, and then call release.
 func (a *agentSDK) TakeTurn(c *Call) (release func(), taken bool) {
 	if release, taken = a.p.tableOf(c).jobs.tryEnter(c); taken && !a.fitsGroup(c) {
 		release()

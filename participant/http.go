@@ -139,7 +139,7 @@ func (h *binding) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	serve.EnterBinding(r)
 	defer serve.LeaveBinding(r)
 	if identity := identityOf(h.resource); identity != "" {
-		// It distinguishes this service's responses from those of a program that takes over its address.
+		// The identity distinguishes this service's responses from those of a program that takes over its address.
 		w.Header().Set("Assent-Identity", identity)
 	}
 	if !h.auth.CheckCaller(w, r) {

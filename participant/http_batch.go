@@ -9,7 +9,7 @@ import (
 )
 
 // directBatches passes the prepares and decisions of a batch to an agent together, without an HTTP request for each.
-// A line that the binding would reject takes the ordinary way, which has the response for it.
+// A line that the binding would reject is served as an ordinary request instead, so that it gets the usual error response.
 type directBatches struct {
 	binding *binding
 	server  agentlink.BatchServer[Call, Vote]

@@ -178,7 +178,8 @@ func (o *openBranches) admit(b *openBranch, c *Call) error {
 }
 
 // beginTransaction begins the local transaction of a branch that is open, with its outcome row. If the branch may not
-// execute, it returns the refusal. That has no message if the branch has a row, which says how it ended.
+// execute, it returns the refusal. The refusal has no message if the branch already has a row, because that row says
+// how the branch ended.
 func (o *openBranches) beginTransaction(ctx context.Context, b *openBranch, c *Call) (ended *Execution, err error) {
 	t, call := o.p.branches, c.as(outcome.Execute)
 	if b.releaseSlot, err = o.p.shares.TakeOpenSlot(ctx); err != nil {

@@ -118,7 +118,7 @@ func lookUp(ctx context.Context, nodes *discovery.Nodes, service string, r *Regi
 	if unswept {
 		now.HTTP.InDoubt = r.HTTP.InDoubt
 	}
-	// A coordinator that is too old for these two has the registration without them.
+	// A coordinator that is too old for the vote and batch URLs stores the registration without them.
 	now.HTTP.Vote, now.HTTP.Batch = cmp.Or(now.HTTP.Vote, r.HTTP.Vote), cmp.Or(now.HTTP.Batch, r.HTTP.Batch)
 	prepares := now.HTTP == r.HTTP && (r.hasOnlyActions() || slices.Equal(now.Capabilities, want))
 	acts := maps.EqualFunc(now.Actions, r.Actions, func(a, b ActionEndpoints) bool {

@@ -11,8 +11,9 @@ import (
 	"github.com/assent-tx/assent/participant/internal/registry"
 )
 
-// registerCompatible registers with as many of the optional fields as the coordinator accepts, dropping the
-// newest first. It stops with an error rather than register what is in place already.
+// registerCompatible registers with as many of the optional fields as the coordinator accepts, dropping the newest
+// first. If dropping fields leaves only what is registered already, it returns an error instead of registering that
+// again.
 func (r *Registration) registerCompatible(
 	ctx context.Context, nodes *discovery.Nodes, service string, now registry.State,
 ) (registry.Acceptance, error) {

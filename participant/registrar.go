@@ -56,7 +56,7 @@ type Registrar struct {
 	current  Registration
 	accepted registry.Acceptance // of current
 	sentAt   time.Time           // when current was last accepted; zero if the coordinator may have lost it since
-	// renewAfter is the interval that the coordinator last asked for. It follows that unless Interval is shorter.
+	// renewAfter is the interval that the coordinator last asked for. Run renews at that interval, unless Interval is shorter.
 	renewAfter time.Duration
 }
 

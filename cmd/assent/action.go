@@ -227,7 +227,7 @@ func unfinishedActions(t *rest.Transaction) []unfinishedGroup {
 	return slices.DeleteFunc([]unfinishedGroup{
 		{"STUCK", "not undone for over a minute; still being retried", stuck},
 		{"DOUBTED", "refused, but an earlier attempt may have taken effect; retried for a minute, then a hazard", inDoubt},
-		{"HELD", "on hold until the hazard is resolved", held},
+		{"HELD", "held until the hazard is resolved", held},
 		{"FAILING", "retried until it succeeds or is dropped", failing},
 		{"QUEUED", "waiting for an earlier message with the same order key", queued},
 		{"OUTBOX", "still pending", outbox},

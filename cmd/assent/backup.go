@@ -281,7 +281,7 @@ type restoreCmd struct {
 	From        string `required:"" placeholder:"FILE" help:"Backup to restore."`
 	Check       bool   `help:"Only verify the file and show what it contains."`
 	Hold        bool   `xor:"hold" help:"Do not call services, or begin or decide transactions, until you run assent cluster release. The default for a salvaged backup."`
-	NoHold      bool   `xor:"hold" help:"Do not hold the cluster, even if the backup was salvaged from stopped nodes."`
+	NoHold      bool   `xor:"hold" help:"Do not pause the cluster, even if the backup was salvaged from stopped nodes."`
 	Config      string `placeholder:"FILE" help:"Configuration file of the restored node; provides the defaults of --data and --node."`
 	Data        string `placeholder:"DIR" help:"New data directory; must be empty or not exist."`
 	Node        string `placeholder:"NAME" help:"Name of the restored cluster's first node; a name from the lost cluster may be reused."`
@@ -388,7 +388,7 @@ func (c *restoreCmd) plan(f io.ReadSeeker, head backup.Header, incarnation uint3
 		ExpireMs:    uint64(time.Now().UnixMilli()),
 		By:          localUser(),
 		Reason:      string(c.Reason),
-		Hold:        c.Hold,
+		Pause:       c.Hold,
 		Shards:      c.Shards,
 	}
 	if _, err := hex.Decode(change.Cluster[:], []byte(head.Cluster)); err != nil {
@@ -493,7 +493,7 @@ state as of %s; transactions in doubt at that time: %d; transactions that may be
 	}
 	if c.Hold {
 		text.WriteString(`
-The cluster is on hold: it calls no service, and begins and decides no transaction. Review the services
+The cluster is paused: it calls no service, and begins and decides no transaction. Review the services
 and the messages that it will send, then release it:
 
   assent txn list --state outbox

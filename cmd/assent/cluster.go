@@ -56,7 +56,7 @@ func clusterText(out io.Writer, c *rest.Cluster) {
 	}
 	fmt.Fprint(out, "\n\n")
 	if c.Held {
-		fmt.Fprint(out, "HELD after a restore: no service is called, and no transaction begins or is decided.\n"+
+		fmt.Fprint(out, "PAUSED after a restore: no service is called, and no transaction begins or is decided.\n"+
 			"Once the old cluster has stopped: assent cluster release\n\n")
 	}
 	if c.Warning != "" {
@@ -415,12 +415,12 @@ type clusterReleaseCmd struct {
 
 // Help is shown by --help.
 func (*clusterReleaseCmd) Help() string {
-	return `Ends the hold of assent restore --hold on every shard. The cluster then calls services and
+	return `Ends the pause of assent restore --hold on every shard. The cluster then calls services and
 accepts transactions, and the timeouts of open ones restart. Make sure first that no node
 of the old cluster is running: a release cannot be undone. It is safe to repeat.`
 }
 
-// Run releases the hold.
+// Run releases the paused cluster.
 func (c *clusterReleaseCmd) Run(ctx context.Context, std *streams) error {
 	response, err := c.client().withReason(c.Reason).do(ctx, http.MethodPost, clusterPath+":release", nil)
 	if err != nil {

@@ -162,7 +162,7 @@ func resolveSummaryText(out io.Writer, sum *resolveSummary) {
 		count       int
 		why, advice string
 	}{
-		{sum.NotEnded, "not ended", "retry later; a held cluster first needs: assent cluster release"},
+		{sum.NotEnded, "not ended", "retry later; a paused cluster first needs: assent cluster release"},
 		{sum.HeldMessages, "with held messages", "add --after-commit run, or --after-commit drop"},
 		{sum.BranchHazard, "with a branch that is a hazard", "repair each, then: assent txn resolve ID --note ..."},
 	} {

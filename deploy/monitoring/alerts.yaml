@@ -223,7 +223,7 @@ groups:
         expr: max by (job, cluster) (assent_shards_held) > 0
         labels: {severity: critical, finding: cluster_held}
         annotations:
-          summary: "The restored cluster is held and accepts no transactions"
+          summary: "The restored cluster is paused and accepts no transactions"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentclusterheld
 
       - alert: AssentRestoredUnresolved

@@ -939,7 +939,7 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentoperationspending
       - {alertname: AssentOperationsPending, eval_time: 16m, exp_alerts: []}
 
-  - name: a held cluster
+  - name: a paused cluster
     interval: 1m
     input_series:
       - {series: 'assent_shards_held{cluster="a", instance="a1"}', values: 0 4 0}
@@ -951,7 +951,7 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: a, finding: cluster_held, severity: critical}
             exp_annotations:
-              summary: "The restored cluster is held and accepts no transactions"
+              summary: "The restored cluster is paused and accepts no transactions"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentclusterheld
       - {alertname: AssentClusterHeld, eval_time: 2m, exp_alerts: []}
 

@@ -176,7 +176,7 @@ func TestSweepRollsBackBranchesReportedAbortedTwice(t *testing.T) {
 	}
 }
 
-// A held cluster cannot record the abort of an unknown transaction. That is no failure of the sweep,
+// A paused cluster cannot record the abort of an unknown transaction. That is no failure of the sweep,
 // and the branch stays prepared until the release.
 func TestSweepKeepsBranchesWhileClusterIsHeld(t *testing.T) {
 	f := &fakeCoordinator{states: map[string]string{}, held: true}

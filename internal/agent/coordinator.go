@@ -79,7 +79,7 @@ func (c *coordinator) state(ctx context.Context, t transaction) (orphan.State, e
 }
 
 // abort ensures that an undecided transaction never commits, and returns its state. The coordinator records the
-// abort even for an unknown id. A cluster on hold records nothing, and the state is then orphan.Paused.
+// abort even for an unknown id. A paused cluster records nothing, and the state is then orphan.Paused.
 func (c *coordinator) abort(ctx context.Context, t transaction) (orphan.State, error) {
 	return c.stateOf(ctx, t, http.MethodPost, "/v1/transactions/"+t.id+"/rollback")
 }

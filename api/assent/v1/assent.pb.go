@@ -4217,7 +4217,7 @@ type Transaction struct {
 	Branches []*Branch `protobuf:"bytes,4,rep,name=branches,proto3" json:"branches,omitempty"`
 	// A single participant decides: it executes and commits in one step.
 	OnePhase bool `protobuf:"varint,5,opt,name=one_phase,proto3" json:"one_phase,omitempty"`
-	// A branch ended contrary to the decision, or the transaction is marked restored, and no
+	// A branch ended contrary to the decision, or the transaction has the flag restored, and no
 	// operator has resolved it.
 	Hazard bool `protobuf:"varint,6,opt,name=hazard,proto3" json:"hazard,omitempty"`
 	// The id or the idempotency key was already known, so this response repeats the outcome of an
@@ -7280,7 +7280,7 @@ func (x *TransferShardRequest) GetTo() string {
 	return ""
 }
 
-// Releases the hold of a restored cluster.
+// Releases a cluster that is paused after a restore.
 type ReleaseClusterRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields

@@ -1527,7 +1527,7 @@ type ClusterServiceClient interface {
 	// Release a cluster that was restored with --hold: services are called and timers run again.
 	//
 	// Shards are released one by one, so repeat the request after an error. It has no effect on
-	// a cluster that is not held.
+	// a cluster that is not paused.
 	ReleaseCluster(ctx context.Context, in *ReleaseClusterRequest, opts ...grpc.CallOption) (*Cluster, error)
 	// List operator actions, newest first. Each shard keeps the latest 500 entries for each kind of
 	// action.
@@ -1660,7 +1660,7 @@ type ClusterServiceServer interface {
 	// Release a cluster that was restored with --hold: services are called and timers run again.
 	//
 	// Shards are released one by one, so repeat the request after an error. It has no effect on
-	// a cluster that is not held.
+	// a cluster that is not paused.
 	ReleaseCluster(context.Context, *ReleaseClusterRequest) (*Cluster, error)
 	// List operator actions, newest first. Each shard keeps the latest 500 entries for each kind of
 	// action.

@@ -47,7 +47,7 @@ func (p *parser) declaredChanges(name, node *yaml.Node) (*template, error) {
 		if err != nil { // probably because of the tag
 			source, err = &change.Operation{Name: name.Value, Line: name.Line}, nil
 		}
-		// Returning this would stop an agent whose file a release has run.
+		// Disable only this operation. Earlier releases accepted YAML tags, so an error would stop an upgraded agent.
 		source.Rejected = fmt.Errorf("line %d: operation %s: %s: to negate a condition, write {column: {not: value}}; otherwise add quotes",
 			tag.Line, name.Value, yamlfile.TagProblem)
 	}

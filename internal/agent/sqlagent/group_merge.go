@@ -24,8 +24,8 @@ const (
 // part is what one change of a call adds to a merged statement.
 type part struct {
 	stage     int
-	statement *change.BatchStatement
-	batch     *change.Batch
+	statement *change.MergedStatement
+	mergeable *change.Mergeable
 	in        *invocation
 }
 
@@ -39,20 +39,20 @@ func (m *member) split() (parts []part, complete bool) {
 			continue
 		}
 		in := &m.plan[step.Index]
-		if !step.Declared || in.derived.Batches == nil {
+		if !step.Declared || in.derived.Mergeables == nil {
 			return nil, false
 		}
-		for i := range in.derived.Batches {
-			p := part{stage: decidingStage, batch: &in.derived.Batches[i], in: in}
+		for i := range in.derived.Mergeables {
+			p := part{stage: decidingStage, mergeable: &in.derived.Mergeables[i], in: in}
 			switch {
 			case step.key == "reserve":
-				p.stage, p.statement = reservingStage, p.batch.Reserve
+				p.stage, p.statement = reservingStage, p.mergeable.Reserve
 			case step.key == "cancel":
-				p.statement = p.batch.Cancel
+				p.statement = p.mergeable.Cancel
 			case m.prepares():
-				p.stage, p.statement = onePhaseStage, p.batch.Confirm
+				p.stage, p.statement = onePhaseStage, p.mergeable.Confirm
 			default:
-				p.statement = p.batch.Confirm
+				p.statement = p.mergeable.Confirm
 			}
 			if p.statement != nil {
 				parts = append(parts, p)
@@ -64,7 +64,7 @@ func (m *member) split() (parts []part, complete bool) {
 
 // Merged is one statement that does the same kind of work for several calls.
 type Merged struct {
-	*change.BatchStatement
+	*change.MergedStatement
 	Rows  []*MergedRow // in the order in which to lock them
 	stage int
 }
@@ -93,7 +93,7 @@ func Merge(work []*Work) (merged []*Merged, rest []*Work) {
 		for _, p := range w.parts {
 			at := slices.IndexFunc(merged, func(s *Merged) bool { return s.stage == p.stage && s.Equal(p.statement) })
 			if at < 0 {
-				at, merged = len(merged), append(merged, &Merged{BatchStatement: p.statement, stage: p.stage})
+				at, merged = len(merged), append(merged, &Merged{MergedStatement: p.statement, stage: p.stage})
 			}
 			s, row := merged[at], p.row()
 			if known := rows[rowOf{s, row.id}]; known != nil {
@@ -113,8 +113,8 @@ func Merge(work []*Work) (merged []*Merged, rest []*Work) {
 
 // row returns the part's row. Two spellings of a key make two rows, of which a write finds only one, so it skips the other.
 func (p part) row() *MergedRow {
-	row := &MergedRow{Key: make([]json.RawMessage, len(p.batch.Key))}
-	for i, name := range p.batch.Key {
+	row := &MergedRow{Key: make([]json.RawMessage, len(p.mergeable.Key))}
+	for i, name := range p.mergeable.Key {
 		row.Key[i] = p.in.args[name]
 		row.id += string(row.Key[i]) + ","
 	}
@@ -122,10 +122,10 @@ func (p part) row() *MergedRow {
 }
 
 func (p part) amount() string {
-	if p.batch.Amount == "" {
-		return p.batch.Constant
+	if p.mergeable.Amount == "" {
+		return p.mergeable.Constant
 	}
-	return strings.Trim(string(p.in.args[p.batch.Amount]), `"`)
+	return strings.Trim(string(p.in.args[p.mergeable.Amount]), `"`)
 }
 
 // Amount returns the total of the row's amounts, as a JSON number.

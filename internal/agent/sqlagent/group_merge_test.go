@@ -21,9 +21,9 @@ func TestMergeKeepsApartOtherKeyColumns(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		batch := &file["add"].derived.Batches[0]
+		mergeable := &file["add"].derived.Mergeables[0]
 		in := &invocation{args: map[string]json.RawMessage{"x": fmt.Append(nil, i)}}
-		work = append(work, &Work{merges: true, parts: []part{{statement: batch.Confirm, batch: batch, in: in}}})
+		work = append(work, &Work{merges: true, parts: []part{{statement: mergeable.Confirm, mergeable: mergeable, in: in}}})
 	}
 	merged, _ := Merge(work)
 	var got []string

@@ -242,7 +242,7 @@ func (r *groupRun) afterFailure(ctx context.Context, tx GroupTx, members []*memb
 func (m *member) keysOf(err error) (keys []string) {
 	if merged, is := errors.AsType[*mergedError](err); is {
 		p := merged.rows[0].parts[0]
-		return p.in.keys(p.batch.Key)
+		return p.in.keys(p.mergeable.Key)
 	}
 	var at *StatementError
 	if !errors.As(err, &at) { // it waited for its outcome row

@@ -83,7 +83,7 @@ func TestVariantsHaveTheirOwnParametersAndLocks(t *testing.T) {
 		for _, lock := range file[name].Locks {
 			got += " " + lock.Key + strings.Replace(modeNames[lock.Mode], "commute", "+", 1)
 		}
-		if merges := file[name].derived.Batches != nil; got != want || merges && name != "a" {
+		if merges := file[name].derived.Mergeables != nil; got != want || merges && name != "a" {
 			t.Errorf("%s is %s, and merges: %t; want %s", name, got, merges, want)
 		}
 	}

@@ -255,9 +255,10 @@ func (s *Shard) preparedTooLong(r *run) {
 
 // ---- check-back
 
-// startCheck starts the check of a transaction whose client is idle, and reports whether the transaction
-// has a check. If it does, neither idleness nor a timeout may abort it, because the client's own local
-// transaction may have committed. That is not so while it waits for its locks.
+// startCheck starts the check of a transaction whose client is idle, and reports whether the transaction has a check.
+// If it does, neither idleness nor a timeout may abort it, because the client's own local transaction may have
+// committed. While the transaction waits for its locks, the client cannot have committed, so an abort is still
+// allowed.
 func (s *Shard) startCheck(r *run) bool {
 	i := r.t.CheckBranch()
 	if i < 0 || r.t.StepPending || mutant.On("silence-aborts-checked") {

@@ -14,7 +14,7 @@ import (
 // Only the leader that started an action knows the fate of all its attempts. Later leaders must assume that
 // one has arrived.
 
-// inheritActions marks the actions that an earlier leader may have called, and restarts the time limit of
+// inheritActions notes the actions that an earlier leader may have called, and restarts the time limit of
 // those that are doubted.
 func (s *Shard) inheritActions(r *run) {
 	for i := range r.branches {
@@ -89,7 +89,7 @@ func (s *Shard) endedUnsent(r *run, i int) bool {
 }
 
 // withdrawUnsent withdraws each do of an aborting transaction that may still wait for a slot, unless an earlier
-// attempt may have arrived: only the response to a retry can tell what that did.
+// attempt may have arrived: only the response to a retry can tell what the earlier attempt did.
 func (s *Shard) withdrawUnsent(r *run) {
 	if !r.acts || mutant.On("aborted-do-is-sent") {
 		return

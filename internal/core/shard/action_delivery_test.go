@@ -32,7 +32,7 @@ func TestActionRefusedAfterALostAttemptIsInDoubt(t *testing.T) {
 				p.do("answer t1 1 refused; after 10000").shows("call do t1/1").lacks("hazard")
 			}
 			p.do("answer t1 1 lost; after 10000; answer t1 1 refused").shows("hazard t1 at b: hazard_unknown").lacks("is stuck")
-			if got := p.txn(1); !got.Marked() || len(got.Branches[1].Ops) != 1 {
+			if got := p.txn(1); !got.NeedsOperator() || len(got.Branches[1].Ops) != 1 {
 				t.Errorf("the hazard must be listed with its payload:\n%s", p.sh)
 			}
 		})

@@ -130,7 +130,7 @@ func TestLateResponseContradictsSettlement(t *testing.T) {
 		"answer t1 0 done; settle t1 0 rolled_back force; resolve t1; answer t1 0 ok": false,
 	} {
 		p := newPlay(t, scenarioDefaults()).do("%s", aborted+story)
-		if got := p.sh.State().Get(testID(1)); got.Branches[0].Settled.Denied != hazard || got.Marked() != hazard {
+		if got := p.sh.State().Get(testID(1)); got.Branches[0].Settled.Denied != hazard || got.NeedsOperator() != hazard {
 			t.Errorf("%s:\n%s", story, p.sh)
 		}
 		p.do("crash snapshot; lead; crash")

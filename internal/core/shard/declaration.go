@@ -17,7 +17,7 @@ type settling struct {
 // settleVersion starts to settle the current version of a service's declarations, unless that is under way.
 func (s *Shard) settleVersion(name string) {
 	v := s.st.Service(name)
-	if v == nil || v.Settled() || s.st.Held() {
+	if v == nil || v.Settled() || s.st.Paused() {
 		delete(s.settling, name)
 		return
 	}

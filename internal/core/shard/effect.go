@@ -68,8 +68,8 @@ func (s *Shard) effect(e *txn.Effect) {
 		s.delivered(e)
 	case txn.EffectTicketed:
 		s.proceed(s.runs[e.ID])
-	case txn.EffectReserved:
-		s.confirmReservation(e.ID)
+	case txn.EffectQueued:
+		s.confirmPlace(e.ID)
 	case txn.EffectNewHead:
 		s.newHead(e.Name)
 	case txn.EffectHazard:
@@ -149,7 +149,7 @@ func (s *Shard) effect(e *txn.Effect) {
 	case txn.EffectDrainedHere:
 		s.drainedHere(e)
 	case txn.EffectMemberPut, txn.EffectMemberRemoved, txn.EffectMemberRefused, txn.EffectPlaced,
-		txn.EffectReplicas, txn.EffectAudited, txn.EffectHoldReleased:
+		txn.EffectReplicas, txn.EffectAudited, txn.EffectPauseEnded:
 		s.memberDone(e)
 	case txn.EffectLevel:
 		s.notice(Notice{Kind: NoticeLevel, N: int(s.st.Level())})

@@ -6,7 +6,7 @@ import (
 	"github.com/assent-tx/assent/internal/core/txn"
 )
 
-// This file batches commands into log entries. It implements group commit: a batch collects commands until
+// This file collects commands into log entries. It implements group commit: a batch collects commands until
 // the rules in pace.go let it be proposed.
 
 // batch is a sequence of commands that are appended to the log as one entry.

@@ -158,8 +158,8 @@ type RetryBranch struct {
 	Republish bool
 }
 
-// ReleaseHold ends the hold of a restored shard. The response is empty, even if the shard was not held.
-type ReleaseHold struct{ Token Token }
+// EndPause releases a shard that is paused after a restore. The response is empty, even if the shard was not paused.
+type EndPause struct{ Token Token }
 
 // Cancel stops waiting for a pending request, whose Reply then reports the current state. It does not undo
 // the request.
@@ -317,7 +317,7 @@ func (*PutService) event()    {}
 func (*DeleteService) event() {}
 func (*Cancel) event()        {}
 func (*RetryBranch) event()   {}
-func (*ReleaseHold) event()   {}
+func (*EndPause) event()      {}
 func (*CallDone) event()      {}
 func (*Lead) event()          {}
 func (*RaiseLevel) event()    {}

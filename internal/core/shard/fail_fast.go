@@ -92,7 +92,7 @@ func (s *Shard) checkVoters(r *run) {
 		r.blame(&c, i, "fail_fast does not wait for the unresponsive service ")
 		s.proposeAbort(r, c)
 	}
-	// It may be waiting for a lock that only another transaction's check can release.
+	// The transaction may be waiting for a lock that only another transaction's check can release.
 	if check := r.t.LocalCheck(); check >= 0 && s.checkDecider(r.t.Branches[check].Service, true) != nil {
 		giveUp(check)
 		return
@@ -103,7 +103,8 @@ func (s *Shard) checkVoters(r *run) {
 			continue
 		}
 		p := s.participants.byService[r.t.Branches[i].Service]
-		// A call that is only slow may still succeed. A lock's holder may need the service's response to end.
+		// Give up only if this branch's call has failed, or if the transaction waits for a lock. A call that is only slow may
+		// still succeed, whereas the lock's holder may be unable to end until the service responds.
 		affected := r.branches[i].failures > 0 || r.waitsForLocks()
 		if p.knownDown(nowUs) || affected && p.inOutage(nowUs) {
 			p.voting.Failed(nowUs, p.health.LastError)

@@ -19,10 +19,10 @@ type failingChecks struct {
 	// unanswered has the checks of local commits that have been called and have had no response. A frozen agent shows here
 	// long before its calls time out.
 	unanswered map[txnid.ID]struct{}
-	// instances is the service's number of instances at the latest submission. Fewer unanswered checks than that prove
-	// nothing, because the next one goes to another instance.
+	// instances is the service's number of instances at the latest submission. A service with N instances counts as silent
+	// only once N checks are unanswered, because the next check would go to another instance.
 	instances int
-	// silentUs is the later of the latest response and the time when unanswered reached that size.
+	// silentUs is the later of the latest response and the time when unanswered reached the number of instances.
 	silentUs int64
 }
 
@@ -57,8 +57,9 @@ func (f *failingChecks) noteLocalCheck(ev *CallDone, nowUs int64) {
 	}
 }
 
-// checkDecider rejects a submission whose check would fail. It would keep its locks at healthy services with no timeout.
-// A check that hangs may only be slow, so that counts only with fail_fast.
+// checkDecider rejects a submission whose check would fail. Such a transaction would keep its locks at healthy
+// services, and no timeout would end it. A check that hangs may only be slow, so hanging checks reject only a
+// submission with fail_fast.
 func (s *Shard) checkDecider(service string, failFast bool) *reason.Error {
 	p := s.participants.byService[service]
 	down := p != nil && (p.checks.outage.Down() || failFast && p.checks.hanging(s.now.MonoUs))

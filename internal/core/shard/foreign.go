@@ -156,7 +156,7 @@ func (s *Shard) resendNow(r resend) {
 	case resendFence:
 		s.resendFence(r.service, r.atUs)
 	case resendReserve:
-		s.resendReservations(r.id, r.atUs)
+		s.resendPlaceRequests(r.id, r.atUs)
 	}
 }
 

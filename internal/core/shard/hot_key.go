@@ -127,7 +127,7 @@ func (s *Shard) checkTimeLeft(r *run) {
 	}
 	neededUs := int64(0)
 	for _, w := range r.allKeyWaits() {
-		// A holder or two say little about the next, so the queue must have been seen to move.
+		// One or two holders say little about how long the next will keep the key, so the queue must have been seen to move.
 		if b := w.In(); b != nil && b.Moving() && max(b.Len(), s.st.LockQueue(w.key)) > 1 {
 			neededUs = max(neededUs, b.NeededUs(r.timeoutUs()))
 		}

@@ -17,8 +17,8 @@ import (
 // If the leader cannot confirm that, it responds with IDEMPOTENCY_KEY_IN_USE. The driver then waits for the holder with
 // AwaitHolder, or for the archive's writer, and starts again.
 //
-// A holder whose BEGIN is still in flight is caught when the second record is applied. It cannot be forgotten before
-// then, because its decision is proposed later than that record.
+// A holder whose BEGIN is still in flight is caught when the second record is applied. The holder cannot be forgotten
+// before then, because its decision is proposed later than the second record.
 
 // KeyClaim is the idempotency key of a Submit, with the result of its lookup in the archive.
 type KeyClaim struct {
@@ -90,8 +90,8 @@ func (s *Shard) awaitHolder(ev *AwaitHolder) {
 	s.attachFresh(t, waiter{token: ev.Token, kind: waitHolder, mode: ev.Wait, differs: ev.Differs})
 }
 
-// fromOwnClient reports whether a request shows that the transaction's client is alive. One that waits for its
-// idempotency key does not: it is often the retry that follows that client's crash.
+// fromOwnClient reports whether a request shows that the transaction's client is alive. A request that only waits for
+// the transaction's idempotency key does not show that: it is often the retry that follows the client's crash.
 func fromOwnClient(w waiter) bool { return w.kind != waitHolder }
 
 // holderReached reports whether the wait of an AwaitHolder is over.

@@ -112,8 +112,9 @@ func (s *Shard) inquire(id txnid.ID, minIntervalUs int64, blocks bool) bool {
 	return true
 }
 
-// scheduleInquiry schedules inquiries about the transactions of other homes that block a waiter. For a
-// reservation it also looks for stuck blockers, now and with each inquiry. A single shard does only that.
+// scheduleInquiry schedules inquiries about the transactions of other homes that block a waiter. If the waiter is a
+// reservation, scheduleInquiry also looks for stuck blockers, now and with each inquiry. A cluster of one shard has no
+// other homes, so it only looks for stuck blockers.
 func (s *Shard) scheduleInquiry(id txnid.ID) {
 	_, behind, _ := s.st.Waiting(id, maxBehind)
 	for _, blocker := range behind { // one of this home needs no inquiry

@@ -202,7 +202,7 @@ func (s *Shard) resume() {
 		r := s.newRun(s.st.Get(id))
 		r.inheritedBranches = len(r.branches)
 		s.inheritActions(r)
-		if s.st.Held() {
+		if s.st.Paused() {
 			continue
 		}
 		if mutant.On("failover-aborts-open") && !r.t.Status.Decided() {
@@ -244,7 +244,7 @@ func (s *Shard) resume() {
 		s.awaitLocalCommit(r)
 	}
 	s.raiseLevel(s.levels.known)
-	if s.st.Held() { // resume runs again after the release
+	if s.st.Paused() { // resume runs again after the release
 		s.notice(Notice{Kind: NoticeLeading, N: len(live)})
 		return
 	}

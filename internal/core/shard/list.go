@@ -15,16 +15,16 @@ type Listed struct {
 	Txn *txn.Txn // nil if the transaction is forgotten
 
 	// The fields below were copied while the shard was quiescent, because Txn keeps changing until it ends.
-	Status   txn.Status
-	Marked   bool         // listed among the hazards
-	Posted   bool         // it has actions in the outbox
-	Branches []txn.Branch // only the service names may be read
+	Status        txn.Status
+	NeedsOperator bool         // listed among the hazards
+	Posted        bool         // it has actions in the outbox
+	Branches      []txn.Branch // only the service names may be read
 
 	Unrecorded bool // the end is not recorded yet: the ACKs will follow, unless the leader was deposed
 }
 
 func listed(t *txn.Txn) Listed {
-	return Listed{ID: t.ID, Txn: t, Status: t.Status, Marked: t.Marked(), Posted: t.Posted(), Branches: t.Branches}
+	return Listed{ID: t.ID, Txn: t, Status: t.Status, NeedsOperator: t.NeedsOperator(), Posted: t.Posted(), Branches: t.Branches}
 }
 
 // relist records how an effect changes the listings. An entry often has consecutive effects on the same

@@ -51,7 +51,8 @@ func (s *Shard) awaitLocalCommit(r *run) {
 	}
 }
 
-// endIsOverdue reports whether a request or a timeout arrived too early to call the check.
+// endIsOverdue reports whether the check is due already: a commit request, a rollback request or a timeout arrived
+// while the check could not yet be called.
 func (s *Shard) endIsOverdue(r *run) bool {
 	requested := slices.ContainsFunc(r.waiters, func(w waiter) bool { return w.kind == waitSeal || w.kind == waitRollback })
 	preparedTooLong := r.preparedDeadlineUs != 0 && s.now.MonoUs >= r.preparedDeadlineUs

@@ -150,7 +150,7 @@ func TestRestoredLocalCommitFollowsItsCheck(t *testing.T) {
 	}
 }
 
-func TestHeldShardNeitherChecksNorSettlesALocalCommit(t *testing.T) {
+func TestPausedShardNeitherChecksNorSettlesALocalCommit(t *testing.T) {
 	p := marked(t).restore(1000, true)
 	p.do("lead; settle t1 2 committed force").shows("CLUSTER_HELD").lacks("call")
 	p.do("release").shows("call do t1/2")

@@ -8,7 +8,7 @@ func (*NewLeader) event() {}
 
 // newLeader repeats the messages to a shard that may have been lost with its previous leader.
 func (s *Shard) newLeader(shard uint32) {
-	if !s.leading || s.st.Held() || shard >= s.cfg.Shards || shard == s.cfg.Shard {
+	if !s.leading || s.st.Paused() || shard >= s.cfg.Shards || shard == s.cfg.Shard {
 		return
 	}
 	l := &s.foreign.links[shard]
@@ -16,7 +16,7 @@ func (s *Shard) newLeader(shard uint32) {
 	l.unreachable = false
 	l.backlog = nil
 	s.refillBacklog(shard)
-	// The new leader repeats its lock requests itself, but this node may have responded before it knew where to.
+	// The new leader repeats its lock requests itself, but this node may have sent its responses before it knew the new leader.
 	reported := 0
 	for _, id := range s.st.ForeignClaims() {
 		if id.Shard(s.cfg.Shards) == shard && reported < backlogBatch {

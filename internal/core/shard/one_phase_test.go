@@ -30,7 +30,7 @@ func TestWrongSettlementKeepsMessagesForRepair(t *testing.T) {
 	p.do("settle t1 0 committed force").shows("NOT_DECIDED")
 	p.do("settle t1 1 rolled_back force; resolve t1; answer t1 1 committed").lacks("call do")
 	p.do("resolve t1 run").shows("AFTER_COMMIT_UNDECIDED")
-	if got := p.sh.State().Get(testID(1)); !got.Marked() || len(got.Branches[0].Ops) != 1 {
+	if got := p.sh.State().Get(testID(1)); !got.NeedsOperator() || len(got.Branches[0].Ops) != 1 {
 		t.Errorf("transaction = %+v, want a hazard with its message's payload", got)
 	}
 }

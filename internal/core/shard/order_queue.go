@@ -11,7 +11,7 @@ import (
 )
 
 // This file exchanges the messages of order queues, which txn/order_queue.go explains. The home resends its
-// reservations until they are confirmed. Everything after that is driven by the order shard: it keeps
+// requests for places until they are confirmed. Everything after that is driven by the order shard: it keeps
 // announcing the head of each queue, and a home that no longer needs its turn responds with a dequeue.
 
 // maxTurnDoublings limits the backoff of those announcements to 64 times ResendUs. While a broker is down, each
@@ -54,9 +54,9 @@ func (byAnnounceTime) Less(a, b *announcement) bool {
 // ticketing is the leader's volatile state for a transaction that is taking its ticket.
 type ticketing struct {
 	parts []txn.OrderPart
-	// reserved has the greatest ticket that each of the other order shards has confirmed.
-	reserved map[uint32]uint64
-	// resendAtUs is when the unconfirmed reservations are resent, or 0 if this round has sent none.
+	// confirmed has the greatest ticket that each of the other order shards has confirmed.
+	confirmed map[uint32]uint64
+	// resendAtUs is when the requests for unconfirmed places are resent, or 0 if this round has sent none.
 	resendAtUs int64
 	proposed   bool // this leader has proposed TICKET
 }
@@ -75,21 +75,21 @@ func (s *Shard) commitInOrder(r *run) {
 // towards that. It is called again for each confirmation, and when TICKET is applied.
 func (s *Shard) takeTicket(r *run) bool {
 	if r.ticketing == nil {
-		r.ticketing = &ticketing{parts: r.t.OrderParts(s.cfg.Shards), reserved: map[uint32]uint64{}}
+		r.ticketing = &ticketing{parts: r.t.OrderParts(s.cfg.Shards), confirmed: map[uint32]uint64{}}
 	}
 	k := r.ticketing
 	switch {
 	case k.proposed && r.t.Ticket == 0:
 	case len(s.unconfirmed(r)) > 0 && !(r.t.Ticket != 0 && mutant.On("order-commits-before-move")):
 		if k.resendAtUs == 0 {
-			s.sendReservations(r)
+			s.requestPlaces(r)
 		}
 	case r.t.Ticket != 0:
 		return true
 	default:
 		highest := uint64(0)
 		for _, part := range k.parts {
-			highest = max(highest, k.reserved[part.Shard])
+			highest = max(highest, k.confirmed[part.Shard])
 		}
 		// The ticket is recorded before any shard is told to move to it, so that a deposed leader cannot
 		// move the transaction to another one.
@@ -112,30 +112,30 @@ func (s *Shard) placed(r *run) bool {
 // if it has none yet.
 func (s *Shard) unconfirmed(r *run) []txn.OrderPart {
 	return slices.DeleteFunc(slices.Clone(r.ticketing.parts), func(p txn.OrderPart) bool {
-		return p.Shard == s.cfg.Shard || r.ticketing.reserved[p.Shard] >= max(r.t.Ticket, 1)
+		return p.Shard == s.cfg.Shard || r.ticketing.confirmed[p.Shard] >= max(r.t.Ticket, 1)
 	})
 }
 
-func (s *Shard) sendReservations(r *run) {
+func (s *Shard) requestPlaces(r *run) {
 	for _, part := range s.unconfirmed(r) {
 		s.sendRequest(Message{Kind: MessageReserve, To: part.Shard, ID: r.t.ID, Token: r.t.Ticket, Keys: part.Keys})
 	}
 	r.ticketing.resendAtUs = s.scheduleResend(resend{kind: resendReserve, id: r.t.ID})
 }
 
-func (s *Shard) resendReservations(id txnid.ID, atUs int64) {
+func (s *Shard) resendPlaceRequests(id txnid.ID, atUs int64) {
 	r := s.runs[id]
 	if r == nil || r.ticketing == nil || r.ticketing.resendAtUs != atUs {
 		return
 	}
 	if r.t.Status == txn.Preparing && (!r.deciding || r.t.OnePhase) { // a revocation decides nothing
-		s.sendReservations(r)
+		s.requestPlaces(r)
 	}
 }
 
 func (s *Shard) handleReserved(m *Message) {
 	if r := s.runs[m.ID]; r != nil && r.ticketing != nil {
-		r.ticketing.reserved[m.From] = max(r.ticketing.reserved[m.From], m.Token)
+		r.ticketing.confirmed[m.From] = max(r.ticketing.confirmed[m.From], m.Token)
 		s.proceed(r)
 	}
 }
@@ -200,7 +200,7 @@ func (s *Shard) resumeOrdering() {
 	}
 	s.announceAll(func(uint32) bool { return true })
 	var shards []uint32
-	for _, v := range s.st.ForeignReservations() {
+	for _, v := range s.st.ForeignQueuePlaces() {
 		if shard := txn.OrderShard(v.Keys[0], s.cfg.Shards); !slices.Contains(shards, shard) {
 			shards = append(shards, shard)
 			s.send(Message{Kind: MessageRepeatTurns, To: shard}) // if it is lost, the next announcement does the same
@@ -210,24 +210,24 @@ func (s *Shard) resumeOrdering() {
 
 // ---- the order shard's side
 
-// handleReserve confirms a reservation, after recording it if necessary. Token is 0 or the final ticket.
+// handleReserve confirms a place in the queues, after recording it if necessary. Token is 0 or the final ticket.
 func (s *Shard) handleReserve(m *Message) {
-	switch v := s.st.Reservation(m.ID); {
+	switch v := s.st.QueuePlace(m.ID); {
 	case v != nil && v.Ticket >= m.Token:
-		s.confirmReservation(m.ID)
+		s.confirmPlace(m.ID)
 	case s.mayRecordOrder(m) && s.proposals.bytes < s.cfg.MaxPendingBytes:
-		s.command(txn.AppendReserve(s.openEntry(), &txn.Reservation{ID: m.ID, Ticket: m.Token, Keys: m.Keys}))
+		s.command(txn.AppendReserve(s.openEntry(), &txn.QueuePlace{ID: m.ID, Ticket: m.Token, Keys: m.Keys}))
 	}
 }
 
-func (s *Shard) confirmReservation(id txnid.ID) {
-	if v := s.st.Reservation(id); v != nil {
+func (s *Shard) confirmPlace(id txnid.ID) {
+	if v := s.st.QueuePlace(id); v != nil {
 		s.send(Message{Kind: MessageReserved, To: id.Shard(s.cfg.Shards), ID: id, Token: v.Ticket})
 	}
 }
 
 func (s *Shard) handleDequeue(m *Message) {
-	if s.st.Reservation(m.ID) != nil && s.mayRecordOrder(m) {
+	if s.st.QueuePlace(m.ID) != nil && s.mayRecordOrder(m) {
 		s.command(txn.AppendDequeue(s.openEntry(), m.ID, m.Keys))
 	}
 }

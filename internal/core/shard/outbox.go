@@ -37,7 +37,7 @@ func newOutbox() outbox {
 // queueMessages queues those messages of an ended transaction that wait for nothing but their delay. It skips
 // messages that the outbox already has, so it is safe to call repeatedly.
 func (s *Shard) queueMessages(t *txn.Txn) {
-	if !t.Status.Ended() || !t.Posted() || t.Held() || s.st.Held() {
+	if !t.Status.Ended() || !t.Posted() || t.MessagesHeld() || s.st.Paused() {
 		return
 	}
 	for i := range t.Branches {
@@ -68,7 +68,7 @@ func (s *Shard) callMessage(m *pending, overtakes bool) {
 	q := m.queue
 	q.messages.Remove(m)
 	t := s.st.Get(m.id)
-	if t == nil || t.Branches[m.branch].Fate != txn.FatePosted || t.Held() {
+	if t == nil || t.Branches[m.branch].Fate != txn.FatePosted || t.MessagesHeld() {
 		s.outbox.forget(m, q.service) // resolving the hazard posts it again
 		return
 	}
@@ -243,7 +243,7 @@ func (s *Shard) cancelMessage(at ref) {
 // force. That is the case if it is held, is delayed or waits for another message, or if it or its action is
 // failing.
 func (s *Shard) stalled(t *txn.Txn, at ref) bool {
-	if s.st.Held() || t.Held() {
+	if s.st.Paused() || t.MessagesHeld() {
 		return true
 	}
 	b := &t.Branches[at.branch]

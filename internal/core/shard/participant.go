@@ -264,8 +264,9 @@ func (s *Shard) markResponsive(service string) {
 	}
 }
 
-// markRepaired handles the first definite response for a branch that has failed beside the responses to others. Those
-// that fail in the same way may share its cause, such as a locked table, so a few of them are retried too.
+// markRepaired handles the first definite response for a branch whose calls kept failing while the service responded
+// to other calls. Other branches that fail in this way may have the same cause, such as a locked table, so a few of
+// them are retried at once.
 func (s *Shard) markRepaired(r *run, i int) {
 	if b := &r.branches[i]; b.awaiting != nil && b.failsAlone && b.failures > 1 && !s.beforeDeadline(r, i) {
 		s.wakeWaiting(b.awaiting, s.cfg.RecoveryWakeups, s.nextAfterRepair)
@@ -323,7 +324,7 @@ func (s *Shard) nextAfterRepair(p *participant) (*run, int) {
 }
 
 // nextAfterOutage is like nextWaiting, but skips the branches that have failed while the service responded to others.
-// One more response says nothing about those, so they keep their backoff.
+// One more response says nothing about such branches, so they keep their backoff.
 func (s *Shard) nextAfterOutage(p *participant) (*run, int) {
 	for {
 		r, i := s.nextQueued(p)

@@ -5,8 +5,9 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/refusal"
 )
 
-// refusedOperation returns the position of the operation that a service has refused, given that the call had those from
-// first up to end. A service need not name the only one. A conflict is not the fault of any operation.
+// refusedOperation returns the position of the operation that a service has refused, given that the call carried the
+// operations from first up to, but not including, end. If the call had only one operation, the service need not name
+// it. A conflict is not the fault of any operation.
 func refusedOperation(ev *CallDone, first, end int) refusal.Position {
 	switch {
 	case ev.Retryable:

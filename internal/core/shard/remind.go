@@ -63,7 +63,7 @@ func (s *Shard) resumeReminders(service string) {
 // remind sends a service at most n of the decisions that it may have missed.
 func (s *Shard) remind(service string, n int) {
 	r := s.reminders[service]
-	if r == nil || s.now.MonoUs < r.pausedUs || s.st.Held() {
+	if r == nil || s.now.MonoUs < r.pausedUs || s.st.Paused() {
 		return
 	}
 	if mutant.On("settled-is-not-reminded") {

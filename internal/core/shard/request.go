@@ -89,8 +89,8 @@ func NotLeader(shard uint32) *reason.Error {
 // admit reports whether this shard can accept a request now, and rejects the request if not.
 func (s *Shard) admit(token Token) bool { return s.admitUpTo(token, s.cfg.MaxWaitingRequests) }
 
-// admitEnd is like admit, but for requests that end transactions, and has twice the limit. Other requests
-// wait for those, so a full queue would never drain if they were rejected, too.
+// admitEnd is like admit, but for requests that end transactions, and has twice the limit. Other requests wait for
+// transactions to end, so a full queue would never drain if it also rejected the requests that end them.
 func (s *Shard) admitEnd(token Token) bool { return s.admitUpTo(token, 2*s.cfg.MaxWaitingRequests) }
 
 func (s *Shard) admitUpTo(token Token, limit int) bool {
@@ -212,9 +212,10 @@ func (s *Shard) fullQueue(id txnid.ID, locks []lock.Need) *reason.Error {
 // overfull returns a key whose queue is too long for the transaction to join, and the number of its waiters.
 // It returns 0 waiters if there is no such key. Claims that are not yet applied are not counted.
 //
-// Two kinds of transaction may exceed the limit. One that already holds the key goes ahead of the queue, which
-// cannot shrink until it finishes. One that is older than the waiters must join, too: outside the queue it
-// wounds no holder, so a transaction that waits for its locks could be in a cycle that is never detected.
+// Two kinds of transaction may exceed the limit. A transaction that already holds the key goes ahead of the queue, and
+// the queue cannot shrink until that transaction finishes. A transaction that is older than the waiters must join,
+// too. Outside the queue it would wound no holder, so a transaction that waits for its locks could be in a cycle that
+// is never detected.
 func (s *Shard) overfull(id txnid.ID, ageMs uint64, locks []lock.Need) (key string, waiting int) {
 	if s.st.LockWaiters() < s.cfg.MaxKeyWaiters {
 		return "", 0
@@ -356,7 +357,7 @@ func (s *Shard) resolve(ev *Resolve) {
 		return
 	}
 	t := s.st.Get(ev.ID)
-	if t == nil || !t.Marked() {
+	if t == nil || !t.NeedsOperator() {
 		s.reject(ev.Token, rejection(reason.NotAHazard, ""))
 		return
 	}
@@ -366,10 +367,10 @@ func (s *Shard) resolve(ev *Resolve) {
 			"transaction %s has not ended", t.ID))
 		return
 	}
-	if t.Posted() && t.Held() && ev.Posted == 0 {
+	if t.Posted() && t.MessagesHeld() && ev.Posted == 0 {
 		s.reject(ev.Token, reason.New(reason.AfterCommitUndecided,
 			`set "after_commit": "run" if the committed changes stand, or "drop" if they were reverted`,
-			"transaction %s has after-commit actions, which are on hold because of the hazard", t.ID))
+			"transaction %s has after-commit actions, which are held because of the hazard", t.ID))
 		return
 	}
 	if ev.Posted == RunPosted && t.LostMessages() {

@@ -80,7 +80,7 @@ func TestOnlyItsCheckCommitsARestoredTransaction(t *testing.T) {
 		return p
 	}
 	p := start().do("answer t1 0 done").shows("COMMIT t1").shows("t1 committed").shows("call do t1/1")
-	if !p.txn(1).Marked() {
+	if !p.txn(1).NeedsOperator() {
 		t.Errorf("it may lack messages, so it must be listed:\n%s", p.sh)
 	}
 	start().do("answer t1 0 refused").shows("ABORT t1 CHECK_REFUSED").wantHazard()
@@ -90,7 +90,7 @@ func TestOnlyItsCheckCommitsARestoredTransaction(t *testing.T) {
 func TestRestoredSubmissionThatWaitedForALockIsAHazard(t *testing.T) {
 	p := newPlay(t, scenarioDefaults()).do("submit t2 c X a/k; submit t1 a b X a/k").restore(1000, false)
 	p.do("lead; rollback t2; answer t2 0 ok; after 100; answer t1 0 yes; answer t1 1 yes; answer t1 0 ok; answer t1 1 ok; after 100")
-	if got := p.txn(1); got.Status != txn.Committed || !got.Marked() {
+	if got := p.txn(1); got.Status != txn.Committed || !got.NeedsOperator() {
 		t.Errorf("want a commit that is listed as a hazard:\n%s", p.sh)
 	}
 }

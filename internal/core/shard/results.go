@@ -9,8 +9,8 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
-// visibleResults returns the results of an undecided branch's prepare, with null for each operation that commutes. Those
-// could show the reservations of other transactions.
+// visibleResults returns the results of an undecided branch's prepare, with null for each operation that commutes. The
+// results of those operations could show the reservations of other transactions.
 func visibleResults(b *txn.Branch, results [][]byte) [][]byte {
 	switch {
 	case len(b.Commuting) == 0 || mutant.On("commute-results-kept"):

@@ -11,9 +11,9 @@ import (
 // continues.
 func (s *Shard) forget(byAge bool) {
 	if byAge {
-		s.markTime()
+		s.readClocks()
 	}
-	if s.forgetProposed || s.st.Held() {
+	if s.forgetProposed || s.st.Paused() {
 		return
 	}
 	var c txn.Forget
@@ -47,42 +47,44 @@ func (s *Shard) forgetDone(records int) {
 	}
 }
 
-// timeMark pairs a time of this node's monotonic clock with the log time at that moment. Retention is
+// clockReading pairs a time of this node's monotonic clock with the log time at that moment. Retention is
 // measured on the monotonic clock, so neither a jump of the wall clock nor another leader's clock can shorten
 // it. Transactions that ended before this process started are kept by log time, and for at least firstMs
 // after the start, or RetentionMs if that is shorter.
-type timeMark struct {
+type clockReading struct {
 	monoUs int64
 	logMs  uint64
 }
 
-// timeMarks holds the marks in order of time. kept starts with the latest mark that is at least RetentionMs
-// old, if there is one. first is the first mark of this process.
-type timeMarks struct {
-	kept  []timeMark
-	first timeMark
+// clockReadings holds the readings in order of time. kept starts with the latest reading that is at least RetentionMs
+// old, if there is one. first is the first reading of this process.
+type clockReadings struct {
+	kept  []clockReading
+	first clockReading
 }
 
-// marksKept is the number of marks in one retention period.
-const marksKept = 64
+// readingsKept is the number of readings in one retention period.
+const readingsKept = 64
 
 const firstMs = 10 * 60 * 1000
 
-func (s *Shard) markTime() {
-	n := len(s.marks.kept)
-	if n > 0 && s.now.MonoUs < s.marks.kept[n-1].monoUs+int64(s.cfg.RetentionMs)*1000/marksKept {
+func (s *Shard) readClocks() {
+	n := len(s.readings.kept)
+	if n > 0 && s.now.MonoUs < s.readings.kept[n-1].monoUs+int64(s.cfg.RetentionMs)*1000/readingsKept {
 		return
 	}
-	s.marks.kept = append(s.marks.kept, timeMark{s.now.MonoUs, s.st.LogMs()})
+	s.readings.kept = append(s.readings.kept, clockReading{s.now.MonoUs, s.st.LogMs()})
 	if n == 0 {
-		s.marks.first = s.marks.kept[0]
+		s.readings.first = s.readings.kept[0]
 	}
-	for len(s.marks.kept) > 1 && s.olderThan(s.cfg.RetentionMs, s.marks.kept[1]) {
-		s.marks.kept = s.marks.kept[1:]
+	for len(s.readings.kept) > 1 && s.olderThan(s.cfg.RetentionMs, s.readings.kept[1]) {
+		s.readings.kept = s.readings.kept[1:]
 	}
 }
 
-func (s *Shard) olderThan(ms uint64, m timeMark) bool { return m.monoUs+int64(ms)*1000 <= s.now.MonoUs }
+func (s *Shard) olderThan(ms uint64, m clockReading) bool {
+	return m.monoUs+int64(ms)*1000 <= s.now.MonoUs
+}
 
 // outdatedMs returns the log time up to which ended transactions have been kept long enough, or 0 if none has.
 func (s *Shard) outdatedMs() uint64 {
@@ -91,12 +93,12 @@ func (s *Shard) outdatedMs() uint64 {
 		return s.now.WallMs - min(keep, s.now.WallMs)
 	}
 	before := uint64(0)
-	if s.olderThan(keep, s.marks.kept[0]) {
-		before = s.marks.kept[0].logMs
+	if s.olderThan(keep, s.readings.kept[0]) {
+		before = s.readings.kept[0].logMs
 	}
-	if s.olderThan(min(keep, firstMs), s.marks.first) {
+	if s.olderThan(min(keep, firstMs), s.readings.first) {
 		now := s.st.LogMsAt(s.now.WallMs)
-		before = max(before, min(s.marks.first.logMs, now-min(keep, now)))
+		before = max(before, min(s.readings.first.logMs, now-min(keep, now)))
 	}
 	return before
 }

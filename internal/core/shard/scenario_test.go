@@ -413,7 +413,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) {
 		branch, _ := strconv.Atoi(arg(1))
 		s.step(&RetryBranch{Token: next(), ID: id(arg(0)), Branch: uint32(branch)})
 	case "release":
-		s.step(&ReleaseHold{Token: next()})
+		s.step(&EndPause{Token: next()})
 	case "probed":
 		s.step(&Probed{Service: arg(0), Error: arg(1)})
 	case "health":

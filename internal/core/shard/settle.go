@@ -42,7 +42,7 @@ func (s *Shard) settleBranch(ev *Settle) {
 	command := txn.AppendSettle(nil, c)
 	err := s.checkLevel(command)
 	message := t.Branches[ev.Branch].Fate == txn.FatePosted
-	guarded := err == nil && !ev.Force && !s.st.Held()
+	guarded := err == nil && !ev.Force && !s.st.Paused()
 	if guarded && (!message || !s.stalled(t, ref{ev.ID, int(ev.Branch)})) {
 		err = s.isResponsive(r, int(ev.Branch))
 	}

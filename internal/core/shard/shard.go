@@ -25,7 +25,7 @@
 // The files, by subject:
 //
 //	inputs and outputs    shard, events, entry (group commit), pace, effect (applied records), timer, clock
-//	leadership            lead, new_leader, level, hold (after a restore), verify (state hashes)
+//	leadership            lead, new_leader, level, pause (after a restore), verify (state hashes)
 //	requests              request, wait, step, work (recognizing a retry), idempotency, caller (ownership)
 //	overload              admission, hot_key, shares (of the open transactions), memory; package flow has their rules
 //	open transactions     run, retry, one_phase, revoke, client_branch (own branches), local_commit (decided_by)
@@ -150,11 +150,11 @@ type Shard struct {
 	leadership
 
 	// The fields below outlive a leadership: they describe this process, not the log.
-	travelUs  int64      // the network's round trip to a quorum, as last reported
-	lowSpace  bool       // the disk is nearly full
-	memory    Memory     // the latest report
-	marks     timeMarks  // maps this process's monotonic clock to log time
-	deadlocks []Deadlock // the latest maxDeadlocks that this replica has seen as a leader, oldest first
+	travelUs  int64         // the network's round trip to a quorum, as last reported
+	lowSpace  bool          // the disk is nearly full
+	memory    Memory        // the latest report
+	readings  clockReadings // maps this process's monotonic clock to log time
+	deadlocks []Deadlock    // the latest maxDeadlocks that this replica has seen as a leader, oldest first
 
 	effects []txn.Effect // effects of the entry that is being applied
 	out     Ready        // output that has accumulated since the last Advance
@@ -207,7 +207,7 @@ func (s *Shard) Step(now Time, ev Event) {
 }
 
 func (s *Shard) take(ev Event) {
-	if s.stoppedByHold(ev) {
+	if s.stoppedByPause(ev) {
 		return
 	}
 	switch ev := ev.(type) {
@@ -255,8 +255,8 @@ func (s *Shard) take(ev Event) {
 		s.wake(ev)
 	case *RetryBranch:
 		s.retryBranch(ev)
-	case *ReleaseHold:
-		s.releaseHold(ev)
+	case *EndPause:
+		s.endPause(ev)
 	case *Probed:
 		s.probed(ev)
 	case *CallDone:
@@ -300,11 +300,11 @@ func (s *Shard) take(ev Event) {
 func (s *Shard) Apply(now Time, index, term uint64, entry []byte) error {
 	s.setNow(now)
 	s.effects = s.effects[:0]
-	held := s.st.Held()
+	paused := s.st.Paused()
 	if err := s.st.Apply(index, term, entry, &s.effects); err != nil {
 		return err
 	}
-	s.markTime()
+	s.readClocks()
 	if s.leading && term > s.term { // another leader was elected, and Follow has not arrived yet
 		s.follow()
 	}
@@ -312,11 +312,11 @@ func (s *Shard) Apply(now Time, index, term uint64, entry []byte) error {
 	led := s.proposals.leadInFlight != nil && term == s.term && bytes.Equal(entry, s.proposals.leadInFlight)
 	for i := range s.effects {
 		s.relist(&s.effects[i])
-		if !held || !waitsForRelease(s.effects[i].Kind) {
+		if !paused || !waitsForRelease(s.effects[i].Kind) {
 			s.effect(&s.effects[i])
 		}
 	}
-	if s.leading && held && !s.st.Held() {
+	if s.leading && paused && !s.st.Paused() {
 		s.lead(s.term, s.levels.known)
 	}
 	if led {

@@ -24,8 +24,8 @@ type shares struct {
 	countedUs          int64
 }
 
-// newServices returns the services at which the work would add a transaction. For a new transaction without any,
-// that is the empty one.
+// newServices returns the services at which the work would add a transaction. A new transaction that names no service
+// counts under the empty name.
 func (w *newWork) newServices() (services []string) {
 	for _, l := range w.Lanes {
 		if !w.run.uses(l) && !slices.Contains(services, l.Service) {

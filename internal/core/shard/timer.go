@@ -131,7 +131,7 @@ func (r *run) awaits(t timer) bool {
 }
 
 func (s *Shard) fireTimers() {
-	if !s.leading || s.st.Held() {
+	if !s.leading || s.st.Paused() {
 		return
 	}
 	for len(s.timers.heap) > 0 && s.timers.heap[0].atUs <= s.now.MonoUs {
@@ -265,7 +265,7 @@ func (s *Shard) lockTimedOut(r *run, long string) {
 }
 
 func (s *Shard) nextWakeUs() int64 {
-	if !s.leading || s.st.Held() {
+	if !s.leading || s.st.Paused() {
 		return 0
 	}
 	dueUs := s.timers.forgetUs

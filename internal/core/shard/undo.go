@@ -45,10 +45,9 @@ func (s *Shard) undo(r *run) {
 	}
 }
 
-// undoWaits reports for each branch whether its undo must wait for another action. An action blocks all
-// branches that it ran after, directly or not, whatever the state of the branches between them. A stuck
-// action blocks only those that its After names, and these are in turn treated as stuck. A doubted action
-// blocks none.
+// undoWaits reports for each branch whether its undo must wait for another action. An action blocks all branches that
+// it ran after, directly or not, whatever the state of the branches between them. A stuck action blocks only the
+// branches that its After names, and those branches are in turn treated as stuck. A doubted action blocks none.
 func (r *run) undoWaits() []bool {
 	t := r.t
 	n := len(r.branches)
@@ -70,12 +69,12 @@ func (r *run) undoWaits() []bool {
 	order := t.Order()
 	for i := range n {
 		if stuck(i) {
-			markAhead(named, i, names)
+			flagAhead(named, i, names)
 		}
 	}
 	for i := range n {
 		if owes(i) && !stuck(i) && !named[i] {
-			markAhead(waits, i, order.Needs)
+			flagAhead(waits, i, order.Needs)
 		}
 	}
 	for i := range n {
@@ -84,12 +83,12 @@ func (r *run) undoWaits() []bool {
 	return waits
 }
 
-// markAhead marks the transitive predecessors of branch i, where ahead yields the direct ones.
-func markAhead(marks []bool, i int, ahead func(int) iter.Seq[uint32]) {
+// flagAhead flags the transitive predecessors of branch i, where ahead yields the direct ones.
+func flagAhead(flags []bool, i int, ahead func(int) iter.Seq[uint32]) {
 	for j := range ahead(i) {
-		if !marks[j] {
-			marks[j] = true
-			markAhead(marks, int(j), ahead)
+		if !flags[j] {
+			flags[j] = true
+			flagAhead(flags, int(j), ahead)
 		}
 	}
 }

@@ -21,7 +21,7 @@ type requests struct {
 	records map[txnid.ID][]waiter
 
 	// steps (steps and seals), services (registry changes) and members (membership changes and releases of
-	// the hold) are in the order of their proposals, which is the order in which they will be applied. A
+	// a pause) are in the order of their proposals, which is the order in which they will be applied. A
 	// canceled request keeps its place, with token 0.
 	steps    map[txnid.ID][]waiter
 	services map[string][]serviceWaiter

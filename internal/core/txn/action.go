@@ -86,8 +86,9 @@ func (a *Action) Displayed() []byte {
 // Unanswered reports whether the action may have been called and its outcome is not known.
 func (a *Action) Unanswered() bool { return a.Progress == Started || a.Progress == Doubted }
 
-// actionCache caches, by name, the latest action whose result was dropped. The next one is usually identical
-// and shares it. This saves garbage collection work, since the collector scans every retained transaction.
+// actionCache caches, by name, the latest action whose result was dropped. The next action of that name is usually
+// identical, and then shares the cached value. This saves garbage collection work, since the collector scans every
+// retained transaction.
 type actionCache map[string]*Action
 
 const maxCachedActions = 1024
@@ -151,10 +152,10 @@ func (t *Txn) hasStartedAction() bool {
 	return t.anyBranch(func(b *Branch) bool { return b.Act != nil && b.Act.Progress != Idle && b.Act.Kind == Undoable })
 }
 
-// GivesWay reports whether an active transaction yields to an older one. A transaction that has started an
-// action is spared, so that its external work is not wasted, unless it is itself waiting for a lock and so may
-// be part of a wait cycle. So is one with a check, whose client may have committed locally. It requests locks only
-// once, and so never waits again.
+// GivesWay reports whether an active transaction yields to an older one. A transaction that has started an action is
+// spared, so that its external work is not wasted, unless it is itself waiting for a lock and so may be part of a wait
+// cycle. A transaction with a check is spared too, because its client may have committed locally. Such a transaction
+// requests locks only once, so it never waits again after they are granted.
 func (t *Txn) GivesWay() bool {
 	if mutant.On("acting-gives-way") {
 		return true
@@ -239,10 +240,10 @@ func (t *Txn) Posted() bool {
 	return t.anyBranch(func(b *Branch) bool { return b.Fate == FatePosted })
 }
 
-// Held reports whether after-commit actions must wait for an operator, because the transaction has a hazard
-// that is not yet resolved. A restored transaction that its check has committed may lack messages, but the check has
-// confirmed those that it has.
-func (t *Txn) Held() bool {
+// MessagesHeld reports whether after-commit actions must wait for an operator, because the transaction has a hazard
+// that is not yet resolved. A restore alone does not hold the messages of a transaction that its check has committed.
+// The backup may lack some of its messages, but the check has confirmed the messages that the backup has.
+func (t *Txn) MessagesHeld() bool {
 	if mutant.On("hazard-holds-nothing") {
 		return false
 	}

@@ -66,9 +66,9 @@ const (
 	EffectDelivered                  // Txn, Branch: an after-commit action is done or dropped
 	EffectSettled                    // Txn, Branch: a SETTLE was applied; if Reason is set it was rejected, and Txn may be nil
 	EffectAudited                    // an AUDIT was applied
-	EffectHoldReleased               // a RELEASE_HOLD was applied
+	EffectPauseEnded                 // a RELEASE_HOLD was applied
 	EffectTicketed                   // Txn has its ticket
-	EffectReserved                   // ID of another home has a place in this shard's order queues
+	EffectQueued                     // ID of another home has a place in this shard's order queues
 	EffectNewHead                    // Name is an order key whose queue has another head, or none
 	EffectInstanceRemoved            // Service
 	EffectFenced                     // Name, Generation, Version
@@ -244,8 +244,8 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 		if c := r.doubt(); r.err == nil {
 			s.applyDoubt(c)
 		}
-	case kindReleaseHold:
-		s.applyReleaseHold()
+	case kindEndPause:
+		s.applyEndPause()
 	case kindPutExtended:
 		if v := r.extended(); r.err == nil {
 			s.applyPutService(v)
@@ -598,7 +598,7 @@ func (s *State) abort(t *Txn, why *Abort, refused bool) {
 	t.Status = Aborting
 	t.DecidedMs = s.since(max(t.BeganMs, t.GrantedMs))
 	t.Abort = why
-	t.markAborted()
+	t.flagAborted()
 	for i := range t.Branches {
 		b := &t.Branches[i]
 		maybeByOldCluster := t.UndecidedInBackup && !mutant.On("restored-is-not-contacted")
@@ -641,7 +641,7 @@ func (s *State) decided(t *Txn) {
 		s.keepOps(t, &t.Branches[i])
 	}
 	if t.Abort != nil && t.Ticket != 0 {
-		if v := s.order.reservations[t.ID]; v != nil {
+		if v := s.order.places[t.ID]; v != nil {
 			s.leaveQueues(t.ID, slices.Clone(v.Keys))
 		}
 	}
@@ -758,14 +758,14 @@ func (s *State) end(t *Txn) {
 // retain files an ended transaction. A hazard is kept until an operator resolves it or MaxHazards newer ones
 // displace it. Other transactions are subject to the retention limits.
 func (s *State) retain(t *Txn) {
-	marked := t.needsOperator()
+	needsOperator := t.isHazardous()
 	if mutant.On("hazard-forgotten") {
-		marked = false
+		needsOperator = false
 	}
 	if t.Posted() {
 		s.outbox[t.ID] = struct{}{}
 	}
-	if !marked {
+	if !needsOperator {
 		s.keep(t)
 		return
 	}
@@ -793,7 +793,7 @@ func (s *State) keep(t *Txn) {
 func (s *State) applyResolve(id txnid.ID, note string, drop bool) {
 	at := slices.Index(s.hazards, id)
 	known := s.txns[id]
-	holdsMessages := known != nil && known.Posted() && known.Held()
+	holdsMessages := known != nil && known.Posted() && known.MessagesHeld()
 	if at < 0 && !holdsMessages {
 		s.emit(Effect{Kind: EffectResolved, ID: id, Reason: reason.NotAHazard})
 		return

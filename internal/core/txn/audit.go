@@ -99,7 +99,7 @@ func (r *reader) audit() Audit {
 func (r *reader) audited() (Audit, kind) {
 	return r.audit(), r.within(kindSettle, kindResolve, kindResolvePosted, kindAbort, kindDrainService, kindPutMember, kindReplicas,
 		kindPutService, kindPutExecutor, kindPutPartitioned, kindPutIdentified, kindPutActing,
-		kindPutExtended, kindPutInstance, kindPutURLs, kindRemoveInstance, kindReleaseHold,
+		kindPutExtended, kindPutInstance, kindPutURLs, kindRemoveInstance, kindEndPause,
 		kindPutBroker, kindAcceptBroker, kindResolveLost)
 }
 
@@ -140,7 +140,7 @@ func (s *State) subject(a *Audit) []byte {
 	case DeedReplicas:
 		return uv(nil, uint64(s.replicas))
 	case DeedRelease:
-		return flag(nil, s.held)
+		return flag(nil, s.paused)
 	case DeedTransfer, DeedRestore: // these wrap no record
 	}
 	return nil

@@ -7,7 +7,7 @@ import (
 )
 
 // A restore expires all older ids, and soon forgets the backup's outcomes. Shard 0 therefore keeps where the backup ended,
-// so that a mark can be compared with it at any later time, with or without a history.
+// so that it can always tell whether the backup has seen the transaction of a mark, with or without a history.
 
 // maxExtentIDs limits Extent.Known. Transactions begin roughly in the order of their ids, so only the newest are in question.
 const maxExtentIDs = 2000
@@ -46,7 +46,7 @@ func (s *State) extent() Extent {
 // BackupExtents returns those of the latest restore. Only shard 0 has any.
 func (s *State) BackupExtents() Extents { return s.backupExtents }
 
-// keepExtents raises the level for the same reason as markRestored.
+// keepExtents raises the level for the same reason as flagRestored.
 func (s *State) keepExtents(e Extents) {
 	s.backupExtents = nil
 	if Level < LevelBackupExtents {

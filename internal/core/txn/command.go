@@ -77,7 +77,7 @@ const (
 	kindAbortRetryable
 	kindActedMasked
 	kindDoubt
-	kindReleaseHold
+	kindEndPause
 	kindBeginExtended // level 9; like kindBeginActions, with order keys, validations and the versions of declarations
 	kindEnlistExtended
 	kindPutInstance

@@ -19,7 +19,7 @@ var kindNames = [...]string{
 	kindEnlistActions: "ENLIST", kindOpenChecked: "OPEN", kindStart: "START", kindActed: "ACTED",
 	kindResolvePosted: "RESOLVE", kindPutActing: "PUT_SERVICE", kindOwned: "OWNED", kindAudited: "AUDITED", kindAudit: "AUDIT",
 	kindPutExtended: "PUT_SERVICE", kindAbortRetryable: "ABORT", kindActedMasked: "ACTED",
-	kindDoubt: "DOUBT", kindReleaseHold: "RELEASE_HOLD",
+	kindDoubt: "DOUBT", kindEndPause: "RELEASE_HOLD",
 	kindBeginExtended: "BEGIN", kindEnlistExtended: "ENLIST", kindPutInstance: "PUT_SERVICE",
 	kindTicket: "TICKET", kindReserve: "RESERVE", kindDequeue: "DEQUEUE",
 	kindRemoveInstance: "REMOVE_INSTANCE", kindFence: "FENCE", kindSettleVersion: "SETTLE_VERSION",
@@ -155,7 +155,7 @@ func (r *reader) describe(k kind) string {
 	case kindAudit:
 		a := r.audit()
 		return a.Deed.String() + " " + a.Subject + by(a.By)
-	case kindVerify, kindReleaseHold:
+	case kindVerify, kindEndPause:
 	case kindOwned, kindKeyed, kindLabeled, kindAudited: // described by the record that they wrap
 		return ""
 	case kindSettle:
@@ -200,7 +200,7 @@ func (r *reader) describe(k kind) string {
 	case kindTicket:
 		return fmt.Sprintf("%s from %d", r.id(), r.uint())
 	case kindReserve, kindDequeue:
-		c := r.reservation()
+		c := r.queuePlace()
 		return fmt.Sprintf("%s %q", c.ID, c.Keys)
 	case kindActed, kindActedMasked:
 		c := r.acted(k)

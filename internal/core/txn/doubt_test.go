@@ -17,7 +17,7 @@ func level8OfEach() [][]byte {
 	act := BeginBranch{Service: "saga", Generation: 9, Ops: [][]byte{[]byte("1")}, Act: &Action{Name: "act", Kind: Undoable}}
 	id := testID(96)
 	return [][]byte{
-		AppendLevel(nil, LevelDoubt), AppendPutService(nil, extendedService), AppendReleaseHold(nil),
+		AppendLevel(nil, LevelDoubt), AppendPutService(nil, extendedService), AppendEndPause(nil),
 		AppendBegin(nil, &Begin{ID: id, TimeoutMs: 1000, Branches: []BeginBranch{act, act, act}}),
 		AppendActed(nil, &Acted{ID: id, Result: []byte(`"key"`), Masked: []byte(`"***"`)}),
 		AppendAbort(nil, AbortCmd{ID: id, Reason: reason.VotedNo, Retryable: true}),

@@ -164,8 +164,8 @@ func (t *Txn) foreignKeys() (n int) {
 	return n
 }
 
-// WaitsForLocks reports whether the transaction is active and waiting for a lock. A transaction that is not
-// cannot be part of a wait cycle.
+// WaitsForLocks reports whether the transaction is active and waiting for a lock. Any other transaction cannot be part
+// of a wait cycle.
 func (t *Txn) WaitsForLocks() bool { return t.Status == Active && (!t.Interactive || t.StepPending) }
 
 // locksHeld advances a transaction, or its pending step, if it now holds all its locks in all shards.

@@ -44,7 +44,7 @@ func (s *State) Expired(id txnid.ID) bool {
 	return s.Past(id) && s.txns[id] == nil
 }
 
-// expire marks the ids with the given timestamp as expired.
+// expire expires the ids with the given timestamp.
 func (s *State) expire(ms uint64) {
 	if s.level < LevelClocks {
 		s.watermark = max(s.watermark, ms)
@@ -72,9 +72,9 @@ func (s *State) join() {
 	s.expiredAbove = kept
 }
 
-// closes reports whether the gap between the expired timestamps from and to can be expired as well. A gap in
-// the past can if it is the first, narrow or old enough. A gap well ahead of the clock can only if it is
-// narrow.
+// closes reports whether the gap between the expired timestamps from and to can be expired as well. A gap in the past
+// can be expired if it is the first gap, is narrow, or is old enough. A gap well ahead of the clock can be expired
+// only if it is narrow.
 func (s *State) closes(from, to uint64) bool {
 	if to+WatermarkLagMs <= s.wallMs {
 		return from == 0 || to-from <= joinMs || to+settleMs <= s.wallMs

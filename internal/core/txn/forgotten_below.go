@@ -103,8 +103,9 @@ func (s *State) trackBranch(t *Txn, i int) {
 		v.calls.add(t.ID, v.open, func(id txnid.ID) bool { return s.mayCall(id, v.name) })
 		return
 	}
-	// One entry for each transaction: add drops stale entries when they outnumber the open
-	// transactions, and would do so at every call if live entries alone did.
+	// Push only one entry for each transaction. add cleans the heap once it is much larger than the number of open
+	// transactions. With an entry for each action, live entries alone could reach that size, and every call would clean
+	// the heap.
 	if !slices.ContainsFunc(t.Branches[:i], func(o Branch) bool { return o.Act != nil && o.Service == b.Service }) {
 		v.acts.add(t.ID, v.open, func(id txnid.ID) bool { return s.mayAct(id, v.name) })
 	}

@@ -73,9 +73,10 @@ func (v *Service) sameGeneration(o *Service) bool {
 	return v.Isolated == o.Isolated && v.Capabilities == o.Capabilities && max(v.Partitions, 1) == max(o.Partitions, 1)
 }
 
-// instancesWith returns the instances that the service has after a registration. That replaces the instance of the
-// same name, and any other at its address. If it starts a new generation it replaces all, since the others may lack
-// the capabilities that calls now rely on. So does the first one of a new broker. v may be nil.
+// instancesWith returns the instances that the service has after a registration. A registration replaces the instance
+// of the same name, and any other instance at its address. A registration that starts a new generation replaces all
+// instances, since the others may lack the capabilities that calls now rely on. The first registration of a new broker
+// also replaces all. v may be nil.
 func (v *Service) instancesWith(instance *Service) []*Service {
 	list := []*Service{instance}
 	if v == nil || !v.sameGeneration(instance) || v.replacedBy(instance) {
@@ -111,8 +112,9 @@ func (v *Service) addInstance(old, instance *Service) reason.Code {
 	return v.advanceVersion(old, instance)
 }
 
-// setInstances stores the instances, and derives the service's own endpoints from them: those of the nameless
-// instance, which is all that earlier clients know, or else of the latest one. Its actions are those of any.
+// setInstances stores the instances, and derives the service's own endpoints from them. The service gets the endpoints
+// of the nameless instance, because earlier clients know no other. Without a nameless instance, it gets those of the
+// instance that was updated last. The service has every action that any instance has.
 func (v *Service) setInstances(list []*Service) {
 	primary := list[0]
 	for _, instance := range list {

@@ -42,7 +42,7 @@ const (
 	LevelOwners = 7
 
 	// LevelDoubt adds doubted, unsent and masked actions (doubt.go), the strict order of actions
-	// (branch_order.go), retryable aborts, restored transactions and the hold (reincarnate.go), and the
+	// (branch_order.go), retryable aborts, restored transactions and the pause (reincarnate.go), and the
 	// registration fields of service_record.go.
 	LevelDoubt = 8
 
@@ -60,7 +60,7 @@ const (
 	LevelRestored = 11
 	// LevelUndeclared also retires the empty declaration of a service; see declaration.go.
 	LevelUndeclared = LevelRestored
-	// LevelCommute adds the lock mode C, and marks the operations that have such a lock.
+	// LevelCommute adds the lock mode C, and records the operations that have such a lock.
 	LevelCommute = LevelRestored
 	// LevelOutbox allows messages in a one-phase transaction (one_phase.go) and locks in one with a check. It also
 	// adds the broker of a service (broker.go).

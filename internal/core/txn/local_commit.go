@@ -20,8 +20,9 @@ import (
 // The client gets the mark only after READY, and cannot commit without it. So everything that may fail precedes READY,
 // and no ABORT counts after it.
 //
-// A backup may lack the READY of a transaction that the old cluster went on with. There CHECKED comes first. If it
-// finds a commit, every vote and action must have succeeded, so READY waits only for the locks and the ticket.
+// After a restore, the order can be reversed. The old cluster may have written READY and issued the mark after the
+// backup was taken. The restored cluster therefore runs the check first. If the check finds a commit, every vote and
+// action must have succeeded in the old cluster, so READY then waits only for the locks and the ticket.
 
 // LocalOutcome is what the check has found.
 type LocalOutcome uint8
@@ -72,7 +73,8 @@ func (t *Txn) IgnoresAbort() bool {
 // AwaitsLocalCommit reports whether the check may be called, and has no recorded outcome.
 func (t *Txn) AwaitsLocalCommit() bool { return t.MayBeMarked() && t.Local.Outcome == LocalUnchecked }
 
-// localUnknown reports whether the transaction is decided without its database's word, which makes it a hazard.
+// localUnknown reports whether the transaction is decided although its database has not reported the outcome: the mark
+// may have been cleaned up, or an operator has settled the check. That makes the transaction a hazard.
 func (t *Txn) localUnknown() bool {
 	return t.Local != nil && (t.Local.Outcome == LocalForgotten || t.Branches[t.LocalCheck()].Settled != nil)
 }

@@ -15,7 +15,7 @@ import (
 const (
 	// MaxLost limits the lost commits that are listed for one service at a time, and the resolved ones.
 	MaxLost = 100_000
-	// Once all services together list maxLostInAll, each further one may list minLost.
+	// Once all services together list maxLostInAll, each further service may list minLost.
 	maxLostInAll = 1_000_000
 	minLost      = 100
 
@@ -35,9 +35,11 @@ type Verification struct {
 	// Unguarded means that a server which lacks one of Lost may have raised its watermark above it. Until then, a
 	// watermark above a listed commit proves that its server has that commit.
 	Unguarded bool
-	// Aborted has those of Lost that the other services lack instead: they aborted despite their local commit here.
+	// Aborted is the subset of Lost in which this service has the commit, and the other services lack it: each transaction
+	// aborted despite its local commit here.
 	Aborted []txnid.ID
-	// Unknown has those of Aborted that a restore has cut short instead: the coordinator's backup lacks them.
+	// Unknown is the subset of Aborted that a restore has cut short, rather than an abort: the coordinator's backup lacks
+	// those transactions.
 	Unknown []txnid.ID
 
 	// An operator has resolved these, and the ids up to ResolvedThrough. They are not reported again.

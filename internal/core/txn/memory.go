@@ -166,7 +166,7 @@ func (s *State) chargeOf(t *Txn) charge {
 		return charge{int64(fixed + openCopies*data), memoryOpen, t.responsibleBranch()}
 	case t.Posted():
 		return charge{int64(fixed + data), memoryOutbox, t.responsibleBranch()}
-	case t.Marked():
+	case t.NeedsOperator():
 		return charge{int64(fixed + data), memoryOpen, t.responsibleBranch()}
 	}
 	return charge{bytes: int64(fixed + data)}

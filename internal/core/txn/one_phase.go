@@ -15,8 +15,8 @@ import (
 //	locks granted --> validations pass --+--> prepare and commit --> COMMIT --> messages
 //	              \-> ticket is taken ---+
 //
-// The ticket thus follows the coordinator's locks, but not those inside the participant. The author of a BEGIN with
-// an order key must set OnePhase only if the former cover the latter.
+// The ticket thus follows the coordinator's locks, but not those inside the participant. So a BEGIN with an order key
+// may set OnePhase only if the coordinator's locks cover every lock that the participant takes.
 
 // OnePhaseBranch returns the index of the only prepared branch if it waits for nothing and all other branches are
 // messages, and otherwise -1.

@@ -36,10 +36,10 @@ import (
 // An entry only ever moves back, and a new one joins at the end. So a transaction that is the head with its
 // final ticket stays the head until it leaves, and a late or repeated "turn" is still true.
 
-// Reservation is a transaction's place in the queues of one order shard.
-type Reservation struct {
+// QueuePlace is a transaction's place in the queues of one order shard.
+type QueuePlace struct {
 	ID txnid.ID
-	// Ticket is unique among the reservations of a queue. It may rise once, to the transaction's final ticket.
+	// Ticket is unique among the places of a queue. It may rise once, to the transaction's final ticket.
 	Ticket uint64
 	// Keys are the queues that the transaction has not left yet. They are sorted, distinct and not empty.
 	Keys []string
@@ -48,16 +48,16 @@ type Reservation struct {
 // orderQueues holds the queues of which this shard is the order shard.
 type orderQueues struct {
 	// lastTicket is at least as great as every ticket that has been in a queue here. It never decreases.
-	lastTicket   uint64
-	reservations map[txnid.ID]*Reservation
-	// byKey has the reservations of each key, sorted by ticket. No queue is empty. behind counts, by service,
+	lastTicket uint64
+	places     map[txnid.ID]*QueuePlace
+	// byKey has the places of each key, sorted by ticket. No queue is empty. behind counts, by service,
 	// the entries that are not the head of their queue. Both are derived.
-	byKey  map[string][]*Reservation
+	byKey  map[string][]*QueuePlace
 	behind map[string]int
 }
 
 func newOrderQueues() orderQueues {
-	return orderQueues{reservations: map[txnid.ID]*Reservation{}, byKey: map[string][]*Reservation{}, behind: map[string]int{}}
+	return orderQueues{places: map[txnid.ID]*QueuePlace{}, byKey: map[string][]*QueuePlace{}, behind: map[string]int{}}
 }
 
 // OrderKey returns the name of the branch's queue, which includes its service, or "" if it has none.
@@ -120,11 +120,11 @@ func (t *Txn) OrderParts(shards uint32) []OrderPart {
 	return parts
 }
 
-// Reservation returns a transaction's place in this shard's queues, or nil. The caller must not modify it.
-func (s *State) Reservation(id txnid.ID) *Reservation { return s.order.reservations[id] }
+// QueuePlace returns a transaction's place in this shard's queues, or nil. The caller must not modify it.
+func (s *State) QueuePlace(id txnid.ID) *QueuePlace { return s.order.places[id] }
 
 // OrderHead returns the head of a queue of this shard, or nil if the queue is empty.
-func (s *State) OrderHead(key string) *Reservation {
+func (s *State) OrderHead(key string) *QueuePlace {
 	if queue := s.order.byKey[key]; len(queue) > 0 {
 		return queue[0]
 	}
@@ -154,39 +154,39 @@ func (s *State) applyTicket(id txnid.ID, highest uint64) {
 	for _, part := range t.OrderParts(s.shards) {
 		if part.Shard == s.shard {
 			t.Ticket = s.nextTicket(highest)
-			s.joinQueues(&Reservation{ID: id, Ticket: t.Ticket, Keys: part.Keys})
+			s.joinQueues(&QueuePlace{ID: id, Ticket: t.Ticket, Keys: part.Keys})
 		}
 	}
 	s.emit(Effect{Kind: EffectTicketed, ID: id, Txn: t})
 }
 
 // applyReserve queues a transaction of another home if c.Ticket is 0, and otherwise moves it back to that ticket.
-func (s *State) applyReserve(c *Reservation) {
-	switch known := s.order.reservations[c.ID]; {
+func (s *State) applyReserve(c *QueuePlace) {
+	switch known := s.order.places[c.ID]; {
 	case known == nil && c.Ticket == 0:
-		s.joinQueues(&Reservation{ID: c.ID, Ticket: s.nextTicket(0), Keys: c.Keys})
+		s.joinQueues(&QueuePlace{ID: c.ID, Ticket: s.nextTicket(0), Keys: c.Keys})
 	case known == nil:
 		return // a late duplicate: the transaction has left its queues
 	case c.Ticket > known.Ticket:
 		keys := slices.Clone(known.Keys)
 		s.leaveQueues(c.ID, keys)
-		s.joinQueues(&Reservation{ID: c.ID, Ticket: c.Ticket, Keys: keys})
+		s.joinQueues(&QueuePlace{ID: c.ID, Ticket: c.Ticket, Keys: keys})
 	}
-	s.emit(Effect{Kind: EffectReserved, ID: c.ID})
+	s.emit(Effect{Kind: EffectQueued, ID: c.ID})
 }
 
-func byTicket(v *Reservation, ticket uint64) int { return cmp.Compare(v.Ticket, ticket) }
+func byTicket(v *QueuePlace, ticket uint64) int { return cmp.Compare(v.Ticket, ticket) }
 
-func (s *State) joinQueues(v *Reservation) {
+func (s *State) joinQueues(v *QueuePlace) {
 	for _, key := range s.order.add(v) {
 		s.emit(Effect{Kind: EffectNewHead, Name: key})
 	}
 }
 
-// add inserts a reservation, and returns the keys of the queues that it now heads.
-func (q *orderQueues) add(v *Reservation) (heads []string) {
+// add inserts a place, and returns the keys of the queues that it now heads.
+func (q *orderQueues) add(v *QueuePlace) (heads []string) {
 	q.lastTicket = max(q.lastTicket, v.Ticket)
-	q.reservations[v.ID] = v
+	q.places[v.ID] = v
 	for _, key := range v.Keys {
 		queue := q.byKey[key]
 		at, _ := slices.BinarySearchFunc(queue, v.Ticket, byTicket)
@@ -204,7 +204,7 @@ func (q *orderQueues) add(v *Reservation) (heads []string) {
 // leaveQueues removes a transaction from those of the given queues that it is in.
 func (s *State) leaveQueues(id txnid.ID, keys []string) {
 	q := &s.order
-	v := q.reservations[id]
+	v := q.places[id]
 	if v == nil {
 		return
 	}
@@ -233,14 +233,14 @@ func (s *State) leaveQueues(id txnid.ID, keys []string) {
 		}
 	}
 	if len(v.Keys) == 0 {
-		delete(q.reservations, id)
+		delete(q.places, id)
 	}
 }
 
 // leaveOwnQueue removes a transaction from the branch's queue if this shard keeps it, and the transaction has no
 // further message for it.
 func (s *State) leaveOwnQueue(t *Txn, b *Branch) {
-	if !b.ordered() || s.order.reservations[t.ID] == nil {
+	if !b.ordered() || s.order.places[t.ID] == nil {
 		return
 	}
 	if key := b.OrderKey(); !t.NeedsQueue(key) || mutant.On("order-left-at-first-message") {
@@ -248,9 +248,9 @@ func (s *State) leaveOwnQueue(t *Txn, b *Branch) {
 	}
 }
 
-// ForeignReservations returns the places that this shard's transactions need in the queues of other shards.
+// ForeignQueuePlaces returns the places that this shard's transactions need in the queues of other shards.
 // A restore rebuilds those queues from them.
-func (s *State) ForeignReservations() (list []Reservation) {
+func (s *State) ForeignQueuePlaces() (list []QueuePlace) {
 	for _, id := range slices.Concat(s.LiveIDs(), s.Posted()) {
 		t := s.txns[id]
 		if t.Ticket == 0 {
@@ -259,21 +259,21 @@ func (s *State) ForeignReservations() (list []Reservation) {
 		for _, part := range t.OrderParts(s.shards) {
 			keys := slices.DeleteFunc(part.Keys, func(key string) bool { return !t.NeedsQueue(key) })
 			if part.Shard != s.shard && len(keys) > 0 {
-				list = append(list, Reservation{ID: id, Ticket: t.Ticket, Keys: keys})
+				list = append(list, QueuePlace{ID: id, Ticket: t.Ticket, Keys: keys})
 			}
 		}
 	}
 	return list
 }
 
-// rebuildQueues replaces the reservations of other homes with those of all that belong to this shard. The
-// shards of a backup are captured at different times, so the queues in it may lack a transaction that its home
-// has committed, or may have dropped one that its home has yet to deliver.
-func (s *State) rebuildQueues(all []Reservation) {
+// rebuildQueues replaces the places of the transactions of other homes. all has the places that the homes need; this
+// shard takes those whose order shard it is. The shards of a backup are captured at different times, so the queues in
+// it may lack a transaction that its home has committed, or may have dropped one that its home has yet to deliver.
+func (s *State) rebuildQueues(all []QueuePlace) {
 	if mutant.On("order-not-rebuilt") {
 		return
 	}
-	for _, v := range s.sortedReservations() {
+	for _, v := range s.sortedPlaces() {
 		if v.ID.Shard(s.shards) != s.shard {
 			s.leaveQueues(v.ID, slices.Clone(v.Keys))
 		}
@@ -281,13 +281,13 @@ func (s *State) rebuildQueues(all []Reservation) {
 	for _, v := range all {
 		if OrderShard(v.Keys[0], s.shards) == s.shard {
 			s.applyLevel(LevelOrder, &reader{}) // this shard may have been captured just before it got there
-			s.order.add(&Reservation{ID: v.ID, Ticket: v.Ticket, Keys: slices.Clone(v.Keys)})
+			s.order.add(&QueuePlace{ID: v.ID, Ticket: v.Ticket, Keys: slices.Clone(v.Keys)})
 		}
 	}
 }
 
-func (s *State) sortedReservations() []*Reservation {
-	return slices.SortedFunc(maps.Values(s.order.reservations), func(a, b *Reservation) int {
+func (s *State) sortedPlaces() []*QueuePlace {
+	return slices.SortedFunc(maps.Values(s.order.places), func(a, b *QueuePlace) int {
 		return cmp.Or(cmp.Compare(a.Ticket, b.Ticket), slices.Compare(a.ID[:], b.ID[:]))
 	})
 }
@@ -310,12 +310,12 @@ func (s *State) checkQueues() error {
 				continue
 			}
 			own++
-			if v := s.order.reservations[t.ID]; v == nil || v.Ticket != t.Ticket || !slices.Equal(v.Keys, keys) {
+			if v := s.order.places[t.ID]; v == nil || v.Ticket != t.Ticket || !slices.Equal(v.Keys, keys) {
 				errs = append(errs, fmt.Errorf("transaction %s needs the queues %q with ticket %d, but has %v", t.ID, keys, t.Ticket, v))
 			}
 		}
 	}
-	for id := range s.order.reservations { // order does not matter: they are counted
+	for id := range s.order.places { // order does not matter: they are counted
 		if id.Shard(s.shards) == s.shard {
 			own--
 		}

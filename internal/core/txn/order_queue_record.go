@@ -10,16 +10,16 @@ func AppendTicket(dst []byte, id txnid.ID, highest uint64) []byte {
 }
 
 // AppendReserve appends a RESERVE command. A Ticket of 0 requests a provisional one.
-func AppendReserve(dst []byte, c *Reservation) []byte {
-	return appendReservation(append(dst, byte(kindReserve)), c)
+func AppendReserve(dst []byte, c *QueuePlace) []byte {
+	return appendQueuePlace(append(dst, byte(kindReserve)), c)
 }
 
 // AppendDequeue appends a DEQUEUE command, which removes a transaction of another home from the given queues.
 func AppendDequeue(dst []byte, id txnid.ID, keys []string) []byte {
-	return appendReservation(append(dst, byte(kindDequeue)), &Reservation{ID: id, Keys: keys})
+	return appendQueuePlace(append(dst, byte(kindDequeue)), &QueuePlace{ID: id, Keys: keys})
 }
 
-func appendReservation(dst []byte, v *Reservation) []byte {
+func appendQueuePlace(dst []byte, v *QueuePlace) []byte {
 	dst = uv(uv(append(dst, v.ID[:]...), v.Ticket), uint64(len(v.Keys)))
 	for _, key := range v.Keys {
 		dst = str(dst, key)
@@ -37,8 +37,8 @@ func ValidOrderKeys(keys []string) bool {
 	return len(keys) > 0 && len(keys) <= MaxBranches
 }
 
-func (r *reader) reservation() *Reservation {
-	v := &Reservation{ID: r.id(), Ticket: r.uint()}
+func (r *reader) queuePlace() *QueuePlace {
+	v := &QueuePlace{ID: r.id(), Ticket: r.uint()}
 	for n := r.count(MaxBranches, "order keys"); n > 0 && r.err == nil; n-- {
 		v.Keys = append(v.Keys, r.string())
 	}
@@ -55,10 +55,10 @@ func (s *State) applyOrder(k kind, r *reader) {
 		}
 		return
 	}
-	switch c := r.reservation(); {
+	switch c := r.queuePlace(); {
 	case r.err != nil:
 	case c.ID.Shard(s.shards) == s.shard:
-		r.fail("a reservation by a transaction of this shard")
+		r.fail("a RESERVE or DEQUEUE for a transaction of this shard")
 	case k == kindReserve:
 		s.applyReserve(c)
 	default:
@@ -69,19 +69,19 @@ func (s *State) applyOrder(k kind, r *reader) {
 // ---- snapshots, version 11 and later
 
 func (s *State) appendQueues(dst []byte) []byte {
-	dst = uv(uv(dst, s.order.lastTicket), uint64(len(s.order.reservations)))
-	for _, v := range s.sortedReservations() {
-		dst = appendReservation(dst, v)
+	dst = uv(uv(dst, s.order.lastTicket), uint64(len(s.order.places)))
+	for _, v := range s.sortedPlaces() {
+		dst = appendQueuePlace(dst, v)
 	}
 	return dst
 }
 
 func (s *State) restoreQueues(r *reader) {
 	s.order.lastTicket = r.uint()
-	for n := r.length("reservations"); n > 0 && r.err == nil; n-- {
-		v := r.reservation()
-		if v.Ticket > s.order.lastTicket || s.order.reservations[v.ID] != nil {
-			r.fail("a reservation that is repeated, or has a ticket that was never issued")
+	for n := r.length("places"); n > 0 && r.err == nil; n-- {
+		v := r.queuePlace()
+		if v.Ticket > s.order.lastTicket || s.order.places[v.ID] != nil {
+			r.fail("a place that is repeated, or has a ticket that was never issued")
 		}
 		if r.err == nil {
 			s.order.add(v)

@@ -36,7 +36,7 @@ func level9OfEach() [][]byte {
 		AppendCommit(nil, Commit{ID: own, Enlisted: 2, Yes: []uint32{0, 1}}),
 		AppendOpen(nil, &Open{ID: open, TimeoutMs: 1000, IdleMs: 1000}),
 		AppendEnlist(nil, &Enlist{ID: open, Step: 1, Branches: []EnlistBranch{{Service: "bus", Generation: 9}}, Ops: []EnlistOp{{Payload: []byte("1"), Act: publish(localKey).Act}}}),
-		AppendReserve(nil, &Reservation{ID: other, Keys: []string{"bus/" + localKey, "bus/z"}}),
+		AppendReserve(nil, &QueuePlace{ID: other, Keys: []string{"bus/" + localKey, "bus/z"}}),
 		AppendDequeue(nil, other, []string{"bus/z"}),
 		AppendRemoveInstance(nil, "bus", "none"), AppendFence(nil, "other", 12, 3), AppendSettleVersion(nil, "bus", 1, 1),
 	}
@@ -67,8 +67,8 @@ func TestLogLevel9StateSurvivesSnapshots(t *testing.T) {
 	if !slices.Equal(got.OrderKeys(), []string{"bus/" + localKey}) || got.OrderHead("bus/"+localKey).ID != own.ID || got.QueuedAt("bus") != 1 {
 		t.Errorf("the queues are:\n%s", got)
 	}
-	want := []Reservation{{ID: own.ID, Ticket: 6 * MaxShards, Keys: []string{"bus/" + foreignKey}}}
-	if list := got.ForeignReservations(); !reflect.DeepEqual(list, want) {
+	want := []QueuePlace{{ID: own.ID, Ticket: 6 * MaxShards, Keys: []string{"bus/" + foreignKey}}}
+	if list := got.ForeignQueuePlaces(); !reflect.DeepEqual(list, want) {
 		t.Errorf("needs %v at other shards, want %v", list, want)
 	}
 }

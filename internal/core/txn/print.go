@@ -28,8 +28,8 @@ func (s *State) String() string {
 		}
 		b.WriteByte('\n')
 	}
-	if s.held {
-		b.WriteString("held\n")
+	if s.paused {
+		b.WriteString("paused\n")
 	}
 	s.printMembers(&b)
 	s.printTrail(&b)
@@ -60,8 +60,8 @@ func (s *State) String() string {
 		}
 		b.WriteByte('\n')
 	}
-	for _, v := range s.sortedReservations() {
-		fmt.Fprintf(&b, "reservation %s ticket %d %q\n", v.ID, v.Ticket, v.Keys)
+	for _, v := range s.sortedPlaces() {
+		fmt.Fprintf(&b, "place %s ticket %d %q\n", v.ID, v.Ticket, v.Keys)
 	}
 	b.WriteString(s.locks.String())
 	return b.String()

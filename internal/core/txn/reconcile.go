@@ -13,7 +13,7 @@ import (
 //
 //  1. What shards keep for each other is rebuilt from the committed states of the homes: locks and order queues.
 //  2. The tails are applied, except for the records that are unsafe if they were overwritten; see skipsInTail.
-//  3. Every transaction that is still undecided is marked Restored.
+//  3. Every transaction that is still undecided gets the flag Restored.
 //  4. The shards forget which generations of services they have seen, and follow the registry.
 
 // LogEntry is an entry of a shard's log, as it is passed to Apply.
@@ -57,9 +57,9 @@ func Reconcile(states []*State, tails [][]LogEntry) error {
 }
 
 func rebuildAllQueues(states []*State) {
-	var all []Reservation
+	var all []QueuePlace
 	for _, s := range states {
-		all = append(all, s.ForeignReservations()...)
+		all = append(all, s.ForeignQueuePlaces()...)
 	}
 	for _, s := range states {
 		s.rebuildQueues(all)

@@ -9,12 +9,14 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
-// A lock shard that ends before a transaction's home may lack its claim. One that ends later may have released the
-// claim, and have granted its keys to others. It may also have accepted a later request, and would then never respond to
-// the home's. So every lock table is built anew, from what the homes say is held.
+// A backup captures a lock shard and a transaction's home at different moments. If the lock shard is captured first,
+// it may lack the transaction's claim. If it is captured later, it may have released the claim, and have granted the
+// keys to others. It may also have accepted a later request than the home has recorded, and would then never respond
+// to the home's request. So every lock table is built anew, from what the homes say is held.
 //
-// Two homes can then name holders of one key, because one of them has missed a release. Tokens tell which: the later
-// holder has the greater one. It gets the key, and the other has nothing left to protect there.
+// Two homes can then name holders of one key, because one of them has missed a release. Fencing tokens show which
+// transaction held the key later: it has the greater token. That transaction gets the key. The earlier holder has
+// already released the key, and so has nothing left to protect there.
 
 // A holding is what one transaction holds and awaits at one shard.
 type holding struct {
@@ -24,8 +26,8 @@ type holding struct {
 	// held was granted by the time of token, and pending was requested but not granted.
 	held, pending []lock.Need
 	token         uint64
-	// guessed is true if held may include keys that the transaction never got. It must not take those from a true
-	// holder, so it comes last, and waits for the keys that it finds taken.
+	// guessed is true if held may include keys that the transaction never got. The transaction must not take such keys
+	// from a true holder. It is therefore served last, and waits for the keys that are taken by then.
 	guessed bool
 }
 

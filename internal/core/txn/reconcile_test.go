@@ -21,7 +21,7 @@ func salvaged(t *testing.T, logs []*clocked, tail ...[]byte) []*State {
 	if err := Reconcile(states, tails); err != nil {
 		t.Fatal(err)
 	}
-	return restoredFrom(t, states, Reincarnation{Cluster: [16]byte{7}, Incarnation: 2, ExpireMs: epochMs + 3_600_000, Hold: true})
+	return restoredFrom(t, states, Reincarnation{Cluster: [16]byte{7}, Incarnation: 2, ExpireMs: epochMs + 3_600_000, Pause: true})
 }
 
 func TestTailDecidesNothing(t *testing.T) {

@@ -14,10 +14,10 @@ import (
 //
 //  1. It notes where each shard ended, and which declarations the open transactions may have used.
 //  2. It redistributes the shards, if their number changes (reshard.go).
-//  3. Each shard marks its undecided transactions, and starts the new incarnation (restored.go).
+//  3. Each shard flags its undecided transactions, and starts the new incarnation (restored.go).
 //  4. It rebuilds the order queues and the lock tables from the homes (reconcile_locks.go).
 //
-// Step 4 may grant a transaction its locks. It comes last, because the marks depend on the status in the backup.
+// Step 4 may grant a transaction its locks. It comes last, because the flags of step 3 depend on the status in the backup.
 
 // Reincarnation has the parameters of a restore that do not follow from the backup.
 type Reincarnation struct {
@@ -31,8 +31,8 @@ type Reincarnation struct {
 	ExpireMs uint64
 	// By and Reason go into the audit trail, which records the restore at time ExpireMs.
 	By, Reason string
-	// Hold keeps the restored shard from doing anything until an operator releases it.
-	Hold bool
+	// Pause keeps the restored shard from doing anything until an operator releases it.
+	Pause bool
 	// Shards is the number of shards of the restored cluster. 0 means the number in the backup.
 	Shards uint32
 }
@@ -129,7 +129,7 @@ func (s *State) reincarnate(c Reincarnation, extents Extents, used UsedVersions)
 		return fmt.Errorf("%w: no id has the time %d", ErrFormat, c.ExpireMs)
 	}
 	s.effects = new([]Effect) // they are discarded: the first leader derives everything from the state
-	if err := s.markRestored(c.Hold); err != nil {
+	if err := s.flagRestored(c.Pause); err != nil {
 		return err
 	}
 	s.keepExtents(extents)
@@ -163,22 +163,22 @@ func (s *State) reincarnate(c Reincarnation, extents Extents, used UsedVersions)
 	return nil
 }
 
-// markRestored marks the transactions that the old cluster may have advanced after the backup. It raises the
-// level, since earlier levels cannot store the marks. That is safe because this binary is the restored
+// flagRestored flags the transactions that the old cluster may have advanced after the backup. It raises the
+// level, since earlier levels cannot store the flags. That is safe because this binary is the restored
 // cluster's only member.
-func (s *State) markRestored(hold bool) error {
+func (s *State) flagRestored(pause bool) error {
 	if Level < LevelDoubt {
-		if hold {
-			return errors.New("this version cannot hold a restored cluster")
+		if pause {
+			return errors.New("this version cannot pause a restored cluster")
 		}
 		return nil
 	}
-	s.held = hold
+	s.paused = pause
 	s.restarting = true
 	s.applyLevel(min(Level, LevelRestored), &reader{})
 	for _, t := range s.txns { // order does not matter: transactions are independent
 		if !t.Status.Decided() {
-			s.markUndecided(t)
+			s.flagUndecided(t)
 		}
 		t.WallDelays = t.Posted()
 		if t.Posted() {
@@ -191,26 +191,25 @@ func (s *State) markRestored(hold bool) error {
 	return nil
 }
 
-// Held reports whether the shard was restored with Reincarnation.Hold and has not been released.
-func (s *State) Held() bool { return s.held }
+// Paused reports whether the shard was restored with Reincarnation.Pause and has not been released.
+func (s *State) Paused() bool { return s.paused }
 
 // RestartedMs returns the log time at which transactions resumed after the latest restore, or 0.
 func (s *State) RestartedMs() uint64 { return s.restartedMs }
 
-// AppendReleaseHold appends a RELEASE_HOLD command, which ends the hold.
-func AppendReleaseHold(dst []byte) []byte { return append(dst, byte(kindReleaseHold)) }
+// AppendEndPause appends a RELEASE_HOLD command, which ends the pause.
+func AppendEndPause(dst []byte) []byte { return append(dst, byte(kindEndPause)) }
 
-func (s *State) applyReleaseHold() {
-	s.held = false
+func (s *State) applyEndPause() {
+	s.paused = false
 	s.restartTimeouts()
-	s.emit(Effect{Kind: EffectHoldReleased})
+	s.emit(Effect{Kind: EffectPauseEnded})
 	s.breakCycles()
 }
 
-// restartTimeouts records when transactions resume after a restore: at the first LEAD, or when the hold is
-// released.
+// restartTimeouts records when transactions resume after a restore: at the first LEAD, or when the pause ends.
 func (s *State) restartTimeouts() {
-	if s.restarting && !s.held {
+	if s.restarting && !s.paused {
 		s.restarting = false
 		s.restartedMs = s.nowMs
 	}

@@ -19,7 +19,7 @@ import (
 //	audit trail               of shard k, to shard k modulo the new number
 //
 // A participant keeps one watermark for each pair of shard and shard count, so the new shards start with none.
-// Their first forgotten_below covers ids that other shards used to own. That is true to its promise, because
+// Their first forgotten_below covers ids that other shards used to own. The promise of forgotten_below still holds, because
 // all those ids have ended or expired. Shards other than 0 start without knowledge of services. They need it
 // only to reject stale copies of the registry, and no node of the restored cluster has one.
 
@@ -115,7 +115,7 @@ func checkReshardable(old []*State) error {
 		u.Outbox += len(s.outbox)
 		u.Hazards += len(s.hazards)
 		u.Claims += len(s.claims)
-		u.Queued += len(s.order.reservations)
+		u.Queued += len(s.order.places)
 	}
 	if u != (Unfinished{}) {
 		return &UnfinishedError{u}

@@ -220,7 +220,7 @@ func TestReshardRejectsUnfinishedWork(t *testing.T) {
 		{Hazards: 1}: {begin, commit, AppendAck(nil, Ack{ID: own, Fate: FateHazardUnknown})},
 		{Outbox: 1}:  {AppendBegin(nil, &Begin{ID: own, TimeoutMs: 1000, Branches: []BeginBranch{publish("")}}), commit},
 		{Claims: 1}:  {AppendClaim(nil, &ClaimCmd{ID: other, Request: 1, Needs: lock.Fold([]lock.Need{{Key: "a/k", Mode: lock.X}})})},
-		{Queued: 1}:  {AppendReserve(nil, &Reservation{ID: other, Keys: []string{"bus/k"}})},
+		{Queued: 1}:  {AppendReserve(nil, &QueuePlace{ID: other, Keys: []string{"bus/k"}})},
 	} {
 		old := bootedShards(t, 2)
 		old[1].apply(epochMs, commands...)

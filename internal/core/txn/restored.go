@@ -3,7 +3,7 @@ package txn
 import "github.com/assent-tx/assent/internal/fault/mutant"
 
 // The old cluster may have committed any transaction that was undecided in the backup, and with steps that the backup
-// lacks. Such a transaction is marked UndecidedInBackup. It is also marked Restored, which makes it a hazard, as soon as
+// lacks. Such a transaction has the flag UndecidedInBackup. It also gets Restored, which makes it a hazard, as soon as
 // its participants can no longer confirm its outcome:
 //
 //	in the backup                      in the restored cluster       Restored
@@ -13,8 +13,8 @@ import "github.com/assent-tx/assent/internal/fault/mutant"
 //	any other                          aborts                        at the abort
 //	                                   commits                       never: all branches are known, and voted yes
 
-// markUndecided marks a transaction that is undecided in a backup.
-func (s *State) markUndecided(t *Txn) {
+// flagUndecided flags a transaction that is undecided in a backup.
+func (s *State) flagUndecided(t *Txn) {
 	t.UndecidedInBackup = s.level >= LevelRestored
 	undoable := t.Undoable() && !mutant.On("restored-saga-is-no-hazard")
 	if undoable || t.MayLackSteps() || t.mayHaveAbortedUnseen() {
@@ -29,14 +29,14 @@ func (t *Txn) mayHaveAbortedUnseen() bool {
 }
 
 // LostMessages reports whether the transaction has messages that may be owed although it has aborted: the old
-// cluster, or its one-phase participant, may have committed it, and one of its branches has ended otherwise.
+// cluster, or its one-phase participant, may have committed it, and one of its branches is a hazard.
 func (t *Txn) LostMessages() bool {
 	mayHaveCommitted := t.UndecidedInBackup || t.OnePhase || t.localUnknown()
 	return mayHaveCommitted && t.Abort != nil && t.anyBranch((*Branch).Hazard) && t.anyBranch((*Branch).isMessage)
 }
 
-// markAborted makes the abort of a transaction a hazard if the old cluster may have committed it.
-func (t *Txn) markAborted() {
+// flagAborted makes the abort of a transaction a hazard if the old cluster may have committed it.
+func (t *Txn) flagAborted() {
 	// Listings read Restored outside the shard's loop once it is set, so it must not be written again.
 	if t.UndecidedInBackup && !t.Restored && !mutant.On("restored-abort-is-no-hazard") {
 		t.Restored = true

@@ -212,9 +212,9 @@ func (b *Branch) Hazard() bool { return b.Fate.Hazard() || b.Settled != nil && b
 // Unfinished reports whether the branch awaits the decision, or has yet to acknowledge it.
 func (b *Branch) Unfinished() bool { return b.Fate == FateOpen || b.Fate == FateFinishing }
 
-// needsOperator reports whether the transaction needs an operator's attention. If so, it is listed as a hazard until
+// isHazardous reports whether the transaction needs an operator's attention. If so, it is listed as a hazard until
 // it is resolved.
-func (t *Txn) needsOperator() bool {
+func (t *Txn) isHazardous() bool {
 	for i := range t.Branches {
 		if b := &t.Branches[i]; b.Settled != nil && !b.messageEnded() || b.Fate.Hazard() {
 			return true
@@ -223,8 +223,8 @@ func (t *Txn) needsOperator() bool {
 	return t.Restored
 }
 
-// Marked reports whether the transaction needs an operator's attention and has not been resolved.
-func (t *Txn) Marked() bool { return t.Resolution == "" && t.needsOperator() }
+// NeedsOperator reports whether the transaction is listed as a hazard and has not been resolved.
+func (t *Txn) NeedsOperator() bool { return t.Resolution == "" && t.isHazardous() }
 
 // ---- snapshots, version 7 and later
 

@@ -165,7 +165,7 @@ func (s *State) appendHead(dst []byte, shared *sharedPayloads) []byte {
 		dst = s.appendTrail(dst)
 	}
 	if s.level >= LevelDoubt {
-		dst = uv(flag(flag(dst, s.held), s.restarting), s.restartedMs)
+		dst = uv(flag(flag(dst, s.paused), s.restarting), s.restartedMs)
 	}
 	if s.level >= LevelOrder {
 		dst = s.appendQueues(dst)
@@ -582,7 +582,7 @@ func RestoreFrom(shard, shards uint32, source Source) (*State, error) {
 		s.restoreTrail(r)
 	}
 	if version >= snapshotVersion10 {
-		s.held = r.bool()
+		s.paused = r.bool()
 		s.restarting = r.bool()
 		s.restartedMs = r.uint()
 	}

@@ -311,9 +311,9 @@ func (s *State) applySeal(id txnid.ID) {
 // contacted are released as they acknowledge. A one-shot transaction has contacted no participant, so it
 // releases its locks and queues again, unnoticed by its client.
 //
-// A held shard must not decide anything, so this work is deferred until the hold is released.
+// A paused shard must not decide anything, so this work is deferred until the shard is released.
 func (s *State) breakCycles() {
-	for !s.held && !s.salvaging {
+	for !s.paused && !s.salvaging {
 		if cycle := s.locks.NextCycle(); cycle != nil {
 			s.breakCycle(cycle)
 			continue

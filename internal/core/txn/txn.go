@@ -414,11 +414,11 @@ type State struct {
 	cluster     [16]byte
 	incarnation uint32
 
-	// held is true from a restore with Reincarnation.Hold until RELEASE_HOLD. restarting is true from
+	// paused is true from a restore with Reincarnation.Pause until RELEASE_HOLD. restarting is true from
 	// any restore until transactions run again, and restartedMs is the log time at which they did.
-	held, restarting bool
-	restartedMs      uint64
-	backupExtents    Extents
+	paused, restarting bool
+	restartedMs        uint64
+	backupExtents      Extents
 
 	// grants counts lock grants, and is raised to the counters that other shards report. It never decreases,
 	// because fencing tokens are built from it.
@@ -430,8 +430,9 @@ type State struct {
 	watermark    uint64
 	expiredAbove []span
 
-	// lastForgotten is the number of the latest forgotten transaction, and numberedFromMs is the timestamp of
-	// the ids from which none was forgotten without a number. Both are 0 below LevelHistory; see history.go.
+	// lastForgotten is the number of the latest forgotten transaction, and numberedFromMs is the timestamp from which the
+	// numbering is complete: every forgotten id with that timestamp or a later one has a number. Both are 0 below
+	// LevelHistory; see history.go.
 	lastForgotten, numberedFromMs uint64
 	// keysUsed is never cleared, because the loss of keys must be reported when no record shows them anymore.
 	keysUsed bool
@@ -681,8 +682,8 @@ func (s *State) LockOwners() int { return s.locks.Len() }
 // message with an order key, the counter is its place in the queue instead.
 func (s *State) FencingToken(t *Txn, branch int) string { return t.token(s.incarnation, branch) }
 
-// OriginalToken returns the token that a message had before the cluster was restored, or "" if it had none. Unlike
-// its current one, it is lower than the tokens of the messages that followed it in the old cluster.
+// OriginalToken returns the token that a message had before the cluster was restored, or "" if it had none. Unlike the
+// message's current token, the original is lower than the tokens of the messages that followed it in the old cluster.
 func (t *Txn) OriginalToken(branch int) string {
 	if t.PlacedIn == 0 || mutant.On("restore-raises-tokens") {
 		return ""

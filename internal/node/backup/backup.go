@@ -26,7 +26,7 @@ import (
 
 const (
 	magic      = "assent-backup-1\n"
-	endMark    = 1<<32 - 1
+	endMarker  = 1<<32 - 1
 	sumBytes   = sha256.Size
 	chunkBytes = 64 << 10
 )
@@ -184,7 +184,7 @@ func (w *Writer) Close() error {
 	if w.err == nil && w.next != w.shards {
 		w.err = fmt.Errorf("backup: %d parts of %d shards", w.next, w.shards)
 	}
-	w.write(w.to, binary.BigEndian.AppendUint32(nil, endMark))
+	w.write(w.to, binary.BigEndian.AppendUint32(nil, endMarker))
 	w.write(w.to, w.checksum.Sum(nil))
 	if w.err != nil {
 		return w.err
@@ -350,11 +350,11 @@ func (p *Part) verify() error {
 }
 
 func (r *Reader) end() error {
-	mark := make([]byte, 4)
-	if err := r.read(mark); err != nil {
+	marker := make([]byte, 4)
+	if err := r.read(marker); err != nil {
 		return err
 	}
-	if binary.BigEndian.Uint32(mark) != endMark {
+	if binary.BigEndian.Uint32(marker) != endMarker {
 		return damaged("no end marker after the last shard")
 	}
 	sum, stored := r.checksum.Sum(nil), make([]byte, sumBytes)
@@ -364,7 +364,7 @@ func (r *Reader) end() error {
 	if !bytes.Equal(stored, sum) {
 		return damaged("file checksum mismatch")
 	}
-	if n, err := io.ReadFull(r.raw, mark[:1]); n > 0 || !errors.Is(err, io.EOF) {
+	if n, err := io.ReadFull(r.raw, marker[:1]); n > 0 || !errors.Is(err, io.EOF) {
 		if n > 0 || err == nil {
 			return damaged("unexpected data after the end marker")
 		}

@@ -31,7 +31,7 @@
 //	replicas.go  the number of voters per shard
 //	zones.go     the members' zones, and where leaders should be
 //	backup.go    collecting a snapshot of every shard
-//	hold.go      releasing a restored cluster from its hold
+//	pause.go     releasing a cluster that is paused after a restore
 //	audit.go     the audit trail of operator actions
 //	order.go     finding the message that a queued one waits for
 //	history.go   searching and exporting the history

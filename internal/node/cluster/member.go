@@ -371,14 +371,14 @@ func (c *Cluster) Cluster(context.Context) (wire.Cluster, error) {
 	statuses[c.self.Member] = c.ownStatus(r)
 	for i := range r.driver.Shards() {
 		s := wire.ShardReplicas{Shard: i}
-		best, held := uint64(0), r.driver.Shard(i).Held
+		best, paused := uint64(0), r.driver.Shard(i).Held
 		for _, m := range r.log.Group(i).Members() { // the local view, used if no leader reports
 			s.Add(m.Member, m.Voter)
 		}
 		for member, st := range statuses { // order does not matter: a term has one leader
 			for j := range st.Shards {
 				if o := &st.Shards[j]; o.Shard == i && o.Leading && o.Term > best {
-					best, held = o.Term, o.Held
+					best, paused = o.Term, o.Held
 					s = wire.ShardReplicas{Shard: i, Leader: member, Term: o.Term}
 					for _, m := range o.Members {
 						s.Add(m.Member, m.Voter)
@@ -390,7 +390,7 @@ func (c *Cluster) Cluster(context.Context) (wire.Cluster, error) {
 			s.Leader, s.Term = c.reportedLeaderAndTerm(i)
 		}
 		s.Lagging = c.lags.of(i)
-		out.Shards, out.Held = append(out.Shards, s), out.Held || held
+		out.Shards, out.Held = append(out.Shards, s), out.Held || paused
 	}
 	return out, nil
 }

@@ -113,7 +113,7 @@ func TestSweepAfterRestoreReportsOrphansWithoutRollback(t *testing.T) {
 	first.stop()
 	lost.Store(&participant.InDoubt{Transaction: driver.NewIDAt(time.Now().Add(-time.Millisecond)).String(), Branch: 1, Cluster: b.Cluster})
 
-	w := restoreHeld(t, b, parts)
+	w := restorePaused(t, b, parts)
 	m := w.members[0]
 	held.Store(true)
 	m.Driver.RequestSweep("bank")

@@ -28,7 +28,7 @@ var auditLabels = map[string]string{
 	"remove":   "Removed",
 	"transfer": "Transferred leadership of",
 	"replicas": "Set the number of replicas",
-	"release":  "Released the hold on",
+	"release":  "Ended the pause of",
 	"restore":  "Restored the cluster from a backup",
 
 	"resolve_lost": "Resolved the lost commits of",

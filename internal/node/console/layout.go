@@ -12,7 +12,7 @@ type layoutData struct {
 	Tabs            []tab
 	Live            bool // the script refreshes the page
 	Search          bool // the page has the search box
-	Held            bool // the cluster is held after a restore
+	Paused          bool // the cluster is paused after a restore
 	Node            string
 	Urgent          int    // number of critical findings
 	Open, Upgrading string // names of the nodes that are unprotected, and of those with --accept-plain
@@ -29,7 +29,7 @@ func (v *pageRequest) Frame() (f layoutData) {
 		return f
 	}
 	f.Search, f.Live, f.Node = v.page.act == nil, v.page.act == nil && !v.static, v.snapshot.Cluster.Node
-	f.Held = v.snapshot.Cluster.Held
+	f.Paused = v.snapshot.Cluster.Held
 	for i := range pages {
 		if p := &pages[i]; p.tab != "" {
 			f.Tabs = append(f.Tabs, tab{p.name, p.tab, v.page == p || v.page.parentTab == p.name})

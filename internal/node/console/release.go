@@ -13,7 +13,7 @@ func previewRelease(ctx context.Context, v *pageRequest) (view, error) {
 		return view{}, err
 	}
 	if !c.Held {
-		return nothingToDo(title, "The cluster is not held.")
+		return nothingToDo(title, "The cluster is not paused.")
 	}
 	f := &form{
 		Lead:   "The restored cluster starts calling services and accepting transactions. Timeouts restart from now.",

@@ -15,8 +15,8 @@ import (
 	"github.com/assent-tx/assent/internal/test/porttest"
 )
 
-// restoreHeld replaces the world's only node with one that is restored from its backup, and held.
-func (w *world) restoreHeld() {
+// restorePaused replaces the world's only node with one that is restored from its backup, and paused.
+func (w *world) restorePaused() {
 	ctx := w.t.Context()
 	backup, err := w.Backup(ctx)
 	must(w.t, err)
@@ -25,7 +25,7 @@ func (w *world) restoreHeld() {
 	backup.Release()
 	must(w.t, w.Close())
 
-	change := txn.Reincarnation{Incarnation: 2, ExpireMs: uint64(time.Now().UnixMilli()), Hold: true}
+	change := txn.Reincarnation{Incarnation: 2, ExpireMs: uint64(time.Now().UnixMilli()), Pause: true}
 	_, err = hex.Decode(change.Cluster[:], []byte(backup.Cluster))
 	must(w.t, err)
 	cfg := w.config
@@ -53,12 +53,12 @@ func TestHeldClusterIsReleasedAndRestoredTransactionsAreResolved(t *testing.T) {
 	pay := w.service("pay")
 	pay.answer("do", 503, "")
 	plain, mailing := w.submit("preparing", step("pay")), w.submit("preparing", step("pay"), message("mail"))
-	w.restoreHeld()
+	w.restorePaused()
 	pay.answer("do", 200, `{}`)
 	w.reachMetric("assent_shards_held 1")
 
 	b := newTab(t)
-	b.arrive(w.console, "The cluster is held after a restore", "2 transactions were undecided in the backup")
+	b.arrive(w.console, "The cluster is paused after a restore", "2 transactions were undecided in the backup")
 	b.inspect("held")
 	b.use("Resolve all")
 	b.see("2 restored transactions have not ended yet")
@@ -79,7 +79,7 @@ func TestHeldClusterIsReleasedAndRestoredTransactionsAreResolved(t *testing.T) {
 	b.arrive(w.console+"resolve?service=pay", "There are no open hazards here")
 	b.open(w.console)
 	b.use("Resolve all")
-	b.see("Resolve 2 transactions", "2 were undecided in the backup", "1 has after-commit actions on hold")
+	b.see("Resolve 2 transactions", "2 were undecided in the backup", "1 has held after-commit actions")
 	b.inspect("resolve-restored")
 	b.click("Run them")
 	b.confirm("compared")

@@ -70,7 +70,7 @@ func previewResolve(ctx context.Context, v *pageRequest) (view, error) {
 		}
 	}
 	if len(all) == 0 && len(unfinished) > 0 {
-		return nothingToDo("Nothing to resolve yet", "%s not ended yet. If the cluster is held, release it first.",
+		return nothingToDo("Nothing to resolve yet", "%s not ended yet. If the cluster is paused, release it first.",
 			count(len(unfinished), "restored transaction has", "restored transactions have"))
 	}
 	if len(all) == 0 {
@@ -98,7 +98,7 @@ func previewResolve(ctx context.Context, v *pageRequest) (view, error) {
 			"End any orphans and compare the services first.").withWarning())
 	f.add(countedEffect(len(unfinished), "restored transaction has", "restored transactions have",
 		"not ended, and will stay listed.").listing(unfinished, idLink))
-	f.add(countedEffect(len(holding), "has", "have", "after-commit actions on hold.").withWarning())
+	f.add(countedEffect(len(holding), "has", "have", "held after-commit actions.").withWarning())
 	if len(holding) > 0 {
 		f.Questions = []question{heldActionsQuestion}
 	}

@@ -44,11 +44,11 @@ func (d *Driver) backup(ctx context.Context, at uint32, onLoop func(func(*shard.
 	return indexed, ctx.Err()
 }
 
-// ReleaseAt ends the hold of a restored shard that this node leads. It is idempotent.
+// ReleaseAt ends the pause of a restored shard that this node leads. It is idempotent.
 func (d *Driver) ReleaseAt(ctx context.Context, at uint32) error {
 	if err := d.leads(at); err != nil {
 		return err
 	}
 	token := shard.Token(d.tokens.Add(1))
-	return asError(d.runners[at].do(ctx, token, &shard.ReleaseHold{Token: token}, &shard.Cancel{}).Err)
+	return asError(d.runners[at].do(ctx, token, &shard.EndPause{Token: token}, &shard.Cancel{}).Err)
 }

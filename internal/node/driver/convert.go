@@ -67,7 +67,7 @@ func convert(v *shard.View) wire.Transaction {
 			out.WaitsFor.For = append(out.WaitsFor.For, id.String())
 		}
 	}
-	held := t.Held() // computed once because it scans every branch
+	held := t.MessagesHeld() // computed once because it scans every branch
 	for i := range t.Branches {
 		b, more := &t.Branches[i], &v.Branches[i]
 		state, vote := branchState(t, b, more, held)

@@ -194,15 +194,15 @@ func (d *declarations) choose(list []*txn.Service, c *shard.Call) []*txn.Service
 	}
 	list = prefer(list, d.forAllPayloads(c, d.rules.Accepts))
 
-	// New work under derived locks goes to the instances whose declarations the locks were derived from. Other calls
-	// must not wait for those: they may have stopped, and the nameless instance never expires.
+	// New work under derived locks goes to the instances whose declarations the locks were derived from. Other calls must
+	// not wait for those instances, which may have stopped, and the nameless instance never expires.
 	begins := !c.Opened && c.Executed == 0 && c.Phase != shard.PhaseUndo && !c.AfterCommit
 	if begins && (c.Action == "" || d.rules.HasLocks(c.Action)) {
 		list = prefer(list, func(o *txn.Service) bool { return o.SinceVersion <= c.Version })
 	}
 
-	// An instance that lacks a parameter would ignore or refuse it. That matters less than losing an open local
-	// transaction, or than waiting for the nameless instance alone.
+	// An instance that lacks a parameter would ignore or refuse the parameter. So such instances are avoided, unless that
+	// would lose an open local transaction, or leave only the nameless instance, which may have stopped.
 	if c.Action == "" && (c.Opened || c.Executed > 0 || c.First > 0) {
 		return list
 	}

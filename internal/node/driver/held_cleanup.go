@@ -24,8 +24,8 @@ type heldCleanups struct {
 	byService map[string]*[recordKinds]growth
 }
 
-// keepsRecords reports whether a service is known to keep a record of each call. Of the brokers' agents, only
-// Kafka's does, which is also the only exclusive one.
+// keepsRecords reports whether a service is known to keep a record of each call. Of the brokers' agents, only Kafka's
+// keeps records. It is recognized as the only one that registers as exclusive.
 func keepsRecords(v *txn.Service) bool {
 	return v.OwnWatermark || v.Identity != "" && (v.Broker == "" || v.Exclusive)
 }

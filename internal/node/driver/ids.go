@@ -46,8 +46,8 @@ func (d *Driver) SubmitWithNewID(
 	})
 }
 
-// BeginWithNewID calls begin with a new id. Its home is that of the idempotency key, or else that of the attempt that
-// it retries, whose record holds the age.
+// BeginWithNewID calls begin with a new id. The id gets the home shard of the idempotency key. Without a key, it gets
+// the home of the attempt that it retries, because that attempt's record has the age to inherit.
 func (d *Driver) BeginWithNewID(
 	ctx context.Context, b wire.Beginning, begin func(context.Context, wire.Beginning) (wire.Transaction, error),
 ) (wire.Transaction, error) {

@@ -47,7 +47,7 @@ const (
 // eachList calls f for each list that a transaction belongs in.
 func eachList(l *shard.Listed, f func(listName)) {
 	states := append(make([]txn.Status, 0, 3), l.Status)
-	if l.Marked {
+	if l.NeedsOperator {
 		states = append(states, inHazard)
 	}
 	if l.Posted {
@@ -142,7 +142,7 @@ func (x *index) put(l *shard.Listed) {
 		}
 		list.Set(l.Txn)
 	})
-	if !l.Status.Ended() || l.Marked || l.Posted || l.Unrecorded {
+	if !l.Status.Ended() || l.NeedsOperator || l.Posted || l.Unrecorded {
 		x.changing[l.ID] = *l
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 // said returns the summary that the event loop produces for a record.
 func said(t *txn.Txn) shard.Listed {
-	return shard.Listed{ID: t.ID, Txn: t, Status: t.Status, Marked: t.Marked(), Branches: t.Branches}
+	return shard.Listed{ID: t.ID, Txn: t, Status: t.Status, NeedsOperator: t.NeedsOperator(), Branches: t.Branches}
 }
 
 func idOf(n int) txnid.ID { return txnid.New(uint64(1+n), [10]byte{}) }
@@ -40,7 +40,7 @@ func TestIndexMatchesFullScan(t *testing.T) {
 				if v.Status.Decided() && random.IntN(4) == 0 {
 					v.Branches[0].Fate = txn.FateHazardUnknown
 				}
-			case v.Marked() && random.IntN(2) == 0:
+			case v.NeedsOperator() && random.IntN(2) == 0:
 				resolved := *v
 				resolved.Resolution = "done"
 				v = &resolved
@@ -91,7 +91,7 @@ func comparePage(t *testing.T, when string, random *rand.Rand, x *index, all map
 	for id, v := range all {
 		behind := after.IsZero() || after.Less(id) != newest && id != after
 		atService := service == "" || slices.ContainsFunc(v.Branches, func(b txn.Branch) bool { return b.Service == service })
-		inState := slices.Contains(states, v.Status) || name == "hazard" && v.Marked()
+		inState := slices.Contains(states, v.Status) || name == "hazard" && v.NeedsOperator()
 		if behind && atService && inState {
 			want = append(want, id)
 		}

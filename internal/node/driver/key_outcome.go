@@ -39,7 +39,7 @@ func (d *Driver) decisiveAttempt(ctx context.Context, q *keyedRequest) (*wire.Tr
 	case holder != nil:
 		return new(withData(holder, false)), nil
 	}
-	// The response about an unknown id takes a round through the log, so a deposed leader gets no further.
+	// Look up an id that does not exist. That takes a round through the log, which a deposed leader cannot complete.
 	if _, err := d.get(ctx, NewID().Beside(q.id), false); err != nil && asReason(err).Code != reason.NotFound {
 		return nil, err
 	}

@@ -334,7 +334,7 @@ func (d *Driver) transactionsAt(
 		if q.State == "aborting" || q.State == "aborted" {
 			return t.ReportedStatus().String() == q.State
 		}
-		return slices.Contains(states, t.Status) || t.Marked() && slices.Contains(states, inHazard) ||
+		return slices.Contains(states, t.Status) || t.NeedsOperator() && slices.Contains(states, inHazard) ||
 			t.Posted() && slices.Contains(states, inOutbox)
 	}
 	now := time.Now()
@@ -383,8 +383,8 @@ func (d *Driver) transactionsAt(
 // siftedAtOnce is how many transactions are read from the index at a time when few may match.
 const siftedAtOnce = 1 << 10
 
-// sieve filters transactions by a query's age, abort reason and restored mark, to save the shard's loop
-// that work. It reads only immutable fields: the begin time, the mark of a transaction that is listed as
+// sieve filters transactions by a query's age, abort reason and restored flag, to save the shard's loop
+// that work. It reads only immutable fields: the begin time, the restored flag of a transaction that is listed as
 // a hazard, and the abort reason of one that is listed as aborting or aborted.
 func sieve(q *wire.ListQuery, states []txn.Status, now time.Time) (left []txn.Status, ruledOut func(*txn.Txn) bool) {
 	byReason := q.Reason != "" && !slices.Contains(states, inHazard)

@@ -43,7 +43,8 @@ func (d *Driver) addDecider(reg *registry, s *wire.Submission, b *txn.Begin, nee
 	for i := range s.Operations {
 		op := &s.Operations[i]
 		other := reg.find(op.Service)
-		// Its prepare could wait for a row that the client holds, while the client waits for its vote.
+		// A prepare in the deciding database could wait for a row that the client holds, while the client waits for that
+		// prepare's vote.
 		if op.Action == "" && other != nil && other.service.Identity == v.Identity {
 			field := operationRef{id: b.ID, index: i}.String()
 			return nil, reason.New(reason.InvalidField, "do that work in the local transaction",
@@ -65,7 +66,8 @@ func checkAction(v *txn.Service) string {
 	return v.Actions[at].Name
 }
 
-// reservedAction rejects an agent's check as an ordinary action, which would take any of its results for a success.
+// reservedAction rejects an agent's check as an ordinary action. The coordinator would then take every result of the
+// check for a success, even "rolled back".
 func reservedAction(name string) *reason.Error {
 	return reason.New(reason.InvalidAction, `submit the transaction with "decided_by" instead`, "action %q only checks local commits", name)
 }
@@ -89,8 +91,9 @@ func (d *Driver) markOf(reg *registry, v *shard.View) string {
 
 // completeLocalCheck adds what an agent needs to delete old marks without hiding lost commits.
 //
-// The cluster has issued no mark there before sinceMs, so a lower watermark would delete none. It would only keep the check from
-// saying no to the orphans of an earlier cluster.
+// This cluster has issued no mark in that database before sinceMs, so a watermark at or below sinceMs is left out.
+// Such a watermark would delete none of this cluster's marks. It would only keep the check from saying no to the
+// orphans of an earlier cluster.
 func completeLocalCheck(out *rm.Call, sinceMs uint64) {
 	if out.Forgotten.UnixMs() <= sinceMs {
 		out.Forgotten = txnid.ID{}

@@ -131,7 +131,8 @@ func (d *Driver) VerifyService(ctx context.Context, name string) (wire.LostCommi
 	case d.Level() < txn.LevelLostCommits:
 		err = reason.New(reason.UpgradePending, "finish upgrading all nodes, then retry", "a node of the cluster cannot record lost commits yet")
 	case d.Shard(0).Held:
-		err = reason.New(reason.ClusterHeld, "release it first: assent cluster release", "the restored cluster calls no service while it is held")
+		err = reason.New(reason.ClusterHeld, "release it first: assent cluster release",
+			"the restored cluster calls no service while it is paused")
 	case !slices.ContainsFunc(service.EachInstance(), func(instance *txn.Service) bool { return instance.StatusURL != "" }):
 		err = reason.New(reason.InvalidService, "register it with http.status",
 			"service %q cannot be verified, because it has no status URL", name)

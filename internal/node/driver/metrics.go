@@ -269,7 +269,7 @@ var (
 		"Transactions in assent_hazards_open in which nothing contradicts the decision.", nil, nil)
 	descRestored = prometheus.NewDesc("assent_hazards_restored",
 		"Transactions in assent_hazards_open that were undecided in the backup that the cluster was restored from.", nil, nil)
-	descHeld   = prometheus.NewDesc("assent_shards_held", "Shards that were restored with --hold and have not been released.", nil, nil)
+	descPaused = prometheus.NewDesc("assent_shards_held", "Shards that were restored with --hold and have not been released.", nil, nil)
 	descPosted = prometheus.NewDesc("assent_posted_actions",
 		"After-commit actions that are pending, or whose transaction is undecided.", nil, nil)
 	descStuck = prometheus.NewDesc("assent_stuck_undos",
@@ -289,7 +289,7 @@ var (
 // Describe implements prometheus.Collector.
 func (*stateCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		descOpen, descDone, descDoubt, descAge, descHazards, descSettled, descRestored, descHeld, descPosted, descStuck,
+		descOpen, descDone, descDoubt, descAge, descHazards, descSettled, descRestored, descPaused, descPosted, descStuck,
 		descAppends, descBytes, descFsyncs, descLocks, descWaiters, descQueue, descLeading, descMembers, descW,
 	} {
 		ch <- d
@@ -304,7 +304,7 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), scrapeWithin)
 	defer cancel()
-	var open, done, doubt, hazards, settled, restored, held, posted, stuck, locks, waiters, queue, leading int
+	var open, done, doubt, hazards, settled, restored, paused, posted, stuck, locks, waiters, queue, leading int
 	var age, w float64
 	for _, r := range n.runners {
 		err := r.run(ctx, func(sh *shard.Shard) {
@@ -314,8 +314,8 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 			hazards += st.Hazards()
 			settled += st.SettledAsDecided()
 			restored += st.Restored()
-			if st.Held() {
-				held++
+			if st.Paused() {
+				paused++
 			}
 			posted += st.Mail()
 			stuck += sh.StuckUndos()
@@ -366,7 +366,7 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descHazards, float64(hazards))
 	gauge(descSettled, float64(settled))
 	gauge(descRestored, float64(restored))
-	gauge(descHeld, float64(held))
+	gauge(descPaused, float64(paused))
 	gauge(descPosted, float64(posted))
 	gauge(descStuck, float64(stuck))
 	gauge(descLocks, float64(locks))

@@ -31,7 +31,8 @@ const clusterPaused = "the cluster is paused"
 // CheckOrphan returns what the deciding database allows for the prepared branches of a transaction. There is no ruling if
 // this cluster runs the transaction or has decided it, because it then calls the check itself. Any node may call it.
 //
-// The transaction may begin meanwhile. That is safe, because its own check can only repeat a yes or a no.
+// The transaction may begin meanwhile. That is safe, because a check's yes or no is permanent: the transaction's own
+// check will get the same result.
 func (d *Driver) CheckOrphan(ctx context.Context, q wire.OrphanQuery) (wire.OrphanCheck, error) {
 	id, err := parseID(q.ID)
 	if err != nil {
@@ -138,9 +139,9 @@ func (d *Driver) predatesRestart(id txnid.ID) bool {
 	return restartedMs != 0 && id.UnixMs() < restartedMs+d.cfg.Shard.MaxIDAheadMs // its client's clock may be ahead
 }
 
-// checkBeforeRollback looks for a mark if another cluster may have run the id, so an ordinary rollback waits for no lookup.
-// After a rebind, that cluster's marks are at the services that are younger than the id. The result is nil if nothing was
-// looked up.
+// checkBeforeRollback looks for a mark only if another cluster may have run the id, so an ordinary rollback waits for
+// no lookup. After a rebind, the other cluster's marks can be only at the services that registered here after the id
+// was created. The result is nil if nothing was looked up.
 func (d *Driver) checkBeforeRollback(ctx context.Context, id txnid.ID) *wire.OrphanCheck {
 	registry, q := d.registry.Load(), wire.OrphanQuery{ID: id.String()}
 	restored, rebound := d.predatesRestart(id), false

@@ -57,7 +57,8 @@ func repairRequest(q wire.Repair) string {
 	return "to be retried with the current file"
 }
 
-// auditDirectRepair does not look the transaction up, because that of an orphan may be unknown.
+// auditDirectRepair does not look the transaction up, because the reservation may be an orphan, whose transaction is
+// unknown.
 func (d *Driver) auditDirectRepair(ctx context.Context, q wire.Repair) error {
 	id, err := parseID(q.ID)
 	if err != nil {

@@ -21,14 +21,15 @@ const (
 // addPayloads adds the payloads of the branches that need an operator. With unfinished it also
 // adds those of every branch that has not ended, and of every branch of a restored transaction.
 func addPayloads(out *wire.Transaction, t *txn.Txn, unfinished bool) {
-	marked := t.Marked()
+	needsOperator := t.NeedsOperator()
 	for i := range t.Branches {
 		b, state := &t.Branches[i], out.Branches[i].State
 		if b.Own || i == t.LocalCheck() { // the coordinator never sees its work
 			continue
 		}
 		open := b.Fate == txn.FateOpen || b.Fate == txn.FateFinishing || b.Fate == txn.FatePosted
-		if marked && (b.Settled != nil || b.Hazard()) || state == "stuck" || state == "held" || unfinished && (open || marked && t.Restored) {
+		if needsOperator && (b.Settled != nil || b.Hazard()) || state == "stuck" || state == "held" ||
+			unfinished && (open || needsOperator && t.Restored) {
 			out.Branches[i].Payloads = slices.Concat(b.ExecuteOps, b.Ops)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // checkResubmission keeps a local commit from beginning if an earlier cluster has run it, and its client has committed.
-// Before READY it could abort without a check, which would cancel the reservations of a stored order.
+// Before READY, the new transaction could abort without a check, which would cancel the reservations of a stored order.
 //
 // Only an id from before a restore or a rebind needs the lookup. The real check would also stop a mark that is still open,
 // but it would fail every order whose client has merely waited for this cluster to start.

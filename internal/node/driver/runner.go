@@ -57,7 +57,7 @@ type runner struct {
 	newLog atomic.Bool                  // see Driver.HasNewLog
 	group  atomic.Pointer[replog.Group] // nil before Start
 
-	// knownFromMs is the timestamp of the ids from which the shard has forgotten none without archiving it.
+	// knownFromMs is the timestamp from which the archive is complete: the shard has archived every forgotten id from then on.
 	knownFromMs atomic.Uint64
 	// keysInUse is true once the shard has had a transaction with an idempotency key.
 	keysInUse atomic.Bool
@@ -305,7 +305,7 @@ func (r *runner) report() {
 		Applied: st.Applied(),
 		Open:    st.Live(),
 		Hazards: st.Hazards(),
-		Held:    st.Held(),
+		Held:    st.Paused(),
 	}
 	if *old != h {
 		r.status.Store(new(h)) // copy here, so that h is not heap-allocated on every turn
@@ -363,7 +363,8 @@ func (r *runner) call(c *shard.Call) {
 		TxnTimeout: time.Duration(c.TimeoutUs) * time.Microsecond, Overtakes: time.Duration(c.OvertakesUs) * time.Microsecond,
 		Batch: c.Batch, Small: c.Small, Continues: c.Continues, Urgent: c.Urgent, Overloaded: c.Overloaded, Tombstone: c.Tombstone,
 	}
-	// A service with an identity keeps records, and rejects the tokens of earlier incarnations. Others only compare them.
+	// A service with an identity keeps records, and rejects the tokens of earlier incarnations. Other services only
+	// compare tokens to order messages, so they get the message's original token.
 	if c.OriginalToken != "" && e.service.Identity == "" {
 		out.Token = c.OriginalToken
 	}
@@ -496,8 +497,9 @@ func (r *runner) do(ctx context.Context, token shard.Token, ev shard.Event, canc
 	}
 }
 
-// tooLate reports whether a request has ended, and so must not reach the shard. Its end may have cut an earlier check
-// short, such as the lookup of a mark before a rollback. A select would still choose the shard at random.
+// tooLate reports whether a request has ended, and so must not reach the shard. The timeout may have cut an earlier
+// check short, such as the lookup of a mark before a rollback. A select on ctx and the shard's inbox would not be
+// enough, because it chooses at random if both are ready.
 func tooLate(ctx context.Context) bool {
 	return ctx.Err() != nil && !mutant.On("ended-request-is-sent")
 }

@@ -71,7 +71,8 @@ func (s *sweeping) List(ctx context.Context, service sweep.Service, after string
 	r, err := s.d.callService(ctx,
 		&rm.Call{Phase: rm.List, Service: service.Name, Generation: service.Generation, Shards: s.d.cfg.Shards, After: after})
 	if e := s.d.registry.Load().find(service.Name); e != nil && e.offered.CommitURL == "" {
-		// A service with only actions has no orphans, so a failed listing is harmless, and any branches are a neighbor's.
+		// A service with only actions has no orphans, so a failed listing is harmless, and any listed branches belong to
+		// another service.
 		if err != nil {
 			return &rm.Listing{}, ctx.Err()
 		}

@@ -102,16 +102,16 @@ func (d *Driver) askIdle(ctx context.Context, at uint32, service string) (wire.W
 }
 
 // termForCall returns the term of a shard that this node leads, for a call that the shard does not
-// make itself. It fails while the shard is held, since no service may be called then.
+// make itself. It fails while the shard is paused, since no service may be called then.
 func (d *Driver) termForCall(ctx context.Context, at uint32) (uint64, error) {
 	var term uint64
-	var held bool
-	if err := d.lead(ctx, at, func(sh *shard.Shard) { term, held = sh.State().Term(), sh.State().Held() }); err != nil {
+	var paused bool
+	if err := d.lead(ctx, at, func(sh *shard.Shard) { term, paused = sh.State().Term(), sh.State().Paused() }); err != nil {
 		return 0, err
 	}
-	if held {
+	if paused {
 		return 0, reason.New(reason.ClusterHeld, "release it with: assent cluster release",
-			"shard %d is held after a restore, so no service is called", at)
+			"shard %d is paused after a restore, so no service is called", at)
 	}
 	return term, nil
 }

@@ -40,11 +40,13 @@ type needed struct {
 }
 
 // forgotten returns the id below which service v may delete its records of one kind. own is what the shard has
-// computed for v alone. If the result is lower, it names the service that needs it, or none for an open transaction.
+// computed for v alone. If the result is lower than own, it names the service that still needs the records. It names
+// no service if an open transaction may still call any.
 func (r *runner) forgotten(v *txn.Service, kind records, own txnid.ID) txn.Needed {
 	st := r.sh.State()
 	if kind == ofLocalCommits {
-		// Package lostcommits knows one watermark for each service and shard, so a check's must hold for branches too.
+		// Package lostcommits knows one watermark for each service and shard, so the watermark of a check must also be valid
+		// for prepared branches.
 		branches := r.forgotten(v, ofBranches, st.ForgottenAt(v.Name))
 		return lower(r.forgotten(v, ofActions, own), branches)
 	}
@@ -85,7 +87,7 @@ func sharesWatermark(v *txn.Service, other *registered) bool {
 		identity = other.service.Identity
 	}
 	if v.OwnWatermark && !mutant.On("own-watermark-ignored") || mutant.On("own-watermark-assumed") {
-		// An operator can give two brokers' services the same markers, which their agents cannot find out.
+		// An operator can give two brokers' services the same markers, and their agents cannot detect that.
 		return v.Broker != "" && (other == nil || identity != "" && identity == v.Identity)
 	}
 	return identity == "" || v.Identity == "" || identity == v.Identity

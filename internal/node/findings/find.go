@@ -26,7 +26,7 @@ func (s *Snapshot) find() []Finding {
 		return cmp.Or(severityRank[b.Severity]-severityRank[a.Severity], b.HeldUp()-a.HeldUp(),
 			cmp.Or(a.Since, s.At).Compare(cmp.Or(b.Since, s.At)))
 	})
-	all = append(s.heldActions(), all...) // listed first, because nothing progresses until the hold is released
+	all = append(s.pausedCluster(), all...) // listed first, because nothing progresses until the cluster is released
 	s.deferUntilLed(all)
 	return all
 }

@@ -172,11 +172,11 @@ var cases = []struct {
 			{Service: "a", State: "done"}, {Service: "b", State: "dropped", When: "after_commit", Settlement: &wire.Settlement{}},
 		}}}
 	}},
-	{"a hold explains what waits", "critical cluster_held", "assent cluster release", func(w *world) {
+	{"a paused cluster explains what waits", "critical cluster_held", "assent cluster release", func(w *world) {
 		w.cluster.Held, w.a.Health = true, wire.ServiceHealth{InDoubt: 1, InDoubtSince: ago(day)}
 		w.queue("a", "k", "h", "t")
 	}},
-	{"a hold comes first", "critical cluster_held, critical hazard a", "", func(w *world) { w.cluster.Held = true; w.has("hazard", "h", wire.Branch{Hazard: "unknown"}) }},
+	{"a paused cluster comes first", "critical cluster_held, critical hazard a", "", func(w *world) { w.cluster.Held = true; w.has("hazard", "h", wire.Branch{Hazard: "unknown"}) }},
 	{"slow", "critical service_silent a", "--action-timeout", func(w *world) { w.silent(time.Hour); w.a.Health.Cause = rm.Slow }},
 	{"slow, and owes nothing", "notice service_silent a", "--action-timeout", func(w *world) {
 		w.silent(time.Hour)

@@ -96,7 +96,7 @@ func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
 		f.Affected = append(f.Affected, transactions(n, "was", "were", "settled by an operator.", filter).lowerBoundIfMore(next))
 	}
 	if held {
-		f.Affected = append(f.Affected, Affected{Text: "After-commit actions are on hold."})
+		f.Affected = append(f.Affected, Affected{Text: "After-commit actions are held."})
 	}
 	if queued := s.queuedBehindHeld(list); len(queued) > 0 {
 		f.Affected = append(f.Affected, queued...)

@@ -17,7 +17,10 @@ func (s *Snapshot) holdsOverdue() (all []Finding) {
 					Advice: "The column failure of assent_change.hold (on MySQL, assent_v1_hold) has each cause. " +
 						"Correct the row, the schema or the privileges.",
 				},
-				{Case: "You have renamed the table or column", Advice: "Write the new name into target and recipe of all its holds."},
+				{
+					Case:   "You have renamed the table or column",
+					Advice: "In assent_change.hold, replace the old name in the columns target and recipe.",
+				},
 				{Case: "You have deleted the row on purpose", Advice: "Delete its holds from that table."},
 				{Case: "Another service has made them", Advice: "Start its agent, or update their column service if you have renamed it."},
 				{Case: "A transaction is using the hold", Advice: "Let it end. If you have discarded it, correct the row and delete the hold."},

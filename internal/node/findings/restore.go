@@ -2,12 +2,12 @@ package findings
 
 import "github.com/assent-tx/assent/internal/protocol/wire"
 
-func (s *Snapshot) heldActions() []Finding {
+func (s *Snapshot) pausedCluster() []Finding {
 	if !s.Cluster.Held {
 		return nil
 	}
 	return []Finding{{
-		Kind: ClusterHeld, Severity: Critical, Cause: "The cluster is held after a restore", Outlook: "It stays held until you release it.",
+		Kind: ClusterHeld, Severity: Critical, Cause: "The cluster is paused after a restore", Outlook: "It stays paused until you release it.",
 		Affected: []Affected{
 			{Text: "No transaction begins or is decided, no service is called, and no timeout runs."},
 			{What: "Messages in the outbox", Text: "are not sent.", Filter: Filter{List: Transactions, State: "outbox"}},
@@ -44,7 +44,7 @@ func (s *Snapshot) restored() []Finding {
 				Filter{List: Transactions, State: "restored"}).lowerBoundIfMore(s.hazards.NextPageToken),
 			{
 				Text: "Until you resolve them, aborted ones stay in the state aborting, " +
-					"and after-commit actions are on hold unless a check has confirmed them.",
+					"and after-commit actions are held unless a check has confirmed them.",
 			},
 		},
 		Ways: []Way{{

@@ -70,7 +70,7 @@ func (w *waits) blockedBy(service string, locks []*wire.Lock, holders []string) 
 
 // queueFindings returns at most one KeyQueue and one NoKeys finding for each service.
 func (s *Snapshot) queueFindings(w *waits) (all []Finding) {
-	if s.Cluster.Held { // no queue advances until the hold is released
+	if s.Cluster.Held { // no queue advances until the cluster is released
 		return nil
 	}
 	for i := range s.Services {

@@ -78,7 +78,7 @@ func (s *Store) expire(shard uint32, beforeMs uint64) {
 		}
 		missing := v.latest
 		if len(v.segments) > 0 {
-			missing = mark{v.segments[0].First - 1, v.segments[0].FirstMs}
+			missing = position{v.segments[0].First - 1, v.segments[0].FirstMs}
 		}
 		if missing.Number > v.floor.Number && missing.Ms < beforeMs {
 			s.raiseFloor(shard, missing)
@@ -95,7 +95,7 @@ func (s *Store) reopen(shard uint32, expiredMs uint64) {
 	if !s.cfg.Refills || v.floor.Ms <= expiredMs+s.limits.spanMs || s.diskBytes() > s.cfg.MaxBytes/2 {
 		return
 	}
-	v.floor = mark{}
+	v.floor = position{}
 	s.views[shard].Store(&v)
 	s.writeFloor(shard, v.floor)
 }
@@ -104,19 +104,19 @@ func (s *Store) reopen(shard uint32, expiredMs uint64) {
 func (s *Store) expireFirst(shard uint32) {
 	v := s.views[shard].Load()
 	g := v.segments[0]
-	floor := mark{g.last(), g.MaxID.UnixMs()}
+	floor := position{g.last(), g.MaxID.UnixMs()}
 	if g.First > v.floor.Number+1 { // the ids in the gap below it are unknown
 		floor.Ms = max(floor.Ms, g.FirstMs)
 	}
 	s.raiseFloor(shard, floor)
 }
 
-// raiseFloor deletes a shard's records up to a mark, which must not be inside a segment.
-func (s *Store) raiseFloor(shard uint32, to mark) {
+// raiseFloor deletes a shard's records up to a position, which must not be inside a segment.
+func (s *Store) raiseFloor(shard uint32, to position) {
 	v := *s.views[shard].Load()
 	expired, _ := v.find(to.Number + 1)
 	deleted := v.segments[:expired]
-	v.floor, v.segments = mark{to.Number, max(v.floor.Ms, to.Ms)}, v.segments[expired:]
+	v.floor, v.segments = position{to.Number, max(v.floor.Ms, to.Ms)}, v.segments[expired:]
 	s.views[shard].Store(&v)
 	for _, g := range deleted {
 		s.closeIndex(g)
@@ -125,7 +125,7 @@ func (s *Store) raiseFloor(shard uint32, to mark) {
 	s.writeFloor(shard, v.floor)
 }
 
-func (s *Store) writeFloor(shard uint32, floor mark) {
+func (s *Store) writeFloor(shard uint32, floor position) {
 	encoded := binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(nil, floor.Number), floor.Ms)
 	// If the floor is not stored, the deleted records are a gap after the next start, which is just as true.
 	_ = replaceFile(filepath.Join(s.shardDir(shard), floorName), func(f *os.File) error {
@@ -134,12 +134,12 @@ func (s *Store) writeFloor(shard uint32, floor mark) {
 	})
 }
 
-func (s *Store) readFloor(shard uint32) mark {
+func (s *Store) readFloor(shard uint32) position {
 	content, _ := os.ReadFile(filepath.Join(s.shardDir(shard), floorName)) // see writeFloor
 	if encoded := cutFrame(content, shard); len(encoded) == 16 {
-		return mark{binary.LittleEndian.Uint64(encoded), binary.LittleEndian.Uint64(encoded[8:])}
+		return position{binary.LittleEndian.Uint64(encoded), binary.LittleEndian.Uint64(encoded[8:])}
 	}
-	return mark{}
+	return position{}
 }
 
 func (s *Store) removeFiles(g *segment) {

@@ -71,14 +71,14 @@ const (
 )
 
 type queued struct {
-	mark
+	position
 	source Source
 }
 
 // batch is the work that has accumulated for the writer.
 type batch struct {
 	records [][]queued // by shard
-	latest  []mark     // by shard
+	latest  []position // by shard
 	count   int
 	filled  time.Time // when count reached maxQueued
 	changed bool
@@ -163,7 +163,7 @@ func New(cfg Config) *Store {
 }
 
 func (s *Store) newBatch() batch {
-	return batch{records: make([][]queued, s.cfg.Shards), latest: make([]mark, s.cfg.Shards)}
+	return batch{records: make([][]queued, s.cfg.Shards), latest: make([]position, s.cfg.Shards)}
 }
 
 // Start reads the archive of a cluster's incarnation, and starts the writer. Later calls do nothing.
@@ -216,12 +216,12 @@ func (s *Store) Add(shard uint32, number, ms uint64, source Source) {
 		return
 	}
 	s.enqueue(func(b *batch) {
-		b.latest[shard] = mark{number, ms}
+		b.latest[shard] = position{number, ms}
 		if b.count >= maxQueued && s.cfg.Now().Sub(b.filled) > maxBurst {
 			s.counters.dropped.Add(1)
 			return
 		}
-		b.records[shard] = append(b.records[shard], queued{mark{number, ms}, source})
+		b.records[shard] = append(b.records[shard], queued{position{number, ms}, source})
 		b.count++
 		if b.count == maxQueued {
 			b.filled = s.cfg.Now()
@@ -234,7 +234,7 @@ func (s *Store) Add(shard uint32, number, ms uint64, source Source) {
 func (s *Store) AdvanceTo(shard uint32, number, ms uint64) {
 	s.enqueue(func(b *batch) {
 		if number > b.latest[shard].Number {
-			b.latest[shard] = mark{number, ms}
+			b.latest[shard] = position{number, ms}
 		}
 	})
 }

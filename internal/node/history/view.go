@@ -14,13 +14,13 @@ type Range struct {
 	Last  uint64 `json:"last"`
 }
 
-// mark is a record's number, with a time that no id of the records up to it exceeds.
-type mark struct{ Number, Ms uint64 }
+// position is a record's number, with a time that no id of the records up to it exceeds.
+type position struct{ Number, Ms uint64 }
 
 // view is an immutable state of one shard's archive.
 type view struct {
-	floor    mark       // the records up to here have expired, and are not fetched again
-	latest   mark       // the latest record that the replica has forgotten; never below the floor or a segment
+	floor    position   // the records up to here have expired, and are not fetched again
+	latest   position   // the latest record that the replica has forgotten; never below the floor or a segment
 	segments []*segment // sorted, disjoint and above the floor
 	lost     []Range    // missing records that no other node could supply
 	keys     keyFilters // have at least the idempotency keys that the segments hold
@@ -48,7 +48,7 @@ func (v view) with(g *segment) *view {
 		v.segments = slices.Insert(v.segments, i, g)
 	}
 	if g.last() > v.latest.Number {
-		v.latest = mark{g.last(), g.LastMs}
+		v.latest = position{g.last(), g.LastMs}
 	}
 	return &v
 }
@@ -74,18 +74,18 @@ func (v *view) gaps(shard uint32, refills bool) (gaps []wire.Gap) {
 	}
 	for _, g := range v.segments {
 		add(g.First-1, g.FirstMs)
-		before = mark{g.last(), g.MaxID.UnixMs()}
+		before = position{g.last(), g.MaxID.UnixMs()}
 	}
 	add(v.latest.Number, v.latest.Ms)
 	return gaps
 }
 
-// start returns the mark after which the archive begins, and the gaps that follow it. Records that are permanently
+// start returns the position after which the archive begins, and the gaps that follow it. Records that are permanently
 // missing right above the floor are no gap: the archive just begins later.
-func (v *view) start(shard uint32, refills bool) (mark, []wire.Gap) {
+func (v *view) start(shard uint32, refills bool) (position, []wire.Gap) {
 	gaps := v.gaps(shard, refills)
 	if len(gaps) > 0 && gaps[0].First == v.floor.Number+1 && !gaps[0].Refilling {
-		return mark{gaps[0].Last, uint64(max(gaps[0].Until.UnixMilli(), 0))}, gaps[1:]
+		return position{gaps[0].Last, uint64(max(gaps[0].Until.UnixMilli(), 0))}, gaps[1:]
 	}
 	return v.floor, gaps
 }

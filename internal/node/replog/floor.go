@@ -21,22 +21,22 @@ const (
 	floorMinSize = len(floorMagic) + 4 + 4
 )
 
-type floorMark struct {
+type floorPosition struct {
 	last uint64 // index of the last durable entry, or of the snapshot if that is later
 	term uint64 // Raft's current term
 }
 
-func encodeFloor(marks []floorMark) []byte {
+func encodeFloor(positions []floorPosition) []byte {
 	b := append([]byte(nil), floorMagic...)
-	b = binary.LittleEndian.AppendUint32(b, uint32(len(marks)))
-	for _, m := range marks {
+	b = binary.LittleEndian.AppendUint32(b, uint32(len(positions)))
+	for _, m := range positions {
 		b = binary.LittleEndian.AppendUint64(b, m.last)
 		b = binary.LittleEndian.AppendUint64(b, m.term)
 	}
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
-func decodeFloor(b []byte) ([]floorMark, error) {
+func decodeFloor(b []byte) ([]floorPosition, error) {
 	if len(b) < floorMinSize || string(b[:len(floorMagic)]) != floorMagic {
 		return nil, fmt.Errorf("not a floor file")
 	}
@@ -50,16 +50,16 @@ func decodeFloor(b []byte) ([]floorMark, error) {
 	if uint64(len(body)) != uint64(n)*16 {
 		return nil, fmt.Errorf("%d bytes for %d shards", len(body), n)
 	}
-	marks := make([]floorMark, n)
-	for i := range marks {
-		marks[i] = floorMark{last: binary.LittleEndian.Uint64(body[i*16:]), term: binary.LittleEndian.Uint64(body[i*16+8:])}
+	positions := make([]floorPosition, n)
+	for i := range positions {
+		positions[i] = floorPosition{last: binary.LittleEndian.Uint64(body[i*16:]), term: binary.LittleEndian.Uint64(body[i*16+8:])}
 	}
-	return marks, nil
+	return positions, nil
 }
 
 // readFloor returns nil and no error if there is no floor file, which means that no Open of the directory
 // has completed yet.
-func readFloor(disk vfs.FS, dir string, shards int) ([]floorMark, error) {
+func readFloor(disk vfs.FS, dir string, shards int) ([]floorPosition, error) {
 	content, err := readFile(disk, disk.PathJoin(dir, floorName), 1<<20)
 	if oserror.IsNotExist(err) {
 		return nil, nil
@@ -67,12 +67,12 @@ func readFloor(disk vfs.FS, dir string, shards int) ([]floorMark, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read floor: %w", err)
 	}
-	marks, err := decodeFloor(content)
+	positions, err := decodeFloor(content)
 	if err != nil {
 		return nil, damaged(dir, "%s: %v", floorName, err)
 	}
-	if len(marks) != shards {
-		return nil, damaged(dir, "%s: %d shards, identity says %d", floorName, len(marks), shards)
+	if len(positions) != shards {
+		return nil, damaged(dir, "%s: %d shards, identity says %d", floorName, len(positions), shards)
 	}
-	return marks, nil
+	return positions, nil
 }

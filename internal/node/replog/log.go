@@ -49,7 +49,7 @@ type Log struct {
 	stopGroups func() <-chan struct{} // calls shutDownGroups once
 
 	floorMu   sync.Mutex
-	floorLast []floorMark
+	floorLast []floorPosition
 	floorKick chan struct{}
 
 	reclaimedAtBytes uint64 // bytes written when LowSpace last reclaimed space
@@ -315,7 +315,7 @@ func (l *Log) tryPebble(dir string, mustExist bool) (db *pebble.DB, err error) {
 	return nil, fmt.Errorf("open database: %w", err)
 }
 
-func (l *Log) recoverGroup(shard uint32, snapshots string, floor []floorMark) (*group, error) {
+func (l *Log) recoverGroup(shard uint32, snapshots string, floor []floorPosition) (*group, error) {
 	g := newGroup(l, shard)
 	var err error
 	if g.snaps, err = openSnapStore(l.disk, snapshots, shard, l.cfg.RetainSnapshots); err != nil {
@@ -341,9 +341,9 @@ func (l *Log) recoverGroup(shard uint32, snapshots string, floor []floorMark) (*
 
 	last, term := max(g.store.last.Load(), snapshotIndex), g.store.term.Load()
 	if floor != nil {
-		if mark := floor[shard]; (last < mark.last || term < mark.term) && !mutant.On("log-no-floor-check") {
+		if lowest := floor[shard]; (last < lowest.last || term < lowest.term) && !mutant.On("log-no-floor-check") {
 			return nil, damaged(l.cfg.Dir, "shard %d: the log ends at entry %d, term %d, but was once durable up to entry %d, term %d",
-				shard, last, term, mark.last, mark.term)
+				shard, last, term, lowest.last, lowest.term)
 		}
 		return g, nil
 	}
@@ -584,20 +584,20 @@ func (l *Log) maintainFloor() {
 func (l *Log) writeFloor() error {
 	l.floorMu.Lock()
 	defer l.floorMu.Unlock()
-	marks := make([]floorMark, len(l.groups))
+	positions := make([]floorPosition, len(l.groups))
 	for i, g := range l.groups {
-		marks[i] = floorMark{last: g.store.last.Load(), term: g.store.term.Load()}
-		if marks[i].last == 0 {
-			marks[i].last = g.snaps.index.Load()
+		positions[i] = floorPosition{last: g.store.last.Load(), term: g.store.term.Load()}
+		if positions[i].last == 0 {
+			positions[i].last = g.snaps.index.Load()
 		}
 	}
-	if l.floorLast != nil && slices.Equal(marks, l.floorLast) {
+	if l.floorLast != nil && slices.Equal(positions, l.floorLast) {
 		return nil
 	}
-	if err := writeFile(l.disk, l.cfg.Dir, floorName, encodeFloor(marks)); err != nil {
+	if err := writeFile(l.disk, l.cfg.Dir, floorName, encodeFloor(positions)); err != nil {
 		return err
 	}
-	l.floorLast = marks
+	l.floorLast = positions
 	return nil
 }
 
@@ -658,7 +658,7 @@ func (l *Log) close() error {
 		return fmt.Errorf("close log: it has failed: %w", err)
 	}
 	<-stopped
-	err := errors.Join(l.persistMarks(), l.writeFloor())
+	err := errors.Join(l.persistPositions(), l.writeFloor())
 	err = errors.Join(err, l.db.close(), l.lock.Close())
 	l.disk.spares.close()
 	if err != nil {

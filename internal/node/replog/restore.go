@@ -124,7 +124,7 @@ func (l *Log) restore(r *Restoration) error {
 	return l.id.write(l.disk, l.cfg.Dir)
 }
 
-func (l *Log) restoreGroups(r *Restoration) ([]floorMark, error) {
+func (l *Log) restoreGroups(r *Restoration) ([]floorPosition, error) {
 	snapshots := l.disk.PathJoin(l.cfg.Dir, snapshotsDir)
 	if err := l.disk.MkdirAll(snapshots, dirMode); err != nil {
 		return nil, err
@@ -135,13 +135,13 @@ func (l *Log) restoreGroups(r *Restoration) ([]floorMark, error) {
 	alone := raft.Configuration{Servers: []raft.Server{
 		{Suffrage: raft.Voter, ID: raft.ServerID(l.id.member()), Address: raft.ServerAddress(l.id.member())},
 	}}
-	floor := make([]floorMark, r.Shards)
+	floor := make([]floorPosition, r.Shards)
 	for shard := range r.Shards {
 		index, contents, err := r.Snapshot(shard)
 		if err != nil {
 			return nil, err
 		}
-		floor[shard] = floorMark{last: max(index, 1), term: r.Term}
+		floor[shard] = floorPosition{last: max(index, 1), term: r.Term}
 		snaps, err := openSnapStore(l.disk, snapshots, shard, l.cfg.RetainSnapshots)
 		if err != nil {
 			return nil, err

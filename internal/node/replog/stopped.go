@@ -23,7 +23,7 @@ import (
 type Stopped struct {
 	dir   string
 	id    identity
-	floor []floorMark
+	floor []floorPosition
 	lock  io.Closer
 	db    *database
 }
@@ -148,9 +148,9 @@ func (s *Stopped) Group(shard uint32) (*StoredGroup, error) {
 	snaps := &snapStore{disk: vfs.Default, dir: vfs.Default.PathJoin(s.dir, snapshotsDir, strconv.Itoa(int(shard)))}
 	g := &StoredGroup{dir: s.dir, snaps: snaps}
 	err := g.read(s.db, binary.BigEndian.AppendUint32(nil, shard))
-	if mark := s.floor[shard]; err == nil && (g.LastIndex < mark.last || g.Term < mark.term) {
+	if lowest := s.floor[shard]; err == nil && (g.LastIndex < lowest.last || g.Term < lowest.term) {
 		err = fmt.Errorf("the log ends at entry %d, term %d, but was once durable up to entry %d, term %d",
-			g.LastIndex, g.Term, mark.last, mark.term)
+			g.LastIndex, g.Term, lowest.last, lowest.term)
 	}
 	if err != nil {
 		return nil, rejectDir(s.dir, ErrDamaged, stoppedDamagedHint, "shard %d: %v", shard, err)

@@ -40,7 +40,7 @@ func (d *database) newBatch() (*pebble.Batch, error) {
 	if err := b.LogData(appendNote(buf[:0], d.nonce, d.synced.Load()), nil); err != nil {
 		return b, err
 	}
-	return b, d.log.witness.addDirtyMarks(b)
+	return b, d.log.witness.addDirtyPositions(b)
 }
 
 // put durably writes a key that belongs to no group. It may be called while the log is closing.

@@ -216,7 +216,7 @@ func FuzzWAL(f *testing.F) {
 }
 
 func FuzzFloor(f *testing.F) {
-	f.Add(encodeFloor([]floorMark{{1, 2}, {3, 4}}))
+	f.Add(encodeFloor([]floorPosition{{1, 2}, {3, 4}}))
 	f.Fuzz(func(t *testing.T, content []byte) {
 		if marks, err := decodeFloor(content); err == nil && !bytes.Equal(encodeFloor(marks), content) {
 			t.Errorf("%+v does not re-encode to %x", marks, content)

@@ -18,9 +18,9 @@ import (
 // passes all local checks. Its member would then vote although it has forgotten votes and entries that it
 // acknowledged since. So members act as witnesses, and remember how far each other's directories have advanced:
 //
-//	M -> others   Testimony{}                  M requests the last mark that they have for it
+//	M -> others   Testimony{}                  M requests the last position that they have for it
 //	others -> M   Yours: run 7, synced 5120    if that is not in M's history, M fails with ErrPutBack
-//	M -> others   Own: run 8                   they persist the mark before they respond
+//	M -> others   Own: run 8                   they persist the position before they respond
 //	others -> M   Yours: run 8                 with a quorum of these, M participates in a group
 //	M -> others   Own: run 8, synced 6400 ...  repeated periodically
 //
@@ -28,20 +28,20 @@ import (
 // decreases, even when a leader legitimately replaces the tail of a log. DESIGN.md explains what this can and
 // cannot detect.
 
-// Mark identifies a point in a directory's history.
-type Mark struct {
+// Position identifies a point in a directory's history.
+type Position struct {
 	Start  uint64 `json:"start"`  // run number; each start of the process on this directory is a run
 	Run    string `json:"run"`    // random, so that two copies of a directory differ after their next start
 	Synced uint64 `json:"synced"` // database writes below this sequence number are durable
 }
 
-// Testimony is the message in which two members exchange marks.
+// Testimony is the message in which two members exchange positions.
 type Testimony struct {
-	// Own is the sender's current mark. It is nil until the sender has checked the recipient's mark for it,
+	// Own is the sender's current position. It is nil until the sender has checked the recipient's position for it,
 	// because it would otherwise overwrite the evidence that the sender's directory was reverted.
-	Own *Mark `json:"own,omitempty"`
-	// Yours is the last mark that the sender received from the recipient.
-	Yours *Mark `json:"yours,omitempty"`
+	Own *Position `json:"own,omitempty"`
+	// Yours is the last position that the sender received from the recipient.
+	Yours *Position `json:"yours,omitempty"`
 	// Unsaved means that the sender has not yet persisted the run named in Yours.
 	Unsaved bool `json:"unsaved,omitempty"`
 }
@@ -60,27 +60,27 @@ type history struct {
 }
 
 const (
-	maxRuns  = 64
-	maxMarks = 512 // above this, the marks of former members are dropped
+	maxRuns      = 64
+	maxPositions = 512 // above this, the positions of former members are dropped
 
-	kindHistory byte = 'l'
-	kindMark    byte = 'm'
+	kindHistory  byte = 'l'
+	kindPosition byte = 'm'
 )
 
-// witness holds this member's marks for other members, and tracks what they know about this one.
+// witness holds this member's positions for other members, and tracks what they know about this one.
 type witness struct {
 	mu           sync.Mutex
 	history      history
-	marks        map[string]Mark
-	dirty        map[string]struct{} // members whose marks have changed; written with the next batch
+	positions    map[string]Position
+	dirty        map[string]struct{} // members whose positions have changed; written with the next batch
 	saving       map[string]string   // by member, the id of a run that is being persisted
-	verified     map[string]bool     // the member's mark for this directory was checked against its history
-	acknowledged map[string]bool     // the member has persisted this run, or its version keeps no marks
+	verified     map[string]bool     // the member's position for this directory was checked against its history
+	acknowledged map[string]bool     // the member has persisted this run, or its version keeps no positions
 
 	hasDirty atomic.Bool
 }
 
-func markKey(member string) []byte { return append([]byte{kindMark}, member...) }
+func positionKey(member string) []byte { return append([]byte{kindPosition}, member...) }
 
 func encodeJSON(v any) []byte {
 	b, err := json.Marshal(v)
@@ -90,15 +90,15 @@ func encodeJSON(v any) []byte {
 	return b
 }
 
-// beginRun loads the directory's history and its marks for other members, and starts a new run.
+// beginRun loads the directory's history and its positions for other members, and starts a new run.
 func (l *Log) beginRun() error {
 	w := &l.witness
-	w.marks, w.dirty, w.saving, w.verified, w.acknowledged = map[string]Mark{}, map[string]struct{}{},
+	w.positions, w.dirty, w.saving, w.verified, w.acknowledged = map[string]Position{}, map[string]struct{}{},
 		map[string]string{}, map[string]bool{}, map[string]bool{}
-	err := l.db.each(kindMark, func(key, value []byte) error {
-		var m Mark
+	err := l.db.each(kindPosition, func(key, value []byte) error {
+		var m Position
 		err := json.Unmarshal(value, &m)
-		w.marks[string(key[1:])] = m
+		w.positions[string(key[1:])] = m
 		return err
 	})
 	if err == nil {
@@ -132,9 +132,9 @@ func (l *Log) revertedError(detail string) error {
 			"with an empty directory and --join HOST:PORT, so that it does not vote based on state that it has lost", l.id.Node), "%s", detail)
 }
 
-// has reports whether a mark is part of this directory's history. A mark older than all retained runs is
+// has reports whether a position is part of this directory's history. A position older than all retained runs is
 // assumed to be.
-func (f *history) has(m Mark) bool {
+func (f *history) has(m Position) bool {
 	first, last := f.Runs[0].Start, f.Runs[len(f.Runs)-1].Start
 	if m.Start < first || m.Start > last {
 		return m.Start < first
@@ -162,17 +162,17 @@ func (l *Log) Testify(to string) Testimony {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var t Testimony
-	if m, ok := w.marks[to]; ok {
+	if m, ok := w.positions[to]; ok {
 		t.Yours, t.Unsaved = &m, w.saving[to] == m.Run
 	}
 	if w.verified[to] {
-		t.Own = &Mark{Start: w.history.currentRun().Start, Run: w.history.currentRun().ID, Synced: l.db.synced.Load()}
+		t.Own = &Position{Start: w.history.currentRun().Start, Run: w.history.currentRun().ID, Synced: l.db.synced.Load()}
 	}
 	return t
 }
 
-// Hear processes another member's testimony. If that member has a mark that is not in this directory's
-// history, the log fails with ErrPutBack. The mark of a new run is durable when Hear returns. Other marks are
+// Hear processes another member's testimony. If that member has a position that is not in this directory's
+// history, the log fails with ErrPutBack. The position of a new run is durable when Hear returns. Other positions are
 // persisted with the next write.
 func (l *Log) Hear(from string, t Testimony) error {
 	w := &l.witness
@@ -203,9 +203,9 @@ func (l *Log) Hear(from string, t Testimony) error {
 		w.acknowledged[from] = true
 	}
 	newRun := false
-	if t.Own != nil && w.marks[from] != *t.Own {
-		newRun = w.marks[from].Run != t.Own.Run
-		w.marks[from] = *t.Own
+	if t.Own != nil && w.positions[from] != *t.Own {
+		newRun = w.positions[from].Run != t.Own.Run
+		w.positions[from] = *t.Own
 		w.dirty[from] = struct{}{}
 		w.hasDirty.Store(true)
 	}
@@ -217,8 +217,8 @@ func (l *Log) Hear(from string, t Testimony) error {
 		return nil
 	}
 	l.dropFormerMembers()
-	err := l.db.put(markKey(from), encodeJSON(t.Own))
-	w.mu.Lock() // a concurrent batch may have written an older mark, so write this one again
+	err := l.db.put(positionKey(from), encodeJSON(t.Own))
+	w.mu.Lock() // a concurrent batch may have written an older position, so write this one again
 	defer w.mu.Unlock()
 	if err == nil && w.saving[from] == t.Own.Run {
 		delete(w.saving, from)
@@ -275,8 +275,8 @@ func (l *Log) TakePartAmong(shard uint32, members []Replica) bool {
 	return false
 }
 
-// persistMarks persists the marks received since the last write.
-func (l *Log) persistMarks() error {
+// persistPositions persists the positions received since the last write.
+func (l *Log) persistPositions() error {
 	if !l.witness.hasDirty.Load() {
 		return nil
 	}
@@ -286,12 +286,12 @@ func (l *Log) persistMarks() error {
 	return l.db.put([]byte{kindHistory}, value)
 }
 
-// dropFormerMembers drops the marks of former members when there are many.
+// dropFormerMembers drops the positions of former members when there are many.
 func (l *Log) dropFormerMembers() {
 	w := &l.witness
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if len(w.marks) <= maxMarks {
+	if len(w.positions) <= maxPositions {
 		return
 	}
 	current := map[string]bool{}
@@ -300,17 +300,17 @@ func (l *Log) dropFormerMembers() {
 			current[m.Member] = true
 		}
 	}
-	maps.DeleteFunc(w.marks, func(member string, _ Mark) bool {
+	maps.DeleteFunc(w.positions, func(member string, _ Position) bool {
 		if !current[member] {
-			w.dirty[member] = struct{}{} // makes the next batch delete the mark
+			w.dirty[member] = struct{}{} // makes the next batch delete the position
 		}
 		return !current[member]
 	})
 	w.hasDirty.Store(true)
 }
 
-// addDirtyMarks adds the changed marks to a batch that is being written anyway.
-func (w *witness) addDirtyMarks(b *pebble.Batch) error {
+// addDirtyPositions adds the changed positions to a batch that is being written anyway.
+func (w *witness) addDirtyPositions(b *pebble.Batch) error {
 	if !w.hasDirty.Load() {
 		return nil
 	}
@@ -319,10 +319,10 @@ func (w *witness) addDirtyMarks(b *pebble.Batch) error {
 	w.hasDirty.Store(false)
 	var errs []error
 	for _, member := range slices.Sorted(maps.Keys(w.dirty)) {
-		if m, ok := w.marks[member]; ok {
-			errs = append(errs, b.Set(markKey(member), encodeJSON(m), nil))
+		if m, ok := w.positions[member]; ok {
+			errs = append(errs, b.Set(positionKey(member), encodeJSON(m), nil))
 		} else {
-			errs = append(errs, b.Delete(markKey(member), nil))
+			errs = append(errs, b.Delete(positionKey(member), nil))
 		}
 	}
 	clear(w.dirty)

@@ -13,17 +13,17 @@ import (
 func TestMarksAreCheckedAgainstRunHistory(t *testing.T) {
 	f := history{Runs: []run{{5, "five", 100}, {6, "six", 200}, {7, "seven", 0}}}
 	for _, c := range []struct {
-		mark Mark
+		mark Position
 		in   bool
 	}{
-		{Mark{2, "two", 900}, true}, // older than the retained history
-		{Mark{5, "five", 100}, true},
-		{Mark{5, "five", 101}, false}, // the run continued in another copy
-		{Mark{6, "six", 7}, true},
-		{Mark{6, "sixth", 7}, false}, // another start from the same state
-		{Mark{7, "seven", 1e6}, true},
-		{Mark{7, "other", 1}, false},
-		{Mark{8, "eight", 1}, false},
+		{Position{2, "two", 900}, true}, // older than the retained history
+		{Position{5, "five", 100}, true},
+		{Position{5, "five", 101}, false}, // the run continued in another copy
+		{Position{6, "six", 7}, true},
+		{Position{6, "sixth", 7}, false}, // another start from the same state
+		{Position{7, "seven", 1e6}, true},
+		{Position{7, "other", 1}, false},
+		{Position{8, "eight", 1}, false},
 	} {
 		if got := f.has(c.mark); got != c.in {
 			t.Errorf("has(%+v) = %v", c.mark, got)
@@ -180,7 +180,7 @@ func TestAcceptOldIsNeededOnlyOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	heard := n.log.Testify("n2").Own
-	if err := n.log.Hear("n3", Testimony{Yours: &Mark{Start: 2, Run: "lost", Synced: 1}}); err != nil {
+	if err := n.log.Hear("n3", Testimony{Yours: &Position{Start: 2, Run: "lost", Synced: 1}}); err != nil {
 		t.Fatal(err)
 	}
 	restart()

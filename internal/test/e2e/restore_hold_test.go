@@ -101,15 +101,15 @@ func TestRestoreWithHoldDefersSagasAndMessages(t *testing.T) {
 	mu.Unlock()
 	url = serve(ctx, t, binary, data).URL
 
-	await(ctx, t, func() error { return try("cluster status", 0, "HELD after a restore") })
-	await(ctx, t, func() error { return try("status", 2, "held after a restore", "assent cluster release") })
+	await(ctx, t, func() error { return try("cluster status", 0, "PAUSED after a restore") })
+	await(ctx, t, func() error { return try("status", 2, "paused after a restore", "assent cluster release") })
 	run(`txn submit --op shop/mail="new" --retry-for 0s`, 3, "CLUSTER_HELD", "assent cluster release")
 	run("txn list --state restored", 0, sagas...)
 	run("txn get "+sagas[0], 0, "RESTORED", `operation of shop/charge: "charge-0"`)
 	run("txn resolve --restored --note early --after-commit run", 3, "resolved: 0", "not ended: 2")
 	run("txn settle "+duplicate+" 1 undone --reason sent", 0, "shop/mail dropped")
 	if got := called(); len(got) > 0 {
-		t.Fatalf("the held cluster sent %q", got)
+		t.Fatalf("the paused cluster sent %q", got)
 	}
 
 	run("cluster release --reason reviewed", 0, "is released")

@@ -201,7 +201,7 @@ func TestSurvivorWithAnUncommittedTailIsRestored(t *testing.T) {
 	services.restored = true
 	services.mu.Unlock()
 	restored := at(serve(o.ctx, t, o.binary, data))
-	o.await("status"+restored, 2, "held after a restore")
+	o.await("status"+restored, 2, "paused after a restore")
 	o.run("txn list --state restored"+restored, 0, transfer)
 	o.run("cluster release"+restored, 0)
 	o.await("txn get "+transfer+restored, 0, "STATE aborting", "assent txn resolve "+transfer)

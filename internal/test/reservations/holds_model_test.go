@@ -221,7 +221,7 @@ func (m *holdModel) refusals(ops []heldOp) (codes []string) {
 	for i, op := range ops {
 		codes = append(codes, early.reserve(op), late.reserve(op))
 		late.confirm(op)
-		// A release of a hold that does not exist has nothing to mark.
+		// A release of a hold that does not exist has nothing to put in use.
 		if op.variant != "" && slices.ContainsFunc(ops[:i], func(earlier heldOp) bool {
 			return earlier.holdKey == op.holdKey && (earlier.variant != ".release" || early.held[op.holdKey] > 0)
 		}) {

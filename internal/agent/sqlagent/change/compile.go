@@ -49,8 +49,8 @@ type Derived struct {
 	ArgumentTypes string
 	// Statements describes those of the reserve, the confirm and the cancel, in that order.
 	Statements []Traits
-	// Batches has the form of each change for several calls, or is nil.
-	Batches []Batch
+	// Mergeables has the form of each change for several calls, or is nil.
+	Mergeables []Mergeable
 	// Rehearses is true if the catalog does not bound the values of the confirm, so that each must be rehearsed.
 	Rehearses bool
 	// WantsFacts is true if the result depends on File.HasFacts.
@@ -226,7 +226,7 @@ func (c *compiler) derive(op *Operation) Derived {
 		r.note("Once the agent has created %s, these phases also protect the row from other writers.", c.Dialect.FactTable())
 	}
 	derived.ArgumentTypes, derived.Statements, derived.Rehearses = strings.Join(types, ", "), r.traits(), r.rehearses
-	derived.Batches = c.batches(op, r)
+	derived.Mergeables = c.mergeables(op, r)
 	var err error
 	if derived.YAML, err = r.render(); err != nil {
 		return Derived{Err: op.errorf(op.Line, "%w", err)}
@@ -237,7 +237,7 @@ func (c *compiler) derive(op *Operation) Derived {
 // advise adds the warnings and the advice about a change.
 func (c *compiler) advise(ch *change, r *reservation, derived *Derived) {
 	located := func(text string) string { return oneLine(ch.operation.errorf(ch.line, "%s", text).Error()) }
-	for _, warning := range c.hazards(ch) {
+	for _, warning := range c.schemaWarnings(ch) {
 		derived.Warnings = append(derived.Warnings, located(warning))
 	}
 	if advice := c.versionAdvice(ch); advice != "" {

@@ -17,7 +17,7 @@
 //	resolve.go          from names to columns
 //	condition.go        the forms of if
 //	rules.go            what is rejected
-//	hazards.go          what is only a warning
+//	warnings.go         what is only a warning
 //	amount.go           the bounds of an amount
 //	version.go          the column for an application's optimistic locking
 //	use.go, append.go   the rules and statements of those verbs
@@ -28,6 +28,6 @@
 //	hold.go             the variants that the key hold adds to an operation
 //	hold_phases.go      their statements
 //	hold_return.go      the statements that return expired holds
-//	batch.go            the statements that serve several calls at once
+//	mergeable.go        the statements that serve several calls at once
 //	render.go           the YAML
 package change

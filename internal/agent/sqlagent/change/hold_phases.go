@@ -11,12 +11,11 @@ import (
 
 // A hold is a row of its own table, which is written in the same local transaction as the column that it holds.
 //
-//	reserve   marks the hold as used, and creates an empty one if there is none; takes what the hold lacks
+//	reserve   sets the hold's used_by, and creates an empty one if there is none; takes what the hold lacks
 //	confirm   returns the surplus; then .hold stores the new hold, and .keep and .release delete it
-//	cancel    returns what the reserve took; removes the mark, or deletes the hold if it is empty
-//
-// Nothing else changes or expires a marked hold. So the later phases find it by its mark, and can compute from it what
-// the reserve took. It also has the row's primary key, so it takes the place of a fact.
+//	cancel    returns what the reserve took; clears used_by, or deletes the hold if it is empty
+// Nothing else changes or expires a hold that is in use. So the later phases find the hold by its used_by, and can compute from
+// the hold what the reserve took. The hold also has the row's primary key, so it takes the place of a fact.
 
 // maxRowKeyBytes keeps a hold's key within the limits of both servers' indexes.
 const maxRowKeyBytes = 1024
@@ -48,7 +47,7 @@ func (c *compiler) heldPhases(w *writer) {
 		}
 		w.afterConfirms = []statement{h.ending("DELETE" + w.fromHold())} // an append may need it to find its parent
 	}
-	w.cancel = append(w.cancel, w.anyRows("DELETE"+w.fromHold()+" AND expires_at IS NULL"), h.unmark(w.mark("")))
+	w.cancel = append(w.cancel, w.anyRows("DELETE"+w.fromHold()+" AND expires_at IS NULL"), h.endUse(w.usedBy("")))
 }
 
 // replaceHolds calls build for a claim that is not held itself.
@@ -78,8 +77,8 @@ func (w *writer) withHolds() holdWriter {
 	return h
 }
 
-// mark returns the value of used_by for the change's own hold, or with a suffix for others.
-func (w *writer) mark(suffix string) string {
+// usedBy returns the value of used_by for the change's own hold, or with a suffix for others.
+func (w *writer) usedBy(suffix string) string {
 	parts := []string{argument(TransactionArgument), argument(ServiceArgument), argument(PositionArgument)}
 	for i, part := range parts {
 		parts[i] = w.asText(part)
@@ -87,19 +86,19 @@ func (w *writer) mark(suffix string) string {
 	return "CONCAT_WS(' ', " + strings.Join(parts, ", ") + ", '" + w.part() + suffix + "')"
 }
 
-func (w *writer) whereMarked() string { return " WHERE used_by = " + w.mark("") }
+func (w *writer) whereInUse() string { return " WHERE used_by = " + w.usedBy("") }
 
-func (w *writer) fromHold() string { return " FROM " + w.HoldTable() + w.whereMarked() }
+func (w *writer) fromHold() string { return " FROM " + w.HoldTable() + w.whereInUse() }
 
-// ofHold returns a subquery of the marked hold.
+// ofHold returns a subquery of the hold that is in use.
 func (w *writer) ofHold(value string) string { return "(SELECT " + value + w.fromHold() + ")" }
 
 func (h holdWriter) updateHolds(assignments string) string {
 	return "UPDATE " + h.HoldTable() + " SET " + assignments
 }
 
-func (h holdWriter) unmark(mark string) statement {
-	return h.anyRows(h.updateHolds("used_by = NULL") + " WHERE used_by = " + mark)
+func (h holdWriter) endUse(usedBy string) statement {
+	return h.anyRows(h.updateHolds("used_by = NULL") + " WHERE used_by = " + usedBy)
 }
 
 func (h holdWriter) target() string { return h.TextLiteral(h.table.target(h.column)) }
@@ -131,29 +130,29 @@ func (h holdWriter) whereOwn() string {
 	return " WHERE " + h.onRow(h.where(h.key)) + " AND " + h.isOwn()
 }
 
-func (h holdWriter) markIfFree() string {
-	return h.updateHolds("used_by = "+h.mark("")) + h.whereOwn() + " AND used_by IS NULL"
+func (h holdWriter) useIfFree() string {
+	return h.updateHolds("used_by = "+h.usedBy("")) + h.whereOwn() + " AND used_by IS NULL"
 }
 
-// markOwn marks the change's hold. It follows the tests of the row.
-func (h holdWriter) markOwn() {
+// useOwn puts the change's hold in use. It follows the tests of the row.
+func (h holdWriter) useOwn() {
 	key := h.encode(h.rowKey...)
 	if slices.ContainsFunc(h.rowKey, func(c *Column) bool { return c.Kind == Text || c.Kind == Other }) {
 		h.require(h.query(h.key, fmt.Sprintf("OCTET_LENGTH(%s) <= %d", key, maxRowKeyBytes)),
 			refusal{codeInvalid, "the key of this " + h.table.Name + " is too long for a hold"})
 	}
-	insert := func(mark string) string {
+	insert := func(usedBy string) string {
 		due := h.HoldTime(h.operation.base.holdFor) // so that it is reported if its reservation never ends
-		values := strings.Join([]string{h.target(), key, argument(holdParam), h.kind(), argument(ServiceArgument), due, mark}, ", ")
+		values := strings.Join([]string{h.target(), key, argument(holdParam), h.kind(), argument(ServiceArgument), due, usedBy}, ", ")
 		return "INSERT INTO " + h.HoldTable() + " (target, row_key, name, kind, service, due_at, used_by) SELECT " + values +
 			" FROM " + h.qualified(h.table) + h.where(h.key)
 	}
 	if h.Dialect == PostgreSQL {
-		h.require(insert(h.mark(""))+
+		h.require(insert(h.usedBy(""))+
 			" ON CONFLICT (target, row_key, name, kind) DO UPDATE SET used_by = excluded.used_by WHERE hold.used_by IS NULL", usedTwice)
 	} else { // its row count would not tell a new hold from one that is in use
 		h.require(fmt.Sprintf("%s ON DUPLICATE KEY UPDATE %s.kind = %[2]s.kind", insert("NULL"), h.HoldTable()), h.notFound())
-		h.require(h.markIfFree(), usedTwice)
+		h.require(h.useIfFree(), usedTwice)
 	}
 	if h.found != nil { // the application may move the key to another row before the next statement
 		h.tests = append(h.tests, strings.TrimPrefix(h.whereLater(), " WHERE "))
@@ -171,7 +170,7 @@ func (h holdWriter) count(ceiling string) {
 	} else {
 		h.testCount(ceiling)
 	}
-	h.markOwn()
+	h.useOwn()
 	// What is held is the client's, even if the application has since moved the column past its limit.
 	h.require(h.update([]string{assignment}, append(h.tests, "("+strings.Join(limits, " AND ")+" OR "+lacking+" = 0)")...), refused)
 	h.confirmWith()
@@ -207,7 +206,7 @@ func (h holdWriter) returnIf(condition, assignment string, onRow ...string) []st
 // noteIntact records whether the column of a claim still has the value that its hold stands for.
 func (h holdWriter) noteIntact() string {
 	current := h.ofRow(h.encode(h.column), h.where(h.key, h.quote(h.column.Name)+" IS NOT NULL"))
-	return h.updateHolds("intact = (held_value = "+current+") IS TRUE") + h.whereMarked()
+	return h.updateHolds("intact = (held_value = "+current+") IS TRUE") + h.whereInUse()
 }
 
 // stillHeld returns the condition that the column had the held value at the reserve, and still has it.
@@ -219,12 +218,12 @@ func (h holdWriter) stillHeld() string {
 func (h holdWriter) claim() {
 	name, from := h.quote(h.column.Name), operand{constant: h.from}
 	h.testRow()
-	h.markOwn()
+	h.useOwn()
 	h.require(h.noteIntact(), h.notFound())
 	wasFree := h.ofHold("NOT intact")
 	h.takeClaim("(" + h.stillHeld() + " OR " + h.equals(h.column, from) + " AND " + wasFree + ")")
 	if h.operation.variant == holding { // as the column has stored it
-		h.require(h.updateHolds("new_value = "+h.ofRow(h.encode(h.column), h.where(h.key)))+h.whereMarked(), h.notFound())
+		h.require(h.updateHolds("new_value = "+h.ofRow(h.encode(h.column), h.where(h.key)))+h.whereInUse(), h.notFound())
 	}
 	h.confirmWith()
 	restore := func(value, condition string) statement {
@@ -237,27 +236,27 @@ func (h holdWriter) claim() {
 }
 
 // replacingOlder calls build for a claim, and deletes the column's other holds if that commits. They have lost the row,
-// and their expiry would free it again. Until then it marks them, because a cancel may restore their value.
+// and their expiry would free it again. Until then it keeps them in use, because a cancel may restore their value.
 func (h holdWriter) replacingOlder(build func()) {
 	if mutant.On("hold-outlives-next-claim") {
 		build()
 		return
 	}
-	mark := h.mark(" older")
+	usedBy := h.usedBy(" older")
 	others := h.onRow(h.where(h.key)) + " AND used_by IS NULL"
 	if h.isHeld() {
 		others += " AND NOT (" + h.isOwn() + ")"
 	}
-	h.reserve = append(h.reserve, h.anyRows(h.updateHolds("used_by = "+mark)+" WHERE "+others))
+	h.reserve = append(h.reserve, h.anyRows(h.updateHolds("used_by = "+usedBy)+" WHERE "+others))
 	build()
 	deletion, onRow := "DELETE FROM "+h.HoldTable()+" WHERE ", h.onRow(h.whereLater())
 	if h.isHeld() { // MySQL lets a write read its own table only through a derived one, which LIMIT keeps it from merging
 		onRow = "target = " + h.target() + " AND row_key = (SELECT row_key FROM (SELECT row_key" + h.fromHold() + " LIMIT 1) own)"
 	}
 	h.confirm = append(h.confirm,
-		h.anyRows(deletion+"used_by = "+mark),
+		h.anyRows(deletion+"used_by = "+usedBy),
 		h.anyRows(deletion+onRow+" AND used_by IS NULL")) // an earlier confirm of the branch may have stored one
-	h.cancel = append(h.cancel, h.unmark(mark))
+	h.cancel = append(h.cancel, h.endUse(usedBy))
 }
 
 // ending returns the statement with which a confirm stores or deletes its hold. An application that frees a claimed column
@@ -280,7 +279,7 @@ func (h holdWriter) store() {
 		held, "service = " + argument(ServiceArgument), "recipe = " + h.TextLiteral(h.recipe()), "expires_at = " + until, "due_at = " + until,
 		"failure = NULL", "failing_since = NULL", "used_by = NULL",
 	}, ", ")
-	h.confirm = append(h.confirm, h.ending(h.updateHolds(assignments)+h.whereMarked()))
+	h.confirm = append(h.confirm, h.ending(h.updateHolds(assignments)+h.whereInUse()))
 }
 
 // release builds a change that returns its hold at the commit, like a give. Neither the hold nor the row need exist.
@@ -291,8 +290,8 @@ func (h holdWriter) release(ceiling string) {
 		h.reserve = append(h.reserve, s)
 	}
 	name := h.quote(h.column.Name)
-	h.reserve = append(h.reserve, h.anyRows(h.markIfFree()))
-	refuseIf("SELECT 1 FROM "+h.HoldTable()+h.whereOwn()+" AND used_by <> "+h.mark(""), usedTwice)
+	h.reserve = append(h.reserve, h.anyRows(h.useIfFree()))
+	refuseIf("SELECT 1 FROM "+h.HoldTable()+h.whereOwn()+" AND used_by <> "+h.usedBy(""), usedTwice)
 	if h.verb == take {
 		refuseIf(h.query(h.key, name+" > "+ceiling, h.ofHold("amount")+" > 0"), h.overflow())
 	}
@@ -304,5 +303,5 @@ func (h holdWriter) release(ceiling string) {
 		h.confirm = h.returnIfAny(h.ofHold("amount"))
 	}
 	h.confirm = append(h.confirm, h.anyRows("DELETE"+h.fromHold()))
-	h.cancel = []statement{h.unmark(h.mark(""))}
+	h.cancel = []statement{h.endUse(h.usedBy(""))}
 }

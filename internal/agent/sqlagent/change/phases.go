@@ -155,7 +155,8 @@ func (w *writer) requireNoOffset(f field) {
 	}
 }
 
-// requireUUID refuses a string that stored would take for a UUID although it is none. UNHEX would turn it into NULL, or pad it.
+// requireUUID refuses a string of 32 or 36 characters that is not a UUID. Such a string would otherwise reach UNHEX, which would
+// turn it into NULL, or pad it.
 func (w *writer) requireUUID(f field) {
 	if !f.Binary || f.param == "" || slices.Contains(w.key, f) { // the parameter of a key admits only UUIDs
 		return

@@ -13,11 +13,11 @@ import (
 var booleans = map[string]string{"true": "TRUE", "1": "TRUE", "false": "FALSE", "0": "FALSE"}
 
 func (d Dialect) quote(name string) string {
-	mark := `"`
+	delimiter := `"`
 	if d == MySQL {
-		mark = "`"
+		delimiter = "`"
 	}
-	return mark + strings.ReplaceAll(name, mark, mark+mark) + mark
+	return delimiter + strings.ReplaceAll(name, delimiter, delimiter+delimiter) + delimiter
 }
 
 // qualified includes the schema, so that no setting of the session can select another table.
@@ -54,10 +54,10 @@ func (d Dialect) literal(c *Column, value constant) string {
 	return "E" + strings.ReplaceAll(quoted, `\`, `\\`)
 }
 
-// argumentMark surrounds a parameter's name in a statement that is being built. No name or constant can contain it.
-const argumentMark = "\x00"
+// argumentDelimiter surrounds a parameter's name in a statement that is being built. No name or constant can contain it.
+const argumentDelimiter = "\x00"
 
-func argument(param string) string { return argumentMark + param + argumentMark }
+func argument(param string) string { return argumentDelimiter + param + argumentDelimiter }
 
 // value returns an operand for a column.
 func (d Dialect) value(c *Column, o operand) string {
@@ -161,7 +161,7 @@ type refusal struct{ code, message string }
 // statement replaces the arguments in text with placeholders. It expects one row.
 func (d Dialect) statement(text string, otherwise refusal) statement {
 	s := statement{rows: 1, refusal: otherwise}
-	parts := strings.Split(text, argumentMark)
+	parts := strings.Split(text, argumentDelimiter)
 	for i := 1; i < len(parts); i += 2 {
 		s.args = append(s.args, parts[i])
 		parts[i] = "?"

@@ -38,8 +38,8 @@ type auditor struct {
 	// forgotten lists, per service, the increasing watermarks sent to it, each with the sender's applied
 	// index at that time.
 	forgotten map[string][]told
-	// held is true from a restore with a hold until the log records the release.
-	held bool
+	// paused is true from a restore that pauses the shard until the log records the release.
+	paused bool
 }
 
 type told struct {
@@ -70,7 +70,7 @@ func (a *auditor) recorded(lines []string, effects []txn.Effect) {
 	}
 	for i := range effects {
 		e := &effects[i]
-		a.checkHold(e)
+		a.checkPause(e)
 		j := a.w.byID[e.ID]
 		if j == nil {
 			continue
@@ -117,7 +117,7 @@ func (a *auditor) follow(j *job, t *txn.Txn) {
 			a.ends(j, i, b)
 		}
 	}
-	j.listed = j.listed || t.Status.Ended() && t.Marked()
+	j.listed = j.listed || t.Status.Ended() && t.NeedsOperator()
 	a.checkRestored(j, t)
 	held := t.Hazard() && t.Resolution == "" && j.parts[0].kind != txn.Check // a check confirms its messages
 	switch {
@@ -219,7 +219,7 @@ func (a *auditor) called(n *node, c *shard.Call) {
 			w.Fail("node %d: %s of %s %s", n.index, c.Phase, w.name(c.ID, c.Branch), why)
 		}
 	}
-	unless(!n.Shard.State().Held(), "while the shard is held")
+	unless(!n.Shard.State().Paused(), "while the shard is paused")
 	decided := sim.Undecided
 	if known(j.decidedAt) {
 		decided = j.decision
@@ -358,7 +358,7 @@ func (a *auditor) notForgotten(n *node, c *shard.Call) {
 // settled reports whether nothing is left to do.
 func (a *auditor) settled() bool {
 	tip := a.w.log.tip
-	return tip.Live() == 0 && len(tip.Posted()) == 0 && tip.Hazards() == 0 && !tip.Held()
+	return tip.Live() == 0 && len(tip.Posted()) == 0 && tip.Hazards() == 0 && !tip.Paused()
 }
 
 // final compares the state of the services with the log at the end of the run.

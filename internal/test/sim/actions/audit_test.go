@@ -101,7 +101,7 @@ func TestServiceMayForgetALostStepBeforeTheDecision(t *testing.T) {
 			b := w.backUp()
 			j.require(j.call(shard.PhaseDo, 1) == sim.Done, "a message of the old cluster")
 			w.restore(b)
-			j.record(txn.AppendLead(nil, txn.Lead{}), txn.AppendReleaseHold(nil))
+			j.record(txn.AppendLead(nil, txn.Lead{}), txn.AppendEndPause(nil))
 			if sealed {
 				j.record(txn.AppendSeal(nil, j.id)) // starts the check
 				j.record(txn.AppendActed(nil, &txn.Acted{ID: j.id}), txn.AppendSeal(nil, j.id))

@@ -6,11 +6,11 @@ import (
 	"github.com/assent-tx/assent/internal/test/sim"
 )
 
-// operator handles whatever does not end by itself. It releases a hold, resolves hazards, and settles
+// operator handles whatever does not end by itself. It releases a paused shard, resolves hazards, and settles
 // branches manually, first at the service and then at the coordinator.
 func (w *world) operator() {
-	if w.log.tip.Held() && w.Chance(30) {
-		w.ask(func(token shard.Token) shard.Event { return &shard.ReleaseHold{Token: token} })
+	if w.log.tip.Paused() && w.Chance(30) {
+		w.ask(func(token shard.Token) shard.Event { return &shard.EndPause{Token: token} })
 	}
 	for _, j := range w.jobs {
 		t := w.log.tip.Get(j.id)
@@ -25,7 +25,7 @@ func (w *world) operator() {
 				}
 			}
 		}
-		if t.Status.Ended() && t.Marked() && w.Chance(50) {
+		if t.Status.Ended() && t.NeedsOperator() && w.Chance(50) {
 			posted := sim.Pick(w.Dice, shard.RunPosted, shard.DropPosted)
 			w.ask(func(token shard.Token) shard.Event {
 				return &shard.Resolve{Token: token, ID: j.id, Note: "seen", Posted: posted}

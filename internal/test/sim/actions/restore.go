@@ -58,11 +58,11 @@ func (w *world) backUp() *backup {
 
 func (w *world) restore(b *backup) {
 	w.incarnation++
-	hold := w.Chance(50)
+	paused := w.Chance(50)
 	w.Hit(Restored)
-	w.Line("restored from entry %d, hold: %t", b.entries, hold)
+	w.Line("restored from entry %d, paused: %t", b.entries, paused)
 	cluster, _ := w.log.tip.Cluster()
-	change := txn.Reincarnation{Cluster: cluster, Incarnation: w.incarnation, ExpireMs: w.time().WallMs, Hold: hold}
+	change := txn.Reincarnation{Cluster: cluster, Incarnation: w.incarnation, ExpireMs: w.time().WallMs, Pause: paused}
 	snapshots, err := txn.Reincarnate(change, b.snapshot)
 	if err == nil {
 		w.log.tip, err = txn.Restore(0, 1, snapshots[0])
@@ -83,7 +83,7 @@ func (w *world) restore(b *backup) {
 		s.below = txnid.ID{}
 	}
 	w.audit = newAuditor(w)
-	w.audit.held = hold
+	w.audit.paused = paused
 	clear(w.waiting)
 	for i, j := range w.jobs {
 		old := newBook(len(j.parts))
@@ -115,15 +115,15 @@ func (j *job) rewind(old book) {
 	}
 }
 
-// checkHold fails if a held shard begins, decides or forgets a transaction.
-func (a *auditor) checkHold(e *txn.Effect) {
+// checkPause fails if a paused shard begins, decides or forgets a transaction.
+func (a *auditor) checkPause(e *txn.Effect) {
 	switch {
-	case !a.held:
-	case e.Kind == txn.EffectHoldReleased:
-		a.held = false
+	case !a.paused:
+	case e.Kind == txn.EffectPauseEnded:
+		a.paused = false
 		a.w.Hit(Released)
 	case e.Kind == txn.EffectBegan, e.Kind == txn.EffectDecided, e.Kind == txn.EffectForgotten:
-		a.w.Fail("%s changes while the shard is held", a.w.short(e.ID.String()))
+		a.w.Fail("%s changes while the shard is paused", a.w.short(e.ID.String()))
 	}
 }
 

@@ -35,7 +35,7 @@ var (
 	Unusable     = situations.New("action undone without its result")
 	Overtaken    = situations.New("message delivered while another of its service kept failing")
 	Restored     = situations.New("cluster restored from a backup")
-	Released     = situations.New("hold released")
+	Released     = situations.New("paused shard released")
 	Diverged     = situations.New("restored transaction listed, whose effects do not fit its outcome")
 
 	RestoredChecked = situations.New("restored transaction that may lack steps committed by its check")

@@ -92,7 +92,7 @@ func (w *world) load(snapshot []byte) *txn.State {
 func (w *world) heldByLostVote(id txnid.ID) bool {
 	t := w.named[id]
 	readOnly := slices.ContainsFunc(w.rows[t], func(r row) bool { return r.vote == shard.VoteReadOnly })
-	return readOnly && w.facts[t].undecidedInBackup && w.tip.Get(id).Held()
+	return readOnly && w.facts[t].undecidedInBackup && w.tip.Get(id).MessagesHeld()
 }
 
 // restsRewound is rests for a transaction whose decision the backup lacks. If the backup lacks all of it, nothing

@@ -82,7 +82,7 @@ func (w *world) auditAbort(j *job, t *txn.Txn) {
 		w.Fail("%s aborted without a cause: %s: %s", j.id, why, t.Abort.Message)
 	}
 	for _, l := range w.logs {
-		if l.state.Reservation(j.id) != nil {
+		if l.state.QueuePlace(j.id) != nil {
 			w.Hit(abortedWithPlace)
 		}
 	}

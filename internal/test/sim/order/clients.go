@@ -203,7 +203,7 @@ func (w *world) operate() {
 	for _, l := range w.logs {
 		for _, id := range l.state.Posted() {
 			t := l.state.Get(id)
-			if t.Held() {
+			if t.MessagesHeld() {
 				w.once(id, func(token shard.Token) shard.Event {
 					return &shard.Resolve{Token: token, ID: id, Note: "checked", Posted: shard.RunPosted}
 				}, nil)

@@ -179,7 +179,7 @@ func (w *world) restore(snapshots [][]byte) {
 	}
 	for i, l := range w.logs {
 		l.state, l.leader.stopped = w.decode(uint32(i), snapshots[i]), true
-		if len(l.state.ForeignReservations()) > 0 {
+		if len(l.state.ForeignQueuePlaces()) > 0 {
 			w.Hit(restoredPending)
 		}
 		if l.deposed != nil {

@@ -176,7 +176,7 @@ func (a *auditor) finalBooks() {
 		}
 	}
 	for _, r := range a.hazards {
-		if !r.resolved && (st.Get(r.id) == nil || !st.Get(r.id).Marked()) {
+		if !r.resolved && (st.Get(r.id) == nil || !st.Get(r.id).NeedsOperator()) {
 			a.w.Fail("the unresolved hazard of %s is not visible", short(r.id))
 		}
 	}

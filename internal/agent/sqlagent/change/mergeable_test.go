@@ -7,7 +7,7 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-func TestOnlyKnownShapesHaveBatches(t *testing.T) {
+func TestOnlyKnownShapesAreMerged(t *testing.T) {
 	log := &Table{Schema: "public", Name: "log", Columns: []Column{{Name: "site", Kind: Integer, Bits: 32}}}
 	tables := map[TableName]*Table{{Name: "stock"}: stock, {Name: "log"}: log}
 	for text, want := range map[string]int{
@@ -37,14 +37,14 @@ func TestOnlyKnownShapesHaveBatches(t *testing.T) {
 		}
 		for _, dialect := range []Dialect{PostgreSQL, MySQL} {
 			derived := Compile(File{Dialect: dialect, Operations: []*Operation{op}, Tables: tables})["a"]
-			if derived.Err != nil || len(derived.Batches) != want {
-				t.Errorf("%s has %d batches, and the error %v; want %d", text, len(derived.Batches), derived.Err, want)
+			if derived.Err != nil || len(derived.Mergeables) != want {
+				t.Errorf("%s has %d mergeable changes, and the error %v; want %d", text, len(derived.Mergeables), derived.Err, want)
 			}
 		}
 	}
 }
 
-func TestBatchesDependOnTheKey(t *testing.T) {
+func TestMergingDependsOnTheKey(t *testing.T) {
 	wallet := &Table{
 		Schema: "public", Name: "wallet", HasPrimaryKey: true, Keys: [][]string{{"id"}, {"handle"}, {"token"}},
 		Columns: []Column{{Name: "token", Kind: UUID, Binary: true}},
@@ -53,8 +53,8 @@ func TestBatchesDependOnTheKey(t *testing.T) {
 		wallet.Columns = append(wallet.Columns, Column{Name: name, Kind: Integer, Bits: 64})
 	}
 	for _, c := range []struct {
-		text              string
-		hasFacts, batched bool
+		text             string
+		hasFacts, merged bool
 	}{
 		{"{take: wallet.cents, by: id}", true, true},
 		{"{take: wallet.cents, by: handle}", true, false}, // each call must record the primary key
@@ -73,14 +73,14 @@ func TestBatchesDependOnTheKey(t *testing.T) {
 		for _, dialect := range []Dialect{PostgreSQL, MySQL} {
 			tables := map[TableName]*Table{{Name: "wallet"}: wallet}
 			got := Compile(File{Dialect: dialect, Operations: []*Operation{op}, Tables: tables, HasFacts: c.hasFacts})["a"]
-			if got.Err != nil || (got.Batches != nil) != c.batched {
-				t.Errorf("%+v: got %d batches and the error %v", c, len(got.Batches), got.Err)
+			if got.Err != nil || (got.Mergeables != nil) != c.merged {
+				t.Errorf("%+v: got %d mergeable changes and the error %v", c, len(got.Mergeables), got.Err)
 			}
 		}
 	}
 }
 
-func TestPartitionsOfPostgreSQLHaveNoBatches(t *testing.T) {
+func TestPartitionsOfPostgreSQLAreNotMerged(t *testing.T) {
 	tables := map[TableName]*Table{{Name: "wallet"}: {
 		Schema: "public", Name: "wallet", Keys: [][]string{{"id"}}, Partitioned: true,
 		Columns: []Column{{Name: "id", Kind: Integer, Bits: 64}, {Name: "cents", Kind: Integer, Bits: 64}},
@@ -95,8 +95,8 @@ func TestPartitionsOfPostgreSQLHaveNoBatches(t *testing.T) {
 	}
 	for dialect, want := range map[Dialect]int{PostgreSQL: 0, MySQL: 1} {
 		got := Compile(File{Dialect: dialect, Operations: []*Operation{op}, Tables: tables})["a"]
-		if got.Err != nil || len(got.Batches) != want {
-			t.Errorf("dialect %v: got %d batches and the error %v, want %d", dialect, len(got.Batches), got.Err, want)
+		if got.Err != nil || len(got.Mergeables) != want {
+			t.Errorf("dialect %v: got %d mergeable changes and the error %v, want %d", dialect, len(got.Mergeables), got.Err, want)
 		}
 	}
 }

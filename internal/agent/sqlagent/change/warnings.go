@@ -5,15 +5,15 @@ import (
 	"slices"
 )
 
-// A release has run declarations with these hazards, so they are warnings rather than errors.
+// Earlier releases accepted declarations on such tables. An error would stop an upgraded agent, so these are only warnings.
 
 var clockFunctions = []string{
 	"now", "current_date", "current_time", "current_timestamp", "localtime", "localtimestamp", "clock_timestamp", "statement_timestamp",
 	"transaction_timestamp", "timeofday", "age", "curdate", "curtime", "sysdate", "utc_date", "utc_time", "utc_timestamp", "unix_timestamp",
 }
 
-// hazards describes what the table can do to the change, apart from what the file acknowledges.
-func (c *compiler) hazards(ch *change) (warnings []string) {
+// schemaWarnings describes what the table can do to the change, apart from what the file acknowledges.
+func (c *compiler) schemaWarnings(ch *change) (warnings []string) {
 	warn := func(name, format string, args ...any) {
 		if !slices.Contains(ch.acknowledged, name) {
 			warnings = append(warnings, fmt.Sprintf(format, args...)+", or add acknowledge: ["+name+"] to the change")

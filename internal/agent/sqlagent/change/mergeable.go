@@ -6,18 +6,18 @@ import (
 	"strings"
 )
 
-// Batch is a take or give in a form that serves many calls with one statement for each phase. Calls for one row add
+// Mergeable is a take or give in a form that serves many calls with one statement for each phase. Calls for one row add
 // their amounts up. A total that passes the tests proves that each of its parts would, in any order.
-type Batch struct {
+type Mergeable struct {
 	Key      []string // the parameters that identify a row
 	Amount   string   // a parameter, or empty
 	Constant string   // the amount, unless it is a parameter
 
-	Reserve, Confirm, Cancel *BatchStatement // nil if the phase does nothing
+	Reserve, Confirm, Cancel *MergedStatement // nil if the phase does nothing
 }
 
-// BatchStatement changes or tests a list of rows, and skips those that would refuse their amounts.
-type BatchStatement struct {
+// MergedStatement changes or tests a list of rows, and skips those that would refuse their amounts.
+type MergedStatement struct {
 	// On PostgreSQL, SQL takes an array for each column of the key, and then one of the amounts
 	// if HasAmounts is set. It returns the position of each row that it has not skipped, from 1. For MySQL, see Expand.
 	SQL        string
@@ -30,7 +30,7 @@ type BatchStatement struct {
 }
 
 // Equal reports whether one statement can stand for the other. On MySQL, their text does not name the key.
-func (s *BatchStatement) Equal(other *BatchStatement) bool {
+func (s *MergedStatement) Equal(other *MergedStatement) bool {
 	return s == other || s.SQL == other.SQL && s.Types == other.Types && slices.Equal(s.key, other.key)
 }
 
@@ -43,7 +43,7 @@ var (
 
 // Expand returns the statement for MySQL, given the literals of each row's key and amount. A test returns one row, if it
 // skips none.
-func (s *BatchStatement) Expand(keys [][]string, amounts []string) string {
+func (s *MergedStatement) Expand(keys [][]string, amounts []string) string {
 	if s.Writes {
 		return s.expand(s.SQL, keys, amounts)
 	}
@@ -51,11 +51,11 @@ func (s *BatchStatement) Expand(keys [][]string, amounts []string) string {
 }
 
 // ExpandPositions is like Expand for a query that returns the position of each row which the statement would not skip.
-func (s *BatchStatement) ExpandPositions(keys [][]string, amounts []string) string {
+func (s *MergedStatement) ExpandPositions(keys [][]string, amounts []string) string {
 	return s.expand(s.test, keys, amounts)
 }
 
-func (s *BatchStatement) expand(text string, keys [][]string, amounts []string) string {
+func (s *MergedStatement) expand(text string, keys [][]string, amounts []string) string {
 	rows := make([]string, len(keys))
 	for i, key := range keys {
 		for j, column := range s.key {
@@ -73,7 +73,7 @@ func (s *BatchStatement) expand(text string, keys [][]string, amounts []string) 
 		}
 		out.WriteString(" END")
 	}
-	for i, part := range strings.Split(text, argumentMark) {
+	for i, part := range strings.Split(text, argumentDelimiter) {
 		switch {
 		case i%2 == 0:
 			out.WriteString(part)
@@ -92,11 +92,10 @@ func (s *BatchStatement) expand(text string, keys [][]string, amounts []string) 
 	return out.String()
 }
 
-// batches returns a Batch for each change of an operation, or nil unless all have one. r must be complete.
-//
-// A batch must do exactly what the operation's own statements do. So each is also written out for a single call, and
-// compared with those. Whatever else a change may say thus keeps it out of batches.
-func (c *compiler) batches(op *Operation, r *reservation) (batches []Batch) {
+// mergeables returns a Mergeable for each change of an operation, or nil unless all have one. r must be complete.
+// A merged statement must do exactly what the operation's own statements do. So it is also written out for a single call, and
+// compared with those statements. A change with any other option differs in that comparison, and is therefore never merged.
+func (c *compiler) mergeables(op *Operation, r *reservation) (mergeables []Mergeable) {
 	if slices.ContainsFunc(r.locks, func(l lock) bool { return l.mode != commute }) { // the order of its changes may matter
 		return nil
 	}
@@ -113,23 +112,23 @@ func (c *compiler) batches(op *Operation, r *reservation) (batches []Batch) {
 		if ch.table.Partitioned && c.Dialect == PostgreSQL {
 			return nil
 		}
-		b := batchWriter{writer: writer{Dialect: c.Dialect, change: ch}, ceiling: format(c.ceiling(ch))}
+		b := mergeWriter{writer: writer{Dialect: c.Dialect, change: ch}, ceiling: format(c.ceiling(ch))}
 		one := b.single()
 		single.reserve = append(single.reserve, one.reserve...)
 		single.confirm = append(single.confirm, one.confirm...)
 		single.cancel = append(one.cancel, single.cancel...)
-		batches = append(batches, b.batch())
+		mergeables = append(mergeables, b.mergeable())
 	}
 	same := func(a, b statement) bool { return a.sql == b.sql && slices.Equal(a.args, b.args) && a.rows == b.rows }
 	if !slices.EqualFunc(single.reserve, r.reserve, same) || !slices.EqualFunc(single.confirm, r.confirm, same) ||
 		!slices.EqualFunc(single.cancel, r.cancel, same) {
 		return nil
 	}
-	return batches
+	return mergeables
 }
 
-// batchWriter builds the statements of a take or give that has only the options which it knows.
-type batchWriter struct {
+// mergeWriter builds the statements of a take or give that has only the options which it knows.
+type mergeWriter struct {
 	writer
 	ceiling string
 }
@@ -138,7 +137,7 @@ type batchWriter struct {
 type action struct{ assignments, conditions []string }
 
 // rowTests returns the conditions of a reserve that do not depend on its amount.
-func (b *batchWriter) rowTests() (tests []string) {
+func (b *mergeWriter) rowTests() (tests []string) {
 	for _, t := range b.conditions {
 		if a := t.anyOf[0]; a.param == "" && a.side == "" { // the comparison declines every form but one constant
 			tests = append(tests, b.equals(t.Column, a.operand))
@@ -152,7 +151,7 @@ func (b *batchWriter) rowTests() (tests []string) {
 	return append(tests, b.quote(b.column.Name)+" <= "+b.ceiling)
 }
 
-func (b *batchWriter) actions(amount string) (reserve, confirm, cancel action) {
+func (b *mergeWriter) actions(amount string) (reserve, confirm, cancel action) {
 	name := b.quote(b.column.Name)
 	add := []string{name + " = " + name + " + " + amount}
 	reserve.conditions = b.rowTests()
@@ -169,8 +168,8 @@ func (b *batchWriter) actions(amount string) (reserve, confirm, cancel action) {
 	return reserve, confirm, cancel
 }
 
-// single returns the statements that the batch stands for.
-func (b *batchWriter) single() (p phases) {
+// single returns the statements that the merged statements stand for.
+func (b *mergeWriter) single() (p phases) {
 	var key []string
 	for _, f := range b.key {
 		key = append(key, b.quote(f.Name)+" = "+argument(f.param))
@@ -193,7 +192,7 @@ func (b *batchWriter) single() (p phases) {
 }
 
 // text returns an UPDATE, or a query of selected if the action assigns nothing.
-func (b *batchWriter) text(a action, selected, from string, conditions []string) string {
+func (b *mergeWriter) text(a action, selected, from string, conditions []string) string {
 	where := " WHERE " + strings.Join(conditions, " AND ")
 	if len(a.assignments) == 0 {
 		return "SELECT " + selected + " FROM " + b.qualified(b.table) + where
@@ -201,21 +200,21 @@ func (b *batchWriter) text(a action, selected, from string, conditions []string)
 	return "UPDATE " + b.qualified(b.table) + " SET " + strings.Join(a.assignments, ", ") + from + where
 }
 
-func (b *batchWriter) batch() Batch {
-	batch := Batch{Amount: b.amount.param, Constant: b.amount.text}
+func (b *mergeWriter) mergeable() Mergeable {
+	mergeable := Mergeable{Amount: b.amount.param, Constant: b.amount.text}
 	for _, f := range b.key {
-		batch.Key = append(batch.Key, f.param)
+		mergeable.Key = append(mergeable.Key, f.param)
 	}
 	reserve, confirm, cancel := b.actions(rowAmount)
-	batch.Reserve, batch.Confirm, batch.Cancel = b.forRows(reserve), b.forRows(confirm), b.forRows(cancel)
-	return batch
+	mergeable.Reserve, mergeable.Confirm, mergeable.Cancel = b.forRows(reserve), b.forRows(confirm), b.forRows(cancel)
+	return mergeable
 }
 
-func (b *batchWriter) forRows(a action) *BatchStatement {
+func (b *mergeWriter) forRows(a action) *MergedStatement {
 	if len(a.assignments)+len(a.conditions) == 0 {
 		return nil
 	}
-	s := &BatchStatement{Writes: len(a.assignments) > 0, Types: strings.Join(b.typedNulls(b.change), ", ")}
+	s := &MergedStatement{Writes: len(a.assignments) > 0, Types: strings.Join(b.typedNulls(b.change), ", ")}
 	s.HasAmounts = s.Writes && strings.Contains(a.assignments[0], rowAmount)
 	for _, f := range b.key {
 		s.key = append(s.key, b.quote(f.Name))
@@ -233,7 +232,7 @@ func (b *batchWriter) forRows(a action) *BatchStatement {
 //
 // Its plan may be made while the table is nearly empty. With sequential scans off, the only plan left must be to look
 // each key up. So ANY prevents a join by hashing or merging, and IS TRUE hides the conditions from other indexes.
-func (b *batchWriter) forArrays(a action, hasAmounts bool) string {
+func (b *mergeWriter) forArrays(a action, hasAmounts bool) string {
 	var arrays, names, conditions []string
 	addArray := func(column *Column, name string) {
 		// The parameter becomes an array of the column's type. The NULL selects the base type of a domain.

@@ -9,8 +9,8 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// ReleaseCluster ends the hold of a restored cluster. Each shard records its own release, so a
-// failure can leave some of them held; repeating the request releases the rest.
+// ReleaseCluster ends the pause of a restored cluster. Each shard records its own release, so a
+// failure can leave some of them paused; repeating the request releases the rest.
 func (c *Cluster) ReleaseCluster(ctx context.Context) (wire.Cluster, error) {
 	r := c.running.Load()
 	if r == nil {
@@ -28,7 +28,7 @@ func (c *Cluster) ReleaseCluster(ctx context.Context) (wire.Cluster, error) {
 		}
 		// Any other reason would imply to the client that nothing has changed.
 		err := reason.New(reason.OutcomeUnknown, "retry the same request",
-			"some shards are released, but shard %d may still be held: %v", failed, errs[failed])
+			"some shards are released, but shard %d may still be paused: %v", failed, errs[failed])
 		err.RetryAfterMs = 1000
 		return wire.Cluster{}, err
 	}

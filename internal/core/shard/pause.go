@@ -9,15 +9,15 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
-// A shard that was restored with a hold calls no service, runs no timer, and neither begins, decides nor
+// A shard that is paused after a restore calls no service, runs no timer, and neither begins, decides nor
 // forgets a transaction. Operators can still read, register services, and settle and resolve transactions
-// that were already decided. The leader does not resume any work. At the release it proposes another LEAD,
-// and then resumes like any new leader.
+// that were already decided. The leader does not resume any work. When an operator releases the shard, the leader
+// proposes another LEAD, and then resumes like any new leader.
 
-// stoppedByHold reports whether the hold blocks an event, and rejects the event if it is a request. A
+// stoppedByPause reports whether the pause blocks an event, and rejects the event if it is a request. A
 // repeated submission or a request about a decided transaction changes nothing, and is allowed.
-func (s *Shard) stoppedByHold(ev Event) bool {
-	if !s.leading || !s.st.Held() || mutant.On("hold-takes-requests") {
+func (s *Shard) stoppedByPause(ev Event) bool {
+	if !s.leading || !s.st.Paused() || mutant.On("hold-takes-requests") {
 		return false
 	}
 	var token Token
@@ -58,8 +58,8 @@ func (s *Shard) stoppedByHold(ev Event) bool {
 	return true
 }
 
-// waitsForRelease reports whether a held leader ignores an effect. Settling a branch frees keys, which may
-// unblock other transactions. resume continues those after the release.
+// waitsForRelease reports whether the leader of a paused shard ignores an effect. Settling a branch frees keys, which may
+// unblock other transactions. resume continues those transactions after the release.
 func waitsForRelease(kind txn.EffectKind) bool {
 	switch kind { //nolint:exhaustive // the other effects only respond to operators, or cannot occur
 	case txn.EffectAcked, txn.EffectGranted, txn.EffectStepGranted, txn.EffectStarted,
@@ -69,15 +69,15 @@ func waitsForRelease(kind txn.EffectKind) bool {
 	return false
 }
 
-func (s *Shard) releaseHold(ev *ReleaseHold) {
+func (s *Shard) endPause(ev *EndPause) {
 	if !s.admitEnd(ev.Token) {
 		return
 	}
-	if !s.st.Held() { // a release is permanent, so even a deposed leader may report it
+	if !s.st.Paused() { // a release is permanent, so even a deposed leader may report it
 		s.reply(Reply{Token: ev.Token})
 		return
 	}
 	s.requests.members = append(s.requests.members, ev.Token)
 	s.requests.waiting++
-	s.command(txn.AppendReleaseHold(s.audited(txn.Audit{Deed: txn.DeedRelease, Subject: fmt.Sprintf("shard %d", s.cfg.Shard)})))
+	s.command(txn.AppendEndPause(s.audited(txn.Audit{Deed: txn.DeedRelease, Subject: fmt.Sprintf("shard %d", s.cfg.Shard)})))
 }

@@ -7,13 +7,13 @@ import (
 )
 
 // restore takes a backup, and restores it after some time. The new shard does not lead yet.
-func (p play) restore(afterMs int64, hold bool) play {
+func (p play) restore(afterMs int64, paused bool) play {
 	p.t.Helper()
 	var backup []byte
 	_ = p.sh.State().Capture().Write(func(b []byte) error { backup = append(backup, b...); return nil })
 	p.nowUs += afterMs * 1000
 	_, incarnation := p.sh.State().Cluster()
-	restored, err := txn.Reincarnate(txn.Reincarnation{Incarnation: incarnation + 1, ExpireMs: p.time().WallMs, Hold: hold}, backup)
+	restored, err := txn.Reincarnate(txn.Reincarnation{Incarnation: incarnation + 1, ExpireMs: p.time().WallMs, Pause: paused}, backup)
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -43,7 +43,7 @@ func TestRestoredSagaIsAHazard(t *testing.T) {
 		p.do("crash snapshot; lead; resolve t1 run").shows("call do t1/2")
 
 		p = start().do("crash snapshot; lead; after 1").shows("ABORT t1 TIMEOUT") // a failover does not restart it again
-		if p.do("answer t1 1 done; answer t1 1 ok; answer t1 0 ok; after 100"); !p.txn(1).Marked() || p.sh.State().Hazards() != 1 {
+		if p.do("answer t1 1 done; answer t1 1 ok; answer t1 0 ok; after 100"); !p.txn(1).NeedsOperator() || p.sh.State().Hazards() != 1 {
 			t.Errorf("%s", p.sh)
 		}
 	}
@@ -55,7 +55,7 @@ func TestRestoreKeepsDelays(t *testing.T) {
 	p.do("after 1").shows("call do t1/0")
 }
 
-func TestHeldShardDoesNothing(t *testing.T) {
+func TestPausedShardDoesNothing(t *testing.T) {
 	p := newPlay(t, scenarioDefaults())
 	p.do("submit t1 undoable=a; submit t2 a X a/k; answer t2 0 yes; submit t3 a X a/k; submit t4 follows=m follows=m; open t5 check=a; rollback t6")
 	p = p.restore(1000, true)

@@ -19,12 +19,12 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// restoreHeld makes a new cluster of one held node from a backup.
-func restoreHeld(t *testing.T, b *wire.Backup, parts [][]byte) *world {
+// restorePaused makes a new cluster of one paused node from a backup.
+func restorePaused(t *testing.T, b *wire.Backup, parts [][]byte) *world {
 	t.Helper()
 	w := newWorld(t, uint32(len(parts)))
 	m := w.add("r1")
-	change := txn.Reincarnation{Incarnation: 2, ExpireMs: uint64(time.Now().UnixMilli()), Hold: true}
+	change := txn.Reincarnation{Incarnation: 2, ExpireMs: uint64(time.Now().UnixMilli()), Pause: true}
 	if _, err := hex.Decode(change.Cluster[:], []byte(b.Cluster)); err != nil {
 		t.Fatal(err)
 	}
@@ -102,12 +102,12 @@ func TestRestoredClusterIsReleasedAndResolvedAtAnyNode(t *testing.T) {
 	first.stop()
 	vacant.Store(true)
 
-	w := restoreHeld(t, b, parts)
+	w := restorePaused(t, b, parts)
 	m := w.add("r2")
 	if err := m.start(w.shards, nil, w.members[0].peer); err != nil {
 		t.Fatal(err)
 	}
-	held := func(want bool) func() bool {
+	paused := func(want bool) func() bool {
 		return func() bool {
 			v, err := m.Cluster(t.Context())
 			return err == nil && v.Held == want && m.Health().Ready
@@ -123,16 +123,16 @@ func TestRestoredClusterIsReleasedAndResolvedAtAnyNode(t *testing.T) {
 		}
 		return page.Transactions
 	}
-	w.await("the new node knows of the hold", held(true))
+	w.await("the new node knows of the pause", paused(true))
 	if _, err := repeated(t, func(ctx context.Context) (wire.Transaction, error) { return m.Commit(ctx, ids[0], wire.WaitCompleted) }); code(err) != reason.ClusterHeld {
-		t.Fatalf("a commit while held: %v", err)
+		t.Fatalf("a commit while paused: %v", err)
 	}
 	for range 2 {
 		if v, err := repeated(t, m.ReleaseCluster); err != nil || v.Held {
 			t.Fatalf("release: %+v, %v", v, err)
 		}
 	}
-	w.await("the new node knows of the release", held(false))
+	w.await("the new node knows of the release", paused(false))
 
 	must(func(ctx context.Context) (wire.Transaction, error) { return m.Commit(ctx, ids[0], wire.WaitCompleted) })
 	if got := must(func(ctx context.Context) (wire.Transaction, error) { return m.Commit(ctx, ids[1], wire.WaitCompleted) }); got.State != "aborting" {
