@@ -12,9 +12,9 @@ const (
 	// Continuing calls belong to transactions that already have work at the service. They come next, because new work
 	// may be waiting for the connections and locks that those transactions hold. Urgent calls are in this class too.
 	Continuing
-	// Beginning calls do new work. So do the calls of batches and of small users, which take turns with them.
+	// Beginning calls do new work. So do the calls of background work and of small users, which take turns with them.
 	Beginning
-	Batch
+	Background
 	Small
 	// Tombstone calls roll back branches that have done no work. They get one slot while the service is busy.
 	Tombstone
@@ -33,9 +33,9 @@ const (
 )
 
 // begins reports whether the class has first attempts at new work.
-func (k Class) begins() bool { return k == Beginning || k == Batch || k == Small }
+func (k Class) begins() bool { return k == Beginning || k == Background || k == Small }
 
-var takingTurns = [...]Class{Beginning, Batch, Small, FinishingAgain, BeginningAgain, FinishingHung, BeginningHung, Tombstone}
+var takingTurns = [...]Class{Beginning, Background, Small, FinishingAgain, BeginningAgain, FinishingHung, BeginningHung, Tombstone}
 
 // Each of these divisors gives a part of a lane's slots. Every part is at least one slot.
 const (
@@ -300,7 +300,7 @@ func (l *Lane[T]) isThrottled(nowUs int64, c *Call) bool {
 }
 
 func (l *Lane[T]) hasSlotFor(k Class) bool {
-	work := l.inFlight[Continuing] + l.inFlight[Beginning] + l.inFlight[Batch] + l.inFlight[Small]
+	work := l.inFlight[Continuing] + l.inFlight[Beginning] + l.inFlight[Background] + l.inFlight[Small]
 	work += l.inFlight[BeginningAgain] + l.inFlight[BeginningHung]
 	others := work + l.inFlight[FinishingAgain] + l.inFlight[FinishingHung]
 	roomForWork := work == 0 || others < l.slots-l.part(newWorkLeaves)

@@ -12,8 +12,8 @@ var (
 	// A quota of 5 calls a second gets 15 new calls a second.
 	floodBegins = responses{newOK: 5, new429: 10}
 	flood       = responses{newOK: 2, new429: 13, retryOK: 3, retry429: 7}
-	// Eight ordinary customers a second, beside the retries of a batch that is limited to 2 a second.
-	besideBatch = responses{newOK: 8, retryOK: 2, retry429: 56}
+	// Eight ordinary customers a second, beside the retries of a job that is limited to 2 a second.
+	besideJob = responses{newOK: 8, retryOK: 2, retry429: 56}
 )
 
 func newCall() *Call { return &Call{Class: Beginning, Works: true, DeadlineUs: 1000 * second} }
@@ -59,22 +59,22 @@ func floodedPool(t *testing.T) *pool {
 }
 
 func TestOnlyAFloodTurnsTheThrottleOn(t *testing.T) {
-	batch := responses{newOK: 2, new429: 58, retryOK: 2, retry429: 56}
+	job := responses{newOK: 2, new429: 58, retryOK: 2, retry429: 56}
 	for _, c := range []struct {
 		name   string
 		rounds []responses
 		on     bool
 	}{
 		{"a flood", []responses{floodBegins, flood}, true},
-		{"a batch within one round", []responses{{newOK: 1, retry429: 1}, batch}, false},
+		{"a job within one round", []responses{{newOK: 1, retry429: 1}, job}, false},
 		{"few calls with bad luck", []responses{floodBegins, {new429: 7, retryOK: 1, retry429: 7}}, false},
 		{"seven in ten calls fail", []responses{floodBegins, {newOK: 3, new429: 7, retryOK: 6, retry429: 14}}, false},
 		{"a third of the new calls succeed", []responses{floodBegins, {newOK: 5, new429: 10, retryOK: 3, retry429: 17}}, false},
 		{"a spell", []responses{{new429: 20}, {new429: 20, retry429: 20}}, false},
 		{"the end of a spell", []responses{{new429: 20}, {newOK: 1, new429: 19, retryOK: 2, retry429: 18}}, false},
 		{"a blocked customer", []responses{floodBegins, {newOK: 5, new429: 15, retry429: 10}}, false},
-		{"two batches after selective rounds", []responses{besideBatch, besideBatch, besideBatch, batch, batch}, false},
-		{"a flood outlasts selective rounds", append(slices.Repeat([]responses{besideBatch}, 20), slices.Repeat([]responses{flood}, 6)...), true},
+		{"two jobs after selective rounds", []responses{besideJob, besideJob, besideJob, job, job}, false},
+		{"a flood outlasts selective rounds", append(slices.Repeat([]responses{besideJob}, 20), slices.Repeat([]responses{flood}, 6)...), true},
 	} {
 		p := newPool()
 		if p.play(c.rounds...); p.throttled() != c.on {
@@ -143,7 +143,7 @@ func TestThrottleTurnsOff(t *testing.T) {
 		on    bool
 	}{
 		{"the flood lasts", responses{newOK: 2, new429: 2, retryOK: 3, retry429: 3}, true},
-		{"new calls succeed", besideBatch, false},
+		{"new calls succeed", besideJob, false},
 	} {
 		p := floodedPool(t)
 		if p.play(c.round, c.round, c.round, c.round); p.throttled() != c.on {

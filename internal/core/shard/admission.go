@@ -35,8 +35,8 @@ type Lane struct{ Service, Action string }
 const (
 	// A transaction waits for its node several times: for each record and each response.
 	nodeWaits = 4
-	// A submission with a longer timeout than this is part of a batch. Its calls have their own queue.
-	batchTimeoutMs = 60_000
+	// A submission with a longer timeout than this is background work. Its calls have their own queue.
+	backgroundTimeoutMs = 60_000
 )
 
 // queueID identifies a backlog.
@@ -55,8 +55,8 @@ type queueID struct {
 
 func serviceQueue(l Lane, timeoutMs uint32, continues bool) queueID {
 	timeouts := flow.TimeoutClass(timeoutMs)
-	if timeoutMs > batchTimeoutMs {
-		timeouts++ // never shared with calls that are not part of a batch
+	if timeoutMs > backgroundTimeoutMs {
+		timeouts++ // never shared with calls that are not background work
 	}
 	return queueID{limit: flow.ServiceWait, name: l.Service, action: l.Action, timeouts: timeouts, continues: continues}
 }
@@ -266,7 +266,7 @@ func (s *Shard) scheduleCall(r *run, i int, c *Call) {
 		}
 		c.TimeLeftUs = max(r.deadlineUs-s.now.MonoUs, 0)
 		c.TimeoutUs = r.timeoutUs()
-		c.Batch = r.isBatch()
+		c.Background = r.isBackground()
 		c.Continues = c.Own || r.hasWorkAt(c.Service)
 		if b.place.In() == nil {
 			b.place = s.backlog(serviceQueue(r.lane(i), r.t.TimeoutMs, c.Continues)).Enter(s.now.MonoUs)
@@ -395,7 +395,7 @@ func (s *Shard) outlastedOutage(r *run) bool {
 	return false
 }
 
-func (r *run) isBatch() bool { return !r.t.Interactive && r.t.TimeoutMs > batchTimeoutMs }
+func (r *run) isBackground() bool { return !r.t.Interactive && r.t.TimeoutMs > backgroundTimeoutMs }
 
 // beginning is a new transaction's place in the node's backlog.
 type beginning struct {

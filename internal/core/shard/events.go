@@ -437,7 +437,7 @@ type Call struct {
 
 	// These fields affect only when the call gets a slot; see rm.Call. TimeLeftUs is 0 if there is no deadline.
 	TimeLeftUs, TimeoutUs, ReserveUs, OvertakesUs          int64
-	Batch, Small, Continues, Urgent, Overloaded, Tombstone bool
+	Background, Small, Continues, Urgent, Overloaded, Tombstone bool
 
 	// These fields are for a message from a backup; see txn.Txn.OriginalToken, txn.Txn.CommittedIn and RetryBranch.
 	OriginalToken string

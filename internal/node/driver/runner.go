@@ -361,7 +361,8 @@ func (r *runner) call(c *shard.Call) {
 		OriginalToken: c.OriginalToken, CommittedIn: c.CommittedIn, Republish: c.Republish,
 		TimeLeft: time.Duration(c.TimeLeftUs) * time.Microsecond, Reserve: time.Duration(c.ReserveUs) * time.Microsecond,
 		TxnTimeout: time.Duration(c.TimeoutUs) * time.Microsecond, Overtakes: time.Duration(c.OvertakesUs) * time.Microsecond,
-		Batch: c.Batch, Small: c.Small, Continues: c.Continues, Urgent: c.Urgent, Overloaded: c.Overloaded, Tombstone: c.Tombstone,
+		Background: c.Background, Small: c.Small, Continues: c.Continues, Urgent: c.Urgent, Overloaded: c.Overloaded,
+		Tombstone: c.Tombstone,
 	}
 	// A service with an identity keeps records, and rejects the tokens of earlier incarnations. Other services only
 	// compare tokens to order messages, so they get the message's original token.

@@ -126,8 +126,8 @@ type Call struct {
 	TxnTimeout time.Duration
 	// Reserve is how much of its timeout the transaction needs for the call to be worth a slot under overload.
 	Reserve time.Duration
-	// Batch means that the transaction has time to spare. Such calls may form a long queue, so they have their own.
-	Batch bool
+	// Background means that the transaction has time to spare. Such calls may form a long queue, so they have their own.
+	Background bool
 	// Small means that the transaction's identity sends little. Such calls do not wait behind a flood of others.
 	Small bool
 	// Continues means that the transaction already has work at the service. The call goes ahead of new work.

@@ -59,7 +59,7 @@ func drawWorkload(seed uint64) *workload {
 		switch rate := pick(dice, 5.0, 15, 30); dice.IntN(4) {
 		case 0: // a pool of workers
 			s.workers = pick(dice, 4, 12, 30)
-		case 1: // a batch
+		case 1: // a job
 			s.phases = []phase{{1, 2}, {0.5, 8 * rate}}
 		case 2: // a spike
 			s.phases = []phase{{1, 5}, {1.5, 3 * rate}, {2, 5}}
@@ -195,7 +195,7 @@ func TestOrdinaryQueuesAreNotRejected(t *testing.T) {
 			return []*load{w.employ(takesSteps(locking(wire.Exclusive, 50*ms)), 12, 15)}
 		},
 		"a slow provider": func(w *world) []*load { return []*load{w.offer(submits(slowProvider), phase{30, 30})} },
-		"a batch that needs 42 s of its 60": func(w *world) []*load {
+		"a job that needs 42 s of its 60": func(w *world) []*load {
 			return []*load{w.offer(submitsWithin(time.Minute, at("stock", "")), phase{4, 500})}
 		},
 	} {

@@ -35,7 +35,7 @@ func TestOtherWorkCommitsBesideAFlood(t *testing.T) {
 	}{
 		{"another service of the same transactions", submits(transfer), submits(at("bank", "q"))},
 		{"another key of the same service", submits(hotKey), submits(at("stock", "q"))},
-		{"another identity at the same service", submits(transfer).as("batch"), submits(at("stock", "q")).as("shop")},
+		{"another identity at the same service", submits(transfer).as("job"), submits(at("stock", "q")).as("shop")},
 		{"a long timeout", submits(transfer), submitsWithin(time.Hour, at("stock", "q"))},
 		{"a message", submits(saga("stock")), submits(message)},
 	} {
@@ -53,26 +53,26 @@ func TestOtherWorkCommitsBesideAFlood(t *testing.T) {
 	}
 }
 
-func TestBatchDoesNotHoldBackOtherWorkAtItsService(t *testing.T) {
+func TestJobDoesNotHoldBackOtherWorkAtItsService(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		w.register("stock", busyService())
-		batch := w.offer(submitsWithin(time.Hour, at("stock", "")), phase{2, 500})
+		job := w.offer(submitsWithin(time.Hour, at("stock", "")), phase{2, 500})
 		quiet := w.offer(submits(at("stock", "q")), phase{30, 5})
-		if len(batch.failures(0))+len(quiet.failures(0)) > 0 || quiet.slowest(0) > 2 {
-			t.Errorf("batch: %v\nquiet: %v", batch, quiet)
+		if len(job.failures(0))+len(quiet.failures(0)) > 0 || quiet.slowest(0) > 2 {
+			t.Errorf("job: %v\nquiet: %v", job, quiet)
 		}
 	})
 }
 
-func TestBatchThatFloodsTheInsideOfAServiceDrains(t *testing.T) {
+func TestJobThatFloodsTheInsideOfAServiceDrains(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
 		w.register("stock", &service{workers: 4, work: 400 * ms})
-		batch := w.offer(submitsWithin(time.Hour, saga("stock")), phase{0.1, 6000})
+		job := w.offer(submitsWithin(time.Hour, saga("stock")), phase{0.1, 6000})
 		quiet := w.offer(submits(saga("stock")), phase{70, 2})
-		t.Logf("batch: %v\nquiet: %v", batch, quiet)
-		if batch.rate(30, 60) < 6 || len(quiet.failures(30)) > 0 {
+		t.Logf("job: %v\nquiet: %v", job, quiet)
+		if job.rate(30, 60) < 6 || len(quiet.failures(30)) > 0 {
 			t.Error("after 30 s, the service still works for callers that have left")
 		}
 	})
@@ -205,9 +205,9 @@ func TestLargestUserIsRejectedFirstNearTheLimit(t *testing.T) {
 		flood func(n int) request
 		quiet []request
 	}{
-		{"one identity at one service", func(int) request { return request{"batch", "s0"} }, []request{{"shop", "bank"}, {"shop", "s0"}, {"batch", "bank"}}},
+		{"one identity at one service", func(int) request { return request{"job", "s0"} }, []request{{"shop", "bank"}, {"shop", "s0"}, {"job", "bank"}}},
 		{"without authentication", func(int) request { return request{"", "s0"} }, []request{{"", "bank"}}},
-		{"one identity at many services", func(n int) request { return request{"batch", fmt.Sprint("s", n%50)} }, []request{{"shop", "bank"}}},
+		{"one identity at many services", func(n int) request { return request{"job", fmt.Sprint("s", n%50)} }, []request{{"shop", "bank"}}},
 		{"many identities at one service", func(n int) request { return request{fmt.Sprint("job", n), "s0"} }, []request{{"shop", "bank"}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -91,16 +91,16 @@ func TestWorkThatAPlainQueueGetsPast429sIsNotLost(t *testing.T) {
 
 // An ordinary customer must not notice the 429s of others, whatever a plain queue would do.
 func TestLimitedCustomersDoNotDelayOthers(t *testing.T) {
-	batchAt := func(start, size float64) []phase { return []phase{{start, 0}, {0.2, size / 0.2}} }
+	jobAt := func(start, size float64) []phase { return []phase{{start, 0}, {0.2, size / 0.2}} }
 	for _, c := range []struct {
 		name    string
 		quota   int
 		others  float64
 		limited [][]phase
 	}{
-		{"a batch", 2, 8, [][]phase{batchAt(3, 60)}},
-		{"further batches", 2, 8, [][]phase{batchAt(3, 60), batchAt(6, 60), batchAt(9, 200), batchAt(15, 60)}},
-		{"batches beside few others", 5, 1, [][]phase{batchAt(3, 200), batchAt(8, 200)}},
+		{"a job", 2, 8, [][]phase{jobAt(3, 60)}},
+		{"further jobs", 2, 8, [][]phase{jobAt(3, 60), jobAt(6, 60), jobAt(9, 200), jobAt(15, 60)}},
+		{"jobs beside few others", 5, 1, [][]phase{jobAt(3, 200), jobAt(8, 200)}},
 		{"a blocked customer's burst", 0, 5, [][]phase{{{2, 20}}}},
 		{"a blocked customer sends most new calls", 0, 5, [][]phase{{{25, 15}}}},
 	} {

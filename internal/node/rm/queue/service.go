@@ -70,8 +70,8 @@ func classOf(c *rm.Call) flow.Class {
 		return flow.BeginningAgain
 	case begins && c.Continues:
 		return flow.Continuing
-	case begins && c.Batch:
-		return flow.Batch
+	case begins && c.Background:
+		return flow.Background
 	case begins && c.Small:
 		return flow.Small
 	case begins:
