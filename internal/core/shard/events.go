@@ -436,7 +436,7 @@ type Call struct {
 	DecidedBy string
 
 	// These fields affect only when the call gets a slot; see rm.Call. TimeLeftUs is 0 if there is no deadline.
-	TimeLeftUs, TimeoutUs, ReserveUs, OvertakesUs          int64
+	TimeLeftUs, TimeoutUs, ReserveUs, OvertakesUs               int64
 	Background, Small, Continues, Urgent, Overloaded, Tombstone bool
 
 	// These fields are for a message from a backup; see txn.Txn.OriginalToken, txn.Txn.CommittedIn and RetryBranch.
