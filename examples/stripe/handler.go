@@ -16,14 +16,19 @@ const maxBodyBytes = 1 << 20
 func (a *adapter) handler(token string) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("POST /charge", endpoint(token, "/do", a.charge))
-	// The undo finds the payment by its key, since "result" is null if the do never responded.
+	// The undo finds the payment by the idempotency key. The undo cannot rely on the "result" in its request, which is
+	// null if the do never responded.
 	mux.Handle("POST /refund", endpoint(token, "/undo", func(ctx context.Context, key string, _ []byte) (any, error) {
 		return struct{}{}, a.refund(ctx, key)
 	}))
 	return mux
 }
 
-// endpoint passes on the Idempotency-Key without its suffix, so a do and its undo get the same key.
+// endpoint returns a handler that checks the request's bearer token, and then runs call.
+//
+// The coordinator sends the header Idempotency-Key as TRANSACTION/BRANCH/do or TRANSACTION/BRANCH/undo. The handler
+// removes suffix ("/do" or "/undo") from the header, and passes the rest to call as key. A do and its undo therefore
+// get the same key.
 func endpoint(token, suffix string, call func(ctx context.Context, key string, body []byte) (result any, err error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if subtle.ConstantTimeCompare([]byte(r.Header.Get("Authorization")), []byte("Bearer "+token)) != 1 {
@@ -58,7 +63,7 @@ func endpoint(token, suffix string, call func(ctx context.Context, key string, b
 }
 
 type failure struct {
-	// Refused promises that no attempt with this key has left a charge, and that none will.
+	// Refused promises that no attempt with this idempotency key has left a charge, and that no later attempt will.
 	Refused bool   `json:"refused,omitempty"`
 	Message string `json:"message"`
 }

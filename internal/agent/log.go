@@ -16,8 +16,9 @@ const (
 	maxRemembered = 4096
 )
 
-// repeatLimiter is a log handler that drops repetitions of a line, such as the error of a call that is retried for days.
-// The next one that it logs says how many it has dropped.
+// repeatLimiter is a log handler that drops repetitions of a warning or error, such as the error of a call that is
+// retried for days. When the same line is next logged, its attribute repeats_omitted says how many repetitions were
+// dropped.
 type repeatLimiter struct {
 	slog.Handler
 	seed maphash.Seed
@@ -35,7 +36,8 @@ func limitRepeats(h slog.Handler) slog.Handler {
 	return &repeatLimiter{Handler: h, seed: maphash.MakeSeed(), lines: map[uint64]*repeats{}}
 }
 
-// WithAttrs implements slog.Handler. Lines with other attributes are other lines, so the new handler has its own counts.
+// WithAttrs implements slog.Handler. Lines with different attributes are not repetitions of each other, so the new
+// handler has its own counts.
 func (l *repeatLimiter) WithAttrs(attrs []slog.Attr) slog.Handler {
 	return limitRepeats(l.Handler.WithAttrs(attrs))
 }
@@ -66,7 +68,8 @@ func (l *repeatLimiter) Handle(ctx context.Context, r slog.Record) error {
 	return l.Handler.Handle(ctx, r)
 }
 
-// count reports whether to log a line, and if so, how often it was dropped since it was last logged.
+// count reports whether to log a line. If the line is to be logged, dropped is how often the line was dropped since it
+// was last logged.
 func (l *repeatLimiter) count(line uint64, now time.Time) (dropped int, keep bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

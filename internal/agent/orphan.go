@@ -32,8 +32,11 @@ func (c orphanCheck) warning(id string) string {
 	return "transaction " + id + ": " + c.Explanation
 }
 
-// checkOrphan has the coordinator run the check of a branch's deciding service, or look for a mark if decidedBy is empty.
-// A node of 0.7.0 only looks when it is asked for a rollback, and mayAbort permits that request.
+// checkOrphan has the coordinator run the check at decidedBy, the branch's deciding service. If decidedBy is empty, the
+// coordinator only looks for a mark.
+//
+// A node of 0.7.0 has no request for checks, and looks for a mark only when it is asked to roll the transaction back.
+// mayAbort allows checkOrphan to send such a node that rollback.
 func (c *coordinator) checkOrphan(ctx context.Context, t transaction, decidedBy string, mayAbort bool) (check orphanCheck, err error) {
 	body, err := json.Marshal(map[string]string{"decided_by": decidedBy})
 	if err != nil {

@@ -12,8 +12,9 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// A database is bound to one coordinator, because only that coordinator can decide its prepared branches. If the
-// coordinator is permanently lost, an operator decides those branches and binds the database to another one.
+// A database is bound to one coordinator, because only that coordinator can decide the database's prepared branches. If
+// the coordinator is permanently lost, an operator decides the prepared branches and binds the database to a new
+// coordinator.
 
 var errNoBranches = errors.New("this kind of agent has no prepared branches and is not bound to a coordinator")
 
@@ -49,8 +50,8 @@ func (a *Agent) Binding(ctx context.Context) (*Binding, error) {
 	return b, err
 }
 
-// RecentMarks returns the newest local commits that the database has decided. It returns none if it cannot read them, as
-// when local commits are off.
+// RecentMarks returns the ids of the newest local commits that the database has decided. It returns no ids if it cannot
+// read the marks, for example because local commits are turned off.
 func (a *Agent) RecentMarks(ctx context.Context, limit int) []string {
 	lister, ok := a.backend.(MarkLister)
 	if !ok {
@@ -63,8 +64,9 @@ func (a *Agent) RecentMarks(ctx context.Context, limit int) []string {
 	return ids
 }
 
-// Decide returns how an in-doubt branch ends, or "" if the operator has to choose. chosen is the operator's choice, and may be
-// empty. The new coordinator asks the deciding database, and the error is a *RulingError if that does not allow the outcome.
+// Decide returns the phase that ends an in-doubt branch, or "" if the operator has to choose. chosen is the operator's
+// choice, and may be empty. If a local commit could contradict the choice, Decide has the new coordinator ask the
+// deciding database. The error is a *RulingError if the resulting ruling does not allow the outcome.
 func (a *Agent) Decide(
 	ctx context.Context, b *Binding, branch participant.InDoubt, chosen participant.Phase,
 ) (phase participant.Phase, warning string, err error) {

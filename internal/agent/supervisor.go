@@ -28,7 +28,7 @@ type Supervisor struct {
 	server    *Server   // nil between attempts
 	since     time.Time // when the current or latest outage began; zero before Run
 	lastError string    // of that outage
-	proven    *Server   // the latest one for which Started was true
+	proven    *Server   // the latest server for which Started was true
 }
 
 // NewSupervisor returns a Supervisor, which does nothing until Run is called.
@@ -49,8 +49,9 @@ func (v *Supervisor) Outage() (outage Outage, down bool) {
 	return Outage{Service: v.settings.Service, Since: v.since, Error: v.lastError}, down
 }
 
-// Started reports whether the agent has registered, and the database has accepted all its operations. That stays true
-// until the agent stops, because a later outage or migration affects every instance alike.
+// Started reports whether the agent has registered, and the database has accepted all of the agent's operations. Once
+// true, the result stays true until the agent stops, because a later outage or migration of the database affects every
+// instance alike.
 func (v *Supervisor) Started() bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -63,8 +64,8 @@ func (v *Supervisor) Started() bool {
 	return v.proven == v.server
 }
 
-// Run runs the agent until ctx is done, and restarts it whenever it fails. attach is called after each start, and
-// its result after the agent has stopped.
+// Run runs the agent until ctx is done, and restarts the agent whenever it fails. Run calls attach after each start.
+// When the agent has stopped, Run calls the detach function that attach returned.
 func (v *Supervisor) Run(ctx context.Context, p Process, attach func(*Server) (detach func())) {
 	p.onUnreachable = func(err error) { v.recordError(err.Error()) }
 	v.beginOutage()
@@ -125,7 +126,7 @@ func (v *Supervisor) beginOutage() {
 	v.since, v.lastError = time.Now(), ""
 }
 
-// recordError reports whether the error differs from the previous one.
+// recordError stores text as the outage's latest error, and reports whether text differs from the previous error.
 func (v *Supervisor) recordError(text string) (changed bool) {
 	text = strings.ToValidUTF8(text[:min(len(text), maxErrorBytes)], "")
 	v.mu.Lock()

@@ -15,8 +15,9 @@ const (
 	ProbeAfter = 2 * time.Second
 )
 
-// Watchdog closes an agent's connections to a server that has been replaced. A machine that hangs or loses power closes
-// none itself, and a pool would find that out one timeout at a time. The zero value is ready to use.
+// Watchdog closes an agent's connections to a server that has been replaced. A machine that hangs or loses power does
+// not close its connections. Without a Watchdog, a pool would discover the dead connections one timeout at a time. The
+// zero value is ready to use.
 type Watchdog struct {
 	mu      sync.Mutex
 	sockets map[net.Conn]*socket // by the result of Track
@@ -61,7 +62,7 @@ func (s *socket) Close() error {
 	return s.Conn.Close()
 }
 
-// Track watches a connection until it is closed. Use the result in its place.
+// Track watches conn until it is closed. Use the returned connection in place of conn.
 func (w *Watchdog) Track(conn net.Conn) net.Conn {
 	s := &socket{Conn: conn}
 	var tracked net.Conn = s
@@ -82,8 +83,8 @@ func (w *Watchdog) Track(conn net.Conn) net.Conn {
 	return tracked
 }
 
-// Reached records that a new connection from Track leads to a writable server with the given id. If that is not the
-// previous one, it closes the connections to other servers.
+// Reached records that a new connection from Track leads to a writable server with the given id. If the id differs from
+// the id in the previous call, Reached closes the connections to all other servers.
 func (w *Watchdog) Reached(conn net.Conn, server string) {
 	w.mu.Lock()
 	if s := w.sockets[conn]; s != nil {
@@ -114,8 +115,9 @@ func (w *Watchdog) closeIf(matches func(*socket) bool) {
 	}
 }
 
-// Start calls onSilence repeatedly while a request has had no response for the given time. After the primary has
-// changed, it requests a sweep, because the new one may have committed branches that are prepared again. It runs until Stop.
+// Start watches the connections in the background until Stop is called. While any request has had no response for
+// longer than patience, the watchdog calls onSilence repeatedly. After the primary has changed, the watchdog requests a
+// sweep, because branches that were already committed may be prepared again on the new primary.
 func (w *Watchdog) Start(ctx context.Context, env *Environment, patience time.Duration, onSilence func(context.Context)) {
 	ctx, w.stop = context.WithCancel(context.WithoutCancel(ctx))
 	w.running.Go(func() {

@@ -49,8 +49,8 @@ func (ts *topics) openMarkerTopic(ctx context.Context) error {
 }
 
 func (ts *topics) createMarkerTopic(ctx context.Context) error {
-	// While a cluster starts, the list of brokers is incomplete. Kafka creates its transaction log only once it has
-	// enough of them for all replicas.
+	// While a Kafka cluster starts, its list of brokers is incomplete. So first look for the transaction coordinator:
+	// Kafka creates its transaction log only once there are enough brokers for all of that log's replicas.
 	if err := findCoordinator(ctx, ts.client, ts.transactionalID(0)); err != nil {
 		return err
 	}
@@ -85,7 +85,8 @@ func (ts *topics) createMarkerTopic(ctx context.Context) error {
 	return fmt.Errorf("create the marker topic %q: %w", ts.marker, err)
 }
 
-// transactionLogReplicas reveals the size of a cluster that is restarting. It returns 0 if the agent may not see that log.
+// transactionLogReplicas returns the replication factor of Kafka's transaction log. That factor is a lower bound of the
+// cluster's size, even while some brokers are restarting. The result is 0 if the agent may not see the transaction log.
 func transactionLogReplicas(ctx context.Context, admin *kadm.Client) int {
 	const name = "__transaction_state"
 	cluster, _ := admin.Metadata(ctx, name) // empty after an error

@@ -10,23 +10,25 @@ import (
 
 const (
 	maxSuspects = 16384
-	// After a repeated failure, suspects wait for suspectPauseFactor times as long as it took, within these
-	// bounds. The lanes thus spend most of their time on other operations.
+	// After a repeated failure, the suspects that have failed repeatedly are paused. The pause is suspectPauseFactor
+	// times the duration of the failed attempt, within these bounds. The lanes thus spend most of their time on other
+	// operations.
 	minSuspectPause    = time.Second
 	maxSuspectPause    = 30 * time.Second
 	suspectPauseFactor = 3
 )
 
-// suspects tracks the operations whose messages Kafka has rejected for a reason that routing did not foresee.
-// Each rejection fails a whole Kafka transaction and costs a new session.
+// suspects tracks the operations whose messages Kafka has rejected for a reason that routing did not foresee. Each
+// rejection fails a whole Kafka transaction and costs a new session.
 //
-// Kafka rejects all records of a partition's batch together, so a first failure proves nothing, and the
-// operation only runs alone from then on. Operations that have also failed alone share a rate limit.
+// Kafka rejects all records of a partition's batch together, so an operation's first failure may be another operation's
+// fault. After a first failure, the operation is therefore not delayed, but runs alone from then on. The operations
+// that have also failed alone share a rate limit.
 type suspects struct {
 	mu     sync.Mutex
 	known  *lru.Cache[marker, suspect]
 	paused time.Time // until then, no repeated failure is retried
-	trying bool      // one is being retried
+	trying bool      // an operation that has failed repeatedly is being retried
 }
 
 type suspect struct {
@@ -39,8 +41,8 @@ func newSuspects() *suspects {
 	return &suspects{known: known}
 }
 
-// try runs one attempt of an operation, or returns its last error if it must wait. If the attempt
-// fails because of its own messages, the operation becomes a suspect.
+// try runs one attempt of an operation. If the operation must wait, try returns the operation's last error instead. If
+// the attempt fails because of its own messages, the operation becomes a suspect.
 func (s *suspects) try(m marker, attempt func(alone bool) error) error {
 	s.mu.Lock()
 	last, known := s.known.Get(m)

@@ -57,12 +57,13 @@ func (p *permissions) check(ctx context.Context, subject string) error {
 	return nil
 }
 
-// errOtherServer means that a server other than the connected one has responded, which older clusters allow.
-// That server does not know the user's permissions, and reports none or those of its own link.
+// errOtherServer means that the response came from a server other than the one to which the agent is connected. That
+// can happen in older NATS clusters. The other server does not know the user's permissions. It reports either no
+// permissions, or the permissions of its own link.
 var errOtherServer = errors.New("another server responded")
 
-// isUnreported reports whether an error of load is a limitation of the server and not an outage. Servers before
-// 2.10, and those without a system account, do not respond.
+// isUnreported reports whether an error from load means that the server cannot report permissions, as opposed to an
+// outage. Servers before 2.10 do not respond to the request, and neither do servers without a system account.
 func isUnreported(err error) bool {
 	return errors.Is(err, nats.ErrNoResponders) || errors.Is(err, errOtherServer)
 }

@@ -7,8 +7,9 @@ import (
 	sdksql "github.com/assent-tx/assent/sdk/sql"
 )
 
-// allowOwnBranches prepares the database for the branches that applications run themselves. The agent does not
-// use the schema, so it starts without it if its role may not create one.
+// allowOwnBranches sets the database up for own branches, which applications prepare themselves, by installing the
+// schema assent_v1. The agent itself does not use that schema. If the agent's role may not create the schema, the agent
+// therefore logs a warning and still starts.
 func (d *database) allowOwnBranches(ctx context.Context) error {
 	if _, err := d.db.ExecContext(ctx, sdksql.PostgreSQL); err != nil {
 		if sqlState(err) == "" || unreachable(err) {
@@ -21,7 +22,8 @@ func (d *database) allowOwnBranches(ctx context.Context) error {
 	return d.worker.SDK.AllowOwnBranches(ctx)
 }
 
-// warnOfOutdatedSchema warns if the agent's role could not update the functions, which SDKs in this database depend on.
+// warnOfOutdatedSchema warns if the functions in assent_v1 are outdated, which happens if the agent's role could not
+// update them. The SDKs that use this database depend on those functions.
 func (d *database) warnOfOutdatedSchema(ctx context.Context) {
 	var unsafe, dropsCodes bool
 	err := d.db.QueryRowContext(ctx, `SELECT coalesce(bool_and(p.proname <> 'await_standbys_of'), false),

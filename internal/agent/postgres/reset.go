@@ -45,8 +45,8 @@ func resetSession(conn *pgx.Conn) bool {
 	return pg.Exec(ctx, resetAll+`; CLOSE ALL; UNLISTEN *; `+releaseLocks+`; DISCARD TEMP`).Close() == nil
 }
 
-// resetStatement returns the statements that restore the settings with which tx began, for work that is rolled back later.
-// Its first call must precede the client's statements.
+// resetStatement returns the statements that restore the settings with which tx began. They are meant for work that is
+// rolled back later. The first call of resetStatement for tx must precede the client's statements.
 func resetStatement(ctx context.Context, tx *sql.Tx, pg *pgconn.PgConn) (string, error) {
 	pooled := sharedSessionOf(pg)
 	if pooled == nil {

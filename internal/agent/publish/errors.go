@@ -17,8 +17,8 @@ const (
 	NotAuthorized  Cause = "not_authorized" // the agent may not publish to the destination
 )
 
-// RefusalError means that an operation cannot be published as long as the broker is configured as it is. In
-// a validation it aborts the transaction, so a Broker must never return it for an outage.
+// RefusalError means that an operation cannot be published with the broker's current configuration. A RefusalError
+// from a validation aborts the transaction, so a Broker must never return a RefusalError for an outage.
 type RefusalError struct {
 	Cause  Cause
 	Reason string

@@ -11,20 +11,23 @@ import (
 	"github.com/assent-tx/assent/internal/agent/publish"
 )
 
-// RabbitMQ reports no id to AMQP clients: its default cluster_name differs between nodes, and changes with the host
-// name. The first agent of a virtual host therefore stores one, as an argument of an unused exchange, which all nodes
-// share. The only way to read an argument is to declare the exchange with another value, and parse the error.
-// alternate-exchange is the only argument that the broker compares.
+// RabbitMQ reports no id to AMQP clients. Its default cluster_name cannot serve as an id, because that name differs
+// between nodes and changes with the host name. The first agent of a virtual host therefore stores an id itself, as an
+// argument of an unused exchange. All nodes share that exchange.
+//
+// The only way to read an exchange's argument is to declare the exchange with another value, and parse the error. The
+// id is stored in alternate-exchange, because that is the only argument that the broker compares.
 const idExchange = "assent.id"
 
 var storedID = regexp.MustCompile(`but current is .*'assent\.id\.([0-9a-f]{16})'`)
 
-// identify returns the id of the virtual host, and stores one if there is none. It returns "" if there may be an id
-// that the agent cannot read.
+// identify returns the id of the virtual host. If the virtual host has no id, identify stores a new id. It returns ""
+// if there may be an id that the agent cannot read.
 func (c *connection) identify(ctx context.Context) (string, error) {
 	var id string
-	// Each declaration proposes a new value, so the first stores the id if necessary, and the second reads it. Of two
-	// concurrent first declarations, both may succeed.
+	// Each declaration proposes a new value. If there is no id yet, the first declaration stores its value, and the
+	// second declaration reads the stored id. The second declaration is needed because two agents' concurrent first
+	// declarations may both succeed.
 	err := c.use(ctx, func(ch *channel) (err error) {
 		const durable, autoDelete, internal, noWait = true, false, true, false
 		for i := 0; i < 2 && err == nil; i++ {

@@ -10,20 +10,21 @@ import (
 )
 
 const (
-	// pipelineSenders is the number of pipelines in flight. The second keeps the server busy while the replies to the
-	// first are on their way. More would only make each one shorter.
+	// pipelineSenders is the number of pipelines in flight. The second pipeline keeps the server busy while the replies
+	// to the first are on their way. More senders would only make each pipeline shorter.
 	pipelineSenders = 2
 	// maxPipelineCalls bounds how long a call waits for the replies to others.
 	maxPipelineCalls = 128
 )
 
-// pipeline is a goredis.Scripter that sends the scripts that are waiting in one write, so that they share a round trip
-// and an fsync. It never waits for more. It is not a transaction: each script has its own reply or error.
+// pipeline is a goredis.Scripter that sends all waiting scripts in one write, so that the scripts share a round trip
+// and an fsync. A pipeline never waits for more scripts to arrive. A pipeline is not a transaction: each script has its
+// own reply or error.
 type pipeline struct {
 	*goredis.Client // for EVAL, which is needed only until the server has cached a script
 
 	trustSettings  bool
-	settingsHidden atomic.Bool // the server has not revealed them, and is trusted
+	settingsHidden atomic.Bool // the server has not revealed its settings, and is trusted
 
 	waiting chan *pipelinedCall
 	closed  <-chan struct{}
@@ -77,7 +78,7 @@ func (p *pipeline) EvalSha(ctx context.Context, hash string, keys []string, args
 	}
 }
 
-// gather returns call and those that are waiting behind it, without the abandoned ones.
+// gather returns call and the calls that are waiting behind it. It leaves out any call whose caller has given up.
 func (p *pipeline) gather(call *pipelinedCall) (calls []*pipelinedCall) {
 	runtime.Gosched() // the other calls of the coordinator's batch are about to be queued
 	for {
@@ -97,7 +98,8 @@ func (p *pipeline) gather(call *pipelinedCall) (calls []*pipelinedCall) {
 	}
 }
 
-// send is bounded by the client's timeouts, so that one caller's deadline does not fail the others.
+// send runs calls as one pipeline, and delivers their replies. send is bounded by the Redis client's timeouts and not
+// by the callers' deadlines, so that one caller's deadline does not fail the other calls.
 func (p *pipeline) send(ctx context.Context, calls []*pipelinedCall) {
 	batch := p.Pipeline()
 	cmds := make([]*goredis.Cmd, len(calls))
@@ -116,8 +118,9 @@ func (p *pipeline) send(ctx context.Context, calls []*pipelinedCall) {
 	}
 }
 
-// execChecked reads the server's settings behind the scripts, since they may change at any time. If unsafe is set,
-// a crash could undo the scripts' writes, so their replies must not be reported.
+// execChecked runs batch, and reads the server's durability settings in the same pipeline, after the scripts. The
+// settings are read each time because they may change at any time. If unsafe is not nil, a crash could undo the
+// scripts' writes, so the scripts' replies must not be reported.
 func (p *pipeline) execChecked(ctx context.Context, batch goredis.Pipeliner) (unsafe, err error) {
 	if p.settingsHidden.Load() { // every attempt would be an entry in the server's ACL log
 		_, err = batch.Exec(ctx)

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Dialect determines how SQL writes quotes and comments.
+// Dialect selects a database's syntax for quoted text and comments.
 type Dialect int
 
 // The dialects.
@@ -14,7 +14,8 @@ const (
 	MySQL
 )
 
-// region is the part of a statement that a byte belongs to.
+// region is the lexical class of a byte in an SQL statement: code, quoted text, a line comment or a block comment.
+// Quoted text includes both string literals and quoted identifiers.
 type region uint8
 
 const (
@@ -25,14 +26,15 @@ const (
 )
 
 var (
-	// Each matches the quoted text at the start of a statement's remainder.
+	// Each pattern matches one token at the start of the text that remains to be scanned.
 	plainQuotes    = regexp.MustCompile("^(?:'[^']*'|\"[^\"]*\"|`[^`]*`)")
 	escapingQuotes = regexp.MustCompile(`^(?s:'(?:[^'\\]|\\.|'')*'|"(?:[^"\\]|\\.)*"|` + "`[^`]*`)")
 	dollarTag      = regexp.MustCompile(`^\$(?:[\pL_][\pL\d_]*)?\$`)
 	word           = regexp.MustCompile(`^[\pL_][\pL\d_$]*`)
 )
 
-// regions returns the region of each byte of sql, followed by the region in which it ends.
+// regions returns the region of each byte of sql, and one more element for the end of sql. That last element is inCode,
+// unless sql ends inside quoted text or a comment.
 func (d Dialect) regions(sql string) []region {
 	regions := make([]region, 0, len(sql)+1)
 	for len(regions) < len(sql) {
@@ -59,7 +61,8 @@ func (d Dialect) code(sql string) []byte {
 	return code
 }
 
-// firstRegion returns the region at the start of sql and its length, which is negative if it does not end.
+// firstRegion returns the region of the token at the start of sql, and the token's length in bytes. The length is
+// negative if the token is quoted text or a comment that is still open at the end of sql.
 func (d Dialect) firstRegion(sql string) (in region, length int) {
 	quoted := func(pattern *regexp.Regexp, from int) (region, int) {
 		if text := pattern.FindString(sql[from:]); text != "" {

@@ -17,30 +17,36 @@ import (
 const (
 	// maxGroupCalls leaves a savepoint for each call, in case they must run one by one.
 	maxGroupCalls = maxSavepoints - 2
-	// maxGroupStatements bounds how long a group keeps its rows. It counts the statements that cannot be merged.
+	// maxGroupStatements bounds how long a group keeps its rows locked. Only statements that cannot be merged count
+	// towards the limit.
 	maxGroupStatements = 10 * maxGroupCalls
 	// maxMemberBytes bounds the size of a group. A larger branch runs alone.
 	maxMemberBytes = 32 << 10
 	// groupTimeout detects a dead connection.
 	groupTimeout = 5 * time.Second
 
-	// GroupIdleLimit is when the server should end the group of a frozen agent, which holds the rows of many branches.
+	// GroupIdleLimit is how long a group's transaction may be idle before the database server should end it. Without
+	// the limit, the group of a frozen agent would keep the rows of many branches locked.
 	GroupIdleLimit = 3 * time.Second
 )
 
 // GroupTx is a local transaction at read committed that runs the work of several calls.
 type GroupTx interface {
-	// Lock takes key locks until the transaction ends. The error wraps ErrBlocked if they were not granted soon. After
-	// any other error, the transaction cannot continue. It may also leave the locks to the next request, which then
-	// runs nothing without them.
-	Lock(ctx context.Context, locks KeyLocks) error
-	// Try runs the statements for the outcome rows and then the work, in as few round trips as it can, and sets the work's
-	// results. The error is ErrRowState unless those statements change one row for each Work. Nothing that one changes in
-	// the session may reach the next. After an error it undoes all of this work, but not that of earlier calls of Try.
-	// It marks the Work that has failed, if it can tell. It may use Merge.
+	// Lock takes key locks, which last until the transaction ends. The error wraps ErrBlocked if the locks were not
+	// granted soon. After any other error, the transaction cannot continue.
 	//
-	// For a single Work, the error wraps ErrBlocked if it would have had to wait, and is from No if the statements refuse
-	// the branch as they would alone.
+	// An implementation may put off taking the locks until its next request to the server. That request must then run
+	// nothing unless it gets the locks.
+	Lock(ctx context.Context, locks KeyLocks) error
+	// Try runs rows, the statements for the outcome rows, and then runs the work and sets the work's results. Try uses
+	// as few round trips as it can, and may use Merge. The error is ErrRowState unless rows changes one row for each
+	// Work. A change that one Work makes to the session must not reach the next Work.
+	//
+	// After an error, Try undoes all the work of this call, but keeps the work of earlier calls of Try. Try sets Failed
+	// on the Work that caused the error, if it can tell which Work that was.
+	//
+	// If there is only one Work, the error wraps ErrBlocked if the Work would have had to wait. The error comes from No
+	// if the statements refuse the branch as they would outside a group.
 	Try(ctx context.Context, rows []agentlink.Statement, work []*Work) error
 	// Commit runs the statements, and commits if all of them succeed.
 	Commit(ctx context.Context, closing []agentlink.Statement) error
@@ -48,8 +54,9 @@ type GroupTx interface {
 
 // CheckingTx is a GroupTx whose server can check the row counts of declared changes.
 type CheckingTx interface {
-	// TryAndCommit is Try and Commit in one round trip, for declared steps whose results are not needed. Unless its error
-	// wraps ErrGroupLost, the transaction continues as after Try. The error is no vote.
+	// TryAndCommit is Try and Commit in one round trip, for declared steps whose results are not needed. After an
+	// error, the transaction continues as after a failed Try, unless the error wraps ErrGroupLost. An error from
+	// TryAndCommit never counts as a vote.
 	TryAndCommit(ctx context.Context, rows []agentlink.Statement, work []*Work, closing []agentlink.Statement) error
 }
 
@@ -64,15 +71,15 @@ var (
 type Work struct {
 	Steps   []Step
 	Results []Result // of each step
-	Failed  bool     // it probably caused the error of Try; this only guides what is tried next
+	Failed  bool     // this Work probably caused the error of Try; only guides what is tried next
 
 	parts    []part // see member.split
-	canMerge bool   // the parts are all of its work
-	merges   bool   // in this request, Merge replaces its steps with the parts
-	apart    bool   // a merged statement has skipped one of its rows
+	canMerge bool   // the parts cover all of the work
+	merges   bool   // in this request, Merge replaces the steps with the parts
+	apart    bool   // a merged statement has skipped one of this work's rows
 }
 
-// OwnStatements returns the number of its statements that Merge leaves.
+// OwnStatements returns how many statements the work runs by itself, because Merge does not replace them.
 func (w *Work) OwnStatements() (n int) {
 	if w.merges {
 		return 0
@@ -83,23 +90,24 @@ func (w *Work) OwnStatements() (n int) {
 	return n
 }
 
-// member is a call on its way through a group. The group owns it from when it is queued until it calls leave.
+// member is a call on its way through a group. The group owns the member from the time that the member is queued until
+// the group calls leave.
 type member struct {
 	Work
 	call       *participant.Call
 	plan       plan
-	wasRefused bool // it is the decision of a branch that voted no
+	wasRefused bool // the call is the decision of a branch that voted no
 	keys       []string
 	locks      KeyLocks
 	queuedAt   time.Time
 	leave      func() // must not block
 
-	done      bool // the group has committed it
+	done      bool // the group has committed the call's work
 	vote      participant.Vote
 	refusal   error
-	blockedOn *blockage // it must wait alone for these keys
-	heldUp    bool      // it has made a group wait
-	postponed bool      // another call waits for one of its keys, or its operation is slow
+	blockedOn *blockage // the call must wait alone for these keys
+	heldUp    bool      // the call has made a group wait
+	postponed bool      // another call waits for one of this call's keys, or this call's operation is slow
 }
 
 func (m *member) prepares() bool { return m.call.Phase == participant.PhasePrepare }
@@ -114,8 +122,8 @@ func (m *member) rehearsals() (n int) {
 	return n
 }
 
-// groups runs the calls that are waiting in one local transaction, so that they share its round trips, its row locks
-// and its sync. It never waits to fill a group: the next one forms while this one runs.
+// groups runs all waiting calls in one local transaction, so that the calls share the transaction's round trips, row
+// locks and sync to disk. A group never waits to fill up: the next group forms while the current group runs.
 type groups struct {
 	sdk     agentlink.SDK[participant.Call, participant.Vote]
 	engine  Engine
@@ -127,7 +135,7 @@ type groups struct {
 	stop    context.CancelFunc
 	running sync.WaitGroup
 
-	refusals int // prepares that were refused since one was last accepted
+	refusals int // the number of prepares refused since the last yes vote
 }
 
 type groupMetrics struct{ groups, grouped, alone prometheus.Counter }
@@ -162,8 +170,8 @@ func (g *groups) close() {
 	g.running.Wait()
 }
 
-// run runs a call in a group, or else calls alone. The caller must hold the branch's turn, so a group never has two
-// calls of one branch.
+// run runs a call in a group. If the call cannot finish in a group, run calls the function alone instead. The caller
+// must hold the branch's turn, so a group never has two calls of one branch.
 func (g *groups) run(ctx context.Context, m *member, alone func(context.Context) error) error {
 	if m.plan.bytes() > maxMemberBytes || !g.sdk.CanGroup(ctx, m.call) {
 		return alone(ctx)
@@ -181,7 +189,8 @@ func (g *groups) run(ctx context.Context, m *member, alone func(context.Context)
 		left := make(chan struct{})
 		m.postponed, m.leave = false, func() { close(left) }
 		g.queue.add(m)
-		// The wait ignores ctx. If a rollback has canceled it, reserving and canceling in groups costs less than a tombstone alone.
+		// The wait ignores ctx. If a rollback has canceled ctx, it is still cheaper to reserve and then cancel in
+		// groups than to write a tombstone outside a group.
 		<-left
 	}
 	if m.done {
@@ -215,7 +224,7 @@ func (m *member) setKeys() {
 	}
 }
 
-// commit runs one group, and returns the members that need another.
+// commit runs one group, and returns the members that must run in a further group.
 func (g *groups) commit(ctx context.Context, members []*member) (deferred []*member) {
 	ctx, cancel := context.WithTimeout(ctx, groupTimeout)
 	defer cancel()

@@ -10,10 +10,12 @@ import (
 )
 
 const (
-	// maxSavepoints bounds those of one group, whether their work is kept or undone. With the one in which it commits, it
-	// stays below the 64 subtransactions at which PostgreSQL overflows the snapshots of its standbys.
+	// maxSavepoints bounds the savepoints of one group, whether their work is kept or undone. The group needs one more
+	// savepoint to commit. The total stays below 64, the number of subtransactions at which PostgreSQL overflows the
+	// snapshots of its standbys.
 	maxSavepoints = 62
-	// maxBlockedMembers bounds how often one group waits for a lock. Its remaining calls then run alone.
+	// maxBlockedMembers bounds how often one group waits for a lock. After that many waits, the group's remaining calls
+	// run alone.
 	maxBlockedMembers = 3
 	// maxRuns bounds how often one group runs a call. It allows for halving a full group down to single calls.
 	maxRuns = 8
@@ -35,7 +37,7 @@ type groupRun struct {
 	refusals   int // see groups
 }
 
-// commit runs the members, and commits those that it finishes. spare must be an unused script.
+// commit runs the members, and commits the work of the members that finish. spare must be an unused script.
 func (r *groupRun) commit(ctx context.Context, tx GroupTx, members []*member, spare groupScript) error {
 	members, err := r.lock(ctx, tx, members)
 	if err != nil {
@@ -65,7 +67,8 @@ func (r *groupRun) suitsOneRequest(members []*member) bool {
 	})
 }
 
-// commitAtOnce runs and commits all members, or none. It takes its own script, which has their votes even if it fails.
+// commitAtOnce runs and commits all members in one request, or commits none of them. It needs a script other than
+// r.script, because the members' yes votes stay in the script even if the request fails.
 func (r *groupRun) commitAtOnce(ctx context.Context, tx CheckingTx, members []*member, script groupScript) error {
 	rows, work := request(script, members, true)
 	var yes participant.Vote
@@ -115,8 +118,9 @@ func (r *groupRun) ready(candidates []*member) []*member {
 	return members
 }
 
-// lock returns the candidates whose key locks it has taken. It asks for all at once, so that the groups of two instances
-// take turns instead of deadlocking. If that takes too long, it finds the calls that must wait alone.
+// lock takes the candidates' key locks, and returns the candidates whose locks it got. It first requests all locks at
+// once, so that the groups of two instances take turns instead of deadlocking. If that request takes too long, lock
+// requests each call's locks separately, to find the calls that must wait alone.
 func (r *groupRun) lock(ctx context.Context, tx GroupTx, candidates []*member) (locked []*member, err error) {
 	members := r.ready(candidates)
 	var locks KeyLocks
@@ -144,11 +148,12 @@ func (r *groupRun) lock(ctx context.Context, tx GroupTx, candidates []*member) (
 	return locked, nil
 }
 
-// tryAll runs members in order, in as few requests as it can, and none more often than runs.
+// tryAll runs members in order, in as few requests as it can. runs is the most times that any one member may run.
 func (r *groupRun) tryAll(ctx context.Context, tx GroupTx, members []*member, runs int) error {
 	for len(members) > 0 {
 		n := min(len(members), 1<<(runs-1)) // so that a call has its last run to itself
-		// If an item is sold out, for example, trying prepares together is wasted. The first yes ends this.
+		// After a streak of refusals, as when an item is sold out, trying several prepares together would be wasted.
+		// Prepares are tried one at a time until one of them votes yes.
 		if next := slices.IndexFunc(members[:n], (*member).prepares); r.refusals >= refusalStreak && next >= 0 {
 			n = max(next, 1)
 		}
@@ -160,8 +165,9 @@ func (r *groupRun) tryAll(ctx context.Context, tx GroupTx, members []*member, ru
 	return nil
 }
 
-// retry runs members again that have failed together with err. The one that has failed runs by itself, between the
-// others, so that a refusal costs a few round trips whatever the size of its group.
+// retry runs members again after their shared request has failed with err. If one member is known to have caused the
+// error, retry runs the members before it, then that member by itself, and then the members after it. A refusal
+// therefore costs a few round trips, whatever the size of the group. Otherwise retry splits the members in half.
 func (r *groupRun) retry(ctx context.Context, tx GroupTx, members []*member, runs int, err error) error {
 	if errors.Is(err, ErrBlocked) { // every part with the blocked call would wait again
 		return r.tryAll(ctx, tx, members, 1)
@@ -179,8 +185,8 @@ func (r *groupRun) retry(ctx context.Context, tx GroupTx, members []*member, run
 	return nil
 }
 
-// try runs members together. If that fails, all their work is undone, so none sees the work of one that has failed.
-// Only a call that has run by itself is refused.
+// try runs members in one request. If the request fails, the work of all its members is undone, so no member sees the
+// work of a member that has failed. A call is refused only after it has run by itself.
 func (r *groupRun) try(ctx context.Context, tx GroupTx, candidates []*member, runs int) error {
 	members := r.ready(candidates)
 	if len(members) == 0 {
@@ -219,7 +225,7 @@ func (r *groupRun) try(ctx context.Context, tx GroupTx, candidates []*member, ru
 	return nil
 }
 
-// afterFailure continues after a request whose error is no vote.
+// afterFailure handles a failed request whose error does not count as a vote.
 func (r *groupRun) afterFailure(ctx context.Context, tx GroupTx, members []*member, runs int, err error) error {
 	merged, inMerged := errors.AsType[*mergedError](err)
 	switch m := members[0]; {

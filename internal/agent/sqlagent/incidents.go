@@ -27,13 +27,13 @@ const (
 // FactTables gives access to the tables of facts and incidents.
 type FactTables struct {
 	DB *sql.DB
-	// Usable reports whether both tables exist, and the role may use them. If create is set, it first tries to create them.
-	// An error means that it could not find out.
+	// Usable reports whether both tables exist, and the agent's role may use them. If create is set, Usable first tries
+	// to create the tables. An error means that Usable could not find out.
 	Usable func(ctx context.Context, create bool) (bool, error)
 	Holds  HoldTable
 }
 
-// incidents is a copy of the first rows of that table.
+// incidents is an in-memory copy of the service's first rows in the table of incidents.
 type incidents struct {
 	reading *semaphore.Weighted // so that an older result cannot replace a newer one
 	listed  atomic.Pointer[map[string]string]
@@ -52,8 +52,8 @@ func (c *Catalog) Incidents() map[string]string {
 	return *c.incidents.listed.Load()
 }
 
-// followIncidents reads the incidents, and has the coordinator read them if they have changed. After an error, the last
-// result stands.
+// followIncidents reads the incidents from the database. If they have changed, it requests a sweep, in which the
+// coordinator reads them from the agent. After an error, the previous incidents stay listed.
 func (c *Catalog) followIncidents(ctx context.Context) {
 	if c.facts.Usable == nil || c.incidents.reading.Acquire(ctx, 1) != nil {
 		return
@@ -102,7 +102,8 @@ func (c *Catalog) readIncidents(ctx context.Context) (map[string]string, error) 
 	return listed, rows.Err()
 }
 
-// mayHaveIncidents is also true for a file into which what was derived has been pasted.
+// mayHaveIncidents reports whether an operation of the file may record incidents. Declared changes may, and so may
+// written statements that name the table of incidents, as when a user has pasted derived SQL into the file.
 func (f operationsFile) mayHaveIncidents(dialect Dialect) bool {
 	reports := func(s templateStatement) bool { return strings.Contains(s.SQL, dialect.ofChanges().IncidentTable()) }
 	for _, t := range f {
@@ -113,8 +114,9 @@ func (f operationsFile) mayHaveIncidents(dialect Dialect) bool {
 	return false
 }
 
-// expectUsual makes steps fail unless they change their usual numbers of rows. The server can then check them, and a
-// decision that finds something unusual leaves its group. Alone, it runs the stored statements, which tolerate that.
+// expectUsual makes steps fail unless their statements change the usual numbers of rows. The server can then check the
+// row counts. A commit or rollback that finds something unusual fails, and leaves its group. The call then runs alone
+// with the stored statements, which tolerate unusual row counts.
 func expectUsual(steps []Step) []Step {
 	for _, step := range steps {
 		for i := range step.Statements {
@@ -126,7 +128,8 @@ func expectUsual(steps []Step) []Step {
 	return steps
 }
 
-// withoutReports removes the statements that usually change nothing. In one phase, no other writer can interfere.
+// withoutReports removes the statements that usually change no row, which exist to record incidents. A one-phase commit
+// does not need those statements, because no other writer can interfere with it.
 func withoutReports(statements []templateStatement) []templateStatement {
 	reports := func(s templateStatement) bool { return s.UsualRows != nil && *s.UsualRows == 0 }
 	if !slices.ContainsFunc(statements, reports) {
@@ -137,8 +140,9 @@ func withoutReports(statements []templateStatement) []templateStatement {
 
 type unusualKey struct{}
 
-// reportingIncidents calls end, which ends a reservation alone. If that may have recorded an incident, it requests
-// a sweep at once. It does not wait for that sweep, because the transaction would keep its keys meanwhile.
+// reportingIncidents calls end, which ends a reservation outside a group. If end may have recorded an incident,
+// reportingIncidents reads the incidents and requests a sweep at once. It does not wait for the sweep, because the
+// transaction would keep its keys locked during the wait.
 func (c *Catalog) reportingIncidents(ctx context.Context, end func(context.Context) error) error {
 	var unusual atomic.Bool
 	err := end(context.WithValue(ctx, unusualKey{}, &unusual))

@@ -7,14 +7,16 @@ import (
 	"time"
 )
 
-// slowCall is the duration from which a call would hold up a group.
+// slowCall is the duration from which a call is slow, which means that it would delay the other calls of a group.
 const slowCall = 100 * time.Millisecond
 
-// slowPeriod is how long an operation counts as slow. It must end, because on a busy server any call that runs alone may be slow.
+// slowPeriod is how long an operation counts as slow. A fast prepare ends the period early, but the period also needs a
+// time limit: on a busy server, every call that runs alone may be slow.
 const slowPeriod = 5 * time.Second
 
-// pace tracks whether an operation is slow on any key, because of its statements or a locked table. Its prepares then
-// run alone at once, until one of them is fast.
+// pace tracks whether an operation is slow regardless of its keys, for example because its statements take long or its
+// table is locked. While an operation is slow, its prepares run alone without first trying a group. The operation stops
+// being slow when one of those prepares is fast, or after slowPeriod.
 type pace struct {
 	slowUntil atomic.Int64 // in Unix ms
 
@@ -23,7 +25,10 @@ type pace struct {
 	lastAt   time.Time
 }
 
-// heldUp records that a call has held up a group. A single locked row says nothing about the operation.
+// heldUp records that a call of the operation has held up a group, while the call was blocked on keys. The operation
+// becomes slow if the previous such call was less than a second ago and had different keys, or if keys is empty.
+// Repeated waits for the same keys do not count: one locked row can cause them, while the operation is fast on all
+// other rows.
 func (p *pace) heldUp(keys []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -33,7 +38,8 @@ func (p *pace) heldUp(keys []string) {
 	p.lastKeys, p.lastAt = keys, time.Now()
 }
 
-// ranAlone records a prepare that has run alone.
+// ranAlone records how long a prepare took outside a group. A fast prepare ends the operation's slow period. A slow
+// prepare starts a new period only if tooSlowForGroup is set.
 func (p *pace) ranAlone(took time.Duration, tooSlowForGroup bool) {
 	if took < slowCall {
 		p.slowUntil.Store(0)

@@ -15,8 +15,8 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// definition is how the reservations of one version of an operation end. It is stored in the database as JSON, so its
-// format must stay readable.
+// definition has the statements that end the reservations of one version of an operation. A definition is stored in the
+// database as JSON, so later versions of Assent must be able to read its format.
 type definition struct {
 	Name    string              `json:"name"`
 	Confirm []templateStatement `json:"confirm,omitempty"`
@@ -45,7 +45,8 @@ func (d *definition) ending(phase participant.Phase) (statements []templateState
 	return d.Confirm, "confirm"
 }
 
-// reserved is one operation in the record of a reservation, which is a list of these. Its format must stay readable.
+// reserved is one operation of a reservation. The record of a reservation is a list of reserved values. Records are
+// stored in the database, so later versions of Assent must be able to read this format.
 type reserved struct {
 	Version string    `json:"version"`
 	Args    arguments `json:"args"`
@@ -63,7 +64,8 @@ type Step struct {
 	Index int // the operation's position in its branch
 	// NeedsRows is false if only the row counts of the statements matter.
 	NeedsRows bool
-	// Control marks the agent's own statements around a rehearsal, which a file could not have.
+	// Control is true for the agent's own statements around a rehearsal. An operations file could not contain such
+	// statements.
 	Control bool
 	// ResetsSettings marks a control step after which the engine must restore the role and the settings of a new phase.
 	ResetsSettings bool
@@ -107,8 +109,8 @@ func (s Step) Run(execute func(statement int, r *StatementResult) error) (Result
 	return result, err
 }
 
-// plan returns the operations of a branch that reserves. It returns neither a plan nor an error for any other branch.
-// Its errors are like those of Resolve.
+// plan returns the operations of a branch that reserves. For any other branch, both results are nil. The errors of plan
+// are like the errors of Resolve.
 func (c *Catalog) plan(ctx context.Context, transaction string, payloads []json.RawMessage) (plan, error) {
 	if c == nil || !c.reserves.Load() {
 		return nil, nil
@@ -165,7 +167,8 @@ func (p plan) record() json.RawMessage {
 	return encoded
 }
 
-// reserveSteps returns the work of the prepare: one step for each operation, and in one phase the confirms after those.
+// reserveSteps returns the work of the prepare, which has one step for each operation's reserve. In a one-phase commit,
+// the operations' confirms follow the reserves.
 func (p plan) reserveSteps(onePhase bool) []Step {
 	steps := make([]Step, len(p))
 	for i, in := range p {
@@ -210,7 +213,8 @@ func (p plan) voteResults(steps []Step, results []Result) []json.RawMessage {
 	return VoteResults(results[:len(p)])
 }
 
-// keys returns the keys that the branch may write, in order. They only guide scheduling, so one spelling of each is enough.
+// keys returns the keys that the branch may write, in order. The keys only guide scheduling, so it does not matter if
+// the same row could also be named by a key with another spelling.
 func (p plan) keys() (keys []string) {
 	for _, in := range p {
 		keys = append(keys, in.keys(nil)...)
@@ -222,7 +226,8 @@ func (p plan) keys() (keys []string) {
 // compareKeys puts account/9 before account/10, which is the order in which applications lock rows.
 func compareKeys(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
 
-// keys returns the keys of the operation that contain one of the given parameters, or all of them if none does.
+// keys returns the operation's keys that contain one of the given parameters. If no key contains any of the parameters,
+// it returns all keys. Keys with shared locks are always left out.
 func (in invocation) keys(params []string) (keys []string) {
 	for _, lock := range in.Locks {
 		if lock.Mode == wire.Shared ||
@@ -246,8 +251,8 @@ func (in invocation) keys(params []string) (keys []string) {
 
 func (t *template) reserves() bool { return t != nil && t.definition != nil }
 
-// hasResult reports whether the client gets the rows of the reserve. With commute, they would show the reservations of
-// other transactions.
+// hasResult reports whether the client gets the rows that the reserve returns. An operation with a commute lock has no
+// result, because its rows would show the reservations of other transactions.
 func (t *template) hasResult() bool { return !t.commutes() && (!t.isDerived() || t.derived.Reads()) }
 
 func (t *template) commutes() bool {

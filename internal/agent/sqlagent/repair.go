@@ -51,11 +51,12 @@ func (r *Reservations) Describe(ctx context.Context, c *participant.Call) (opera
 	return operations, err
 }
 
-// endWithCurrentFile is endAlone with the statements of the latest file. It does not wait for that file to take effect,
-// because the stuck transaction may be what keeps the change pending.
+// endWithCurrentFile is endAlone with the statements of the latest operations file. It does not wait for that file to
+// take effect, because the stuck transaction may be what keeps the change of files pending.
 //
-// It replaces only the operations whose stored statements fail. Another one's new statements may not fit its old reserve.
-// If none fails, it replaces all, because the operator is then correcting statements that succeed with the wrong effect.
+// Only the operations whose stored statements fail get the new statements. For any other operation, the new statements
+// may not fit what the old reserve has done. If no stored statement fails, all operations get the new statements,
+// because the operator must then be correcting statements that succeed with the wrong effect.
 func (r *Reservations) endWithCurrentFile(ctx context.Context, tx *sql.Tx, id string, decision outcome.Kind, record json.RawMessage) error {
 	if r.catalog == nil {
 		return errors.New(wire.RepairRejection + "the agent has no operations file")
@@ -109,7 +110,8 @@ func failedOperations(err error, names []string) []string {
 	return names // a deferred constraint
 }
 
-// replacement returns the file's definition of an operation, if that fits what the reservation has done and stored.
+// replacement returns the definition that replaces stored, which is the file's definition of the same operation. It
+// fails unless that definition fits what the reservation has done and the arguments that the reservation has stored.
 func (f operationsFile) replacement(stored *definition, phase participant.Phase, entry reserved) (*definition, error) {
 	name := stored.Name
 	t := f[name]
@@ -138,8 +140,8 @@ func (f operationsFile) replacement(stored *definition, phase participant.Phase,
 	return t.definition, nil
 }
 
-// hashReserve identifies what a reserve does, apart from its spacing and expectations. Reservations store the result, so
-// it must not change between versions.
+// hashReserve returns a hash of a reserve's statements, which ignores their spacing and expectations. Reservations
+// store the hash, so the way that it is computed must not change between versions of Assent.
 func hashReserve(statements []templateStatement) string {
 	hash := sha256.New()
 	for _, s := range statements {
@@ -151,8 +153,9 @@ func hashReserve(statements []templateStatement) string {
 // maxSpareBytes is enough for the name of a tenant or a role.
 const maxSpareBytes = 256
 
-// spareArguments returns the numbers and UUIDs among the arguments, and those from which the reserve makes its settings.
-// A reservation stores them even if its confirm and cancel do not use them, because a corrected one may. Other values can be large.
+// spareArguments returns the arguments that a reservation stores even if its confirm and cancel do not use them,
+// because a corrected confirm or cancel may need them. The spare arguments are the numbers, the UUIDs, and the short
+// arguments from which the reserve makes its settings. Other arguments are left out because they can be large.
 func (in invocation) spareArguments() arguments {
 	spare := arguments{}
 	for i := range in.params {

@@ -10,21 +10,22 @@ import (
 	"github.com/assent-tx/assent/internal/node/replog"
 )
 
-// When a leader's process dies, its connections break and its port refuses new ones. A voter that sees both
-// polls the other voters, each of which checks for itself. Package replog then decides which of them starts an
-// election. If anything here fails, the election timeout still applies. An older version rejects the poll,
-// which counts as an abstention.
+// When a leader's process dies, its connections break and its port refuses new connections. A voter that sees both
+// signs polls the other voters, and each polled voter checks the leader for itself. Package replog then decides which
+// voter starts an election. If any of these steps fails, the election timeout still applies. A node of an older version
+// rejects the poll, and counts as abstaining.
 
 const (
-	// The bounds of the backoff between attempts. The first attempts are quick because a dying process may
-	// close its connections before its listener. After the last, the default election timeout has passed.
+	// The bounds of the backoff between attempts. The first attempts are quick because a dying process may close its
+	// connections before it closes its listener. By the end of the last attempt, the default election timeout has
+	// passed.
 	minFailoverBackoff = time.Millisecond
 	maxFailoverBackoff = 256 * time.Millisecond
 	// failoverTimeout bounds one attempt.
 	failoverTimeout = time.Second
 	// objectionWait is how long a candidate waits for the voters that it does not need for a quorum.
 	objectionWait = 20 * time.Millisecond
-	// refusalTimeout is how long dead waits for a port to refuse a connection.
+	// refusalTimeout is how long Cluster.dead waits for a port to refuse a connection.
 	refusalTimeout = 200 * time.Millisecond
 	// maxDisconnects is how many broken connections may be waiting to be examined.
 	maxDisconnects = 256
@@ -133,8 +134,8 @@ func (c *Cluster) attemptFailover(r *running, member string) string {
 	return outcome
 }
 
-// dead reports whether a member's process is known to have died, which is long before its last status expires.
-// It costs nothing if the member is connected to this node.
+// dead reports whether a member's process is known to have died. A death is known long before the member's last status
+// expires. The test costs nothing if the member is connected to this node.
 func (c *Cluster) dead(member string) bool {
 	if member == c.self.Member || c.cfg.Port == nil {
 		return false
@@ -160,7 +161,7 @@ func (c *Cluster) poll(ctx context.Context, voter string, q failoverRequest) map
 
 var errTooManyCandidacies = errors.New("there are more candidacies than shards")
 
-// handleFailover responds to a poll. It has no verdicts unless this node also finds the leader dead.
+// handleFailover responds to a poll. The response has no verdicts unless this node also finds the leader dead.
 func (c *Cluster) handleFailover(ctx context.Context, from peer.Caller, body []byte) ([]byte, error) {
 	r := c.running.Load()
 	if r == nil || from.Stranger {
@@ -182,8 +183,8 @@ func (c *Cluster) handleFailover(ctx context.Context, from peer.Caller, body []b
 	return encode(response), nil
 }
 
-// watchLeaders notifies the local shards when a shard has a new leader that accepts messages, so that they
-// immediately resend what its predecessor lost.
+// watchLeaders notifies the local shards when any shard has a new leader that accepts messages. The local shards then
+// immediately resend the messages that the previous leader has lost.
 func (c *Cluster) watchLeaders() {
 	r := c.running.Load()
 	known := make([]uint64, r.driver.Shards()) // the latest leader's term, by shard

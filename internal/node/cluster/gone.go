@@ -54,7 +54,8 @@ func (c *Cluster) doReplicaBackup(ctx context.Context, d *driver.Driver, q backu
 	return c.serveBackup(ctx, q, d.BackupOfReplica)
 }
 
-// lastCopy returns the member to back up a shard from, if lost directories have left it without a quorum. Otherwise it returns "".
+// lastCopy returns the member from which to back up a shard that has no quorum because data directories are gone. For
+// any other shard it returns "".
 func (c *Cluster) lastCopy(ctx context.Context, r *running, shard uint32) (string, error) {
 	anyGone := c.directoryGone() || slices.ContainsFunc(c.others(r), func(m string) bool {
 		s, _ := c.statusOf(m)
@@ -64,7 +65,7 @@ func (c *Cluster) lastCopy(ctx context.Context, r *running, shard uint32) (strin
 		return "", nil
 	}
 	replicas := map[string]replicaProgress{}
-	for _, m := range c.allMembers(r) { // their last statuses may predate the last commit
+	for _, m := range c.allMembers(r) { // ask again: the members' last statuses may predate the last commit
 		attempt, cancel := context.WithTimeout(ctx, c.cfg.DownAfter)
 		p, err := replicaProgressCall.atMember(attempt, c, m, shard, shard)
 		cancel()
@@ -75,8 +76,12 @@ func (c *Cluster) lastCopy(ctx context.Context, r *running, shard uint32) (strin
 	return chooseLastCopy(shard, replicas)
 }
 
-// chooseLastCopy picks the replica that has applied the most, among those that responded. It fails if a later entry may have been
-// acknowledged. Such an entry is in the logs of a quorum, and its leader has applied it, so that leader is silent or has restarted.
+// chooseLastCopy picks the replica that has applied the most entries, among the replicas that responded. It returns ""
+// if enough voters are intact to elect a leader.
+//
+// chooseLastCopy fails if a later entry may have been acknowledged to a client. An acknowledged entry is in the logs of
+// a quorum, and the leader of that time has applied it. So if no responding replica has applied the entry, that leader
+// must be unreachable or have restarted.
 func chooseLastCopy(shard uint32, replicas map[string]replicaProgress) (member string, err error) {
 	for _, m := range slices.Sorted(maps.Keys(replicas)) {
 		if member == "" || replicas[m].Applied > replicas[member].Applied {
@@ -121,7 +126,7 @@ func (k *leaderCall[Q, A]) atMember(ctx context.Context, c *Cluster, member stri
 	return k.send(ctx, c, member, shard, request)
 }
 
-// requestBackup sends a request to the member from lastCopy, or to the shard's leader if there is none.
+// requestBackup sends a request to the member lastCopy, or to the shard's leader if lastCopy is empty.
 func (c *Cluster) requestBackup(ctx context.Context, lastCopy string, q backupRequest) (backupResponse, error) {
 	if lastCopy == "" {
 		return backupCall.at(ctx, c, q.Shard, q)

@@ -9,11 +9,11 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// A member is impaired if it cannot connect to a service that another member reaches, or if the other members
-// cannot connect to it. Raft notices neither, because the member's heartbeats still arrive.
+// A member is impaired if it cannot connect to a service that another member reaches, or if the other members cannot
+// connect to it. Raft notices neither problem, because the member's heartbeats still arrive.
 //
-// An impaired leader hands over by itself, since the balancer may be unable to call it. Its replicas are unfit,
-// which keeps the balancer from moving leaders back.
+// An impaired leader hands over its shards on its own initiative, since the balancer may be unable to call the impaired
+// node. The node's replicas count as unfit, which keeps the balancer from moving leaders back to the node.
 
 func (c *Cluster) watchImpairment() {
 	r := c.running.Load()
@@ -30,7 +30,8 @@ func (c *Cluster) watchImpairment() {
 	}
 }
 
-// checkIsolation learns from the responses to this node's status requests whether the others can call it.
+// checkIsolation finds out whether the other members can call this node. The evidence comes from their responses to
+// this node's status requests.
 func (c *Cluster) checkIsolation() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -121,7 +122,8 @@ func (c *Cluster) faultsOf(member string) []fault {
 	return slices.DeleteFunc(faults, func(f fault) bool { return f.Member != member })
 }
 
-// impaired reports whether a member has a fault, or had one too recently to lead.
+// impaired reports whether a member has a fault. A healed fault counts until it is forgotten, so the member does not
+// lead again too soon.
 func (c *Cluster) impaired(member string) bool { return len(c.faultsOf(member)) > 0 }
 
 // impairment returns the faults of a member that have not healed, or nil.

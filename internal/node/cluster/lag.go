@@ -9,11 +9,13 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// A voter that is up but far behind is redundancy lost in silence: if another voter fails, commits wait for it. Every node
-// finds such voters from the statuses that it receives anyway, so this works with members of any version.
+// A voter that is up but far behind reduces a shard's redundancy without any visible failure: if another voter fails,
+// commits wait until the lagging voter has caught up. Every node finds lagging voters from the statuses that it
+// receives anyway, so the detection works with members of any version.
 //
-// Lag is measured in time: how long ago the leader applied the first entry that the voter lacks. A count of entries would
-// be large on a busy shard that is healthy, and small on a quiet one whose voter is stuck.
+// Lag is measured in time: how long ago the leader applied the first entry that the voter lacks. A count of entries
+// would mislead. The count would be large on a busy shard that is healthy, and small on a quiet shard whose voter is
+// stuck.
 
 // lagResolution is how many samples of the leader's progress span Config.LagAfter, or the lag if that is longer.
 const lagResolution = 16
@@ -33,12 +35,13 @@ type leaderProgress struct {
 
 // voterLag follows one voter of one shard.
 type voterLag struct {
-	lacks     []leaderProgress // what it has not applied yet, oldest first
-	overSince time.Time        // since when it has been seen beyond the limit; zero if it is within
+	lacks     []leaderProgress // the leader's progress that the voter has not reached yet, oldest first
+	overSince time.Time        // when the lag was first seen beyond the limit; zero while the lag is within the limit
 }
 
-// observe returns the voter's lag, or 0 unless that has exceeded limit for half as long again. The wait gives a node
-// that returns from an outage the time to catch up.
+// observe records the voter's position, and returns the voter's lag if the lag should be reported. Otherwise it returns
+// 0. A lag is reported once it has stayed at or above limit for a further limit/2. That wait gives a node that returns
+// from an outage the time to catch up.
 func (v *voterLag) observe(now time.Time, p voterPosition, limit time.Duration) time.Duration {
 	v.lacks = slices.DeleteFunc(v.lacks, func(l leaderProgress) bool { return l.applied <= p.applied })
 	if len(v.lacks) == 0 {
@@ -53,7 +56,7 @@ func (v *voterLag) observe(now time.Time, p voterPosition, limit time.Duration) 
 		v.lacks = append(v.lacks, leaderProgress{p.ahead, now})
 	}
 	switch {
-	case !p.up: // its position is out of date, and that it is down says more
+	case !p.up: // the voter's position is out of date, and reporting the voter as down is more useful
 	case lag < limit:
 		v.overSince = time.Time{}
 	case v.overSince.IsZero():
@@ -70,7 +73,7 @@ type shardLag struct {
 	lagging []wire.LaggingVoter // replaced, never modified
 }
 
-// observe takes the positions of all voters. There are none while the shard has no leader.
+// observe records the positions of all voters. positions is empty while the shard has no leader.
 func (s *shardLag) observe(now time.Time, positions []voterPosition, limit time.Duration) {
 	s.lagging = nil
 	if len(positions) == 0 {
@@ -103,7 +106,7 @@ func (l *lags) of(shard uint32) []wire.LaggingVoter {
 	return l.shards[shard].lagging
 }
 
-// watchLag compares the latest statuses of all members. own is this node's.
+// watchLag updates the voters' lags from the latest statuses of all members. own is this node's status.
 func (c *Cluster) watchLag(r *running, own *status) {
 	type replica struct {
 		member string

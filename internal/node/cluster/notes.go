@@ -13,9 +13,10 @@ import (
 	"github.com/assent-tx/assent/internal/node/replog"
 )
 
-// Notes record events that happen on one node but must remain known after that node is gone. They are not
-// in the log, because a halting node cannot append to it. Instead, every node gossips them in its status and
-// saves them in a file. Notes only inform operators; no decision depends on them.
+// Notes record events that happen on one node but must remain known after that node is gone: the time of the latest
+// backup, and which members have diverged. Notes are not in the log, because a halting node cannot append to the log.
+// Instead, every node gossips the notes in its status and saves them in a file. Notes only inform operators; no
+// decision depends on them.
 
 const notesFile = "notes.json"
 
@@ -40,8 +41,8 @@ func (b *noteStore) read() notes {
 	return b.notes
 }
 
-// merge merges received into the notes and reports whether they changed. Only current members are added to the
-// diverged list, which bounds its length.
+// merge merges received into the notes and reports whether the notes changed. Only current members are added to the
+// list of diverged members, so that the list cannot grow without bound.
 func (b *noteStore) merge(received notes, members []string, now time.Time) (changed bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -83,8 +84,8 @@ func (c *Cluster) mergeNotes(r *running, received notes) {
 	}
 }
 
-// Halting is called with the reason why this node must stop. If the node has diverged, Halting records that
-// locally and notifies the other members, which would otherwise consider it merely down.
+// Halting is called with the reason why this node must stop. If the node has diverged, Halting saves a note and
+// notifies the other members. Without the note, the other members would consider this node merely down.
 func (c *Cluster) Halting(why error) {
 	r := c.running.Load()
 	if r == nil || !errors.Is(why, txn.ErrDiverged) {

@@ -13,14 +13,17 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// When a node's calls to a service get no response and it cannot connect either, it makes every member probe that
-// service. It repeats this for as long as their results differ, even after it has stopped leading, and reports the
+// A node investigates a service when the node's calls to the service get no response, and the node cannot open a new
+// connection to the service either. The node then makes every member probe the service. The node repeats the probes for
+// as long as the members' results differ, even after the node has stopped leading. The node reports the confirmed
 // faults in its status.
 
-// maxProbedTargets bounds a round of probes. A sample is enough, since one fault already impairs a node.
+// maxProbedTargets bounds the targets in one round of probes. A sample of the targets is enough, since one fault
+// already impairs a node.
 const maxProbedTargets = 16
 
-// probeCall is sent to each member, leader or not. An older version rejects it, which is inconclusive.
+// probeCall is sent to each member, whether or not the member leads a shard. A node of an older version rejects the
+// call, and its result then counts as inconclusive.
 var probeCall = clusterCall("probe", (*Cluster).doProbe)
 
 // investigation is the state of the probes of one target.
@@ -50,7 +53,7 @@ func (c *Cluster) watchServices() {
 	}
 }
 
-// openInvestigations adds silent targets that this node cannot connect to.
+// openInvestigations adds to open the targets that have stopped responding and that this node cannot connect to.
 func (c *Cluster) openInvestigations(r *running, open map[wire.Target]*investigation) {
 	now, known := time.Now(), slices.Collect(maps.Keys(open))
 	suspects := c.cfg.Services.Suspects(now.Add(-c.cfg.ProbeEvery), maxProbedTargets-len(open), known)
@@ -95,8 +98,8 @@ func (c *Cluster) investigate(r *running, open map[wire.Target]*investigation) {
 	c.serviceFaults = faults
 }
 
-// probeEverywhere makes all members probe the targets at the same time. For each target, it returns a result for
-// every member, which is inconclusive if the member did not respond.
+// probeEverywhere makes all members probe the targets at the same time. For each target, it returns a result for every
+// member. The result of a member that did not respond is inconclusive.
 func (c *Cluster) probeEverywhere(r *running, targets []wire.Target) []map[string]wire.Reachability {
 	ctx, cancel := context.WithTimeout(c.ctx, reach.Timeout+time.Second)
 	defer cancel()
@@ -132,7 +135,8 @@ func (c *Cluster) doProbe(ctx context.Context, d *driver.Driver, targets []wire.
 	return c.probe(ctx, d, targets), nil
 }
 
-// probe probes the targets at the addresses in this node's own registry, so a caller cannot direct it elsewhere.
+// probe probes the targets from this node. The addresses come from this node's own registry, so a caller cannot make
+// this node connect to any other address.
 func (c *Cluster) probe(ctx context.Context, d *driver.Driver, targets []wire.Target) []wire.Reachability {
 	results := make([]wire.Reachability, len(targets))
 	faults := c.faultsOf(c.self.Member)

@@ -12,16 +12,17 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
-// Each node fills the gaps of its archive from the other members, newest records first. Records never change, so
-// any member's copy will do, whether or not it still has a replica of the shard.
+// Each node fills the gaps in its archive by copying records from the other members, newest records first. Records
+// never change, so any member's copy will do, whether or not that member still has a replica of the shard.
 
 const (
 	refillEvery = time.Second
 	// refillChunk is how many records are fetched in ascending order before older ones get their turn.
 	refillChunk = 100_000
-	// refillRate, in bytes per second, leaves the disk and the network to the log.
+	// refillRate limits the copying, in bytes per second, so that the log keeps most of the disk and the network.
 	refillRate = 8 << 20
-	// refillPatience is how long a gap counts as refilling while a member that may have its records is silent.
+	// refillPatience is how long a node waits for a silent member that may have the records of a gap. Afterwards the
+	// gap counts as lost.
 	refillPatience = 10 * time.Minute
 	// askAgainAfter is the interval at which members are asked for records that none of them had.
 	askAgainAfter = 30 * time.Second
@@ -108,8 +109,9 @@ func (c *Cluster) pause(d time.Duration) bool {
 	}
 }
 
-// round fetches at most one chunk of each shard, and reports whether it got any records. A node without room for
-// them still finds out which are lost, because exports wait for all others.
+// round fetches at most one chunk of each shard, and reports whether it got any records. A node that has no room for
+// more records still finds out which records are lost, because an export waits for every missing record that is not
+// known to be lost.
 func (f *refiller) round() (progress bool) {
 	gaps, missing, news := make([][]history.Range, len(f.lost)), false, false
 	for shard := range gaps {
@@ -172,7 +174,8 @@ func newestSource(holdings map[string][]history.Holding, shard uint32, gap histo
 	return member, part
 }
 
-// mayTurnUp reports whether it is worth waiting for a member that is silent, or whose replica has yet to reach a gap.
+// mayTurnUp reports whether the records of a gap are still worth waiting for. Within refillPatience, they may come from
+// a member that is silent now, or from a member whose replica has yet to reach the end of the gap.
 func (f *refiller) mayTurnUp(members []string, holdings map[string][]history.Holding, shard uint32, gap history.Range) bool {
 	replicas := f.r.log.Group(shard).Members()
 	return time.Since(f.stalled) < refillPatience && slices.ContainsFunc(members, func(m string) bool {

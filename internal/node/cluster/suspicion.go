@@ -6,8 +6,9 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// A fault is confirmed after confirmRounds consecutive rounds with evidence, which a restarting service does not
-// produce. It is forgotten after forgetRounds without any, so that a flapping link does not move leaders each time.
+// A fault is confirmed after confirmRounds consecutive rounds with evidence. A service that merely restarts does not
+// produce evidence for that long. A confirmed fault is forgotten only after forgetRounds consecutive rounds without
+// evidence, so that a flapping link does not move leaders each time it flaps.
 const (
 	confirmRounds = 4
 	forgetRounds  = 30
@@ -21,7 +22,7 @@ type suspicion struct {
 	confirmed bool
 }
 
-// after returns the suspicion after one more round. The zero value means that none is left.
+// after returns the suspicion after one more round. The zero value means that no suspicion is left.
 func (s suspicion) after(evidence bool, now time.Time) suspicion {
 	if !evidence {
 		s.present = 0

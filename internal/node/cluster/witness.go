@@ -10,10 +10,12 @@ import (
 	"github.com/assent-tx/assent/internal/node/replog"
 )
 
-// Nodes report to each other how far their data directories have advanced, so that a node whose directory
-// was reverted to an earlier state finds out before it votes (see replog.Testimony). A starting node contacts
-// all others in parallel. A live node completes the exchange in two round trips. The starting node waits at
-// most witnessWait for the rest, unless it needs them for a quorum.
+// Nodes report to each other how far their data directories have advanced. A node whose directory was reverted to an
+// earlier state thus finds out before it votes (see replog.Testimony).
+//
+// A starting node contacts all other nodes in parallel. With a live node, the exchange takes two round trips. The
+// starting node waits at most witnessWait for the nodes that have not responded, unless it needs those nodes for a
+// quorum.
 
 const (
 	witnessInterval        = time.Second
@@ -79,7 +81,7 @@ func (c *Cluster) exchangeTestimony(r *running, member string) error {
 	for range 2 { // the first round only fetches what the member knows about this node
 		body, err := c.cfg.Port.Call(ctx, member, "testify", encode(r.log.Testify(member)))
 		if errors.Is(err, peer.ErrUnknownCall) {
-			r.log.Waive(member) // older versions keep no marks
+			r.log.Waive(member) // older versions keep no positions
 			return nil
 		}
 		var t replog.Testimony

@@ -54,8 +54,9 @@ func inZones(name string, zones []string) bool {
 	return slices.ContainsFunc(zones, func(other string) bool { return zone.Same(name, other) })
 }
 
-// foundingVoters returns Founding.Voters for a new cluster, given its founders' zones in their order. It returns nil
-// unless every founder has a zone. That also excludes versions that would ignore the result, and bootstrap other voters.
+// foundingVoters returns Founding.Voters for a new cluster. zones has the founders' zones, in the order of the
+// founders. The result is nil unless every founder has a zone. That condition also rules out a founder of an older
+// version, which would ignore the result and bootstrap with different voters.
 func (c *Cluster) foundingVoters(f *Founding, zones []string) [][]int {
 	if len(f.Founders) <= f.Replicas || slices.Contains(zones, "") {
 		return nil

@@ -10,10 +10,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A lagging replica receives many entries, possibly over a slow link. The Raft library uses the same timeout
-// for messages of any size, and resends the whole message when it expires. So entries are sent in chunks, and
-// each message's timeout grows with its size. If a message times out although the peer is responsive, the
-// next chunk is half as large and gets twice the time per byte.
+// A lagging replica receives many entries, possibly over a slow link. The Raft library uses the same timeout for
+// messages of any size, and resends the whole message when the timeout expires. So entries are sent in chunks, and each
+// message's timeout grows with the message's size. If a message times out although the peer is responsive, the next
+// chunk is half as large and gets twice the time per byte.
 
 const (
 	// chunkBytes is the size of a chunk of entries. It is small enough that a broken connection loses little
@@ -58,8 +58,8 @@ func (p *linkEstimate) recordTimeout(bytes int) {
 	}
 }
 
-// recordResponse records that messages of the given total size got a response. after is the time that took, or 0 if
-// it is unknown.
+// recordResponse records that messages of the given total size got a response. after is how long the response took, or
+// 0 if the duration is unknown.
 func (p *linkEstimate) recordResponse(bytes int, after time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -120,7 +120,8 @@ func (c *pacedConn) SetWriteDeadline(t time.Time) error {
 	return c.applyDeadlines()
 }
 
-// SetReadDeadline marks the start of the wait for a response, which shows that the one before has arrived.
+// SetReadDeadline marks the start of the wait for a response. A new wait implies that the previous response has
+// arrived.
 func (c *pacedConn) SetReadDeadline(t time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -7,12 +7,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A follower that gets a snapshot needs the entries after it next. If the snapshot takes longer to send than the
-// leader takes to log SnapshotAfterBytes, the leader would truncate them, and send snapshots forever. So it keeps
-// those entries until the follower has caught up, as long as the follower responds and there is room.
+// After a follower has received a snapshot, it needs the entries that follow the snapshot. Sending the snapshot may
+// take longer than the leader takes to log SnapshotAfterBytes. The leader would then have truncated those entries, and
+// would send one snapshot after another forever. So the leader keeps the entries until the follower has caught up, as
+// long as the follower responds and there is room.
 
-// catchUpSilence is how long a follower may be silent before its entries are released, on top of the election timeout.
-// It also ends the wait for a removed member, and after this node has lost its leadership.
+// catchUpSilence is how long a follower may be silent, on top of the election timeout, before the leader stops keeping
+// entries for it. The same limit releases the entries when the follower has been removed, or when this node has lost
+// its leadership.
 const catchUpSilence = 30 * time.Second
 
 // catchUps tracks the followers of one group that are catching up from a snapshot. A nil value tracks nothing.
@@ -25,12 +27,14 @@ type catchUps struct {
 
 // catchUp is the progress of one follower.
 type catchUp struct {
-	// index is the last entry that it has, or will have from the snapshot. The leader needs that entry's term too.
+	// index is the last entry that the follower has, or will have from the snapshot. The leader must keep that entry
+	// too, because it needs the entry's term.
 	index         uint64
 	snapshotBytes int64
 	heardAt       time.Duration // on the log's clock
-	// volumes has the log's volume at the follower's snapshot and at each later truncation. The first is at or
-	// before index, so the bytes appended since then are an upper bound of those that are kept.
+	// volumes has the log's volume at the follower's snapshot and at each later truncation. volumes[0] is at or before
+	// index. The bytes appended since volumes[0] are therefore an upper bound of the bytes that are kept for the
+	// follower.
 	volumes []logVolume
 }
 
@@ -53,7 +57,8 @@ func (c *catchUps) begin(member raft.ServerID, snapshot *raft.InstallSnapshotReq
 	}
 }
 
-// abandon notes that a snapshot did not arrive. The next attempt sends the newest, so it needs no older entries.
+// abandon notes that a snapshot did not reach a follower. The next attempt sends the newest snapshot, so no older
+// entries need to be kept.
 func (c *catchUps) abandon(member raft.ServerID) {
 	if c == nil {
 		return
@@ -87,7 +92,8 @@ func (c *catchUps) responded(member raft.ServerID, request *raft.AppendEntriesRe
 	}
 }
 
-// limitTruncation returns how far the log may be truncated, given that a snapshot allows it up to high.
+// limitTruncation returns the highest index up to which the log may be truncated. high is the index that the snapshot
+// alone would allow.
 func (c *catchUps) limitTruncation(high uint64) uint64 {
 	g := c.group
 	// The snapshot's own last entry stays, since a follower may still continue from it after the next snapshot.
@@ -110,7 +116,8 @@ func (c *catchUps) limitTruncation(high uint64) uint64 {
 	return high
 }
 
-// whyRelease returns the reason not to keep that many bytes for a follower, or "" if there is none.
+// whyRelease returns the reason to stop keeping entries for a follower, or "" if the entries should stay. bytes is an
+// upper bound of their size.
 func (c *catchUps) whyRelease(f *catchUp, bytes int64) string {
 	l := c.group.log
 	switch {

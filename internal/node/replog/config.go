@@ -16,26 +16,27 @@ type Config struct {
 	Dir string
 	// NodeID is this node's permanent name within its cluster: 1 to 64 letters, digits, '-', '_' or '.'.
 	NodeID string
-	// ClusterID, if not empty, is the cluster that the directory must belong to, as 32 hexadecimal digits.
-	// A new directory adopts it, or generates a random one if it is empty.
+	// ClusterID, if not empty, is the cluster that the directory must belong to, as 32 hexadecimal digits. A new
+	// directory adopts ClusterID. If ClusterID is empty, a new directory generates a random id.
 	ClusterID string
-	// Founders are the member ids of the nodes that bootstrap a new cluster, in the same order on each
-	// node. Empty means this node alone. Replicas is the number of voters per group: shard k starts with
-	// that many founders, counting from the k-th. A new directory records both.
+	// Founders are the member ids of the nodes that bootstrap a new cluster, in the same order on each node. An empty
+	// list means this node alone. Replicas is the number of voters per group: shard k starts with Replicas founders,
+	// counting from the k-th founder. A new directory records Founders and Replicas.
 	Founders []string
 	Replicas int
-	// Voters, if not empty, overrides that rule: shard k starts with the founders whose indexes are in
-	// Voters[k % len(Voters)]. It must be the same on each node.
+	// Voters, if not empty, chooses each shard's first voters explicitly: shard k starts with the founders whose
+	// indexes are in Voters[k % len(Voters)]. Voters must be the same on each node.
 	Voters [][]int
 	// Join makes a new directory wait to be added to the existing cluster ClusterID, instead of
 	// bootstrapping a new one.
 	Join bool
 	// Incarnation is the incarnation of a new directory. 0 means 1.
 	Incarnation uint64
-	// Peers connects the groups to those of other nodes. It is nil for a standalone node.
+	// Peers connects this node's groups to the groups of other nodes. Peers is nil for a standalone node.
 	Peers Network
-	// AcceptOld lets the node participate even though other members have seen a later state of its
-	// directory (ErrPutBack). Writes that it acknowledged since are lost unless another member has them.
+	// AcceptOld lets the node participate even though other members have seen a later state of the node's directory
+	// (ErrPutBack). The writes that the node acknowledged after the directory's current state are lost, unless another
+	// member has them.
 	AcceptOld     bool
 	skipWitnesses bool // for tests: participate without consulting witnesses
 	// Machines are the state machines, one per shard. Their number, 1 to 1,024, is fixed when the
@@ -79,10 +80,10 @@ type Config struct {
 	MaxCatchUpBytes int64
 	// RetainSnapshots is how many snapshots of a group are kept. Default 2.
 	RetainSnapshots int
-	// MemTableBytes is the size of the database's memtable. It is also roughly the size of a write-ahead
-	// log (WAL) file, and so of what a restart replays. Default 64 MiB.
+	// MemTableBytes is the size of the database's memtable. A write-ahead log (WAL) file has roughly the same size, so
+	// a restart replays about that many bytes. Default 64 MiB.
 	MemTableBytes uint64
-	// MinFreeBytes is the disk space that should stay free. Below it, LowSpace returns true and the log
+	// MinFreeBytes is the disk space that should stay free. When less space is free, LowSpace returns true and the log
 	// stops preallocating. 0 means no minimum.
 	MinFreeBytes uint64
 	// MaxOpenFiles bounds the tables that the database keeps open. Default 256.

@@ -11,8 +11,9 @@ import (
 // distanceSamples is how many heartbeats are compared. With the default election timeout, they span a second or two.
 const distanceSamples = 16
 
-// distance measures the network's round trip to one member. A member responds to a heartbeat without its disk, and
-// the fastest of several has waited least in queues.
+// distance measures the network's round trip to one member, as the duration of the fastest recent heartbeat. Heartbeats
+// suit this purpose because a member responds to them without using its disk. The fastest heartbeat is the one that has
+// waited least in queues.
 type distance struct {
 	mu      sync.Mutex
 	samples []time.Duration // of the latest heartbeats, oldest first; empty if the last one failed

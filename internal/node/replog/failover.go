@@ -37,15 +37,16 @@ const (
 	Object Verdict = "object"
 )
 
-// pledge names the member that this node expects to start the election that follows term. It may be this
-// node. Pledges keep two voters from starting the same election and splitting the vote.
+// pledge names the member that this node expects to start the election that follows term. That member may be this node.
+// Pledges keep two voters from starting the same election and splitting the vote.
 type pledge struct {
 	term      uint64
 	candidate string
 }
 
-// Orphaned reports whether this node votes in a shard that member led, or may have led, and that has no
-// other leader yet.
+// Orphaned reports whether the death of member would leave a shard without a leader, among the shards in which this
+// node votes. That is the case if member is the shard's leader, or if no leader is known and member is one of the
+// shard's voters.
 func (l *Log) Orphaned(member string) bool {
 	return slices.ContainsFunc(l.groups, func(g *group) bool { return g.orphanedBy(member) })
 }
@@ -104,8 +105,8 @@ func (l *Log) Consider(dead, candidate string, c Candidacy) Verdict {
 	return Support
 }
 
-// Campaign starts an election if no voter objects to the candidacy and a quorum, counting this node, supports
-// it. verdicts holds the responses by member. Campaign reports whether it started the election.
+// Campaign starts an election if no voter objects to the candidacy, and a quorum supports the candidacy. This node
+// counts towards the quorum. verdicts holds the responses by member. Campaign reports whether it started the election.
 func (l *Log) Campaign(ctx context.Context, dead string, c Candidacy, verdicts map[string]Verdict) bool {
 	g := l.groups[c.Shard]
 	voters, supporters := g.voters(), 1
@@ -154,15 +155,15 @@ func (g *group) canVote(voters []string) bool {
 	return slices.Contains(voters, g.log.id.member()) && g.transport.participating.Load() && g.log.failure() == nil
 }
 
-// orphanedBy is Log.Orphaned for one shard. A voter forgets its leader when it sees a higher term, even if
-// that election fails.
+// orphanedBy is Log.Orphaned for one shard. A shard with no known leader counts too, because a voter forgets its leader
+// as soon as it sees a higher term, even if the election of that term fails.
 func (g *group) orphanedBy(member string) bool {
 	leader, voters := g.Leader(), g.voters()
 	return (leader == member || leader == "" && slices.Contains(voters, member)) && g.canVote(voters)
 }
 
-// mayCampaign reports whether this node may start the election that follows term. The library does not
-// restart an election that is in progress, so only a follower may. The caller must hold pledgeMu.
+// mayCampaign reports whether this node may start the election that follows term. Only a follower may start an
+// election, because the Raft library does not restart an election that is in progress. The caller must hold pledgeMu.
 func (g *group) mayCampaign(dead string, term uint64) bool {
 	return g.pledge.term < term && g.orphanedBy(dead) && g.raft.State() == raft.Follower && g.raft.CurrentTerm() == term
 }
@@ -174,9 +175,9 @@ func (g *group) position() (_ Candidacy, ok bool) {
 	return Candidacy{Shard: g.shard, Term: g.raft.CurrentTerm(), LastTerm: last.Term, LastIndex: last.Index}, err == nil
 }
 
-// successionOrder returns the order in which equally up-to-date voters succeed the member dead. It rotates from
-// shard to shard, so that the shards go to different nodes, whether the dead one led consecutive shards or
-// one in every nodes.
+// successionOrder returns the order in which equally up-to-date voters succeed the member dead. The order rotates from
+// shard to shard, so that the dead member's shards go to different nodes. The rotation works both if the dead member
+// led consecutive shards (0, 1, 2), and if its shards were as far apart as there are nodes (0, 3, 6 with three nodes).
 func successionOrder(voters []string, dead string, shard uint32, nodes int) []string {
 	order := slices.DeleteFunc(slices.Sorted(slices.Values(voters)), func(m string) bool { return m == dead })
 	if len(order) == 0 || nodes == 0 {

@@ -9,13 +9,15 @@ import (
 	"time"
 )
 
-// Writes to a deleted file succeed, but no restart finds them. So the log fails once its files are no longer at their paths.
-// Unlike any other failure, this one does not end the process, because the state machines may hold the last copy of the data.
+// Writes to a deleted file succeed, but the data is gone after a restart. So the log fails once its files are no longer
+// at their paths. Unlike any other failure of the log, this failure does not end the process, because the state
+// machines may hold the last copy of the data.
 
 const directoryCheckInterval = 250 * time.Millisecond
 
-// realPath returns dir as an absolute path without symbolic links, so that the log outlives the links and the working
-// directory that led to it. It returns dir itself if that fails, as it does below a parent that the process may not search.
+// realPath returns dir as an absolute path without symbolic links. The log then keeps working if one of the links or
+// the working directory is removed. If the path cannot be resolved, realPath returns dir unchanged. That happens if the
+// process may not search a parent directory.
 func realPath(dir string) string {
 	path := filepath.Clean(dir)
 	if !filepath.IsAbs(path) {
@@ -46,7 +48,8 @@ func (d *disk) noteWAL(path string) {
 	d.wal.Store(&openWAL{path, info})
 }
 
-// checkDirectory returns an error that wraps ErrDirectoryGone, or nil. A path that cannot be examined proves nothing.
+// checkDirectory returns an error that wraps ErrDirectoryGone if the log's files are missing or have been replaced. A
+// file that cannot be examined does not count as missing.
 func (d *disk) checkDirectory() error {
 	wal := d.wal.Load()
 	if wal == nil {
@@ -67,7 +70,8 @@ func (d *disk) checkDirectory() error {
 	return nil
 }
 
-// watchDirectory runs apart from watchStalls, because it blocks on a disk that hangs.
+// watchDirectory fails the log when its directory is gone. watchDirectory has a goroutine apart from watchStalls,
+// because checking the directory blocks if the disk hangs.
 func (l *Log) watchDirectory() {
 	tick := time.NewTicker(directoryCheckInterval)
 	defer tick.Stop()

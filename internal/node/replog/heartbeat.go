@@ -2,16 +2,16 @@ package replog
 
 import "github.com/hashicorp/raft"
 
-// heartbeatTransport responds to heartbeats on behalf of the Raft library, and then passes them to the
+// heartbeatTransport responds to heartbeats on behalf of the Raft library, and then passes the heartbeats to the
 // library's main goroutine like any other message.
 //
-// The library would process a heartbeat on the connection's goroutine, so that a follower with a slow disk
-// still responds. But it changes the term and the state there, without synchronizing with the main goroutine.
-// A node that has just won term T could then append entries under the term of its successor, or an old term
-// could overwrite a newer one.
+// The library would process a heartbeat on the connection's goroutine, so that a follower with a slow disk still
+// responds. But the library changes the term and the state on that goroutine, without synchronizing with the main
+// goroutine. A node that has just won term T could then append entries under the term of its successor, or an old term
+// could overwrite a newer term.
 //
-// The early response is safe because a heartbeat acknowledges no entry, and no read depends on it. It only
-// keeps the leader from stepping down.
+// The early response is safe because a heartbeat acknowledges no entry, and no read depends on a heartbeat. The
+// response only keeps the leader from stepping down.
 type heartbeatTransport struct {
 	*transport
 	store   *store

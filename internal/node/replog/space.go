@@ -20,15 +20,15 @@ const (
 	reclaimInterval = 10 * time.Second
 )
 
-// memTables is how many memtables the database fills before writes stall. It keeps up to one more WAL file
-// than that for recycling.
+// memTables is how many memtables the database fills before writes stall. The database keeps up to memTables+1 WAL
+// files for recycling.
 const memTables = 4
 
 // shortTrailing replaces Config.TrailingEntries when space is low.
 const shortTrailing = 16
 
-// LowSpace reports whether the disk has less than MinFreeBytes free even after the log has reclaimed what it
-// can, which may take seconds. It must be called from only one goroutine.
+// LowSpace reports whether the disk has less than MinFreeBytes free, even after the log has reclaimed as much space as
+// it can. Reclaiming may take seconds. Only one goroutine may call LowSpace.
 func (l *Log) LowSpace() bool {
 	if !l.disk.lowOnSpace(0) {
 		return false
@@ -161,8 +161,8 @@ func (d *database) compact() error {
 	return d.db.Compact(ctx, []byte{kindEntry}, []byte{kindEntry + 1}, false)
 }
 
-// lowOnSpace reports whether writing more bytes would leave less than minFree. If minFree is 0, it reports whether
-// they would not fit.
+// lowOnSpace reports whether less than minFree would be free after writing another more bytes. If minFree is 0, it
+// reports whether that many bytes would not fit.
 func (d *disk) lowOnSpace(more int64) bool {
 	u, err := d.GetDiskUsage(d.dir)
 	return err == nil && u.AvailBytes < d.minFree+uint64(more)

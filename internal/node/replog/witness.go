@@ -18,10 +18,10 @@ import (
 // passes all local checks. Its member would then vote although it has forgotten votes and entries that it
 // acknowledged since. So members act as witnesses, and remember how far each other's directories have advanced:
 //
-//	M -> others   Testimony{}                  M requests the last position that they have for it
-//	others -> M   Yours: run 7, synced 5120    if that is not in M's history, M fails with ErrPutBack
-//	M -> others   Own: run 8                   they persist the position before they respond
-//	others -> M   Yours: run 8                 with a quorum of these, M participates in a group
+//	M -> others   Testimony{}                  M requests the last position that the others remember for M
+//	others -> M   Yours: run 7, synced 5120    if that position is not in M's history, M fails with ErrPutBack
+//	M -> others   Own: run 8                   the others persist the position before they respond
+//	others -> M   Yours: run 8                 with a quorum of such responses, M participates in a group
 //	M -> others   Own: run 8, synced 6400 ...  repeated periodically
 //
 // Progress is measured by the sequence number of the database's last synced write, across all groups. It never
@@ -37,8 +37,9 @@ type Position struct {
 
 // Testimony is the message in which two members exchange positions.
 type Testimony struct {
-	// Own is the sender's current position. It is nil until the sender has checked the recipient's position for it,
-	// because it would otherwise overwrite the evidence that the sender's directory was reverted.
+	// Own is the sender's current position. Own is nil until the sender has checked the position that the recipient
+	// remembers for the sender. If Own were sent earlier, it would replace that position, which may be the evidence
+	// that the sender's directory was reverted.
 	Own *Position `json:"own,omitempty"`
 	// Yours is the last position that the sender received from the recipient.
 	Yours *Position `json:"yours,omitempty"`
@@ -67,7 +68,8 @@ const (
 	kindPosition byte = 'm'
 )
 
-// witness holds this member's positions for other members, and tracks what they know about this one.
+// witness holds the positions that this member remembers for other members, and tracks what the other members know
+// about this member.
 type witness struct {
 	mu           sync.Mutex
 	history      history
@@ -132,8 +134,8 @@ func (l *Log) revertedError(detail string) error {
 			"with an empty directory and --join HOST:PORT, so that it does not vote based on state that it has lost", l.id.Node), "%s", detail)
 }
 
-// has reports whether a position is part of this directory's history. A position older than all retained runs is
-// assumed to be.
+// has reports whether a position is part of this directory's history. A position that is older than all retained runs
+// is assumed to be part of the history.
 func (f *history) has(m Position) bool {
 	first, last := f.Runs[0].Start, f.Runs[len(f.Runs)-1].Start
 	if m.Start < first || m.Start > last {
@@ -171,9 +173,11 @@ func (l *Log) Testify(to string) Testimony {
 	return t
 }
 
-// Hear processes another member's testimony. If that member has a position that is not in this directory's
-// history, the log fails with ErrPutBack. The position of a new run is durable when Hear returns. Other positions are
-// persisted with the next write.
+// Hear processes another member's testimony. If the position that the member remembers for this node is not in this
+// directory's history, the log fails with ErrPutBack, unless AcceptOld is set.
+//
+// Hear also records the member's own position. The first position of a new run is durable when Hear returns. Later
+// positions are persisted with the next write.
 func (l *Log) Hear(from string, t Testimony) error {
 	w := &l.witness
 	w.mu.Lock()
@@ -228,14 +232,15 @@ func (l *Log) Hear(from string, t Testimony) error {
 	return err
 }
 
-// Waive treats a member as knowing this run. It is for members whose version does not exchange testimony.
+// Waive counts a member as knowing this node's current run, without any testimony. Call Waive for a member whose
+// version does not exchange testimony.
 func (l *Log) Waive(member string) {
 	l.witness.mu.Lock()
 	defer l.witness.mu.Unlock()
 	l.witness.acknowledged[member] = true
 }
 
-// KnownTo reports whether a member knows of this run.
+// KnownTo reports whether a member knows of this node's current run.
 func (l *Log) KnownTo(member string) bool {
 	l.witness.mu.Lock()
 	defer l.witness.mu.Unlock()
@@ -286,7 +291,7 @@ func (l *Log) persistPositions() error {
 	return l.db.put([]byte{kindHistory}, value)
 }
 
-// dropFormerMembers drops the positions of former members when there are many.
+// dropFormerMembers drops the positions of former members if there are more than maxPositions positions in all.
 func (l *Log) dropFormerMembers() {
 	w := &l.witness
 	w.mu.Lock()

@@ -7,16 +7,17 @@ import (
 	"unicode/utf8"
 )
 
-// Limits on a participant's response. A response that exceeds one of the first two is indefinite.
-// Texts that exceed the third are truncated.
+// Limits on a participant's response. A response that exceeds MaxAnswerBytes or MaxResults is Indefinite. A text that
+// exceeds MaxReasonBytes is truncated.
 const (
 	MaxAnswerBytes = 1 << 20
 	MaxResults     = 1 << 16 // values for the client: one for each operation that a transaction can have
 	MaxReasonBytes = 1024    // for Result.Reason and Result.Message
 )
 
-// Voted converts a vote to a Result. reason is nil if the participant gave none. known is false if the
-// participant contract does not define the vote.
+// Voted converts a participant's vote to a Result. reason is nil if the participant gave no reason. mayReadOnly says
+// whether the service has the capability read_only; without the capability, a read_only vote counts as no. known is
+// false if the participant contract does not define the vote.
 func Voted(vote string, reason *string, mayReadOnly bool) (r Result, known bool) {
 	switch {
 	case vote == "no" && reason == nil:
@@ -38,7 +39,9 @@ func TooManyResults(n int) Result {
 	return Result{Reason: fmt.Sprintf("answer to prepare has %d results, more than the limit of %d", n, MaxResults)}
 }
 
-// Finished converts the outcome in a response to commit or rollback to a Result.
+// Finished converts the outcome that a participant reports after a commit or rollback to a Result. The Result is Done
+// if the outcome agrees with the phase p, Indefinite if the branch is still prepared, and Contradicts otherwise. The
+// outcome "unknown" agrees with a rollback, but contradicts a commit: the participant has lost the branch.
 func Finished(p Phase, o Outcome) Result {
 	agrees := o == OutcomeCommitted
 	if p == Rollback {
@@ -53,10 +56,12 @@ func Finished(p Phase, o Outcome) Result {
 	return Result{Kind: Contradicts, Outcome: o}
 }
 
-// Doubtful reports whether a response to commit or rollback must be confirmed with a status request.
-// That applies to an unclear response, and to "unknown" in response to a commit, which is the most
-// serious response possible. A participant may report it in error, for example while a row is not yet
-// visible or a session is still ending.
+// Doubtful reports whether a response to a commit or rollback must be confirmed with a status request. Two kinds of
+// response are doubtful:
+//   - An unclear response, which has a successful status but does not follow the participant contract.
+//   - The outcome "unknown" in response to a commit. That outcome says that the branch is lost, which is the most
+//     serious response possible. A participant may report "unknown" in error, for example while the branch's row is not
+//     yet visible or a database session is still ending.
 func Doubtful(p Phase, r *Result) bool {
 	switch {
 	case p != Commit && p != Rollback:
@@ -67,9 +72,15 @@ func Doubtful(p Phase, r *Result) bool {
 	return p == Commit && r.Kind == Contradicts && r.Outcome == OutcomeUnknown
 }
 
-// Settled combines a doubtful response with word, the response to the subsequent status request. A
-// status of "unknown" proves nothing by itself: for a commit, the commit's own response must have been
-// "unknown" too, and a rollback still has to leave its tombstone.
+// Settled returns the Result of a commit or rollback whose response was doubtful. doubtful is that first response, and
+// word is the response to the status request that followed. The status determines the Result:
+//   - "committed" or "rolled_back": the Result is Done if the status agrees with the phase p, and Contradicts
+//     otherwise.
+//   - "unknown", after a commit that also returned "unknown": two responses say that the participant has no record, so
+//     the branch is lost. The Result is Contradicts.
+//   - "unknown", after an unclear response: the Result is Indefinite, so the call is retried. For a commit, a single
+//     "unknown" does not prove a loss. For a rollback, the participant has yet to write its tombstone.
+//   - "prepared", or no valid status: the Result is Indefinite.
 func Settled(p Phase, doubtful, word *Result) Result {
 	first := doubtful.Reason
 	if doubtful.Kind == Contradicts {

@@ -87,14 +87,14 @@ type Call struct {
 	Digest   [32]byte
 	First    uint32 // execute only: index of this call's first operation among the branch's executed ones
 	Executed uint32 // prepare only: number of operations that were executed earlier and are not included
-	// Execution is the participant's id for the open local transaction, from the Result of an earlier
-	// execute of the branch. It lets a participant detect that it lost that transaction, even if a late
-	// duplicate has opened another. It is at most 64 bytes, is used by execute and prepare only, and is
-	// empty if unknown.
+	// Execution is the participant's id for the open local transaction, from the Result of an earlier execute of the
+	// branch. The id lets a participant detect that it has lost that local transaction, even if a late duplicate of an
+	// execute has opened a new one. The id has at most 64 bytes, and is empty if unknown. Only execute and prepare use
+	// it.
 	Execution string
-	// Opened means that results of the branch may already have been returned to the client. If the
-	// participant does not have the branch open, it must refuse rather than start over. It is set only
-	// on a first execute without Execution, from a leader that does not know what its predecessor did.
+	// Opened means that results of the branch may already have been returned to the client. If the participant does not
+	// have the branch open, the participant must refuse rather than start over. Opened is set only on a first execute
+	// without Execution, by a leader that does not know what the previous leader did.
 	Opened bool
 
 	TraceParent string // W3C trace context in the format of trace.Of; may be empty
@@ -119,21 +119,23 @@ type Call struct {
 
 	// Inherited means that an earlier leader may have made this call. It is scheduled like a retry.
 	Inherited bool
-	// TimeLeft is what remained of the transaction's timeout when the call was made, or 0 if the response is needed
-	// regardless. A call whose response would come too late leaves its slot to others.
+	// TimeLeft is what remained of the transaction's timeout when the call was made. TimeLeft is 0 if the response is
+	// needed even after the timeout. A call whose response would come too late leaves its slot to other calls.
 	TimeLeft time.Duration
 	// TxnTimeout is the whole timeout of the transaction, if TimeLeft is set.
 	TxnTimeout time.Duration
-	// Reserve is how much of its timeout the transaction needs for the call to be worth a slot under overload.
+	// Reserve is the least time that the transaction must have left for the call to be worth a slot under overload.
 	Reserve time.Duration
-	// Background means that the transaction has time to spare. Such calls may form a long queue, so they have their own.
+	// Background means that the transaction has time to spare. Background calls may form a long queue, so they wait in
+	// a queue of their own.
 	Background bool
-	// Small means that the transaction's identity sends little. Such calls do not wait behind a flood of others.
+	// Small means that the identity that submitted the transaction sends little work. The call then does not wait
+	// behind a flood of calls from other identities.
 	Small bool
 	// Continues means that the transaction already has work at the service. The call goes ahead of new work.
 	Continues bool
-	// Urgent means that others wait for a key of the transaction, or that the last attempt was throttled. The call then goes
-	// ahead of new work too.
+	// Urgent means that other transactions wait for a key of this transaction, or that the last attempt was throttled.
+	// An urgent call also goes ahead of new work.
 	Urgent bool
 	// Overloaded means that work like this is being rejected. If Overtakes is not 0, the call goes ahead of such work that
 	// has waited for longer than that.
@@ -149,8 +151,9 @@ type Call struct {
 	Only     []string // the instances that declare the call's operations; nil means all
 	Failures uint32   // earlier attempts of this call that failed; each moves on to the next instance
 
-	// OriginalToken is the token that a message had before a restore, and CommittedIn the incarnation in whose backup
-	// it had committed. Either may be zero. Republish asks for delivery even if the receiver's record has expired.
+	// OriginalToken is the token that a message had before a restore. CommittedIn is the incarnation of the cluster
+	// that had committed the message's transaction when the backup was taken. Either field may be zero. Republish asks
+	// for delivery even if the receiver's record of the message has expired.
 	OriginalToken string
 	CommittedIn   uint32
 	Republish     bool
@@ -261,8 +264,8 @@ type Result struct {
 	// Unusable, with Executed, means that the action succeeded but its result cannot be stored. Reason
 	// explains why.
 	Unusable bool
-	// Unmasked, with Executed, is the result to pass to the undo if secrets were masked in Results.
-	// Otherwise it is nil. It holds references in place of the secrets, which only the transport resolves.
+	// Unmasked, with Executed, is the result to pass to the undo if secrets were masked in Results. Otherwise Unmasked
+	// is nil. In place of the secrets, Unmasked has references, which only the transport resolves.
 	Unmasked []byte
 }
 
@@ -353,8 +356,8 @@ func (e *Endpoint) URL(c *Call) string {
 	return ""
 }
 
-// Each attempt that timed out doubles the timeout of the next, within these limits. Actions get
-// more, since they cannot be rolled back without a response.
+// Each attempt that timed out doubles the timeout of the next attempt, within these limits. Actions get one more
+// doubling, since an action cannot be rolled back without a response.
 const (
 	maxDoublings       = 2
 	maxActionDoublings = 3
@@ -375,18 +378,18 @@ func (e *Endpoint) Timeout(c *Call) time.Duration {
 
 // Caller sends calls to participants.
 //
-// Call never blocks and never calls done from within itself; done runs once, on
-// another goroutine, also after Close (with Indefinite).
+// Call never blocks, and never runs done in the calling goroutine. done runs exactly once, on another goroutine. After
+// Close, done still runs, with an Indefinite result.
 type Caller interface {
 	Call(c *Call, e Endpoint, done func(Result))
 	// Update reports a service's new registration. Queued calls go to the new address. In-flight calls
 	// to an old address are abandoned after a short grace period. Actions are exempt, because their
 	// response may be the only evidence of what they did.
 	Update(service string, e Endpoint)
-	// Withdraw reports as Undelivered the prepares, executes and calls of actions that match and have not been sent.
-	// match must not block or use the Caller.
+	// Withdraw cancels the prepares, executes and calls of actions that match and have not been sent yet. Each canceled
+	// call is reported as Undelivered. match must not block or use the Caller.
 	Withdraw(match func(*Call) bool)
-	// WithdrawDo does the same for the do of one undoable action, in constant time.
+	// WithdrawDo withdraws the do of one undoable action, in constant time.
 	WithdrawDo(txn txnid.ID, branch uint32)
 	// Hurry makes the prepare, execute or do of a branch Urgent, if it still waits for a slot.
 	Hurry(txn txnid.ID, branch uint32)

@@ -16,8 +16,8 @@ const (
 	maxNameBytes     = 128
 )
 
-// recordDisabled keeps what a page of a listing says about the service: its disabled, unsafe and exposed operations, its
-// incidents and overdue holds, and whether its checks starve or its clean-up fails.
+// recordDisabled keeps the problems that a service reports on a page of its listing: disabled, unsafe and exposed
+// operations, incidents, overdue holds, starved checks, and a failing clean-up.
 func (s *Sweeper) recordDisabled(service Service, page *rm.Listing) {
 	disabled, unsafe := summarize(service.Name, page.Disabled), summarize(service.Name, page.Unsafe)
 	exposed, incidents := summarize(service.Name, page.Exposed), summarize(service.Name, page.Incidents)
@@ -31,7 +31,8 @@ func (s *Sweeper) recordDisabled(service Service, page *rm.Listing) {
 	}
 }
 
-// cleanupError returns the zero value if the clean-up works.
+// cleanupError converts a service's clean-up failure for the sweep's report. It returns the zero value if the clean-up
+// works.
 func cleanupError(service string, f cleanup.Failure) wire.SweepError {
 	if f.AgeMs <= 0 {
 		return wire.SweepError{}
@@ -40,7 +41,8 @@ func cleanupError(service string, f cleanup.Failure) wire.SweepError {
 	return wire.SweepError{Service: service, Error: rm.Printable(f.Error, rm.MaxReasonBytes), Since: time.UnixMilli(now - min(f.AgeMs, now))}
 }
 
-// summarize takes a cause for each operation.
+// summarize condenses causes, which maps the names of operations to their problems. The summary has the number of
+// names, the first maxDisabledNames names in sorted order, and the cause for the first name.
 func summarize(service string, causes map[string]string) wire.DisabledOperations {
 	summary := wire.DisabledOperations{Service: service, Count: len(causes)}
 	for i, name := range slices.Sorted(maps.Keys(causes))[:min(len(causes), maxDisabledNames)] {

@@ -1,8 +1,8 @@
-// Package sweep finds branches that stay prepared at a participant although no transaction will end
-// them. It rolls back or commits those for which that is safe, and reports the others.
+// Package sweep finds orphans: branches that stay prepared at a participant although no transaction will end them. A
+// sweep rolls back or commits an orphan if that is safe, and reports all other orphans.
 //
-// sweep.go sweeps one service, and sweeper.go decides when.
-// disabled.go keeps the disabled operations that listings name.
+// sweep.go sweeps one service, and sweeper.go decides when to sweep. disabled.go keeps the disabled operations that the
+// services report in their listings.
 package sweep
 
 import (
@@ -32,8 +32,8 @@ type Service struct {
 
 // Coordinator is the sweep's interface to the cluster.
 type Coordinator interface {
-	// Services returns the services that this node should sweep, by name. It returns none unless this
-	// node is the one in charge of sweeping. The sweeper does not modify the result.
+	// Services returns the services that this node should sweep, by name. The result is empty unless this node is in
+	// charge of sweeping. The sweeper does not modify the result.
 	Services() map[string]Service
 	// List reads one page of a service's listing.
 	List(ctx context.Context, s Service, after string) (*rm.Listing, error)
@@ -41,8 +41,9 @@ type Coordinator interface {
 	Transaction(ctx context.Context, id string) (wire.Transaction, error)
 	// CheckOrphan returns what the deciding database allows for a branch.
 	CheckOrphan(ctx context.Context, q wire.OrphanQuery) (wire.OrphanCheck, error)
-	// EndOrphan follows the branch's Ruling. Without one, it records the abort of an unknown transaction, and then rolls back
-	// the branch if it is Abandoned. It commits one that is Revived and holds its locks. Otherwise it changes nothing and returns false.
+	// EndOrphan commits or rolls back a branch as the branch's Ruling says. If there is no Ruling, EndOrphan first
+	// records the abort of an unknown transaction. It then rolls the branch back if the branch is Abandoned, or commits
+	// the branch if the branch is Revived and holds its locks. In any other case it changes nothing and returns false.
 	EndOrphan(ctx context.Context, b wire.ListedBranch) (bool, error)
 }
 
@@ -52,7 +53,7 @@ const (
 	maxPages    = 100
 	maxDuration = 5 * time.Minute
 
-	// confirmAfter separates the two listings in which a branch must appear.
+	// confirmAfter is the time between a sweep's first two listings. A branch must appear in both to be an orphan.
 	confirmAfter = time.Second
 )
 
@@ -72,17 +73,18 @@ type suspect struct {
 	failure   string             // why the branch may still be listed after its check, rollback or commit
 }
 
-// verdict is what a branch's transaction implies for it.
+// verdict says what a sweep may do with a branch, given the state of the branch's transaction.
 type verdict struct {
 	open   bool   // the transaction will end the branch
-	cause  string // why it must not be rolled back; empty if it may be
-	commit bool   // it may be committed
+	cause  string // why the branch must not be rolled back; empty if a rollback is allowed
+	commit bool   // the branch may be committed
 
 	inconclusive bool // a mark would overrule the fields above
 	handled      bool // an operator may have made the branch's changes by hand
 }
 
-// StateOf returns the state for the result of a transaction's lookup. The error is err if the lookup has failed.
+// StateOf converts the result of a transaction's lookup, t and err, to a state. The errors NotFound and IDExpired
+// become states. Any other error is returned.
 func StateOf(t *wire.Transaction, err error) (orphan.State, error) {
 	switch {
 	case errors.Is(err, &reason.Error{Code: reason.NotFound}):
@@ -95,8 +97,9 @@ func StateOf(t *wire.Transaction, err error) (orphan.State, error) {
 	return orphan.StateOf(t.State, t.Restored), nil
 }
 
-// Inconclusive reports whether a local commit may overrule a transaction's state. An abort is conclusive if the transaction has
-// begun here, unless the cluster that a restore has replaced may have committed it.
+// Inconclusive reports whether the mark of a local commit may overrule a transaction's state. An abort is normally
+// conclusive if the transaction has begun in this cluster. The exception is a restored transaction, which the cluster
+// before the restore may have committed.
 func Inconclusive(state orphan.State, t *wire.Transaction) bool {
 	return state.NeedsRuling() && (state != orphan.Aborted || len(t.Branches) == 0)
 }
@@ -110,17 +113,20 @@ func isHandled(t *wire.Transaction, branch uint32) bool {
 	return b.Settlement != nil || b.Resolution != ""
 }
 
-// Abandoned reports whether a branch that a service lists may be rolled back there: its
-// transaction has aborted, and does not record it as another service's. The abort of a restored transaction proves
-// nothing, even after it is resolved: operators resolve those in bulk.
+// Abandoned reports whether a branch that a service lists may be rolled back at that service. The branch's transaction
+// must have aborted, and must not record the branch as belonging to another service.
+//
+// The abort of a restored transaction proves nothing. That holds even after an operator has resolved the transaction,
+// because operators resolve restored transactions in bulk.
 func Abandoned(t *wire.Transaction, service string, branch uint32) bool {
 	return orphan.StateOf(t.State, t.Restored) == orphan.Aborted &&
 		(int64(branch) > int64(len(t.Branches)) || branch > 0 && t.Branches[branch-1].Service == service)
 }
 
-// Revived reports whether a branch that a service lists belongs to a committed transaction, so that the service has
-// lost its commit. An operator who has settled or resolved the branch may have made its changes by hand, and the
-// cluster that a restore has replaced may have aborted the transaction.
+// Revived reports whether a branch that a service lists as prepared belongs to a committed transaction, which means
+// that the service has lost the branch's commit. Revived is false in two cases where a second commit would be unsafe:
+//   - An operator has settled or resolved the branch, and may have made the branch's changes by hand.
+//   - The transaction is restored, so the cluster before the restore may have aborted it.
 func Revived(t *wire.Transaction, service string, branch uint32) bool {
 	if t.State != "committed" || t.Restored || branch == 0 || int64(branch) > int64(len(t.Branches)) {
 		return false
@@ -129,8 +135,8 @@ func Revived(t *wire.Transaction, service string, branch uint32) bool {
 	return b.Service == service && !isHandled(t, branch) && (b.State == "committed" || b.Hazard == "unknown")
 }
 
-// willEnd reports whether a restored transaction has yet to end a listed branch. It never ends one that the backup
-// lacks, so that is an orphan even while the transaction is undecided.
+// willEnd reports whether a restored transaction has yet to end a listed branch. A restored transaction never ends a
+// branch that is missing from the backup. Such a branch is an orphan even while the transaction is undecided.
 func willEnd(t *wire.Transaction, service string, branch uint32) bool {
 	if !t.Ended.IsZero() || branch == 0 || int64(branch) > int64(len(t.Branches)) {
 		return false
@@ -139,11 +145,12 @@ func willEnd(t *wire.Transaction, service string, branch uint32) bool {
 	return b.Service == service && (t.Abort == nil || b.State == "rolling_back" || b.State == "refused")
 }
 
-// sweep examines a service once and returns the orphans that remain. If complete is false, there may be
-// others.
+// sweep examines a service once and returns the orphans that remain. If complete is false, the service may have more
+// orphans.
 //
-// The transactions are looked up between two listings. A transaction counts as committed only once its
-// participants have acknowledged, so a branch that is still listed after that is not a race.
+// sweep lists the branches, looks up their transactions, and lists the branches again. A transaction counts as
+// committed only once its participants have acknowledged the commit. So if the second listing still has a branch of a
+// committed transaction, the listing has not merely raced with the commit.
 func (s *Sweeper) sweep(ctx context.Context, service Service) (orphans []wire.Orphan, complete bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, maxDuration)
 	defer cancel()
@@ -194,11 +201,12 @@ func (s *Sweeper) list(ctx context.Context, service Service) (listed map[branchI
 	return listed, true, nil
 }
 
-// maxLookupFailures is how many failed lookups end a sweep's lookups. Each may have waited for a leader.
+// maxLookupFailures is the number of failed lookups after which a sweep looks up no more transactions. The limit saves
+// time, since each failed lookup may have waited for a leader.
 const maxLookupFailures = 10
 
-// suspects returns the listed branches that no open transaction accounts for, in order. The error
-// is that of the first lookup that failed.
+// suspects returns the listed branches that no open transaction will end, ordered by transaction and branch. failure is
+// the error of the first lookup that failed.
 func (s *Sweeper) suspects(ctx context.Context, service Service, listed map[branchID]rm.Prepared) (list []suspect, failure error) {
 	failures := 0
 	for _, id := range slices.SortedFunc(maps.Keys(listed), func(a, b branchID) int {
@@ -256,7 +264,7 @@ func (s *Sweeper) resolve(ctx context.Context, service Service, suspects []suspe
 	if err != nil {
 		return nil, err
 	}
-	var silent []string // each would cost a timeout for every branch
+	var silent []string // services that did not respond; asking again would cost a timeout for every branch
 	changed := false
 	for i := range suspects {
 		b, p := &suspects[i], listed[suspects[i].branchID]
@@ -302,7 +310,9 @@ func (s *Sweeper) resolve(ctx context.Context, service Service, suspects []suspe
 	return orphans, nil
 }
 
-// check lets the deciding database overrule a suspect's verdict. It returns silent with the services that did not respond.
+// check asks the deciding database about a suspect, and lets the response overrule the suspect's verdict. silent lists
+// the services that have not responded during this sweep, which are not asked again. check returns that list, extended
+// by the services that did not respond this time.
 func (s *Sweeper) check(ctx context.Context, b *suspect, decidedBy string, silent []string) []string {
 	check, err := s.coordinator.CheckOrphan(ctx, wire.OrphanQuery{ID: b.txn.String(), DecidedBy: decidedBy, Skip: silent})
 	b.decidedBy = cmp.Or(decidedBy, check.Service)

@@ -25,9 +25,8 @@ const (
 	maxReported          = 1000 // limit on orphans, and on errors, in a Report
 )
 
-// Sweeper sweeps every service periodically, when it registers, and on request. It keeps its
-// findings in memory: a node that takes over starts by sweeping every service. It is safe for
-// concurrent use.
+// Sweeper sweeps each service periodically, when the service registers, and on request. Findings are kept only in
+// memory, so a node that takes over starts by sweeping every service. Sweeper is safe for concurrent use.
 type Sweeper struct {
 	coordinator Coordinator
 	cluster     string
@@ -73,7 +72,7 @@ func (s *Sweeper) Request(service string) {
 	}
 }
 
-// entries returns an entry for each registered service, and drops those of services that are gone.
+// entries returns an entry for each registered service, and drops the entries of services that are gone.
 func (s *Sweeper) entries() []*entry {
 	services := s.coordinator.Services()
 	s.mu.Lock()

@@ -9,12 +9,13 @@ import (
 const (
 	// maxGroupChecks keeps a group's statement far below every server's limits.
 	maxGroupChecks = 256
-	// overlapAfter is how long a group waits for the one before it. A slower one is far from its server or has lost
-	// its connection, so waiting for it would only add latency.
+	// overlapAfter is the longest that a group waits for the previous group's lookup. A lookup that takes longer has a
+	// distant server or has lost its connection, so waiting for that lookup would only add latency.
 	overlapAfter = 10 * time.Millisecond
 )
 
-// checkGroups lets the checks that arrive while a lookup is running share the next one. It is safe for concurrent use.
+// checkGroups combines the lookups of concurrent checks. All checks that arrive while one lookup is running share the
+// next lookup. checkGroups is safe for concurrent use.
 type checkGroups struct {
 	lookUp func(ctx context.Context, transactions []string) (Marks, error)
 
@@ -22,7 +23,7 @@ type checkGroups struct {
 	newest *checkGroup
 }
 
-// checkGroup is one lookup. Its first member runs it.
+// checkGroup is the set of checks that share one lookup. The first check to join the group runs the lookup.
 type checkGroup struct {
 	transactions []string // guarded by checkGroups.mu until closed is set
 	closed       bool     // it takes no more members
@@ -60,7 +61,9 @@ func (g *checkGroups) join(transaction string) (group, previous *checkGroup, fir
 	return group, previous, first
 }
 
-// run fails the whole group if ctx ends. That is rare, because a check's work outlives its call, and the coordinator retries.
+// run waits for the previous group, and then runs the lookup of group. ctx belongs to the group's first check, so all
+// checks of the group fail if that ctx ends. This is acceptable for two reasons: ctx rarely ends, because a check's
+// work outlives its call, and the coordinator retries a failed check.
 func (g *checkGroups) run(ctx context.Context, group, previous *checkGroup) {
 	defer close(group.done)
 	if previous != nil {

@@ -15,15 +15,18 @@ import (
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
-// DecisionTable is one database's access to the rows of local commits; see package localcommit.
+// DecisionTable is one database's access to the rows of local commits; see package localcommit. A transaction has at
+// most one row. The row says yes if it is the application's mark, and no if a check has inserted it.
 type DecisionTable struct {
 	Action string
-	// Confirm returns the committed rows of some transactions, once they are durable on the server that showed them and
-	// on its standbys. It takes one round trip, and waits for no open local transaction.
+	// Confirm returns the committed rows of the given transactions. It returns only when the rows are durable, both on
+	// the server from which they were read and on that server's standbys. Confirm takes one round trip, and does not
+	// wait for any open local transaction.
 	Confirm func(ctx context.Context, query agentlink.Query, transactions []string) (Marks, error)
-	// Refuse inserts the row that says no, unless there is a row. It soon fails with a lock timeout if a mark is open.
+	// Refuse inserts a row that says no, unless the transaction already has a row. If an application has inserted the
+	// mark but not committed yet, Refuse soon fails with a lock timeout.
 	Refuse func(ctx context.Context, tx *sql.Tx, transaction string) (inserted bool, err error)
-	// Committed selects those of evidence.MaxBranches ids whose rows say yes.
+	// Committed is a query that takes evidence.MaxBranches ids, and selects the ids whose rows say yes.
 	Committed string
 	// CommittedAfter selects the ids and scopes of the rows that say yes, in order. It takes an id and a limit.
 	CommittedAfter string
@@ -31,7 +34,7 @@ type DecisionTable struct {
 	Complete string
 }
 
-// Marks tells, for each transaction that has a row, whether that says yes.
+// Marks has an entry for each transaction that has a row. The value is true if the row says yes.
 type Marks map[string]bool
 
 // decisionDriver is the Driver of a database that has an agent.
@@ -109,7 +112,7 @@ func (b *Backend) NewChecker(query agentlink.Query) *Checker {
 	return c
 }
 
-// Check returns what a transaction's row says. If there is none, it inserts one that says no.
+// Check returns what a transaction's row says. If the transaction has no row, Check inserts a row that says no.
 func (c *Checker) Check(ctx context.Context, transaction string) (localcommit.Result, error) {
 	if result, err := c.confirm(ctx, transaction); !errors.Is(err, store.ErrUnconfirmed) {
 		return result, err
@@ -135,8 +138,9 @@ func (c *Checker) confirm(ctx context.Context, transaction string) (localcommit.
 	return localcommit.RolledBack, nil
 }
 
-// noteMarks records beside the identity that the database has marks, because a dump of one schema may omit them. An empty
-// table in their place would make committed orders look lost or rolled back.
+// noteMarks records that the database has marks. The note is stored beside the identity, because a dump of one schema
+// may have the identity but omit the table of marks. Without the note, an empty table of marks would make committed
+// transactions look lost or rolled back.
 func (c *Checker) noteMarks(ctx context.Context) {
 	if c.noted.Swap(true) {
 		return
@@ -147,7 +151,8 @@ func (c *Checker) noteMarks(ctx context.Context) {
 	}
 }
 
-// refuse returns Open, Forgotten, or nothing if the transaction now has a row.
+// refuse tries to insert a row that says no. The result is Open if an uncommitted mark is in the way, and Forgotten if
+// the id is below the watermark. The result is empty if the transaction now has a row, whoever inserted it.
 func (c *Checker) refuse(ctx context.Context, transaction string) (result localcommit.Result, err error) {
 	b := c.b
 	err = b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (commit bool, err error) {

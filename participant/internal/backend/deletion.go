@@ -21,9 +21,9 @@ type mark struct {
 	below         string
 }
 
-// deletion is one round of deleting a shard's forgotten rows from one table. It walks the primary key in pages and
-// stores its progress. So the rows that stay, such as those of other shards and services, are read only once. Every step
-// has a timeout, so that a held lock or a missing standby cannot block it forever.
+// deletion is one round of deleting a shard's forgotten rows from one table. The round walks the primary key in pages
+// and stores its progress. The rows that stay, such as the rows of other shards and services, are therefore read only
+// once. Every step has a timeout, so that a lock or a missing standby cannot block the round forever.
 type deletion struct {
 	*Backend
 	below    string
@@ -31,7 +31,7 @@ type deletion struct {
 	page     string // a form of Queries.Page
 
 	watermarks func(ctx context.Context, tx *sql.Tx) ([]mark, error)
-	// first returns the lowest id to delete, or "". Both ends of its range are included, as in remove.
+	// first returns the lowest id to delete, or "". In both first and remove, the range includes from and to.
 	first  func(ctx context.Context, q store.Querier, from, to string) (string, error)
 	remove func(ctx context.Context, tx *sql.Tx, from, to string) error
 }
@@ -46,7 +46,7 @@ func (d *deletion) run(ctx context.Context, from string) (reached string, err er
 			return reached, err
 		}
 		if reached == d.below {
-			break // the next round stores this, which saves a transaction
+			break // the next round stores this progress, which saves a transaction
 		}
 		if err := d.step(ctx, func(ctx context.Context, tx *sql.Tx) error { return d.storeProgress(ctx, tx, reached) }); err != nil {
 			return reached, fmt.Errorf("store the progress: %w", err)
@@ -83,7 +83,7 @@ func (d *deletion) storeProgress(ctx context.Context, tx *sql.Tx, reached string
 	return d.raise(ctx, tx, d.Queries.RaiseQuietly, mark{store.ProgressRows, d.progress, reached})
 }
 
-// raise stores a mark, unless that would lower it.
+// raise stores m in assent_watermark, unless the stored value is already higher.
 func (d *deletion) raise(ctx context.Context, tx *sql.Tx, query string, m mark) error {
 	if _, err := tx.ExecContext(ctx, d.Queries.InsertForgotten, m.shards, m.shard, m.below); err != nil {
 		return err
@@ -92,7 +92,8 @@ func (d *deletion) raise(ctx context.Context, tx *sql.Tx, query string, m mark) 
 	return err
 }
 
-// deletePage scans up to forgetScanRows rows, and deletes the forgotten ones in batches. It returns how far it got.
+// deletePage scans up to forgetScanRows rows, and deletes the forgotten rows among them, about forgetBatchRows in each
+// local transaction. It returns the id up to which rows have been deleted.
 func (d *deletion) deletePage(ctx context.Context, from string) (reached string, err error) {
 	var first, end string
 	scanCtx, cancel := context.WithTimeout(ctx, d.CallTimeout)

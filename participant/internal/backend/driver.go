@@ -23,12 +23,12 @@ type Driver interface {
 	preparedDriver
 	agentDriver
 
-	// CheckServer rejects a configuration that could lose votes, and warns of one that is harmful.
+	// CheckServer rejects a server configuration that could lose votes, and warns of a configuration that is harmful.
 	CheckServer(ctx context.Context) error
 	CreateTables(ctx context.Context, schema []string) error
 	// CheckKeys rejects a table without its key.
 	CheckKeys(ctx context.Context) error
-	// Start runs once the tables exist. Close releases what it has acquired.
+	// Start runs after the tables have been created. Close releases what Start has acquired.
 	Start(ctx context.Context) error
 	Close()
 	// ForActions returns the backend of the service's actions, which never use prepared transactions.
@@ -36,16 +36,17 @@ type Driver interface {
 }
 
 type rowDriver interface {
-	// Insert inserts the branch's row unless it exists. It must be the first statement of its transaction: the primary
-	// key then makes one of several concurrent duplicates the owner, and the others wait for it to finish.
+	// Insert inserts the branch's row unless the row exists. Insert must be the first statement of its transaction. If
+	// duplicates of a call run concurrently, the primary key then lets one duplicate own the branch, and makes the
+	// other duplicates wait until the owner has finished.
 	Insert(ctx context.Context, tx *sql.Tx, args []any) (Claim, error)
-	// Claim inserts the call's FirstRow. If that is new, it then reads the watermark.
+	// Claim inserts the call's FirstRow. If the branch had no row before, Claim then reads the watermark.
 	Claim(ctx context.Context, tx *sql.Tx, c *Call) (Claim, error)
 	// ReadWatermark runs a query that must see the watermark of every deletion that tx has seen.
 	ReadWatermark(ctx context.Context, tx *sql.Tx, query string, args []any) (sql.NullString, error)
-	// Confirm waits until the synchronous standbys have the branch in the given state. It looks for the branch in the
-	// local transaction that waits, because any earlier statement may have run on a former primary. If the branch is
-	// not there, it returns store.ErrUnconfirmed.
+	// Confirm waits until the synchronous standbys have the branch in the given state. Confirm looks for the branch in
+	// the same local transaction that waits for the standbys, because any earlier statement may have run on a former
+	// primary. If the branch is not found, Confirm returns store.ErrUnconfirmed.
 	Confirm(ctx context.Context, c *Call, state string) error
 	// CheckComplete fails while a dump is loading. Only reads outside of a local transaction need to call it.
 	CheckComplete(ctx context.Context, q store.Querier) error
@@ -70,8 +71,9 @@ type workDriver interface {
 }
 
 type preparedDriver interface {
-	// Bind binds a database with prepared transactions to the first cluster that calls, whose sweep may end them. It
-	// rejects calls from any other. BoundTo returns that cluster, or "".
+	// Bind binds a database with prepared transactions to the first cluster that calls. That cluster's sweep may end
+	// the prepared transactions. Bind rejects calls from any other cluster. BoundTo returns the cluster that the
+	// database is bound to, or "".
 	Bind(ctx context.Context, cluster, transaction string) error
 	BoundTo(ctx context.Context) (string, error)
 	// HidesRow reports whether the branch's row is invisible until the branch commits.
@@ -80,7 +82,8 @@ type preparedDriver interface {
 	Holds(key protocol.BranchKey) bool
 	// IsPrepared reports whether the branch is a prepared transaction. If not, its row is visible or absent.
 	IsPrepared(ctx context.Context, c *Call) (bool, error)
-	// Repeat returns the vote of such a branch. If it has made the row visible instead, it calls prepare.
+	// Repeat returns the vote of a branch that is already a prepared transaction. If Repeat has instead made the
+	// branch's row visible, Repeat calls prepare to get the vote.
 	Repeat(ctx context.Context, c *Call, prepare func() (Vote, error)) (v Vote, found bool, err error)
 	// Finish commits or rolls back the branch, and returns its durable outcome. handler ends a Handler's branch.
 	Finish(ctx context.Context, c *Call, handler EndFunc) (string, error)
@@ -136,8 +139,10 @@ func (c Call) WithVerdict(v Vote) *Call {
 	return &c
 }
 
-// MustYield reports whether the prepare c must vote no rather than wait for a branch of the prepared transaction
-// holder. The same id is another branch of c's transaction, in the same database.
+// MustYield reports whether the prepare c must vote no rather than wait for a prepared branch of the transaction
+// holder. Unless c has MayWait or OnePhase, c may wait only for an older transaction. If holder is the id of c's own
+// transaction, the prepared branch is another branch of that transaction in the same database, and c must not wait for
+// it either.
 func (c *Call) MustYield(holder string) bool {
 	return c.Kind == outcome.Prepare && !c.MayWait && !c.OnePhase && holder >= c.Transaction
 }

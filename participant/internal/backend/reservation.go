@@ -17,12 +17,14 @@ import (
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
-// With PostgreSQLPrepared and MySQLPrepared, an agent can hold a branch as a reservation instead of a prepared
-// transaction. Its row then goes through the states of a Handler's branch, in ordinary local transactions at read
-// committed. In place of the payloads, the row has a record from which any agent can end the branch.
+// With PostgreSQLPrepared and MySQLPrepared, an agent can keep a branch as a reservation instead of a prepared
+// transaction. The branch's row then goes through the same states as the row of a Handler's branch, in ordinary local
+// transactions at read committed. In place of the payloads, the row has a record from which any agent can end the
+// branch.
 
-// FinishRow is Driver.Finish for a branch that is not a prepared transaction: a reservation, or one that has ended
-// or never began. The statement configure, if any, precedes the work of a reservation.
+// FinishRow is Driver.Finish for a branch that is not a prepared transaction. Such a branch is a reservation, has
+// already ended, or never began. If the statement configure is not empty, it runs before a reservation's confirm or
+// cancel.
 func (b *Backend) FinishRow(ctx context.Context, c *Call, configure string) (result string, err error) {
 	apply, run := b.endRow, b.Reservations.End
 	if c.repair != nil {
@@ -40,7 +42,8 @@ func (b *Backend) FinishRow(ctx context.Context, c *Call, configure string) (res
 		}
 		err := run(ctx, tx, c.Kind, recordOf(operations))
 		if err != nil && !b.Dialect.Retryable(err) {
-			// Not wrapped: a lock timeout in the work must not be taken for one on the branch's row, nor a refusal for a vote.
+			// The error is deliberately not wrapped. Otherwise a lock timeout in the work could be taken for a lock
+			// timeout on the branch's row, and a refusal could be taken for a vote.
 			err = protocol.Known(errors.New(err.Error()))
 		}
 		return err
@@ -67,7 +70,8 @@ type Transition struct {
 	Term     int64
 }
 
-// Transition returns what a decision expects of its row and does to it, for a statement that does not read it first.
+// Transition returns the state in which a commit or rollback expects the branch's row, and the state in which it leaves
+// the row. A statement can then update the row without reading the row first.
 func (m Member) Transition() Transition {
 	from := outcome.Prepared
 	if m.WasRefused && m.Call.Kind == outcome.Rollback {
@@ -101,14 +105,15 @@ func (b *Backend) WithReservations(ctx context.Context, page []InDoubt, after pr
 	return PageAfter(append(page, reserved...), after, limit), err
 }
 
-// A definition is stored in the outcome table, so that it needs no other table or privilege. Its key sorts after every
-// transaction id, so no version deletes it.
+// A definition is stored in the outcome table, so that definitions need no other table or privilege. A definition's key
+// sorts after every transaction id, so no version of Assent deletes the row as forgotten.
 func definitionKey(version string) *Call {
 	return &Call{BranchKey: protocol.BranchKey{Transaction: "op:" + version}, Home: protocol.Home{Shards: 1}}
 }
 
-// StoreDefinition stores what the records of many reservations refer to, unless that version is stored already. A
-// version has at most 32 bytes. Call it before the first reservation, or InDoubt does not list them.
+// StoreDefinition stores the definition of an operation, to which the records of many reservations refer. It keeps the
+// stored definition if that version exists already. A version has at most 32 bytes. Call StoreDefinition before the
+// first reservation, because InDoubt lists no reservations until a definition has been stored.
 func (b *Backend) StoreDefinition(ctx context.Context, version string, definition json.RawMessage) error {
 	err := b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (bool, error) {
 		r := store.Row{Row: outcome.Row{State: outcome.ReadOnly}, Operations: []json.RawMessage{definition}}

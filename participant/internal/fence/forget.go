@@ -15,8 +15,9 @@ import (
 
 const UnknownProgress = "?" // progress is unknown, and must be read from the database
 
-// Each round rewrites a shard's watermark, which nearly every call reads. While an old snapshot holds back the database's
-// own clean-up, a call reads all its versions. So the rounds are as rare as they can be at the cost of few extra records.
+// Each round of deletion updates the row with a shard's watermark, and nearly every call reads that row. While an old
+// snapshot keeps the database from removing old row versions, each call has to read all versions of the row. Rounds
+// should therefore be rare. These limits make rounds as rare as possible while only a few extra records are kept.
 const (
 	minPause      = time.Second
 	maxPause      = 30 * time.Second
@@ -24,7 +25,8 @@ const (
 	warningPeriod = 10 * time.Minute
 )
 
-// Watermark is a call's forgotten_below. Token and Cluster are the call's, if the records that it covers depend on them.
+// Watermark is a call's forgotten_below. Token and Cluster are copied from the call if they determine which records the
+// watermark covers.
 type Watermark struct{ Below, Token, Cluster string }
 
 // supersedes reports whether w is higher than old. A restored cluster's watermark may start lower.
@@ -32,8 +34,9 @@ func (w Watermark) supersedes(old Watermark) bool {
 	return cmp.Or(cmp.Compare(incarnationOf(w.Token), incarnationOf(old.Token)), cmp.Compare(w.Below, old.Below)) > 0
 }
 
-// RemoveFunc stores a watermark and deletes the records below it. Those below from were deleted in an earlier round;
-// from is UnknownProgress in the first. It returns how far it got, even with an error.
+// RemoveFunc stores the watermark w and deletes the records below w. The records below from were already deleted in an
+// earlier round. In the first round, from is UnknownProgress. reached is the id up to which records have been deleted,
+// and is valid even with an error.
 type RemoveFunc func(ctx context.Context, h protocol.Home, from string, w Watermark) (reached string, err error)
 
 // Forgetter deletes the records of ended branches that the coordinator has forgotten, in the background.
@@ -65,8 +68,8 @@ type shardCleanup struct {
 	failingSince, warnedAt time.Time
 }
 
-// Start starts the rounds of deletion. A shard's rounds are at least interval apart. If that is 0, the pause
-// grows with the coordinator's retention. Call Close to stop them.
+// Start starts the rounds of deletion. A shard's rounds are at least interval apart. If interval is 0, the pause
+// between rounds grows with the coordinator's retention. Call Close to stop the rounds.
 func (f *Forgetter) Start(log *slog.Logger, interval time.Duration, remove RemoveFunc) {
 	ctx, cancel := context.WithCancel(context.Background())
 	f.log, f.interval, f.remove, f.stop = log, max(interval, 0), remove, cancel
@@ -81,7 +84,8 @@ func (f *Forgetter) Close() {
 	<-f.end
 }
 
-// Observe remembers a call's forgotten_below if it is the highest, and its verified_run.
+// Observe records a call's forgotten_below and verified_run. A forgotten_below counts only if it is the highest so far
+// for the shard h.
 func (f *Forgetter) Observe(h protocol.Home, below, verified string) {
 	f.ObserveWatermark(h, Watermark{Below: below}, verified)
 }
@@ -117,8 +121,8 @@ func (s *shardCleanup) rewind(to string) {
 	s.rewinds++
 }
 
-// VerifiedRun returns the only run of the server on which records may be deleted. On any other, a higher watermark
-// would hide lost commits. It is empty if the coordinator sets no such condition.
+// VerifiedRun returns the only run of the database server during which records may be deleted. During any other run,
+// raising the watermark would hide lost commits. The result is empty if the coordinator sets no such condition.
 func (f *Forgetter) VerifiedRun() string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -133,8 +137,8 @@ func (f *Forgetter) Covers(h protocol.Home, transaction string) bool {
 	return s != nil && transaction < s.seen.Below
 }
 
-// Reopen is called when a prepared branch has ended. If its record is in the range that was already
-// cleaned, the next round goes back to it.
+// Reopen is called when a prepared branch has ended. If the branch's record is in the range that was already cleaned,
+// the next round starts again from that record.
 func (f *Forgetter) Reopen(h protocol.Home, transaction string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -183,7 +187,8 @@ func (f *Forgetter) run(ctx context.Context) {
 	}
 }
 
-// due returns the shards that need a round now. If others need one later, it arranges another look.
+// due returns the shards that need a round now. If another shard will need a round later, due wakes the background loop
+// so that the loop looks again.
 func (f *Forgetter) due() (due []protocol.Home) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -210,7 +215,9 @@ func (f *Forgetter) pause(s *shardCleanup) time.Duration {
 	return min(time.Since(protocol.TimeOf(s.seen.Below))/pausesPerAge, maxPause)
 }
 
-// round cleans up one shard. It returns false if no other round can succeed until a call names another run or watermark.
+// round cleans up one shard. It returns false if the rounds of the other shards are pointless: either ctx has ended, or
+// the server's current run is not verified. In the second case, no round can succeed until a call names another run or
+// watermark.
 func (f *Forgetter) round(ctx context.Context, h protocol.Home) bool {
 	f.mu.Lock()
 	s := f.shards[h]

@@ -7,18 +7,18 @@ import (
 	"time"
 )
 
-// A process that freezes or loses its network cannot roll back its local transactions, and the server keeps their
-// sessions. They hold the outcome row, so no other instance could end the branch. Every local transaction therefore
-// has the server end its session once it has been idle for longer than a running process would allow. A prepared
-// branch survives its session.
+// A process that freezes or loses its network cannot roll back its local transactions, and the database server keeps
+// their sessions open. Such a session keeps the lock on its branch's outcome row, so no other instance could end the
+// branch. Every local transaction therefore sets an idle limit, after which the server ends the session. The limit is
+// longer than a running process would leave the transaction idle. Ending a session does not end a prepared branch.
 
-// idleGrace lets the process's own time limits expire first, because they report the cause.
+// idleGrace is added to the idle limit, so that the process's own timeouts expire first. Their errors name the cause.
 const idleGrace = time.Second
 
-// maxIdleLimit is within the range of every server's setting.
+// maxIdleLimit caps the idle limit at a value that every database server accepts.
 const maxIdleLimit = 24 * 24 * time.Hour
 
-// idleLimit returns how long a local transaction may be idle if it is rolled back when ctx ends. 0 means no limit.
+// idleLimit returns the idle limit for a local transaction that is rolled back when ctx ends. 0 means no limit.
 func (db *DB) idleLimit(ctx context.Context) time.Duration {
 	if db.minIdle == 0 {
 		return 0

@@ -13,8 +13,8 @@ import (
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
-// attachedBranches keeps the connections that prepared XA transactions are attached to. Losing one is
-// safe: the transaction stays prepared, and another connection can end it.
+// attachedBranches keeps the connections that prepared XA transactions are attached to. Losing such a connection is
+// safe: the transaction stays prepared, and another connection can end the transaction.
 type attachedBranches struct {
 	mu       sync.Mutex
 	branches map[protocol.BranchKey]*attachedBranch
@@ -29,8 +29,8 @@ type attachedBranch struct {
 	unwatched chan struct{} // closed when the watcher no longer uses the connection
 }
 
-// pingInterval is how often an attached connection is pinged. That keeps the server's wait_timeout from
-// closing it, and frees its slot after another process has taken the branch over.
+// pingInterval is how often an attached connection is pinged. The pings keep the server's wait_timeout from closing the
+// connection. A failed ping also frees the connection's slot after another process has taken the branch over.
 const pingInterval = 500 * time.Millisecond
 
 // add takes over the connection of a prepared transaction.
@@ -46,7 +46,8 @@ func (a *attachedBranches) add(key protocol.BranchKey, t *Tx, free func()) {
 	a.watchers.Go(func() { a.watch(key, b) })
 }
 
-// watch pings the connection until the branch is taken, and removes the branch if that fails.
+// watch pings the connection until the branch is taken. If a ping fails, watch removes the branch and discards its
+// connection.
 func (a *attachedBranches) watch(key protocol.BranchKey, b *attachedBranch) {
 	defer close(b.unwatched)
 	for err := error(nil); err == nil; {
@@ -104,9 +105,12 @@ func (a *attachedBranches) End(ctx context.Context, key protocol.BranchKey, stat
 	return ended, nil
 }
 
-// endOnPrimary runs the statement and restores the session. It fails on a read-only server, where a privileged account
-// could make a commit that the next primary never receives. On a server that does not sync its logs, it frees the branch's
-// locks and then fails, because a crash could undo that. The checks are part of a request that is needed anyway.
+// endOnPrimary runs the statement and restores the session. It fails in two cases:
+//   - The server is read-only. A privileged account could make a commit there that the next primary never receives.
+//   - The server does not sync its logs. The statement still runs and frees the branch's locks, but a crash could undo
+//     the statement.
+//
+// Both checks are part of a request that is needed anyway.
 func (b *attachedBranch) endOnPrimary(ctx context.Context, statement string) error {
 	if b.bare {
 		return b.execLast(ctx, b.conn.ExecContext, failIf(readOnlyCondition)+"; "+statement+"; "+failIf(notSyncingCondition))

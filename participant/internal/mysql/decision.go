@@ -20,8 +20,12 @@ func (d driver) DecisionTable() backend.DecisionTable {
 	}
 }
 
-// confirmMarks reads without locks, so no open mark delays it. It then writes a row of its own, because InnoDB shows a
-// commit before it has synced it, and only a transaction that writes waits for the log and the replica.
+// confirmMarks implements backend.DecisionTable.Confirm. It reads the marks without locks, so an uncommitted mark does
+// not delay the read.
+//
+// InnoDB makes a commit visible before the commit is synced, so a mark that was read may not be durable yet.
+// confirmMarks therefore also writes a row: only a transaction that writes waits for the log and for the replica when
+// it commits.
 func (d driver) confirmMarks(ctx context.Context, _ agentlink.Query, transactions []string) (_ backend.Marks, err error) {
 	query := []byte(`SELECT txn, committed FROM assent_v1_decision FORCE INDEX (PRIMARY) WHERE txn IN (`)
 	for _, transaction := range transactions {
@@ -44,7 +48,8 @@ func (d driver) confirmMarks(ctx context.Context, _ agentlink.Query, transaction
 	return marks, nil
 }
 
-// insertRefusal looks for a lock first, because the insert would wait for at least a second.
+// insertRefusal implements backend.DecisionTable.Refuse. It first tests with NOWAIT whether the row is locked, because
+// an insert would wait for the lock for at least a second.
 func insertRefusal(ctx context.Context, tx *sql.Tx, transaction string) (inserted bool, err error) {
 	err = tx.QueryRowContext(ctx, `SELECT 1 FROM assent_v1_decision WHERE txn = ? FOR UPDATE NOWAIT`, transaction).Scan(new(int))
 	if !errors.Is(err, sql.ErrNoRows) {

@@ -31,7 +31,8 @@ type bareBeginner interface {
 // pendingStart is the start of a bare transaction that has not been sent yet.
 type pendingStart struct{ statements, xid string }
 
-// deferStart makes the transaction bare, if its connection supports that. set configures the session.
+// deferStart makes the transaction bare, if its connection supports bare transactions. A bare transaction sends nothing
+// when it begins. Its start is kept in t.pending, and is sent later. set is the statement that configures the session.
 func (t *Tx) deferStart(set, xid string) {
 	_ = t.conn.Raw(func(driverConn any) error { // if the connection is closed, its next use fails too
 		if c, ok := driverConn.(bareBeginner); ok && c.BeginBareNext() {
@@ -47,8 +48,9 @@ func (t *Tx) deferStart(set, xid string) {
 
 // started records the result of the request that began with the pending start, and returns the error to report.
 //
-// Most errors do not reveal which statement failed. t.xid then stays empty, because XA ROLLBACK could hit the branch
-// of another session. If the XA transaction has started, it rejects End's ROLLBACK, and ends with its connection.
+// Most errors do not reveal which statement of the request failed. t.xid then stays empty, because an XA ROLLBACK of
+// that xid could hit the branch of another session. If the XA transaction did start, the server rejects the plain
+// ROLLBACK that End sends, and the XA transaction ends when its connection is closed.
 func (t *Tx) started(ctx context.Context, err error) error {
 	xid := t.pending.xid
 	t.pending = nil
@@ -64,8 +66,9 @@ func (t *Tx) started(ctx context.Context, err error) error {
 	return err
 }
 
-// execLast runs the statement that frees the session of its transaction. For a bare transaction, the same request
-// restores the session, so the statement may have taken effect even if the server returns an error.
+// execLast runs the statement that frees the session of its transaction. For a bare transaction, the same request also
+// restores the session's settings. An error may come from that second part, so the statement may have taken effect even
+// if the server returns an error.
 func (t *Tx) execLast(ctx context.Context, exec func(context.Context, string, ...any) (sql.Result, error), statement string) error {
 	if t.bare {
 		statement += "; " + t.restore
@@ -109,8 +112,8 @@ func (t *Tx) Start(ctx context.Context) error {
 	return nil
 }
 
-// StartWith sends the pending start and query in one request, and scans a row into results if there are any. Unless
-// reached is set, err is why the query did not run.
+// StartWith sends the pending start and query in one request. If results is not empty, StartWith scans one row into
+// results. If reached is false, the query did not run, and err says why.
 func (t *Tx) StartWith(ctx context.Context, query string, args, results []any) (reached bool, err error) {
 	query = string(appendQuery([]byte(t.pending.statements+"; "), query, args...))
 	if len(results) > 0 {
@@ -124,8 +127,9 @@ func (t *Tx) StartWith(ctx context.Context, query string, args, results []any) (
 	return true, err
 }
 
-// readAndCommit is a whole transaction from Begin: a query as in store.ForEachRow, further statements, and the commit.
-// A bare transaction takes one request. The rows count only if there is no error.
+// readAndCommit runs the rest of a transaction that has just begun: a query as in store.ForEachRow, further statements,
+// and the commit. For a bare transaction, all of that is one request. The caller may use the visited rows only if there
+// is no error.
 func (t *Tx) readAndCommit(ctx context.Context, query string, columns []any, visit func(), statements []string) error {
 	if !t.bare {
 		err := store.ForEachRow(ctx, t.SQL, query, nil, columns, visit)
@@ -146,7 +150,8 @@ func (t *Tx) readAndCommit(ctx context.Context, query string, columns []any, vis
 	return t.started(ctx, err)
 }
 
-// queryJoined runs a request in which one statement returns rows, and waits for those that follow it.
+// queryJoined runs a request in which one statement returns rows. It also waits for the statements that follow that
+// statement.
 func (t *Tx) queryJoined(ctx context.Context, request string, columns []any, visit func()) error {
 	rows, err := t.SQL.QueryContext(ctx, request)
 	if err != nil {

@@ -9,10 +9,11 @@ import (
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
-// A dump that is loaded over existing tables replaces one after the other, in alphabetical order. Assent's are complete
-// early, so a branch could then change a table that is about to be replaced, and keep its outcome row.
+// A dump that is loaded over existing tables replaces the tables one after the other, in alphabetical order. Assent's
+// tables are complete early. A branch could then change an application's table that is about to be replaced. The change
+// would be lost, while the branch's outcome row would stay.
 //
-// assent_cluster shows such a load. It precedes assent_outcome, and its only row is written once:
+// The table assent_cluster reveals such a load. It is loaded before assent_outcome, and its only row is written once:
 //
 //	                          server    create_time   update_time
 //	a restart, TRUNCATE       the same  the same
@@ -28,13 +29,16 @@ const (
 	clusterTable    = ownSchemaTables + ` AND table_name = 'assent_cluster'`
 	createdAt       = `CAST(coalesce(max(UNIX_TIMESTAMP(create_time)), 0) AS SIGNED)`
 
-	// A dump inserts the row within fillSeconds of the table's creation. A later write is a binding.
+	// A dump inserts the row of assent_cluster within fillSeconds of the table's creation. A later write does not come
+	// from a dump, but binds the database to a cluster.
 	fillSeconds = 5
-	// A dump has locked its last table after lockSeconds, and so keeps branches out until that is full.
+	// Within lockSeconds of creating its last table, a dump has locked that table. The lock keeps branches out until
+	// the table is full.
 	lockSeconds = 2
 
-	// Looking a table up is too slow for every transaction, above all on MySQL. These intervals are below the time that each
-	// server needs to replace Assent's other tables.
+	// Looking a table up in information_schema is too slow to do in every transaction, above all on MySQL, so lookups
+	// are at least this far apart. Each interval is shorter than the time that the server needs to replace Assent's
+	// other tables.
 	mariaDBLookupInterval = 2 * time.Millisecond
 	mySQLLookupInterval   = 20 * time.Millisecond
 )
@@ -45,7 +49,8 @@ type tableVersion struct {
 	created int64
 }
 
-// reloadGuard keeps transactions out of such a load. Until it is started, it notices none.
+// reloadGuard makes transactions fail while a dump is being loaded over the existing tables. The guard notices no load
+// until start has been called.
 type reloadGuard struct {
 	interval time.Duration
 	accepted atomic.Pointer[tableVersion]
@@ -77,8 +82,9 @@ func (r *reloadGuard) condition() string {
 	return fmt.Sprintf(`EXISTS (SELECT 1 FROM assent_cluster) AND `+other, v.server, v.created)
 }
 
-// conditionIfDue is condition, unless the latest lookup is recent. It is false on another server, so that a failover fails
-// no call. The next listing accepts that server's version.
+// conditionIfDue is like condition, but returns FALSE if the latest lookup is recent. The returned condition is also
+// false on any server other than the accepted one, so that a failover fails no call. The next listing accepts the new
+// server's version of the table.
 func (r *reloadGuard) conditionIfDue(latest *atomic.Pointer[time.Time]) string {
 	if at := latest.Load(); at != nil && time.Since(*at) < r.interval && !r.changed.Load() {
 		return `FALSE`
@@ -108,7 +114,8 @@ func (r *reloadGuard) check(ctx context.Context, q store.Querier) error {
 	return nil
 }
 
-// readVersion also reports whether the table got its row right after its creation.
+// readVersion returns the current version of assent_cluster. filled is true if the table got its row right after the
+// table's creation, as it does from a dump.
 func readVersion(ctx context.Context, q store.Querier) (v tableVersion, filled bool, err error) {
 	const query = `SELECT ` + serverName + `, ` + createdAt + `, coalesce(max(TIMESTAMPDIFF(SECOND, create_time, update_time)), -1)`
 	var writtenAfter int64

@@ -18,7 +18,7 @@ import (
 //   - Other sessions may see a branch before a replica has it, for example if its wait was interrupted.
 //   - At MariaDB's default wait point, AFTER_COMMIT, XA PREPARE does not wait at all.
 
-// earlyPrepareCondition returns an SQL condition: XA PREPARE returns without the replica that a commit waits for.
+// earlyPrepareCondition returns an SQL condition that is true if a commit waits for a replica, but XA PREPARE does not.
 func (m *Server) earlyPrepareCondition() string {
 	if !m.MariaDB {
 		return `FALSE`
@@ -26,9 +26,10 @@ func (m *Server) earlyPrepareCondition() string {
 	return `(@@global.rpl_semi_sync_master_enabled AND @@global.rpl_semi_sync_master_wait_point = 'AFTER_COMMIT')`
 }
 
-// writeToLog makes a commit wait for the log and the replica, which only a transaction that has changed a row does. Each
-// session uses its own row, so that the waits overlap. These rows must not be next to the watermarks, because a
-// serializable mark locks the gaps around those.
+// writeToLog inserts and deletes a row, so that the transaction's commit waits for the log and the replica. A
+// transaction that has changed no row does not wait. Each session uses its own row, so that the waits of different
+// sessions overlap. The rows must not be next to the watermarks, because a serializable transaction that inserts a mark
+// locks the gaps around the watermarks.
 var writeToLog = []string{
 	fmt.Sprintf(`INSERT INTO assent_watermark (shards, shard, forgotten) VALUES (%d, CONNECTION_ID(), '')`, store.ReplicaWaitRows),
 	fmt.Sprintf(`DELETE FROM assent_watermark WHERE shards = %d AND shard = CONNECTION_ID()`, store.ReplicaWaitRows),
@@ -75,8 +76,9 @@ func (d *xaDriver) Confirm(ctx context.Context, c *backend.Call, state string) e
 	return d.driver.Confirm(ctx, c, state)
 }
 
-// confirmPrepared returns the row of a prepared XA transaction, once the replica has that. The row's state is None if
-// the branch is not prepared. One local transaction does all this, so that it happens on one server.
+// confirmPrepared returns the row of a prepared XA transaction, once the replica has the XA transaction. The row's
+// state is None if the branch is not prepared. The lookup and the wait share one local transaction, so that both happen
+// on the same server.
 func (d *xaDriver) confirmPrepared(ctx context.Context, c *backend.Call) (r *store.Row, err error) {
 	r = new(store.Row)
 	err = d.readUncommitted(ctx, d.server.guards.current, func(tx *sql.Tx) error {

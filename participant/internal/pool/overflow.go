@@ -9,12 +9,15 @@ import (
 	"time"
 )
 
-// The application's own queries can fill a bounded pool while they wait for the rows of a prepared branch. The calls that
-// its transaction needs in order to end then open a connection beyond the pool's limit. database/sql cannot clone a pool,
-// and a connection held in reserve would be lost to those queries at the first restart of the database.
+// The application's own queries can fill a bounded pool while they wait for the rows of a prepared branch. The branch's
+// transaction cannot end without further calls, and those calls need connections too. Such a call therefore opens a
+// connection beyond the pool's limit.
 //
-// Raising MaxOpenConns wakes no waiter, so the next caller gets the new connection. Once the limit is restored, the pool
-// closes the first connection that is returned to it.
+// Two simpler designs do not work. database/sql cannot clone a pool. And a connection kept in reserve would break at
+// the first restart of the database, after which the waiting queries would take its place in the pool.
+//
+// Raising MaxOpenConns wakes no waiting query, so the next caller gets the new connection. Once the limit is restored,
+// the pool closes the first connection that is returned to it.
 
 const (
 	// overflowAfter is how long a call waits for a full pool, which is usually just busy.
@@ -23,14 +26,17 @@ const (
 	// caller. It doubles with each attempt, because the server may be slow to connect to.
 	initialDialTimeout = time.Second
 	maxDialTimeout     = time.Hour
-	// raiseFor is long enough to claim a connection, which counts before it is open. It is short because a connection
-	// that is returned meanwhile goes to a waiting query instead of being closed.
+	// raiseFor is how long the pool's limit stays raised. That is long enough to claim a connection, because the pool
+	// counts a connection before it is open. The time must be short: a connection that is returned while the limit is
+	// raised goes to a waiting query instead of being closed.
 	raiseFor = time.Millisecond
-	// maxExcess bounds what such queries can add to the pool. Beyond it, only FinishLane gets an extra connection.
+	// maxExcess bounds how far waiting queries can keep the pool above its limit in that way. Beyond maxExcess, only
+	// FinishLane gets an extra connection.
 	maxExcess = 8
 )
 
-// Lane is a kind of call that has one extra connection. Each kind may wait for the next, so they cannot share it.
+// Lane is a kind of call. Each lane has one extra connection. The lanes cannot share that connection, because a call in
+// one lane may wait for a call in a later lane.
 type Lane int
 
 const (
@@ -111,8 +117,8 @@ func connWithin(ctx context.Context, db *sql.DB, timeout time.Duration) (conn *s
 	return conn, err != nil && !time.Now().Before(deadline), err
 }
 
-// raiseLimit makes room for one more connection until restore is called, and takes the lane until done is. It returns
-// nils if the pool is not full, or if the lane must wait.
+// raiseLimit makes room in the pool for one more connection, until restore is called. It also occupies the lane, until
+// done is called. Both results are nil if the pool is not full, or if the lane must wait.
 func raiseLimit(db *sql.DB, l Lane) (restore, done func()) {
 	overflows.mu.Lock()
 	defer overflows.mu.Unlock()

@@ -130,7 +130,7 @@ func (d *preparedDriver) finishOnce(ctx context.Context, c *backend.Call) (strin
 	return result, err
 }
 
-// end commits or rolls back a prepared transaction, and reports false if it does not exist.
+// end commits or rolls back the prepared transaction gid. It returns false if there is no such prepared transaction.
 func (d *preparedDriver) end(ctx context.Context, phase outcome.Kind, gid string) (bool, error) {
 	if gid == "" {
 		return false, nil
@@ -189,15 +189,16 @@ func (d *preparedDriver) InDoubt(ctx context.Context, after protocol.BranchKey, 
 
 // Postpone handles work that keeps failing with a serialization failure or a deadlock.
 //
-// At SERIALIZABLE, PostgreSQL cannot cancel a prepared transaction, so work that conflicts with one
-// fails until that one ends. After a few quick attempts such a prepare gives no vote. The coordinator
-// retries it with backoff until the transaction's timeout, and in between the branch holds no
-// connection, no call slot and no state.
+// At SERIALIZABLE, PostgreSQL cannot cancel a prepared transaction. Work that conflicts with a prepared transaction
+// therefore fails until the prepared transaction ends. After a few quick attempts, the prepare of such work gives no
+// vote. The coordinator retries the prepare with backoff until the transaction's timeout. Between the retries, the
+// branch has no connection, no call slot and no state.
 //
-// Waiting can deadlock across databases: each of two transactions is prepared in one, and conflicts
-// with the other transaction in the other one. No database sees that cycle. Every cycle contains a
-// transaction that waits for a younger one, so that transaction gives up with a retryable no. It does
-// so right after its quick attempts: while it waits, its other prepared branches block others.
+// Waiting can deadlock across databases. For example, A is prepared in one database and B in another, and each
+// conflicts with the other in its second database. Neither database sees the cycle. Every cycle contains a transaction
+// that waits for a younger transaction, so a prepare that may be waiting for a younger transaction gives up with a
+// retryable no. The prepare gives up right after its quick attempts, because its transaction's other prepared branches
+// block other transactions for as long as it waits.
 func (d *preparedDriver) Postpone(ctx context.Context, c *backend.Call, conflict error) error {
 	if !Retryable(conflict) {
 		return nil
@@ -212,7 +213,7 @@ func (d *preparedDriver) Postpone(ctx context.Context, c *backend.Call, conflict
 			return nil
 		}
 	}
-	// Only the server's message: what the service wrapped around it may contain data.
+	// Report only the server's message. The text that the service has wrapped around that message may contain data.
 	return fmt.Errorf("%w: the work conflicts with other transactions in the database and is retried: %w",
 		protocol.ErrOverloaded, ServerError(conflict))
 }

@@ -22,9 +22,10 @@ import (
 //     driver that closes the session on that warning (see participant.PostgreSQL) turns it into a lost connection,
 //     which is an indefinite result.
 
-// keepDurable is a list of expressions that make their transaction's COMMIT or PREPARE wait as the
-// server's configuration requires, and ensure that warnings reach the client. It fails if fsync is off.
-// It sets nothing needlessly, because a second run would take that for the session's own choice.
+// keepDurable is a list of expressions that make their transaction's COMMIT or PREPARE wait as the server's
+// configuration requires, and ensure that warnings reach the client. The expressions fail if fsync is off. They set
+// synchronous_commit only where necessary, because a second evaluation would mistake the value for a choice that the
+// session has made.
 const keepDurable = `CASE
 		WHEN current_setting('fsync') = 'off' THEN current_setting('` + fsyncIsOff + `')
 		WHEN current_setting('synchronous_commit') NOT IN ('local', 'off') THEN NULL
@@ -44,8 +45,8 @@ const noStandbyCondition = `current_setting('synchronous_standby_names') = '' AN
 const replicated = `SELECT ` + keepDurable + ` FROM assent_watermark
 	WHERE shards = 0 AND shard = 0 AND NOT (` + noStandbyCondition + `) FOR KEY SHARE`
 
-// readOnlyCondition is an SQL condition. It holds on a standby, and on a primary that a switchover has made read-only.
-// Such a primary still accepts COMMIT PREPARED, which its successor may never receive.
+// readOnlyCondition is an SQL condition that is true on a standby, and on a primary that a switchover has made
+// read-only. Such a primary still accepts COMMIT PREPARED, but the next primary may never receive that commit.
 const readOnlyCondition = `current_setting('transaction_read_only')::boolean`
 
 // isPrepared is an SQL condition that takes a gid.
@@ -81,8 +82,9 @@ func (d *preparedDriver) Confirm(ctx context.Context, c *backend.Call, state str
 	return d.driver.Confirm(ctx, c, state)
 }
 
-// confirmCommit follows a COMMIT PREPARED. The standbys had the branch before it voted, so a server that no longer lists
-// it has its commit. The row is not read, because a VACUUM FULL that waits for other branches would block that.
+// confirmCommit waits for the standbys after a COMMIT PREPARED. The standbys had the prepared branch before the branch
+// voted, so any server that no longer lists the branch has its commit. confirmCommit does not read the branch's row,
+// because a VACUUM FULL that is waiting for other branches would block the read.
 func (d *preparedDriver) confirmCommit(ctx context.Context, gid string) error {
 	return d.confirm(ctx, `NOT `+isPrepared, gid)
 }

@@ -45,7 +45,8 @@ func (i Instance) Renew(ctx context.Context) Renewal {
 	return Renewal{}
 }
 
-// Deregister removes the instance. It is not an error if the instance is gone already, or stays because it is the last.
+// Deregister removes the instance. Two cases are not errors: the instance is already gone, or the coordinator keeps the
+// instance because it is the service's last.
 func (i Instance) Deregister(ctx context.Context) error {
 	response, err := i.request(ctx, http.MethodDelete, "", deregisterTimeout)
 	if err == nil && response.Status > 299 {
@@ -73,8 +74,9 @@ type Renewal struct {
 
 var unsafeInName = regexp.MustCompile(`^[^A-Za-z0-9]+|[^A-Za-z0-9._:-]+`)
 
-// InstanceName derives an instance's name from one of its URLs. That is its host and port. A digest is added
-// if those do not tell instances apart, as behind a gateway that routes by path, or do not form a valid name.
+// InstanceName derives an instance's name from one of the instance's URLs. The name is normally the URL's host and
+// port. A digest is added if the host and port do not form a valid name, or may not tell instances apart, as behind a
+// gateway that routes by path.
 func InstanceName(address string) string {
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" {

@@ -19,13 +19,14 @@ import (
 
 const incompleteDoc = "docs/guides/migrations.md#if-the-tables-are-incomplete"
 
-// ErrIncomplete is what every call gets meanwhile.
+// ErrIncomplete is the error of every call while the tables are incomplete.
 var ErrIncomplete = protocol.Unavailable(fmt.Errorf("%w: one lacks its primary key, or assent_watermark lacks this database's identity; "+
 	"if no restore is running, add the key or correct the DSN; "+
 	"tests without local commits that recreate the tables can set --allow-recreated-tables (AllowRecreatedTables in Go): see %s",
 	agentlink.ErrIncomplete, incompleteDoc))
 
-// StillLoading is what every call gets until a dump that is loaded over existing tables has replaced the last one.
+// StillLoading returns the error of every call while a dump is being loaded over existing tables. table is the last
+// table, which the dump has yet to replace.
 func StillLoading(table string) error {
 	return protocol.Unavailable(fmt.Errorf("%w: a dump has replaced them, but not yet the table %q; "+
 		"if the load has ended without it, restart the agent or service: see %s", agentlink.ErrIncomplete, table, incompleteDoc))

@@ -8,7 +8,8 @@ import (
 // RecordPrefix distinguishes the row of a reservation from that of a Handler's branch.
 const RecordPrefix = `{"assent_reservation":`
 
-// IsReservation is the SQL condition for such a row. A Handler's payload cannot imitate it, because it never begins with a space.
+// IsReservation is an SQL condition that is true for the row of a reservation. The condition looks for a space before
+// RecordPrefix. A Handler's payload never begins with a space, so it cannot imitate a reservation.
 var IsReservation = fmt.Sprintf(`coalesce(substr(operations, 2, %d) = ' %s', FALSE)`, 1+len(RecordPrefix), RecordPrefix)
 
 // CheckNothingReserved returns a check that rejects a database with branches that only a Handler can end.

@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// When a process dies, its operating system closes its connections and refuses new ones. Other nodes can act
-// on that at once, whereas silence takes a timeout to detect.
+// When a process dies, its operating system closes the process's connections and refuses new connections. Other nodes
+// can act on those signs at once, whereas silence takes a timeout to detect.
 
 // OnDisconnect registers f to be called when a member closes or resets a long-lived connection that this node
 // dialed. f may be called several times for one failure, and must not block.
@@ -31,9 +31,11 @@ func (c *conn) noteHangup(err error) {
 	}
 }
 
-// Down reports whether a member's process appears to be dead: it has no open connection to this node, and the
-// address at which it was last reached refuses connections. Neither is enough alone. A firewall may reject
-// connections to a member that still sends heartbeats, and a proxy may reset those of a healthy one.
+// Down reports whether a member's process appears to be dead. Two conditions must hold: the member has no open
+// connection to this node, and the address at which the member was last reached refuses connections.
+//
+// Neither condition is enough alone. A firewall may reject connections to a member that still sends heartbeats, and a
+// proxy may reset the connections of a healthy member.
 func (p *Port) Down(ctx context.Context, member string) bool {
 	p.mu.Lock()
 	address := p.dialled[member].at
@@ -48,8 +50,8 @@ func (p *Port) Down(ctx context.Context, member string) bool {
 	return errors.Is(err, syscall.ECONNREFUSED) && !p.connectedFrom(member)
 }
 
-// connectedFrom reports whether a connection that the member dialed is open. Those that this node dialed prove
-// nothing, because an idle one may have no reader to notice its end.
+// connectedFrom reports whether a connection that the member dialed is open. The connections that this node dialed
+// prove nothing: an idle connection may have no reader, so this node would not notice that the connection has ended.
 func (p *Port) connectedFrom(member string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -30,12 +30,12 @@ import (
 // Member is a node of the cluster.
 type Member struct {
 	ID       string
-	Up       bool // it has been heard from recently
-	Draining bool // it is to lead nothing and get no new replicas, but keeps those that it has
-	Gone     bool // an operator has removed it, so it is to hold no replicas
+	Up       bool // the member has been heard from recently
+	Draining bool // the member must lead nothing and get no new replicas, but keeps its current replicas
+	Gone     bool // an operator has removed the member, so it must have no replicas
 
 	Zone       string // in the form of zone.Key; empty if unknown
-	FormerZone string // likewise; set if its zone changed when it last started
+	FormerZone string // in the same form; set if the member's zone changed at its last start
 	Preferred  bool   // an operator wants leaders in its zone
 }
 
@@ -112,7 +112,7 @@ type plan struct {
 	leading map[string]int // per member, the number of shards that it leads
 	steps   []Step
 
-	preferredQuorum int // how many of a shard's voters should be preferred; 0 if no member is
+	preferredQuorum int // how many of a shard's voters should be preferred; 0 if no member is preferred
 }
 
 func newPlan(v View) *plan {
@@ -135,8 +135,8 @@ func newPlan(v View) *plan {
 	return p
 }
 
-// Next returns the steps to execute now. It returns none if the cluster is settled or has to wait for a member.
-// The view's members and shards must be sorted by id.
+// Next returns the steps to execute now. It returns no steps if the cluster is settled or has to wait for a member. The
+// view's members and shards must be sorted by id.
 func Next(v View) []Step {
 	p := newPlan(v)
 	busy := map[uint32]bool{} // shards that already have a step, or are waiting
@@ -177,7 +177,7 @@ func (s *Shard) wants() []string {
 	return s.Want
 }
 
-// size returns the number of voters that a shard should have, given the number that it wants now.
+// size returns the number of voters that a shard should have. now is the shard's current number of desired voters.
 func (p *plan) size(now int) int {
 	staying := 0
 	for _, m := range p.v.Members {
@@ -191,12 +191,13 @@ func (p *plan) size(now int) int {
 	case staying%2 == 1:
 		return staying
 	}
-	// An even number of voters tolerates no more failures than one voter fewer, so a shard does not grow to it.
-	// But each voter is also a copy of the data, so a shard that has the even number keeps it.
+	// Four voters tolerate no more failures than three, so a shard does not grow to an even number of voters. But each
+	// voter is also a copy of the data, so a shard that already has the even number does not shrink.
 	return max(1, min(max(now, staying-1), staying))
 }
 
-// repair returns the shard's desired voters, without members that are gone and adjusted to the right number.
+// repair returns what the shard's desired voters should be. It drops the members that are gone, and then drops or adds
+// members to reach the number that size returns.
 func (p *plan) repair(s *Shard) []string {
 	now := s.wants()
 	size := p.size(len(now))
@@ -246,8 +247,9 @@ func (p *plan) available() (ids []string) {
 	return ids
 }
 
-// newVoter returns the member to add to a shard's desired voters, or "" if none is available. The layout decides, and
-// then the load. On a tie it prefers a current voter of the shard.
+// newVoter returns the member to add to a shard's desired voters, or "" if no member is available. It chooses the
+// member that gives the best layout across zones. Among equal members it chooses the least loaded, and then a current
+// voter of the shard.
 func (p *plan) newVoter(s *Shard, want []string) string {
 	free := without(p.available(), want)
 	if len(free) == 0 {
@@ -280,8 +282,8 @@ func compareBool(a, b bool) int {
 	return -1
 }
 
-// converge returns the next step towards the shard's desired voters, or nil if none is needed or the shard has
-// to wait.
+// converge returns the next step from the shard's current voters towards its desired voters. It returns nil if no step
+// is needed or the shard has to wait.
 func (p *plan) converge(s *Shard) Step {
 	if s.Leader == "" {
 		return nil
@@ -319,9 +321,10 @@ func (p *plan) converge(s *Shard) Step {
 	return nil
 }
 
-// shrink returns the step that removes one of the extra voters, or nil if it has to wait. It picks a voter that
-// is down first, and then one that leaves the best layout. Otherwise it picks the leader last, after transferring
-// leadership away from it.
+// shrink returns the next step towards removing one of the extra voters, or nil if the shard has to wait. It prefers to
+// remove a voter that is down, and then the voter whose removal leaves the best layout across zones. Among equal voters
+// it picks the leader last. If it does pick the leader, the step is a transfer of leadership, and a later step removes
+// the voter.
 func (p *plan) shrink(s *Shard, extra []string) Step {
 	up := func(id string) bool { return p.members[id].Up || id == s.Leader }
 	id := extra[p.pick(extra, func(a, b string) int {
@@ -355,8 +358,12 @@ func (p *plan) survives(voters []string) bool {
 	return 2*up > len(voters)
 }
 
-// successors returns the desired voters that could take over as the shard's leader. If a preferred member can lead,
-// no other is among them.
+// successors returns the members that could take over as the shard's leader. A successor is a current and desired voter
+// other than the leader, which is up and caught up, and is neither draining nor gone. An unfit replica qualifies only
+// if the leader must hand over.
+//
+// If some successors are favored (preferred and fit), only the favored ones are returned. If the leader is favored and
+// may stay, a member that is not favored is never returned.
 func (p *plan) successors(s *Shard) (able []string) {
 	for _, id := range s.Voters {
 		if slices.Contains(s.Unfit, id) && !p.mustHandOver(s) {
@@ -374,7 +381,8 @@ func (p *plan) successors(s *Shard) (able []string) {
 	return able
 }
 
-// successor returns the successor that leads the fewest shards, or "" if there is none.
+// successor chooses the shard's next leader. Among the members that could take over (see successors), it returns the
+// member that leads the fewest shards. It returns "" if no member can take over.
 func (p *plan) successor(s *Shard) string {
 	able := p.successors(s)
 	if len(able) == 0 {
@@ -407,8 +415,8 @@ func (p *plan) emptiestOfEachZone() (emptiest []string) {
 	return emptiest
 }
 
-// move moves one replica to the member to, from a member that has at least two more. It reports whether it
-// found such a move.
+// move moves one replica to the member to. The replica comes from a member of able that is a desired voter of at least
+// two more shards than to is. move reports whether it found such a replica.
 func (p *plan) move(busy map[uint32]bool, able []string, to string) bool {
 	slices.SortStableFunc(able, func(a, b string) int { return -cmp.Compare(p.wanted[a], p.wanted[b]) })
 	for _, from := range able {
@@ -435,15 +443,15 @@ func (p *plan) move(busy map[uint32]bool, able []string, to string) bool {
 	return false
 }
 
-// replace records that a shard wants the voter to instead of from.
+// replace adds a step that replaces the member from with the member to in the shard's desired voters.
 func (p *plan) replace(s *Shard, from, to string) {
 	p.wanted[from]--
 	p.wanted[to]++
 	p.add(Place{s.ID, replaced(s.Want, from, to)})
 }
 
-// lead moves leadership away from members that should not have it, and then from the members that lead the
-// most shards to those that lead the fewest.
+// lead plans leadership transfers. First it moves leadership away from members that should not lead. Then it moves
+// leadership from the members that lead the most shards to the members that lead the fewest.
 func (p *plan) lead(busy map[uint32]bool) {
 	for i := range p.v.Shards {
 		s := &p.v.Shards[i]
@@ -475,9 +483,9 @@ type hop struct {
 	to    string
 }
 
-// relieve finds transfers that shift one leadership from a member to another that leads at least two fewer
-// shards. The two need not share a shard: the first hands a shard to an intermediate member, which hands a
-// different shard to the next. Without such chains, every pair could be balanced while the cluster is not.
+// relieve finds transfers that shift one leadership from a busy member to a member that leads at least two fewer
+// shards. The two members need not share a shard. For example, A hands a shard to B, and B hands a different shard to
+// C. Without such chains, every pair of members that share a shard could be balanced while the cluster is not.
 func (p *plan) relieve(busy map[uint32]bool) []hop {
 	from := p.available()
 	slices.SortStableFunc(from, func(a, b string) int { return -cmp.Compare(p.leading[a], p.leading[b]) })
@@ -492,7 +500,8 @@ func (p *plan) relieve(busy map[uint32]bool) []hop {
 	return nil
 }
 
-// chain returns the shortest such chain of transfers that starts at from, or nil.
+// chain returns the shortest chain of transfers from the member from to a member that leads at least two fewer shards.
+// It returns nil if there is no such chain.
 func (p *plan) chain(busy map[uint32]bool, from string) []hop {
 	came := map[string]hop{from: {}}
 	for queue := []string{from}; len(queue) > 0; queue = queue[1:] {
@@ -527,7 +536,8 @@ func without(a, b []string) []string {
 	return slices.DeleteFunc(slices.Clone(a), func(id string) bool { return slices.Contains(b, id) })
 }
 
-// mustHandOver reports whether a shard's leader has to go even if its successor is unfit.
+// mustHandOver reports whether a shard's leader has to give up its leadership, even if only an unfit replica can take
+// over.
 func (p *plan) mustHandOver(s *Shard) bool {
 	m := p.members[s.Leader]
 	return m.Draining || m.Gone || !slices.Contains(s.Want, s.Leader)

@@ -14,9 +14,9 @@ import (
 	"github.com/assent-tx/assent/internal/node/telemetry"
 )
 
-// Transport implements queue.Transport for in-process participants. They are registered with the URLs
-// at which other nodes reach them, and a service is local as long as its URLs have a host and port that
-// was passed to Serve. It is safe for concurrent use.
+// Transport implements queue.Transport for in-process participants. Such a participant is registered with the URLs at
+// which other nodes reach it. A call stays in the process if its URL has a host and port that were passed to Serve.
+// Transport is safe for concurrent use.
 type Transport struct {
 	Tracer *telemetry.Tracer // for the participants' spans; may be nil; set it before the first call
 
@@ -48,9 +48,11 @@ func (t *Transport) Serve(host string, p *Participant) {
 	t.served[host] = p
 }
 
-// Ask implements queue.Transport. The participant's context ends at the attempt's deadline. Ask waits
-// even for a participant that ignores this, since its work may still take effect. An action that is
-// registered at the participant's address, but is not one of its own, is left to the HTTP transport.
+// Ask implements queue.Transport. The participant's context ends at the attempt's deadline. Ask waits even for a
+// participant that ignores the deadline, since the participant's work may still take effect.
+//
+// An action may be registered at the participant's address although the participant does not serve that action. Ask
+// leaves such an action to the HTTP transport.
 func (t *Transport) Ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Result, handled bool) {
 	p := t.at(e.URL(c))
 	if p == nil || c.Phase.Acts() && !p.servesAction(c, e.URL(c)) {

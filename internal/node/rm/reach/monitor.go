@@ -1,8 +1,10 @@
-// Package reach finds out which services this node cannot connect to. Package cluster compares that between nodes.
+// Package reach finds out which services this node cannot connect to. Package cluster compares the results of different
+// nodes.
 //
 //	calls without a response -> Suspects -> Probe, on every node
 //
-// A failed call only selects what to probe, because it cannot distinguish a slow service from a broken network.
+// A failed call only selects a service for probing. The call proves nothing by itself, because a slow service and a
+// broken network make it fail in the same way.
 package reach
 
 import (
@@ -86,8 +88,9 @@ func (m *Monitor) SilentSince(target wire.Target, t time.Time) bool {
 	return s != nil && !s.since.After(t)
 }
 
-// Suspects returns up to limit targets that have been silent since t, apart from those in except. It prefers the
-// targets with the most failed calls since their last turn, so busy ones come first and quiet ones follow.
+// Suspects returns up to limit targets that have been silent since t, apart from the targets in except. It prefers the
+// targets with the most failed calls since Suspects last returned them. Busy targets therefore come first, and quiet
+// targets get their turn later.
 func (m *Monitor) Suspects(t time.Time, limit int, except []wire.Target) []wire.Target {
 	type suspect struct {
 		target  wire.Target
