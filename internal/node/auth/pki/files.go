@@ -6,6 +6,7 @@ import (
 	"encoding/pem"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/assent-tx/assent/internal/text/input"
 )
@@ -16,6 +17,8 @@ const maxFileBytes = 16 << 20
 type Bundle struct {
 	Certificates []*x509.Certificate // at least one
 	Pool         *x509.CertPool
+
+	withSystem func() *x509.CertPool
 }
 
 // ReadBundle reads a PEM file. It fails if any certificate in the file is malformed.
@@ -25,6 +28,7 @@ func ReadBundle(file string) (*Bundle, error) {
 		return nil, err
 	}
 	b := &Bundle{Pool: x509.NewCertPool()}
+	b.withSystem = sync.OnceValue(b.addToSystem)
 	if err := input.AddAuthorities(b.Pool, text); err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
@@ -43,8 +47,11 @@ func (b *Bundle) Has(cert *x509.Certificate) bool {
 	})
 }
 
-// WithSystem returns a pool that trusts the bundle and the system's CAs.
-func (b *Bundle) WithSystem() *x509.CertPool {
+// WithSystem returns a pool that trusts the bundle and the system's CAs. Every handshake with a service needs the
+// pool, so it is built only once. The caller must not modify it.
+func (b *Bundle) WithSystem() *x509.CertPool { return b.withSystem() }
+
+func (b *Bundle) addToSystem() *x509.CertPool {
 	pool, err := x509.SystemCertPool()
 	if err != nil {
 		return b.Pool // the system has no CAs
