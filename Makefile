@@ -91,7 +91,7 @@ VET = $(sort $(dir $(shell grep -lE '^// Code generated |^//go:build .*(mutants|
 .DEFAULT_GOAL := help
 .PHONY: help deps deps-go build install release check test test-integration test-deep test-go test-real-time test-simulated test-sdks
 .PHONY: announce-first-build test-long test-packaging test-servers test-deploy lint lint-go lint-console fmt fuzz sim mutants kill kill-postgres kill-sdks
-.PHONY: test-programs test-packages docs lint-site chaos failover versions neighbours history bench bench-sdks performance proto demo
+.PHONY: test-programs test-packages docs lint-site chaos failover fleet versions neighbours history bench bench-sdks performance proto demo
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-17s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -283,6 +283,9 @@ chaos: ## MINUTES of breaking nodes, networks, services and databases of a clust
 
 failover: ## KILLS of leaders under load: how long nothing commits
 	$(E2E) -run 'TestFailoverGap$$' -failover.kills $(KILLS)
+
+fleet: ## the same load on 20, 3,000 and 10,000 services; then faults and a failover among 3,000, over HTTP and HTTPS
+	$(E2E) -run TestFleet $(ARGS)
 
 neighbours: ## MINUTES of a cluster with a dead service, a shard that is intermittently absent and a wrong clock, beside a healthy one: unrelated transactions must be unaffected
 	$(E2E) -run 'TestNeighbours$$' -neighbours.minutes $(MINUTES)
