@@ -51,7 +51,7 @@ type benchCmd struct {
 	Rate         []string      `sep:"none" placeholder:"RATE" help:"Submit at this rate without waiting for responses: 200/s, or a multiple of the capacity, such as 3x. Separate several with commas. Each runs one round of --warmup plus --duration."`
 	ServiceTime  time.Duration `help:"With --rate: time that the first HTTP participant takes for each call."`
 	Workers      int           `placeholder:"N" help:"With --service-time: number of calls that the participant serves at once, while the others queue inside it (default: no limit)."`
-	Payments     []string      `placeholder:"FORM" help:"With postgres-agents or mysql: compare these forms of a payment in alternating rounds: reservations, statements or loop. Each takes --duration."`
+	Payments     []string      `placeholder:"FORM" help:"With postgres-agents or mysql: compare these forms of a payment in alternating rounds: reservations, statements or loop; or, on PostgreSQL, changes and plain. Each takes --duration."`
 	Orders       []string      `placeholder:"FORM" help:"With postgres or mysql: compare these forms of an order in alternating rounds: inside, separate, early, saga or plain. Each takes --duration. Replaces the databases assent_bench_FORM_orders, _payments and _stock, on one to three servers."`
 	Pause        time.Duration `help:"With --orders: time that each client waits between orders, so that one does not queue behind the background work of the last."`
 	Hot          bool          `help:"With --payments: credit one account instead of random ones. With --rate: lock the same key at the first participant."`
@@ -97,7 +97,9 @@ benchmark connects to brokers without TLS, and to Kafka without SASL.
 
 With --payments, Go clients call declared operations that debit one database and credit
 the other, and wait for both commits. The first form is compared with the others; loop
-is the hand-written loop. The audit also checks that nothing stays reserved.
+is the hand-written loop. The forms changes and plain only update the two balances: changes
+uses declared changes, and plain makes two independent commits from at most 64 clients.
+The audit also checks that nothing stays reserved.
 
   assent bench --participants mysql --dsn mysql://root@db1 --dsn mysql://root@db2 --payments reservations,statements --hot --delay 10ms
 

@@ -18,9 +18,12 @@ const (
 // overdraft is how far below zero a balance may fall. Accounts start empty, and no run gets near it.
 const overdraft = 1_000_000_000
 
-// paymentOperations holds the declarations of each form. Both record the transfer, as the hand-written loop does.
+// paymentOperations holds the declarations of each form. Statements and reservations record the transfer, as the loop does.
 // Placeholders are numbered in the order in which they appear, so that MySQL can use the same args.
 var paymentOperations = map[string]string{
+	FormChanges: `
+  debit_changes: {take: ACCOUNT.balance, by: {account: id}, min: -OVERDRAFT}
+  credit_changes: {give: ACCOUNT.balance, by: {account: id}}`,
 	FormStatements: `
   debit_statements:
     params: {account: integer, amount: {type: integer, min: 1}, id: string}
@@ -75,7 +78,7 @@ type paymentWorkload struct {
 	cfg         *PaymentsConfig
 	agents      *agentProcesses
 	tablePrefix string
-	exec        func(ctx context.Context, branch int, statement string) error
+	exec        func(ctx context.Context, branch int, statement string, args ...any) error
 	scan        func(ctx context.Context, branch int, query string, result any) error
 }
 
@@ -84,8 +87,8 @@ func newPaymentWorkload(cfg *PaymentsConfig) *paymentWorkload {
 		w := &bankWorkload{cfg: cfg.Config}
 		return &paymentWorkload{
 			workload: w, cfg: cfg, agents: &w.agentProcesses,
-			exec: func(ctx context.Context, branch int, statement string) error {
-				_, err := w.banks[branch].(*mysqlBank).db.ExecContext(ctx, statement)
+			exec: func(ctx context.Context, branch int, statement string, args ...any) error {
+				_, err := w.banks[branch].(*mysqlBank).db.ExecContext(ctx, statement, args...)
 				return err
 			},
 			scan: func(ctx context.Context, branch int, query string, result any) error {
@@ -93,11 +96,11 @@ func newPaymentWorkload(cfg *PaymentsConfig) *paymentWorkload {
 			},
 		}
 	}
-	w := &postgresWorkload{cfg: cfg.Config}
+	w := &postgresWorkload{cfg: cfg.Config, onlyBalances: changesOnlyBalances(cfg.Forms[0])}
 	return &paymentWorkload{
 		workload: w, cfg: cfg, agents: &w.agentProcesses, tablePrefix: benchSchema + "_",
-		exec: func(ctx context.Context, branch int, statement string) error {
-			_, err := w.pools[branch].Exec(ctx, statement)
+		exec: func(ctx context.Context, branch int, statement string, args ...any) error {
+			_, err := w.pools[branch].Exec(ctx, statement, args...)
 			return err
 		},
 		scan: func(ctx context.Context, branch int, query string, result any) error {

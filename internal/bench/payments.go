@@ -20,7 +20,16 @@ const (
 	FormReservations = "reservations" // operations with reserve, confirm and cancel, under the lock mode commute
 	FormStatements   = "statements"   // operations with statements, in prepared transactions
 	FormLoop         = "loop"         // the hand-written loop that is the floor of Run
+
+	// These two only change the balances, while the others also record the transfer.
+	FormChanges      = "changes" // declared changes
+	FormPlainCommits = "plain"   // two independent commits, which are not atomic
 )
+
+// maxPlainClients limits the clients of FormPlainCommits, because each needs its own connection to both databases.
+const maxPlainClients = 64
+
+func changesOnlyBalances(form string) bool { return form == FormChanges || form == FormPlainCommits }
 
 const (
 	hotAccount = 1
@@ -41,13 +50,19 @@ type PaymentsConfig struct {
 // Validate rejects settings that cannot be measured together.
 func (c *PaymentsConfig) Validate() error {
 	for i, form := range c.Forms {
-		if form != FormLoop && paymentOperations[form] == "" || slices.Contains(c.Forms[:i], form) {
-			return fmt.Errorf("--payments has an unknown or repeated form %q: use reservations, statements or loop, each at most once", form)
+		if form != FormLoop && form != FormPlainCommits && paymentOperations[form] == "" || slices.Contains(c.Forms[:i], form) {
+			return fmt.Errorf("--payments has an unknown or repeated form %q: "+
+				"use reservations, statements, loop, changes or plain, each at most once", form)
+		}
+		if changesOnlyBalances(form) != changesOnlyBalances(c.Forms[0]) {
+			return errors.New("changes and plain write less than the other forms: compare them only with each other")
 		}
 	}
 	switch {
-	case len(c.Forms) == 0 || c.Forms[0] == FormLoop:
-		return errors.New("--payments must begin with reservations or statements, as in --payments reservations,statements")
+	case len(c.Forms) == 0 || c.Forms[0] == FormLoop || c.Forms[0] == FormPlainCommits:
+		return errors.New("--payments must begin with reservations, statements or changes, as in --payments reservations,statements")
+	case c.Forms[0] == FormChanges && c.Agent == "mysql":
+		return errors.New("--payments changes needs PostgreSQL: specify --participants postgres-agents")
 	case c.Agent != "mysql" && !c.Apart || len(c.DSNs) != 2 || c.Branches != 2:
 		return errors.New("--payments needs two databases: specify --participants postgres-agents or mysql, and --dsn twice")
 	case c.Delay < 0 || c.ReadEvery < 0:
@@ -58,6 +73,8 @@ func (c *PaymentsConfig) Validate() error {
 		return errors.New("--read-every reads the hot account: add --hot")
 	case slices.Contains(c.Forms, FormLoop) && (c.Hot || c.Delay > 0 || c.Refuse > 0):
 		return errors.New("the loop does not support --hot, --delay or --refuse: compare with statements instead")
+	case slices.Contains(c.Forms, FormPlainCommits) && (c.Hot || c.Delay > 0 || c.Refuse > 0):
+		return errors.New("plain does not support --hot, --delay or --refuse: measure changes alone")
 	}
 	return nil
 }
@@ -101,7 +118,8 @@ type paymentSeries struct {
 type payer struct {
 	*run
 	settings  *PaymentsConfig
-	committed atomic.Int64 // by the coordinator, including the warm-up
+	payments  *paymentWorkload
+	committed atomic.Int64 // by every form except the loop, including the warm-up
 }
 
 // RunPayments measures the forms of a payment in alternating rounds, with the same agents and tables. A payment debits
@@ -117,7 +135,7 @@ func RunPayments(ctx context.Context, cfg PaymentsConfig, progress io.Writer) (*
 			return err
 		}
 		defer b.client.Close()
-		p := &payer{run: b, settings: &cfg}
+		p := &payer{run: b, settings: &cfg, payments: work}
 		if report.Forms, err = p.alternate(ctx, progress); err != nil {
 			return err
 		}
@@ -192,6 +210,13 @@ func (p *payer) measure(ctx context.Context, form string, duration time.Duration
 		s.latencies = append(s.latencies, loop.callLatencies...)
 		return loop.txnRate, err
 	}
+	if form == FormPlainCommits {
+		few := *p.run
+		few.cfg.Concurrency = min(few.cfg.Concurrency, maxPlainClients)
+		paid, err := few.inParallel(ctx, duration, func(*client) error { return p.payPlainly(ctx) })
+		s.latencies = append(s.latencies, paid.latencies...)
+		return paid.rate(), err
+	}
 	var reader sync.WaitGroup
 	var readErr error
 	if p.settings.ReadEvery > 0 {
@@ -219,6 +244,9 @@ func (p *payer) pay(ctx context.Context, form, id string, s *paymentSeries) erro
 	if rand.Float64() < p.settings.Refuse {
 		price = overdraft + 1
 	}
+	if form == FormChanges {
+		id = "" // no transfer is recorded
+	}
 	err := p.complete(ctx, s,
 		assent.Operation{Service: service(customers), Payload: paymentPayload{"debit_" + form, randomAccount(), price, id}},
 		assent.Operation{Service: service(merchants), Payload: paymentPayload{"credit_" + form, merchant, price, id}})
@@ -232,6 +260,20 @@ func (p *payer) pay(ctx context.Context, form, id string, s *paymentSeries) erro
 		return errNotCounted
 	}
 	return err
+}
+
+// payPlainly changes both balances in parallel, each with one prepared statement that commits by itself.
+func (p *payer) payPlainly(ctx context.Context) error {
+	var errs [2]error
+	update := func(branch int) {
+		errs[branch] = p.payments.exec(ctx, branch, updateAccount, amount(branch), randomAccount())
+	}
+	var credit sync.WaitGroup
+	credit.Go(func() { update(merchants) })
+	update(customers)
+	credit.Wait()
+	p.committed.Add(1)
+	return errors.Join(errs[:]...)
 }
 
 // read reads the hot account in the middle of each interval, or as soon after as the previous read has ended. Each
@@ -279,6 +321,9 @@ func (r *PaymentsReport) Print(w io.Writer) {
 			f.Form, f.PerSecond, f.P50, f.P99, f.Committed, f.Refused, f.Conflicts, f.Reads, f.ReadP50)
 	}
 	for _, f := range r.Forms[1:] {
+		if f.Form == FormPlainCommits && r.Concurrency > maxPlainClients {
+			fmt.Fprintf(w, "%s had only %d clients, because each needs its own connections\n", f.Form, maxPlainClients)
+		}
 		fmt.Fprintf(w, "%s to %s: %.2f times the throughput, %.2f times the p50\n", r.Forms[0].Form, f.Form, f.Ratio, r.Forms[0].P50/f.P50)
 	}
 	for _, f := range r.Forms {

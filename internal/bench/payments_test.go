@@ -21,7 +21,12 @@ func TestPaymentsConfigIsValidated(t *testing.T) {
 		"less than 1":       func(c *PaymentsConfig) { c.Refuse = 1 },
 		"at least 0":        func(c *PaymentsConfig) { c.Refuse = math.NaN() },
 		"add --hot":         func(c *PaymentsConfig) { c.ReadEvery = time.Second },
-		"the loop":          func(c *PaymentsConfig) { c.Hot = true },
+		"with each other":   func(c *PaymentsConfig) { c.Forms[1] = FormPlainCommits },
+		"needs PostgreSQL":  func(c *PaymentsConfig) { c.Forms = []string{FormChanges} },
+		"plain does not": func(c *PaymentsConfig) {
+			c.Forms, c.Agent, c.Apart, c.Hot = []string{FormChanges, FormPlainCommits}, "", true, true
+		},
+		"the loop": func(c *PaymentsConfig) { c.Hot = true },
 	} {
 		c := PaymentsConfig{Config: Config{Agent: "mysql", Branches: 2, DSNs: []string{"a", "b"}}, Forms: []string{FormStatements, FormLoop}}
 		if err := c.Validate(); err != nil {

@@ -28,6 +28,8 @@ type postgresWorkload struct {
 	pools      []*pgxpool.Pool
 	base       int // transfers that existed at the last reset
 	loops      int // transfers made by the floor since then
+
+	onlyBalances bool // transactions record no transfer
 }
 
 const benchSchema = "assent_bench"
@@ -217,6 +219,9 @@ func (w *postgresWorkload) audit(ctx context.Context, transactions int) error {
 			n, err := w.count(ctx, i)
 			if err != nil {
 				return err
+			}
+			if w.onlyBalances {
+				n += transactions // the sum of the balances counts them
 			}
 			if want := w.base + w.loops + transactions; n != want {
 				return fmt.Errorf("database %d has %d transfers, want %d", i+1, n, want)

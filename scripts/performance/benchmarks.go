@@ -38,6 +38,15 @@ var benchmarks = []benchmark{
 		fromJSON(payments),
 		[]row{{"PostgreSQL reservations, hot account, 256 clients", "prepared transactions", perSecond}},
 	},
+	{
+		"payments",
+		assentBench("--payments changes,plain --concurrency 256 --participants postgres-agents" + twoPostgres),
+		fromJSON(paymentsWithCPU),
+		[]row{
+			{"PostgreSQL declared changes, 256 clients", "plain commits, 64 clients", perSecond},
+			{"PostgreSQL's CPU time for each such payment", "plain commits, 64 clients", millis},
+		},
+	},
 	reservationsBenchmark("PostgreSQL", " --participants postgres-agents"+twoPostgres),
 	reservationsBenchmark("MariaDB", twoMariaDB),
 	floorBenchmark("postgres", "PostgreSQL prepared, 16 clients", "--concurrency 16"+twoPostgres),

@@ -74,10 +74,14 @@ func TestBenchPaymentsPassesItsAudit(t *testing.T) {
 	for _, participants := range []string{"postgres-agents", "mysql"} {
 		t.Run(participants, func(t *testing.T) {
 			flags := paymentFlags(t, participants, "--concurrency 32 --rounds 1 --duration 500ms --warmup 50ms")
-			for _, more := range []string{
+			cases := []string{
 				"--payments reservations,statements,loop",
 				"--payments reservations,statements --hot --delay 2ms --refuse 0.5 --read-every 100ms",
-			} {
+			}
+			if participants != "mysql" {
+				cases = append(cases, "--payments changes,plain", "--payments changes --hot --refuse 0.5 --read-every 100ms")
+			}
+			for _, more := range cases {
 				r := benchReport[bench.PaymentsReport](t, append(strings.Fields(more), flags...)...)
 				if len(r.Forms) != 1+strings.Count(more, ",") || r.AgentRSS <= 0 {
 					t.Errorf("%s: got %+v, want every form and the agents' memory", more, r)
