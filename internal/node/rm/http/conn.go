@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"runtime"
 	"sync"
 	"time"
 
@@ -38,6 +39,7 @@ type pool struct {
 	names  *discovery.Names // a DNS lookup may outlast one attempt
 	forget context.CancelFunc
 	tls    *tls.Config
+	turns  *turns
 
 	mu     sync.Mutex // guards the fields below; never held during I/O
 	closed bool
@@ -90,7 +92,8 @@ func newPool(cfg Config) *pool {
 	ctx, forget := context.WithCancel(context.Background())
 	return &pool{
 		cfg: cfg, dialer: newDialer(cfg), names: discovery.NewNames(ctx, cfg.Lookup), forget: forget, tls: t,
-		idle: make(map[string][]*conn), open: make(map[*conn]struct{}),
+		turns: newTurns(max(runtime.GOMAXPROCS(0)/2, 1)), // leaves threads for the rest of the node
+		idle:  make(map[string][]*conn), open: make(map[*conn]struct{}),
 	}
 }
 
@@ -109,8 +112,15 @@ type attempt interface {
 //
 // Reads and writes fail after the attempt's deadline. ctx cancels only the dial.
 func (p *pool) roundTrip(ctx context.Context, try attempt, req *outgoing) (*response, error) {
+	c := p.take(req.url)
+	if c == nil && req.url.Scheme == "https" {
+		if err := p.awaitAdmission(ctx, try); err != nil {
+			return nil, err
+		}
+		c = p.take(req.url) // another call may have released a connection meanwhile
+	}
 	var broken *brokenBeforeResponseError // the error of the first send
-	if c := p.take(req.url); c != nil {
+	if c != nil {
 		a, err := p.exchange(c, req, try)
 		if err == nil {
 			return a, nil
@@ -134,6 +144,16 @@ func (p *pool) roundTrip(ctx context.Context, try attempt, req *outgoing) (*resp
 		a.again = broken != nil
 	}
 	return a, err
+}
+
+// awaitAdmission waits until the node has CPU time for another handshake. Its error satisfies neverConnected.
+func (p *pool) awaitAdmission(ctx context.Context, try attempt) error {
+	ctx, cancel := context.WithDeadline(ctx, try.Deadline())
+	defer cancel()
+	if err := p.turns.admit(ctx); err != nil {
+		return &net.OpError{Op: "dial", Net: "tcp", Err: fmt.Errorf("TLS: this node is busy with other handshakes: %w", err)}
+	}
+	return nil
 }
 
 // brokenBeforeResponseError means that the connection ended before the first byte of a response.
@@ -393,7 +413,10 @@ func (p *pool) handshake(ctx context.Context, l *link, name string) error {
 	if p.cfg.Authorities != nil {
 		cfg.RootCAs = p.cfg.Authorities()
 	}
-	below := &records{Conn: l.Conn}
+	ctx, cancel := context.WithTimeout(ctx, p.cfg.DialTimeout)
+	defer cancel()
+	taker := &turnTaker{Conn: l.Conn, ctx: ctx, turns: p.turns}
+	below := &records{Conn: taker}
 	if l.records == nil {
 		l.records = below
 	} else {
@@ -401,12 +424,16 @@ func (p *pool) handshake(ctx context.Context, l *link, name string) error {
 	}
 	t := tls.Client(below, cfg)
 	l.Conn = t
-	ctx, cancel := context.WithTimeout(ctx, p.cfg.DialTimeout)
-	defer cancel()
-	if err := t.HandshakeContext(ctx); err != nil {
+	err := taker.take()
+	if err == nil {
+		err = t.HandshakeContext(ctx)
+		taker.yield()
+	}
+	if err != nil {
 		_ = l.raw.Close()
 		return &net.OpError{Op: "dial", Net: "tcp", Addr: l.raw.RemoteAddr(), Err: explained(err)}
 	}
+	below.Conn = taker.Conn // calls take no turns
 	return nil
 }
 

@@ -12,6 +12,7 @@
 //   - sign.go: request signatures, and responses that reject them
 //   - credential.go, credential_file.go: the credentials of actions
 //   - conn.go, dial.go: connections, and which addresses are permitted
+//   - turns.go: how many TLS handshakes compute at once
 //   - proxy.go: connections through a proxy
 //   - records.go, quiet_*.go: whether an idle connection can be reused
 //   - reading.go: the entry point for interpreting responses, shared with the conformance suite
