@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 )
 
 // The chart's layout, in pixels.
@@ -12,7 +13,7 @@ const (
 	margin              = 16
 	baselineColumn      = 360
 	plotLeft, plotRight = 570, 850 // with room for a label on each side
-	plotTop             = 84
+	plotTop             = 102
 	rowHeight           = 22
 )
 
@@ -50,7 +51,8 @@ func chart(r *results) string {
 		s.rect("stripe", 0, plotTop+i*rowHeight, chartWidth, rowHeight)
 	}
 	s.text("head", margin, 26, title)
-	s.text("start", margin, 46, r.caption())
+	s.text("start", margin, 46, r.origin.caption())
+	s.text("start", margin, 64, strings.TrimSpace(r.footnotes()))
 	s.text("head", margin, plotTop-8, "workload")
 	s.text("head", baselineColumn, plotTop-8, "baseline")
 	for _, tick := range []float64{0.1, 1, 10} {

@@ -104,8 +104,10 @@ func (r *results) otherOrigins() (origins []origin) {
 func footnote(index int) string { return strings.Repeat("†", index+1) }
 
 // caption says where and when all rows were measured.
-func (r *results) caption() string {
-	text := r.origin.caption()
+func (r *results) caption() string { return r.origin.caption() + r.footnotes() }
+
+// footnotes explains the signs of otherOrigins. Each sentence begins with a space.
+func (r *results) footnotes() (text string) {
 	for i, o := range r.otherOrigins() {
 		text += fmt.Sprintf(" Rows with %s: %s, %s.", footnote(i), o.Date, o.Machine)
 	}
