@@ -191,6 +191,7 @@ one-phase-before-validation  |$order
 one-phase-leaves-no-tombstone|$order
 one-phase-loses-messages     |$order
 restore-keeps-claims         |$search_skew
+snapshot-repeats-wound-checks|internal/core/txn|^TestSnapshotDoesNotChangeTheOrderOfWounds$|-rapid.nofailfile
 restored-claim-keeps-request |$search_skew
 restored-claim-is-releasing  |$search_skew
 restored-claim-is-releasing  |internal/core/txn|^TestRestoredClaimRespondsToItsHome$|-rapid.nofailfile

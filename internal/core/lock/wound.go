@@ -3,6 +3,7 @@ package lock
 import (
 	"cmp"
 	"container/heap"
+	"slices"
 
 	"github.com/assent-tx/assent/internal/fault/mutant"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
@@ -77,6 +78,17 @@ func (t *Table) WoundWait() {
 			c.outstanding().node.noteInversion()
 		}
 	}
+}
+
+// DropIdleWoundChecks forgets the waiting claims that have no younger claim to wound at present. The caller must call it after
+// Restore and WoundWait. The original table has already examined those claims. If the copy examined them again later, it
+// could wound a claim that has meanwhile become able to yield, and so wound in another order than the original.
+func (t *Table) DropIdleWoundChecks(canYield func(owner txnid.ID) bool) {
+	t.woundChecks = slices.DeleteFunc(t.woundChecks, func(l woundCheck) bool {
+		_, found := t.youngerBlocker(&l, canYield)
+		return !found
+	})
+	heap.Init(&t.woundChecks)
 }
 
 // noteInversion sets n.inversions if a younger waiter is ahead of an older one. This happens in a queue that

@@ -7,6 +7,7 @@ import (
 	"sort"
 
 	"github.com/assent-tx/assent/internal/core/lock"
+	"github.com/assent-tx/assent/internal/fault/mutant"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/refusal"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
@@ -643,6 +644,9 @@ func RestoreFrom(shard, shards uint32, source Source) (*State, error) {
 	s.chargeAll()
 	if err := s.Check(); err != nil {
 		return nil, fmt.Errorf("%w: snapshot contradicts itself: %w", ErrFormat, err)
+	}
+	if !mutant.On("snapshot-repeats-wound-checks") {
+		s.locks.DropIdleWoundChecks(s.canYield) // only a restore from a backup leaves wounds that are still due
 	}
 	return s, nil
 }
