@@ -76,6 +76,9 @@ func (s *State) foreignHolding(t *Txn, part *Foreign) holding {
 	case t.mayYield():
 		part.Granted = false // it may have yielded since
 		h.pending = part.Needs
+	case t.Status.Decided() && !part.Granted && hasEarlierRequests(claim, part):
+		// The transaction aborted while its latest request waited, so it needs only what earlier requests were granted.
+		h.held, _ = s.locks.Needs(t.ID)
 	// A claim that is being released counts as granted even if it has only stopped waiting.
 	case claim != nil && claim.Granted && claim.Request >= part.Request && (part.Granted || !claim.Releasing):
 		h.held, _ = s.locks.Needs(t.ID)
@@ -99,6 +102,14 @@ func (s *State) foreignHolding(t *Txn, part *Foreign) holding {
 		h.token = 0
 	}
 	return h
+}
+
+// hasEarlierRequests reports whether a claim has been granted all requests of a part before the latest. claim may be nil.
+func hasEarlierRequests(claim *Claim, part *Foreign) bool {
+	if claim == nil {
+		return part.Request == 1
+	}
+	return claim.Request >= part.Request || claim.Request == part.Request-1 && claim.Granted
 }
 
 // replaceLocks replaces the lock table and the claims of other homes.

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
@@ -56,6 +57,42 @@ func TestCanceledWaitIsNotRestoredAsAGrant(t *testing.T) {
 	s := restoredFrom(t, backedUp(t, logs), secondIncarnation)[1]
 	if _, behind, _ := s.Waiting(id, 9); !slices.Equal(behind, []txnid.ID{holder.ID}) {
 		t.Errorf("the step waits for %v, want %s", behind, holder.ID)
+	}
+}
+
+// The transaction has aborted while its second step waited, and stays open for its rollback. It never got that step's key.
+func TestAbortedWaiterIsRestoredWithOnlyTheKeysThatItHad(t *testing.T) {
+	id := testID(2).At(0, 2)
+	had, awaited := exclusive("a/had"), exclusive("a/awaited")
+	first := AppendClaim(nil, &ClaimCmd{ID: id, AgeMs: epochMs + 1, Request: 1, Needs: had})
+	holder := testID(1).At(0, 2)
+	waits := [][]byte{
+		AppendClaim(nil, &ClaimCmd{ID: holder, Request: 1, Needs: awaited}), first,
+		AppendClaim(nil, &ClaimCmd{ID: id, AgeMs: epochMs + 1, Request: 2, Needs: awaited}),
+	}
+	for name, atLockShard := range map[string][][]byte{
+		"before the step": {first},
+		"while it waits":  waits,
+		"after the abort": append(slices.Clone(waits), AppendRelease(nil, Release{ID: id, Waiting: true})),
+	} {
+		logs := bootedShards(t, 2)
+		logs[0].apply(epochMs, AppendOpen(nil, &Open{ID: id, TimeoutMs: 1000, IdleMs: 1000}),
+			AppendEnlist(nil, &Enlist{
+				ID: id, Step: 1, Branches: []EnlistBranch{{Service: "a", Generation: 1}}, Ops: []EnlistOp{{Now: true}},
+				Foreign: []LockPart{{Shard: 1, Needs: had}},
+			}),
+			AppendLocked(nil, Locked{ID: id, Shard: 1, Request: 1, Token: 1}),
+			AppendEnlist(nil, &Enlist{ID: id, Step: 2, Foreign: []LockPart{{Shard: 1, Needs: awaited}}}),
+			AppendAbort(nil, AbortCmd{ID: id, Reason: reason.ClientRollback}))
+		logs[1].apply(epochMs, atLockShard...)
+		if got := logs[0].s.Get(id); got.Status != Aborting || got.Foreign[0].Granted {
+			t.Fatalf("the transaction is %s, with the part %+v", got.Status, got.Foreign[0])
+		}
+
+		s := restoredFrom(t, backedUp(t, logs), secondIncarnation)[1]
+		if got := s.HeldKeys(id, "", 9); !slices.Equal(got, []string{"a/had"}) {
+			t.Errorf("the lock shard was captured %s: the claim holds %q, want only a/had", name, got)
+		}
 	}
 }
 
