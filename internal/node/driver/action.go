@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/core/lock"
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
@@ -148,6 +149,9 @@ func (d *Driver) unlessBegun(ctx context.Context, id txnid.ID, refused *reason.E
 	if expired {
 		if archived, _, _ := d.lookUp(ctx, id); archived != nil {
 			return nil
+		}
+		if ctx.Err() != nil { // the archive may have the id
+			return flow.ShardInbox.Reject()
 		}
 	}
 	return refused

@@ -55,6 +55,8 @@ func (d *Driver) sendKeyed(ctx context.Context, q *keyedRequest) (wire.Transacti
 			return t, rejected
 		}
 		switch holder, same, err := d.awaitHolder(ctx, q); {
+		case err != nil && err.Code == reason.IdempotencyKeyInUse && rejected.Code == err.Code && ctx.Err() == nil:
+			// The leader has changed. The next attempt finds that out, and is forwarded to the new leader.
 		case err != nil:
 			return wire.Transaction{}, err
 		case holder != nil:
@@ -149,10 +151,11 @@ func (d *Driver) awaitHolder(ctx context.Context, q *keyedRequest) (holder *shar
 	switch rep := r.do(ctx, token, &shard.AwaitHolder{Token: token, ID: id, Wait: q.wait, Differs: !same}, &shard.Cancel{ID: id}); {
 	case rep.Err == nil && rep.View.Txn.HoldsKey():
 		return rep.View, same, nil
-	case rep.Err != nil && rep.Err.Code == reason.OutcomeUnknown && ctx.Err() != nil && !mutant.On("timeout-means-free-key"):
+	case rep.Err != nil && rep.Err.Code == reason.OutcomeUnknown && !mutant.On("timeout-means-free-key"):
+		// The request has timed out, or the leader has changed. Either way, the holder may still commit.
 		return nil, false, keyInUse(&wire.Transaction{ID: id.String(), State: "open"})
 	case rep.Err == nil, rep.Err.Code == reason.IDExpired, rep.Err.Code == reason.OutcomeUnknown:
-		// The holder has released the key or is forgotten, or the leader has changed.
+		// The holder has released the key, or is forgotten.
 		return nil, false, nil
 	default:
 		return nil, false, rep.Err

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/core/flow"
+	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/lostcommits"
 	"github.com/assent-tx/assent/internal/node/rm"
@@ -142,14 +143,14 @@ func (d *Driver) predatesRestart(id txnid.ID) bool {
 // checkBeforeRollback looks for a mark only if another cluster may have run the id, so an ordinary rollback waits for
 // no lookup. After a rebind, the other cluster's marks can be only at the services that registered here after the id
 // was created. The result is nil if nothing was looked up.
-func (d *Driver) checkBeforeRollback(ctx context.Context, id txnid.ID) *wire.OrphanCheck {
+func (d *Driver) checkBeforeRollback(ctx context.Context, id txnid.ID) (*wire.OrphanCheck, error) {
 	registry, q := d.registry.Load(), wire.OrphanQuery{ID: id.String()}
 	restored, rebound := d.predatesRestart(id), false
 	for _, e := range registry.byName.Scan {
 		rebound = rebound || e.service.RegisteredMs > id.UnixMs() && checkAction(e.service) != ""
 	}
-	if !restored && !rebound {
-		return nil
+	if !restored && !rebound || d.beganHere(ctx, id) {
+		return nil, nil
 	}
 	for name, e := range registry.byName.Scan {
 		if !restored && e.service.RegisteredMs <= id.UnixMs() {
@@ -157,10 +158,21 @@ func (d *Driver) checkBeforeRollback(ctx context.Context, id txnid.ID) *wire.Orp
 		}
 	}
 	check, err := d.CheckOrphan(ctx, q)
-	if err != nil || !restored && check.Ruling != localcommit.MustCommit { // the rollback reports such an error itself
-		return nil
+	if err != nil || !restored && check.Ruling != localcommit.MustCommit {
+		return nil, err
 	}
-	return &check
+	return &check, nil
+}
+
+// beganHere reports whether this cluster runs or has decided a transaction, so that no mark can overrule it. Unlike a lookup,
+// it takes no place among the waiting requests, so overload does not keep an open transaction from being rolled back.
+func (d *Driver) beganHere(ctx context.Context, id txnid.ID) bool {
+	began := false
+	err := d.home(id).run(ctx, func(sh *shard.Shard) {
+		t := sh.State().Get(id)
+		began = t != nil && !t.NeverBegun && !t.Restored && (!t.Status.Decided() || len(t.Branches) > 0)
+	})
+	return err == nil && began
 }
 
 // explainExpiry adds to the rejection of an expired id what is known about its mark. check is that of checkBeforeRollback.

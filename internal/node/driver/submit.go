@@ -464,7 +464,10 @@ func (d *Driver) Rollback(ctx context.Context, id string) (wire.Transaction, err
 	if err != nil {
 		return wire.Transaction{}, err
 	}
-	check := d.checkBeforeRollback(ctx, tid)
+	check, unchecked := d.checkBeforeRollback(ctx, tid)
+	if unchecked != nil {
+		return wire.Transaction{}, unchecked
+	}
 	if check != nil && check.Ruling == localcommit.MustCommit {
 		return wire.Transaction{}, committedLocally(tid, check.Service)
 	}

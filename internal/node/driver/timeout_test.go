@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/node/driver"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/reason"
@@ -72,4 +73,52 @@ func TestTimeoutDoesNotSkipTheHolderOfAKey(t *testing.T) {
 		wantCode(t, err, reason.IdempotencyKeyInUse)
 		return true
 	})
+}
+
+func oneWaitingRequest(cfg *shard.Config) { cfg.MaxWaitingRequests = 1 }
+
+// waitForHolder submits a transaction that has a key and waits for a lock. A retry then waits for that holder, although a
+// limit rejects the retry. It takes the only place that oneWaitingRequest leaves.
+func (s *system) waitForHolder(t *testing.T) (holder string, result <-chan error) {
+	t.Helper()
+	s.register(newFake(t, "a"), nil)
+	s.register(newFake(t, "b"), nil)
+	s.step(s.begin(wire.Beginning{Timeout: time.Hour, IdleTimeout: time.Hour}).ID, 1, wire.StepOperation{Operation: op("a", "k")})
+	first, retry := keyed("", orderKey), keyed("", orderKey)
+	first.Wait, retry.Refusal = wire.WaitNone, reason.New(reason.TooManyOperations, "", "over a limit that was lowered")
+	holder = s.submit(first).ID
+
+	overloaded := &reason.Error{Code: reason.Overloaded}
+	done, d := make(chan error, 1), s.driver
+	go func() {
+		var err error = overloaded
+		for errors.Is(err, overloaded) { // the lookup below may have the place
+			_, err = d.Submit(context.Background(), retry)
+		}
+		done <- err
+	}()
+	s.eventually("the retry waits", func() bool {
+		_, err := s.driver.Transaction(s.t.Context(), driver.NewID().String())
+		return errors.Is(err, overloaded)
+	})
+	return holder, done
+}
+
+// Rollbacks have a higher limit than lookups, so a busy shard could accept a rollback whose lookup it has rejected.
+func TestOverloadDoesNotSkipTheLookupOfAMark(t *testing.T) {
+	s := start(t, oneWaitingRequest)
+	s.registerDecider(t, "shop", shopIdentity, localcommit.Committed)
+	id := driver.NewID().String()
+	s.restore()
+	holder, result := s.waitForHolder(t)
+	_, err := s.driver.Rollback(t.Context(), id)
+	wantCode(t, err, reason.Overloaded)
+
+	// A transaction that this cluster has begun needs no lookup, so its rollback still passes.
+	if _, err := s.driver.Rollback(t.Context(), holder); err != nil {
+		t.Fatal(err)
+	}
+	wantCode(t, <-result, reason.TooManyOperations)
+	_, err = s.driver.Transaction(t.Context(), id)
+	wantCode(t, err, reason.NotFound)
 }
