@@ -190,8 +190,12 @@ func (l *Lane[T]) Remove(call T) bool {
 }
 
 func (l *Lane[T]) countWaiting(c *Call, n int) {
-	if c.Works && c.Class == Continuing {
+	switch {
+	case !c.Works || c.Class != Continuing:
+	case c.Failures == 0:
 		l.actionOf(c).continuing += n
+	default:
+		l.actionOf(c).retrying += n
 	}
 }
 
@@ -291,12 +295,17 @@ func (l *Lane[T]) rankOf(nowUs int64, c *Call) rank {
 func (l *Lane[T]) part(divisor int) int { return max(l.slots/divisor, 1) }
 
 func (l *Lane[T]) hasRoomFor(nowUs int64, c *Call) bool {
-	return l.hasSlotFor(c.Class) && (!c.limited() || l.profile.NoInferredLimits || l.actionOf(c).allows(nowUs, c))
+	return l.hasSlotFor(c.Class) && (!c.limited() || l.profile.NoInferredLimits || l.profile.allows(nowUs, l.actionOf(c), c))
 }
 
-// isThrottled reports whether a call is a first attempt at new work, whose action's throttle is on.
-func (l *Lane[T]) isThrottled(nowUs int64, c *Call) bool {
-	return c.Works && c.Class.begins() && !l.profile.NoInferredLimits && l.actionOf(c).throttle.isOn(nowUs)
+// newestGoesFirst reports whether a throttle reverses the line of a call. The later steps of transactions keep their order
+// for turns, because a transaction that is left half done must be undone.
+func (l *Lane[T]) newestGoesFirst(nowUs int64, c *Call) bool {
+	if !c.Works || l.profile.NoInferredLimits {
+		return false
+	}
+	t := &l.actionOf(c).throttle
+	return c.Class.begins() && t.isOn(nowUs) || t.hasPass(nowUs, c)
 }
 
 func (l *Lane[T]) hasSlotFor(k Class) bool {

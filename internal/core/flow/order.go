@@ -21,6 +21,8 @@ type lineKey struct {
 	action string
 	// timeoutMs is the transactions' timeout, rounded down to its leading bits.
 	timeoutMs uint32
+	// retries keeps the retries after a 429 apart, so that a first attempt in their class can use a pass of the throttle.
+	retries bool
 	// aside is true for the calls that an overload has set aside. They get only the slots that no other line can use, and
 	// the newest goes first, since it has the most time left.
 	aside bool
@@ -41,7 +43,7 @@ func (l *line[T]) newest() T { return l.calls.Back().Value.(T) }  //nolint:force
 // next returns the line's candidate for a slot. Under a throttle that is the newest call: it has the most time left for
 // retries, and one customer's job then cannot keep later customers waiting.
 func (l *line[T]) next(nowUs int64, lane *Lane[T]) T {
-	if l.key.aside || lane.isThrottled(nowUs, l.oldest().call()) {
+	if l.key.aside || lane.newestGoesFirst(nowUs, l.oldest().call()) {
 		return l.newest()
 	}
 	return l.oldest()
@@ -68,7 +70,7 @@ func (ls *lines[T]) add(call T) {
 	if c.limited() {
 		ms := uint32(c.TimeoutUs / 1000)
 		dropped := max(TimeoutClass(ms)-timeoutBits, 0)
-		key = lineKey{action: c.Action, timeoutMs: ms >> dropped << dropped}
+		key = lineKey{action: c.Action, timeoutMs: ms >> dropped << dropped, retries: c.Failures > 0}
 	}
 	if c.OvertakesUs > 0 {
 		ls.setAside(key, c.OvertakesUs)
@@ -82,10 +84,12 @@ func (ls *lines[T]) setAside(like lineKey, beforeUs int64) {
 		if l.key.aside || l.key.action != like.action || TimeoutClass(l.key.timeoutMs) != TimeoutClass(like.timeoutMs) {
 			continue
 		}
+		aside := l.key
+		aside.aside = true
 		for l.calls.Len() > 0 && l.oldest().call().QueuedUs < beforeUs {
 			call := l.oldest()
 			ls.remove(call)
-			ls.push(call, lineKey{l.key.action, l.key.timeoutMs, true})
+			ls.push(call, aside)
 		}
 	}
 }

@@ -5,8 +5,7 @@ import "cmp"
 // Profile is what a lane has learned about its service. It must outlive a lane that is idle, or every flood would meet
 // a node that knows nothing. Its zero value is ready for use.
 type Profile struct {
-	// NoInferredLimits makes the lane ignore windows and throttles, so that only its slots limit calls. The profile still
-	// learns, since MaxInFlight helps to choose their number.
+	// NoInferredLimits makes the lane ignore windows and throttles, so that only its slots limit calls.
 	NoInferredLimits bool
 
 	actions map[string]*action
@@ -19,8 +18,10 @@ type action struct {
 	// inFlight counts the calls that do work. hung is how many of them have timed out before. Those are kept out of the
 	// windows, since they may hang again.
 	inFlight, hung int
-	// undos counts the first attempts of undos in flight, and continuing the calls that wait in that class.
-	undos, continuing int
+	// undos counts the first attempts of undos in flight.
+	undos int
+	// continuing and retrying count the first attempts and the retries that wait in the class Continuing.
+	continuing, retrying int
 	// undoUs is the lowest latency of an undo.
 	undoUs int64
 	// The first call of a transaction may take a different time from its further ones.
@@ -88,6 +89,22 @@ func (a *action) limit() int {
 	return min(a.first.limit, a.further.limit)
 }
 
+// allows reports whether a call of an action may start. Throttled actions may share one quota, so a transaction does not
+// begin at one of them while those that are half done wait at another.
+func (p *Profile) allows(nowUs int64, a *action, c *Call) bool {
+	if c.Works && c.Class.begins() && a.throttle.isOn(nowUs) {
+		for _, other := range p.actions { // order does not matter: any one decides
+			if other != a && other.throttle.isOn(nowUs) && other.holdsBack(a.throttle.hasPass(nowUs, c)) {
+				return false
+			}
+		}
+	}
+	return a.allows(nowUs, c)
+}
+
+// holdsBack reports whether the action has waiting calls that go ahead of a transaction's first call.
+func (a *action) holdsBack(hasPass bool) bool { return a.continuing > 0 || a.retrying > 0 && !hasPass }
+
 // allows reports whether a call for which Call.limited holds may start. The call has a free slot, and must pass three checks:
 //
 //  1. the throttle, if the service's quota is flooded;
@@ -122,7 +139,7 @@ func (a *action) yields(nowUs int64, c *Call) bool {
 	if c.Class == Continuing || c.Continues || c.Class == BeginningHung {
 		return false
 	}
-	if a.continuing > 0 && !a.throttle.hasPass(nowUs, c) {
+	if a.holdsBack(a.throttle.hasPass(nowUs, c)) {
 		return true
 	}
 	// First calls that skip the service's queue would begin far more transactions than it can finish. So they get only

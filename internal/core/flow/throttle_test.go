@@ -42,7 +42,7 @@ func (p *pool) play(rounds ...responses) {
 	p.respond(retry(), false)
 }
 
-func (p *pool) throttled() bool { return p.isThrottled(p.nowUs, newCall()) }
+func (p *pool) throttled() bool { return p.actionOf(newCall()).throttle.isOn(p.nowUs) }
 
 // floodedPool returns a lane whose throttle is on, with 10 turns a second and no passes.
 func floodedPool(t *testing.T) *pool {

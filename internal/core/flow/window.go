@@ -36,8 +36,8 @@ type window struct {
 	keptUntilUs int64
 	// signs counts the latest consecutive calls that have shown a queue.
 	signs int
-	// shortest is the quickest of those calls.
-	shortest measurement
+	// shortest is the quickest of those calls, and longest the slowest that had about the same throughput.
+	shortest, longest measurement
 	// enough is a limit that costs the service no throughput. It is 0 until more calls at once have failed to raise that.
 	enough int
 	// The service has not responded to the pending calls since silentUs. With a queue, it would within patienceUs.
@@ -68,7 +68,10 @@ type sample struct {
 }
 
 // measurement is how many calls the service completed during one call, and how long that took.
-type measurement struct{ calls, tookUs int64 }
+type measurement struct {
+	calls, tookUs int64
+	limit         int // that follows from them
+}
 
 // start counts a call. active is the number of calls in flight in the lane, including this one.
 func (w *window) start(nowUs int64, c *Call, active int) {
@@ -102,7 +105,7 @@ func (w *window) finish(nowUs int64, c *Call, o Outcome) (queued bool) {
 		s.pending, s.active = ahead, s.active-s.pending+ahead
 		s.skipped = w.overtaken > ahead
 		if tookUs <= o.TimeoutUs && w.idle.learn(s, tookUs, w.averageUs) { // what looked like a queue was none
-			w.keptUntilUs, w.enough = 0, 0
+			w.keptUntilUs, w.longest, w.enough = 0, measurement{}, 0
 			if w.limit > 0 {
 				w.limit = max(w.limit, 2*len(w.pending))
 			}
@@ -112,7 +115,7 @@ func (w *window) finish(nowUs int64, c *Call, o Outcome) (queued bool) {
 			return false
 		}
 		if !s.skipped && !s.afterLoss {
-			w.compare(measurement{int64(ahead), tookUs})
+			w.compare(measurement{int64(ahead), tookUs, w.limit})
 		}
 		return len(w.pending) > 0 && tookUs > o.TimeoutUs/2
 	default:
@@ -193,19 +196,28 @@ func (w *window) resize(nowUs int64, s *sample, tookUs, timeoutUs int64) {
 	}
 }
 
-// compare takes the measurement of a call that has shown a queue, after resize. If that call has waited for twice as many
-// calls as the shortest one, their throughputs show whether the service had capacity to spare.
+// compare takes the measurement of a call that has shown a queue, after resize. It finds a limit that is enough in two steps:
+//
+//  1. A call waits for twice as many calls as the shortest one, and the throughput is about the same.
+//  2. A later call waits for fewer calls again, and is quicker.
+//
+// A service that only becomes slower passes the first step too, because its throughput is the rate at which calls arrive.
+// But its calls do not become quicker when it gets fewer.
 func (w *window) compare(m measurement) {
 	if w.shortest.calls == 0 || m.tookUs < w.shortest.tookUs {
 		w.shortest = m
 	}
-	switch base := w.shortest; {
-	case m.calls < 2*base.calls:
-	case m.calls*base.tookUs > base.calls*withMargin(m.tookUs):
-		w.enough = 0
-	default:
-		w.enough = w.limit
+	if m.limit > 0 && m.calls >= 2*w.shortest.calls && m.tookUs > w.longest.tookUs && !m.isFasterThan(w.shortest) {
+		w.longest = m
 	}
+	if withMargin(m.tookUs) <= w.longest.tookUs && withMargin(m.calls) <= w.longest.calls {
+		w.enough = w.longest.limit
+	}
+}
+
+// isFasterThan reports whether a throughput is clearly higher than another.
+func (m measurement) isFasterThan(other measurement) bool {
+	return m.calls*other.tookUs > withMargin(other.calls*m.tookUs)
 }
 
 // similarUs returns the longest latency that does not differ much from us.

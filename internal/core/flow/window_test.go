@@ -44,9 +44,14 @@ func (p *pool) serve(calls []*Call, gapUs int64) {
 func TestWindowIsWhatTheServiceCompletesWithinTheAim(t *testing.T) {
 	p := newPool()
 	p.serve(p.send(40), 50*ms)
-	if got := len(p.send(99)); got != 22 {
-		t.Errorf("a service that completes 20 calls a second gets %d at once, want 22", got)
+	fewer := p.send(99)
+	if len(fewer) != 22 {
+		t.Errorf("a service that completes 20 calls a second gets %d at once, want 22", len(fewer))
 	}
+	if got := p.profile.MaxInFlight(0); got != 0 {
+		t.Errorf("before fewer calls have kept the throughput, the advice is %d", got)
+	}
+	p.serve(fewer, 50*ms)
 	if got := p.profile.MaxInFlight(0); got != 29 {
 		t.Errorf("the advice is a max_in_flight of %d, want 29", got)
 	}

@@ -64,25 +64,42 @@ func TestProviderWithoutAQueueGetsNoAdviceAndLosesNothing(t *testing.T) {
 	}
 }
 
+// The window mistakes such a provider for a queue for a while. An operator's limit would make that mistake last.
+func TestProviderThatSlowsDownGraduallyGetsNoAdvice(t *testing.T) {
+	for _, calls := range []time.Duration{36, 72, 200} { // until it is slowest; it recovers at the same pace
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, 1)
+			w.register("cards", &service{timeout: 10 * time.Second})
+			w.offer(submits(func(n int) []wire.Operation {
+				slower := 2800 * ms * max(min(time.Duration(n-60), calls, time.Duration(500-n)), 0) / calls
+				return []wire.Operation{taking(200*ms+slower, action("cards", "charge"))}
+			}), phase{55, 12})
+			if advice := w.watchAdvice(65); advice > 0 {
+				t.Errorf("slower over %d calls: the advice is %d", calls, advice)
+			}
+		})
+	}
+}
+
 func TestAdviceForASaturatedProviderKeepsItsThroughput(t *testing.T) {
-	for name, start := range map[string]worldMaker{"with windows": newWorld, "without": newWorldWithoutInferredLimits} {
-		for _, work := range []time.Duration{100 * ms, time.Second} {
-			const workers = 4
-			capacity := workers / work.Seconds()
-			flood := func(maxInFlight int) (share float64, advice int) {
-				synctest.Test(t, func(t *testing.T) {
-					w := start(t, 1)
-					w.register("cards", &service{workers: workers, maxInFlight: maxInFlight, work: work, finish: work})
-					l := w.offer(submits(saga("cards")), phase{30, 5 * capacity})
-					advice = w.watchAdvice(30)
-					share = l.rate(2, 30) / capacity
-				})
-				return share, advice
-			}
-			_, advice := flood(512)
-			if share, _ := flood(advice); advice == 0 || share < 0.9 {
-				t.Errorf("%s, calls of %v: with the advice %d, %.2f of the capacity commits", name, work, advice, share)
-			}
+	for _, c := range []struct {
+		workers int
+		work    time.Duration
+	}{{4, 100 * ms}, {2, 500 * ms}, {4, time.Second}} {
+		capacity := float64(c.workers) / c.work.Seconds()
+		flood := func(maxInFlight int) (share float64, advice int) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, 1)
+				w.register("cards", &service{workers: c.workers, maxInFlight: maxInFlight, work: c.work, finish: c.work})
+				l := w.offer(submits(saga("cards")), phase{30, 6 * capacity})
+				advice = w.watchAdvice(30)
+				share = l.rate(2, 30) / capacity
+			})
+			return share, advice
+		}
+		_, advice := flood(512)
+		if share, _ := flood(advice); advice == 0 || share < 0.9 {
+			t.Errorf("%+v: with the advice %d, %.2f of the capacity commits", c, advice, share)
 		}
 	}
 }

@@ -18,12 +18,15 @@ type order struct{ customer, number int }
 
 const orderFormat = `{"customer":%d,"number":%d}`
 
-// charges returns the sagas of one customer at the service "cards".
-func charges(customer int) operations {
-	return func(n int) []wire.Operation {
-		o := action("cards", "charge")
-		o.Payload = fmt.Appendf(nil, orderFormat, customer, n)
-		return []wire.Operation{o}
+// calls returns the sagas of one customer, which call these actions of the service "cards" in turn.
+func calls(customer int, actions ...string) operations {
+	return func(n int) (ops []wire.Operation) {
+		for _, name := range actions {
+			o := action("cards", name)
+			o.Payload = fmt.Appendf(nil, orderFormat, customer, n)
+			ops = append(ops, o)
+		}
+		return ops
 	}
 }
 
@@ -63,7 +66,7 @@ func bucket(perSecond, size float64) rateLimit {
 }
 
 // fixedWindow is a quota that starts afresh at the end of each period.
-func fixedWindow(calls int, period time.Duration) rateLimit {
+func fixedWindow(quota int, period time.Duration) rateLimit {
 	var used int
 	var start time.Time
 	return func(order) bool {
@@ -71,7 +74,7 @@ func fixedWindow(calls int, period time.Duration) rateLimit {
 			used, start = 0, current
 		}
 		used++
-		return used > calls
+		return used > quota
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // provider is a workload of sagas at a service that responds with 429.
@@ -65,7 +67,7 @@ func (p *provider) run(t *testing.T, start worldMaker) (loads []*load) {
 		w := start(t, p.shards)
 		w.register("cards", &service{work: p.work, finish: p.work, limit: p.newLimit(), retryAfter: p.retryAfter})
 		for customer, phases := range p.customers {
-			loads = append(loads, w.offer(submitsWithin(p.timeout, charges(customer)), phases...))
+			loads = append(loads, w.offer(submitsWithin(p.timeout, calls(customer, "charge")), phases...))
 		}
 		for _, l := range loads {
 			l.Wait()
@@ -162,6 +164,35 @@ func TestRateLimitedProviderCommitsItsQuota(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A saga that is left half done wastes the quota twice: for its first call, and for that call's undo.
+func TestSagasWithTwoCallsShareAFloodedQuota(t *testing.T) {
+	const quota = 20
+	for _, actions := range [][]string{{"charge", "charge"}, {"book", "charge"}} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, 1)
+			w.register("cards", &service{work: 43 * ms, finish: 43 * ms, limit: bucket(quota, quota)})
+			l := w.offer(submits(calls(0, actions...)), phase{60, 3 * quota / 2})
+			if share := 2 * l.rate(15, 60) / quota; share < 0.8 {
+				t.Errorf("%s: %.2f of the quota commits; %v", actions, share, l)
+			}
+		})
+	}
+}
+
+func TestLaterStepsDoNotWaitBehindALimitedCustomers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		limit := forEachCustomer(func() rateLimit { return bucket(2, 2) })
+		w.register("cards", &service{work: 20 * ms, limit: limit, retryAfter: time.Second})
+		w.offer(submits(func(n int) []wire.Operation { // only the second step is limited
+			return append(calls(0, "book")(n), calls(1, "charge")(n)...)
+		}), phase{3, 0}, phase{2.5, 100})
+		if others := w.offer(submits(calls(0, "book", "charge")), phase{25, 8}); len(others.failures(0)) > 0 {
+			t.Error(others)
+		}
+	})
 }
 
 func TestCallsResumeSoonAfterASpellOf429s(t *testing.T) {
