@@ -66,12 +66,12 @@ func TestProviderWithoutAQueueGetsNoAdviceAndLosesNothing(t *testing.T) {
 
 // The window mistakes such a provider for a queue for a while. An operator's limit would make that mistake last.
 func TestProviderThatSlowsDownGraduallyGetsNoAdvice(t *testing.T) {
-	for _, calls := range []time.Duration{36, 72, 200} { // until it is slowest; it recovers at the same pace
+	for _, calls := range []int{36, 72, 200} { // until it is slowest; it recovers at the same pace
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, 1)
 			w.register("cards", &service{timeout: 10 * time.Second})
 			w.offer(submits(func(n int) []wire.Operation {
-				slower := 2800 * ms * max(min(time.Duration(n-60), calls, time.Duration(500-n)), 0) / calls
+				slower := time.Duration(2800*max(min(n-60, calls, 500-n), 0)/calls) * ms
 				return []wire.Operation{taking(200*ms+slower, action("cards", "charge"))}
 			}), phase{55, 12})
 			if advice := w.watchAdvice(65); advice > 0 {

@@ -211,6 +211,8 @@ func (w *world) deadlineUs(t int) int64 {
 func (w *world) take(ch *choice) {
 	a, b := int(ch.a), int(ch.b)
 	switch ch.kind {
+	case receive:
+		panic("only the search of skewed backups has messages between shards")
 	case commitNext:
 		w.commit()
 	case submit:
@@ -413,7 +415,7 @@ func (w *world) explain(ch choice) string {
 		return fmt.Sprintf("%s %s branch %d of t%d", shard.Phase(ch.c), name, b+1, a+1)
 	case settle, findOrphan, checkOrphan, missCheck:
 		return fmt.Sprintf("%s branch %d of t%d", name, b+1, a+1)
-	case tick, backUp, restore, restoreEarly:
+	case tick, backUp, restore, restoreEarly, receive:
 	}
 	return name
 }
