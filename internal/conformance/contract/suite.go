@@ -238,7 +238,7 @@ const (
 	actionDoc     = "guides/sagas.md#the-contract"
 	tombstoneDoc  = "guides/sagas.md#when-the-outcome-is-unknown"
 	validationDoc = "guides/outbox.md#validation"
-	instancesDoc  = "guides/agents.md#how-calls-are-routed"
+	instancesDoc  = "guides/services.md#how-calls-are-routed"
 	operationsDoc = "reference/conformance.md#operations"
 	featuresDoc   = "reference/conformance.md#routes-for-the-suite"
 )
