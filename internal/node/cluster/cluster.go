@@ -277,7 +277,9 @@ func (c *Cluster) Leave(ctx context.Context) {
 // Close stops background work. The caller remains responsible for closing the node, the log and the port.
 func (c *Cluster) Close() {
 	c.closing.Store(true)
+	c.mu.Lock() // a shard's Send adds to c.wg under this lock unless c.ctx has ended, and must not race with Wait
 	c.stop()
+	c.mu.Unlock()
 	c.snapshots.close()
 	c.wg.Wait()
 }
