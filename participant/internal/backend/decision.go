@@ -152,7 +152,7 @@ func (c *Checker) noteMarks(ctx context.Context) {
 }
 
 // refuse tries to insert a row that says no. The result is Open if an uncommitted mark is in the way, and Forgotten if
-// the id is below the watermark. The result is empty if the transaction now has a row, whoever inserted it.
+// the id is below the watermark. The result is empty if the transaction now has a row, even one that another call inserted.
 func (c *Checker) refuse(ctx context.Context, transaction string) (result localcommit.Result, err error) {
 	b := c.b
 	err = b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (commit bool, err error) {
