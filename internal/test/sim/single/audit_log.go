@@ -126,7 +126,18 @@ func (a *auditor) durable(index uint64, e *logged, apply func()) {
 			a.agree(r, st.Get(r.id), true)
 		}
 	}
+	a.wounded(a.h.log.effects)
 	a.settleLive(index)
+}
+
+// wounded forgets the waits of the transactions that an entry has wounded. Within one entry, a waiter can get its key, lose it
+// to a wound, and queue for it again behind a younger transaction. The state afterwards looks as if it had been overtaken.
+func (a *auditor) wounded(effects []txn.Effect) {
+	for i := range effects {
+		if e := &effects[i]; e.Kind == txn.EffectWounded {
+			a.rec(e.ID).waitKey = ""
+		}
+	}
 }
 
 func (a *auditor) begun(c *command, index, w0 uint64) {
