@@ -2,6 +2,7 @@ package sessions
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/assent-tx/assent/internal/core/lock"
 	"github.com/assent-tx/assent/internal/core/shard"
@@ -82,17 +83,16 @@ func (w *World) ask(status *linear.Status, build func(*World) Cluster) {
 	w.until(func() bool { return asked() || w.late() }, 3_600_000_000)
 	w.heal()
 	w.until(func() bool { return asked() && w.cluster.Quiet() }, 3_600_000_000)
-	for _, s := range all {
-		w.lookAgain(status, s)
-	}
-	w.until(func() bool {
-		for _, s := range all {
-			if s.last == linear.Nothing {
-				return false
-			}
-		}
-		return w.cluster.Quiet()
-	}, 600_000_000)
+	w.requireEnded(status, all)
+	w.cluster.Audit()
+}
+
+// requireEnded fails the run if a quiet cluster reports a transaction as open. A submission whose client has given up can
+// still be on its way, and begin the transaction after the cluster has become quiet. So an open transaction is queried once
+// more, when the cluster is quiet again. It has begun by then, and must have ended.
+func (w *World) requireEnded(status *linear.Status, all []*subject) {
+	w.lookAtAll(status, all)
+	w.lookAtAll(status, slices.DeleteFunc(slices.Clone(all), func(s *subject) bool { return s.last != linear.Open }))
 	for _, s := range all {
 		switch s.last {
 		case linear.Committed:
@@ -105,7 +105,16 @@ func (w *World) ask(status *linear.Status, build func(*World) Cluster) {
 			w.Fail("%s is still %s at the end of the run", s.id, s.last)
 		}
 	}
-	w.cluster.Audit()
+}
+
+// lookAtAll queries each transaction, and returns once all have a response and the cluster is quiet.
+func (w *World) lookAtAll(status *linear.Status, all []*subject) {
+	for _, s := range all {
+		s.last = linear.Nothing
+		w.lookAgain(status, s)
+	}
+	unanswered := func(s *subject) bool { return s.last == linear.Nothing }
+	w.until(func() bool { return !slices.ContainsFunc(all, unanswered) && w.cluster.Quiet() }, 600_000_000)
 }
 
 func (w *World) newSubject() *subject {
