@@ -57,15 +57,18 @@ type Config struct {
 	// PoolTimeouts keeps Tx.Own and Join waiting for a connection after their transaction has aborted. If none becomes
 	// free, they return the error of their context instead of an *AbortedError.
 	PoolTimeouts bool
-	// FailFast makes Commit and RunLocal fail at once during a known outage of the coordinator, the deciding agent or a
-	// service that must vote. An outage is known after 5 s. Without it, each call waits and holds its database
-	// connection, which can exhaust the application's pool.
+	// FailFast makes Commit, RunLocal and ReserveFirst fail at once during a known outage of the coordinator, the
+	// deciding agent or a service that must vote. An outage is known after 5 s. Without it, each call waits. Commit and
+	// RunLocal hold their database connection meanwhile, which can exhaust the application's pool.
 	FailFast bool
-	// ReturnEarly makes Commit and RunLocal return as soon as the local COMMIT has succeeded, with the state
+	// ReturnEarly makes Commit, RunLocal and ReserveFirst return as soon as the local COMMIT has succeeded, with the state
 	// "committing". The client requests the check in the background, so the operations take effect a moment later, and
 	// a lost commit is logged as an error instead of returned. A call still waits if it sets Submission.Completed, or
 	// if 64 requests are pending. Close the client before the program exits.
 	ReturnEarly bool
+	// ReserveFirstLimit bounds the calls of ReserveFirst that have submitted and lack a connection, for each deciding
+	// service. Further calls wait before they submit. Keep it well above the size of the pool. Default: 256.
+	ReserveFirstLimit int
 }
 
 // Credentials hold an API token or a client certificate, and the CAs that verify the coordinator.
@@ -90,11 +93,15 @@ type Client struct {
 	// background is nil without Config.ReturnEarly.
 	background *backgroundChecks
 	// onPostgreSQL has a bool for each service whose database has run a mark.
-	onPostgreSQL *sync.Map
+	onPostgreSQL  *sync.Map
+	reserveLimits *reserveLimits
 }
 
 // New returns a client without connecting to any node. The caller must Close it.
 func New(cfg Config) (*Client, error) {
+	if cfg.ReserveFirstLimit < 0 {
+		return nil, errors.New("assent: Config.ReserveFirstLimit must not be negative")
+	}
 	nodes, err := discovery.New(discovery.Config{
 		Endpoints: cfg.Endpoints, File: cfg.File, Resolve: cfg.Resolve, TLS: cfg.TLS, HTTPClient: cfg.HTTPClient, Logger: cfg.Logger,
 		Credentials: cfg.Credentials,
@@ -119,6 +126,7 @@ func New(cfg Config) (*Client, error) {
 		c.background = &backgroundChecks{log: cfg.Logger}
 	}
 	c.onPostgreSQL = new(sync.Map)
+	c.reserveLimits = &reserveLimits{size: cmp.Or(cfg.ReserveFirstLimit, defaultReserveFirstLimit)}
 	if c.log == nil {
 		c.log = slog.New(slog.DiscardHandler)
 	}

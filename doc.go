@@ -23,6 +23,7 @@
 //
 // We recommend Client.Commit. Write in an ordinary transaction, with any driver or ORM, and call it
 // in place of that transaction's commit. The other operations then commit if and only if yours does.
+// If you know the operations before you write, Client.ReserveFirst holds a connection for less time.
 //
 // In an interactive transaction, use Tx.Own. It runs your SQL in a prepared transaction, which the
 // database must allow.

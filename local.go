@@ -34,7 +34,8 @@ type LocalTx struct {
 	IdleTimeout time.Duration
 	// BeforeCommit, if set, gets the results of the operations, and can store them in the local transaction. Keys are
 	// held and the idle timeout runs meanwhile, so it should write only rows that the transaction has already locked.
-	// The whole transaction fails if it returns an error, calls Add or undoes earlier work.
+	// The whole transaction fails if it returns an error, calls Add or undoes earlier work. For ReserveFirst, it does
+	// all the local work.
 	BeforeCommit func(ctx context.Context, prepared *Transaction) error
 
 	Exec     func(ctx context.Context, statement string) error // the statement differs each time, so do not cache it
@@ -149,6 +150,11 @@ func (c *Client) newLocalCall(local LocalTx, s Submission) (*localCall, error) {
 
 func (l *localCall) commit(ctx context.Context) (*Transaction, error) {
 	t, err := l.mark(ctx)
+	return l.commitMarked(ctx, t, err)
+}
+
+// commitMarked takes the results of mark, and ends the call.
+func (l *localCall) commitMarked(ctx context.Context, t *Transaction, err error) (*Transaction, error) {
 	switch {
 	case l.undecided && err != nil:
 		return nil, l.release(ctx, err)
@@ -179,7 +185,7 @@ func (l *localCall) commit(ctx context.Context) (*Transaction, error) {
 	return t, fmt.Errorf("assent: local COMMIT: %w; %w", commitErr, t.err())
 }
 
-// localCall is one call of Client.Commit or Client.RunLocal.
+// localCall is one call of Client.Commit, Client.RunLocal or Client.ReserveFirst.
 type localCall struct {
 	c          *Client
 	local      LocalTx
@@ -218,9 +224,6 @@ func (l *localCall) mark(ctx context.Context) (*Transaction, error) {
 	if !l.undecided {
 		return t, t.err()
 	}
-	if got.Mark.SQL == "" {
-		return nil, fmt.Errorf("the coordinator issued no mark: %s", t.waits())
-	}
 	if err := l.beforeCommit(ctx, *t); err != nil {
 		return nil, err
 	}
@@ -228,10 +231,16 @@ func (l *localCall) mark(ctx context.Context) (*Transaction, error) {
 		return nil, fmt.Errorf("run the mark for the database of service %q: %w", l.local.Service, err)
 	}
 	marked = true
-	if l.local.Query != nil && strings.Contains(got.Mark.SQL, "assent") { // a Recorder's mark is for any database
-		l.c.onPostgreSQL.Store(l.local.Service, strings.HasPrefix(got.Mark.SQL, "SELECT"))
+	if onPostgreSQL, known := markDialect(got.Mark.SQL); known && l.local.Query != nil {
+		l.c.onPostgreSQL.Store(l.local.Service, onPostgreSQL)
 	}
 	return t, nil
+}
+
+// markDialect reports which database a mark is for. A Recorder's mark is for any database.
+func markDialect(mark string) (onPostgreSQL, known bool) {
+	known = strings.Contains(mark, "assent")
+	return known && strings.HasPrefix(mark, "SELECT"), known
 }
 
 func (l *localCall) checkInput() error {
@@ -256,6 +265,12 @@ func (l *localCall) onPostgreSQL(ctx context.Context) bool {
 	return version != ""
 }
 
+const (
+	checkDeferred    = `SET CONSTRAINTS ALL IMMEDIATE`
+	setSubmitted     = `SAVEPOINT assent_submitted`
+	releaseSubmitted = `RELEASE SAVEPOINT assent_submitted`
+)
+
 // checkConstraints keeps COMMIT from taking row locks while keys are held, and from failing after an action has run.
 // It does not call Query, which may prepare its statement. That fails behind some poolers.
 func (l *localCall) checkConstraints(ctx context.Context) error {
@@ -263,7 +278,7 @@ func (l *localCall) checkConstraints(ctx context.Context) error {
 	if l.local.Query == nil || onPostgreSQL == false {
 		return nil
 	}
-	statement := `SET CONSTRAINTS ALL IMMEDIATE`
+	statement := checkDeferred
 	if !known {
 		statement = byDialect(statement, `SELECT 1`)
 	}
@@ -283,22 +298,29 @@ func (l *localCall) beforeCommit(ctx context.Context, prepared Transaction) erro
 	if l.local.BeforeCommit == nil {
 		return nil
 	}
-	if err := l.local.Exec(ctx, `SAVEPOINT assent_submitted`); err != nil {
+	if err := l.local.Exec(ctx, setSubmitted); err != nil {
 		return fmt.Errorf("set a savepoint for BeforeCommit: %w", err)
 	}
-	if err := l.local.BeforeCommit(context.WithValue(ctx, additionsKey{}, l.added), &prepared); err != nil {
+	if err := l.callBeforeCommit(ctx, prepared); err != nil {
 		return fmt.Errorf("BeforeCommit: %w", err)
 	}
-	if err := l.added.close(); err != nil {
-		return fmt.Errorf("BeforeCommit: %w", err)
-	}
-	if err := l.local.Exec(ctx, `RELEASE SAVEPOINT assent_submitted`); err != nil {
+	if err := l.local.Exec(ctx, releaseSubmitted); err != nil {
 		return fmt.Errorf("check that BeforeCommit has not undone earlier work or ignored an error: %w", err)
 	}
 	return l.checkConstraints(ctx)
 }
 
-// submit sends the submission, and sets id and undecided.
+// callBeforeCommit also fails if the callback has ignored the error of an Add.
+func (l *localCall) callBeforeCommit(ctx context.Context, prepared Transaction) error {
+	ctx, done := l.added.enter(ctx)
+	defer done()
+	if err := l.local.BeforeCommit(ctx, &prepared); err != nil {
+		return err
+	}
+	return l.added.close()
+}
+
+// submit sends the submission, and sets id and undecided. Its result is decided, or has a mark.
 func (l *localCall) submit(ctx context.Context) (*submitted, error) {
 	body, keys := l.c.submitBody(l.submission)
 	body.DecidedBy = &decidedBy{Service: l.local.Service, Locks: l.local.Locks, FailFast: l.c.failFast}
@@ -310,6 +332,9 @@ func (l *localCall) submit(ctx context.Context) (*submitted, error) {
 	got, arrived, err := l.send(ctx, body, keys)
 	if err == nil {
 		l.undecided = !got.Committed() && !got.Aborted()
+		if l.undecided && got.Mark.SQL == "" {
+			return nil, fmt.Errorf("the coordinator issued no mark: %s", got.waits())
+		}
 		return got, nil
 	}
 	if l.submission.ID == "" && l.c.clock.learn(l.id, err) {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 )
 
 // RunLocal calls f, and then commits like Commit. f does its work in the local transaction, and any code that gets f's
@@ -55,12 +56,26 @@ type additionsKey struct{}
 // lowers the count however it is made. A rollback can undo only the latest calls, so a count of n means that exactly
 // the first n calls have survived.
 type additions struct {
-	counter transactionalCounter
+	counter       transactionalCounter
+	reservedFirst bool        // the call is ReserveFirst, which never allows Add
+	running       atomic.Bool // a function of the application is running in the local transaction
 
 	mu    sync.Mutex
 	calls [][]Operation
 	open  bool  // Add is allowed
 	err   error // of the first Add that failed
+}
+
+// enter returns the context for a function that runs in the local transaction. Call done when the function has ended.
+func (a *additions) enter(ctx context.Context) (_ context.Context, done func()) {
+	a.running.Store(true)
+	return context.WithValue(ctx, additionsKey{}, a), func() { a.running.Store(false) }
+}
+
+// inLocalTransaction reports whether ctx belongs to such a function. Background work may keep the context for longer.
+func inLocalTransaction(ctx context.Context) bool {
+	a, ok := ctx.Value(additionsKey{}).(*additions)
+	return ok && a.running.Load()
 }
 
 // transactionalCounter is a number that is part of the local transaction. docs/internals/savepoints.md explains both
@@ -96,7 +111,9 @@ func (l *localCall) collect(ctx context.Context, f func(context.Context) error) 
 		return fmt.Errorf("assent: count the operations in the local transaction: %w", err)
 	}
 	a.open = true
-	if err := f(context.WithValue(ctx, additionsKey{}, a)); err != nil {
+	inside, done := a.enter(ctx)
+	defer done()
+	if err := f(inside); err != nil {
 		return err
 	}
 	if err := a.close(); err != nil {
@@ -111,6 +128,9 @@ func (l *localCall) collect(ctx context.Context, f func(context.Context) error) 
 }
 
 func (a *additions) add(ctx context.Context, operations []Operation) error {
+	if a.reservedFirst {
+		return errors.New("assent: Add is too late: ReserveFirst has already submitted; put the operation in its Submission, or use RunLocal")
+	}
 	if !a.open {
 		return errors.New("assent: Add is too late: the operations are complete once the function of RunLocal has returned")
 	}

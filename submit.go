@@ -207,6 +207,9 @@ type submitted struct {
 	Mark       struct {
 		SQL string `json:"sql"`
 	} `json:"mark"`
+	ReadyAt     time.Time `json:"ready_at"`
+	Timeout     string    `json:"timeout"`
+	IdleTimeout string    `json:"idle_timeout"`
 }
 
 // submitBody returns the request for s, which always has an id, and the keys by which that id was chosen.

@@ -20,8 +20,8 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// Recorder lets a unit test call Commit, RunLocal, Submit and Outcome without a coordinator or an agent. The local
-// transaction really commits or rolls back, but the operations are only recorded. To test anything else, use Start.
+// Recorder lets a unit test call Commit, RunLocal, ReserveFirst, Submit and Outcome without a coordinator or an agent. The
+// local transaction really commits or rolls back, but the operations are only recorded. To test anything else, use Start.
 type Recorder struct {
 	Client *assent.Client // pass it to the code under test
 

@@ -65,6 +65,25 @@ func (s *system) ignoredDeadlock(t *testing.T) {
 	}
 }
 
+func (s *system) ignoredDeadlockInWork(t *testing.T) {
+	for _, start := range []string{"BEGIN", "SET autocommit = 0"} {
+		order := assent.NewID()
+		_, err := s.Client.ReserveFirst(t.Context(), payment(order), patient(assent.LocalWork{
+			Service: "shop-db",
+			Begin: func(context.Context) (assent.LocalTx, error) {
+				local := s.session(t, start)
+				local.BeforeCommit = func(ctx context.Context, _ *assent.Transaction) error {
+					s.loseDeadlock(t, local, order)
+					return local.Exec(ctx, insertOrder(assent.NewID()))
+				}
+				return local, nil
+			},
+		}))
+		wantError(t, err, "ignores a deadlock")
+		s.want(t, order, 0, 0)
+	}
+}
+
 func (s *system) repeatedCommit(t *testing.T) {
 	local, order := s.session(t, beginWithSavepoint), assent.NewID()
 	check(t, local.Exec(t.Context(), insertOrder(order)))

@@ -62,12 +62,26 @@ func checkOut(ctx context.Context, client *assent.Client, db *sql.DB, id string,
 	return "already placed", nil
 }
 
+func placeOrderFirst(ctx context.Context, client *assent.Client, db *sql.DB, id string, price int) error {
+	_, err := client.ReserveFirst(ctx, assent.Submission{
+		IdempotencyKey: new("order/" + id),
+		Operations:     []assent.Operation{{Service: "bank", Payload: map[string]any{"op": "debit", "account": 1, "amount": price}}},
+	}, assent.Work("shop-db", db, func(ctx context.Context, tx *sql.Tx, _ *assent.Transaction) error {
+		_, err := tx.ExecContext(ctx, `INSERT INTO orders (id) VALUES ($1)`, id)
+		return err
+	}))
+	if _, ok := errors.AsType[*assent.ReplayedError](err); ok {
+		return nil // a double click
+	}
+	return err
+}
+
 func (s *system) guideOrder(t *testing.T) {
 	guide, err := os.ReadFile("../../../docs/guides/go-client.md")
 	check(t, err)
 	source, err := os.ReadFile("postgres_test.go")
 	check(t, err)
-	for _, block := range strings.Split(string(guide), "```go\n")[1:3] {
+	for _, block := range strings.Split(string(guide), "```go\n")[1:4] {
 		if example, _, _ := strings.Cut(block, "```"); !strings.Contains(string(source), example) {
 			t.Errorf("this example of the guide is not in this file:\n%s", example)
 		}
@@ -95,9 +109,18 @@ func (s *system) guideOrder(t *testing.T) {
 	}
 	_, err = checkOut(t.Context(), client, db, "4712", 70)
 	wantError(t, err, "insufficient balance")
-	orders, balance := s.sql(t, "guide_shop", `SELECT id FROM orders`), s.sql(t, "guide_bank", `SELECT balance FROM account`)
-	if orders != "4711" || balance != "30" {
-		t.Errorf("the orders are %q and the balance is %s, want 4711 and 30", orders, balance)
+	for range 3 {
+		clicks.Go(func() {
+			if err := placeOrderFirst(t.Context(), client, db, "4713", 20); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	clicks.Wait()
+	wantError(t, placeOrderFirst(t.Context(), client, db, "4714", 20), "insufficient balance")
+	orders := s.sql(t, "guide_shop", `SELECT string_agg(id, ' ' ORDER BY id) FROM orders`)
+	if balance := s.sql(t, "guide_bank", `SELECT balance FROM account`); orders != "4711 4713" || balance != "10" {
+		t.Errorf("the orders are %q and the balance is %s, want 4711, 4713 and 10", orders, balance)
 	}
 }
 

@@ -15,11 +15,11 @@ import (
 	"github.com/assent-tx/assent/assenttest"
 )
 
-// scenario has the fields of one block of the file that all SDKs share, which explains them.
+// scenario has the fields of one block of a file that all SDKs share, which explains them.
 type scenario map[string]string
 
-func readScenarios(t *testing.T) (all []scenario) {
-	text, err := os.ReadFile("../../../sdk/testdata/savepoints.txt")
+func readScenarios(t *testing.T, file string) (all []scenario) {
+	text, err := os.ReadFile("../../../sdk/testdata/" + file)
 	check(t, err)
 	for block := range strings.SplitSeq(string(text), "\n\n") {
 		s := scenario{"only": "all"}
@@ -62,30 +62,38 @@ func (s scenario) run(t *testing.T, client *assent.Client, local assent.LocalTx)
 		}
 	}
 	return client.RunLocal(t.Context(), local, assent.Submission{}, func(ctx context.Context) error {
-		depth := 0
-		for step := range strings.SplitSeq(steps, "; ") {
-			switch words := strings.Fields(step); words[0] {
-			case "nest":
-				depth++
-				check(t, local.Exec(ctx, fmt.Sprint("SAVEPOINT nested_", depth)))
-			case "keep", "undo":
-				verb := map[string]string{"keep": "RELEASE", "undo": "ROLLBACK TO"}[words[0]]
-				check(t, local.Exec(ctx, fmt.Sprint(verb, " SAVEPOINT nested_", depth)))
-				depth--
-			case "add", "insert", "pay":
-				if err := addRows(ctx, local, words[0], numbers(t, words[1:])); err != nil {
-					return err
-				}
-			case "fail":
-				wantError(t, local.Exec(ctx, "SELECT missing FROM line"), "missing")
-			default:
-				if err := local.Exec(ctx, strings.TrimPrefix(step, "hidden ")); err != nil {
-					return err
-				}
+		return runSteps(ctx, t, local, steps, addRows)
+	})
+}
+
+// runSteps calls rows for the steps add, insert and pay.
+func runSteps(
+	ctx context.Context, t *testing.T, local assent.LocalTx, steps string,
+	rows func(ctx context.Context, local assent.LocalTx, verb string, rows []string) error,
+) error {
+	depth := 0
+	for step := range strings.SplitSeq(steps, "; ") {
+		switch words := strings.Fields(step); words[0] {
+		case "nest":
+			depth++
+			check(t, local.Exec(ctx, fmt.Sprint("SAVEPOINT nested_", depth)))
+		case "keep", "undo":
+			verb := map[string]string{"keep": "RELEASE", "undo": "ROLLBACK TO"}[words[0]]
+			check(t, local.Exec(ctx, fmt.Sprint(verb, " SAVEPOINT nested_", depth)))
+			depth--
+		case "add", "insert", "pay":
+			if err := rows(ctx, local, words[0], numbers(t, words[1:])); err != nil {
+				return err
+			}
+		case "fail":
+			wantError(t, local.Exec(ctx, "SELECT missing FROM line"), "missing")
+		default:
+			if err := local.Exec(ctx, strings.TrimPrefix(step, "hidden ")); err != nil {
+				return err
 			}
 		}
-		return nil
-	})
+	}
+	return nil
 }
 
 func addRows(ctx context.Context, local assent.LocalTx, verb string, rows []string) (err error) {
@@ -100,11 +108,19 @@ func addRows(ctx context.Context, local assent.LocalTx, verb string, rows []stri
 	return err
 }
 
+func (s *system) engine() string {
+	return map[string]string{"pgx": "postgres", "mysql": "mysql"}[s.driver]
+}
+
+func (s *system) createLines(t *testing.T) {
+	s.sql(t, "shop", `CREATE TABLE IF NOT EXISTS line (n int PRIMARY KEY)`, `GRANT SELECT, INSERT ON line TO app`)
+}
+
 func (s *system) savepointScenarios(t *testing.T) {
-	engine := map[string]string{"pgx": "postgres", "mysql": "mysql"}[s.driver]
-	s.sql(t, "shop", `CREATE TABLE line (n int PRIMARY KEY)`, `GRANT SELECT, INSERT ON line TO app`)
+	engine := s.engine()
+	s.createLines(t)
 	for _, begin := range s.adapters(t) {
-		for _, scenario := range readScenarios(t) {
+		for _, scenario := range readScenarios(t, "savepoints.txt") {
 			if scenario.selects("only", engine) {
 				t.Run(scenario["scenario"], func(t *testing.T) { s.checkScenario(t, scenario, engine, begin) })
 			}
@@ -131,6 +147,51 @@ func (s *system) checkScenario(t *testing.T, scenario scenario, engine string, b
 		t.Errorf("paid %v with the error %v, want %v and a failure: %t", paid, err, want, wantFailure)
 	}
 	if !slices.Equal(stored, want) && (!wantFailure || !strings.Contains(scenario["steps"], "COMMIT")) {
+		t.Errorf("stored %v, want %v", stored, want)
+	}
+}
+
+func (s *system) reserveFirstScenarios(t *testing.T) {
+	s.createLines(t)
+	for name, work := range s.pools(t) {
+		for _, scenario := range readScenarios(t, "reserve_first.txt") {
+			if scenario.selects("only", s.engine()) {
+				t.Run(name+"/"+scenario["scenario"], func(t *testing.T) { s.checkReserveFirstScenario(t, scenario, work) })
+			}
+		}
+	}
+}
+
+func (s *system) checkReserveFirstScenario(t *testing.T, scenario scenario, work pool) {
+	s.sql(t, "shop", `DELETE FROM line`)
+	ignoreAdd := func(ctx context.Context, local assent.LocalTx, verb string, rows []string) error {
+		if verb == "pay" {
+			wantError(t, addRows(ctx, local, verb, rows), "put the operation in its Submission")
+			return nil
+		}
+		return addRows(ctx, local, verb, rows)
+	}
+	order := assent.NewID()
+	_, err := s.Client.ReserveFirst(t.Context(), payment(order), work(func(ctx context.Context, local assent.LocalTx, _ *assent.Transaction) error {
+		return runSteps(ctx, t, local, scenario["steps"], ignoreAdd)
+	}))
+
+	want, payments := strings.Fields(scenario["stored"]), 1
+	switch {
+	case scenario.selects("rejected", s.engine()):
+		want, payments = nil, 0
+		if text := fmt.Sprint(err); !strings.Contains(text, "the function") && !strings.Contains(text, "Add is too late") {
+			t.Errorf("error = %v, want one that names the mistake", err)
+		}
+	case scenario.selects("failed", s.engine()):
+		want, payments = nil, 0
+		wantError(t, err, "uplicate")
+	default:
+		check(t, err)
+	}
+	s.want(t, order, 0, payments)
+	stored := strings.Fields(s.sql(t, "shop", `SELECT n FROM line ORDER BY n`))
+	if !slices.Equal(stored, want) && !strings.Contains(scenario["steps"], "COMMIT") {
 		t.Errorf("stored %v, want %v", stored, want)
 	}
 }

@@ -1,0 +1,279 @@
+package client
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"encoding/json"
+	"errors"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/assent-tx/assent"
+	"github.com/assent-tx/assent/assenttest"
+)
+
+// These tests run in virtual time, with a Recorder and the real pool of database/sql.
+
+const (
+	poolSize     = 20
+	reserveLimit = 256                     // the default
+	poolWait     = 7500 * time.Millisecond // three quarters of the default idle timeout
+	slowResponse = 250 * time.Millisecond  // after which a submission frees its place
+)
+
+// emptyDatabase is a driver whose statements do nothing.
+type emptyDatabase struct{}
+
+func (d emptyDatabase) Connect(context.Context) (driver.Conn, error) { return d, nil }
+func (emptyDatabase) Driver() driver.Driver                          { return nil }
+func (emptyDatabase) Prepare(string) (driver.Stmt, error)            { return nil, errors.ErrUnsupported }
+func (d emptyDatabase) Begin() (driver.Tx, error)                    { return d, nil }
+func (emptyDatabase) Commit() error                                  { return nil }
+func (emptyDatabase) Rollback() error                                { return nil }
+func (emptyDatabase) Close() error                                   { return nil }
+
+func (emptyDatabase) ExecContext(context.Context, string, []driver.NamedValue) (driver.Result, error) {
+	return driver.ResultNoRows, nil
+}
+
+// busyShop counts the steps of its orders.
+type busyShop struct {
+	*assenttest.Recorder
+	db      *sql.DB
+	callers sync.WaitGroup
+
+	reserved, started, committed, timedOut atomic.Int64
+}
+
+func newBusyShop(t *testing.T) *busyShop {
+	s := &busyShop{Recorder: assenttest.NewRecorder(t), db: sql.OpenDB(emptyDatabase{})}
+	s.db.SetMaxOpenConns(poolSize)
+	t.Cleanup(func() {
+		s.callers.Wait()
+		s.db.Close()
+	})
+	s.Answer("bank", s.reserve)
+	return s
+}
+
+func (s *busyShop) reserve(context.Context, json.RawMessage) (any, error) {
+	return s.reserved.Add(1), nil
+}
+
+func paying(service string) assent.Submission {
+	return assent.Submission{Operations: []assent.Operation{{Service: service, Payload: 1}}}
+}
+
+func (s *busyShop) work(takes time.Duration) assent.LocalWork {
+	return assent.Work("shop", s.db, func(context.Context, *sql.Tx, *assent.Transaction) error {
+		s.started.Add(1)
+		time.Sleep(takes)
+		return nil
+	})
+}
+
+// burst starts n orders, each of whose functions takes the given time.
+func (s *busyShop) burst(t *testing.T, n int, service string, takes time.Duration) {
+	for range n {
+		s.callers.Go(func() {
+			switch _, err := s.Client.ReserveFirst(t.Context(), paying(service), s.work(takes)); {
+			case err == nil:
+				s.committed.Add(1)
+			case errors.Is(err, context.DeadlineExceeded) && strings.Contains(err.Error(), "no connection"):
+				s.timedOut.Add(1)
+			case t.Context().Err() == nil:
+				t.Error(err)
+			}
+		})
+	}
+	synctest.Wait()
+}
+
+// exhaust takes all connections.
+func (s *busyShop) exhaust(t *testing.T) (release func()) {
+	var taken []*sql.Conn
+	for range poolSize {
+		conn, err := s.db.Conn(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		taken = append(taken, conn)
+	}
+	return func() {
+		for _, conn := range taken {
+			conn.Close()
+		}
+	}
+}
+
+func wantCount(t *testing.T, what string, got *atomic.Int64, want int) {
+	t.Helper()
+	if got.Load() != int64(want) {
+		t.Errorf("%d calls have %s, want %d", got.Load(), what, want)
+	}
+}
+
+func TestBurstReservesOnlyWhatThePoolCanStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newBusyShop(t)
+		s.burst(t, 5000, "bank", 200*time.Millisecond) // 100 a second, so the burst lasts five idle timeouts
+		for range 50 {
+			if waiting := s.reserved.Load() - s.started.Load(); waiting > reserveLimit {
+				t.Fatalf("%d calls have reserved and lack a connection", waiting)
+			}
+			time.Sleep(time.Second)
+			synctest.Wait()
+		}
+		s.callers.Wait()
+		wantCount(t, "committed", &s.committed, 5000)
+	})
+}
+
+func TestOrdersResumeAfterThePoolWasExhaustedForAMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newBusyShop(t)
+		release := s.exhaust(t)
+		s.burst(t, 3000, "bank", time.Millisecond)
+		time.Sleep(time.Minute + time.Second)
+		const expired = reserveLimit * int(time.Minute/poolWait)
+		wantCount(t, "timed out", &s.timedOut, expired)
+		wantCount(t, "reserved", &s.reserved, expired+reserveLimit)
+		release()
+		s.callers.Wait()
+		wantCount(t, "started their function", &s.started, 3000-expired)
+		wantCount(t, "committed", &s.committed, 3000-expired)
+	})
+}
+
+func TestHungServiceDoesNotHoldUpOtherOrders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newBusyShop(t)
+		s.Answer("hung", assenttest.Silent)
+		s.burst(t, reserveLimit, "hung", 0)
+		s.burst(t, 1, "bank", 0) // the oldest waiter
+		s.burst(t, 2000, "hung", 0)
+		s.burst(t, 1, "bank", 0) // the newest
+		wantCount(t, "committed", &s.committed, 0)
+		time.Sleep(slowResponse)
+		synctest.Wait()
+		wantCount(t, "committed", &s.committed, 2)
+	})
+}
+
+// A hot key makes its calls wait, and then lets many of them through.
+func TestSlowSubmissionsCountAgainOnceTheyHaveReserved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newBusyShop(t)
+		release := s.exhaust(t)
+		s.Answer("hot", assenttest.Slow(time.Second, s.reserve))
+		s.burst(t, 2*reserveLimit, "hot", 0)
+		time.Sleep(2 * time.Second)
+		s.burst(t, 1, "bank", 0)
+		wantCount(t, "reserved", &s.reserved, 2*reserveLimit)
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := s.Client.ReserveFirst(ctx, paying("bank"), s.work(0))
+		wantText(t, err, "nothing was submitted: context deadline exceeded; 512 earlier calls lack a connection (Config.ReserveFirstLimit is 256)")
+
+		elsewhere := assent.Work("another shop", newBusyShop(t).db, func(context.Context, *sql.Tx, *assent.Transaction) error { return nil })
+		if _, err := s.Client.ReserveFirst(t.Context(), paying("mail"), elsewhere); err != nil {
+			t.Errorf("another deciding service: %v", err)
+		}
+		release()
+		s.callers.Wait()
+		wantCount(t, "committed", &s.committed, 2*reserveLimit+1)
+	})
+}
+
+func wantText(t *testing.T, err error, text string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
+		t.Errorf("error = %v, want one with %q", err, text)
+	}
+}
+
+func TestFailedCallsFreeTheirPlacesAndConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newBusyShop(t)
+		s.Answer("refusing", assenttest.No("sold out"))
+		s.Answer("hung", assenttest.Silent)
+		begin := s.work(0).Begin
+		changed := func(change func(*assent.LocalTx)) func(context.Context) (assent.LocalTx, error) {
+			return func(ctx context.Context) (assent.LocalTx, error) {
+				local, err := begin(context.WithoutCancel(ctx))
+				change(&local)
+				return local, err
+			}
+		}
+		for cause, c := range map[string]struct {
+			service string
+			begin   func(context.Context) (assent.LocalTx, error)
+		}{
+			"sold out":          {"refusing", begin},
+			"deadline exceeded": {"hung", begin},
+			"needs Begin":       {"mail", nil},
+			"closed":            {"mail", func(context.Context) (assent.LocalTx, error) { return assent.LocalTx{}, sql.ErrConnDone }},
+			"in Begin":          {"mail", func(context.Context) (assent.LocalTx, error) { panic(errors.New("in Begin")) }},
+			"and BeforeCommit":  {"mail", changed(func(l *assent.LocalTx) { l.BeforeCommit = nil })},
+			"in the LocalWork":  {"mail", changed(func(l *assent.LocalTx) { l.Locks = []assent.Lock{assent.Shared("k")} })},
+			"no connection":     {"mail", changed(func(*assent.LocalTx) { time.Sleep(poolWait + 1) })}, // a pool that cannot cancel a wait
+		} {
+			func() {
+				defer func() {
+					if err, ok := recover().(error); ok {
+						wantText(t, err, cause)
+					}
+				}()
+				ctx, cancel := context.WithTimeout(t.Context(), 9*time.Second)
+				defer cancel()
+				_, err := s.Client.ReserveFirst(ctx, paying(c.service), assent.LocalWork{Service: "shop", Begin: c.begin})
+				wantText(t, err, cause)
+			}()
+		}
+		if s.started.Load() != 0 || s.db.Stats().InUse != 0 || len(s.Submissions()) != 0 {
+			t.Fatalf("%d functions ran, %d connections are in use, and %v committed", s.started.Load(), s.db.Stats().InUse, s.Submissions())
+		}
+		defer s.exhaust(t)()
+		s.burst(t, reserveLimit+1, "bank", 0)
+		wantCount(t, "reserved", &s.reserved, reserveLimit)
+	})
+}
+
+func TestReserveFirstRejectsMisuseBeforeItSubmits(t *testing.T) {
+	s := newBusyShop(t)
+	var kept context.Context
+	nest := func(ctx context.Context, _ *assent.Transaction) error {
+		kept = context.WithoutCancel(ctx) //nolint:fatcontext // as background work does
+		_, err := s.Client.ReserveFirst(ctx, paying("bank"), s.work(0))
+		return err
+	}
+	succeed := func(context.Context) error { return nil }
+	local := assent.LocalTx{
+		Service: "shop", Commit: succeed, Rollback: succeed, BeforeCommit: nest,
+		Exec:  func(context.Context, string) error { return nil },
+		Query: func(context.Context, string) (string, error) { return "", nil },
+	}
+	const inside = "inside an open transaction: call it first, or use Commit"
+	_, err := s.Client.Commit(t.Context(), local, paying("mail"))
+	wantText(t, err, inside)
+	err = s.Client.RunLocal(t.Context(), local, paying("mail"), func(ctx context.Context) error { return nest(ctx, nil) })
+	wantText(t, err, inside)
+	outer := assent.LocalWork{Service: "shop", Begin: func(context.Context) (assent.LocalTx, error) { return local, nil }}
+	_, err = s.Client.ReserveFirst(t.Context(), paying("mail"), outer)
+	wantText(t, err, inside)
+	_, err = s.Client.ReserveFirst(t.Context(), assent.Submission{}, s.work(0))
+	wantText(t, err, "needs operations")
+	_, err = assent.New(assent.Config{ReserveFirstLimit: -1})
+	wantText(t, err, "must not be negative")
+	wantCount(t, "reserved", &s.reserved, 0)
+
+	if _, err := s.Client.ReserveFirst(kept, paying("bank"), s.work(0)); err != nil || len(s.Submissions()) != 1 {
+		t.Errorf("a call after the outer transaction has ended: %v, with the submissions %v", err, s.Submissions())
+	}
+}

@@ -1,0 +1,205 @@
+package assent
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// This file is a local commit that submits before its local transaction begins:
+//
+//	take a place --> submit --> take a connection --> free the place --> the function --> run the mark --> as in local.go
+//
+// The function may fail after the submission, so every failure before the mark releases the other services.
+
+// defaultIdleTimeout applies if a response reports no idle timeout, as a Recorder's does not.
+const defaultIdleTimeout = 10 * time.Second
+
+// LocalWork is work in the application's own database that has not begun yet, for Client.ReserveFirst. Work and WorkPgx
+// return one. For any other library, or to choose the transaction's options, set Begin yourself.
+type LocalWork struct {
+	Service string // of the database's PostgreSQL or MySQL agent
+	Locks   []Lock // see LocalTx.Locks
+	// IdleTimeout bounds the wait for a connection and the work together. 0 means the coordinator's default, 10 s.
+	// Submission.Timeout applies too.
+	IdleTimeout time.Duration
+	// Begin takes a connection, and returns a new transaction whose BeforeCommit does the work. The context ends if the
+	// wait takes too long, and otherwise lasts as long as the transaction.
+	Begin func(context.Context) (LocalTx, error)
+
+	nested bool // the pool is really an open transaction
+}
+
+// Work returns work that runs f in a new transaction of db. f gets the results of the operations in prepared.
+func Work(service string, db *sql.DB, f func(ctx context.Context, tx *sql.Tx, prepared *Transaction) error, locks ...Lock) LocalWork {
+	return LocalWork{Service: service, Locks: locks, Begin: func(ctx context.Context) (LocalTx, error) {
+		tx, err := db.BeginTx(ctx, nil)
+		if err != nil {
+			return LocalTx{}, err
+		}
+		local := Local(service, tx)
+		local.BeforeCommit = func(ctx context.Context, prepared *Transaction) error { return f(ctx, tx, prepared) }
+		return local, nil
+	}}
+}
+
+// pgxPool is the part of *pgxpool.Pool that is needed. T stands for pgx.Tx.
+type pgxPool[T any] interface {
+	Begin(context.Context) (T, error)
+}
+
+// WorkPgx is like Work, for a *pgxpool.Pool. f gets a pgx.Tx.
+func WorkPgx[Tag any, T pgxTx[Tag]](
+	service string, pool pgxPool[T], f func(ctx context.Context, tx T, prepared *Transaction) error, locks ...Lock,
+) LocalWork {
+	_, nested := pool.(pgxTx[Tag])
+	return LocalWork{Service: service, Locks: locks, nested: nested, Begin: func(ctx context.Context) (LocalTx, error) {
+		tx, err := pool.Begin(ctx)
+		if err != nil {
+			return LocalTx{}, err
+		}
+		local := LocalPgx(service, pgxTx[Tag](tx))
+		local.BeforeCommit = func(ctx context.Context, prepared *Transaction) error { return f(ctx, tx, prepared) }
+		return local, nil
+	}}
+}
+
+// ReserveFirst commits a submission and local work atomically, like Commit. But it submits first, and takes a database
+// connection only when the other services are ready. Prefer it if you know the operations in advance.
+//
+// The work's function runs at most once, and not at all after a refusal or for a duplicate idempotency key. It must not
+// commit, roll back or call Add. If it fails, ReserveFirst rolls back, cancels the operations, and returns the function's
+// error unchanged. Actions that have already run are then undone. All other results are those of Commit.
+//
+// A call waits before it submits if Config.ReserveFirstLimit others lack a connection. It fails with an error that wraps
+// context.DeadlineExceeded if its own connection takes more than three quarters of the idle timeout.
+func (c *Client) ReserveFirst(ctx context.Context, s Submission, work LocalWork) (*Transaction, error) {
+	switch {
+	case work.Begin == nil:
+		return nil, errors.New("assent: a LocalWork needs Begin: use Work or WorkPgx")
+	case work.nested, inLocalTransaction(ctx):
+		return nil, errors.New("assent: ReserveFirst cannot run inside an open transaction: call it first, or use Commit, or RunLocal with Add")
+	case len(s.Operations) == 0:
+		return nil, errors.New("assent: ReserveFirst needs operations: without any, use an ordinary transaction")
+	}
+	if err := checkKey(s.IdempotencyKey); err != nil {
+		return nil, err
+	}
+	call := &firstCall{work: work, localCall: localCall{
+		c: c, submission: s, added: &additions{reservedFirst: true},
+		local: LocalTx{Service: work.Service, Locks: work.Locks, IdleTimeout: work.IdleTimeout},
+	}}
+	untilCommit, cancel := context.WithCancel(ctx) // database/sql rolls back when the context of BeginTx ends
+	defer cancel()
+	returned := false
+	defer func() {
+		if !returned && call.undecided {
+			_ = call.release(ctx, errors.New("the function has panicked")) // the caller gets the panic
+		}
+	}()
+	t, err := call.markWork(untilCommit, cancel)
+	returned = true
+	t, err = call.commitMarked(ctx, t, err)
+	if failed, ok := errors.AsType[*functionError](err); ok {
+		return nil, failed.error
+	}
+	return t, err
+}
+
+// firstCall is one call of Client.ReserveFirst. Its LocalTx has no functions until begin has set them.
+type firstCall struct {
+	localCall
+	work    LocalWork
+	readyAt time.Time     // when the mark arrived
+	allowed time.Duration // from then until the coordinator runs the check by itself
+}
+
+// markWork is like localCall.mark. cancel ends ctx.
+func (l *firstCall) markWork(ctx context.Context, cancel func()) (*Transaction, error) {
+	place, err := l.c.reserveLimits.of(l.work.Service).take(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer place.free()
+	got, err := l.submit(ctx)
+	if err != nil {
+		return nil, err
+	}
+	t := &got.Transaction
+	if !l.undecided {
+		return t, t.err()
+	}
+	place.keep()
+	l.readyAt, l.allowed = time.Now(), got.timeForMark(l.work.IdleTimeout)
+
+	marked := false
+	defer func() { // also if the function panics
+		if !marked && l.local.Rollback != nil {
+			l.rollBackLocal(ctx)
+		}
+	}()
+	if err := l.begin(ctx, cancel, place); err != nil {
+		return nil, err
+	}
+	place.free()
+	if err := l.runWork(ctx, got); err != nil {
+		return nil, err
+	}
+	marked = true
+	return t, nil
+}
+
+// timeForMark returns how long after this response the coordinator runs the check by itself.
+func (s *submitted) timeForMark(requestedIdle time.Duration) time.Duration {
+	idle, _ := time.ParseDuration(s.IdleTimeout) // 0 if it is absent
+	idle = cmp.Or(idle, requestedIdle, defaultIdleTimeout)
+	timeout, err := time.ParseDuration(s.Timeout)
+	if err != nil || s.BeganAt.IsZero() || s.ReadyAt.IsZero() {
+		return idle
+	}
+	return min(idle, timeout-s.ReadyAt.Sub(s.BeganAt))
+}
+
+// begin takes a connection, and calls cancel if that takes too long. The last quarter of the time is left for the
+// function. Otherwise a pool that is behind would give each connection to a call that is about to expire.
+func (l *firstCall) begin(ctx context.Context, cancel func(), place *place) error {
+	wait := l.allowed * 3 / 4
+	timer := time.AfterFunc(wait, cancel)
+	defer timer.Stop()
+	var local LocalTx
+	err := place.inTurn(ctx, func() (err error) {
+		local, err = l.work.Begin(ctx)
+		return err
+	})
+	late := !timer.Stop()
+	if err == nil {
+		err = l.adopt(local)
+	}
+	switch {
+	case late, errors.Is(ctx.Err(), context.DeadlineExceeded):
+		return fmt.Errorf("no connection to the database of service %q was free within %v, so nothing is committed: "+
+			"enlarge the pool, or lower Config.ReserveFirstLimit: %w",
+			l.work.Service, time.Since(l.readyAt).Round(time.Millisecond), context.DeadlineExceeded)
+	case err != nil:
+		return fmt.Errorf("begin the local transaction: %w", err)
+	}
+	return ctx.Err()
+}
+
+// adopt makes the result of LocalWork.Begin the call's transaction, so that it is rolled back even if it is unfit.
+func (l *firstCall) adopt(local LocalTx) error {
+	l.local = local
+	l.local.Service = l.work.Service
+	switch {
+	case local.Exec == nil || local.Commit == nil || local.Rollback == nil || local.BeforeCommit == nil:
+		return errors.New("LocalWork.Begin must return a LocalTx with Exec, Commit, Rollback and BeforeCommit")
+	case len(local.Locks) > 0 || local.IdleTimeout != 0 || local.Service != "" && local.Service != l.work.Service:
+		return errors.New("the submission is already sent: set Service, Locks and IdleTimeout in the LocalWork, not in its LocalTx")
+	case local.savepoint:
+		return errors.New("a nested transaction cannot decide: LocalWork.Begin must begin an outermost one")
+	}
+	return nil
+}

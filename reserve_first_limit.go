@@ -1,0 +1,147 @@
+package assent
+
+import (
+	"container/list"
+	"context"
+	"fmt"
+	"sync"
+	"time"
+)
+
+// This file keeps a burst of ReserveFirst from reserving more than the application's pool can store. Without a limit,
+// every call would wait for a connection until its idle timeout, and none would commit. All SDKs have the same rules:
+//
+//   - A call takes a place before it submits, and frees it when it has a connection or fails.
+//   - A submission without a response frees its place after slowSubmission, so that a hung service or a hot key does not
+//     hold up other calls. When the response arrives, the call counts again, even above the limit.
+//   - Free places go alternately to the oldest and the newest waiter. No call starves, and a new call does not queue
+//     behind a whole backlog that is bound for a hung service.
+
+const (
+	defaultReserveFirstLimit = 256
+	slowSubmission           = 250 * time.Millisecond
+	// maxPoolWaiters bounds the calls that wait inside the pool. The others queue in order of arrival. database/sql gives
+	// each free connection to a random waiter, so among hundreds some would expire although the pool keeps up.
+	maxPoolWaiters = 32
+)
+
+// reserveLimits has a reserveLimit for each deciding service.
+type reserveLimits struct {
+	size      int
+	byService sync.Map
+}
+
+func (r *reserveLimits) of(service string) *reserveLimit {
+	limit, ok := r.byService.Load(service)
+	if !ok {
+		limit, _ = r.byService.LoadOrStore(service, &reserveLimit{size: r.size, poolWaiters: make(chan struct{}, maxPoolWaiters)})
+	}
+	return limit.(*reserveLimit) //nolint:forcetypeassert // the map has nothing else
+}
+
+type reserveLimit struct {
+	size        int
+	poolWaiters chan struct{} // a semaphore
+
+	mu         sync.Mutex
+	counted    int
+	waiting    list.List // of *place, oldest first; empty unless counted >= size
+	newestNext bool
+}
+
+// place is one call's share of a reserveLimit.
+type place struct {
+	limit   *reserveLimit
+	granted chan struct{}
+	slow    *time.Timer
+
+	// These are guarded by limit.mu.
+	counted   bool
+	responded bool // or failed, so slow no longer applies
+}
+
+// take waits for a place. The caller must free it.
+func (l *reserveLimit) take(ctx context.Context) (*place, error) {
+	p := &place{limit: l, granted: make(chan struct{})}
+	l.mu.Lock()
+	waiter := l.waiting.PushBack(p)
+	l.grant()
+	l.mu.Unlock()
+	select {
+	case <-p.granted:
+	case <-ctx.Done():
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if ctx.Err() != nil {
+		err := fmt.Errorf("assent: nothing was submitted: %w", ended(ctx))
+		if !p.counted {
+			l.waiting.Remove(waiter)
+			err = fmt.Errorf("%w; %d earlier calls lack a connection (Config.ReserveFirstLimit is %d)", err, l.counted, l.size)
+		}
+		p.count(false)
+		return nil, err
+	}
+	p.slow = time.AfterFunc(slowSubmission, func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if !p.responded {
+			p.count(false)
+		}
+	})
+	return p, nil
+}
+
+// grant gives the free places to waiters. It requires mu.
+func (l *reserveLimit) grant() {
+	for l.counted < l.size && l.waiting.Len() > 0 {
+		next := l.waiting.Front()
+		if l.newestNext {
+			next = l.waiting.Back()
+		}
+		l.newestNext = !l.newestNext
+		p := l.waiting.Remove(next).(*place) //nolint:forcetypeassert // the list has nothing else
+		p.counted = true
+		l.counted++
+		close(p.granted)
+	}
+}
+
+// count sets whether p counts against the limit. It requires limit.mu.
+func (p *place) count(counted bool) {
+	switch {
+	case counted && !p.counted:
+		p.limit.counted++
+	case !counted && p.counted:
+		p.limit.counted--
+	}
+	p.counted = counted
+	p.limit.grant()
+}
+
+// keep makes a call that has its mark count until free.
+func (p *place) keep() { p.respond(true) }
+
+// free may be called more than once.
+func (p *place) free() { p.respond(false) }
+
+func (p *place) respond(counted bool) {
+	p.slow.Stop()
+	p.limit.mu.Lock()
+	defer p.limit.mu.Unlock()
+	p.responded = true
+	p.count(counted)
+}
+
+// inTurn calls connect when the call may wait inside the pool, unless ctx ends first.
+func (p *place) inTurn(ctx context.Context, connect func() error) error {
+	select {
+	case p.limit.poolWaiters <- struct{}{}:
+		defer func() { <-p.limit.poolWaiters }()
+	case <-ctx.Done():
+	}
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return connect()
+}
