@@ -139,7 +139,7 @@ func raced(*sql.Tx, []json.RawMessage) error { return store.ErrRaced }
 // endPrepared is the fast path of a decision: it moves a prepared row to state, and runs work. The statement is a
 // write, so it takes the lock whether or not it finds a row.
 func (d Plain) endPrepared(ctx context.Context, tx *sql.Tx, c *Call, state string, work EndFunc) (found bool, err error) {
-	var encoded []byte
+	var encoded store.Bytes
 	c.Durable = false // stays so for a repeated call
 	err = tx.QueryRowContext(ctx, d.B.Queries.Finish, state, int64(c.Term), c.Token, c.Token, time.Now().UnixMilli(),
 		c.Transaction, c.Branch, int64(c.Term), c.Token, c.Token).Scan(&encoded, &c.Durable)
@@ -171,7 +171,7 @@ func (b *Backend) preparedRows(ctx context.Context, query string, args ...any) (
 		b.indexIfNeeded(ctx, q, true)
 		list = nil // discard rows read over a connection that broke
 		var row InDoubt
-		var head []byte
+		var head store.Bytes
 		return store.ForEachRow(ctx, q, query, args, []any{&row.Transaction, &row.Branch, &row.SinceMs, &row.Cluster, &head}, func() {
 			row.AgeMs, row.DecidedBy = AgeMs(row.SinceMs), store.DeciderOfRecord(head)
 			list = append(list, row)

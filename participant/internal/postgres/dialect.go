@@ -128,6 +128,7 @@ func queries(insertWait time.Duration, work store.Timeouts, remember string) sto
 		WHERE (shards = ? AND shard = ? AND forgotten < ?) OR (shards = 0 AND shard = 0)`
 	// In this order, the primary key is of no use, so the plan takes the index of prepared rows if there is one.
 	q.InDoubt = strings.Replace(q.InDoubt, "ORDER BY txn", "ORDER BY txn || ''", 1)
+	q.SelectAsHex()
 	for _, query := range []*string{&q.Read, &q.Lock, &q.Finish, &q.Touch, &q.Vote, &q.Settle} {
 		*query = replanned(*query, "?")
 	}

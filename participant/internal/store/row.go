@@ -112,7 +112,7 @@ func ForEachRow(ctx context.Context, q Querier, query string, args, columns []an
 // Queries.Lock in a transaction that may write the row.
 func ReadRow(ctx context.Context, q Querier, query string, key protocol.BranchKey) (*Row, error) {
 	var r Row
-	var operations, results []byte
+	var operations, results Bytes
 	var reason sql.NullString
 	var term int64
 	err := q.QueryRowContext(ctx, query, key.Transaction, key.Branch).
