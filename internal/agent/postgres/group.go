@@ -228,7 +228,16 @@ func (tx *groupTx) separated(w *sqlagent.Work, bound []boundStatement) (all []bo
 		if tx.facts.forgetsKeysAt(w.Steps, n) {
 			add(forgetKeys)
 		}
-		all, bound = append(all, bound[:len(step.Statements)]...), bound[len(step.Statements):]
+		for i := range step.Statements {
+			avoids, allows := planningAround(step, i)
+			if avoids {
+				add(avoidScans)
+			}
+			all, bound = append(all, bound[0]), bound[1:]
+			if allows {
+				add(allowScans)
+			}
+		}
 		add(tx.afterStep(step)...)
 	}
 	add(tx.after(w)...)
@@ -261,7 +270,7 @@ func (tx *groupTx) prepareOwn(ctx context.Context, statements []agentlink.Statem
 	for _, text := range [...]string{
 		beginGroup, setTimeouts, logTransaction, forgetKeys, checkConstraints, deferConstraints, resetSettings, groupSettings,
 		setSavepoint, keepWork, discardTemporary, commitGroup, useKeys, saveAndUseKeys, restorePlanner, beginChecks, beginMerged,
-		vetoCommit, resetUnlessIntact,
+		vetoCommit, resetUnlessIntact, avoidScans, allowScans,
 	} {
 		if err := tx.prepare(ctx, text); err != nil {
 			return err
@@ -387,12 +396,8 @@ func (tx *groupTx) readCall(p *pgconn.Pipeline, w *sqlagent.Work) (err error) {
 				return err
 			}
 		}
-		w.Results[i], err = w.Steps[i].Run(func(_ int, r *sqlagent.StatementResult) error {
-			rows, err := nextResult(p)
-			if err != nil {
-				return err
-			}
-			return readResult(rows, r)
+		w.Results[i], err = w.Steps[i].Run(func(statement int, r *sqlagent.StatementResult) error {
+			return readStatement(p, w.Steps[i], statement, r)
 		})
 		if err == nil {
 			_, err = skipResults(p, len(tx.afterStep(w.Steps[i])))
@@ -400,6 +405,24 @@ func (tx *groupTx) readCall(p *pgconn.Pipeline, w *sqlagent.Work) (err error) {
 	}
 	if err == nil {
 		_, err = skipResults(p, len(tx.after(w)))
+	}
+	return err
+}
+
+// readStatement reads the responses to a step's statement and to the settings around it.
+func readStatement(p *pgconn.Pipeline, step sqlagent.Step, statement int, r *sqlagent.StatementResult) error {
+	avoids, allows := planningAround(step, statement)
+	if avoids {
+		if _, err := skipResults(p, 1); err != nil {
+			return err
+		}
+	}
+	rows, err := nextResult(p)
+	if err == nil {
+		err = readResult(rows, r)
+	}
+	if err == nil && allows {
+		_, err = skipResults(p, 1)
 	}
 	return err
 }

@@ -13,33 +13,6 @@ import (
 	"github.com/assent-tx/assent/internal/sdk/pgarray"
 )
 
-// The statements for outcome rows, merged work and the guards are planned once, perhaps while their tables are nearly
-// empty. These settings make that plan use the keys. A plan that must do without gets an enormous cost, which would
-// trigger compilation. Any other work runs between restorePlanner and the next useKeys.
-var plannerSettings = [][2]string{
-	{"enable_seqscan", "off"}, {"enable_bitmapscan", "off"}, {"plan_cache_mode", "force_generic_plan"}, {"jit", "off"},
-}
-
-var (
-	keySettings    = forPlanner(`set_config('NAME', 'VALUE', true)`)
-	useKeys        = configure(keySettings)
-	saveAndUseKeys = configure(forPlanner(`set_config('assent.NAME', current_setting('NAME'), true)`), keySettings)
-	restorePlanner = configure(forPlanner(`set_config('NAME', current_setting('assent.NAME'), true)`))
-)
-
-func forPlanner(expression string) string {
-	list := make([]string, len(plannerSettings))
-	for i, s := range plannerSettings {
-		list[i] = strings.NewReplacer("NAME", s[0], "VALUE", s[1]).Replace(expression)
-	}
-	return strings.Join(list, ", ")
-}
-
-// configure returns a statement that evaluates expressions in order. It costs less because it returns no row.
-func configure(expressions ...string) string {
-	return `SELECT WHERE num_nulls(` + strings.Join(expressions, ", ") + `) < 0`
-}
-
 // bindMerged prepares the statements that are new to the session, and returns the checked form of each.
 func (tx *groupTx) bindMerged(ctx context.Context, merged []*sqlagent.Merged) ([]boundStatement, error) {
 	bound := make([]boundStatement, len(merged))

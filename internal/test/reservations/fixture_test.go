@@ -176,13 +176,19 @@ func (d *database) settings(file string, flags ...string) *agent.Settings {
 
 // start starts an agent. Without a file, it is like the one of `assent agent finish`.
 func (d *database) start(file string, flags ...string) *instance {
+	d.t.Helper()
+	return d.startAdjusted(file, func(settings *agent.Settings) { hastenExpiry(settings, file) }, flags...)
+}
+
+// startAdjusted is start for settings that have no flag.
+func (d *database) startAdjusted(file string, adjust func(*agent.Settings), flags ...string) *instance {
 	t := d.t
 	t.Helper()
 	coordinator := porttest.NewServer(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintf(w, `{"cluster":%q}`, cluster) }))
 	t.Cleanup(coordinator.Close)
 	settings := d.settings(file, append([]string{"--coordinator=" + coordinator.URL}, flags...)...)
 	settings.FinishOnly = file == ""
-	hastenExpiry(settings, file)
+	adjust(settings)
 	registry := prometheus.NewRegistry()
 	a, err := agent.Open(t.Context(), settings, "http://agent.test", registry, slog.New(slog.DiscardHandler))
 	must(t, err)
