@@ -2,11 +2,13 @@ package sqlagent
 
 import (
 	"bytes"
+	"errors"
 	"hash/maphash"
 	"math"
 	"regexp"
 	"strconv"
 	"sync"
+	"time"
 
 	"github.com/assent-tx/assent/participant"
 )
@@ -16,12 +18,46 @@ import (
 //
 // A type that accepts two numbers accepts those between them, but a constraint may not. So a range is enough only for a
 // number that is not stored as it is. The other values of a phase must have passed exactly, and together.
+//
+// A proof holds only until the database changes, as when a privilege is revoked. See distrust.
 type provenValues struct {
 	required map[participant.Phase][]requirement // immutable
 
-	mu     sync.Mutex
-	ranges map[valueClass]valueRange
-	exact  map[uint64]struct{} // see exactValues
+	mu       sync.Mutex
+	ranges   map[valueClass]valueRange
+	exact    map[uint64]struct{} // see exactValues
+	failedAt time.Time           // see distrust
+}
+
+// distrustFor exceeds the coordinator's usual backoff, so the distrust lasts while it retries a stuck reservation.
+const distrustFor = time.Minute
+
+// distrust forgets all proofs, because a confirm or cancel has failed for a lasting cause. It also accepts no new proof for
+// a while. The cause may affect only some rows, and a rehearsal on another row would let the next payer get stuck too.
+func (v *provenValues) distrust() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.ranges, v.exact, v.failedAt = nil, nil, time.Now()
+}
+
+// distrust has an operation rehearsed again. It goes by the name, because a stuck reservation may be of an earlier version.
+func (c *Catalog) distrust(operation string) {
+	if c == nil {
+		return
+	}
+	v := c.versions.Load()
+	for _, t := range []*template{v.current[operation], v.previous[operation]} {
+		if t.reserves() {
+			t.definition.proven.distrust()
+		}
+	}
+}
+
+// showsInRehearsal reports whether a decision has failed because the server rejects its statements. Deadlocks, timeouts and
+// lost connections pass by themselves. An unmet expectation may last, but a rehearsal of values ignores expectations.
+func showsInRehearsal(err error) bool {
+	no, isVote := errors.AsType[*voteError](err)
+	return isVote && no.class == ClassStatement
 }
 
 // requirement is an argument that must have passed a rehearsal.
@@ -122,6 +158,9 @@ func (in invocation) markProven(phase participant.Phase) {
 	proven := &in.definition.proven
 	proven.mu.Lock()
 	defer proven.mu.Unlock()
+	if time.Since(proven.failedAt) < distrustFor {
+		return
+	}
 	if proven.exact == nil || len(proven.exact) >= maxExactValues {
 		proven.exact = map[uint64]struct{}{}
 	}

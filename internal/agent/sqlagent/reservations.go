@@ -285,18 +285,19 @@ func (r *Reservations) end(ctx context.Context, tx *sql.Tx, decision outcome.Kin
 	}
 	defer r.ending.unblock(turn)
 	if err := r.awaitRows(ctx, tx, p.endSteps(phase)); err != nil {
-		return p.endingError(phase, err)
+		return r.failedToEnd(p, phase, err)
 	}
 	results, err := r.engine.RunAlone(ctx, tx, storedKeyLocks(record), p.endSteps(phase))
 	if err != nil {
-		return p.endingError(phase, err)
+		return r.failedToEnd(p, phase, err)
 	}
 	noteUnusual(ctx, results)
 	return nil
 }
 
-// endingError names the operation whose confirm or cancel has failed with err, or all if no statement has caused it.
-func (p plan) endingError(phase participant.Phase, err error) error {
+// failedToEnd blames the operation whose confirm or cancel has failed with err, or all if no statement has caused it. The
+// result names those operations. If the cause is lasting, their later branches are rehearsed.
+func (r *Reservations) failedToEnd(p plan, phase participant.Phase, err error) error {
 	cause := err
 	var no *voteError
 	if errors.As(err, &no) {
@@ -313,6 +314,11 @@ func (p plan) endingError(phase participant.Phase, err error) error {
 	for _, in := range p {
 		if !slices.Contains(names, in.definition.Name) {
 			names = append(names, in.definition.Name)
+		}
+	}
+	if showsInRehearsal(err) {
+		for _, name := range names {
+			r.catalog.distrust(name)
 		}
 	}
 	_, key := p[0].definition.ending(phase)
