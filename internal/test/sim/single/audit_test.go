@@ -58,6 +58,7 @@ func TestWoundedWaiterMayLoseItsKeyToAYoungerTransaction(t *testing.T) {
 	for hideWounds, want := range map[bool]string{false: "", true: "ahead of the older waiter"} {
 		w := &world{World: sim.NewWorld(0, 0, nil)}
 		got := w.Run(func() {
+			w.parts = []*participant{newParticipant(w, 0)}
 			s := &script{home: newHome(w, 0, 1), hideWounds: hideWounds}
 			w.homes = []*home{s.home}
 			s.record(txn.AppendBoot(nil, txn.Boot{Incarnation: 1, Shards: 1}), txn.AppendLead(nil, txn.Lead{}), txn.AppendLevel(nil, txn.Level))
