@@ -1,10 +1,12 @@
 package mysql
 
 import (
+	"cmp"
 	"errors"
-	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/assent-tx/assent/internal/agent/sqlagent/sqltext"
 )
 
 // The agent must split a statement into the same tokens as the server, or it could take quoted text for a
@@ -83,105 +85,42 @@ func (ts tokens) find(keywords ...string) int {
 	return -1
 }
 
-// fractional matches the numbers that a keyword can follow without a space, as in 1.5INTO. After digits alone,
-// letters continue a name.
-var fractional = regexp.MustCompile(`^(?:(?:\d+\.\d*|\.\d+)(?:[eE][+-]?\d+)?|\d+[eE][+-]?\d+)`)
-
 // tokenize splits SQL into tokens and drops comments. It returns the first construct that is not allowed as an
 // error, but reads to the end regardless, as the default sql_mode does.
 func tokenize(sql string) (ts tokens, problem error) {
-	note := func(err error) {
-		if problem == nil {
-			problem = err
-		}
-	}
 	ts = make(tokens, 0, 32)
-	for i := 0; i < len(sql); {
-		rest, c := sql[i:], sql[i]
-		t, n := token{kind: tokenSymbol, offset: i}, 1
-		afterDot := ts.at(len(ts) - 1).is(".")
-		switch {
-		case c <= ' ':
-			i++
+	for scanned := range sqltext.MySQL(sql) {
+		problem = cmp.Or(problem, checkToken(scanned))
+		t := token{kind: tokenSymbol, text: scanned.Text, offset: scanned.Offset}
+		switch scanned.Kind {
+		case sqltext.Space, sqltext.LineComment, sqltext.BlockComment:
 			continue
-		case c == '#', strings.HasPrefix(rest, "--") && (len(rest) == 2 || rest[2] <= ' ' || rest[2] == 0x7f):
-			line, _, _ := strings.Cut(rest, "\n") // a carriage return does not end the comment
-			i += len(line)
-			continue
-		case strings.HasPrefix(rest, "/*"):
-			comment, _, closed := strings.Cut(rest[2:], "*/") // comments do not nest
-			if strings.HasPrefix(comment, "!") || strings.HasPrefix(comment, "M!") {
-				note(errExecutableComment)
-			}
-			if !closed {
-				note(errUnterminated)
-			}
-			i += len(comment) + len("/**/")
-			continue
-		case c == '\'', c == '"', c == '`':
-			var err error
-			n, err = quotedLength(rest)
-			note(err)
+		case sqltext.QuotedName:
+			t.kind, t.text = tokenName, cmp.Or(scanned.Unquoted(), t.text)
+		case sqltext.String, sqltext.Number, sqltext.Variable:
 			t.kind = tokenValue
-			if c != '\'' { // with ANSI_QUOTES, "…" is a name
-				t.kind, t.text = tokenName, strings.ReplaceAll(rest[1:max(n-1, 1)], rest[:1]+rest[:1], rest[:1])
-			}
-		case strings.HasPrefix(rest, "@@"):
-			t.kind, n = tokenValue, 2+wordLength(rest[2:])
-		case c == '[', c == '\\': // MariaDB's MSSQL mode quotes names with brackets
-			note(errStrayCharacter)
-		case c == '.' && i > 0 && (isWordByte(sql[i-1]) || sql[i-1] == '`') && ts.at(len(ts)-1).isName(): // a qualified name
-		case !afterDot && (c == '.' || isDigit(c)) && fractional.MatchString(rest):
-			t.kind, n = tokenValue, len(fractional.FindString(rest))
-		case isWordByte(c):
-			t.kind, n = tokenWord, wordLength(rest)
-			if afterDot {
+		case sqltext.Word:
+			if t.kind = tokenWord; ts.at(len(ts) - 1).is(".") {
 				t.kind = tokenName
 			}
-		}
-		if t.text == "" {
-			t.text = rest[:n]
+		case sqltext.Symbol:
 		}
 		ts = append(ts, t)
-		i += n
 	}
 	return ts, problem
 }
 
-// quotedLength returns the length of the quoted text at the start of sql.
-func quotedLength(sql string) (n int, problem error) {
-	quote := sql[0]
-	for i := 1; i < len(sql); i++ {
-		followedByQuote := i+1 < len(sql) && sql[i+1] == quote
-		switch {
-		case sql[i] == '\\' && quote != '`':
-			if followedByQuote {
-				problem = errEscapedQuote
-			}
-			i++
-		case sql[i] != quote:
-		case followedByQuote:
-			i++
-		default:
-			return i + 1, problem
-		}
+// checkToken returns why a token is not allowed, or nil.
+func checkToken(t sqltext.Token) error {
+	switch {
+	case strings.HasPrefix(t.Text, "/*!"), strings.HasPrefix(t.Text, "/*M!"):
+		return errExecutableComment
+	case t.EscapesQuote:
+		return errEscapedQuote
+	case t.Open && t.Kind != sqltext.LineComment:
+		return errUnterminated
+	case t.Text == "[", t.Text == `\`: // MariaDB's MSSQL mode quotes names with brackets
+		return errStrayCharacter
 	}
-	if problem == nil {
-		problem = errUnterminated
-	}
-	return len(sql), problem
+	return nil
 }
-
-func wordLength(sql string) int {
-	n := 0
-	for n < len(sql) && isWordByte(sql[n]) {
-		n++
-	}
-	return n
-}
-
-func isWordByte(c byte) bool {
-	return c >= 0x80 || c == '_' || c == '$' || isDigit(c) || c|0x20 >= 'a' && c|0x20 <= 'z'
-}
-
-func isDigit(c byte) bool { return c >= '0' && c <= '9' }

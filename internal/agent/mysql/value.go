@@ -178,3 +178,5 @@ func encodeBytes(columnType string, v []byte) []byte {
 	}
 	return sqlagent.Quote(string(v))
 }
+
+func isDigit(c byte) bool { return c >= '0' && c <= '9' }

@@ -4,6 +4,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/assent-tx/assent/internal/agent/sqlagent/sqltext"
 )
 
 // This file classifies statements by their text, without a full SQL parser.
@@ -94,38 +96,12 @@ func mayAffectSession(sql string) bool {
 
 // firstWord returns the first keyword of a statement in upper case, skipping comments.
 func firstWord(sql string) string {
-	for {
-		sql = strings.TrimLeft(sql, " \t\r\n\f\v(;") // the server skips empty statements
+	for t := range sqltext.PostgreSQL(sql) {
 		switch {
-		case strings.HasPrefix(sql, "--"):
-			sql = sql[lineLength(sql):]
-			continue
-		case strings.HasPrefix(sql, "/*"):
-			sql = afterComment(sql)
-			continue
-		}
-		end := strings.IndexFunc(sql, func(r rune) bool { return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && r != '_' })
-		if end < 0 {
-			end = len(sql)
-		}
-		return strings.ToUpper(sql[:end])
-	}
-}
-
-// afterComment returns the text after a leading block comment. Block comments nest in PostgreSQL.
-func afterComment(sql string) string {
-	depth := 0
-	for i := 0; i+1 < len(sql); i++ {
-		switch sql[i : i+2] {
-		case "/*":
-			depth++
-			i++
-		case "*/":
-			depth--
-			i++
-			if depth == 0 {
-				return sql[i+1:]
-			}
+		case t.Kind == sqltext.Word:
+			return strings.ToUpper(t.Text)
+		case t.Kind != sqltext.Space && !t.IsComment() && t.Text != "(" && t.Text != ";": // the server skips empty statements
+			return ""
 		}
 	}
 	return ""
@@ -152,59 +128,14 @@ func hasWord(text string, anyKeyword ...string) bool {
 	}), func(w string) bool { return slices.Contains(anyKeyword, w) })
 }
 
-var dollarTag = regexp.MustCompile(`^\$(?:[A-Za-z_\x80-\xff][A-Za-z0-9_\x80-\xff]*)?\$`)
-
 // code returns the statement with its string literals and comments replaced by spaces.
 func code(sql string) string {
 	var b strings.Builder
-	for i := 0; i < len(sql); {
-		rest := sql[i:]
-		skipped := 0
-		switch {
-		case rest[0] == '\'':
-			skipped = literalLength(rest, i > 0 && sql[i-1]|0x20 == 'e')
-		case strings.HasPrefix(rest, "--"):
-			skipped = lineLength(rest)
-		case strings.HasPrefix(rest, "/*"):
-			skipped = len(rest) - len(afterComment(rest))
-		case rest[0] == '$':
-			if tag := dollarTag.FindString(rest); tag != "" {
-				if _, behind, ended := strings.Cut(rest[len(tag):], tag); ended {
-					skipped = len(rest) - len(behind)
-				}
-			}
+	for t := range sqltext.PostgreSQL(sql) {
+		if t.Kind == sqltext.String || t.IsComment() {
+			t.Text = " "
 		}
-		if skipped == 0 {
-			b.WriteByte(rest[0])
-			i++
-			continue
-		}
-		b.WriteByte(' ')
-		i += skipped
+		b.WriteString(t.Text)
 	}
 	return b.String()
-}
-
-// literalLength returns the length of the string literal at the start of sql.
-func literalLength(sql string, escapes bool) int {
-	for i := 1; i < len(sql); i++ {
-		switch {
-		case escapes && sql[i] == '\\':
-			i++
-		case sql[i] != '\'':
-		case i+1 < len(sql) && sql[i+1] == '\'':
-			i++
-		default:
-			return i + 1
-		}
-	}
-	return len(sql)
-}
-
-// lineLength returns the length of the first line. The server also ends a line at a carriage return.
-func lineLength(sql string) int {
-	if n := strings.IndexAny(sql, "\r\n"); n >= 0 {
-		return n
-	}
-	return len(sql)
 }
