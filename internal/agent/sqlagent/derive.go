@@ -115,13 +115,6 @@ type deriver struct {
 	heldTargets *sync.Map
 }
 
-func (d Dialect) ofChanges() change.Dialect {
-	if d == MySQL {
-		return change.MySQL
-	}
-	return change.PostgreSQL
-}
-
 // derive returns a copy of file with templates that fit the catalog. An operation that has a problem keeps its template,
 // and so does one that has not changed. A problem wraps ErrUnchecked if it may pass by itself.
 func (d deriver) derive(ctx context.Context, file operationsFile) (derived operationsFile, problems map[string]error) {

@@ -16,7 +16,7 @@ import (
 )
 
 // A confirm or cancel that finds that another writer has interfered records an incident, and succeeds; see
-// change/facts.go. The agent lists the incidents of its service until an operator deletes them.
+// change/incidents.go. The agent lists the incidents of its service until an operator deletes them.
 
 const (
 	maxListedIncidents = 100

@@ -82,7 +82,7 @@ func (c *Column) half() *big.Rat {
 	return c.roundDown(times(highest, 1, 2))
 }
 
-// boundAmount sets the largest amount of a take, give or use.
+// boundAmount sets the largest amount of a counter.
 func (ch *change) boundAmount() error {
 	if !ch.counts() {
 		return nil
@@ -94,7 +94,7 @@ func (ch *change) boundAmount() error {
 	if ch.amount.param == "" {
 		largest = parseNumber(ch.amount.text)
 	}
-	if largest == nil && ch.verb == use { // it adds at once, so it needs no room
+	if largest == nil && !ch.needsRoom {
 		largest = column.half()
 	}
 	if largest == nil {
@@ -113,14 +113,14 @@ func (ch *change) boundAmount() error {
 
 // crowds reports whether openChanges of the change's largest amount need more than half of the type.
 func (ch *change) crowds() bool {
-	return ch.verb != use && times(ch.largest, openChanges, 1).Cmp(ch.column.half()) > 0
+	return ch.needsRoom && times(ch.largest, openChanges, 1).Cmp(ch.column.half()) > 0
 }
 
 // ceiling returns the highest value of the column at which a take or give may reserve.
 func (c *compiler) ceiling(ch *change) *big.Rat {
 	room := new(big.Rat)
 	for _, other := range c.onTable(ch.table) {
-		if other.largest == nil || other.verb == use || other.column.Name != ch.column.Name {
+		if other.largest == nil || !other.needsRoom || !ch.countsSame(other) {
 			continue
 		}
 		needed := times(other.largest, openChanges, 1)
@@ -140,10 +140,27 @@ func (c *compiler) ceiling(ch *change) *big.Rat {
 func (c *compiler) addedAlone(ch *change) *big.Rat {
 	sum := new(big.Rat).Set(ch.largest)
 	for _, other := range c.onTable(ch.table) {
-		bothGive := ch.verb == give && other.verb == give && other.largest != nil
-		if bothGive && other != ch && other.operation == ch.operation && other.column.Name == ch.column.Name {
+		bothAtConfirm := ch.writesAtConfirm && other.writesAtConfirm && other.needsRoom && other.largest != nil
+		if bothAtConfirm && other != ch && other.operation == ch.operation && ch.countsSame(other) {
 			sum.Add(sum, other.largest)
 		}
 	}
 	return sum
+}
+
+// hasRoom returns the guard that keeps the column at or below its ceiling.
+func (w *writer) hasRoom() guard {
+	return guard{w.quote(w.column.Name) + " <= " + format(w.file.ceiling(w.change)), w.overflow()}
+}
+
+func (w *writer) overflow() refusal {
+	return refusal{codeOverflow, w.column.Name + " is too close to the limit of its type"}
+}
+
+// noteRoom explains the ceiling.
+func (w *writer) noteRoom() {
+	if !w.crowds() {
+		ceiling := format(w.file.ceiling(w.change))
+		w.out.note("While %s is at most %s, its type has room for %d open changes.", w.column.Name, ceiling, openChanges)
+	}
 }

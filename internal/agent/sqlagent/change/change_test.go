@@ -32,7 +32,7 @@ func compile(text string, commuteKeys ...string) (string, error) {
 		return "", err
 	}
 	entries, err := yamlfile.Entries(doc.Content[0], "operations")
-	f := File{Tables: map[TableName]*Table{{Name: "stock"}: stock, {"public", "stock"}: stock}, CommuteKeys: commuteKeys}
+	f := File{Dialect: PostgreSQL, Tables: map[TableName]*Table{{Name: "stock"}: stock, {"public", "stock"}: stock}, CommuteKeys: commuteKeys}
 	for _, e := range entries {
 		if !IsDeclared(e.Value) {
 			continue

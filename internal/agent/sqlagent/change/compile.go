@@ -6,17 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-
-	"github.com/assent-tx/assent/internal/declare"
-)
-
-// Dialect is a server's SQL.
-type Dialect int
-
-// The dialects.
-const (
-	PostgreSQL Dialect = iota
-	MySQL
 )
 
 // ErrUnread means that Compile was not given one of an operation's tables.
@@ -103,11 +92,9 @@ func Compile(f File) map[string]Derived {
 			c.changes = append(c.changes, ch)
 		}
 	}
-	each(c.chooseInsertKey)
+	each(c.chooseKey)
 	each(c.agreeOnKey)
 	each(c.check)
-	each(c.findParents)
-	each(c.findNumbers)
 	each((*change).boundAmount)
 	each(c.checkHeld)
 	results := map[string]Derived{}
@@ -133,35 +120,21 @@ func (c *compiler) onTable(t *Table) []*change {
 	return slices.DeleteFunc(slices.Clone(c.changes), func(ch *change) bool { return !ch.table.is(t) })
 }
 
-// chooseInsertKey chooses the key by which a cancel deletes the row. It prefers the one that the table's other changes use.
-func (c *compiler) chooseInsertKey(ch *change) error {
-	if ch.verb != insert {
-		return nil
+// keyChooser is a verb whose row has a key although its change has no by.
+type keyChooser interface {
+	chooseKey(c *compiler, ch *change) error
+}
+
+func (c *compiler) chooseKey(ch *change) error {
+	if v, ok := ch.verb.(keyChooser); ok {
+		return v.chooseKey(c, ch)
 	}
-	var candidates [][]string
-	for _, other := range c.onTable(ch.table) {
-		if other.key != nil {
-			candidates = append(candidates, namesOf(other.key))
-		}
-	}
-	// The parameter of a key takes no bytes, so such a column is the last resort.
-	takesBytes := func(names []string) bool {
-		return slices.ContainsFunc(selectFields(ch.values, names), field.takesBytes)
-	}
-	for _, names := range slices.Concat(candidates, slices.DeleteFunc(slices.Clone(ch.table.Keys), takesBytes), ch.table.Keys) {
-		key := selectFields(ch.values, names)
-		if key != nil && !slices.ContainsFunc(key, func(f field) bool { return f.Nullable || !f.isComparable() }) {
-			ch.key = key
-			return nil
-		}
-	}
-	return fmt.Errorf("values includes no NOT NULL unique key of %s, so a cancel could not find the row: "+
-		"add the columns of one (%s), or use append if the database generates the key", ch.table.Name, cmp.Or(ch.table.listKeys(), "it has none"))
+	return nil
 }
 
 // agreeOnKey gives all changes of a table the key of the first, in its order. A row under two keys would not be isolated.
 func (c *compiler) agreeOnKey(ch *change) error {
-	if ch.verb == appendRow {
+	if ch.key == nil {
 		return nil
 	}
 	changes := c.onTable(ch.table)
@@ -184,9 +157,8 @@ func (c *compiler) agreeOnKey(ch *change) error {
 func (c *compiler) derive(op *Operation) Derived {
 	r := &reservation{name: op.Name}
 	derived := Derived{Contained: true}
+	var writers []*writer
 	var types []string
-	var otherKeys []lock
-	var afterConfirms []statement
 	for _, ch := range c.changes {
 		if ch.operation != op {
 			continue
@@ -197,58 +169,33 @@ func (c *compiler) derive(op *Operation) Derived {
 		if !op.IsVariant() { // once is enough
 			c.advise(ch, r, &derived)
 		}
-		if ch.needsLock() {
-			r.addLock(c.lock(ch))
+		for _, l := range ch.verb.locks(c, ch) {
+			r.addLock(l)
 		}
-		otherKeys = append(otherKeys, c.otherKeyLocks(ch)...)
-		phases := c.phases(ch, r)
-		r.reserve = append(r.reserve, phases.reserve...)
-		r.confirm = append(r.confirm, phases.confirm...)
-		r.cancel = append(phases.cancel, r.cancel...)
-		afterConfirms = append(afterConfirms, phases.afterConfirms...)
-		derived.Contained = derived.Contained && len(ch.sideEffects()) == 0
+		w := c.write(ch, r)
+		r.add(w.phases)
+		writers, types = append(writers, w), append(types, w.argumentTypes(w)...)
+		derived.Contained = derived.Contained && !ch.runsCode()
 		derived.WantsFacts = derived.WantsFacts || ch.wantsFacts()
-		derived.WantsHolds = derived.WantsHolds || ch.isHeld() || ch.verb == claim
-		types = append(types, c.Dialect.typedNulls(ch)...)
+		derived.WantsHolds = derived.WantsHolds || ch.isHeld() || ch.meetsHolds
 	}
-	r.confirm = append(r.confirm, afterConfirms...)
+	r.confirm = append(r.confirm, r.afterConfirms...)
 	if op.IsVariant() {
 		if err := c.addHold(op, r); err != nil {
 			return Derived{Err: op.errorf(op.Line, "%w", err)}
 		}
 	}
-	for _, l := range otherKeys {
-		if len(r.locks) < declare.MaxTemplates {
-			r.addLock(l)
-		}
-	}
+	r.addOptionalLocks()
 	if derived.WantsFacts && !c.HasFacts {
 		r.note("Once the agent has created %s, these phases also protect the row from other writers.", c.Dialect.FactTable())
 	}
 	derived.ArgumentTypes, derived.Statements, derived.Rehearses = strings.Join(types, ", "), r.traits(), r.rehearses
-	derived.Mergeables = c.mergeables(op, r)
+	derived.Mergeables = r.mergeables(writers)
 	var err error
 	if derived.YAML, err = r.render(); err != nil {
 		return Derived{Err: op.errorf(op.Line, "%w", err)}
 	}
 	return derived
-}
-
-// advise adds the warnings and the advice about a change.
-func (c *compiler) advise(ch *change, r *reservation, derived *Derived) {
-	located := func(text string) string { return oneLine(ch.operation.errorf(ch.line, "%s", text).Error()) }
-	for _, warning := range c.schemaWarnings(ch) {
-		derived.Warnings = append(derived.Warnings, located(warning))
-	}
-	if advice := c.versionAdvice(ch); advice != "" {
-		r.note("Note: %s.", advice)
-		derived.Advice = append(derived.Advice, located(advice))
-	}
-	if advice := ch.primaryKeyAdvice(); advice != "" {
-		r.note("Note: %s.", advice)
-		derived.Advice = append(derived.Advice, located(advice))
-		derived.Notice = cmp.Or(derived.Notice, located(advice))
-	}
 }
 
 func (r *reservation) traits() (all []Traits) {

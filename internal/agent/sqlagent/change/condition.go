@@ -131,8 +131,16 @@ func (ch *change) conditionFields() (fields []field) {
 	return fields
 }
 
-// holds returns a test as SQL.
-func (d Dialect) holds(t test) string {
+// conditionGuards returns a guard for each condition of the change.
+func (w *writer) conditionGuards() (guards []guard) {
+	for _, t := range w.conditions {
+		guards = append(guards, guard{w.passes(t), refusal{codeCondition, "the condition on " + t.Name + " does not hold"}})
+	}
+	return guards
+}
+
+// passes returns a test as SQL.
+func (d Dialect) passes(t test) string {
 	terms := make([]string, len(t.anyOf))
 	for i, a := range t.anyOf {
 		terms[i] = d.equals(t.Column, a.operand)
@@ -160,4 +168,9 @@ func (d Dialect) onSide(c *Column, side string) string {
 		return name + " <" + now
 	}
 	return "(" + name + " IS NULL OR " + name + " >" + now + ")"
+}
+
+// isOneConstant reports whether the condition demands a single value that the file gives.
+func (c condition) isOneConstant() bool {
+	return !c.inverted && len(c.anyOf) == 1 && c.anyOf[0].param == "" && c.anyOf[0].side == ""
 }

@@ -4,30 +4,58 @@
 //	                                       ├──Compile──► Derived: the YAML of a hand-written reservation
 //	database's catalog ──────► Table ──────┘
 //
-// The worst case goes into the real column: take early, give late, and undo by the opposite change. A journal of pending
-// changes would be invisible to the application's own SQL, and restoring the old value would overwrite other writers.
+// Three rules explain most of the package:
 //
-// A confirm or cancel must not fail, so Compile rejects whatever could make it fail. When in doubt, it rejects.
+//   - The worst case goes into the real column: take early, give late, and undo by the opposite change. A journal of pending
+//     changes would be invisible to the application's own SQL, and restoring the old value would overwrite other writers.
+//   - A confirm or cancel must not fail, so Compile rejects whatever could make it fail. When in doubt, it rejects.
+//   - A reservation stores the SQL of its confirm and cancel, so an agent of any version can end it.
 //
-//	parse.go, name.go   what the file says
-//	table.go            what the catalog says
-//	tinyint.go          whether a tinyint(1) is a boolean
-//	expression.go       which columns a constraint uses, and whether it is a bound
-//	compile.go          the order of the steps, and what the operations of a file must agree on
-//	resolve.go          from names to columns
-//	condition.go        the forms of if
-//	rules.go            what is rejected
-//	warnings.go         what is only a warning
-//	amount.go           the bounds of an amount
-//	version.go          the column for an application's optimistic locking
-//	use.go, append.go   the rules and statements of those verbs
-//	locks.go            keys and their modes
-//	params.go           parameters from the types of columns
-//	phases.go, sql.go   the statements
-//	facts.go            what a reserve leaves for the later phases, and what those report
-//	hold.go             the variants that the key hold adds to an operation
-//	hold_phases.go      their statements
-//	hold_return.go      the statements that return expired holds
-//	mergeable.go        the statements that serve several calls at once
-//	render.go           the YAML
+// To review the package, read verb.go and verb_take.go first, with testdata/take.postgres.golden beside them. The golden files
+// have the SQL of every verb on each dialect. After an intended change, run TestGolden with -update, and read their diff.
+//
+// # Input
+//
+//	parse.go, name.go        what the file says
+//	condition.go             the forms of if
+//	table.go                 what the catalog says
+//	expression.go            which columns a constraint uses, and whether it is a bound
+//
+// # Verbs
+//
+//	verb.go                  the interface, and the list of verbs
+//	verb_NAME.go             one verb: what it rejects, how it locks, and its statements
+//	counter.go               the verbs with an amount: one description for their single, merged and held statements
+//	amount.go                the bounds of an amount
+//	new_row.go               what insert and append share
+//
+// # The steps for all verbs, in order
+//
+//	compile.go               the order of the steps, and what the operations of a file must agree on
+//	resolve.go               from names to columns
+//	rules.go                 what is rejected
+//	version.go               the column for an application's optimistic locking
+//	params.go                parameters from the types of columns
+//	warnings.go              what is only a warning or a note
+//	locks.go                 keys and their modes
+//	writer.go, statement.go  the parts from which a verb builds its statements
+//	facts.go                 what a reserve leaves for the later phases
+//	incidents.go             what the later phases report
+//	merged.go                the statements that serve several calls at once
+//	render.go                the YAML
+//
+// # Holds
+//
+//	hold.go                  the variants that the key hold adds to an operation
+//	hold_phases.go           how the variants store and delete a hold
+//	hold_amount.go           what a held take or use does to its row
+//	hold_claim.go            what a held claim does to its row
+//	hold_return.go           the statements that return expired holds
+//
+// # Dialects
+//
+//	dialect.go               the list of differences
+//	dialect_postgres.go      PostgreSQL
+//	dialect_mysql.go         MySQL and MariaDB
+//	dialect_mysql_types.go   their types that stand for booleans and UUIDs
 package change

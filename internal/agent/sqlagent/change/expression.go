@@ -4,6 +4,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/assent-tx/assent/internal/agent/sqlagent/sqltext"
 )
 
 // This file reads expressions as the servers print them. What it does not recognize is not a bound.
@@ -20,31 +22,37 @@ func (t token) is(words ...string) bool {
 
 type expression []token
 
-const otherTokens = `|"(?:[^"]|"")*"|` + "`(?:[^`]|``)*`" + `|\d+(?:\.\d+)?|[\w$[:^ascii:]]+|::|[<>=!]+|\S`
-
-var tokenPatterns = map[Dialect]*regexp.Regexp{
-	PostgreSQL: regexp.MustCompile(`'(?:[^']|'')*'` + otherTokens),
-	MySQL:      regexp.MustCompile(`'(?s:[^'\\]|\\.|'')*'` + otherTokens),
-}
-
-var bareName = regexp.MustCompile(`^[A-Za-z_[:^ascii:]]`)
-
+// tokenize drops spaces, and joins the characters of an operator.
 func (d Dialect) tokenize(text string) (e expression) {
-	for _, text := range tokenPatterns[d].FindAllString(text, -1) {
-		t := token{text: text, isName: bareName.MatchString(text)}
-		if quote := text[:1]; len(text) > 1 && strings.Contains("'\"`", quote) {
-			t = token{strings.ReplaceAll(text[1:len(text)-1], quote+quote, quote), text[0], quote != "'"}
+	var previous sqltext.Token
+	for t := range d.Scan(text) {
+		switch quoted := t.Kind == sqltext.String || t.Kind == sqltext.QuotedName; {
+		case t.Kind == sqltext.Space:
+		case t.Kind == sqltext.Symbol && previous.Kind == sqltext.Symbol && operatorPair.MatchString(previous.Text+t.Text):
+			e[len(e)-1].text += t.Text
+		case t.Open || t.IsComment():
+			e = append(e, token{text: unreadable})
+		case quoted:
+			e = append(e, token{t.Unquoted(), t.Text[0], t.Kind == sqltext.QuotedName})
+		default:
+			e = append(e, token{text: t.Text, isName: t.Kind == sqltext.Word && !decimalNumber.MatchString(t.Text)})
 		}
-		e = append(e, t)
+		previous = t
 	}
 	return e
 }
+
+// operatorPair matches two adjacent characters of one operator.
+var operatorPair = regexp.MustCompile(`^(?:::|[<>=!]{2})$`)
+
+// unreadable stands for text that a server should not have printed. Such text may hide any column.
+const unreadable = "'"
 
 // mentions reports whether the expression may use a column.
 func (e expression) mentions(column string) bool {
 	for i, t := range e {
 		wholeRow := t.is("*") && i > 0 && e[i-1].is(".")
-		if t.isName && strings.EqualFold(t.text, column) || wholeRow || t.is("'", `"`, "`") {
+		if t.isName && strings.EqualFold(t.text, column) || wholeRow || t.is(unreadable) {
 			return true
 		}
 	}

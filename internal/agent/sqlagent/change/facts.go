@@ -11,8 +11,7 @@ import (
 )
 
 // A reservation's record is built before its reserve runs, so it cannot have what the reserve finds. The reserve writes
-// that to the table of facts, and the confirm or cancel reads and deletes it. If one of those finds that another writer
-// has interfered, it writes to the table of incidents, and succeeds. All of this is plain SQL, so any agent can run it.
+// that to the table of facts, and the confirm or cancel reads and deletes it. This is plain SQL, so any agent can run it.
 
 // The arguments that identify an operation. The agent provides them.
 const (
@@ -21,31 +20,12 @@ const (
 	PositionArgument    = "assent.position"
 )
 
-// The kinds of incidents. They are stored, so they must not change.
-const (
-	ClaimLost = "claim_lost"
-	RowKept   = "row_kept"
-)
-
-const maxSubjectLength = 300 // in characters
-
 // FactTable returns the name of the table of facts.
 func (d Dialect) FactTable() string { return d.ownTable("fact") }
 
-// IncidentTable returns the name of the table of incidents.
-func (d Dialect) IncidentTable() string { return d.ownTable("incident") }
-
-// ownTable returns a name that released SDKs hide from migration tools, and that released agents let a statement use.
-func (d Dialect) ownTable(name string) string {
-	if d == MySQL {
-		return "assent_v1_" + name
-	}
-	return "assent_change." + name
-}
-
-// wantsFacts reports whether the change would use these tables.
+// wantsFacts reports whether the change would use the tables of facts and incidents.
 func (ch *change) wantsFacts() bool {
-	return ch.primaryKey() != nil || ch.verb == claim || len(ch.numbers) > 0
+	return ch.primaryKey() != nil || ch.reports || len(ch.numbers) > 0
 }
 
 // primaryKey returns the columns by which later phases should find the row, or nil if the change's key must do.
@@ -58,7 +38,7 @@ func (ch *change) primaryKey() []*Column {
 
 // wantedKey returns the primary key, if a later phase needs the row and the change selects it by another key.
 func (ch *change) wantedKey() (columns []*Column) {
-	needsRow := ch.updates() || ch.verb == insert || ch.isParent
+	needsRow := ch.writes() && ch.key != nil || ch.isParent
 	if !needsRow || !ch.table.HasPrimaryKey || sameSet(ch.table.Keys[0], namesOf(ch.key)) {
 		return nil
 	}
@@ -97,49 +77,6 @@ func (ch *change) primaryKeyAdvice() string {
 	return ""
 }
 
-// findNumbers sets the columns of an insert that may hold another writer's money.
-func (c *compiler) findNumbers(ch *change) error {
-	if ch.verb != insert {
-		return nil
-	}
-	version := c.likelyVersion(ch)
-	if ch.unversioned {
-		version = nil
-	}
-	for i := range ch.table.Columns {
-		column := &ch.table.Columns[i]
-		identifies := slices.Contains(namesOf(ch.key), column.Name) || slices.Contains(ch.primaryKey(), column)
-		isVersion := version != nil && version.Name == column.Name
-		if (column.isExactNumber() || column.Kind == Float) && !identifies && !isVersion && !column.Generated && !column.Unreadable {
-			ch.numbers = append(ch.numbers, column)
-		}
-	}
-	// The branch's own reserve and cancel may fire a trigger that changes any other number, which would look like another writer.
-	if slices.ContainsFunc(c.changes, ch.isWithinReachOf) {
-		others := c.onTable(ch.table)
-		ch.numbers = slices.DeleteFunc(ch.numbers, func(column *Column) bool {
-			return !slices.ContainsFunc(others, func(other *change) bool { return other.updates() && other.column.Name == column.Name })
-		})
-	}
-	return nil
-}
-
-// isWithinReachOf reports whether another change's reserve fires a trigger on the inserted row, or on one that refers to it.
-func (ch *change) isWithinReachOf(other *change) bool {
-	if other.verb == give || other.verb == appendRow || len(other.triggers()) == 0 {
-		return false
-	}
-	isChild := slices.ContainsFunc(other.table.Constraints, func(k Constraint) bool { return k.refersTo(ch.table) })
-	return isChild || other.updates() && other.table.is(ch.table)
-}
-
-// predictsNumbers reports whether the arguments determine the numbers of an inserted row, so that they need no fact.
-func (ch *change) predictsNumbers() bool {
-	return len(ch.triggers()) == 0 && !slices.ContainsFunc(ch.numbers, func(c *Column) bool {
-		return !ch.leavesNull(c) && (c.Kind == Float || !slices.Contains(namesOf(ch.values), c.Name))
-	})
-}
-
 // factKey has the columns that identify a change of a reservation.
 const factKey = "service, txn, operation, part"
 
@@ -163,17 +100,17 @@ func (w *writer) fromFact() string {
 
 // keepFacts ends a reserve with storing what its later phases need, if anything. It repeats the given conditions.
 func (w *writer) keepFacts(conditions ...string) {
-	if !w.hasFacts {
+	if !w.file.HasFacts {
 		return
 	}
 	key, numbers := "NULL", "NULL"
 	if w.found = w.primaryKey(); w.found != nil {
-		key = w.encode(w.found...)
+		key, w.keepsFact = w.encode(w.found...), true
 	}
 	if len(w.numbers) > 0 && !w.predictsNumbers() {
-		numbers = w.encodeNumbers()
+		numbers, w.keepsFact = w.encodeNumbers(w.numbers), true
 	}
-	if w.keepsFact = key != "NULL" || numbers != "NULL"; w.keepsFact {
+	if w.keepsFact {
 		w.require(fmt.Sprintf("INSERT INTO %s (%s, row_key, numbers) SELECT %s, %s, %s FROM %s%s",
 			w.FactTable(), factKey, w.factKeyValues(), key, numbers, w.qualified(w.table), w.where(w.key, conditions...)), w.notFound())
 	}
@@ -187,62 +124,19 @@ func (w *writer) dropFacts() {
 	}
 }
 
-func (c *Column) encodesAsNumber() bool { return c.isExactNumber() || c.Kind == Boolean }
-
-// encode returns the values of columns as text that no setting of the session affects.
-func (w *writer) encode(columns ...*Column) string {
-	values := make([]string, len(columns))
-	for i, c := range columns {
-		switch name := w.quote(c.Name); {
-		case w.Dialect == PostgreSQL:
-			values[i] = name
-		case c.encodesAsNumber():
-			values[i] = name + " + 0"
-		default:
-			values[i] = "HEX(CAST(" + name + " AS BINARY))"
-		}
-	}
-	if w.Dialect == PostgreSQL {
-		return "CAST(json_build_array(" + strings.Join(values, ", ") + ") AS text)"
-	}
-	return "CONCAT_WS(',', " + strings.Join(values, ", ") + ")"
-}
-
-// decode returns one column's value from a result of encode.
-func (w *writer) decode(encoded string, i int, c *Column) string {
-	if w.Dialect == PostgreSQL {
-		return w.cast("CAST("+encoded+" AS json) ->> "+strconv.Itoa(i), c)
-	}
-	value := fmt.Sprintf("SUBSTRING_INDEX(SUBSTRING_INDEX(%s, ',', %d), ',', -1)", encoded, i+1)
-	if c.encodesAsNumber() {
-		return w.cast(value, c)
-	}
-	return "UNHEX(" + value + ")"
-}
-
-func (w *writer) encodeNumbers() string {
-	values := make([]string, len(w.numbers))
-	for i, c := range w.numbers {
-		if values[i] = w.quote(c.Name); w.Dialect == MySQL {
-			values[i] = "COALESCE(CAST(" + values[i] + " AS CHAR), '')"
-		}
-	}
-	if w.Dialect == PostgreSQL {
-		return "CAST(ROW(" + strings.Join(values, ", ") + ") AS text)"
-	}
-	return "CAST(CONCAT_WS(',', " + strings.Join(values, ", ") + ") AS BINARY)"
-}
-
 // whereLater is where for a confirm or cancel. It selects the row that the reserve has found.
 func (w *writer) whereLater(more ...string) string {
+	return w.where(nil, append(w.isFoundRow(), more...)...)
+}
+
+func (w *writer) isFoundRow() (conditions []string) {
 	if w.found == nil || mutant.On("derived-cancel-follows-key") {
-		return w.where(w.key, more...)
+		return w.hasKey(w.key)
 	}
-	conditions := make([]string, len(w.found))
 	for i, c := range w.found {
-		conditions[i] = w.quote(c.Name) + " = (SELECT " + w.decode("row_key", i, c) + w.fromFact() + ")"
+		conditions = append(conditions, w.quote(c.Name)+" = (SELECT "+w.decode("row_key", i, c)+w.fromFact()+")")
 	}
-	return w.where(nil, slices.Concat(conditions, more)...)
+	return conditions
 }
 
 // later returns a statement of a confirm or cancel that needs the row. A row that has taken over the key is no substitute:
@@ -257,70 +151,4 @@ func (w *writer) later(text string) statement {
 			"), or discard the reservation"
 	}
 	return w.statement(text, missing)
-}
-
-// unchanged returns the conditions under which an inserted row still has its numbers.
-func (w *writer) unchanged() (conditions []string) {
-	if !w.predictsNumbers() {
-		return []string{w.encodeNumbers() + " = (SELECT numbers" + w.fromFact() + ")"}
-	}
-	same := map[Dialect]string{PostgreSQL: " IS NOT DISTINCT FROM ", MySQL: " <=> "}[w.Dialect]
-	for _, c := range w.numbers {
-		if w.leavesNull(c) {
-			conditions = append(conditions, w.quote(c.Name)+" IS NULL")
-		} else {
-			conditions = append(conditions, w.quote(c.Name)+same+w.stored(selectFields(w.values, []string{c.Name})[0]))
-		}
-	}
-	return conditions
-}
-
-// subject returns an expression that names the row, and the column if there is one.
-func (w *writer) subject() string {
-	name := w.table.Name
-	if w.column != nil {
-		name += "." + w.column.Name
-	}
-	var parts []string
-	for i, f := range w.key {
-		label, value := ", "+f.Name+" = ", w.quote(f.Name)
-		if i == 0 {
-			label = name + " with " + f.Name + " = "
-		}
-		if f.Binary {
-			value = "HEX(" + value + ")"
-		}
-		if w.Dialect == MySQL { // the columns may have different collations
-			value = "CAST(CONVERT(" + value + " USING utf8mb4) AS BINARY)"
-		}
-		parts = append(parts, w.TextLiteral(label), value)
-	}
-	return fmt.Sprintf("LEFT(CONCAT(%s), %d)", strings.Join(parts, ", "), maxSubjectLength)
-}
-
-// report returns a statement that records an incident if the row exists and meets the conditions.
-func (w *writer) report(kind string, conditions ...string) statement {
-	return w.tolerant(fmt.Sprintf("INSERT INTO %s (%s, kind, subject) SELECT %s, '%s', %s FROM %s%s",
-		w.IncidentTable(), factKey, w.factKeyValues(), kind, w.subject(), w.qualified(w.table), w.whereLater(conditions...)), 0)
-}
-
-// watchClaim makes the confirm of a claim report that its column is free again.
-func (c *compiler) watchClaim(w *writer) {
-	if !w.hasFacts {
-		return
-	}
-	// An earlier claim of the same branch may have just reported this one, which has freed the column on purpose.
-	if slices.ContainsFunc(c.onTable(w.table), w.mayFree) {
-		subject := "(SELECT " + w.subject() + " FROM " + w.qualified(w.table) + w.whereLater() + ")"
-		w.confirm = append(w.confirm, w.tolerant("DELETE FROM "+w.IncidentTable()+ofBranch()+" AND subject = "+subject, 0))
-	}
-	w.confirm = append(w.confirm, w.report(ClaimLost, w.equals(w.column, operand{constant: w.from})))
-}
-
-// mayFree reports whether the claim may set its column to what another one regards as free.
-func (w *writer) mayFree(other *change) bool {
-	if other.verb != claim || other.column.Name != w.column.Name || other.from == w.from {
-		return false
-	}
-	return other.from.set == (w.to.set || w.to.param != "") // only the collation can tell whether two values are equal
 }

@@ -28,8 +28,6 @@ const (
 	maxHoldTime       = 30 * 24 * time.Hour
 	maxHoldNameLength = 128 // in characters
 	maxOperationName  = 63  // in bytes, as in package declare
-	// maxHeldDigits is what the table of holds has before the decimal point on MySQL.
-	maxHeldDigits = 35
 )
 
 // HoldTable returns the name of the table of holds.
@@ -50,7 +48,7 @@ func (o *Operation) setHold(node *yaml.Node) (err error) {
 		return o.errorf(node.Line, "it has nothing to hold: remove hold, or add a take, use or claim")
 	}
 	for _, d := range o.changes {
-		if d.verb == claim && d.to == (operand{}) {
+		if d.accepts("to") && d.to == (operand{}) {
 			return o.errorf(d.line, "a claim to null cannot be held: remove hold, or give the value of a taken row, as in to: reserved")
 		}
 	}
@@ -68,7 +66,7 @@ func parseHoldTime(node *yaml.Node) (time.Duration, error) {
 	return duration, err
 }
 
-func (d *declaration) canBeHeld() bool { return d.verb == take || d.verb == use || d.verb == claim }
+func (d *declaration) canBeHeld() bool { return d.holds != nil }
 
 // Variants returns the operations that the key hold adds, if the operation has it.
 func (o *Operation) Variants() (variants []*Operation) {
@@ -117,7 +115,7 @@ func (t *Table) target(column *Column) string {
 	var parts []string
 	for _, part := range []string{t.heldSchema(), t.Name, column.Name} {
 		if strings.ContainsAny(part, `."`) {
-			part = PostgreSQL.quote(part)
+			part = enclose(part, `"`)
 		}
 		if part != "" {
 			parts = append(parts, part)
@@ -130,7 +128,7 @@ func (t *Table) target(column *Column) string {
 func (f File) ClaimedTargets() (targets []string) {
 	for _, op := range f.Operations {
 		for _, d := range op.changes {
-			if t := f.Tables[d.table]; t != nil && d.verb == claim {
+			if t := f.Tables[d.table]; t != nil && d.meetsHolds {
 				if column, err := t.column(d.column); err == nil && !slices.Contains(targets, t.target(column)) {
 					targets = append(targets, t.target(column))
 				}
@@ -140,13 +138,19 @@ func (f File) ClaimedTargets() (targets []string) {
 	return targets
 }
 
+// isHeldColumn reports whether this file or another makes holds on the column of a change.
+func (c *compiler) isHeldColumn(ch *change) bool {
+	holdsColumn := func(other *change) bool { return other.isHeld() && other.column.Name == ch.column.Name }
+	return slices.ContainsFunc(c.onTable(ch.table), holdsColumn) || slices.Contains(c.HeldTargets, ch.table.target(ch.column))
+}
+
 // checkHeld rejects a change whose holds could not be stored.
 func (c *compiler) checkHeld(ch *change) error {
-	if !ch.isHeld() || !ch.counts() || c.Dialect != MySQL {
+	if !ch.isHeld() || !ch.counts() || c.Dialect.maxHeldDigits == 0 {
 		return nil
 	}
-	if ch.largest.Cmp(power(10, maxHeldDigits)) >= 0 {
-		return fmt.Errorf("a hold has at most %d digits before the decimal point: add a lower max_amount", maxHeldDigits)
+	if ch.largest.Cmp(power(10, c.Dialect.maxHeldDigits)) >= 0 {
+		return fmt.Errorf("a hold has at most %d digits before the decimal point: add a lower max_amount", c.Dialect.maxHeldDigits)
 	}
 	return nil
 }

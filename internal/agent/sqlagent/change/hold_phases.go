@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-
-	"github.com/assent-tx/assent/internal/fault/mutant"
 )
 
 // A hold is a row of its own table, which is written in the same local transaction as the column that it holds.
@@ -23,41 +21,35 @@ const maxRowKeyBytes = 1024
 var usedTwice = refusal{codeDuplicate, "an earlier operation of the transaction, or a discarded reservation, uses this hold: " +
 	"send one operation for each row, with the total amount"}
 
-// heldPhases builds a change of a variant.
-func (c *compiler) heldPhases(w *writer) {
-	h, ceiling := w.withHolds(), ""
-	if w.verb == take {
-		ceiling = format(c.ceiling(w.change))
-	}
+// holdKind is what a hold keeps: an amount (hold_amount.go) or a claimed value (hold_claim.go).
+type holdKind interface {
+	// acquire builds the statements of .hold or .keep that change the application's row. Its reserve must call useOwn.
+	acquire(h holdWriter)
+	// content returns the assignment with which the confirm of .hold records what is now held.
+	content(h holdWriter) string
+	// ending returns the statement for the text with which a confirm stores or deletes its hold.
+	ending(h holdWriter, text string) statement
+	// release builds the statements of .release that test or change the application's row. The hold is in use, if it exists.
+	release(h holdWriter)
+	// expire returns the assignment that returns the expired holds of some rows.
+	expire(w *writer, rows []*HeldRow) string
+}
+
+// writeHeld builds a change of a variant.
+func (w *writer) writeHeld() {
+	h := w.withHolds()
 	w.found = w.primaryKey()
-	switch {
-	case w.operation.variant == releasing:
-		h.release(ceiling)
+	if w.operation.variant == releasing {
+		h.release()
 		return
-	case w.verb == claim:
-		h.replacingOlder(h.claim)
-	default:
-		h.count(ceiling)
 	}
+	w.holds.acquire(h)
 	if w.operation.variant == holding {
 		h.store()
 	} else {
-		if w.verb == claim {
-			c.watchClaim(w)
-		}
-		w.afterConfirms = []statement{h.ending("DELETE" + w.fromHold())} // an append may need it to find its parent
+		w.afterConfirms = []statement{w.holds.ending(h, "DELETE"+w.fromHold())} // an append may need it to find its parent
 	}
 	w.cancel = append(w.cancel, w.anyRows("DELETE"+w.fromHold()+" AND expires_at IS NULL"), h.endUse(w.usedBy("")))
-}
-
-// replaceHolds calls build for a claim that is not held itself.
-func (c *compiler) replaceHolds(w *writer, build func()) {
-	holdsColumn := func(other *change) bool { return other.isHeld() && other.column.Name == w.column.Name }
-	if c.HasHolds && (slices.ContainsFunc(c.onTable(w.table), holdsColumn) || slices.Contains(c.HeldTargets, w.table.target(w.column))) {
-		w.withHolds().replacingOlder(build)
-	} else {
-		build()
-	}
 }
 
 // holdWriter builds the statements that use the table of holds.
@@ -105,11 +97,11 @@ func (h holdWriter) target() string { return h.TextLiteral(h.table.target(h.colu
 
 // kind returns the literal that keeps apart the holds of one column that are returned in different ways.
 func (h holdWriter) kind() string {
-	if h.verb != claim || !h.from.set {
-		return h.TextLiteral(h.verb)
+	if !h.from.set {
+		return h.TextLiteral(h.keyword)
 	}
 	digest := sha256.Sum256([]byte(h.literal(h.column, h.from)))
-	return h.TextLiteral(fmt.Sprintf("%s:%x", h.verb, digest[:8]))
+	return h.TextLiteral(fmt.Sprintf("%s:%x", h.keyword, digest[:8]))
 }
 
 // ofRow returns a subquery of the change's row. where is its WHERE clause.
@@ -147,161 +139,34 @@ func (h holdWriter) useOwn() {
 		return "INSERT INTO " + h.HoldTable() + " (target, row_key, name, kind, service, due_at, used_by) SELECT " + values +
 			" FROM " + h.qualified(h.table) + h.where(h.key)
 	}
-	if h.Dialect == PostgreSQL {
-		h.require(insert(h.usedBy(""))+
-			" ON CONFLICT (target, row_key, name, kind) DO UPDATE SET used_by = excluded.used_by WHERE hold.used_by IS NULL", usedTwice)
-	} else { // its row count would not tell a new hold from one that is in use
-		h.require(fmt.Sprintf("%s ON DUPLICATE KEY UPDATE %s.kind = %[2]s.kind", insert("NULL"), h.HoldTable()), h.notFound())
-		h.require(h.useIfFree(), usedTwice)
-	}
+	h.useHold(h, insert)
 	if h.found != nil { // the application may move the key to another row before the next statement
-		h.tests = append(h.tests, strings.TrimPrefix(h.whereLater(), " WHERE "))
+		h.tests = append(h.tests, h.isFoundRow()...)
 	}
 }
 
-// count builds a take or use that counts its hold first.
-func (h holdWriter) count(ceiling string) {
-	name, wanted := h.quote(h.column.Name), h.value(h.column, h.amount)
-	lacking := h.ofHold("GREATEST(" + wanted + " - amount, 0)")
-	assignment, limits, refused := name+" = "+name+" - "+lacking, h.leavesEnough(lacking), h.insufficient()
-	if h.verb == use {
-		assignment, limits = name+" = "+name+" + "+lacking, h.staysWithin(lacking)
-		h.testUse()
-	} else {
-		h.testCount(ceiling)
-	}
-	h.useOwn()
-	// What is held is the client's, even if the application has since moved the column past its limit.
-	h.require(h.update([]string{assignment}, append(h.tests, "("+strings.Join(limits, " AND ")+" OR "+lacking+" = 0)")...), refused)
-	h.confirmWith()
-	if !mutant.On("hold-loses-surplus") {
-		h.confirm = append(h.confirm, h.returnIfAny(h.ofHold("amount - "+wanted))...)
-	}
-	if mutant.On("hold-returns-twice") { // its expiry returns it again
-		lacking = h.ofHold("GREATEST(" + wanted + ", amount)")
-	}
-	h.cancelWith(h.set([]string{h.returned(lacking)}, h.version != nil) + h.whereLater(lacking+" IS NOT NULL"))
-}
-
-// returned returns the assignment that undoes a take or use of an amount.
-func (w *writer) returned(amount string) string {
-	name := w.quote(w.column.Name)
-	if w.verb == use {
-		return unused(name, amount)
-	}
-	return name + " = " + name + " + " + amount
-}
-
-func (h holdWriter) returnIfAny(amount string) []statement {
-	return h.returnIf(amount+" > 0", h.returned(amount))
-}
-
-// returnIf returns the statements of a confirm that needs its row only if a condition on the hold is true.
-func (h holdWriter) returnIf(condition, assignment string, onRow ...string) []statement {
-	update := h.set([]string{assignment}, h.version != nil) + h.whereLater(append(onRow, condition)...)
+// returnIf adds an update to the confirm, which needs its row only if a condition on the hold is true.
+func (h holdWriter) returnIf(condition, assignment string, onRow ...string) {
+	update := h.updateSet([]string{assignment}, h.version != nil) + h.whereLater(append(onRow, condition)...)
 	hasRow := "EXISTS " + h.ofRow("1", h.whereLater())
-	return []statement{h.anyRows(update), h.later(h.selectIf("(" + condition + ") IS NOT TRUE OR " + hasRow))}
-}
-
-// noteIntact records whether the column of a claim still has the value that its hold stands for.
-func (h holdWriter) noteIntact() string {
-	current := h.ofRow(h.encode(h.column), h.where(h.key, h.quote(h.column.Name)+" IS NOT NULL"))
-	return h.updateHolds("intact = (held_value = "+current+") IS TRUE") + h.whereInUse()
-}
-
-// stillHeld returns the condition that the column had the held value at the reserve, and still has it.
-func (h holdWriter) stillHeld() string {
-	return h.encode(h.column) + " = " + h.ofHold("CASE WHEN intact THEN held_value END")
-}
-
-// claim builds a claim that succeeds if the row is free or has its hold's value.
-func (h holdWriter) claim() {
-	name, from := h.quote(h.column.Name), operand{constant: h.from}
-	h.testRow()
-	h.useOwn()
-	h.require(h.noteIntact(), h.notFound())
-	wasFree := h.ofHold("NOT intact")
-	h.takeClaim("(" + h.stillHeld() + " OR " + h.equals(h.column, from) + " AND " + wasFree + ")")
-	if h.operation.variant == holding { // as the column has stored it
-		h.require(h.updateHolds("new_value = "+h.ofRow(h.encode(h.column), h.where(h.key)))+h.whereInUse(), h.notFound())
-	}
-	h.confirmWith()
-	restore := func(value, condition string) statement {
-		return h.anyRows(h.set([]string{name + " = " + value}, h.version != nil) + h.whereLater(h.equals(h.column, h.to), condition))
-	}
-	h.cancelWith("SELECT 1 FROM " + h.qualified(h.table) + h.whereLater()) // a row that is gone may only have another key
-	h.cancel = append(h.cancel,
-		restore(h.value(h.column, from), wasFree),
-		restore(h.ofHold(h.decode("held_value", 0, h.column)), h.ofHold("intact")))
-}
-
-// replacingOlder calls build for a claim, and deletes the column's other holds if that commits. They have lost the row,
-// and their expiry would free it again. Until then it keeps them in use, because a cancel may restore their value.
-func (h holdWriter) replacingOlder(build func()) {
-	if mutant.On("hold-outlives-next-claim") {
-		build()
-		return
-	}
-	usedBy := h.usedBy(" older")
-	others := h.onRow(h.where(h.key)) + " AND used_by IS NULL"
-	if h.isHeld() {
-		others += " AND NOT (" + h.isOwn() + ")"
-	}
-	h.reserve = append(h.reserve, h.anyRows(h.updateHolds("used_by = "+usedBy)+" WHERE "+others))
-	build()
-	deletion, onRow := "DELETE FROM "+h.HoldTable()+" WHERE ", h.onRow(h.whereLater())
-	if h.isHeld() { // MySQL lets a write read its own table only through a derived one, which LIMIT keeps it from merging
-		onRow = "target = " + h.target() + " AND row_key = (SELECT row_key FROM (SELECT row_key" + h.fromHold() + " LIMIT 1) own)"
-	}
-	h.confirm = append(h.confirm,
-		h.anyRows(deletion+"used_by = "+usedBy),
-		h.anyRows(deletion+onRow+" AND used_by IS NULL")) // an earlier confirm of the branch may have stored one
-	h.cancel = append(h.cancel, h.endUse(usedBy))
-}
-
-// ending returns the statement with which a confirm stores or deletes its hold. An application that frees a claimed column
-// may have deleted the hold too.
-func (h holdWriter) ending(text string) statement {
-	if h.verb == claim {
-		return h.anyRows(text)
-	}
-	return h.statement(text, refusal{})
+	h.confirm = append(h.confirm, h.anyRows(update), h.later(h.selectIf("("+condition+") IS NOT TRUE OR "+hasRow)))
 }
 
 // store ends the confirm of .hold.
 func (h holdWriter) store() {
 	until := h.HoldTime(h.operation.base.holdFor)
-	held := "amount = " + h.value(h.column, h.amount)
-	if h.verb == claim {
-		held = "held_value = new_value"
-	}
 	assignments := strings.Join([]string{
-		held, "service = " + argument(ServiceArgument), "recipe = " + h.TextLiteral(h.recipe()), "expires_at = " + until, "due_at = " + until,
-		"failure = NULL", "failing_since = NULL", "used_by = NULL",
+		h.holds.content(h), "service = " + argument(ServiceArgument), "recipe = " + h.TextLiteral(h.recipe()),
+		"expires_at = " + until, "due_at = " + until, "failure = NULL", "failing_since = NULL", "used_by = NULL",
 	}, ", ")
-	h.confirm = append(h.confirm, h.ending(h.updateHolds(assignments)+h.whereInUse()))
+	h.confirm = append(h.confirm, h.holds.ending(h, h.updateHolds(assignments)+h.whereInUse()))
 }
 
 // release builds a change that returns its hold at the commit, like a give. Neither the hold nor the row need exist.
-func (h holdWriter) release(ceiling string) {
-	refuseIf := func(query string, refused refusal) {
-		s := h.statement(query, refused)
-		s.rows = 0
-		h.reserve = append(h.reserve, s)
-	}
-	name := h.quote(h.column.Name)
+func (h holdWriter) release() {
 	h.reserve = append(h.reserve, h.anyRows(h.useIfFree()))
-	refuseIf("SELECT 1 FROM "+h.HoldTable()+h.whereOwn()+" AND used_by <> "+h.usedBy(""), usedTwice)
-	if h.verb == take {
-		refuseIf(h.query(h.key, name+" > "+ceiling, h.ofHold("amount")+" > 0"), h.overflow())
-	}
-	if h.verb == claim {
-		h.reserve = append(h.reserve, h.anyRows(h.noteIntact()))
-		free := name + " = " + h.value(h.column, operand{constant: h.from})
-		h.confirm = h.returnIf(h.ofHold("intact"), free, h.stillHeld())
-	} else {
-		h.confirm = h.returnIfAny(h.ofHold("amount"))
-	}
+	h.refuseIfAny("SELECT 1 FROM "+h.HoldTable()+h.whereOwn()+" AND used_by <> "+h.usedBy(""), usedTwice)
+	h.holds.release(h)
 	h.confirm = append(h.confirm, h.anyRows("DELETE"+h.fromHold()))
 	h.cancel = []statement{h.endUse(h.usedBy(""))}
 }

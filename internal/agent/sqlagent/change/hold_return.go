@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 )
 
 // recipe says how to return a hold without its operations file. Holds store it as JSON, so it must stay readable. It has
@@ -26,10 +25,10 @@ type recipe struct {
 }
 
 func (h holdWriter) recipe() string {
-	r := recipe{Verb: h.verb, Schema: h.table.heldSchema(), Table: h.table.Name, Column: h.column.Name}
+	r := recipe{Verb: h.keyword, Schema: h.table.heldSchema(), Table: h.table.Name, Column: h.column.Name}
 	for _, column := range h.rowKey {
 		r.Key = append(r.Key, column.Name)
-		if h.Dialect == MySQL && !column.encodesAsNumber() {
+		if h.encodesAsHex(column) {
 			r.Hex = append(r.Hex, column.Name)
 		}
 	}
@@ -43,14 +42,6 @@ func (h holdWriter) recipe() string {
 	return string(encoded)
 }
 
-// HoldTime returns an expression for the time after an interval, as the table of holds stores it.
-func (d Dialect) HoldTime(after time.Duration) string {
-	if d == MySQL {
-		return fmt.Sprintf("UTC_TIMESTAMP(6) + INTERVAL %d MICROSECOND", after.Microseconds())
-	}
-	return fmt.Sprintf("CURRENT_TIMESTAMP + INTERVAL '%.6f seconds'", after.Seconds())
-}
-
 // Returner builds the statements that return the expired holds of one recipe. They have no placeholders.
 type Returner struct {
 	w   writer
@@ -61,7 +52,9 @@ type Returner struct {
 // NewReturner reads a recipe, and the table that it names. readTable returns nil if there is none.
 func (d Dialect) NewReturner(encoded string, readTable func(TableName) (*Table, error)) (*Returner, error) {
 	var r recipe
-	if err := json.Unmarshal([]byte(encoded), &r); err != nil || len(r.Key) == 0 || !(&declaration{verb: r.Verb}).canBeHeld() {
+	err := json.Unmarshal([]byte(encoded), &r)
+	v := verbNamed(r.Verb)
+	if err != nil || len(r.Key) == 0 || v == nil || v.profile().holds == nil {
 		return nil, errors.New("this version of the agent cannot read its recipe")
 	}
 	table, err := readTable(TableName{r.Schema, r.Table})
@@ -74,7 +67,7 @@ func (d Dialect) NewReturner(encoded string, readTable func(TableName) (*Table, 
 		return nil, fmt.Errorf("table %s %s", r.Table, table.Unusable)
 	}
 	table = table.withNumbers(func(string) bool { return true }) // such a column still takes true and false
-	ch := &change{declaration: &declaration{verb: r.Verb}, table: table}
+	ch := &change{declaration: declarationOf(v), table: table}
 	if r.From != nil {
 		ch.from = constant{*r.From, true}
 	}
@@ -108,10 +101,7 @@ type HeldRow struct {
 
 // Row returns the row that a hold's row_key names.
 func (r *Returner) Row(rowKey string) (*HeldRow, error) {
-	values := strings.Split(rowKey, ",")
-	if r.w.Dialect == PostgreSQL {
-		values = jsonTexts(rowKey)
-	}
+	values := r.w.splitKey(rowKey)
 	misfit := fmt.Errorf("its row_key does not fit the key of %s", r.w.table.Name)
 	if len(values) != len(r.key) {
 		return nil, misfit
@@ -130,35 +120,13 @@ func (r *Returner) Row(rowKey string) (*HeldRow, error) {
 
 // keyLiteral returns one value of a row_key for the column's present type.
 func (r *Returner) keyLiteral(column *Column, value string) (literal string, ok bool) {
-	if r.w.Dialect == PostgreSQL { // the server converts it
-		return r.w.TextLiteral(value), true
-	}
 	if slices.Contains(r.hex, column.Name) {
 		decoded, err := hex.DecodeString(value)
 		if value = string(decoded); err != nil {
 			return "", false
 		}
 	}
-	if column.encodesAsNumber() {
-		return value, decimalNumber.MatchString(value)
-	}
-	return fmt.Sprintf("UNHEX('%x')", value), true
-}
-
-// jsonTexts returns the elements of a JSON array without their quotes, or nil.
-func jsonTexts(array string) (texts []string) {
-	var elements []json.RawMessage
-	if json.Unmarshal([]byte(array), &elements) != nil {
-		return nil
-	}
-	for _, element := range elements {
-		var text string
-		if json.Unmarshal(element, &text) != nil {
-			text = string(element)
-		}
-		texts = append(texts, text)
-	}
-	return texts
+	return r.w.keyLiteral(column, value)
 }
 
 // Add adds a hold to what Return gives back to its row.
@@ -199,23 +167,10 @@ func (r *Returner) Find(rows []*HeldRow) string {
 }
 
 // Lock is Find for a query that also locks the rows as Return will.
-func (r *Returner) Lock(rows []*HeldRow) string {
-	if r.w.Dialect == PostgreSQL { // FOR UPDATE would conflict with the application's foreign keys
-		return r.Find(rows) + " FOR NO KEY UPDATE"
-	}
-	return r.Find(rows) + " FOR UPDATE"
-}
+func (r *Returner) Lock(rows []*HeldRow) string { return r.Find(rows) + r.w.forUpdate() }
 
 // Return returns the statement that gives back what Add has added to the rows. It must change each.
 func (r *Returner) Return(rows []*HeldRow) string {
 	w := &r.w
-	if w.verb != claim {
-		amount := choose(rows, func(i int) string { return format(&rows[i].amount) })
-		return w.set([]string{w.returned(amount)}, w.version != nil) + r.whereAny(rows)
-	}
-	// Any other value is the application's.
-	stillHeld := choose(rows, func(i int) string { return w.encode(w.column) + " IN (" + strings.Join(rows[i].values, ", ") + ")" })
-	name := w.quote(w.column.Name)
-	free := name + " = CASE WHEN " + stillHeld + " THEN " + w.value(w.column, operand{constant: w.from}) + " ELSE " + name + " END"
-	return w.set([]string{free}, w.version != nil) + r.whereAny(rows)
+	return w.updateSet([]string{w.holds.expire(w, rows)}, w.version != nil) + r.whereAny(rows)
 }

@@ -82,10 +82,10 @@ func (r *reservation) addParams(ch *change) error {
 	for _, f := range ch.conditionFields() {
 		named = append(named, paramFor(f))
 	}
-	if ch.verb == claim && ch.to.param != "" {
+	if ch.to.param != "" {
 		params = append(params, paramFor(field{ch.column, ch.to}))
 	}
-	if ch.counts() && ch.amount.param != "" {
+	if ch.amount.param != "" {
 		p := paramFor(field{ch.column, ch.amount})
 		p.min, p.max = ch.column.unit(), ch.largest
 		params = append(params, p)

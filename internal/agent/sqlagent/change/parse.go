@@ -17,33 +17,9 @@ import (
 	"github.com/assent-tx/assent/internal/text/yamlfile"
 )
 
-// The verbs.
-const (
-	take      = "take"
-	give      = "give"
-	use       = "use"
-	claim     = "claim"
-	insert    = "insert"
-	appendRow = "append"
-	read      = "read"
-)
-
 const maxChanges = 16 // of one operation
 
 var (
-	verbs = []string{take, give, use, claim, insert, appendRow, read}
-
-	// options has the keys that may accompany each verb.
-	options = map[string][]string{
-		take:      {"by", "amount", "max_amount", "min", "if", "touch", "version", "acknowledge"},
-		give:      {"by", "amount", "max_amount", "if", "touch", "version", "acknowledge"},
-		use:       {"by", "amount", "max_amount", "max", "if", "touch", "version", "acknowledge"},
-		claim:     {"by", "from", "to", "if", "touch", "version", "acknowledge"},
-		insert:    {"values", "set", "touch", "version", "acknowledge"},
-		appendRow: {"values", "set", "touch", "version", "acknowledge"},
-		read:      {"by", "if"},
-	}
-
 	handWrittenKeys = []string{"params", "locks", "statements", "reserve", "confirm", "cancel", "rehearse", "may_differ"}
 	decimalNumber   = regexp.MustCompile(`^[+-]?\d{1,65}(?:\.\d{1,30})?$`)
 )
@@ -64,10 +40,12 @@ type Operation struct {
 
 // declaration is one change as the file has it.
 type declaration struct {
-	line   int
-	verb   string
-	table  TableName
-	column string // empty for an insert or append
+	line    int
+	verb    verb
+	profile          // of the verb
+	given   []string // its options
+	table   TableName
+	column  string // empty for an insert or append
 
 	by, values   []binding
 	set          []binding
@@ -105,15 +83,6 @@ type operand struct {
 	constant
 }
 
-// counts reports whether the change adds or subtracts an amount.
-func (d *declaration) counts() bool { return d.verb == take || d.verb == give || d.verb == use }
-
-// updates reports whether the change writes a row that exists.
-func (d *declaration) updates() bool { return d.counts() || d.verb == claim }
-
-// creates reports whether the change writes a new row.
-func (d *declaration) creates() bool { return d.verb == insert || d.verb == appendRow }
-
 // Tables returns the tables that the operation names.
 func (o *Operation) Tables() (names []TableName) {
 	for _, d := range o.changes {
@@ -131,7 +100,7 @@ func IsDeclared(node *yaml.Node) bool {
 		}
 	}
 	return slices.ContainsFunc(entries, func(e yamlfile.Entry) bool {
-		return options[e.Key.Value] != nil || slices.Contains([]string{"changes", "by", "values"}, e.Key.Value)
+		return verbNamed(e.Key.Value) != nil || slices.Contains([]string{"changes", "by", "values"}, e.Key.Value)
 	})
 }
 
@@ -185,13 +154,13 @@ func (o *Operation) errorf(line int, format string, args ...any) error {
 }
 
 func (o *Operation) parseChange(line int, entries []yamlfile.Entry) (*declaration, error) {
-	d := &declaration{line: line, amount: operand{param: "amount"}, min: new(big.Rat)}
-	at := slices.IndexFunc(entries, func(e yamlfile.Entry) bool { return options[e.Key.Value] != nil })
+	at := slices.IndexFunc(entries, func(e yamlfile.Entry) bool { return verbNamed(e.Key.Value) != nil })
 	if at < 0 {
 		return nil, o.missingVerb(line, entries)
 	}
-	d.verb, d.line = entries[at].Key.Value, entries[at].Key.Line
-	target, entries := extract(entries, d.verb)
+	d := declarationOf(verbNamed(entries[at].Key.Value))
+	d.line = entries[at].Key.Line
+	target, entries := extract(entries, d.keyword)
 	if err := d.setTarget(target); err != nil {
 		return nil, o.errorf(d.line, "%w", err)
 	}
@@ -202,12 +171,13 @@ func (o *Operation) parseChange(line int, entries []yamlfile.Entry) (*declaratio
 		if err := d.setOption(e.Key.Value, yamlfile.Resolve(e.Value)); err != nil {
 			return nil, o.errorf(e.Key.Line, "%s: %w", e.Key.Value, err)
 		}
+		d.given = append(d.given, e.Key.Value)
 	}
 	switch {
 	case d.creates() && len(d.values)+len(d.set) == 0:
-		return nil, o.errorf(d.line, "%s needs the columns that it fills, as in values: [id, name]", d.verb)
+		return nil, o.errorf(d.line, "%s needs the columns that it fills, as in values: [id, name]", d.keyword)
 	case !d.creates() && len(d.by) == 0:
-		return nil, o.errorf(d.line, "%s needs the unique key that selects the row, as in by: id", d.verb)
+		return nil, o.errorf(d.line, "%s needs the unique key that selects the row, as in by: id", d.keyword)
 	case d.maxAmount != nil && d.amount.param == "":
 		return nil, o.errorf(d.line, "the amount is a constant, so max_amount has no effect: remove it")
 	}
@@ -215,36 +185,36 @@ func (o *Operation) parseChange(line int, entries []yamlfile.Entry) (*declaratio
 }
 
 func (o *Operation) missingVerb(line int, entries []yamlfile.Entry) error {
-	const advice = "write take, give, use, claim, insert, append or read, as in {take: account.balance, by: id}"
+	names := keywords()
+	advice := "write " + strings.Join(names[:len(names)-1], ", ") + " or " + names[len(names)-1] + ", as in {take: account.balance, by: id}"
 	for _, e := range entries {
 		if key := e.Key.Value; !isOption(key) && !slices.Contains(handWrittenKeys, key) {
-			return o.errorf(e.Key.Line, "%.64q is not a verb (did you mean %q?): %s", key, input.Nearest(key, verbs), advice)
+			return o.errorf(e.Key.Line, "%.64q is not a verb (did you mean %q?): %s", key, input.Nearest(key, names), advice)
 		}
 	}
 	return o.errorf(line, "the change has no verb: %s", advice)
 }
 
 func isOption(key string) bool {
-	return slices.ContainsFunc(verbs, func(verb string) bool { return slices.Contains(options[verb], key) })
+	return slices.ContainsFunc(verbs, func(v verb) bool { return v.profile().accepts(key) })
 }
 
 func (d *declaration) checkOption(key string) error {
-	allowed := options[d.verb]
 	switch {
-	case slices.Contains(allowed, key):
+	case d.accepts(key):
 		return nil
 	case key == "hold":
 		return errors.New("hold applies to the whole operation: move it beside changes")
 	case input.Edits(key, "hold") == 1:
-		return fmt.Errorf(`%s has no key %.64q (did you mean "hold"?)`, d.verb, key)
-	case options[key] != nil:
-		return fmt.Errorf("%s and %s are two changes: list them under changes", d.verb, key)
+		return fmt.Errorf(`%s has no key %.64q (did you mean "hold"?)`, d.keyword, key)
+	case verbNamed(key) != nil:
+		return fmt.Errorf("%s and %s are two changes: list them under changes", d.keyword, key)
 	case slices.Contains(handWrittenKeys, key):
 		return fmt.Errorf("%s cannot be combined with %s, because the agent derives it: remove it, or paste what --check prints and edit that",
-			key, d.verb)
+			key, d.keyword)
 	}
 	return fmt.Errorf("%s has no key %.64q (did you mean %q?): it takes %s",
-		d.verb, key, input.Nearest(key, allowed), strings.Join(allowed, ", "))
+		d.keyword, key, input.Nearest(key, d.options), strings.Join(d.options, ", "))
 }
 
 func (d *declaration) setTarget(node *yaml.Node) error {
@@ -254,7 +224,8 @@ func (d *declaration) setTarget(node *yaml.Node) error {
 	}
 	parts, err := splitName(node.Value)
 	if node.Kind != yaml.ScalarNode || err != nil || len(parts) < length || len(parts) > length+1 {
-		return fmt.Errorf("%s names %.100q: write %s or schema.%[3]s, with double quotes around a name that has a dot", d.verb, node.Value, form)
+		return fmt.Errorf("%s names %.100q: write %s or schema.%[3]s, with double quotes around a name that has a dot",
+			d.keyword, node.Value, form)
 	}
 	if len(parts) > length {
 		d.table.Schema, parts = parts[0], parts[1:]
@@ -262,7 +233,12 @@ func (d *declaration) setTarget(node *yaml.Node) error {
 	d.table.Name = parts[0]
 	if !d.creates() {
 		d.column = parts[1]
+	}
+	if d.accepts("to") {
 		d.to.param = paramName(d.column)
+	}
+	if d.accepts("amount") {
+		d.amount.param = "amount"
 	}
 	return nil
 }

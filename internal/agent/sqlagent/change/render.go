@@ -15,11 +15,12 @@ const maxMessageBytes = 256
 
 // reservation is an operation in the form that a user could have written.
 type reservation struct {
-	name      string
-	notes     []string
-	params    []param
-	locks     []lock
-	rehearses bool // see Derived
+	name          string
+	notes         []string
+	params        []param
+	locks         []lock
+	optionalLocks []lock // not yet in locks
+	rehearses     bool   // see Derived
 	phases
 }
 

@@ -22,10 +22,12 @@ type change struct {
 	touch      []*Column
 	version    *Column // may be nil
 
-	bounds  []bound   // that the table's constraints put on column
-	caps    []*Column // on which the limit of a use depends
-	numbers []*Column // of an insert, which its cancel compares
-	largest *big.Rat  // amount
+	// The verb's check sets the remaining fields, apart from largest.
+	effects []sideEffect // other than triggers
+	bounds  []bound      // that the table's constraints put on column
+	caps    []*Column    // on which the limit of a use depends
+	numbers []*Column    // of an insert, which its cancel compares
+	largest *big.Rat     // amount
 
 	parents  []parent // of an append
 	isParent bool     // an append of its operation refers to its row
@@ -102,7 +104,7 @@ func (c *compiler) resolve(op *Operation, d *declaration) (*change, error) {
 	if problem != nil {
 		return nil, problem
 	}
-	return ch, cmp.Or(ch.checkKey(), ch.resolveMin(), ch.resolveMax(), ch.resolveConditions())
+	return ch, cmp.Or(ch.checkKey(), ch.resolveLimits(), ch.resolveConditions())
 }
 
 func (ch *change) checkKey() error {
@@ -128,11 +130,12 @@ func (ch *change) checkKey() error {
 	return nil
 }
 
-func (ch *change) resolveMin() (err error) {
-	if ch.declaration.minColumn == "" {
-		return nil
+func (ch *change) resolveLimits() (err error) {
+	if name := ch.declaration.minColumn; name != "" {
+		ch.minColumn, err = ch.limitColumn("min", name)
+	} else if name := ch.declaration.maxColumn; name != "" { // no verb has both
+		ch.maxColumn, err = ch.limitColumn("max", name)
 	}
-	ch.minColumn, err = ch.limitColumn("min", ch.declaration.minColumn)
 	return err
 }
 
@@ -159,6 +162,14 @@ func (ch *change) tested() (columns []*Column) {
 	return columns
 }
 
+// seen returns the columns in which the change must see all earlier changes.
+func (ch *change) seen() []*Column {
+	if ch.seesColumn {
+		return append(ch.tested(), ch.column)
+	}
+	return ch.tested()
+}
+
 // touches reports whether the change's confirm sets a column to the current time.
 func (ch *change) touches(column *Column) bool {
 	return !ch.creates() && slices.ContainsFunc(ch.touch, func(c *Column) bool { return c.Name == column.Name })
@@ -171,7 +182,7 @@ func (ch *change) raises(column *Column) bool {
 
 // writesLate reports whether the change's confirm writes a column.
 func (ch *change) writesLate(column *Column) bool {
-	return (ch.verb == give || ch.isHeld()) && ch.moves(column) || ch.touches(column) || len(ch.touch) > 0 && ch.raises(column)
+	return (ch.writesAtConfirm || ch.isHeld()) && ch.moves(column) || ch.touches(column) || len(ch.touch) > 0 && ch.raises(column)
 }
 
 // moves reports whether the change writes a column in a way that can commute with other changes.

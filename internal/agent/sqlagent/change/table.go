@@ -158,11 +158,6 @@ func containsAll(set, members []string) bool {
 
 func (c *Column) isExactNumber() bool { return c.Kind == Integer || c.Kind == Decimal }
 
-// takesBytes reports whether the column has a type of MySQL to which a release has passed strings, as their bytes.
-func (c *Column) takesBytes() bool { return c.Binary || c.isBit() }
-
-func (c *Column) isBit() bool { return c.Kind == Boolean && c.Bits == 1 }
-
 // isComparable reports whether a value that was stored in the column is found again by the same value.
 func (c *Column) isComparable() bool {
 	return c.isExactNumber() || slices.Contains([]Kind{Text, UUID, Boolean, Date}, c.Kind)

@@ -1,6 +1,7 @@
 package change
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 )
@@ -19,13 +20,13 @@ func (c *compiler) schemaWarnings(ch *change) (warnings []string) {
 			warnings = append(warnings, fmt.Sprintf(format, args...)+", or add acknowledge: ["+name+"] to the change")
 		}
 	}
-	if ch.table.Unlogged && ch.verb != read {
+	if ch.table.Unlogged && ch.writes() {
 		warn(ch.table.Name, "%s is UNLOGGED or has such a partition, so a crash or failover erases committed changes: "+
 			"run ALTER TABLE … SET LOGGED", ch.table.Name)
 	}
 	for _, k := range ch.table.Constraints {
 		// The server tests every CHECK of a row at each update, but a domain's only when its column is written.
-		applies := k.Kind == Check && ch.updates() || ch.verb == appendRow
+		applies := k.Kind == Check && ch.updates() || ch.creates() && ch.writesAtConfirm
 		if applies && (k.Unstable || c.readsClock(ch.table, k)) {
 			warn(k.Name, "the %s %s depends on the clock or on other rows, so it could fail a phase after the decision: drop it", k.Kind, k.Name)
 		}
@@ -44,4 +45,21 @@ func (c *compiler) readsClock(t *Table, k Constraint) bool {
 		}
 	}
 	return false
+}
+
+// advise adds the warnings and the advice about a change.
+func (c *compiler) advise(ch *change, r *reservation, derived *Derived) {
+	located := func(text string) string { return oneLine(ch.operation.errorf(ch.line, "%s", text).Error()) }
+	for _, warning := range c.schemaWarnings(ch) {
+		derived.Warnings = append(derived.Warnings, located(warning))
+	}
+	if advice := c.versionAdvice(ch); advice != "" {
+		r.note("Note: %s.", advice)
+		derived.Advice = append(derived.Advice, located(advice))
+	}
+	if advice := ch.primaryKeyAdvice(); advice != "" {
+		r.note("Note: %s.", advice)
+		derived.Advice = append(derived.Advice, located(advice))
+		derived.Notice = cmp.Or(derived.Notice, located(advice))
+	}
 }

@@ -1,13 +1,18 @@
 package change
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 )
 
-// An append inserts its row after the decision, when it is too late to refuse. So each thing that could fail the insert
-// is excluded earlier:
+// appendVerb inserts a row whose key the database generates. No other transaction can name that row, so only the confirm inserts it.
+//
+//	reserve   tests the values
+//	confirm   inserts the row
+//
+// It is then too late to refuse. So each thing that could fail the insert is excluded earlier:
 //
 //	a unique key                          the database must generate it
 //	a partition                           there must be one for every value
@@ -15,11 +20,30 @@ import (
 //	a CHECK of numbers                    the reserve evaluates it
 //	a constraint of constants only        the first confirm is rehearsed
 //	any other value or constraint         every confirm is rehearsed
+type appendVerb struct{}
 
-func (ch *change) checkAppend() error {
-	if err := ch.checkInsert(); err != nil {
-		return err
+func (appendVerb) profile() profile {
+	return profile{
+		keyword: "append", options: []string{"values", "set", "touch", "version", "acknowledge"}, access: createsRow, writesAtConfirm: true,
 	}
+}
+
+func (appendVerb) check(c *compiler, ch *change) error {
+	for _, k := range ch.table.Constraints {
+		if other := c.lockOfParent(ch, k); other != nil {
+			ch.parents, other.isParent = append(ch.parents, parent{other, k}), true
+		}
+	}
+	for _, k := range c.unlockedParents(ch) {
+		harm := "the operation does not lock the row of " + k.Parent.Name + " to which the foreign key " + k.Name +
+			" refers, so deleting that row would make the insert fail after the decision"
+		ch.effects = append(ch.effects, sideEffect{name: k.Name, description: harm})
+	}
+	return cmp.Or(ch.checkNewRow(), ch.checkAppend())
+}
+
+// checkAppend rejects a table whose keys or partitions could fail the insert.
+func (ch *change) checkAppend() error {
 	isFresh := func(name string) bool {
 		column, err := ch.table.column(name)
 		return err == nil && column.Fresh && !ch.fills(column)
@@ -34,19 +58,6 @@ func (ch *change) checkAppend() error {
 		return fmt.Errorf("%s may have no partition for the row after the decision: add a default partition, or use insert", ch.table.Name)
 	}
 	return nil
-}
-
-// fills reports whether an insert or append gives a column a value.
-func (ch *change) fills(column *Column) bool {
-	return slices.Contains(namesOf(ch.values), column.Name) || slices.Contains(ch.touch, column) || ch.startsVersion() && ch.version == column
-}
-
-// leavesNull reports whether a column of the new row is always NULL.
-func (ch *change) leavesNull(column *Column) bool {
-	if f := selectFields(ch.values, []string{column.Name}); f != nil {
-		return f[0].operand == operand{}
-	}
-	return !ch.fills(column) && !column.HasDefault && !column.Generated
 }
 
 // parent is a row to which an append refers, and which another change of its operation locks.
@@ -68,26 +79,13 @@ func (c *compiler) lockOfParent(ch *change, k Constraint) *change {
 	return nil
 }
 
-func (k Constraint) refersTo(t *Table) bool {
-	return k.Kind == ForeignKey && k.Parent == TableName{t.Schema, t.Name}
-}
-
-func (c *compiler) findParents(ch *change) error {
-	for _, k := range ch.table.Constraints {
-		if other := c.lockOfParent(ch, k); ch.verb == appendRow && other != nil {
-			ch.parents, other.isParent = append(ch.parents, parent{other, k}), true
-		}
-	}
-	return nil
-}
-
 // followParents makes an append refer to the rows that the reserve has found, because the application may change their
 // keys before the confirm. It returns the values of the referring columns.
 func (w *writer) followParents() map[string]string {
 	values := map[string]string{}
 	for _, p := range w.parents {
 		other := &writer{Dialect: w.Dialect, change: p.change, found: p.primaryKey()}
-		if !w.hasFacts || other.found == nil {
+		if !w.file.HasFacts || other.found == nil {
 			continue
 		}
 		from := " FROM " + w.qualified(p.table) + other.whereLater()
@@ -102,7 +100,7 @@ func (w *writer) followParents() map[string]string {
 // unlockedParents returns the foreign keys of an append whose parents no other change of its operation locks.
 func (c *compiler) unlockedParents(ch *change) (keys []Constraint) {
 	for _, k := range ch.table.Constraints {
-		if ch.verb != appendRow || k.Kind != ForeignKey || slices.ContainsFunc(c.columnsOf(ch.table, k), ch.leavesNull) {
+		if k.Kind != ForeignKey || slices.ContainsFunc(c.columnsOf(ch.table, k), ch.leavesNull) {
 			continue
 		}
 		if c.lockOfParent(ch, k) == nil {
@@ -112,9 +110,17 @@ func (c *compiler) unlockedParents(ch *change) (keys []Constraint) {
 	return keys
 }
 
-// append builds an append, and reports whether each of its confirms must be rehearsed.
-func (c *compiler) append(w *writer, r *reservation) (rehearses bool) {
-	rehearses = len(w.triggers()) > 0 || slices.ContainsFunc(w.values, func(f field) bool { return f.param != "" && !f.isBounded() })
+// locks returns nothing if the locks of the operation's other changes cover the append.
+func (v appendVerb) locks(c *compiler, ch *change) []lock {
+	if slices.ContainsFunc(ch.operation.changes, func(d *declaration) bool { return d.verb != v }) {
+		return nil
+	}
+	return []lock{c.rowLock(ch, commute)}
+}
+
+func (appendVerb) write(w *writer) {
+	c, r := w.file, w.out
+	rehearses := len(w.triggers()) > 0 || slices.ContainsFunc(w.values, func(f field) bool { return f.param != "" && !f.isBounded() })
 	for _, k := range c.unlockedParents(w.change) {
 		if child := selectFields(w.values, k.Columns); child != nil {
 			w.requireParent(k, child)
@@ -141,11 +147,11 @@ func (c *compiler) append(w *writer, r *reservation) (rehearses bool) {
 		r.note("A rehearsal tests the %s %s: %s", k.Kind, k.Name, k.Expression) // so a migration starts the rehearsals over
 	}
 	if rehearses {
+		r.rehearses = true
 		r.note("Every confirm is rehearsed, because %s may reject its values.", w.table.Name)
 	}
 	references := w.followParents()
 	w.confirm = append(w.confirm, w.statement(w.insertion(references), refusal{}))
-	return rehearses
 }
 
 // isBounded reports whether the column accepts every value that its parameter does.

@@ -8,29 +8,21 @@ import (
 	"github.com/assent-tx/assent/internal/fault/mutant"
 )
 
-// A use is the mirror of a take: its worst case is the sum, so its reserve adds and its cancel subtracts.
+// useVerb adds an amount, up to a maximum. It is the mirror of a take: the worst case is the sum, so the reserve adds.
+//
+//	reserve   column + amount, if that is at most max
+//	cancel    column - amount, but not below 0, because the application may have reset the counter
+type useVerb struct{}
 
-func (ch *change) resolveMax() (err error) {
-	if ch.declaration.maxColumn == "" {
-		return nil
+func (v useVerb) profile() profile {
+	return profile{
+		keyword: "use", options: []string{"by", "amount", "max_amount", "max", "if", "touch", "version", "acknowledge"},
+		access: updatesRow, seesColumn: true, holds: amountHold{v},
 	}
-	ch.maxColumn, err = ch.limitColumn("max", ch.declaration.maxColumn)
-	return err
 }
 
-// maximum returns what the file says that a use may reach. It is the zero value if only constraints say so.
-func (ch *change) maximum() bound {
-	switch {
-	case ch.maxColumn != nil:
-		return bound{column: ch.maxColumn.Name}
-	case ch.max != nil:
-		return bound{number: format(ch.max)}
-	}
-	return bound{}
-}
-
-// checkUse rejects a use that has no limit, or whose cancel could violate a constraint.
-func (c *compiler) checkUse(ch *change) error {
+// check rejects a use that has no limit, or whose cancel could violate a constraint.
+func (useVerb) check(c *compiler, ch *change) error {
 	if err := ch.checkAmountColumn(); err != nil {
 		return err
 	}
@@ -52,44 +44,52 @@ func (c *compiler) checkUse(ch *change) error {
 	return nil
 }
 
-// useObstacle returns why a use does not commute with another change of its table, or "".
-func (ch *change) useObstacle(other *change) string {
-	if !other.counts() {
-		return ""
-	}
-	isCap := slices.ContainsFunc(ch.caps, func(c *Column) bool { return c.Name == other.column.Name })
-	switch same := other.column.Name == ch.column.Name; {
+func (v useVerb) locks(c *compiler, ch *change) []lock { return c.counterLock(v, ch) }
+
+func (useVerb) conflict(ch, other *change) string {
+	switch same := ch.countsSame(other); {
 	case same && other.verb != use:
 		return fmt.Sprintf("%s also changes %s", other.operation.Name, ch.column.Name)
 	case same && other.maximum() != ch.maximum():
 		return fmt.Sprintf("%s uses %s with another maximum", other.operation.Name, ch.column.Name)
-	case isCap && other.verb != give: // a give only raises the limit, and only once it is final
+	case other.counts() && ch.isCappedBy(other.column) && other.verb != give: // a give only raises the limit, and only once it is final
 		return fmt.Sprintf("%s limits it, which %s changes", other.column.Name, other.operation.Name)
 	}
 	return ""
 }
 
-// testUse adds the tests of a use that do not depend on its amount.
-func (w *writer) testUse() {
-	w.testRow()
-	w.testNotNull(w.column)
+func (ch *change) isCappedBy(column *Column) bool {
+	return slices.ContainsFunc(ch.caps, func(c *Column) bool { return c.Name == column.Name })
+}
+
+func (v useVerb) write(w *writer) { w.count(v) }
+
+func (useVerb) guards(w *writer) []guard {
+	guards := w.notNull(w.column)
 	if !w.column.Unsigned { // or the cancel would take the column for one that has been reset
-		w.test(w.quote(w.column.Name)+" >= 0", refusal{codeInvalid, w.column.Name + " is negative"})
+		guards = append(guards, guard{w.quote(w.column.Name) + " >= 0", refusal{codeInvalid, w.column.Name + " is negative"}})
 	}
+	return guards
 }
 
-func (w *writer) use() {
-	name, amount := w.quote(w.column.Name), w.value(w.column, w.amount)
-	w.testUse()
-	w.require(w.update([]string{name + " = " + name + " + " + amount}, append(w.tests, w.staysWithin(amount)...)...), w.insufficient())
-	w.keepFacts()
-	w.confirmWith()
-	w.cancelWith(w.updateLater(unused(name, amount)))
+func (useVerb) limits(w *writer, amount string) ([]string, refusal) {
+	return w.staysWithin(amount), refusal{codeInsufficient, w.column.Name + " would exceed its limit"}
 }
 
-// unused returns the assignment that undoes a use. The application may have reset the counter.
-func unused(name, amount string) string {
-	return fmt.Sprintf("%s = CASE WHEN %[1]s >= %s THEN %[1]s - %[2]s WHEN %[1]s > 0 THEN 0 ELSE %[1]s END", name, amount)
+func (useVerb) assignments(w *writer, amount string) assignments {
+	const undo = "%s = CASE WHEN %[1]s >= %s THEN %[1]s - %[2]s WHEN %[1]s > 0 THEN 0 ELSE %[1]s END"
+	return assignments{reserve: w.added(amount), cancel: fmt.Sprintf(undo, w.quote(w.column.Name), amount)}
+}
+
+// maximum returns what the file says that a use may reach. It is the zero value if only constraints say so.
+func (ch *change) maximum() bound {
+	switch {
+	case ch.maxColumn != nil:
+		return bound{column: ch.maxColumn.Name}
+	case ch.max != nil:
+		return bound{number: format(ch.max)}
+	}
+	return bound{}
 }
 
 // staysWithin returns the conditions under which a use keeps its maximum, and those of the table and the type.

@@ -1,0 +1,55 @@
+package change
+
+import (
+	"strings"
+
+	"github.com/assent-tx/assent/internal/fault/mutant"
+)
+
+// amountHold keeps an amount that a counter has applied in its reserve. The counter's cancel is how that amount is returned.
+type amountHold struct{ verb counter }
+
+// acquire counts the hold first. The reserve applies only what the hold lacks, and the confirm returns any surplus.
+func (k amountHold) acquire(h holdWriter) {
+	wanted := h.value(h.column, h.amount)
+	lacking := h.ofHold("GREATEST(" + wanted + " - amount, 0)")
+	d := h.describe(k.verb, lacking)
+	h.testRow(d.guards)
+	h.useOwn()
+	// What is held is the client's, even if the application has since moved the column past its limit.
+	fits := "(" + strings.Join(d.limits, " AND ") + " OR " + lacking + " = 0)"
+	h.require(h.update(d.reserve.assignments, append(h.tests, fits)...), d.exceeded)
+	h.confirmWith(d.confirm.assignments)
+	if !mutant.On("hold-loses-surplus") {
+		k.returnIfAny(h, h.ofHold("amount - "+wanted))
+	}
+	if mutant.On("hold-returns-twice") { // its expiry returns it again
+		lacking = h.ofHold("GREATEST(" + wanted + ", amount)")
+	}
+	h.cancelWith(h.updateSet([]string{k.returned(h.writer, lacking)}, h.version != nil) + h.whereLater(lacking+" IS NOT NULL"))
+}
+
+func (amountHold) content(h holdWriter) string { return "amount = " + h.value(h.column, h.amount) }
+
+func (amountHold) ending(h holdWriter, text string) statement { return h.statement(text, refusal{}) }
+
+func (k amountHold) release(h holdWriter) {
+	if h.needsRoom {
+		isFull := h.quote(h.column.Name) + " > " + format(h.file.ceiling(h.change))
+		h.refuseIfAny(h.query(h.key, isFull, h.ofHold("amount")+" > 0"), h.overflow())
+	}
+	k.returnIfAny(h, h.ofHold("amount"))
+}
+
+func (k amountHold) expire(w *writer, rows []*HeldRow) string {
+	return k.returned(w, choose(rows, func(i int) string { return format(&rows[i].amount) }))
+}
+
+// returned returns the assignment that gives an amount back.
+func (k amountHold) returned(w *writer, amount string) string {
+	return k.verb.assignments(w, amount).cancel
+}
+
+func (k amountHold) returnIfAny(h holdWriter, amount string) {
+	h.returnIf(amount+" > 0", k.returned(h.writer, amount))
+}

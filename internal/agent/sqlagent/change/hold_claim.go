@@ -1,0 +1,99 @@
+package change
+
+import (
+	"strings"
+
+	"github.com/assent-tx/assent/internal/fault/mutant"
+)
+
+// claimHold keeps the value that a claim has written. The hold counts only while the column still has that value.
+type claimHold struct{}
+
+func (claimHold) acquire(h holdWriter) {
+	h.replacingOlder(h.claim)
+	if h.operation.variant == keeping {
+		h.watchClaim()
+	}
+}
+
+func (claimHold) content(holdWriter) string { return "held_value = new_value" }
+
+// ending tolerates a missing hold. An application that frees a claimed column may have deleted the hold too.
+func (claimHold) ending(h holdWriter, text string) statement { return h.anyRows(text) }
+
+func (claimHold) release(h holdWriter) {
+	h.reserve = append(h.reserve, h.anyRows(h.noteIntact()))
+	h.returnIf(h.ofHold("intact"), h.quote(h.column.Name)+" = "+h.value(h.column, operand{constant: h.from}), h.stillHeld())
+}
+
+// expire frees the rows that still have a held value. Any other value is the application's.
+func (claimHold) expire(w *writer, rows []*HeldRow) string {
+	stillHeld := choose(rows, func(i int) string { return w.encode(w.column) + " IN (" + strings.Join(rows[i].values, ", ") + ")" })
+	name := w.quote(w.column.Name)
+	return name + " = CASE WHEN " + stillHeld + " THEN " + w.value(w.column, operand{constant: w.from}) + " ELSE " + name + " END"
+}
+
+// claim builds a claim that succeeds if the row is free or has its hold's value.
+func (h holdWriter) claim() {
+	name, from := h.quote(h.column.Name), operand{constant: h.from}
+	h.testRow(h.conditionGuards())
+	h.useOwn()
+	h.require(h.noteIntact(), h.notFound())
+	wasFree := h.ofHold("NOT intact")
+	h.takeClaim("(" + h.stillHeld() + " OR " + h.equals(h.column, from) + " AND " + wasFree + ")")
+	if h.operation.variant == holding { // as the column has stored it
+		h.require(h.updateHolds("new_value = "+h.ofRow(h.encode(h.column), h.where(h.key)))+h.whereInUse(), h.notFound())
+	}
+	h.confirmWith(h.touchAssignments())
+	restore := func(value, condition string) statement {
+		return h.anyRows(h.updateSet([]string{name + " = " + value}, h.version != nil) + h.whereLater(h.equals(h.column, h.to), condition))
+	}
+	h.cancelWith("SELECT 1 FROM " + h.qualified(h.table) + h.whereLater()) // a row that is gone may only have another key
+	h.cancel = append(h.cancel,
+		restore(h.value(h.column, from), wasFree),
+		restore(h.ofHold(h.decode("held_value", 0, h.column)), h.ofHold("intact")))
+}
+
+// noteIntact records whether the column of a claim still has the value that its hold stands for.
+func (h holdWriter) noteIntact() string {
+	current := h.ofRow(h.encode(h.column), h.where(h.key, h.quote(h.column.Name)+" IS NOT NULL"))
+	return h.updateHolds("intact = (held_value = "+current+") IS TRUE") + h.whereInUse()
+}
+
+// stillHeld returns the condition that the column had the held value at the reserve, and still has it.
+func (h holdWriter) stillHeld() string {
+	return h.encode(h.column) + " = " + h.ofHold("CASE WHEN intact THEN held_value END")
+}
+
+// replacingHolds calls build for a claim that is not held itself.
+func (w *writer) replacingHolds(build func()) {
+	if w.file.HasHolds && w.file.isHeldColumn(w.change) {
+		w.withHolds().replacingOlder(build)
+	} else {
+		build()
+	}
+}
+
+// replacingOlder calls build for a claim, and deletes the column's other holds if that commits. They have lost the row,
+// and their expiry would free it again. Until then it keeps them in use, because a cancel may restore their value.
+func (h holdWriter) replacingOlder(build func()) {
+	if mutant.On("hold-outlives-next-claim") {
+		build()
+		return
+	}
+	usedBy := h.usedBy(" older")
+	others := h.onRow(h.where(h.key)) + " AND used_by IS NULL"
+	if h.isHeld() {
+		others += " AND NOT (" + h.isOwn() + ")"
+	}
+	h.reserve = append(h.reserve, h.anyRows(h.updateHolds("used_by = "+usedBy)+" WHERE "+others))
+	build()
+	deletion, onRow := "DELETE FROM "+h.HoldTable()+" WHERE ", h.onRow(h.whereLater())
+	if h.isHeld() { // MySQL lets a write read its own table only through a derived one, which LIMIT keeps it from merging
+		onRow = "target = " + h.target() + " AND row_key = (SELECT row_key FROM (SELECT row_key" + h.fromHold() + " LIMIT 1) own)"
+	}
+	h.confirm = append(h.confirm,
+		h.anyRows(deletion+"used_by = "+usedBy),
+		h.anyRows(deletion+onRow+" AND used_by IS NULL")) // an earlier confirm of the branch may have stored one
+	h.cancel = append(h.cancel, h.endUse(usedBy))
+}
