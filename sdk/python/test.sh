@@ -30,7 +30,7 @@ pytest -q || status=1
 uv pip install --quiet --python .venv --no-deps --target .venv/oldest --requirement requirements-oldest.txt || status=1
 PYTHONPATH=$PWD/.venv/oldest pytest -q -k 'not django' \
 	tests/test_client.py tests/test_failures.py tests/test_local_commit.py tests/test_local_work.py tests/test_recorder.py \
-	tests/test_savepoints.py tests/test_scenarios.py tests/test_sqlalchemy.py tests/test_stop.py || status=1
+	tests/test_reserve_first.py tests/test_savepoints.py tests/test_scenarios.py tests/test_sqlalchemy.py tests/test_stop.py || status=1
 if wait $suites; then
 	grep -E '^conformance: |passed' "$log"
 else

@@ -102,6 +102,11 @@ def maria():
     engine.dispose()
 
 
+@pytest.fixture(scope="session")
+def maria_agent(assent_coordinator):
+    assent_coordinator.start_agent("maria", os.environ["ASSENT_TEST_MARIADB_DSN"])
+
+
 @pytest.fixture
 def django_maria(maria, django_database):
     """Adds the alias "maria"."""

@@ -99,6 +99,9 @@ def follow_guide(tmp_path, commands, port, start, output):
             run("python", "-c", "import test_shop; test_shop.test_place()", cwd=tmp_path, env=env)
             assert query(shop, "SELECT price FROM orders ORDER BY 1") == [10, 20, 75]
             eventually(lambda: query(url, "SELECT balance FROM account") == [15])
+            run("python", "-c", "import first; first.place(60, 5)", cwd=tmp_path, env=env)
+            assert query(shop, "SELECT price FROM orders ORDER BY 1") == [5, 10, 20, 75]
+            eventually(lambda: query(url, "SELECT balance FROM account") == [10])
             run("python", "pay.py", cwd=tmp_path, env=env | {"PROVIDER_URL": env["ASSENT_URL"]})  # only declares
         finally:
             os.killpg(servers.pid, signal.SIGKILL)

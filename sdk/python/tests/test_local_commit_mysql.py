@@ -1,7 +1,6 @@
 """After a deadlock, MySQL and MariaDB continue in a new transaction, which must not decide for the lost one."""
 
 import functools
-import os
 import uuid
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -15,7 +14,9 @@ from sqlalchemy import Engine, text
 from sqlalchemy.orm import Session
 
 from assent_tx import Client, Operation, UsageError
-from assent_tx.sqlalchemy import commit
+from assent_tx.sqlalchemy import commit, reserve_first
+
+pytestmark = pytest.mark.usefixtures("maria_agent")
 
 PAY = Operation("shop-db", {"statements": [{"sql": "INSERT INTO note VALUES (gen_random_uuid())"}]})
 
@@ -26,11 +27,6 @@ Place: TypeAlias = Callable[..., None]
 
 def new_order() -> str:
     return f"INSERT INTO orders VALUES ('{uuid.uuid4()}')"
-
-
-@pytest.fixture(scope="module", autouse=True)
-def agent(assent_coordinator: Any) -> None:
-    assent_coordinator.start_agent("maria", os.environ["ASSENT_TEST_MARIADB_DSN"])
 
 
 @pytest.fixture
@@ -62,7 +58,27 @@ def with_django(client: Client[Any], django_maria: None) -> Place:
     return place
 
 
-@pytest.mark.parametrize("way", ["with_sqlalchemy", "with_django"])
+@pytest.fixture
+def first_with_sqlalchemy(client: Client[Any], maria: Engine) -> Place:
+    def place(work: Work) -> None:
+        with Session(maria) as session, reserve_first(client, session, "maria", [PAY], **LONG):
+            work(session.connection().exec_driver_sql)
+
+    return place
+
+
+@pytest.fixture
+def first_with_django(client: Client[Any], django_maria: None) -> Place:
+    from assent_tx import django
+
+    def place(work: Work) -> None:
+        with django.reserve_first(client, "maria", [PAY], using="maria", **LONG):
+            work(functools.partial(django_execute, using="maria"))
+
+    return place
+
+
+@pytest.mark.parametrize("way", ["with_sqlalchemy", "with_django", "first_with_sqlalchemy", "first_with_django"])
 def test_ignored_deadlock_pays_nothing(way: str, request: Any, maria: Engine, notes: Callable[[], list[str]]) -> None:
     def ignore_deadlock(execute: Execute) -> None:
         ours = new_order()
@@ -77,7 +93,7 @@ def test_ignored_deadlock_pays_nothing(way: str, request: Any, maria: Engine, no
         execute(new_order())
 
     place = request.getfixturevalue(way)
-    with pytest.raises(Exception, match="ended early"):
+    with pytest.raises(Exception, match="ended its transaction" if way.startswith("first") else "ended early"):
         place(ignore_deadlock)
     assert notes() == []
     place(lambda execute: execute(new_order()))

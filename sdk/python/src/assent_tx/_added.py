@@ -36,6 +36,7 @@ class Added:
         self.sealed: list[Addition] | None = None
         self._additions: list[Addition] = []
         self._came_late = False
+        self._why_closed = "the transaction was already submitted, so nothing can be added: it is rolled back"
         self._traces = traces
 
     def follow(self, statement: str) -> None:
@@ -55,7 +56,11 @@ class Added:
 
     def check_complete(self) -> None:
         if self._came_late:
-            raise UsageError("the transaction was already submitted, so nothing can be added: it is rolled back")
+            raise UsageError(self._why_closed)
+
+    def forbid(self, message: str) -> None:
+        """Accept no additions, because the transaction was submitted before it began."""
+        self.sealed, self._why_closed = [], message
 
     def seal(self, execute: Execute) -> list[Addition]:
         """End the additions, and return those that have survived."""

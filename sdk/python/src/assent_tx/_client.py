@@ -14,6 +14,7 @@ from ._model import Duration, KeyOutcome, Locks, Operation, Transaction, lock_li
 from ._nodes import Nodes
 from ._own import OwnSettings
 from ._protocol import KeyedRunOptions, Labels, LocalSettings, Protocol, RunOptions, SubmitOptions, Trace, check_options
+from ._reserve_first import ReserveFirst
 from ._return_early import BackgroundChecks
 from ._settings import Settings
 from ._tx import AsyncTx, Tx
@@ -41,6 +42,7 @@ class _BaseClient(Generic[DB]):
         return_early: bool = False,
         late_constraints: bool = False,
         untraced_additions: bool = False,
+        reserve_first_limit: int = 256,
     ):
         """Create a client, without connecting. It may be shared by threads or tasks, and survives a fork.
 
@@ -66,16 +68,21 @@ class _BaseClient(Generic[DB]):
                 submission. Two of them can then wait for each other until they time out.
             untraced_additions: In Django, adding an operation runs no statement. Only an `atomic` block that rolls back
                 then discards it, so it is submitted even if another kind of rollback has undone the work around it.
+            reserve_first_limit: How many `reserve_first` calls for one database may have submitted and still lack a
+                connection. Further calls wait before they submit. Keep it well above the pool's size.
         """
         settings = Settings(endpoints, token, tls)
         self._io = self._io_class(settings.tls)
         own_settings = OwnSettings(lenient_joins, early_hooks, pool_timeouts)
-        local = LocalSettings(fail_fast, late_constraints, untraced_additions)
+        local = LocalSettings(fail_fast, late_constraints, untraced_additions, reserve_first_limit)
         self._protocol = Protocol(Nodes(settings, self._io), own, trace, own_settings, local)
         if return_early:
             self._background = BackgroundChecks(settings)
         self._local_commit: Callable[..., LocalCommit] = functools.partial(
             LocalCommit, self._protocol, background=self._background
+        )
+        self._reserve_first: Callable[..., ReserveFirst] = functools.partial(
+            ReserveFirst, self._protocol, background=self._background
         )
 
     async def _close(self) -> None:

@@ -129,25 +129,25 @@ def is_standby(error: BaseException) -> bool:
     return server_error(error)[0] == "25006"
 
 
-_enclosing: ContextVar[Sequence[str]] = ContextVar("assent_tx.enclosing", default=())
+_enclosing: ContextVar[Sequence[tuple[str, str]]] = ContextVar("assent_tx.enclosing", default=())
 
 
 @contextmanager
-def inside(transaction: str) -> Iterator[None]:
+def inside(transaction: str, advice: str = "pass tx or db to a plain function instead") -> Iterator[None]:
     """Mark the user's code as part of a transaction."""
-    previous = _enclosing.set(mark := [transaction])
+    previous = _enclosing.get()
+    _enclosing.set(mark := [(transaction, advice)])
     try:
         yield
     finally:
         mark.clear()  # tasks that the code has started keep a copy of the context
-        _enclosing.reset(previous)
+        _enclosing.set(previous)  # reset() would fail if a framework ends a with block in another context
 
 
 def check_outside() -> None:
-    for transaction in _enclosing.get():
+    for transaction, advice in _enclosing.get():
         raise UsageError(
-            f"a transaction cannot begin inside transaction {transaction}, because it would commit by itself: "
-            "pass tx or db to a plain function instead"
+            f"a transaction cannot begin inside transaction {transaction}, because it would commit by itself: {advice}"
         )
 
 

@@ -20,12 +20,16 @@ from ._recorder import Recorder
 T = TypeVar("T")
 
 _ROLLED_BACK = "the block is rolled back, because it ignored an error or called set_rollback(True)"
+_NOT_OUTERMOST = (
+    "only the outermost transaction can decide: leave Django's atomic(), "
+    "or add the middleware AtomicRequests if you use ATOMIC_REQUESTS"
+)
 _HAS_SESSION_STATE = (
     "SELECT EXISTS (SELECT FROM pg_cursors WHERE is_holdable)"
     " OR EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid())"
 )
 
-_blocks: dict[BaseDatabaseWrapper, "_Block"] = {}  # those that are open
+blocks: dict[BaseDatabaseWrapper, "Block"] = {}  # those that are open
 
 
 class Submission:
@@ -54,7 +58,7 @@ class Submission:
         self._add(Addition(options=options))
 
     def _add(self, addition: Addition) -> None:
-        current = _blocks.get(self._connection)
+        current = blocks.get(self._connection)
         if not current or current.submission is not self:
             raise UsageError("an operation was added after its atomic block had ended")
         current.tracer.add(addition)
@@ -62,7 +66,7 @@ class Submission:
 
 def current_submission(using: str = DEFAULT_DB_ALIAS) -> Submission:
     """Return the submission of the `atomic` block that this thread has open on the database `using`."""
-    if current := _blocks.get(connections[using]):
+    if current := blocks.get(connections[using]):
         return current.submission
     raise UsageError(
         f"no local commit is open on the database {using!r}: "
@@ -89,7 +93,7 @@ def atomic(
     connection = connections[using]
     if not isinstance(client, Client):
         raise UsageError("Django's transactions are synchronous, so atomic needs a Client")
-    if outer := _blocks.get(connection):
+    if outer := blocks.get(connection):
         if options or service != outer.service:
             raise UsageError(
                 f"only the outermost block can decide, so an inner one must name the service {outer.service!r} "
@@ -98,23 +102,22 @@ def atomic(
         with transaction.atomic(using):
             yield outer.submission
         return
-    client = _client_for(connection, client)
+    client = client_for(connection, client, _NOT_OUTERMOST)
     with ExitStack() as outermost:
-        local = _Block(connection, service, outermost, client._protocol.local)
+        local = Block(connection, service, outermost, client._protocol.local)
+        local.open()
         yield local.submission
         if not needs_submission(options, local.seal()):
             return
-        try:
+        with local.running_hooks():
             local.submission.transaction = block(client._local_commit(local, service, options).run())
-        except OutcomeUnknown:
-            local.run_hooks()
-            raise
-        local.run_hooks()
 
 
-def _client_for(connection: Any, client: Client[Any]) -> Client[Any]:
+def client_for(connection: Any, client: Client[Any], rejection: str) -> Client[Any]:
     """Check that a block can own the transaction, or that the one around it is a test's."""
-    if not connection.in_atomic_block and connection.get_autocommit():
+    # get_autocommit() would take a connection.
+    autocommit = connection.settings_dict["AUTOCOMMIT"] if connection.connection is None else connection.autocommit
+    if not connection.in_atomic_block and autocommit:
         return client
     # Django's own durable blocks read this flag, which only TestCase sets.
     of_test_case = [getattr(each, "_from_testcase", False) for each in connection.atomic_blocks]
@@ -122,30 +125,34 @@ def _client_for(connection: Any, client: Client[Any]) -> Client[Any]:
         return client if isinstance(client, Recorder) else Recorder()
     if isinstance(client, Recorder) and not any(of_test_case):
         return client
-    raise UsageError(
-        "only the outermost transaction can decide: leave Django's atomic(), "
-        "or add the middleware AtomicRequests if you use ATOMIC_REQUESTS"
-    )
+    raise UsageError(rejection)
 
 
-class _Block:
-    """An open `atomic` block, until `outermost` is closed."""
+class Block:
+    """An outermost `atomic` block. It ends when `outermost` is closed."""
 
     def __init__(self, connection: BaseDatabaseWrapper, service: str, outermost: ExitStack, settings: LocalSettings):
         self._connection, self.service, self._outermost = connection, service, outermost
         self._settings = settings
         self.submission = Submission(connection.alias)
         self._hooks: list[Any] = []
+        self._releases = settings.fail_fast
 
-        outermost.enter_context(transaction.atomic(connection.alias))
-        _blocks[connection] = self
-        outermost.callback(_blocks.pop, connection)
+    def _enter(self) -> None:
+        self._outermost.enter_context(transaction.atomic(self._connection.alias))
+        blocks[self._connection] = self
+        self._outermost.callback(blocks.pop, self._connection)
+
+    def open(self) -> None:
+        """Begin a transaction to which operations can be added."""
+        connection = self._connection
+        self._enter()
         if connection.vendor == "mysql":  # the mark requires it, as proof that no deadlock has rolled the block back
             self.execute("SAVEPOINT assent_begun")
-        self.tracer = tracer_for(connection, untraced=settings.untraced_additions)
+        self.tracer = tracer_for(connection, untraced=self._settings.untraced_additions)
         self.added = self.tracer.added
         connection.execute_wrappers.append(self.tracer)
-        outermost.callback(connection.execute_wrappers.remove, self.tracer)
+        self._outermost.callback(connection.execute_wrappers.remove, self.tracer)
 
     def seal(self) -> list[Addition]:
         doomed = self._connection.needs_rollback
@@ -178,17 +185,17 @@ class _Block:
         hooks, self._connection.run_on_commit = self._connection.run_on_commit, []
         self._outermost.close()
         self._hooks = hooks
-        self._release()
+        self.release()
 
     async def rollback(self) -> None:
-        if _blocks.get(self._connection) is self:
+        if blocks.get(self._connection) is self:
             self._connection.set_rollback(True)
         self._outermost.close()
-        self._release()
+        self.release()
 
-    def _release(self) -> None:
+    def release(self) -> None:
         """Return the connection to its pool, where Django would keep it while the thread waits for the coordinator."""
-        pool = self._settings.fail_fast and getattr(self._connection, "pool", None)
+        pool = self._releases and getattr(self._connection, "pool", None)
         if not pool or self._connection.connection is None:
             return
         with suppress(Error):  # it then stays until the request ends
@@ -196,8 +203,17 @@ class _Block:
             if not is_needed:
                 self._connection.close()
 
-    def run_hooks(self) -> None:
-        """Run the `on_commit` hooks, if the block has committed."""
+    @contextmanager
+    def running_hooks(self) -> Iterator[None]:
+        """Enclose the commit, and then run the `on_commit` hooks if the block has committed."""
+        try:
+            yield
+        except OutcomeUnknown:
+            self._run_hooks()
+            raise
+        self._run_hooks()
+
+    def _run_hooks(self) -> None:
         if self._hooks:
             self._connection.run_on_commit = self._hooks
             self._connection.run_and_clear_commit_hooks()

@@ -17,8 +17,9 @@ class AssentError(Exception):
 class Aborted(AssentError):
     """The transaction did not commit, and never will.
 
-    `reason` is an abort reason of the coordinator, or `STEP_UNANSWERED` if the client gave up on a step. `retry` means
-    that the same work may succeed in a new transaction. `code` is the refusing service's name for the cause, if any.
+    `reason` is an abort reason of the coordinator, `STEP_UNANSWERED` if the client gave up on a step, or
+    `NO_CONNECTION` if `reserve_first` got no connection in time. `retry` means that the same work may succeed in a new
+    transaction. `code` is the refusing service's name for the cause, if any.
     `position` says which of the transaction's operations at `service` was refused, counting from 0, if that is known.
     With `ACTION_REFUSED` it counts that service's actions, and otherwise its other operations.
     """

@@ -153,6 +153,9 @@ class LocalCommit:
             idle_timeout=wire_duration(options.get("idle_timeout")),
             wait="decided",  # an abort must not keep the local rows locked while it completes
         )
+        return await self._request_mark()
+
+    async def _request_mark(self) -> View:
         self._may_be_open = True
         try:
             view = await (self._send_failing_fast() if self._protocol.local.fail_fast else self._send())

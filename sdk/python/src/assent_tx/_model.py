@@ -1,5 +1,6 @@
 """Locks, operations and transactions, and their form in the REST API."""
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import datetime, timedelta
@@ -17,6 +18,12 @@ def seconds(duration: Duration) -> float:
 
 def wire_duration(duration: Duration | None) -> str | None:
     return None if duration is None else f"{round(seconds(duration) * 1000)}ms"
+
+
+def parse_duration(text: str) -> float:
+    """Return the seconds of a duration from the coordinator, such as "1m30s" or "250ms"."""
+    units = {"h": 3600, "m": 60, "s": 1, "ms": 0.001}
+    return sum(float(number) * units[unit] for number, unit in re.findall(r"([\d.]+)(ms|[hms])", text))
 
 
 def present(**fields: Any) -> dict[str, Any]:

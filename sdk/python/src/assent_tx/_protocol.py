@@ -33,6 +33,7 @@ from ._model import (
 )
 from ._nodes import Nodes, Scope, Unanswered
 from ._own import OwnBranch, OwnSettings
+from ._places import Places
 from ._tx import COMPLETION_WAIT, FORGOTTEN, TRANSACTION_HEADER, AsyncTx, Attempt, Tx
 
 Trace: TypeAlias = Callable[[dict[str, str]], object]
@@ -85,6 +86,11 @@ class LocalSettings:
     fail_fast: bool = False
     late_constraints: bool = False
     untraced_additions: bool = False
+    reserve_first_limit: int = 256
+
+    def __post_init__(self) -> None:
+        if type(self.reserve_first_limit) is not int or self.reserve_first_limit < 1:
+            raise UsageError(f"reserve_first_limit must be an int of at least 1, not {self.reserve_first_limit!r}")
 
 
 class Protocol:
@@ -99,11 +105,17 @@ class Protocol:
         self.nodes, self._io, self._own, self._trace = nodes, nodes.io, own, trace
         self._own_settings = own_settings
         self.local = local
+        self._places: dict[str, Places] = {}
         self._clock_offset = 0.0  # how far the coordinator is ahead
         if own and own.is_async != self._io.is_async:
             raise UsageError(f"{type(own).__name__} needs {'AsyncClient' if own.is_async else 'Client'}")
         if own and not own.service:
             raise UsageError("own branches need service=, the name of the agent that serves the database")
+
+    def places(self, service: str) -> Places:
+        """Return the places of the calls that reserve first with a deciding service."""
+        known = self._places.get(service)
+        return known or self._places.setdefault(service, Places(self.local.reserve_first_limit, self._io))
 
     def _scope(self, within: Duration) -> Scope:
         carrier: dict[str, str] = {}

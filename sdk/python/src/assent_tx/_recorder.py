@@ -18,6 +18,8 @@ from ._model import Duration, KeyOutcome, Operation, Transaction, View, transact
 from ._nodes import Nodes
 from ._own import OwnSettings
 from ._protocol import LocalSettings, Protocol
+from ._reserve_first import ENDED, WROTE_NOTHING, ReserveFirst
+from ._traces import lacks_savepoint
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,15 +113,39 @@ class _Rehearsal(LocalCommit):
         return transaction_of(view)
 
 
+class _ReservingRehearsal(_Rehearsal, ReserveFirst):
+    async def _connect(self) -> None:
+        await self._local.begin(None)
+
+    async def _mark(self, view: View) -> None:
+        await super()._mark(view)
+        await self._local.run(self._check_as_the_mark_would)
+
+    def _check_as_the_mark_would(self) -> None:
+        local = self._local
+        if local.added.dialect == "postgresql":
+            ((id,),) = local.execute("SELECT pg_current_xact_id_if_assigned()::text")
+            if id is None:
+                raise UsageError(WROTE_NOTHING)
+        elif local.added.dialect in ("mysql", "mariadb"):
+            try:
+                local.execute("RELEASE SAVEPOINT assent_begun")
+            except Exception as error:
+                if lacks_savepoint(error):
+                    raise UsageError(ENDED) from error
+                raise
+
+
 class _BaseRecorder(_BaseClient[Any]):
     submissions: list[Recorded]
     """Those of the local transactions that have committed, in order."""
 
     def __init__(self, respond: Callable[[Operation], Any] | None = None):
-        """`respond` returns an operation's result for `before_commit`, or raises `Refusal` to abort the transaction."""
+        """`respond` returns an operation's result, or raises `Refusal` to abort the transaction."""
         self._io = self._io_class(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
         self._protocol = _Recording(self._io, respond)
         self._local_commit = functools.partial(_Rehearsal, self._protocol)
+        self._reserve_first = functools.partial(_ReservingRehearsal, self._protocol)
         self.submissions = self._protocol.submissions
 
 

@@ -26,10 +26,14 @@ AnyAsyncSession: TypeAlias = AsyncSession | async_scoped_session[Any]
 
 _MAX_FLUSHES = 100
 _OMITTED: Iterable[Operation] = iter(())  # None must stay an error, or a missing list would commit without its payment
-_MISMATCH = "use commit and add with a Client and a Session, and async_commit and async_add with their async forms"
+MISMATCH = (
+    "use commit, add and reserve_first with a Client and a Session, "
+    "and async_commit, async_add and async_reserve_first with their async forms"
+)
 
 _added: WeakKeyDictionary[RootTransaction, Added] = WeakKeyDictionary()
 _unawaited: WeakKeyDictionary[Session, int] = WeakKeyDictionary()  # counts the calls of async_add
+reserved: WeakKeyDictionary[Session, Added] = WeakKeyDictionary()  # the sessions inside reserve_first
 
 
 @overload
@@ -84,8 +88,8 @@ def commit(
     including `Replayed`, means that it is rolled back. It is never retried.
     """
     if not isinstance(client, Client):
-        raise UsageError(_MISMATCH)
-    local = _DecidingSession(_unscoped(session), bind_arguments, operations, before_commit, is_async=False)
+        raise UsageError(MISMATCH)
+    local = DecidingSession(unscoped(session), bind_arguments, operations, before_commit, is_async=False)
     return block(client._local_commit(local, service, options).run(optional=operations is _OMITTED))
 
 
@@ -126,8 +130,8 @@ async def async_commit(
 ) -> Transaction | None:
     """Like `commit`, for asyncio. `before_commit` may be an async function."""
     if not isinstance(client, AsyncClient):
-        raise UsageError(_MISMATCH)
-    local = _DecidingSession(_sync_session(session), bind_arguments, operations, before_commit, is_async=True)
+        raise UsageError(MISMATCH)
+    local = DecidingSession(sync_session(session), bind_arguments, operations, before_commit, is_async=True)
     return await client._local_commit(local, service, options).run(optional=operations is _OMITTED)
 
 
@@ -141,7 +145,7 @@ def add(
 
     `commit` then submits them, and `session.commit()` fails. The keyword arguments are those of `commit`.
     """
-    _add(_unscoped(session), Addition(snapshot(operations), before_commit), bind_arguments)
+    _add(unscoped(session), Addition(snapshot(operations), before_commit), bind_arguments)
 
 
 def async_add(
@@ -151,7 +155,7 @@ def async_add(
     bind_arguments: dict[str, Any] | None = None,
 ) -> Coro[None]:
     """Like `add`, for asyncio. If it is not awaited, `async_commit` fails."""
-    current, addition = _sync_session(session), Addition(snapshot(operations), before_commit)
+    current, addition = sync_session(session), Addition(snapshot(operations), before_commit)
     _unawaited[current] = _unawaited.get(current, 0) + 1
 
     async def run() -> None:
@@ -171,26 +175,28 @@ def flush_all(session: Session) -> None:
     raise UsageError(f"a flush hook still changes the session after {_MAX_FLUSHES} flushes")
 
 
-def _unscoped(session: AnySession) -> Session:
+def unscoped(session: AnySession) -> Session:
     current = session() if isinstance(session, scoped_session) else session
     if not isinstance(current, Session):
-        raise UsageError(f"got {type(current).__name__} in place of a Session: {_MISMATCH}")
+        raise UsageError(f"got {type(current).__name__} in place of a Session: {MISMATCH}")
     return current
 
 
-def _sync_session(session: AnyAsyncSession) -> Session:
+def sync_session(session: AnyAsyncSession) -> Session:
     current = session() if isinstance(session, async_scoped_session) else session
     if not isinstance(current, AsyncSession):
-        raise UsageError(f"got {type(current).__name__} in place of an AsyncSession: {_MISMATCH}")
+        raise UsageError(f"got {type(current).__name__} in place of an AsyncSession: {MISMATCH}")
     return current.sync_session
 
 
 def _add(session: Session, addition: Addition, bind_arguments: dict[str, Any] | None) -> None:
+    if session in reserved:
+        reserved[session].check_open()
     check_outside()  # a branch is prepared without a commit, which would lose the operations
     if session.twophase:
         raise UsageError("operations cannot be added to a session with twophase=True: pass them to commit")
     connection = session.connection(dict(bind_arguments or {}))
-    added = _added_to(connection)
+    added = added_to(connection)
     added.check_open()
     if not session._flushing:  # a savepoint in plain SQL must undo the pending objects along with the operations
         session.flush()
@@ -202,7 +208,7 @@ def _execute(connection: Connection, statement: str) -> Sequence[Sequence[Any]]:
         return result.all() if result.returns_rows else []
 
 
-def _added_to(connection: Connection) -> Added:
+def added_to(connection: Connection) -> Added:
     transaction = connection.get_transaction()
     assert transaction
     if transaction not in _added:
@@ -237,7 +243,7 @@ def _reject_unsubmitted(connection: Connection) -> None:
         raise
 
 
-class _DecidingSession:
+class DecidingSession:
     added: Added  # set by commit, like _connection
 
     def __init__(
@@ -271,7 +277,7 @@ class _DecidingSession:
         self._connection = session.connection(self._bind_arguments)
         outermost = self._connection.get_transaction()
         assert outermost
-        self.added = _added_to(self._connection)
+        self.added = added_to(self._connection)
         self.added.last = Addition(list(self._operations), self._before_commit)
 
         def last_listener(_: Session) -> None:  # the application's listeners may write, so they must come first

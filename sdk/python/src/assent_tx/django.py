@@ -14,16 +14,18 @@ from django.urls import URLPattern, path
 from django.views.decorators.csrf import csrf_exempt
 
 from ._admission import Admission, admission_for
-from ._checkout import Wait, in_thread
+from ._checkout import Wait
 from ._database import Database, Hook, Local, SwallowedError, check_open, is_standby
 from ._django_commit import Submission, atomic, current_submission
+from ._django_pool import connect
 from ._django_requests import AtomicRequests
+from ._django_reserve import reserve_first
 from ._errors import UsageError
 from ._io import watch_forks
 from ._schema import SUPPORTED
 from ._web import MAX_BODY, Request, Response
 
-__all__ = ["AtomicRequests", "Django", "Submission", "atomic", "current_submission"]
+__all__ = ["AtomicRequests", "Django", "Submission", "atomic", "current_submission", "reserve_first"]
 
 
 def _call(connection: BaseDatabaseWrapper, function: str, *arguments: str | None) -> str:
@@ -41,23 +43,6 @@ def _call(connection: BaseDatabaseWrapper, function: str, *arguments: str | None
 
 def _address(connection: BaseDatabaseWrapper) -> list[str]:
     return [str(connection.settings_dict[key]) for key in ("HOST", "PORT", "NAME")]
-
-
-async def _connect(connection: Any, wait: Wait) -> None:
-    """Give the thread's wrapper a connection from its pool. The wrapper is left untouched if the wait fails."""
-    pool = getattr(connection, "pool", None)
-    if connection.connection is not None or not pool:
-        return
-    connect, parameters = connection.get_new_connection, connection.get_connection_params()
-    with connection.wrap_database_errors:
-        driver = await in_thread(lambda: connect(parameters), pool.putconn, wait)
-    connection.get_new_connection = lambda _: driver  # connect() cannot be given a connection in any other way
-    try:
-        connection.ensure_connection()
-    finally:
-        del connection.get_new_connection
-        if connection.connection is None:
-            pool.putconn(driver)
 
 
 class Django(Database[BaseDatabaseWrapper]):
@@ -99,7 +84,7 @@ class Django(Database[BaseDatabaseWrapper]):
 
     async def begin(self, wait: Wait | None = None) -> Local[BaseDatabaseWrapper]:
         if wait:
-            await _connect(connections[self._using], wait)
+            await connect(connections[self._using], wait)
         return _Local(self._connection())
 
     async def call(self, function: str, *arguments: str) -> str:

@@ -22,9 +22,19 @@ from ._io import spawn, watch_forks
 from ._schema import SUPPORTED
 from ._sqlalchemy_commit import add, async_add, async_commit, commit, flush_all
 from ._sqlalchemy_pool import DedicatedPool
+from ._sqlalchemy_reserve import async_reserve_first, reserve_first
 from ._stop import finish_cancellation
 
-__all__ = ["AsyncSQLAlchemy", "SQLAlchemy", "add", "async_add", "async_commit", "commit"]
+__all__ = [
+    "AsyncSQLAlchemy",
+    "SQLAlchemy",
+    "add",
+    "async_add",
+    "async_commit",
+    "async_reserve_first",
+    "commit",
+    "reserve_first",
+]
 
 T = TypeVar("T")
 

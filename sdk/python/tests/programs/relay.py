@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import os
+import random
 from contextlib import AsyncExitStack, asynccontextmanager
 
 import httpx2
@@ -11,24 +12,25 @@ from fastapi import FastAPI, Request, Response
 from pydantic import BaseModel
 from sqlalchemy import make_url, text
 from sqlalchemy.exc import DBAPIError
-from sqlalchemy.ext.asyncio import create_async_engine
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 
-from assent_tx import AsyncClient, OutcomeUnknown, Participant
-from assent_tx.sqlalchemy import AsyncSQLAlchemy
+from assent_tx import AsyncClient, Operation, OutcomeUnknown, Participant
+from assent_tx.sqlalchemy import AsyncSQLAlchemy, async_reserve_first
 
 PORT = int(os.environ["PORT"])
 log = logging.getLogger("relay")
 
 
-def database(**options):
+def engine():
     """Each role has its own pool, because a transfer holds its connection while it waits for another relay."""
     url = make_url(os.environ["DATABASE_URL"]).set(drivername="postgresql+psycopg")
-    return AsyncSQLAlchemy(create_async_engine(url, pool_pre_ping=True), **options)
+    return create_async_engine(url, pool_pre_ping=True)
 
 
-transfers = AsyncClient(own=database(service=os.environ["OWN_SERVICE"]))
-joins = AsyncClient(own=database(service=os.environ["OWN_SERVICE"]))
-service = Participant(os.environ["SERVICE"], database(), url=f"http://127.0.0.1:{PORT}/assent")
+transfers = AsyncClient(own=AsyncSQLAlchemy(engine(), service=os.environ["OWN_SERVICE"]))
+joins = AsyncClient(own=AsyncSQLAlchemy(engine(), service=os.environ["OWN_SERVICE"]))
+service = Participant(os.environ["SERVICE"], AsyncSQLAlchemy(engine()), url=f"http://127.0.0.1:{PORT}/assent")
+local_commits = engine()
 http = httpx2.AsyncClient(timeout=30, trust_env=False)
 
 
@@ -107,14 +109,28 @@ async def run_transfer(tx, t: Transfer):
         body = {"transfer": t.transfer, "account": other.account, "amount": other.amount}
         (await http.post(other.url, json=body, headers=tx.headers())).raise_for_status()
     for other in t.defer:
-        payload = {"op": "apply", "transfer": t.transfer, "account": other.account, "amount": other.amount}
-        await tx.defer(other.service, payload)
+        await tx.defer(other.service, payload_for(t, other))
+
+
+def payload_for(t: Transfer, other: Deferred) -> dict[str, object]:
+    return {"op": "apply", "transfer": t.transfer, "account": other.account, "amount": other.amount}
+
+
+async def reserve_transfer(t: Transfer) -> None:
+    operations = [Operation(other.service, payload_for(t, other)) for other in t.defer]
+    options = {"locks": [f"account/{t.account}"], "labels": {"transfer": t.transfer}}
+    async with (
+        AsyncSession(local_commits) as db,
+        async_reserve_first(transfers, db, os.environ["OWN_SERVICE"], operations, **options),
+    ):
+        await book(db, t, "own")
 
 
 @app.post("/transfer")
 async def transfer(t: Transfer):
     try:
-        await run_transfer(t)
+        reserves_first = not t.join and random.random() < 0.5  # no service can join a local commit
+        await (reserve_transfer if reserves_first else run_transfer)(t)
     except OutcomeUnknown:
         return {"outcome": "unknown"}
     except Exception as error:

@@ -1,0 +1,69 @@
+"""Reserving first, for Django."""
+
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Any, Unpack
+
+from django.db import DEFAULT_DB_ALIAS, connections
+from django.utils.asyncio import async_unsafe
+
+from ._checkout import Wait
+from ._client import Client
+from ._django_additions import Tracer
+from ._django_commit import Block, blocks, client_for
+from ._django_pool import connect
+from ._errors import UsageError
+from ._local_commit import CommitOptions
+from ._model import Operation, Transaction
+from ._traces import Traces
+
+_INSIDE = (
+    "reserve_first cannot run inside a transaction: leave atomic(), and with ATOMIC_REQUESTS decorate the view with "
+    "non_atomic_requests; or add the operations to current_submission() instead"
+)
+
+
+@async_unsafe  # or Django would object only after the submission
+@contextmanager
+def reserve_first(
+    client: Client[Any],
+    service: str,
+    operations: Iterable[Operation],
+    *,
+    using: str = DEFAULT_DB_ALIAS,
+    **options: Unpack[CommitOptions],
+) -> Iterator[Transaction]:
+    """Submit the operations, and only then open an outermost `atomic` block. Both commit when the block ends.
+
+    After a refusal or a duplicate the block does not run. It gets the transaction with the operations' results. It
+    must write something, and must not add operations or roll back. An exception cancels the operations.
+
+    A thread without a connection takes one once the other services are ready, and returns it to Django's pool after
+    the COMMIT. A thread that has a connection keeps it, unless that is pooled and the client has `fail_fast`.
+
+    `idle_timeout` covers the block and the wait for a connection, which raises `Aborted` with `NO_CONNECTION` after
+    three quarters of it. The other arguments, the errors and the behavior in a `TestCase` are those of `atomic`.
+    """
+    connection = connections[using]
+    if not isinstance(client, Client):
+        raise UsageError("Django's transactions are synchronous, so reserve_first needs a Client")
+    if connection in blocks:
+        raise UsageError(_INSIDE)
+    client = client_for(connection, client, _INSIDE)
+    local = _ReservingBlock(connection, service, ExitStack(), client._protocol.local)
+    local.release()
+    with local.running_hooks(), client._reserve_first(local, service, options).blocking(operations) as transaction:
+        yield transaction
+
+
+class _ReservingBlock(Block):
+    def has_connection(self) -> bool:
+        return self._connection.connection is not None
+
+    async def begin(self, wait: Wait | None) -> None:
+        self._releases |= not self.has_connection()  # no earlier code can rely on a connection that the block takes
+        if wait:
+            await connect(self._connection, wait)
+        self._enter()
+        self.tracer = Tracer(self._connection, Traces())  # it only rejects additions, so it follows no statements
+        self.added = self.tracer.added

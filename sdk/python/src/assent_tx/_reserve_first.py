@@ -1,0 +1,174 @@
+"""A local commit that submits before it takes a connection.
+
+    wait for a place --> submit --> connect, begin --> the block --> flush --> run the mark --> as in _local_commit.py
+
+The operations belong to one local transaction. If the block ends that transaction, drivers silently begin another,
+which must not run the mark. So the transaction starts with a statement whose effect ends with it: a setting on
+PostgreSQL, where a savepoint would forbid SET TRANSACTION, and on MySQL the savepoint that the mark requires.
+"""
+
+import time
+import typing
+from collections.abc import AsyncIterator, Iterable, Iterator
+from concurrent.futures import Future
+from contextlib import asynccontextmanager, contextmanager
+
+from ._checkout import Wait
+from ._database import check_outside, inside, server_error
+from ._errors import Aborted, UsageError
+from ._io import block
+from ._local_commit import CommitOptions, Deciding, LocalCommit
+from ._model import Operation, Transaction, View, parse_duration, transaction_of
+from ._places import Place
+from ._protocol import Protocol, check_options
+from ._return_early import BackgroundChecks
+from ._traces import lacks_savepoint
+
+# The rest of the idle timeout is for the block. Otherwise an overloaded pool would serve only calls that then expire.
+_SHARE_FOR_CONNECTING = 0.75
+_SETTING = "assent.reserved"
+_NOT_MARKABLE, _MARKED_LATE = "AS011", "AS012"
+
+_ADVICE = "pass all operations to reserve_first, or use commit (atomic in Django) if they follow from the local work"
+_ALREADY_SUBMITTED = f"nothing can be added inside reserve_first, so the work is rolled back: {_ADVICE}"
+ENDED = (
+    "the operations are canceled, because the block of reserve_first has committed, rolled back, run RESET ALL or "
+    "ignored an error that ended its transaction: leave the block to commit, and raise an exception to roll back"
+)
+WROTE_NOTHING = "the block of reserve_first wrote nothing to the database, so its operations are canceled: use submit"
+
+
+class Reserving(Deciding, typing.Protocol):
+    """A local transaction that has not begun. Until it has, `rollback` leaves the application's work alone."""
+
+    def has_connection(self) -> bool:
+        """Return whether `begin` will use a connection that the caller already holds."""
+
+    async def begin(self, wait: Wait | None) -> None:
+        """Take a connection, with `wait` if that can block, and set `added`."""
+
+
+class ReserveFirst(LocalCommit):
+    """One call. Use it through `blocking` or `awaiting`."""
+
+    _local: Reserving
+
+    def __init__(
+        self,
+        protocol: Protocol,
+        local: Reserving,
+        service: str,
+        options: CommitOptions,
+        background: BackgroundChecks | None = None,
+    ):
+        super().__init__(protocol, local, service, options, background)
+        self._places, self._place = protocol.places(service), Place()
+        self._idle_timeout = self._reserved_at = 0.0
+
+    @contextmanager
+    def blocking(self, operations: Iterable[Operation]) -> Iterator[Transaction]:
+        transaction = block(self._reserve(operations))
+        try:
+            with inside(transaction.id, _ADVICE):
+                yield transaction
+        except BaseException as error:
+            block(self._abandon(error))
+            raise
+        block(self.run())
+
+    @asynccontextmanager
+    async def awaiting(self, operations: Iterable[Operation]) -> AsyncIterator[Transaction]:
+        transaction = await self._reserve(operations)
+        try:
+            with inside(transaction.id, _ADVICE):
+                yield transaction
+        except BaseException as error:
+            await self._abandon(error)
+            raise
+        await self.run()
+
+    async def _reserve(self, operations: Iterable[Operation]) -> Transaction:
+        check_options(self._options, CommitOptions)
+        check_outside()
+        try:
+            try:
+                self._prepared = await self._submit(list(operations), dict(self._options))
+                await self._connect()
+            finally:
+                self._places.free(self._place)
+            self._local.added.forbid(_ALREADY_SUBMITTED)
+            if self._local.added.dialect == "postgresql":
+                await self._execute(f"SET LOCAL {_SETTING} = on")
+            elif self._local.added.dialect in ("mysql", "mariadb"):
+                await self._execute("SAVEPOINT assent_begun")
+            return transaction_of(self._prepared)
+        except BaseException as error:
+            await self._abandon(error)
+            raise
+
+    async def _request_mark(self) -> View:
+        if self._local.has_connection():  # the calls that hold the places may be waiting for this connection
+            view = await super()._request_mark()
+        else:
+            await self._places.take(self._place, self._scope.remaining())
+            with self._places.submitting(self._place):
+                view = await super()._request_mark()
+        self._reserved_at = time.monotonic()
+        self._idle_timeout = parse_duration(view["idle_timeout"])
+        return view
+
+    async def _connect(self) -> None:
+        self._check_time()
+        await self._local.begin(self._await_connection)
+        self._check_time()
+
+    async def _await_connection(self, arrived: Future[typing.Any]) -> None:
+        while not arrived.done():
+            await self._protocol.nodes.io.wait(arrived, self._check_time())
+
+    def _check_time(self) -> float:
+        """Return how long the call may still wait for a connection, or fail."""
+        limit = min(self._scope.deadline, self._reserved_at + _SHARE_FOR_CONNECTING * self._idle_timeout)
+        if (remaining := limit - time.monotonic()) > 0:
+            return remaining
+        message = (
+            "no connection to the database was free in time, so nothing has committed: "
+            "enlarge the connection pool, or lower reserve_first_limit"
+        )
+        raise Aborted(self._prepared["id"], "NO_CONNECTION", message, self._service, retry=True)
+
+    async def _prepare(self, optional: bool) -> None:
+        await self._local.run(self._local.flush)
+        self._local.added.check_complete()
+        if self._local.added.dialect == "postgresql":
+            await self._local.run(self._check_setting)
+        await self._check_constraints()
+        try:
+            await self._mark(self._prepared)
+        except Exception as error:
+            if cause := self._explain(error):
+                raise cause from error
+            raise
+        self._marked = True
+
+    def _check_setting(self) -> None:
+        try:
+            ((value,),) = self._local.execute(f"SHOW {_SETTING}")
+        except Exception as error:
+            if lacks_savepoint(error):  # which includes a failed transaction
+                raise UsageError(ENDED) from error
+            raise
+        if value != "on":
+            raise UsageError(ENDED)
+
+    def _explain(self, error: Exception) -> Exception | None:
+        """Translate an error of the mark."""
+        state, _ = server_error(error)
+        if state == _NOT_MARKABLE:
+            return UsageError(WROTE_NOTHING if self._local.added.dialect == "postgresql" else ENDED)
+        # A late mark can also get a serialization failure, and some drivers of MySQL hide the SQLSTATE.
+        is_late = 0 < self._idle_timeout <= time.monotonic() - self._reserved_at
+        if is_late or state == _MARKED_LATE:
+            message = f"the block of reserve_first did not end within the idle_timeout of {self._idle_timeout:g} s"
+            return Aborted(self._prepared["id"], "IDLE_TIMEOUT", message, self._service)
+        return None
