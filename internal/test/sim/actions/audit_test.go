@@ -132,3 +132,33 @@ func TestDoubtedActionMayBeCompensatedWithoutAHazard(t *testing.T) {
 		}), want)
 	}
 }
+
+// An operator settles an action as done and resolves the hazard. An undo that was still on its way then contradicts that.
+func TestLateResponseMayReopenAResolvedHazard(t *testing.T) {
+	for operatorReturns, want := range map[bool]string{true: "", false: "unfinished work"} {
+		wantComplaint(t, script([]txn.ActionKind{txn.Undoable}, func(j *job) {
+			w := j.w
+			j.recordBegin()
+			j.call(shard.PhaseDo, 0)
+			j.recordAbort()
+			j.settled[0], j.parts[0].byHand = true, true
+			j.record(txn.AppendSettle(nil, txn.SettleCmd{ID: j.id, Committed: true, Reason: "gone"}), txn.AppendResolve(nil, j.id, "seen"))
+			j.require(w.audit.settled(), "a resolved hazard")
+			reopened := false
+			w.At(minute, func() {
+				j.call(shard.PhaseUndo, 0)
+				j.record(txn.AppendAck(nil, txn.Ack{ID: j.id, Fate: txn.FateDone}))
+				reopened = w.log.tip.Hazards() == 1
+				w.log.elect(0)
+			})
+			w.healed = true
+			if operatorReturns {
+				w.drain()
+			} else {
+				w.RunUntil(6 * minute)
+			}
+			j.require(reopened, "a hazard that is open again")
+			w.audit.final()
+		}), want)
+	}
+}

@@ -89,12 +89,23 @@ func (w *world) live() {
 		}
 	}
 	w.log.elect(w.IntN(2))
-	for end := w.NowUs() + 30*minute; !w.audit.settled() && w.NowUs() < end; {
-		w.RunUntil(w.NowUs() + 10*second)
-		w.operator()
-	}
-	w.RunUntil(w.NowUs() + 6*minute) // let delayed calls arrive
+	w.drain()
 	w.audit.final()
+}
+
+// drain runs a healed world until no work is left and no delayed call can arrive. A delayed response can contradict a
+// settlement, and so reopen a hazard that the operator has resolved. The operator then returns.
+func (w *world) drain() {
+	for end := w.NowUs() + 30*minute; ; {
+		for !w.audit.settled() && w.NowUs() < end {
+			w.RunUntil(w.NowUs() + 10*second)
+			w.operator()
+		}
+		w.RunUntil(w.NowUs() + 6*minute)
+		if w.audit.settled() || w.NowUs() >= end {
+			return
+		}
+	}
 }
 
 // again runs do at random intervals until the world heals.
