@@ -40,7 +40,7 @@ export class Additions<Db> {
   readonly #list: Operation[] = [];
   readonly #callbacks: { call: Callback<Db> }[] = [];
   readonly #origins = new WeakMap<object, Origin>();
-  #phase: "work" | "submitting" | "callbacks" | "ended" | "abandoned" = "work";
+  #phase: "work" | "submitting" | "callbacks" | "reserved" | "ended" | "abandoned" = "work";
   #isEmpty = true;
   #lateAddition: UsageError | undefined;
 
@@ -61,7 +61,7 @@ export class Additions<Db> {
   }
 
   get isOpen(): boolean {
-    return this.#phase === "work" || this.#phase === "callbacks";
+    return this.#phase === "work" || this.#phase === "callbacks" || this.#phase === "reserved";
   }
 
   /** Calls the application's code, which can then use `currentOperations`. */
@@ -88,13 +88,7 @@ export class Additions<Db> {
   /** Ends the additions, and returns the operations that have survived. */
   async close(): Promise<Operation[]> {
     this.#phase = "submitting";
-    if (!this.#isEmpty && this.nested.open.size > 0)
-      throw new UsageError("the function returned while a nested transaction was open: add the missing await");
-    if (!this.#isEmpty && this.nested.areAmbiguous)
-      throw new UsageError(
-        "a savepoint was rolled back while other tasks used its connection, so it is unclear which operations " +
-          "belong to the remaining work: await each savepoint's work before you continue",
-      );
+    if (!this.#isEmpty) this.#checkNested();
     const survivors = await this.#records?.survivors();
     this.#keep(({ nested, record }) => !nested?.undoneBy && (record === undefined || survivors!.has(record)));
     return Object.freeze(this.#list) as Operation[];
@@ -104,22 +98,43 @@ export class Additions<Db> {
     return this.#callbacks.length > 0;
   }
 
-  /** Runs the callbacks and then `flush`. It fails after an addition, even if the application has caught that error. */
-  async runCallbacks(transaction: Transaction, db: Db, flush: () => unknown): Promise<void> {
-    this.#phase = "callbacks";
-    try {
+  /** Runs the callbacks and then `flush`. */
+  runCallbacks(transaction: Transaction, db: Db, flush: () => unknown): Promise<void> {
+    return this.#runSubmitted("callbacks", async () => {
       for (const { call } of this.#callbacks) await call(transaction, db);
       await flush();
-    } finally {
-      this.#phase = "ended";
-    }
-    if (this.#lateAddition) throw this.#lateAddition;
+    });
+  }
+
+  /** Runs the function of `reserveFirst`. */
+  async runReserved<T>(work: () => Promise<T>): Promise<T> {
+    const value = await this.#runSubmitted("reserved", work);
+    this.#checkNested();
+    return value;
   }
 
   /** Follows a failure. Tasks that are still running must not send records, because the connection returns to its pool. */
   async abandon(): Promise<void> {
     if (this.#phase === "work") this.#phase = "abandoned";
     await this.#records?.drain();
+  }
+
+  /** Runs code that follows the submission. It fails after an addition, even if the application has caught that error. */
+  async #runSubmitted<T>(phase: "callbacks" | "reserved", work: () => Promise<T>): Promise<T> {
+    this.#phase = phase;
+    const value = await work().finally(() => (this.#phase = "ended"));
+    if (this.#lateAddition) throw this.#lateAddition;
+    return value;
+  }
+
+  #checkNested(): void {
+    if (this.nested.open.size > 0)
+      throw new UsageError("the function returned while a nested transaction was open: add the missing await");
+    if (this.nested.areAmbiguous)
+      throw new UsageError(
+        "a savepoint was rolled back while other tasks used its connection, so it is unclear which operations " +
+          "belong to the remaining work: await each savepoint's work before you continue",
+      );
   }
 
   #copy(operation: Operation): Operation {
@@ -130,6 +145,11 @@ export class Additions<Db> {
     if (this.#phase === "abandoned") return addition;
     if (this.#phase === "callbacks")
       throw (this.#lateAddition = new UsageError("beforeCommit runs after the submission, so it cannot add to it"));
+    if (this.#phase === "reserved")
+      throw (this.#lateAddition = new UsageError(
+        "reserveFirst submits before its function runs, so the function cannot add an operation or a callback: " +
+          "pass every operation to reserveFirst, or use commit",
+      ));
     if (this.#phase !== "work")
       throw new UsageError("an operation was added after its function had returned, and will not run: add the missing await");
     const nested = this.nested.current;

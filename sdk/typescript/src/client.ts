@@ -7,13 +7,15 @@ import { asHolder, awaitHolder, checkKey, type KeyOutcome, keyOf, lookUpKey } fr
 import { Ids } from "./ids.js";
 import { Joined } from "./joined.js";
 import type { Local } from "./local.js";
-import { commitArguments, LocalCommit, type LocalWork } from "./local-commit.js";
+import { commitArguments, commitLocally, type LocalWork } from "./local-commit.js";
 import { assertOutside, inside } from "./nesting.js";
 import type { Scope } from "./nodes.js";
 import { MaybePrepared, OwnBranches } from "./own.js";
+import { type ReservedWork, ReserveFirst, reserveFirstArguments } from "./reserve-first.js";
 import { BackgroundChecks } from "./return-early.js";
 import type { ConnectionOptions } from "./settings.js";
-import { Submission } from "./submission.js";
+import { Slots } from "./slots.js";
+import { IDLE_TIMEOUT_MS, Submission } from "./submission.js";
 import {
   duration,
   encodeLocks,
@@ -29,7 +31,7 @@ import { Tx } from "./tx.js";
 const SUBMIT_TIMEOUT_MS = 10_000;
 const RUN_TIMEOUT_MS = 60_000;
 const TRIES = 10;
-const IDLE_TIMEOUT_MS = 10_000;
+const RESERVE_FIRST_LIMIT = 256;
 /** How long a call keeps trying beyond its transaction's timeout. */
 const GRACE_MS = 10_000;
 
@@ -44,15 +46,20 @@ export interface AssentOptions<Db> extends ConnectionOptions {
    */
   poolTimeouts?: boolean;
   /**
-   * Makes `commit` throw `Rejected` at once while the coordinator, the deciding agent or a service that must vote has been
-   * down for 5 seconds. By default, each call waits until its deadline, and holds its connection meanwhile.
+   * Makes a local commit throw `Rejected` at once while the coordinator, the deciding agent or a service that must vote has been
+   * down for 5 seconds. By default, each call waits until its deadline, and `commit` holds its connection meanwhile.
    */
   failFast?: boolean;
   /**
-   * Makes `commit` return as soon as the local COMMIT has succeeded, unless 64 are pending. The check is requested in the
+   * Makes a local commit return as soon as its COMMIT has succeeded, unless 64 are pending. The check is requested in the
    * background, so the operations take effect a moment later, and `LocalCommitLost` goes to `console.error` instead.
    */
   returnEarly?: boolean;
+  /**
+   * How many calls of `reserveFirst` for one database may have submitted and still lack a connection. Further calls wait before
+   * they submit. Keep it well above the pool's size. Default: 256.
+   */
+  reserveFirstLimit?: number;
   /** Adds the current W3C trace context. With OpenTelemetry: `(headers) => propagation.inject(context.active(), headers)`. */
   trace?: (headers: Record<string, string>) => void;
 }
@@ -94,7 +101,7 @@ export interface RunOptions extends CallOptions {
 }
 
 export interface CommitOptions extends RunOptions {
-  /** The time allowed from the end of the function until its COMMIT. Default: 10 seconds. */
+  /** The time allowed from the submission until the local COMMIT. Default: 10 seconds. */
   timeoutMs?: number;
   /** Keys of the local service. A transaction that locks them sees both the local work and the operations, or neither. */
   locks?: readonly Lock[];
@@ -124,8 +131,14 @@ export class Assent<Db = never> {
   readonly #lenientJoins: boolean;
   readonly #failFast: boolean;
   readonly #background: BackgroundChecks | undefined;
+  readonly #reserveFirstLimit: number;
+  /** By deciding service. */
+  readonly #slots = new Map<string, Slots>();
 
   constructor(options: AssentOptions<Db> = {}) {
+    this.#reserveFirstLimit = options.reserveFirstLimit ?? RESERVE_FIRST_LIMIT;
+    if (!Number.isInteger(this.#reserveFirstLimit) || this.#reserveFirstLimit < 1)
+      throw new UsageError("reserveFirstLimit must be a whole number of at least 1");
     this.#api = new Api(options);
     this.#own = options.own && new OwnBranches(options.own, options.poolTimeouts ?? false);
     this.#trace = options.trace;
@@ -195,26 +208,35 @@ export class Assent<Db = never> {
   ): Promise<T> {
     const { options, work } = commitArguments<CommitOptions, LocalDb, T>(local, second, third);
     assertOutside();
-    const { locks, timeoutMs, idleTimeoutMs, tries = TRIES, labels, wait, signal } = options;
-    const fields = {
-      decided_by: { service: local.service, locks: encodeLocks(locks) },
-      timeout: duration(timeoutMs),
-      idle_timeout: duration(idleTimeoutMs),
-      labels,
-      idempotency_key: keyOf(options),
-    };
-    const newScope = (): Scope => this.#scope((timeoutMs ?? SUBMIT_TIMEOUT_MS) + GRACE_MS, options);
-    const request = { fields, wait, failFast: this.#failFast, background: this.#background, signal, newScope };
-    for (let tried = 1; ; tried++) {
-      signal?.throwIfAborted();
-      const submission = new Submission(this.#api, this.#ids, request);
-      try {
-        return await new LocalCommit(local, submission).run(work);
-      } catch (error) {
-        if (tried >= tries || !(await submission.mayRetry())) throw error;
-      }
-      await new Deadline(Infinity, signal).sleep(backoffMs(tried - 1, 25));
-    }
+    return this.#decideLocally(local.service, options, (submission) => commitLocally(local, submission, work));
+  }
+
+  /**
+   * Submits `operations`, and takes a connection only once they are ready. It then calls `work` once in an ordinary local
+   * transaction, with their results, and returns its value. The operations commit if and only if that transaction does.
+   *
+   * @throws {Aborted | Replayed} after a refusal or for a duplicate, without calling `work`.
+   * @throws {OutcomeUnknown | LocalCommitLost} if the local work may have committed. After any other error, no operation has.
+   */
+  reserveFirst<LocalDb, T>(local: Local<LocalDb>, operations: readonly Operation[], work: ReservedWork<LocalDb, T>): Promise<T>;
+  reserveFirst<LocalDb, T>(
+    local: Local<LocalDb>,
+    operations: readonly Operation[],
+    options: CommitOptions,
+    work: ReservedWork<LocalDb, T>,
+  ): Promise<T>;
+  async reserveFirst<LocalDb, T>(
+    local: Local<LocalDb>,
+    operations: readonly Operation[],
+    third: CommitOptions | ReservedWork<LocalDb, T>,
+    fourth?: ReservedWork<LocalDb, T>,
+  ): Promise<T> {
+    const { options, call } = reserveFirstArguments<CommitOptions, LocalDb, T>(local, operations, third, fourth);
+    const slots = this.#slots.get(local.service) ?? new Slots(this.#reserveFirstLimit);
+    this.#slots.set(local.service, slots);
+    return this.#decideLocally(local.service, options, (submission) =>
+      new ReserveFirst(call, submission, slots, submission.scope.deadline).run(),
+    );
   }
 
   /**
@@ -346,6 +368,30 @@ export class Assent<Db = never> {
 
   [Symbol.dispose](): void {
     this.close();
+  }
+
+  /** Calls `attempt` with a new submission, and again if that submission loses a conflict. */
+  async #decideLocally<T>(service: string, options: CommitOptions, attempt: (submission: Submission) => Promise<T>): Promise<T> {
+    const { locks, timeoutMs, idleTimeoutMs, tries = TRIES, labels, wait, signal } = options;
+    const fields = {
+      decided_by: { service, locks: encodeLocks(locks) },
+      timeout: duration(timeoutMs),
+      idle_timeout: duration(idleTimeoutMs),
+      labels,
+      idempotency_key: keyOf(options),
+    };
+    const newScope = (): Scope => this.#scope((timeoutMs ?? SUBMIT_TIMEOUT_MS) + GRACE_MS, options);
+    const request = { fields, wait, failFast: this.#failFast, background: this.#background, signal, newScope };
+    for (let tried = 1; ; tried++) {
+      signal?.throwIfAborted();
+      const submission = new Submission(this.#api, this.#ids, request);
+      try {
+        return await attempt(submission);
+      } catch (error) {
+        if (tried >= tries || !(await submission.mayRetry())) throw error;
+      }
+      await new Deadline(Infinity, signal).sleep(backoffMs(tried - 1, 25));
+    }
   }
 
   async #begin(

@@ -4,20 +4,33 @@
 //
 // A failure before COMMIT rolls the local transaction back, so nothing can commit. After that, only the check knows.
 // This file has the local side. See submission.ts for the coordinator's, and savepoints.ts for what a rollback drops.
-import { Additions, type Operations } from "./additions.js";
+// See reserve-first.ts for the order of steps in which the submission comes first.
+import type { Operations } from "./additions.js";
 import { UsageError } from "./errors.js";
-import type { Dialect, Local } from "./local.js";
-import { inside } from "./nesting.js";
-import { hasCode, MysqlRecords, PostgresRecords, type Records } from "./records.js";
-import { followSavepoints } from "./savepoints.js";
+import { type Dialect, isLocal, type Local } from "./local.js";
+import { constraintChecks, LocalTransaction } from "./local-transaction.js";
 import type { Operation, Transaction } from "./transaction.js";
 
-/** MySQL's error for a savepoint in a prepared statement. */
-const CANNOT_PREPARE = "1295";
-/** No such savepoint, no transaction and a failed transaction on PostgreSQL. No such savepoint on MySQL. */
-const LACKS_SAVEPOINT = ["3B001", "25P01", "25P02", "1305"];
-
 export type LocalWork<Db, T> = (db: Db, operations: Operations<Db>) => T | PromiseLike<T>;
+
+/** The function that an adapter's `transaction` calls. */
+export type Perform<Db> = (db: Db) => Promise<void>;
+
+/** The result of the steps before the COMMIT. `isMarked` says whether that COMMIT decides a submission. */
+export interface Performed<T> {
+  value: T;
+  isMarked: boolean;
+}
+
+/** The response to a submission whose operations are ready. */
+export interface Ready {
+  transaction: Transaction;
+  mark?: string;
+  /** The deciding database's. */
+  dialect?: Dialect;
+  /** How long the local transaction has until the coordinator runs the check by itself. */
+  allowedMs: number;
+}
 
 /** The other side of one local transaction: the coordinator, or a test's recorder. */
 export interface Decider {
@@ -26,7 +39,7 @@ export interface Decider {
   /** Returns whether anything needs a submission. */
   isNeeded(operations: Operation[]): boolean;
   /** Returns once the operations are ready. */
-  submit(operations: Operation[]): Promise<{ transaction: Transaction; mark?: string }>;
+  submit(operations: Operation[]): Promise<Ready>;
   /** Follows a local rollback, and returns the caller's error. */
   release(error: unknown): Promise<unknown>;
   /** Follows the COMMIT, and throws unless it took effect. One that reported a `failure` may still have. */
@@ -40,111 +53,75 @@ export function commitArguments<Options extends object, Db, T>(
   third: LocalWork<Db, T> | undefined,
 ): { options: Partial<Options>; work: LocalWork<Db, T> } {
   const work = typeof second === "function" ? (second as LocalWork<Db, T>) : third;
-  if (!local?.service || typeof local.execute !== "function" || typeof work !== "function")
+  if (!isLocal(local) || typeof work !== "function")
     throw new UsageError('commit needs a database and a function, as in commit(localPg("shop-db", pool), work)');
   return { options: typeof second === "function" ? {} : second, work };
 }
 
-/** One local transaction. Neither its submission nor its mark is ever used in another. */
-export class LocalCommit<Db> {
-  readonly #local: Local<Db>;
-  readonly #decider: Decider;
-  #marked = false;
-
-  constructor(local: Local<Db>, decider: Decider) {
-    this.#local = local;
-    this.#decider = decider;
-  }
-
-  async run<T>(work: LocalWork<Db, T>): Promise<T> {
-    const dialect = await this.#dialect();
-    let performed: Promise<T> | undefined;
-    let failure: { error: unknown } | undefined;
-    try {
-      await this.#local.transaction(async (db) => {
-        if (performed) throw new UsageError("transaction must call its function only once: retry the whole commit instead");
-        performed = this.#perform(db, dialect, work);
-        await performed;
-      });
-    } catch (error) {
-      failure = { error };
-    }
-    if (!performed) throw failure?.error ?? new UsageError("transaction must call its function");
-    // The requests below wait for the local transaction, which has ended by now.
-    const value = await performed.catch(async (error: unknown) => {
-      throw await this.#decider.release(error);
+/**
+ * Calls `transact`, which runs `perform` in a local transaction, and reports the end of that transaction to the decider.
+ * Neither a submission nor its mark is ever used in another local transaction.
+ */
+export async function decide<Db, T>(
+  decider: Decider,
+  transact: (perform: Perform<Db>) => PromiseLike<unknown>,
+  perform: (db: Db) => Promise<Performed<T>>,
+): Promise<T> {
+  let performed: Promise<Performed<T>> | undefined;
+  let failure: { error: unknown } | undefined;
+  try {
+    await transact(async (db) => {
+      if (performed) throw new UsageError("transaction must call its function only once: retry the whole commit instead");
+      performed = perform(db);
+      await performed;
     });
-    if (this.#marked) await this.#decider.confirm(failure);
-    else if (failure) throw failure.error;
-    return value;
+  } catch (error) {
+    failure = { error };
   }
+  // The requests below wait for the local transaction, which has ended by now.
+  if (!performed) throw await decider.release(failure?.error ?? new UsageError("transaction must call its function"));
+  const { value, isMarked } = await performed.catch(async (error: unknown) => {
+    throw await decider.release(error);
+  });
+  if (isMarked) await decider.confirm(failure);
+  else if (failure) throw failure.error;
+  return value;
+}
 
-  async #dialect(): Promise<Dialect | undefined> {
-    const { tracking } = this.#local;
-    if (!tracking) return undefined;
-    const dialect = await tracking.dialect?.();
-    if ((dialect !== "postgres" && dialect !== "mysql") || typeof tracking.query !== "function")
-      throw new UsageError('tracking needs the methods query and dialect, which returns "postgres" or "mysql"');
-    return dialect;
-  }
+/** Runs one attempt of `commit`. */
+export async function commitLocally<Db, T>(local: Local<Db>, decider: Decider, work: LocalWork<Db, T>): Promise<T> {
+  const dialect = await dialectOf(local);
+  const perform = (db: Db): Promise<Performed<T>> => {
+    const tx = new LocalTransaction(local, db, dialect);
+    return tx.use(async (handle) => {
+      await tx.records?.begin();
+      const value = await tx.call(() => work(handle, tx.additions.operations));
+      await tx.flush();
+      const operations = await tx.additions.close();
+      if (!decider.isNeeded(operations)) return { value, isMarked: false };
+      if (dialect === "postgres") for (const check of constraintChecks(decider.isTest)) await tx.query(check);
+      const { transaction, mark } = await decider.submit(operations);
+      if (tx.additions.hasCallbacks) await runCallbacks(tx, transaction, handle);
+      if (mark) await tx.execute(mark);
+      return { value, isMarked: true };
+    });
+  };
+  return decide(decider, (begun) => local.transaction(begun), perform);
+}
 
-  async #perform<T>(db: Db, dialect: Dialect | undefined, work: LocalWork<Db, T>): Promise<T> {
-    const local = this.#local;
-    const query = (statement: string): PromiseLike<object[]> => local.tracking!.query(db, statement);
-    const records =
-      dialect &&
-      (dialect === "postgres" ? new PostgresRecords(query) : new MysqlRecords(query, !local.tracking?.lacksSavepoints?.()));
-    const additions = new Additions<Db>(records);
-    const call = <Result>(code: () => Result | PromiseLike<Result>): Promise<Result> =>
-      inside(`on ${local.service}`, () => additions.around(code));
-    const { handle, cancelNested, unwatch } = await followSavepoints(local, db, additions, records);
-    try {
-      await records?.begin();
-      const value = await call(() => work(handle, additions.operations));
-      await additions.around(() => local.flush?.(db));
-      const operations = await additions.close();
-      if (!this.#decider.isNeeded(operations)) return value;
-      await this.#checkConstraints(db, records);
-      const { transaction, mark } = await this.#decider.submit(operations);
-      if (additions.hasCallbacks)
-        await this.#keepingEarlierWork(db, () =>
-          call(() => additions.runCallbacks(transaction, handle, () => local.flush?.(db))),
-        );
-      if (mark) await local.execute(db, mark);
-      this.#marked = true;
-      return value;
-    } catch (error) {
-      await additions.abandon();
-      await cancelNested?.();
-      throw error;
-    } finally {
-      unwatch?.();
-    }
-  }
+export async function dialectOf<Db>({ tracking }: Local<Db>): Promise<Dialect | undefined> {
+  if (!tracking) return undefined;
+  const dialect = await tracking.dialect?.();
+  if ((dialect !== "postgres" && dialect !== "mysql") || typeof tracking.query !== "function")
+    throw new UsageError('tracking needs the methods query and dialect, which returns "postgres" or "mysql"');
+  return dialect;
+}
 
-  async #checkConstraints(db: Db, records: Records | undefined): Promise<void> {
-    if (!this.#decider.isTest || !(records instanceof PostgresRecords)) return records?.checkConstraints();
-    await this.#local.execute(db, "SAVEPOINT assent_constraints");
-    await records.checkConstraints();
-    await this.#local.execute(db, "ROLLBACK TO SAVEPOINT assent_constraints");
-  }
-
-  /** Fails if `work` rolls back to an earlier savepoint or ends the transaction, since either removes this savepoint. */
-  async #keepingEarlierWork(db: Db, work: () => Promise<void>): Promise<void> {
-    try {
-      await this.#local.execute(db, "SAVEPOINT assent_submitted");
-    } catch (error) {
-      if (!hasCode(error, CANNOT_PREPARE)) throw error;
-      return work(); // the application cannot roll back to one either, and the mark notices an ended transaction
-    }
-    await work();
-    try {
-      await this.#local.execute(db, "RELEASE SAVEPOINT assent_submitted");
-    } catch (cause) {
-      if (!LACKS_SAVEPOINT.some((code) => hasCode(cause, code))) throw cause;
-      throw new UsageError("beforeCommit has undone earlier work, or ignored an SQL error, so the transaction is rolled back", {
-        cause,
-      });
-    }
-  }
+/** Fails if a callback undoes earlier work. Without a savepoint, the mark still notices an ended transaction. */
+async function runCallbacks<Db>(tx: LocalTransaction<Db>, transaction: Transaction, handle: Db): Promise<void> {
+  const hasSavepoint = await tx.setSavepoint("assent_submitted");
+  await tx.call(() => tx.additions.runCallbacks(transaction, handle, () => tx.flush()));
+  if (!hasSavepoint) return;
+  const mistake = "beforeCommit has undone earlier work, or ignored an SQL error, so the transaction is rolled back";
+  await tx.releaseSavepoint("assent_submitted", mistake);
 }

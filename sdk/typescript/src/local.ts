@@ -1,7 +1,9 @@
 // Ordinary transactions of the common libraries. Their types are structural, so that none of them is imported.
 import type { Additions } from "./additions.js";
+import { causes } from "./database.js";
 import { ignore } from "./deadline.js";
-import { UsageError } from "./errors.js";
+import { messageOf, UsageError } from "./errors.js";
+import { hasCode } from "./records.js";
 
 export type Dialect = "postgres" | "mysql";
 
@@ -25,7 +27,7 @@ export interface Tracking<Db> {
   lacksSavepoints?(): boolean;
 }
 
-/** The application's database, for `commit`. Use an adapter such as `localPg`, or write the methods yourself. */
+/** The application's database, for `commit` and `reserveFirst`. Use an adapter such as `localPg`, or write the methods yourself. */
 export interface Local<Db> {
   /** The `--service` of the database's PostgreSQL or MySQL agent. */
   readonly service: string;
@@ -39,6 +41,31 @@ export interface Local<Db> {
   flush?(db: Db): PromiseLike<unknown>;
   /** Without this, only `nestedMethod` is followed, and its calls must not overlap. */
   readonly tracking?: Tracking<Db>;
+}
+
+export const isLocal = <Db>(local: Local<Db> | undefined): boolean =>
+  Boolean(local?.service) && typeof local?.execute === "function";
+
+/**
+ * The limits that replace a library's own, by the function that `transaction` gets. They are not a second argument, because
+ * a hand-written `transaction` may be a library's method, which would misread that.
+ */
+export const timeLimits = new WeakMap<object, { waitMs: number; transactionMs: number }>();
+
+/** Prisma's code for a transaction that has exceeded `maxWait` or `timeout`. */
+export const PRISMA_TIMEOUT = "P2028";
+const MARIADB_POOL_TIMEOUT = "45028";
+
+/** Returns whether `transaction` has failed because the library stopped waiting for a free connection. pg's error has no code. */
+export function isPoolTimeout(error: unknown): boolean {
+  return (
+    [...causes(error)].some(
+      (cause) =>
+        cause.name === "KnexTimeoutError" ||
+        messageOf(cause) === "timeout exceeded when trying to connect" ||
+        messageOf(cause) === "Transaction API error: Unable to start a transaction in the given time.",
+    ) || hasCode(error, MARIADB_POOL_TIMEOUT)
+  );
 }
 
 interface PgClient {
@@ -138,7 +165,10 @@ async function versionOf(prisma: PrismaQueries): Promise<string> {
   return prismaVersions.get(prisma)!;
 }
 
-/** Runs transactions with Prisma's `$transaction`, which gets `options`. Its `timeout` includes the wait for the other services. */
+/**
+ * Runs transactions with Prisma's `$transaction`, which gets `options`. In `commit`, its `timeout` includes the wait for the other
+ * services. `reserveFirst` replaces `maxWait` and the default of `timeout` with the call's own limits.
+ */
 export function localPrisma<Db extends { $executeRawUnsafe(statement: string): PromiseLike<unknown> }, Options>(
   service: string,
   prisma: { $connect: unknown; $transaction(work: (tx: Db) => Promise<void>, options?: Options): Promise<unknown> },
@@ -149,7 +179,12 @@ export function localPrisma<Db extends { $executeRawUnsafe(statement: string): P
   return {
     service,
     nestedMethod: "$transaction",
-    transaction: (work) => prisma.$transaction(work, options),
+    transaction(work) {
+      const limits = timeLimits.get(work);
+      if (!limits) return prisma.$transaction(work, options);
+      const { timeout = limits.transactionMs } = (options ?? {}) as { timeout?: number };
+      return prisma.$transaction(work, { ...options, maxWait: limits.waitMs, timeout } as Options);
+    },
     execute: (tx, statement) => tx.$executeRawUnsafe(statement),
     tracking: {
       dialect: async () => (/^\d/.test(await versionOf(prisma as unknown as PrismaQueries)) ? "mysql" : "postgres"),

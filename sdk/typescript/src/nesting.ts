@@ -13,10 +13,10 @@ export async function inside<T>(id: string, work: () => T | PromiseLike<T>): Pro
   }
 }
 
-export function assertOutside(): void {
+export function assertOutside(advice = "pass tx or db instead"): void {
   const outer = enclosing.getStore();
   if (outer?.open)
     throw new UsageError(
-      `a transaction cannot begin inside transaction ${outer.id}, because it would commit by itself: pass tx or db instead`,
+      `a transaction cannot begin inside transaction ${outer.id}, because it would commit by itself: ${advice}`,
     );
 }

@@ -1,11 +1,14 @@
 import { Assent, type CommitOptions } from "./client.js";
+import { Deadline, LONGEST_TIMER_MS } from "./deadline.js";
 import { Aborted, Replayed, UsageError } from "./errors.js";
 import { checkKey, type KeyOutcome, keyOf } from "./idempotency.js";
 import { newId } from "./ids.js";
 import { parse, stringify } from "./json.js";
-import type { Local } from "./local.js";
-import { commitArguments, type Decider, LocalCommit, type LocalWork } from "./local-commit.js";
+import type { Dialect, Local } from "./local.js";
+import { commitArguments, commitLocally, type Decider, dialectOf, type LocalWork } from "./local-commit.js";
 import { assertOutside } from "./nesting.js";
+import { type ReservedWork, ReserveFirst, reserveFirstArguments } from "./reserve-first.js";
+import { Slots } from "./slots.js";
 import type { Abort, Branch, Operation, Transaction } from "./transaction.js";
 
 /** What a local commit would have submitted. */
@@ -18,14 +21,16 @@ export interface RecordedSubmission {
 }
 
 function unsupported(): Promise<never> {
-  return Promise.reject(new UsageError("a Recorder supports only commit and outcome: use startCoordinator for other calls"));
+  return Promise.reject(
+    new UsageError("a Recorder supports only commit, reserveFirst and outcome: use startCoordinator for other calls"),
+  );
 }
 
 /** Takes the place of the client in a unit test. The local work really commits, but its operations are only recorded. */
 export class Recorder<Db = never> extends Assent<Db> {
   /** The submissions of the local transactions that have committed, in order. */
   readonly submissions: RecordedSubmission[] = [];
-  /** Returns an operation's result, for `beforeCommit`. By default, that is null. */
+  /** Returns an operation's result, for `beforeCommit` and `reserveFirst`. By default, that is null. */
   resultOf: (operation: Operation) => unknown = () => null;
   readonly #createdAt = new Date();
   readonly #holders = new Map<string, Transaction>();
@@ -55,7 +60,29 @@ export class Recorder<Db = never> extends Assent<Db> {
   ): Promise<T> {
     const { options, work } = commitArguments<CommitOptions, LocalDb, T>(local, second, third);
     assertOutside();
-    return new LocalCommit(local, this.#decider(local.service, options)).run(work);
+    return commitLocally(local, this.#decider(local.service, options), work);
+  }
+
+  override reserveFirst<LocalDb, T>(
+    local: Local<LocalDb>,
+    operations: readonly Operation[],
+    work: ReservedWork<LocalDb, T>,
+  ): Promise<T>;
+  override reserveFirst<LocalDb, T>(
+    local: Local<LocalDb>,
+    operations: readonly Operation[],
+    options: CommitOptions,
+    work: ReservedWork<LocalDb, T>,
+  ): Promise<T>;
+  override async reserveFirst<LocalDb, T>(
+    local: Local<LocalDb>,
+    operations: readonly Operation[],
+    third: CommitOptions | ReservedWork<LocalDb, T>,
+    fourth?: ReservedWork<LocalDb, T>,
+  ): Promise<T> {
+    const { options, call } = reserveFirstArguments<CommitOptions, LocalDb, T>(local, operations, third, fourth);
+    const decider = this.#decider(local.service, options, await dialectOf(local));
+    return new ReserveFirst(call, decider, new Slots(Infinity), new Deadline(Infinity, options.signal)).run();
   }
 
   override async outcome(idempotencyKey: string): Promise<KeyOutcome> {
@@ -63,7 +90,7 @@ export class Recorder<Db = never> extends Assent<Db> {
     return { state: transaction ? "committed" : "no_record", transaction, knownSince: this.#createdAt };
   }
 
-  #decider(service: string, options: CommitOptions): Decider {
+  #decider(service: string, options: CommitOptions, dialect?: Dialect): Decider {
     const { labels, locks, signal } = options;
     const key = keyOf(options);
     const transaction: Transaction = { id: newId(), state: "preparing", labels, idempotency_key: key };
@@ -87,7 +114,7 @@ export class Recorder<Db = never> extends Assent<Db> {
         if (refusal) throw new Aborted(transaction.id, refusal);
         submission.operations.push(...operations);
         transaction.branches = this.#branches(operations);
-        return { transaction };
+        return { transaction, dialect, allowedMs: LONGEST_TIMER_MS };
       },
       release: async (error) => error,
       confirm: async (failure) => {

@@ -7,7 +7,7 @@ import { newId } from "./ids.js";
 /** Sends a statement before any that is started later, and returns its rows. */
 export type Query = (statement: string) => PromiseLike<object[]>;
 
-const ENDED = "the local transaction ended early, as after a deadlock or a COMMIT or ROLLBACK in plain SQL";
+export const ENDED = "the local transaction ended early, as after a deadlock or a COMMIT or ROLLBACK in plain SQL";
 
 export abstract class Records {
   protected readonly query: Query;
@@ -23,9 +23,6 @@ export abstract class Records {
 
   /** Runs before the application's work. */
   async begin(): Promise<void> {}
-
-  /** Runs the checks that would otherwise take their locks at COMMIT, after the other services have taken theirs. */
-  async checkConstraints(): Promise<void> {}
 
   /** Reports a SAVEPOINT or ROLLBACK TO that is about to be sent. */
   noteSavepoint(_name: string, _isRollback: boolean): void {}
@@ -76,10 +73,6 @@ export class PostgresRecords extends Records {
 
   override async begin(): Promise<void> {
     await this.query(`SET LOCAL assent.added_begun = '${this.#token}'`); // unlike a SELECT, it allows a later SET TRANSACTION
-  }
-
-  override async checkConstraints(): Promise<void> {
-    await this.query("SET CONSTRAINTS ALL IMMEDIATE");
   }
 
   protected async write(record: number): Promise<void> {
@@ -203,10 +196,11 @@ export class MysqlRecords extends Records {
   }
 }
 
-/** Drivers have the server's code in `code` or `errno`. Prisma quotes it in the message. */
+/** Drivers have the server's code in `code`, `errno` or `sqlState`. Prisma quotes it in the message, and nests MySQL's SQLSTATE. */
 export function hasCode(error: unknown, wanted: string): boolean {
   return [...causes(error)].some((cause) => {
-    const { code, errno } = cause as { code?: unknown; errno?: unknown };
-    return code === wanted || String(errno) === wanted || messageOf(cause).includes(`\`${wanted}\``);
+    const { code, errno, sqlState, meta } = cause;
+    const state = (meta as { driverAdapterError?: { cause?: { state?: string } } } | undefined)?.driverAdapterError?.cause?.state;
+    return [code, String(errno), sqlState, state].includes(wanted) || messageOf(cause).includes(`\`${wanted}\``);
   });
 }

@@ -1,17 +1,20 @@
 // Connects an ORM's handle to the additions of its local transaction, so that they follow its savepoints.
 import type { Additions } from "./additions.js";
+import { isObject } from "./json.js";
 import type { Local } from "./local.js";
 import { NestedCalls } from "./nested-calls.js";
 import type { Records } from "./records.js";
 import { type Method, Statements } from "./statements.js";
 
-interface Followed<Db> {
+export interface Followed<Db> {
   /** The handle for the application. */
   handle: Db;
   /** Rolls back the nested transactions that are still open. Call it before the outermost one rolls back. */
   cancelNested?(): Promise<void>;
   /** Call it before the connection is released. */
   unwatch?(): void;
+  /** Whether the connection runs several statements in one query. pg does, unless it uses libpq. */
+  takesScripts?: boolean;
 }
 
 const PRISMA_RAW = /^\$(execute|query)Raw(Unsafe)?$/;
@@ -79,7 +82,8 @@ export async function followSavepoints<Db>(
       },
     });
   }
-  return { handle: method ? follow(db) : db, cancelNested: () => calls.cancelInside(undefined), unwatch };
+  const takesScripts = isObject(connection) && "connectionParameters" in connection && !("native" in connection);
+  return { handle: method ? follow(db) : db, cancelNested: () => calls.cancelInside(undefined), unwatch, takesScripts };
 }
 
 /** Prisma would run a batch in a new transaction, which commits by itself. */

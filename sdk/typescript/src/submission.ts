@@ -5,12 +5,17 @@ import { Deadline } from "./deadline.js";
 import { Aborted, LocalCommitLost, messageOf, OutcomeUnknown, Rejected, Replayed } from "./errors.js";
 import { asHolder, awaitHolder } from "./idempotency.js";
 import type { Ids } from "./ids.js";
-import type { Decider } from "./local-commit.js";
+import type { Dialect } from "./local.js";
+import type { Decider, Ready } from "./local-commit.js";
 import type { Scope } from "./nodes.js";
 import type { BackgroundChecks } from "./return-early.js";
-import { encodeOperation, isAborted, isDecided, type Operation, type Transaction } from "./transaction.js";
+import { encodeOperation, isAborted, isDecided, type Operation, parseDuration, type Transaction } from "./transaction.js";
 
 const CHECK_MS = 20_000;
+/** The coordinator's default. */
+export const IDLE_TIMEOUT_MS = 10_000;
+/** By the action of the check, which is the last branch. */
+const DIALECTS: Record<string, Dialect> = { "assent.check.postgres": "postgres", "assent.check.mysql": "mysql" };
 
 export interface LocalRequest {
   /** The submission, without its id and operations. */
@@ -25,11 +30,20 @@ export interface LocalRequest {
 
 const markOf = (t: Transaction): string | undefined => (t as { mark?: { sql?: string } }).mark?.sql;
 
+/** The coordinator runs the check by itself after the idle timeout, or at the submission's timeout if that comes first. */
+function timeForMark(t: Transaction & { timeout?: string; idle_timeout?: string; ready_at?: string }): number {
+  const idleMs = parseDuration(t.idle_timeout ?? "") || IDLE_TIMEOUT_MS;
+  if (!t.timeout || !t.began_at || !t.ready_at) return idleMs;
+  const usedMs = Date.parse(t.ready_at) - Date.parse(t.began_at);
+  return Math.min(idleMs, Math.max(parseDuration(t.timeout) - usedMs, 0));
+}
+
 export class Submission implements Decider {
   readonly isTest = false;
   readonly #api: Api;
   readonly #ids: Ids;
   readonly #request: LocalRequest;
+  #scope: Scope | undefined;
   /** Set once the coordinator may know the submission. */
   #sent: { id: string; scope: Scope; response?: Transaction } | undefined;
 
@@ -39,14 +53,19 @@ export class Submission implements Decider {
     this.#request = request;
   }
 
+  /** Its first use starts the deadline. */
+  get scope(): Scope {
+    return (this.#scope ??= this.#request.newScope());
+  }
+
   isNeeded(operations: Operation[]): boolean {
     const { fields, signal } = this.#request;
     signal?.throwIfAborted();
     return operations.length > 0 || Boolean(fields.idempotency_key) || Boolean(fields.decided_by.locks?.length);
   }
 
-  async submit(operations: Operation[]): Promise<{ transaction: Transaction; mark: string }> {
-    const scope = this.#request.newScope();
+  async submit(operations: Operation[]): Promise<Ready> {
+    const { scope } = this;
     return this.#ids.use(this.#request.fields.idempotency_key, undefined, async (id) => {
       const response = await this.#send(scope, id, operations);
       this.#sent = { id, scope, response };
@@ -55,7 +74,8 @@ export class Submission implements Decider {
       if (isDecided(response)) throw new OutcomeUnknown(id, "an operator has committed it, but its local work is rolled back");
       // A callback may store the transaction, and a mark must never be stored.
       const { mark: _, ...transaction } = response as Transaction & { mark: unknown };
-      return { transaction, mark: markOf(response)! };
+      const dialect = DIALECTS[response.branches?.at(-1)?.action ?? ""];
+      return { transaction, mark: markOf(response), dialect, allowedMs: timeForMark(response) };
     });
   }
 
@@ -92,12 +112,13 @@ export class Submission implements Decider {
   async release(error: unknown): Promise<unknown> {
     if (!this.#sent) return error;
     const { id, scope, response } = this.#sent;
-    if (error instanceof Replayed && !this.#request.wait) {
+    // Once the mark has arrived, the error comes from the application, whatever its class.
+    if (error instanceof Replayed && response?.id !== id && !this.#request.wait) {
       const deadline = new Deadline(COMPLETION_MS, scope.deadline.signal);
       return new Replayed(await awaitHolder(this.#api, { ...scope, deadline }, error.transaction));
     }
     if (!response || !isDecided(response)) await new Attempt(this.#api, scope, id).sendLast("rollback");
-    if (error instanceof Rejected && error.reason === "OUTCOME_UNKNOWN")
+    if (!response && error instanceof Rejected && error.reason === "OUTCOME_UNKNOWN")
       return new Aborted(id, { reason: "CLIENT_ROLLBACK", message: "the mark did not arrive in time" }, { cause: error });
     return error;
   }

@@ -76,6 +76,14 @@ export const isDecided = (t: Transaction): boolean => isCommitted(t) || isAborte
 
 export const duration = (ms: number | undefined): string | undefined => (ms === undefined ? undefined : `${Math.ceil(ms)}ms`);
 
+const UNIT_MS: Record<string, number> = { h: 3_600_000, m: 60_000, s: 1000, ms: 1 };
+
+/** Returns the milliseconds of a duration in a response, such as `1m30.5s` or `250ms`. */
+export function parseDuration(text: string): number {
+  const parts = [...text.matchAll(/([\d.]+)(ms|[hms])/g)].map(([, number, unit]) => Number(number) * UNIT_MS[unit!]!);
+  return Math.round(parts.reduce((sum, ms) => sum + ms, 0));
+}
+
 export const encodeLocks = (locks: readonly Lock[] | undefined): object[] | undefined =>
   locks?.map((lock) => (typeof lock === "string" ? { key: lock } : lock));
 

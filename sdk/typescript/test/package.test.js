@@ -42,13 +42,14 @@ test("the guide's example works with the tarball", async (t) => {
   for (const code of blocks("ts")) writeFileSync(join(cwd, /^\/\/ (\S+)/.exec(code)[1]), code);
   await run([
     ...commands.find(([command]) => command === "npx"),
+    "checkout.ts",
     "payments.ts",
     "prisma-shop.ts",
     "drizzle.config.ts",
     "prisma.config.ts",
   ]);
 
-  /** Runs both shops against new databases, with the bank's agent, or else with the bank's `program`. */
+  /** Runs the shops against new databases, with the bank's agent, or else with the bank's `program`. */
   async function runShops(program, more) {
     const [shop, bank] = await Promise.all(blocks("sql").map((schema) => createDatabase(schema)));
     defer(bank.drop, shop.drop);
@@ -71,11 +72,12 @@ test("the guide's example works with the tarball", async (t) => {
     if (program) start(process.execPath, [program]);
     await registered("bank");
 
-    assert.equal((await run([process.execPath, "shop.js"], env)).stdout, blocks("text")[0]);
-    assert.equal((await run([process.execPath, "prisma-shop.js"], env)).stdout, blocks("text")[1]);
+    assert.equal((await run([process.execPath, "shop.js"], env)).stdout, blocks("text")[1]);
+    assert.equal((await run([process.execPath, "checkout.js"], env)).stdout, blocks("text")[0]);
+    assert.equal((await run([process.execPath, "prisma-shop.js"], env)).stdout, blocks("text")[2]);
     await until(async () => (await bank.prepared()).length + (await shop.prepared()).length === 0);
-    assert.equal(await bank.value("SELECT balance FROM account"), "65");
-    assert.equal(await shop.value("SELECT string_agg(id, ',' ORDER BY id) FROM orders"), "book,pen");
+    assert.equal(await bank.value("SELECT balance FROM account"), "45");
+    assert.equal(await shop.value("SELECT string_agg(id, ',' ORDER BY id) FROM orders"), "book,lamp,pen");
     return env;
   }
 

@@ -1,8 +1,7 @@
 // An operation is submitted if and only if the work around it survives. A Recorder stands in for the coordinator.
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
-import { setImmediate as nextTurn } from "node:timers/promises";
-import { currentOperations, localDrizzle, localKnex, localPg, localPrisma } from "@assent-tx/sdk";
+import { localDrizzle, localKnex, localPg, localPrisma } from "@assent-tx/sdk";
 import { Recorder } from "@assent-tx/sdk/testing";
 import { PrismaMariaDb } from "@prisma/adapter-mariadb";
 import { PrismaPg } from "@prisma/adapter-pg";
@@ -12,13 +11,12 @@ import Knex from "knex";
 import { createPool } from "mysql2/promise";
 import { PrismaClient as MysqlClient } from "./prisma/dist/generated/mysql/client.js";
 import { PrismaClient } from "./prisma/dist/generated/prisma/client.js";
-import { numbers, scenariosFor } from "./scenarios.js";
+import { add, charge, expectUndo, insert, NEST, perform, scenariosFor, Undo, undo } from "./scenarios.js";
 import { createDatabase, serverUrl } from "./support.js";
 
 const PROGRAMS = Number(process.env.ASSENT_TEST_PROGRAMS ?? 30);
 const TABLE = "CREATE TABLE line (n int PRIMARY KEY)";
 const PATIENT = { maxWait: 240_000, timeout: 240_000 };
-const NEST = { Drizzle: "transaction", Prisma: "$transaction", Knex: "transaction" };
 const ignore = () => {};
 const locals = {};
 const servers = {};
@@ -61,21 +59,6 @@ before(async () => {
 after(async () => {
   for (const cleanup of cleanups) await cleanup();
 });
-
-class Undo extends Error {}
-
-function expectUndo(error) {
-  if (!(error instanceof Undo)) throw error;
-}
-
-const undo = () => Promise.reject(new Undo());
-const insert = (n) => `INSERT INTO line VALUES (${n})`;
-const charge = (n) => currentOperations().push({ service: "bank", payload: n });
-
-async function add(local, db, n) {
-  await local.execute(db, insert(n));
-  charge(n);
-}
 
 /** Commits `work`, asserts that its rows match its operations, and returns those, or the error. */
 async function audit(server, local, work, { label, commitsEarly } = {}) {
@@ -159,29 +142,6 @@ function generate(seed, orm, local, isConcurrent) {
   return block(isConcurrent ? 2 : 3);
 }
 
-/** Runs a scenario's steps, up to the end of the nested transaction. `nest` names the handle's method for one. */
-async function perform(steps, local, db, nest) {
-  const attempt = (statement) => Promise.allSettled([local.execute(db, statement)]);
-  const inSavepoint = async (work) => {
-    await local.execute(db, "SAVEPOINT nested");
-    await work(db).catch((error) => (error instanceof Undo ? local.execute(db, "ROLLBACK TO nested") : Promise.reject(error)));
-    await local.execute(db, "RELEASE nested");
-  };
-  const nested = (inner) => perform(steps, local, inner, nest);
-  for (const step of steps) {
-    const [verb, ...rest] = step.split(" ");
-    if (verb === "keep") return;
-    else if (verb === "undo") await undo();
-    else if (verb === "nest") await (nest ? db[nest](nested).catch(expectUndo) : inSavepoint(nested));
-    else if (verb === "add") for (const n of numbers(rest)) await add(local, db, n);
-    else if (verb === "insert") await local.execute(db, insert(rest[0]));
-    else if (verb === "pay") await nextTurn(charge(Number(rest[0])));
-    else if (verb === "fail") await attempt("SELECT missing FROM line");
-    else if (verb === "callback") currentOperations().beforeCommit(() => attempt(rest.join(" ")));
-    else await local.execute(db, step.replace(/^hidden/, "/* hidden */"));
-  }
-}
-
 const ADAPTERS = { PostgreSQL: ["pg", "Drizzle", "Prisma", "Knex"], MariaDB: ["Drizzle", "Prisma", "Knex"] };
 
 for (const [server, orm] of Object.entries(ADAPTERS).flatMap(([name, orms]) => orms.map((one) => [name, one]))) {
@@ -203,7 +163,7 @@ for (const [server, orm] of Object.entries(ADAPTERS).flatMap(([name, orms]) => o
       assert.ok(committed > PROGRAMS / 3, `only ${committed} programs committed`);
     });
 
-    for (const scenario of scenariosFor(server === "PostgreSQL" ? "postgres" : "mysql")) {
+    for (const scenario of scenariosFor("savepoints.txt", server === "PostgreSQL" ? "postgres" : "mysql")) {
       test(scenario.name, async () => {
         const result = await run((local, db) => perform(scenario.steps.values(), local, db, NEST[orm]), scenario);
         if (scenario.stored) assert.deepEqual(result, scenario.stored);

@@ -1,10 +1,13 @@
-// Reads the savepoint scenarios that all SDKs share. Their file explains the fields.
+// Reads and runs the scenarios that all SDKs share. Their files explain the fields.
 import { readFileSync } from "node:fs";
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { currentOperations } from "@assent-tx/sdk";
 
-const BLOCKS = readFileSync(new URL("../../testdata/savepoints.txt", import.meta.url), "utf8").split("\n\n");
+/** Each ORM's method for a nested transaction. */
+export const NEST = { Drizzle: "transaction", Prisma: "$transaction", Knex: "transaction" };
 
 /** Returns the numbers from the first bound to the last. */
-export function numbers(bounds) {
+function numbers(bounds) {
   const [first, last = first] = bounds.map(Number);
   return Array.from({ length: last - first + 1 }, (_, i) => first + i);
 }
@@ -12,10 +15,12 @@ export function numbers(bounds) {
 const words = (text = "") => text.split(" ").filter(Boolean);
 
 /** A scenario that must fail has no `stored`. */
-export function scenariosFor(engine) {
+export function scenariosFor(file, engine) {
+  const blocks = readFileSync(new URL(`../../testdata/${file}`, import.meta.url), "utf8").split("\n\n");
   const selects = (selectors) =>
     words(selectors).some((one) => ["all", "typescript", engine, `typescript+${engine}`].includes(one));
-  return BLOCKS.map((block) => Object.fromEntries([...block.matchAll(/^(\w+): ?(.*)$/gm)].map((match) => match.slice(1))))
+  return blocks
+    .map((block) => Object.fromEntries([...block.matchAll(/^(\w+): ?(.*)$/gm)].map((match) => match.slice(1))))
     .filter(({ scenario, only = "all" }) => scenario && selects(only))
     .map(({ scenario, steps, stored, rejected, failed }) => ({
       name: scenario,
@@ -24,4 +29,42 @@ export function scenariosFor(engine) {
       isMistake: selects(rejected),
       commitsEarly: steps.includes("COMMIT"),
     }));
+}
+
+export class Undo extends Error {}
+
+export function expectUndo(error) {
+  if (!(error instanceof Undo)) throw error;
+}
+
+export const undo = () => Promise.reject(new Undo());
+export const insert = (n) => `INSERT INTO line VALUES (${n})`;
+export const charge = (n) => currentOperations().push({ service: "bank", payload: n });
+
+export async function add(local, db, n) {
+  await local.execute(db, insert(n));
+  charge(n);
+}
+
+/** Runs a scenario's steps, up to the end of the nested transaction. `nest` names the handle's method for one. */
+export async function perform(steps, local, db, nest, pay = charge) {
+  const attempt = (statement) => Promise.allSettled([local.execute(db, statement)]);
+  const inSavepoint = async (work) => {
+    await local.execute(db, "SAVEPOINT nested");
+    await work(db).catch((error) => (error instanceof Undo ? local.execute(db, "ROLLBACK TO nested") : Promise.reject(error)));
+    await local.execute(db, "RELEASE nested");
+  };
+  const nested = (inner) => perform(steps, local, inner, nest, pay);
+  for (const step of steps) {
+    const [verb, ...rest] = step.split(" ");
+    if (verb === "keep") return;
+    else if (verb === "undo") await undo();
+    else if (verb === "nest") await (nest ? db[nest](nested).catch(expectUndo) : inSavepoint(nested));
+    else if (verb === "add") for (const n of numbers(rest)) await add(local, db, n);
+    else if (verb === "insert") await local.execute(db, insert(rest[0]));
+    else if (verb === "pay") await nextTurn(pay(Number(rest[0])));
+    else if (verb === "fail") await attempt("SELECT missing FROM line");
+    else if (verb === "callback") currentOperations().beforeCommit(() => attempt(rest.join(" ")));
+    else await local.execute(db, step.replace(/^hidden/, "/* hidden */"));
+  }
 }

@@ -31,6 +31,11 @@ void new Assent().commit(
 );
 void new Assent().commit(localPg("shop-db", new Pool()), async (db) => (await db.query<{ n: number }>("SELECT $1 n", [1])).rows);
 
+void new Assent().reserveFirst(localPrisma("shop-db", prisma), [{ service: "bank", payload: 1 }], firstLine);
+void new Assent()
+  .reserveFirst(localPg("shop-db", new Pool()), [], { idempotencyKey: "a" }, (db, { id }) => db.query("SELECT $1", [id]))
+  .then(({ rowCount }) => rowCount satisfies number | null);
+
 const recorder: Assent = new Recorder();
 void recorder.commit(
   localKnex("shop-db", knex({ client: "pg" }), { isolationLevel: "serializable" }),

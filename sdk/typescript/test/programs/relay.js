@@ -1,13 +1,15 @@
 // This language's part in the transfer across all SDKs. It is a client, a called service and a participant at once.
 import { createServer } from "node:http";
 import { json } from "node:stream/consumers";
-import { Assent, OutcomeUnknown, participant, Refusal } from "@assent-tx/sdk";
+import { Assent, localPg, OutcomeUnknown, participant, Refusal } from "@assent-tx/sdk";
 import { fromPg } from "@assent-tx/sdk/pg";
 import { Pool } from "pg";
 import { z } from "zod";
 
 const { DATABASE_URL, OWN_SERVICE, PORT, SERVICE } = process.env;
-const database = fromPg(new Pool({ connectionString: DATABASE_URL, max: 16 }), { service: OWN_SERVICE });
+const pool = new Pool({ connectionString: DATABASE_URL, max: 16 });
+const database = fromPg(pool, { service: OWN_SERVICE });
+const local = localPg(OWN_SERVICE, pool);
 const assent = new Assent({ own: database });
 const entry = z.object({ transfer: z.string(), account: z.int(), amount: z.int() });
 
@@ -23,25 +25,35 @@ service.operation("apply", entry, (db, e) => apply(db, "operation", e), {
   locks: ["account/{account}"],
 });
 
+function withOwnBranch(options, own, join, operations) {
+  return assent.run(options, async (tx) => {
+    await apply(tx.db, "own", own);
+    for (const { url, account, amount } of join) {
+      const headers = { ...tx.headers(), "content-type": "application/json" };
+      const response = await fetch(url, {
+        method: "POST",
+        headers,
+        body: JSON.stringify({ transfer: own.transfer, account, amount }),
+        signal: AbortSignal.timeout(30_000),
+      });
+      const text = await response.text();
+      if (response.status !== 200) throw new Error(`${url}: ${response.status} ${text}`);
+    }
+    for (const operation of operations) await tx.defer(operation.service, operation.payload);
+  });
+}
+
 async function run({ join, defer, ...own }) {
   const { transfer } = own;
+  const options = { locks: [`account/${own.account}`], labels: { transfer } };
+  const operations = (defer ?? []).map(({ service: name, account, amount }) => ({
+    service: name,
+    payload: { op: "apply", transfer, account, amount },
+  }));
   try {
-    await assent.run({ locks: [`account/${own.account}`], labels: { transfer } }, async (tx) => {
-      await apply(tx.db, "own", own);
-      for (const { url, account, amount } of join ?? []) {
-        const headers = { ...tx.headers(), "content-type": "application/json" };
-        const response = await fetch(url, {
-          method: "POST",
-          headers,
-          body: JSON.stringify({ transfer, account, amount }),
-          signal: AbortSignal.timeout(30_000),
-        });
-        const text = await response.text();
-        if (response.status !== 200) throw new Error(`${url}: ${response.status} ${text}`);
-      }
-      for (const { service: name, account, amount } of defer ?? [])
-        await tx.defer(name, { op: "apply", transfer, account, amount });
-    });
+    // No service can join a local commit.
+    if (join?.length || own.account % 2 === 0) await withOwnBranch(options, own, join ?? [], operations);
+    else await assent.reserveFirst(local, operations, options, (db) => apply(db, "own", own));
     return { outcome: "committed" };
   } catch (error) {
     console.error(`${transfer}: ${error}`);

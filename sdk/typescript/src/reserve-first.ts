@@ -1,0 +1,218 @@
+// A local commit that submits before it takes a connection:
+//
+//   wait for a slot --> submit with decided_by --> wait for a connection --> local work --> run the mark --> COMMIT
+//
+// The slot is held until the connection arrives: see slots.ts. A failure, and all that follows the COMMIT, take the same
+// path as in local-commit.ts.
+import { Deadline } from "./deadline.js";
+import { Aborted, Rejected, UsageError } from "./errors.js";
+import { isObject, parse, stringify } from "./json.js";
+import { isLocal, isPoolTimeout, type Local, PRISMA_TIMEOUT, timeLimits } from "./local.js";
+import { decide, type Decider, type Perform, type Performed, type Ready } from "./local-commit.js";
+import { constraintChecks, LocalTransaction } from "./local-transaction.js";
+import { assertOutside } from "./nesting.js";
+import { ENDED, hasCode } from "./records.js";
+import type { Slots } from "./slots.js";
+import type { Operation, Transaction } from "./transaction.js";
+
+/**
+ * The share of the allowed time that the wait for a connection may take. The rest is for the function. Otherwise an
+ * overloaded pool would give every connection to a call that is about to expire.
+ */
+const CONNECTION_SHARE = 3 / 4;
+
+/** A local setting ends with its transaction. Unlike a savepoint, it allows a later SET TRANSACTION. */
+const NOTE_BEGUN = "SET LOCAL assent.begun = 'on'";
+/** Plain SQL cannot raise an error, so this causes one that an application's triggers are unlikely to cause. */
+const REQUIRE_BEGUN = "SELECT LIMIT CASE current_setting('assent.begun', true) WHEN 'on' THEN 0 ELSE -1 END";
+const NOT_BEGUN = "2201W";
+const FAILED_TRANSACTION = "25P02";
+const MARK_WITHOUT_WRITES = "AS011";
+const MARK_TOO_LATE = "AS012";
+
+export type ReservedWork<Db, T> = (db: Db, transaction: Transaction) => T | PromiseLike<T>;
+
+/** What one call of `reserveFirst` commits. */
+export interface ReserveFirstCall<Db, T> {
+  local: Local<Db>;
+  operations: Operation[];
+  work: ReservedWork<Db, T>;
+}
+
+/** Checks a call, whose options may be left out. It copies the operations, which the application may reuse while they wait. */
+export function reserveFirstArguments<Options extends object, Db, T>(
+  local: Local<Db>,
+  operations: readonly Operation[],
+  third: Options | ReservedWork<Db, T>,
+  fourth: ReservedWork<Db, T> | undefined,
+): { options: Partial<Options>; call: ReserveFirstCall<Db, T> } {
+  const work = typeof third === "function" ? (third as ReservedWork<Db, T>) : fourth;
+  if (!isLocal(local) || !Array.isArray(operations) || !operations.every(isObject) || typeof work !== "function")
+    throw new UsageError(
+      "reserveFirst needs a database, a list of operations and a function, " +
+        'as in reserveFirst(localPg("shop-db", pool), [debit], work)',
+    );
+  assertOutside("pass its tx or db, and add the operations to that transaction instead of calling reserveFirst");
+  const copies = operations.map((operation) => parse(stringify(operation)) as Operation);
+  return { options: typeof third === "function" ? {} : (third ?? {}), call: { local, operations: copies, work } };
+}
+
+/** One submission, and the local transaction that decides it. */
+export class ReserveFirst<Db, T> {
+  readonly #call: ReserveFirstCall<Db, T>;
+  readonly #decider: Decider;
+  readonly #slots: Slots;
+  /** The call's deadline. It covers everything before the function. */
+  readonly #deadline: Deadline;
+  /** The response, which precedes the local transaction. */
+  #ready!: Ready;
+  /** When the coordinator runs the check by itself, after which the mark fails. */
+  #check!: Deadline;
+
+  constructor(call: ReserveFirstCall<Db, T>, decider: Decider, slots: Slots, deadline: Deadline) {
+    this.#call = call;
+    this.#decider = decider;
+    this.#slots = slots;
+    this.#deadline = deadline;
+  }
+
+  async run(): Promise<T> {
+    const { operations } = this.#call;
+    if (!this.#decider.isNeeded(operations))
+      throw new UsageError("reserveFirst has no operations to reserve: use commit, or an ordinary transaction");
+    const slot = await this.#slots.take(this.#deadline);
+    if (!slot) throw this.#deadline.signal?.reason ?? this.#noSlot();
+    const reserveAndTransact = async (perform: Perform<Db>): Promise<void> => {
+      try {
+        this.#ready = await slot.awaitMark(this.#decider.submit(operations));
+        this.#check = new Deadline(this.#ready.allowedMs);
+        await this.#transactInTime((db) => {
+          slot.free();
+          return perform(db);
+        });
+      } finally {
+        slot.free();
+      }
+    };
+    return decide(this.#decider, reserveAndTransact, (db: Db) => this.#perform(db));
+  }
+
+  /** Runs the local transaction, unless its connection is late. The pools cannot cancel a wait, so a late one rolls back at once. */
+  async #transactInTime(perform: Perform<Db>): Promise<void> {
+    const { allowedMs } = this.#ready;
+    const { signal, remainingMs } = this.#deadline;
+    const wait = new Deadline(Math.min(allowedMs * CONNECTION_SHARE, remainingMs), signal);
+    let poolTimeout: unknown;
+    const tooLate = (): unknown => signal?.reason ?? this.#noConnection(poolTimeout);
+    let state: "waiting" | "begun" | "expired" = "waiting";
+    const begin: Perform<Db> = async (db) => {
+      if (state === "expired" || (state === "waiting" && wait.passed)) throw tooLate();
+      state = "begun";
+      return perform(db);
+    };
+    timeLimits.set(begin, { waitMs: Math.ceil(wait.remainingMs), transactionMs: allowedMs });
+
+    // A pool's own timeout is meant for calls that nothing else bounds. It would fail the calls of a burst.
+    const transact = async (): Promise<unknown> => {
+      for (;;) {
+        if (state === "expired" || wait.passed) throw tooLate();
+        try {
+          return await this.#call.local.transaction(begin);
+        } catch (error) {
+          if (state !== "waiting" || !isPoolTimeout(error)) throw error;
+          poolTimeout = error;
+        }
+      }
+    };
+    await new Promise((resolve, reject) => {
+      const cancel = wait.watch(Infinity, () => {
+        cancel();
+        if (state !== "waiting") return;
+        state = "expired";
+        reject(tooLate());
+      });
+      transact().finally(cancel).then(resolve, reject);
+    });
+  }
+
+  #perform(db: Db): Promise<Performed<T>> {
+    const { local, work } = this.#call;
+    const { transaction, dialect } = this.#ready;
+    const tx = new LocalTransaction(local, db, dialect);
+    return tx.use(async (handle) => {
+      const mark = await this.#guard(tx);
+      const workAndFlush = async (): Promise<T> => {
+        const value = await work(handle, transaction);
+        await tx.flush();
+        return value;
+      };
+      let value: T;
+      try {
+        value = await tx.call(() => tx.additions.runReserved(workAndFlush));
+      } catch (error) {
+        throw this.#check.passed && hasCode(error, PRISMA_TIMEOUT) ? this.#tooSlow(error) : error;
+      }
+      this.#deadline.signal?.throwIfAborted();
+      await mark().catch((error: unknown) => Promise.reject(this.#explain(error)));
+      return { value, isMarked: true };
+    });
+  }
+
+  /**
+   * Runs before the function, and returns the step that runs the mark. That step fails unless the same transaction is
+   * still open. The mark alone would accept one that began after the function's rows were rolled back.
+   */
+  async #guard(tx: LocalTransaction<Db>): Promise<() => Promise<void>> {
+    const marks = this.#ready.mark ? [this.#ready.mark] : [];
+    if (this.#ready.dialect === "postgres") {
+      await tx.execute(NOTE_BEGUN);
+      return () => tx.execute(REQUIRE_BEGUN, ...constraintChecks(this.#decider.isTest), ...marks);
+    }
+    // The mark needs the first savepoint if the server has autocommit off.
+    const hasSavepoint = (await tx.setSavepoint("assent_begun")) && (await tx.setSavepoint("assent_submitted"));
+    if (!hasSavepoint) {
+      tx.records?.add(); // reads the session's count of rollbacks
+      await tx.records?.drain();
+    }
+    return async () => {
+      await (hasSavepoint ? tx.releaseSavepoint("assent_submitted", ENDED) : tx.records?.survivors());
+      for (const mark of marks) await tx.execute(mark);
+    };
+  }
+
+  /** Returns the caller's error for a failure of the mark, or of the checks before it. */
+  #explain(cause: unknown): unknown {
+    const mistake = (message: string): UsageError => new UsageError(message, { cause });
+    if (cause instanceof UsageError) return cause;
+    if (hasCode(cause, NOT_BEGUN)) return mistake(`${ENDED}, or it ran RESET ALL`);
+    if (hasCode(cause, FAILED_TRANSACTION))
+      return mistake("the function ignored an SQL error, which aborted its local transaction: rethrow it, or use a savepoint");
+    if (hasCode(cause, MARK_WITHOUT_WRITES))
+      return mistake(
+        this.#ready.dialect === "postgres" ? "the function wrote nothing to the database: use submit instead" : ENDED,
+      );
+    // A late mark can also be a serialization failure, and Prisma ends the transaction itself.
+    return hasCode(cause, MARK_TOO_LATE) || this.#check.passed ? this.#tooSlow(cause) : cause;
+  }
+
+  #noSlot(): Rejected {
+    const message =
+      `nothing was submitted, because ${this.#slots.limit} other calls (reserveFirstLimit) ` +
+      `still lacked a connection to ${this.#call.local.service} at the call's deadline`;
+    return new Rejected("OVERLOADED", message, { hint: "send fewer calls, or find out what holds the pool's connections" });
+  }
+
+  #noConnection(cause: unknown): Aborted {
+    const message =
+      `the pool of ${this.#call.local.service} had no free connection in time, so nothing has committed: ` +
+      `enlarge the pool, or lower reserveFirstLimit from ${this.#slots.limit}`;
+    return new Aborted(this.#ready.transaction.id, { reason: "CLIENT_ROLLBACK", message }, cause ? { cause } : {});
+  }
+
+  #tooSlow(cause: unknown): Aborted {
+    const message =
+      `the wait for a connection and the function took more than ${this.#ready.allowedMs} ms, ` +
+      "so nothing has committed: shorten the function, or raise the idle timeout (idleTimeoutMs) and timeoutMs";
+    return new Aborted(this.#ready.transaction.id, { reason: "IDLE_TIMEOUT", message }, { cause });
+  }
+}
