@@ -9,17 +9,21 @@ import (
 )
 
 // This file keeps a burst of ReserveFirst from reserving more than the application's pool can store. Without a limit,
-// every call would wait for a connection until its idle timeout, and none would commit. All SDKs have the same rules:
+// every call would wait for a connection until its idle timeout, and none would commit.
 //
 //   - A call takes a place before it submits, and frees it when it has a connection or fails.
-//   - A submission without a response frees its place after slowSubmission, so that a hung service or a hot key does not
-//     hold up other calls. When the response arrives, the call counts again, even above the limit.
+//   - A submission that is stuck frees its place, so that a hung service or a hot key does not hold up other calls.
+//     When the response arrives, the call counts again, even above the limit.
 //   - Free places go alternately to the oldest and the newest waiter. No call starves, and a new call does not queue
 //     behind a whole backlog that is bound for a hung service.
 
 const (
 	defaultReserveFirstLimit = 256
-	slowSubmission           = 250 * time.Millisecond
+	// slowSubmission is the interval at which a submission without a response is tested for being stuck.
+	slowSubmission = 250 * time.Millisecond
+	// maxStuckInSilence is a multiple of the limit. By default, the calls in flight can then exceed the 1,000 waiters
+	// beyond which the coordinator rejects calls for a hot key at once.
+	maxStuckInSilence = 3
 	// maxPoolWaiters bounds the calls that wait inside the pool. The others queue in order of arrival. database/sql gives
 	// each free connection to a random waiter, so among hundreds some would expire although the pool keeps up.
 	maxPoolWaiters = 32
@@ -47,17 +51,25 @@ type reserveLimit struct {
 	counted    int
 	waiting    list.List // of *place, oldest first; empty unless counted >= size
 	newestNext bool
+	stuck      int // submissions that have freed their places, and still lack a response
+	// quickest is the time from a submission to its mark. A slower mark replaces it only after slowSubmission, so that
+	// the test of every place sees it.
+	quickest   time.Duration
+	quickestAt time.Time
+	stuckAt    time.Time // when a submission was last found stuck
 }
 
 // place is one call's share of a reserveLimit.
 type place struct {
 	limit   *reserveLimit
 	granted chan struct{}
+	takenAt time.Time
 	slow    *time.Timer
 
 	// These are guarded by limit.mu.
 	counted   bool
-	responded bool // or failed, so slow no longer applies
+	stuck     bool
+	responded bool // or failed
 }
 
 // take waits for a place. The caller must free it.
@@ -82,14 +94,38 @@ func (l *reserveLimit) take(ctx context.Context) (*place, error) {
 		p.count(false)
 		return nil, err
 	}
-	p.slow = time.AfterFunc(slowSubmission, func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		if !p.responded {
-			p.count(false)
-		}
-	})
+	p.takenAt, p.slow = time.Now(), time.AfterFunc(slowSubmission, p.freeIfStuck)
 	return p, nil
+}
+
+// freeIfStuck runs every slowSubmission until the submission has its response or has freed its place.
+func (p *place) freeIfStuck() {
+	l := p.limit
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case p.responded:
+	case l.isStuck(time.Since(p.takenAt)):
+		p.stuck, l.stuckAt = true, time.Now()
+		l.stuck++
+		p.count(false)
+	default:
+		p.slow.Reset(slowSubmission)
+	}
+}
+
+// isStuck judges a submission that has waited at least slowSubmission. Its age alone is not enough: if Assent is slow
+// for all calls, further submissions would only queue there until they time out. It requires mu.
+func (l *reserveLimit) isStuck(waited time.Duration) bool {
+	switch {
+	case time.Since(l.stuckAt) >= slowSubmission: // lets one more call find out whether others would be quick
+		return true
+	case waited < 2*l.quickest: // all calls are about this slow
+		return false
+	case time.Since(l.quickestAt) < 2*slowSubmission: // a much quicker call has just overtaken this one
+		return true
+	}
+	return l.stuck < maxStuckInSilence*l.size // no marks arrive, so one service may hang, or Assent may be swamped
 }
 
 // grant gives the free places to waiters. It requires mu.
@@ -120,16 +156,30 @@ func (p *place) count(counted bool) {
 }
 
 // keep makes a call that has its mark count until free.
-func (p *place) keep() { p.respond(true) }
+func (p *place) keep() {
+	l := p.limit
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if took := time.Since(p.takenAt); took < l.quickest || time.Since(l.quickestAt) > slowSubmission {
+		l.quickest, l.quickestAt = took, time.Now()
+	}
+	p.respond(true)
+}
 
 // free may be called more than once.
-func (p *place) free() { p.respond(false) }
-
-func (p *place) respond(counted bool) {
-	p.slow.Stop()
+func (p *place) free() {
 	p.limit.mu.Lock()
 	defer p.limit.mu.Unlock()
-	p.responded = true
+	p.respond(false)
+}
+
+// respond requires limit.mu.
+func (p *place) respond(counted bool) {
+	p.slow.Stop()
+	if p.stuck {
+		p.limit.stuck--
+	}
+	p.stuck, p.responded = false, true
 	p.count(counted)
 }
 

@@ -134,6 +134,64 @@ func TestBurstReservesOnlyWhatThePoolCanStore(t *testing.T) {
 	})
 }
 
+// queue returns an Answer that serves one call at a time after a stall. It refuses a call that would exceed the default timeout.
+func (s *busyShop) queue(stall, each time.Duration) assenttest.Answer {
+	var mu sync.Mutex
+	freeAt := time.Now().Add(stall)
+	return func(ctx context.Context, payload json.RawMessage) (any, error) {
+		mu.Lock()
+		wait := max(time.Until(freeAt), 0) + each
+		freeAt = time.Now().Add(wait)
+		mu.Unlock()
+		if wait > 10*time.Second {
+			return nil, errors.New("timed out")
+		}
+		return assenttest.Slow(wait, s.reserve)(ctx, payload)
+	}
+}
+
+// If every submission gave up its place after 250 ms, 1,024 a second would join a queue that serves 200.
+func TestBurstDoesNotFloodASlowCoordinator(t *testing.T) {
+	for _, stall := range []time.Duration{0, 3 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newBusyShop(t)
+			s.Answer("bank", s.queue(stall, 5*time.Millisecond))
+			s.burst(t, 2500, "bank", 0)
+			s.callers.Wait()
+			wantCount(t, "committed", &s.committed, 2500)
+		})
+	}
+}
+
+func TestHotKeyDoesNotHoldUpOtherOrders(t *testing.T) {
+	for _, each := range []time.Duration{30 * time.Millisecond, 3 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newBusyShop(t)
+			var turns atomic.Int64
+			s.Answer("hot", func(ctx context.Context, payload json.RawMessage) (any, error) {
+				return assenttest.Slow(time.Duration(turns.Add(1))*each, s.reserve)(ctx, payload)
+			})
+			s.burst(t, 600, "hot", 0)
+			for range 8 {
+				s.burst(t, 100, "hot", 0)
+				var others sync.WaitGroup
+				for range 50 {
+					others.Go(func() {
+						// One place each for the oldest and the newest waiter, whose quick mark then frees the rest.
+						ctx, cancel := context.WithTimeout(t.Context(), 4*slowResponse)
+						defer cancel()
+						if _, err := s.Client.ReserveFirst(ctx, paying("bank"), s.work(0)); err != nil {
+							t.Errorf("beside a key that is free every %v: %v", each, err)
+						}
+					})
+				}
+				others.Wait()
+				time.Sleep(time.Second)
+			}
+		})
+	}
+}
+
 func TestOrdersResumeAfterThePoolWasExhaustedForAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newBusyShop(t)
@@ -162,6 +220,12 @@ func TestHungServiceDoesNotHoldUpOtherOrders(t *testing.T) {
 		time.Sleep(slowResponse)
 		synctest.Wait()
 		wantCount(t, "committed", &s.committed, 2)
+
+		time.Sleep(2 * time.Second) // by now the silence lets only single calls through
+		s.burst(t, 100, "bank", 0)
+		time.Sleep(4 * slowResponse)
+		synctest.Wait()
+		wantCount(t, "committed", &s.committed, 102)
 	})
 }
 

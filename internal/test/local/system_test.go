@@ -50,11 +50,9 @@ type server struct {
 	readOnly, readWrite         []string
 }
 
-func TestPostgreSQLLocalCommits(t *testing.T) {
-	t.Parallel()
-	pg := pgtest.Start(t, "max_prepared_transactions = 0")
+func postgreSQLServer(pg *pgtest.Cluster) *server {
 	const reload = `SELECT pg_reload_conf()`
-	s := start(t, &server{
+	return &server{
 		driver: "pgx", action: localcommit.PostgreSQLCheck, table: "assent_local.decision", query: pg.Query, admin: "postgres", adminDatabase: "postgres",
 		dsn:      func(user, database string) string { return pg.DSN(database) + "&user=" + user },
 		settings: func(dsn string) agent.Opener { return &postgres.Settings{Connection: agent.Connection{DSN: dsn}} },
@@ -68,7 +66,13 @@ func TestPostgreSQLLocalCommits(t *testing.T) {
 		countWaiting:   `SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND datname = 'checks'`,
 		readOnly:       []string{`ALTER SYSTEM SET default_transaction_read_only = on`, reload},
 		readWrite:      []string{`ALTER SYSTEM RESET default_transaction_read_only`, reload},
-	})
+	}
+}
+
+func TestPostgreSQLLocalCommits(t *testing.T) {
+	t.Parallel()
+	pg := pgtest.Start(t, "max_prepared_transactions = 0")
+	s := start(t, postgreSQLServer(pg))
 	t.Run("the guide's order is paid", s.guideOrder)
 	t.Run("native pgx commits, but not in a savepoint", s.nativePgx)
 	t.Run("a COMMIT that the server rejects aborts", s.rejectedCommit)
