@@ -52,9 +52,9 @@ type benchCmd struct {
 	ServiceTime  time.Duration `help:"With --rate: time that the first HTTP participant takes for each call."`
 	Workers      int           `placeholder:"N" help:"With --service-time: number of calls that the participant serves at once, while the others queue inside it (default: no limit)."`
 	Payments     []string      `placeholder:"FORM" help:"With postgres-agents or mysql: compare these forms of a payment in alternating rounds: reservations, statements or loop; or, on PostgreSQL, changes and plain. Each takes --duration."`
-	Orders       []string      `placeholder:"FORM" help:"With postgres or mysql: compare these forms of an order in alternating rounds: inside, separate, early, saga or plain. Each takes --duration. Replaces the databases assent_bench_FORM_orders, _payments and _stock, on one to three servers."`
+	Orders       []string      `placeholder:"FORM" help:"With postgres or mysql: compare these forms of an order in alternating rounds: inside, separate, early, first, saga or plain. Each takes --duration. Replaces the databases assent_bench_FORM_orders, _payments and _stock, on one to three servers."`
 	Pause        time.Duration `help:"With --orders: time that each client waits between orders, so that one does not queue behind the background work of the last."`
-	Hot          bool          `help:"With --payments: credit one account instead of random ones. With --rate: lock the same key at the first participant."`
+	Hot          bool          `help:"With --payments: credit one account instead of random ones. With --orders: take the same item. With --rate: lock the same key at the first participant."`
 	Delay        time.Duration `help:"With --payments: time to add to each round trip from the coordinator to an agent."`
 	Refuse       float64       `placeholder:"FRACTION" help:"With --payments: fraction of the debits that are refused for lack of funds, such as 0.5."`
 	ReadEvery    time.Duration `help:"With --hot: read the account under a shared lock at this interval."`
@@ -103,7 +103,8 @@ The audit also checks that nothing stays reserved.
 
   assent bench --participants mysql --dsn mysql://root@db1 --dsn mysql://root@db2 --payments reservations,statements --hot --delay 10ms
 
-With --orders, the last form is the baseline; early is inside with a client that returns early.
+With --orders, the last form is the baseline; early is inside with a client that returns early,
+and first is inside with a client that reserves before it takes a connection.
 With several forms, allow 250 connections on each server.
 
   assent bench --participants postgres --dsn postgres://postgres@db1 --dsn postgres://postgres@db2 --orders inside,plain
@@ -214,8 +215,8 @@ func (c *benchCmd) checkBatching() error {
 // checkPayments rejects the flags that need, or do not apply to, a comparison of payments or orders.
 func (c *benchCmd) checkPayments() error {
 	switch payments := len(c.Payments) > 0; {
-	case !payments && c.Hot && len(c.Rate) == 0:
-		return errors.New("--hot needs a workload: add --payments reservations,statements or --rate 3x")
+	case !payments && c.Hot && len(c.Rate) == 0 && len(c.Orders) == 0:
+		return errors.New("--hot needs a workload: add --payments reservations,statements, --orders first,saga or --rate 3x")
 	case c.Pause != 0 && len(c.Orders) == 0:
 		return errors.New("--pause is for orders: add --orders early,inside")
 	case !payments && (c.Delay != 0 || c.Refuse != 0 || c.ReadEvery != 0):

@@ -135,7 +135,7 @@ func (c *benchCmd) runPayments(ctx context.Context, cfg bench.Config) error {
 }
 
 func (c *benchCmd) runOrders(ctx context.Context, cfg bench.Config) error {
-	orders := bench.OrdersConfig{Config: cfg, Forms: c.Orders, Pause: c.Pause}
+	orders := bench.OrdersConfig{Config: cfg, Forms: c.Orders, Pause: c.Pause, Hot: c.Hot}
 	if err := orders.Validate(); err != nil {
 		return &exitError{exitUsage, err}
 	}

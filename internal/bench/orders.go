@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -18,24 +19,26 @@ const (
 	OrderInside   = "inside"   // a local commit, with the agents inside the node
 	OrderSeparate = "separate" // the same, with a process for each agent
 	OrderEarly    = "early"    // like OrderInside, with a client that returns early
+	OrderFirst    = "first"    // like OrderInside, but the client reserves before it takes a connection
 	OrderSaga     = "saga"     // the same writes as a hand-written saga over outbox tables
 	OrderPlain    = "plain"    // the same writes as three independent commits
 )
 
-var orderForms = []string{OrderInside, OrderSeparate, OrderEarly, OrderSaga, OrderPlain}
+var orderForms = []string{OrderInside, OrderSeparate, OrderEarly, OrderFirst, OrderSaga, OrderPlain}
 
 // OrdersConfig configures RunOrders. Duration and Warmup apply to each form.
 type OrdersConfig struct {
 	Config
 	Forms []string      // the last is the baseline
 	Pause time.Duration // of a client between its orders; it counts for the rate, but not for the latency
+	Hot   bool          // every order takes the same item
 }
 
 // Validate rejects settings that cannot be measured together.
 func (c *OrdersConfig) Validate() error {
 	for i, form := range c.Forms {
 		if !slices.Contains(orderForms, form) || slices.Contains(c.Forms[:i], form) {
-			return fmt.Errorf("--orders has an unknown or repeated form %q: use inside, separate, early, saga or plain, each at most once", form)
+			return fmt.Errorf("--orders has an unknown or repeated form %q: use each of %s at most once", form, strings.Join(orderForms, ", "))
 		}
 	}
 	switch {
@@ -56,6 +59,7 @@ type OrdersReport struct {
 	Agent       string        `json:"agent"`
 	Concurrency int           `json:"concurrency"`
 	Rounds      int           `json:"rounds"`
+	Hot         bool          `json:"hot,omitempty"`
 	Forms       []OrderResult `json:"forms"`
 }
 
@@ -101,7 +105,7 @@ func RunOrders(ctx context.Context, cfg OrdersConfig, progress io.Writer) (*Orde
 	}
 	shops := shopsByName{}
 	defer shops.close()
-	flags, err := shops.create(ctx, b, cfg.Forms)
+	flags, err := shops.create(ctx, b, cfg.Forms, cfg.Hot)
 	if err != nil {
 		return nil, err
 	}
@@ -119,7 +123,7 @@ func RunOrders(ctx context.Context, cfg OrdersConfig, progress io.Writer) (*Orde
 	if err != nil {
 		return nil, err
 	}
-	return &OrdersReport{Agent: cfg.Agent, Concurrency: cfg.Concurrency, Rounds: cfg.Rounds, Forms: results}, shops.audit(ctx)
+	return &OrdersReport{Agent: cfg.Agent, Concurrency: cfg.Concurrency, Rounds: cfg.Rounds, Hot: cfg.Hot, Forms: results}, shops.audit(ctx)
 }
 
 func (b *run) compareOrders(ctx context.Context, cfg *OrdersConfig, shops shopsByName, progress io.Writer) ([]OrderResult, error) {
@@ -132,13 +136,17 @@ func (b *run) compareOrders(ctx context.Context, cfg *OrdersConfig, shops shopsB
 		case OrderSaga:
 			saga := newShopSaga(at)
 			s.place, s.around = saga.placeOrder, saga.withRelays
-		case OrderInside, OrderSeparate, OrderEarly:
+		case OrderInside, OrderSeparate, OrderEarly, OrderFirst:
 			client, err := assent.New(assent.Config{Endpoints: b.coord.urls, FailFast: true, ReturnEarly: form == OrderEarly})
 			if err != nil {
 				return nil, err
 			}
 			defer client.Close()
-			s.place = func(ctx context.Context, id string) error { return at.place(ctx, client, id) }
+			place := at.place
+			if form == OrderFirst {
+				place = at.placeFirst
+			}
+			s.place = func(ctx context.Context, id string) error { return place(ctx, client, id) }
 		}
 		if _, _, err := b.orderRound(ctx, s, b.cfg.Warmup); err != nil {
 			return nil, fmt.Errorf("warm-up of %s: %w", form, err)
@@ -223,6 +231,9 @@ func (s *orderSeries) result(baseline *orderSeries) OrderResult {
 // Print writes the report in human-readable form.
 func (r *OrdersReport) Print(w io.Writer) {
 	fmt.Fprintf(w, "\n%d clients, 3 %s databases; medians of %d rounds; audited\n", r.Concurrency, r.Agent, r.Rounds)
+	if r.Hot {
+		fmt.Fprintln(w, "every order takes the same item")
+	}
 	fmt.Fprintln(w, "form       orders/s    p50 ms    p99 ms committed")
 	for _, f := range r.Forms {
 		fmt.Fprintf(w, "%-8s %10.0f %9.2f %9.2f %9d\n", f.Form, f.PerSecond, f.P50, f.P99, f.Committed)

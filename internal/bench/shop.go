@@ -46,6 +46,7 @@ type shop struct {
 	engine *shopEngine
 	dbs    [len(shopDatabases)]*sql.DB
 	dsns   [len(shopDatabases)]string // for the agents
+	hot    bool                       // every order takes the same item
 	placed atomic.Int64
 
 	insert, debit, take string // in the engine's dialect
@@ -53,7 +54,7 @@ type shop struct {
 
 // shopOf returns the name of the shop at which a form places its orders.
 func shopOf(form string) string {
-	if form == OrderEarly {
+	if form == OrderEarly || form == OrderFirst {
 		return OrderInside
 	}
 	return form
@@ -62,7 +63,7 @@ func shopOf(form string) string {
 type shopsByName map[string]*shop
 
 // create replaces the databases of the forms' shops, and returns the coordinator's flags for the agents inside it.
-func (shops shopsByName) create(ctx context.Context, b *run, forms []string) (serveFlags []string, err error) {
+func (shops shopsByName) create(ctx context.Context, b *run, forms []string, hot bool) (serveFlags []string, err error) {
 	for _, db := range shopDatabases {
 		if err := os.WriteFile(operationsFile(b, db.name), []byte("operations: {"+db.operations+"}\n"), 0o600); err != nil {
 			return nil, err
@@ -74,6 +75,7 @@ func (shops shopsByName) create(ctx context.Context, b *run, forms []string) (se
 			continue
 		}
 		shops[name] = newShop(name, shopEngines[b.cfg.Agent])
+		shops[name].hot = hot
 		for i, db := range shopDatabases {
 			if err := shops[name].create(ctx, i, b.cfg.DSNs[i%len(b.cfg.DSNs)]); err != nil {
 				return nil, fmt.Errorf("create the database for the %s: %w", db.name, err)
@@ -166,6 +168,13 @@ func (s *shop) create(ctx context.Context, database int, server string) (err err
 	return execAll(ctx, db, statements...)
 }
 
+func (s *shop) chooseItem() int {
+	if s.hot {
+		return 1
+	}
+	return randomAccount()
+}
+
 // begin returns an open transaction that has inserted an order.
 func (s *shop) begin(ctx context.Context, id string, customer, item int) (*sql.Tx, error) {
 	tx, err := s.dbs[ordersDB].BeginTx(ctx, nil)
@@ -180,28 +189,46 @@ func (s *shop) begin(ctx context.Context, id string, customer, item int) (*sql.T
 
 // place places an order with a local commit.
 func (s *shop) place(ctx context.Context, client *assent.Client, id string) error {
-	customer, item := randomAccount(), randomAccount()
+	customer, item := randomAccount(), s.chooseItem()
 	tx, err := s.begin(ctx, id, customer, item)
 	if err != nil {
 		return err
 	}
-	_, err = client.Commit(ctx, assent.Local(s.service(ordersDB), tx), assent.Submission{
-		IdempotencyKey: new("order/" + id),
-		Timeout:        paymentTimeout,
-		Operations: []assent.Operation{
-			{Service: s.service(paymentsDB), Payload: map[string]any{"op": "debit", "customer": customer, "amount": orderPrice}},
-			{Service: s.service(stockDB), Payload: map[string]any{"op": "take", "item": item, "quantity": 1}},
-		},
-	})
+	_, err = client.Commit(ctx, assent.Local(s.service(ordersDB), tx), s.submission(id, customer, item))
 	if err == nil {
 		s.placed.Add(1)
 	}
 	return err
 }
 
+// placeFirst places the same order, but reserves first.
+func (s *shop) placeFirst(ctx context.Context, client *assent.Client, id string) error {
+	customer, item := randomAccount(), s.chooseItem()
+	insert := func(ctx context.Context, tx *sql.Tx, _ *assent.Transaction) error {
+		_, err := tx.ExecContext(ctx, s.insert, id, customer, item, orderPrice)
+		return err
+	}
+	_, err := client.ReserveFirst(ctx, s.submission(id, customer, item), assent.Work(s.service(ordersDB), s.dbs[ordersDB], insert))
+	if err == nil {
+		s.placed.Add(1)
+	}
+	return err
+}
+
+func (s *shop) submission(id string, customer, item int) assent.Submission {
+	return assent.Submission{
+		IdempotencyKey: new("order/" + id),
+		Timeout:        paymentTimeout,
+		Operations: []assent.Operation{
+			{Service: s.service(paymentsDB), Payload: map[string]any{"op": "debit", "customer": customer, "amount": orderPrice}},
+			{Service: s.service(stockDB), Payload: map[string]any{"op": "take", "item": item, "quantity": 1}},
+		},
+	}
+}
+
 // placePlain makes the same writes without atomicity. The two updates run in parallel, as Assent's reservations do.
 func (s *shop) placePlain(ctx context.Context, id string) error {
-	customer, item := randomAccount(), randomAccount()
+	customer, item := randomAccount(), s.chooseItem()
 	tx, err := s.begin(ctx, id, customer, item)
 	if err != nil {
 		return err

@@ -56,7 +56,7 @@ func newShopSaga(s *shop) *shopSaga {
 
 // placeOrder stores a pending order, and waits until the relays have confirmed it.
 func (s *shopSaga) placeOrder(ctx context.Context, id string) error {
-	m, confirmed := sagaMessage{s.lastID.Add(1), id, randomAccount(), randomAccount()}, make(chan struct{})
+	m, confirmed := sagaMessage{s.lastID.Add(1), id, randomAccount(), s.chooseItem()}, make(chan struct{})
 	s.waiting.Store(m.id, confirmed)
 	tx, err := s.begin(ctx, id, m.customer, m.item)
 	if err != nil {

@@ -101,10 +101,12 @@ func TestBenchOrdersPassesItsAudit(t *testing.T) {
 	t.Parallel()
 	for _, participants := range []string{"postgres", "mysql"} {
 		t.Run(participants, func(t *testing.T) {
-			flags := paymentFlags(t, participants, "--orders inside,separate,early,saga,plain --concurrency 8 --rounds 1 --duration 300ms --warmup 50ms")
-			r := benchReport[bench.OrdersReport](t, flags...)
-			if len(r.Forms) != 5 || slices.ContainsFunc(r.Forms, func(f bench.OrderResult) bool { return f.Committed == 0 || f.Ratio <= 0 }) {
-				t.Errorf("got %+v, want commits in every form", r)
+			for orders, forms := range map[string]int{"inside,separate,early,first,saga,plain": 6, "first,saga --hot": 2} {
+				flags := paymentFlags(t, participants, "--orders "+orders+" --concurrency 8 --rounds 1 --duration 300ms --warmup 50ms")
+				r := benchReport[bench.OrdersReport](t, flags...)
+				if len(r.Forms) != forms || slices.ContainsFunc(r.Forms, func(f bench.OrderResult) bool { return f.Committed == 0 || f.Ratio <= 0 }) {
+					t.Errorf("got %+v, want commits in every form", r)
+				}
 			}
 		})
 	}
