@@ -11,6 +11,7 @@ import (
 	"net/http/httptrace"
 	"os"
 	"os/signal"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -32,37 +33,69 @@ const (
 // orderIdleTimeout leaves time to inject a fault before the coordinator calls the check by itself.
 const orderIdleTimeout = 4 * time.Second
 
+// reservingFirst in the name of an order makes it use ReserveFirst, so that stageWritten follows stageSubmitted.
+const reservingFirst = "first-"
+
 // placeLocalOrder stores an order, with a payment and a message. It calls reach at each stage, and returns what
 // the client reported: "committed", "failed", "unknown" or "lost".
 func placeLocalOrder(ctx context.Context, client *assent.Client, db *sql.DB, order string, reach func(stage string)) string {
+	submission := assent.Submission{Operations: []assent.Operation{
+		{Service: "bank", Payload: map[string]string{"op": "reserving", "id": order}},
+		{Service: "mail", Action: "send", Payload: order},
+	}}
+	write := func(ctx context.Context, tx *sql.Tx) error {
+		if _, err := tx.ExecContext(ctx, "INSERT INTO transfer VALUES ('"+order+"', 0)"); err != nil {
+			return err
+		}
+		reach(stageWritten)
+		return nil
+	}
+	if strings.Contains(order, reservingFirst) {
+		work := assent.Work("shop", db, func(ctx context.Context, tx *sql.Tx, _ *assent.Transaction) error { return write(ctx, tx) })
+		work.IdleTimeout = orderIdleTimeout
+		begin := work.Begin
+		work.Begin = func(ctx context.Context) (assent.LocalTx, error) {
+			reach(stageReady)
+			local, err := begin(ctx)
+			return reportingCommit(local, reach), err
+		}
+		_, err := client.ReserveFirst(ctx, submission, work)
+		return outcomeOfOrder(err)
+	}
+
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {
 		return "failed"
 	}
 	defer func() { _ = tx.Rollback() }() // unless it has ended
-	if _, err := tx.ExecContext(ctx, "INSERT INTO transfer VALUES ('"+order+"', 0)"); err != nil {
+	if err := write(ctx, tx); err != nil {
 		return "failed"
 	}
-	reach(stageWritten)
 	plain := assent.Local("shop", tx)
-	local := plain
+	local := reportingCommit(plain, reach)
 	local.IdleTimeout = orderIdleTimeout
 	local.Exec = func(ctx context.Context, statement string) error {
 		reach(stageReady)
 		return plain.Exec(ctx, statement)
 	}
+	_, err = client.Commit(ctx, local, submission)
+	return outcomeOfOrder(err)
+}
+
+func reportingCommit(local assent.LocalTx, reach func(stage string)) assent.LocalTx {
+	commit := local.Commit
 	local.Commit = func(ctx context.Context) error {
 		reach(stageMarked)
-		if err := plain.Commit(ctx); err != nil {
+		if err := commit(ctx); err != nil {
 			return err
 		}
 		reach(stageCommitted)
 		return nil
 	}
-	_, err = client.Commit(ctx, local, assent.Submission{Operations: []assent.Operation{
-		{Service: "bank", Payload: map[string]string{"op": "reserving", "id": order}},
-		{Service: "mail", Action: "send", Payload: order},
-	}})
+	return local
+}
+
+func outcomeOfOrder(err error) string {
 	switch {
 	case err == nil:
 		return "committed"

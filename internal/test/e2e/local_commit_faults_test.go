@@ -40,7 +40,7 @@ type decidingShop struct {
 	outcomes map[string]string // by order, as placeLocalOrder returns them
 }
 
-// In each round, one application is killed and one is frozen at every stage, and then another part fails.
+// In each round, one application is killed and one is frozen at every stage of Commit and of ReserveFirst, and then another part fails.
 func TestLocalCommitsStayAtomicUnderFaults(t *testing.T) {
 	if flag.Arg(0) == "application" {
 		freezingApplication(t, flag.Arg(1), flag.Arg(2), flag.Arg(3), flag.Arg(4))
@@ -127,6 +127,9 @@ func (s *decidingShop) startChild(name, binary string, args ...string) *child {
 	return c
 }
 
+// orderCalls has a part of an order's name for Commit, and one for ReserveFirst.
+var orderCalls = []string{"", reservingFirst}
+
 // startLoad keeps orders in flight, so that faults also strike within steps.
 func (s *decidingShop) startLoad(ctx context.Context) (stop func()) {
 	db, err := sql.Open(s.driver, s.orders.dsn)
@@ -138,7 +141,7 @@ func (s *decidingShop) startLoad(ctx context.Context) (stop func()) {
 			pace := time.NewTicker(50 * time.Millisecond)
 			defer pace.Stop()
 			for n := 0; ctx.Err() == nil; n++ {
-				order := fmt.Sprint("load-", client, "-", n)
+				order := fmt.Sprint("load-", orderCalls[client%len(orderCalls)], client, "-", n)
 				outcome := placeLocalOrder(ctx, s.client, db, order, func(string) {})
 				s.expect(order, outcome)
 				if outcome == "committed" {
@@ -168,13 +171,16 @@ func (s *decidingShop) proceed(ctx context.Context) {
 
 func (s *decidingShop) round(ctx context.Context, name string, fault func()) {
 	s.proceed(ctx)
-	stages := []string{stageWritten, stageSubmitted, stageReady, stageMarked, stageCommitted}
+	var points []string
 	killed, frozen := name+"-killed-", name+"-frozen-"
 	test, _, _ := strings.Cut(s.t.Name(), "/")
 	applications := map[string]*child{}
-	for _, stage := range stages {
-		for _, order := range []string{killed + stage, frozen + stage} {
-			applications[order] = s.startChild(order, os.Args[0], "-test.run=^"+test+"$", "application", s.driver, s.orders.dsn, order, stage)
+	for _, call := range orderCalls {
+		for _, stage := range []string{stageWritten, stageSubmitted, stageReady, stageMarked, stageCommitted} {
+			points = append(points, call+stage)
+			for _, order := range []string{killed + call + stage, frozen + call + stage} {
+				applications[order] = s.startChild(order, os.Args[0], "-test.run=^"+test+"$", "application", s.driver, s.orders.dsn, order, stage)
+			}
 		}
 	}
 	output := func(order string) string {
@@ -185,25 +191,30 @@ func (s *decidingShop) round(ctx context.Context, name string, fault func()) {
 	for order := range applications {
 		awaitText(ctx, s.t, "frozen", func() string { return output(order) })
 	}
-	for _, stage := range stages {
-		applications[killed+stage].kill()
-		s.expect(killed+stage, "failed")
+	for _, point := range points {
+		applications[killed+point].kill()
+		s.expect(killed+point, "failed")
 	}
-	s.expect(killed+stageCommitted, "committed")
+	var abandoned []string
+	for _, call := range orderCalls {
+		s.expect(killed+call+stageCommitted, "committed")
+		abandoned = append(abandoned, killed+call+stageMarked, frozen+call+stageReady, frozen+call+stageCommitted)
+	}
+	abandoned = append(abandoned, frozen+reservingFirst+stageWritten)
 	fault()
 
 	// The coordinator ends these without their applications, so one of those wakes up with a late mark.
 	await(ctx, s.t, func() error {
 		held := setOf(s.payments.reserved())
-		for _, order := range []string{killed + stageMarked, frozen + stageReady, frozen + stageCommitted} {
+		for _, order := range abandoned {
 			if held[order] {
 				return fmt.Errorf("the payment of %s is still reserved", order)
 			}
 		}
 		return nil
 	})
-	for _, stage := range stages {
-		order := frozen + stage
+	for _, point := range points {
+		order := frozen + point
 		awaitText(ctx, s.t, "outcome: ", func() string {
 			applications[order].signal(syscall.SIGCONT)
 			return output(order)

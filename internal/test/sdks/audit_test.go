@@ -12,7 +12,7 @@ import (
 type role string
 
 const (
-	roleOwn       role = "own"       // the own branch of the relay that runs the transaction
+	roleOwn       role = "own"       // the local work of the relay that runs the transaction
 	roleJoined    role = "joined"    // the own branch of a relay that it calls
 	roleOperation role = "operation" // a deferred operation
 )

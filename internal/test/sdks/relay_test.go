@@ -59,7 +59,8 @@ type transferResponse struct {
 // (the agent of its database) configure it. It serves:
 //
 //	POST /transfer  runs a transaction with the label "transfer": an own branch, calls to other relays
-//	                that join, and deferred operations. It always responds with 200 and the outcome.
+//	                that join, and deferred operations. If no relay joins, it may reserve first instead.
+//	                It always responds with 200 and the outcome.
 //	POST /join      joins the caller's transaction, and responds with 200 if that succeeded.
 //	/assent/        the participant, with the declared operation "apply".
 //	GET /health     200 once the participant is registered.
@@ -171,10 +172,8 @@ func (r *relay) serveTransfer(w http.ResponseWriter, req *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	err := r.client.Run(req.Context(), func(ctx context.Context, tx *assent.Tx) error { return r.transfer(ctx, tx, t) },
-		assent.WithLabels(map[string]string{"transfer": t.Transfer}))
 	result := committed
-	if err != nil {
+	if err := r.run(req.Context(), t); err != nil {
 		slog.Info("not committed", "transfer", t.Transfer, "error", err)
 		result = aborted
 		if errors.As(err, new(*assent.UnknownOutcomeError)) {
@@ -184,6 +183,22 @@ func (r *relay) serveTransfer(w http.ResponseWriter, req *http.Request) {
 	if err := json.NewEncoder(w).Encode(transferResponse{result}); err != nil {
 		slog.Info("the client is gone", "transfer", t.Transfer, "error", err)
 	}
+}
+
+func (r *relay) run(ctx context.Context, t transferRequest) error {
+	labels := map[string]string{"transfer": t.Transfer}
+	if len(t.Join) > 0 || t.Account%2 == 0 { // no service can join a local commit
+		return r.client.Run(ctx, func(ctx context.Context, tx *assent.Tx) error { return r.transfer(ctx, tx, t) }, assent.WithLabels(labels))
+	}
+	s := assent.Submission{Labels: labels}
+	for _, to := range t.Defer {
+		s.Operations = append(s.Operations, assent.Operation{Service: to.Service, Payload: posting{"apply", t.Transfer, to.Account, to.Amount}})
+	}
+	apply := func(ctx context.Context, local *sql.Tx, _ *assent.Transaction) error {
+		return t.applyAs(roleOwn)(ctx, local)
+	}
+	_, err := r.client.ReserveFirst(ctx, s, assent.Work(r.own.Service, r.own.DB, apply, t.lock()))
+	return err
 }
 
 func (r *relay) transfer(ctx context.Context, tx *assent.Tx, t transferRequest) error {
