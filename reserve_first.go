@@ -11,7 +11,7 @@ import (
 
 // This file is a local commit that submits before its local transaction begins:
 //
-//	take a place --> submit --> take a connection --> free the place --> the function --> run the mark --> as in local.go
+//	take a slot --> submit --> take a connection --> free the slot --> the function --> run the mark --> as in local.go
 //
 // The function may fail after the submission, so every failure before the mark releases the other services.
 
@@ -119,11 +119,11 @@ type firstCall struct {
 
 // markWork is like localCall.mark. cancel ends ctx.
 func (l *firstCall) markWork(ctx context.Context, cancel func()) (*Transaction, error) {
-	place, err := l.c.reserveLimits.of(l.work.Service).take(ctx)
+	slot, err := l.c.reserveLimits.of(l.work.Service).take(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer place.free()
+	defer slot.free()
 	got, err := l.submit(ctx)
 	if err != nil {
 		return nil, err
@@ -132,7 +132,7 @@ func (l *firstCall) markWork(ctx context.Context, cancel func()) (*Transaction, 
 	if !l.undecided {
 		return t, t.err()
 	}
-	place.keep()
+	slot.keep()
 	l.readyAt, l.allowed = time.Now(), got.timeForMark(l.work.IdleTimeout)
 
 	marked := false
@@ -141,10 +141,10 @@ func (l *firstCall) markWork(ctx context.Context, cancel func()) (*Transaction, 
 			l.rollBackLocal(ctx)
 		}
 	}()
-	if err := l.begin(ctx, cancel, place); err != nil {
+	if err := l.begin(ctx, cancel, slot); err != nil {
 		return nil, err
 	}
-	place.free()
+	slot.free()
 	if err := l.runWork(ctx, got); err != nil {
 		return nil, err
 	}
@@ -165,12 +165,12 @@ func (s *submitted) timeForMark(requestedIdle time.Duration) time.Duration {
 
 // begin takes a connection, and calls cancel if that takes too long. The last quarter of the time is left for the
 // function. Otherwise a pool that is behind would give each connection to a call that is about to expire.
-func (l *firstCall) begin(ctx context.Context, cancel func(), place *place) error {
+func (l *firstCall) begin(ctx context.Context, cancel func(), slot *slot) error {
 	wait := l.allowed * 3 / 4
 	timer := time.AfterFunc(wait, cancel)
 	defer timer.Stop()
 	var local LocalTx
-	err := place.inTurn(ctx, func() (err error) {
+	err := slot.inTurn(ctx, func() (err error) {
 		local, err = l.work.Begin(ctx)
 		return err
 	})

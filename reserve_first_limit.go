@@ -11,10 +11,10 @@ import (
 // This file keeps a burst of ReserveFirst from reserving more than the application's pool can store. Without a limit,
 // every call would wait for a connection until its idle timeout, and none would commit.
 //
-//   - A call takes a place before it submits, and frees it when it has a connection or fails.
-//   - A submission that is stuck frees its place, so that a hung service or a hot key does not hold up other calls.
+//   - A call takes a slot before it submits, and frees it when it has a connection or fails.
+//   - A submission that is stuck frees its slot, so that a hung service or a hot key does not hold up other calls.
 //     When the response arrives, the call counts again, even above the limit.
-//   - Free places go alternately to the oldest and the newest waiter. No call starves, and a new call does not queue
+//   - Free slots go alternately to the oldest and the newest waiter. No call starves, and a new call does not queue
 //     behind a whole backlog that is bound for a hung service.
 
 const (
@@ -49,18 +49,18 @@ type reserveLimit struct {
 
 	mu         sync.Mutex
 	counted    int
-	waiting    list.List // of *place, oldest first; empty unless counted >= size
+	waiting    list.List // of *slot, oldest first; empty unless counted >= size
 	newestNext bool
-	stuck      int // submissions that have freed their places, and still lack a response
+	stuck      int // submissions that have freed their slots, and still lack a response
 	// quickest is the time from a submission to its mark. A slower mark replaces it only after slowSubmission, so that
-	// the test of every place sees it.
+	// the test of every slot sees it.
 	quickest   time.Duration
 	quickestAt time.Time
 	stuckAt    time.Time // when a submission was last found stuck
 }
 
-// place is one call's share of a reserveLimit.
-type place struct {
+// slot is one call's share of a reserveLimit.
+type slot struct {
 	limit   *reserveLimit
 	granted chan struct{}
 	takenAt time.Time
@@ -72,45 +72,45 @@ type place struct {
 	responded bool // or failed
 }
 
-// take waits for a place. The caller must free it.
-func (l *reserveLimit) take(ctx context.Context) (*place, error) {
-	p := &place{limit: l, granted: make(chan struct{})}
+// take waits for a slot. The caller must free it.
+func (l *reserveLimit) take(ctx context.Context) (*slot, error) {
+	s := &slot{limit: l, granted: make(chan struct{})}
 	l.mu.Lock()
-	waiter := l.waiting.PushBack(p)
+	waiter := l.waiting.PushBack(s)
 	l.grant()
 	l.mu.Unlock()
 	select {
-	case <-p.granted:
+	case <-s.granted:
 	case <-ctx.Done():
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if ctx.Err() != nil {
 		err := fmt.Errorf("assent: nothing was submitted: %w", ended(ctx))
-		if !p.counted {
+		if !s.counted {
 			l.waiting.Remove(waiter)
 			err = fmt.Errorf("%w; %d earlier calls lack a connection (Config.ReserveFirstLimit is %d)", err, l.counted, l.size)
 		}
-		p.count(false)
+		s.count(false)
 		return nil, err
 	}
-	p.takenAt, p.slow = time.Now(), time.AfterFunc(slowSubmission, p.freeIfStuck)
-	return p, nil
+	s.takenAt, s.slow = time.Now(), time.AfterFunc(slowSubmission, s.freeIfStuck)
+	return s, nil
 }
 
-// freeIfStuck runs every slowSubmission until the submission has its response or has freed its place.
-func (p *place) freeIfStuck() {
-	l := p.limit
+// freeIfStuck runs every slowSubmission until the submission has its response or has freed its slot.
+func (s *slot) freeIfStuck() {
+	l := s.limit
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case p.responded:
-	case l.isStuck(time.Since(p.takenAt)):
-		p.stuck, l.stuckAt = true, time.Now()
+	case s.responded:
+	case l.isStuck(time.Since(s.takenAt)):
+		s.stuck, l.stuckAt = true, time.Now()
 		l.stuck++
-		p.count(false)
+		s.count(false)
 	default:
-		p.slow.Reset(slowSubmission)
+		s.slow.Reset(slowSubmission)
 	}
 }
 
@@ -128,7 +128,7 @@ func (l *reserveLimit) isStuck(waited time.Duration) bool {
 	return l.stuck < maxStuckInSilence*l.size // no marks arrive, so one service may hang, or Assent may be swamped
 }
 
-// grant gives the free places to waiters. It requires mu.
+// grant gives the free slots to waiters. It requires mu.
 func (l *reserveLimit) grant() {
 	for l.counted < l.size && l.waiting.Len() > 0 {
 		next := l.waiting.Front()
@@ -136,58 +136,58 @@ func (l *reserveLimit) grant() {
 			next = l.waiting.Back()
 		}
 		l.newestNext = !l.newestNext
-		p := l.waiting.Remove(next).(*place) //nolint:forcetypeassert // the list has nothing else
-		p.counted = true
+		s := l.waiting.Remove(next).(*slot) //nolint:forcetypeassert // the list has nothing else
+		s.counted = true
 		l.counted++
-		close(p.granted)
+		close(s.granted)
 	}
 }
 
-// count sets whether p counts against the limit. It requires limit.mu.
-func (p *place) count(counted bool) {
+// count sets whether s counts against the limit. It requires limit.mu.
+func (s *slot) count(counted bool) {
 	switch {
-	case counted && !p.counted:
-		p.limit.counted++
-	case !counted && p.counted:
-		p.limit.counted--
+	case counted && !s.counted:
+		s.limit.counted++
+	case !counted && s.counted:
+		s.limit.counted--
 	}
-	p.counted = counted
-	p.limit.grant()
+	s.counted = counted
+	s.limit.grant()
 }
 
 // keep makes a call that has its mark count until free.
-func (p *place) keep() {
-	l := p.limit
+func (s *slot) keep() {
+	l := s.limit
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if took := time.Since(p.takenAt); took < l.quickest || time.Since(l.quickestAt) > slowSubmission {
+	if took := time.Since(s.takenAt); took < l.quickest || time.Since(l.quickestAt) > slowSubmission {
 		l.quickest, l.quickestAt = took, time.Now()
 	}
-	p.respond(true)
+	s.respond(true)
 }
 
 // free may be called more than once.
-func (p *place) free() {
-	p.limit.mu.Lock()
-	defer p.limit.mu.Unlock()
-	p.respond(false)
+func (s *slot) free() {
+	s.limit.mu.Lock()
+	defer s.limit.mu.Unlock()
+	s.respond(false)
 }
 
 // respond requires limit.mu.
-func (p *place) respond(counted bool) {
-	p.slow.Stop()
-	if p.stuck {
-		p.limit.stuck--
+func (s *slot) respond(counted bool) {
+	s.slow.Stop()
+	if s.stuck {
+		s.limit.stuck--
 	}
-	p.stuck, p.responded = false, true
-	p.count(counted)
+	s.stuck, s.responded = false, true
+	s.count(counted)
 }
 
 // inTurn calls connect when the call may wait inside the pool, unless ctx ends first.
-func (p *place) inTurn(ctx context.Context, connect func() error) error {
+func (s *slot) inTurn(ctx context.Context, connect func() error) error {
 	select {
-	case p.limit.poolWaiters <- struct{}{}:
-		defer func() { <-p.limit.poolWaiters }()
+	case s.limit.poolWaiters <- struct{}{}:
+		defer func() { <-s.limit.poolWaiters }()
 	case <-ctx.Done():
 	}
 	if err := ctx.Err(); err != nil {

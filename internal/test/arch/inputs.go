@@ -126,6 +126,7 @@ var RawInputs = map[string]string{
 	"cmd/assent.keepHeapAbove":      "checks whether a variable of the Go runtime is set",
 	"cmd/assent.addSyncThread":      "checks whether a variable of the Go runtime is set",
 
+	"..submitted.timeForMark":                     "reads a node's response",
 	"discovery.Config.complete":                   "Split is input.List",
 	"discovery.RefusedError.readDetail":           "reads a node's response",
 	"participant.binding.inDoubt":                 "reads a node's request",

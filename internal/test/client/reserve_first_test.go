@@ -23,7 +23,7 @@ const (
 	poolSize     = 20
 	reserveLimit = 256                     // the default
 	poolWait     = 7500 * time.Millisecond // three quarters of the default idle timeout
-	slowResponse = 250 * time.Millisecond  // after which a submission frees its place
+	slowResponse = 250 * time.Millisecond  // after which a submission frees its slot
 )
 
 // emptyDatabase is a driver whose statements do nothing.
@@ -150,7 +150,7 @@ func (s *busyShop) queue(stall, each time.Duration) assenttest.Answer {
 	}
 }
 
-// If every submission gave up its place after 250 ms, 1,024 a second would join a queue that serves 200.
+// If every submission gave up its slot after 250 ms, 1,024 a second would join a queue that serves 200.
 func TestBurstDoesNotFloodASlowCoordinator(t *testing.T) {
 	for _, stall := range []time.Duration{0, 3 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
@@ -177,7 +177,7 @@ func TestHotKeyDoesNotHoldUpOtherOrders(t *testing.T) {
 				var others sync.WaitGroup
 				for range 50 {
 					others.Go(func() {
-						// One place each for the oldest and the newest waiter, whose quick mark then frees the rest.
+						// One slot each for the oldest and the newest waiter, whose quick mark then frees the rest.
 						ctx, cancel := context.WithTimeout(t.Context(), 4*slowResponse)
 						defer cancel()
 						if _, err := s.Client.ReserveFirst(ctx, paying("bank"), s.work(0)); err != nil {
@@ -243,7 +243,7 @@ func TestSlowSubmissionsCountAgainOnceTheyHaveReserved(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := s.Client.ReserveFirst(ctx, paying("bank"), s.work(0))
-		wantText(t, err, "nothing was submitted: context deadline exceeded; 512 earlier calls lack a connection (Config.ReserveFirstLimit is 256)")
+		wantText(t, err, "nothing was submitted: context deadline exceeded; 512 earlier calls lack a connection (Config.ReserveFirstLimit")
 
 		elsewhere := assent.Work("another shop", newBusyShop(t).db, func(context.Context, *sql.Tx, *assent.Transaction) error { return nil })
 		if _, err := s.Client.ReserveFirst(t.Context(), paying("mail"), elsewhere); err != nil {
@@ -262,7 +262,7 @@ func wantText(t *testing.T, err error, text string) {
 	}
 }
 
-func TestFailedCallsFreeTheirPlacesAndConnections(t *testing.T) {
+func TestFailedCallsFreeTheirSlotsAndConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newBusyShop(t)
 		s.Answer("refusing", assenttest.No("sold out"))

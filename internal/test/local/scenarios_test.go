@@ -172,9 +172,10 @@ func (s *system) checkReserveFirstScenario(t *testing.T, scenario scenario, work
 		return addRows(ctx, local, verb, rows)
 	}
 	order := assent.NewID()
-	_, err := s.Client.ReserveFirst(t.Context(), payment(order), work(func(ctx context.Context, local assent.LocalTx, _ *assent.Transaction) error {
+	steps := work(func(ctx context.Context, local assent.LocalTx, _ *assent.Transaction) error {
 		return runSteps(ctx, t, local, scenario["steps"], ignoreAdd)
-	}))
+	})
+	_, err := s.Client.ReserveFirst(t.Context(), payment(order), steps)
 
 	want, payments := strings.Fields(scenario["stored"]), 1
 	switch {
