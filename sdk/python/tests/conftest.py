@@ -60,7 +60,7 @@ def django_database(database):
     pooled = options | {"OPTIONS": {"pool": {"min_size": 2, "timeout": 180}}}
     databases = {"default": options, "second": dict(options), "pooled": pooled}
     databases["sqlite"] = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
-    settings.configure(DATABASES=databases)
+    settings.configure(DATABASES=databases, INSTALLED_APPS=["stockroom"])
     django.setup()
     yield
     connection.close()

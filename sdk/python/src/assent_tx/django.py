@@ -17,6 +17,7 @@ from ._admission import Admission, admission_for
 from ._checkout import Wait
 from ._database import Database, Hook, Local, SwallowedError, check_open, is_standby
 from ._django_commit import Submission, atomic, current_submission
+from ._django_counters import protect_counters
 from ._django_pool import connect
 from ._django_requests import AtomicRequests
 from ._django_reserve import reserve_first
@@ -25,7 +26,15 @@ from ._io import watch_forks
 from ._schema import SUPPORTED
 from ._web import MAX_BODY, Request, Response
 
-__all__ = ["AtomicRequests", "Django", "Submission", "atomic", "current_submission", "reserve_first"]
+__all__ = [
+    "AtomicRequests",
+    "Django",
+    "Submission",
+    "atomic",
+    "current_submission",
+    "protect_counters",
+    "reserve_first",
+]
 
 
 def _call(connection: BaseDatabaseWrapper, function: str, *arguments: str | None) -> str:
