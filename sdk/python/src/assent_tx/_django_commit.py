@@ -10,6 +10,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ._added import Addition, BeforeCommit, snapshot
 from ._client import Client
 from ._django_additions import fetch, tracer_for
+from ._django_callers import what_to_wrap
 from ._errors import OutcomeUnknown, UsageError
 from ._io import Coro, block
 from ._local_commit import CommitOptions, needs_submission
@@ -20,10 +21,6 @@ from ._recorder import Recorder
 T = TypeVar("T")
 
 _ROLLED_BACK = "the block is rolled back, because it ignored an error or called set_rollback(True)"
-_NOT_OUTERMOST = (
-    "only the outermost transaction can decide: leave Django's atomic(), "
-    "or add the middleware AtomicRequests if you use ATOMIC_REQUESTS"
-)
 _HAS_SESSION_STATE = (
     "SELECT EXISTS (SELECT FROM pg_cursors WHERE is_holdable)"
     " OR EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid())"
@@ -68,9 +65,10 @@ def current_submission(using: str = DEFAULT_DB_ALIAS) -> Submission:
     """Return the submission of the `atomic` block that this thread has open on the database `using`."""
     if current := blocks.get(connections[using]):
         return current.submission
+    advice = what_to_wrap() or "call this inside assent_tx.django.atomic"
     raise UsageError(
-        f"no local commit is open on the database {using!r}: "
-        "call this inside assent_tx.django.atomic, or in a view under the middleware AtomicRequests"
+        f"no local commit is open on the database {using!r}: {advice}; "
+        "for views under ATOMIC_REQUESTS, add the middleware AtomicRequests"
     )
 
 
@@ -102,7 +100,7 @@ def atomic(
         with transaction.atomic(using):
             yield outer.submission
         return
-    client = client_for(connection, client, _NOT_OUTERMOST)
+    client = client_for(connection, client, _not_outermost)
     with ExitStack() as outermost:
         local = Block(connection, service, outermost, client._protocol.local)
         local.open()
@@ -113,7 +111,15 @@ def atomic(
             local.submission.transaction = block(client._local_commit(local, service, options).run())
 
 
-def client_for(connection: Any, client: Client[Any], rejection: str) -> Client[Any]:
+def _not_outermost() -> str:
+    advice = what_to_wrap() or "replace the outermost transaction.atomic() with assent_tx.django.atomic"
+    return (
+        f"only the outermost transaction can decide: {advice}; "
+        "for views under ATOMIC_REQUESTS, add the middleware AtomicRequests"
+    )
+
+
+def client_for(connection: Any, client: Client[Any], rejection: Callable[[], str]) -> Client[Any]:
     """Check that a block can own the transaction, or that the one around it is a test's."""
     # get_autocommit() would take a connection.
     autocommit = connection.settings_dict["AUTOCOMMIT"] if connection.connection is None else connection.autocommit
@@ -125,7 +131,7 @@ def client_for(connection: Any, client: Client[Any], rejection: str) -> Client[A
         return client if isinstance(client, Recorder) else Recorder()
     if isinstance(client, Recorder) and not any(of_test_case):
         return client
-    raise UsageError(rejection)
+    raise UsageError(rejection())
 
 
 class Block:

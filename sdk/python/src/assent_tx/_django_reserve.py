@@ -49,7 +49,7 @@ def reserve_first(
         raise UsageError("Django's transactions are synchronous, so reserve_first needs a Client")
     if connection in blocks:
         raise UsageError(_INSIDE)
-    client = client_for(connection, client, _INSIDE)
+    client = client_for(connection, client, lambda: _INSIDE)
     local = _ReservingBlock(connection, service, ExitStack(), client._protocol.local)
     local.release()
     with local.running_hooks(), client._reserve_first(local, service, options).blocking(operations) as transaction:
