@@ -1,10 +1,13 @@
 """The pytest plugin."""
 
 from collections.abc import Iterator
+from contextlib import ExitStack
 
 import pytest
 
 from .testing import Coordinator
+
+_prepared = pytest.StashKey[set[str]]()  # the aliases of the databases that have a table of holds
 
 
 @pytest.fixture(scope="session")
@@ -12,3 +15,41 @@ def assent_coordinator() -> Iterator[Coordinator]:
     """A running coordinator. Pass its `url` to clients and participants."""
     with Coordinator() as coordinator:
         yield coordinator
+
+
+@pytest.fixture
+def assent_holds(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Creates the table of holds in the test's databases, and empties it after the test. It needs pytest-django."""
+    from . import _django_holds as holds  # Django is optional
+
+    blocker = request.getfixturevalue("django_db_blocker")
+    aliases = [alias for alias in _test_databases(request) if holds.can_have_holds(alias)]
+    prepared = request.session.stash.setdefault(_prepared, set())
+    for alias in aliases:
+        if alias not in prepared:
+            request.getfixturevalue("django_db_setup")
+            with blocker.unblock():
+                holds.create_empty_table(alias)
+            prepared.add(alias)
+    yield
+    with blocker.unblock(), ExitStack() as cleanup:
+        for alias in aliases:
+            cleanup.callback(holds.delete_holds, alias)
+
+
+def _test_databases(request: pytest.FixtureRequest) -> list[str]:
+    """Return the aliases that pytest-django lets the test use. Any other alias may still point at a real database."""
+    from django.db import DEFAULT_DB_ALIAS, connections
+    from django.test import TransactionTestCase
+
+    if request.cls and issubclass(request.cls, TransactionTestCase):
+        aliases = request.cls.databases
+    elif marker := request.node.get_closest_marker("django_db"):
+        aliases = marker.kwargs.get("databases")
+    elif {"db", "transactional_db", "live_server"}.intersection(request.fixturenames):
+        aliases = None
+    else:
+        return []
+    if aliases is None:
+        return [DEFAULT_DB_ALIAS]
+    return list(connections if aliases == "__all__" else aliases)
