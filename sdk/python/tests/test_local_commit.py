@@ -210,8 +210,11 @@ def test_django_savepoints_and_hooks_work_as_usual(client: Client[Any], stored: 
 def test_django_example_of_the_guide(client: Client[Any], stored: Stored) -> None:
     example = guide_example("orders.py")
     example.update(assent=client, Operation=lambda *_: pay())
-    example["place"](SimpleNamespace(cart_id=uuid.uuid4(), price=70, save=lambda: django_insert("order")))
-    assert stored() == BOTH
+    mails = []
+    order = SimpleNamespace(cart_id=uuid.uuid4(), price=70, save=lambda: django_insert("order"))
+    order.send_confirmation = lambda: mails.append(stored())
+    example["place"](order)
+    assert (stored(), mails) == (BOTH, [BOTH])
 
 
 @pytest.mark.usefixtures("django_database")

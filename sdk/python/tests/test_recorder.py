@@ -79,6 +79,22 @@ def test_example_of_the_guide_stores_a_result(
     assert (notes(), order.charge_id) == (["order"], "from pay")
 
 
+@pytest.mark.usefixtures("django_database")
+def test_django_example_pays_only_for_an_order(notes: Callable[[], list[str]], monkeypatch: Any) -> None:
+    from django.db import IntegrityError
+
+    from assent_tx.django import atomic
+
+    recorder = Recorder()
+    monkeypatch.setitem(sys.modules, "orders", SimpleNamespace(assent=recorder))
+    place_order = guide_example("placing.py")["place_order"]
+    cart = SimpleNamespace(id=1, price=5, order_set=SimpleNamespace(create=lambda price: django_insert("order")))
+    for _ in range(2):
+        with atomic(recorder, "shop-db"), suppress(IntegrityError):  # a view that catches the order's failure
+            place_order(cart)
+    assert (notes(), [each.idempotency_key for each in recorder.submissions]) == (["order"], ["cart/1"])
+
+
 def test_other_calls_are_rejected() -> None:
     with Recorder() as recorder, pytest.raises(UsageError, match="only local commits"):
         recorder.submit([pay()])
