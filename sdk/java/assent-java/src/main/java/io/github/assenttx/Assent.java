@@ -12,7 +12,9 @@ import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.Supplier;
 import javax.sql.DataSource;
@@ -44,6 +46,9 @@ public final class Assent {
   private final boolean trackSavepoints;
   private final boolean lateConstraints;
   private final @Nullable Recorder recorder;
+  private final int reserveFirstLimit;
+  /** By deciding service. */
+  private final Map<String, ReserveFirstLimit> limits = new ConcurrentHashMap<>();
   private final Ids ids = new Ids();
 
   /** The function of a transaction that returns a value. */
@@ -64,6 +69,12 @@ public final class Assent {
     T call(Connection db, Operations operations) throws E, SQLException;
   }
 
+  /** The function of {@link Assent#reserveFirst}. {@code reserved} has the results of the operations. */
+  @FunctionalInterface
+  public interface ReservedFunction<T extends @Nullable Object, E extends Throwable> {
+    T call(Connection db, Transaction reserved) throws E, SQLException;
+  }
+
   private Assent(Builder builder, Nodes nodes, @Nullable Supplier<String> token) {
     this.nodes = nodes;
     this.token = token;
@@ -76,6 +87,7 @@ public final class Assent {
     this.trackSavepoints = builder.trackSavepoints;
     this.lateConstraints = builder.lateConstraints;
     this.recorder = builder.recorder;
+    this.reserveFirstLimit = builder.reserveFirstLimit;
   }
 
   /** Returns a builder whose defaults come from the environment: {@code ASSENT_URL}, {@code ASSENT_TOKEN} and so on. */
@@ -177,14 +189,56 @@ public final class Assent {
    */
   public <T extends @Nullable Object, E extends Throwable> T commit(String service, DataSource source, LocalFunction<T, E> work)
       throws E, SQLException {
-    return new JdbcCommit(this, service, source).run(work);
+    return new JdbcCommit(source, connector -> localCommit(service, connector.begin(null))).run(work);
+  }
+
+  /**
+   * Submits the operations, and takes a connection only once they are ready. It then runs the function once in a new local transaction,
+   * commits that atomically with the operations, and returns the function's result. After a refusal or a duplicate, the function never
+   * runs. Any exception rolls back and cancels the operations. The connection is released right after the COMMIT.
+   *
+   * <p>The {@linkplain TxOptions#idleTimeout idle timeout} covers the function and the wait for the connection, which may take three
+   * quarters of it. The {@linkplain TxOptions#deadline deadline} covers all waits before the function, and begins again at the COMMIT.
+   *
+   * @param service the name of the agent on the database
+   * @throws SQLException with the state AS011 if the function has ended its transaction or, on PostgreSQL, has written nothing
+   * @throws IllegalStateException if the function adds an operation, or the thread is in another function of this SDK
+   * @throws LocalCommitLostException if the agent does not find the commit that the database has confirmed
+   */
+  public <T extends @Nullable Object, E extends Throwable> T reserveFirst(String service, DataSource source, TxOptions options,
+      List<Operation> operations, ReservedFunction<T, E> work) throws E, SQLException {
+    Objects.requireNonNull(source, "source");
+    Objects.requireNonNull(work, "work");
+    try (ReservedCommit reserved = reservedCommit(service, options, operations, null)) {
+      return new JdbcCommit(source, reserved::begin).<T, E>run((db, closed) -> work.call(db, reserved.transaction()));
+    }
   }
 
   /** Returns the steps of {@link #commit}, for a framework that commits the connection itself. */
   public LocalCommit localCommit(String service, Connection connection) {
-    Decider decider = recorder == null ? new CoordinatorDecider(this, service, failFast, background)
-        : new RecordingDecider(recorder, payloads, service, newId());
+    return localCommit(decider(service), service, connection);
+  }
+
+  private LocalCommit localCommit(Decider decider, String service, Connection connection) {
     return new LocalCommit(decider, payloads, service, connection, trackSavepoints, failFast, lateConstraints);
+  }
+
+  /**
+   * Submits like {@link #reserveFirst}, and returns its other steps, for a framework that begins and commits the transaction itself.
+   *
+   * @param defaultDeadline applies unless the options have a {@link TxOptions#deadline}
+   */
+  public ReservedCommit reservedCommit(String service, TxOptions options, List<Operation> operations, @Nullable Duration defaultDeadline) {
+    ReservedCommit.check(options, operations);
+    ReserveFirstLimit limit = limits.computeIfAbsent(service, key -> new ReserveFirstLimit(reserveFirstLimit));
+    Decider decider = decider(service);
+    return new ReservedCommit(decider, limit, options, operations, options.submissionDeadline(defaultDeadline),
+        connection -> localCommit(decider, service, connection));
+  }
+
+  private Decider decider(String service) {
+    return recorder == null ? new CoordinatorDecider(this, service, failFast, background)
+        : new RecordingDecider(recorder, payloads, service, newId());
   }
 
   public <E extends Throwable> void run(Task<E> task) throws E {
@@ -401,6 +455,7 @@ public final class Assent {
     private boolean returnEarly;
     private boolean trackSavepoints = true;
     private boolean lateConstraints;
+    private int reserveFirstLimit = 256;
     private @Nullable Recorder recorder;
     private Supplier<Map<String, String>> trace = Map::of;
 
@@ -481,6 +536,18 @@ public final class Assent {
      */
     public Builder returnEarly(boolean value) {
       returnEarly = value;
+      return this;
+    }
+
+    /**
+     * Sets how many calls of {@link Assent#reserveFirst} may have submitted and lack a connection, for each deciding service. Further calls
+     * wait before they submit. Keep it well above the pool's size. The default is 256.
+     */
+    public Builder reserveFirstLimit(int value) {
+      if (value < 1) {
+        throw new IllegalArgumentException("reserveFirstLimit must be at least 1");
+      }
+      reserveFirstLimit = value;
       return this;
     }
 

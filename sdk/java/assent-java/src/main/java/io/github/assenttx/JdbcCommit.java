@@ -3,25 +3,39 @@ package io.github.assenttx;
 import java.lang.System.Logger.Level;
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.util.Objects;
 import javax.sql.DataSource;
 import org.jspecify.annotations.Nullable;
 
 /** A local commit on a connection of its own, which returns to its pool before the coordinator is asked for the outcome. */
 final class JdbcCommit {
-  private final JdbcTransaction transaction;
   private final Connection connection;
   private final LocalCommit local;
+  private @Nullable JdbcTransaction transaction;
   private boolean marked;
 
-  JdbcCommit(Assent assent, String service, DataSource source) throws SQLException {
-    transaction = JdbcTransaction.begin(source);
-    connection = transaction.connection();
+  /** Has the connector begin the transaction, and returns the steps of its commit. */
+  @FunctionalInterface
+  interface Start {
+    LocalCommit begin(ReservedCommit.Connector connector) throws SQLException;
+  }
+
+  JdbcCommit(DataSource source, Start start) throws SQLException {
     try {
-      local = assent.localCommit(service, connection);
-    } catch (RuntimeException e) {
+      local = start.begin(level -> connect(source, level));
+    } catch (Throwable failure) {
       release();
-      throw e;
+      throw failure;
     }
+    connection = Objects.requireNonNull(transaction).connection();
+  }
+
+  private Connection connect(DataSource source, Database.@Nullable Isolation level) throws SQLException {
+    transaction = JdbcTransaction.begin(source);
+    if (level != null) {
+      Sql.execute(transaction.connection(), "SET TRANSACTION ISOLATION LEVEL " + level.name().replace('_', ' '));
+    }
+    return transaction.connection();
   }
 
   <T extends @Nullable Object, E extends Throwable> T run(Assent.LocalFunction<T, E> work) throws E, SQLException {
@@ -74,7 +88,9 @@ final class JdbcCommit {
   /** The transaction has ended by now, so a failure here says nothing about its outcome. */
   private void release() {
     try {
-      transaction.end(LocalTransaction.End.ROLLBACK);
+      if (transaction != null) {
+        transaction.end(LocalTransaction.End.ROLLBACK);
+      }
     } catch (SQLException | RuntimeException e) {
       Assent.LOG.log(Level.DEBUG, "cannot reset the connection of a local commit", e);
     }

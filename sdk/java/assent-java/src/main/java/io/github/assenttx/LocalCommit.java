@@ -30,6 +30,8 @@ public final class LocalCommit {
   private @Nullable Deadline limit;
   /** Set by the submission. */
   private @Nullable Deadline deadline;
+  /** Set if the submission has preceded the local transaction. */
+  private @Nullable ReservedMark reserved;
   private boolean prepared;
   private boolean detached;
 
@@ -42,6 +44,13 @@ public final class LocalCommit {
     this.added = new Operations(connection, payloads, asksDatabase);
     this.failFast = failFast;
     this.lateConstraints = lateConstraints;
+  }
+
+  /** Continues a submission that has preceded the local transaction. */
+  void adopt(ReservedMark mark) {
+    reserved = mark;
+    added.reject("reserving first has already submitted the operations: pass all of them to that call, and read their results from the "
+        + "function's argument. If they follow from the local work, use Assent.commit, or LocalCommits in a plain @Transactional");
   }
 
   /** Returns a copy of an operation that later changes to its payload do not affect. */
@@ -85,6 +94,10 @@ public final class LocalCommit {
    * If nothing is left to submit, it returns false, and the local transaction needs no further steps.
    */
   public boolean markAdded(Runnable flush) throws SQLException {
+    if (reserved != null) {
+      markReserved(reserved);
+      return true;
+    }
     List<Operation> operations = added.close();
     TxOptions options = added.options();
     if (operations.isEmpty() && options == null) {
@@ -98,8 +111,16 @@ public final class LocalCommit {
     return true;
   }
 
+  /** The wait for the outcome gets a new deadline, because the earlier waits and the function may have used up the first. */
+  private void markReserved(ReservedMark mark) throws SQLException {
+    added.checkUnchanged();
+    mark.write(service, lateConstraints);
+    deadline = mark.options().nextDeadline(Assent.SUBMIT_TIMEOUT);
+    prepared = true;
+  }
+
   private Json submit(TxOptions options, List<Operation> operations) throws SQLException {
-    if (deadline != null) {
+    if (deadline != null || reserved != null) {
       throw new IllegalStateException("a local commit can be marked only once");
     }
     if (options.id != null || options.isolation != null) {
@@ -115,7 +136,7 @@ public final class LocalCommit {
       Sql.execute(connection, "SET CONSTRAINTS ALL IMMEDIATE");
     }
     deadline = options.nextDeadline(Assent.SUBMIT_TIMEOUT);
-    Deadline until = options.deadline == null && defaultDeadline != null ? Deadline.after(defaultDeadline) : deadline;
+    Deadline until = options.submissionDeadline(defaultDeadline);
     Json response = decider.submit(options, operations, limit == null ? until : until.orEarlier(limit));
     prepared = true;
     return response;
@@ -146,11 +167,14 @@ public final class LocalCommit {
     try {
       Sql.execute(connection, response.get("mark").get("sql").string());
     } catch (SQLException e) {
-      boolean foreign = String.valueOf(e.getSQLState()).matches("AS010|3F000|42883|42000");
-      String hint = foreign ? ": check that the agent of " + service + " uses this database" : "";
-      String id = response.get("id").string();
-      throw new SQLException("cannot write the mark of transaction " + id + ": " + Sql.message(e) + hint, e.getSQLState(), e);
+      throw markFailure(e, service, response);
     }
+  }
+
+  static SQLException markFailure(SQLException e, String service, Json response) {
+    String hint = Sql.lacksMark(e) ? ": check that the agent of " + service + " uses this database" : "";
+    String id = response.get("id").string();
+    return new SQLException("cannot write the mark of transaction " + id + ": " + Sql.message(e) + hint, e.getSQLState(), e);
   }
 
   /**

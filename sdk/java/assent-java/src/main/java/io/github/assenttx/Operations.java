@@ -23,7 +23,8 @@ public final class Operations {
   private final Map<Object, Integer> savepoints = new WeakHashMap<>();
   private @Nullable Records records;
   private int recordCount;
-  private boolean closed;
+  /** Why nothing more can be added. */
+  private @Nullable String rejection;
   private @Nullable IllegalStateException lateAddition;
 
   /** Work that needs the results of the operations. */
@@ -93,8 +94,8 @@ public final class Operations {
   }
 
   private void append(@Nullable TxOptions options, List<Operation> operations, @Nullable Callback callback) throws SQLException {
-    if (closed) {
-      lateAddition = new IllegalStateException("the operations are already submitted, so nothing can be added to them");
+    if (rejection != null) {
+      lateAddition = new IllegalStateException(rejection);
       throw lateAddition;
     }
     if (options != null && options() != null && options() != options) {
@@ -130,8 +131,12 @@ public final class Operations {
 
   /** Rejects further additions, and returns the operations that have survived. */
   List<Operation> close() throws SQLException {
-    closed = true;
+    reject("the operations are already submitted, so nothing can be added to them");
     return pending();
+  }
+
+  void reject(String message) {
+    rejection = message;
   }
 
   @Nullable TxOptions options() {

@@ -35,7 +35,7 @@ public final class Recorder {
     return List.copyOf(submissions);
   }
 
-  /** Sets the source of each operation's result, for {@link Operations#beforeCommit}. By default, all results are null. */
+  /** Sets the source of each operation's result, for callbacks and functions that get them. By default, all results are null. */
   public synchronized void results(Function<Operation, @Nullable Object> resultOf) {
     results = resultOf;
   }

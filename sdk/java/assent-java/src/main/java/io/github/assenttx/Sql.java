@@ -54,6 +54,16 @@ final class Sql {
     }
   }
 
+  /** Runs a query and further statements in one round trip, and returns the query's first value. */
+  static @Nullable String firstValue(Connection connection, String sql) throws SQLException {
+    try (Statement statement = connection.createStatement()) {
+      statement.setEscapeProcessing(false);
+      statement.execute(sql);
+      ResultSet row = statement.getResultSet();
+      return row.next() ? row.getString(1) : null;
+    }
+  }
+
   /** Returns the rows of a query that has two columns. */
   static List<List<String>> rows(Connection connection, String sql) throws SQLException {
     try (Statement statement = connection.createStatement()) {
@@ -77,6 +87,11 @@ final class Sql {
 
   static boolean lacksTables(SQLException e) {
     return String.valueOf(e.getSQLState()).matches("42P01|42S02|AS005") && TABLE.matcher(message(e)).find();
+  }
+
+  /** Returns whether a mark has failed because the database is not that of its agent. */
+  static boolean lacksMark(SQLException e) {
+    return String.valueOf(e.getSQLState()).matches("AS010|3F000|42883|42000");
   }
 
   /** Returns whether an earlier error has aborted the transaction. */

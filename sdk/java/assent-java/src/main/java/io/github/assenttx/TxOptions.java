@@ -76,7 +76,7 @@ public final class TxOptions {
     return with(o -> o.repeatable = Objects.requireNonNull(condition, "condition"));
   }
 
-  /** Sets the isolation level of the own branch. The default is that of its {@link Database}. */
+  /** Sets the isolation level of an own branch, or of {@link Assent#reserveFirst}. The default is that of its {@link Database} or pool. */
   public TxOptions isolation(Database.Isolation level) {
     return with(o -> o.isolation = level);
   }
@@ -96,6 +96,11 @@ public final class TxOptions {
   /** Returns the deadline of a try that begins now. */
   Deadline nextDeadline(Duration defaultTimeout) {
     return Deadline.after(deadline != null ? deadline : (timeout == null ? defaultTimeout : timeout).plusSeconds(10));
+  }
+
+  /** Returns the deadline of a local commit's submission. A framework's default applies unless these options have a deadline. */
+  Deadline submissionDeadline(@Nullable Duration fallback) {
+    return deadline == null && fallback != null ? Deadline.after(fallback) : nextDeadline(Assent.SUBMIT_TIMEOUT);
   }
 
   private static Duration positive(Duration value) {

@@ -31,6 +31,7 @@ import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Configuration;
+import org.springframework.context.annotation.DependsOn;
 import org.springframework.context.annotation.Import;
 import org.springframework.context.annotation.Lazy;
 import org.springframework.context.annotation.Role;
@@ -52,7 +53,7 @@ public class AssentAutoConfiguration {
   @ConditionalOnMissingBean
   Assent assent(AssentProperties properties, ObjectProvider<Database> database, Codec codec, ObjectProvider<AssentCustomizer> customizers) {
     Assent.Builder builder = Assent.builder().codec(codec).lenientJoins(properties.legacy())
-        .failFast(properties.failFast()).returnEarly(properties.returnEarly())
+        .failFast(properties.failFast()).returnEarly(properties.returnEarly()).reserveFirstLimit(properties.reserveFirstLimit())
         .trackSavepoints(properties.trackSavepoints()).lateConstraints(properties.lateConstraints());
     if (!properties.endpoints().isEmpty()) {
       builder.endpoints(properties.endpoints().toArray(String[]::new));
@@ -97,6 +98,15 @@ public class AssentAutoConfiguration {
     listeners.add(new LocalCommitListener(assent, service, connections, properties, cacheCheck(beans, source, properties)));
     configurable.setTransactionExecutionListeners(listeners);
     return new LocalCommits();
+  }
+
+  @Bean
+  @Lazy // a test that replaces LocalCommits may have no database
+  @DependsOn("assentLocalCommits") // which installs the listener
+  @ConditionalOnProperty("assent.decided-by")
+  ReserveFirstTemplate assentReserveFirstTemplate(Assent assent, AssentProperties properties, DataSource source,
+      PlatformTransactionManager manager) {
+    return new ManagedReserveFirst(assent, properties, source, manager);
   }
 
   @Bean

@@ -24,13 +24,14 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param returnEarly Whether local commits return right after their COMMIT, and request the check in the background.
  * @param trackSavepoints Whether to ask the database which operations have survived savepoints in plain SQL.
  * @param lateConstraints Whether PostgreSQL checks a local commit's deferred constraints only at its COMMIT.
+ * @param reserveFirstLimit How many calls of ReserveFirstTemplate may have submitted and lack a connection.
  */
 @ConfigurationProperties("assent")
 public record AssentProperties(@DefaultValue("true") boolean enabled, @DefaultValue List<String> endpoints, @Nullable String own,
     @Nullable Integer poolSize, @DefaultValue("READ_COMMITTED") Database.Isolation isolation, @Nullable Duration deadline,
     @DefaultValue("WARN") Unjoined unjoinedRequests, @DefaultValue Service participant, @Nullable String compatibility,
     @Nullable String decidedBy, boolean failFast, boolean returnEarly, @DefaultValue("true") boolean trackSavepoints,
-    boolean lateConstraints) {
+    boolean lateConstraints, @DefaultValue("256") int reserveFirstLimit) {
   /** Rejects an unknown release. */
   public AssentProperties {
     if (compatibility != null && !compatibility.isEmpty() && !compatibility.matches("0\\.[45](\\.0)?")) {

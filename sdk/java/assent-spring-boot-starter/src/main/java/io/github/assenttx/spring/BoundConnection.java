@@ -25,7 +25,7 @@ final class BoundConnection {
   private final boolean plainJdbc;
   private final ConnectionHolder original;
   /** Null unless the connection may be released early. */
-  private final @Nullable Defaults defaults;
+  private @Nullable Defaults defaults;
   private ConnectionHolder holder;
   /** Remembered, because after the transaction a session would connect again just to return a connection. */
   private @Nullable Connection used;
@@ -79,6 +79,11 @@ final class BoundConnection {
     if (holder != original) {
       install(original);
     }
+  }
+
+  /** Permits {@link #release} for this transaction alone. */
+  void allowRelease(Defaults settings) {
+    defaults = settings;
   }
 
   /** A holder is open while the application has taken the connection from it, and may still use it. */

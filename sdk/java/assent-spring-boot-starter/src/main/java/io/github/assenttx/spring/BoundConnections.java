@@ -1,11 +1,9 @@
 package io.github.assenttx.spring;
 
-import java.sql.SQLException;
 import java.util.Collections;
 import java.util.Set;
 import java.util.WeakHashMap;
 import javax.sql.DataSource;
-import org.apache.commons.logging.LogFactory;
 import org.jspecify.annotations.Nullable;
 import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
@@ -23,23 +21,20 @@ final class BoundConnections {
   private final boolean releasesEarly;
   /** The transactions whose connections are not the manager's to close. */
   private final Set<TransactionExecution> shared = Collections.synchronizedSet(Collections.newSetFromMap(new WeakHashMap<>()));
-  private volatile BoundConnection.@Nullable Defaults defaults;
+  private final PoolDefaults defaults;
 
   BoundConnections(DataSource source, PlatformTransactionManager manager, boolean releasesEarly) {
     this.source = source;
     this.plainJdbc = manager instanceof DataSourceTransactionManager;
     this.releasesEarly = releasesEarly;
+    this.defaults = new PoolDefaults(source);
   }
 
   void beforeBegin(TransactionExecution transaction) {
     if (source instanceof SmartDataSource || TransactionSynchronizationManager.hasResource(source)) {
       shared.add(transaction);
-    } else if (releasesEarly && defaults == null) {
-      try {
-        defaults = BoundConnection.Defaults.of(source);
-      } catch (SQLException | RuntimeException e) { // the manager reports the cause
-        LogFactory.getLog(BoundConnections.class).debug("cannot read the default settings of a connection", e);
-      }
+    } else if (releasesEarly) {
+      defaults.read();
     }
   }
 
@@ -50,6 +45,6 @@ final class BoundConnections {
     }
     JdbcTransactionObjectSupport owner = !shared.remove(transaction) && transaction instanceof DefaultTransactionStatus status
         && status.getTransaction() instanceof JdbcTransactionObjectSupport support ? support : null;
-    return new BoundConnection(source, owner, plainJdbc, holder, defaults);
+    return new BoundConnection(source, owner, plainJdbc, holder, defaults.ifKnown());
   }
 }

@@ -1,5 +1,9 @@
 package io.github.assenttx.spring;
 
+import io.github.assenttx.Operation;
+import io.github.assenttx.TxOptions;
+import java.util.List;
+import org.jspecify.annotations.Nullable;
 import org.springframework.aop.Advisor;
 import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
@@ -15,6 +19,16 @@ class DisabledAutoConfiguration {
   @Bean
   LocalCommits assentLocalCommits() {
     return new LocalCommits();
+  }
+
+  @Bean
+  ReserveFirstTemplate assentReserveFirstTemplate() {
+    return new ReserveFirstTemplate() {
+      @Override
+      public <T extends @Nullable Object, E extends Throwable> T execute(TxOptions options, List<Operation> operations, Work<T, E> work) {
+        throw new IllegalStateException("ReserveFirstTemplate needs Assent, but assent.enabled is false");
+      }
+    };
   }
 
   @Bean

@@ -5,6 +5,8 @@ import java.util.Optional;
 import org.hibernate.engine.spi.SessionImplementor;
 import org.hibernate.resource.jdbc.spi.LogicalConnectionImplementor;
 import org.springframework.orm.jpa.EntityManagerHolder;
+import org.springframework.orm.jpa.JpaTransactionManager;
+import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** Takes a connection from the session that would keep it until it closes. This class needs Hibernate and Spring ORM. */
@@ -20,15 +22,26 @@ final class HibernateConnection {
     owner(connection).ifPresent(LogicalConnectionImplementor::manualDisconnect);
   }
 
+  /** Disconnects a request's open-in-view session, unless a stream still reads from it. The session connects again on demand. */
+  static void disconnectView(PlatformTransactionManager manager) {
+    if (manager instanceof JpaTransactionManager jpa
+        && TransactionSynchronizationManager.getResource(jpa.getResourceFactory()) instanceof EntityManagerHolder holder
+        && !holder.isSynchronizedWithTransaction()) {
+      idle(holder).filter(logical -> !logical.getResourceRegistry().hasRegisteredResources())
+          .ifPresent(LogicalConnectionImplementor::manualDisconnect);
+    }
+  }
+
   private static Optional<LogicalConnectionImplementor> owner(Connection connection) {
-    for (Object resource : TransactionSynchronizationManager.getResourceMap().values()) {
-      if (resource instanceof EntityManagerHolder holder && holder.getEntityManager().isOpen()
-          && holder.getEntityManager().getDelegate() instanceof SessionImplementor session && !session.isTransactionInProgress()) {
-        LogicalConnectionImplementor logical = session.getJdbcCoordinator().getLogicalConnection();
-        if (logical.isPhysicallyConnected() && logical.getPhysicalConnection() == connection) {
-          return Optional.of(logical);
-        }
-      }
+    return TransactionSynchronizationManager.getResourceMap().values().stream().flatMap(resource -> idle(resource).stream())
+        .filter(logical -> logical.getPhysicalConnection() == connection).findAny();
+  }
+
+  /** Returns the connection of a resource that is a connected session without a transaction. */
+  private static Optional<LogicalConnectionImplementor> idle(Object resource) {
+    if (resource instanceof EntityManagerHolder holder && holder.getEntityManager().isOpen()
+        && holder.getEntityManager().getDelegate() instanceof SessionImplementor session && !session.isTransactionInProgress()) {
+      return Optional.of(session.getJdbcCoordinator().getLogicalConnection()).filter(LogicalConnectionImplementor::isPhysicallyConnected);
     }
     return Optional.empty();
   }

@@ -2,6 +2,7 @@ package io.github.assenttx.spring;
 
 import io.github.assenttx.LocalCommit;
 import io.github.assenttx.Operations;
+import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.Savepoint;
 import java.time.Duration;
@@ -17,10 +18,10 @@ import org.springframework.util.function.SingletonSupplier;
 
 /** The operations that one local transaction will decide. As a synchronization, it follows Spring's suspensions and savepoints. */
 final class PendingCommit implements TransactionSynchronization {
-  /** Lazy, because most transactions add no operations, and Hibernate may not have connected yet. */
-  private final SingletonSupplier<LocalCommit> local;
   private final BoundConnection connection;
   private final RollbackDetector detector;
+  /** Lazy, because most transactions add no operations, and Hibernate may not have connected yet. */
+  private SingletonSupplier<LocalCommit> local;
   private boolean wrapped;
   private boolean used;
   private boolean closed;
@@ -64,7 +65,22 @@ final class PendingCommit implements TransactionSynchronization {
 
   /** Also follows the savepoints that the application sets on the connection itself. */
   void followJdbcSavepoints() {
-    wrapped = connection.wrap(target -> ReportedSavepoints.wrap(target, local::obtain));
+    wrapped = connection.wrap(target -> ReportedSavepoints.wrap(target, () -> local.obtain()));
+  }
+
+  /** Returns the connection, and has it released right after the COMMIT if the settings of its pool are known. */
+  Connection useAndReleaseEarly(BoundConnection.@Nullable Defaults settings) {
+    if (settings != null) {
+      connection.allowRelease(settings);
+    }
+    return connection.use();
+  }
+
+  /** Takes over a submission that has preceded the transaction. From now on, a rollback cancels its operations. */
+  void adopt(LocalCommit reserved) {
+    local = SingletonSupplier.of(reserved);
+    used = true;
+    submitted = true;
   }
 
   boolean isEmpty() {

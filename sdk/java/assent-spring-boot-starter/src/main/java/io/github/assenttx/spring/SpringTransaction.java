@@ -53,8 +53,13 @@ final class SpringTransaction implements LocalTransaction {
     return connection.getMetaData().getDatabaseProductName().equals("MySQL");
   }
 
+  /** Returns whether the thread has a transaction that may still commit. */
+  static boolean isOpen() {
+    return TransactionSynchronizationManager.isActualTransactionActive() && !isCompleted();
+  }
+
   static void checkNoneActive() {
-    if (TransactionSynchronizationManager.isActualTransactionActive() && !isCompleted()) {
+    if (isOpen()) {
       throw new IllegalStateException("an Assent transaction cannot begin inside another transaction, which would commit separately: "
           + "remove the annotation from " + Objects.requireNonNullElse(TransactionSynchronizationManager.getCurrentTransactionName(),
               "the caller"));

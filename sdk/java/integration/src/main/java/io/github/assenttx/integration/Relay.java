@@ -7,6 +7,7 @@ import com.zaxxer.hikari.HikariDataSource;
 import io.github.assenttx.Assent;
 import io.github.assenttx.Database;
 import io.github.assenttx.Lock;
+import io.github.assenttx.Operation;
 import io.github.assenttx.OutcomeUnknownException;
 import io.github.assenttx.Participant;
 import io.github.assenttx.Refusal;
@@ -24,13 +25,15 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import javax.sql.DataSource;
 
-/** One service of a transfer across all SDKs. It begins transactions, joins them, and is a participant. */
+/** One service of a transfer across all SDKs. It begins transactions, joins them, reserves first, and is a participant. */
 public final class Relay {
   private static final ObjectMapper MAPPER = new ObjectMapper();
 
   private final HttpClient http = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
   private final Assent assent;
+  private final DataSource pool;
 
   record Entry(String op, String transfer, int account, long amount) {}
 
@@ -38,8 +41,9 @@ public final class Relay {
 
   record Transfer(String transfer, int account, long amount, List<Leg> join, List<Leg> defer) {}
 
-  private Relay(Assent assent) {
+  private Relay(Assent assent, DataSource pool) {
     this.assent = assent;
+    this.pool = pool;
   }
 
   public static void main(String[] arguments) throws IOException {
@@ -50,7 +54,7 @@ public final class Relay {
     Participant participant = Participant.builder(System.getenv("SERVICE"), database)
         .operation("apply", Entry.class, (call, entry) -> apply(call.db(), "operation", entry), Lock.exclusive("account/{account}"))
         .build();
-    Relay relay = new Relay(assent);
+    Relay relay = new Relay(assent, pool);
     HttpServer server = Web.listen(Integer.parseInt(System.getenv("PORT")));
     server.createContext("/assent", participant.httpHandler());
     server.createContext("/join", relay::join);
@@ -86,7 +90,13 @@ public final class Relay {
     Transfer transfer = MAPPER.readValue(exchange.getRequestBody(), Transfer.class);
     String outcome = "committed";
     try {
-      assent.run(locking(transfer.account()).label("transfer", transfer.transfer()), tx -> perform(tx, transfer));
+      TxOptions options = locking(transfer.account()).label("transfer", transfer.transfer());
+      // No service can join a local commit. Of the other transfers, every second one keeps its own branch.
+      if (Objects.requireNonNullElse(transfer.join(), List.of()).isEmpty() && transfer.account() % 2 == 0) {
+        reserveFirst(options, transfer);
+      } else {
+        assent.run(options, tx -> perform(tx, transfer));
+      }
     } catch (OutcomeUnknownException e) {
       outcome = "unknown";
     } catch (Exception e) {
@@ -94,6 +104,13 @@ public final class Relay {
       outcome = "aborted";
     }
     Web.respond(exchange, 200, "{\"outcome\":\"" + outcome + "\"}");
+  }
+
+  private void reserveFirst(TxOptions options, Transfer transfer) throws SQLException {
+    List<Operation> operations = transfer.defer().stream()
+        .map(leg -> Operation.of(leg.service(), new Entry("apply", transfer.transfer(), leg.account(), leg.amount()))).toList();
+    assent.reserveFirst(System.getenv("OWN_SERVICE"), pool, options, operations,
+        (db, reserved) -> apply(db, "own", new Entry("apply", transfer.transfer(), transfer.account(), transfer.amount())));
   }
 
   private void perform(Tx tx, Transfer transfer) throws Exception {

@@ -25,6 +25,7 @@ import io.github.assenttx.TxOptions;
 import io.github.assenttx.spring.AssentAutoConfiguration;
 import io.github.assenttx.spring.AssentTransactional;
 import io.github.assenttx.spring.LocalCommits;
+import io.github.assenttx.spring.ReserveFirstTemplate;
 import jakarta.persistence.Entity;
 import jakarta.persistence.EntityManager;
 import jakarta.persistence.EntityManagerFactory;
@@ -100,6 +101,7 @@ class LocalCommitTest {
   private static ConfigurableApplicationContext context;
   private static Assent assent;
   private static LocalCommits commits;
+  private static ReserveFirstTemplate reserveFirst;
   private static Checkout checkout;
 
   record Debit(int account, long amount) {}
@@ -140,6 +142,15 @@ class LocalCommitTest {
       commits.add(TxOptions.defaults().idempotencyKey("purchase/" + id),
           Operation.of("bank", new Debit(account, price)),
           Operation.action("bank", "receipt", new Receipt(id)).afterCommit());
+    }
+
+    public void placeCharged(long id, String card, long price) {
+      reserveFirst.executeWithoutResult(TxOptions.defaults().idempotencyKey("purchase/" + id),
+          List.of(Operation.action("bank", "charge", card)), (status, reserved) -> {
+            Purchase purchase = new Purchase(id, price);
+            purchase.charge = reserved.branches().get(0).results().get(0).toString();
+            entities.persist(purchase);
+          });
     }
 
     @Transactional
@@ -240,6 +251,7 @@ class LocalCommitTest {
     context = withJpa();
     assent = context.getBean(Assent.class);
     commits = context.getBean(LocalCommits.class);
+    reserveFirst = context.getBean(ReserveFirstTemplate.class);
     checkout = context.getBean(Checkout.class);
   }
 
@@ -395,6 +407,60 @@ class LocalCommitTest {
     assertEquals(List.of(1, 2), seenByHooks);
     assertEquals(0, OPEN_CONNECTIONS.get());
     audit("1", "2");
+  }
+
+  @Test
+  void reservingFirstHoldsNoConnectionDuringItsRequestsEvenWithOpenInView() throws Exception {
+    List<Integer> held = new ArrayList<>();
+    InterruptingClient http = context.getBean(InterruptingClient.class);
+    EntityManagerFactory factory = context.getBean(EntityManagerFactory.class);
+    try (EntityManager view = factory.createEntityManager()) {
+      TransactionSynchronizationManager.bindResource(factory, new EntityManagerHolder(view));
+      Shelf shelf = view.find(Shelf.class, 1);
+      assertEquals(1, OPEN_CONNECTIONS.get());
+      http.observer = request -> held.add(OPEN_CONNECTIONS.get());
+      reserveFirst.executeWithoutResult(PATIENT, List.of(debit(1)),
+          (status, reserved) -> checkout.run(() -> context.getBean(EntityManager.class).persist(new Purchase(1, 1))));
+      assertTrue(view.contains(shelf));
+      assertEquals(1, view.createQuery("FROM purchase", Purchase.class).getResultList().size());
+    } finally {
+      http.observer = request -> {};
+      TransactionSynchronizationManager.unbindResourceIfPossible(factory);
+    }
+    assertEquals(List.of(0), held.stream().distinct().toList());
+    audit("1");
+  }
+
+  @Test
+  void reservingFirstReportsTheTrueOutcomeOfAFailedCommit() throws Exception {
+    DataSource source = context.getBean(DataSource.class);
+    NEXT_COMMIT.set(connection -> {
+      throw new SQLException("the network is down", "08006");
+    });
+    failure(SQLException.class, "the network is down", () -> assent.reserveFirst("shop-db", source, PATIENT, List.of(debit(1)),
+        (db, reserved) -> Postgres.update(db, "INSERT INTO purchase VALUES (1, 1)")));
+    NEXT_COMMIT.set(connection -> {
+      connection.commit();
+      throw new SQLException("the network is down", "08006");
+    });
+    failure(OutcomeUnknownException.class, "has committed", () -> reserveFirst.executeWithoutResult(PATIENT, List.of(debit(2)),
+        (status, reserved) -> context.getBean(EntityManager.class).persist(new Purchase(2, 2))));
+    audit("2");
+  }
+
+  @Test
+  void examplesOfTheGuideReserveFirst() throws Exception {
+    checkout.placeCharged(5, "valid", 70);
+    assertThrows(ReplayedException.class, () -> checkout.placeCharged(5, "valid", 70));
+    assertEquals(List.of("\"charge-1\""), servers.database.query("DELETE FROM purchase RETURNING charge"));
+    DataSource dataSource = context.getBean(DataSource.class);
+    TxOptions options = TxOptions.defaults().idempotencyKey("purchase/4");
+    assent.reserveFirst("shop-db", dataSource, options, List.of(Operation.of("bank", new Debit(1, 20))), (db, reserved) -> {
+      try (PreparedStatement insert = db.prepareStatement("INSERT INTO purchase VALUES (4, 20)")) {
+        return insert.executeUpdate();
+      }
+    });
+    audit("20");
   }
 
   @Test

@@ -62,8 +62,8 @@ import org.springframework.transaction.support.TransactionTemplate;
 /** An operation is submitted if and only if the work around it survives. A {@link Recorder} stands in for the coordinator. */
 @Timeout(300)
 class SavepointsTest {
-  private static final String POSTGRES = "ASSENT_TEST_DSN";
-  private static final String MARIADB = "ASSENT_TEST_MARIADB_DSN";
+  static final String POSTGRES = "ASSENT_TEST_DSN";
+  static final String MARIADB = "ASSENT_TEST_MARIADB_DSN";
   private static final int PROGRAMS = 60;
 
   interface Work {
@@ -315,7 +315,7 @@ class SavepointsTest {
   @CsvSource({POSTGRES + ",jdbc", POSTGRES + ",spring", POSTGRES + ",jpa", MARIADB + ",jdbc", MARIADB + ",spring", MARIADB + ",jpa"})
   void sharedScenarios(String server, String adapter) throws IOException {
     try (Shop shop = new Shop(server, !adapter.equals("jdbc"), Map.of(), manager(server, adapter.equals("jpa")))) {
-      List<Scenario> scenarios = Scenario.select(server.equals(POSTGRES) ? "postgres" : "mysql");
+      List<Scenario> scenarios = Scenario.select("savepoints.txt", server.equals(POSTGRES) ? "postgres" : "mysql");
       assertAll(scenarios.stream().map(scenario -> () -> check(shop, scenario)));
     }
   }
@@ -336,7 +336,7 @@ class SavepointsTest {
     }
   }
 
-  private static String sqlState(Throwable failure) {
+  static String sqlState(Throwable failure) {
     if (failure instanceof TransactionSystemException rollback && rollback.getApplicationException() != null) {
       return sqlState(rollback.getApplicationException());
     }
@@ -423,7 +423,7 @@ class SavepointsTest {
     }
   }
 
-  private static Function<DataSource, PlatformTransactionManager> manager(String server, boolean jpa) {
+  static Function<DataSource, PlatformTransactionManager> manager(String server, boolean jpa) {
     return jpa ? source -> jpa(source, server.equals(POSTGRES) ? "PostgreSQLDialect" : "MariaDBDialect") : JdbcTransactionManager::new;
   }
 

@@ -11,10 +11,10 @@ import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 import java.util.stream.Stream;
 
-/** One of the savepoint scenarios that all SDKs share. Their file explains the fields. */
+/** One of the scenarios that all SDKs share. Their file explains the fields. */
 record Scenario(Map<String, String> fields, String engine) {
-  static List<Scenario> select(String engine) throws IOException {
-    return Arrays.stream(Files.readString(Path.of("../../testdata/savepoints.txt")).split("\n\n"))
+  static List<Scenario> select(String file, String engine) throws IOException {
+    return Arrays.stream(Files.readString(Path.of("../../testdata", file)).split("\n\n"))
         .map(block -> block.lines().filter(line -> !line.startsWith("#")).map(line -> line.split(":", 2))
             .collect(Collectors.toMap(field -> field[0], field -> field[1].strip())))
         .filter(fields -> !fields.isEmpty())

@@ -21,6 +21,7 @@ import io.github.assenttx.spring.AssentAutoConfiguration;
 import io.github.assenttx.spring.AssentJoin;
 import io.github.assenttx.spring.AssentOperation;
 import io.github.assenttx.spring.AssentTransactional;
+import io.github.assenttx.spring.ReserveFirstTemplate;
 import jakarta.persistence.AttributeConverter;
 import jakarta.persistence.Convert;
 import jakarta.persistence.Entity;
@@ -659,6 +660,8 @@ class SpringTest {
             "spring.datasource.url=" + servers.database.jdbcUrl()).run()) {
       assertEquals(Map.of(), other.getBeansOfType(Assent.class));
       failure(IllegalStateException.class, "assent.enabled", other.getBean(NoOwnService.class)::place);
+      failure(IllegalStateException.class, "assent.enabled",
+          () -> other.getBean(ReserveFirstTemplate.class).execute(TxOptions.defaults(), List.of(), (status, reserved) -> 1));
     }
   }
 

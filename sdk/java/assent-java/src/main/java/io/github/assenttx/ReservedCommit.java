@@ -1,0 +1,149 @@
+package io.github.assenttx;
+
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.util.List;
+import java.util.Map;
+import java.util.function.Function;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * A submission whose operations are ready before its local transaction begins. Applications use {@link Assent#reserveFirst} instead.
+ *
+ * <pre>
+ * permit, submit --- begin --- the function, and the steps of {@link LocalCommit}
+ *                      |
+ *                      +-- fails: close
+ * </pre>
+ */
+public final class ReservedCommit implements AutoCloseable {
+  private static final String LIMIT_SETTING = "reserveFirstLimit (assent.reserve-first-limit in Spring)";
+
+  private final Decider decider;
+  private final ReserveFirstLimit.Permit permit;
+  private final TxOptions options;
+  private final Function<Connection, LocalCommit> localCommit;
+  private final Json response;
+  private final Deadline connectBy;
+  private final Deadline expiry;
+  /** Set once a {@link LocalCommit} is responsible for the submission, or the submission is canceled. */
+  private boolean done;
+
+  /** Takes a connection, and begins the local transaction on the calling thread. */
+  @FunctionalInterface
+  public interface Connector {
+    /** Returns the transaction's connection. Without a level, the connection's default applies. */
+    Connection begin(Database.@Nullable Isolation level) throws SQLException;
+  }
+
+  /** Waits for a permit, and submits. */
+  ReservedCommit(Decider decider, ReserveFirstLimit limit, TxOptions options, List<Operation> operations, Deadline deadline,
+      Function<Connection, LocalCommit> localCommit) {
+    ReserveFirstLimit.Permit acquired = limit.acquire(deadline);
+    if (acquired == null) {
+      throw notSubmitted();
+    }
+    this.decider = decider;
+    this.permit = acquired;
+    this.options = options;
+    this.localCommit = localCommit;
+    try {
+      response = decider.submit(options, operations, deadline);
+    } catch (Throwable failure) {
+      close();
+      throw failure;
+    }
+    permit.reserved();
+    expiry = Deadline.after(options.idleTimeout);
+    // The last quarter is for the function. Otherwise an overloaded pool would give each connection to a call that is about to expire.
+    connectBy = deadline.orEarlier(Deadline.after(options.idleTimeout.multipliedBy(3).dividedBy(4)));
+  }
+
+  /** Rejects a call that could not commit, before it submits anything. */
+  static void check(TxOptions options, List<Operation> operations) {
+    if (Operations.find() != null || Tx.find().isPresent()) {
+      throw new IllegalStateException("reserveFirst begins its own transaction, so it cannot run inside another: call it first, or add the "
+          + "operations to the open transaction with Operations.add or Tx.defer");
+    }
+    if (options.id != null) {
+      throw new IllegalArgumentException("a local commit takes no id: use an idempotency key");
+    }
+    if (operations.isEmpty()) {
+      throw new IllegalArgumentException("reserveFirst needs at least one operation: without any, use a plain transaction");
+    }
+  }
+
+  private static AssentException notSubmitted() {
+    if (Thread.currentThread().isInterrupted()) {
+      return new AssentException("nothing was submitted, because the thread was interrupted", null);
+    }
+    return new RejectedException("OVERLOADED", "nothing was submitted, because earlier calls that reserve first were still waiting for "
+        + "connections at the deadline",
+        Map.of("cause", "reserve_first_limit", "hint", "retry later, or check the pool and " + LIMIT_SETTING));
+  }
+
+  /** Returns the transaction, with the results of its operations. */
+  public Transaction transaction() {
+    return Transaction.of(response);
+  }
+
+  /**
+   * Begins the local transaction, and returns the remaining steps. Its {@link LocalCommit#markAdded} only writes the mark. The wait for a
+   * connection is interrupted when the time has passed. If this method throws, roll back whatever the connector has begun.
+   */
+  public LocalCommit begin(Connector connector) throws SQLException {
+    if (done) {
+      throw new IllegalStateException("a submission has only one local transaction");
+    }
+    Connection connection;
+    try {
+      connection = connectInTime(connector);
+    } finally {
+      permit.close();
+    }
+    LocalCommit local = localCommit.apply(connection);
+    local.adopt(ReservedMark.begin(connection, response, options, expiry));
+    done = true;
+    return local;
+  }
+
+  private Connection connectInTime(Connector connector) throws SQLException {
+    if (connectBy.hasPassed()) {
+      throw noConnection(null);
+    }
+    Connection connection = null;
+    Exception cause = null;
+    Watchdog watchdog = new Watchdog(connectBy, () -> false);
+    try {
+      connection = connector.begin(options.isolation);
+      connection.getMetaData(); // which makes a lazy connection wait for its pool now
+    } catch (SQLException | RuntimeException e) {
+      if (!connectBy.hasPassed()) {
+        throw e;
+      }
+      cause = e;
+    } finally {
+      watchdog.stop();
+    }
+    if (connection == null || cause != null || connectBy.hasPassed()) { // some pools ignore an interrupt
+      throw noConnection(cause);
+    }
+    return connection;
+  }
+
+  private AssentException noConnection(@Nullable Exception cause) {
+    String why = Thread.currentThread().isInterrupted() ? "the thread was interrupted while it waited for a connection"
+        : "no connection was free in time: enlarge the pool, or lower " + LIMIT_SETTING;
+    return new AssentException("transaction " + response.get("id").string() + " has committed nothing, because " + why, cause);
+  }
+
+  /** Cancels the operations, unless {@link #begin} has succeeded. */
+  @Override
+  public void close() {
+    permit.close();
+    if (!done) {
+      done = true;
+      decider.release();
+    }
+  }
+}
