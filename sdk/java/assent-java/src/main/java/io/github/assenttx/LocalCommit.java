@@ -241,7 +241,8 @@ public final class LocalCommit {
   /** The agent's check waits for as long as the local transaction is open. */
   private void endLocalTransaction() {
     try {
-      if (!detached) {
+      // Hibernate may have rolled back and restored autocommit. MySQL's driver would then make the pool evict the connection.
+      if (!detached && !connection.getAutoCommit()) {
         connection.rollback();
       }
     } catch (SQLException | RuntimeException e) {

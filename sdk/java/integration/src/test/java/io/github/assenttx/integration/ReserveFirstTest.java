@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assertions.fail;
 
+import com.mysql.cj.jdbc.JdbcConnection;
 import com.zaxxer.hikari.HikariDataSource;
 import io.github.assenttx.AbortedException;
 import io.github.assenttx.Assent;
@@ -604,6 +605,22 @@ class ReserveFirstTest {
           }));
       assertEquals(List.of(true), committed);
       shop.audit(3, 4, 5);
+    }
+  }
+
+  /** Hibernate has restored autocommit by then, so MySQL's driver would fail another rollback, and the pool would evict the connection. */
+  @Test
+  void rollbackUnderJpaKeepsTheConnectionInThePool() throws Exception {
+    try (Shop shop = new Shop(Adapter.JPA, "maria", Map.of(), null)) {
+      List<Connection> used = new ArrayList<>();
+      JdbcTemplate sql = new JdbcTemplate(shop.source);
+      assertThrows(AbortedException.class, () -> new TransactionTemplate(shop.manager).executeWithoutResult(status -> {
+        used.add(sql.execute((Connection db) -> db.unwrap(JdbcConnection.class)));
+        shop.context.getBean(LocalCommits.class).add(PATIENT, debit(REFUSED).get(0));
+      }));
+      try (Connection first = shop.pool.getConnection(); Connection second = shop.pool.getConnection()) {
+        assertTrue(List.of(first.unwrap(JdbcConnection.class), second.unwrap(JdbcConnection.class)).containsAll(used));
+      }
     }
   }
 
