@@ -198,7 +198,8 @@ public final class Assent {
    * runs. Any exception rolls back and cancels the operations. The connection is released right after the COMMIT.
    *
    * <p>The {@linkplain TxOptions#idleTimeout idle timeout} covers the function and the wait for the connection, which may take three
-   * quarters of it. The {@linkplain TxOptions#deadline deadline} covers all waits before the function, and begins again at the COMMIT.
+   * quarters of it. So does the rest of the {@linkplain TxOptions#timeout timeout}, if that is shorter. The
+   * {@linkplain TxOptions#deadline deadline} covers all waits before the function, and begins again at the COMMIT.
    *
    * @param service the name of the agent on the database
    * @throws SQLException with the state AS011 if the function has ended its transaction or, on PostgreSQL, has written nothing

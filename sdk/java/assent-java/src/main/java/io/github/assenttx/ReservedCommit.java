@@ -2,6 +2,9 @@ package io.github.assenttx;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.time.Duration;
+import java.time.Instant;
+import java.time.format.DateTimeParseException;
 import java.util.List;
 import java.util.Map;
 import java.util.function.Function;
@@ -54,9 +57,21 @@ public final class ReservedCommit implements AutoCloseable {
       throw failure;
     }
     permit.reserved();
-    expiry = Deadline.after(options.idleTimeout);
+    Duration allowed = timeForMark(response, options.idleTimeout);
+    expiry = Deadline.after(allowed);
     // The last quarter is for the function. Otherwise an overloaded pool would give each connection to a call that is about to expire.
-    connectBy = deadline.orEarlier(Deadline.after(options.idleTimeout.multipliedBy(3).dividedBy(4)));
+    connectBy = deadline.orEarlier(Deadline.after(allowed.multipliedBy(3).dividedBy(4)));
+  }
+
+  /** Returns the time until the coordinator runs the check by itself. It does so at the idle timeout, or earlier at the timeout. */
+  private static Duration timeForMark(Json response, Duration idleTimeout) {
+    try {
+      Duration used = Duration.between(Instant.parse(response.get("began_at").string()), Instant.parse(response.get("ready_at").string()));
+      Duration left = Duration.parse("PT" + response.get("timeout").string()).minus(used);
+      return left.compareTo(idleTimeout) < 0 ? left : idleTimeout;
+    } catch (DateTimeParseException e) { // a recorder reports no times
+      return idleTimeout;
+    }
   }
 
   /** Rejects a call that could not commit, before it submits anything. */

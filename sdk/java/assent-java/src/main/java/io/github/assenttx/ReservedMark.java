@@ -52,7 +52,7 @@ record ReservedMark(Connection connection, boolean postgres, Json response, TxOp
     // Above read committed, the row of the coordinator's check causes a serialization failure.
     if (state.equals("AS012") || state.equals("40001") && expiry.hasPassed()) {
       return new SQLException("transaction " + response.get("id").string() + " was aborted before its function ended: shorten the "
-          + "function, or raise the idle timeout of " + options.idleTimeout.toMillis() + " ms with TxOptions.idleTimeout", state, e);
+          + "function, or raise both the idle timeout of " + options.idleTimeout.toMillis() + " ms and the timeout in TxOptions", state, e);
     }
     return Sql.lacksMark(e) ? LocalCommit.markFailure(e, service, response) : e; // which may be about a deferred constraint
   }

@@ -1,7 +1,6 @@
 package io.github.assenttx;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -9,13 +8,16 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.atomic.AtomicLong;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
 /** Tests the bound on calls that reserve first, without a coordinator. */
 @Timeout(120)
 class ReserveFirstLimitTest {
-  private static final long NEVER_SLOW = Duration.ofHours(1).toMillis();
+  private static final long SLOW = ReserveFirstLimit.SLOW_MILLIS;
+
+  private final AtomicLong clock = new AtomicLong();
 
   private static ReserveFirstLimit.Permit await(ReserveFirstLimit limit) {
     return limit.acquire(Deadline.after(Duration.ofMinutes(10)));
@@ -27,7 +29,7 @@ class ReserveFirstLimitTest {
 
   @Test
   void permitsGoAlternatelyToTheNewestAndTheOldestCaller() throws InterruptedException {
-    ReserveFirstLimit limit = new ReserveFirstLimit(1, NEVER_SLOW);
+    ReserveFirstLimit limit = new ReserveFirstLimit(1, clock::get);
     ReserveFirstLimit.Permit first = await(limit);
     List<Integer> order = new CopyOnWriteArrayList<>();
     List<Thread> callers = new ArrayList<>();
@@ -51,21 +53,61 @@ class ReserveFirstLimitTest {
   }
 
   @Test
-  void slowSubmissionStopsCountingUntilItHasItsResponse() {
-    ReserveFirstLimit limit = new ReserveFirstLimit(1, 1);
+  void stuckSubmissionStopsCountingUntilItHasItsMark() {
+    ReserveFirstLimit limit = new ReserveFirstLimit(1, clock::get);
     ReserveFirstLimit.Permit slow = await(limit);
+    clock.addAndGet(SLOW);
     ReserveFirstLimit.Permit next = await(limit);
     next.reserved();
     slow.reserved(); // which exceeds the limit
     next.close();
     assertFull(limit);
     slow.close();
-    assertNotNull(await(limit));
+    await(limit).close();
+  }
+
+  /** Lets the time pass without a response to the submissions, and admits as many further calls as expected. */
+  private void pass(long millis, ReserveFirstLimit limit, List<ReserveFirstLimit.Permit> submissions, int admitted) {
+    clock.addAndGet(millis);
+    submissions.forEach(ReserveFirstLimit.Permit::freeIfStuck);
+    for (int i = 0; i < admitted; i++) {
+      submissions.add(await(limit));
+    }
+    assertFull(limit);
+  }
+
+  @Test
+  void silentCoordinatorGetsFourTimesTheLimitAndThenOnlyProbesUntilACallIsQuick() {
+    ReserveFirstLimit limit = new ReserveFirstLimit(4, clock::get);
+    List<ReserveFirstLimit.Permit> submissions = new ArrayList<>();
+    pass(0, limit, submissions, 4);
+    for (int admitted : List.of(4, 4, 4, 1, 1)) {
+      pass(SLOW, limit, submissions, admitted);
+    }
+    ReserveFirstLimit.Permit quick = submissions.get(submissions.size() - 1);
+    quick.reserved();
+    quick.close();
+    pass(0, limit, submissions, 4);
+    submissions.forEach(ReserveFirstLimit.Permit::close);
+  }
+
+  @Test
+  void coordinatorThatIsSlowForAllCallsGetsOnlyProbes() {
+    ReserveFirstLimit limit = new ReserveFirstLimit(4, clock::get);
+    ReserveFirstLimit.Permit first = await(limit);
+    clock.addAndGet(4 * SLOW);
+    first.reserved();
+    first.close();
+    List<ReserveFirstLimit.Permit> submissions = new ArrayList<>();
+    for (int admitted : List.of(4, 1, 1, 1)) {
+      pass(SLOW, limit, submissions, admitted);
+    }
+    submissions.forEach(ReserveFirstLimit.Permit::close);
   }
 
   @Test
   void neitherAFailedWaitNorARepeatedCloseChangesTheLimit() {
-    ReserveFirstLimit limit = new ReserveFirstLimit(1, NEVER_SLOW);
+    ReserveFirstLimit limit = new ReserveFirstLimit(1, clock::get);
     Thread.currentThread().interrupt();
     assertNull(await(limit));
     assertTrue(Thread.interrupted());

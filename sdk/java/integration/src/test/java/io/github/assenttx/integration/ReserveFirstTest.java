@@ -480,6 +480,16 @@ class ReserveFirstTest {
     }
   }
 
+  @Test
+  void timeoutOfTheSubmissionAlsoEndsTheWaitForAConnection() throws Exception {
+    try (Shop shop = new Shop(Adapter.JDBC); Connection first = shop.pool.getConnection(); Connection second = shop.pool.getConnection()) {
+      TxOptions brief = PATIENT.timeout(Duration.ofSeconds(1)).deadline(Duration.ofMinutes(10));
+      Await.equal(true, // on a busy machine, the submission itself may time out
+          () -> assertThrows(AssentException.class, () -> shop.order(brief, 1, NEVER)).getMessage().contains("no connection was free"));
+      assertEquals(List.of(), paid());
+    }
+  }
+
   @ParameterizedTest
   @EnumSource
   void connectionThatArrivesTooLateIsReturnedUnused(Adapter adapter) throws Exception {
