@@ -41,6 +41,10 @@ func (agents nodeAgents) started() bool {
 	return !slices.ContainsFunc(agents, func(a *agent.Supervisor) bool { return !a.Started() })
 }
 
+func (agents nodeAgents) localCommitsOff() bool {
+	return slices.ContainsFunc(agents, (*agent.Supervisor).LocalCommitsOff)
+}
+
 // startAgents runs the configured agents in this process until ctx is done or stop is called. stop waits
 // for them to exit.
 //

@@ -72,12 +72,20 @@ func (c *certificates) api(api *server.Config) error {
 }
 
 func (c *certificates) participants(node *node.Config) error {
+	settings := newCallSettings(c.Serve)
+	node.Cluster.CallSettings = func() string { return settings.digest() }
 	if c.ParticipantCA != "" {
 		services, err := c.bundle("participant-ca", c.ParticipantCA)
 		if err != nil {
 			return err
 		}
 		node.Calls.Authorities = func() *x509.CertPool { return services().WithSystem() }
+		settings = append(settings, func() (authorities []string) {
+			for _, authority := range services().Certificates {
+				authorities = append(authorities, string(authority.Signature))
+			}
+			return authorities
+		})
 		if c.Identities != "" { // without authentication the API is open to services anyway, so a shared CA is safe
 			c.nonPeerCAs["--participant-ca"] = services
 		}
@@ -89,6 +97,10 @@ func (c *certificates) participants(node *node.Config) error {
 	if err != nil {
 		return err
 	}
+	settings = append(settings, func() []string { // only the issuer, since each node may have a certificate of its own
+		leaf := own().Leaf
+		return []string{string(leaf.RawIssuer), string(leaf.AuthorityKeyId)}
+	})
 	node.Calls.TLS = &tls.Config{
 		MinVersion: tls.VersionTLS12,
 		GetClientCertificate: func(asked *tls.CertificateRequestInfo) (*tls.Certificate, error) {

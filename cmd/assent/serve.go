@@ -68,7 +68,7 @@ func (c *serveCmd) Run(ctx context.Context, std *streams) error {
 	cfg.MemoryBytes = c.limitMemory(log)
 	agents := c.nodeAgents()
 	cfg.Cluster.AgentsDown = agents.down
-	cfg.API.AgentsStarted = agents.started
+	cfg.API.AgentsStarted, cfg.API.LocalCommitsOff = agents.started, agents.localCommitsOff
 	cfg.Node.Tracer = newTracer(ctx, "assent", c.Node, log)
 	defer cfg.Node.Tracer.Close()
 	logFailed := make(chan error, 1)

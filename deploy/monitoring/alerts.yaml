@@ -114,6 +114,14 @@ groups:
           summary: "The checks of {{ $labels.service }} wait for a connection from a pooler"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckstarved
 
+      - alert: AssentLocalCommitsOff
+        expr: max by (job, cluster, service) (assent_local_commits_off_instances) > 0
+        for: 1m
+        labels: {severity: warning, finding: local_commits_off}
+        annotations:
+          summary: "An agent of {{ $labels.service }} cannot check local commits"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentlocalcommitsoff
+
       - alert: AssentAgentDown
         expr: max by (job, cluster, service) (assent_node_agent_down_seconds) >= 15
         for: 1m
@@ -270,6 +278,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is cut off from services or from other nodes"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodeimpaired
+
+      - alert: AssentNodeCannotCall
+        expr: max by (job, cluster, node) (assent_member_cannot_call) > 0
+        for: 1m
+        labels: {severity: warning, finding: node_cannot_call}
+        annotations:
+          summary: "Node {{ $labels.node }} could not call some services as a leader"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodecannotcall
 
       - alert: AssentZoneHoldsQuorum
         # A cluster that is entirely in one zone is probably meant to be.

@@ -876,6 +876,34 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentcheckstarved
       - {alertname: AssentCheckStarved, eval_time: 2m, exp_alerts: []}
 
+  - name: local commits are off at an agent
+    interval: 1m
+    input_series:
+      - {series: 'assent_local_commits_off_instances{cluster="a", instance="a1", service="shop"}', values: 1x2 stale}
+    alert_rule_test:
+      - alertname: AssentLocalCommitsOff
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: local_commits_off, severity: warning, service: shop}
+            exp_annotations:
+              summary: "An agent of shop cannot check local commits"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentlocalcommitsoff
+      - {alertname: AssentLocalCommitsOff, eval_time: 4m, exp_alerts: []}
+
+  - name: a voter could not call a service
+    interval: 1m
+    input_series:
+      - {series: 'assent_member_cannot_call{cluster="a", instance="a1", node="n2"}', values: 1x2 stale}
+    alert_rule_test:
+      - alertname: AssentNodeCannotCall
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: node_cannot_call, severity: warning, node: n2}
+            exp_annotations:
+              summary: "Node n2 could not call some services as a leader"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentnodecannotcall
+      - {alertname: AssentNodeCannotCall, eval_time: 4m, exp_alerts: []}
+
   - name: a clean-up keeps failing
     interval: 1m
     input_series:

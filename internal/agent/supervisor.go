@@ -64,6 +64,17 @@ func (v *Supervisor) Started() bool {
 	return v.proven == v.server
 }
 
+// LocalCommitsOff reports whether the agent is running, but cannot check local commits although its database has had some.
+func (v *Supervisor) LocalCommitsOff() bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.server == nil {
+		return false
+	}
+	marks, has := v.server.backend.(interface{ LocalCommitsOff() error })
+	return has && marks.LocalCommitsOff() != nil
+}
+
 // Run runs the agent until ctx is done, and restarts the agent whenever it fails. Run calls attach after each start.
 // When the agent has stopped, Run calls the detach function that attach returned.
 func (v *Supervisor) Run(ctx context.Context, p Process, attach func(*Server) (detach func())) {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -19,6 +20,11 @@ var (
 		"1 for a member whose state diverged from the leader's, until it is removed. Reported by every node.", []string{"node"}, nil)
 	descImpaired = prometheus.NewDesc("assent_node_impaired",
 		"1 if this node cannot connect to a service that others reach, or they cannot connect to it.", nil, nil)
+	descCannotCall = prometheus.NewDesc("assent_member_cannot_call",
+		"1 for a voter that is meant to lead, but could not call some service. Only the leader of shard 0 reports it.", []string{"node"}, nil)
+	descLocalCommitsOff = prometheus.NewDesc("assent_local_commits_off_instances",
+		"Agents that cannot check local commits, although their database has had some. Only the leader of shard 0 counts them.",
+		[]string{"service"}, nil)
 	descVoterLag = prometheus.NewDesc("assent_voter_lag_seconds",
 		"How far a lagging voter is behind, in its worst shard; else 0.", []string{"node"}, nil)
 	descBackup = prometheus.NewDesc("assent_backup_timestamp_seconds",
@@ -54,7 +60,7 @@ func countBatches(registry *prometheus.Registry, calls *rmhttp.Transport) {
 func (collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		descShards, descLeaderless, descDiverged, descImpaired, descBackup, descUnprotected,
-		descDiskSize, descDiskFree, descDiskMinFree, descDirectoryGone, descAgentDown, descQueueLimit,
+		descDiskSize, descDiskFree, descDiskMinFree, descDirectoryGone, descAgentDown, descQueueLimit, descCannotCall, descLocalCommitsOff,
 	} {
 		ch <- d
 	}
@@ -110,6 +116,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	for service, d := range down { // order does not matter: the registry sorts the series
 		gauge(descAgentDown, d.Seconds(), service)
 	}
+	collectLatentFaults(ch, &v)
 	collectMemory(ch, v.Memory)
 	c.collectZones(ch)
 	collectKeys(ch, v.History)
@@ -120,5 +127,19 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descDiskSize, float64(v.Disk.Size))
 		gauge(descDiskFree, float64(v.Disk.Free))
 		gauge(descDiskMinFree, float64(v.Disk.MinFree))
+	}
+}
+
+// collectLatentFaults exports what the next failover would meet.
+func collectLatentFaults(ch chan<- prometheus.Metric, v *wire.Vitals) {
+	reported := map[string]bool{}
+	for _, o := range v.Obstacles {
+		if name, _, _ := strings.Cut(o.Member, "@"); !o.Standby && !reported[name] {
+			reported[name] = true
+			ch <- prometheus.MustNewConstMetric(descCannotCall, prometheus.GaugeValue, 1, name)
+		}
+	}
+	for _, off := range v.LocalCommitsOff {
+		ch <- prometheus.MustNewConstMetric(descLocalCommitsOff, prometheus.GaugeValue, float64(off.Count), off.Service)
 	}
 }

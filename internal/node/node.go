@@ -165,6 +165,7 @@ func (m *Node) assemble() error {
 	c.Queue.InProcess = m.Agents.Serves
 	c.Queue.Ping = calls.Ping
 	c.Cluster.Services = reach.NewMonitor(calls, m.Agents.Serves)
+	c.Cluster.Access = reach.NewAccess(calls, m.Agents.Serves)
 	m.caller = queue.New(c.Queue, m.Agents, c.Cluster.Services) // the first transport that reaches a service is used
 	c.Cluster.RedundantAgents = m.Agents.Agents
 	if err := m.setUpCluster(); err != nil {
@@ -179,6 +180,7 @@ func (m *Node) assemble() error {
 		m.GRPC = l.grpc.Addr()
 	}
 	c.API.Coordinator, c.API.ClusterID, c.API.Refused = m, m.ClusterID, m.metrics.Refused
+	c.API.HasItsVotes = m.HasItsVotes
 	c.API.Registerer, c.API.Gatherer, c.API.Logger = c.Registry, c.Registry, c.Logger
 	m.API, err = server.New(c.API)
 	return err

@@ -22,6 +22,7 @@ import (
 type database struct {
 	*participant.Participant
 	evidence.Source // in place of the Participant's
+	sqlagent.MarksWatch
 
 	db       *sql.DB
 	worker   *worker
@@ -98,13 +99,15 @@ func (d *database) start(ctx context.Context, s *sqlagent.Sessions, lockTimeout 
 	if d.Participant, err = participant.New(ctx, config); err != nil {
 		return err
 	}
-	d.Source = evidence.WithFile(d.Participant, d.worker.catalog.Status)
+	d.Source = d.ReportingMarks(evidence.WithFile(d.Participant, d.worker.catalog.Status))
 	d.reservations.Start(d.Participant)
 	if err := d.allowOwnBranches(ctx); err != nil {
 		return err
 	}
-	if err := d.allowLocalCommits(ctx); err != nil {
-		return err
+	if !s.NoLocalCommits {
+		if err := d.allowLocalCommits(ctx); err != nil {
+			return err
+		}
 	}
 	if err := d.worker.catalog.Start(ctx, d); err != nil {
 		return err

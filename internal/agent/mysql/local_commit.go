@@ -13,24 +13,43 @@ import (
 var errMarksWithoutKey = errors.New("assent_v1_decision has no primary key: run ALTER TABLE assent_v1_decision ADD PRIMARY KEY (txn), " +
 	"and restart the agent")
 
+const privilegesAdvice = "grant SELECT, INSERT, UPDATE, DELETE, CREATE, CREATE ROUTINE and EXECUTE"
+
 // allowLocalCommits prepares the database for transactions with decided_by. If the account does not allow that, the
 // agent starts without its check, and the coordinator rejects them.
 func (d *database) allowLocalCommits(ctx context.Context) error {
 	within, cancel := context.WithTimeout(ctx, installTimeout)
 	defer cancel()
-	switch err := d.installMark(within); {
-	case err == nil:
+	problem := d.installMark(within)
+	switch {
+	case problem == nil:
 		d.worker.SDK.AllowLocalCommits(nil, nil)
 		d.localCommits = true
-	case within.Err() == nil && unreachable(err):
-		return err
-	case errors.Is(err, localcommit.ErrMarksMissing), errors.Is(err, errMarksWithoutKey):
-		d.log.Error("local commits are off", "error", err)
+		d.WatchMarks(d.db, d.inspectMarks)
+		return ctx.Err()
+	case within.Err() == nil && unreachable(problem):
+		return problem
+	case errors.Is(problem, localcommit.ErrMarksMissing), errors.Is(problem, errMarksWithoutKey):
+		d.log.Error("local commits are off", "error", problem)
 	default:
-		d.log.Info("local commits are off: if you need decided_by, grant SELECT, INSERT, UPDATE, DELETE, CREATE, CREATE ROUTINE and EXECUTE, "+
-			"and restart the agent", "error", err)
+		d.log.Info("local commits are off: if you need decided_by, "+privilegesAdvice+", and restart the agent", "error", problem)
+		problem = fmt.Errorf("%w: if a privilege is missing, %s", problem, privilegesAdvice)
 	}
+	d.WatchUnusableMarks(ctx, d.db, problem)
 	return ctx.Err()
+}
+
+// inspectMarks implements sqlagent.InspectMarks. It only reads, so it misses a revoked privilege to write.
+func (d *database) inspectMarks(ctx context.Context) (problem, err error) {
+	const tableAccessDenied, noSuchTable = 1142, 1146
+	_, err = d.db.ExecContext(ctx, `SELECT txn FROM assent_v1_decision WHERE FALSE`)
+	switch {
+	case hasCode(err, noSuchTable):
+		return localcommit.ErrMarksMissing, nil
+	case hasCode(err, tableAccessDenied):
+		return fmt.Errorf("%w: %s", err, privilegesAdvice), nil
+	}
+	return nil, err
 }
 
 // Maintain runs at each sweep. It recreates the mark's procedure, which a dump omits by default.

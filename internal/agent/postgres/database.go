@@ -26,6 +26,7 @@ import (
 type database struct {
 	*participant.Participant
 	evidence.Source // in place of the Participant's
+	sqlagent.MarksWatch
 
 	db        *sql.DB // backed by pool
 	pool      *pgxpool.Pool
@@ -122,11 +123,11 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 	cfg.PoolSize = s.MaxConnections
 	d.Participant, err = participant.New(ctx, cfg)
 	if err == nil {
-		d.Source = evidence.WithFile(d.Participant, d.catalog.Status)
+		d.Source = d.ReportingMarks(evidence.WithFile(d.Participant, d.catalog.Status))
 		d.reservations.Start(d.Participant)
 		err = d.allowOwnBranches(ctx)
 	}
-	if err == nil {
+	if err == nil && !s.NoLocalCommits {
 		err = d.allowLocalCommits(ctx)
 	}
 	if err == nil {

@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
@@ -10,21 +11,27 @@ import (
 
 var errNoDecisionPrivileges = errors.New("the role may not read and write assent_local.decision")
 
+const privilegesAdvice = "have an administrator run the output of `assent schema postgres --role ROLE`"
+
 // allowLocalCommits prepares the database for transactions with decided_by. If the role does not allow that, the agent
 // starts without its check, and the coordinator rejects them.
 func (d *database) allowLocalCommits(ctx context.Context) error {
+	var problem error
 	switch err := d.installMark(ctx); {
 	case err == nil:
 		d.worker.SDK.AllowLocalCommits(d.watchCheck, d.queryMarks)
+		d.WatchMarks(d.db, d.inspectMarks)
+		return nil
 	case sqlState(err) == localcommit.MarksMissingState:
-		d.log.Error("local commits are off", "error", localcommit.ErrMarksMissing)
+		problem = localcommit.ErrMarksMissing
+		d.log.Error("local commits are off", "error", problem)
 	case errors.Is(err, errNoDecisionPrivileges), sqlState(err) != "" && !unreachable(err):
-		d.log.Info(
-			"local commits are off: if you need decided_by, have an administrator run the output of `assent schema postgres --role ROLE`, "+
-				"and restart the agent", "error", err)
+		problem = fmt.Errorf("%w: %s", err, privilegesAdvice)
+		d.log.Info("local commits are off: if you need decided_by, "+privilegesAdvice+", and restart the agent", "error", err)
 	default:
 		return err
 	}
+	d.WatchUnusableMarks(ctx, d.db, problem)
 	return nil
 }
 
@@ -32,6 +39,10 @@ func (d *database) installMark(ctx context.Context) error {
 	if _, err := d.db.ExecContext(ctx, localcommit.PostgreSQLSchema); err != nil {
 		return err
 	}
+	return d.checkDecisionPrivileges(ctx)
+}
+
+func (d *database) checkDecisionPrivileges(ctx context.Context) error {
 	var allowed bool
 	err := d.db.QueryRowContext(ctx, `SELECT bool_and(has_table_privilege('assent_local.decision', p))
 		FROM unnest(ARRAY['SELECT', 'INSERT', 'DELETE']) p`).Scan(&allowed)
@@ -39,6 +50,19 @@ func (d *database) installMark(ctx context.Context) error {
 		return errNoDecisionPrivileges
 	}
 	return err
+}
+
+// inspectMarks implements sqlagent.InspectMarks.
+func (d *database) inspectMarks(ctx context.Context) (problem, err error) {
+	const undefinedSchema, undefinedTable, insufficientPrivilege = "3F000", "42P01", "42501"
+	err = d.checkDecisionPrivileges(ctx)
+	switch state := sqlState(err); {
+	case state == undefinedSchema, state == undefinedTable:
+		return localcommit.ErrMarksMissing, nil
+	case state == insufficientPrivilege, errors.Is(err, errNoDecisionPrivileges):
+		return fmt.Errorf("%w: %s", err, privilegesAdvice), nil
+	}
+	return nil, err
 }
 
 // RecentMarks implements agent.MarkLister.

@@ -18,6 +18,7 @@ type Sessions struct {
 	AllowSuspectedTypos bool `help:"Only warn about SQL that YAML has changed, and about locks that look mistyped. For such locks, the nodes need this flag too."`
 	NoRehearsals        bool `help:"Do not rehearse a hand-written confirm or cancel before the vote, unless its operation has rehearse: true or shares a key with another of its branch."`
 	MaxHolds            int  `default:"1000000" help:"Number of holds at which the operations that make or extend one are refused; 0 for no limit."`
+	NoLocalCommits      bool `help:"Do not check local commits, so that decided_by cannot name this service. Set it once the application has stopped using them."`
 
 	Isolation        string        `group:"database" enum:"auto,serializable,repeatable read,read committed" default:"auto" help:"Isolation level for branches that run entirely during prepare: serializable, repeatable read or read committed. auto is read committed if only declared operations are accepted, and otherwise serializable. A branch that executes before prepare uses read committed."`
 	MaxConnections   int           `group:"database" default:"32" help:"Maximum number of database connections for branches; at least 2 on PostgreSQL, and 4 on MySQL."`

@@ -18,6 +18,9 @@
 //	gone.go      saving the state of nodes whose data directory is gone
 //	probe.go     finding members that cannot connect to a service
 //	suspicion.go when such a fault is confirmed, and when it is forgotten
+//	survey.go    finding voters that could not call a service if they led
+//	survey_state.go which services a survey tries, and what it concludes
+//	votes.go     whether this node has the votes that it should have
 //	handover.go  moving leadership away from an impaired node
 //	relay.go     reaching a node through a third node
 //	route.go     routing requests to leaders, with retries
@@ -72,6 +75,10 @@ type Config struct {
 
 	// Services observes the calls to services and probes them. It is required with Port.
 	Services *reach.Monitor
+	// Access tries services for the survey. It is required.
+	Access *reach.Access
+	// CallSettings, if not nil, returns a digest of the settings that decide whether this node can connect to a service.
+	CallSettings func() string
 
 	// VerifiedPeers restricts forwarded requests, and the caller identities in them, to nodes that
 	// presented a certificate.
@@ -160,6 +167,7 @@ type Cluster struct {
 	isolation      suspicion       // that the other members cannot connect to this node
 	serviceFaults  []fault         // as of the latest round of probes
 	warnedOfProbe  time.Time
+	obstacles      []wire.Obstacle // as of the latest round of the survey; never modified
 
 	ctx  context.Context //nolint:containedctx // canceled by Close to stop background work
 	stop context.CancelFunc
@@ -228,6 +236,7 @@ func (c *Cluster) Start(d *driver.Driver, log *replog.Log) {
 	c.cfg.Presented.FollowRegistry(func(service string) bool { return d.Endpoint(service) != nil })
 	c.running.Store(r)
 	c.wg.Go(c.watchMemory)
+	c.wg.Go(c.surveyVoters)
 	if c.cfg.Port != nil {
 		c.wg.Go(c.testify)
 		c.wg.Go(c.broadcastStatus)

@@ -64,6 +64,9 @@ func (c *Cluster) OwnVitals() (wire.Vitals, error) {
 	}
 	v.Presented = c.cfg.Presented.Due(time.Now())
 	v.Unusable, v.Exposed = failingFiles(c.cfg.Files), failingFiles(c.cfg.Exposed)
+	c.mu.Lock()
+	v.Obstacles = c.obstacles
+	c.mu.Unlock()
 	if c.cfg.AgentsDown != nil {
 		v.AgentsDown = c.cfg.AgentsDown()
 	}

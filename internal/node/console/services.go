@@ -45,6 +45,7 @@ var serviceKinds = map[findings.Kind]string{
 	findings.OperationsPending: "Operations pending",
 	findings.OperationDisabled: "Operation disabled",
 	findings.CheckStarved:      "Checks starved",
+	findings.LocalCommitsOff:   "Local commits off",
 	findings.OperationUnsafe:   "Operation unsafe",
 	findings.OperationExposed:  "Operation exposed",
 	findings.RowDisturbed:      "Row disturbed",

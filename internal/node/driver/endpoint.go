@@ -1,6 +1,10 @@
 package driver
 
-import "github.com/assent-tx/assent/internal/node/rm"
+import (
+	"iter"
+
+	"github.com/assent-tx/assent/internal/node/rm"
+)
 
 // Endpoint returns a service's endpoint from this node's copy of the registry, or nil if the service is not in it.
 // The result must not be modified.
@@ -9,4 +13,22 @@ func (d *Driver) Endpoint(service string) *rm.Endpoint {
 		return &e.endpoint
 	}
 	return nil
+}
+
+// Endpoints is like Endpoint for all services whose names sort after the given one, in that order.
+func (d *Driver) Endpoints(after string) iter.Seq2[string, *rm.Endpoint] {
+	return func(yield func(string, *rm.Endpoint) bool) {
+		d.registry.Load().byName.Ascend(after, func(name string, e *registered) bool { return name == after || yield(name, &e.endpoint) })
+	}
+}
+
+// Addressing is like Endpoint, but also returns a call with the fields that name the service and the cluster.
+func (d *Driver) Addressing(service string) (*rm.Endpoint, *rm.Call) {
+	e := d.registry.Load().find(service)
+	if e == nil {
+		return nil, nil
+	}
+	return &e.endpoint, &rm.Call{
+		Cluster: d.cluster, Shards: d.cfg.Shards, Service: service, Identity: e.service.Identity, Generation: e.service.Generation,
+	}
 }

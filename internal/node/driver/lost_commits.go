@@ -68,7 +68,7 @@ func (v verifying) HorizonAt(ctx context.Context, at uint32) (lostcommits.Horizo
 
 func (v verifying) Call(ctx context.Context, c *rm.Call) (rm.Result, error) {
 	result, err := v.d.callService(ctx, c)
-	if err == nil && c.Verify != nil {
+	if c.Verify != nil {
 		v.d.files.record(c, &result)
 	}
 	return result, err

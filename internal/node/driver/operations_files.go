@@ -22,7 +22,7 @@ const (
 	maxFileInstances      = 16   // that are named for a service
 )
 
-// operationsFiles keeps what instances say about their operations files when the verifier probes them.
+// operationsFiles keeps what instances say about their operations files and their local commits when the verifier probes them.
 type operationsFiles struct {
 	mu      sync.Mutex
 	reports map[fileOwner]fileReport
@@ -36,11 +36,18 @@ type fileOwner struct {
 
 type fileReport struct {
 	evidence.OperationsFile
-	at time.Time
+	localCommitsOff string
+	at              time.Time
 }
 
 // record takes the result of a call that requested evidence.
 func (f *operationsFiles) record(c *rm.Call, r *rm.Result) {
+	if r.Kind == rm.Indefinite {
+		if r.Undelivered && len(c.Only) == 1 {
+			f.forgetLocalCommits(fileOwner{c.Generation, c.Only[0]})
+		}
+		return
+	}
 	owner, now := fileOwner{c.Generation, cmp.Or(r.Instance, wire.Nameless)}, time.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -48,7 +55,7 @@ func (f *operationsFiles) record(c *rm.Call, r *rm.Result) {
 		f.pruned = now
 		maps.DeleteFunc(f.reports, func(_ fileOwner, old fileReport) bool { return now.Sub(old.at) > fileReportLifetime })
 	}
-	if r.Evidence == nil || r.Evidence.File.Digest == "" && r.Evidence.File.Error == "" {
+	if r.Evidence == nil || r.Evidence.File.Digest == "" && r.Evidence.File.Error == "" && r.Evidence.LocalCommitsOff == "" {
 		delete(f.reports, owner)
 		return
 	}
@@ -62,17 +69,27 @@ func (f *operationsFiles) record(c *rm.Call, r *rm.Result) {
 	for i, name := range file.Failing {
 		file.Failing[i] = rm.Printable(name, maxOperationNameBytes)
 	}
-	f.reports[owner] = fileReport{file, now}
+	f.reports[owner] = fileReport{file, rm.Printable(r.Evidence.LocalCommitsOff, rm.MaxReasonBytes), now}
+}
+
+// forgetLocalCommits is for an instance that has stopped. It may stay registered for minutes beside its repaired successor.
+func (f *operationsFiles) forgetLocalCommits(owner fileOwner) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if report, known := f.reports[owner]; known {
+		report.localCommitsOff = ""
+		f.reports[owner] = report
+	}
 }
 
 // of returns the zero value if the instance has not reported a file recently.
-func (f *operationsFiles) of(generation uint64, instance string) evidence.OperationsFile {
+func (f *operationsFiles) of(generation uint64, instance string) fileReport {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if r, known := f.reports[fileOwner{generation, instance}]; known && time.Since(r.at) <= fileReportLifetime {
-		return r.OperationsFile
+		return r
 	}
-	return evidence.OperationsFile{}
+	return fileReport{}
 }
 
 // addOperationsFiles adds the state of its file to each instance of a service.
@@ -128,6 +145,24 @@ func (d *Driver) withFailingOperations(listed []wire.DisabledOperations) []wire.
 				})
 				break
 			}
+		}
+	}
+	return all
+}
+
+// localCommitsOff returns that list of wire.Vitals.
+func (d *Driver) localCommitsOff() (all []wire.DisabledOperations) {
+	for _, service := range (verifying{d}).Services() {
+		off := wire.DisabledOperations{Service: service.Name}
+		for _, instance := range service.EachInstance() {
+			name := cmp.Or(instance.Instance, wire.Nameless)
+			if cause := d.files.of(service.Generation, name).localCommitsOff; cause != "" {
+				off.Error = cmp.Or(off.Error, cause)
+				countInstance(&off, name)
+			}
+		}
+		if off.Count > 0 && len(all) < maxFileServices {
+			all = append(all, off)
 		}
 	}
 	return all

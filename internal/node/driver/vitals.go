@@ -57,6 +57,7 @@ func (d *Driver) AddVitals(v *wire.Vitals) {
 	v.StarvedChecks, v.CleanupErrors = swept.Starved, swept.CleanupErrors
 	v.DatabaseProblems, v.VerifyErrors = d.verifier.Report()
 	v.UnusableOperations, v.DifferentStatements = d.fileProblems()
+	v.LocalCommitsOff = d.localCommitsOff()
 	if q, ok := d.caller.(queueing); ok {
 		v.Queueing = q.Queueing(wire.Recent)
 	}

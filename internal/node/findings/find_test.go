@@ -268,6 +268,27 @@ var cases = []struct {
 	{"checks starve behind a pooler", "warning check_starved a", "can fill the pool", func(w *world) {
 		w.vitals[0].StarvedChecks = []string{"a"}
 	}},
+	{"local commits are off at one agent", "warning local_commits_off a", "other than one", func(w *world) {
+		w.a.Instances = []wire.Instance{{Name: "one"}, {Name: "two"}}
+		w.vitals[0].LocalCommitsOff = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"one"}}}
+	}},
+	{"local commits are off at every agent", "critical local_commits_off a", "--no-local-commits", func(w *world) {
+		w.a.Instances = []wire.Instance{{Name: "one"}, {Name: "stopped", Health: wire.InstanceHealth{Confirmed: true}}}
+		w.vitals[0].LocalCommitsOff = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"one"}}}
+	}},
+	{"a follower has two obstacles", "warning node_cannot_call n2", "could not call a and b after a failover", func(w *world) {
+		w.vitals[0].Obstacles = []wire.Obstacle{
+			{Member: "n2@2", Cause: wire.LacksCredential, Services: []string{"b"}}, {Member: "n2@2", Cause: "newer", Services: []string{"a", "b"}},
+		}
+	}},
+	{"a standby lacks a credential", "notice node_cannot_call n2", "Restart n2 with --credential k@h=FILE", func(w *world) {
+		w.vitals[0].Obstacles = []wire.Obstacle{
+			{Member: "n2@2", Cause: wire.LacksCredential, Services: []string{"a"}, Flag: "--credential k@h=FILE", Standby: true},
+		}
+	}},
+	{"a standby that leads is rejected", "warning node_cannot_call n1", "leads, but cannot call a", func(w *world) {
+		w.vitals[0].Obstacles = []wire.Obstacle{{Member: "n1@1", Cause: wire.CallerRejected, Services: []string{"a"}, Standby: true}}
+	}},
 	{"a clean-up keeps failing", "warning cleanup_failing a", "grows with every transaction", func(w *world) {
 		w.vitals[0].CleanupErrors = []wire.SweepError{
 			{Service: "a", Error: "permission denied", Since: ago(cleanupFailureAge)},

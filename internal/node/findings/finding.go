@@ -7,7 +7,8 @@
 //   - find.go: derives the findings from a snapshot, without a clock or I/O
 //   - services.go, instances.go, agents.go, messages.go, checks.go, sweep.go, hazards.go, restore.go, waits.go,
 //     disabled.go, declared.go, holds.go, lost_commits.go, cluster.go, lag.go, zones.go, nodes.go, overload.go,
-//     impaired.go, history.go, held_cleanup.go, voters.go, directory.go, operations_files.go: the rules for each subject
+//     impaired.go, history.go, held_cleanup.go, voters.go, directory.go, operations_files.go, obstacles.go,
+//     local_commits_off.go: the rules for each subject
 //   - advice.go: keeps remedies to commands that the cluster accepts
 //   - group.go: orders the findings for people, and extracts the advice that many of them share
 //   - format.go: formats numbers and durations for sentences
@@ -33,6 +34,7 @@ const (
 	BrokerUnconfirmed  Kind = "broker_unconfirmed"
 	CheckFailing       Kind = "check_failing"
 	CheckStarved       Kind = "check_starved"
+	LocalCommitsOff    Kind = "local_commits_off"
 	CleanupHeld        Kind = "cleanup_held"
 	AgentDown          Kind = "agent_down"
 	Orphan             Kind = "orphan"
@@ -52,6 +54,7 @@ const (
 	NoLeader           Kind = "no_leader"
 	NodeDown           Kind = "node_down"
 	NodeImpaired       Kind = "node_impaired"
+	NodeCannotCall     Kind = "node_cannot_call"
 	NodeDiverged       Kind = "node_diverged"
 	ZoneHoldsQuorum    Kind = "zone_holds_quorum"
 	ZoneSettings       Kind = "zone_settings"
@@ -91,6 +94,7 @@ var Alerts = map[Kind]string{
 	BrokerUnconfirmed:  "AssentBrokerUnconfirmed",
 	CheckFailing:       "AssentCheckFailing",
 	CheckStarved:       "AssentCheckStarved",
+	LocalCommitsOff:    "AssentLocalCommitsOff",
 	CleanupHeld:        "AssentCleanupHeld",
 	AgentDown:          "AssentAgentDown",
 	Orphan:             "AssentOrphanedBranch",
@@ -110,6 +114,7 @@ var Alerts = map[Kind]string{
 	NoLeader:           "AssentShardWithoutLeader",
 	NodeDown:           "AssentNodeDown",
 	NodeImpaired:       "AssentNodeImpaired",
+	NodeCannotCall:     "AssentNodeCannotCall",
 	NodeDiverged:       "AssentReplicaDiverged",
 	ZoneHoldsQuorum:    "AssentZoneHoldsQuorum",
 	ZoneSettings:       "AssentZoneSettings",

@@ -39,10 +39,15 @@ func reportedAfter(h *wire.InstanceHealth, needed bool) time.Duration {
 	return instanceFailureAge
 }
 
+// workingInstances returns the instances that probes have not found to be failing.
+func workingInstances(v *wire.Service) []wire.Instance {
+	return slices.DeleteFunc(slices.Clone(v.Instances), func(in wire.Instance) bool { return in.Health.Confirmed })
+}
+
 // lacksInstances reports whether probes have found that a service has no working instance, or only one of the agents
 // that several nodes have run.
 func (s *Snapshot) lacksInstances(v *wire.Service) bool {
-	working := slices.DeleteFunc(slices.Clone(v.Instances), func(in wire.Instance) bool { return in.Health.Confirmed })
+	working := workingInstances(v)
 	if len(working) != 1 || !s.allAgentsStarted(v.Name) {
 		return len(working) == 0
 	}

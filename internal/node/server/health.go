@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"net/http"
+	"strconv"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -14,6 +15,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 type healthCoordinator interface {
@@ -60,11 +62,25 @@ func readyPage(s *Server, _ *method) http.Handler {
 func agentsReadyPage(s *Server, _ *method) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := s.health()
-		if h.Ready && s.agentsStarted != nil && !s.agentsStarted() {
+		switch {
+		case !h.Ready:
+		case s.agentsStarted != nil && !s.agentsStarted():
 			h.Ready, h.Message = false, "an agent inside this node has not started, or cannot run all its operations"
+		case !isStrict(r):
+		case s.localCommitsOff != nil && s.localCommitsOff():
+			h.Ready, h.Message = false, "an agent inside this node cannot check local commits, although its database has had some"
+		case s.hasItsVotes != nil && !s.hasItsVotes():
+			h.Ready, h.Message = false, "this node does not vote in all its shards yet"
 		}
 		s.writeReadiness(w, r, &h, "do not restart another node yet; if this persists, see assent status and the node's log")
 	})
+}
+
+// isStrict takes any value but a false one for true, so that a misspelling cannot weaken the gate.
+func isStrict(r *http.Request) bool {
+	query := input.Form(r.URL.Query())
+	strict, err := strconv.ParseBool(query.Get("strict"))
+	return query.Has("strict") && (strict || err != nil)
 }
 
 func (s *Server) writeReadiness(w http.ResponseWriter, r *http.Request, h *wire.Health, hint string) {

@@ -40,6 +40,10 @@ type Config struct {
 	Refused func(reason.Code) // called for each rejected request; may be nil
 	// AgentsStarted reports whether all agents inside the node have started. It may be nil.
 	AgentsStarted func() bool
+	// LocalCommitsOff reports whether one of those cannot check the local commits that its database has had. It may be nil.
+	LocalCommitsOff func() bool
+	// HasItsVotes reports whether the node votes wherever it should. It may be nil.
+	HasItsVotes func() bool
 
 	Logins Logins
 	Trail  io.Writer // audit log: one JSON line per login, rejection and operator action; may be nil
@@ -68,6 +72,8 @@ type Server struct {
 
 	noIdempotencyHeader bool
 	agentsStarted       func() bool // may be nil
+	localCommitsOff     func() bool // likewise
+	hasItsVotes         func() bool // likewise
 
 	logins Logins
 	rates  *rates
@@ -93,6 +99,7 @@ func New(cfg Config) (*Server, error) {
 		exemplars: cfg.Exemplars, log: cfg.Logger, version: cfg.Version,
 		crossOrigin: http.NewCrossOriginProtection(), hosts: cfg.Hosts, tls: cfg.TLS, idleWorkers: make(chan func()), configFile: cfg.ConfigFile,
 		noIdempotencyHeader: cfg.NoIdempotencyHeader, agentsStarted: cfg.AgentsStarted,
+		localCommitsOff: cfg.LocalCommitsOff, hasItsVotes: cfg.HasItsVotes,
 	}
 	if s.hosts == nil {
 		s.hosts = NewHosts(HostHint, cfg.Logger)

@@ -44,6 +44,8 @@ type Report struct {
 	Marks []Mark `json:"marks,omitzero"`
 	// File travels here because this is the one call that every instance gets regularly.
 	File OperationsFile `json:"operations_file,omitzero"`
+	// LocalCommitsOff likewise says why an agent cannot check local commits, if its database has had marks.
+	LocalCommitsOff string `json:"local_commits_off,omitempty"`
 }
 
 // OperationsFile is the state of an agent's operations file. It is zero if the instance has none.

@@ -64,6 +64,10 @@ type Vitals struct {
 	UnusableOperations  []DisabledOperations `json:"UnusableOperations,omitzero"`  // they cannot load their file
 	DifferentStatements []DisabledOperations `json:"DifferentStatements,omitzero"` // one for each version of the statements
 
+	LocalCommitsOff []DisabledOperations `json:"LocalCommitsOff,omitzero"` // likewise; they cannot check the marks that they have had
+
+	Obstacles []Obstacle `json:"Obstacles,omitzero"` // of all voters; only the leader of shard 0 has any
+
 	AgentsDown []AgentDown `json:"AgentsDown,omitzero"` // the agents inside the node that are not serving
 
 	RedundantAgents []RedundantAgent `json:"RedundantAgents,omitzero"`

@@ -99,7 +99,7 @@ func (s *zonedShop) awaitGate(ctx context.Context, n *serveproc.Process) {
 	s.t.Helper()
 	failOn(s.t, n.Ready(ctx))
 	await(ctx, s.t, func() error {
-		_, err := n.Get(ctx, "/readyz/agents")
+		_, err := n.Get(ctx, "/readyz/agents?strict")
 		return err
 	})
 }

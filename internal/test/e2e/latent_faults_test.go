@@ -6,6 +6,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -61,6 +62,21 @@ var latentFaults = []struct {
 		role := s.followers[0].Name
 		s.sql(ctx, "payments", "GRANT pg_read_all_data TO "+role, "GRANT ALL ON ALL TABLES IN SCHEMA public TO "+role,
 			"REVOKE UPDATE ON account FROM "+role, "ALTER ROLE "+role+" NOSUPERUSER")
+	}},
+	{"a follower restarts without access to the marks", "warning local_commits_off", func(ctx context.Context, s *zonedShop) {
+		n := s.followers[0]
+		n.Terminate()
+		s.sql(ctx, "shop", "CREATE ROLE second LOGIN", "GRANT ALL ON SCHEMA public TO second",
+			"GRANT ALL ON ALL TABLES IN SCHEMA public TO second")
+		s.write(n, "shop.dsn", strings.Replace(s.dsn(n, "shop"), n.Name+"@", "second@", 1))
+		s.launch(n)
+		await(ctx, s.t, func() error {
+			_, err := n.Get(ctx, "/readyz/agents")
+			return err
+		})
+		if _, err := n.Get(ctx, "/readyz/agents?strict"); err == nil {
+			s.t.Error("the node passes the strict gate")
+		}
 	}},
 	{"nodes restart with a wrong DSN", "warning agent_down", func(ctx context.Context, s *zonedShop) {
 		for _, n := range s.followers {

@@ -45,6 +45,8 @@ type server struct {
 	grantApp, grantAgent []string // what the guide requires of the users app and agent, in the database shop
 	uninstall            []string // drops the table of marks and the routine
 
+	hideMarks, restoreMarks []string // move the table of marks away, and back
+
 	requireStandby, dropStandby []string // that standby never connects
 	countWaiting                string   // the sessions that wait for it
 	readOnly, readWrite         []string
@@ -60,6 +62,9 @@ func postgreSQLServer(pg *pgtest.Cluster) *server {
 		grantApp:   []string{`GRANT SELECT ON assent_watermark TO app`, `GRANT INSERT ON assent_local.decision TO app`},
 		grantAgent: []string{`GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public, assent_local TO agent`},
 		uninstall:  []string{`DROP SCHEMA assent_local CASCADE`},
+
+		hideMarks:    []string{`ALTER SCHEMA assent_local RENAME TO hidden`},
+		restoreMarks: []string{`ALTER SCHEMA hidden RENAME TO assent_local`},
 
 		requireStandby: []string{`ALTER SYSTEM SET synchronous_standby_names = 'absent'`, reload},
 		dropStandby:    []string{`ALTER SYSTEM RESET synchronous_standby_names`, reload},
@@ -121,6 +126,9 @@ func TestMySQLLocalCommits(t *testing.T) {
 		},
 		grantAgent: []string{`GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE ON shop.* TO agent`},
 		uninstall:  []string{`DROP PROCEDURE assent_v1_mark`, `DROP TABLE assent_v1_decision`},
+
+		hideMarks:    []string{`RENAME TABLE assent_v1_decision TO hidden`},
+		restoreMarks: []string{`RENAME TABLE hidden TO assent_v1_decision`},
 
 		requireStandby: []string{set + "timeout = 3600000", set + "enabled = ON"},
 		dropStandby:    []string{set + "enabled = OFF"},
@@ -196,6 +204,7 @@ func (s *system) run(t *testing.T) {
 	t.Run("reserving first beside Commit costs only a timeout", s.oppositeOrders)
 	t.Run("verify lists a lost local commit", s.lostCommit)
 	t.Run("verify names an abort whose local transaction has committed", s.wrongAbort)
+	t.Run("an agent that cannot use the marks is a finding", s.unusableMarks)
 	t.Run("a missing table of marks is reported, and not created again", s.missingMarks)
 	t.Run("an upgraded agent starts without the right to create", s.upgradedAgent)
 

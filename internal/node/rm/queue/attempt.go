@@ -22,6 +22,9 @@ type Attempt struct {
 // Deadliner is something that an attempt can block on. It fails after the deadline, ending the attempt.
 type Deadliner interface{ SetDeadline(time.Time) error }
 
+// NewAttempt returns an Attempt for a request that bypasses the queue.
+func NewAttempt(timeout time.Duration) *Attempt { return new(Attempt).begin(timeout) }
+
 // begin sets the deadline of the next request.
 func (a *Attempt) begin(timeout time.Duration) *Attempt {
 	a.mu.Lock()

@@ -5,6 +5,8 @@
 //
 // A failed call only selects a service for probing. The call proves nothing by itself, because a slow service and a
 // broken network make it fail in the same way.
+//
+// access.go finds out in advance which services this node could not call.
 package reach
 
 import (

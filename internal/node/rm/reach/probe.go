@@ -84,10 +84,7 @@ func urlsOf(e *rm.Endpoint, action string) (urls []string) {
 	if e == nil {
 		return nil
 	}
-	call := &rm.Call{Phase: rm.Commit}
-	if action != "" {
-		call = &rm.Call{Phase: rm.Do, Action: action}
-	}
+	call := callOf(action)
 	if len(e.Instances) == 0 {
 		return []string{e.URL(call)}
 	}
@@ -95,6 +92,14 @@ func urlsOf(e *rm.Endpoint, action string) (urls []string) {
 		urls = append(urls, e.Instances[i].URL(call))
 	}
 	return urls
+}
+
+// callOf returns a call whose URL stands for an action, or for the participant if action is empty.
+func callOf(action string) *rm.Call {
+	if action == "" {
+		return &rm.Call{Phase: rm.Commit}
+	}
+	return &rm.Call{Phase: rm.Do, Action: action}
 }
 
 // distinctServers keeps the order of urls, so that all nodes probe the same servers.

@@ -1,0 +1,162 @@
+package cluster
+
+import (
+	"context"
+	"iter"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/node/rm/reach"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// The leader of shard 0 surveys the voters, to find the services that a voter could not call if it led. In each round,
+// every voter compares its flags with the whole registry, and tries a few targets. The survey only reports. DESIGN.md
+// explains which targets are tried, and why.
+
+// surveyCall is sent to each voter. A node of an older version rejects the call, and is left out of the comparison.
+var surveyCall = clusterCall("survey", (*Cluster).doSurvey)
+
+// surveyResponse is one member's part of a round.
+type surveyResponse struct {
+	Settings    string          `json:"settings,omitempty"` // see Config.CallSettings
+	SigningKeys []string        `json:"signing_keys,omitempty"`
+	Obstacles   []wire.Obstacle `json:"obstacles,omitempty"` // that follow from its flags
+	Trials      []reach.Trial   `json:"trials,omitempty"`    // one for each target of the request
+}
+
+func (c *Cluster) surveyVoters() {
+	r := c.running.Load()
+	s := newSurvey(r.driver)
+	for pause(c.ctx, c.cfg.ProbeEvery*time.Duration(s.pauseTicks())) == nil {
+		var found []wire.Obstacle
+		if h := r.driver.Shard(0); h.Leading {
+			found = c.surveyOnce(r, s, h.Held)
+		} else {
+			s = newSurvey(r.driver)
+		}
+		c.mu.Lock()
+		c.obstacles = found
+		c.mu.Unlock()
+	}
+}
+
+// surveyOnce runs one round, and returns the obstacles of the voters that have responded.
+func (c *Cluster) surveyOnce(r *running, s *survey, paused bool) (found []wire.Obstacle) {
+	view, err := c.Cluster(c.ctx)
+	if err != nil {
+		return nil
+	}
+	voters := slices.DeleteFunc(slices.Clone(view.Members), func(m wire.Member) bool {
+		votes := func(shard wire.ShardReplicas) bool { return slices.Contains(shard.Voters, m.ID) }
+		return m.State != "up" || !slices.ContainsFunc(view.Shards, votes)
+	})
+	var targets []wire.Target
+	if !paused { // a paused cluster calls no service
+		targets = s.nextTargets()
+	}
+	responses := c.surveyEach(r, voters, targets)
+	s.record(targets, responses, time.Now())
+	anyPreferred := slices.ContainsFunc(voters, func(m wire.Member) bool { return m.PreferredLeader })
+	securing := slices.ContainsFunc(voters, func(m wire.Member) bool { return m.Protection == wire.ProtectionUpgrading })
+	for _, m := range voters {
+		for _, o := range s.obstacles(m.ID, responses) {
+			// An impairment has its own finding. While a cluster is being secured, no service may require a signature.
+			if o.Cause == wire.CannotConnect && c.impaired(m.ID) || o.Cause == wire.OtherSigningKeys && securing {
+				continue
+			}
+			o.Member, o.Standby = m.ID, m.Draining || anyPreferred && !m.PreferredLeader
+			found = append(found, o)
+		}
+	}
+	return found
+}
+
+// surveyEach returns the responses by member.
+func (c *Cluster) surveyEach(r *running, voters []wire.Member, targets []wire.Target) map[string]surveyResponse {
+	ctx, cancel := context.WithTimeout(c.ctx, reach.TryTimeout+time.Second)
+	defer cancel()
+	responses := map[string]surveyResponse{}
+	var mu sync.Mutex
+	var all sync.WaitGroup
+	for _, m := range voters {
+		all.Go(func() {
+			var response surveyResponse
+			var err error
+			if m.ID == c.self.Member {
+				response, err = c.doSurvey(ctx, r.driver, targets)
+			} else {
+				response, err = surveyCall.send(ctx, c, m.ID, 0, targets)
+			}
+			if err == nil && len(response.Trials) == len(targets) {
+				mu.Lock()
+				defer mu.Unlock()
+				responses[m.ID] = response
+			}
+		})
+	}
+	all.Wait()
+	return responses
+}
+
+// doSurvey takes the addresses from this node's own registry, so a caller cannot make it connect to any other.
+func (c *Cluster) doSurvey(ctx context.Context, d *driver.Driver, targets []wire.Target) (surveyResponse, error) {
+	if len(targets) > maxSurveyed {
+		return surveyResponse{}, reason.New(reason.InvalidField, "", "at most %d targets can be tried at once", maxSurveyed)
+	}
+	if c.cfg.Port != nil && !c.isCaughtUp(c.running.Load()) { // it would compare its flags with an old registry
+		return surveyResponse{}, notStarted()
+	}
+	// An agent that is about to start in this node may be the only instance that the node needs to call.
+	starting := map[string]bool{}
+	if c.cfg.AgentsDown != nil {
+		for _, a := range c.cfg.AgentsDown() {
+			starting[a.Service] = true
+		}
+	}
+	response := surveyResponse{
+		SigningKeys: c.cfg.Access.SigningKeyIDs(), Obstacles: c.cfg.Access.Obstacles(except(d.Endpoints(""), starting)),
+		Trials: make([]reach.Trial, len(targets)),
+	}
+	if c.cfg.CallSettings != nil {
+		response.Settings = c.cfg.CallSettings()
+	}
+	var all sync.WaitGroup
+	for i, target := range targets {
+		if e, about := d.Addressing(target.Service); e != nil && !starting[target.Service] {
+			all.Go(func() { response.Trials[i] = c.cfg.Access.Try(ctx, e, target.Action, about) })
+		}
+	}
+	all.Wait()
+	return response, nil
+}
+
+func except(services iter.Seq2[string, *rm.Endpoint], skipped map[string]bool) iter.Seq2[string, *rm.Endpoint] {
+	return func(yield func(string, *rm.Endpoint) bool) {
+		for name, e := range services {
+			if !skipped[name] && !yield(name, e) {
+				return
+			}
+		}
+	}
+}
+
+// lacksSigningKeys reports whether a member has none of the signing keys of another member, with whom at least as many
+// members agree. During a rotation, all members have a key in common.
+func lacksSigningKeys(member string, responses map[string]surveyResponse) bool {
+	share := func(a, b string) bool {
+		return slices.ContainsFunc(responses[a].SigningKeys, func(id string) bool { return slices.Contains(responses[b].SigningKeys, id) })
+	}
+	members := slices.Collect(maps.Keys(responses))
+	agreeing := func(with string) int {
+		return len(slices.DeleteFunc(slices.Clone(members), func(m string) bool { return !share(m, with) }))
+	}
+	return slices.ContainsFunc(members, func(other string) bool {
+		return len(responses[other].SigningKeys) > 0 && !share(member, other) && agreeing(other) >= agreeing(member)
+	})
+}
