@@ -35,8 +35,8 @@ type agentFinishCmd struct {
 // Help is shown by --help.
 func (*agentFinishCmd) Help() string {
 	return `Commits or rolls back an orphan: a prepared branch that no coordinator is going to
-finish. assent status names orphans, and says which outcome they need. Without --commit
-or --rollback, this command lists the database's prepared branches.
+finish. While the agent is running, assent recovery ends this cluster's orphans without a DSN.
+Without --commit or --rollback, this command lists the database's prepared branches.
 
   assent agent finish --kind redis --dsn-file shop.dsn
   assent agent finish --kind redis --dsn-file shop.dsn --commit 0197b0c4-8000-7abc-8000-000000000001/1
@@ -44,7 +44,7 @@ or --rollback, this command lists the database's prepared branches.
 A branch of a transaction with decided_by ends only as the deciding database says. The
 command runs the check there, and stops if that is not possible.
 
-Use the agent's DSN. The agent may keep running. The outcome is recorded in the database,
+Use the agent's DSN and --dsn-ca. The agent may keep running. The outcome is recorded in the database,
 so the branch cannot run again. It must agree with the coordinator's decision, unless
 that has expired or a restore has put it in doubt. Services that use the Go SDK with
 PostgreSQLPrepared or MySQLPrepared have the same tables and are finished in the same way.`

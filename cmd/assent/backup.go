@@ -306,7 +306,7 @@ the restored node does not start without it.
 
 With --hold you can inspect the cluster, register services and drop messages before it acts.
 The old cluster may have ended the transactions that were undecided in the backup. They become
-hazards unless their participants confirm a commit: see assent txn resolve --help.
+hazards unless their participants confirm a commit: assent recovery list says what to do about each.
 
 --shards changes the number of shards. Stop the clients, wait until no transaction is open and no
 message is undelivered, resolve all hazards, and then take the backup.
@@ -504,15 +504,14 @@ and the messages that it will send, then release it:
 	}
 	if restored > 0 {
 		text.WriteString(`
-The old cluster may have ended the undecided transactions differently. When they have ended, end
-any orphans, compare the hazards with the services' records, and resolve them:
-
-  assent status
-  assent txn list --state restored
-  assent txn resolve --restored --note TEXT --after-commit run      (or drop)
+The old cluster may have ended the undecided transactions differently.
 `)
 	}
 	text.WriteString(`
+Once the cluster and the services are running, do what this list says:
+
+  assent recovery list
+
 Transactions that began after the backup are unknown, and their IDs do not run again. But their
 idempotency keys, and those that were only in the history, can run again. Before clients
 reconnect, read docs/guides/backup.md, "Backup and restore".

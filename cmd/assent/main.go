@@ -36,11 +36,12 @@ type cli struct {
 	History   historyCmd   `cmd:"" task:"Investigate" help:"Inspect and export the archive of past transactions."`
 	Audit     auditCmd     `cmd:"" task:"Investigate" help:"Show what operators did, and why."`
 
-	Cluster clusterCmd `cmd:"" task:"Operate" help:"Inspect and manage the cluster's nodes and shards."`
-	Backup  backupCmd  `cmd:"" task:"Operate" help:"Write the state of the whole cluster to a file."`
-	Restore restoreCmd `cmd:"" task:"Operate" help:"Restore a cluster from a backup."`
-	Secure  secureCmd  `cmd:"" task:"Operate" help:"Secure a cluster with TLS and authentication."`
-	Token   tokenCmd   `cmd:"" task:"Operate" help:"Create and revoke API tokens."`
+	Cluster  clusterCmd  `cmd:"" task:"Operate" help:"Inspect and manage the cluster's nodes and shards."`
+	Backup   backupCmd   `cmd:"" task:"Operate" help:"Write the state of the whole cluster to a file."`
+	Restore  restoreCmd  `cmd:"" task:"Operate" help:"Restore a cluster from a backup."`
+	Recovery recoveryCmd `cmd:"" task:"Operate" help:"Reconcile the services after a restore or a failover."`
+	Secure   secureCmd   `cmd:"" task:"Operate" help:"Secure a cluster with TLS and authentication."`
+	Token    tokenCmd    `cmd:"" task:"Operate" help:"Create and revoke API tokens."`
 
 	Conformance conformanceCmd `cmd:"" task:"Develop" help:"Test a participant or a client, written in any language."`
 	Bench       benchCmd       `cmd:"" task:"Develop" help:"Measure transaction throughput and latency against a baseline."`

@@ -61,7 +61,7 @@ func (c *txnRepairCmd) Run(ctx context.Context, std *streams) error {
 	}
 	if len(stuck) == 0 {
 		return &exitError{exitFailed, fmt.Errorf("no unsettled reservation is failing at %s\n"+
-			"  to list those of resolved or forgotten transactions too: assent agent finish --kind KIND --dsn-file FILE", quoteIfNeeded(c.Service))}
+			"  to list those of resolved or forgotten transactions too: assent agent finish %s", quoteIfNeeded(c.Service), wire.DatabaseFlags)}
 	}
 	var failures []error
 	for _, b := range stuck {
@@ -135,7 +135,7 @@ func isStuckReservation(b *rest.Branch) bool {
 }
 
 func maybeSettledReservation(b *rest.Branch) bool {
-	return b.Action == "" && b.Settlement != nil && b.Resolution == ""
+	return b.Action == "" && b.Settlement != nil && b.Settlement.Reason != wire.EndedByOldClusterReason && b.Resolution == ""
 }
 
 type txnDiscardCmd struct {

@@ -68,11 +68,16 @@ func (s *repairSite) serve(data string) {
 }
 
 func (s *repairSite) background(args ...string) (stop func()) {
-	ctx, cancel := context.WithCancel(context.WithoutCancel(s.t.Context()))
+	return inBackground(s.t, s.log, args...)
+}
+
+// inBackground runs a command until stop is called, or the test ends.
+func inBackground(t *testing.T, log *logBuffer, args ...string) (stop func()) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
 	var running sync.WaitGroup
-	running.Go(func() { runWith(ctx, args, &streams{strings.NewReader(""), io.Discard, s.log}, databases) })
+	running.Go(func() { runWith(ctx, args, &streams{strings.NewReader(""), io.Discard, log}, databases) })
 	stop = func() { cancel(); running.Wait() }
-	s.t.Cleanup(stop)
+	t.Cleanup(stop)
 	return stop
 }
 

@@ -28,8 +28,8 @@ func (*txnResolveCmd) Help() string {
   assent txn resolve ID --note "booked manually, the order stands" --after-commit run
   assent txn resolve ID --note "refunded, the order is void" --after-commit drop
 
-After a restore, end the orphans that assent status shows, and compare the restored transactions
-with the services' records. Resolve those that you had to correct one by one, and then the rest:
+After a restore, assent recovery list says what to do, and resolves everything with one command.
+To resolve only the restored transactions, after you have compared them with the services' records:
 
   assent txn list --state restored
   assent txn resolve --restored --note "matches the services" --after-commit run
@@ -164,7 +164,7 @@ func resolveSummaryText(out io.Writer, sum *resolveSummary) {
 	}{
 		{sum.NotEnded, "not ended", "retry later; a paused cluster first needs: assent cluster release"},
 		{sum.HeldMessages, "with held messages", "add --after-commit run, or --after-commit drop"},
-		{sum.BranchHazard, "with a branch that is a hazard", "repair each, then: assent txn resolve ID --note ..."},
+		{sum.BranchHazard, "with a branch that is a hazard", "assent recovery list says what to do about each"},
 	} {
 		if skipped.count > 0 {
 			fmt.Fprintf(out, "skipped, %s: %d (%s)\n", skipped.why, skipped.count, skipped.advice)

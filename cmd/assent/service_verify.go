@@ -8,11 +8,13 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/assent-tx/assent/internal/node/search"
 	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -32,21 +34,19 @@ Transactions continue meanwhile. The exit code is 1 if commits are lost.`
 }
 
 // Run verifies the service.
-func (c *serviceVerifyCmd) Run(ctx context.Context, std *streams) error {
-	client := c.client()
-	request := func(method, path string) (*rest.LostCommits, error) {
-		response, err := client.do(ctx, method, servicePath(c.Name)+path, nil)
-		if err != nil {
-			return nil, err
-		}
-		return read[rest.LostCommits](response)
+func (c *serviceVerifyCmd) Run(ctx context.Context, std *streams) (err error) {
+	api := c.client()
+	var all *rest.LostCommits
+	if c.List {
+		all, err = requestLostCommits(ctx, api, http.MethodGet, c.Name, "/lost-commits")
+	} else {
+		all, err = verifyService(ctx, api, c.Name)
 	}
-	all, err := c.firstPage(ctx, request)
 	if err != nil {
 		return err
 	}
 	for all.NextPageToken != "" {
-		page, err := request(http.MethodGet, "/lost-commits?page_token="+url.QueryEscape(all.NextPageToken))
+		page, err := requestLostCommits(ctx, api, http.MethodGet, c.Name, "/lost-commits?page_token="+url.QueryEscape(all.NextPageToken))
 		if err != nil {
 			return err
 		}
@@ -57,26 +57,31 @@ func (c *serviceVerifyCmd) Run(ctx context.Context, std *streams) error {
 	if err != nil {
 		return err
 	}
-	if err := show(&c.clientFlags, std.out, response, lostCommitsText); err != nil || all.Count == 0 {
+	text := func(out io.Writer, l *rest.LostCommits) { lostCommitsText(out, l, currentRecords(ctx, api, l)) }
+	if err := show(&c.clientFlags, std.out, response, text); err != nil || all.Count == 0 {
 		return err
 	}
 	return &exitError{exitFailed, errors.New("there are lost commits")}
 }
 
-func (c *serviceVerifyCmd) firstPage(
-	ctx context.Context, request func(method, path string) (*rest.LostCommits, error),
-) (*rest.LostCommits, error) {
-	if c.List {
-		return request(http.MethodGet, "/lost-commits")
+func requestLostCommits(ctx context.Context, api *client, method, service, path string) (*rest.LostCommits, error) {
+	response, err := api.do(ctx, method, servicePath(service)+path, nil)
+	if err != nil {
+		return nil, err
 	}
-	page, err := request(http.MethodPost, ":verify")
+	return read[rest.LostCommits](response)
+}
+
+// verifyService has a service compared, and returns the first page of its lost commits.
+func verifyService(ctx context.Context, api *client, service string) (*rest.LostCommits, error) {
+	page, err := requestLostCommits(ctx, api, http.MethodPost, service, ":verify")
 	for err == nil && page.Running {
 		select {
 		case <-time.After(verifyPollInterval):
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
-		page, err = request(http.MethodGet, "/lost-commits")
+		page, err = requestLostCommits(ctx, api, http.MethodGet, service, "/lost-commits")
 	}
 	switch {
 	case err != nil:
@@ -89,11 +94,28 @@ func (c *serviceVerifyCmd) firstPage(
 	return page, nil
 }
 
-func lostCommitsText(out io.Writer, l *rest.LostCommits) {
+// currentRecords returns the entries of the recovery list by id, because the other databases may have lost the same commits.
+// The result is nil if that list cannot be read, as from an older node.
+func currentRecords(ctx context.Context, api *client, l *rest.LostCommits) map[string]*rest.RecoveryEntry {
+	if l.Count == 0 {
+		return nil
+	}
+	list, err := readRecovery(ctx, api)
+	if err != nil {
+		return nil
+	}
+	entries := map[string]*rest.RecoveryEntry{}
+	for i := range list.Entries {
+		entries[list.Entries[i].Transaction.ID] = &list.Entries[i]
+	}
+	return entries
+}
+
+func lostCommitsText(out io.Writer, l *rest.LostCommits, current map[string]*rest.RecoveryEntry) {
 	if l.Count > 0 {
 		w := table(out, "TRANSACTION", "COMMITTED", "LABELS", "KEYS", "OTHER BRANCHES", "NOTE")
 		for i := range l.Transactions {
-			lostCommitRow(w, l.Service, &l.Transactions[i])
+			lostCommitRow(w, l.Service, &l.Transactions[i], current[l.Transactions[i].ID])
 		}
 		_ = w.Flush()
 		fmt.Fprintln(out)
@@ -107,27 +129,51 @@ func lostCommitsText(out io.Writer, l *rest.LostCommits) {
 		fmt.Fprintln(out, sentence)
 	}
 	if l.Prepared > 0 {
-		fmt.Fprintf(out, "Prepared again, and not lost: %d. See assent status, and commit at the service any that stay prepared.\n", l.Prepared)
+		fmt.Fprintf(out, "Prepared again, and not lost: %d. If any stay prepared, see assent recovery list.\n", l.Prepared)
 	}
 	if l.More {
 		fmt.Fprintln(out, "The list is full. Resolve it, and then verify again for the rest.")
+	}
+	if l.Count > 0 && current == nil {
+		fmt.Fprintln(out, "OTHER BRANCHES is from the history. Verify those services too, since they may have lost the same commits.")
+	} else if l.Count > 0 {
+		fmt.Fprintln(out, "What to do about each: assent recovery list")
 	}
 	if l.Count > 0 {
 		fmt.Fprintf(out, "After you repair the data: assent service resolve %s --count %d --reason TEXT\n", shellWord(l.Service), l.Count)
 	}
 }
 
-func lostCommitRow(w io.Writer, service string, t *rest.Transaction) {
-	var keys, others []string
+// keyTexts returns the keys that a transaction has locked, with their services.
+func keyTexts(t *rest.Transaction) (keys []string) {
 	for _, k := range t.Keys {
 		keys = append(keys, quoteIfNeeded(strings.TrimSuffix(k.Service+"/"+k.Key, "/"+wire.WholeService)))
 	}
 	if t.KeysOmitted {
 		keys = append(keys, "…")
 	}
+	return keys
+}
+
+// currentState returns a branch's state in the history, unless its database now contradicts that. current may be nil.
+func currentState(b *rest.Branch, current *rest.RecoveryEntry) string {
+	if current == nil || b.Action != "" && b.When != "check" {
+		return b.State
+	}
+	for _, r := range current.Records {
+		agrees := slices.Contains([]evidence.State{evidence.Committed, evidence.CleanedUp, evidence.Unverifiable}, evidence.State(r.State))
+		if r.Service == b.Service && (r.Branch == evidence.LocalCommit) == (b.When == "check") && !agrees {
+			return recordText(current, r)
+		}
+	}
+	return b.State
+}
+
+func lostCommitRow(w io.Writer, service string, t *rest.Transaction, current *rest.RecoveryEntry) {
+	var others []string
 	for i := range t.Branches {
 		if b := &t.Branches[i]; b.Service != service || b.Action != "" {
-			others = append(others, strings.TrimSuffix(b.Service+"/"+b.Action, "/")+":"+b.State)
+			others = append(others, strings.TrimSuffix(b.Service+"/"+b.Action, "/")+":"+currentState(b, current))
 		}
 	}
 	committed, note := t.DecidedAt.UTC().Format(time.RFC3339), ""
@@ -143,7 +189,7 @@ func lostCommitRow(w io.Writer, service string, t *rest.Transaction) {
 		note = "committed only here"
 	}
 	cell := func(items []string) string { return cmp.Or(strings.Join(items, " "), "-") }
-	row(w, t.ID, committed, cell(search.FormatLabels(t.Labels)), cell(keys), cell(others), note)
+	row(w, t.ID, committed, cell(search.FormatLabels(t.Labels)), cell(keyTexts(t)), cell(others), note)
 }
 
 type serviceResolveCmd struct {

@@ -107,11 +107,11 @@ func unacknowledgedText(out io.Writer, t *rest.Transaction) {
 		}
 		fmt.Fprintf(out, "If it is permanently lost: assent txn settle %s %s OUTCOME --reason ... (see --help)\n",
 			quoteIfNeeded(t.ID), quoteIfNeeded(b.ID))
-		decision := "--commit "
+		decision := "--commit"
 		if b.State == "rolling_back" {
-			decision = "--rollback "
+			decision = "--rollback"
 		}
-		fmt.Fprintln(out, wire.SettledReservationAdvice(decision+quoteIfNeeded(t.ID+"/"+b.ID)))
+		fmt.Fprintln(out, wire.SettledReservationAdvice(quoteIfNeeded(t.ID+"/"+b.ID), decision))
 	}
 }
 

@@ -42,8 +42,8 @@ func (a *Agent) Confirm(ctx context.Context, b participant.InDoubt, phase partic
 	t, rollback := transaction{b.Cluster, b.Transaction}, phase == participant.PhaseRollback
 	state, err := a.coord.state(ctx, t)
 	check := orphanCheck{Ruling: localcommit.NoRuling}
-	if err == nil && state.NeedsRuling() {
-		check, err = a.coord.checkOrphan(ctx, t, b.DecidedBy, rollback && state == orphan.Expired)
+	if err == nil {
+		check, err = a.coord.ruling(ctx, t, state, b.DecidedBy, rollback && state == orphan.Expired)
 	}
 	if err == nil && rollback && orphan.Next(state, check.Ruling).Step == orphan.RecordAbort {
 		state, err = a.coord.abort(ctx, t)
@@ -76,6 +76,8 @@ func (e *RulingError) Error() string {
 	advice := "try again later"
 	if phase := phaseOf(e.ending.Step); phase != "" {
 		advice = "use --" + string(phase) + " " + e.id
+	} else if e.ending.MayCancel {
+		advice = "cancel it as assent recovery list says"
 	}
 	return fmt.Sprintf("transaction %s: %s: %s", e.id, e.check.Explanation, advice)
 }

@@ -32,6 +32,22 @@ func (c orphanCheck) warning(id string) string {
 	return "transaction " + id + ": " + c.Explanation
 }
 
+// ruling is checkOrphan for a transaction whose state is known.
+func (c *coordinator) ruling(ctx context.Context, t transaction, state orphan.State, decidedBy string, mayAbort bool) (orphanCheck, error) {
+	if !state.NeedsRuling() {
+		return orphanCheck{Ruling: localcommit.NoRuling}, nil
+	}
+	if state != orphan.Committed {
+		return c.checkOrphan(ctx, t, decidedBy, mayAbort)
+	}
+	// The node knows the deciding service. Without the name, a node that is too old to check gives no ruling.
+	check, err := c.checkOrphan(ctx, t, "", false)
+	if rejection, ok := errors.AsType[*discovery.RefusedError](err); ok && rejection.Status == http.StatusForbidden && decidedBy == "" {
+		return orphanCheck{Ruling: localcommit.NoRuling}, nil // the role read suffices for a branch without a local commit
+	}
+	return check, err
+}
+
 // checkOrphan has the coordinator run the check at decidedBy, the branch's deciding service. If decidedBy is empty, the
 // coordinator only looks for a mark.
 //

@@ -100,11 +100,9 @@ func (a *Agent) settle(ctx context.Context, b participant.InDoubt, repeated bool
 	if err != nil {
 		return err
 	}
-	check := orphanCheck{Ruling: localcommit.NoRuling}
-	if state.NeedsRuling() {
-		if check, err = a.coord.checkOrphan(ctx, t, b.DecidedBy, false); err != nil {
-			return err
-		}
+	check, err := a.coord.ruling(ctx, t, state, b.DecidedBy, false)
+	if err != nil {
+		return err
 	}
 	if orphan.Next(state, check.Ruling).Step == orphan.RecordAbort {
 		// "Not found" may already be stale. Only a recorded ABORT is final (Abort on record).

@@ -4079,7 +4079,8 @@ func (x *CheckOrphanRequest) GetDecidedBy() string {
 // What the deciding database allows.
 type CheckOrphanResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One of commit, rollback, wait and none. With none, the transaction's state applies.
+	// One of commit, rollback, wait, lost and none. With none, the transaction's state applies.
+	// With lost, the transaction has committed, but the database has lost its local commit.
 	Ruling string `protobuf:"bytes,1,opt,name=ruling,proto3" json:"ruling,omitempty"`
 	// What has led to the ruling, for people. With none, it names the databases that were not searched, if any.
 	Explanation   string `protobuf:"bytes,2,opt,name=explanation,proto3" json:"explanation,omitempty"`
@@ -4131,6 +4132,362 @@ func (x *CheckOrphanResponse) GetExplanation() string {
 	return ""
 }
 
+// Selects a page of the recovery list.
+type ListRecoveryRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The next_page_token of the previous page.
+	PageToken     string `protobuf:"bytes,1,opt,name=page_token,proto3" json:"page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRecoveryRequest) Reset() {
+	*x = ListRecoveryRequest{}
+	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRecoveryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRecoveryRequest) ProtoMessage() {}
+
+func (x *ListRecoveryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRecoveryRequest.ProtoReflect.Descriptor instead.
+func (*ListRecoveryRequest) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *ListRecoveryRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+// A page of the recovery list.
+type ListRecoveryResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Ordered by id. A page may be empty although another follows.
+	Entries []*RecoveryEntry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
+	// Empty on the last page.
+	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,proto3" json:"next_page_token,omitempty"`
+	// Sentences that say what the list may lack. Only the first page has them.
+	Notes         []string `protobuf:"bytes,3,rep,name=notes,proto3" json:"notes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListRecoveryResponse) Reset() {
+	*x = ListRecoveryResponse{}
+	mi := &file_assent_v1_assent_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListRecoveryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListRecoveryResponse) ProtoMessage() {}
+
+func (x *ListRecoveryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListRecoveryResponse.ProtoReflect.Descriptor instead.
+func (*ListRecoveryResponse) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *ListRecoveryResponse) GetEntries() []*RecoveryEntry {
+	if x != nil {
+		return x.Entries
+	}
+	return nil
+}
+
+func (x *ListRecoveryResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+func (x *ListRecoveryResponse) GetNotes() []string {
+	if x != nil {
+		return x.Notes
+	}
+	return nil
+}
+
+// A transaction that a restore or a failover has left in question.
+type RecoveryEntry struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The coordinator's record, without payloads. It has little more than the id if the backup or the history lacks it.
+	Transaction *Transaction `protobuf:"bytes,1,opt,name=transaction,proto3" json:"transaction,omitempty"`
+	// What each database holds of it now.
+	Records []*DatabaseRecord `protobuf:"bytes,2,rep,name=records,proto3" json:"records,omitempty"`
+	// The one thing to do: wait, commit, cancel, repeat, reverse, compare, review or none.
+	Action string `protobuf:"bytes,3,opt,name=action,proto3" json:"action,omitempty"`
+	// The same, with its reason, for people.
+	Advice string `protobuf:"bytes,4,opt,name=advice,proto3" json:"advice,omitempty"`
+	// The commands that the advice refers to. Uppercase words are placeholders.
+	Commands []string `protobuf:"bytes,5,rep,name=commands,proto3" json:"commands,omitempty"`
+	// The transaction is listed as a hazard until it is resolved.
+	Unresolved bool `protobuf:"varint,6,opt,name=unresolved,proto3" json:"unresolved,omitempty"`
+	// It must not be resolved in bulk yet: it has not ended everywhere, or its held messages need a decision.
+	Unfinished    bool `protobuf:"varint,7,opt,name=unfinished,proto3" json:"unfinished,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecoveryEntry) Reset() {
+	*x = RecoveryEntry{}
+	mi := &file_assent_v1_assent_proto_msgTypes[45]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecoveryEntry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecoveryEntry) ProtoMessage() {}
+
+func (x *RecoveryEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[45]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecoveryEntry.ProtoReflect.Descriptor instead.
+func (*RecoveryEntry) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{45}
+}
+
+func (x *RecoveryEntry) GetTransaction() *Transaction {
+	if x != nil {
+		return x.Transaction
+	}
+	return nil
+}
+
+func (x *RecoveryEntry) GetRecords() []*DatabaseRecord {
+	if x != nil {
+		return x.Records
+	}
+	return nil
+}
+
+func (x *RecoveryEntry) GetAction() string {
+	if x != nil {
+		return x.Action
+	}
+	return ""
+}
+
+func (x *RecoveryEntry) GetAdvice() string {
+	if x != nil {
+		return x.Advice
+	}
+	return ""
+}
+
+func (x *RecoveryEntry) GetCommands() []string {
+	if x != nil {
+		return x.Commands
+	}
+	return nil
+}
+
+func (x *RecoveryEntry) GetUnresolved() bool {
+	if x != nil {
+		return x.Unresolved
+	}
+	return false
+}
+
+func (x *RecoveryEntry) GetUnfinished() bool {
+	if x != nil {
+		return x.Unfinished
+	}
+	return false
+}
+
+// What a service's database holds of a transaction.
+type DatabaseRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Name of the service.
+	Service string `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`
+	// The branch, or 0 for the local commit of a transaction with `decided_by`.
+	Branch uint32 `protobuf:"varint,2,opt,name=branch,proto3" json:"branch,omitempty"`
+	// One of committed, prepared, rolled_back, absent, lost, cleaned_up, resolved, unverifiable and no_response.
+	State string `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`
+	// The transaction is among the service's lost commits.
+	Listed        bool `protobuf:"varint,4,opt,name=listed,proto3" json:"listed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DatabaseRecord) Reset() {
+	*x = DatabaseRecord{}
+	mi := &file_assent_v1_assent_proto_msgTypes[46]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DatabaseRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DatabaseRecord) ProtoMessage() {}
+
+func (x *DatabaseRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[46]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DatabaseRecord.ProtoReflect.Descriptor instead.
+func (*DatabaseRecord) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{46}
+}
+
+func (x *DatabaseRecord) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *DatabaseRecord) GetBranch() uint32 {
+	if x != nil {
+		return x.Branch
+	}
+	return 0
+}
+
+func (x *DatabaseRecord) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *DatabaseRecord) GetListed() bool {
+	if x != nil {
+		return x.Listed
+	}
+	return false
+}
+
+// Ends the orphans of a transaction.
+type FinishOrphansRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// UUIDv7 in canonical text.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Either commit or cancel. One that the entry does not advise is rejected with NOT_ADVISED.
+	Outcome string `protobuf:"bytes,2,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	// With cancel: the services whose branches have kept their commit. Any other list is rejected with NOT_ADVISED.
+	Kept []string `protobuf:"bytes,3,rep,name=kept,proto3" json:"kept,omitempty"`
+	// Why, for the audit trail.
+	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FinishOrphansRequest) Reset() {
+	*x = FinishOrphansRequest{}
+	mi := &file_assent_v1_assent_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FinishOrphansRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FinishOrphansRequest) ProtoMessage() {}
+
+func (x *FinishOrphansRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FinishOrphansRequest.ProtoReflect.Descriptor instead.
+func (*FinishOrphansRequest) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{47}
+}
+
+func (x *FinishOrphansRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *FinishOrphansRequest) GetOutcome() string {
+	if x != nil {
+		return x.Outcome
+	}
+	return ""
+}
+
+func (x *FinishOrphansRequest) GetKept() []string {
+	if x != nil {
+		return x.Kept
+	}
+	return nil
+}
+
+func (x *FinishOrphansRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 // The result of a manual retry.
 type RetryBranchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4148,7 +4505,7 @@ type RetryBranchResponse struct {
 
 func (x *RetryBranchResponse) Reset() {
 	*x = RetryBranchResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	mi := &file_assent_v1_assent_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4160,7 +4517,7 @@ func (x *RetryBranchResponse) String() string {
 func (*RetryBranchResponse) ProtoMessage() {}
 
 func (x *RetryBranchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	mi := &file_assent_v1_assent_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4173,7 +4530,7 @@ func (x *RetryBranchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryBranchResponse.ProtoReflect.Descriptor instead.
 func (*RetryBranchResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{43}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RetryBranchResponse) GetTransaction() *Transaction {
@@ -4279,7 +4636,7 @@ type Transaction struct {
 
 func (x *Transaction) Reset() {
 	*x = Transaction{}
-	mi := &file_assent_v1_assent_proto_msgTypes[44]
+	mi := &file_assent_v1_assent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4291,7 +4648,7 @@ func (x *Transaction) String() string {
 func (*Transaction) ProtoMessage() {}
 
 func (x *Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[44]
+	mi := &file_assent_v1_assent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4304,7 +4661,7 @@ func (x *Transaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transaction.ProtoReflect.Descriptor instead.
 func (*Transaction) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{44}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Transaction) GetId() string {
@@ -4537,7 +4894,7 @@ type Abort struct {
 
 func (x *Abort) Reset() {
 	*x = Abort{}
-	mi := &file_assent_v1_assent_proto_msgTypes[45]
+	mi := &file_assent_v1_assent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4549,7 +4906,7 @@ func (x *Abort) String() string {
 func (*Abort) ProtoMessage() {}
 
 func (x *Abort) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[45]
+	mi := &file_assent_v1_assent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4562,7 +4919,7 @@ func (x *Abort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Abort.ProtoReflect.Descriptor instead.
 func (*Abort) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{45}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Abort) GetReason() string {
@@ -4667,7 +5024,7 @@ type Branch struct {
 
 func (x *Branch) Reset() {
 	*x = Branch{}
-	mi := &file_assent_v1_assent_proto_msgTypes[46]
+	mi := &file_assent_v1_assent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4679,7 +5036,7 @@ func (x *Branch) String() string {
 func (*Branch) ProtoMessage() {}
 
 func (x *Branch) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[46]
+	mi := &file_assent_v1_assent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4692,7 +5049,7 @@ func (x *Branch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Branch.ProtoReflect.Descriptor instead.
 func (*Branch) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{46}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Branch) GetId() string {
@@ -4864,7 +5221,7 @@ type Settlement struct {
 
 func (x *Settlement) Reset() {
 	*x = Settlement{}
-	mi := &file_assent_v1_assent_proto_msgTypes[47]
+	mi := &file_assent_v1_assent_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4876,7 +5233,7 @@ func (x *Settlement) String() string {
 func (*Settlement) ProtoMessage() {}
 
 func (x *Settlement) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[47]
+	mi := &file_assent_v1_assent_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4889,7 +5246,7 @@ func (x *Settlement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settlement.ProtoReflect.Descriptor instead.
 func (*Settlement) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{47}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Settlement) GetOutcome() Outcome {
@@ -4928,7 +5285,7 @@ type LockWait struct {
 
 func (x *LockWait) Reset() {
 	*x = LockWait{}
-	mi := &file_assent_v1_assent_proto_msgTypes[48]
+	mi := &file_assent_v1_assent_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4940,7 +5297,7 @@ func (x *LockWait) String() string {
 func (*LockWait) ProtoMessage() {}
 
 func (x *LockWait) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[48]
+	mi := &file_assent_v1_assent_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4953,7 +5310,7 @@ func (x *LockWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockWait.ProtoReflect.Descriptor instead.
 func (*LockWait) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{48}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *LockWait) GetKey() string {
@@ -5028,7 +5385,7 @@ type PutServiceRequest struct {
 
 func (x *PutServiceRequest) Reset() {
 	*x = PutServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[49]
+	mi := &file_assent_v1_assent_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5040,7 +5397,7 @@ func (x *PutServiceRequest) String() string {
 func (*PutServiceRequest) ProtoMessage() {}
 
 func (x *PutServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[49]
+	mi := &file_assent_v1_assent_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5053,7 +5410,7 @@ func (x *PutServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutServiceRequest.ProtoReflect.Descriptor instead.
 func (*PutServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{49}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *PutServiceRequest) GetName() string {
@@ -5183,7 +5540,7 @@ type Declaration struct {
 
 func (x *Declaration) Reset() {
 	*x = Declaration{}
-	mi := &file_assent_v1_assent_proto_msgTypes[50]
+	mi := &file_assent_v1_assent_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5195,7 +5552,7 @@ func (x *Declaration) String() string {
 func (*Declaration) ProtoMessage() {}
 
 func (x *Declaration) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[50]
+	mi := &file_assent_v1_assent_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5208,7 +5565,7 @@ func (x *Declaration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Declaration.ProtoReflect.Descriptor instead.
 func (*Declaration) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{50}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Declaration) GetParams() map[string]string {
@@ -5264,7 +5621,7 @@ type Action struct {
 
 func (x *Action) Reset() {
 	*x = Action{}
-	mi := &file_assent_v1_assent_proto_msgTypes[51]
+	mi := &file_assent_v1_assent_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5276,7 +5633,7 @@ func (x *Action) String() string {
 func (*Action) ProtoMessage() {}
 
 func (x *Action) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[51]
+	mi := &file_assent_v1_assent_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5289,7 +5646,7 @@ func (x *Action) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Action.ProtoReflect.Descriptor instead.
 func (*Action) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{51}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Action) GetDo() string {
@@ -5409,7 +5766,7 @@ type HttpEndpoints struct {
 
 func (x *HttpEndpoints) Reset() {
 	*x = HttpEndpoints{}
-	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	mi := &file_assent_v1_assent_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5421,7 +5778,7 @@ func (x *HttpEndpoints) String() string {
 func (*HttpEndpoints) ProtoMessage() {}
 
 func (x *HttpEndpoints) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	mi := &file_assent_v1_assent_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5434,7 +5791,7 @@ func (x *HttpEndpoints) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HttpEndpoints.ProtoReflect.Descriptor instead.
 func (*HttpEndpoints) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{52}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *HttpEndpoints) GetPrepare() string {
@@ -5508,7 +5865,7 @@ type ServiceLimits struct {
 
 func (x *ServiceLimits) Reset() {
 	*x = ServiceLimits{}
-	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	mi := &file_assent_v1_assent_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5520,7 +5877,7 @@ func (x *ServiceLimits) String() string {
 func (*ServiceLimits) ProtoMessage() {}
 
 func (x *ServiceLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	mi := &file_assent_v1_assent_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5533,7 +5890,7 @@ func (x *ServiceLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceLimits.ProtoReflect.Descriptor instead.
 func (*ServiceLimits) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{53}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ServiceLimits) GetMaxInFlight() uint32 {
@@ -5618,7 +5975,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	mi := &file_assent_v1_assent_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5630,7 +5987,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	mi := &file_assent_v1_assent_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5643,7 +6000,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{54}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Service) GetName() string {
@@ -5850,7 +6207,7 @@ type Instance struct {
 
 func (x *Instance) Reset() {
 	*x = Instance{}
-	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	mi := &file_assent_v1_assent_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5862,7 +6219,7 @@ func (x *Instance) String() string {
 func (*Instance) ProtoMessage() {}
 
 func (x *Instance) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	mi := &file_assent_v1_assent_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5875,7 +6232,7 @@ func (x *Instance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Instance.ProtoReflect.Descriptor instead.
 func (*Instance) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{55}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Instance) GetName() string {
@@ -5961,7 +6318,7 @@ type InstanceHealth struct {
 
 func (x *InstanceHealth) Reset() {
 	*x = InstanceHealth{}
-	mi := &file_assent_v1_assent_proto_msgTypes[56]
+	mi := &file_assent_v1_assent_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5973,7 +6330,7 @@ func (x *InstanceHealth) String() string {
 func (*InstanceHealth) ProtoMessage() {}
 
 func (x *InstanceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[56]
+	mi := &file_assent_v1_assent_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5986,7 +6343,7 @@ func (x *InstanceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstanceHealth.ProtoReflect.Descriptor instead.
 func (*InstanceHealth) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{56}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *InstanceHealth) GetFailingSince() *timestamppb.Timestamp {
@@ -6016,7 +6373,7 @@ type RenewInstanceRequest struct {
 
 func (x *RenewInstanceRequest) Reset() {
 	*x = RenewInstanceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[57]
+	mi := &file_assent_v1_assent_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6028,7 +6385,7 @@ func (x *RenewInstanceRequest) String() string {
 func (*RenewInstanceRequest) ProtoMessage() {}
 
 func (x *RenewInstanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[57]
+	mi := &file_assent_v1_assent_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6041,7 +6398,7 @@ func (x *RenewInstanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewInstanceRequest.ProtoReflect.Descriptor instead.
 func (*RenewInstanceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{57}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RenewInstanceRequest) GetName() string {
@@ -6069,7 +6426,7 @@ type RenewInstanceResponse struct {
 
 func (x *RenewInstanceResponse) Reset() {
 	*x = RenewInstanceResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[58]
+	mi := &file_assent_v1_assent_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6081,7 +6438,7 @@ func (x *RenewInstanceResponse) String() string {
 func (*RenewInstanceResponse) ProtoMessage() {}
 
 func (x *RenewInstanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[58]
+	mi := &file_assent_v1_assent_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6094,7 +6451,7 @@ func (x *RenewInstanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewInstanceResponse.ProtoReflect.Descriptor instead.
 func (*RenewInstanceResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{58}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RenewInstanceResponse) GetRenewAfter() *durationpb.Duration {
@@ -6119,7 +6476,7 @@ type AcceptBrokerRequest struct {
 
 func (x *AcceptBrokerRequest) Reset() {
 	*x = AcceptBrokerRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[59]
+	mi := &file_assent_v1_assent_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6131,7 +6488,7 @@ func (x *AcceptBrokerRequest) String() string {
 func (*AcceptBrokerRequest) ProtoMessage() {}
 
 func (x *AcceptBrokerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[59]
+	mi := &file_assent_v1_assent_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6144,7 +6501,7 @@ func (x *AcceptBrokerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptBrokerRequest.ProtoReflect.Descriptor instead.
 func (*AcceptBrokerRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{59}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *AcceptBrokerRequest) GetName() string {
@@ -6179,7 +6536,7 @@ type VerifyServiceRequest struct {
 
 func (x *VerifyServiceRequest) Reset() {
 	*x = VerifyServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[60]
+	mi := &file_assent_v1_assent_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6191,7 +6548,7 @@ func (x *VerifyServiceRequest) String() string {
 func (*VerifyServiceRequest) ProtoMessage() {}
 
 func (x *VerifyServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[60]
+	mi := &file_assent_v1_assent_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6204,7 +6561,7 @@ func (x *VerifyServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyServiceRequest.ProtoReflect.Descriptor instead.
 func (*VerifyServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{60}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *VerifyServiceRequest) GetName() string {
@@ -6227,7 +6584,7 @@ type ListLostCommitsRequest struct {
 
 func (x *ListLostCommitsRequest) Reset() {
 	*x = ListLostCommitsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[61]
+	mi := &file_assent_v1_assent_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6239,7 +6596,7 @@ func (x *ListLostCommitsRequest) String() string {
 func (*ListLostCommitsRequest) ProtoMessage() {}
 
 func (x *ListLostCommitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[61]
+	mi := &file_assent_v1_assent_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6252,7 +6609,7 @@ func (x *ListLostCommitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLostCommitsRequest.ProtoReflect.Descriptor instead.
 func (*ListLostCommitsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{61}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListLostCommitsRequest) GetName() string {
@@ -6284,7 +6641,7 @@ type ResolveLostCommitsRequest struct {
 
 func (x *ResolveLostCommitsRequest) Reset() {
 	*x = ResolveLostCommitsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[62]
+	mi := &file_assent_v1_assent_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6296,7 +6653,7 @@ func (x *ResolveLostCommitsRequest) String() string {
 func (*ResolveLostCommitsRequest) ProtoMessage() {}
 
 func (x *ResolveLostCommitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[62]
+	mi := &file_assent_v1_assent_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6309,7 +6666,7 @@ func (x *ResolveLostCommitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveLostCommitsRequest.ProtoReflect.Descriptor instead.
 func (*ResolveLostCommitsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{62}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ResolveLostCommitsRequest) GetName() string {
@@ -6364,7 +6721,7 @@ type LostCommits struct {
 
 func (x *LostCommits) Reset() {
 	*x = LostCommits{}
-	mi := &file_assent_v1_assent_proto_msgTypes[63]
+	mi := &file_assent_v1_assent_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6376,7 +6733,7 @@ func (x *LostCommits) String() string {
 func (*LostCommits) ProtoMessage() {}
 
 func (x *LostCommits) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[63]
+	mi := &file_assent_v1_assent_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6389,7 +6746,7 @@ func (x *LostCommits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostCommits.ProtoReflect.Descriptor instead.
 func (*LostCommits) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{63}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *LostCommits) GetService() string {
@@ -6482,7 +6839,7 @@ type RemoveInstanceRequest struct {
 
 func (x *RemoveInstanceRequest) Reset() {
 	*x = RemoveInstanceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[64]
+	mi := &file_assent_v1_assent_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6494,7 +6851,7 @@ func (x *RemoveInstanceRequest) String() string {
 func (*RemoveInstanceRequest) ProtoMessage() {}
 
 func (x *RemoveInstanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[64]
+	mi := &file_assent_v1_assent_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6507,7 +6864,7 @@ func (x *RemoveInstanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveInstanceRequest.ProtoReflect.Descriptor instead.
 func (*RemoveInstanceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{64}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RemoveInstanceRequest) GetName() string {
@@ -6566,7 +6923,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_assent_v1_assent_proto_msgTypes[65]
+	mi := &file_assent_v1_assent_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6578,7 +6935,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[65]
+	mi := &file_assent_v1_assent_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6591,7 +6948,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{65}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ServiceHealth) GetAnsweredAt() *timestamppb.Timestamp {
@@ -6703,7 +7060,7 @@ type GetServiceRequest struct {
 
 func (x *GetServiceRequest) Reset() {
 	*x = GetServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[66]
+	mi := &file_assent_v1_assent_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6715,7 +7072,7 @@ func (x *GetServiceRequest) String() string {
 func (*GetServiceRequest) ProtoMessage() {}
 
 func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[66]
+	mi := &file_assent_v1_assent_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6728,7 +7085,7 @@ func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceRequest.ProtoReflect.Descriptor instead.
 func (*GetServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{66}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *GetServiceRequest) GetName() string {
@@ -6749,7 +7106,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[67]
+	mi := &file_assent_v1_assent_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6761,7 +7118,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[67]
+	mi := &file_assent_v1_assent_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6774,7 +7131,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{67}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ListServicesRequest) GetPageToken() string {
@@ -6797,7 +7154,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[68]
+	mi := &file_assent_v1_assent_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6809,7 +7166,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[68]
+	mi := &file_assent_v1_assent_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6822,7 +7179,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{68}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ListServicesResponse) GetServices() []*Service {
@@ -6850,7 +7207,7 @@ type WakeServiceRequest struct {
 
 func (x *WakeServiceRequest) Reset() {
 	*x = WakeServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[69]
+	mi := &file_assent_v1_assent_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6862,7 +7219,7 @@ func (x *WakeServiceRequest) String() string {
 func (*WakeServiceRequest) ProtoMessage() {}
 
 func (x *WakeServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[69]
+	mi := &file_assent_v1_assent_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6875,7 +7232,7 @@ func (x *WakeServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeServiceRequest.ProtoReflect.Descriptor instead.
 func (*WakeServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{69}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *WakeServiceRequest) GetName() string {
@@ -6902,7 +7259,7 @@ type WakeServiceResponse struct {
 
 func (x *WakeServiceResponse) Reset() {
 	*x = WakeServiceResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[70]
+	mi := &file_assent_v1_assent_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6914,7 +7271,7 @@ func (x *WakeServiceResponse) String() string {
 func (*WakeServiceResponse) ProtoMessage() {}
 
 func (x *WakeServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[70]
+	mi := &file_assent_v1_assent_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6927,7 +7284,7 @@ func (x *WakeServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeServiceResponse.ProtoReflect.Descriptor instead.
 func (*WakeServiceResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{70}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *WakeServiceResponse) GetService() *Service {
@@ -6969,7 +7326,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[71]
+	mi := &file_assent_v1_assent_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6981,7 +7338,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[71]
+	mi := &file_assent_v1_assent_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6994,7 +7351,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{71}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *DeleteServiceRequest) GetName() string {
@@ -7013,7 +7370,7 @@ type GetClusterRequest struct {
 
 func (x *GetClusterRequest) Reset() {
 	*x = GetClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[72]
+	mi := &file_assent_v1_assent_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7025,7 +7382,7 @@ func (x *GetClusterRequest) String() string {
 func (*GetClusterRequest) ProtoMessage() {}
 
 func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[72]
+	mi := &file_assent_v1_assent_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7038,7 +7395,7 @@ func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{72}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{77}
 }
 
 // Names the node to drain.
@@ -7052,7 +7409,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[73]
+	mi := &file_assent_v1_assent_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7064,7 +7421,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[73]
+	mi := &file_assent_v1_assent_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7077,7 +7434,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{73}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *DrainNodeRequest) GetName() string {
@@ -7098,7 +7455,7 @@ type UndrainNodeRequest struct {
 
 func (x *UndrainNodeRequest) Reset() {
 	*x = UndrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[74]
+	mi := &file_assent_v1_assent_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7110,7 +7467,7 @@ func (x *UndrainNodeRequest) String() string {
 func (*UndrainNodeRequest) ProtoMessage() {}
 
 func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[74]
+	mi := &file_assent_v1_assent_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7123,7 +7480,7 @@ func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*UndrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{74}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *UndrainNodeRequest) GetName() string {
@@ -7144,7 +7501,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[75]
+	mi := &file_assent_v1_assent_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7156,7 +7513,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[75]
+	mi := &file_assent_v1_assent_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7169,7 +7526,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{75}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *RemoveNodeRequest) GetName() string {
@@ -7190,7 +7547,7 @@ type SetReplicasRequest struct {
 
 func (x *SetReplicasRequest) Reset() {
 	*x = SetReplicasRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[76]
+	mi := &file_assent_v1_assent_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7202,7 +7559,7 @@ func (x *SetReplicasRequest) String() string {
 func (*SetReplicasRequest) ProtoMessage() {}
 
 func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[76]
+	mi := &file_assent_v1_assent_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7215,7 +7572,7 @@ func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicasRequest.ProtoReflect.Descriptor instead.
 func (*SetReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{76}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *SetReplicasRequest) GetReplicas() uint32 {
@@ -7238,7 +7595,7 @@ type TransferShardRequest struct {
 
 func (x *TransferShardRequest) Reset() {
 	*x = TransferShardRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[77]
+	mi := &file_assent_v1_assent_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7250,7 +7607,7 @@ func (x *TransferShardRequest) String() string {
 func (*TransferShardRequest) ProtoMessage() {}
 
 func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[77]
+	mi := &file_assent_v1_assent_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7263,7 +7620,7 @@ func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferShardRequest.ProtoReflect.Descriptor instead.
 func (*TransferShardRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{77}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *TransferShardRequest) GetShard() uint32 {
@@ -7289,7 +7646,7 @@ type ReleaseClusterRequest struct {
 
 func (x *ReleaseClusterRequest) Reset() {
 	*x = ReleaseClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[78]
+	mi := &file_assent_v1_assent_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7301,7 +7658,7 @@ func (x *ReleaseClusterRequest) String() string {
 func (*ReleaseClusterRequest) ProtoMessage() {}
 
 func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[78]
+	mi := &file_assent_v1_assent_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7314,7 +7671,7 @@ func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseClusterRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{78}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{83}
 }
 
 // The nodes that form one coordinator.
@@ -7344,7 +7701,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_assent_v1_assent_proto_msgTypes[79]
+	mi := &file_assent_v1_assent_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7356,7 +7713,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[79]
+	mi := &file_assent_v1_assent_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7369,7 +7726,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{79}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Cluster) GetCluster() string {
@@ -7470,7 +7827,7 @@ type ClusterNode struct {
 
 func (x *ClusterNode) Reset() {
 	*x = ClusterNode{}
-	mi := &file_assent_v1_assent_proto_msgTypes[80]
+	mi := &file_assent_v1_assent_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7482,7 +7839,7 @@ func (x *ClusterNode) String() string {
 func (*ClusterNode) ProtoMessage() {}
 
 func (x *ClusterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[80]
+	mi := &file_assent_v1_assent_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7495,7 +7852,7 @@ func (x *ClusterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterNode.ProtoReflect.Descriptor instead.
 func (*ClusterNode) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{80}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ClusterNode) GetId() string {
@@ -7603,7 +7960,7 @@ type ShardPlacement struct {
 
 func (x *ShardPlacement) Reset() {
 	*x = ShardPlacement{}
-	mi := &file_assent_v1_assent_proto_msgTypes[81]
+	mi := &file_assent_v1_assent_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7615,7 +7972,7 @@ func (x *ShardPlacement) String() string {
 func (*ShardPlacement) ProtoMessage() {}
 
 func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[81]
+	mi := &file_assent_v1_assent_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7628,7 +7985,7 @@ func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPlacement.ProtoReflect.Descriptor instead.
 func (*ShardPlacement) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{81}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ShardPlacement) GetShard() uint32 {
@@ -7688,7 +8045,7 @@ type LaggingVoter struct {
 
 func (x *LaggingVoter) Reset() {
 	*x = LaggingVoter{}
-	mi := &file_assent_v1_assent_proto_msgTypes[82]
+	mi := &file_assent_v1_assent_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7700,7 +8057,7 @@ func (x *LaggingVoter) String() string {
 func (*LaggingVoter) ProtoMessage() {}
 
 func (x *LaggingVoter) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[82]
+	mi := &file_assent_v1_assent_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7713,7 +8070,7 @@ func (x *LaggingVoter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaggingVoter.ProtoReflect.Descriptor instead.
 func (*LaggingVoter) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{82}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *LaggingVoter) GetMember() string {
@@ -7750,7 +8107,7 @@ type ListAuditEntriesRequest struct {
 
 func (x *ListAuditEntriesRequest) Reset() {
 	*x = ListAuditEntriesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[83]
+	mi := &file_assent_v1_assent_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7762,7 +8119,7 @@ func (x *ListAuditEntriesRequest) String() string {
 func (*ListAuditEntriesRequest) ProtoMessage() {}
 
 func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[83]
+	mi := &file_assent_v1_assent_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7775,7 +8132,7 @@ func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{83}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ListAuditEntriesRequest) GetPageSize() int32 {
@@ -7805,7 +8162,7 @@ type ListAuditEntriesResponse struct {
 
 func (x *ListAuditEntriesResponse) Reset() {
 	*x = ListAuditEntriesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[84]
+	mi := &file_assent_v1_assent_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7817,7 +8174,7 @@ func (x *ListAuditEntriesResponse) String() string {
 func (*ListAuditEntriesResponse) ProtoMessage() {}
 
 func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[84]
+	mi := &file_assent_v1_assent_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7830,7 +8187,7 @@ func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesResponse.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{84}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ListAuditEntriesResponse) GetEntries() []*AuditEntry {
@@ -7869,7 +8226,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_assent_v1_assent_proto_msgTypes[85]
+	mi := &file_assent_v1_assent_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7881,7 +8238,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[85]
+	mi := &file_assent_v1_assent_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7894,7 +8251,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{85}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *AuditEntry) GetAt() *timestamppb.Timestamp {
@@ -7948,7 +8305,7 @@ type ListFindingsRequest struct {
 
 func (x *ListFindingsRequest) Reset() {
 	*x = ListFindingsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[86]
+	mi := &file_assent_v1_assent_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7960,7 +8317,7 @@ func (x *ListFindingsRequest) String() string {
 func (*ListFindingsRequest) ProtoMessage() {}
 
 func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[86]
+	mi := &file_assent_v1_assent_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7973,7 +8330,7 @@ func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsRequest.ProtoReflect.Descriptor instead.
 func (*ListFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{86}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{91}
 }
 
 // The cluster's problems, as one node sees them.
@@ -7999,7 +8356,7 @@ type ListFindingsResponse struct {
 
 func (x *ListFindingsResponse) Reset() {
 	*x = ListFindingsResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[87]
+	mi := &file_assent_v1_assent_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8011,7 +8368,7 @@ func (x *ListFindingsResponse) String() string {
 func (*ListFindingsResponse) ProtoMessage() {}
 
 func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[87]
+	mi := &file_assent_v1_assent_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8024,7 +8381,7 @@ func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsResponse.ProtoReflect.Descriptor instead.
 func (*ListFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{87}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ListFindingsResponse) GetStatus() string {
@@ -8102,7 +8459,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_assent_v1_assent_proto_msgTypes[88]
+	mi := &file_assent_v1_assent_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8114,7 +8471,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[88]
+	mi := &file_assent_v1_assent_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8127,7 +8484,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{88}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Finding) GetKind() string {
@@ -8229,7 +8586,7 @@ type Affected struct {
 
 func (x *Affected) Reset() {
 	*x = Affected{}
-	mi := &file_assent_v1_assent_proto_msgTypes[89]
+	mi := &file_assent_v1_assent_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8241,7 +8598,7 @@ func (x *Affected) String() string {
 func (*Affected) ProtoMessage() {}
 
 func (x *Affected) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[89]
+	mi := &file_assent_v1_assent_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8254,7 +8611,7 @@ func (x *Affected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Affected.ProtoReflect.Descriptor instead.
 func (*Affected) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{89}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Affected) GetCount() uint32 {
@@ -8300,7 +8657,7 @@ type WayOut struct {
 
 func (x *WayOut) Reset() {
 	*x = WayOut{}
-	mi := &file_assent_v1_assent_proto_msgTypes[90]
+	mi := &file_assent_v1_assent_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8312,7 +8669,7 @@ func (x *WayOut) String() string {
 func (*WayOut) ProtoMessage() {}
 
 func (x *WayOut) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[90]
+	mi := &file_assent_v1_assent_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8325,7 +8682,7 @@ func (x *WayOut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WayOut.ProtoReflect.Descriptor instead.
 func (*WayOut) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{90}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *WayOut) GetCase() string {
@@ -8612,7 +8969,37 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"decided_by\"O\n" +
 	"\x13CheckOrphanResponse\x12\x16\n" +
 	"\x06ruling\x18\x01 \x01(\tR\x06ruling\x12 \n" +
-	"\vexplanation\x18\x02 \x01(\tR\vexplanation\"\x97\x01\n" +
+	"\vexplanation\x18\x02 \x01(\tR\vexplanation\"5\n" +
+	"\x13ListRecoveryRequest\x12\x1e\n" +
+	"\n" +
+	"page_token\x18\x01 \x01(\tR\n" +
+	"page_token\"\x8a\x01\n" +
+	"\x14ListRecoveryResponse\x122\n" +
+	"\aentries\x18\x01 \x03(\v2\x18.assent.v1.RecoveryEntryR\aentries\x12(\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\x0fnext_page_token\x12\x14\n" +
+	"\x05notes\x18\x03 \x03(\tR\x05notes\"\x8a\x02\n" +
+	"\rRecoveryEntry\x128\n" +
+	"\vtransaction\x18\x01 \x01(\v2\x16.assent.v1.TransactionR\vtransaction\x123\n" +
+	"\arecords\x18\x02 \x03(\v2\x19.assent.v1.DatabaseRecordR\arecords\x12\x16\n" +
+	"\x06action\x18\x03 \x01(\tR\x06action\x12\x16\n" +
+	"\x06advice\x18\x04 \x01(\tR\x06advice\x12\x1a\n" +
+	"\bcommands\x18\x05 \x03(\tR\bcommands\x12\x1e\n" +
+	"\n" +
+	"unresolved\x18\x06 \x01(\bR\n" +
+	"unresolved\x12\x1e\n" +
+	"\n" +
+	"unfinished\x18\a \x01(\bR\n" +
+	"unfinished\"p\n" +
+	"\x0eDatabaseRecord\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x16\n" +
+	"\x06branch\x18\x02 \x01(\rR\x06branch\x12\x14\n" +
+	"\x05state\x18\x03 \x01(\tR\x05state\x12\x16\n" +
+	"\x06listed\x18\x04 \x01(\bR\x06listed\"l\n" +
+	"\x14FinishOrphansRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
+	"\aoutcome\x18\x02 \x01(\tR\aoutcome\x12\x12\n" +
+	"\x04kept\x18\x03 \x03(\tR\x04kept\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\x97\x01\n" +
 	"\x13RetryBranchResponse\x128\n" +
 	"\vtransaction\x18\x01 \x01(\v2\x16.assent.v1.TransactionR\vtransaction\x12\x14\n" +
 	"\x05asked\x18\x02 \x01(\rR\x05asked\x12\x1a\n" +
@@ -9110,7 +9497,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x16NODE_STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rNODE_STATE_UP\x10\x01\x12\x13\n" +
 	"\x0fNODE_STATE_DOWN\x10\x02\x12\x16\n" +
-	"\x12NODE_STATE_LEAVING\x10\x032\x83\x13\n" +
+	"\x12NODE_STATE_LEAVING\x10\x032\xdf\x14\n" +
 	"\x12TransactionService\x12m\n" +
 	"\x11SubmitTransaction\x12#.assent.v1.SubmitTransactionRequest\x1a\x16.assent.v1.Transaction\"\x1b\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/transactions\x12q\n" +
 	"\x10BeginTransaction\x12\".assent.v1.BeginTransactionRequest\x1a\x16.assent.v1.Transaction\"!\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/transactions:begin\x12\x88\x01\n" +
@@ -9131,7 +9518,9 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\vRetryBranch\x12\x1d.assent.v1.RetryBranchRequest\x1a\x1e.assent.v1.RetryBranchResponse\"5\x82\xd3\xe4\x93\x02/\"-/v1/transactions/{id}/branches/{branch}:retry\x12\x91\x01\n" +
 	"\x10RepublishMessage\x12\".assent.v1.RepublishMessageRequest\x1a\x1e.assent.v1.RetryBranchResponse\"9\x82\xd3\xe4\x93\x023\"1/v1/transactions/{id}/branches/{branch}:republish\x12\x99\x01\n" +
 	"\x11RepairReservation\x12#.assent.v1.RepairReservationRequest\x1a$.assent.v1.RepairReservationResponse\"9\x82\xd3\xe4\x93\x023:\x01*\"./v1/transactions/{id}/branches/{branch}:repair\x12t\n" +
-	"\vCheckOrphan\x12\x1d.assent.v1.CheckOrphanRequest\x1a\x1e.assent.v1.CheckOrphanResponse\"&\x82\xd3\xe4\x93\x02 :\x01*\"\x1b/v1/transactions/{id}/check2\xe6\t\n" +
+	"\vCheckOrphan\x12\x1d.assent.v1.CheckOrphanRequest\x1a\x1e.assent.v1.CheckOrphanResponse\"&\x82\xd3\xe4\x93\x02 :\x01*\"\x1b/v1/transactions/{id}/check\x12e\n" +
+	"\fListRecovery\x12\x1e.assent.v1.ListRecoveryRequest\x1a\x1f.assent.v1.ListRecoveryResponse\"\x14\x82\xd3\xe4\x93\x02\x0e\x12\f/v1/recovery\x12s\n" +
+	"\rFinishOrphans\x12\x1f.assent.v1.FinishOrphansRequest\x1a\x18.assent.v1.RecoveryEntry\"'\x82\xd3\xe4\x93\x02!:\x01*\"\x1c/v1/transactions/{id}/finish2\xe6\t\n" +
 	"\x0fRegistryService\x12^\n" +
 	"\n" +
 	"PutService\x12\x1c.assent.v1.PutServiceRequest\x1a\x12.assent.v1.Service\"\x1e\x82\xd3\xe4\x93\x02\x18:\x01*\x1a\x13/v1/services/{name}\x12[\n" +
@@ -9172,7 +9561,7 @@ func file_assent_v1_assent_proto_rawDescGZIP() []byte {
 }
 
 var file_assent_v1_assent_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
-var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 101)
+var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 106)
 var file_assent_v1_assent_proto_goTypes = []any{
 	(When)(0),                           // 0: assent.v1.When
 	(LockMode)(0),                       // 1: assent.v1.LockMode
@@ -9231,292 +9620,304 @@ var file_assent_v1_assent_proto_goTypes = []any{
 	(*RepairReservationResponse)(nil),   // 54: assent.v1.RepairReservationResponse
 	(*CheckOrphanRequest)(nil),          // 55: assent.v1.CheckOrphanRequest
 	(*CheckOrphanResponse)(nil),         // 56: assent.v1.CheckOrphanResponse
-	(*RetryBranchResponse)(nil),         // 57: assent.v1.RetryBranchResponse
-	(*Transaction)(nil),                 // 58: assent.v1.Transaction
-	(*Abort)(nil),                       // 59: assent.v1.Abort
-	(*Branch)(nil),                      // 60: assent.v1.Branch
-	(*Settlement)(nil),                  // 61: assent.v1.Settlement
-	(*LockWait)(nil),                    // 62: assent.v1.LockWait
-	(*PutServiceRequest)(nil),           // 63: assent.v1.PutServiceRequest
-	(*Declaration)(nil),                 // 64: assent.v1.Declaration
-	(*Action)(nil),                      // 65: assent.v1.Action
-	(*HttpEndpoints)(nil),               // 66: assent.v1.HttpEndpoints
-	(*ServiceLimits)(nil),               // 67: assent.v1.ServiceLimits
-	(*Service)(nil),                     // 68: assent.v1.Service
-	(*Instance)(nil),                    // 69: assent.v1.Instance
-	(*InstanceHealth)(nil),              // 70: assent.v1.InstanceHealth
-	(*RenewInstanceRequest)(nil),        // 71: assent.v1.RenewInstanceRequest
-	(*RenewInstanceResponse)(nil),       // 72: assent.v1.RenewInstanceResponse
-	(*AcceptBrokerRequest)(nil),         // 73: assent.v1.AcceptBrokerRequest
-	(*VerifyServiceRequest)(nil),        // 74: assent.v1.VerifyServiceRequest
-	(*ListLostCommitsRequest)(nil),      // 75: assent.v1.ListLostCommitsRequest
-	(*ResolveLostCommitsRequest)(nil),   // 76: assent.v1.ResolveLostCommitsRequest
-	(*LostCommits)(nil),                 // 77: assent.v1.LostCommits
-	(*RemoveInstanceRequest)(nil),       // 78: assent.v1.RemoveInstanceRequest
-	(*ServiceHealth)(nil),               // 79: assent.v1.ServiceHealth
-	(*GetServiceRequest)(nil),           // 80: assent.v1.GetServiceRequest
-	(*ListServicesRequest)(nil),         // 81: assent.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),        // 82: assent.v1.ListServicesResponse
-	(*WakeServiceRequest)(nil),          // 83: assent.v1.WakeServiceRequest
-	(*WakeServiceResponse)(nil),         // 84: assent.v1.WakeServiceResponse
-	(*DeleteServiceRequest)(nil),        // 85: assent.v1.DeleteServiceRequest
-	(*GetClusterRequest)(nil),           // 86: assent.v1.GetClusterRequest
-	(*DrainNodeRequest)(nil),            // 87: assent.v1.DrainNodeRequest
-	(*UndrainNodeRequest)(nil),          // 88: assent.v1.UndrainNodeRequest
-	(*RemoveNodeRequest)(nil),           // 89: assent.v1.RemoveNodeRequest
-	(*SetReplicasRequest)(nil),          // 90: assent.v1.SetReplicasRequest
-	(*TransferShardRequest)(nil),        // 91: assent.v1.TransferShardRequest
-	(*ReleaseClusterRequest)(nil),       // 92: assent.v1.ReleaseClusterRequest
-	(*Cluster)(nil),                     // 93: assent.v1.Cluster
-	(*ClusterNode)(nil),                 // 94: assent.v1.ClusterNode
-	(*ShardPlacement)(nil),              // 95: assent.v1.ShardPlacement
-	(*LaggingVoter)(nil),                // 96: assent.v1.LaggingVoter
-	(*ListAuditEntriesRequest)(nil),     // 97: assent.v1.ListAuditEntriesRequest
-	(*ListAuditEntriesResponse)(nil),    // 98: assent.v1.ListAuditEntriesResponse
-	(*AuditEntry)(nil),                  // 99: assent.v1.AuditEntry
-	(*ListFindingsRequest)(nil),         // 100: assent.v1.ListFindingsRequest
-	(*ListFindingsResponse)(nil),        // 101: assent.v1.ListFindingsResponse
-	(*Finding)(nil),                     // 102: assent.v1.Finding
-	(*Affected)(nil),                    // 103: assent.v1.Affected
-	(*WayOut)(nil),                      // 104: assent.v1.WayOut
-	nil,                                 // 105: assent.v1.SubmitTransactionRequest.LabelsEntry
-	nil,                                 // 106: assent.v1.BeginTransactionRequest.LabelsEntry
-	nil,                                 // 107: assent.v1.Transaction.LabelsEntry
-	nil,                                 // 108: assent.v1.Transaction.LockPartitionsEntry
-	nil,                                 // 109: assent.v1.PutServiceRequest.ActionsEntry
-	nil,                                 // 110: assent.v1.PutServiceRequest.OperationsEntry
-	nil,                                 // 111: assent.v1.Declaration.ParamsEntry
-	nil,                                 // 112: assent.v1.Action.ParamsEntry
-	nil,                                 // 113: assent.v1.Service.ActionsEntry
-	nil,                                 // 114: assent.v1.Service.OperationsEntry
-	(*durationpb.Duration)(nil),         // 115: google.protobuf.Duration
-	(*structpb.ListValue)(nil),          // 116: google.protobuf.ListValue
-	(*timestamppb.Timestamp)(nil),       // 117: google.protobuf.Timestamp
+	(*ListRecoveryRequest)(nil),         // 57: assent.v1.ListRecoveryRequest
+	(*ListRecoveryResponse)(nil),        // 58: assent.v1.ListRecoveryResponse
+	(*RecoveryEntry)(nil),               // 59: assent.v1.RecoveryEntry
+	(*DatabaseRecord)(nil),              // 60: assent.v1.DatabaseRecord
+	(*FinishOrphansRequest)(nil),        // 61: assent.v1.FinishOrphansRequest
+	(*RetryBranchResponse)(nil),         // 62: assent.v1.RetryBranchResponse
+	(*Transaction)(nil),                 // 63: assent.v1.Transaction
+	(*Abort)(nil),                       // 64: assent.v1.Abort
+	(*Branch)(nil),                      // 65: assent.v1.Branch
+	(*Settlement)(nil),                  // 66: assent.v1.Settlement
+	(*LockWait)(nil),                    // 67: assent.v1.LockWait
+	(*PutServiceRequest)(nil),           // 68: assent.v1.PutServiceRequest
+	(*Declaration)(nil),                 // 69: assent.v1.Declaration
+	(*Action)(nil),                      // 70: assent.v1.Action
+	(*HttpEndpoints)(nil),               // 71: assent.v1.HttpEndpoints
+	(*ServiceLimits)(nil),               // 72: assent.v1.ServiceLimits
+	(*Service)(nil),                     // 73: assent.v1.Service
+	(*Instance)(nil),                    // 74: assent.v1.Instance
+	(*InstanceHealth)(nil),              // 75: assent.v1.InstanceHealth
+	(*RenewInstanceRequest)(nil),        // 76: assent.v1.RenewInstanceRequest
+	(*RenewInstanceResponse)(nil),       // 77: assent.v1.RenewInstanceResponse
+	(*AcceptBrokerRequest)(nil),         // 78: assent.v1.AcceptBrokerRequest
+	(*VerifyServiceRequest)(nil),        // 79: assent.v1.VerifyServiceRequest
+	(*ListLostCommitsRequest)(nil),      // 80: assent.v1.ListLostCommitsRequest
+	(*ResolveLostCommitsRequest)(nil),   // 81: assent.v1.ResolveLostCommitsRequest
+	(*LostCommits)(nil),                 // 82: assent.v1.LostCommits
+	(*RemoveInstanceRequest)(nil),       // 83: assent.v1.RemoveInstanceRequest
+	(*ServiceHealth)(nil),               // 84: assent.v1.ServiceHealth
+	(*GetServiceRequest)(nil),           // 85: assent.v1.GetServiceRequest
+	(*ListServicesRequest)(nil),         // 86: assent.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),        // 87: assent.v1.ListServicesResponse
+	(*WakeServiceRequest)(nil),          // 88: assent.v1.WakeServiceRequest
+	(*WakeServiceResponse)(nil),         // 89: assent.v1.WakeServiceResponse
+	(*DeleteServiceRequest)(nil),        // 90: assent.v1.DeleteServiceRequest
+	(*GetClusterRequest)(nil),           // 91: assent.v1.GetClusterRequest
+	(*DrainNodeRequest)(nil),            // 92: assent.v1.DrainNodeRequest
+	(*UndrainNodeRequest)(nil),          // 93: assent.v1.UndrainNodeRequest
+	(*RemoveNodeRequest)(nil),           // 94: assent.v1.RemoveNodeRequest
+	(*SetReplicasRequest)(nil),          // 95: assent.v1.SetReplicasRequest
+	(*TransferShardRequest)(nil),        // 96: assent.v1.TransferShardRequest
+	(*ReleaseClusterRequest)(nil),       // 97: assent.v1.ReleaseClusterRequest
+	(*Cluster)(nil),                     // 98: assent.v1.Cluster
+	(*ClusterNode)(nil),                 // 99: assent.v1.ClusterNode
+	(*ShardPlacement)(nil),              // 100: assent.v1.ShardPlacement
+	(*LaggingVoter)(nil),                // 101: assent.v1.LaggingVoter
+	(*ListAuditEntriesRequest)(nil),     // 102: assent.v1.ListAuditEntriesRequest
+	(*ListAuditEntriesResponse)(nil),    // 103: assent.v1.ListAuditEntriesResponse
+	(*AuditEntry)(nil),                  // 104: assent.v1.AuditEntry
+	(*ListFindingsRequest)(nil),         // 105: assent.v1.ListFindingsRequest
+	(*ListFindingsResponse)(nil),        // 106: assent.v1.ListFindingsResponse
+	(*Finding)(nil),                     // 107: assent.v1.Finding
+	(*Affected)(nil),                    // 108: assent.v1.Affected
+	(*WayOut)(nil),                      // 109: assent.v1.WayOut
+	nil,                                 // 110: assent.v1.SubmitTransactionRequest.LabelsEntry
+	nil,                                 // 111: assent.v1.BeginTransactionRequest.LabelsEntry
+	nil,                                 // 112: assent.v1.Transaction.LabelsEntry
+	nil,                                 // 113: assent.v1.Transaction.LockPartitionsEntry
+	nil,                                 // 114: assent.v1.PutServiceRequest.ActionsEntry
+	nil,                                 // 115: assent.v1.PutServiceRequest.OperationsEntry
+	nil,                                 // 116: assent.v1.Declaration.ParamsEntry
+	nil,                                 // 117: assent.v1.Action.ParamsEntry
+	nil,                                 // 118: assent.v1.Service.ActionsEntry
+	nil,                                 // 119: assent.v1.Service.OperationsEntry
+	(*durationpb.Duration)(nil),         // 120: google.protobuf.Duration
+	(*structpb.ListValue)(nil),          // 121: google.protobuf.ListValue
+	(*timestamppb.Timestamp)(nil),       // 122: google.protobuf.Timestamp
 }
 var file_assent_v1_assent_proto_depIdxs = []int32{
 	34,  // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
-	115, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	120, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
 	2,   // 2: assent.v1.SubmitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	105, // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
+	110, // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
 	15,  // 4: assent.v1.SubmitTransactionRequest.decided_by:type_name -> assent.v1.DecidedBy
-	115, // 5: assent.v1.SubmitTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	120, // 5: assent.v1.SubmitTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
 	35,  // 6: assent.v1.DecidedBy.locks:type_name -> assent.v1.Lock
-	115, // 7: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
-	115, // 8: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	120, // 7: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	120, // 8: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
 	18,  // 9: assent.v1.BeginTransactionRequest.check:type_name -> assent.v1.Check
-	106, // 10: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
+	111, // 10: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
 	20,  // 11: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
 	21,  // 12: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
 	35,  // 13: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
 	0,   // 14: assent.v1.StepOperation.when:type_name -> assent.v1.When
-	116, // 15: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
-	115, // 16: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
+	121, // 15: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
+	120, // 16: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
 	1,   // 17: assent.v1.ServiceLock.mode:type_name -> assent.v1.LockMode
-	58,  // 18: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
+	63,  // 18: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
 	21,  // 19: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
 	2,   // 20: assent.v1.CommitTransactionRequest.wait:type_name -> assent.v1.WaitMode
 	28,  // 21: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
 	29,  // 22: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
 	29,  // 23: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
-	117, // 24: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
-	117, // 25: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
+	122, // 24: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
+	122, // 25: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
 	32,  // 26: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
-	117, // 27: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
+	122, // 27: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
 	33,  // 28: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
 	35,  // 29: assent.v1.Operation.locks:type_name -> assent.v1.Lock
 	0,   // 30: assent.v1.Operation.when:type_name -> assent.v1.When
-	116, // 31: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
-	115, // 32: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
+	121, // 31: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
+	120, // 32: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
 	1,   // 33: assent.v1.Lock.mode:type_name -> assent.v1.LockMode
 	3,   // 34: assent.v1.KeyOutcome.state:type_name -> assent.v1.KeyState
-	58,  // 35: assent.v1.KeyOutcome.transaction:type_name -> assent.v1.Transaction
-	117, // 36: assent.v1.KeyOutcome.known_since:type_name -> google.protobuf.Timestamp
-	115, // 37: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
-	58,  // 38: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
+	63,  // 35: assent.v1.KeyOutcome.transaction:type_name -> assent.v1.Transaction
+	122, // 36: assent.v1.KeyOutcome.known_since:type_name -> google.protobuf.Timestamp
+	120, // 37: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
+	63,  // 38: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
 	41,  // 39: assent.v1.ListTransactionsResponse.history:type_name -> assent.v1.HistoryCoverage
-	117, // 40: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
+	122, // 40: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
 	42,  // 41: assent.v1.HistoryCoverage.gaps:type_name -> assent.v1.HistoryGap
-	117, // 42: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
-	117, // 43: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
-	58,  // 44: assent.v1.ExportHistoryResponse.transactions:type_name -> assent.v1.Transaction
+	122, // 42: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
+	122, // 43: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	63,  // 44: assent.v1.ExportHistoryResponse.transactions:type_name -> assent.v1.Transaction
 	42,  // 45: assent.v1.ExportHistoryResponse.skipped:type_name -> assent.v1.HistoryGap
 	41,  // 46: assent.v1.ExportHistoryResponse.history:type_name -> assent.v1.HistoryCoverage
 	47,  // 47: assent.v1.HistoryStatus.nodes:type_name -> assent.v1.NodeHistory
 	4,   // 48: assent.v1.NodeHistory.state:type_name -> assent.v1.HistoryState
-	115, // 49: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
-	117, // 50: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
-	117, // 51: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
-	117, // 52: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
+	120, // 49: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
+	122, // 50: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
+	122, // 51: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
+	122, // 52: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
 	42,  // 53: assent.v1.NodeHistory.gaps:type_name -> assent.v1.HistoryGap
-	117, // 54: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
+	122, // 54: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
 	5,   // 55: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
 	9,   // 56: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
-	58,  // 57: assent.v1.RepairReservationResponse.transaction:type_name -> assent.v1.Transaction
-	58,  // 58: assent.v1.RetryBranchResponse.transaction:type_name -> assent.v1.Transaction
-	6,   // 59: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
-	59,  // 60: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
-	60,  // 61: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
-	115, // 62: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
-	62,  // 63: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
-	117, // 64: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
-	117, // 65: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
-	117, // 66: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
-	117, // 67: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
-	115, // 68: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
-	117, // 69: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
-	107, // 70: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
-	21,  // 71: assent.v1.Transaction.keys:type_name -> assent.v1.ServiceLock
-	108, // 72: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
-	117, // 73: assent.v1.Transaction.ready_at:type_name -> google.protobuf.Timestamp
-	16,  // 74: assent.v1.Transaction.mark:type_name -> assent.v1.Mark
-	7,   // 75: assent.v1.Branch.state:type_name -> assent.v1.BranchState
-	8,   // 76: assent.v1.Branch.vote:type_name -> assent.v1.Vote
-	9,   // 77: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
-	117, // 78: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
-	61,  // 79: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
-	0,   // 80: assent.v1.Branch.when:type_name -> assent.v1.When
-	117, // 81: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
-	9,   // 82: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
-	117, // 83: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
-	66,  // 84: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
-	10,  // 85: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
-	11,  // 86: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
-	67,  // 87: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
-	109, // 88: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
-	110, // 89: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
-	111, // 90: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
-	35,  // 91: assent.v1.Declaration.locks:type_name -> assent.v1.Lock
-	115, // 92: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
-	112, // 93: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
-	35,  // 94: assent.v1.Action.locks:type_name -> assent.v1.Lock
-	115, // 95: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
-	115, // 96: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
-	66,  // 97: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
-	10,  // 98: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
-	11,  // 99: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
-	67,  // 100: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
-	12,  // 101: assent.v1.Service.state:type_name -> assent.v1.ServiceState
-	117, // 102: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
-	117, // 103: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
-	79,  // 104: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
-	113, // 105: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
-	69,  // 106: assent.v1.Service.instances:type_name -> assent.v1.Instance
-	114, // 107: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
-	117, // 108: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
-	117, // 109: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
-	70,  // 110: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
-	117, // 111: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	115, // 112: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
-	58,  // 113: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
-	117, // 114: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
-	117, // 115: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
-	117, // 116: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	117, // 117: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
-	117, // 118: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
-	68,  // 119: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
-	68,  // 120: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
-	94,  // 121: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
-	95,  // 122: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
-	13,  // 123: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
-	96,  // 124: assent.v1.ShardPlacement.lagging:type_name -> assent.v1.LaggingVoter
-	99,  // 125: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
-	117, // 126: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
-	117, // 127: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
-	102, // 128: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
-	115, // 129: assent.v1.ListFindingsResponse.keys_kept_for:type_name -> google.protobuf.Duration
-	117, // 130: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
-	103, // 131: assent.v1.Finding.affected:type_name -> assent.v1.Affected
-	117, // 132: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
-	104, // 133: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
-	65,  // 134: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
-	64,  // 135: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
-	65,  // 136: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
-	64,  // 137: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
-	14,  // 138: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
-	17,  // 139: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
-	19,  // 140: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
-	23,  // 141: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
-	24,  // 142: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
-	25,  // 143: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
-	26,  // 144: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
-	30,  // 145: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
-	36,  // 146: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
-	37,  // 147: assent.v1.TransactionService.GetKeyOutcome:input_type -> assent.v1.GetKeyOutcomeRequest
-	39,  // 148: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
-	43,  // 149: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
-	45,  // 150: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
-	48,  // 151: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
-	49,  // 152: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
-	50,  // 153: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
-	51,  // 154: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
-	52,  // 155: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
-	53,  // 156: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
-	55,  // 157: assent.v1.TransactionService.CheckOrphan:input_type -> assent.v1.CheckOrphanRequest
-	63,  // 158: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
-	80,  // 159: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
-	81,  // 160: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
-	85,  // 161: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
-	83,  // 162: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
-	71,  // 163: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
-	78,  // 164: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
-	73,  // 165: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
-	74,  // 166: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
-	75,  // 167: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
-	76,  // 168: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
-	86,  // 169: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
-	87,  // 170: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
-	88,  // 171: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
-	89,  // 172: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
-	90,  // 173: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
-	91,  // 174: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
-	92,  // 175: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
-	97,  // 176: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
-	100, // 177: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
-	58,  // 178: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
-	58,  // 179: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
-	22,  // 180: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
-	58,  // 181: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
-	58,  // 182: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
-	58,  // 183: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
-	27,  // 184: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
-	31,  // 185: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
-	58,  // 186: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
-	38,  // 187: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
-	40,  // 188: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
-	44,  // 189: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
-	46,  // 190: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
-	58,  // 191: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
-	58,  // 192: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
-	58,  // 193: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
-	57,  // 194: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
-	57,  // 195: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
-	54,  // 196: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
-	56,  // 197: assent.v1.TransactionService.CheckOrphan:output_type -> assent.v1.CheckOrphanResponse
-	68,  // 198: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
-	68,  // 199: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
-	82,  // 200: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
-	68,  // 201: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
-	84,  // 202: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
-	72,  // 203: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
-	68,  // 204: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
-	68,  // 205: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
-	77,  // 206: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
-	77,  // 207: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
-	77,  // 208: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
-	93,  // 209: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
-	93,  // 210: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
-	93,  // 211: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
-	93,  // 212: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
-	93,  // 213: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
-	93,  // 214: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
-	93,  // 215: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
-	98,  // 216: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
-	101, // 217: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
-	178, // [178:218] is the sub-list for method output_type
-	138, // [138:178] is the sub-list for method input_type
-	138, // [138:138] is the sub-list for extension type_name
-	138, // [138:138] is the sub-list for extension extendee
-	0,   // [0:138] is the sub-list for field type_name
+	63,  // 57: assent.v1.RepairReservationResponse.transaction:type_name -> assent.v1.Transaction
+	59,  // 58: assent.v1.ListRecoveryResponse.entries:type_name -> assent.v1.RecoveryEntry
+	63,  // 59: assent.v1.RecoveryEntry.transaction:type_name -> assent.v1.Transaction
+	60,  // 60: assent.v1.RecoveryEntry.records:type_name -> assent.v1.DatabaseRecord
+	63,  // 61: assent.v1.RetryBranchResponse.transaction:type_name -> assent.v1.Transaction
+	6,   // 62: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
+	64,  // 63: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
+	65,  // 64: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
+	120, // 65: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
+	67,  // 66: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
+	122, // 67: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
+	122, // 68: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
+	122, // 69: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
+	122, // 70: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
+	120, // 71: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
+	122, // 72: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
+	112, // 73: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
+	21,  // 74: assent.v1.Transaction.keys:type_name -> assent.v1.ServiceLock
+	113, // 75: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
+	122, // 76: assent.v1.Transaction.ready_at:type_name -> google.protobuf.Timestamp
+	16,  // 77: assent.v1.Transaction.mark:type_name -> assent.v1.Mark
+	7,   // 78: assent.v1.Branch.state:type_name -> assent.v1.BranchState
+	8,   // 79: assent.v1.Branch.vote:type_name -> assent.v1.Vote
+	9,   // 80: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
+	122, // 81: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
+	66,  // 82: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
+	0,   // 83: assent.v1.Branch.when:type_name -> assent.v1.When
+	122, // 84: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
+	9,   // 85: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
+	122, // 86: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
+	71,  // 87: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
+	10,  // 88: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
+	11,  // 89: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
+	72,  // 90: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
+	114, // 91: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
+	115, // 92: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
+	116, // 93: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
+	35,  // 94: assent.v1.Declaration.locks:type_name -> assent.v1.Lock
+	120, // 95: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
+	117, // 96: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
+	35,  // 97: assent.v1.Action.locks:type_name -> assent.v1.Lock
+	120, // 98: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
+	120, // 99: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
+	71,  // 100: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
+	10,  // 101: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
+	11,  // 102: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
+	72,  // 103: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
+	12,  // 104: assent.v1.Service.state:type_name -> assent.v1.ServiceState
+	122, // 105: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
+	122, // 106: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
+	84,  // 107: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
+	118, // 108: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
+	74,  // 109: assent.v1.Service.instances:type_name -> assent.v1.Instance
+	119, // 110: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
+	122, // 111: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
+	122, // 112: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
+	75,  // 113: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
+	122, // 114: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	120, // 115: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
+	63,  // 116: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
+	122, // 117: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
+	122, // 118: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
+	122, // 119: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	122, // 120: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
+	122, // 121: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
+	73,  // 122: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
+	73,  // 123: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
+	99,  // 124: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
+	100, // 125: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
+	13,  // 126: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
+	101, // 127: assent.v1.ShardPlacement.lagging:type_name -> assent.v1.LaggingVoter
+	104, // 128: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
+	122, // 129: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
+	122, // 130: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
+	107, // 131: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
+	120, // 132: assent.v1.ListFindingsResponse.keys_kept_for:type_name -> google.protobuf.Duration
+	122, // 133: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
+	108, // 134: assent.v1.Finding.affected:type_name -> assent.v1.Affected
+	122, // 135: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
+	109, // 136: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
+	70,  // 137: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
+	69,  // 138: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
+	70,  // 139: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
+	69,  // 140: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
+	14,  // 141: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
+	17,  // 142: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
+	19,  // 143: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
+	23,  // 144: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
+	24,  // 145: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
+	25,  // 146: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
+	26,  // 147: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
+	30,  // 148: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
+	36,  // 149: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
+	37,  // 150: assent.v1.TransactionService.GetKeyOutcome:input_type -> assent.v1.GetKeyOutcomeRequest
+	39,  // 151: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
+	43,  // 152: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
+	45,  // 153: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
+	48,  // 154: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
+	49,  // 155: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
+	50,  // 156: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
+	51,  // 157: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
+	52,  // 158: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
+	53,  // 159: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
+	55,  // 160: assent.v1.TransactionService.CheckOrphan:input_type -> assent.v1.CheckOrphanRequest
+	57,  // 161: assent.v1.TransactionService.ListRecovery:input_type -> assent.v1.ListRecoveryRequest
+	61,  // 162: assent.v1.TransactionService.FinishOrphans:input_type -> assent.v1.FinishOrphansRequest
+	68,  // 163: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
+	85,  // 164: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
+	86,  // 165: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
+	90,  // 166: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
+	88,  // 167: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
+	76,  // 168: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
+	83,  // 169: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
+	78,  // 170: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
+	79,  // 171: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
+	80,  // 172: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
+	81,  // 173: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
+	91,  // 174: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
+	92,  // 175: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
+	93,  // 176: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
+	94,  // 177: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
+	95,  // 178: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
+	96,  // 179: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
+	97,  // 180: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
+	102, // 181: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
+	105, // 182: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
+	63,  // 183: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
+	63,  // 184: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
+	22,  // 185: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
+	63,  // 186: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
+	63,  // 187: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
+	63,  // 188: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
+	27,  // 189: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
+	31,  // 190: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
+	63,  // 191: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
+	38,  // 192: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
+	40,  // 193: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
+	44,  // 194: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
+	46,  // 195: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
+	63,  // 196: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
+	63,  // 197: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
+	63,  // 198: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
+	62,  // 199: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
+	62,  // 200: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
+	54,  // 201: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
+	56,  // 202: assent.v1.TransactionService.CheckOrphan:output_type -> assent.v1.CheckOrphanResponse
+	58,  // 203: assent.v1.TransactionService.ListRecovery:output_type -> assent.v1.ListRecoveryResponse
+	59,  // 204: assent.v1.TransactionService.FinishOrphans:output_type -> assent.v1.RecoveryEntry
+	73,  // 205: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
+	73,  // 206: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
+	87,  // 207: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
+	73,  // 208: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
+	89,  // 209: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
+	77,  // 210: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
+	73,  // 211: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
+	73,  // 212: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
+	82,  // 213: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
+	82,  // 214: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
+	82,  // 215: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
+	98,  // 216: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
+	98,  // 217: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
+	98,  // 218: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
+	98,  // 219: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
+	98,  // 220: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
+	98,  // 221: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
+	98,  // 222: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
+	103, // 223: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
+	106, // 224: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
+	183, // [183:225] is the sub-list for method output_type
+	141, // [141:183] is the sub-list for method input_type
+	141, // [141:141] is the sub-list for extension type_name
+	141, // [141:141] is the sub-list for extension extendee
+	0,   // [0:141] is the sub-list for field type_name
 }
 
 func init() { file_assent_v1_assent_proto_init() }
@@ -9526,14 +9927,14 @@ func file_assent_v1_assent_proto_init() {
 	}
 	file_assent_v1_assent_proto_msgTypes[0].OneofWrappers = []any{}
 	file_assent_v1_assent_proto_msgTypes[3].OneofWrappers = []any{}
-	file_assent_v1_assent_proto_msgTypes[45].OneofWrappers = []any{}
+	file_assent_v1_assent_proto_msgTypes[50].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_assent_v1_assent_proto_rawDesc), len(file_assent_v1_assent_proto_rawDesc)),
 			NumEnums:      14,
-			NumMessages:   101,
+			NumMessages:   106,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

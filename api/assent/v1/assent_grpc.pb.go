@@ -47,6 +47,8 @@ const (
 	TransactionService_RepublishMessage_FullMethodName     = "/assent.v1.TransactionService/RepublishMessage"
 	TransactionService_RepairReservation_FullMethodName    = "/assent.v1.TransactionService/RepairReservation"
 	TransactionService_CheckOrphan_FullMethodName          = "/assent.v1.TransactionService/CheckOrphan"
+	TransactionService_ListRecovery_FullMethodName         = "/assent.v1.TransactionService/ListRecovery"
+	TransactionService_FinishOrphans_FullMethodName        = "/assent.v1.TransactionService/FinishOrphans"
 )
 
 // TransactionServiceClient is the client API for TransactionService service.
@@ -133,6 +135,14 @@ type TransactionServiceClient interface {
 	// This runs the check, so a local transaction that has not run its mark can no longer commit.
 	// It changes nothing for a transaction that the cluster runs or has decided. It is safe to repeat.
 	CheckOrphan(ctx context.Context, in *CheckOrphanRequest, opts ...grpc.CallOption) (*CheckOrphanResponse, error)
+	// List the transactions that a restore or a failover has left in question, across all services.
+	//
+	// Each entry has what its databases hold now, and one thing to do. The request changes nothing.
+	ListRecovery(ctx context.Context, in *ListRecoveryRequest, opts ...grpc.CallOption) (*ListRecoveryResponse, error)
+	// Commit or cancel the orphans of a transaction, as its entry in the recovery list advises.
+	//
+	// The databases are read again first. The request is recorded in the audit trail.
+	FinishOrphans(ctx context.Context, in *FinishOrphansRequest, opts ...grpc.CallOption) (*RecoveryEntry, error)
 }
 
 type transactionServiceClient struct {
@@ -343,6 +353,26 @@ func (c *transactionServiceClient) CheckOrphan(ctx context.Context, in *CheckOrp
 	return out, nil
 }
 
+func (c *transactionServiceClient) ListRecovery(ctx context.Context, in *ListRecoveryRequest, opts ...grpc.CallOption) (*ListRecoveryResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListRecoveryResponse)
+	err := c.cc.Invoke(ctx, TransactionService_ListRecovery_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *transactionServiceClient) FinishOrphans(ctx context.Context, in *FinishOrphansRequest, opts ...grpc.CallOption) (*RecoveryEntry, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RecoveryEntry)
+	err := c.cc.Invoke(ctx, TransactionService_FinishOrphans_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // TransactionServiceServer is the server API for TransactionService service.
 // All implementations must embed UnimplementedTransactionServiceServer
 // for forward compatibility.
@@ -427,6 +457,14 @@ type TransactionServiceServer interface {
 	// This runs the check, so a local transaction that has not run its mark can no longer commit.
 	// It changes nothing for a transaction that the cluster runs or has decided. It is safe to repeat.
 	CheckOrphan(context.Context, *CheckOrphanRequest) (*CheckOrphanResponse, error)
+	// List the transactions that a restore or a failover has left in question, across all services.
+	//
+	// Each entry has what its databases hold now, and one thing to do. The request changes nothing.
+	ListRecovery(context.Context, *ListRecoveryRequest) (*ListRecoveryResponse, error)
+	// Commit or cancel the orphans of a transaction, as its entry in the recovery list advises.
+	//
+	// The databases are read again first. The request is recorded in the audit trail.
+	FinishOrphans(context.Context, *FinishOrphansRequest) (*RecoveryEntry, error)
 	mustEmbedUnimplementedTransactionServiceServer()
 }
 
@@ -496,6 +534,12 @@ func (UnimplementedTransactionServiceServer) RepairReservation(context.Context, 
 }
 func (UnimplementedTransactionServiceServer) CheckOrphan(context.Context, *CheckOrphanRequest) (*CheckOrphanResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CheckOrphan not implemented")
+}
+func (UnimplementedTransactionServiceServer) ListRecovery(context.Context, *ListRecoveryRequest) (*ListRecoveryResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListRecovery not implemented")
+}
+func (UnimplementedTransactionServiceServer) FinishOrphans(context.Context, *FinishOrphansRequest) (*RecoveryEntry, error) {
+	return nil, status.Error(codes.Unimplemented, "method FinishOrphans not implemented")
 }
 func (UnimplementedTransactionServiceServer) mustEmbedUnimplementedTransactionServiceServer() {}
 func (UnimplementedTransactionServiceServer) testEmbeddedByValue()                            {}
@@ -878,6 +922,42 @@ func _TransactionService_CheckOrphan_Handler(srv interface{}, ctx context.Contex
 	return interceptor(ctx, in, info, handler)
 }
 
+func _TransactionService_ListRecovery_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListRecoveryRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TransactionServiceServer).ListRecovery(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: TransactionService_ListRecovery_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TransactionServiceServer).ListRecovery(ctx, req.(*ListRecoveryRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _TransactionService_FinishOrphans_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FinishOrphansRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TransactionServiceServer).FinishOrphans(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: TransactionService_FinishOrphans_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TransactionServiceServer).FinishOrphans(ctx, req.(*FinishOrphansRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // TransactionService_ServiceDesc is the grpc.ServiceDesc for TransactionService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -964,6 +1044,14 @@ var TransactionService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CheckOrphan",
 			Handler:    _TransactionService_CheckOrphan_Handler,
+		},
+		{
+			MethodName: "ListRecovery",
+			Handler:    _TransactionService_ListRecovery_Handler,
+		},
+		{
+			MethodName: "FinishOrphans",
+			Handler:    _TransactionService_FinishOrphans_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -81,6 +81,7 @@ const (
 	ReasonTooManyInstances       Reason = "TOO_MANY_INSTANCES"       // the service has too many instances
 	ReasonLastInstance           Reason = "LAST_INSTANCE"            // the only instance of a service cannot be removed
 	ReasonLostCommitsChanged     Reason = "LOST_COMMITS_CHANGED"     // the count differs from the number of the service's lost commits
+	ReasonNotAdvised             Reason = "NOT_ADVISED"              // what the databases hold now does not allow that outcome for the orphans
 	ReasonOperationsPending      Reason = "OPERATIONS_PENDING"       // too many versions of a service's operations apply; retry later
 	ReasonOverloaded             Reason = "OVERLOADED"               // a limit is reached; retry later
 	ReasonTooManyWaiters         Reason = "TOO_MANY_WAITERS"         // a lock key's queue is full

@@ -176,6 +176,9 @@ func (d *Driver) LostCommits(ctx context.Context, q wire.LostCommitsQuery) (wire
 		slices.Sort(all)
 		comparison.Unverified = slices.Compact(all)
 	}
+	if len(stored.Unknown) > 0 {
+		comparison.Unverified = append(slices.Clip(comparison.Unverified), lostcommits.BackupCoverage(service, d.runners[0].restartedMs.Load()))
+	}
 	ids, err := idsAfter(stored.Lost, q.PageToken)
 	if err != nil {
 		return wire.LostCommits{}, err
@@ -188,15 +191,12 @@ func (d *Driver) LostCommits(ctx context.Context, q wire.LostCommitsQuery) (wire
 			break
 		}
 		if stored.IsUnknown(id) {
-			page.Transactions = append(page.Transactions, wire.Transaction{ID: id.String(), State: "committed", Restored: true})
+			page.Transactions = append(page.Transactions, lostcommits.WithoutHistory(stored, id))
 			continue
 		}
 		t, err := d.sweeping.Transaction(ctx, id.String())
 		if errors.Is(err, &reason.Error{Code: reason.IDExpired}) { // it has left the history
-			t = wire.Transaction{ID: id.String(), State: "committed"}
-			if stored.IsAborted(id) {
-				t.State = "aborted"
-			}
+			t = lostcommits.WithoutHistory(stored, id)
 		} else if err != nil {
 			return wire.LostCommits{}, err
 		}

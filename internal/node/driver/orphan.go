@@ -14,6 +14,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/lostcommits"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/sweep"
+	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/orphan"
 	"github.com/assent-tx/assent/internal/protocol/reason"
@@ -27,10 +28,14 @@ import (
 // orphanCheckTimeout covers the attempts at all instances. It is shorter than an agent's wait for the response.
 const orphanCheckTimeout = 6 * time.Second
 
-const clusterPaused = "the cluster is paused"
+const (
+	clusterPaused = "the cluster is paused"
+	silentEarlier = "it did not respond to an earlier check"
+)
 
 // CheckOrphan returns what the deciding database allows for the prepared branches of a transaction. There is no ruling if
-// this cluster runs the transaction or has decided it, because it then calls the check itself. Any node may call it.
+// this cluster runs the transaction or has decided it, because it then calls the check itself. The exception is a commit whose
+// mark may since have been lost. Any node may call it.
 //
 // The transaction may begin meanwhile. That is safe, because a check's yes or no is permanent: the transaction's own
 // check will get the same result.
@@ -47,6 +52,9 @@ func (d *Driver) CheckOrphan(ctx context.Context, q wire.OrphanQuery) (wire.Orph
 	if !sweep.Inconclusive(state, &t) {
 		return wire.OrphanCheck{Ruling: localcommit.NoRuling}, nil
 	}
+	if state == orphan.Committed {
+		return d.verifyMark(ctx, id, &t, q.Skip), nil
+	}
 	if q.DecidedBy != "" {
 		return d.runCheck(ctx, id, q), nil
 	}
@@ -56,6 +64,32 @@ func (d *Driver) CheckOrphan(ctx context.Context, q wire.OrphanQuery) (wire.Orph
 		check.Ruling, check.Cause = localcommit.MustWait, wire.OrphanUnchecked
 	}
 	return check, nil
+}
+
+// verifyMark rules on a branch of a committed transaction. It only reads: a check would replace a lost mark with a row that says no.
+func (d *Driver) verifyMark(ctx context.Context, id txnid.ID, t *wire.Transaction, skip []string) wire.OrphanCheck {
+	decider := t.LocalCheck().Service
+	e := d.registry.Load().find(decider)
+	if e == nil {
+		return wire.OrphanCheck{Ruling: orphan.RulingAfterCommit(evidence.Unverifiable)}
+	}
+	states, err := []evidence.State(nil), errors.New(silentEarlier)
+	if !slices.Contains(skip, decider) {
+		states, err = d.readRecords(ctx, e.service, []lostcommits.Wanted{{ID: id, Branch: evidence.LocalCommit, Decided: t.Decided}})
+	}
+	if err != nil {
+		return wire.OrphanCheck{
+			Ruling: orphan.RulingAfterCommit(evidence.NoResponse), Cause: wire.OrphanUnchecked, Service: decider, Silent: []string{decider},
+			Error: rm.Printable(err.Error(), rm.MaxReasonBytes),
+		}
+	}
+	check := wire.OrphanCheck{Ruling: orphan.RulingAfterCommit(states[0]), Service: decider}
+	if check.Ruling == localcommit.MarkLost {
+		check.Cause = wire.OrphanMarkLost
+	} else if check.Ruling == localcommit.MustWait {
+		check.Cause = wire.OrphanMarkForgotten
+	}
+	return check
 }
 
 // runCheck rules on a branch that names its deciding service.
@@ -89,7 +123,7 @@ func (d *Driver) callCheck(ctx context.Context, id txnid.ID, q wire.OrphanQuery)
 	case checkAction(e.service) == "":
 		return "", errors.New("it cannot check a local commit")
 	case slices.Contains(q.Skip, q.DecidedBy):
-		return "", errors.New("it did not respond to an earlier check")
+		return "", errors.New(silentEarlier)
 	}
 	var failure error
 	instances := lostcommits.CheckingInstances(e.service)

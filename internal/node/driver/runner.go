@@ -373,6 +373,7 @@ func (r *runner) call(c *shard.Call) {
 	if localCheck {
 		completeLocalCheck(out, max(r.sh.State().RestartedMs(), e.service.RegisteredMs))
 	}
+	origin := r.originOf(c)
 	traced := r.traceCall(out)
 	r.d.caller.Call(out, e.endpoint, func(res rm.Result) {
 		failpointCall("after-call", done.Phase) // the shard may have reused c by now
@@ -392,11 +393,22 @@ func (r *runner) call(c *shard.Call) {
 		if localCheck {
 			readLocalCheck(done)
 		}
-		select {
-		case r.inbox <- request{ev: done}:
-		case <-r.d.stop:
+		if origin != ordinaryCommit && done.Answer == shard.SaysUnknown {
+			go func() {
+				r.d.excuseCleanedUp(e.service, origin, done)
+				r.callEnded(done)
+			}()
+			return
 		}
+		r.callEnded(done)
 	})
+}
+
+func (r *runner) callEnded(done *shard.CallDone) {
+	select {
+	case r.inbox <- request{ev: done}:
+	case <-r.d.stop:
+	}
 }
 
 var phases = [...]rm.Phase{

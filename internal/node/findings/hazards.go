@@ -4,16 +4,18 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/assent-tx/assent/internal/node/recovery"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// hazardFindings returns one finding for each service that has branches waiting to be resolved.
+// hazardFindings returns one finding for each service that has branches waiting to be resolved. Restored
+// transactions have their own finding.
 func (s *Snapshot) hazardFindings() (all []Finding) {
 	byService := map[string][]*wire.Transaction{}
-	for i := range s.hazards.Transactions {
-		t := &s.hazards.Transactions[i]
+	for _, t := range s.hazardsThat(func(t *wire.Transaction) bool { return !t.Restored }) {
 		for _, b := range t.Branches {
-			settled := b.Settlement != nil && b.When != "after_commit" // a dropped message does not need to be resolved
+			// A dropped message does not need to be resolved.
+			settled := b.Settlement != nil && b.When != "after_commit" && !b.EndedByOldCluster()
 			if (b.Hazard != "" || settled) && !slices.Contains(byService[b.Service], t) {
 				byService[b.Service] = append(byService[b.Service], t)
 			}
@@ -43,7 +45,7 @@ func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
 		Advice: "Make sure that it matches what was settled, then record what you found. " + discardFirst,
 		Action: Resolve,
 	}
-	first, differ, forgotten, held := list[0], 0, 0, false
+	first, differ, held := list[0], 0, false
 	var inDoubt []string // the Idempotency-Keys of actions whose outcome is not known
 	for _, t := range list {
 		held = held || holdsMessages(t)
@@ -51,9 +53,7 @@ func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
 		if at < 0 {
 			continue
 		}
-		if t.LocalForgotten() {
-			forgotten++
-		} else if b := &t.Branches[at]; Doubtful(b) {
+		if b := &t.Branches[at]; Doubtful(b) {
 			inDoubt = append(inDoubt, t.ID+"/"+b.ID+"/do")
 		}
 		differ++
@@ -71,6 +71,10 @@ func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
 			"Compare it with that of the other services. Correct any differences, then record what you did."
 	}
 	var lookUp []Way
+	if slices.ContainsFunc(list, recovery.Covers) {
+		lookUp = []Way{followRecoveryList}
+		remedy.Case, remedy.Advice = "You have repaired one of them", "Record what you did."
+	}
 	if n := len(inDoubt); n > 0 {
 		advice := "Look up the Idempotency-Key " + inDoubt[0] + plural(n, "", ", and those of the others,") +
 			" at the provider. If the action took effect, undo it there."
@@ -80,17 +84,8 @@ func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
 				"an action whose retry was refused after an earlier attempt got no definite response. No undo was sent.", filter).lowerBoundIfMore(next)
 			remedy.Case, remedy.Advice = "The provider has not been checked", advice+" Then resolve."
 		} else {
-			lookUp = []Way{{Case: "An action's outcome is unknown", Advice: advice}}
+			lookUp = append(lookUp, Way{Case: "An action's outcome is unknown", Advice: advice})
 		}
-	}
-	switch {
-	case forgotten == 0:
-	case forgotten == differ:
-		f.Severity, f.Cause = Warning, "The outcome of "+count(forgotten, "restored transaction")+" at "+service+" is no longer known"
-		f.Affected[0] = transactions(forgotten, "is", "are", "shown as aborted, but may have committed.", filter).lowerBoundIfMore(next)
-		remedy.Case, remedy.Advice = forgottenCase, wire.LocalForgottenAdvice
-	default:
-		lookUp = append(lookUp, Way{Case: forgottenCase, Advice: wire.LocalForgottenAdvice})
 	}
 	if n := len(list) - differ; n > 0 {
 		f.Affected = append(f.Affected, transactions(n, "was", "were", "settled by an operator.", filter).lowerBoundIfMore(next))

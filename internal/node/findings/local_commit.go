@@ -6,8 +6,6 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-const forgottenCase = "It has decided_by, and the reason RESTORED"
-
 // describeLocalCommits adapts the finding of a service's failing checks if its sample, t, has decided_by.
 func (f *Finding) describeLocalCommits(t *wire.Transaction, n int) {
 	f.Affected = []Affected{

@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -39,22 +38,6 @@ func TestALocalCommitThatWaitsForItsAgentCountsOnce(t *testing.T) {
 	s.checks, s.samples = map[string]wire.TransactionPage{"shop": page}, map[string]wire.TransactionPage{"shop": page}
 	if all := s.serviceFindings(&waits{}); len(all) != 1 || all[0].HeldUp() != 1 {
 		t.Errorf("findings = %+v, want one that affects one transaction", all)
-	}
-}
-
-func TestForgottenLocalCommitIsNotToBeUndone(t *testing.T) {
-	var s Snapshot
-	s.hazards.Transactions = []wire.Transaction{{ID: "t", State: "aborted", Abort: &wire.Abort{Reason: reason.Restored}, Branches: []wire.Branch{
-		{ID: "1", Service: "cards", Action: "charge", Hazard: "unknown"}, {ID: "2", Service: "shop", Action: "check", When: "check", Hazard: "unknown"},
-	}}}
-	all := s.hazardFindings()
-	if len(all) != 2 {
-		t.Fatalf("findings = %+v, want one for each service", all)
-	}
-	for _, f := range all {
-		if len(f.Ways) != 1 || f.Ways[0].Advice != wire.LocalForgottenAdvice {
-			t.Errorf("%s: remedies = %+v", f.Subject, f.Ways)
-		}
 	}
 }
 

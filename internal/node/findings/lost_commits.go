@@ -36,20 +36,12 @@ func commitsLost(p *wire.DatabaseProblem) Finding {
 	}
 	f := Finding{
 		Kind: CommitsLost, Severity: Critical, Subject: p.Service, Since: p.LostSince,
-		Cause:       "The database of " + p.Service + " has lost " + lost,
-		Affected:    []Affected{{Text: "These transactions have committed, but their work at " + p.Service + " is missing."}},
+		Cause: "The database of " + p.Service + " has lost " + lost,
+		Affected: []Affected{{Text: "These transactions have committed, but their work at " + p.Service + " is missing. " +
+			"Other databases may have lost them too."}},
 		NotAffected: "New transactions continue.",
 		Outlook:     "Assent cannot repeat the work. The list stays until you resolve it.",
-		Ways: []Way{
-			{
-				Case: "The database failed over or was restored", Command: "assent service verify " + p.Service,
-				Advice: "List the transactions. Repeat each one's work at this service, or reverse it at the others.",
-			},
-			{
-				Case: "You have repaired the data", Advice: "Resolve the list.",
-				Command: fmt.Sprintf("assent service resolve %s --count %d --reason TEXT", p.Service, p.Lost),
-			},
-		},
+		Ways:        []Way{followRecoveryList},
 	}
 	if p.Aborted > p.Unknown {
 		f.addWrongAborts(p)
@@ -65,17 +57,13 @@ func (f *Finding) addWrongAborts(p *wire.DatabaseProblem) {
 	aborted := count(p.Aborted-p.Unknown, "transaction") + " aborted despite a local commit"
 	if p.Aborted == p.Lost {
 		f.Cause = aborted + " at " + p.Service
-		f.Affected, f.Ways = nil, f.Ways[1:]
+		f.Affected = nil
 	} else {
 		f.Cause += ", and " + aborted
 	}
 	f.Affected = append(f.Affected, Affected{
-		Text: "The aborted transactions have their rows at " + p.Service + ", but their work at the other services is missing.",
-	})
-	f.Ways = slices.Insert(f.Ways, 0, Way{
-		Case: "An agent has used a copy of the database", Command: "assent service verify " + p.Service,
-		Advice: `List the transactions. ` +
-			`For each that is "committed only here", repeat its work at the other services, or reverse it at this one.`,
+		Text: "The aborted transactions have their rows at " + p.Service + ", but their work at the other services is missing. " +
+			"An agent may have used a copy of the database.",
 	})
 }
 
@@ -84,17 +72,13 @@ func (f *Finding) addUnknownCommits(p *wire.DatabaseProblem) {
 	lacks := "restored backup lacks " + count(p.Unknown, "local commit")
 	if p.Unknown == p.Lost {
 		f.Cause = "The " + lacks + " of " + p.Service
-		f.Affected, f.Ways = nil, f.Ways[1:]
+		f.Affected = nil
 	} else {
 		f.Cause += ", and the " + lacks
 	}
 	f.Affected = append(f.Affected, Affected{
-		Text: "The transactions that the backup lacks have their rows at " + p.Service + ", but their unsent messages are lost.",
-	})
-	f.Ways = slices.Insert(f.Ways, 0, Way{
-		Case: "The coordinator was restored", Command: "assent service verify " + p.Service,
-		Advice: `List the transactions. For each that is "not in the backup", send the messages that have not arrived. ` +
-			`Their idempotency keys begin with the transaction's id.`,
+		Text: "The transactions that the backup lacks have their rows at " + p.Service + ". " +
+			"Those of their messages that the old cluster had not sent are lost. The list neither proves nor excludes that.",
 	})
 }
 

@@ -1,6 +1,10 @@
 package findings
 
-import "github.com/assent-tx/assent/internal/protocol/wire"
+import (
+	"slices"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
 
 func (s *Snapshot) pausedCluster() []Finding {
 	if !s.Cluster.Held {
@@ -24,15 +28,17 @@ func (s *Snapshot) pausedCluster() []Finding {
 	}}
 }
 
+// What is safe for a transaction after a restore depends on all of its databases, and a finding sees one service. So the findings
+// about such transactions give no advice of their own. They all have this remedy, which shows that of recovery.Advise.
+var followRecoveryList = Way{
+	Case: "You have not reconciled them yet", Command: "assent recovery list",
+	Advice: "List the transactions, and do what each entry says. The list then prints the command that resolves them.",
+}
+
 // restored reports the transactions that are hazards because of a restore, regardless of how their branches
 // ended.
 func (s *Snapshot) restored() []Finding {
-	var list []*wire.Transaction
-	for i := range s.hazards.Transactions {
-		if t := &s.hazards.Transactions[i]; t.Restored {
-			list = append(list, t)
-		}
-	}
+	list := s.hazardsThat(func(t *wire.Transaction) bool { return t.Restored })
 	if len(list) == 0 {
 		return nil
 	}
@@ -47,13 +53,37 @@ func (s *Snapshot) restored() []Finding {
 					"and after-commit actions are held unless a check has confirmed them.",
 			},
 		},
-		Ways: []Way{{
-			Case: "The services have not been compared",
-			Advice: "End any orphans first. Look up each transaction in the databases' assent_outcome tables, " +
-				"and each action's Idempotency-Keys, ID/BRANCH/do and ID/BRANCH/undo, at its provider. " +
-				"Complete or revert what was only partly done, then resolve.",
-			Command: "assent txn list --state restored", Action: ResolveRestored,
-		}},
+		Ways: []Way{followRecoveryList},
 	}
+	f.Affected = append(f.Affected, s.queuedBehindHeld(list)...)
+	f.Ways[0].Action = ResolveRestored
 	return []Finding{f}
+}
+
+// endedByOldCluster reports the transactions whose commit the restored cluster could not repeat, because their records are cleaned up.
+func (s *Snapshot) endedByOldCluster() []Finding {
+	list := s.hazardsThat(func(t *wire.Transaction) bool {
+		return !t.Restored && slices.ContainsFunc(t.Branches, func(b wire.Branch) bool { return b.EndedByOldCluster() })
+	})
+	if len(list) == 0 {
+		return nil
+	}
+	return []Finding{{
+		Kind: Hazard, Severity: Notice,
+		Cause: "The old cluster had already ended " + plural(len(list), "a transaction", "transactions") + " that the backup has as committing",
+		Affected: []Affected{transactions(len(list), "keeps its payload,", "keep their payloads,",
+			"in case the old cluster reported a hazard.", Filter{List: Transactions, State: "hazard"}).lowerBoundIfMore(s.hazards.NextPageToken)},
+		NotAffected: "The services' watermarks show that no database has lost them since.",
+		Outlook:     "They stay listed until you resolve them.",
+		Ways:        []Way{followRecoveryList},
+	}}
+}
+
+func (s *Snapshot) hazardsThat(match func(*wire.Transaction) bool) (list []*wire.Transaction) {
+	for i := range s.hazards.Transactions {
+		if t := &s.hazards.Transactions[i]; match(t) {
+			list = append(list, t)
+		}
+	}
+	return list
 }

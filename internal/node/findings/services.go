@@ -202,7 +202,7 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 		f.Ways = settledReservationRemedies(name)
 		return f
 	}
-	moved := Way{Case: "It has moved", Advice: "Update its address.", Action: ChangeAddress, Target: name}
+	moved := movedRemedy(v)
 	if len(f.Affected) == 0 && v.OpenTransactions == 0 { // nothing calls the service, so it may have recovered long ago
 		f.Severity, f.Cause = Notice, "The last calls to "+name+" failed"
 		f.NotAffected, f.Outlook = "It has no pending work, and no transaction is waiting for it.",
@@ -236,7 +236,7 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 	}
 	if h.InDoubt+h.Outbox > 0 || slices.ContainsFunc(preparing.Transactions, awaitsOnePhase) {
 		advice := "Settle its unfinished branches manually. This releases their locks. " +
-			wire.SettledReservationAdvice("--commit ID/BRANCH") + " (after an abort, use --rollback)."
+			wire.SettledReservationAdvice("ID/BRANCH", "--commit") + " (after an abort, use --rollback)."
 		f.Ways = append(f.Ways, settleRemedy(name, "It is permanently gone", advice))
 	}
 	return f
@@ -289,4 +289,21 @@ func (s *Snapshot) unfinishedBranches(kind Kind, v *wire.Service, w *waits) Find
 	f.Affected = append(f.Affected, s.cleanupsHeldBy(name)...)
 	f.Ways = append(configRemedies(rm.Cause(f.Said)), f.Ways...)
 	return f
+}
+
+// movedRemedy never advises a manual registration for a service that registers itself, since that would replace its declarations.
+func movedRemedy(v *wire.Service) Way {
+	moved := Way{Case: "It has moved", Action: ChangeAddress, Target: v.Name}
+	const keep = "Register its new address. That replaces the registration, so repeat the other settings that assent service get shows."
+	switch {
+	case v.Identity != "":
+		moved.Advice = "Start it with the address at which the nodes reach it, which is an agent's --advertise. " +
+			"It registers that itself. Then check the registration."
+		moved.Command = "assent service get " + v.Name
+	case v.PrepareURL == "" && len(v.Actions) > 0:
+		moved.Advice, moved.Command = keep, "assent service put "+v.Name+" --action ACTION=URL"
+	default:
+		moved.Advice, moved.Command = keep, "assent service put "+v.Name+" --base URL"
+	}
+	return moved
 }

@@ -17,13 +17,12 @@ const (
 	cleanupFailureAge = 10 * time.Minute
 )
 
-// orphanCauses maps each cause to the text that follows an orphan's name, and to its remedy.
+// orphanCauses maps each cause to the text that follows an orphan's name, and to its remedy. The recovery list has the advice
+// for the causes that have none here.
 var orphanCauses = map[string]struct{ text, when, advice string }{
-	wire.OrphanCommitted: {"belongs to a committed transaction.", "Its transaction committed", "Commit the branch at the service."},
-	wire.OrphanExpired: {
-		"belongs to a transaction whose outcome is no longer known.", "Its outcome is not known",
-		"Compare the data of the other services, then commit or roll back the branch at this one.",
-	},
+	wire.OrphanCommitted: {text: "belongs to a committed transaction."},
+	wire.OrphanExpired:   {text: "belongs to a transaction whose outcome is no longer known."},
+	wire.OrphanRestored:  {text: "belongs to a restored transaction that the old cluster may have committed."},
 	wire.OrphanOtherCluster: {
 		"was prepared by another cluster.", "Another cluster prepared it",
 		"Get the outcome from that cluster. If that cluster is gone, compare the data and commit or roll back the branch at the service.",
@@ -36,28 +35,20 @@ var orphanCauses = map[string]struct{ text, when, advice string }{
 		"is another service's branch of an aborted transaction.", "It belongs to another service",
 		"Roll it back at the service that prepared it.",
 	},
-	wire.OrphanRestored: {
-		"belongs to a restored transaction that the old cluster may have committed.", "Its transaction was restored",
-		"If any other service has committed its branch, commit this one too. Otherwise roll it back. Do this before you resolve the transaction.",
-	},
 	wire.OrphanRollbackFailed: {
 		"belongs to an aborted transaction, but its rollback fails.", "Its rollback fails",
 		"Fix the error, or roll the branch back at the service.",
 	},
-	wire.OrphanMarked: {
-		"belongs to a local transaction that has committed.", "Its local transaction committed", "Commit the branch at the service.",
-	},
+	wire.OrphanMarked:        {text: "belongs to a local transaction that has committed."},
+	wire.OrphanMarkForgotten: {text: "has no mark, but one may have been cleaned up."},
+	wire.OrphanMarkLost:      {text: "belongs to a transaction whose local commit is lost."},
 	wire.OrphanMarkOpen: {
 		"waits for a local transaction that is still open.", "Its local transaction is open",
-		"End that session in the deciding database. Assent then ends the branch.",
-	},
-	wire.OrphanMarkForgotten: {
-		"has no mark, but one may have been cleaned up.", "Its mark may be cleaned up",
-		"Commit the branch if the deciding database has the application's rows for it, and otherwise roll it back. This needs --force.",
+		"End that session in the deciding database. Assent then checks the branch again.",
 	},
 	wire.OrphanUnchecked: {
 		"waits for a database that does not respond.", "Its deciding database does not respond",
-		"Start that database and its agent. Assent then ends the branch. If the database is lost, choose the outcome with --force.",
+		"Start that database and its agent. Assent then checks the branch again. If the database is lost, choose the outcome with --force.",
 	},
 }
 
@@ -130,7 +121,6 @@ func orphans(service string, v *wire.Vitals) Finding {
 		}
 		cause, known := orphanCauses[o.Cause]
 		if !known { // a cause added in a later version
-			cause = orphanCauses[wire.OrphanExpired]
 			cause.text = "is an orphan: " + o.Cause + "."
 		}
 		if named < maxNamedOrphans {
@@ -141,7 +131,11 @@ func orphans(service string, v *wire.Vitals) Finding {
 			}
 			f.Affected = append(f.Affected, Affected{Text: text})
 		}
-		if remedy := (Way{Case: cause.when, Advice: cause.advice}); !slices.Contains(f.Ways, remedy) {
+		remedy := Way{Case: cause.when, Advice: cause.advice}
+		if cause.advice == "" {
+			remedy = followRecoveryList
+		}
+		if !slices.Contains(f.Ways, remedy) {
 			f.Ways = append(f.Ways, remedy)
 		}
 	}
@@ -149,9 +143,9 @@ func orphans(service string, v *wire.Vitals) Finding {
 		f.Affected = append(f.Affected, Affected{Text: fmt.Sprintf("The service's in-doubt listing has %d more.", n-named)})
 	}
 	f.Ways = append(f.Ways, Way{
-		Case: "The branch is in an agent's database", Command: "assent agent finish --kind KIND --dsn-file FILE",
-		Advice: "This command lists the prepared branches. Add --commit ID/BRANCH or --rollback ID/BRANCH to finish one. " +
-			"If a reservation's statements fail, also add --operations FILE to run corrected ones, or --discard to run none.",
+		Case: "You have to end one directly in its database", Command: "assent agent finish --kind KIND --dsn-file FILE --dsn-ca FILE",
+		Advice: "Run this with the agent's own files, and without --dsn-ca if the agent has none. It lists the prepared branches. " +
+			"Add --commit ID/BRANCH or --rollback ID/BRANCH to finish one.",
 	}, wakeRemedy(service, "You have finished them", "Sweep the service again."))
 	return f
 }

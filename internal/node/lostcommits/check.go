@@ -9,6 +9,7 @@
 // Calls carry that name, so the evidence is safe even before the coordinator has noticed the change.
 //
 // check.go checks one service, compare.go compares its commits, and verifier.go decides when. mark.go looks for one local commit.
+// records.go reads what a database holds of given transactions.
 // A check probes every instance, which also shows its health to package queue. unwatched.go probes the other services.
 package lostcommits
 
@@ -170,12 +171,7 @@ func (p *progress) noteServers(servers []server) {
 
 // probe returns the servers of the instances that respond, or one without a run if the service reports none.
 func (v *Verifier) probe(ctx context.Context, service *txn.Service) ([]server, error) {
-	var names []string
-	for _, instance := range service.EachInstance() {
-		if instance.StatusURL != "" {
-			names = append(names, cmp.Or(instance.Instance, wire.Nameless))
-		}
-	}
+	names := instancesWithStatus(service)
 	reports, errs := make([]evidence.Report, len(names)), make([]error, len(names))
 	var calls sync.WaitGroup
 	for i, name := range names {

@@ -53,29 +53,16 @@ func (v *Verifier) FindMark(ctx context.Context, services []*txn.Service, id txn
 	return "", silent
 }
 
-// readMark returns the outcome of a transaction's mark, or "" if no instance reports it. It calls all instances at
-// once, so that one that hangs cannot use up the time.
-func (v *Verifier) readMark(ctx context.Context, service *txn.Service, id txnid.ID) string {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+// readMark returns the outcome of a transaction's mark, or "" if no instance reports it.
+func (v *Verifier) readMark(ctx context.Context, service *txn.Service, id txnid.ID) (outcome string) {
 	wanted := []evidence.Branch{{Transaction: id.String(), Branch: evidence.LocalCommit}}
-	instances := CheckingInstances(service)
-	outcomes := make([]string, len(instances))
-	var calls sync.WaitGroup
-	for i, instance := range instances {
-		calls.Go(func() {
-			report, err := readEvidence(ctx, v.coordinator, service, []string{instance}, wanted)
-			if err == nil && len(report.Outcomes) > 0 {
-				outcomes[i] = report.Outcomes[0]
-				time.AfterFunc(markGrace, cancel) // a restored registry may still list the instances of lost machines
-			}
-		})
+	reports, _ := v.readAtOnce(ctx, service, CheckingInstances(service), wanted) // an instance that fails counts as silent
+	for _, r := range reports {
+		if outcome = r.Outcomes[0]; outcome == rm.OutcomeCommitted.String() {
+			break
+		}
 	}
-	calls.Wait()
-	if committed := rm.OutcomeCommitted.String(); slices.Contains(outcomes, committed) {
-		return committed
-	}
-	return cmp.Or(outcomes...)
+	return outcome
 }
 
 // CheckingInstances returns the names of the instances that know local commits.

@@ -12,6 +12,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // After a restore, it is the coordinator that has lost commits. Their marks remain, because a restored cluster never deletes
@@ -41,6 +42,25 @@ const lateMarkAge = 15 * time.Minute
 var errCannotListMarks = errors.New("no instance is new enough to list marks")
 
 const marksUnlisted = "The local commits that the coordinator's backup lacks cannot be listed until the agent is upgraded."
+
+// BackupCoverage says which time a service's list of the commits that the backup lacks covers, and what that list proves.
+// The list must not be empty.
+func BackupCoverage(service *txn.Service, restartedMs uint64) string {
+	format := func(ms uint64) string { return unixMs(ms).UTC().Format(time.RFC3339) }
+	return "The list of the commits at " + service.Name + " that the backup lacks covers the time from its oldest remaining mark, " +
+		format(service.Verification.Unknown[0].UnixMs()) + ", to the restore at " + format(restartedMs) + ". " +
+		"It neither proves nor excludes a lost message: a listed commit's messages may have arrived, " +
+		"and an unsent message may belong to a commit whose mark the old cluster had cleaned up after its retention."
+}
+
+// WithoutHistory returns what a service's list says about a transaction of which the coordinator has no record.
+func WithoutHistory(v *txn.Verification, id txnid.ID) wire.Transaction {
+	t := wire.Transaction{ID: id.String(), State: "committed", Restored: v.IsUnknown(id)}
+	if v.IsAborted(id) && !t.Restored {
+		t.State = "aborted"
+	}
+	return t
+}
 
 // searchMarks adds the marks that the backup lacks to a service's list. It reports whether the search is complete.
 func (v *Verifier) searchMarks(ctx context.Context, service *txn.Service, p *progress) (complete bool, err error) {

@@ -17,6 +17,7 @@ func (led) Cluster(context.Context) (wire.Cluster, error) { return wire.Cluster{
 func TestFindingsAreRedactedByRole(t *testing.T) {
 	f := newIndiscreet()
 	f.s.Health.Failures, f.s.Health.LastError, f.t.Branches[0].Hazard = 2, "status 502: "+canary, "unknown"
+	f.t.Restored = false // the finding about restored transactions quotes no service
 	s := newWithLogins(t, led{f}, Logins{})
 	for _, who := range []string{"read", "read-data", "operate", "read-data"} { // all share one snapshot
 		got := s.expect(t, 200, who, "GET /v1/findings", "")

@@ -43,8 +43,8 @@ var letIn = map[string]string{
 	"register":                               "PutService DeleteService RenewInstance",
 	"register read read-data operate":        "GetService",
 	"register operate":                       "WakeService RemoveInstance",
-	"read read-data operate":                 "ListTransactions ExportHistory GetHistoryStatus ListLocks ListDeadlocks ListServices ListLostCommits ListAuditEntries ListFindings Metrics ServerReflectionInfo",
-	"operate":                                "ResolveTransaction SettleBranch RetryBranch RepublishMessage RepairReservation AcceptBroker VerifyService ResolveLostCommits DrainNode UndrainNode TransferShard ReleaseCluster",
+	"read read-data operate":                 "ListTransactions ExportHistory GetHistoryStatus ListLocks ListDeadlocks ListServices ListLostCommits ListRecovery ListAuditEntries ListFindings Metrics ServerReflectionInfo",
+	"operate":                                "ResolveTransaction SettleBranch RetryBranch RepublishMessage RepairReservation AcceptBroker VerifyService ResolveLostCommits FinishOrphans DrainNode UndrainNode TransferShard ReleaseCluster",
 	"":                                       "RemoveNode SetReplicas Backup",
 
 	"nobody submit register credential read read-data operate":       "GetCluster",

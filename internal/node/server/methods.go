@@ -24,6 +24,7 @@ type Coordinator interface { //nolint:interfacebloat // one interface for each s
 	serviceCoordinator
 	instanceCoordinator
 	lostCommitsCoordinator
+	recoveryCoordinator
 	clusterCoordinator
 	auditCoordinator
 	backupCoordinator
@@ -53,7 +54,7 @@ func (m *method) reads() bool { return m.verb == http.MethodGet }
 // methods lists all requests. It drives the REST routes, the gRPC services and the tests.
 var methods = slices.Concat(
 	transactionMethods, batchMethods, keyMethods, historyMethods, stepMethods, settleMethods, lockMethods, serviceMethods,
-	instanceMethods, lostCommitsMethods, clusterMethods, findingMethods, auditMethods, backupMethods, healthMethods,
+	instanceMethods, lostCommitsMethods, recoveryMethods, clusterMethods, findingMethods, auditMethods, backupMethods, healthMethods,
 )
 
 // libraryCalls holds the rules for the standard gRPC services that are not in the proto file.

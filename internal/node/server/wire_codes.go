@@ -84,6 +84,7 @@ var wireCodes = map[reason.Code]wireCode{
 	reason.TooManyInstances:       {codes.FailedPrecondition, 409},
 	reason.LastInstance:           {codes.FailedPrecondition, 409},
 	reason.LostCommitsChanged:     {codes.FailedPrecondition, 409},
+	reason.NotAdvised:             {codes.FailedPrecondition, 409},
 	reason.OperationsPending:      {codes.ResourceExhausted, 429},
 	reason.Overloaded:             {codes.ResourceExhausted, 429},
 	reason.TooManyWaiters:         {codes.ResourceExhausted, 429},

@@ -1,10 +1,14 @@
 package sweep
 
 import (
+	"cmp"
 	"errors"
+	"log/slog"
 	"testing"
 	"testing/synctest"
 
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/orphan"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -49,6 +53,22 @@ func TestOnlyUntouchedCommittedBranchesAreRevived(t *testing.T) {
 		}
 		if Revived(tx, "bank", 0) || Revived(tx, "bank", 2) {
 			t.Errorf("%+v: a branch that the transaction lacks is revived", c)
+		}
+	}
+}
+
+func TestRevivedBranchIsNotCommittedWithoutItsMark(t *testing.T) {
+	decided := wire.Transaction{State: "committed", Branches: []wire.Branch{{Service: "bank"}, {Service: "shop", When: "check"}}}
+	for _, check := range []wire.OrphanCheck{
+		{Ruling: localcommit.NoRuling},
+		{Ruling: localcommit.MarkLost, Cause: wire.OrphanMarkLost},
+		{Ruling: localcommit.MustWait, Cause: wire.OrphanUnchecked},
+	} {
+		s := New(&world{onCheck: func(wire.OrphanQuery) (wire.OrphanCheck, error) { return check, nil }}, ours, slog.New(slog.DiscardHandler))
+		b := suspect{verdict: verdict{cause: wire.OrphanCommitted, commit: true}}
+		s.check(t.Context(), &b, "shop", nil)
+		if !Inconclusive(orphan.Committed, &decided) || b.commit != (check.Cause == "") || b.cause != cmp.Or(check.Cause, wire.OrphanCommitted) {
+			t.Errorf("after the ruling %s: %+v", check.Ruling, b)
 		}
 	}
 }

@@ -99,8 +99,12 @@ func StateOf(t *wire.Transaction, err error) (orphan.State, error) {
 
 // Inconclusive reports whether the mark of a local commit may overrule a transaction's state. An abort is normally
 // conclusive if the transaction has begun in this cluster. The exception is a restored transaction, which the cluster
-// before the restore may have committed.
+// before the restore may have committed. A commit is inconclusive if a mark has decided it, since that mark may be lost.
 func Inconclusive(state orphan.State, t *wire.Transaction) bool {
+	if state == orphan.Committed {
+		check := t.LocalCheck()
+		return check != nil && check.Settlement == nil
+	}
 	return state.NeedsRuling() && (state != orphan.Aborted || len(t.Branches) == 0)
 }
 
@@ -109,8 +113,7 @@ func isHandled(t *wire.Transaction, branch uint32) bool {
 	if branch == 0 || int64(branch) > int64(len(t.Branches)) {
 		return false
 	}
-	b := &t.Branches[branch-1]
-	return b.Settlement != nil || b.Resolution != ""
+	return t.Branches[branch-1].Handled()
 }
 
 // Abandoned reports whether a branch that a service lists may be rolled back at that service. The branch's transaction
@@ -244,7 +247,8 @@ func (s *Sweeper) classify(ctx context.Context, service Service, b rm.Prepared) 
 		cause = wire.OrphanExpired
 	case step == orphan.Commit:
 		// Without locks, later transactions may have changed the data, and the commit would come out of order.
-		return verdict{cause: wire.OrphanCommitted, commit: b.HoldsLocks && Revived(&t, service.Name, b.Branch)}, nil
+		commit := b.HoldsLocks && Revived(&t, service.Name, b.Branch)
+		return verdict{cause: wire.OrphanCommitted, commit: commit, inconclusive: Inconclusive(state, &t)}, nil
 	case t.Restored && !willEnd(&t, service.Name, b.Branch):
 		cause = wire.OrphanRestored
 	case step != orphan.RollBack:
@@ -318,14 +322,14 @@ func (s *Sweeper) check(ctx context.Context, b *suspect, decidedBy string, silen
 	b.decidedBy = cmp.Or(decidedBy, check.Service)
 	switch step := orphan.Ruled(check.Ruling).Step; {
 	case err != nil:
-		b.cause, b.failure = wire.OrphanUnchecked, rm.Printable(err.Error(), rm.MaxReasonBytes)
+		b.cause, b.failure, b.commit = wire.OrphanUnchecked, rm.Printable(err.Error(), rm.MaxReasonBytes), false
 	case check.Ruling == localcommit.NoRuling:
 	case step == orphan.RollBack:
 		b.cause, b.ruling = "", check.Ruling
 	case step == orphan.Commit && decidedBy != "" && !b.handled:
 		b.cause, b.ruling, b.commit = check.Cause, check.Ruling, true
 	default:
-		b.cause, b.failure = check.Cause, check.Error
+		b.cause, b.failure, b.commit = check.Cause, check.Error, false
 	}
 	silent = append(silent, check.Silent...)
 	slices.Sort(silent)

@@ -2,7 +2,7 @@ package localcommit
 
 import "strings"
 
-// A Ruling is what the deciding database allows for an orphan whose transaction the coordinator has not decided itself.
+// A Ruling is what the deciding database allows for an orphan.
 type Ruling string
 
 // The rulings, as the API spells them.
@@ -10,6 +10,7 @@ const (
 	MustCommit   Ruling = "commit"
 	MustRollBack Ruling = "rollback"
 	MustWait     Ruling = "wait" // only an operator's --force ends the branch
+	MarkLost     Ruling = "lost" // the transaction has committed, but the database has lost its mark
 	NoRuling     Ruling = "none" // the rules for any other orphan apply
 )
 

@@ -6,7 +6,7 @@
 //	aborted        yes              rolls back          roll back
 //	expired        yes              reports             commit or roll back
 //	restored       yes              reports             commit or roll back
-//	committed      no               commits             commit
+//	committed      yes              commits             commit
 //	committing     no               leaves it           commit
 //	aborting       no               leaves it           roll back
 //	any other      no               leaves it           do neither
@@ -15,6 +15,7 @@
 //
 //	commit                          commits             commit
 //	rollback                        rolls back          roll back
+//	lost                            reports             cancel, with the audited request of package recovery
 //	any other                       reports             do neither
 //
 // The table knows only the transaction. A sweep reports a branch instead of ending it if the branch itself gives a reason:
@@ -22,7 +23,10 @@
 // agent leaves every commit to the node's sweep.
 package orphan
 
-import "github.com/assent-tx/assent/internal/protocol/localcommit"
+import (
+	"github.com/assent-tx/assent/internal/protocol/evidence"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
+)
 
 // State is what the coordinator knows about a branch's transaction. It may also be any other state of the API.
 type State string
@@ -65,6 +69,8 @@ type Ending struct {
 	Step Step
 	// MayCommit and MayRollBack say what an operator may do without --force.
 	MayCommit, MayRollBack bool
+	// MayCancel means that an operator may roll the branch back although its transaction has committed.
+	MayCancel bool
 }
 
 // Allows reports whether an operator may commit the branch, or else roll it back.
@@ -78,7 +84,7 @@ var byState = map[State]struct {
 	Aborted:    {true, Ending{Step: RollBack, MayRollBack: true}},
 	Expired:    {true, Ending{Step: Report, MayCommit: true, MayRollBack: true}},
 	Restored:   {true, Ending{Step: Report, MayCommit: true, MayRollBack: true}},
-	Committed:  {false, Ending{Step: Commit, MayCommit: true}},
+	Committed:  {true, Ending{Step: Commit, MayCommit: true}},
 	Committing: {false, Ending{Step: Leave, MayCommit: true}},
 	Aborting:   {false, Ending{Step: Leave, MayRollBack: true}},
 }
@@ -101,7 +107,22 @@ func Ruled(r localcommit.Ruling) Ending {
 		return Ending{Step: Commit, MayCommit: true}
 	case localcommit.MustRollBack:
 		return Ending{Step: RollBack, MayRollBack: true}
+	case localcommit.MarkLost:
+		return Ending{Step: Report, MayCancel: true}
 	case localcommit.MustWait, localcommit.NoRuling:
 	}
 	return Ending{Step: Report} // also for a ruling of a later version
+}
+
+// RulingAfterCommit returns the ruling for a committed transaction, given what the deciding database now holds of its mark.
+// A database that has lost the mark has lost the application's rows too, so a commit would complete a payment without its order.
+func RulingAfterCommit(mark evidence.State) localcommit.Ruling {
+	switch mark {
+	case evidence.Committed, evidence.CleanedUp, evidence.Unverifiable:
+		return localcommit.NoRuling
+	case evidence.Absent:
+		return localcommit.MarkLost
+	case evidence.Lost, evidence.Resolved, evidence.NoResponse, evidence.Prepared, evidence.RolledBack:
+	}
+	return localcommit.MustWait
 }

@@ -3,6 +3,7 @@ package orphan
 import (
 	"testing"
 
+	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 )
 
@@ -10,7 +11,8 @@ var states = []State{Unknown, Expired, Restored, Paused, Committing, Committed, 
 
 func TestNothingContradictsARuling(t *testing.T) {
 	for ruling, want := range map[localcommit.Ruling]Step{
-		localcommit.MustCommit: Commit, localcommit.MustRollBack: RollBack, localcommit.MustWait: Report, "of a later version": Report, "": Report,
+		localcommit.MustCommit: Commit, localcommit.MustRollBack: RollBack, localcommit.MustWait: Report, localcommit.MarkLost: Report,
+		"of a later version": Report, "": Report,
 	} {
 		for _, s := range states {
 			if e := Next(s, ruling); e.Step != want || e.Allows(true) != (want == Commit) || e.Allows(false) != (want == RollBack) {
@@ -35,8 +37,21 @@ func TestOperatorChoosesOnlyIfTheOutcomeIsLost(t *testing.T) {
 		if e.MayCommit != (lost || s == Committing || s == Committed) || e.MayRollBack != (lost || s == Aborting || s == Aborted) {
 			t.Errorf("state %q allows %+v", s, e)
 		}
-		if s.NeedsRuling() != (lost || s == Unknown || s == Aborted) {
+		if s.NeedsRuling() != (lost || s == Unknown || s == Aborted || s == Committed) {
 			t.Errorf("state %q needs a ruling: %t", s, s.NeedsRuling())
+		}
+	}
+}
+
+func TestCommittedBranchIsCanceledOnlyIfItsMarkIsProvablyLost(t *testing.T) {
+	commit, wait := Ending{Step: Commit, MayCommit: true}, Ending{Step: Report}
+	for mark, want := range map[evidence.State]Ending{
+		evidence.Committed: commit, evidence.CleanedUp: commit, evidence.Unverifiable: commit,
+		evidence.Absent: {Step: Report, MayCancel: true},
+		evidence.Lost:   wait, evidence.Resolved: wait, evidence.NoResponse: wait,
+	} {
+		if got := Next(Committed, RulingAfterCommit(mark)); got != want {
+			t.Errorf("the mark is %s: %+v, want %+v", mark, got, want)
 		}
 	}
 }

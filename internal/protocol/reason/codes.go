@@ -74,6 +74,7 @@ const (
 	TooManyInstances       Code = "TOO_MANY_INSTANCES"       // the service has too many instances
 	LastInstance           Code = "LAST_INSTANCE"            // the only instance of a service cannot be removed
 	LostCommitsChanged     Code = "LOST_COMMITS_CHANGED"     // the count differs from the number of the service's lost commits
+	NotAdvised             Code = "NOT_ADVISED"              // what the databases hold now does not allow that outcome for the orphans
 	OperationsPending      Code = "OPERATIONS_PENDING"       // too many versions of a service's operations apply; retry later
 	Overloaded             Code = "OVERLOADED"               // a limit is reached; retry later
 	TooManyWaiters         Code = "TOO_MANY_WAITERS"         // a lock key's queue is full

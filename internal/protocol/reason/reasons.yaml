@@ -413,6 +413,11 @@ rejections:
       grpc: FAILED_PRECONDITION
       summary: the count differs from the number of the service's lost commits
       doc: List the lost commits again, repair any new ones, and resolve them with the current count.
+    - code: NOT_ADVISED
+      http: 409
+      grpc: FAILED_PRECONDITION
+      summary: what the databases hold now does not allow that outcome for the orphans
+      doc: Run `assent recovery list` again, and follow the transaction's current advice.
     - code: OPERATIONS_PENDING
       http: 429
       grpc: RESOURCE_EXHAUSTED

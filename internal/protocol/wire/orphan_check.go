@@ -33,6 +33,8 @@ func (c *OrphanCheck) Explanation() string {
 		return "its local transaction is still open in the database of " + c.Service
 	case c.Cause == OrphanMarkForgotten:
 		return "the database of " + c.Service + " has no mark for it, but may have cleaned one up"
+	case c.Cause == OrphanMarkLost:
+		return "the database of " + c.Service + " has lost its local commit"
 	case c.Error == "":
 		return ""
 	case c.Service != "":

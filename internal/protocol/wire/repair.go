@@ -71,12 +71,16 @@ func (r RepairResult) Fulfills(discard bool) bool {
 	return r == outcome.Retried || r == outcome.AlreadyConfirmed || r == outcome.AlreadyCanceled
 }
 
-// SettledReservationAdvice accompanies the advice to settle a branch whose service does not respond.
-// branchFlag names the branch and its decision, as in "--commit ID/1".
-func SettledReservationAdvice(branchFlag string) string {
+// SettledReservationAdvice accompanies the advice to settle a branch, given as ID/BRANCH, whose service does not respond.
+// decision is the flag --commit or --rollback.
+func SettledReservationAdvice(branch, decision string) string {
 	return "If a branch is a reservation, settling does not end it. Before you correct its data by hand, run: " +
-		"assent agent finish --discard " + branchFlag + " --kind KIND --dsn-file FILE"
+		"assent txn discard " + branch + " --reason TEXT. If no agent is running, use instead: " +
+		"assent agent finish --discard " + decision + " " + branch + " " + DatabaseFlags
 }
+
+// DatabaseFlags stands for the flags with which a command connects to an agent's database.
+const DatabaseFlags = "--kind KIND --dsn-file FILE --dsn-ca FILE"
 
 // reservationCause is what Cause keeps of such a failure.
 const reservationCause = "a reservation cannot end"

@@ -34,6 +34,7 @@ const (
 	OrphanUnmarked      = "unmarked"       // the check has said no
 	OrphanMarkOpen      = "mark_open"      // its local transaction has run the mark, and has not ended
 	OrphanMarkForgotten = "mark_forgotten" // there is no mark, but one may have been deleted
+	OrphanMarkLost      = "mark_lost"      // its transaction has committed, but the deciding database has lost the mark
 	OrphanUnchecked     = "unchecked"      // a database that may decide it does not respond
 )
 

@@ -31,6 +31,8 @@ var goDiffers = map[string]string{
 	"assentv1.RegistryServiceClient.RenewInstance: added":        newRPC,
 	"assentv1.RegistryServiceClient.WakeService: added":          newRPC,
 	"assentv1.TransactionServiceClient.CheckOrphan: added":       newRPC,
+	"assentv1.TransactionServiceClient.FinishOrphans: added":     newRPC,
+	"assentv1.TransactionServiceClient.ListRecovery: added":      newRPC,
 	"assentv1.TransactionServiceClient.ExportHistory: added":     newRPC,
 	"assentv1.TransactionServiceClient.GetHistoryStatus: added":  newRPC,
 	"assentv1.TransactionServiceClient.GetKeyOutcome: added":     newRPC,

@@ -95,7 +95,7 @@ func TestRestoreWithHoldDefersSagasAndMessages(t *testing.T) {
 	run("backup --out "+file, 0)
 	first.Kill()
 
-	run("restore --hold --from "+file+" --data "+data+" --node node-1", 0, "become hazards: 2", "assent cluster release", "assent txn resolve --restored")
+	run("restore --hold --from "+file+" --data "+data+" --node node-1", 0, "become hazards: 2", "assent cluster release", "assent recovery list")
 	mu.Lock()
 	restored = true
 	mu.Unlock()

@@ -3,6 +3,7 @@
 package guards
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -230,23 +231,44 @@ func nodeSweeps(s *site, orphans []orphan) {
 	s.register("bank", s.bank.agent)
 	var findings string
 	eventually(s.t, "the orphans are reported", func() bool {
-		request, err := http.NewRequestWithContext(s.t.Context(), http.MethodGet, s.URL+"/v1/findings", nil)
-		must(s.t, err)
-		request.Close = true
-		response, err := http.DefaultClient.Do(request)
-		must(s.t, err)
-		defer response.Body.Close()
-		body, err := io.ReadAll(response.Body)
-		must(s.t, err)
-		findings = string(body)
+		findings = s.get("/v1/findings")
 		return strings.Contains(findings, "bank holds")
 	})
 	for _, want := range []string{
-		fmt.Sprintf("bank holds %d prepared", staying), "Its local transaction committed", "Its local transaction is open",
-		"Its mark may be cleaned up", "Its deciding database does not respond", "The deciding service is shop",
+		fmt.Sprintf("bank holds %d prepared", staying), "assent recovery list", "Its local transaction is open",
+		"Its deciding database does not respond", "The deciding service is shop",
 	} {
 		if !strings.Contains(findings, want) {
 			s.t.Errorf("the findings lack %q: %s", want, findings)
 		}
 	}
+	var list struct {
+		Entries []struct {
+			Transaction struct{ ID string }
+			Action      string
+		}
+	}
+	must(s.t, json.Unmarshal([]byte(s.get("/v1/recovery")), &list))
+	advised := map[string]string{}
+	for _, e := range list.Entries {
+		advised[e.Transaction.ID] = e.Action
+	}
+	for _, o := range orphans {
+		want := map[string]string{"yes": "commit", "open": "wait", "cleaned up": "compare", "silent": "wait"}[o.mark]
+		if got := advised[o.Transaction]; o.want == participant.OutcomePrepared && got != want {
+			s.t.Errorf("%s: the recovery list advises %q, want %q", o.name, got, want)
+		}
+	}
+}
+
+func (s *site) get(path string) string {
+	request, err := http.NewRequestWithContext(s.t.Context(), http.MethodGet, s.URL+path, nil)
+	must(s.t, err)
+	request.Close = true
+	response, err := http.DefaultClient.Do(request)
+	must(s.t, err)
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	must(s.t, err)
+	return string(body)
 }

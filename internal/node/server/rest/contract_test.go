@@ -26,6 +26,10 @@ var bodies = map[string]struct {
 	"AcceptBrokerRequest":        {AcceptBrokerBody{}, []string{"name"}},
 	"VerifyServiceRequest":       {struct{}{}, []string{"name"}},
 	"ResolveLostCommitsRequest":  {ResolveLostCommitsBody{}, []string{"name"}},
+	"ListRecoveryResponse":       {RecoveryList{}, nil},
+	"RecoveryEntry":              {RecoveryEntry{}, nil},
+	"DatabaseRecord":             {DatabaseRecord{}, nil},
+	"FinishOrphansRequest":       {FinishOrphansBody{}, []string{"id"}},
 	"LostCommits":                {LostCommits{}, nil},
 	"RetryBranchResponse":        {Retried{}, nil},
 	"RepairReservationResponse":  {Repaired{}, nil},
@@ -109,6 +113,9 @@ var bodies = map[string]struct {
 	"ListLostCommitsRequest": {struct {
 		PageToken string `json:"page_token"`
 	}{}, []string{"name"}},
+	"ListRecoveryRequest": {struct {
+		PageToken string `json:"page_token"`
+	}{}, nil},
 	"ListServicesRequest": {struct {
 		PageToken string `json:"page_token"`
 	}{}, nil},

@@ -1,0 +1,63 @@
+package driver
+
+import (
+	"context"
+	"errors"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/lostcommits"
+	"github.com/assent-tx/assent/internal/node/recovery"
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/evidence"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// Recovery returns a page of the recovery list. This node must lead shard 0. all lists the transactions of every shard.
+func (d *Driver) Recovery(ctx context.Context, all Lists, q wire.RecoveryQuery) (wire.RecoveryPage, error) {
+	source := recovery.Source{Transactions: all.Transactions, Transaction: d.sweeping.Transaction, ReadRecords: d.readRecords}
+	if err := d.lead(ctx, 0, func(sh *shard.Shard) { source.RestartedMs = sh.State().RestartedMs() }); err != nil {
+		return wire.RecoveryPage{}, err
+	}
+	if d.Shard(0).Held {
+		return wire.RecoveryPage{}, reason.New(reason.ClusterHeld, "release it first: assent cluster release",
+			"the restored cluster calls no service while it is paused")
+	}
+	source.Sweep = d.SweepReport()
+	for _, e := range d.registry.Load().byName.Scan {
+		source.Services = append(source.Services, e.service)
+	}
+	return source.List(ctx, q)
+}
+
+func (d *Driver) readRecords(ctx context.Context, service *txn.Service, wanted []lostcommits.Wanted) ([]evidence.State, error) {
+	if d.Shard(0).Held {
+		return nil, errors.New(clusterPaused)
+	}
+	return d.verifier.ReadRecords(ctx, service, wanted)
+}
+
+// EndAuditedOrphan records an operator's request, and then ends the branch. This node must lead the transaction's home shard.
+func (d *Driver) EndAuditedOrphan(ctx context.Context, q wire.AuditedOrphan) (bool, error) {
+	b := q.ListedBranch
+	id, err := parseID(b.Transaction)
+	if err != nil {
+		return false, err
+	}
+	e := d.registry.Load().find(b.Service)
+	if e == nil {
+		return false, unknownError(b.Service)
+	}
+	b.Generation = e.service.Generation
+	if err := d.auditRepair(ctx, id, rm.Printable(q.Detail, txn.MaxMessageBytes), q.Reason); err != nil {
+		return false, err
+	}
+	defer d.sweeping.soon(b.Service) // which clears the finding
+	if _, err := d.EndOrphan(ctx, b); err != nil {
+		// The service's own text may quote data that the caller must not see.
+		return false, reason.New(reason.OutcomeUnknown, "repeat the request; if a reservation's statements fail, use: assent txn repair",
+			"service %q has not ended branch %d: %s", b.Service, b.Branch, wire.Cause(err.Error()))
+	}
+	return true, nil
+}

@@ -1,0 +1,294 @@
+package recovery
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/node/lostcommits"
+	"github.com/assent-tx/assent/internal/node/sweep"
+	"github.com/assent-tx/assent/internal/protocol/evidence"
+	"github.com/assent-tx/assent/internal/protocol/orphan"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// A page ends at either limit.
+const (
+	entriesPerPage  = 200
+	branchesPerPage = 2000
+)
+
+// readAtOnce limits the services whose databases are read concurrently.
+const readAtOnce = 32
+
+// Source is what the leader of shard 0 knows, and how it reaches the rest.
+type Source struct {
+	Services    []*txn.Service // sorted by name
+	Sweep       sweep.Report
+	RestartedMs uint64 // when the cluster resumed after its latest restore, or 0
+
+	Transactions func(ctx context.Context, q wire.ListQuery) (wire.TransactionPage, error)
+	Transaction  func(ctx context.Context, id string) (wire.Transaction, error)
+	ReadRecords  func(ctx context.Context, service *txn.Service, wanted []lostcommits.Wanted) ([]evidence.State, error)
+}
+
+// Covers reports whether the list has a transaction that is listed as a hazard. It leaves out those that involve no database's
+// loss: a branch that an operator has settled, or an action with an unknown outcome. Each of them needs its own resolution.
+func Covers(t *wire.Transaction) bool {
+	return t.Restored || slices.ContainsFunc(t.Branches, func(b wire.Branch) bool {
+		return b.EndedByOldCluster() || b.Action == "" && b.Hazard != "" && b.Settlement == nil
+	})
+}
+
+// CoversOrphan reports whether the list has the orphans with a cause. The others are not this cluster's, or the sweep keeps retrying them.
+func CoversOrphan(cause string) bool {
+	others := []string{wire.OrphanOtherCluster, wire.OrphanUnnamedCluster, wire.OrphanOtherService, wire.OrphanRollbackFailed}
+	return !slices.Contains(others, cause)
+}
+
+// lead is why a transaction is in the list.
+type lead struct {
+	hazard  *wire.Transaction
+	lostAt  []*txn.Service
+	orphans []wire.Orphan
+}
+
+// List returns a page of the list.
+func (s *Source) List(ctx context.Context, q wire.RecoveryQuery) (page wire.RecoveryPage, err error) {
+	if q.ID != "" {
+		return s.one(ctx, q.ID)
+	}
+	var after txnid.ID
+	if q.PageToken == "" {
+		page.Notes = s.notes()
+	} else if after, err = txnid.Parse(q.PageToken); err != nil {
+		return page, wire.NotAToken(q.PageToken)
+	}
+	hazards, err := s.Transactions(ctx, wire.ListQuery{State: "hazard", PageSize: entriesPerPage, PageToken: q.PageToken})
+	if err != nil {
+		return page, err
+	}
+	leads := s.leadsAfter(after, hazards.Transactions)
+	page.NextPageToken = hazards.NextPageToken // later hazards are not known yet, so the page cannot go beyond it
+	branches := 0
+	for _, id := range slices.SortedFunc(maps.Keys(leads), txn.CompareIDs) {
+		if hazards.NextPageToken != "" && id.String() > hazards.NextPageToken {
+			break
+		}
+		if n := len(page.Entries); n == entriesPerPage || branches >= branchesPerPage {
+			page.NextPageToken = page.Entries[n-1].Transaction.ID
+			break
+		}
+		e, err := s.entry(ctx, id, leads[id])
+		if err != nil {
+			return page, err
+		}
+		branches += len(e.Transaction.Branches)
+		page.Entries = append(page.Entries, e)
+	}
+	s.complete(ctx, page.Entries)
+	page.Entries = slices.DeleteFunc(page.Entries, func(e wire.RecoveryEntry) bool { // its orphans have ended since the sweep
+		return !e.Unresolved && !e.Advice.Unfinished && !slices.ContainsFunc(e.Records, func(r wire.DatabaseRecord) bool { return r.Listed })
+	})
+	return page, nil
+}
+
+// leadsAfter returns the leads of at least one page and one more entry, if there are as many.
+func (s *Source) leadsAfter(after txnid.ID, hazards []wire.Transaction) map[txnid.ID]lead {
+	leads := map[txnid.ID]lead{}
+	for _, service := range s.Services {
+		lost := service.Verification.Lost
+		at, found := slices.BinarySearchFunc(lost, after, txn.CompareIDs)
+		if found {
+			at++
+		}
+		for _, id := range lost[at:min(len(lost), at+entriesPerPage+1)] {
+			l := leads[id]
+			l.lostAt = append(l.lostAt, service)
+			leads[id] = l
+		}
+	}
+	for _, o := range s.Sweep.Orphans {
+		if id, err := txnid.Parse(o.Transaction); err == nil && after.Less(id) && CoversOrphan(o.Cause) {
+			l := leads[id]
+			l.orphans = append(l.orphans, o)
+			leads[id] = l
+		}
+	}
+	for i := range hazards {
+		if id, err := txnid.Parse(hazards[i].ID); err == nil && Covers(&hazards[i]) {
+			l := leads[id]
+			l.hazard = &hazards[i]
+			leads[id] = l
+		}
+	}
+	return leads
+}
+
+// one returns a page with the entry of one transaction. It does not find out whether that is Unresolved.
+func (s *Source) one(ctx context.Context, text string) (wire.RecoveryPage, error) {
+	id, err := txnid.Parse(text)
+	if err != nil {
+		return wire.RecoveryPage{}, wire.NotAToken(text)
+	}
+	var l lead
+	for _, service := range s.Services {
+		if service.Verification.IsLost(id) {
+			l.lostAt = append(l.lostAt, service)
+		}
+	}
+	for _, o := range s.Sweep.Orphans {
+		if o.Transaction == id.String() && CoversOrphan(o.Cause) {
+			l.orphans = append(l.orphans, o)
+		}
+	}
+	e, err := s.entry(ctx, id, l)
+	if err != nil {
+		return wire.RecoveryPage{}, err
+	}
+	page := wire.RecoveryPage{Entries: []wire.RecoveryEntry{e}}
+	s.complete(ctx, page.Entries)
+	return page, nil
+}
+
+// entry returns an entry whose records have no state yet, unless they cannot be read.
+func (s *Source) entry(ctx context.Context, id txnid.ID, l lead) (e wire.RecoveryEntry, err error) {
+	e.Unresolved = l.hazard != nil
+	if e.Transaction, err = s.lookUp(ctx, id, l); err != nil {
+		return e, err
+	}
+	t := &e.Transaction
+	wire.LimitData(t, 0)
+	record := func(service string, branch uint32) *wire.DatabaseRecord {
+		at := slices.IndexFunc(e.Records, func(r wire.DatabaseRecord) bool { return r.Service == service && r.Branch == branch })
+		if at < 0 {
+			at, e.Records = len(e.Records), append(e.Records, wire.DatabaseRecord{Service: service, Branch: branch})
+		}
+		return &e.Records[at]
+	}
+	if check := t.LocalCheck(); check != nil {
+		record(check.Service, evidence.LocalCommit)
+	}
+	for i := range t.Branches {
+		if b := &t.Branches[i]; b.Action == "" && b.State != "read_only" {
+			record(b.Service, uint32(i+1))
+		}
+	}
+	for _, o := range l.orphans {
+		if o.DecidedBy != "" {
+			record(o.DecidedBy, evidence.LocalCommit)
+		}
+		record(o.Service, o.Branch).Orphan = o.Cause
+	}
+	for _, service := range l.lostAt {
+		at := slices.IndexFunc(e.Records, func(r wire.DatabaseRecord) bool { return r.Service == service.Name })
+		if at >= 0 {
+			e.Records[at].Listed = true
+			continue
+		}
+		r := record(service.Name, evidence.LocalCommit)
+		if r.Listed = true; !service.Verification.IsAborted(id) {
+			r.State = evidence.Lost // the number of its branch has left the history
+		}
+	}
+	return e, nil
+}
+
+func (s *Source) lookUp(ctx context.Context, id txnid.ID, l lead) (wire.Transaction, error) {
+	if l.hazard != nil {
+		return *l.hazard, nil
+	}
+	for _, service := range l.lostAt {
+		if service.Verification.IsUnknown(id) { // no lookup would find it
+			return lostcommits.WithoutHistory(&service.Verification, id), nil
+		}
+	}
+	t, err := s.Transaction(ctx, id.String())
+	switch state, err := sweep.StateOf(&t, err); {
+	case err != nil:
+		return t, err
+	case state != orphan.Expired && state != orphan.Unknown:
+		return t, nil
+	case len(l.lostAt) > 0:
+		return lostcommits.WithoutHistory(&l.lostAt[0].Verification, id), nil
+	}
+	return wire.Transaction{ID: id.String()}, nil
+}
+
+// complete reads the records of the entries, with one request for each service, and adds the advice.
+func (s *Source) complete(ctx context.Context, entries []wire.RecoveryEntry) {
+	wanted, records := map[string][]lostcommits.Wanted{}, map[string][]*wire.DatabaseRecord{}
+	for i := range entries {
+		t := &entries[i].Transaction
+		id, _ := txnid.Parse(t.ID) // entry has formatted it
+		for j := range entries[i].Records {
+			if r := &entries[i].Records[j]; r.State == "" {
+				r.State = evidence.Unverifiable // unless its service is still registered
+				wanted[r.Service] = append(wanted[r.Service], lostcommits.Wanted{ID: id, Branch: r.Branch, Decided: t.Decided})
+				records[r.Service] = append(records[r.Service], r)
+			}
+		}
+	}
+	var reads sync.WaitGroup
+	slots := make(chan struct{}, readAtOnce)
+	for _, service := range s.Services {
+		if len(wanted[service.Name]) == 0 {
+			continue
+		}
+		slots <- struct{}{}
+		reads.Go(func() {
+			defer func() { <-slots }()
+			states, err := s.ReadRecords(ctx, service, wanted[service.Name])
+			for i, r := range records[service.Name] {
+				switch {
+				case err != nil:
+					r.State = evidence.NoResponse
+				case r.Orphan != "" && service.StatusURL == "": // only its listing says so
+					r.State = evidence.Prepared
+				default:
+					r.State = states[i]
+				}
+			}
+		})
+	}
+	reads.Wait()
+	for i := range entries {
+		entries[i].Advice = Advise(&entries[i])
+	}
+}
+
+// notes says what the list may lack.
+func (s *Source) notes() (all []string) {
+	hasListed := func(v *txn.Service) bool { return len(v.Verification.Unknown)+len(v.Verification.Resolved) > 0 }
+	if s.RestartedMs > 0 && !slices.ContainsFunc(s.Services, hasListed) {
+		all = append(all, "No mark shows a commit that the backup lacks. That does not exclude a lost message: "+
+			"only transactions with decided_by have marks, and the old cluster cleaned them up after its retention.")
+	}
+	kept := map[string]int{}
+	for _, o := range s.Sweep.Orphans {
+		kept[o.Service]++
+	}
+	for _, service := range s.Services {
+		v := &service.Verification
+		if len(v.Unknown) > 0 {
+			all = append(all, lostcommits.BackupCoverage(service, s.RestartedMs))
+		}
+		if v.Run == txn.NoRun && len(v.Lost) == 0 && len(v.Resolved) == 0 {
+			all = append(all, "The database server of "+service.Name+" has changed, and is still being compared.")
+		}
+		if v.Caveat != "" {
+			all = append(all, "Not all commits of "+service.Name+" could be compared: see assent service verify "+service.Name+".")
+		}
+		if v.More {
+			all = append(all, "The lost commits of "+service.Name+" are too many to list at once. The rest follow once these are resolved.")
+		}
+		if more := s.Sweep.Counts[service.Name] - kept[service.Name]; more > 0 {
+			all = append(all, fmt.Sprintf("Up to %d more orphans of %s are listed once these have ended.", more, service.Name))
+		}
+	}
+	return all
+}
