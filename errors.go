@@ -56,7 +56,7 @@ const (
 // it ran are undone, but the undos may not have finished yet.
 type AbortedError struct {
 	ID      string
-	Reason  string // stable, one of the constants above
+	Reason  string // stable: one of the constants above, or "NO_CONNECTION" from Client.ReserveFirst
 	Message string // human-readable
 	Service string // the service whose response or lock caused the abort; may be empty
 	// Retry is the coordinator's advice that a conflict caused the abort. Older coordinators do not

@@ -192,7 +192,8 @@ type localCall struct {
 	submission Submission
 	added      *additions
 	id         string
-	undecided  bool // the coordinator may be waiting for this call
+	undecided  bool          // the coordinator may be waiting for this call
+	abort      *AbortedError // set if the call has run out of time, which says more than the coordinator's reason
 }
 
 type decidedBy struct {
@@ -377,6 +378,9 @@ func (l *localCall) release(ctx context.Context, cause error) error {
 	switch {
 	case rejectedWith(err, ReasonAlreadyCommitted):
 		return l.replay(ctx, &Transaction{ID: l.id, State: "committing"})
+	case err == nil && t.Aborted() && l.abort != nil:
+		l.abort.Unsettled = t.hazardous()
+		return fmt.Errorf("assent: %w", cause)
 	case err == nil && t.Aborted():
 		return fmt.Errorf("assent: %w; %w", cause, t.err())
 	}

@@ -18,6 +18,9 @@ import (
 // defaultIdleTimeout applies if a response reports no idle timeout, as a Recorder's does not.
 const defaultIdleTimeout = 10 * time.Second
 
+// reasonNoConnection is reported only by the SDKs. The exported reasons are the coordinator's.
+const reasonNoConnection = "NO_CONNECTION"
+
 // LocalWork is work in the application's own database that has not begun yet, for Client.ReserveFirst. Work and WorkPgx
 // return one. For any other library, or to choose the transaction's options, set Begin yourself.
 type LocalWork struct {
@@ -74,8 +77,13 @@ func WorkPgx[Tag any, T pgxTx[Tag]](
 // commit, roll back or call Add. If it fails, ReserveFirst rolls back, cancels the operations, and returns the function's
 // error unchanged. Actions that have already run are then undone. All other results are those of Commit.
 //
-// A call waits before it submits if Config.ReserveFirstLimit others lack a connection. It fails with an error that wraps
-// context.DeadlineExceeded if its own connection takes more than three quarters of the idle timeout.
+// A call that runs out of time has committed nothing, and returns one of these errors:
+//
+//   - *Error with ReasonOverloaded: until ctx's deadline, Config.ReserveFirstLimit other calls lacked a connection.
+//   - *AbortedError with "NO_CONNECTION": the pool took three quarters of the idle timeout, or until ctx's deadline.
+//   - *AbortedError with ReasonIdleTimeout: the function outlasted the idle timeout.
+//
+// The first two also wrap context.DeadlineExceeded.
 func (c *Client) ReserveFirst(ctx context.Context, s Submission, work LocalWork) (*Transaction, error) {
 	switch {
 	case work.Begin == nil:
@@ -180,13 +188,22 @@ func (l *firstCall) begin(ctx context.Context, cancel func(), slot *slot) error 
 	}
 	switch {
 	case late, errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return fmt.Errorf("no connection to the database of service %q was free within %v, so nothing is committed: "+
-			"enlarge the pool, or lower Config.ReserveFirstLimit: %w",
-			l.work.Service, time.Since(l.readyAt).Round(time.Millisecond), context.DeadlineExceeded)
+		message := fmt.Sprintf("no connection to the database was free within %v, so nothing is committed: "+
+			"enlarge the pool, or lower Config.ReserveFirstLimit", time.Since(l.readyAt).Round(time.Millisecond))
+		return l.abortWith(reasonNoConnection, message, context.DeadlineExceeded)
 	case err != nil:
 		return fmt.Errorf("begin the local transaction: %w", err)
 	}
 	return ctx.Err()
+}
+
+// abortWith returns the error of a call that has run out of time. The coordinator sees only a rollback or a missing mark.
+func (l *firstCall) abortWith(reason, message string, cause error) error {
+	l.abort = &AbortedError{
+		ID: l.id, Reason: reason, Message: message, Service: l.work.Service, Retry: reason == reasonNoConnection,
+		Unsettled: l.submission.ID != "", // until release learns the outcome, another call with this id may commit it
+	}
+	return fmt.Errorf("%w: %w", l.abort, cause)
 }
 
 // adopt makes the result of LocalWork.Begin the call's transaction, so that it is rolled back even if it is unfit.

@@ -3,7 +3,9 @@ package assent
 import (
 	"container/list"
 	"context"
+	"errors"
 	"fmt"
+	"net/http"
 	"sync"
 	"time"
 )
@@ -86,16 +88,27 @@ func (l *reserveLimit) take(ctx context.Context) (*slot, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if ctx.Err() != nil {
-		err := fmt.Errorf("assent: nothing was submitted: %w", ended(ctx))
+		err := ended(ctx)
 		if !s.counted {
 			l.waiting.Remove(waiter)
-			err = fmt.Errorf("%w; %d earlier calls lack a connection (Config.ReserveFirstLimit is %d)", err, l.counted, l.size)
+			if errors.Is(err, context.DeadlineExceeded) {
+				err = fmt.Errorf("%w; %w", err, l.overloaded())
+			}
 		}
 		s.count(false)
-		return nil, err
+		return nil, fmt.Errorf("assent: nothing was submitted: %w", err)
 	}
 	s.takenAt, s.slow = time.Now(), time.AfterFunc(slowSubmission, s.freeIfStuck)
 	return s, nil
+}
+
+// overloaded returns the rejection of a call that has got no slot before its deadline. It requires mu.
+func (l *reserveLimit) overloaded() *Error {
+	return &Error{
+		Status: http.StatusTooManyRequests, Reason: ReasonOverloaded, Details: map[string]string{"cause": "reserve_first_limit"},
+		Message: fmt.Sprintf("%d earlier calls lack a connection, and Config.ReserveFirstLimit is %d", l.counted, l.size),
+		Hint:    "send fewer calls, or find out what holds the pool's connections",
+	}
 }
 
 // freeIfStuck runs every slowSubmission until the submission has its response or has freed its slot.

@@ -87,8 +87,8 @@ func (l *firstCall) markOnMySQL(ctx context.Context, mark string) error {
 // markFailed also looks at the time, because a late mark can get a serialization failure in place of AS012.
 func (l *firstCall) markFailed(err error) error {
 	if sqlState(err) == "AS012" || time.Since(l.readyAt) >= l.allowed {
-		return fmt.Errorf("the function ended after the idle timeout or the timeout, which left it %v: "+
-			"shorten the function, or raise LocalWork.IdleTimeout and Submission.Timeout: %w", l.allowed, err)
+		return l.abortWith(ReasonIdleTimeout, fmt.Sprintf("the function ended after the idle timeout or the timeout, which left it %v: "+
+			"shorten the function, or raise LocalWork.IdleTimeout and Submission.Timeout", l.allowed), err)
 	}
 	return fmt.Errorf("run the mark for the database of service %q: %w", l.work.Service, err)
 }

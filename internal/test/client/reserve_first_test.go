@@ -84,7 +84,7 @@ func (s *busyShop) burst(t *testing.T, n int, service string, takes time.Duratio
 			switch _, err := s.Client.ReserveFirst(t.Context(), paying(service), s.work(takes)); {
 			case err == nil:
 				s.committed.Add(1)
-			case errors.Is(err, context.DeadlineExceeded) && strings.Contains(err.Error(), "no connection"):
+			case isNoConnection(err):
 				s.timedOut.Add(1)
 			case t.Context().Err() == nil:
 				t.Error(err)
@@ -92,6 +92,12 @@ func (s *busyShop) burst(t *testing.T, n int, service string, takes time.Duratio
 		})
 	}
 	synctest.Wait()
+}
+
+func isNoConnection(err error) bool {
+	aborted, ok := errors.AsType[*assent.AbortedError](err)
+	return ok && aborted.Reason == "NO_CONNECTION" && aborted.Service == "shop" && aborted.Retryable() &&
+		errors.Is(err, context.DeadlineExceeded)
 }
 
 // exhaust takes all connections.
@@ -243,7 +249,11 @@ func TestSlowSubmissionsCountAgainOnceTheyHaveReserved(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := s.Client.ReserveFirst(ctx, paying("bank"), s.work(0))
-		wantText(t, err, "nothing was submitted: context deadline exceeded; 512 earlier calls lack a connection (Config.ReserveFirstLimit")
+		wantText(t, err, "nothing was submitted: context deadline exceeded; OVERLOADED: 512 earlier calls lack a connection")
+		rejected, ok := errors.AsType[*assent.Error](err)
+		if !ok || rejected.Details["cause"] != "reserve_first_limit" || rejected.Permanent() || !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("error = %v, with the rejection %#v", err, rejected)
+		}
 
 		elsewhere := assent.Work("another shop", newBusyShop(t).db, func(context.Context, *sql.Tx, *assent.Transaction) error { return nil })
 		if _, err := s.Client.ReserveFirst(t.Context(), paying("mail"), elsewhere); err != nil {

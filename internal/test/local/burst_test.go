@@ -92,9 +92,6 @@ func (s *rushedShop) start(ctx context.Context, n int, op assent.Operation) {
 			} else if err != nil {
 				outcome = err.Error()
 			}
-			if strings.Contains(fmt.Sprint(err), "no connection") {
-				outcome = "no connection"
-			}
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.outcomes[outcome]++
@@ -128,7 +125,7 @@ func (s *rushedShop) exhaustedPool(t *testing.T) {
 		check(t, conn.Close())
 	}
 	// Without the limit, every order would have expired in the first 10 s.
-	if got := s.finish(t); got["no connection"] == 0 || got["committed"] == 0 || got["no connection"]+got["committed"] != orders {
+	if got := s.finish(t); got["NO_CONNECTION"] == 0 || got["committed"] == 0 || got["NO_CONNECTION"]+got["committed"] != orders {
 		t.Errorf("outcomes = %v", got)
 	}
 }

@@ -240,7 +240,7 @@ func (s *system) lateWork(t *testing.T) {
 		return err
 	})
 	wantKind(t, err, "aborted")
-	wantError(t, err, "the idle timeout or the timeout, which left it 200ms")
+	wantError(t, err, "IDLE_TIMEOUT at shop-db: the function ended after the idle timeout or the timeout, which left it 200ms")
 	s.want(t, order, 0, 0)
 
 	// The submission's timeout ends the wait for a connection, although the idle timeout is longer.
@@ -252,6 +252,8 @@ func (s *system) lateWork(t *testing.T) {
 		_, err = s.Client.ReserveFirst(t.Context(), submission, poolOf(s.db)(insertThen(order, nil)))
 		return errors.Is(err, context.DeadlineExceeded)
 	})
+	wantKind(t, err, "aborted")
+	wantError(t, err, "NO_CONNECTION at shop-db")
 	wantError(t, err, "Config.ReserveFirstLimit")
 	check(t, taken.Close())
 	s.want(t, order, 0, 0)
