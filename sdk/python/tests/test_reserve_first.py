@@ -1,4 +1,4 @@
-"""reserve_first submits before it takes a connection. See also test_scenarios.py and test_places.py."""
+"""reserve_first submits before it takes a connection. See also test_scenarios.py and test_slots.py."""
 
 import asyncio
 import contextvars
@@ -21,7 +21,7 @@ from sqlalchemy.util import greenlet_spawn
 from support import driver_url, eventually, query
 from test_recorder import respond, run_test_case
 
-from assent_tx import Aborted, AsyncClient, Client, Operation, Rejected, Replayed, Transaction, UsageError, _places, _tx
+from assent_tx import Aborted, AsyncClient, Client, Operation, Rejected, Replayed, Transaction, UsageError, _slots, _tx
 from assent_tx._model import parse_duration
 from assent_tx._tx import Attempt
 from assent_tx.sqlalchemy import add, async_reserve_first, commit, reserve_first
@@ -151,7 +151,7 @@ def test_block_gets_the_results(shop: Shop, stored: Stored) -> None:
 
 
 def test_refusal_and_duplicate_take_no_connection(shop: Shop, stored: Stored) -> None:
-    key, client = str(uuid.uuid4()), shop.new_client(reserve_first_limit=1)  # a leaked place would stop the next call
+    key, client = str(uuid.uuid4()), shop.new_client(reserve_first_limit=1)  # a leaked slot would stop the next call
     shop.place(client=client, idempotency_key=key)
     with shop.exhausted():
         with pytest.raises(Aborted, match="VOTED_NO"):
@@ -159,8 +159,10 @@ def test_refusal_and_duplicate_take_no_connection(shop: Shop, stored: Stored) ->
         with pytest.raises(Replayed):
             shop.place(never, client=client, idempotency_key=key)
         for _ in range(2):
-            with pytest.raises(Rejected, match="EMPTY_OPERATIONS"):
-                shop.reserve(client, never, [], LONG)
+            with pytest.raises(Rejected, match="UNKNOWN_SERVICE"):
+                shop.reserve(client, never, [Operation("missing", {})], LONG)
+        with pytest.raises(UsageError, match="needs operations"):
+            shop.reserve(client, never, [], LONG)
     assert stored() == BOTH
 
 
@@ -203,23 +205,26 @@ def test_slow_block_names_the_idle_timeout(shop: Shop, isolation: str, client: C
     def is_too_slow() -> bool:
         with pytest.raises(Aborted) as error:
             shop.place(dawdle, idle_timeout=0.2)
-        return error.value.reason != "NO_CONNECTION" and error.match(r"IDLE_TIMEOUT.*idle_timeout of 0\.2 s")
+        return error.value.reason != "NO_CONNECTION" and error.match(r"IDLE_TIMEOUT.*than 0\.2 s.*idle_timeout")
 
     eventually(is_too_slow)  # on a busy machine, connecting can take too long
     assert stored() == NOTHING
 
 
-@pytest.mark.parametrize("limit", ["idle_timeout", "deadline"])
+@pytest.mark.parametrize("limit", ["idle_timeout", "timeout", "deadline"])
 def test_exhausted_pool_recovers(shop: Shop, limit: str, stored: Stored) -> None:
     client = shop.new_client(reserve_first_limit=1)
 
     def gets_no_connection() -> bool:
         with pytest.raises((Aborted, Rejected)) as error:
-            shop.place(never, client=client, **{limit: 0.3})
-        return error.type is Aborted and error.match(r"NO_CONNECTION.*pool.*reserve_first_limit")
+            shop.place(never, client=client, **{"deadline": 600, limit: 0.3})
+        if error.type is not Aborted or error.value.reason in ("TIMEOUT", "LOCK_TIMEOUT"):
+            return False
+        assert (error.value.retry, error.value.service) == (True, "shop-db")
+        return error.match(r"NO_CONNECTION.*pool.*reserve_first_limit")
 
     with shop.exhausted():
-        eventually(gets_no_connection)  # on a busy machine, the submission can miss the deadline
+        eventually(gets_no_connection)  # on a busy machine, the submission itself can take too long
         assert stored() == NOTHING
     shop.place(client=client)
     assert stored() == BOTH
@@ -259,12 +264,12 @@ def test_burst_commits_everything(database: str, endpoints: list[str], stored: S
 
 
 def test_calls_beyond_the_limit_submit_nothing(with_sqlalchemy: Shop, stored: Stored, monkeypatch: Any) -> None:
-    monkeypatch.setattr(_places, "_SLOW_SUBMISSION", 600)
+    monkeypatch.setattr(_slots, "_SLOW_SUBMISSION", 600)
     shop, key = with_sqlalchemy, str(uuid.uuid4())
     client = shop.new_client(reserve_first_limit=1)
     with ThreadPoolExecutor() as threads, shop.exhausted():
         first = threads.submit(shop.place, client=client)
-        eventually(lambda: client._protocol.places("shop-db")._reserved)
+        eventually(lambda: client._protocol.slots("shop-db")._reserved)
         with pytest.raises(Rejected, match=r"OVERLOADED: nothing was submitted.*reserve_first_limit"):
             shop.place(never, client=client, idempotency_key=key, deadline=0.1)
     first.result()
@@ -314,7 +319,7 @@ def test_canceled_wait_for_a_connection(database: str, endpoints: list[str], sto
         async with AsyncClient[Any](endpoints, reserve_first_limit=1) as client:
             async with engine.connect():
                 call = asyncio.create_task(place())
-                await asyncio.to_thread(eventually, lambda: client._protocol.places("shop-db")._reserved)
+                await asyncio.to_thread(eventually, lambda: client._protocol.slots("shop-db")._reserved)
                 call.cancel()
                 with pytest.raises(asyncio.CancelledError):
                     await call
@@ -505,14 +510,14 @@ def test_django_keeps_an_earlier_connection_unless_it_fails_fast(
 
 
 @pytest.mark.usefixtures("maria_agent")
-def test_django_thread_with_a_connection_needs_no_place(with_django: Shop, stored: Stored) -> None:
+def test_django_thread_with_a_connection_needs_no_slot(with_django: Shop, stored: Stored) -> None:
     shop = with_django
     client = shop.new_client(reserve_first_limit=1)
     django_execute("SELECT 1", using="pooled")
     with ThreadPoolExecutor() as threads, ExitStack() as taken:
         taken.callback(shop.take())
         waiting = threads.submit(shop.reserve, client, order, [UNRELATED], LONG)
-        eventually(lambda: client._protocol.places("shop-db")._reserved)
+        eventually(lambda: client._protocol.slots("shop-db")._reserved)
         shop.place(lambda execute, _: execute("INSERT INTO note VALUES ('first')"), client=client)
     waiting.result()
     assert stored() == (["first", "order"], ["paid"])

@@ -33,7 +33,7 @@ from ._model import (
 )
 from ._nodes import Nodes, Scope, Unanswered
 from ._own import OwnBranch, OwnSettings
-from ._places import Places
+from ._slots import Slots
 from ._tx import COMPLETION_WAIT, FORGOTTEN, TRANSACTION_HEADER, AsyncTx, Attempt, Tx
 
 Trace: TypeAlias = Callable[[dict[str, str]], object]
@@ -105,17 +105,17 @@ class Protocol:
         self.nodes, self._io, self._own, self._trace = nodes, nodes.io, own, trace
         self._own_settings = own_settings
         self.local = local
-        self._places: dict[str, Places] = {}
+        self._slots: dict[str, Slots] = {}
         self._clock_offset = 0.0  # how far the coordinator is ahead
         if own and own.is_async != self._io.is_async:
             raise UsageError(f"{type(own).__name__} needs {'AsyncClient' if own.is_async else 'Client'}")
         if own and not own.service:
             raise UsageError("own branches need service=, the name of the agent that serves the database")
 
-    def places(self, service: str) -> Places:
-        """Return the places of the calls that reserve first with a deciding service."""
-        known = self._places.get(service)
-        return known or self._places.setdefault(service, Places(self.local.reserve_first_limit, self._io))
+    def slots(self, service: str) -> Slots:
+        """Return the slots of the calls that reserve first with a deciding service."""
+        known = self._slots.get(service)
+        return known or self._slots.setdefault(service, Slots(self.local.reserve_first_limit, self._io))
 
     def _scope(self, within: Duration) -> Scope:
         carrier: dict[str, str] = {}

@@ -1,17 +1,19 @@
 """A local commit that submits before it takes a connection.
 
-    wait for a place --> submit --> connect, begin --> the block --> flush --> run the mark --> as in _local_commit.py
+    wait for a slot --> submit --> connect, begin --> the block --> flush --> run the mark --> as in _local_commit.py
 
 The operations belong to one local transaction. If the block ends that transaction, drivers silently begin another,
 which must not run the mark. So the transaction starts with a statement whose effect ends with it: a setting on
 PostgreSQL, where a savepoint would forbid SET TRANSACTION, and on MySQL the savepoint that the mark requires.
 """
 
+import math
 import time
 import typing
 from collections.abc import AsyncIterator, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import asynccontextmanager, contextmanager
+from datetime import datetime
 
 from ._checkout import Wait
 from ._database import check_outside, inside, server_error
@@ -19,12 +21,12 @@ from ._errors import Aborted, UsageError
 from ._io import block
 from ._local_commit import CommitOptions, Deciding, LocalCommit
 from ._model import Operation, Transaction, View, parse_duration, transaction_of
-from ._places import Place
 from ._protocol import Protocol, check_options
 from ._return_early import BackgroundChecks
+from ._slots import Slot
 from ._traces import lacks_savepoint
 
-# The rest of the idle timeout is for the block. Otherwise an overloaded pool would serve only calls that then expire.
+# The rest of the allowed time is for the block. Otherwise an overloaded pool would serve only calls that then expire.
 _SHARE_FOR_CONNECTING = 0.75
 _SETTING = "assent.reserved"
 _NOT_MARKABLE, _MARKED_LATE = "AS011", "AS012"
@@ -62,8 +64,9 @@ class ReserveFirst(LocalCommit):
         background: BackgroundChecks | None = None,
     ):
         super().__init__(protocol, local, service, options, background)
-        self._places, self._place = protocol.places(service), Place()
-        self._idle_timeout = self._reserved_at = 0.0
+        self._slots, self._slot = protocol.slots(service), Slot()
+        self._reserved_at = 0.0
+        self._allowed = math.inf  # from then until the coordinator runs the check by itself
 
     @contextmanager
     def blocking(self, operations: Iterable[Operation]) -> Iterator[Transaction]:
@@ -90,12 +93,14 @@ class ReserveFirst(LocalCommit):
     async def _reserve(self, operations: Iterable[Operation]) -> Transaction:
         check_options(self._options, CommitOptions)
         check_outside()
+        if not (operations := list(operations)):
+            raise UsageError("reserve_first needs operations: without any, use an ordinary transaction")
         try:
             try:
-                self._prepared = await self._submit(list(operations), dict(self._options))
+                self._prepared = await self._submit(operations, dict(self._options))
                 await self._connect()
             finally:
-                self._places.free(self._place)
+                self._slots.free(self._slot)
             self._local.added.forbid(_ALREADY_SUBMITTED)
             if self._local.added.dialect == "postgresql":
                 await self._execute(f"SET LOCAL {_SETTING} = on")
@@ -107,14 +112,13 @@ class ReserveFirst(LocalCommit):
             raise
 
     async def _request_mark(self) -> View:
-        if self._local.has_connection():  # the calls that hold the places may be waiting for this connection
+        if self._local.has_connection():  # the calls that hold the slots may be waiting for this connection
             view = await super()._request_mark()
         else:
-            await self._places.take(self._place, self._scope.remaining())
-            with self._places.submitting(self._place):
+            await self._slots.take(self._slot, self._scope.remaining())
+            with self._slots.submitting(self._slot):
                 view = await super()._request_mark()
-        self._reserved_at = time.monotonic()
-        self._idle_timeout = parse_duration(view["idle_timeout"])
+        self._reserved_at, self._allowed = time.monotonic(), _time_for_mark(view)
         return view
 
     async def _connect(self) -> None:
@@ -128,7 +132,7 @@ class ReserveFirst(LocalCommit):
 
     def _check_time(self) -> float:
         """Return how long the call may still wait for a connection, or fail."""
-        limit = min(self._scope.deadline, self._reserved_at + _SHARE_FOR_CONNECTING * self._idle_timeout)
+        limit = min(self._scope.deadline, self._reserved_at + _SHARE_FOR_CONNECTING * self._allowed)
         if (remaining := limit - time.monotonic()) > 0:
             return remaining
         message = (
@@ -167,8 +171,19 @@ class ReserveFirst(LocalCommit):
         if state == _NOT_MARKABLE:
             return UsageError(WROTE_NOTHING if self._local.added.dialect == "postgresql" else ENDED)
         # A late mark can also get a serialization failure, and some drivers of MySQL hide the SQLSTATE.
-        is_late = 0 < self._idle_timeout <= time.monotonic() - self._reserved_at
-        if is_late or state == _MARKED_LATE:
-            message = f"the block of reserve_first did not end within the idle_timeout of {self._idle_timeout:g} s"
+        if state == _MARKED_LATE or time.monotonic() - self._reserved_at >= self._allowed:
+            message = (
+                f"the wait for a connection and the block of reserve_first took more than {self._allowed:g} s, "
+                "so nothing has committed: shorten the block, or raise idle_timeout and timeout"
+            )
             return Aborted(self._prepared["id"], "IDLE_TIMEOUT", message, self._service)
         return None
+
+
+def _time_for_mark(view: View) -> float:
+    """Return how long after this response the coordinator runs the check: at the idle timeout, or at the timeout."""
+    idle_timeout = parse_duration(view["idle_timeout"])
+    if not view.keys() >= {"timeout", "began_at", "ready_at"}:
+        return idle_timeout
+    used = datetime.fromisoformat(view["ready_at"]) - datetime.fromisoformat(view["began_at"])
+    return min(idle_timeout, parse_duration(view["timeout"]) - used.total_seconds())
