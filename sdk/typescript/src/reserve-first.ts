@@ -78,7 +78,8 @@ export class ReserveFirst<Db, T> {
 
   async run(): Promise<T> {
     const { operations } = this.#call;
-    if (!this.#decider.isNeeded(operations))
+    this.#deadline.signal?.throwIfAborted();
+    if (operations.length === 0)
       throw new UsageError("reserveFirst has no operations to reserve: use commit, or an ordinary transaction");
     const slot = await this.#slots.take(this.#deadline);
     if (!slot) throw this.#deadline.signal?.reason ?? this.#noSlot();
@@ -199,20 +200,23 @@ export class ReserveFirst<Db, T> {
     const message =
       `nothing was submitted, because ${this.#slots.limit} other calls (reserveFirstLimit) ` +
       `still lacked a connection to ${this.#call.local.service} at the call's deadline`;
-    return new Rejected("OVERLOADED", message, { hint: "send fewer calls, or find out what holds the pool's connections" });
+    const hint = "send fewer calls, or find out what holds the pool's connections";
+    return new Rejected("OVERLOADED", message, { cause: "reserve_first_limit", hint });
   }
 
   #noConnection(cause: unknown): Aborted {
     const message =
-      `the pool of ${this.#call.local.service} had no free connection in time, so nothing has committed: ` +
+      "the pool had no free connection in time, so nothing has committed: " +
       `enlarge the pool, or lower reserveFirstLimit from ${this.#slots.limit}`;
-    return new Aborted(this.#ready.transaction.id, { reason: "CLIENT_ROLLBACK", message }, cause ? { cause } : {});
+    const abort = { reason: "NO_CONNECTION", message, service: this.#call.local.service, retry: true };
+    return new Aborted(this.#ready.transaction.id, abort, cause ? { cause } : {});
   }
 
   #tooSlow(cause: unknown): Aborted {
     const message =
       `the wait for a connection and the function took more than ${this.#ready.allowedMs} ms, ` +
       "so nothing has committed: shorten the function, or raise the idle timeout (idleTimeoutMs) and timeoutMs";
-    return new Aborted(this.#ready.transaction.id, { reason: "IDLE_TIMEOUT", message }, { cause });
+    const abort = { reason: "IDLE_TIMEOUT", message, service: this.#call.local.service };
+    return new Aborted(this.#ready.transaction.id, abort, { cause });
   }
 }

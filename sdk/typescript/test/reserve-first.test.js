@@ -177,8 +177,8 @@ for (const [engine, orm] of EACH) {
       };
       // A busy machine may not even supply the connection in time.
       let result;
-      await until(async () => (result = await audit(local, work, { idleTimeoutMs: 200 })).error.reason !== "CLIENT_ROLLBACK");
-      assert.match(result.error.message, /IDLE_TIMEOUT: .* more than 200 ms.* idle timeout/);
+      await until(async () => (result = await audit(local, work, { idleTimeoutMs: 200 })).error.reason !== "NO_CONNECTION");
+      assert.match(result.error.message, /IDLE_TIMEOUT at .* more than 200 ms.* idle timeout/);
       assert.deepEqual(result.stored, []);
     });
   });
@@ -277,7 +277,8 @@ test("a mistake says what to use instead", async () => {
     assent.run(() => order(pg)),
     /instead of calling reserveFirst/,
   );
-  await assert.rejects(assent.reserveFirst(pg, [], unreachable), /no operations to reserve: use commit/);
+  for (const options of [{}, { idempotencyKey: "empty" }])
+    await assert.rejects(assent.reserveFirst(pg, [], options, unreachable), /no operations to reserve: use commit/);
   await assert.rejects(assent.reserveFirst(pg, payment("a")[0], unreachable), /a list of operations/);
   for (const reserveFirstLimit of [0, 1.5, "8"]) assert.throws(() => new Assent({ reserveFirstLimit }), /reserveFirstLimit/);
 });
@@ -302,7 +303,9 @@ for (const [orm, adapt] of Object.entries({
     await until(() => pool.waitingCount === 1);
     caller.abort(new Undo());
     await canceled;
-    await assertFails(local, unreachable, /pool of postgres had no free connection.*reserveFirstLimit/, { idleTimeoutMs: 200 });
+    await assertFails(local, unreachable, /NO_CONNECTION at postgres: the pool had no free connection.*reserveFirstLimit/, {
+      idleTimeoutMs: 200,
+    });
     held.release();
     assert.deepEqual(await audit(local, (db) => local.execute(db, insert(1))), { error: undefined, stored: [1] });
     assert.equal(pool.idleCount, 1);

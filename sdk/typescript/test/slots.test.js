@@ -160,6 +160,7 @@ test("a slow call counts again once it has its response", async (t) => {
   const late = node.order("late", { timeoutMs: 1000 });
   node.advance(11_000); // a call's deadline is 10 seconds after its timeout
   await assert.rejects(late, { reason: "OVERLOADED", message: /nothing was submitted.*reserveFirstLimit/ });
+  await assert.rejects(late, ({ details }) => details.cause === "reserve_first_limit");
   assert.equal(await node.order("other", { local: { service: "other-db", transaction: (work) => work() } }), "other");
   node.pool.open();
   await slow;
@@ -174,7 +175,7 @@ for (const [name, times] of Object.entries({
   test(`the wait for a connection ends after three quarters of ${name}`, async (t) => {
     const node = await start(t, { reserveFirstLimit: 1 });
     node.times = times;
-    const expired = assert.rejects(node.order("expired"), { name: "Aborted", message: /no free connection/ });
+    const expired = assert.rejects(node.order("expired"), { name: "Aborted", reason: "NO_CONNECTION", retry: true });
     await until(() => node.waiting === 1);
     const next = node.order("next");
     node.advance(240_000);
