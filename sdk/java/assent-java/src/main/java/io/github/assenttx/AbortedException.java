@@ -25,8 +25,12 @@ public final class AbortedException extends AssentException {
   }
 
   AbortedException(String id, Transaction.Abort abort, Cause cause) {
+    this(id, abort, cause, null);
+  }
+
+  AbortedException(String id, Transaction.Abort abort, Cause cause, @Nullable Throwable failure) {
     super("transaction " + id + " is aborted: " + abort.reason() + (abort.service() == null ? "" : " at " + abort.service())
-        + ": " + abort.message(), null);
+        + ": " + abort.message(), failure);
     this.id = id;
     this.reason = abort.reason();
     this.code = cause.code();

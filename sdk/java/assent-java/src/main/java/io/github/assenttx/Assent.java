@@ -202,6 +202,7 @@ public final class Assent {
    * {@linkplain TxOptions#deadline deadline} covers all waits before the function, and begins again at the COMMIT.
    *
    * @param service the name of the agent on the database
+   * @throws AbortedException after a refusal, with NO_CONNECTION if the pool takes too long, or with IDLE_TIMEOUT if the function does
    * @throws SQLException with the state AS011 if the function has ended its transaction or, on PostgreSQL, has written nothing
    * @throws IllegalStateException if the function adds an operation, or the thread is in another function of this SDK
    * @throws LocalCommitLostException if the agent does not find the commit that the database has confirmed
@@ -233,7 +234,7 @@ public final class Assent {
     ReservedCommit.check(options, operations);
     ReserveFirstLimit limit = limits.computeIfAbsent(service, key -> new ReserveFirstLimit(reserveFirstLimit));
     Decider decider = decider(service);
-    return new ReservedCommit(decider, limit, options, operations, options.submissionDeadline(defaultDeadline),
+    return new ReservedCommit(service, decider, limit, options, operations, options.submissionDeadline(defaultDeadline),
         connection -> localCommit(decider, service, connection));
   }
 

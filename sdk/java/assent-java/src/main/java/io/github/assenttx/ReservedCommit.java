@@ -22,6 +22,7 @@ import org.jspecify.annotations.Nullable;
 public final class ReservedCommit implements AutoCloseable {
   private static final String LIMIT_SETTING = "reserveFirstLimit (assent.reserve-first-limit in Spring)";
 
+  private final String service;
   private final Decider decider;
   private final ReserveFirstLimit.Permit permit;
   private final TxOptions options;
@@ -40,12 +41,13 @@ public final class ReservedCommit implements AutoCloseable {
   }
 
   /** Waits for a permit, and submits. */
-  ReservedCommit(Decider decider, ReserveFirstLimit limit, TxOptions options, List<Operation> operations, Deadline deadline,
-      Function<Connection, LocalCommit> localCommit) {
+  ReservedCommit(String service, Decider decider, ReserveFirstLimit limit, TxOptions options, List<Operation> operations,
+      Deadline deadline, Function<Connection, LocalCommit> localCommit) {
     ReserveFirstLimit.Permit acquired = limit.acquire(deadline);
     if (acquired == null) {
       throw notSubmitted();
     }
+    this.service = service;
     this.decider = decider;
     this.permit = acquired;
     this.options = options;
@@ -67,11 +69,16 @@ public final class ReservedCommit implements AutoCloseable {
   private static Duration timeForMark(Json response, Duration idleTimeout) {
     try {
       Duration used = Duration.between(Instant.parse(response.get("began_at").string()), Instant.parse(response.get("ready_at").string()));
-      Duration left = Duration.parse("PT" + response.get("timeout").string()).minus(used);
+      Duration left = parseDuration(response.get("timeout").string()).minus(used);
       return left.compareTo(idleTimeout) < 0 ? left : idleTimeout;
     } catch (DateTimeParseException e) { // a recorder reports no times
       return idleTimeout;
     }
+  }
+
+  /** Reads a duration from the coordinator, such as "1m30s" or "250ms". */
+  private static Duration parseDuration(String text) {
+    return text.endsWith("ms") ? Duration.parse("PT" + text.replace("ms", "s")).dividedBy(1000) : Duration.parse("PT" + text);
   }
 
   /** Rejects a call that could not commit, before it submits anything. */
@@ -147,9 +154,13 @@ public final class ReservedCommit implements AutoCloseable {
   }
 
   private AssentException noConnection(@Nullable Exception cause) {
-    String why = Thread.currentThread().isInterrupted() ? "the thread was interrupted while it waited for a connection"
-        : "no connection was free in time: enlarge the pool, or lower " + LIMIT_SETTING;
-    return new AssentException("transaction " + response.get("id").string() + " has committed nothing, because " + why, cause);
+    String id = response.get("id").string();
+    if (Thread.currentThread().isInterrupted()) {
+      return new AssentException(
+          "transaction " + id + " has committed nothing, because the thread was interrupted while it waited for a connection", cause);
+    }
+    String message = "no connection was free in time, so nothing has committed: enlarge the pool, or lower " + LIMIT_SETTING;
+    return new AbortedException(id, new Transaction.Abort("NO_CONNECTION", message, service, true), AbortedException.Cause.UNKNOWN, cause);
   }
 
   /** Cancels the operations, unless {@link #begin} has succeeded. */

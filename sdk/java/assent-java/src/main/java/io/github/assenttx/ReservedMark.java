@@ -33,11 +33,22 @@ record ReservedMark(Connection connection, boolean postgres, Json response, TxOp
         Sql.execute(connection, mark);
       }
     } catch (SQLException e) {
+      // Above read committed, the row of the coordinator's check causes a serialization failure.
+      if ("AS012".equals(e.getSQLState()) || "40001".equals(e.getSQLState()) && expiry.hasPassed()) {
+        throw tooSlow(e, service);
+      }
       throw explain(e, service);
     }
     if (!intact) {
       throw new SQLException(ENDED, "AS011");
     }
+  }
+
+  private AbortedException tooSlow(SQLException e, String service) {
+    String message = "the function ended too late, so nothing has committed: shorten the function, or raise both the idle timeout of "
+        + options.idleTimeout.toMillis() + " ms and the timeout in TxOptions";
+    Transaction.Abort abort = new Transaction.Abort("IDLE_TIMEOUT", message, service, false);
+    return new AbortedException(response.get("id").string(), abort, AbortedException.Cause.UNKNOWN, e);
   }
 
   private SQLException explain(SQLException e, String service) {
@@ -48,11 +59,6 @@ record ReservedMark(Connection connection, boolean postgres, Json response, TxOp
     }
     if (Sql.isRollbackOnly(e)) {
       return new SQLException("the function has ignored an SQL error: " + Sql.message(e), "AS011", e);
-    }
-    // Above read committed, the row of the coordinator's check causes a serialization failure.
-    if (state.equals("AS012") || state.equals("40001") && expiry.hasPassed()) {
-      return new SQLException("transaction " + response.get("id").string() + " was aborted before its function ended: shorten the "
-          + "function, or raise both the idle timeout of " + options.idleTimeout.toMillis() + " ms and the timeout in TxOptions", state, e);
     }
     return Sql.lacksMark(e) ? LocalCommit.markFailure(e, service, response) : e; // which may be about a deferred constraint
   }

@@ -388,12 +388,12 @@ class ReserveFirstTest {
     try (Shop shop = new Shop(adapter, service, Map.of(), null)) {
       shop.order(1);
       Await.equal(true, () -> { // on a busy machine, the time may pass before the function has begun
-        Exception late = assertThrows(Exception.class,
+        AbortedException late = assertThrows(AbortedException.class,
             () -> shop.order(PATIENT.idleTimeout(Duration.ofMillis(300)).isolation(level), 2, (db, reserved) -> {
               insert(db, 2);
               Await.equal(true, () -> shop.assent().get(reserved.id()).isAborted());
             }));
-        return late.getMessage().contains("idle timeout of 300 ms");
+        return late.reason().equals("IDLE_TIMEOUT") && late.getMessage().contains("idle timeout of 300 ms");
       });
       shop.audit(1);
     }
@@ -462,8 +462,9 @@ class ReserveFirstTest {
     try (Shop shop = new Shop(adapter, "shop-db", Map.of("assent.reserve-first-limit", 1, connecting, true), null)) {
       shop.order(1);
       try (Connection first = shop.pool.getConnection(); Connection second = shop.pool.getConnection()) {
-        failure(AssentException.class, "no connection was free in time",
+        AbortedException late = failure(AbortedException.class, "NO_CONNECTION at shop-db",
             () -> shop.order(PATIENT.idleTimeout(Duration.ofMillis(200)), 2, NEVER));
+        assertTrue(late.isRetryable());
         assertFalse(Thread.interrupted());
         assertEquals(List.of(1), paid());
 
@@ -483,7 +484,7 @@ class ReserveFirstTest {
   @Test
   void timeoutOfTheSubmissionAlsoEndsTheWaitForAConnection() throws Exception {
     try (Shop shop = new Shop(Adapter.JDBC); Connection first = shop.pool.getConnection(); Connection second = shop.pool.getConnection()) {
-      TxOptions brief = PATIENT.timeout(Duration.ofSeconds(1)).deadline(Duration.ofMinutes(10));
+      TxOptions brief = PATIENT.timeout(Duration.ofMillis(900)).deadline(Duration.ofMinutes(10));
       Await.equal(true, // on a busy machine, the submission itself may time out
           () -> assertThrows(AssentException.class, () -> shop.order(brief, 1, NEVER)).getMessage().contains("no connection was free"));
       assertEquals(List.of(), paid());
@@ -496,7 +497,7 @@ class ReserveFirstTest {
     try (Shop shop = new Shop(adapter)) {
       shop.order(1);
       shop.beforeBorrow = () -> assertThrows(InterruptedException.class, () -> Thread.sleep(Long.MAX_VALUE)); // and continues
-      failure(AssentException.class, "no connection was free in time",
+      failure(AbortedException.class, "NO_CONNECTION",
           () -> shop.order(PATIENT.idleTimeout(Duration.ofMillis(200)), 2, NEVER));
       assertFalse(TransactionSynchronizationManager.isActualTransactionActive());
       shop.audit(1);
