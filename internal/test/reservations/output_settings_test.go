@@ -66,3 +66,30 @@ func readsItsOwnColumns(d *database) {
 	d.expect("SELECT guest FROM seat", guest)
 	d.expect("SELECT count(*) FROM card", "0")
 }
+
+// Two agents' sessions may print the same primary key or float differently, as after ALTER DATABASE … SET.
+func TestStoredValuesOutliveOutputSettingsOnPostgres(t *testing.T) {
+	const file = `
+operations:
+  buy: {take: slot.stock, by: id, hold: 1h}
+  open: {insert: card, values: [code]}
+`
+	d := postgresServer(t, false)(t)
+	d.exec("CREATE TABLE slot (name bytea, kind timestamptz, id int NOT NULL UNIQUE, stock int NOT NULL, PRIMARY KEY (name, kind))",
+		`INSERT INTO slot VALUES ('\x00ff', now(), 1, 5), ('\x01', now(), 2, 5)`,
+		"CREATE TABLE card (code int PRIMARY KEY, rate float NOT NULL DEFAULT pi())")
+	first := d.start(file)
+	first.commits(buy("hold", "kept", 1, 3), buy("hold", "kept", 2, 1))
+	first.commits(buy("hold", "released", 1, 2))
+	opened := first.accepts(`{"op":"open","code":1}`)
+	first.stop()
+
+	d.dsn += "&bytea_output=escape&TimeZone=Asia/Kathmandu&extra_float_digits=-3"
+	second := d.start(file)
+	second.commits(buy("keep", "kept", 1, 3))
+	second.commits(buy("release", "released", 1, 0))
+	second.rollBack(opened)
+	d.expect("SELECT string_agg(stock::text, ' ' ORDER BY id) FROM slot", "2 4")
+	d.expect("SELECT count(*) FROM assent_change.hold", "1")
+	d.expect("SELECT count(*) FROM card", "0")
+}

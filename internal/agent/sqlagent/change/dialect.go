@@ -67,15 +67,18 @@ type expressionSyntax interface {
 	now() string
 }
 
-// factSyntax spells values as facts, holds and incidents store them. Released agents read those, so the results must not change.
+// factSyntax spells values as facts, holds and incidents store them. Released agents read the keys, so their spelling must not change.
 type factSyntax interface {
 	// ownTable returns a name that released SDKs hide from migration tools, and that released agents let a statement use.
 	ownTable(name string) string
-	// encode returns the values of columns as text that no setting of the session affects.
-	encode(columns ...*Column) string
-	// decode returns one column's value from a result of encode.
+	// encodeColumns returns the values of columns as text that decode reads under any settings of the session. The qualifier
+	// precedes each name, and may be empty.
+	encodeColumns(qualifier string, columns []*Column) string
+	// hasSeveralSpellings reports whether those settings affect the text of a column.
+	hasSeveralSpellings(c *Column) bool
+	// decode returns one column's value from a result of encodeColumns.
 	decode(encoded string, i int, c *Column) string
-	// encodeNumbers is like encode for numbers that are only compared, and that may be NULL.
+	// encodeNumbers is like encodeColumns for numbers that are only compared, and that may be NULL.
 	encodeNumbers(columns []*Column) string
 	// concatenable makes a value fit to be joined with text in any collation.
 	concatenable(value string) string
@@ -86,9 +89,9 @@ type holdSyntax interface {
 	HoldTime(after time.Duration) string
 	// useHold adds the statements that put a hold in use. insert returns the statement that creates an empty hold.
 	useHold(h holdWriter, insert func(usedBy string) string)
-	// encodesAsHex reports whether encode has the column's value in hexadecimal.
+	// encodesAsHex reports whether encodeColumns has the column's value in hexadecimal.
 	encodesAsHex(c *Column) bool
-	// splitKey returns the values in a result of encode.
+	// splitKey returns the values in a result of encodeColumns.
 	splitKey(encoded string) []string
 	// keyLiteral returns one of those values, not in hexadecimal, for the column's present type.
 	keyLiteral(c *Column, value string) (literal string, ok bool)

@@ -69,15 +69,18 @@ func (mysql) now() string { return "CURRENT_TIMESTAMP(6)" }
 
 func (c *Column) encodesAsNumber() bool { return c.isExactNumber() || c.Kind == Boolean }
 
-func (m mysql) encode(columns ...*Column) string {
+func (m mysql) encodeColumns(qualifier string, columns []*Column) string {
 	values := make([]string, len(columns))
 	for i, c := range columns {
-		if values[i] = m.quote(c.Name) + " + 0"; m.encodesAsHex(c) {
-			values[i] = "HEX(CAST(" + m.quote(c.Name) + " AS BINARY))"
+		name := qualifier + m.quote(c.Name)
+		if values[i] = name + " + 0"; m.encodesAsHex(c) {
+			values[i] = "HEX(CAST(" + name + " AS BINARY))"
 		}
 	}
 	return "CONCAT_WS(',', " + strings.Join(values, ", ") + ")"
 }
+
+func (mysql) hasSeveralSpellings(*Column) bool { return false }
 
 func (m mysql) decode(encoded string, i int, c *Column) string {
 	value := fmt.Sprintf("SUBSTRING_INDEX(SUBSTRING_INDEX(%s, ',', %d), ',', -1)", encoded, i+1)

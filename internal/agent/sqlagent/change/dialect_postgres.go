@@ -74,8 +74,17 @@ func (postgres) now() string { return "CURRENT_TIMESTAMP" }
 
 // Facts
 
-func (p postgres) encode(columns ...*Column) string {
-	return p.asText("json_build_array(" + p.list(columns) + ")")
+func (p postgres) encodeColumns(qualifier string, columns []*Column) string {
+	names := make([]string, len(columns))
+	for i, c := range columns {
+		names[i] = qualifier + p.quote(c.Name)
+	}
+	return p.asText("json_build_array(" + strings.Join(names, ", ") + ")")
+}
+
+// hasSeveralSpellings is true for the types that bytea_output or TimeZone affects.
+func (postgres) hasSeveralSpellings(c *Column) bool {
+	return c.Type == "bytea" || c.Kind == Timestamp && strings.HasSuffix(c.Type, " with time zone")
 }
 
 func (p postgres) decode(encoded string, i int, c *Column) string {
@@ -83,15 +92,13 @@ func (p postgres) decode(encoded string, i int, c *Column) string {
 }
 
 func (p postgres) encodeNumbers(columns []*Column) string {
-	return p.asText("ROW(" + p.list(columns) + ")")
-}
-
-func (p postgres) list(columns []*Column) string {
-	names := make([]string, len(columns))
+	values := make([]string, len(columns))
 	for i, c := range columns {
-		names[i] = p.quote(c.Name)
+		if values[i] = p.quote(c.Name); c.Kind == Float { // its text depends on extra_float_digits
+			values[i] = "encode(float8send(" + values[i] + "), 'hex')"
+		}
 	}
-	return strings.Join(names, ", ")
+	return p.asText("ROW(" + strings.Join(values, ", ") + ")")
 }
 
 func (postgres) concatenable(value string) string { return value }

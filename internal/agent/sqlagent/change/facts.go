@@ -124,6 +124,9 @@ func (w *writer) dropFacts() {
 	}
 }
 
+// encode returns columns of the statement's table as a fact or hold stores them.
+func (w *writer) encode(columns ...*Column) string { return w.encodeColumns("", columns) }
+
 // whereLater is where for a confirm or cancel. It selects the row that the reserve has found.
 func (w *writer) whereLater(more ...string) string {
 	return w.where(nil, append(w.isFoundRow(), more...)...)

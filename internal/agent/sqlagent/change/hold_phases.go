@@ -118,8 +118,38 @@ func (h holdWriter) isOwn() string {
 	return "name = " + argument(holdParam) + " AND kind = " + h.kind()
 }
 
+// isOnOuterRow returns the condition that selects the column's holds of one kind, in a subquery of a statement on their row.
+func (h holdWriter) isOnOuterRow(kind string, more ...string) string {
+	outer := h.qualified(h.table) + "."
+	onColumn := strings.Join(append([]string{"target = " + h.target(), "kind = " + kind}, more...), " AND ")
+	if !h.keyHasSeveralSpellings() {
+		return onColumn + " AND row_key = " + h.encodeColumns(outer, h.rowKey)
+	}
+	same := make([]string, len(h.rowKey))
+	for i, c := range h.rowKey {
+		same[i] = h.decode("row_key", i, c) + " = " + outer + h.quote(c.Name)
+	}
+	return "CASE WHEN " + onColumn + " THEN " + strings.Join(same, " AND ") + " END" // the keys of other tables must not be decoded
+}
+
+func (h holdWriter) keyHasSeveralSpellings() bool {
+	return slices.ContainsFunc(h.rowKey, h.hasSeveralSpellings)
+}
+
+// ownKey returns the row_key of the change's hold, in a query of its row. A session with other settings may have stored the
+// hold under another spelling of the key, which then stays. Earlier releases need theirs, so no one spelling can replace it.
+func (h holdWriter) ownKey() string {
+	key := h.encode(h.rowKey...)
+	if !h.keyHasSeveralSpellings() {
+		return key
+	}
+	// Without expires_at, the server may read the whole primary key.
+	return fmt.Sprintf("COALESCE((SELECT min(row_key) FROM %s WHERE name = %s AND %s), %s)",
+		h.HoldTable(), argument(holdParam), h.isOnOuterRow(h.kind(), "expires_at IS NOT NULL"), key)
+}
+
 func (h holdWriter) whereOwn() string {
-	return " WHERE " + h.onRow(h.where(h.key)) + " AND " + h.isOwn()
+	return " WHERE target = " + h.target() + " AND row_key = " + h.ofRow(h.ownKey(), h.where(h.key)) + " AND " + h.isOwn()
 }
 
 func (h holdWriter) useIfFree() string {
@@ -135,7 +165,7 @@ func (h holdWriter) useOwn() {
 	}
 	insert := func(usedBy string) string {
 		due := h.HoldTime(h.operation.base.holdFor) // so that it is reported if its reservation never ends
-		values := strings.Join([]string{h.target(), key, argument(holdParam), h.kind(), argument(ServiceArgument), due, usedBy}, ", ")
+		values := strings.Join([]string{h.target(), h.ownKey(), argument(holdParam), h.kind(), argument(ServiceArgument), due, usedBy}, ", ")
 		return "INSERT INTO " + h.HoldTable() + " (target, row_key, name, kind, service, due_at, used_by) SELECT " + values +
 			" FROM " + h.qualified(h.table) + h.where(h.key)
 	}
