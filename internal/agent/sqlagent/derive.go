@@ -111,7 +111,7 @@ type deriver struct {
 	check     CheckFunc
 	facts     FactTables
 	creates   bool // it may create the tables of facts and holds
-	// heldTargets has each claimed column on which it has ever seen a hold.
+	// heldTargets has each watched column on which it has ever seen a hold.
 	heldTargets *sync.Map
 }
 

@@ -76,10 +76,10 @@ func hasVariants(operations []*change.Operation) bool {
 }
 
 // findHolds sets what the compiler must know about holds. It creates their table only for a file that makes some, and
-// looks for it only if that or a claim needs it.
+// looks for it only if that, a claim or a free needs it.
 func (d deriver) findHolds(ctx context.Context, in *change.File) (TableState, error) {
-	claimed, makesHolds := in.ClaimedTargets(), hasVariants(in.Operations)
-	if !makesHolds && len(claimed) == 0 {
+	watched, makesHolds := in.WatchedTargets(), hasVariants(in.Operations)
+	if !makesHolds && len(watched) == 0 {
 		return TableUnusable, nil
 	}
 	state, err := d.facts.Holds.find(ctx, d.dialect)
@@ -89,7 +89,7 @@ func (d deriver) findHolds(ctx context.Context, in *change.File) (TableState, er
 	if in.HasHolds = state == TableUsable; !in.HasHolds {
 		return state, err
 	}
-	for _, target := range claimed {
+	for _, target := range watched {
 		// A column stays held, or its claims would be derived again whenever its last hold ends.
 		_, held := d.heldTargets.Load(target)
 		if dialect := d.dialect.ofChanges(); !held {

@@ -15,7 +15,7 @@ import (
 	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
 )
 
-// A confirm or cancel that finds that another writer has interfered records an incident, and succeeds; see
+// A confirm or cancel that finds its row in an unexpected state records an incident, and succeeds; see
 // change/incidents.go. The agent lists the incidents of its service until an operator deletes them.
 
 const (
@@ -41,6 +41,7 @@ type incidents struct {
 
 var incidentTexts = map[string]string{
 	change.ClaimLost: "it committed, but another writer had freed its claim on %s",
+	change.FreeShort: "it committed, but freed less than its amount, because %s had too little apart from its holds",
 	change.RowKept:   "it aborted, but its row of %s was kept, because another writer had changed a number in it",
 }
 

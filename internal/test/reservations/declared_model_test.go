@@ -53,7 +53,7 @@ type state struct {
 // step is one declared change with its arguments.
 type step struct {
 	verb   string
-	column int // of a take, give, use or read
+	column int // of a take, give, use, free or read
 	min    int
 	minCol bool // floor is the minimum, or the maximum of a use
 	ifOpen bool
@@ -104,7 +104,7 @@ func (s *state) reserve(c step) string {
 	return ""
 }
 
-// run applies steps until one is refused. If serially is false, gives and appends have no effect yet.
+// run applies steps until one is refused. If serially is false, gives, frees and appends have no effect yet.
 func (s *state) run(steps []step, serially bool) (code string, reads []string) {
 	for _, c := range steps {
 		if code := s.reserve(c); code != "" {
@@ -113,6 +113,8 @@ func (s *state) run(steps []step, serially bool) (code string, reads []string) {
 		switch r := &s.rows[min(c.row, modelRows-1)]; {
 		case c.verb == "give" && serially:
 			r.numbers[c.column] += c.amount
+		case c.verb == "free" && serially:
+			r.numbers[c.column] -= c.amount
 		case c.verb == "append" && serially:
 			s.entries -= c.amount
 		case c.verb == "read" && r.isNull:
@@ -168,6 +170,7 @@ func serialModel(t *testing.T, d *database) {
 	t.Log(outcomes)
 	for _, outcome := range []string{
 		"commit", "rollback", "overlap", "insufficient", "not_found", "taken", "duplicate", "condition_failed", "save", "stale save", "exchange",
+		"free",
 	} {
 		if outcomes[outcome] == 0 && *modelSeeds > 1 {
 			t.Errorf("no transaction has met %s", outcome)
@@ -211,9 +214,10 @@ func (m *model) drawSchema(seed uint64) (table, codes string, lowest int) {
 		"CREATE TABLE "+codes+" (code int PRIMARY KEY, alias int NOT NULL UNIQUE)",
 		"CREATE TABLE "+codes+"_entry (n serial PRIMARY KEY, amount numeric(12,2) NOT NULL CHECK (amount < 0))")
 	for i := range m.committed.rows {
-		r := row{numbers: [3]int{20 + m.IntN(30), m.IntN(20)}, open: true, isNull: nullable && i == 1}
+		r := row{numbers: [3]int{20 + m.IntN(30), m.IntN(20), m.IntN(10)}, open: true, isNull: nullable && i == 1}
 		m.committed.rows[i] = r
-		m.exec(fmt.Sprintf("INSERT INTO %s VALUES ('north', %d, %s, %s, true, NULL, NULL, 0, 0, %[2]d)", m.table, i, m.quantity(r), m.number(r.numbers[1])))
+		m.exec(fmt.Sprintf("INSERT INTO %s VALUES ('north', %d, %s, %s, true, NULL, NULL, %s, 0, %[2]d)",
+			m.table, i, m.quantity(r), m.number(r.numbers[1]), m.number(r.numbers[2])))
 	}
 	return table, codes, lowest
 }
@@ -250,6 +254,8 @@ func (m *model) drawFile(table, codes string, lowest int) string {
 		{{verb: "insert"}},
 		{{verb: "use", column: 2, min: fixedMax, minCol: byColumn}},
 		{{verb: "use", column: 2, min: fixedMax, minCol: byColumn != m.chance(4), ifOpen: m.chance(3)}},
+		{{verb: "free", column: 2, ifOpen: m.chance(3)}},
+		{{verb: "free", column: 2}, {verb: "give"}},
 	}
 	if m.chance(2) {
 		m.operations = append(m.operations, []step{{verb: "give", column: 1}}, []step{{verb: "take", column: 1}}, []step{{verb: "take", column: 2}})
@@ -343,6 +349,9 @@ func (m *model) drawOperation() (payload string, steps []step, locks []wire.Decl
 	if m.chance(30) {
 		args.row = modelRows
 	}
+	if m.operations[n][0].verb == "free" {
+		args.amount = 1 + args.amount/4
+	}
 	for _, c := range m.operations[n] {
 		c.row, c.amount, c.code, c.alias, c.owner = args.row, args.amount, args.code, args.alias, args.owner
 		steps = append(steps, c)
@@ -392,6 +401,27 @@ func (m *model) shares(locks []wire.DeclaredLock) (overlaps, conflicts bool) {
 	return overlaps, conflicts
 }
 
+// freesTooMuch reports whether a row would lose more than committed uses have added. A shop cancels only what it has sold, and only
+// such frees commute. A take of the column counts too, because it could empty the row before a free.
+func (m *model) freesTooMuch(next modelTransaction) bool {
+	var lost [modelRows + 1]int
+	var isFreed [modelRows + 1]bool
+	for _, tx := range append(slices.Clone(m.open), next) {
+		for _, c := range tx.steps {
+			if c.column == 2 && c.verb != "use" {
+				lost[c.row] += c.amount
+				isFreed[c.row] = isFreed[c.row] || c.verb == "free"
+			}
+		}
+	}
+	for i, r := range m.committed.rows {
+		if isFreed[i] && lost[i] > r.numbers[2] {
+			return true
+		}
+	}
+	return false
+}
+
 func (m *model) begin() {
 	var tx modelTransaction
 	var payloads []string
@@ -400,7 +430,7 @@ func (m *model) begin() {
 		payloads, tx.steps, tx.locks = append(payloads, payload), append(tx.steps, steps...), append(tx.locks, locks...)
 	}
 	overlaps, conflicts := m.shares(tx.locks)
-	if conflicts {
+	if conflicts || m.freesTooMuch(tx) {
 		return
 	}
 	tx.call = prepare(payloads...)
@@ -475,6 +505,9 @@ func (m *model) end(n int) {
 		}
 		m.log("%s: %s", tx.call.Transaction, outcome)
 		m.outcomes[outcome]++
+		if outcome == "commit" && slices.ContainsFunc(tx.steps, func(c step) bool { return c.verb == "free" }) {
+			m.outcomes["free"]++
+		}
 		ends = append(ends, func() { finish(tx.call) })
 	}
 	m.open = m.open[n:]

@@ -22,6 +22,7 @@ const (
 	claimN    = "claim: @.n, by: id"
 	insertID  = "insert: @, values: id"
 	useN      = "use: @.n, by: id"
+	freeN     = "free: @.n, by: id"
 	appendN   = "append: a@, values: n"
 	notABound = "is not just a lower bound"
 )
@@ -83,6 +84,12 @@ var commonRules = []rule{
 	{"n int CHECK (n NOT BETWEEN 1 AND 5)", "", useN + ", max: 9", "is not just an upper bound"},
 	{"n int UNIQUE", "", useN + ", max: 9", "is not just an upper bound"},
 	{"n int", "", "changes: [{give: @.n, by: id}, {" + useN + ", max: 9}]", "put it before that change"},
+	{"n int, m int, CHECK (n >= 0 AND n <= m)", "", freeN, ""},
+	{"n int CHECK (n > 0)", "", freeN, "is not just an upper bound"},
+	{"n int UNIQUE", "", freeN, "is not just an upper bound"},
+	{"n double precision", "", freeN, "use an integer or decimal column"},
+	{"n int", "", "changes: [{" + freeN + "}, {" + useN + ", max: 9}]", "put it before that change"},
+	{"n int", "", "changes: [{" + useN + ", max: 9}, {" + freeN + "}]", ""},
 	{"n int", "", "append: @, values: [id, n]", "could be a duplicate"},
 	{"n int", "CREATE TABLE a@ (id serial, n int UNIQUE)", appendN, "could be a duplicate"},
 	{"n int", "CREATE TABLE a@ (id serial, n int, UNIQUE (id))", "append: a@, values: id", "could be a duplicate"},

@@ -494,7 +494,7 @@ func largestOperationStillRuns(_ *testing.T, d *database) {
 	d.expect("SELECT cents FROM wallet", "100")
 }
 
-func hazardsAreWarnings(t *testing.T, d *database) {
+func doubtfulSchemasGetWarnings(t *testing.T, d *database) {
 	d.exec("CREATE UNLOGGED TABLE ticket (code int PRIMARY KEY)",
 		"CREATE TABLE offer (id int PRIMARY KEY, n int NOT NULL, age int CHECK (age > 0), ends date CONSTRAINT current CHECK (ends >= CURRENT_DATE))",
 		"CREATE FUNCTION is_known(int) RETURNS boolean STABLE LANGUAGE sql AS 'SELECT true'",

@@ -33,6 +33,9 @@ var declaredCases = cases{
 	"every write raises the version":       everyWriteRaisesTheVersion,
 	"conditions":                           conditions,
 	"a use counts up to its limit":         useCountsUpToItsLimit,
+	"a free reverses a use":                freeReversesUse,
+	"a free stops short":                   freeStopsShort,
+	"a free waits for an expiry":           freeSeesHoldsAfterItsLock,
 	"an append writes only what commits":   appendWritesOnlyWhatCommits,
 	"an insert sets columns":               insertSetsColumns,
 	"later phases find their row":          laterPhasesFindTheirRow,
@@ -68,7 +71,7 @@ func TestDeclaredChangesOnPostgres(t *testing.T) {
 		"its own trigger keeps no row":         ownTriggerKeepsNoRow,
 		"the type of a key needs no USAGE":     keyTypeWithoutUsage,
 		"a publication gets no new table":      publicationGetsNoNewTable,
-		"hazards are warnings":                 hazardsAreWarnings,
+		"doubtful schemas get warnings":        doubtfulSchemasGetWarnings,
 		"row security needs an exempt role":    rowSecurityNeedsAnExemptRole,
 		"values are not rehearsed":             valuesAreNotRehearsed,
 	})
@@ -156,6 +159,9 @@ const everyVerb = declaredBank + `
       - {claim: card.is_active, by: code, from: true, to: false}
       - {insert: card_use, values: [code, customer, note], touch: at}
   withdraw: {changes: [{take: account.balance, by: id}, {read: account.balance, by: id}]}
+  allocate: {use: shelf.allocated, by: id, max: quantity, hold: 1h}
+  cancel: {free: shelf.allocated, by: id}
+  rate: {append: rating, values: stars}
   note: {insert: card_use, values: [code, customer], touch: at}
 `
 
@@ -163,7 +169,9 @@ func (d *database) withCards() {
 	d.exec("CREATE TABLE card (code varchar(8) PRIMARY KEY, amount numeric(12,2), is_active boolean NOT NULL, used timestamp NULL)",
 		"INSERT INTO card (code, amount, is_active) VALUES ('a', 10, true), ('off', 10, false), ('empty', NULL, true)",
 		"CREATE TABLE card_use (code varchar(8), customer int, note text, at timestamp NOT NULL, PRIMARY KEY (code, customer))",
-		"CREATE TABLE seat (name varchar(8) PRIMARY KEY, guest varchar(20))", "INSERT INTO seat VALUES ('1A', NULL)")
+		"CREATE TABLE seat (name varchar(8) PRIMARY KEY, guest varchar(20))", "INSERT INTO seat VALUES ('1A', NULL)",
+		"CREATE TABLE shelf (id int PRIMARY KEY, quantity int NOT NULL, allocated int NOT NULL)", "INSERT INTO shelf VALUES (1, 5, 0)",
+		"CREATE TABLE rating (id serial PRIMARY KEY, stars int NOT NULL)")
 }
 
 func verbs(_ *testing.T, d *database) {
@@ -177,6 +185,7 @@ func verbs(_ *testing.T, d *database) {
 
 func printedFormCanBePasted(t *testing.T, d *database) {
 	d.withCards()
+	d.start(everyVerb).stop() // creates the agent's tables
 	report := d.check(everyVerb)
 	if pasted := d.check(report.Derived); len(report.Problems)+len(report.Warnings)+len(pasted.Problems) > 0 || pasted.Derived != "" {
 		t.Fatalf("the file has the problems %q, and what was derived has %q:\n%s", report.Problems, pasted.Problems, report.Derived)
@@ -221,6 +230,20 @@ func exerciseVerbs(d *database, in *instance) {
 	in.refuses("taken", redeem)
 	in.refuses("duplicate", `{"op":"note","code":"a","customer":7}`)
 	d.expect("SELECT count(*) FROM card_use", "1")
+
+	in.commits(`{"op":"allocate","id":1,"amount":2}`)
+	in.commits(`{"op":"allocate.hold","hold":"a","id":1,"amount":1}`, `{"op":"allocate.hold","hold":"b","id":1,"amount":2}`)
+	in.refuses("insufficient", `{"op":"allocate","id":1,"amount":1}`)
+	in.rollBack(in.accepts(`{"op":"cancel","id":1,"amount":1}`))
+	d.expect("SELECT allocated FROM shelf", "5")
+	in.commits(`{"op":"cancel","id":1,"amount":3}`)
+	d.expect("SELECT concat(allocated, ' ', kind) FROM shelf, "+d.incidentTable(), "3 free_short")
+	in.commits(`{"op":"allocate.keep","hold":"a","id":1,"amount":1}`, `{"op":"allocate.release","hold":"b","id":1}`)
+	d.expect("SELECT allocated FROM shelf", "1")
+
+	in.rollBack(in.accepts(`{"op":"rate","stars":1}`))
+	in.commits(`{"op":"rate","stars":5}`)
+	d.expect("SELECT sum(stars) FROM rating", "5")
 }
 
 func namesAndValuesStayText(_ *testing.T, d *database) {

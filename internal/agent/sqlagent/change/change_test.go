@@ -86,6 +86,7 @@ func TestDerivedForm(t *testing.T) {
 
 func TestLockModes(t *testing.T) {
 	const take, use = "a: {take: stock.quantity, KEY", "a: {use: stock.allocated, KEY, max: quantity}\nb: "
+	const free = "a: {free: stock.allocated, KEY}\nb: "
 	for text, why := range map[string]string{ // why the key is exclusive
 		take + "}\nb: {give: stock.quantity, KEY}":                                           "",
 		take + ", min: 5}\nb: {take: stock.quantity, KEY, min: 5.0}":                         "",
@@ -104,6 +105,13 @@ func TestLockModes(t *testing.T) {
 		take + ", version: tiny, if: {tiny: {param: seen}}}":                     "it tests tiny, which a changes",
 		use + "{use: stock.allocated, KEY, max: quantity}":                       "",
 		use + "{give: stock.quantity, KEY}":                                      "",
+		use + "{free: stock.allocated, KEY}":                                     "",
+		use + "{free: stock.quantity, KEY}":                                      "quantity limits it, which b changes",
+		free + "{use: stock.allocated, KEY, max: quantity}":                      "",
+		free + "{free: stock.allocated, KEY, amount: 1}":                         "",
+		free + "{take: stock.allocated, KEY}":                                    "b takes from allocated",
+		free + "{take: stock.quantity, KEY, min: allocated}":                     "allocated is a limit of b",
+		free + "{use: stock.quantity, KEY, max: allocated}":                      "allocated is a limit of b",
 		use + "{use: stock.allocated, KEY, max: 9}":                              "b uses allocated with another maximum",
 		use + "{give: stock.allocated, KEY}":                                     "b also changes allocated",
 		use + "{take: stock.quantity, KEY}":                                      "quantity limits it, which b changes",

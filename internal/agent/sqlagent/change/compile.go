@@ -23,7 +23,7 @@ type File struct {
 	HasFacts bool
 	// HasHolds is true if it can use the table of holds. Otherwise only the variants of an operation mention that table.
 	HasHolds bool
-	// HeldTargets has the claimed columns on which another file has made holds. Its claims must replace those too.
+	// HeldTargets has those of WatchedTargets on which another file has made holds. A claim must replace those holds too.
 	HeldTargets []string
 }
 

@@ -108,6 +108,11 @@ func (w *writer) added(amount string) string {
 	return name + " = " + name + " + " + amount
 }
 
+// exact converts a number to a type in which arithmetic on the column neither overflows nor rounds.
+func (w *writer) exact(number string) string {
+	return w.cast(number, &Column{Kind: Decimal, Type: "numeric", Precision: maxPrecision, Scale: w.column.Scale})
+}
+
 // notNull returns a guard for each of the columns that may be NULL. It ignores nil.
 func (w *writer) notNull(columns ...*Column) (guards []guard) {
 	for _, column := range columns {
@@ -153,6 +158,22 @@ func (c *compiler) checkAdding(ch *change) error {
 		if !ok {
 			return fmt.Errorf("the %s %s is not just a lower bound such as %s >= 0, so adding to %[3]s could fail after the decision: "+
 				"write use to count up to a cap, or %s", k.Kind, k.Name, column.Name, byHand)
+		}
+		ch.bounds = append(ch.bounds, bounds...)
+	}
+	return nil
+}
+
+// checkSubtracting rejects a column from which a confirm or cancel might be unable to subtract, down to 0.
+func (c *compiler) checkSubtracting(ch *change) error {
+	if err := ch.checkAmountColumn(); err != nil {
+		return err
+	}
+	for _, k := range c.constraintsOn(ch.table, ch.column) {
+		bounds, ok := c.boundsOf(k, ch.column, towardZero)
+		if !ok {
+			return fmt.Errorf("the %s %s is not just an upper bound such as %s <= 100, so subtracting from %[3]s could fail after the decision: "+
+				"drop it, or %s", k.Kind, k.Name, ch.column.Name, byHand)
 		}
 		ch.bounds = append(ch.bounds, bounds...)
 	}

@@ -124,8 +124,8 @@ func (t *Table) target(column *Column) string {
 	return strings.Join(parts, ".")
 }
 
-// ClaimedTargets returns the candidates for HeldTargets.
-func (f File) ClaimedTargets() (targets []string) {
+// WatchedTargets returns the columns whose changes depend on the holds of other operations. They are the candidates for HeldTargets.
+func (f File) WatchedTargets() (targets []string) {
 	for _, op := range f.Operations {
 		for _, d := range op.changes {
 			if t := f.Tables[d.table]; t != nil && d.meetsHolds {

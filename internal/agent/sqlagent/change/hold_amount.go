@@ -53,3 +53,12 @@ func (k amountHold) returned(w *writer, amount string) string {
 func (k amountHold) returnIfAny(h holdWriter, amount string) {
 	h.returnIf(amount+" > 0", k.returned(h.writer, amount))
 }
+
+// totalHeld returns what all holds of a verb have on the column, for a statement on the row.
+func (h holdWriter) totalHeld(v verb) string {
+	isOnRow := h.isOnOuterRow(h.TextLiteral(v.profile().keyword))
+	if h.keyHasSeveralSpellings() { // so that the primary key still narrows the search
+		isOnRow = "target = " + h.target() + " AND " + isOnRow
+	}
+	return "(SELECT COALESCE(SUM(amount), 0) FROM " + h.HoldTable() + " WHERE " + isOnRow + ")"
+}

@@ -10,6 +10,7 @@ import (
 // The kinds of incidents. They are stored, so they must not change.
 const (
 	ClaimLost = "claim_lost"
+	FreeShort = "free_short"
 	RowKept   = "row_kept"
 )
 

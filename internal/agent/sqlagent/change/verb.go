@@ -22,9 +22,10 @@ var (
 	take  verb = takeVerb{}
 	give  verb = giveVerb{}
 	use   verb = useVerb{}
+	free  verb = freeVerb{}
 	claim verb = claimVerb{}
 
-	verbs = []verb{take, give, use, claim, insertVerb{}, appendVerb{}, readVerb{}}
+	verbs = []verb{take, give, use, free, claim, insertVerb{}, appendVerb{}, readVerb{}}
 )
 
 // profile is what the rules for all verbs need to know about one of them.

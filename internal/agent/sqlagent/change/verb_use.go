@@ -23,19 +23,13 @@ func (v useVerb) profile() profile {
 
 // check rejects a use that has no limit, or whose cancel could violate a constraint.
 func (useVerb) check(c *compiler, ch *change) error {
-	if err := ch.checkAmountColumn(); err != nil {
-		return err
-	}
 	if ch.maxColumn != nil {
 		ch.caps = append(ch.caps, ch.maxColumn)
 	}
+	if err := c.checkSubtracting(ch); err != nil {
+		return err
+	}
 	for _, k := range c.constraintsOn(ch.table, ch.column) {
-		bounds, ok := c.boundsOf(k, ch.column, towardZero)
-		if !ok {
-			return fmt.Errorf("the %s %s is not just an upper bound such as %s <= 100, so subtracting from %[3]s could fail after the decision: "+
-				"drop it, or %s", k.Kind, k.Name, ch.column.Name, byHand)
-		}
-		ch.bounds = append(ch.bounds, bounds...)
 		ch.caps = append(ch.caps, slices.DeleteFunc(c.columnsOf(ch.table, k), func(other *Column) bool { return other == ch.column })...)
 	}
 	if ch.maximum() == (bound{}) && len(ch.bounds) == 0 {
@@ -48,6 +42,7 @@ func (v useVerb) locks(c *compiler, ch *change) []lock { return c.counterLock(v,
 
 func (useVerb) conflict(ch, other *change) string {
 	switch same := ch.countsSame(other); {
+	case same && other.verb == free: // it only makes room, and only once it is final
 	case same && other.verb != use:
 		return fmt.Sprintf("%s also changes %s", other.operation.Name, ch.column.Name)
 	case same && other.maximum() != ch.maximum():
@@ -94,7 +89,7 @@ func (ch *change) maximum() bound {
 
 // staysWithin returns the conditions under which a use keeps its maximum, and those of the table and the type.
 func (w *writer) staysWithin(amount string) (conditions []string) {
-	sum := w.cast(w.quote(w.column.Name), &Column{Kind: Decimal, Type: "numeric", Precision: maxPrecision, Scale: w.column.Scale})
+	sum := w.exact(w.quote(w.column.Name))
 	if !mutant.On("derived-use-omits-amount") {
 		sum += " + " + amount
 	}
