@@ -14,6 +14,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent"
 	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
+	"github.com/assent-tx/assent/internal/agent/sqlagent/sqltext"
 )
 
 // tableReader returns the agent's sqlagent.SchemaFunc.
@@ -44,6 +45,7 @@ func (r *tableReading) read(ctx context.Context, name change.TableName) error {
 	}
 	steps := []func(context.Context) error{
 		r.requireAllColumns, r.readColumns, r.readIndexes, r.readChecks, r.readForeignKeys, r.readPartitions, r.readTriggers,
+		r.readClockZone,
 	}
 	for _, read := range steps {
 		switch err := read(ctx); {
@@ -130,6 +132,8 @@ func (r *tableReading) readColumns(ctx context.Context) error {
 		case c.Kind == change.Decimal:
 			c.Precision, _ = strconv.Atoi(row[3])
 			c.Scale, _ = strconv.Atoi(row[4])
+		case dataType == "enum":
+			c.Labels = enumLabels(c.Type)
 		case dataType == "char", dataType == "varchar":
 			c.Length, _ = strconv.Atoi(row[5])
 		}
@@ -138,6 +142,27 @@ func (r *tableReading) readColumns(ctx context.Context) error {
 		if c.Generated {
 			r.constrain(change.Generation, c.Name).Expression = r.unescape(generation)
 		}
+	}
+	return err
+}
+
+// enumLabels returns the labels of a type such as enum('open','frozen').
+func enumLabels(columnType string) (labels []string) {
+	for t := range sqltext.MySQL(columnType) {
+		if t.Kind == sqltext.String {
+			labels = append(labels, strings.ReplaceAll(t.Unquoted(), `\\`, `\`))
+		}
+	}
+	return labels
+}
+
+// readClockZone also tests the clock in six months, because a zone may differ from UTC only in summer.
+func (r *tableReading) readClockZone(ctx context.Context) error {
+	rows, err := r.query(ctx, `SELECT IF(@@time_zone = 'SYSTEM', @@system_time_zone, @@time_zone)
+		FROM (SELECT UTC_TIMESTAMP() + INTERVAL 6 MONTH AS later) clock
+		WHERE NOW() <> UTC_TIMESTAMP() OR CONVERT_TZ(later, '+00:00', @@time_zone) <> later`)
+	if len(rows) > 0 {
+		r.table.ClockZone = rows[0][0]
 	}
 	return err
 }

@@ -109,6 +109,8 @@ SELECT json_build_object(
     WHERE indrelid = target.oid AND indisunique AND indisvalid AND NOT indisexclusion AND indexprs IS NULL AND indpred IS NULL),
   'Constraints', (SELECT json_agg(c ORDER BY c."Kind", c."Name") FROM constraints c),
   'Triggers', (SELECT json_agg(t ORDER BY t."Name") FROM triggers t),
+  'ClockZone', CASE WHEN extract(timezone FROM now()) <> 0 OR extract(timezone FROM now() + interval '6 months') <> 0
+    THEN current_setting('TimeZone') END,
   'HasPrimaryKey', EXISTS (SELECT FROM indexes WHERE indrelid = target.oid AND indisprimary AND indisvalid AND NOT indisexclusion),
   'Partitioned', relkind = 'p',
   'MayLackPartition', EXISTS (SELECT FROM pg_catalog.pg_partitioned_table p WHERE partrelid IN (SELECT oid FROM family) AND partdefid = 0

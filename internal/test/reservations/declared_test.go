@@ -36,6 +36,8 @@ var declaredCases = cases{
 	"a free reverses a use":                freeReversesUse,
 	"a free stops short":                   freeStopsShort,
 	"a free waits for an expiry":           freeSeesHoldsAfterItsLock,
+	"nulls count as zero":                  nullsCountAsZero,
+	"the check says what it cannot know":   checkSaysWhatItCannotKnow,
 	"an append writes only what commits":   appendWritesOnlyWhatCommits,
 	"an insert sets columns":               insertSetsColumns,
 	"later phases find their row":          laterPhasesFindTheirRow,

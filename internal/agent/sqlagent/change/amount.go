@@ -150,7 +150,7 @@ func (c *compiler) addedAlone(ch *change) *big.Rat {
 
 // hasRoom returns the guard that keeps the column at or below its ceiling.
 func (w *writer) hasRoom() guard {
-	return guard{w.quote(w.column.Name) + " <= " + format(w.file.ceiling(w.change)), w.overflow()}
+	return guard{w.number(w.column) + " <= " + format(w.file.ceiling(w.change)), w.overflow()}
 }
 
 func (w *writer) overflow() refusal {

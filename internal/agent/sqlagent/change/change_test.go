@@ -19,6 +19,7 @@ var stock = &Table{
 		{Name: "quantity", Kind: Integer, Bits: 32},
 		{Name: "allocated", Kind: Integer, Bits: 32},
 		{Name: "tiny", Kind: Integer, Bits: 8},
+		{Name: "quota", Kind: Integer, Bits: 32, Nullable: true},
 		{Name: "active", Kind: Boolean},
 		{Name: "seen", Kind: Timestamp, Nullable: true},
 		{Name: "op", Kind: Text, Nullable: true},
@@ -86,7 +87,7 @@ func TestDerivedForm(t *testing.T) {
 
 func TestLockModes(t *testing.T) {
 	const take, use = "a: {take: stock.quantity, KEY", "a: {use: stock.allocated, KEY, max: quantity}\nb: "
-	const free = "a: {free: stock.allocated, KEY}\nb: "
+	const free, quota = "a: {free: stock.allocated, KEY}\nb: ", "a: {use: stock.allocated, KEY, max: quota"
 	for text, why := range map[string]string{ // why the key is exclusive
 		take + "}\nb: {give: stock.quantity, KEY}":                                           "",
 		take + ", min: 5}\nb: {take: stock.quantity, KEY, min: 5.0}":                         "",
@@ -109,6 +110,9 @@ func TestLockModes(t *testing.T) {
 		use + "{free: stock.quantity, KEY}":                                      "quantity limits it, which b changes",
 		free + "{use: stock.allocated, KEY, max: quantity}":                      "",
 		free + "{free: stock.allocated, KEY, amount: 1}":                         "",
+		quota + "}\nb: {use: stock.allocated, KEY, max: quota, nulls: zero}":     "with another maximum",
+		quota + "}\nb: {give: stock.quota, KEY, nulls: zero}":                    "quota limits it, which b changes",
+		quota + ", nulls: zero}\nb: {give: stock.quota, KEY, nulls: zero}":       "",
 		free + "{take: stock.allocated, KEY}":                                    "b takes from allocated",
 		free + "{take: stock.quantity, KEY, min: allocated}":                     "allocated is a limit of b",
 		free + "{use: stock.quantity, KEY, max: allocated}":                      "allocated is a limit of b",
@@ -162,6 +166,7 @@ func TestErrorsNameLineCauseAndRemedy(t *testing.T) {
 		"a: {take: stock.quantity, KEY, if: {seen: {after: today}}}":      "{after: now} or {before: now}",
 		"a: {take: stock.quantity, KEY, if: {seen: {not: {after: now}}}}": "write the other one",
 		"a: {take: stock.quantity, KEY, if: {op: []}}":                    "1 to 64 values",
+		"a: {take: stock.quota, KEY, nulls: 0}":                           "write nulls: zero",
 		"a: {append: stock, set: {tiny: {minus: amount}}}":                "{param: name} or {negated: name}",
 
 		"a: {changes: [{take: stock.quantity, KEY}, {claim: stock.op, KEY, to: {param: amount}}]}": "no value of the parameter amount fits",

@@ -104,23 +104,12 @@ func (d description) statements() int {
 
 // added returns the assignment that adds an amount to the column.
 func (w *writer) added(amount string) string {
-	name := w.quote(w.column.Name)
-	return name + " = " + name + " + " + amount
+	return w.quote(w.column.Name) + " = " + w.number(w.column) + " + " + amount
 }
 
 // exact converts a number to a type in which arithmetic on the column neither overflows nor rounds.
 func (w *writer) exact(number string) string {
 	return w.cast(number, &Column{Kind: Decimal, Type: "numeric", Precision: maxPrecision, Scale: w.column.Scale})
-}
-
-// notNull returns a guard for each of the columns that may be NULL. It ignores nil.
-func (w *writer) notNull(columns ...*Column) (guards []guard) {
-	for _, column := range columns {
-		if column != nil && column.Nullable {
-			guards = append(guards, guard{w.quote(column.Name) + " IS NOT NULL", refusal{codeNull, column.Name + " is NULL"}})
-		}
-	}
-	return guards
 }
 
 // limitOf returns a bound as SQL, with its column if it is one. It returns "" if the table has no such column.
@@ -129,7 +118,7 @@ func (w *writer) limitOf(b bound) (string, *Column) {
 	if b.number != "" || err != nil {
 		return b.number, nil
 	}
-	return w.quote(column.Name), column
+	return w.number(column), column
 }
 
 func (ch *change) checkAmountColumn() error {

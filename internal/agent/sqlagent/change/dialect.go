@@ -14,12 +14,13 @@ type Dialect struct {
 	behavior
 }
 
-// behavior has the differences that decide whether a rule applies.
+// behavior has the differences that decide whether a rule applies, and what it advises.
 type behavior struct {
-	convertsSilently   bool // a write may store another value than the one given, instead of failing
-	ignoresOffsets     bool // a column without a time zone drops the offset of a time; the MySQL agent converts such times itself
-	locksAllPartitions bool // the plan of a merged statement locks even the partitions that no call uses
-	maxHeldDigits      int  // what the table of holds has before the decimal point; 0 if it has no limit
+	convertsSilently   bool   // a write may store another value than the one given, instead of failing
+	ignoresOffsets     bool   // a column without a time zone drops the offset of a time; the MySQL agent converts such times itself
+	locksAllPartitions bool   // the plan of a merged statement locks even the partitions that no call uses
+	utcSetting         string // the parameter of a DSN that sets the clock to UTC
+	maxHeldDigits      int    // what the table of holds has before the decimal point; 0 if it has no limit
 }
 
 // syntax has the differences in spelling. Unless they are names, the strings that its methods take and return are SQL.

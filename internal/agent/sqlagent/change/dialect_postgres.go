@@ -13,7 +13,7 @@ import (
 )
 
 // PostgreSQL is the dialect of PostgreSQL.
-var PostgreSQL = Dialect{postgres{}, behavior{ignoresOffsets: true, locksAllPartitions: true}}
+var PostgreSQL = Dialect{postgres{}, behavior{ignoresOffsets: true, locksAllPartitions: true, utcSetting: "timezone=UTC"}}
 
 type postgres struct{}
 

@@ -27,6 +27,7 @@
 //	verb_NAME.go             one verb: what it rejects, how it locks, and its statements
 //	counter.go               the verbs with an amount: one description for their single, merged and held statements
 //	amount.go                the bounds of an amount
+//	nulls.go                 what NULL means in a counted column or its limit
 //	new_row.go               what insert and append share
 //
 // # The steps for all verbs, in order

@@ -14,18 +14,19 @@ import (
 // recipe says how to return a hold without its operations file. Holds store it as JSON, so it must stay readable. It has
 // names rather than SQL, so that it outlives a change of types, and one statement can return many holds.
 type recipe struct {
-	Verb    string   `json:"verb"`
-	Schema  string   `json:"schema,omitempty"`
-	Table   string   `json:"table"`
-	Column  string   `json:"column"`
-	Key     []string `json:"key"`           // the columns of row_key
-	Hex     []string `json:"hex,omitempty"` // those that it has in hexadecimal
-	Version string   `json:"version,omitempty"`
-	From    *string  `json:"from,omitempty"` // of a claim
+	Verb         string   `json:"verb"`
+	Schema       string   `json:"schema,omitempty"`
+	Table        string   `json:"table"`
+	Column       string   `json:"column"`
+	Key          []string `json:"key"`           // the columns of row_key
+	Hex          []string `json:"hex,omitempty"` // those that it has in hexadecimal
+	Version      string   `json:"version,omitempty"`
+	From         *string  `json:"from,omitempty"` // of a claim
+	NullsAreZero bool     `json:"nulls_are_zero,omitempty"`
 }
 
 func (h holdWriter) recipe() string {
-	r := recipe{Verb: h.keyword, Schema: h.table.heldSchema(), Table: h.table.Name, Column: h.column.Name}
+	r := recipe{Verb: h.keyword, Schema: h.table.heldSchema(), Table: h.table.Name, Column: h.column.Name, NullsAreZero: h.nullsAreZero}
 	for _, column := range h.rowKey {
 		r.Key = append(r.Key, column.Name)
 		if h.encodesAsHex(column) {
@@ -38,7 +39,7 @@ func (h holdWriter) recipe() string {
 	if h.from.set {
 		r.From = &h.from.text
 	}
-	encoded, _ := json.Marshal(r) //nolint:errchkjson // it has only strings
+	encoded, _ := json.Marshal(r) //nolint:errchkjson // it has only strings and a boolean
 	return string(encoded)
 }
 
@@ -68,6 +69,7 @@ func (d Dialect) NewReturner(encoded string, readTable func(TableName) (*Table, 
 	}
 	table = table.withNumbers(func(string) bool { return true }) // such a column still takes true and false
 	ch := &change{declaration: declarationOf(v), table: table}
+	ch.nullsAreZero = r.NullsAreZero
 	if r.From != nil {
 		ch.from = constant{*r.From, true}
 	}

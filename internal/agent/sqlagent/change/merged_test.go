@@ -22,6 +22,7 @@ func TestOnlyKnownShapesAreMerged(t *testing.T) {
 		`{take: stock.quantity, KEY, if: {allocated: {param: owner}}}`:            0,
 		`{take: stock.quantity, KEY, if: {seen: {after: now}}}`:                   0,
 		`{free: stock.allocated, KEY}`:                                            0,
+		`{take: stock.quantity, KEY, nulls: zero}`:                                0,
 		`{use: stock.allocated, KEY, max: quantity}`:                              0,
 		`{changes: [{take: stock.quantity, KEY}, {append: log, values: [site]}]}`: 0,
 		`{take: stock.tiny, KEY}`:                                                 0, // its key is exclusive

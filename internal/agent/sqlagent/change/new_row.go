@@ -91,7 +91,7 @@ func (w *writer) inserted(f field) string {
 // requireNoOffset refuses a time whose offset from UTC the server would silently ignore.
 func (w *writer) requireNoOffset(f field) {
 	const pattern = "':[0-9.]+ *[+-][0:]*[1-9]'"
-	if w.ignoresOffsets && f.param != "" && f.Kind == Timestamp && strings.HasSuffix(f.Type, "without time zone") {
+	if w.ignoresOffsets && f.param != "" && f.Kind == Timestamp && f.lacksZone() {
 		text := w.selectIf("(" + w.matches(argument(f.param), pattern) + ") IS NOT TRUE")
 		w.require(text, refusal{codeInvalid, f.param + " must have no offset from UTC, because its column has no time zone"})
 	}

@@ -55,6 +55,7 @@ type declaration struct {
 	minColumn    string
 	max          *big.Rat // may be nil
 	maxColumn    string
+	nullsAreZero bool
 	from         constant
 	to           operand
 	conditions   []condition
@@ -265,6 +266,8 @@ func (d *declaration) setOption(key string, node *yaml.Node) (err error) {
 		if d.max = parseNumber(node.Value); d.max == nil {
 			d.maxColumn, err = parseColumn(node)
 		}
+	case "nulls":
+		d.nullsAreZero, err = parseNulls(node)
 	case "from":
 		d.from, err = parseConstant(node)
 	case "to":

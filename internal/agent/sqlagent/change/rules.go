@@ -11,7 +11,10 @@ const byHand = "write the phases by hand"
 
 // check rejects a change whose confirm or cancel could fail, or have the wrong effect. The rules in this file apply to all verbs.
 func (c *compiler) check(ch *change) error {
-	return cmp.Or(ch.verb.check(c, ch), c.checkTouch(ch), c.checkVersion(ch), ch.checkUnverified(), ch.checkSideEffects(), c.checkOrder(ch))
+	return cmp.Or(
+		ch.verb.check(c, ch), c.checkNulls(ch), c.checkTouch(ch), c.checkVersion(ch), ch.checkUnverified(), ch.checkSideEffects(),
+		c.checkOrder(ch),
+	)
 }
 
 // constraintsOn returns the constraints that may use a column.

@@ -29,6 +29,9 @@ type Table struct {
 	Constraints []Constraint
 	Triggers    []Trigger
 
+	// ClockZone is the time zone of the agent's sessions. It is empty if that zone is UTC all year.
+	ClockZone string
+
 	InOwnDatabase    bool // on MySQL, Schema is the database of the DSN
 	HasPrimaryKey    bool
 	Partitioned      bool
@@ -66,7 +69,8 @@ type Column struct {
 	Precision, Scale int // of a Decimal; the precision is 0 if it is unlimited
 	Length           int // of a Text, in characters; 0 if it is unlimited
 
-	Binary bool // it is a UUID in 16 bytes
+	Labels []string // of an enum on MySQL; PostgreSQL rejects other values itself
+	Binary bool     // it is a UUID in 16 bytes
 
 	Nullable   bool
 	HasDefault bool
@@ -157,6 +161,11 @@ func containsAll(set, members []string) bool {
 }
 
 func (c *Column) isExactNumber() bool { return c.Kind == Integer || c.Kind == Decimal }
+
+// lacksZone reports whether the column has a date or time that means nothing without a time zone.
+func (c *Column) lacksZone() bool {
+	return c.Kind == Date || strings.HasPrefix(c.Type, "datetime") || c.Kind == Timestamp && strings.HasSuffix(c.Type, "without time zone")
+}
 
 // isComparable reports whether a value that was stored in the column is found again by the same value.
 func (c *Column) isComparable() bool {

@@ -12,7 +12,7 @@ type freeVerb struct{}
 
 func (freeVerb) profile() profile {
 	return profile{
-		keyword: "free", options: []string{"by", "amount", "max_amount", "if", "touch", "version", "acknowledge"},
+		keyword: "free", options: []string{"by", "amount", "max_amount", "nulls", "if", "touch", "version", "acknowledge"},
 		access: updatesRow, writesAtConfirm: true, reports: true, meetsHolds: true,
 	}
 }

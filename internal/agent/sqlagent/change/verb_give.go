@@ -8,7 +8,7 @@ type giveVerb struct{}
 
 func (giveVerb) profile() profile {
 	return profile{
-		keyword: "give", options: []string{"by", "amount", "max_amount", "if", "touch", "version", "acknowledge"},
+		keyword: "give", options: []string{"by", "amount", "max_amount", "nulls", "if", "touch", "version", "acknowledge"},
 		access: updatesRow, writesAtConfirm: true, needsRoom: true, merges: true,
 	}
 }

@@ -15,7 +15,7 @@ type takeVerb struct{}
 
 func (v takeVerb) profile() profile {
 	return profile{
-		keyword: "take", options: []string{"by", "amount", "max_amount", "min", "if", "touch", "version", "acknowledge"},
+		keyword: "take", options: []string{"by", "amount", "max_amount", "min", "nulls", "if", "touch", "version", "acknowledge"},
 		access: updatesRow, needsRoom: true, merges: true, holds: amountHold{v},
 	}
 }
@@ -45,8 +45,7 @@ func (takeVerb) limits(w *writer, amount string) ([]string, refusal) {
 }
 
 func (takeVerb) assignments(w *writer, amount string) assignments {
-	name := w.quote(w.column.Name)
-	a := assignments{reserve: name + " = " + name + " - " + amount, cancel: w.added(amount)}
+	a := assignments{reserve: w.quote(w.column.Name) + " = " + w.number(w.column) + " - " + amount, cancel: w.added(amount)}
 	if mutant.On("derived-cancel-is-no-inverse") {
 		a.cancel = w.added("1")
 	}
@@ -81,8 +80,8 @@ func (w *writer) leavesEnough(amount string) (conditions []string) {
 		if floor != "0" {
 			needed = w.sum(floor, amount)
 		}
-		condition := w.quote(w.column.Name) + operator + needed
-		if b != w.minimum() && column != nil && column.Nullable { // NULL passes a constraint
+		condition := w.number(w.column) + operator + needed
+		if b != w.minimum() && column != nil && column.Nullable && !w.zeroes(column) { // NULL passes a constraint
 			condition = "(" + floor + " IS NULL OR " + condition + ")"
 		}
 		if !slices.Contains(conditions, condition) {

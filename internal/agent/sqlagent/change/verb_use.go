@@ -16,7 +16,7 @@ type useVerb struct{}
 
 func (v useVerb) profile() profile {
 	return profile{
-		keyword: "use", options: []string{"by", "amount", "max_amount", "max", "if", "touch", "version", "acknowledge"},
+		keyword: "use", options: []string{"by", "amount", "max_amount", "max", "nulls", "if", "touch", "version", "acknowledge"},
 		access: updatesRow, seesColumn: true, holds: amountHold{v},
 	}
 }
@@ -45,12 +45,20 @@ func (useVerb) conflict(ch, other *change) string {
 	case same && other.verb == free: // it only makes room, and only once it is final
 	case same && other.verb != use:
 		return fmt.Sprintf("%s also changes %s", other.operation.Name, ch.column.Name)
-	case same && other.maximum() != ch.maximum():
+	case same && (other.maximum() != ch.maximum() || other.zeroesLimit() != ch.zeroesLimit()):
 		return fmt.Sprintf("%s uses %s with another maximum", other.operation.Name, ch.column.Name)
-	case other.counts() && ch.isCappedBy(other.column) && other.verb != give: // a give only raises the limit, and only once it is final
+	case other.counts() && ch.isCappedBy(other.column) && !ch.isOnlyEasedBy(other):
 		return fmt.Sprintf("%s limits it, which %s changes", other.column.Name, other.operation.Name)
 	}
 	return ""
+}
+
+func (ch *change) zeroesLimit() bool { return slices.ContainsFunc(ch.limitColumns(), ch.zeroes) }
+
+// isOnlyEasedBy reports whether another change can only raise the limit, and only once it is final. A give that replaces a NULL
+// lowers a limit that was none.
+func (ch *change) isOnlyEasedBy(other *change) bool {
+	return other.verb == give && (!other.zeroes(other.column) || ch.zeroes(other.column))
 }
 
 func (ch *change) isCappedBy(column *Column) bool {
@@ -62,7 +70,7 @@ func (v useVerb) write(w *writer) { w.count(v) }
 func (useVerb) guards(w *writer) []guard {
 	guards := w.notNull(w.column)
 	if !w.column.Unsigned { // or the cancel would take the column for one that has been reset
-		guards = append(guards, guard{w.quote(w.column.Name) + " >= 0", refusal{codeInvalid, w.column.Name + " is negative"}})
+		guards = append(guards, guard{w.number(w.column) + " >= 0", refusal{codeInvalid, w.column.Name + " is negative"}})
 	}
 	return guards
 }
@@ -89,7 +97,7 @@ func (ch *change) maximum() bound {
 
 // staysWithin returns the conditions under which a use keeps its maximum, and those of the table and the type.
 func (w *writer) staysWithin(amount string) (conditions []string) {
-	sum := w.exact(w.quote(w.column.Name))
+	sum := w.exact(w.number(w.column))
 	if !mutant.On("derived-use-omits-amount") {
 		sum += " + " + amount
 	}
@@ -103,7 +111,7 @@ func (w *writer) staysWithin(amount string) (conditions []string) {
 		if b.strict {
 			condition = sum + " < " + limit
 		}
-		if column != nil && column.Nullable {
+		if column != nil && column.Nullable && !w.zeroes(column) {
 			condition = "(" + limit + " IS NULL OR " + condition + ")"
 		}
 		if !slices.Contains(conditions, condition) {

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+
+	"github.com/assent-tx/assent/internal/text/input"
 )
 
 // Earlier releases accepted declarations on such tables. An error would stop an upgraded agent, so these are only warnings.
@@ -53,13 +55,51 @@ func (c *compiler) advise(ch *change, r *reservation, derived *Derived) {
 	for _, warning := range c.schemaWarnings(ch) {
 		derived.Warnings = append(derived.Warnings, located(warning))
 	}
-	if advice := c.versionAdvice(ch); advice != "" {
-		r.note("Note: %s.", advice)
-		derived.Advice = append(derived.Advice, located(advice))
+	notice := ch.primaryKeyAdvice()
+	if notice != "" {
+		derived.Notice = cmp.Or(derived.Notice, located(notice))
 	}
-	if advice := ch.primaryKeyAdvice(); advice != "" {
-		r.note("Note: %s.", advice)
-		derived.Advice = append(derived.Advice, located(advice))
-		derived.Notice = cmp.Or(derived.Notice, located(advice))
+	for _, advice := range slices.Concat([]string{c.versionAdvice(ch), notice}, c.nullAdvice(ch), c.zoneAdvice(ch), ch.labelAdvice()) {
+		if advice != "" && !slices.Contains(derived.Advice, located(advice)) {
+			r.note("Note: %s.", advice)
+			derived.Advice = append(derived.Advice, located(advice))
+		}
 	}
+}
+
+// zoneAdvice names the columns without a time zone that meet a clock other than UTC. Many frameworks store UTC in such a column
+// whatever the server's zone is, and the catalog does not say so.
+func (c *compiler) zoneAdvice(ch *change) (advice []string) {
+	columns := slices.Clone(ch.touch)
+	for _, t := range ch.conditions {
+		if slices.ContainsFunc(t.anyOf, func(a alternative) bool { return a.side != "" }) {
+			columns = append(columns, t.Column)
+		}
+	}
+	for _, column := range columns {
+		if ch.table.ClockZone != "" && column.lacksZone() {
+			advice = append(advice, fmt.Sprintf("%s has no time zone, and meets the clock in %s: if the application stores UTC, add %s to the DSN",
+				column.Name, ch.table.ClockZone, c.Dialect.utcSetting))
+		}
+	}
+	return advice
+}
+
+// labelAdvice names the constants that are no labels of their enums. MySQL compares those without an error.
+func (ch *change) labelAdvice() (advice []string) {
+	fields := slices.Clone(ch.values)
+	if ch.column != nil {
+		fields = append(fields, field{ch.column, ch.to}, field{ch.column, operand{constant: ch.from}})
+	}
+	for _, t := range ch.conditions {
+		for _, a := range t.anyOf {
+			fields = append(fields, field{t.Column, a.operand})
+		}
+	}
+	for _, f := range fields {
+		if f.set && len(f.Labels) > 0 && !slices.Contains(f.Labels, f.text) {
+			advice = append(advice, fmt.Sprintf("%.64q is not a label of %s (did you mean %q?)", f.text, f.Name, input.Nearest(f.text, f.Labels)))
+		}
+	}
+	return advice
 }

@@ -13,3 +13,6 @@ operations:
 ---
 operations:
   beside_a_hold: {changes: [{take: wallet.cents, by: id}, {give: wallet.credit, by: id}], hold: 15m}
+---
+operations:
+  nulls_are_zero: {give: stock.sold, by: [site, item], nulls: zero}

@@ -23,3 +23,6 @@ operations:
 ---
 operations:
   held_by_a_date: {take: room.beds, by: day, hold: 1h}
+---
+operations:
+  nulls_are_zero: {take: stock.sold, by: [site, item], min: quota, nulls: zero}

@@ -7,3 +7,6 @@ operations:
 ---
 operations:
   held: {use: stock.allocated, by: [site, item], max: quantity, hold: 15m}
+---
+operations:
+  nulls_are_zero: {use: stock.sold, by: [site, item], max: quota, nulls: zero}
