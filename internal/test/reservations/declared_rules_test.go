@@ -14,7 +14,7 @@ type rule struct {
 	columns     string // after the primary key, id
 	more        string // statements, separated by semicolons
 	declaration string
-	want        string // empty if it must be accepted
+	want        string // empty if it must be accepted; $ stands for the end
 }
 
 const (
@@ -95,6 +95,18 @@ var commonRules = []rule{
 	{"n int", "", "changes: [{" + useN + ", max: 9}, {" + freeN + "}]", ""},
 	{"n int", "", "append: @, values: [id, n]", "could be a duplicate"},
 	{"n int", "CREATE TABLE a@ (id serial, n int UNIQUE)", appendN, "could be a duplicate"},
+	{"n int", "CREATE TABLE a@ (id serial, n int UNIQUE)", appendN, "or write the phases by hand"},
+	{"n int", "CREATE TABLE a@ (id serial, n int NOT NULL UNIQUE)", appendN, "or use insert with n in values"},
+	{"n int", "CREATE TABLE a@ (id serial, n int, m int UNIQUE, UNIQUE (n, m))", appendN, ""},
+	{"n int", "CREATE TABLE a@ (id serial, n int, m int UNIQUE)", appendN + ", set: {m: null}", ""},
+	{"n int", "CREATE TABLE a@ (id serial, n int, m int DEFAULT 0 UNIQUE)", appendN, "could be a duplicate"},
+	{"n int", "CREATE TABLE a@ (id serial PRIMARY KEY, n int)", "insert: a@, values: n", "to the table, or use append"},
+	{"n int UNIQUE", "", "insert: @, values: n", "add id to values$"},
+	{"n int CHECK (n <= 300)", "", takeN, "write use and free"},
+	{"n int CHECK (n <> 13)", "", takeN, "decision: write the phases by hand"},
+	{"n int, m int, CHECK (m IS NULL OR n <= m)", "", useN, "add max with a number or a column$"},
+	{"n int, at timestamp(3) NOT NULL UNIQUE", "", "take: @.n, by: n", "write by: id$"},
+	{"n int, v timestamp NULL", "", takeN + ", version: v", "have the application lock by that column$"},
 	{"n int", "CREATE TABLE a@ (id serial, n int, UNIQUE (id))", "append: a@, values: id", "could be a duplicate"},
 	{"n int", "CREATE TABLE a@ (id serial, n int, UNIQUE (n, id))", appendN, ""},
 	{"n int", "CREATE TABLE a@ (n int, CONSTRAINT f@ FOREIGN KEY (n) REFERENCES @ (id))", appendN, "add acknowledge: [f@]"},
@@ -117,6 +129,7 @@ var postgresRules = []rule{
 	{"n int", "CREATE TABLE a@ (n int) PARTITION BY RANGE (n); CREATE TABLE b@ PARTITION OF a@ DEFAULT", appendN, ""},
 	{"n int", "CREATE TABLE a@ (n int) PARTITION BY HASH (n); CREATE TABLE b@ PARTITION OF a@ FOR VALUES WITH (MODULUS 2, REMAINDER 0)", appendN, "no partition"},
 	{"n int", "CREATE TABLE a@ (n int) PARTITION BY HASH (n); CREATE TABLE b@ PARTITION OF a@ FOR VALUES WITH (MODULUS 1, REMAINDER 0)", appendN, ""},
+	{"n int", "CREATE TABLE a@ (n int, m int UNIQUE NULLS NOT DISTINCT)", appendN, "could be a duplicate"},
 	{"n int", "CREATE RULE r AS ON UPDATE TO @ DO INSTEAD NOTHING", takeN, "has a rule"},
 	{"n int", "CREATE TABLE c@ () INHERITS (@)", takeN, "is inherited"},
 	{"n int, m int", "ALTER TABLE @ ADD CHECK (m > 0) NOT VALID", takeN, "run VALIDATE CONSTRAINT"},
@@ -167,7 +180,7 @@ func rejections(t *testing.T, d *database) {
 		if at := slices.IndexFunc(problems, func(p string) bool { return strings.HasPrefix(p, prefix) }); at >= 0 {
 			got = problems[at]
 		}
-		if !strings.Contains(got, r.want) || r.want == "" && got != "" {
+		if !strings.Contains(got+"$", r.want) || r.want == "" && got != "" {
 			t.Errorf("{%s} on (%s) %s: got %q, want %q", r.declaration, r.columns, r.more, got, r.want)
 		}
 	}

@@ -167,6 +167,8 @@ func TestErrorsNameLineCauseAndRemedy(t *testing.T) {
 		"a: {take: stock.quantity, KEY, if: {seen: {not: {after: now}}}}": "write the other one",
 		"a: {take: stock.quantity, KEY, if: {op: []}}":                    "1 to 64 values",
 		"a: {take: stock.quota, KEY, nulls: 0}":                           "write nulls: zero",
+		"a: {use: stock.allocated, KEY, max: {param: x}}":                 "max: a limit cannot be a parameter",
+		"a: {take: stock.quantity, KEY, version: {param: x}}":             "must be a column's name, not a list or a mapping",
 		"a: {append: stock, set: {tiny: {minus: amount}}}":                "{param: name} or {negated: name}",
 
 		"a: {changes: [{take: stock.quantity, KEY}, {claim: stock.op, KEY, to: {param: amount}}]}": "no value of the parameter amount fits",

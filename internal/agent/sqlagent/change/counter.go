@@ -127,7 +127,7 @@ func (ch *change) checkAmountColumn() error {
 		return fmt.Errorf("%s has the type %s, in which adding an amount may not undo subtracting it: use an integer or decimal column",
 			column.Name, column.Type)
 	case column.Generated:
-		return fmt.Errorf("%s is generated: name the column that it is computed from", column.Name)
+		return fmt.Errorf("%s is generated, so it cannot be written: name another column, or %s", column.Name, byHand)
 	}
 	return nil
 }
@@ -145,12 +145,24 @@ func (c *compiler) checkAdding(ch *change) error {
 		}
 		bounds, ok := c.boundsOf(k, column, upward)
 		if !ok {
-			return fmt.Errorf("the %s %s is not just a lower bound such as %s >= 0, so adding to %[3]s could fail after the decision: "+
-				"write use to count up to a cap, or %s", k.Kind, k.Name, column.Name, byHand)
+			advice := byHand
+			if c.mayMove(ch, towardZero) {
+				advice = "write use and free to count up to a cap and back, or " + byHand
+			}
+			return fmt.Errorf("the %s %s is not just a lower bound such as %s >= 0, so adding to %[3]s could fail after the decision: %s",
+				k.Kind, k.Name, column.Name, advice)
 		}
 		ch.bounds = append(ch.bounds, bounds...)
 	}
 	return nil
+}
+
+// mayMove reports whether all constraints let a confirm or cancel move the column in a direction.
+func (c *compiler) mayMove(ch *change, moves direction) bool {
+	return !slices.ContainsFunc(c.constraintsOn(ch.table, ch.column), func(k Constraint) bool {
+		_, ok := c.boundsOf(k, ch.column, moves)
+		return !ok
+	})
 }
 
 // checkSubtracting rejects a column from which a confirm or cancel might be unable to subtract, down to 0.

@@ -96,3 +96,10 @@ func (w *writer) requireNoOffset(f field) {
 		w.require(text, refusal{codeInvalid, f.param + " must have no offset from UTC, because its column has no time zone"})
 	}
 }
+
+// insertableKeys lists the keys by which an insert could find its row, apart from those that the change leaves to the database.
+func (ch *change) insertableKeys() string {
+	return ch.table.listKeys(func(c *Column) bool {
+		return !c.Nullable && c.isComparable() && !c.Generated && (!c.Fresh || ch.fills(c))
+	})
+}

@@ -259,13 +259,9 @@ func (d *declaration) setOption(key string, node *yaml.Node) (err error) {
 			err = fmt.Errorf("%.64q is not a positive number", node.Value)
 		}
 	case "min":
-		if d.min = parseNumber(node.Value); d.min == nil {
-			d.minColumn, err = parseColumn(node)
-		}
+		d.min, d.minColumn, err = parseLimit(node)
 	case "max":
-		if d.max = parseNumber(node.Value); d.max == nil {
-			d.maxColumn, err = parseColumn(node)
-		}
+		d.max, d.maxColumn, err = parseLimit(node)
 	case "nulls":
 		d.nullsAreZero, err = parseNulls(node)
 	case "from":
@@ -305,9 +301,23 @@ func parseList[T any](node *yaml.Node, parse func(*yaml.Node) (T, error)) (list 
 	return list, nil
 }
 
+// parseLimit reads a number, or else the name of a column.
+func parseLimit(node *yaml.Node) (number *big.Rat, column string, err error) {
+	if node.Kind != yaml.ScalarNode {
+		return nil, "", errors.New("a limit cannot be a parameter or a list: write a number or a column of the same row, or " + byHand)
+	}
+	if number = parseNumber(node.Value); number == nil {
+		column, err = parseColumn(node)
+	}
+	return number, column, err
+}
+
 func parseColumn(node *yaml.Node) (string, error) {
+	if node.Kind != yaml.ScalarNode {
+		return "", fmt.Errorf("the value in line %d must be a column's name, not a list or a mapping", node.Line)
+	}
 	parts, err := splitName(node.Value)
-	if node.Kind != yaml.ScalarNode || yamlfile.IsNull(node) || err != nil || len(parts) != 1 {
+	if yamlfile.IsNull(node) || err != nil || len(parts) != 1 {
 		return "", fmt.Errorf("%.64q is not a column's name: name a column of the same row, without its table", node.Value)
 	}
 	return parts[0], nil

@@ -112,9 +112,9 @@ func (ch *change) checkKey() error {
 		return nil
 	}
 	if names := namesOf(ch.key); !ch.table.hasKey(names) {
-		advice := "add a primary key"
-		if len(ch.table.Keys) > 0 {
-			advice = "write by: " + ch.table.listKeys()
+		advice := "add a unique key of integers, text or UUIDs"
+		if keys := ch.table.listKeys((*Column).isComparable); keys != "" {
+			advice = "write by: " + keys
 		}
 		if slices.ContainsFunc(ch.table.Keys, func(key []string) bool { return containsAll(names, key) }) {
 			advice += ", and test each other column with if: {column: {param: name}}"

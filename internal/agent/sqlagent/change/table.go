@@ -94,12 +94,13 @@ const (
 
 // Constraint is anything that can make a write fail because of a column's new value.
 type Constraint struct {
-	Name       string
-	Kind       ConstraintKind
-	Columns    []string // beside those in Expression
-	Expression string   // as the server prints it
-	Unverified bool     // existing rows may violate it
-	Unstable   bool     // it calls a function of the user's that is not immutable
+	Name         string
+	Kind         ConstraintKind
+	Columns      []string // beside those in Expression
+	Expression   string   // as the server prints it
+	NullsCollide bool     // it is Unique, and two NULLs are duplicates
+	Unverified   bool     // existing rows may violate it
+	Unstable     bool     // it calls a function of the user's that is not immutable
 
 	Parent        TableName // of a ForeignKey
 	ParentColumns []string
@@ -138,11 +139,17 @@ func (t *Table) hasKey(columns []string) bool {
 	return slices.ContainsFunc(t.Keys, func(key []string) bool { return sameSet(key, columns) })
 }
 
-// listKeys lists the unique keys as a file would write them.
-func (t *Table) listKeys() string {
-	list := make([]string, len(t.Keys))
-	for i, key := range t.Keys {
-		list[i] = listOf(key)
+// listKeys lists the unique keys whose columns all fit, as a file would write them. It returns "" if there is none.
+func (t *Table) listKeys(fits func(*Column) bool) string {
+	misfits := func(name string) bool {
+		column, err := t.column(name)
+		return err != nil || !fits(column)
+	}
+	var list []string
+	for _, key := range t.Keys {
+		if !slices.ContainsFunc(key, misfits) {
+			list = append(list, listOf(key))
+		}
 	}
 	return strings.Join(list, " or ")
 }

@@ -14,7 +14,7 @@ import (
 //
 // It is then too late to refuse. So each thing that could fail the insert is excluded earlier:
 //
-//	a unique key                          the database must generate it
+//	a unique key                          the database must generate it, or it must stay NULL
 //	a partition                           there must be one for every value
 //	a foreign key                         the operation locks the parent, or the reserve looks for it
 //	a CHECK of numbers                    the reserve evaluates it
@@ -44,18 +44,22 @@ func (appendVerb) check(c *compiler, ch *change) error {
 
 // checkAppend rejects a table whose keys or partitions could fail the insert.
 func (ch *change) checkAppend() error {
-	isFresh := func(name string) bool {
-		column, err := ch.table.column(name)
-		return err == nil && column.Fresh && !ch.fills(column)
+	alternative := byHand
+	if keys := ch.insertableKeys(); keys != "" {
+		alternative = "use insert with " + keys + " in values"
 	}
 	for _, k := range ch.table.Constraints {
-		if k.Kind == Unique && !slices.ContainsFunc(k.Columns, isFresh) {
+		neverCollides := func(name string) bool {
+			column, err := ch.table.column(name)
+			return err == nil && (column.Fresh && !ch.fills(column) || !k.NullsCollide && ch.leavesNull(column))
+		}
+		if k.Kind == Unique && !slices.ContainsFunc(k.Columns, neverCollides) {
 			return fmt.Errorf("the database does not generate the values of the %s %s, so the row could be a duplicate after the decision: "+
-				"use insert, or leave that key to a sequence or a random UUID", k.Kind, k.Name)
+				"leave that key to a sequence or a random UUID, or %s", k.Kind, k.Name, alternative)
 		}
 	}
 	if ch.table.MayLackPartition {
-		return fmt.Errorf("%s may have no partition for the row after the decision: add a default partition, or use insert", ch.table.Name)
+		return fmt.Errorf("%s may have no partition for the row after the decision: add a default partition, or %s", ch.table.Name, alternative)
 	}
 	return nil
 }

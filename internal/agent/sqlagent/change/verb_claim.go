@@ -28,7 +28,7 @@ func (claimVerb) check(c *compiler, ch *change) error {
 		return fmt.Errorf("%s has the type %s, so a cancel could not tell whether the value is still its own: "+
 			"claim a column of integers, decimals, text, UUIDs, booleans or dates", column.Name, column.Type)
 	case column.Generated:
-		return fmt.Errorf("%s is generated: name the column that it is computed from", column.Name)
+		return fmt.Errorf("%s is generated, so it cannot be written: name another column, or %s", column.Name, byHand)
 	case !ch.from.set && !column.Nullable:
 		return fmt.Errorf("%s is never NULL, so it could not be claimed: give the value of a free row, as in from: available", column.Name)
 	case ch.to.param == "" && ch.to.constant == ch.from:

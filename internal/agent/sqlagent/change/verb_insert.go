@@ -1,7 +1,6 @@
 package change
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -36,8 +35,14 @@ func (insertVerb) chooseKey(c *compiler, ch *change) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("values includes no NOT NULL unique key of %s, so a cancel could not find the row: "+
-		"add the columns of one (%s), or use append if the database generates the key", ch.table.Name, cmp.Or(ch.table.listKeys(), "it has none"))
+	advice := "add such a key to the table"
+	if keys := ch.insertableKeys(); keys != "" {
+		advice = "add " + keys + " to values"
+	}
+	if ch.checkAppend() == nil {
+		advice += ", or use append, which needs no key"
+	}
+	return fmt.Errorf("values includes no NOT NULL unique key of %s, so a cancel could not find the row: %s", ch.table.Name, advice)
 }
 
 func (insertVerb) check(c *compiler, ch *change) error {

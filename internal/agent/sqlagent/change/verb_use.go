@@ -32,10 +32,14 @@ func (useVerb) check(c *compiler, ch *change) error {
 	for _, k := range c.constraintsOn(ch.table, ch.column) {
 		ch.caps = append(ch.caps, slices.DeleteFunc(c.columnsOf(ch.table, k), func(other *Column) bool { return other == ch.column })...)
 	}
-	if ch.maximum() == (bound{}) && len(ch.bounds) == 0 {
-		return errors.New("use needs a limit: add max with a number or a column, or write give to add without one")
+	const noLimit = "use needs a limit: add max with a number or a column"
+	switch {
+	case ch.maximum() != (bound{}) || len(ch.bounds) > 0:
+		return nil
+	case c.mayMove(ch, upward):
+		return errors.New(noLimit + ", or write give to add without one")
 	}
-	return nil
+	return errors.New(noLimit)
 }
 
 func (v useVerb) locks(c *compiler, ch *change) []lock { return c.counterLock(v, ch) }

@@ -20,8 +20,8 @@ func (c *compiler) checkVersion(ch *change) error {
 	case column == nil:
 		return nil
 	case column.Kind != Integer || column.Generated:
-		return fmt.Errorf("version cannot raise %s, of type %s: name an integer column that is not generated, or use touch for a timestamp",
-			column.Name, column.Type)
+		return fmt.Errorf("version cannot raise %s, of type %s: name an integer column that is not generated, "+
+			"and have the application lock by that column", column.Name, column.Type)
 	case column == ch.column:
 		return fmt.Errorf("%s is the column that it changes, so it cannot also be the version: name another", column.Name)
 	case ch.creates():
