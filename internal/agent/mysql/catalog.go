@@ -45,7 +45,7 @@ func (r *tableReading) read(ctx context.Context, name change.TableName) error {
 	}
 	steps := []func(context.Context) error{
 		r.requireAllColumns, r.readColumns, r.readIndexes, r.readChecks, r.readForeignKeys, r.readPartitions, r.readTriggers,
-		r.readClockZone,
+		r.readClockZone, r.readLockPrivilege,
 	}
 	for _, read := range steps {
 		switch err := read(ctx); {
@@ -246,6 +246,18 @@ func (r *tableReading) requireAllColumns(ctx context.Context) error {
 		return nil
 	}
 	_, err := r.query(ctx, "SELECT * FROM "+quoteTable(r.table.Schema, r.table.Name)+" LIMIT 0")
+	return err
+}
+
+// readLockPrivilege notices an account that may update only some columns, to which MySQL denies FOR UPDATE.
+func (r *tableReading) readLockPrivilege(ctx context.Context) error {
+	if r.mariaDB { // SELECT is enough
+		return nil
+	}
+	err := r.mayRun(ctx, "SELECT 1 FROM "+quoteTable(r.table.Schema, r.table.Name)+" FOR UPDATE")
+	if r.table.DeniesLocks = hasCode(err, codeTableAccessDenied, codeColumnAccessDenied); rejectsStatement(err) {
+		return nil
+	}
 	return err
 }
 

@@ -53,8 +53,9 @@ func (tx *groupTx) onlyCounts(work []*sqlagent.Work, operations [][]*operation) 
 		for step, op := range operations[call] {
 			for i := range op.statements {
 				st := &op.statements[i]
-				expect := op.Statements[i].Expect
-				countable := st.tests && !w.Steps[step].NeedsRows && expect != nil && *expect.Rows <= 1
+				source := &op.Statements[i]
+				hasAtMostOne := source.AnyRows || source.Expect != nil && *source.Expect.Rows <= 1
+				countable := st.tests && !w.Steps[step].NeedsRows && hasAtMostOne
 				if st.returnsRows(tx.session) && !countable {
 					return false
 				}

@@ -39,7 +39,7 @@ type Statement struct {
 
 	// Lists marks the arguments that are declared as lists. It is nil unless the statement is from a file.
 	Lists []bool `json:"-"`
-	// AnyRows marks a derived write for which no number of rows is unusual.
+	// AnyRows marks a derived statement for which no number of rows is unusual. If it is a query, it has at most one.
 	AnyRows bool `json:"-"`
 
 	silent    bool   // the operation's result leaves it out

@@ -88,6 +88,8 @@ func TestDeclaredChangesBehindPgBouncer(t *testing.T) {
 func TestDeclaredChangesOnMySQL(t *testing.T) {
 	mysqlServer(t).runDeclared(t, cases{
 		"types":                            typesOfMySQL,
+		"a one-row update never deadlocks": oneRowUpdateNeverDeadlocks,
+		"column privileges suffice":        columnPrivilegesSuffice,
 		"inserts still take bytes":         insertsStillTakeBytes,
 		"a replaced row is reported":       replacedRowIsReported,
 		"triggers are never overlooked":    triggersAreNeverOverlooked,

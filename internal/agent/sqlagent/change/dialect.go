@@ -18,6 +18,7 @@ type Dialect struct {
 type behavior struct {
 	convertsSilently   bool   // a write may store another value than the one given, instead of failing
 	ignoresOffsets     bool   // a column without a time zone drops the offset of a time; the MySQL agent converts such times itself
+	locksIndexEntries  bool   // see row_locks.go
 	locksAllPartitions bool   // the plan of a merged statement locks even the partitions that no call uses
 	utcSetting         string // the parameter of a DSN that sets the clock to UTC
 	maxHeldDigits      int    // what the table of holds has before the decimal point; 0 if it has no limit

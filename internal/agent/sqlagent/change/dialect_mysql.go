@@ -12,7 +12,7 @@ import (
 )
 
 // MySQL is the dialect of MySQL and MariaDB.
-var MySQL = Dialect{mysql{}, behavior{convertsSilently: true, utcSetting: "time_zone=%2B00:00", maxHeldDigits: 35}}
+var MySQL = Dialect{mysql{}, behavior{convertsSilently: true, locksIndexEntries: true, utcSetting: "time_zone=%2B00:00", maxHeldDigits: 35}}
 
 type mysql struct{}
 

@@ -91,6 +91,8 @@ func (h holdWriter) replacingOlder(build func()) {
 	deletion, onRow := "DELETE FROM "+h.HoldTable()+" WHERE ", h.onRow(h.whereLater())
 	if h.isHeld() { // MySQL lets a write read its own table only through a derived one, which LIMIT keeps it from merging
 		onRow = "target = " + h.target() + " AND row_key = (SELECT row_key FROM (SELECT row_key" + h.fromHold() + " LIMIT 1) own)"
+	} else {
+		h.sharesRow = true
 	}
 	h.confirm = append(h.confirm,
 		h.anyRows(deletion+"used_by = "+usedBy),

@@ -61,12 +61,14 @@ func (k Constraint) refersTo(t *Table) bool {
 	return k.Kind == ForeignKey && k.Parent == TableName{t.Schema, t.Name}
 }
 
-// insertion returns the statement of an insert or append, after adding the tests of its values to the reserve. The
-// expressions in references replace the values of their columns.
-func (w *writer) insertion(references map[string]string) string {
+// insertion returns the INSERT of a new row, and the statements that must precede it in the same phase. It adds the tests of the
+// values to the reserve. The expressions in references replace the values of their columns.
+func (w *writer) insertion(references map[string]string) (text string, before []statement) {
 	var names, values []string
+	byName := map[string]string{}
 	for _, f := range w.values {
-		names, values = append(names, w.quote(f.Name)), append(values, cmp.Or(references[f.Name], w.inserted(f)))
+		byName[f.Name] = cmp.Or(references[f.Name], w.inserted(f))
+		names, values = append(names, w.quote(f.Name)), append(values, byName[f.Name])
 		w.requireNoOffset(f)
 		w.requireUUID(f)
 		w.requireBit(f)
@@ -77,7 +79,8 @@ func (w *writer) insertion(references map[string]string) string {
 	if w.startsVersion() {
 		names, values = append(names, w.quote(w.version.Name)), append(values, "1")
 	}
-	return "INSERT INTO " + w.qualified(w.table) + " (" + strings.Join(names, ", ") + ") VALUES (" + strings.Join(values, ", ") + ")"
+	text = "INSERT INTO " + w.qualified(w.table) + " (" + strings.Join(names, ", ") + ") VALUES (" + strings.Join(values, ", ") + ")"
+	return text, w.lockParents(byName)
 }
 
 // inserted returns the value of a column of the new row.

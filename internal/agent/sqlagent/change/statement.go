@@ -97,5 +97,5 @@ func (d Dialect) tolerant(text string, rows int) statement {
 // anyNumber is statement.rows for a result of anyRows.
 const anyNumber = -1
 
-// anyRows returns a write for which no number of rows is unusual.
+// anyRows returns a write or a locking query for which no number of rows is unusual.
 func (d Dialect) anyRows(text string) statement { return d.tolerant(text, anyNumber) }

@@ -38,6 +38,7 @@ type Table struct {
 	MayLackPartition bool // some rows fit none of its partitions
 	Unlogged         bool // it or one of its partitions is
 	HidesTriggers    bool // the account may not list them
+	DeniesLocks      bool // the account may not run SELECT … FOR UPDATE on it
 	DefersUnique     bool // a unique or exclusion constraint is deferrable
 }
 

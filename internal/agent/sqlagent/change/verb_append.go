@@ -154,8 +154,8 @@ func (appendVerb) write(w *writer) {
 		r.rehearses = true
 		r.note("Every confirm is rehearsed, because %s may reject its values.", w.table.Name)
 	}
-	references := w.followParents()
-	w.confirm = append(w.confirm, w.statement(w.insertion(references), refusal{}))
+	text, before := w.insertion(w.followParents())
+	w.confirm = append(append(w.confirm, before...), w.statement(text, refusal{}))
 }
 
 // isBounded reports whether the column accepts every value that its parameter does.

@@ -73,6 +73,7 @@ func (claimVerb) write(w *writer) {
 // takeClaim sets the column of a claim if the row is available.
 func (w *writer) takeClaim(available string) {
 	name, from := w.quote(w.column.Name), operand{constant: w.from}
+	w.reserve = append(w.reserve, w.lockParents(map[string]string{w.column.Name: w.value(w.column, w.to)})...)
 	set := w.update([]string{name + " = " + w.value(w.column, w.to)}, append(w.tests, available)...)
 	w.require(set, refusal{codeTaken, "the " + w.table.Name + " is taken"})
 	w.requireStored(w.equals(w.column, w.to))
@@ -88,6 +89,7 @@ func (w *writer) watchClaim() {
 	}
 	// An earlier claim of the same branch may have just reported this one, which has freed the column on purpose.
 	if slices.ContainsFunc(w.file.onTable(w.table), w.mayFree) {
+		w.sharesRow = true
 		subject := "(SELECT " + w.subject() + " FROM " + w.qualified(w.table) + w.whereLater() + ")"
 		w.confirm = append(w.confirm, w.tolerant("DELETE FROM "+w.IncidentTable()+ofBranch()+" AND subject = "+subject, 0))
 	}

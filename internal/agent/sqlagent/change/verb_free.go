@@ -17,7 +17,12 @@ func (freeVerb) profile() profile {
 	}
 }
 
-func (freeVerb) check(c *compiler, ch *change) error { return c.checkSubtracting(ch) }
+func (freeVerb) check(c *compiler, ch *change) error {
+	if ch.table.DeniesLocks {
+		return fmt.Errorf("the agent's account cannot lock rows of %s: grant it UPDATE on the whole table", ch.table.Name)
+	}
+	return c.checkSubtracting(ch)
+}
 
 func (v freeVerb) locks(c *compiler, ch *change) []lock { return c.counterLock(v, ch) }
 

@@ -107,7 +107,8 @@ func (insertVerb) locks(c *compiler, ch *change) []lock {
 }
 
 func (insertVerb) write(w *writer) {
-	text := w.insertion(nil)
+	text, before := w.insertion(nil)
+	w.reserve = append(w.reserve, before...)
 	duplicate := refusal{codeDuplicate, "the " + w.table.Name + " already exists"}
 	if clause := w.skipDuplicates(w.table); clause != "" {
 		text += clause

@@ -45,6 +45,7 @@ type writer struct {
 
 	tests []string // the conditions that the row has passed so far, apart from its key
 
+	sharesRow bool      // a DELETE of the confirm has a subquery of the row; see row_locks.go
 	keepsFact bool      // the reserve writes one
 	found     []*Column // the primary key, if that fact has it
 }
@@ -57,8 +58,9 @@ func (c *compiler) write(ch *change, out *reservation) *writer {
 		w.writeHeld()
 	} else {
 		ch.verb.write(w)
-		w.dropFacts()
 	}
+	w.lockByKeyFirst()
+	w.dropFacts()
 	return w
 }
 

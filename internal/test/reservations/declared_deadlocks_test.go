@@ -1,0 +1,98 @@
+//go:build integration
+
+package reservations
+
+import (
+	"crypto/rand"
+	"strings"
+	"testing"
+)
+
+// oneRowUpdateNeverDeadlocks stops a phase between two operations on one row, and lets the application's UPDATE queue for that row.
+func oneRowUpdateNeverDeadlocks(t *testing.T, d *database) {
+	d.exec("CREATE TABLE wallet (id int PRIMARY KEY, cents int NOT NULL, owner int)", "INSERT INTO wallet VALUES (1, 100, NULL)",
+		"CREATE TABLE card (id int PRIMARY KEY, code int NOT NULL UNIQUE, cents int NOT NULL)", "INSERT INTO card VALUES (1, 7, 100)",
+		"CREATE TABLE entry (id serial, wallet int, code int, FOREIGN KEY (wallet) REFERENCES wallet (id), FOREIGN KEY (code) REFERENCES card (code))",
+		"CREATE TABLE sale (id int PRIMARY KEY, wallet int, FOREIGN KEY (wallet) REFERENCES wallet (id))", "INSERT INTO sale VALUES (1, NULL)",
+		"CREATE TABLE gate (id int PRIMARY KEY, n int NOT NULL)", "INSERT INTO gate VALUES (1, 100)")
+	const file = `
+operations:
+  pay: {changes: [{take: wallet.cents, by: id, amount: 1}, {append: entry, values: {id: wallet}}]}
+  fund: {give: wallet.cents, by: id, amount: 1}
+  own: {claim: wallet.owner, by: id, to: 1, hold: 1h}
+  sell: {insert: sale, values: {sale: id, id: wallet}}
+  assign: {claim: sale.wallet, by: id, to: 1}
+  load: {give: card.cents, by: code, amount: 1}
+  spend: {changes: [{take: card.cents, by: code, amount: 1}, {append: entry, values: code}]}
+  gate: {changes: [{take: gate.n, by: id, amount: 1}, {give: gate.n, by: id, amount: 1}]}
+`
+	const (
+		pay, fund, gate  = `{"op":"pay","id":1}`, `{"op":"fund","id":1}`, `{"op":"gate","id":1}`
+		onWallet, onCard = "UPDATE wallet SET cents = cents + 5 WHERE id = 1", "UPDATE card SET cents = cents + 5 WHERE code = 7"
+	)
+	first := d.start(file)
+	second := d.start(file) // it ends the reservations of the first outside its groups, which would not wait
+	for _, c := range []struct {
+		payloads  []string
+		inReserve bool
+		update    string
+	}{
+		{[]string{pay, gate, fund}, false, onWallet},
+		{[]string{`{"op":"own","id":1}`, gate, fund}, false, onWallet},
+		{[]string{`{"op":"load","code":7}`, gate, `{"op":"spend","code":7}`}, false, onCard},
+		{[]string{`{"op":"sell","sale":2,"id":1}`, gate, pay}, true, onWallet},
+		{[]string{`{"op":"assign","id":1}`, gate, pay}, true, onWallet},
+	} {
+		first.rollBack(first.accepts(c.payloads...)) // so that no rehearsal remains
+		call := prepare(c.payloads...)
+		phase := func() { first.vote(call, "yes") }
+		if !c.inReserve {
+			phase()
+			phase = func() { second.commit(call) }
+		}
+		closed, err := d.db.Begin()
+		must(t, err)
+		_, err = closed.Exec("SELECT 1 FROM gate FOR UPDATE")
+		must(t, err)
+		ended, updated := make(chan struct{}), make(chan error, 1)
+		go func() { phase(); close(ended) }()
+		d.awaitStatement("gate")
+		go func() { _, err := d.db.Exec(c.update); updated <- err }()
+		d.awaitStatement("cents + 5")
+		must(t, closed.Commit())
+		if err := <-updated; err != nil {
+			t.Errorf("beside %s: %v", c.payloads, err)
+		}
+		<-ended
+		if c.inReserve {
+			first.rollBack(call)
+		}
+	}
+}
+
+// columnPrivilegesSuffice covers an account to which MySQL denies SELECT … FOR UPDATE.
+func columnPrivilegesSuffice(_ *testing.T, d *database) {
+	d.exec("CREATE TABLE card (id int PRIMARY KEY, code int NOT NULL UNIQUE, cents int NOT NULL)", "INSERT INTO card VALUES (1, 7, 100)",
+		"CREATE TABLE entry (id serial, code int, FOREIGN KEY (code) REFERENCES card (code))")
+	const file = "operations: {spend: {changes: [{take: card.cents, by: code}, {append: entry, values: code}]}}"
+	d.start(file).stop() // creates the agent's tables
+	d.useRole("SELECT, UPDATE (cents), TRIGGER ON card", "SELECT, INSERT, TRIGGER ON entry")
+	in := d.start(file)
+	in.rollBack(in.accepts(`{"op":"spend","code":7,"amount":1}`))
+	in.commits(`{"op":"spend","code":7,"amount":30}`)
+	d.expect("SELECT concat(cents, ' ', (SELECT count(*) FROM entry)) FROM card", "70 1")
+}
+
+// useRole makes later agents log in with a role that has only the given privileges, and those on the agent's tables.
+func (d *database) useRole(privileges ...string) {
+	role := "r" + strings.ToLower(rand.Text()[:10])
+	account := d.either(role, role+"@'127.0.0.1'")
+	d.exec("CREATE USER " + account)
+	for _, table := range []string{"assent_outcome", "assent_watermark", "assent_cluster", d.factTable(), d.incidentTable()} {
+		privileges = append(privileges, "SELECT, INSERT, UPDATE, DELETE ON "+table)
+	}
+	for _, privilege := range privileges {
+		d.exec("GRANT " + privilege + " TO " + account)
+	}
+	d.dsn = strings.Replace(d.dsn, d.either("postgres@", "app@"), role+"@", 1)
+}
