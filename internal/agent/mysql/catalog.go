@@ -45,7 +45,7 @@ func (r *tableReading) read(ctx context.Context, name change.TableName) error {
 	}
 	steps := []func(context.Context) error{
 		r.requireAllColumns, r.readColumns, r.readIndexes, r.readChecks, r.readForeignKeys, r.readPartitions, r.readTriggers,
-		r.readClockZone, r.readLockPrivilege,
+		r.readClockZone, r.readLockPrivilege, r.readParentPrivileges,
 	}
 	for _, read := range steps {
 		switch err := read(ctx); {
@@ -280,6 +280,24 @@ func (r *tableReading) readForeignKeys(ctx context.Context) error {
 		key.Columns = append(key.Columns, row[1])
 	}
 	return err
+}
+
+// readParentPrivileges sets ParentIsReadable. Unlike a query of the parent, information_schema does not wait for its locks.
+func (r *tableReading) readParentPrivileges(ctx context.Context) error {
+	literal := func(text string) string { return string(appendString(nil, []byte(text))) }
+	for i, k := range r.table.Constraints {
+		isNullableKey := func(c change.Column) bool { return c.Nullable && slices.Equal(k.Columns, []string{c.Name}) }
+		if k.Kind != change.ForeignKey || !slices.ContainsFunc(r.table.Columns, isNullableKey) {
+			continue
+		}
+		rows, err := r.query(ctx, "SELECT 1 FROM information_schema.columns WHERE table_schema = "+literal(k.Parent.Schema)+
+			" AND table_name = "+literal(k.Parent.Name)+" AND column_name = "+literal(k.ParentColumns[0])+" AND FIND_IN_SET('select', privileges)")
+		if err != nil {
+			return err
+		}
+		r.table.Constraints[i].ParentIsReadable = len(rows) > 0
+	}
+	return nil
 }
 
 // catchAll matches the description of a partition that takes all rows that the others do not.

@@ -57,15 +57,16 @@ WITH RECURSIVE spelled AS (
       AND d.refclassid = 'pg_catalog.pg_proc'::regclass AND p.provolatile <> 'i') AS unstable
   FROM pg_catalog.pg_constraint k
   WHERE (contype = 'c' OR contype = 'n' AND NOT convalidated) AND (conrelid IN (SELECT oid FROM family) OR contypid IN (SELECT type FROM typed))
-), constraints ("Name", "Kind", "Columns", "Expression", "Unverified", "Unstable", "Parent", "ParentColumns", "NullsCollide") AS (
+), constraints ("Name", "Kind", "Columns", "Expression", "Unverified", "Unstable", "Parent", "ParentColumns", "NullsCollide", "ParentIsReadable") AS (
   SELECT relname, 'unique index', columns, concat_ws(' ', pg_get_expr(indexprs, indrelid), pg_get_expr(indpred, indrelid)),
-    false, false, NULL::json, NULL::name[], (to_jsonb(indexes) -> 'indnullsnotdistinct')::boolean -- since PostgreSQL 15
+    false, false, NULL::json, NULL::name[], (to_jsonb(indexes) -> 'indnullsnotdistinct')::boolean, -- since PostgreSQL 15
+    NULL::boolean
   FROM indexes
   UNION ALL
-  SELECT conname, 'check constraint', NULL, pg_get_expr(conbin, conrelid), NOT convalidated, unstable, NULL, NULL, NULL
+  SELECT conname, 'check constraint', NULL, pg_get_expr(conbin, conrelid), NOT convalidated, unstable, NULL, NULL, NULL, NULL
   FROM checks WHERE conrelid <> 0
   UNION ALL
-  SELECT conname, 'domain constraint', ARRAY[c.attname], pg_get_expr(conbin, 0), NOT convalidated, unstable, NULL, NULL, NULL
+  SELECT conname, 'domain constraint', ARRAY[c.attname], pg_get_expr(conbin, 0), NOT convalidated, unstable, NULL, NULL, NULL, NULL
   FROM checks JOIN typed c ON c.type = contypid
   UNION ALL
   SELECT conname, 'foreign key',
@@ -76,14 +77,16 @@ WITH RECURSIVE spelled AS (
       FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = confrelid),
     ARRAY(SELECT attname FROM pg_catalog.pg_attribute WHERE attrelid = confrelid AND attnum = ANY (confkey)
       ORDER BY array_position(confkey, attnum)),
-    NULL
+    NULL,
+    (SELECT has_column_privilege(c.oid, confkey[1], 'SELECT') AND has_schema_privilege(c.relnamespace, 'USAGE') AND NOT row_security_active(c.oid)
+      FROM pg_catalog.pg_class c WHERE c.oid = confrelid)
   FROM pg_catalog.pg_constraint WHERE contype = 'f' AND conparentid = 0 AND conrelid IN (SELECT oid FROM family)
   UNION ALL
   SELECT conname, 'incoming foreign key',
-    ARRAY(SELECT attname FROM pg_catalog.pg_attribute WHERE attrelid = confrelid AND attnum = ANY (confkey)), NULL, false, false, NULL, NULL, NULL
+    ARRAY(SELECT attname FROM pg_catalog.pg_attribute WHERE attrelid = confrelid AND attnum = ANY (confkey)), NULL, false, false, NULL, NULL, NULL, NULL
   FROM pg_catalog.pg_constraint WHERE contype = 'f' AND conparentid = 0 AND confrelid IN (SELECT oid FROM family)
   UNION ALL
-  SELECT a.attname, 'generated column', NULL, pg_get_expr(d.adbin, d.adrelid), false, false, NULL, NULL, NULL
+  SELECT a.attname, 'generated column', NULL, pg_get_expr(d.adbin, d.adrelid), false, false, NULL, NULL, NULL, NULL
   FROM pg_catalog.pg_attrdef d JOIN pg_catalog.pg_attribute a ON a.attrelid = d.adrelid AND a.attnum = d.adnum
   WHERE a.attgenerated <> '' AND d.adrelid IN (SELECT oid FROM family)
 ), shares AS ( -- the part of all values that each hash partition takes

@@ -33,6 +33,7 @@ var holdCases = cases{
 	"holds are not lost with their row":     holdsAreNotLostWithTheirRow,
 	"holds outlive a key's type":            holdsOutliveKeysType,
 	"holds that are stranded are reported":  strandedHoldsAreReported,
+	"holds outlive their value's parent":    holdsOutliveTheirValuesParent,
 	"holds model":                           holdsModel,
 }
 

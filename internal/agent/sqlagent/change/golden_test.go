@@ -71,7 +71,9 @@ func goldenTables(d Dialect) map[TableName]*Table {
 		return c
 	}
 	refers := func(name, child, parent, key string) Constraint {
-		return Constraint{Name: name, Kind: ForeignKey, Columns: []string{child}, Parent: TableName{"shop", parent}, ParentColumns: []string{key}}
+		return Constraint{
+			Name: name, Kind: ForeignKey, Columns: []string{child}, Parent: TableName{"shop", parent}, ParentColumns: []string{key}, ParentIsReadable: true,
+		}
 	}
 	tables := map[TableName]*Table{}
 	add := func(name string, keys [][]string, columns []Column, constraints ...Constraint) {

@@ -1,6 +1,7 @@
 package change
 
 import (
+	"fmt"
 	"strings"
 
 	"github.com/assent-tx/assent/internal/fault/mutant"
@@ -49,9 +50,21 @@ func (h holdWriter) claim() {
 		return h.anyRows(h.updateSet([]string{name + " = " + value}, h.version != nil) + h.whereLater(h.equals(h.column, h.to), condition))
 	}
 	h.cancelWith("SELECT 1 FROM " + h.qualified(h.table) + h.whereLater()) // a row that is gone may only have another key
-	h.cancel = append(h.cancel,
-		restore(h.value(h.column, from), wasFree),
-		restore(h.ofHold(h.decode("held_value", 0, h.column)), h.ofHold("intact")))
+	h.cancel = append(h.cancel, restore(h.value(h.column, from), wasFree), restore(h.restorable(), h.ofHold("intact")))
+}
+
+// restorable returns the held value, which a cancel writes back. Once a reserve has overwritten that value, a foreign key no longer
+// keeps the application from deleting its parent. The result is then NULL, which frees the row: such a claim is always from null.
+func (h holdWriter) restorable() string {
+	value := h.ofHold(h.decode("held_value", 0, h.column))
+	for _, k := range h.file.constraintsOn(h.table, h.column) {
+		if k.Kind == ForeignKey && k.ParentIsReadable {
+			key, parent := h.quote(k.ParentColumns[0]), h.qualified(&Table{Schema: k.Parent.Schema, Name: k.Parent.Name})
+			// MySQL lets a write read its own table only through a derived one, and the parent may be that table.
+			value = fmt.Sprintf("(SELECT %s FROM (SELECT %[1]s FROM %s WHERE %[1]s = %[3]s LIMIT 1) parent)", key, parent, value)
+		}
+	}
+	return value
 }
 
 // noteIntact records whether the column of a claim still has the value that its hold stands for.

@@ -105,6 +105,8 @@ type Constraint struct {
 
 	Parent        TableName // of a ForeignKey
 	ParentColumns []string
+	// ParentIsReadable is true if the agent's role sees every row's parent column. It is known only for a key of one nullable column.
+	ParentIsReadable bool
 }
 
 // Trigger is an enabled trigger of the application.
