@@ -66,7 +66,7 @@ func freeStopsShort(t *testing.T, d *database) {
 	d.exec("UPDATE shelf SET amount = 1 WHERE kind = 1") // less than is held
 	inOnePhase := prepare(onShelf("cancel", "a", 1))
 	inOnePhase.OnePhase = true
-	in.vote(inOnePhase, "committed")
+	in.vote(inOnePhase, "yes")
 	d.expectShelf(1)
 
 	d.exec("DELETE FROM " + d.holdTable())
