@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -38,6 +39,7 @@ func TestReservationsGuide(t *testing.T) {
 		{"ledger", "wallet", "(1), (2)"},
 		{"wallets", "wallet_entry", ""},
 		{"warehouse", "stock", "(1, 7, 3)"},
+		{"coupons", "coupon", "('X7', 50, 99999999999), ('old', 50, 1)"},
 	} {
 		schema, operations := reservationRecipe(t, s.table)
 		expectRows(ctx, t, server, "postgres", "CREATE DATABASE "+s.service, "")
@@ -48,7 +50,7 @@ func TestReservationsGuide(t *testing.T) {
 		expectRows(ctx, t, server, s.service, schema+rows, "")
 		startDeclaredAgent(t, dir, "postgres", s.service, server.DSN(s.service), operations, proc.URL)
 	}
-	registered(ctx, t, proc, []string{"customers", "merchants", "stock", "seats", "ledger", "wallets", "warehouse"})
+	registered(ctx, t, proc, []string{"customers", "merchants", "stock", "seats", "ledger", "wallets", "warehouse", "coupons"})
 	client, err := assent.New(assent.Config{Endpoints: []string{proc.URL}})
 	if err != nil {
 		t.Fatal(err)
@@ -141,6 +143,27 @@ func TestReservationsGuide(t *testing.T) {
 		refuses(t, "would exceed its limit", allocate)
 		commits(t, declaredCall("warehouse", `{"op":"deliver","warehouse":1,"item":7,"amount":1}`))
 		commits(t, allocate)
+		for range 2 {
+			post(ctx, t, proc, "/v1/transactions", blocks(t, reservationsGuide, "json", "cancellation")[0])
+		}
+		if err := proc.Settled(ctx); err != nil {
+			t.Fatal(err)
+		}
+		commits(t, allocate)
+		expectRows(ctx, t, server, "warehouse", "SELECT allocated FROM stock", "4")
+	})
+	t.Run("coupon", func(t *testing.T) {
+		_, edited := reservationRecipe(t, "coupon")
+		printed := regexp.MustCompile(`(?m)^.*# added\n`).ReplaceAllString(edited, "")
+		file := filepath.Join(t.TempDir(), "operations.yaml")
+		replaceFile(t, file, "operations: {spend: {take: coupon.cents, by: code}}")
+		command(ctx, t, build(t), printed, "agent", "postgres", "--check", "--dsn", server.DSN("coupons"), "--operations", file)
+		checkExamples(t, "coupons", "coupon")
+		const spend = `{"op":"spend","code":%q,"amount":30}`
+		refuses(t, "has expired", declaredCall("coupons", spend, "old"))
+		refuses(t, "insufficient balance", unpaid(declaredCall("coupons", spend, "X7"))...)
+		commits(t, declaredCall("coupons", spend, "X7"))
+		expectRows(ctx, t, server, "coupons", "SELECT sum(cents) FROM coupon", "70")
 	})
 	t.Run("sale", func(t *testing.T) {
 		const buy = `{"op":"buy","item":1,"buyer":%d}`
@@ -193,7 +216,7 @@ func reservationRecipe(t *testing.T, table string) (schema, operations string) {
 	t.Helper()
 	holds := map[string]string{
 		"account": "account.balance", "item": "item.available", "seat": "seat/{", "wallet": "wallet/{",
-		"wallet_entry": "wallet_entry", "stock": "stock.allocated",
+		"wallet_entry": "wallet_entry", "stock": "stock.allocated", "coupon": "coupon/{",
 	}[table]
 	creates := cmp.Or(map[string]string{"wallet": "entry"}[table], table) // two recipes have a wallet
 	return blocks(t, reservationsGuide, "sql", "CREATE TABLE "+creates)[0], blocks(t, reservationsGuide, "yaml", holds)[0]
