@@ -154,7 +154,7 @@ func TestReservationsGuide(t *testing.T) {
 	})
 	t.Run("coupon", func(t *testing.T) {
 		_, edited := reservationRecipe(t, "coupon")
-		printed := regexp.MustCompile(`(?m)^.*# added\n`).ReplaceAllString(edited, "")
+		printed := regexp.MustCompile(`(?m)^ *# Added:\n(?: *example: .*\n|(?:.*\n){3})`).ReplaceAllString(edited, "")
 		file := filepath.Join(t.TempDir(), "operations.yaml")
 		replaceFile(t, file, "operations: {spend: {take: coupon.cents, by: code}}")
 		command(ctx, t, build(t), printed, "agent", "postgres", "--check", "--dsn", server.DSN("coupons"), "--operations", file)

@@ -58,7 +58,7 @@ operations:
 		fallbacks := first.counter("group_fallbacks")
 		go func() { phase(); close(ended) }()
 		eventually(t, "the call runs alone", func() bool { return !c.inReserve || first.counter("group_fallbacks") > fallbacks })
-		d.awaitStatement("gate")
+		d.awaitStatement("gate_ SET")
 		go func() { _, err := d.db.Exec(c.update); updated <- err }()
 		d.awaitStatement("cents + 5")
 		must(t, closed.Commit())

@@ -92,17 +92,17 @@ func freeSeesHoldsAfterItsLock(t *testing.T, d *database) {
 	}
 	committed := make(chan struct{})
 	go func() { in.commit(canceled); close(committed) }()
-	d.awaitStatement("shelf")
+	d.awaitStatement("shelf_ WHERE")
 	must(t, expiry.Commit())
 	<-committed
 	d.expectShelf(0)
 	d.expect("SELECT count(*) FROM "+d.incidentTable(), "0")
 }
 
-// awaitStatement waits until a statement in this database that contains some text waits for a row.
-func (d *database) awaitStatement(text string) {
+// awaitStatement waits until a statement in this database waits for a row. The pattern is a part of its text, for LIKE.
+func (d *database) awaitStatement(pattern string) {
 	d.t.Helper()
 	waiting := d.either("SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock' AND query",
 		"SELECT count(*) FROM information_schema.processlist WHERE db = DATABASE() AND id <> CONNECTION_ID() AND info")
-	eventually(d.t, "a statement waits", func() bool { return d.number(waiting+" LIKE '%"+text+"%'") > 0 })
+	eventually(d.t, "a statement waits", func() bool { return d.number(waiting+" LIKE '%"+pattern+"%'") > 0 })
 }

@@ -158,12 +158,22 @@ var mysqlRules = []rule{
 	{"n bigint unsigned", "", takeN, ""},
 }
 
-// rejections checks all rules in one file, so it also shows that an operation's problem does not affect the others.
+// rulesPerFile keeps one check well within its timeout, even on a busy machine.
+const rulesPerFile = 20
+
+// rejections checks many rules in each file, so it also shows that an operation's problem does not affect the others.
 func rejections(t *testing.T, d *database) {
 	rules := slices.Concat(commonRules, map[string][]rule{"postgres": postgresRules, "mysql": mysqlRules}[d.kind])
+	for first := 0; first < len(rules); first += rulesPerFile {
+		checkRules(t, d, rules[first:min(first+rulesPerFile, len(rules))], first)
+	}
+}
+
+// checkRules numbers the tables of the rules from first.
+func checkRules(t *testing.T, d *database, rules []rule, first int) {
 	file := "operations:\n"
 	for i := range rules {
-		named := strings.NewReplacer("@", fmt.Sprint("t", i)).Replace
+		named := strings.NewReplacer("@", fmt.Sprint("t", first+i)).Replace
 		r := &rules[i]
 		r.declaration, r.want = named(r.declaration), named(r.want)
 		d.exec(named("CREATE TABLE @ (id int PRIMARY KEY, " + r.columns + ")"))
