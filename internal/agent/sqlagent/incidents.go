@@ -78,10 +78,10 @@ func (c *Catalog) readIncidents(ctx context.Context) (map[string]string, error) 
 	if usable, err := c.facts.Usable(ctx, false); !usable {
 		return nil, err
 	}
-	placeholder := map[Dialect]string{PostgreSQL: "$1", MySQL: "?"}[c.dialect]
+	dialect := c.dialect.ofChanges()
 	rows, err := c.facts.DB.QueryContext(ctx, fmt.Sprintf(
 		"SELECT txn, kind, subject FROM %s WHERE service = %s ORDER BY txn, operation, part LIMIT %d",
-		c.dialect.ofChanges().IncidentTable(), placeholder, maxListedIncidents), c.service)
+		dialect.IncidentTable(), dialect.Placeholder(1), maxListedIncidents), c.service)
 	if err != nil {
 		return nil, err
 	}

@@ -12,6 +12,7 @@ const cancellations = `
 operations:
   allocate: {use: shelf.amount, by: name, max: quantity, hold: 1h, version: v}
   cancel: {free: shelf.amount, by: name, version: v, touch: seen}
+  amend: {hold: 1h, changes: [{use: shelf.amount, by: name, max: quantity, version: v}, {free: shelf.amount, by: name, amount: old, version: v}]}
 `
 
 // withShelves creates a table that shares the names of some columns with the table of holds.
@@ -50,6 +51,10 @@ func freeReversesUse(t *testing.T, d *database) {
 	in.commits(onShelf("allocate", "moved", 6))
 	in.commits(onShelf("cancel", "moved", 10))
 	d.expectShelf(0)
+
+	in.commits(onShelf("allocate", "moved", 2), holdOnShelf("moved", 3))
+	in.commits(`{"op":"amend.keep","hold":"cart","name":"moved","amount":1,"old":2}`) // the hold that it ends no longer counts
+	d.expectShelf(1)
 	d.expect("SELECT (SELECT count(*) FROM "+d.factTable()+") + (SELECT count(*) FROM "+d.incidentTable()+")", "0")
 }
 

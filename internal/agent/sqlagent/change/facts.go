@@ -120,7 +120,7 @@ func (w *writer) keepFacts(conditions ...string) {
 func (w *writer) dropFacts() {
 	if w.keepsFact {
 		drop := w.tolerant("DELETE"+w.fromFact(), 1)
-		w.afterConfirms, w.cancel = []statement{drop}, append(w.cancel, drop)
+		w.afterConfirms, w.cancel = append(w.afterConfirms, drop), append(w.cancel, drop)
 	}
 }
 

@@ -60,6 +60,9 @@ func (c *compiler) write(ch *change, out *reservation) *writer {
 		ch.verb.write(w)
 	}
 	w.lockByKeyFirst()
+	if ch.operation.variant == keeping && ch.meetsHolds && ch.counts() { // it must not count the holds that its operation deletes
+		w.confirm, w.afterConfirms = nil, w.confirm
+	}
 	w.dropFacts()
 	return w
 }
