@@ -20,12 +20,12 @@ func (s *Snapshot) operationsExposed() (all []Finding) {
 	return all
 }
 
-// rowsDisturbed reports the transactions whose rows another writer changed before they ended.
+// rowsDisturbed reports the transactions whose rows another writer changed before they ended, or whose free stopped short.
 func (s *Snapshot) rowsDisturbed() (all []Finding) {
 	for _, i := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.Incidents }) {
 		all = append(all, Finding{
 			Kind: RowDisturbed, Severity: Warning, Subject: i.Service, Said: i.Error,
-			Cause:       fmt.Sprintf("another writer has changed the undecided rows of %s at %s", count(i.Count, "transaction"), i.Service),
+			Cause:       fmt.Sprintf("%s at %s found an unexpected value in a row", count(i.Count, "transaction"), i.Service),
 			Affected:    []Affected{{Text: "The data may not match the outcome of " + joinNames(i.Names) + "."}},
 			NotAffected: "Other transactions. These have ended, and hold no keys.",
 			Outlook:     "The agent reports each incident until you delete it.",
@@ -37,7 +37,8 @@ func (s *Snapshot) rowsDisturbed() (all []Finding) {
 				},
 				{
 					Case:   "It keeps happening",
-					Advice: "Find the program that saves whole rows. If it locks optimistically, add version to the declared change.",
+					Advice: "Find the program that saves whole rows. If it locks optimistically, add version to the declared change. " +
+						"If a free stopped short, give each cancellation an idempotency key.",
 				},
 			},
 		})
