@@ -36,7 +36,7 @@ func (s *Snapshot) rowsDisturbed() (all []Finding) {
 						"Correct the row, and then delete its incident.",
 				},
 				{
-					Case:   "It keeps happening",
+					Case: "It keeps happening",
 					Advice: "Find the program that saves whole rows. If it locks optimistically, add version to the declared change. " +
 						"If a free stopped short, give each cancellation an idempotency key.",
 				},
