@@ -91,16 +91,22 @@ func TestFollowingTheAdviceBalancesTheBooksAfterADatabaseRestore(t *testing.T) {
 		orders             string
 	}{
 		"one database": {
-			[]string{"payments"}, []string{"payments has lost 1 commit", "payments holds 2 prepared"},
-			map[string]string{"o2": "commit", "o3": "commit", "o4": "repeat"}, "o1 o2 o3 o4",
+			[]string{"payments"},
+			[]string{"payments has lost 1 commit", "payments holds 2 prepared"},
+			map[string]string{"o2": "commit", "o3": "commit", "o4": "repeat"},
+			"o1 o2 o3 o4",
 		},
 		"the orders and the money": {
-			[]string{"shop", "payments"}, []string{"shop has lost 2 commits", "payments holds 2 prepared", "local commit is lost"},
-			map[string]string{"o2": "commit", "o3": "cancel reverse", "o4": "reverse"}, "o1 o2",
+			[]string{"shop", "payments"},
+			[]string{"shop has lost 2 commits", "payments holds 2 prepared", "local commit is lost"},
+			map[string]string{"o2": "commit", "o3": "cancel reverse", "o4": "reverse"},
+			"o1 o2",
 		},
 		"a server with all three": {
-			shopServices, []string{"shop has lost 2 commits", "payments holds 2 prepared", "local commit is lost"},
-			map[string]string{"o2": "commit", "o3": "cancel review", "o4": "review"}, "o1 o2",
+			shopServices,
+			[]string{"shop has lost 2 commits", "payments holds 2 prepared", "local commit is lost"},
+			map[string]string{"o2": "commit", "o3": "cancel review", "o4": "review"},
+			"o1 o2",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
