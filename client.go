@@ -67,7 +67,7 @@ type Config struct {
 	// if 64 requests are pending. Close the client before the program exits.
 	ReturnEarly bool
 	// ReserveFirstLimit bounds the calls of ReserveFirst that have submitted and lack a connection, for each deciding
-	// service. Further calls wait before they submit. Keep it well above the size of the pool. Default: 256.
+	// service. Further calls wait before they submit. Keep it well above the size of the pool. Default: 128.
 	ReserveFirstLimit int
 }
 

@@ -79,7 +79,7 @@ func WorkPgx[Tag any, T pgxTx[Tag]](
 //
 // A call that runs out of time has committed nothing, and returns one of these errors:
 //
-//   - *Error with ReasonOverloaded: until ctx's deadline, Config.ReserveFirstLimit other calls lacked a connection.
+//   - *Error with ReasonOverloaded: until ctx's deadline, too many other calls lacked a connection (see Config.ReserveFirstLimit).
 //   - *AbortedError with "NO_CONNECTION": the pool took three quarters of the idle timeout, or until ctx's deadline.
 //   - *AbortedError with ReasonIdleTimeout: the function outlasted the idle timeout.
 //
@@ -140,8 +140,8 @@ func (l *firstCall) markWork(ctx context.Context, cancel func()) (*Transaction, 
 	if !l.undecided {
 		return t, t.err()
 	}
-	slot.keep()
 	l.readyAt, l.allowed = time.Now(), got.timeForMark(l.work.IdleTimeout)
+	slot.keep(l.allowed)
 
 	marked := false
 	defer func() { // also if the function panics
@@ -152,7 +152,7 @@ func (l *firstCall) markWork(ctx context.Context, cancel func()) (*Transaction, 
 	if err := l.begin(ctx, cancel, slot); err != nil {
 		return nil, err
 	}
-	slot.free()
+	slot.connected()
 	if err := l.runWork(ctx, got); err != nil {
 		return nil, err
 	}
@@ -189,7 +189,8 @@ func (l *firstCall) begin(ctx context.Context, cancel func(), slot *slot) error 
 	switch {
 	case late, errors.Is(ctx.Err(), context.DeadlineExceeded):
 		message := fmt.Sprintf("no connection to the database was free within %v, so nothing is committed: "+
-			"enlarge the pool, or lower Config.ReserveFirstLimit", time.Since(l.readyAt).Round(time.Millisecond))
+			"enlarge the pool, lower Config.ReserveFirstLimit, or move the call out of a transaction that holds a connection",
+			time.Since(l.readyAt).Round(time.Millisecond))
 		return l.abortWith(reasonNoConnection, message, context.DeadlineExceeded)
 	case err != nil:
 		return fmt.Errorf("begin the local transaction: %w", err)

@@ -16,19 +16,20 @@ import (
 //   - A call takes a slot before it submits, and frees it when it has a connection or fails.
 //   - A submission that is stuck frees its slot, so that a hung service or a hot key does not hold up other calls.
 //     When the response arrives, the call counts again, even above the limit.
+//   - A call that waits long for its connection lowers the limit to what the pool has served. Each call that gets its
+//     connection promptly raises the limit by one again.
 //   - Free slots go alternately to the oldest and the newest waiter. No call starves, and a new call does not queue
 //     behind a whole backlog that is bound for a hung service.
 
 const (
-	defaultReserveFirstLimit = 256
+	defaultReserveFirstLimit = 128
 	// slowSubmission is the interval at which a submission without a response is tested for being stuck.
 	slowSubmission = 250 * time.Millisecond
-	// maxStuckInSilence is a multiple of the limit. By default, the calls in flight can then exceed the 1,000 waiters
-	// beyond which the coordinator rejects calls for a hot key at once.
-	maxStuckInSilence = 3
 	// maxPoolWaiters bounds the calls that wait inside the pool. The others queue in order of arrival. database/sql gives
-	// each free connection to a random waiter, so among hundreds some would expire although the pool keeps up.
+	// each free connection to a random waiter, so among many some would expire although the pool keeps up.
 	maxPoolWaiters = 32
+	// slotsPerPoolWaiter makes that bound tighter while the limit is lowered, because bad luck costs more time in a slow pool.
+	slotsPerPoolWaiter = 32
 )
 
 // reserveLimits has a reserveLimit for each deciding service.
@@ -40,20 +41,24 @@ type reserveLimits struct {
 func (r *reserveLimits) of(service string) *reserveLimit {
 	limit, ok := r.byService.Load(service)
 	if !ok {
-		limit, _ = r.byService.LoadOrStore(service, &reserveLimit{size: r.size, poolWaiters: make(chan struct{}, maxPoolWaiters)})
+		limit, _ = r.byService.LoadOrStore(service, &reserveLimit{size: r.size, current: r.size})
 	}
 	return limit.(*reserveLimit) //nolint:forcetypeassert // the map has nothing else
 }
 
 type reserveLimit struct {
-	size        int
-	poolWaiters chan struct{} // a semaphore
+	size int
 
 	mu         sync.Mutex
+	current    int // the limit that applies now, from 1 to size
 	counted    int
-	waiting    list.List // of *slot, oldest first; empty unless counted >= size
+	waiting    list.List // of *slot, oldest first; empty unless counted >= current
 	newestNext bool
-	stuck      int // submissions that have freed their slots, and still lack a response
+	inPool     int
+	beforePool list.List // of chan struct{}, oldest first
+	submitted  int64     // numbers the submissions
+	lastMarked int64     // the highest number that has got its mark
+	served     int64     // how many calls have got a connection
 	// quickest is the time from a submission to its mark. A slower mark replaces it only after slowSubmission, so that
 	// the test of every slot sees it.
 	quickest   time.Duration
@@ -65,13 +70,22 @@ type reserveLimit struct {
 type slot struct {
 	limit   *reserveLimit
 	granted chan struct{}
+	number  int64
 	takenAt time.Time
 	slow    *time.Timer
 
 	// These are guarded by limit.mu.
 	counted   bool
-	stuck     bool
 	responded bool // or failed
+	tested    bool
+	// overtaken frees the slot at the next test. When a stalled service recovers, its backlog is overtaken for a moment,
+	// but is about to succeed.
+	overtaken bool
+
+	markedAt     time.Time
+	servedAtMark int64
+	// targetWait is a quarter of the allowed time. The limit can double before a longer wait shows, and calls expire at three quarters.
+	targetWait time.Duration
 }
 
 // take waits for a slot. The caller must free it.
@@ -98,6 +112,8 @@ func (l *reserveLimit) take(ctx context.Context) (*slot, error) {
 		s.count(false)
 		return nil, fmt.Errorf("assent: nothing was submitted: %w", err)
 	}
+	l.submitted++
+	s.number = l.submitted
 	s.takenAt, s.slow = time.Now(), time.AfterFunc(slowSubmission, s.freeIfStuck)
 	return s, nil
 }
@@ -111,39 +127,31 @@ func (l *reserveLimit) overloaded() *Error {
 	}
 }
 
-// freeIfStuck runs every slowSubmission until the submission has its response or has freed its slot.
+// freeIfStuck runs every slowSubmission until the submission has its response or has freed its slot. Age alone does not
+// show that it is stuck: if all calls are slow, further submissions would only join the queue.
 func (s *slot) freeIfStuck() {
 	l := s.limit
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	overtaken := s.number < l.lastMarked && time.Since(s.takenAt) >= 2*l.quickest // by a much quicker call
 	switch {
 	case s.responded:
-	case l.isStuck(time.Since(s.takenAt)):
-		s.stuck, l.stuckAt = true, time.Now()
-		l.stuck++
+	case time.Since(l.stuckAt) >= slowSubmission:
+		// One more call probes whether others would be quick. The newest is the least likely to belong to the backlog.
+		l.stuckAt, l.newestNext = time.Now(), true
+		s.count(false)
+	case s.overtaken, overtaken && !s.tested:
+		l.stuckAt = time.Now()
 		s.count(false)
 	default:
+		s.tested, s.overtaken = true, overtaken
 		s.slow.Reset(slowSubmission)
 	}
 }
 
-// isStuck judges a submission that has waited at least slowSubmission. Its age alone is not enough: if Assent is slow
-// for all calls, further submissions would only queue there until they time out. It requires mu.
-func (l *reserveLimit) isStuck(waited time.Duration) bool {
-	switch {
-	case time.Since(l.stuckAt) >= slowSubmission: // lets one more call find out whether others would be quick
-		return true
-	case waited < 2*l.quickest: // all calls are about this slow
-		return false
-	case time.Since(l.quickestAt) < 2*slowSubmission: // a much quicker call has just overtaken this one
-		return true
-	}
-	return l.stuck < maxStuckInSilence*l.size // no marks arrive, so one service may hang, or Assent may be swamped
-}
-
 // grant gives the free slots to waiters. It requires mu.
 func (l *reserveLimit) grant() {
-	for l.counted < l.size && l.waiting.Len() > 0 {
+	for l.counted < l.current && l.waiting.Len() > 0 {
 		next := l.waiting.Front()
 		if l.newestNext {
 			next = l.waiting.Back()
@@ -168,15 +176,32 @@ func (s *slot) count(counted bool) {
 	s.limit.grant()
 }
 
-// keep makes a call that has its mark count until free.
-func (s *slot) keep() {
+// keep makes a call that has its mark count until connected or free. The call has the allowed time to commit.
+func (s *slot) keep(allowed time.Duration) {
 	l := s.limit
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if took := time.Since(s.takenAt); took < l.quickest || time.Since(l.quickestAt) > slowSubmission {
 		l.quickest, l.quickestAt = took, time.Now()
 	}
+	l.lastMarked = max(l.lastMarked, s.number)
+	s.markedAt, s.servedAtMark, s.targetWait = time.Now(), l.served, allowed/4
 	s.respond(true)
+}
+
+// connected frees the slot of a call that has got its connection. After a long wait, the limit becomes the number of
+// calls that the pool serves within the target.
+func (s *slot) connected() {
+	l := s.limit
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.served++
+	next := l.current + 1
+	if waited := time.Since(s.markedAt); waited > s.targetWait {
+		next = int(float64(l.served-s.servedAtMark) * s.targetWait.Seconds() / waited.Seconds())
+	}
+	l.current = min(max(next, 1), l.size)
+	s.respond(false)
 }
 
 // free may be called more than once.
@@ -189,22 +214,46 @@ func (s *slot) free() {
 // respond requires limit.mu.
 func (s *slot) respond(counted bool) {
 	s.slow.Stop()
-	if s.stuck {
-		s.limit.stuck--
-	}
-	s.stuck, s.responded = false, true
+	s.responded = true
 	s.count(counted)
 }
 
 // inTurn calls connect when the call may wait inside the pool, unless ctx ends first.
 func (s *slot) inTurn(ctx context.Context, connect func() error) error {
+	l, turn := s.limit, make(chan struct{})
+	l.mu.Lock()
+	queued := l.beforePool.PushBack(turn)
+	l.admitToPool()
+	l.mu.Unlock()
+	defer func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		select {
+		case <-turn:
+			l.inPool--
+			l.admitToPool()
+		default:
+			l.beforePool.Remove(queued)
+		}
+	}()
 	select {
-	case s.limit.poolWaiters <- struct{}{}:
-		defer func() { <-s.limit.poolWaiters }()
+	case <-turn:
 	case <-ctx.Done():
 	}
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	return connect()
+}
+
+// admitToPool requires mu.
+func (l *reserveLimit) admitToPool() {
+	room := maxPoolWaiters
+	if l.current < l.size {
+		room = min(max(l.current/slotsPerPoolWaiter, 1), room)
+	}
+	for l.inPool < room && l.beforePool.Len() > 0 {
+		l.inPool++
+		close(l.beforePool.Remove(l.beforePool.Front()).(chan struct{})) //nolint:forcetypeassert // the list has nothing else
+	}
 }

@@ -67,7 +67,8 @@ func (l *firstCall) markOnPostgreSQL(ctx context.Context, mark string) error {
 	case state == "25P02":
 		return fmt.Errorf("%w: %w", errIgnoredByFunction, err)
 	case state == "AS011":
-		return fmt.Errorf("the function wrote nothing to the database; use Submit for operations without local work: %w", err)
+		return fmt.Errorf("the function wrote nothing to the database: check that it writes through the given transaction, not the pool, "+
+			"and that its write matched a row; use Submit only if there is no local work: %w", err)
 	case strings.HasPrefix(state, "23"):
 		return fmt.Errorf("check the deferred constraints: %w", err)
 	}

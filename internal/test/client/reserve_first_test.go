@@ -21,7 +21,7 @@ import (
 
 const (
 	poolSize     = 20
-	reserveLimit = 256                     // the default
+	reserveLimit = 128                     // the default
 	poolWait     = 7500 * time.Millisecond // three quarters of the default idle timeout
 	slowResponse = 250 * time.Millisecond  // after which a submission frees its slot
 )
@@ -140,6 +140,37 @@ func TestBurstReservesOnlyWhatThePoolCanStore(t *testing.T) {
 	})
 }
 
+// Quick calls just before the stall are no evidence that other calls get through during it.
+func TestStalledServiceDoesNotMultiplyTheLimit(t *testing.T) {
+	for _, earlier := range []int{0, 1} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newBusyShop(t)
+			s.burst(t, earlier, "bank", 0)
+			s.Answer("bank", s.queue(2*time.Second, 0))
+			s.burst(t, 1000, "bank", 900*time.Millisecond) // 22 a second, which is enough for the limit, but not for twice as many
+			s.callers.Wait()
+			wantCount(t, "committed", &s.committed, earlier+1000)
+		})
+	}
+}
+
+func TestSlowPoolLowersTheLimitUntilItRecovers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newBusyShop(t)
+		s.burst(t, 2000, "bank", 2*time.Second) // 10 a second, so some of the first calls must expire
+		time.Sleep(poolWait + time.Second)
+		expired := int(s.timedOut.Load())
+		s.callers.Wait()
+		wantCount(t, "committed", &s.committed, 2000-expired)
+
+		s.burst(t, reserveLimit, "bank", 0)
+		defer s.exhaust(t)()
+		s.reserved.Store(0)
+		s.burst(t, reserveLimit+1, "bank", 0)
+		wantCount(t, "reserved", &s.reserved, reserveLimit)
+	})
+}
+
 // queue returns an Answer that serves one call at a time after a stall. It refuses a call that would exceed the default timeout.
 func (s *busyShop) queue(stall, each time.Duration) assenttest.Answer {
 	var mu sync.Mutex
@@ -156,7 +187,7 @@ func (s *busyShop) queue(stall, each time.Duration) assenttest.Answer {
 	}
 }
 
-// If every submission gave up its slot after 250 ms, 1,024 a second would join a queue that serves 200.
+// If every submission gave up its slot after 250 ms, 512 a second would join a queue that serves 200.
 func TestBurstDoesNotFloodASlowCoordinator(t *testing.T) {
 	for _, stall := range []time.Duration{0, 3 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
@@ -183,7 +214,7 @@ func TestHotKeyDoesNotHoldUpOtherOrders(t *testing.T) {
 				var others sync.WaitGroup
 				for range 50 {
 					others.Go(func() {
-						// One slot each for the oldest and the newest waiter, whose quick mark then frees the rest.
+						// The newest waiter probes, and its quick mark then frees the other slots.
 						ctx, cancel := context.WithTimeout(t.Context(), 4*slowResponse)
 						defer cancel()
 						if _, err := s.Client.ReserveFirst(ctx, paying("bank"), s.work(0)); err != nil {
@@ -239,9 +270,12 @@ func TestHungServiceDoesNotHoldUpOtherOrders(t *testing.T) {
 func TestSlowSubmissionsCountAgainOnceTheyHaveReserved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newBusyShop(t)
-		release := s.exhaust(t)
 		s.Answer("hot", assenttest.Slow(time.Second, s.reserve))
 		s.burst(t, 2*reserveLimit, "hot", 0)
+		if _, err := s.Client.ReserveFirst(t.Context(), paying("mail"), s.work(0)); err != nil { // overtakes them
+			t.Fatal(err)
+		}
+		release := s.exhaust(t)
 		time.Sleep(2 * time.Second)
 		s.burst(t, 1, "bank", 0)
 		wantCount(t, "reserved", &s.reserved, 2*reserveLimit)
@@ -249,7 +283,7 @@ func TestSlowSubmissionsCountAgainOnceTheyHaveReserved(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := s.Client.ReserveFirst(ctx, paying("bank"), s.work(0))
-		wantText(t, err, "nothing was submitted: context deadline exceeded; OVERLOADED: 512 earlier calls lack a connection")
+		wantText(t, err, "nothing was submitted: context deadline exceeded; OVERLOADED: 256 earlier calls lack a connection")
 		rejected, ok := errors.AsType[*assent.Error](err)
 		if !ok || rejected.Details["cause"] != "reserve_first_limit" || rejected.Permanent() || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("error = %v, with the rejection %#v", err, rejected)
