@@ -372,6 +372,7 @@ func (h *binding) inDoubt(ctx context.Context, w http.ResponseWriter, r *http.Re
 		Exposed   map[string]string `json:"exposed_operations,omitempty"`
 		Incidents map[string]string `json:"incidents,omitempty"`
 		Overdue   map[string]string `json:"overdue_holds,omitempty"`
+		Rowless   map[string]string `json:"rowless_holds,omitempty"`
 		Starved   bool              `json:"checks_starved,omitempty"`
 		Verify    bool              `json:"verify,omitempty"`
 		Cleanup   cleanup.Failure   `json:"cleanup_failure,omitzero"`
@@ -392,6 +393,9 @@ func (h *binding) inDoubt(ctx context.Context, w http.ResponseWriter, r *http.Re
 	}
 	if r, has := h.resource.(interface{ OverdueHolds() map[string]string }); has {
 		page.Overdue = r.OverdueHolds()
+	}
+	if r, has := h.resource.(interface{ RowlessHolds() map[string]string }); has {
+		page.Rowless = r.RowlessHolds()
 	}
 	if r, has := h.resource.(interface{ ChecksStarved() bool }); has {
 		page.Starved = r.ChecksStarved()

@@ -211,6 +211,14 @@ groups:
           summary: "{{ $labels.service }} has expired holds that have not been returned"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentholdoverdue
 
+      - alert: AssentHoldRowMissing
+        expr: max by (job, cluster, service) (assent_service_rowless_hold_columns) > 0
+        for: 1m
+        labels: {severity: info, finding: hold_row_missing}
+        annotations:
+          summary: "{{ $labels.service }} has expired holds whose rows are missing"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentholdrowmissing
+
       - alert: AssentInstanceFailing
         expr: max by (job, cluster, service) (assent_service_failing_instance_seconds) >= 180
         for: 5m

@@ -812,6 +812,20 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentholdoverdue
       - {alertname: AssentHoldOverdue, eval_time: 2m, exp_alerts: []}
 
+  - name: a held row is missing
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_rowless_hold_columns{cluster="a", instance="a1", service="bank"}', values: 1x1 0}
+    alert_rule_test:
+      - alertname: AssentHoldRowMissing
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: hold_row_missing, severity: info, service: bank}
+            exp_annotations:
+              summary: "bank has expired holds whose rows are missing"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentholdrowmissing
+      - {alertname: AssentHoldRowMissing, eval_time: 2m, exp_alerts: []}
+
   - name: an instance fails
     interval: 1m
     input_series:

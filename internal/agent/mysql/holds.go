@@ -93,3 +93,6 @@ func (s *session) holdsState(ctx context.Context, create bool) (sqlagent.TableSt
 
 // OverdueHolds is included in the listing of prepared branches.
 func (d *database) OverdueHolds() map[string]string { return d.expiry.Overdue() }
+
+// RowlessHolds is included in that listing too.
+func (d *database) RowlessHolds() map[string]string { return d.expiry.Rowless() }

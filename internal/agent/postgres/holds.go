@@ -50,3 +50,6 @@ func beginExpiry(ctx context.Context, db *sql.DB) (*sql.Tx, error) {
 
 // OverdueHolds is included in the listing of prepared branches.
 func (d *database) OverdueHolds() map[string]string { return d.expiry.Overdue() }
+
+// RowlessHolds is included in that listing too.
+func (d *database) RowlessHolds() map[string]string { return d.expiry.Rowless() }

@@ -43,6 +43,7 @@ type Expiry struct {
 	readTable    SchemaFunc
 	catalog      *Catalog // may be nil
 	sdk          agentlink.SDK[participant.Call, participant.Vote]
+	service      string
 	ofService    string // the condition that selects the service's holds
 	maxHolds     int
 	interval     time.Duration
@@ -51,7 +52,7 @@ type Expiry struct {
 
 	held, overdue prometheus.Gauge
 	expired       prometheus.Counter
-	listed        atomic.Pointer[map[string]string]
+	listed        atomic.Pointer[holdProblems]
 
 	// Only run uses the following fields.
 	count     int
@@ -62,6 +63,9 @@ type Expiry struct {
 	stop    context.CancelFunc
 	running sync.WaitGroup
 }
+
+// holdProblems describes, by column, the holds that an agent reports.
+type holdProblems struct{ overdue, rowless map[string]string }
 
 // StartExpiry runs an Expiry until its Close. link must have its SDK. It returns nil for an agent that only ends branches.
 func (s *Sessions) StartExpiry(
@@ -75,6 +79,7 @@ func (s *Sessions) StartExpiry(
 	}
 	e := &Expiry{
 		dialect: dialect.ofChanges(), table: table, readTable: readTable, catalog: catalog, sdk: link.SDK, maxHolds: s.MaxHolds,
+		service:   env.Service,
 		ofService: "service = " + dialect.ofChanges().TextLiteral(env.Service), interval: cmp.Or(s.ExpiryInterval, expiryInterval),
 		log: env.Logger.With("service", env.Service), requestSweep: env.RequestSweep, returners: map[string]*change.Returner{},
 		held:    gauge("assent_agent_holds", "Holds of the service. Each of its instances reports all of them."),
@@ -103,9 +108,14 @@ func (e *Expiry) Close() {
 }
 
 // Overdue describes the overdue holds of each column that has some.
-func (e *Expiry) Overdue() map[string]string {
+func (e *Expiry) Overdue() map[string]string { return e.problems().overdue }
+
+// Rowless describes the expired holds whose rows are missing, for each column that has some. They do not count as overdue.
+func (e *Expiry) Rowless() map[string]string { return e.problems().rowless }
+
+func (e *Expiry) problems() holdProblems {
 	if e == nil || e.listed.Load() == nil {
-		return nil
+		return holdProblems{}
 	}
 	return *e.listed.Load()
 }
@@ -182,8 +192,12 @@ func (e *Expiry) countHolds(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if !maps.Equal(listed, e.Overdue()) {
-		e.listed.Store(&listed)
+	rowless, err := e.readRowless(ctx)
+	if err != nil {
+		return err
+	}
+	if !maps.Equal(listed, e.Overdue()) || !maps.Equal(rowless, e.Rowless()) {
+		e.listed.Store(&holdProblems{listed, rowless})
 		e.requestSweep(ctx)
 	}
 	e.overdue.Set(float64(total))
@@ -194,8 +208,9 @@ func (e *Expiry) countHolds(ctx context.Context) error {
 func (e *Expiry) readOverdue(ctx context.Context) (listed map[string]string, total int, err error) {
 	late := e.dialect.HoldTime(-overdueAfter)
 	query := fmt.Sprintf(`SELECT target, count(*), max(failure), max(used_by), max(CASE WHEN NOT (%[2]s) THEN service END) FROM %[1]s
-		WHERE due_at < %[3]s OR %[2]s AND (failure IS NOT NULL OR expires_at < %[3]s) GROUP BY target ORDER BY target LIMIT %[4]d`,
-		e.dialect.HoldTable(), e.ofService, late, maxListedTargets)
+		WHERE due_at < %[3]s OR %[2]s AND (failure <> %[5]s OR failure IS NULL AND expires_at < %[3]s)
+		GROUP BY target ORDER BY target LIMIT %[4]d`,
+		e.dialect.HoldTable(), e.ofService, late, maxListedTargets, e.dialect.TextLiteral(missingRow))
 	listed = map[string]string{}
 	err = eachRow(ctx, e.table.DB, query, func(rows *sql.Rows) error {
 		var target string
@@ -215,6 +230,19 @@ func (e *Expiry) readOverdue(ctx context.Context) (listed map[string]string, tot
 		return err
 	})
 	return listed, total, err
+}
+
+func (e *Expiry) readRowless(ctx context.Context) (map[string]string, error) {
+	query := fmt.Sprintf("SELECT target, count(*) FROM %s WHERE %s AND failure = %s GROUP BY target ORDER BY target LIMIT %d",
+		e.dialect.HoldTable(), e.ofService, e.dialect.TextLiteral(missingRow), maxListedTargets)
+	listed := map[string]string{}
+	return listed, eachRow(ctx, e.table.DB, query, func(rows *sql.Rows) error {
+		var target string
+		var count int
+		err := rows.Scan(&target, &count)
+		listed[target] = fmt.Sprintf("%s has %d expired: %s", target, count, missingRow)
+		return err
+	})
 }
 
 type querier interface {

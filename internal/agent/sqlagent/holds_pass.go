@@ -45,6 +45,8 @@ type pass struct {
 	// waitFailed means that a row has stayed locked. The pass then waits for no other, so that few holds are delayed.
 	waitFailed bool
 	progressed bool // it has returned or postponed a hold of the current page
+	// recordsIncidents is nil until a row is short; see holds_short.go.
+	recordsIncidents *bool
 }
 
 // returnDue returns pages until no hold is due.

@@ -47,7 +47,7 @@ func (e *Expiry) transact(ctx context.Context, f func(context.Context, *sql.Tx) 
 		}
 		err = tx.Commit()
 	}
-	if err != nil && !errors.Is(err, errRowsSkipped) && e.table.IsTransient(err) {
+	if err != nil && !errors.Is(err, errRowsSkipped) && !errors.Is(err, errNeedsIncidents) && e.table.IsTransient(err) {
 		return interrupted(err)
 	}
 	return err
@@ -156,6 +156,7 @@ func (p *pass) attempt(ctx context.Context, r *change.Returner, due *dueRows, lo
 		byKey[row.key] = rows[i]
 	}
 	var returned int64
+	var short []change.Shortfall
 	err = p.transact(ctx, func(ctx context.Context, tx *sql.Tx) (err error) {
 		var locked []*dueRow
 		if locked, left, err = due.split(ctx, tx, r.Lock(rows)+lockOption); err != nil || len(locked) == 0 {
@@ -177,12 +178,21 @@ func (p *pass) attempt(ctx context.Context, r *change.Returner, due *dueRows, lo
 		if err != nil || len(expired.rows) == 0 {
 			return err
 		}
+		if short, err = p.recordShortfalls(ctx, tx, r, rows); err != nil {
+			return err
+		}
 		returned, err = p.giveBack(ctx, tx, r, expired, byKey)
 		return err
 	})
+	if errors.Is(err, errNeedsIncidents) {
+		if err = p.findIncidentTable(ctx); err == nil {
+			return p.attempt(ctx, r, due, lockOption)
+		}
+	}
 	if err != nil {
 		return due.rows, err
 	}
+	p.reportShortfalls(ctx, short)
 	p.expired.Add(float64(returned))
 	p.progressed = p.progressed || returned > 0
 	return left, nil

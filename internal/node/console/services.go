@@ -50,6 +50,7 @@ var serviceKinds = map[findings.Kind]string{
 	findings.OperationExposed:  "Operation exposed",
 	findings.RowDisturbed:      "Row disturbed",
 	findings.HoldOverdue:       "Hold overdue",
+	findings.HoldRowMissing:    "Held row missing",
 	findings.KeyQueue:          "Long queue",
 	findings.NoKeys:            "Declares no keys",
 }

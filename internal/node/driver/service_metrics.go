@@ -63,6 +63,8 @@ var (
 		[]string{"service"}, nil)
 	descOverdue = prometheus.NewDesc("assent_service_overdue_hold_columns",
 		"Columns with holds that have not been returned in time. Only the leader of shard 0 counts them.", []string{"service"}, nil)
+	descRowless = prometheus.NewDesc("assent_service_rowless_hold_columns",
+		"Columns with expired holds whose rows are missing. Only the leader of shard 0 counts them.", []string{"service"}, nil)
 	descStarved = prometheus.NewDesc("assent_service_checks_starved",
 		"1 if a check has recently got no connection from a pooler, else 0. Only the leader of shard 0 reports it.", []string{"service"}, nil)
 	descCleanupFailing = prometheus.NewDesc("assent_service_cleanup_failing_seconds",
@@ -82,7 +84,7 @@ func (serviceCollector) Describe(ch chan<- *prometheus.Desc) {
 		descFailing, descOwed, descServiceDoubt, descServiceAge, descServiceStuck,
 		descOutbox, descOutboxUsed, descMessages, descMessagesAge, descChecksAge,
 		descInstanceAge, descPending, descBroker, descOrphans, descSweep, descDisabled, descUnsafe, descExposed, descIncidents,
-		descOverdue, descStarved, descLost, descSplit,
+		descOverdue, descRowless, descStarved, descLost, descSplit,
 	} {
 		ch <- d
 	}
@@ -118,7 +120,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	disabled, unsafe := countsByService(n.withFailingOperations(swept.Disabled)), countsByService(swept.Unsafe)
 	exposed, incidents := countsByService(swept.Exposed), countsByService(swept.Incidents)
-	overdue := countsByService(swept.OverdueHolds)
+	overdue, rowless := countsByService(swept.OverdueHolds), countsByService(swept.RowlessHolds)
 	starved := map[string]int{}
 	for _, service := range swept.Starved {
 		starved[service] = 1
@@ -130,7 +132,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+s.Health.FailingChecks+swept.Counts[s.Name]+disabled[s.Name] == 0 &&
 			unlisted[s.Name].IsZero() &&
 			lost[s.Name]+split[s.Name]+unsafe[s.Name]+exposed[s.Name]+incidents[s.Name]+overdue[s.Name]+starved[s.Name] == 0 &&
-			!s.OperationsPending && !s.BrokerUnconfirmed &&
+			rowless[s.Name] == 0 && !s.OperationsPending && !s.BrokerUnconfirmed &&
 			n.instanceFailingSince(s.Name).IsZero() && uncleaned[s.Name].IsZero()
 	}
 	if len(services) > maxShownServices {
@@ -185,6 +187,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descExposed, float64(exposed[s.Name]))
 		gauge(descIncidents, float64(incidents[s.Name]))
 		gauge(descOverdue, float64(overdue[s.Name]))
+		gauge(descRowless, float64(rowless[s.Name]))
 		gauge(descStarved, float64(starved[s.Name]))
 		gauge(descLost, float64(lost[s.Name]))
 		gauge(descSplit, float64(split[s.Name]))

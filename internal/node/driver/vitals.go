@@ -54,6 +54,7 @@ func (d *Driver) AddVitals(v *wire.Vitals) {
 	v.Orphans, v.OrphanCounts, v.SweepErrors = swept.Orphans, swept.Counts, swept.Errors
 	v.DisabledOperations, v.UnsafeOperations = d.withFailingOperations(swept.Disabled), swept.Unsafe
 	v.ExposedOperations, v.Incidents, v.OverdueHolds = swept.Exposed, swept.Incidents, swept.OverdueHolds
+	v.RowlessHolds = swept.RowlessHolds
 	v.StarvedChecks, v.CleanupErrors = swept.Starved, swept.CleanupErrors
 	v.DatabaseProblems, v.VerifyErrors = d.verifier.Report()
 	v.UnusableOperations, v.DifferentStatements = d.fileProblems()

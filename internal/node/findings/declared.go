@@ -21,11 +21,12 @@ func (s *Snapshot) operationsExposed() (all []Finding) {
 }
 
 // rowsDisturbed reports the transactions whose rows another writer changed before they ended, or whose free stopped short.
+// An agent lists the expiries that stopped short as one more entry.
 func (s *Snapshot) rowsDisturbed() (all []Finding) {
 	for _, i := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.Incidents }) {
 		all = append(all, Finding{
 			Kind: RowDisturbed, Severity: Warning, Subject: i.Service, Said: i.Error,
-			Cause:       fmt.Sprintf("%s at %s found an unexpected value in a row", count(i.Count, "transaction"), i.Service),
+			Cause:       fmt.Sprintf("%s has found an unexpected value in a row", i.Service),
 			Affected:    []Affected{{Text: "The data may not match the outcome of " + joinNames(i.Names) + "."}},
 			NotAffected: "Other transactions. These have ended, and hold no keys.",
 			Outlook:     "The agent reports each incident until you delete it.",

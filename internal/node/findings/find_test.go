@@ -263,7 +263,10 @@ var cases = []struct {
 		w.vitals[0].Incidents = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"t1"}}}
 	}},
 	{"a hold is overdue", "warning hold_overdue a", "What they hold of item.stock", func(w *world) {
-		w.vitals[0].OverdueHolds = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"item.stock"}, Error: "the row is missing"}}
+		w.vitals[0].OverdueHolds = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"item.stock"}, Error: "permission denied"}}
+	}},
+	{"a held row is missing", "notice hold_row_missing a", "holds of item.stock", func(w *world) {
+		w.vitals[0].RowlessHolds = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"item.stock"}, Error: "item.stock has 1"}}
 	}},
 	{"checks starve behind a pooler", "warning check_starved a", "can fill the pool", func(w *world) {
 		w.vitals[0].StarvedChecks = []string{"a"}

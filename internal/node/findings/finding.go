@@ -49,6 +49,7 @@ const (
 	OperationExposed   Kind = "operation_exposed"
 	RowDisturbed       Kind = "row_disturbed"
 	HoldOverdue        Kind = "hold_overdue"
+	HoldRowMissing     Kind = "hold_row_missing"
 	ClusterHeld        Kind = "cluster_held"
 	Restored           Kind = "restored"
 	NoLeader           Kind = "no_leader"
@@ -109,6 +110,7 @@ var Alerts = map[Kind]string{
 	OperationExposed:   "AssentOperationExposed",
 	RowDisturbed:       "AssentRowDisturbed",
 	HoldOverdue:        "AssentHoldOverdue",
+	HoldRowMissing:     "AssentHoldRowMissing",
 	ClusterHeld:        "AssentClusterHeld",
 	Restored:           "AssentRestoredUnresolved",
 	NoLeader:           "AssentShardWithoutLeader",

@@ -10,7 +10,7 @@ func (s *Snapshot) holdsOverdue() (all []Finding) {
 			Cause:       o.Service + " has expired holds that have not been returned",
 			Affected:    []Affected{{Text: "What they hold of " + joinNames(o.Names) + " is not available to others."}},
 			NotAffected: "Other holds, and all transactions.",
-			Outlook:     "The agent keeps trying, at least every 5 minutes. It drops a hold whose row has been missing for a day.",
+			Outlook:     "The agent keeps trying, at least every 5 minutes.",
 			Ways: []Way{
 				{
 					Case: "The database rejects the return",
@@ -21,9 +21,26 @@ func (s *Snapshot) holdsOverdue() (all []Finding) {
 					Case:   "You have renamed the table or column",
 					Advice: "In assent_change.hold, replace the old name in the columns target and recipe.",
 				},
-				{Case: "You have deleted the row on purpose", Advice: "Delete its holds from that table."},
 				{Case: "Another service has made them", Advice: "Start its agent, or update their column service if you have renamed it."},
 				{Case: "A transaction is using the hold", Advice: "Let it end. If you have discarded it, correct the row and delete the hold."},
+			},
+		})
+	}
+	return all
+}
+
+// holdsRowless reports expired holds whose rows are missing. That is only a notice, because staff delete products that are in carts.
+func (s *Snapshot) holdsRowless() (all []Finding) {
+	for _, r := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.RowlessHolds }) {
+		all = append(all, Finding{
+			Kind: HoldRowMissing, Severity: Notice, Subject: r.Service, Said: r.Error,
+			Cause:       r.Service + " has expired holds whose rows are missing",
+			Affected:    []Affected{{Text: "Some holds of " + joinNames(r.Names) + " have no row to return to."}},
+			NotAffected: "Other holds, and all transactions.",
+			Outlook:     "The agent returns a hold if its row reappears within a day, and otherwise drops the hold.",
+			Ways: []Way{
+				{Case: "You have deleted the row on purpose", Advice: "Do nothing, unless a new row will get the same key. Then delete its holds first."},
+				{Case: "The row was deleted by mistake", Advice: "Restore the row within a day."},
 			},
 		})
 	}

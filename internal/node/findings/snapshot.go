@@ -220,7 +220,7 @@ func (s *Snapshot) Redacted(redact func(service, message string) string) *Snapsh
 	for i := range c.Vitals { // these quote services, and the findings already contain what readers need
 		c.Vitals[i].Orphans, c.Vitals[i].SweepErrors, c.Vitals[i].AgentsDown, c.Vitals[i].DisabledOperations = nil, nil, nil, nil
 		c.Vitals[i].VerifyErrors, c.Vitals[i].UnsafeOperations, c.Vitals[i].CleanupErrors = nil, nil, nil
-		c.Vitals[i].ExposedOperations, c.Vitals[i].Incidents, c.Vitals[i].OverdueHolds = nil, nil, nil
+		c.Vitals[i].ExposedOperations, c.Vitals[i].Incidents, c.Vitals[i].OverdueHolds, c.Vitals[i].RowlessHolds = nil, nil, nil, nil
 		c.Vitals[i].UnusableOperations, c.Vitals[i].LocalCommitsOff, c.Vitals[i].Obstacles = nil, nil, nil
 	}
 	for i := range c.Findings {

@@ -28,6 +28,8 @@ type Listing struct {
 	Incidents map[string]string
 	// OverdueHolds likewise describes, for each column, the holds that have not been returned in time.
 	OverdueHolds map[string]string
+	// RowlessHolds likewise describes the expired holds whose rows are missing.
+	RowlessHolds map[string]string
 	// ChecksStarved means that a check of a local commit has recently got no connection from a pooler.
 	ChecksStarved bool
 	// Cleanup is set if the service fails to delete old records. Its text is not sanitized.

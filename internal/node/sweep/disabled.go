@@ -17,16 +17,16 @@ const (
 )
 
 // recordDisabled keeps the problems that a service reports on a page of its listing: disabled, unsafe and exposed
-// operations, incidents, overdue holds, starved checks, and a failing clean-up.
+// operations, incidents, overdue and rowless holds, starved checks, and a failing clean-up.
 func (s *Sweeper) recordDisabled(service Service, page *rm.Listing) {
 	disabled, unsafe := summarize(service.Name, page.Disabled), summarize(service.Name, page.Unsafe)
 	exposed, incidents := summarize(service.Name, page.Exposed), summarize(service.Name, page.Incidents)
-	overdue := summarize(service.Name, page.OverdueHolds)
+	overdue, rowless := summarize(service.Name, page.OverdueHolds), summarize(service.Name, page.RowlessHolds)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e := s.services[service.Name]; e != nil && e.service.Generation == service.Generation {
 		e.disabled, e.unsafe, e.exposed, e.incidents, e.overdue = disabled, unsafe, exposed, incidents, overdue
-		e.starved = page.ChecksStarved
+		e.rowless, e.starved = rowless, page.ChecksStarved
 		e.cleanup = cleanupError(service.Name, page.Cleanup)
 	}
 }

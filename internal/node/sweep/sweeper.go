@@ -48,7 +48,7 @@ type entry struct {
 	failure wire.SweepError
 
 	disabled, unsafe, exposed, incidents wire.DisabledOperations // as of the latest listing
-	overdue                              wire.DisabledOperations // likewise
+	overdue, rowless                     wire.DisabledOperations // likewise
 	starved                              bool                    // likewise
 	cleanup                              wire.SweepError         // likewise
 }
@@ -147,6 +147,7 @@ type Report struct {
 	Disabled, Unsafe   []wire.DisabledOperations
 	Exposed, Incidents []wire.DisabledOperations
 	OverdueHolds       []wire.DisabledOperations
+	RowlessHolds       []wire.DisabledOperations
 	Starved            []string // the services whose checks get no connection from a pooler
 	CleanupErrors      []wire.SweepError
 }
@@ -157,7 +158,7 @@ func (s *Sweeper) Report() Report {
 	defer s.mu.Unlock()
 	var withProblems []*entry
 	for _, e := range s.services {
-		listed := e.disabled.Count + e.unsafe.Count + e.exposed.Count + e.incidents.Count + e.overdue.Count
+		listed := e.disabled.Count + e.unsafe.Count + e.exposed.Count + e.incidents.Count + e.overdue.Count + e.rowless.Count
 		if e.count > 0 || e.failure.Error != "" || listed > 0 || e.starved || e.cleanup.Service != "" {
 			withProblems = append(withProblems, e)
 		}
@@ -172,6 +173,7 @@ func (s *Sweeper) Report() Report {
 		r.Disabled, r.Unsafe = withSummary(r.Disabled, e.disabled), withSummary(r.Unsafe, e.unsafe)
 		r.Exposed, r.Incidents = withSummary(r.Exposed, e.exposed), withSummary(r.Incidents, e.incidents)
 		r.OverdueHolds = withSummary(r.OverdueHolds, e.overdue)
+		r.RowlessHolds = withSummary(r.RowlessHolds, e.rowless)
 		if e.starved && len(r.Starved) < maxReported {
 			r.Starved = append(r.Starved, e.service.Name)
 		}

@@ -57,6 +57,7 @@ type Vitals struct {
 	ExposedOperations  []DisabledOperations `json:"ExposedOperations,omitzero"`  // their database does not fully protect these
 	Incidents          []DisabledOperations `json:"Incidents,omitzero"`          // the names are ids of transactions
 	OverdueHolds       []DisabledOperations `json:"OverdueHolds,omitzero"`       // the names are columns
+	RowlessHolds       []DisabledOperations `json:"RowlessHolds,omitzero"`       // likewise
 	StarvedChecks      []string             `json:"StarvedChecks,omitzero"`      // services whose checks get no connection from a pooler
 	CleanupErrors      []SweepError         `json:"CleanupErrors,omitzero"`      // services that fail to delete old records
 

@@ -34,6 +34,8 @@ var holdCases = cases{
 	"holds outlive a key's type":            holdsOutliveKeysType,
 	"holds that are stranded are reported":  strandedHoldsAreReported,
 	"holds outlive their value's parent":    holdsOutliveTheirValuesParent,
+	"holds report a short counter":          holdsReportShortCounter,
+	"holds wait for a missing row":          holdsWaitForMissingRow,
 	"holds model":                           holdsModel,
 }
 
@@ -420,8 +422,8 @@ func holdsThatFailDelayNoOther(t *testing.T, d *database) {
 	d.age("true")
 	d.awaitHolds(4)
 	d.expect("SELECT stock FROM item WHERE id = 1", "10")
-	in.awaitGauge("holds_overdue", 3)
-	if got := in.overdue(); !strings.Contains(got, "item.stock has 2 overdue: the row is missing") || !strings.Contains(got, "no table seat") {
+	in.awaitGauge("holds_overdue", 2)
+	if got := in.overdue(); !strings.Contains(got, "item.stock has 1 overdue") || !strings.Contains(got, "no table seat") {
 		t.Errorf("the agent lists %s", got)
 	}
 	must(t, locking.Rollback())
@@ -431,6 +433,42 @@ func holdsThatFailDelayNoOther(t *testing.T, d *database) {
 	d.exec("UPDATE " + d.holdTable() + " SET failing_since = " + d.past(24*60*60))
 	d.awaitHolds(0)
 	in.awaitGauge("holds_overdue", 0)
+}
+
+func holdsWaitForMissingRow(t *testing.T, d *database) {
+	d.withShop()
+	in := d.start(heldShop)
+	in.commits(buy("hold", "a", 1, 4))
+	d.exec("DELETE FROM item WHERE id = 1")
+	d.exec(fmt.Sprintf("UPDATE %s SET expires_at = %s, due_at = %s", d.holdTable(), d.past(100), d.past(1)))
+	rowless := func() string {
+		return fmt.Sprint(in.Resource.(interface{ RowlessHolds() map[string]string }).RowlessHolds())
+	}
+	eventually(t, "the hold is listed", func() bool { return strings.Contains(rowless(), "item.stock has 1 expired: the row is missing") })
+	if got := in.overdue(); got != "map[]" {
+		t.Errorf("the agent lists %s as overdue", got)
+	}
+	d.exec("INSERT INTO item VALUES (1, 6, true, NULL, 0)", "UPDATE "+d.holdTable()+" SET due_at = "+d.past(1))
+	d.awaitHolds(0)
+	d.expectStock(10, 0)
+	eventually(t, "the hold is no longer listed", func() bool { return rowless() == "map[]" })
+}
+
+func holdsReportShortCounter(t *testing.T, d *database) {
+	d.exec("CREATE TABLE stock (id int PRIMARY KEY, allocated int NOT NULL)", "INSERT INTO stock VALUES (1, 0), (2, 0)")
+	in := d.start("operations: {buy: {use: stock.allocated, by: id, max: 9, hold: 1h}}")
+	for range 2 { // a row has one incident
+		in.commits(buy("hold", "a", 1, 3), buy("hold", "a", 2, 3))
+		d.exec("UPDATE stock SET allocated = 1 WHERE id = 2") // a stale save
+		d.age("true")
+		d.awaitHolds(0)
+		d.expect("SELECT sum(allocated) FROM stock", "0")
+		d.expect("SELECT concat(count(*), ' ', max(kind)) FROM "+d.incidentTable(), "1 hold_short")
+	}
+	eventually(t, "the incident is listed", func() bool {
+		listed := in.Resource.(interface{ Incidents() map[string]string }).Incidents()
+		return strings.Contains(listed["expired holds"], "stock.allocated with id = 2 was 1 when holds of 3 expired")
+	})
 }
 
 func holdsNeedTheirTable(t *testing.T, d *database) {

@@ -85,7 +85,7 @@ func (d Dialect) NewReturner(encoded string, readTable func(TableName) (*Table, 
 		if err != nil {
 			return nil, err
 		}
-		returner.key = append(returner.key, column)
+		returner.key, ch.key = append(returner.key, column), append(ch.key, field{Column: column})
 	}
 	if !table.hasKey(r.Key) {
 		return nil, fmt.Errorf("%s is no longer a unique key of %s", listOf(r.Key), table.Name)
@@ -170,6 +170,18 @@ func (r *Returner) Find(rows []*HeldRow) string {
 
 // Lock is Find for a query that also locks the rows as Return will.
 func (r *Returner) Lock(rows []*HeldRow) string { return r.Find(rows) + r.w.forUpdate() }
+
+// FindShort returns a query for the fields of a Shortfall, of each row whose counter has less than Return would subtract.
+// It returns "" if Return subtracts nothing.
+func (r *Returner) FindShort(rows []*HeldRow) string {
+	w := &r.w
+	rows = slices.DeleteFunc(slices.Clone(rows), func(row *HeldRow) bool { return row.amount.Sign() == 0 })
+	if w.verb != use || len(rows) == 0 {
+		return ""
+	}
+	found, held := "COALESCE("+w.quote(w.column.Name)+", 0)", choose(rows, func(i int) string { return format(&rows[i].amount) })
+	return fmt.Sprintf("SELECT %s, %s, %s FROM %s%s AND %[2]s < %[3]s", w.subject(), found, held, w.qualified(w.table), r.whereAny(rows))
+}
 
 // Return returns the statement that gives back what Add has added to the rows. It must change each.
 func (r *Returner) Return(rows []*HeldRow) string {

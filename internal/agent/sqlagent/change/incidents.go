@@ -1,6 +1,8 @@
 package change
 
 import (
+	"crypto/sha256"
+	"encoding/binary"
 	"fmt"
 	"strings"
 )
@@ -11,6 +13,7 @@ import (
 const (
 	ClaimLost = "claim_lost"
 	FreeShort = "free_short"
+	HoldShort = "hold_short"
 	RowKept   = "row_kept"
 )
 
@@ -43,4 +46,21 @@ func (w *writer) subject() string {
 func (w *writer) report(kind string, conditions ...string) statement {
 	return w.tolerant(fmt.Sprintf("INSERT INTO %s (%s, kind, subject) SELECT %s, '%s', %s FROM %s%s",
 		w.IncidentTable(), factKey, w.factKeyValues(), kind, w.subject(), w.qualified(w.table), w.whereLater(conditions...)), 0)
+}
+
+// ExpiryTransaction takes the place of a transaction's id in the incidents of expiry. It sorts last, so that they hide no others.
+const ExpiryTransaction = "ffffffff-ffff-ffff-ffff-ffffffffffff"
+
+// Shortfall is a counter that has less than its expired holds.
+type Shortfall struct{ Row, Found, Held string }
+
+// RecordShortfall returns a statement that records an incident, unless the row has one. The caller must have locked the row.
+func (d Dialect) RecordShortfall(service string, s Shortfall) string {
+	digest := sha256.Sum256([]byte(s.Row)) // takes the place of the operation and its part
+	key := fmt.Sprintf("%s, '%s', %d, %d", d.TextLiteral(service), ExpiryTransaction,
+		binary.BigEndian.Uint32(digest[:])>>1, binary.BigEndian.Uint32(digest[4:])>>1)
+	subject := fmt.Sprintf("%s was %s when holds of %s expired", strings.ToValidUTF8(s.Row, "?"), s.Found, s.Held)
+	isNew := fmt.Sprintf("NOT EXISTS (SELECT 1 FROM %s WHERE (%s) = (%s))", d.IncidentTable(), factKey, key)
+	return fmt.Sprintf("INSERT INTO %s (%s, kind, subject) SELECT %s, '%s', %s FROM (%s) new_incident",
+		d.IncidentTable(), factKey, key, HoldShort, d.TextLiteral(subject), d.selectIf(isNew))
 }

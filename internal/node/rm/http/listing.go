@@ -47,6 +47,7 @@ func decodeListing(c *rm.Call, status int, body []byte) rm.Result {
 		Exposed   map[string]string `json:"exposed_operations"`
 		Incidents map[string]string `json:"incidents"`
 		Overdue   map[string]string `json:"overdue_holds"`
+		Rowless   map[string]string `json:"rowless_holds"`
 		Starved   bool              `json:"checks_starved"`
 		Verify    bool              `json:"verify"`
 		Cleanup   cleanup.Failure   `json:"cleanup_failure"`
@@ -71,6 +72,7 @@ func decodeListing(c *rm.Call, status int, body []byte) rm.Result {
 	}
 	l := &rm.Listing{Next: page.Next, Disabled: page.Disabled, Unsafe: page.Unsafe, ChecksStarved: page.Starved, Verify: page.Verify}
 	l.Cleanup, l.Exposed, l.Incidents, l.OverdueHolds = page.Cleanup, page.Exposed, page.Incidents, page.Overdue
+	l.RowlessHolds = page.Rowless
 	for _, b := range branches {
 		if err := l.Add(b.Transaction, b.Branch, b.Cluster, b.SinceMs, b.AgeMs, b.HoldsLocks, b.DecidedBy); err != nil {
 			return indefinite("invalid listing from http.in_doubt: "+err.Error(), nil)

@@ -194,6 +194,9 @@ func (p *Participant) list(ctx context.Context, after string) rm.Result {
 	if r, has := p.resource.(interface{ OverdueHolds() map[string]string }); has {
 		l.OverdueHolds = r.OverdueHolds()
 	}
+	if r, has := p.resource.(interface{ RowlessHolds() map[string]string }); has {
+		l.RowlessHolds = r.RowlessHolds()
+	}
 	if r, has := p.resource.(interface{ ChecksStarved() bool }); has {
 		l.ChecksStarved = r.ChecksStarved()
 	}
