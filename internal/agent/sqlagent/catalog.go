@@ -62,6 +62,7 @@ type Catalog struct {
 	incidents     incidents
 	holdsFull     atomic.Bool // as of the last count
 	heldTargets   sync.Map    // see deriver
+	mover         holdMover
 
 	noRehearsals bool        // the value of --no-rehearsals
 	onlyReserves bool        // every operation of the first file reserves, so the server may not allow prepared transactions
@@ -152,6 +153,7 @@ func loadCatalog(s *Sessions, env *agent.Environment, dialect Dialect, check Che
 			Help: "0 while the operations file has an error and the agent keeps its previous contents, otherwise 1.",
 		}),
 	}
+	c.mover.service, c.mover.log = c.service, c.log
 	c.valid.Set(1)
 	file, err := s.readFile(dialect)
 	if err != nil {

@@ -75,7 +75,7 @@ func (s *Sessions) CheckFile(
 		check, checkDerived = dialect.exceptHolds(check), dialect.exceptHolds(checkDerived)
 		report.Notes = append(report.Notes, "the statements on "+dialect.ofChanges().HoldTable()+" are not checked until an agent has created it")
 	}
-	d := deriver{dialect, readTable, check, facts, false, new(sync.Map)}
+	d := deriver{dialect, readTable, check, facts, false, new(sync.Map), new(holdMover)}
 	if file.operations, err = d.deriveForReport(ctx, file.operations, &report); err != nil {
 		return report, err
 	}

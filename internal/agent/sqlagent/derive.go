@@ -113,6 +113,7 @@ type deriver struct {
 	creates   bool // it may create the tables of facts and holds
 	// heldTargets has each watched column on which it has ever seen a hold.
 	heldTargets *sync.Map
+	mover       *holdMover
 }
 
 // derive returns a copy of file with templates that fit the catalog. An operation that has a problem keeps its template,
@@ -132,9 +133,11 @@ func (d deriver) derive(ctx context.Context, file operationsFile) (derived opera
 	in.Tables, unread = d.readTables(ctx, in.Operations)
 	derived, problems = maps.Clone(file), map[string]error{}
 	holds, holdsUnknown := d.findHolds(ctx, &in)
+	stranded := d.mover.latest()
 	results, hasFacts, unknown := d.compile(ctx, in)
 	for name, result := range results {
-		switch old := file[name].derived; {
+		old := file[name].derived
+		switch danger := stranded.endangering(&in, old.source); {
 		case errors.Is(result.Err, change.ErrUnread):
 			problems[name] = fmt.Errorf("%w: %w", result.Err, unread)
 		case result.Err != nil:
@@ -143,6 +146,8 @@ func (d deriver) derive(ctx context.Context, file operationsFile) (derived opera
 			problems[name] = fmt.Errorf("%w: %w", ErrUnchecked, holdsUnknown)
 		case old.source.IsVariant() && holds != TableUsable && (holds != TableCreatable || d.creates):
 			problems[name] = d.lacksHoldTable(old.source, holds)
+		case danger != nil:
+			problems[name] = danger
 		case result.WantsFacts && unknown != nil:
 			problems[name] = fmt.Errorf("%w: %w", ErrUnchecked, unknown)
 		case !reflect.DeepEqual(result, old.Derived):
@@ -266,6 +271,7 @@ func (d deriver) deriveForReport(ctx context.Context, file operationsFile, repor
 			report.Notes = append(report.Notes, derived[source.Name].derived.Advice...)
 		}
 	}
+	d.mover.report(report)
 	if entries != "" {
 		report.Derived = asFile(entries)
 	}

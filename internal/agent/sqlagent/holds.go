@@ -79,7 +79,8 @@ func hasVariants(operations []*change.Operation) bool {
 // looks for it only if that, a claim or a free needs it.
 func (d deriver) findHolds(ctx context.Context, in *change.File) (TableState, error) {
 	watched, makesHolds := in.WatchedTargets(), hasVariants(in.Operations)
-	if !makesHolds && len(watched) == 0 {
+	if !makesHolds && len(watched) == 0 && renamesOf(in) == nil {
+		d.mover.forget()
 		return TableUnusable, nil
 	}
 	state, err := d.facts.Holds.find(ctx, d.dialect)
@@ -89,6 +90,7 @@ func (d deriver) findHolds(ctx context.Context, in *change.File) (TableState, er
 	if in.HasHolds = state == TableUsable; !in.HasHolds {
 		return state, err
 	}
+	d.mover.follow(ctx, d, in) // first, because it can bring holds to a watched column
 	for _, target := range watched {
 		// A column stays held, or its claims would be derived again whenever its last hold ends.
 		_, held := d.heldTargets.Load(target)

@@ -192,6 +192,11 @@ func (e *Expiry) countHolds(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if e.catalog != nil {
+		for _, s := range e.catalog.mover.latest() { // before they expire
+			listed[s.Target] = s.String()
+		}
+	}
 	rowless, err := e.readRowless(ctx)
 	if err != nil {
 		return err

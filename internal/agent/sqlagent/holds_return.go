@@ -64,11 +64,13 @@ func (e *Expiry) isDue() string {
 
 // byKey returns the table of holds for a statement with whereDue. MySQL would weigh every index, or scan a small table and
 // wait for the locks of other holds.
-func (e *Expiry) byKey() string {
-	if e.dialect == change.MySQL {
-		return e.dialect.HoldTable() + " FORCE INDEX (PRIMARY)"
+func (e *Expiry) byKey() string { return holdsByKey(e.dialect) }
+
+func holdsByKey(d change.Dialect) string {
+	if d == change.MySQL {
+		return d.HoldTable() + " FORCE INDEX (PRIMARY)"
 	}
-	return e.dialect.HoldTable()
+	return d.HoldTable()
 }
 
 func (e *Expiry) deletion() string {

@@ -36,7 +36,7 @@ func (c *Catalog) deriveAtStart(ctx context.Context) {
 }
 
 func (c *Catalog) deriver() deriver {
-	return deriver{c.dialect, c.readTable, c.check, c.facts, true, &c.heldTargets}
+	return deriver{c.dialect, c.readTable, c.check, c.facts, true, &c.heldTargets, &c.mover}
 }
 
 // followMigrations runs apart from the goroutine that watches the file, which may wait long for the coordinator.

@@ -42,6 +42,7 @@ func (p *parser) parse(text []byte) (file operationsFile, warnings []string, err
 	}
 	var top struct {
 		Operations yaml.Node `yaml:"operations"`
+		Renamed    yaml.Node `yaml:"renamed"`
 	}
 	if doc != nil {
 		if err := yamlfile.Decode(doc, &top); err != nil {
@@ -69,6 +70,13 @@ func (p *parser) parse(text []byte) (file operationsFile, warnings []string, err
 	}
 	if err := file.addVariants(names); err != nil {
 		return nil, nil, err
+	}
+	renames, err := change.ParseRenames(&top.Renamed)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, source := range file.sources() {
+		source.Renames = renames
 	}
 	return file, p.warnings, file.checkLimits()
 }

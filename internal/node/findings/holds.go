@@ -7,7 +7,7 @@ func (s *Snapshot) holdsOverdue() (all []Finding) {
 	for _, o := range s.listedByServices(func(v *wire.Vitals) []wire.DisabledOperations { return v.OverdueHolds }) {
 		all = append(all, Finding{
 			Kind: HoldOverdue, Severity: Warning, Subject: o.Service, Said: o.Error,
-			Cause:       o.Service + " has expired holds that have not been returned",
+			Cause:       o.Service + " has holds that have not been returned in time, or cannot be",
 			Affected:    []Affected{{Text: "What they hold of " + joinNames(o.Names) + " is not available to others."}},
 			NotAffected: "Other holds, and all transactions.",
 			Outlook:     "The agent keeps trying, at least every 5 minutes.",
@@ -18,8 +18,8 @@ func (s *Snapshot) holdsOverdue() (all []Finding) {
 						"Correct the row, the schema or the privileges.",
 				},
 				{
-					Case:   "You have renamed the table or column",
-					Advice: "In assent_change.hold, replace the old name in the columns target and recipe.",
+					Case:   "A migration has stranded them",
+					Advice: "List the new names under renamed in the operations file. If the column is gone, delete its holds.",
 				},
 				{Case: "Another service has made them", Advice: "Start its agent, or update their column service if you have renamed it."},
 				{Case: "A transaction is using the hold", Advice: "Let it end. If you have discarded it, correct the row and delete the hold."},
@@ -39,7 +39,7 @@ func (s *Snapshot) holdsRowless() (all []Finding) {
 			NotAffected: "Other holds, and all transactions.",
 			Outlook:     "The agent returns a hold if its row reappears within a day, and otherwise drops the hold.",
 			Ways: []Way{
-				{Case: "You have deleted the row on purpose", Advice: "Do nothing, unless a new row will get the same key. Then delete its holds first."},
+				{Case: "You have deleted the row on purpose", Advice: "Do nothing, or delete its holds if a new row will get its key."},
 				{Case: "The row was deleted by mistake", Advice: "Restore the row within a day."},
 			},
 		})

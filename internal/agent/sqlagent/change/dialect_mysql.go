@@ -118,6 +118,9 @@ func (mysql) encodesAsHex(c *Column) bool { return !c.encodesAsNumber() }
 
 func (mysql) splitKey(encoded string) []string { return strings.Split(encoded, ",") }
 
+// isQuotedAs has nothing to test, because a recipe says which values are in hexadecimal.
+func (mysql) isQuotedAs(string, int, *Column) bool { return true }
+
 func (mysql) keyLiteral(c *Column, value string) (literal string, ok bool) {
 	if c.encodesAsNumber() {
 		return value, decimalNumber.MatchString(value)

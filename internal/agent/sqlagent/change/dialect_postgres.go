@@ -111,7 +111,7 @@ func (postgres) HoldTime(after time.Duration) string {
 
 func (postgres) useHold(h holdWriter, insert func(usedBy string) string) {
 	const upsert = " ON CONFLICT (target, row_key, name, kind) DO UPDATE SET used_by = excluded.used_by WHERE hold.used_by IS NULL"
-	h.require(insert(h.usedBy(""))+upsert, usedTwice)
+	h.require(insert(h.usedBy(""))+upsert+" AND "+h.hasSameKey("hold.recipe"), usedTwice)
 }
 
 func (postgres) encodesAsHex(*Column) bool { return false }
@@ -130,6 +130,15 @@ func (postgres) splitKey(array string) (texts []string) {
 		texts = append(texts, text)
 	}
 	return texts
+}
+
+func (postgres) isQuotedAs(array string, i int, c *Column) bool {
+	var elements []json.RawMessage
+	if json.Unmarshal([]byte(array), &elements) != nil || i >= len(elements) {
+		return false
+	}
+	isQuoted := elements[i][0] == '"'
+	return c.Kind == Other || isQuoted != (c.isExactNumber() || c.Kind == Boolean)
 }
 
 // keyLiteral leaves the conversion to the server.

@@ -53,6 +53,8 @@
 //	hold_amount.go           what a held take or use does to its row
 //	hold_claim.go            what a held claim does to its row
 //	hold_return.go           the statements that return expired holds
+//	hold_move.go             how stored holds follow a migration
+//	hold_renames.go          what the file says was renamed
 //
 // # Dialects
 //

@@ -128,10 +128,11 @@ func (t *Table) target(column *Column) string {
 func (f File) WatchedTargets() (targets []string) {
 	for _, op := range f.Operations {
 		for _, d := range op.changes {
-			if t := f.Tables[d.table]; t != nil && d.meetsHolds {
-				if column, err := t.column(d.column); err == nil && !slices.Contains(targets, t.target(column)) {
-					targets = append(targets, t.target(column))
-				}
+			if !d.meetsHolds {
+				continue
+			}
+			if target := f.targetOf(d); target != "" && !slices.Contains(targets, target) {
+				targets = append(targets, target)
 			}
 		}
 	}

@@ -153,7 +153,7 @@ func (h holdWriter) whereOwn() string {
 }
 
 func (h holdWriter) useIfFree() string {
-	return h.updateHolds("used_by = "+h.usedBy("")) + h.whereOwn() + " AND used_by IS NULL"
+	return h.updateHolds("used_by = "+h.usedBy("")) + h.whereOwn() + " AND used_by IS NULL AND " + h.hasSameKey("recipe")
 }
 
 // useOwn puts the change's hold in use. It follows the tests of the row.

@@ -27,20 +27,47 @@ type recipe struct {
 
 func (h holdWriter) recipe() string {
 	r := recipe{Verb: h.keyword, Schema: h.table.heldSchema(), Table: h.table.Name, Column: h.column.Name, NullsAreZero: h.nullsAreZero}
-	for _, column := range h.rowKey {
-		r.Key = append(r.Key, column.Name)
-		if h.encodesAsHex(column) {
-			r.Hex = append(r.Hex, column.Name)
-		}
-	}
+	r.setKey(h.Dialect, h.rowKey)
 	if h.version != nil {
 		r.Version = h.version.Name
 	}
 	if h.from.set {
 		r.From = &h.from.text
 	}
+	return r.encode()
+}
+
+func (r *recipe) setKey(d Dialect, key []*Column) {
+	r.Key, r.Hex = nil, nil
+	for _, column := range key {
+		r.Key = append(r.Key, column.Name)
+		if d.encodesAsHex(column) {
+			r.Hex = append(r.Hex, column.Name)
+		}
+	}
+}
+
+func (r *recipe) encode() string {
 	encoded, _ := json.Marshal(r) //nolint:errchkjson // it has only strings and a boolean
 	return string(encoded)
+}
+
+func (r *recipe) isValid() bool {
+	v := verbNamed(r.Verb)
+	return len(r.Key) > 0 && v != nil && v.profile().holds != nil
+}
+
+// hasSameKey returns the condition that a hold spells its row_key as the change does. Around a migration, the same text can stand
+// for another row. stored is the hold's column recipe.
+func (h holdWriter) hasSameKey(stored string) string {
+	var r recipe
+	r.setKey(h.Dialect, h.rowKey)
+	_, key, _ := strings.Cut(strings.TrimSuffix(r.encode(), "}"), `"column":"",`)
+	condition := "POSITION(" + h.TextLiteral(key) + " IN " + stored + ") > 0"
+	if r.Hex == nil && h.encodesAsHex(&Column{Kind: Text}) {
+		condition += ` AND POSITION('"hex":' IN ` + stored + ") = 0"
+	}
+	return "(" + stored + " IS NULL OR " + condition + ")"
 }
 
 // Returner builds the statements that return the expired holds of one recipe. They have no placeholders.
@@ -53,9 +80,7 @@ type Returner struct {
 // NewReturner reads a recipe, and the table that it names. readTable returns nil if there is none.
 func (d Dialect) NewReturner(encoded string, readTable func(TableName) (*Table, error)) (*Returner, error) {
 	var r recipe
-	err := json.Unmarshal([]byte(encoded), &r)
-	v := verbNamed(r.Verb)
-	if err != nil || len(r.Key) == 0 || v == nil || v.profile().holds == nil {
+	if json.Unmarshal([]byte(encoded), &r) != nil || !r.isValid() {
 		return nil, errors.New("this version of the agent cannot read its recipe")
 	}
 	table, err := readTable(TableName{r.Schema, r.Table})
@@ -68,7 +93,7 @@ func (d Dialect) NewReturner(encoded string, readTable func(TableName) (*Table, 
 		return nil, fmt.Errorf("table %s %s", r.Table, table.Unusable)
 	}
 	table = table.withNumbers(func(string) bool { return true }) // such a column still takes true and false
-	ch := &change{declaration: declarationOf(v), table: table}
+	ch := &change{declaration: declarationOf(verbNamed(r.Verb)), table: table}
 	ch.nullsAreZero = r.NullsAreZero
 	if r.From != nil {
 		ch.from = constant{*r.From, true}

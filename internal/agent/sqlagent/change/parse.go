@@ -31,6 +31,8 @@ type Operation struct {
 	Example *yaml.Node // may be nil
 	// Rejected disables the operation. Its changes still affect the locks of the others.
 	Rejected error
+	// Renames belongs to the whole file, and may be nil.
+	Renames *Renames
 
 	changes []*declaration
 	holdFor time.Duration // 0 unless it has the key hold

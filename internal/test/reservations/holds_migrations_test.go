@@ -1,0 +1,152 @@
+//go:build integration
+
+package reservations
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func (d *database) expectProblem(file, want string) {
+	d.t.Helper()
+	if problems := d.check(file).Problems; len(problems) != 1 || !strings.Contains(problems[0], want) {
+		d.t.Errorf("--check reports %q; want only %q", problems, want)
+	}
+}
+
+func (d *database) expectNoProblem(file string) {
+	d.t.Helper()
+	if report := d.check(file); len(report.Problems)+len(report.Warnings) > 0 {
+		d.t.Errorf("--check reports %q and %q", report.Problems, report.Warnings)
+	}
+}
+
+func holdsFollowRenamedColumn(t *testing.T, d *database) {
+	const copies = 250 // more than a page
+	d.withShop()
+	in := d.start(heldShop)
+	in.commits(buy("hold", "first", 3, 1))
+	d.copyHold(copies, "3")
+	in.commits(buy("hold", "ada", 1, 6), buy("hold", "bo", 1, 4), buy("hold", "cy", 2, 3))
+	in.stop()
+	d.exec("ALTER TABLE item RENAME COLUMN stock TO units")
+	file := strings.NewReplacer("item.stock", "item.units", "{id: 1,", "{id: 3,").Replace(heldShop) // item 1 is sold out
+	d.expectProblem(file, "add renamed: {columns: {item.stock: NEW_NAME}}")
+	in = d.start(file)
+	eventually(t, "the unexpired holds are reported", func() bool { return strings.Contains(in.overdue(), "stranded 253 of the holds") })
+	in.commits(buy("hold", "cy", 2, 2)) // beside Cy's stranded hold
+	in.stop()
+
+	file += "renamed: {columns: {item.stock: units}}\n"
+	d.check(file)
+	d.expect("SELECT count(*) FROM "+d.holdTable()+" WHERE target LIKE '%units'", "1") // --check has moved nothing
+	in = d.start(file)
+	d.expectNoProblem(file)
+	in.commits(buy("keep", "ada", 1, 6), buy("keep", "cy", 2, 2))
+	d.expect("SELECT sum(units) FROM item WHERE id < 3", "5")
+	d.age("true")
+	d.awaitHolds(0)
+	d.expect("SELECT units FROM item WHERE id = 1", "4")
+	d.expect("SELECT units FROM item WHERE id = 2", "8")
+	d.expect("SELECT units FROM item WHERE id = 3", fmt.Sprint(9+copies))
+}
+
+func holdsFollowRenamedTable(t *testing.T, d *database) {
+	d.exec("CREATE TABLE seat (name varchar(8) PRIMARY KEY, state varchar(8) NOT NULL)",
+		"INSERT INTO seat VALUES ('1A', 'free'), ('1B', 'free')")
+	file := "operations:\n  book: {claim: seat.state, by: {seat: name}, from: free, to: sold, hold: 1h}\n"
+	in := d.start(file)
+	in.commits(`{"op":"book.hold","hold":"a","seat":"1A"}`, `{"op":"book.hold","hold":"a","seat":"1B"}`)
+	in.stop()
+	d.exec("ALTER TABLE seat RENAME COLUMN name TO label", "ALTER TABLE seat RENAME TO place",
+		"UPDATE place SET state = 'free' WHERE label = '1A'")
+	table := "place"
+	if d.kind == "postgres" {
+		d.exec("CREATE SCHEMA hall", "ALTER TABLE place SET SCHEMA hall")
+		table = "hall.place"
+	}
+	file = strings.NewReplacer("seat.state", table+".state", "seat: name", "seat: label", "book:", "sell:").Replace(file)
+	d.expectProblem(file, "add renamed: {tables: {seat: NEW_NAME}}")
+	d.expectProblem(file+"renamed: {tables: {seat: "+table+"}}", "add renamed: {columns: {place.name: NEW_NAME}}")
+	const sale = `{"op":"sell","seat":"1A"}`
+	in = d.start(file)
+	in.vote(prepare(sale), "no .*is disabled.*stranded") // the old hold would free it later
+	in.stop()
+
+	in = d.start(file + "renamed: {tables: {seat: " + table + "}, columns: {seat.name: label}}")
+	in.commits(sale)
+	d.age("true")
+	d.awaitHolds(0)
+	d.expect("SELECT concat(count(*), max(label)) FROM "+table+" WHERE state = 'sold'", "11A")
+}
+
+const heldStock = "operations: {buy: {take: stock.units, by: code, hold: 1h}}"
+
+// withHeldStock gives one cart all units of two rows, whose keys are easy to confuse.
+func (d *database) withHeldStock() *instance {
+	d.exec("CREATE TABLE stock (site int, item int, code int NOT NULL UNIQUE, units int NOT NULL, PRIMARY KEY (site, item))",
+		"INSERT INTO stock VALUES (1, 31, 1, 2), (31, 1, 2, 5)")
+	in := d.start(heldStock)
+	in.commits(buyStock("hold", 1, 2), buyStock("hold", 2, 5))
+	return in
+}
+
+func buyStock(variant string, code, amount int) string {
+	return fmt.Sprintf(`{"op":"buy.%s","hold":"cart","code":%d,"amount":%d}`, variant, code, amount)
+}
+
+func (d *database) replaceStockKey(columns string) {
+	d.exec("ALTER TABLE stock " + d.either("DROP CONSTRAINT stock_pkey", "DROP PRIMARY KEY") + ", ADD PRIMARY KEY (" + columns + ")")
+}
+
+func holdsFollowTheirKeys(t *testing.T, d *database) {
+	in := d.withHeldStock()
+	retype := func(to string) {
+		d.exec("ALTER TABLE stock " + d.either("ALTER item TYPE "+to+" USING item::"+to, "MODIFY item "+to))
+	}
+	for _, migrate := range []func(){
+		func() { d.replaceStockKey("item, site") },
+		func() { retype("varchar(9)") },
+		func() { retype("int") },
+		func() { retype("numeric(9,2)") },
+		func() { d.exec("CREATE UNIQUE INDEX former ON stock (site, item)"); d.replaceStockKey("code") },
+		func() { // as gh-ost does
+			d.exec(d.either("CREATE TABLE copied (LIKE stock INCLUDING ALL)", "CREATE TABLE copied LIKE stock"),
+				"INSERT INTO copied SELECT * FROM stock", "ALTER TABLE stock RENAME TO retired", "ALTER TABLE copied RENAME TO stock")
+		},
+	} {
+		in.stop()
+		migrate()
+		d.expectNoProblem(heldStock)
+		in = d.start(heldStock)
+		in.refuses("insufficient", buyStock("keep", 1, 3))
+		in.rollBack(in.accepts(buyStock("keep", 1, 2), buyStock("keep", 2, 5)))
+	}
+	in.commits(buyStock("keep", 1, 2))
+	d.age("true")
+	d.awaitHolds(0)
+	d.expect("SELECT sum(units * code) FROM stock", "10")
+}
+
+// Another instance has seen a migration first, and has moved the holds.
+func holdsAreNotTakenForAnotherRows(_ *testing.T, d *database) {
+	in := d.withHeldStock()
+	d.exec("UPDATE " + d.holdTable() + ` SET service = 'other', recipe = REPLACE(recipe, '"site","item"', '"item","site"')`)
+	in.refuses("duplicate", buyStock("keep", 1, 2))
+	in.commits(`{"op":"buy.release","hold":"cart","code":1}`)
+	d.expect("SELECT sum(units) FROM stock", "0")
+}
+
+func holdsAreStrandedByAmbiguousKey(_ *testing.T, d *database) {
+	in := d.withHeldStock()
+	d.replaceStockKey("code")
+	in.awaitVote(buyStock("keep", 1, 2), "stranded")
+	d.expectProblem(heldStock, "no longer a unique key of stock: create a unique index")
+	d.exec("CREATE UNIQUE INDEX former ON stock (site, item)")
+	in.awaitVote(buyStock("keep", 1, 2), "yes")
+	d.exec("DROP INDEX former" + d.either("", " ON stock"))
+	d.age("true")
+	d.awaitHolds(0)
+	d.expect("SELECT sum(units * code) FROM stock", "12")
+}
