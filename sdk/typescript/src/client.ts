@@ -31,7 +31,7 @@ import { Tx } from "./tx.js";
 const SUBMIT_TIMEOUT_MS = 10_000;
 const RUN_TIMEOUT_MS = 60_000;
 const TRIES = 10;
-const RESERVE_FIRST_LIMIT = 256;
+const RESERVE_FIRST_LIMIT = 128;
 /** How long a call keeps trying beyond its transaction's timeout. */
 const GRACE_MS = 10_000;
 
@@ -57,7 +57,7 @@ export interface AssentOptions<Db> extends ConnectionOptions {
   returnEarly?: boolean;
   /**
    * How many calls of `reserveFirst` for one database may have submitted and still lack a connection. Further calls wait before
-   * they submit. Keep it well above the pool's size. Default: 256.
+   * they submit. Keep it well above the pool's size. Default: 128.
    */
   reserveFirstLimit?: number;
   /** Adds the current W3C trace context. With OpenTelemetry: `(headers) => propagation.inject(context.active(), headers)`. */

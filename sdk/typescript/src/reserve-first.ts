@@ -30,6 +30,10 @@ const FAILED_TRANSACTION = "25P02";
 const MARK_WITHOUT_WRITES = "AS011";
 const MARK_TOO_LATE = "AS012";
 
+const WROTE_NOTHING =
+  "the function wrote nothing to the database: check that it writes through the given transaction, not the pool, " +
+  "and that its write matched a row; use submit only if there is no local work";
+
 export type ReservedWork<Db, T> = (db: Db, transaction: Transaction) => T | PromiseLike<T>;
 
 /** What one call of `reserveFirst` commits. */
@@ -52,6 +56,8 @@ export function reserveFirstArguments<Options extends object, Db, T>(
       "reserveFirst needs a database, a list of operations and a function, " +
         'as in reserveFirst(localPg("shop-db", pool), [debit], work)',
     );
+  if (typeof third === "function" && fourth !== undefined)
+    throw new UsageError("reserveFirst takes its options before the function, as in reserveFirst(shop, [debit], options, work)");
   assertOutside("pass its tx or db, and add the operations to that transaction instead of calling reserveFirst");
   const copies = operations.map((operation) => parse(stringify(operation)) as Operation);
   return { options: typeof third === "function" ? {} : (third ?? {}), call: { local, operations: copies, work } };
@@ -88,7 +94,7 @@ export class ReserveFirst<Db, T> {
         this.#ready = await slot.awaitMark(this.#decider.submit(operations));
         this.#check = new Deadline(this.#ready.allowedMs);
         await this.#transactInTime((db) => {
-          slot.free();
+          slot.connected(this.#ready.allowedMs);
           return perform(db);
         });
       } finally {
@@ -188,17 +194,14 @@ export class ReserveFirst<Db, T> {
     if (hasCode(cause, NOT_BEGUN)) return mistake(`${ENDED}, or it ran RESET ALL`);
     if (hasCode(cause, FAILED_TRANSACTION))
       return mistake("the function ignored an SQL error, which aborted its local transaction: rethrow it, or use a savepoint");
-    if (hasCode(cause, MARK_WITHOUT_WRITES))
-      return mistake(
-        this.#ready.dialect === "postgres" ? "the function wrote nothing to the database: use submit instead" : ENDED,
-      );
+    if (hasCode(cause, MARK_WITHOUT_WRITES)) return mistake(this.#ready.dialect === "postgres" ? WROTE_NOTHING : ENDED);
     // A late mark can also be a serialization failure, and Prisma ends the transaction itself.
     return hasCode(cause, MARK_TOO_LATE) || this.#check.passed ? this.#tooSlow(cause) : cause;
   }
 
   #noSlot(): Rejected {
     const message =
-      `nothing was submitted, because ${this.#slots.limit} other calls (reserveFirstLimit) ` +
+      `nothing was submitted, because too many other calls (reserveFirstLimit is ${this.#slots.limit}) ` +
       `still lacked a connection to ${this.#call.local.service} at the call's deadline`;
     const hint = "send fewer calls, or find out what holds the pool's connections";
     return new Rejected("OVERLOADED", message, { cause: "reserve_first_limit", hint });
@@ -207,7 +210,8 @@ export class ReserveFirst<Db, T> {
   #noConnection(cause: unknown): Aborted {
     const message =
       "the pool had no free connection in time, so nothing has committed: " +
-      `enlarge the pool, or lower reserveFirstLimit from ${this.#slots.limit}`;
+      `enlarge the pool, lower reserveFirstLimit from ${this.#slots.limit}, ` +
+      "or move the call out of a transaction that holds a connection";
     const abort = { reason: "NO_CONNECTION", message, service: this.#call.local.service, retry: true };
     return new Aborted(this.#ready.transaction.id, abort, cause ? { cause } : {});
   }

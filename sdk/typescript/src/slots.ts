@@ -4,28 +4,32 @@ import type { Deadline } from "./deadline.js";
 
 /** How often a submission without a response is tested for being stuck. */
 const INTERVAL_MS = 250;
-/** By default, the calls in flight can then exceed the 1,000 waiters beyond which the coordinator rejects calls for a hot key. */
-const STUCK_PER_SLOT = 3;
 
 /** The slots of one client for one deciding service. */
 export class Slots {
   readonly limit: number;
   /** The oldest caller is first. Callers wait only while no slot is free. */
   readonly #waiting: (() => void)[] = [];
-  readonly #submissions: Submissions;
+  readonly submissions = new Submissions();
+  /** The limit that applies now. A slow pool lowers it. */
+  #current: number;
   #taken = 0;
+  /** How many calls have got a connection. */
+  #served = 0;
   #isOldestNext = true;
 
   constructor(limit: number) {
-    this.limit = limit;
-    this.#submissions = new Submissions(limit);
+    this.limit = this.#current = limit;
   }
 
   /** Waits for a slot, and returns undefined if the deadline passes first. */
   take(deadline: Deadline): Promise<Slot | undefined> {
     return new Promise((resolve) => {
-      const admit = (): void => resolve(new Slot((change) => this.#count(change), this.#submissions));
-      if (this.#taken < this.limit) return admit();
+      const admit = (): void => {
+        this.#taken++;
+        resolve(new Slot(this));
+      };
+      if (this.#taken < this.#current) return admit();
       const waiter = (): void => {
         cancel();
         admit();
@@ -40,24 +44,42 @@ export class Slots {
   }
 
   /** Alternates, so that no caller starves, and a new call does not queue behind a backlog that is bound for a hung service. */
-  #count(change: number): void {
+  count(change: number, toNewest = false): void {
     this.#taken += change;
-    if (this.#taken >= this.limit || this.#waiting.length === 0) return;
-    const admit = this.#isOldestNext ? this.#waiting.shift()! : this.#waiting.pop()!;
-    this.#isOldestNext = !this.#isOldestNext;
-    admit();
+    if (toNewest) this.#isOldestNext = false;
+    while (this.#taken < this.#current && this.#waiting.length > 0) {
+      const admit = this.#isOldestNext ? this.#waiting.shift()! : this.#waiting.pop()!;
+      this.#isOldestNext = !this.#isOldestNext;
+      admit();
+    }
+  }
+
+  /**
+   * Starts to measure a wait for a connection, and returns the function to call when the connection arrives. After a long wait,
+   * the limit becomes the number of calls that the pool serves within the target. A short wait raises the limit by one again.
+   */
+  measurePool(): (allowedMs: number) => void {
+    const since = performance.now();
+    const servedBefore = this.#served;
+    return (allowedMs) => {
+      const served = ++this.#served - servedBefore;
+      const waitedMs = performance.now() - since;
+      // The limit can double before a longer wait shows, and calls expire at three quarters.
+      const targetMs = Math.max(allowedMs / 4, 0);
+      const fitting = waitedMs > targetMs ? Math.floor((served * targetMs) / waitedMs) : this.#current + 1;
+      this.#current = Math.min(Math.max(fitting, 1), this.limit);
+    };
   }
 }
 
+/** One call's share of the limit. It is held from the start. */
 export class Slot {
-  readonly #count: (change: number) => void;
-  readonly #submissions: Submissions;
-  #isHeld = false;
+  readonly #slots: Slots;
+  #isHeld = true;
+  #endMeasurement: ((allowedMs: number) => void) | undefined;
 
-  constructor(count: (change: number) => void, submissions: Submissions) {
-    this.#count = count;
-    this.#submissions = submissions;
-    this.#hold();
+  constructor(slots: Slots) {
+    this.#slots = slots;
   }
 
   /**
@@ -65,22 +87,25 @@ export class Slot {
    * mark the call counts again, even above the limit, so that new calls wait while the pool is behind.
    */
   async awaitMark<T>(response: Promise<T>): Promise<T> {
-    const value = await this.#submissions.watch(response, () => this.free());
-    this.#hold();
+    // The newest caller probes, because it is the least likely to belong to the backlog.
+    const value = await this.#slots.submissions.watch(response, (probes) => this.free(probes));
+    if (!this.#isHeld) this.#slots.count(1);
+    this.#isHeld = true;
+    this.#endMeasurement = this.#slots.measurePool();
     return value;
   }
 
-  /** May be called more than once. */
-  free(): void {
-    if (!this.#isHeld) return;
-    this.#isHeld = false;
-    this.#count(-1);
+  /** Frees the slot of a call that has got its connection, and had `allowedMs` from its mark to commit. */
+  connected(allowedMs: number): void {
+    if (this.#isHeld) this.#endMeasurement?.(allowedMs);
+    this.free();
   }
 
-  #hold(): void {
-    if (this.#isHeld) return;
-    this.#isHeld = true;
-    this.#count(1);
+  /** May be called more than once. */
+  free(toNewest = false): void {
+    if (!this.#isHeld) return;
+    this.#isHeld = false;
+    this.#slots.count(-1, toNewest);
   }
 }
 
@@ -89,49 +114,38 @@ export class Slot {
  * calls, further submissions would only lengthen the queue.
  */
 class Submissions {
-  readonly #maxStuckInSilence: number;
-  /** How many are stuck, and when the latest was found. */
-  #stuck = 0;
+  /** The numbers of the latest submission, and of the latest that has got its mark. */
+  #submitted = 0;
+  #lastMarked = 0;
+  /** When a submission was last found stuck. */
   #stuckAt = -Infinity;
   /** The shortest recent wait for a mark. A longer wait replaces it only after an interval, so that every submission sees it. */
   #quickest = { ms: 0, at: -Infinity };
 
-  constructor(limit: number) {
-    this.#maxStuckInSilence = STUCK_PER_SLOT * limit;
-  }
-
   /** Calls `onStuck` at most once, and only before the response. */
-  async watch<T>(response: Promise<T>, onStuck: () => void): Promise<T> {
+  async watch<T>(response: Promise<T>, onStuck: (probes: boolean) => void): Promise<T> {
     const sentAt = performance.now();
-    let isStuck = false;
-    const check = (): void => {
-      isStuck = this.#isStuck(sentAt);
-      if (!isStuck) {
-        timer = setTimeout(check, INTERVAL_MS);
-        return;
-      }
-      this.#stuck++;
-      this.#stuckAt = performance.now();
-      onStuck();
+    const number = ++this.#submitted;
+    const check = (wasTested: boolean, wasOvertaken: boolean): void => {
+      const now = performance.now();
+      const isOvertaken = number < this.#lastMarked && now - sentAt >= 2 * this.#quickest.ms;
+      const probes = now - this.#stuckAt >= INTERVAL_MS; // lets one more call find out whether others would be quick
+      // When a stalled service recovers, its backlog is overtaken for a moment, but is about to succeed.
+      if (probes || wasOvertaken || (isOvertaken && !wasTested)) {
+        this.#stuckAt = now;
+        onStuck(probes);
+      } else timer = setTimeout(() => check(true, isOvertaken), INTERVAL_MS);
     };
-    let timer = setTimeout(check, INTERVAL_MS);
+    let timer = setTimeout(() => check(false, false), INTERVAL_MS);
     try {
       const value = await response;
       const now = performance.now();
       if (now - sentAt < this.#quickest.ms || now - this.#quickest.at > INTERVAL_MS)
         this.#quickest = { ms: now - sentAt, at: now };
+      this.#lastMarked = Math.max(this.#lastMarked, number);
       return value;
     } finally {
       clearTimeout(timer);
-      if (isStuck) this.#stuck--;
     }
-  }
-
-  #isStuck(sentAt: number): boolean {
-    const now = performance.now();
-    if (now - this.#stuckAt >= INTERVAL_MS) return true; // lets one more call find out whether others would be quick
-    if (now - sentAt < 2 * this.#quickest.ms) return false; // all calls are about this slow
-    if (now - this.#quickest.at < 2 * INTERVAL_MS) return true; // a much quicker call has just overtaken this one
-    return this.#stuck < this.#maxStuckInSilence; // no marks arrive, so one service may hang, or the coordinator may be swamped
   }
 }

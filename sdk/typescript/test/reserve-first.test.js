@@ -263,7 +263,7 @@ test("a failure cancels the operations at once, and reaches the caller unchanged
 
 test("a mistake says what to use instead", async () => {
   const { pg, Drizzle, Prisma } = locals.postgres;
-  await assertFails(pg, () => {}, /wrote nothing to the database: use submit/);
+  await assertFails(pg, () => {}, /wrote nothing.*not the pool.*matched a row.*submit only if/);
   await assertFails(pg, () => currentOperations().beforeCommit(() => {}), /or use commit/);
   await assertFails(pg, () => order(pg, { work: unreachable }), /instead of calling reserveFirst/);
   await assertFails(pg, () => assent.commit(pg, unreachable), /cannot begin inside/);
@@ -280,6 +280,10 @@ test("a mistake says what to use instead", async () => {
   for (const options of [{}, { idempotencyKey: "empty" }])
     await assert.rejects(assent.reserveFirst(pg, [], options, unreachable), /no operations to reserve: use commit/);
   await assert.rejects(assent.reserveFirst(pg, payment("a")[0], unreachable), /a list of operations/);
+  await assert.rejects(assent.reserveFirst(pg, payment("a"), unreachable, { idempotencyKey: "last" }), {
+    name: "UsageError",
+    message: /options before the function/,
+  });
   for (const reserveFirstLimit of [0, 1.5, "8"]) assert.throws(() => new Assent({ reserveFirstLimit }), /reserveFirstLimit/);
 });
 
@@ -303,9 +307,14 @@ for (const [orm, adapt] of Object.entries({
     await until(() => pool.waitingCount === 1);
     caller.abort(new Undo());
     await canceled;
-    await assertFails(local, unreachable, /NO_CONNECTION at postgres: the pool had no free connection.*reserveFirstLimit/, {
-      idleTimeoutMs: 200,
-    });
+    await assertFails(
+      local,
+      unreachable,
+      /NO_CONNECTION at postgres: the pool had no free connection.*reserveFirstLimit.*transaction/,
+      {
+        idleTimeoutMs: 200,
+      },
+    );
     held.release();
     assert.deepEqual(await audit(local, (db) => local.execute(db, insert(1))), { error: undefined, stored: [1] });
     assert.equal(pool.idleCount, 1);

@@ -96,20 +96,20 @@ test("calls for a hung service do not hold up others", async (t) => {
   await hung;
 });
 
-test("without any mark, only a few calls are taken for stuck, and a new call still gets its turn", async (t) => {
+test("without any mark, only probes are submitted, and a new call still gets its turn", async (t) => {
   const node = await start(t, { reserveFirstLimit: 2 });
   node.pool.open();
+  await node.order("earlier"); // is no evidence that calls get through later
   const hung = Promise.all(numbers(40).map((n) => node.order(n, { service: "hung" })));
-  // Each round frees both slots until six calls are stuck, and from then on only one.
-  for (const submitted of [2, 4, 6, 8, 9, 10]) {
-    if (submitted > 2) node.advance(SLOW_MS);
+  for (const submitted of [3, 4, 5, 6]) {
+    if (submitted > 3) node.advance(SLOW_MS);
     await until(() => node.submitted.length >= submitted);
     await node.settle();
     assert.equal(node.submitted.length, submitted);
   }
   const healthy = node.order("healthy");
   await node.settle();
-  for (let round = 1; round <= 2; round++) node.advance(SLOW_MS);
+  node.advance(SLOW_MS);
   await healthy;
   node.recovered.open();
   await hung;
@@ -136,17 +136,33 @@ test("a coordinator that is slow for all calls is not flooded", async (t) => {
 });
 
 test("calls that a quick one has overtaken all free their slots", async (t) => {
-  const node = await start(t, { reserveFirstLimit: 2 });
+  const node = await start(t, { reserveFirstLimit: 3 });
   node.pool.open();
   const hung = [];
   for (let round = 1; round <= 6; round++) {
-    await node.order("quick");
     hung.push(...numbers(2).map((n) => node.order(n, { service: "hung" })));
+    await node.order("quick");
     await until(() => node.submitted.length === 3 * round);
     node.advance(SLOW_MS + 1);
   }
   node.recovered.open();
   await Promise.all(hung);
+});
+
+test("a slow pool lowers the limit until it recovers", async (t) => {
+  const node = await start(t, { reserveFirstLimit: 8 });
+  const waiting = [];
+  const transaction = (work) => new Promise((resolve) => waiting.push(() => resolve(work())));
+  const orders = Promise.all(numbers(30).map((n) => node.order(n, { local: { transaction } })));
+  // At first, two calls are served in a quarter of the idle timeout.
+  for (const [round, expected] of [8, 2, 4, 8, 8].entries()) {
+    await until(() => waiting.length >= expected);
+    await node.settle();
+    assert.equal(waiting.length, expected);
+    if (round === 0) node.advance(440_000);
+    for (const serve of waiting.splice(0)) serve();
+  }
+  await orders;
 });
 
 test("a slow call counts again once it has its response", async (t) => {
