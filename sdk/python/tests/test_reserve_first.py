@@ -189,8 +189,8 @@ def test_failure_cancels_at_once(shop: Shop, failure: type[BaseException], store
     assert (shop.in_use(), stored()) == (0, NOTHING)
 
 
-def test_empty_block_is_told_to_submit(shop: Shop, stored: Stored) -> None:
-    with pytest.raises(UsageError, match=r"wrote nothing.*use submit"):
+def test_empty_block_is_told_the_usual_causes(shop: Shop, stored: Stored) -> None:
+    with pytest.raises(UsageError, match=r"wrote nothing.*another connection.*matched a row.*submit only if"):
         shop.place(lambda *_: None)
     assert stored() == NOTHING
 
@@ -442,6 +442,43 @@ def test_recorder_inside_the_transaction_of_a_test(server: str, request: Any) ->
     assert recorder.submissions == [Recorded("shop-db", [pay("first")], "first", {})]
 
 
+@pytest.mark.parametrize("is_async", [False, True])
+def test_call_without_with_fails_the_commit(is_async: bool, engine: Engine, notes: Callable[[], list[str]]) -> None:
+    call: Any = async_reserve_first if is_async else reserve_first
+    wrapper = AsyncSession()
+    with wrapper.sync_session as session:
+        session.bind = engine
+        with pytest.warns(RuntimeWarning, match="without `with`"):
+            call(Recorder(), wrapper if is_async else session, "shop-db", [pay()])
+        session.add(Note(text="unpaid"))
+        with pytest.raises(UsageError, match="without `with`"):
+            session.commit()
+        session.rollback()
+        session.add(Note(text="afterwards"))
+        session.commit()
+    assert notes() == ["afterwards"]
+
+
+@pytest.mark.usefixtures("django_database")
+def test_django_call_without_with_fails_the_next_statement(notes: Callable[[], list[str]]) -> None:
+    from django.core.signals import request_started
+
+    from assent_tx.django import reserve_first
+
+    def forget() -> None:
+        with pytest.warns(RuntimeWarning, match="without `with`"):
+            reserve_first(Recorder(), "shop-db", [pay()])
+
+    forget()
+    with pytest.raises(UsageError, match="without `with`"):
+        django_insert("unpaid")
+    django_insert("afterwards")
+    forget()
+    request_started.send(None)
+    django_insert("next request")
+    assert notes() == ["afterwards", "next request"]
+
+
 def test_durations_of_the_coordinator() -> None:
     assert [parse_duration(each) for each in ("250ms", "1.5s", "10m0s", "1h1m1s")] == [0.25, 1.5, 600, 3661]
 
@@ -466,10 +503,14 @@ def test_django_rejects_an_open_transaction(client: Client[Any], stored: Stored)
     async def place_in_event_loop() -> None:
         place()
 
-    for outer in transaction.atomic(), atomic(client, "shop-db"), reserve_first(client, "shop-db", [pay()], **LONG):
+    for outer, advice in (
+        (transaction.atomic(), "non_atomic_requests"),
+        (atomic(client, "shop-db"), "non_atomic_requests"),
+        (reserve_first(client, "shop-db", [pay()], **LONG), "pass all operations to reserve_first"),
+    ):
         with outer:
             django_insert(str(uuid.uuid4()))
-            with pytest.raises(UsageError, match="non_atomic_requests"):
+            with pytest.raises(UsageError, match=advice):
                 place()
     with pytest.raises(SynchronousOnlyOperation):
         asyncio.run(place_in_event_loop())

@@ -13,7 +13,7 @@ from assent_tx import _slots
 from assent_tx._io import Job, block
 from assent_tx._slots import Slot, Slots
 
-LIMIT = 256  # the default
+LIMIT = 128  # the default
 SLOW = 0.25
 TIMEOUT = 10.0
 
@@ -115,7 +115,7 @@ class Service:
         self.committed += delay <= TIMEOUT
 
 
-# If every submission freed its slot after 250 ms, 1,024 a second would join a queue that serves 200. The queue may be
+# If every submission freed its slot after 250 ms, 512 a second would join a queue that serves 200. The queue may be
 # the coordinator's, or that of this process's event loop.
 @pytest.mark.parametrize("stall", [0, 3])
 def test_burst_does_not_flood_a_slow_coordinator(loop: Loop, stall: float) -> None:
@@ -140,7 +140,7 @@ def test_hot_key_does_not_hold_up_other_orders(loop: Loop, each: float) -> None:
     for rounds in range(1, 9):
         hot.order(100)
         bank.order(50)
-        loop.advance(4 * SLOW)  # one slot each for the oldest and the newest waiter, whose quick mark frees the rest
+        loop.advance(4 * SLOW)  # the newest waiter probes, and its quick mark frees the other slots
         assert bank.committed == 50 * rounds
         loop.advance(1)
 
@@ -164,6 +164,39 @@ def test_hung_service_does_not_hold_up_other_orders(loop: Loop) -> None:
     bank.order(100)
     loop.advance(4 * SLOW)
     assert bank.committed == 102
+
+
+@pytest.mark.parametrize("earlier", [0, 1])
+def test_stalled_service_gets_only_probes(loop: Loop, earlier: int) -> None:
+    slots = Slots(LIMIT, loop)
+    Service(loop, slots).order(earlier)  # is no evidence that calls get through later
+    loop.advance(0)
+    stalled = Service(loop, slots, lambda: math.inf)
+    stalled.order(1000)
+    loop.advance(8 * SLOW)
+    assert stalled.submitted == LIMIT + 8
+
+
+def test_slow_pool_lowers_the_limit_until_it_recovers(loop: Loop) -> None:
+    burst = Burst(loop, limit=8, count=40)
+
+    def serve(calls: list[Slot], each: float) -> None:
+        for call in calls:
+            with burst.slots.submitting(call):
+                pass
+        for call in calls:
+            loop.advance(each)
+            burst.slots.connected(call, TIMEOUT)
+            served.add(call)
+
+    def holding() -> list[Slot]:
+        return [call for call in burst.calls if call.done() and call not in served]
+
+    served = set[Slot]()
+    serve(holding(), 1)  # two calls fit into a quarter of the timeout
+    for expected in 2, 4, 8, 8:
+        assert len(holding()) == expected
+        serve(holding(), 0)
 
 
 def test_slots_alternate_between_the_oldest_and_the_newest(loop: Loop) -> None:

@@ -42,7 +42,7 @@ class _BaseClient(Generic[DB]):
         return_early: bool = False,
         late_constraints: bool = False,
         untraced_additions: bool = False,
-        reserve_first_limit: int = 256,
+        reserve_first_limit: int = 128,
     ):
         """Create a client, without connecting. It may be shared by threads or tasks, and survives a fork.
 

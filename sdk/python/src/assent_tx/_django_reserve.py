@@ -1,20 +1,24 @@
 """Reserving first, for Django."""
 
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import Any, Unpack
 
+from django.core.signals import request_started
 from django.db import DEFAULT_DB_ALIAS, connections
+from django.dispatch import receiver
 from django.utils.asyncio import async_unsafe
 
 from ._checkout import Wait
 from ._client import Client
+from ._database import check_outside
 from ._django_additions import Tracer
 from ._django_commit import Block, blocks, client_for
 from ._django_pool import connect
 from ._errors import UsageError
 from ._local_commit import CommitOptions
 from ._model import Operation, Transaction
+from ._reserve_first import NOT_ENTERED, EntryCheck
 from ._traces import Traces
 
 _INSIDE = (
@@ -24,7 +28,6 @@ _INSIDE = (
 
 
 @async_unsafe  # or Django would object only after the submission
-@contextmanager
 def reserve_first(
     client: Client[Any],
     service: str,
@@ -32,7 +35,7 @@ def reserve_first(
     *,
     using: str = DEFAULT_DB_ALIAS,
     **options: Unpack[CommitOptions],
-) -> Iterator[Transaction]:
+) -> AbstractContextManager[Transaction]:
     """Submit the operations, and only then open an outermost `atomic` block. Both commit when the block ends.
 
     After a refusal or a duplicate the block does not run. It gets the transaction with the operations' results. It
@@ -44,16 +47,38 @@ def reserve_first(
     `idle_timeout` covers the block and the wait for a connection, which raises `Aborted` with `NO_CONNECTION` after
     three quarters of it. The other arguments, the errors and the behavior in a `TestCase` are those of `atomic`.
     """
-    connection = connections[using]
-    if not isinstance(client, Client):
-        raise UsageError("Django's transactions are synchronous, so reserve_first needs a Client")
-    if connection in blocks:
-        raise UsageError(_INSIDE)
-    client = client_for(connection, client, lambda: _INSIDE)
-    local = _ReservingBlock(connection, service, ExitStack(), client._protocol.local)
-    local.release()
-    with local.running_hooks(), client._reserve_first(local, service, options).blocking(operations) as transaction:
-        yield transaction
+    # Django removes its wrappers from the end of the list.
+    check = EntryCheck(lambda: connections[using].execute_wrappers.insert(0, _reject_statement))
+
+    @contextmanager
+    def block() -> Iterator[Transaction]:
+        check.entered = True
+        connection = connections[using]
+        if not isinstance(client, Client):
+            raise UsageError("Django's transactions are synchronous, so reserve_first needs a Client")
+        check_outside()  # has the advice for a call inside another reserve_first
+        if connection in blocks:
+            raise UsageError(_INSIDE)
+        actual = client_for(connection, client, lambda: _INSIDE)
+        local = _ReservingBlock(connection, service, ExitStack(), actual._protocol.local)
+        local.release()
+        with local.running_hooks(), actual._reserve_first(local, service, options).blocking(operations) as transaction:
+            yield transaction
+
+    return block()
+
+
+def _reject_statement(*_: object) -> None:
+    """Fail the first statement after a call without `with`. In autocommit mode, there is no later step to fail."""
+    _allow_statements()
+    raise UsageError(NOT_ENTERED)
+
+
+@receiver(request_started)  # a request must not fail for the mistake of an earlier one
+def _allow_statements(**_: object) -> None:
+    for connection in connections.all(initialized_only=True):
+        while _reject_statement in connection.execute_wrappers:
+            connection.execute_wrappers.remove(_reject_statement)
 
 
 class _ReservingBlock(Block):

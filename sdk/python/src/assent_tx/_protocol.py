@@ -86,7 +86,7 @@ class LocalSettings:
     fail_fast: bool = False
     late_constraints: bool = False
     untraced_additions: bool = False
-    reserve_first_limit: int = 256
+    reserve_first_limit: int = 128
 
     def __post_init__(self) -> None:
         if type(self.reserve_first_limit) is not int or self.reserve_first_limit < 1:

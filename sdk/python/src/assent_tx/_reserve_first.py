@@ -10,7 +10,8 @@ PostgreSQL, where a savepoint would forbid SET TRANSACTION, and on MySQL the sav
 import math
 import time
 import typing
-from collections.abc import AsyncIterator, Iterable, Iterator
+import warnings
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import asynccontextmanager, contextmanager
 from datetime import datetime
@@ -37,7 +38,31 @@ ENDED = (
     "the operations are canceled, because the block of reserve_first has committed, rolled back, run RESET ALL or "
     "ignored an error that ended its transaction: leave the block to commit, and raise an exception to roll back"
 )
-WROTE_NOTHING = "the block of reserve_first wrote nothing to the database, so its operations are canceled: use submit"
+WROTE_NOTHING = (
+    "the block of reserve_first wrote nothing to the database, so its operations are canceled: check that it writes "
+    "through the given session or database, not another connection, and that its write matched a row; "
+    "use submit only if there is no local work"
+)
+NOT_ENTERED = (
+    "reserve_first() was called without `with`, so nothing was submitted: "
+    "put the local work in a `with` block, or in `async with` for async_reserve_first"
+)
+
+
+class EntryCheck:
+    """Reports a context manager that is discarded unused, because the work after it would commit without operations.
+
+    Only the manager may refer to this object. `reject_work` must make that work raise `NOT_ENTERED`.
+    """
+
+    def __init__(self, reject_work: Callable[[], None]):
+        self._reject_work = reject_work
+        self.entered = False
+
+    def __del__(self) -> None:
+        if not self.entered:
+            self._reject_work()
+            warnings.warn(NOT_ENTERED, RuntimeWarning, stacklevel=2)
 
 
 class Reserving(Deciding, typing.Protocol):
@@ -99,6 +124,7 @@ class ReserveFirst(LocalCommit):
             try:
                 self._prepared = await self._submit(operations, dict(self._options))
                 await self._connect()
+                self._slots.connected(self._slot, self._allowed)
             finally:
                 self._slots.free(self._slot)
             self._local.added.forbid(_ALREADY_SUBMITTED)
@@ -137,7 +163,8 @@ class ReserveFirst(LocalCommit):
             return remaining
         message = (
             "no connection to the database was free in time, so nothing has committed: "
-            "enlarge the connection pool, or lower reserve_first_limit"
+            "enlarge the connection pool, lower reserve_first_limit, or move the call out of a transaction that "
+            "holds a connection"
         )
         raise Aborted(self._prepared["id"], "NO_CONNECTION", message, self._service, retry=True)
 

@@ -4,7 +4,13 @@ A session cannot abandon its wait for the pool. So the SDK takes the connection,
 """
 
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
-from contextlib import ExitStack, asynccontextmanager, contextmanager
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    ExitStack,
+    asynccontextmanager,
+    contextmanager,
+)
 from typing import Any, Unpack
 
 from sqlalchemy import Connection, Engine, QueuePool, event
@@ -17,7 +23,7 @@ from ._io import Coro
 from ._local_commit import CommitOptions
 from ._model import Operation, Transaction
 from ._recorder import AsyncRecorder, Recorder
-from ._reserve_first import ENDED
+from ._reserve_first import ENDED, NOT_ENTERED, EntryCheck
 from ._sqlalchemy_commit import (
     MISMATCH,
     AnyAsyncSession,
@@ -30,7 +36,6 @@ from ._sqlalchemy_commit import (
 )
 
 
-@contextmanager
 def reserve_first(
     client: Client[Any],
     session: AnySession,
@@ -39,7 +44,7 @@ def reserve_first(
     *,
     bind_arguments: dict[str, Any] | None = None,
     **options: Unpack[CommitOptions],
-) -> Iterator[Transaction]:
+) -> AbstractContextManager[Transaction]:
     """Submit the operations, and only then begin the session's transaction. Both commit when the block ends.
 
     The session must have no open transaction. It takes its connection once the other services are ready, so after a
@@ -49,15 +54,21 @@ def reserve_first(
     `idle_timeout` covers the block and the wait for a connection, which raises `Aborted` with `NO_CONNECTION` after
     three quarters of it. The other arguments and errors are those of `commit`.
     """
-    if not isinstance(client, Client):
-        raise UsageError(MISMATCH)
-    local = _ReservingSession(client, unscoped(session), bind_arguments)
-    with client._reserve_first(local, service, options).blocking(operations) as transaction:
-        yield transaction
+    check = EntryCheck(lambda: _reject_next_commit(unscoped(session)))
+
+    @contextmanager
+    def block() -> Iterator[Transaction]:
+        check.entered = True
+        if not isinstance(client, Client):
+            raise UsageError(MISMATCH)
+        local = _ReservingSession(client, unscoped(session), bind_arguments)
+        with client._reserve_first(local, service, options).blocking(operations) as transaction:
+            yield transaction
+
+    return block()
 
 
-@asynccontextmanager
-async def async_reserve_first(
+def async_reserve_first(
     client: AsyncClient[Any],
     session: AnyAsyncSession,
     service: str,
@@ -65,13 +76,27 @@ async def async_reserve_first(
     *,
     bind_arguments: dict[str, Any] | None = None,
     **options: Unpack[CommitOptions],
-) -> AsyncIterator[Transaction]:
+) -> AbstractAsyncContextManager[Transaction]:
     """Like `reserve_first`, for asyncio."""
-    if not isinstance(client, AsyncClient):
-        raise UsageError(MISMATCH)
-    local = _ReservingSession(client, sync_session(session), bind_arguments)
-    async with client._reserve_first(local, service, options).awaiting(operations) as transaction:
-        yield transaction
+    check = EntryCheck(lambda: _reject_next_commit(sync_session(session)))
+
+    @asynccontextmanager
+    async def block() -> AsyncIterator[Transaction]:
+        check.entered = True
+        if not isinstance(client, AsyncClient):
+            raise UsageError(MISMATCH)
+        local = _ReservingSession(client, sync_session(session), bind_arguments)
+        async with client._reserve_first(local, service, options).awaiting(operations) as transaction:
+            yield transaction
+
+    return block()
+
+
+def _reject_next_commit(session: Session) -> None:
+    def reject(_: Session) -> None:
+        raise UsageError(NOT_ENTERED)
+
+    event.listen(session, "before_commit", reject, once=True)
 
 
 def _is_autocommit(connection: Connection) -> bool:
