@@ -457,7 +457,7 @@ public final class Assent {
     private boolean returnEarly;
     private boolean trackSavepoints = true;
     private boolean lateConstraints;
-    private int reserveFirstLimit = 256;
+    private int reserveFirstLimit = 128;
     private @Nullable Recorder recorder;
     private Supplier<Map<String, String>> trace = Map::of;
 
@@ -543,7 +543,7 @@ public final class Assent {
 
     /**
      * Sets how many calls of {@link Assent#reserveFirst} may have submitted and lack a connection, for each deciding service. Further calls
-     * wait before they submit. Keep it well above the pool's size. The default is 256.
+     * wait before they submit. Keep it well above the pool's size. The default is 128.
      */
     public Builder reserveFirstLimit(int value) {
       if (value < 1) {

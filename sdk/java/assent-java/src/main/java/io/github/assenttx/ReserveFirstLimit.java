@@ -1,5 +1,6 @@
 package io.github.assenttx;
 
+import java.time.Duration;
 import java.util.ArrayDeque;
 import java.util.Deque;
 import java.util.concurrent.Future;
@@ -19,19 +20,26 @@ import org.jspecify.annotations.Nullable;
  *
  * <p>A stuck submission does not count, so that a hung service or a hot key does not hold up other calls. It counts again once it has its
  * mark, even above the limit, so that new calls wait while the pool is behind.
+ *
+ * <p>A call that waits long for its connection lowers the limit to what the pool has served. Each call that gets its connection promptly
+ * raises the limit by one again.
  */
 final class ReserveFirstLimit {
   /** The interval at which a submission without a response is tested for being stuck. */
   static final long SLOW_MILLIS = 250;
-  /** A multiple of the limit. By default, the calls in flight can then exceed the 1,000 waiters that the coordinator allows for a key. */
-  private static final long MAX_STUCK_IN_SILENCE = 3;
 
   private final int limit;
   private final LongSupplier clockMillis;
   private final Deque<Permit> waiting = new ArrayDeque<>();
-  /** The permits that are SUBMITTING or RESERVED. No caller waits while they are fewer than the limit. */
+  /** The permits that are SUBMITTING or RESERVED. No caller waits while they are fewer than the current limit. */
   private int counted;
-  private int stuck;
+  /** The limit that applies now. */
+  private int current;
+  /** How many calls have got a connection. */
+  private long served;
+  /** The numbers of the latest submission, and of the latest that has got its mark. */
+  private long submitted;
+  private long lastMarked;
   private boolean oldestIsNext = true;
   /** The shortest recent time from a submission to its mark. A longer one replaces it only after every permit's test has seen it. */
   private long quickest;
@@ -53,6 +61,7 @@ final class ReserveFirstLimit {
 
   ReserveFirstLimit(int limit, LongSupplier clockMillis) {
     this.limit = limit;
+    this.current = limit;
     this.clockMillis = clockMillis;
     this.stuckAt = clockMillis.getAsLong();
     this.quickestAt = stuckAt - 2 * SLOW_MILLIS; // which is not recent
@@ -75,29 +84,16 @@ final class ReserveFirstLimit {
 
   /** Alternates, so that no caller starves, and a new call does not queue behind a whole backlog for a hung service. */
   private void admit() {
-    while (counted < limit && !waiting.isEmpty()) {
+    while (counted < current && !waiting.isEmpty()) {
       Permit next = oldestIsNext ? waiting.removeFirst() : waiting.removeLast();
       oldestIsNext = !oldestIsNext;
       next.state = State.SUBMITTING;
       next.admittedAt = clockMillis.getAsLong();
+      next.testedAt = next.admittedAt;
+      next.number = ++submitted;
       counted++;
       next.admitted.release();
     }
-  }
-
-  /** A submission's age is not enough. If Assent is slow for all calls, further submissions would only queue there until they time out. */
-  private boolean isStuck(long waited, long now) {
-    if (waited < SLOW_MILLIS) {
-      return false;
-    }
-    if (now - stuckAt >= SLOW_MILLIS) { // lets one more call find out whether others would be quick
-      return true;
-    }
-    if (waited < 2 * quickest) { // all calls are about this slow
-      return false;
-    }
-    boolean overtaken = now - quickestAt < 2 * SLOW_MILLIS;
-    return overtaken || stuck < MAX_STUCK_IN_SILENCE * limit; // without any marks, one service may hang, or Assent may be swamped
   }
 
   /** One call's share of the limit. The limit's monitor guards its fields. */
@@ -105,7 +101,12 @@ final class ReserveFirstLimit {
     /** A wait on a monitor would pin a virtual thread to its carrier. */
     private final Semaphore admitted = new Semaphore(0);
     private State state = State.WAITING;
+    private long number;
     private long admittedAt;
+    private long testedAt;
+    private boolean wasOvertaken;
+    private long markedAt;
+    private long servedAtMark;
     private @Nullable Future<?> timer;
 
     private Permit() {}
@@ -119,13 +120,24 @@ final class ReserveFirstLimit {
       }
     }
 
+    /** A submission's age is not enough. If all calls are slow, further submissions would only queue until they time out. */
     void freeIfStuck() {
       synchronized (ReserveFirstLimit.this) {
         long now = clockMillis.getAsLong();
-        if (state == State.SUBMITTING && isStuck(now - admittedAt, now)) {
+        if (state != State.SUBMITTING || now - testedAt < SLOW_MILLIS) {
+          return;
+        }
+        boolean overtaken = number < lastMarked && now - admittedAt >= 2 * quickest;
+        // One more call probes whether others would be quick. The newest is the least likely to belong to the backlog.
+        boolean probes = now - stuckAt >= SLOW_MILLIS;
+        // When a stalled service recovers, its backlog is overtaken for a moment, but is about to succeed.
+        if (probes || wasOvertaken || (overtaken && testedAt == admittedAt)) {
           stuckAt = now;
+          oldestIsNext = oldestIsNext && !probes;
           moveTo(State.STUCK);
         }
+        testedAt = now;
+        wasOvertaken = overtaken;
       }
     }
 
@@ -137,11 +149,27 @@ final class ReserveFirstLimit {
           quickest = now - admittedAt;
           quickestAt = now;
         }
+        lastMarked = Math.max(lastMarked, number);
+        markedAt = now;
+        servedAtMark = served;
         moveTo(State.RESERVED);
       }
     }
 
-    /** Reports that the call has its connection, or has failed. It may be repeated. */
+    /** Reports that the call has its connection. It had the allowed time from its mark to commit. */
+    void connected(Duration allowed) {
+      synchronized (ReserveFirstLimit.this) {
+        served++;
+        long waited = clockMillis.getAsLong() - markedAt;
+        // The limit can double before a longer wait shows, and calls expire at three quarters.
+        long target = Math.max(allowed.toMillis() / 4, 0);
+        long fitting = waited > target ? (served - servedAtMark) * target / waited : current + 1L;
+        current = (int) Math.min(Math.max(fitting, 1), limit);
+        moveTo(State.CLOSED);
+      }
+    }
+
+    /** Frees the permit, whatever has happened. It may be repeated. */
     void close() {
       synchronized (ReserveFirstLimit.this) {
         moveTo(State.CLOSED);
@@ -156,7 +184,6 @@ final class ReserveFirstLimit {
         waiting.remove(this);
       }
       counted += (next.counts() ? 1 : 0) - (state.counts() ? 1 : 0);
-      stuck += (next == State.STUCK ? 1 : 0) - (state == State.STUCK ? 1 : 0);
       state = next;
       admit();
     }

@@ -28,6 +28,7 @@ public final class ReservedCommit implements AutoCloseable {
   private final TxOptions options;
   private final Function<Connection, LocalCommit> localCommit;
   private final Json response;
+  private final Duration allowed;
   private final Deadline connectBy;
   private final Deadline expiry;
   /** Set once a {@link LocalCommit} is responsible for the submission, or the submission is canceled. */
@@ -59,7 +60,7 @@ public final class ReservedCommit implements AutoCloseable {
       throw failure;
     }
     permit.reserved();
-    Duration allowed = timeForMark(response, options.idleTimeout);
+    allowed = timeForMark(response, options.idleTimeout);
     expiry = Deadline.after(allowed);
     // The last quarter is for the function. Otherwise an overloaded pool would give each connection to a call that is about to expire.
     connectBy = deadline.orEarlier(Deadline.after(allowed.multipliedBy(3).dividedBy(4)));
@@ -120,6 +121,7 @@ public final class ReservedCommit implements AutoCloseable {
     Connection connection;
     try {
       connection = connectInTime(connector);
+      permit.connected(allowed);
     } finally {
       permit.close();
     }
@@ -159,7 +161,8 @@ public final class ReservedCommit implements AutoCloseable {
       return new AssentException(
           "transaction " + id + " has committed nothing, because the thread was interrupted while it waited for a connection", cause);
     }
-    String message = "no connection was free in time, so nothing has committed: enlarge the pool, or lower " + LIMIT_SETTING;
+    String message = "no connection was free in time, so nothing has committed: enlarge the pool, lower " + LIMIT_SETTING
+        + ", or move the call out of a transaction that holds a connection";
     return new AbortedException(id, new Transaction.Abort("NO_CONNECTION", message, service, true), AbortedException.Cause.UNKNOWN, cause);
   }
 

@@ -54,8 +54,9 @@ record ReservedMark(Connection connection, boolean postgres, Json response, TxOp
   private SQLException explain(SQLException e, String service) {
     String state = String.valueOf(e.getSQLState());
     if (state.equals("AS011")) {
-      return new SQLException(postgres ? "the function wrote nothing to the database, or ended its transaction: if there is nothing to "
-          + "store, use submit" : ENDED, state, e);
+      return new SQLException(postgres ? "the function wrote nothing to the database, or ended its transaction: check that it writes "
+          + "through the given transaction, not the pool, and that its write matched a row; use submit only if there is no local work"
+          : ENDED, state, e);
     }
     if (Sql.isRollbackOnly(e)) {
       return new SQLException("the function has ignored an SQL error: " + Sql.message(e), "AS011", e);

@@ -68,8 +68,10 @@ class ReserveFirstLimitTest {
 
   /** Lets the time pass without a response to the submissions, and admits as many further calls as expected. */
   private void pass(long millis, ReserveFirstLimit limit, List<ReserveFirstLimit.Permit> submissions, int admitted) {
-    clock.addAndGet(millis);
-    submissions.forEach(ReserveFirstLimit.Permit::freeIfStuck);
+    synchronized (limit) { // or a timer could change the order of the tests
+      clock.addAndGet(millis);
+      submissions.forEach(ReserveFirstLimit.Permit::freeIfStuck);
+    }
     for (int i = 0; i < admitted; i++) {
       submissions.add(await(limit));
     }
@@ -77,18 +79,39 @@ class ReserveFirstLimitTest {
   }
 
   @Test
-  void silentCoordinatorGetsFourTimesTheLimitAndThenOnlyProbesUntilACallIsQuick() {
+  void stalledServiceGetsOnlyProbesUntilACallOvertakes() {
     ReserveFirstLimit limit = new ReserveFirstLimit(4, clock::get);
     List<ReserveFirstLimit.Permit> submissions = new ArrayList<>();
+    ReserveFirstLimit.Permit earlier = await(limit); // is no evidence that calls get through later
+    earlier.reserved();
+    earlier.close();
     pass(0, limit, submissions, 4);
-    for (int admitted : List.of(4, 4, 4, 1, 1)) {
+    for (int admitted : List.of(1, 1, 1)) {
       pass(SLOW, limit, submissions, admitted);
     }
     ReserveFirstLimit.Permit quick = submissions.get(submissions.size() - 1);
     quick.reserved();
     quick.close();
-    pass(0, limit, submissions, 4);
+    pass(0, limit, submissions, 1);
+    pass(SLOW, limit, submissions, 1); // the service may just be recovering
+    pass(SLOW, limit, submissions, 2); // the remaining calls that were overtaken
     submissions.forEach(ReserveFirstLimit.Permit::close);
+  }
+
+  @Test
+  void slowPoolLowersTheLimitUntilItRecovers() {
+    ReserveFirstLimit limit = new ReserveFirstLimit(8, clock::get);
+    long each = 1000; // two calls fit into a quarter of the allowed time
+    for (int admitted : List.of(8, 2, 4, 8, 8)) {
+      List<ReserveFirstLimit.Permit> calls = new ArrayList<>();
+      pass(0, limit, calls, admitted);
+      calls.forEach(ReserveFirstLimit.Permit::reserved);
+      for (ReserveFirstLimit.Permit call : calls) {
+        clock.addAndGet(each);
+        call.connected(Duration.ofSeconds(10));
+      }
+      each = 0;
+    }
   }
 
   @Test

@@ -31,7 +31,7 @@ public record AssentProperties(@DefaultValue("true") boolean enabled, @DefaultVa
     @Nullable Integer poolSize, @DefaultValue("READ_COMMITTED") Database.Isolation isolation, @Nullable Duration deadline,
     @DefaultValue("WARN") Unjoined unjoinedRequests, @DefaultValue Service participant, @Nullable String compatibility,
     @Nullable String decidedBy, boolean failFast, boolean returnEarly, @DefaultValue("true") boolean trackSavepoints,
-    boolean lateConstraints, @DefaultValue("256") int reserveFirstLimit) {
+    boolean lateConstraints, @DefaultValue("128") int reserveFirstLimit) {
   /** Rejects an unknown release. */
   public AssentProperties {
     if (compatibility != null && !compatibility.isEmpty() && !compatibility.matches("0\\.[45](\\.0)?")) {

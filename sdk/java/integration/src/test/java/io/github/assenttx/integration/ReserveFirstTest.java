@@ -360,7 +360,7 @@ class ReserveFirstTest {
         assertThrows(SQLException.class, () -> Postgres.update(db, "SELECT pg_terminate_backend(pg_backend_pid())"));
         throw new StackOverflowError();
       }));
-      failure(Exception.class, "wrote nothing to the database", () -> shop.order(PATIENT, 3, (db, reserved) -> {}));
+      failure(Exception.class, "not the pool, and that its write matched a row", () -> shop.order(PATIENT, 3, (db, reserved) -> {}));
       shop.audit();
     }
   }
