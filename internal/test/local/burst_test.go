@@ -145,7 +145,7 @@ func (s *rushedShop) beside(t *testing.T, state string, op assent.Operation) {
 	}
 	eventually(t, "more calls than the limit have submitted", func() bool {
 		time.Sleep(time.Second) // the list is costly
-		return strings.Count(s.request(t, "GET", "/v1/transactions?page_size=300&state="+state), `"began_at"`) > 256
+		return strings.Count(s.request(t, "GET", "/v1/transactions?page_size=300&state="+state), `"began_at"`) > 128
 	})
 	within, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()

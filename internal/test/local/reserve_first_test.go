@@ -254,7 +254,7 @@ func (s *system) lateWork(t *testing.T) {
 	})
 	wantKind(t, err, "aborted")
 	wantError(t, err, "NO_CONNECTION at shop-db")
-	wantError(t, err, "Config.ReserveFirstLimit")
+	wantError(t, err, "Config.ReserveFirstLimit, or move the call out of a transaction")
 	check(t, taken.Close())
 	s.want(t, order, 0, 0)
 }

@@ -184,6 +184,9 @@ func (s *system) checkReserveFirstScenario(t *testing.T, scenario scenario, work
 		if text := fmt.Sprint(err); !strings.Contains(text, "the function") && !strings.Contains(text, "Add is too late") {
 			t.Errorf("error = %v, want one that names the mistake", err)
 		}
+		if scenario["scenario"] == "the function writes nothing" {
+			wantError(t, err, "not the pool, and that its write matched a row")
+		}
 	case scenario.selects("failed", s.engine()):
 		want, payments = nil, 0
 		wantError(t, err, "uplicate")
