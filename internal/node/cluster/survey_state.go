@@ -19,7 +19,7 @@ const (
 	passRounds    = 6 // the least number of rounds from one pass over the registry to the next
 	newPerRound   = 8 // targets that a round takes from the pass
 	maxPerMember  = 4 // failing targets that are followed for one member, so that one member cannot hide another
-	maxRetries    = 3 // of a target that the next pass may not take again
+	maxRetries    = 3 // within one pass, of a target without a listing
 	maxFollowed   = 32
 	maxSurveyed   = maxFollowed + newPerRound
 	afterLastName = "\xff" // sorts after the name of every service
@@ -45,6 +45,8 @@ type survey struct {
 	after   string              // the last service that the pass has taken
 	pending []wire.Target       // that it has taken, but not tried
 	retries map[wire.Target]int // of the targets in pending
+	// postponed has the targets whose retries were all inconclusive. Each later pass tries them once.
+	postponed []wire.Target
 	// The passes with the current settings have covered every registration up to the version tried. The current pass
 	// covers those up to trying.
 	tried, trying uint64
@@ -103,7 +105,7 @@ func (s *survey) nextTargets() (targets []wire.Target) {
 func (s *survey) beginPass() {
 	s.tried = s.trying
 	if s.changed {
-		s.tried, s.trying = 0, 0
+		s.tried, s.trying, s.postponed = 0, 0, nil
 	}
 	if s.differ {
 		for _, e := range s.registry.Endpoints("") {
@@ -112,6 +114,12 @@ func (s *survey) beginPass() {
 	}
 	s.changed, s.began, s.after, s.pending = false, s.rounds, "", nil
 	clear(s.retries)
+	if s.differ {
+		s.pending, s.postponed = s.postponed, nil
+	}
+	for _, target := range s.pending {
+		s.retries[target] = maxRetries
+	}
 }
 
 // continuePass takes services until it has the targets for one round. A participant with a listing is called regularly
@@ -173,6 +181,7 @@ func (s *survey) compare(target wire.Target, trials map[string]reach.Trial, now 
 }
 
 // retryIfInconclusive keeps a slow response or a brief outage from wasting the only try of a target without a listing.
+// A longer outage postpones the target, since a service may be registered long before it starts.
 func (s *survey) retryIfInconclusive(target wire.Target, trials map[string]reach.Trial) {
 	inconclusive := false
 	for member, trial := range trials { // order does not matter: one is enough
@@ -187,6 +196,9 @@ func (s *survey) retryIfInconclusive(target wire.Target, trials map[string]reach
 		return
 	}
 	delete(s.retries, target)
+	if inconclusive && once && !slices.Contains(s.postponed, target) {
+		s.postponed = append(s.postponed, target)
+	}
 }
 
 // failuresOf returns a member's keys in s.failures, sorted by target.

@@ -114,9 +114,26 @@ func TestSurveyTriesAServiceWithoutListingOnceAndOnlyIfSettingsDiffer(t *testing
 	expect("after a change", "map[mail:1]")
 	w.register("cards", false)
 	expect("after a registration", "map[cards:1 mail:1]")
-	w.fails = func(_, service string) bool { return service == "down" }
-	w.register("down", false)
-	expect("after an outage", fmt.Sprintf("map[cards:1 down:%d mail:1]", 1+maxRetries))
+}
+
+func TestSurveyTriesAServiceThatStartsLateInLaterPasses(t *testing.T) {
+	const passes = 10
+	for failing, blocked := range map[string]int{"": 0, "n3": 1} {
+		w := newSurveyed()
+		w.digests["n3"] = "other"
+		w.register("mail", false)
+		w.fails = func(_, _ string) bool { return true }
+		w.run(passes * passRounds)
+		if limit := maxRetries + passes; w.tries["mail"] > limit {
+			t.Errorf("a service that is down was tried %d times, want at most %d", w.tries["mail"], limit)
+		}
+		w.fails = func(member, _ string) bool { return member == failing }
+		before := w.tries["mail"]
+		w.run(passes * passRounds)
+		if got := w.blocked("n3"); len(got) != blocked || blocked == 0 && w.tries["mail"] != before+1 {
+			t.Errorf("with %q failing, n3 cannot call %q after %d more tries", failing, got, w.tries["mail"]-before)
+		}
+	}
 }
 
 func TestSurveyBlamesAVoterOnlyWhileAnotherSucceeds(t *testing.T) {
