@@ -105,7 +105,7 @@ func (d *database) start(ctx context.Context, s *sqlagent.Sessions, lockTimeout 
 		return err
 	}
 	if !s.NoLocalCommits {
-		if err := d.allowLocalCommits(ctx); err != nil {
+		if err := d.allowLocalCommits(ctx, env.Service); err != nil {
 			return err
 		}
 	}

@@ -17,7 +17,7 @@ const privilegesAdvice = "grant SELECT, INSERT, UPDATE, DELETE, CREATE, CREATE R
 
 // allowLocalCommits prepares the database for transactions with decided_by. If the account does not allow that, the
 // agent starts without its check, and the coordinator rejects them.
-func (d *database) allowLocalCommits(ctx context.Context) error {
+func (d *database) allowLocalCommits(ctx context.Context, service string) error {
 	within, cancel := context.WithTimeout(ctx, installTimeout)
 	defer cancel()
 	problem := d.installMark(within)
@@ -25,7 +25,7 @@ func (d *database) allowLocalCommits(ctx context.Context) error {
 	case problem == nil:
 		d.worker.SDK.AllowLocalCommits(nil, nil)
 		d.localCommits = true
-		d.WatchMarks(d.db, d.inspectMarks)
+		d.WatchMarks(d.db, service, d.inspectMarks)
 		return ctx.Err()
 	case within.Err() == nil && unreachable(problem):
 		return problem
@@ -35,7 +35,7 @@ func (d *database) allowLocalCommits(ctx context.Context) error {
 		d.log.Info("local commits are off: if you need decided_by, "+privilegesAdvice+", and restart the agent", "error", problem)
 		problem = fmt.Errorf("%w: if a privilege is missing, %s", problem, privilegesAdvice)
 	}
-	d.WatchUnusableMarks(ctx, d.db, problem)
+	d.WatchUnusableMarks(ctx, d.db, service, problem)
 	return ctx.Err()
 }
 

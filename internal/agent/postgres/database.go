@@ -128,7 +128,7 @@ func connect(ctx context.Context, s Settings, conf *pgxpool.Config, env *agent.E
 		err = d.allowOwnBranches(ctx)
 	}
 	if err == nil && !s.NoLocalCommits {
-		err = d.allowLocalCommits(ctx)
+		err = d.allowLocalCommits(ctx, env.Service)
 	}
 	if err == nil {
 		err = d.warnAboutSettings(ctx, &s, env.MaxInFlight)

@@ -15,12 +15,12 @@ const privilegesAdvice = "have an administrator run the output of `assent schema
 
 // allowLocalCommits prepares the database for transactions with decided_by. If the role does not allow that, the agent
 // starts without its check, and the coordinator rejects them.
-func (d *database) allowLocalCommits(ctx context.Context) error {
+func (d *database) allowLocalCommits(ctx context.Context, service string) error {
 	var problem error
 	switch err := d.installMark(ctx); {
 	case err == nil:
 		d.worker.SDK.AllowLocalCommits(d.watchCheck, d.queryMarks)
-		d.WatchMarks(d.db, d.inspectMarks)
+		d.WatchMarks(d.db, service, d.inspectMarks)
 		return nil
 	case sqlState(err) == localcommit.MarksMissingState:
 		problem = localcommit.ErrMarksMissing
@@ -31,7 +31,7 @@ func (d *database) allowLocalCommits(ctx context.Context) error {
 	default:
 		return err
 	}
-	d.WatchUnusableMarks(ctx, d.db, problem)
+	d.WatchUnusableMarks(ctx, d.db, service, problem)
 	return nil
 }
 

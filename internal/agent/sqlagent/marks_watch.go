@@ -3,6 +3,7 @@ package sqlagent
 import (
 	"context"
 	"database/sql"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,10 +20,11 @@ const (
 	firstMarksTimeout = 10 * time.Second
 )
 
-// MarksWatch notices that an agent cannot check local commits, although its database has had marks. The zero value
+// MarksWatch notices that an agent cannot check local commits, although its service has had marks. The zero value
 // reports nothing. An SQL backend embeds it.
 type MarksWatch struct {
 	db      *sql.DB
+	service string
 	inspect InspectMarks
 
 	mu      sync.Mutex // held during the queries
@@ -34,12 +36,14 @@ type MarksWatch struct {
 type InspectMarks func(ctx context.Context) (problem, err error)
 
 // WatchMarks is for an agent that has started with local commits. It must be called before anything is served.
-func (w *MarksWatch) WatchMarks(db *sql.DB, inspect InspectMarks) { w.db, w.inspect = db, inspect }
+func (w *MarksWatch) WatchMarks(db *sql.DB, service string, inspect InspectMarks) {
+	w.db, w.service, w.inspect = db, service, inspect
+}
 
 // WatchUnusableMarks is WatchMarks for an agent that has started without them. The problem is reported until the database
-// says that it has had no marks.
-func (w *MarksWatch) WatchUnusableMarks(ctx context.Context, db *sql.DB, problem error) {
-	w.WatchMarks(db, func(context.Context) (_, _ error) { return problem, nil })
+// says that the service has had no marks.
+func (w *MarksWatch) WatchUnusableMarks(ctx context.Context, db *sql.DB, service string, problem error) {
+	w.WatchMarks(db, service, func(context.Context) (_, _ error) { return problem, nil })
 	w.problem.Store(&problem)
 	w.refresh(ctx, firstMarksTimeout)
 }
@@ -85,7 +89,7 @@ func (w *MarksWatch) refresh(ctx context.Context, timeout time.Duration) {
 	problem, err := w.inspect(ctx)
 	hadMarks := false
 	if err == nil && problem != nil {
-		err = w.db.QueryRowContext(ctx, localcommit.HadMarks).Scan(&hadMarks)
+		hadMarks, err = w.hadMarks(ctx)
 	}
 	switch {
 	case err != nil:
@@ -94,4 +98,33 @@ func (w *MarksWatch) refresh(ctx context.Context, timeout time.Duration) {
 	default:
 		w.problem.Store(nil)
 	}
+}
+
+func (w *MarksWatch) hadMarks(ctx context.Context) (bool, error) {
+	rows, err := w.db.QueryContext(ctx, localcommit.MarkOwners)
+	if err != nil {
+		return false, err
+	}
+	defer rows.Close()
+	var users, owners []string
+	for rows.Next() {
+		var isOwner int
+		var name string
+		if err := rows.Scan(&isOwner, &name); err != nil {
+			return false, err
+		}
+		if isOwner == 1 {
+			owners = append(owners, name)
+		} else {
+			users = append(users, name)
+		}
+	}
+	return ownsMarks(w.service, users, owners), rows.Err()
+}
+
+// ownsMarks attributes the marks without a name to a service only if no other uses the database. A service that has never
+// decided a transaction may have no access to the marks, and works without them.
+func ownsMarks(service string, users, owners []string) bool {
+	shared := slices.ContainsFunc(users, func(name string) bool { return name != service })
+	return slices.Contains(owners, service) || !shared && slices.Contains(owners, "")
 }

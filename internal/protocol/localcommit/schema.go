@@ -16,6 +16,10 @@ const MarksMissingState = "AS013"
 // HadMarks queries whether a check has found a mark in the database.
 const HadMarks = `SELECT count(*) > 0 FROM assent_watermark WHERE shards = -10`
 
+// MarkOwners queries the services that use the database, as (0, name), and those whose checks have found a mark, as (1, name).
+// Agents up to 0.8.0 have recorded a mark with an empty name.
+const MarkOwners = `SELECT CASE shards WHEN -10 THEN 1 ELSE 0 END, forgotten FROM assent_watermark WHERE shards IN (-4, -10)`
+
 // PostgreSQLSchema creates the table and the function, unless they exist. If the role may, it updates the function.
 //
 //go:embed postgres.sql

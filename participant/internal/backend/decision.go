@@ -138,14 +138,15 @@ func (c *Checker) confirm(ctx context.Context, transaction string) (localcommit.
 	return localcommit.RolledBack, nil
 }
 
-// noteMarks records that the database has marks. The note is stored beside the identity, because a dump of one schema
+// noteMarks records that the service has marks. The note is stored beside the identity, because a dump of one schema
 // may have the identity but omit the table of marks. Without the note, an empty table of marks would make committed
 // transactions look lost or rolled back.
 func (c *Checker) noteMarks(ctx context.Context) {
 	if c.noted.Swap(true) {
 		return
 	}
-	if err := c.b.Write(ctx, "record that there are marks", c.b.Queries.InsertForgotten, store.MarksRow, 0, ""); err != nil {
+	err := c.b.Write(ctx, "record that there are marks", c.b.Queries.InsertForgotten, store.MarksRow, c.b.FirstScope, c.b.Service)
+	if err != nil {
 		c.noted.Store(false)
 		c.b.Log.Debug("the next check will try again", "error", err)
 	}
