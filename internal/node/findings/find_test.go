@@ -416,7 +416,11 @@ var cases = []struct {
 	{"keys are known for a day", "", "", func(w *world) { w.vitals[0].History = &wire.Archive{KeysInUse: true, MaxAge: day} }},
 	{"no history and no keys", "", "", func(w *world) { w.vitals[0].History = &wire.Archive{Off: true} }},
 	{"keys without a history", "warning idempotency_short n1", "keeps no history", func(w *world) { w.vitals[0].History = &wire.Archive{KeysInUse: true, Off: true} }},
-	{"keys after a restore", "warning idempotency_short n1", "last 2 h", func(w *world) {
+	{"keys after a restore", "notice idempotency_short n1", "last 2 h", func(w *world) {
+		w.cluster.Incarnation = 2
+		w.vitals[0].History = &wire.Archive{KeysInUse: true, MaxAge: 7 * day, KeysKnownSince: ago(2 * time.Hour)}
+	}},
+	{"keys after lost records", "warning idempotency_short n1", "last 2 h", func(w *world) {
 		w.vitals[0].History = &wire.Archive{KeysInUse: true, MaxAge: 7 * day, KeysKnownSince: ago(2 * time.Hour)}
 	}},
 	{"a gap blocks keys", "warning history_gap n1", "HISTORY_INCOMPLETE", func(w *world) {

@@ -90,7 +90,24 @@ func (s *Snapshot) keysShort(v *wire.Vitals) []Finding {
 	if a.Off {
 		f.Cause = "Node " + v.Name + " keeps no history, so it forgets idempotency keys after --retention"
 	}
+	if s.reconciledAfterRestore() && s.onlyYoung(a) { // the operator can do no more than wait
+		f.Severity = Notice
+	}
 	return []Finding{f}
+}
+
+// reconciledAfterRestore reports whether the cluster was restored, and an operator has resolved what the restore left in question.
+func (s *Snapshot) reconciledAfterRestore() bool {
+	listsCommits := func(v wire.Vitals) bool {
+		return slices.ContainsFunc(v.DatabaseProblems, func(p wire.DatabaseProblem) bool { return p.Lost > 0 })
+	}
+	return s.Cluster.Incarnation > 1 && !s.Cluster.Held && len(s.restored()) == 0 && !slices.ContainsFunc(s.Vitals, listsCommits)
+}
+
+// onlyYoung reports whether a history lacks a day's keys only because it began later, as it does after a restore.
+func (s *Snapshot) onlyYoung(a *wire.Archive) bool {
+	lostRecords := slices.ContainsFunc(a.Gaps, func(g wire.Gap) bool { return !g.Refilling && s.At.Sub(g.Until) < day })
+	return !a.Off && a.MaxAge >= day && s.At.Sub(a.Trimmed) >= day && a.Damaged == "" && !lostRecords
 }
 
 func historyFailed(v *wire.Vitals) []Finding {
