@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/evidence"
@@ -34,12 +35,19 @@ shows what its databases hold now. Do what it says once, and list again: a cance
 may lead to a further step. Assent cannot see a repair that you make yourself, so that entry
 stays as it is until you resolve the list.
 
-The command changes nothing. The exit code is 1 if the list has entries.`
+With --output json and the role read-data, the list includes the payloads of its hazards.
+
+The command changes nothing. The exit code is 1 if the list has entries, or if it is incomplete
+because a database cannot be read or has not been compared yet.`
 }
 
 // Run prints the list.
 func (c *recoveryListCmd) Run(ctx context.Context, std *streams) error {
-	list, err := readRecovery(ctx, c.client())
+	api := c.client()
+	list, err := readRecovery(ctx, api)
+	if err == nil && c.Output == "json" {
+		err = addPayloads(ctx, api, list.Entries, func(e *rest.RecoveryEntry) bool { return e.Unresolved })
+	}
 	if err != nil {
 		return err
 	}
@@ -47,10 +55,38 @@ func (c *recoveryListCmd) Run(ctx context.Context, std *streams) error {
 	if err != nil {
 		return err
 	}
-	if err := show(&c.clientFlags, std.out, response, recoveryText); err != nil || len(list.Entries) == 0 {
+	switch err := show(&c.clientFlags, std.out, response, recoveryText); {
+	case err != nil:
 		return err
+	case len(list.Entries) > 0:
+		return &exitError{exitFailed, errors.New("some transactions are in question")}
+	case isIncomplete(list):
+		return &exitError{exitFailed, errors.New("the list is incomplete")}
 	}
-	return &exitError{exitFailed, errors.New("some transactions are in question")}
+	return nil
+}
+
+func isIncomplete(list *rest.RecoveryList) bool {
+	return slices.ContainsFunc(list.Notes, func(note string) bool { return strings.HasPrefix(note, wire.IncompleteNote) })
+}
+
+// addPayloads reads the transactions of the wanted entries again, because the pages omit payloads to stay small.
+func addPayloads(ctx context.Context, api *client, entries []rest.RecoveryEntry, wanted func(*rest.RecoveryEntry) bool) error {
+	for i := range entries {
+		e := &entries[i]
+		if !wanted(e) {
+			continue
+		}
+		id := e.Transaction.ID
+		response, err := api.do(ctx, http.MethodGet, transactionPath(id), nil)
+		if err == nil {
+			e.Transaction, err = read[rest.Transaction](response)
+		}
+		if err != nil {
+			return fmt.Errorf("transaction %s: %w", quoteIfNeeded(id), err)
+		}
+	}
+	return nil
 }
 
 // readRecovery returns all pages as one.
@@ -137,6 +173,7 @@ func (*recoveryResolveCmd) Help() string {
 
 The command ends no orphan, and drops no message: held messages are sent. A transaction that the
 restored cluster has aborted cannot send its messages, so the command prints their payloads.
+That needs the role read-data. Without it, nothing is resolved if such a message may be owed.
 
 Nothing is resolved if the count has changed, or while one of the transactions still has a
 prepared branch or cannot be read. If the command is interrupted, list again, and repeat it.
@@ -154,6 +191,9 @@ type recoveryResolved struct {
 
 // Run resolves the list.
 func (c *recoveryResolveCmd) Run(ctx context.Context, std *streams) error {
+	if strings.TrimSpace(c.Reason) == "" {
+		return &exitError{exitUsage, errors.New("--reason is blank: describe what you checked and repaired")}
+	}
 	api := c.client()
 	list, err := readComparedRecovery(ctx, api)
 	if err != nil {
@@ -165,6 +205,9 @@ func (c *recoveryResolveCmd) Run(ctx context.Context, std *streams) error {
 		return &exitError{exitRefused, fmt.Errorf("%d of the transactions cannot be resolved yet: assent recovery list says why", unfinished)}
 	case count != c.Count && count > 0: // with none left, this may be a retry
 		return &exitError{exitRefused, fmt.Errorf("%d transactions are to be resolved, not %d: read assent recovery list again", count, c.Count)}
+	}
+	if err := readUnsent(ctx, api, list.Entries); err != nil {
+		return err
 	}
 	var result recoveryResolved
 	stopped := c.resolveLostCommits(ctx, api, list.Entries) // first: if a list has grown, the hazards keep their payloads
@@ -251,21 +294,35 @@ func (c *recoveryResolveCmd) resolveHazards(ctx context.Context, api *client, en
 		if t.Abort != nil {
 			body.AfterCommit = "drop" // it has nothing in the outbox, so this only acknowledges that its messages cannot run
 		}
-		mayHaveCommitted := hazardousBranch(t) || wire.RecoveryAction(e.Action) == wire.ActionCompare
-		if t.Abort != nil && mayHaveCommitted && slices.ContainsFunc(t.Branches, isMessage) {
-			response, err := api.do(ctx, http.MethodGet, transactionPath(t.ID), nil)
-			if err != nil {
-				return err
-			}
-			withPayloads, err := read[rest.Transaction](response)
-			if err != nil {
-				return err
-			}
-			r.Unsent = append(r.Unsent, *withPayloads)
+		if mayOweMessages(&e) {
+			r.Unsent = append(r.Unsent, *t)
 		}
 		_, err := api.do(ctx, http.MethodPost, transactionPath(t.ID)+"/resolve", body)
 		if err != nil && !rejectedAs(err, reason.NotAHazard) { // see resolveListed
 			return fmt.Errorf("transaction %s: %w", quoteIfNeeded(t.ID), err)
+		}
+	}
+	return nil
+}
+
+// mayOweMessages reports whether a transaction with messages has aborted here, although its work may stand.
+func mayOweMessages(e *rest.RecoveryEntry) bool {
+	t, action := e.Transaction, wire.RecoveryAction(e.Action)
+	mayStand := hazardousBranch(t) || action == wire.ActionCompare || action == wire.ActionRepeat
+	return e.Unresolved && t.Abort != nil && mayStand && slices.ContainsFunc(t.Branches, isMessage)
+}
+
+// readUnsent adds the payloads of the messages that may be owed. It fails if one is withheld, because a resolution deletes it.
+func readUnsent(ctx context.Context, api *client, entries []rest.RecoveryEntry) error {
+	if err := addPayloads(ctx, api, entries, mayOweMessages); err != nil {
+		return err
+	}
+	withheld := func(b rest.Branch) bool { return isMessage(b) && b.ResultsOmitted && len(b.Payloads) == 0 }
+	for i := range entries {
+		if e := &entries[i]; mayOweMessages(e) && slices.ContainsFunc(e.Transaction.Branches, withheld) {
+			return &exitError{exitRefused, fmt.Errorf("nothing was resolved: transaction %[1]s has an unsent message whose payload "+
+				"cannot be printed, and would be deleted\n  repeat the command with the role read-data, or give the payload up: "+
+				"assent txn resolve %[1]s --note TEXT --after-commit drop", quoteIfNeeded(e.Transaction.ID))}
 		}
 	}
 	return nil

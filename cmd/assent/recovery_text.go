@@ -31,6 +31,10 @@ func recoveryText(out io.Writer, list *rest.RecoveryList) {
 	for _, note := range list.Notes {
 		fmt.Fprintln(out, quoteIfNeeded(note))
 	}
+	if len(list.Entries) == 0 && isIncomplete(list) {
+		fmt.Fprintln(out, "No transaction is listed so far. List again once those databases have been compared.")
+		return
+	}
 	if len(list.Entries) == 0 {
 		fmt.Fprintln(out, "No transaction is in question.")
 		return

@@ -16,7 +16,9 @@ import (
 
 // Recovery returns a page of the recovery list. This node must lead shard 0. all lists the transactions of every shard.
 func (d *Driver) Recovery(ctx context.Context, all Lists, q wire.RecoveryQuery) (wire.RecoveryPage, error) {
-	source := recovery.Source{Transactions: all.Transactions, Transaction: d.sweeping.Transaction, ReadRecords: d.readRecords}
+	source := recovery.Source{
+		Transactions: all.Transactions, Transaction: d.sweeping.Transaction, ReadRecords: d.readRecords, Uncompared: d.verifier.Uncompared,
+	}
 	if err := d.lead(ctx, 0, func(sh *shard.Shard) { source.RestartedMs = sh.State().RestartedMs() }); err != nil {
 		return wire.RecoveryPage{}, err
 	}

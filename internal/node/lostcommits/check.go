@@ -9,7 +9,7 @@
 // Calls carry that name, so the evidence is safe even before the coordinator has noticed the change.
 //
 // check.go checks one service, compare.go compares its commits, and verifier.go decides when. mark.go looks for one local commit.
-// records.go reads what a database holds of given transactions.
+// records.go reads what a database holds of given transactions. uncompared.go names the services whose losses may be unlisted.
 // A check probes every instance, which also shows its health to package queue. unwatched.go probes the other services.
 package lostcommits
 

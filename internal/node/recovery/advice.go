@@ -12,6 +12,7 @@ package recovery
 
 import (
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
@@ -30,7 +31,7 @@ import (
 //	  another branch lacks its work, and there is no order        repeat that work, and then commit
 //	  the transaction or another branch has committed             commit
 //	  otherwise                                                   compare, and then commit or cancel
-//	the old cluster had ended it, and nothing contradicts that    review, or none
+//	the old cluster had ended it, and no database lacks its work  review, or none
 //	a record proves too little                                    compare
 //	some have the work and some lack it, and
 //	  the order is missing, or the transaction has aborted        reverse
@@ -45,7 +46,8 @@ func Advise(e *wire.RecoveryEntry) wire.Advice {
 	case f.running():
 		return wait("Assent is still ending it.")
 	case f.some(silent):
-		return wait("The records at " + names(f.services[silent]) + " cannot be read. Start the database and its agent.")
+		return wait("The records at " + names(f.services[silent]) + " cannot be read. " +
+			"assent status says why: an agent or a database may be down, or the marks or a privilege may be missing.")
 	case f.some(open):
 		a := f.endOrphans()
 		a.Kept, a.Unfinished = f.kept(), true
@@ -135,23 +137,25 @@ const (
 // reconcile is the advice once every branch has ended. stands is true if the transaction's work exists after the operator has followed it.
 func (f *facts) reconcile() (a wire.Advice, stands bool) {
 	split := len(f.kept()) > 0 && f.some(lacks)
-	aborted := !f.committed() && !f.inDoubt()
+	aborted := f.refused() || !f.committed() && !f.inDoubt()
 	switch {
-	case f.LocalForgotten() && !split:
+	case f.endedAlike():
 		return review("The old cluster had already ended it, so undo and repeat nothing.",
 			when(f.anyBranch(isMessage), "If its rows are at "+f.mark.Service+", it has committed. "+f.messagesInDoubt())), false
 	case f.some(unknown) || f.mayLackBranches() || f.some(presumed) && f.some(lacks):
 		return advice(wire.ActionCompare, f.whatToCompare(), "Complete or reverse only what is partly done.", f.actionsInDoubt(),
 			when(!f.committed() && f.anyBranch(isMessage), "If its work stands: "+f.messagesInDoubt())), false
 	case split && (f.markEffect == lacks || aborted && f.markEffect != has):
-		return advice(wire.ActionReverse, "Its work is missing at "+names(f.services[lacks])+". Reverse it at "+names(f.kept())+".",
-			f.sideEffects(), f.actionsInDoubt(), f.keyReportsCommit()), false
+		a = advice(wire.ActionReverse, "Its work is missing at "+names(f.services[lacks])+". Reverse it at "+names(f.kept())+".",
+			f.sideEffects(), f.actionsInDoubt(), f.keyReportsCommit())
+		a.Commands = f.dropPending()
+		return a, false
 	case split:
 		return advice(wire.ActionRepeat, "Repeat its work at "+names(f.services[lacks])+".", newKey,
-			f.actionsInDoubt(), f.messagesInDoubt()), true
+			f.undoneActions(), f.actionsInDoubt(), f.messagesInDoubt()), true
 	case f.some(lacks) && f.committed():
 		a = review("All its databases have lost it, so they agree. Reverse nothing there.", f.sideEffects())
-		a.Text = sentences(a.Text, f.keyReportsCommit())
+		a.Text, a.Commands = sentences(a.Text, f.keyReportsCommit()), f.dropPending()
 		return a, false
 	case f.some(lacks):
 		return review("None of its databases has its work.", f.actionsInDoubt()), false
@@ -167,7 +171,8 @@ func (f *facts) whatToCompare() string {
 		return "Assent does not know all of its branches. Compare its data at every service that it may have used."
 	}
 	unproven := slices.Concat(f.services[unknown], f.services[presumed])
-	return "The records do not show whether its work is at " + names(unproven) + ". Look at the data there."
+	return sentences(when(f.some(lacks), "Its work is missing at "+names(f.services[lacks])+"."),
+		"The records do not show whether its work is at "+names(unproven)+". Look at the data there.")
 }
 
 func (f *facts) whyComplete() string {
@@ -186,6 +191,22 @@ func (f *facts) whyComplete() string {
 func (f *facts) sideEffects() string {
 	return when(f.committed() && (f.anyBranch(isAction) || f.anyBranch(isMessage)),
 		"Its actions and messages still stand: undo those that took effect, and drop those that are pending.")
+}
+
+// dropPending returns the commands for the messages that sideEffects says to drop.
+func (f *facts) dropPending() (commands []string) {
+	for i := range f.Branches {
+		if f.committed() && isPending(&f.Branches[i]) {
+			commands = append(commands, "assent txn settle "+f.ID+" "+strconv.Itoa(i+1)+" undone --reason TEXT")
+		}
+	}
+	return commands
+}
+
+// undoneActions is for an aborted transaction that the operator completes.
+func (f *facts) undoneActions() string {
+	at := f.servicesOf(isUndone)
+	return when(len(at) > 0, "The abort has undone its actions at "+names(at)+", so repeat those too.")
 }
 
 func (f *facts) keyReportsCommit() string {

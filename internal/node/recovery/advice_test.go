@@ -96,16 +96,22 @@ func TestAdvice(t *testing.T) {
 		"lost everywhere, or canceled":  {order("absent rolled_back lost", keyed), wire.ActionNone, "key still reports a commit"},
 		"lost everywhere, card charged": {order("absent absent absent", with("before_commit", "done")), wire.ActionReview, "undo those"},
 		"lost everywhere, message held": {order("absent absent absent", with("after_commit", "held")), wire.ActionReview, "--after-commit drop"},
-		"the order lost":                {order("absent committed cleaned_up"), wire.ActionReverse, "Reverse it at payments and stock."},
-		"the order and the money lost":  {order("absent absent committed"), wire.ActionReverse, "Reverse it at stock."},
-		"the money lost":                {order("committed absent committed"), wire.ActionRepeat, "work at payments."},
-		"half a transfer lost":          {order("- absent committed"), wire.ActionRepeat, "work at payments."},
-		"lost, the other unverifiable":  {order("absent unverifiable absent"), wire.ActionCompare, "at payments"},
-		"lost, the other resolved":      {order("absent resolved committed"), wire.ActionCompare, "at payments"},
-		"lost, and left the history":    {order("- lost", only(wire.Transaction{State: "committed"})), wire.ActionCompare, "all of its branches"},
-		"a hazard that is cleaned up":   {order("committed cleaned_up committed", payments(wire.Branch{Hazard: "unknown"})), wire.ActionCompare, "at payments"},
-		"committed only at the shop":    {order("committed rolled_back cleaned_up", aborted(reason.CheckRefused)), wire.ActionRepeat, "payments and stock."},
-		"committed despite the abort":   {order("- committed rolled_back", aborted(reason.VotedNo)), wire.ActionReverse, "Reverse it at payments."},
+		"lost, a message pending": {
+			order("absent absent absent", with("after_commit", "acting")), wire.ActionReview, "assent txn settle t 3 undone --reason TEXT",
+		},
+		"the order lost":               {order("absent committed cleaned_up"), wire.ActionReverse, "Reverse it at payments and stock."},
+		"the order and the money lost": {order("absent absent committed"), wire.ActionReverse, "Reverse it at stock."},
+		"the money lost":               {order("committed absent committed"), wire.ActionRepeat, "work at payments."},
+		"half a transfer lost":         {order("- absent committed"), wire.ActionRepeat, "work at payments."},
+		"lost, the other unverifiable": {order("absent unverifiable absent"), wire.ActionCompare, "at payments"},
+		"lost, the other resolved":     {order("absent resolved committed"), wire.ActionCompare, "at payments"},
+		"lost, and left the history":   {order("- lost", only(wire.Transaction{State: "committed"})), wire.ActionCompare, "all of its branches"},
+		"a hazard that is cleaned up":  {order("committed cleaned_up committed", payments(wire.Branch{Hazard: "unknown"})), wire.ActionCompare, "at payments"},
+		"committed only at the shop":   {order("committed rolled_back cleaned_up", aborted(reason.CheckRefused)), wire.ActionRepeat, "payments and stock."},
+		"the same, the card refunded": {
+			order("committed rolled_back rolled_back", aborted(reason.CheckRefused), with("before_commit", "undone")), wire.ActionRepeat, "undone its actions at mail",
+		},
+		"committed despite the abort": {order("- committed rolled_back", aborted(reason.VotedNo)), wire.ActionReverse, "Reverse it at payments."},
 
 		"ended by the old cluster": {
 			order("committed cleaned_up committed", payments(wire.Branch{Settlement: &wire.Settlement{Reason: wire.EndedByOldClusterReason}})),
@@ -114,7 +120,10 @@ func TestAdvice(t *testing.T) {
 		"undecided, and long ended":   {order("cleaned_up cleaned_up cleaned_up", forgotten), wire.ActionNone, "undo and repeat nothing"},
 		"the same, with a message":    {order("cleaned_up committed cleaned_up", forgotten, with("after_commit", "dropped")), wire.ActionReview, "have arrived"},
 		"the same, but contradicted":  {order("cleaned_up committed absent", forgotten), wire.ActionCompare, "at shop"},
-		"undecided, and never stored": {order("absent rolled_back cleaned_up", refused), wire.ActionNone, "None of its databases"},
+		"undecided, and never stored": {order("absent rolled_back absent", refused), wire.ActionNone, "None of its databases"},
+		"refused, perhaps paid":       {order("absent cleaned_up cleaned_up", refused), wire.ActionCompare, "at payments and stock"},
+		"long ended, perhaps unpaid":  {order("cleaned_up rolled_back cleaned_up", forgotten), wire.ActionCompare, "missing at payments"},
+		"long ended, the order lost":  {order("absent committed committed", forgotten), wire.ActionCompare, "at shop"},
 		"undecided, half committed":   {order("- committed rolled_back", doubted), wire.ActionRepeat, "work at stock."},
 		"undecided, cleaned up":       {order("- cleaned_up cleaned_up", doubted), wire.ActionCompare, "payments and stock"},
 		"undecided, with an action":   {order("- rolled_back rolled_back", doubted, with("before_commit", "undone")), wire.ActionReview, "ID/BRANCH/undo"},
@@ -178,7 +187,9 @@ func TestOrphansEndOnlyAsAdvised(t *testing.T) {
 		{"committed prepared committed", wire.FinishRequest{Commit: true}, ""},
 		{"cleaned_up prepared committed", wire.FinishRequest{Kept: []string{"shop", "stock"}}, "cannot be canceled"},
 		{"no_response prepared absent", wire.FinishRequest{}, "cannot be canceled"},
-		{"absent rolled_back absent", wire.FinishRequest{}, "no branch"},
+		{"absent rolled_back absent", wire.FinishRequest{Commit: true}, "no branch"},
+		{"committed committed committed", wire.FinishRequest{}, "no branch"},
+		{"committed absent absent", wire.FinishRequest{}, "no branch"},
 	} {
 		e := order(c.states)
 		e.Advice = Advise(e)
@@ -188,6 +199,19 @@ func TestOrphansEndOnlyAsAdvised(t *testing.T) {
 			t.Errorf("%s, %+v: error = %v, want %q", c.states, c.request, err, c.rejected)
 		case c.rejected == "" && (err != nil || len(calls) != 1 || calls[0].ListedBranch.Service != "payments" || !strings.HasSuffix(calls[0].Detail, "stock")):
 			t.Errorf("%s, %+v: %+v, %v; want one call, whose audit entry names stock", c.states, c.request, calls, err)
+		}
+	}
+}
+
+func TestRepeatedRequestSucceedsWithoutACall(t *testing.T) {
+	for states, commit := range map[string]bool{
+		"committed committed committed": true, "committed committed absent": true,
+		"absent rolled_back absent": false, "absent rolled_back committed": false,
+	} {
+		e := order(states)
+		e.Advice = Advise(e)
+		if calls, err := PlanFinish(e, wire.FinishRequest{Commit: commit}); err != nil || len(calls) > 0 {
+			t.Errorf("%s: %+v, %v", states, calls, err)
 		}
 	}
 }

@@ -88,6 +88,8 @@ func (f *facts) effectOf(r wire.DatabaseRecord, b *wire.Branch) effect {
 		return open
 	case r.State == evidence.Resolved, b.Handled():
 		return unknown
+	case r.Branch == evidence.LocalCommit && f.refused():
+		return lacks
 	case r.State == evidence.Absent && r.Branch == evidence.LocalCommit && f.inDoubt(): // its local transaction may yet commit
 		return unknown
 	case !gone, b.Hazard == "rolled_back":
@@ -114,7 +116,8 @@ func (f *facts) kept() []string {
 
 func (f *facts) committed() bool { return f.state == orphan.Committed }
 
-// refused reports whether the check has found no local commit, and has made a later one impossible.
+// refused reports whether the check has found no local commit, and has made a later one impossible. For a restored transaction,
+// that says nothing about the other branches: the deciding database may have been restored too, after the old cluster's commit.
 func (f *facts) refused() bool {
 	return f.LocalCheck() != nil && f.Abort != nil && f.Abort.Reason == reason.CheckRefused
 }
@@ -122,7 +125,13 @@ func (f *facts) refused() bool {
 // inDoubt reports whether the decision is lost, because an earlier cluster may have made it. That includes an id which a
 // client has rolled back here without beginning it.
 func (f *facts) inDoubt() bool {
-	return !f.committed() && sweep.Inconclusive(f.state, f.Transaction) && !f.refused()
+	return !f.committed() && sweep.Inconclusive(f.state, f.Transaction)
+}
+
+// endedAlike reports whether the old cluster had ended the transaction, and no database can have gone back to before that end.
+// A rolled-back branch is no proof of an abort, because this cluster has also rolled back the reservations of a restored database.
+func (f *facts) endedAlike() bool {
+	return f.LocalForgotten() && f.mark.State != evidence.Absent && !f.some(lacks)
 }
 
 // running reports whether the coordinator has yet to end a branch. A restored transaction is "aborting" even after its end.
@@ -150,6 +159,20 @@ func (f *facts) anyBranch(matches func(*wire.Branch) bool) bool {
 	return false
 }
 
+// servicesOf returns the services of the branches that match, sorted.
+func (f *facts) servicesOf(matches func(*wire.Branch) bool) (all []string) {
+	for i := range f.Branches {
+		if matches(&f.Branches[i]) {
+			all = append(all, f.Branches[i].Service)
+		}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(all)))
+}
+
+func isUndone(b *wire.Branch) bool { return isAction(b) && b.State == "undone" }
+func isPending(b *wire.Branch) bool {
+	return isMessage(b) && (b.State == "waiting" || b.State == "acting")
+}
 func isAction(b *wire.Branch) bool  { return b.Action != "" && b.When == "before_commit" }
 func isMessage(b *wire.Branch) bool { return b.Action != "" && b.When == "after_commit" }
 func isHeld(b *wire.Branch) bool    { return b.State == "held" }

@@ -29,6 +29,8 @@ func PlanFinish(e *wire.RecoveryEntry, q wire.FinishRequest) (calls []wire.Audit
 		}
 	}
 	switch {
+	case len(calls) == 0 && a.Action != wire.ActionWait && hasEnded(e, q.Commit):
+		return nil, nil // the request may be a retry
 	case len(calls) == 0 && a.Action != wire.ActionWait:
 		return nil, reason.New(reason.NotAdvised, hint, "no branch of transaction %s is known to be prepared", e.Transaction.ID)
 	case q.Commit && !a.MayCommit, !q.Commit && !a.MayCancel:
@@ -38,4 +40,20 @@ func PlanFinish(e *wire.RecoveryEntry, q wire.FinishRequest) (calls []wire.Audit
 			"the request must name the services that have kept their commit of transaction %s: %s", e.Transaction.ID, kept)
 	}
 	return calls, nil
+}
+
+// hasEnded reports whether the records are what a commit, or else a cancel, leaves behind.
+func hasEnded(e *wire.RecoveryEntry, commit bool) bool {
+	var committed, rolledBack, orderLost bool
+	for _, r := range e.Records {
+		if r.Branch == evidence.LocalCommit {
+			orderLost = orderLost || r.State == evidence.Absent
+			continue
+		}
+		committed, rolledBack = committed || r.State == evidence.Committed, rolledBack || r.State == evidence.RolledBack
+	}
+	if commit {
+		return committed && !rolledBack && !orderLost
+	}
+	return rolledBack
 }

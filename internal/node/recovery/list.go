@@ -25,6 +25,9 @@ const (
 // readAtOnce limits the services whose databases are read concurrently.
 const readAtOnce = 32
 
+// maxNamed limits the services that one note names.
+const maxNamed = 50
+
 // Source is what the leader of shard 0 knows, and how it reaches the rest.
 type Source struct {
 	Services    []*txn.Service // sorted by name
@@ -34,6 +37,7 @@ type Source struct {
 	Transactions func(ctx context.Context, q wire.ListQuery) (wire.TransactionPage, error)
 	Transaction  func(ctx context.Context, id string) (wire.Transaction, error)
 	ReadRecords  func(ctx context.Context, service *txn.Service, wanted []lostcommits.Wanted) ([]evidence.State, error)
+	Uncompared   func(ctx context.Context, clusterRestored bool) (silent, waiting []string)
 }
 
 // Covers reports whether the list has a transaction that is listed as a hazard. It leaves out those that involve no database's
@@ -64,7 +68,7 @@ func (s *Source) List(ctx context.Context, q wire.RecoveryQuery) (page wire.Reco
 	}
 	var after txnid.ID
 	if q.PageToken == "" {
-		page.Notes = s.notes()
+		page.Notes = append(s.notes(), s.incomplete(ctx)...)
 	} else if after, err = txnid.Parse(q.PageToken); err != nil {
 		return page, wire.NotAToken(q.PageToken)
 	}
@@ -259,6 +263,24 @@ func (s *Source) complete(ctx context.Context, entries []wire.RecoveryEntry) {
 	for i := range entries {
 		entries[i].Advice = Advise(&entries[i])
 	}
+}
+
+// incomplete names the services whose losses the list cannot show yet.
+func (s *Source) incomplete(ctx context.Context) (notes []string) {
+	some := func(all []string) string {
+		if more := len(all) - maxNamed; more > 0 {
+			return names(append(all[:maxNamed:maxNamed], fmt.Sprintf("%d more services", more)))
+		}
+		return names(all)
+	}
+	silent, waiting := s.Uncompared(ctx, s.RestartedMs > 0)
+	if len(silent) > 0 {
+		notes = append(notes, wire.IncompleteNote+"the records at "+some(silent)+" cannot be read. Check the agents and their databases.")
+	}
+	if len(waiting) > 0 {
+		notes = append(notes, wire.IncompleteNote+"the records at "+some(waiting)+" have not been compared yet.")
+	}
+	return notes
 }
 
 // notes says what the list may lack.

@@ -3,6 +3,7 @@ package recovery
 import (
 	"context"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/assent-tx/assent/internal/core/txn"
@@ -44,6 +45,7 @@ func TestPagesHaveEachTransactionOnce(t *testing.T) {
 	s.ReadRecords = func(_ context.Context, _ *txn.Service, wanted []lostcommits.Wanted) ([]evidence.State, error) {
 		return slices.Repeat([]evidence.State{evidence.Absent}, len(wanted)), nil
 	}
+	s.Uncompared = func(context.Context, bool) (_, _ []string) { return nil, nil }
 	var got []string
 	for q, more := (wire.RecoveryQuery{}), true; more; more = q.PageToken != "" {
 		page, err := s.List(t.Context(), q)
@@ -57,5 +59,21 @@ func TestPagesHaveEachTransactionOnce(t *testing.T) {
 	}
 	if !slices.Equal(got, want) {
 		t.Errorf("the pages have %d entries, want %d in order", len(got), len(want))
+	}
+}
+
+func TestEmptyListNamesTheServicesThatAreNotCompared(t *testing.T) {
+	s := Source{
+		Transactions: func(context.Context, wire.ListQuery) (page wire.TransactionPage, _ error) { return page, nil },
+		Uncompared:   func(context.Context, bool) (_, _ []string) { return []string{"payments"}, []string{"shop", "stock"} },
+	}
+	page, err := s.List(t.Context(), wire.RecoveryQuery{})
+	if err != nil || len(page.Notes) != 2 {
+		t.Fatalf("%+v, %v", page, err)
+	}
+	for i, want := range []string{"payments cannot be read", "shop and stock have not been compared"} {
+		if note := page.Notes[i]; !strings.HasPrefix(note, wire.IncompleteNote) || !strings.Contains(note, want) {
+			t.Errorf("note = %q, want %q", note, want)
+		}
 	}
 }

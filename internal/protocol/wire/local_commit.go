@@ -28,7 +28,8 @@ func (t *Transaction) LocalCheck() *Branch {
 }
 
 // LocalForgottenAdvice is for the operator of a transaction for which LocalForgotten holds.
-const LocalForgottenAdvice = "The old cluster had already ended it, and the states shown here do not say how. Undo and repeat nothing. " +
+const LocalForgottenAdvice = "The old cluster had already ended it, and the states shown here do not say how. " +
+	"Undo or repeat only what assent recovery list advises. " +
 	"If its rows are in the deciding database, it committed: make sure that its messages arrived. Then resolve it."
 
 // LocalForgotten reports whether a restored transaction with decided_by has aborted only because its mark's row may be deleted.

@@ -15,6 +15,9 @@ type RecoveryPage struct {
 	Notes         []string        `json:"Notes,omitzero"` // sentences that say what the list may lack
 }
 
+// IncompleteNote begins each note that names databases whose losses the list cannot show yet.
+const IncompleteNote = "The list is incomplete: "
+
 // RecoveryEntry is what the coordinator and the databases know about one transaction.
 type RecoveryEntry struct {
 	// Transaction has no branches if the coordinator has no record. Its State is then empty, unless a list of lost commits has it.
