@@ -41,6 +41,9 @@ func (c *Catalog) checkFile(ctx context.Context, file operationsFile) error {
 }
 
 func (c *Catalog) checkOperation(ctx context.Context, name string, t *template) error {
+	if err := c.facts.createFor(ctx, c.dialect, t); err != nil {
+		return fmt.Errorf("operation %s: %w: %w", name, ErrUnchecked, err)
+	}
 	for _, s := range t.allStatements {
 		if err := s.check(ctx, name, c.check); err != nil {
 			return err
@@ -71,9 +74,10 @@ func (s *Sessions) CheckFile(
 		return report, err
 	}
 	facts.Holds.mayRecreate = s.AllowRecreatedTables
-	if facts.Holds.isMissingFor(ctx, file.operations) {
-		check, checkDerived = dialect.exceptHolds(check), dialect.exceptHolds(checkDerived)
-		report.Notes = append(report.Notes, "the statements on "+dialect.ofChanges().HoldTable()+" are not checked until an agent has created it")
+	missing := facts.missingFor(ctx, dialect, file.operations)
+	for _, table := range missing {
+		check, checkDerived = exceptOn(table, check), exceptOn(table, checkDerived)
+		report.Notes = append(report.Notes, "the statements on "+table+" are not checked until an agent has created it")
 	}
 	d := deriver{dialect, readTable, check, facts, false, new(sync.Map), new(holdMover)}
 	if file.operations, err = d.deriveForReport(ctx, file.operations, &report); err != nil {
@@ -95,7 +99,7 @@ func (s *Sessions) CheckFile(
 				report.Problems = append(report.Problems, err.Error())
 			}
 		}
-		if len(report.Problems) > earlier {
+		if len(report.Problems) > earlier || !t.isDerived() && slices.ContainsFunc(missing, t.mentions) {
 			continue
 		}
 		c := fileCheck{Examples: examples, Tables: tables, dialect: dialect, noRehearsals: s.NoRehearsals}

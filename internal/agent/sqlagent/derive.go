@@ -110,7 +110,7 @@ type deriver struct {
 	readTable SchemaFunc
 	check     CheckFunc
 	facts     FactTables
-	creates   bool // it may create the tables of facts and holds
+	creates   bool // it may create the tables of facts and holds; false for --check
 	// heldTargets has each watched column on which it has ever seen a hold.
 	heldTargets *sync.Map
 	mover       *holdMover
@@ -121,7 +121,7 @@ type deriver struct {
 func (d deriver) derive(ctx context.Context, file operationsFile) (derived operationsFile, problems map[string]error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	in := change.File{Dialect: d.dialect.ofChanges(), Operations: file.sources()}
+	in := change.File{Dialect: d.dialect.ofChanges(), Operations: file.sources(), Prints: !d.creates}
 	for _, t := range file.handWritten() {
 		for _, lock := range t.Locks {
 			if lock.Mode == wire.Commute {
@@ -266,7 +266,7 @@ func (d deriver) deriveForReport(ctx context.Context, file operationsFile, repor
 		case problem != nil:
 			report.Problems = append(report.Problems, problem.Error())
 		default:
-			entries += derived[source.Name].derived.YAML
+			entries += derived[source.Name].derived.Printed
 			report.Warnings = append(report.Warnings, derived[source.Name].derived.Warnings...)
 			report.Notes = append(report.Notes, derived[source.Name].derived.Advice...)
 		}

@@ -230,6 +230,7 @@ func (g *groups) commit(ctx context.Context, members []*member) (deferred []*mem
 	defer cancel()
 	// All instances lock rows in the order of their keys, which makes deadlocks rare.
 	slices.SortStableFunc(members, func(a, b *member) int { return slices.CompareFunc(a.keys, b.keys, compareKeys) })
+	members, upgrades := splitUpgrades(members)
 	var run groupRun
 	resets := slices.ContainsFunc(members, func(m *member) bool { return slices.ContainsFunc(m.Steps, Step.TouchesSettings) })
 	err := g.engine.RunGroup(ctx, resets, func(tx GroupTx) error {
@@ -254,5 +255,5 @@ func (g *groups) commit(ctx context.Context, members []*member) (deferred []*mem
 			m.leave()
 		}
 	}
-	return deferred
+	return append(deferred, upgrades...)
 }

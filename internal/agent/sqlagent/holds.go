@@ -127,15 +127,6 @@ func (t HoldTable) find(ctx context.Context, dialect Dialect) (TableState, error
 	return state, nil
 }
 
-// isMissingFor reports whether an agent with the file would create the table of holds. Deriving reports any error.
-func (t HoldTable) isMissingFor(ctx context.Context, file operationsFile) bool {
-	if !hasVariants(file.sources()) {
-		return false
-	}
-	state, _ := t.State(ctx, false)
-	return state == TableCreatable
-}
-
 func (d deriver) lacksHoldTable(source *change.Operation, state TableState) error {
 	base := source.Name[:strings.LastIndexByte(source.Name, '.')]
 	if state == tableLost {
@@ -145,16 +136,6 @@ func (d deriver) lacksHoldTable(source *change.Operation, state TableState) erro
 	}
 	return fmt.Errorf("line %d: operation %s: its holds need the table %s, which the agent cannot create or use: %s",
 		source.Line, base, d.dialect.ofChanges().HoldTable(), holdsAdvice[d.dialect])
-}
-
-// exceptHolds returns a check that passes every statement on the table of holds. It is for --check, which creates nothing.
-func (d Dialect) exceptHolds(check CheckFunc) CheckFunc {
-	return func(ctx context.Context, s *Statement) error {
-		if strings.Contains(s.SQL, d.ofChanges().HoldTable()) {
-			return nil
-		}
-		return check(ctx, s)
-	}
 }
 
 const tooManyHolds = "the service has reached its --max-holds: raise that, or wait until holds end"

@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// oneRowUpdateNeverDeadlocks stops a phase between two operations on one row, and lets the application's UPDATE queue for that row.
+// oneRowUpdateNeverDeadlocks stops a phase between two statements on one row, and lets the application's UPDATE queue for that row.
 func oneRowUpdateNeverDeadlocks(t *testing.T, d *database) {
 	d.exec("CREATE TABLE wallet (id int PRIMARY KEY, cents int NOT NULL, owner int)", "INSERT INTO wallet VALUES (1, 100, NULL)",
 		"CREATE TABLE card (id int PRIMARY KEY, code int NOT NULL UNIQUE, cents int NOT NULL)", "INSERT INTO card VALUES (1, 7, 100)",
@@ -17,17 +17,29 @@ func oneRowUpdateNeverDeadlocks(t *testing.T, d *database) {
 		"CREATE TABLE gate (id int PRIMARY KEY, n int NOT NULL)", "INSERT INTO gate VALUES (1, 100)")
 	const file = `
 operations:
-  pay: {changes: [{take: wallet.cents, by: id, amount: 1}, {append: entry, values: {id: wallet}}]}
+  pay:
+    changes:
+      - {append: entry, values: {id: wallet}}
+      - {give: gate.n, by: {gate: id}, amount: 1}
+      - {give: wallet.cents, by: id, amount: 1}
   fund: {give: wallet.cents, by: id, amount: 1}
   own: {claim: wallet.owner, by: id, to: 1, hold: 1h}
-  sell: {insert: sale, values: {sale: id, id: wallet}}
-  assign: {claim: sale.wallet, by: id, to: 1}
+  sell:
+    changes:
+      - {insert: sale, values: {sale: id, id: wallet}}
+      - {take: gate.n, by: {gate: id}, amount: 1}
+      - {take: wallet.cents, by: id, amount: 1}
+  assign:
+    changes:
+      - {claim: sale.wallet, by: {sale: id}, to: {param: id}}
+      - {take: gate.n, by: {gate: id}, amount: 1}
+      - {take: wallet.cents, by: id, amount: 1}
   load: {give: card.cents, by: code, amount: 1}
   spend: {changes: [{take: card.cents, by: code, amount: 1}, {append: entry, values: code}]}
   gate: {changes: [{take: gate.n, by: id, amount: 1}, {give: gate.n, by: id, amount: 1}]}
 `
 	const (
-		pay, fund, gate  = `{"op":"pay","id":1}`, `{"op":"fund","id":1}`, `{"op":"gate","id":1}`
+		fund, gate       = `{"op":"fund","id":1}`, `{"op":"gate","id":1}`
 		onWallet, onCard = "UPDATE wallet SET cents = cents + 5 WHERE id = 1", "UPDATE card SET cents = cents + 5 WHERE code = 7"
 	)
 	first := d.start(file)
@@ -37,11 +49,11 @@ operations:
 		inReserve bool
 		update    string
 	}{
-		{[]string{pay, gate, fund}, false, onWallet},
+		{[]string{`{"op":"pay","id":1,"gate":1}`}, false, onWallet},
 		{[]string{`{"op":"own","id":1}`, gate, fund}, false, onWallet},
 		{[]string{`{"op":"load","code":7}`, gate, `{"op":"spend","code":7}`}, false, onCard},
-		{[]string{`{"op":"sell","sale":2,"id":1}`, gate, pay}, true, onWallet},
-		{[]string{`{"op":"assign","id":1}`, gate, pay}, true, onWallet},
+		{[]string{`{"op":"sell","sale":2,"id":1,"gate":1}`}, true, onWallet},
+		{[]string{`{"op":"assign","sale":1,"id":1,"gate":1}`}, true, onWallet},
 	} {
 		first.rollBack(first.accepts(c.payloads...)) // so that no rehearsal remains
 		call := prepare(c.payloads...)
@@ -70,6 +82,29 @@ operations:
 			first.rollBack(call)
 		}
 	}
+}
+
+// openChildBlocksNoReference keeps a parent share-locked, as an application's transaction does once it has inserted an order.
+func openChildBlocksNoReference(t *testing.T, d *database) {
+	d.exec("CREATE TABLE wallet (id int PRIMARY KEY, cents int NOT NULL)", "INSERT INTO wallet VALUES (1, 100), (2, 100)",
+		"CREATE TABLE entry (id serial, wallet int, FOREIGN KEY (wallet) REFERENCES wallet (id))",
+		"CREATE TABLE sale (id int PRIMARY KEY, wallet int, FOREIGN KEY (wallet) REFERENCES wallet (id))", "INSERT INTO sale VALUES (1, NULL)")
+	in := d.start(`
+operations:
+  pay: {changes: [{take: wallet.cents, by: id, amount: 1}, {append: entry, values: {id: wallet}}]}
+  assign: {claim: sale.wallet, by: id, to: 1}
+  sell: {changes: [{insert: sale, values: [id, wallet]}, {take: wallet.cents, by: {payer: id}, amount: 1}]}
+`)
+	payment := in.accepts(`{"op":"pay","id":1}`)
+	open, err := d.db.Begin()
+	must(t, err)
+	defer func() { must(t, open.Rollback()) }()
+	_, err = open.Exec("INSERT INTO entry (wallet) VALUES (1)")
+	must(t, err)
+	in.commits(`{"op":"assign","id":1}`)
+	in.commits(`{"op":"sell","id":2,"wallet":1,"payer":2}`)
+	in.commit(payment)
+	d.expect("SELECT concat(count(*), ' ', (SELECT count(*) FROM entry)) FROM sale WHERE wallet = 1", "2 1")
 }
 
 // columnPrivilegesSuffice covers an account to which MySQL denies SELECT … FOR UPDATE.

@@ -89,6 +89,7 @@ func TestDeclaredChangesOnMySQL(t *testing.T) {
 	mysqlServer(t).runDeclared(t, cases{
 		"types":                            typesOfMySQL,
 		"a one-row update never deadlocks": oneRowUpdateNeverDeadlocks,
+		"an open child blocks no sibling":  openChildBlocksNoReference,
 		"column privileges suffice":        columnPrivilegesSuffice,
 		"inserts still take bytes":         insertsStillTakeBytes,
 		"a replaced row is reported":       replacedRowIsReported,
@@ -187,14 +188,29 @@ func verbs(_ *testing.T, d *database) {
 	exerciseVerbs(d, in)
 }
 
+// printedFormCanBePasted deploys that form to a database that lacks the agent's tables.
 func printedFormCanBePasted(t *testing.T, d *database) {
 	d.withCards()
 	d.start(everyVerb).stop() // creates the agent's tables
 	report := d.check(everyVerb)
+	var schema string
+	must(t, d.db.QueryRow(d.either("SELECT current_schema()", "SELECT DATABASE()")).Scan(&schema))
+	if strings.Contains(report.Derived, d.quote(schema)) || strings.Contains(report.Derived, `"schema"`) {
+		t.Errorf("the printed form names %s, which the file does not:\n%s", schema, report.Derived)
+	}
+	if named := d.check("operations: {a: {take: " + schema + ".card.amount, by: code}}").Derived; !strings.Contains(named, d.quote(schema)) {
+		t.Errorf("the printed form omits %s, which the file names:\n%s", schema, named)
+	}
+	d.exec("DROP TABLE "+d.factTable()+", "+d.incidentTable()+", "+d.holdTable(), "DELETE FROM assent_outcome WHERE txn LIKE 'op:%'")
 	if pasted := d.check(report.Derived); len(report.Problems)+len(report.Warnings)+len(pasted.Problems) > 0 || pasted.Derived != "" {
 		t.Fatalf("the file has the problems %q, and what was derived has %q:\n%s", report.Problems, pasted.Problems, report.Derived)
 	}
-	exerciseVerbs(d, d.start(report.Derived))
+	in := d.start(report.Derived)
+	in.commits(`{"op":"allocate.hold","hold":"cart","id":1,"amount":2}`)
+	d.age("name = 'cart'")
+	d.awaitHolds(0)
+	d.expect("SELECT allocated FROM shelf", "0")
+	exerciseVerbs(d, in)
 }
 
 func exerciseVerbs(d *database, in *instance) {

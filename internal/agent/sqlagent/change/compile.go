@@ -25,12 +25,16 @@ type File struct {
 	HasHolds bool
 	// HeldTargets has those of WatchedTargets on which another file has made holds. A claim must replace those holds too.
 	HeldTargets []string
+	// Prints requests Derived.Printed.
+	Prints bool
 }
 
 // Derived is the result for one operation.
 type Derived struct {
 	// YAML is an entry under "operations:" with the same effect. Its comments explain the locks and bounds.
 	YAML string
+	// Printed is YAML for a user to paste. It may then run on another database, so it omits the schemas that the file omits.
+	Printed string
 	// Contained is true if no trigger runs, so that the statements leave nothing behind in their session.
 	Contained bool
 	// ArgumentTypes is a select list with a NULL of each column's type from which PostgreSQL infers that of an argument.
@@ -40,6 +44,8 @@ type Derived struct {
 	Statements []Traits
 	// Mergeables has the form of each change for several calls, or is nil.
 	Mergeables []Mergeable
+	// Footprints has the rows that the phases reserve, confirm and cancel lock.
+	Footprints map[string]Footprint
 	// Rehearses is true if the catalog does not bound the values of the confirm, so that each must be rehearsed.
 	Rehearses bool
 	// WantsFacts is true if the result depends on File.HasFacts.
@@ -101,7 +107,13 @@ func Compile(f File) map[string]Derived {
 	for _, op := range f.Operations {
 		results[op.Name] = Derived{Err: failed[op]}
 		if failed[op] == nil {
-			results[op.Name] = c.derive(op)
+			derived := c.derive(op)
+			if f.Prints {
+				printer := *c
+				printer.omitsSchemas = true
+				derived.Printed = printer.derive(op).YAML
+			}
+			results[op.Name] = derived
 		}
 	}
 	rejectVariantsTogether(f.Operations, results)
@@ -112,7 +124,8 @@ type compiler struct {
 	File
 	// changes includes those of rejected operations, so that the locks of the others do not change when a migration
 	// disables one.
-	changes []*change
+	changes      []*change
+	omitsSchemas bool // it derives Printed
 }
 
 // onTable returns the file's changes of a table.
@@ -190,7 +203,7 @@ func (c *compiler) derive(op *Operation) Derived {
 		r.note("Once the agent has created %s, these phases also protect the row from other writers.", c.Dialect.FactTable())
 	}
 	derived.ArgumentTypes, derived.Statements, derived.Rehearses = strings.Join(types, ", "), r.traits(), r.rehearses
-	derived.Mergeables = r.mergeables(writers)
+	derived.Mergeables, derived.Footprints = r.mergeables(writers), c.footprints(writers)
 	var err error
 	if derived.YAML, err = r.render(); err != nil {
 		return Derived{Err: op.errorf(op.Line, "%w", err)}

@@ -40,7 +40,7 @@
 //	warnings.go              what is only a warning or a note
 //	locks.go                 keys and their modes
 //	writer.go, statement.go  the parts from which a verb builds its statements
-//	row_locks.go             the locks that keep InnoDB from deadlocking with the application
+//	row_locks.go             what keeps InnoDB from deadlocking with the application
 //	facts.go                 what a reserve leaves for the later phases
 //	incidents.go             what the later phases report
 //	merged.go                the statements that serve several calls at once

@@ -178,6 +178,11 @@ func describe(t *testing.T, out *strings.Builder, f File, d Derived) {
 	if d.ArgumentTypes != "" {
 		comment("types", d.ArgumentTypes)
 	}
+	for _, phase := range []string{"reserve", "confirm", "cancel"} {
+		if footprint := d.Footprints[phase]; len(footprint.Shares) > 0 {
+			comment(phase+" shares", footprint.Shares)
+		}
+	}
 	for _, text := range slices.Concat(d.Warnings, d.Advice) {
 		comment("remark", text)
 	}

@@ -27,6 +27,9 @@ type recipe struct {
 
 func (h holdWriter) recipe() string {
 	r := recipe{Verb: h.keyword, Schema: h.table.heldSchema(), Table: h.table.Name, Column: h.column.Name, NullsAreZero: h.nullsAreZero}
+	if h.omitsSchemaOf(h.table) { // the hold must return to the table from which it was taken
+		r.Schema = ""
+	}
 	r.setKey(h.Dialect, h.rowKey)
 	if h.version != nil {
 		r.Version = h.version.Name

@@ -65,10 +65,8 @@ func (k Constraint) refersTo(t *Table) bool {
 // values to the reserve. The expressions in references replace the values of their columns.
 func (w *writer) insertion(references map[string]string) (text string, before []statement) {
 	var names, values []string
-	byName := map[string]string{}
 	for _, f := range w.values {
-		byName[f.Name] = cmp.Or(references[f.Name], w.inserted(f))
-		names, values = append(names, w.quote(f.Name)), append(values, byName[f.Name])
+		names, values = append(names, w.quote(f.Name)), append(values, cmp.Or(references[f.Name], w.inserted(f)))
 		w.requireNoOffset(f)
 		w.requireUUID(f)
 		w.requireBit(f)
@@ -80,7 +78,7 @@ func (w *writer) insertion(references map[string]string) (text string, before []
 		names, values = append(names, w.quote(w.version.Name)), append(values, "1")
 	}
 	text = "INSERT INTO " + w.qualified(w.table) + " (" + strings.Join(names, ", ") + ") VALUES (" + strings.Join(values, ", ") + ")"
-	return text, w.lockParents(byName)
+	return text, w.lockParents()
 }
 
 // inserted returns the value of a column of the new row.

@@ -10,8 +10,34 @@ import "slices"
 //   - A confirm or cancel locks the row by its primary key. The UPDATE locks the row's entry in another index, and waits for the
 //     row. A later reserve then needs that entry.
 //
-// So a phase first locks such a row as the UPDATE would: exclusively, and through the other index. PostgreSQL needs none of this,
-// because it locks only rows, and its foreign keys do not block an update of other columns.
+// So a phase that updates a row first locks it as the UPDATE would: exclusively, and through the other index. A phase that only
+// refers to a parent must not do that, because it would wait for each open transaction that has inserted a child. It lists the
+// parent in its Footprint instead, and the agent runs a later update of that row in another group.
+//
+// PostgreSQL needs none of this, because it locks only rows, and its foreign keys do not block an update of other columns.
+
+// Footprint has the rows that one phase of an operation locks. It is empty if the dialect needs none.
+type Footprint struct {
+	Updates []Row
+	Shares  []Row // the parents to which it refers, if the file updates their table
+}
+
+// Row names a row by the key that the file uses for its table.
+type Row struct {
+	Table TableName
+	Key   []KeyPart
+}
+
+// KeyPart is a parameter, or else a constant.
+type KeyPart struct{ Param, Constant string }
+
+func rowOf(t *Table, key []field) Row {
+	row := Row{Table: TableName{t.Schema, t.Name}}
+	for _, f := range key {
+		row.Key = append(row.Key, KeyPart{f.param, f.text})
+	}
+	return row
+}
 
 // lockRow returns a query that locks the row which meets the conditions, if there is one. The conditions must name a unique key.
 func (w *writer) lockRow(t *Table, conditions []string) []statement {
@@ -21,25 +47,80 @@ func (w *writer) lockRow(t *Table, conditions []string) []statement {
 	return []statement{w.anyRows("SELECT 1 FROM " + w.qualified(t) + w.where(nil, conditions...) + w.forUpdate())}
 }
 
-// lockParents returns the queries that must precede a write of some values, which are by the names of their columns. It locks only
-// the parents that the file updates, because no later call could need another one exclusively.
-func (w *writer) lockParents(values map[string]string) (locks []statement) {
-	for _, k := range w.table.Constraints {
-		at := slices.IndexFunc(w.file.changes, func(other *change) bool { return other.updates() && k.refersTo(other.table) })
-		if at < 0 || !w.file.changes[at].table.hasKey(k.ParentColumns) {
+// references returns the values by which the change's foreign keys refer to the table of another change, in the order of that key.
+func (ch *change) references(other *change) (keys [][]field) {
+	written := ch.values
+	if ch.accepts("to") {
+		written = []field{{ch.column, ch.to}}
+	}
+	for _, k := range ch.table.Constraints {
+		child := selectFields(written, k.Columns)
+		if child == nil || !other.updates() || !k.refersTo(other.table) || !sameSet(k.ParentColumns, namesOf(other.key)) {
 			continue
 		}
-		var conditions []string
-		for i, name := range k.Columns {
-			if value, isWritten := values[name]; isWritten {
-				conditions = append(conditions, w.quote(k.ParentColumns[i])+" = "+value)
-			}
+		var key []field
+		for _, f := range other.key {
+			key = append(key, child[slices.Index(k.ParentColumns, f.Name)])
 		}
-		if len(conditions) == len(k.Columns) {
-			locks = append(locks, w.lockRow(w.file.changes[at].table, conditions)...)
+		keys = append(keys, key)
+	}
+	return keys
+}
+
+func (ch *change) updatesAtReserve() bool { return ch.updates() && !ch.writesAtConfirm }
+
+func (ch *change) updatesAtConfirm() bool {
+	return ch.updates() && (ch.writesAtConfirm || len(ch.touch) > 0 || ch.isHeld() && ch.counts())
+}
+
+// lockParents returns the queries that must precede the write of a foreign key. It locks only the parents that the operation
+// updates in the same phase, unless an earlier change has surely locked them. The confirm of a hold may skip its row.
+func (w *writer) lockParents() (locks []statement) {
+	for i, other := range w.file.changes {
+		isLater := i > slices.Index(w.file.changes, w.change)
+		isNeeded := isLater && other.updatesAtReserve()
+		if w.writesAtConfirm {
+			isNeeded = (isLater || other.isHeld()) && other.updatesAtConfirm()
+		}
+		isItsRow := func(key []field) bool {
+			return slices.EqualFunc(key, other.key, func(a, b field) bool { return a.operand == b.operand })
+		}
+		if isNeeded && other.operation == w.operation && slices.ContainsFunc(w.references(other), isItsRow) {
+			locks = append(locks, w.lockRow(other.table, w.hasKey(other.key))...)
 		}
 	}
 	return locks
+}
+
+// footprints returns the footprint of each phase of an operation, by the phase's key in the YAML.
+func (c *compiler) footprints(writers []*writer) map[string]Footprint {
+	if !c.Dialect.locksIndexEntries {
+		return nil
+	}
+	var reserve, confirm, cancel Footprint
+	for _, w := range writers {
+		writing := &reserve
+		if w.writesAtConfirm {
+			writing = &confirm
+		}
+		for _, other := range c.changes {
+			for _, key := range w.references(other) {
+				row := rowOf(other.table, key)
+				if !slices.ContainsFunc(writing.Shares, func(r Row) bool { return r.Table == row.Table && slices.Equal(r.Key, row.Key) }) {
+					writing.Shares = append(writing.Shares, row)
+				}
+			}
+		}
+		add := func(phase *Footprint, locks bool) {
+			if locks && w.updates() {
+				phase.Updates = append(phase.Updates, rowOf(w.table, w.key))
+			}
+		}
+		add(&reserve, w.updatesAtReserve())
+		add(&confirm, w.updatesAtConfirm() || len(w.confirm) > 0 && (w.found != nil || w.sharesRow)) // see lockByKeyFirst
+		add(&cancel, len(w.cancel) > 0)
+	}
+	return map[string]Footprint{"reserve": reserve, "confirm": confirm, "cancel": cancel}
 }
 
 // lockByKeyFirst begins each phase that would lock the change's row in another way with a lock through the change's key.

@@ -11,8 +11,26 @@ func enclose(text, quote string) string {
 	return quote + strings.ReplaceAll(text, quote, quote+quote) + quote
 }
 
-// qualified includes the schema, so that no setting of the session can select another table.
-func (d Dialect) qualified(t *Table) string { return d.quote(t.Schema) + "." + d.quote(t.Name) }
+// qualified includes the schema, so that no setting of the session can select another table. Only the printed form may omit it.
+func (w *writer) qualified(t *Table) string {
+	if w.omitsSchemaOf(t) {
+		return w.quote(t.Name)
+	}
+	return w.quote(t.Schema) + "." + w.quote(t.Name)
+}
+
+// omitsSchemaOf reports whether the printed form leaves a table's schema to the session. A parent that the file does not name is
+// treated like a child in its schema.
+func (w *writer) omitsSchemaOf(t *Table) bool {
+	if w.file == nil || !w.file.omitsSchemas {
+		return false
+	}
+	named := w.change
+	if others := w.file.onTable(t); !t.is(w.table) && len(others) > 0 {
+		named = others[0]
+	}
+	return named.declaration.table.Schema == "" && named.table.Schema == t.Schema
+}
 
 // literal returns a constant that the column admits. It means the same whether or not backslashes are escapes.
 func (d Dialect) literal(c *Column, value constant) string {

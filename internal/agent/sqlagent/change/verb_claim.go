@@ -73,7 +73,9 @@ func (claimVerb) write(w *writer) {
 // takeClaim sets the column of a claim if the row is available.
 func (w *writer) takeClaim(available string) {
 	name, from := w.quote(w.column.Name), operand{constant: w.from}
-	w.reserve = append(w.reserve, w.lockParents(map[string]string{w.column.Name: w.value(w.column, w.to)})...)
+	if parents := w.lockParents(); len(parents) > 0 { // an UPDATE locks its own row before the parent
+		w.reserve = slices.Concat(w.reserve, w.lockRow(w.table, w.hasKey(w.key)), parents)
+	}
 	set := w.update([]string{name + " = " + w.value(w.column, w.to)}, append(w.tests, available)...)
 	w.require(set, refusal{codeTaken, "the " + w.table.Name + " is taken"})
 	w.requireStored(w.equals(w.column, w.to))
