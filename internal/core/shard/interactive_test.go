@@ -616,3 +616,23 @@ func TestCommitIsAcceptedAtWaitingLimit(t *testing.T) {
 		t.Errorf("its rollback: %v", r.Err)
 	}
 }
+
+// The abort names the limit that has ended the wait, even if the other shard has not said which key is contended.
+func TestLockTimeoutNamesItsLimitWithoutAKey(t *testing.T) {
+	d := leads(t, 2)
+	d.s.cfg.MaxLockWaitUs = 200_000
+	id := homedID(0, 2, 1)
+	b := txn.Begin{
+		ID: id, TimeoutMs: 600_000, Branches: []txn.BeginBranch{{Service: "s", Generation: 1, Ops: [][]byte{[]byte(`1`)}}},
+		Foreign: []txn.LockPart{{Shard: 1, Needs: exclusive("s/b")}},
+	}
+	d.step(&Submit{Token: 1, ID: id, Begin: txn.AppendBegin(nil, &b), Wait: WaitDecided})
+	d.all()
+	d.nowUs += 200_000
+	d.step(&Tick{})
+	d.all()
+	const want = "waited for 200 ms (the lock wait limit) for its locks"
+	if got := d.s.State().Get(id).Abort; got == nil || got.Message != want {
+		t.Errorf("abort = %+v, want the message %q", got, want)
+	}
+}

@@ -260,6 +260,8 @@ func (s *Shard) lockTimedOut(r *run, long string) {
 		if len(p.waitsBehind) > 0 {
 			c.Message += " behind transaction " + p.waitsBehind[0].String()
 		}
+	} else if long != "" {
+		c.Message = "waited" + long + " for its locks"
 	}
 	s.proposeAbort(r, c)
 }
