@@ -26,6 +26,8 @@ type Cluster struct {
 	replaces int // number of nodes lost permanently
 
 	lastToken shard.Token
+	// lateUntilUs is when every delayed message has arrived and has had time to take effect.
+	lateUntilUs int64
 }
 
 func build(w *sessions.World, asks bool) *Cluster {
@@ -151,7 +153,7 @@ func (c *Cluster) Ask(id txnid.ID, ev func(shard.Token) shard.Event, answer func
 		}
 		delay := 50 + w.UpTo(c.opt.DelayUs)
 		if w.Chance(c.opt.LatePct) {
-			delay = w.UpTo(c.opt.LateUs)
+			delay = c.late(w.UpTo(c.opt.LateUs))
 		}
 		w.At(delay, func() {
 			if !n.up { // connection refused
@@ -161,6 +163,13 @@ func (c *Cluster) Ask(id txnid.ID, ev func(shard.Token) shard.Event, answer func
 			n.do(n.life, false, func() { c.route(n, q, 0) })
 		})
 	}
+}
+
+// late records that a message is delayed, and returns the delay. A delayed request, such as the removal of a service, takes
+// effect although its client has given up. So the cluster is not quiet until a second after it has arrived.
+func (c *Cluster) late(delayUs int64) int64 {
+	c.lateUntilUs = max(c.lateUntilUs, c.w.NowUs()+delayUs+1_000_000)
+	return delayUs
 }
 
 // maxHops limits how often a request is forwarded between nodes.
@@ -310,6 +319,9 @@ func (c *Cluster) Committed(id txnid.ID) bool {
 // Quiet implements sessions.Cluster. It reports whether every shard has a leader, all replicas have
 // applied the whole log, and no transaction is open or holds a lock.
 func (c *Cluster) Quiet() bool {
+	if c.w.NowUs() < c.lateUntilUs {
+		return false
+	}
 	for _, g := range c.groups {
 		l := g.leader()
 		if l == nil || !l.sh.Leading() || len(l.queue) > 0 || l.commit != l.last() || l.commit != uint64(len(g.committed)) {

@@ -6,6 +6,8 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/sim"
 	"github.com/assent-tx/assent/internal/test/sim/sessions"
 )
@@ -26,6 +28,34 @@ func TestCommuteLocksStaySerializable(t *testing.T) {
 
 // No move crowds a zone, and every shard continues while any one zone is cut off.
 func TestZones(t *testing.T) { sim.Seeds(t, 30, RunZones).MustMeet(zoneSituations...) }
+
+// lateRemoval is a cluster in which a request to remove a service is still on its way when the faults end.
+type lateRemoval struct {
+	*Cluster
+	response *shard.Reply
+}
+
+func (c *lateRemoval) Heal() {
+	c.Cluster.Heal()
+	remove := func(t shard.Token) shard.Event { return &shard.DeleteService{Token: t, Name: "s1"} }
+	c.w.At(c.late(30_000_000), func() { c.Ask(txnid.ID{}, remove, func(r *shard.Reply) { c.response = r }) })
+}
+
+// The last transactions of a run need every service, so they must follow all delayed requests.
+func TestRunOutlastsADelayedRemoval(t *testing.T) {
+	opt := sessions.Options{Transactions: 5, Clients: 2, Services: 2, Keys: 2, Shards: 1, Moves: true, CalmAtUs: 40_000_000}
+	c := &lateRemoval{}
+	r := sessions.RunOn(0, opt, nil, func(w *sessions.World) sessions.Cluster {
+		c.Cluster = build(w, false)
+		return c
+	})
+	if failure := r.Judged().Failure; failure != "" {
+		t.Error(failure)
+	}
+	if c.response == nil || c.response.Err != nil || !c.response.Service.Removed {
+		t.Errorf("the run has ended without the removal, whose response is %+v", c.response)
+	}
+}
 
 // The same seed produces the same run.
 func TestSameSeed(t *testing.T) { sim.SameSeed(t, 16, Run) }

@@ -156,7 +156,7 @@ func (c *Cluster) send(from *node, to int, log bool, do func(*node)) {
 			delay += w.UpTo(n.slowUs)
 		}
 		if w.Chance(c.opt.LatePct) {
-			delay = w.UpTo(c.opt.LateUs)
+			delay = c.late(w.UpTo(c.opt.LateUs))
 		}
 		w.At(delay, func() {
 			if c.cut[from.id][to] || !n.up { // messages in flight are lost when the link is cut
