@@ -28,9 +28,13 @@ const (
 var benchmarks = []benchmark{
 	ordersBenchmark("PostgreSQL", " --participants postgres"+twoPostgres),
 	orderSagaBenchmark("PostgreSQL", " --participants postgres"+twoPostgres),
+	reserveFirstBenchmark("PostgreSQL", " --participants postgres"+twoPostgres),
+	hotItemBenchmark("PostgreSQL", " --participants postgres"+twoPostgres),
 	orderLatencyBenchmark("PostgreSQL", " --participants postgres"+twoPostgres),
 	ordersBenchmark("MariaDB", twoMariaDB),
 	orderSagaBenchmark("MariaDB", twoMariaDB),
+	reserveFirstBenchmark("MariaDB", twoMariaDB),
+	hotItemBenchmark("MariaDB", twoMariaDB),
 	orderLatencyBenchmark("MariaDB", twoMariaDB),
 	{
 		"hot-account",
@@ -98,6 +102,22 @@ func orderSagaBenchmark(title, flags string) benchmark {
 	cpu := title + "'s CPU time for each order"
 	rows := []row{{title + " orders, against a saga", "outbox saga", perSecond}, {cpu, "outbox saga", millis}, {cpu, "plain commits", millis}}
 	return benchmark{strings.ToLower(title) + "-saga", assentBench("--orders inside,plain,saga" + flags), fromJSON(ordersWithCPU), rows}
+}
+
+func reserveFirstBenchmark(title, flags string) benchmark {
+	workload := title + " orders, reserving first, 256 clients"
+	rows := []row{
+		{workload, "plain commits", perSecond}, {title + " orders, reserving first, against Commit", "Commit", perSecond},
+		{title + "'s CPU time when reserving first", "plain commits", millis},
+	}
+	command := assentBench("--orders first,inside,plain --concurrency 256" + flags)
+	return benchmark{strings.ToLower(title) + "-first", command, fromJSON(reservingFirst), rows}
+}
+
+func hotItemBenchmark(title, flags string) benchmark {
+	rows := []row{{title + " orders, reserving first, hot item", "outbox saga", perSecond}}
+	command := assentBench("--orders first,saga --hot --concurrency 256" + flags)
+	return benchmark{strings.ToLower(title) + "-hot-item", command, fromJSON(orders), rows}
 }
 
 func orderLatencyBenchmark(title, flags string) benchmark {

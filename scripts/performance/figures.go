@@ -54,6 +54,17 @@ func ordersWithCPU(r *bench.OrdersReport) (figures []figure) {
 	return figures
 }
 
+// reservingFirst compares the first of three forms with the last and the second by rate, and with the last by CPU time.
+func reservingFirst(r *bench.OrdersReport) []figure {
+	if len(r.Forms) != 3 {
+		return nil
+	}
+	first, commit, plain := r.Forms[0], r.Forms[1], r.Forms[2]
+	return []figure{
+		{first.PerSecond, plain.PerSecond}, {first.PerSecond, commit.PerSecond}, {first.DatabaseCPU / 1000, plain.DatabaseCPU / 1000},
+	}
+}
+
 // orderLatency compares each form with the next, in reverse order.
 func orderLatency(r *bench.OrdersReport) (figures []figure) {
 	for i := len(r.Forms) - 1; i > 0; i-- {

@@ -71,6 +71,10 @@ func TestOrdersAreComparedWithTheirBaselines(t *testing.T) {
 	if got, want := orders(r), []figure{{4, 10}, {3, 10}}; !slices.Equal(got, want) {
 		t.Errorf("rates = %v, want %v", got, want)
 	}
+	r.Forms[0].DatabaseCPU, r.Forms[2].DatabaseCPU = 2000, 1000
+	if got, want := reservingFirst(r), []figure{{4, 10}, {4, 3}, {2, 1}}; !slices.Equal(got, want) {
+		t.Errorf("reserving first = %v, want %v", got, want)
+	}
 	if got, want := orderLatency(r), []figure{{6, 2}, {3, 6}}; !slices.Equal(got, want) {
 		t.Errorf("latencies = %v, want %v", got, want)
 	}
