@@ -107,7 +107,8 @@ func orderSagaBenchmark(title, flags string) benchmark {
 func reserveFirstBenchmark(title, flags string) benchmark {
 	workload := title + " orders, reserving first, 256 clients"
 	rows := []row{
-		{workload, "plain commits", perSecond}, {title + " orders, reserving first, against Commit", "Commit", perSecond},
+		{workload, "plain commits", perSecond},
+		{title + " orders, reserving first, against Commit", "Commit", perSecond},
 		{title + "'s CPU time when reserving first", "plain commits", millis},
 	}
 	command := assentBench("--orders first,inside,plain --concurrency 256" + flags)
