@@ -222,10 +222,10 @@ func shippedSelectors(t *testing.T) []string {
 	text := shipped(t, "alerts.yaml") + strings.Join(dashboardExpressions(t), "\n")
 	all := regexp.MustCompile(`\b(assent|process)_\w+(\{[^}]*\})?`).FindAllString(text, -1)
 	slices.Sort(all)
-	// This cluster has no series of these: no replica has diverged, no node has a credential file, and
-	// there are no agents. internal/node/cluster, internal/agent and cmd/assent test them.
+	// This cluster has no series of these: no replica has diverged, every node can call the bank, no node has a credential
+	// file, and there are no agents. internal/node, internal/node/cluster, internal/agent and cmd/assent test them.
 	return slices.DeleteFunc(slices.Compact(all), func(s string) bool {
 		return s == "assent_member_diverged" || s == "assent_file_exposed" || s == "assent_node_agent_down_seconds" ||
-			strings.HasPrefix(s, "assent_agent_")
+			s == "assent_member_cannot_call" || s == "assent_local_commits_off_instances" || strings.HasPrefix(s, "assent_agent_")
 	})
 }
