@@ -9,7 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strings"
+	"regexp"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -101,8 +101,10 @@ func TestShopStaysConsistentAcrossAgentRestarts(t *testing.T) {
 func migrateShop(t *testing.T, server *pgtest.Cluster, rows int) string {
 	guide, err := os.ReadFile("../../../docs/guides/migrations.md")
 	check(t, err)
-	_, separateSchema, _ := strings.Cut(string(guide), "```sql\n")
-	separateSchema, _, _ = strings.Cut(separateSchema, "```")
+	separateSchema := regexp.MustCompile("CREATE SCHEMA assent\\b[^`]*").FindString(string(guide))
+	if separateSchema == "" {
+		t.Fatal("the guide creates no schema")
+	}
 	check(t, server.SQL(t.Context(), "postgres", "CREATE DATABASE shop", "CREATE ROLE app LOGIN"))
 	check(t, server.SQL(t.Context(), "shop", fmt.Sprintf(`
 		REVOKE CREATE ON SCHEMA public FROM PUBLIC;
