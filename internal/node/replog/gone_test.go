@@ -5,13 +5,23 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
 
+// deleteInUse deletes a directory in which the log may be creating a file.
+func deleteInUse(dir string) error {
+	for {
+		if err := os.RemoveAll(dir); !errors.Is(err, syscall.ENOTEMPTY) {
+			return err
+		}
+	}
+}
+
 func TestLogStopsWithoutExitingWhenItsFilesAreGone(t *testing.T) {
 	for name, fault := range map[string]func(l *Log, dir string) error{
-		"deleted":     func(_ *Log, dir string) error { return os.RemoveAll(dir) },
+		"deleted":     func(_ *Log, dir string) error { return deleteInUse(dir) },
 		"moved":       func(_ *Log, dir string) error { return os.Rename(dir, dir+".old") },
 		"no identity": func(_ *Log, dir string) error { return os.Remove(filepath.Join(dir, identityName)) },
 		"no WAL":      func(l *Log, _ string) error { return os.Remove(l.disk.wal.Load().path) },
@@ -19,7 +29,7 @@ func TestLogStopsWithoutExitingWhenItsFilesAreGone(t *testing.T) {
 			return os.Rename(filepath.Join(dir, floorName), l.disk.wal.Load().path)
 		},
 		"a snapshot notices first": func(l *Log, dir string) error {
-			err := os.RemoveAll(dir)
+			err := deleteInUse(dir)
 			_ = l.Snapshot(0)
 			return err
 		},
