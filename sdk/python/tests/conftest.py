@@ -103,7 +103,11 @@ def maria():
 
 
 @pytest.fixture(scope="session")
-def maria_agent(assent_coordinator):
+def maria_agent(assent_coordinator, maria):
+    with maria.begin() as connection:  # an earlier run has bound the database to its own coordinator
+        for (table,) in connection.exec_driver_sql("SHOW TABLES").all():
+            if table.startswith("assent_"):
+                connection.exec_driver_sql(f"DROP TABLE {table}")
     assent_coordinator.start_agent("maria", os.environ["ASSENT_TEST_MARIADB_DSN"])
 
 
