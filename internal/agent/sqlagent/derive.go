@@ -272,6 +272,7 @@ func (d deriver) deriveForReport(ctx context.Context, file operationsFile, repor
 		}
 	}
 	d.mover.report(report)
+	d.reportShortCounters(ctx, derived, report)
 	if entries != "" {
 		report.Derived = asFile(entries)
 	}

@@ -57,6 +57,7 @@ type Expiry struct {
 	// Only run uses the following fields.
 	count     int
 	nextCount time.Time
+	nextCheck time.Time                   // of the counters
 	waits     int                         // for single rows
 	returners map[string]*change.Returner // by recipe; each count forgets them, so that a migration takes effect
 
@@ -174,8 +175,13 @@ func (e *Expiry) countIfDue(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
 	defer cancel()
 	err := e.countHolds(ctx)
-	e.nextCount = time.Now().Add(min(max(countEvery*e.interval, countPause*time.Since(began)), dormantInterval))
+	e.nextCount = e.afterPause(time.Since(began))
 	return err
+}
+
+// afterPause returns when to repeat periodic work that has taken some time.
+func (e *Expiry) afterPause(took time.Duration) time.Time {
+	return time.Now().Add(min(max(countEvery*e.interval, countPause*took), dormantInterval))
 }
 
 // countHolds sets the gauges, and has the coordinator read the overdue holds if they have changed.

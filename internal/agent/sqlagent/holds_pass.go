@@ -53,8 +53,12 @@ type pass struct {
 func (e *Expiry) returnDue(ctx context.Context) error {
 	for p := (pass{Expiry: e}); ; {
 		full, err := p.returnPage(ctx)
-		if err = errors.Join(err, e.countIfDue(ctx)); err != nil || !full {
+		if err = errors.Join(err, e.countIfDue(ctx)); err != nil {
 			return err
+		}
+		e.checkCountersIfDue(ctx)
+		if !full {
+			return nil
 		}
 	}
 }
@@ -77,9 +81,9 @@ func (p *pass) returnPage(ctx context.Context) (full bool, err error) {
 func (p *pass) readPage(ctx context.Context) (page []*dueRows, count int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
 	defer cancel()
-	query := "SELECT target, recipe, row_key, name, kind FROM " + p.dialect.HoldTable() + " WHERE " + p.ofService + " AND " + p.isDue()
+	condition := p.ofService + " AND " + p.isDue()
 	if len(p.skipped) > 0 {
-		query += " AND target NOT IN (" + strings.Join(p.skipped, ", ") + ")"
+		condition += " AND target NOT IN (" + strings.Join(p.skipped, ", ") + ")"
 	}
 	var q querier = p.table.DB
 	if p.progressed { // many are due, so the plan matters, and only the settings of Begin keep it from sorting them all
@@ -90,7 +94,14 @@ func (p *pass) readPage(ctx context.Context) (page []*dueRows, count int, err er
 		defer tx.Rollback() //nolint:errcheck // it only reads
 		q = tx
 	}
-	err = eachRow(ctx, q, fmt.Sprint(query, " ORDER BY due_at LIMIT ", pageHolds), func(rows *sql.Rows) error {
+	return readNextDue(ctx, q, p.dialect, condition)
+}
+
+// readNextDue returns a page of the holds that meet a condition, and are the next to expire.
+func readNextDue(ctx context.Context, q querier, d change.Dialect, condition string) (page []*dueRows, count int, err error) {
+	query := fmt.Sprintf("SELECT target, recipe, row_key, name, kind FROM %s WHERE %s ORDER BY due_at LIMIT %d",
+		d.HoldTable(), condition, pageHolds)
+	err = eachRow(ctx, q, query, func(rows *sql.Rows) error {
 		var target, key string
 		var recipe sql.NullString
 		var id holdID

@@ -5,31 +5,44 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"time"
 
+	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
 )
 
-// If the counter of a use has less than its expired holds, another writer has erased a hold. The expiry stops at 0, and records an
-// incident in the same local transaction. Most files with holds never need the table of incidents, so the first shortfall creates it.
+// The counter of a use includes its holds. If it has less than they do, a stale save or a migration has erased some, and their expiry
+// could free what has been sold since. The next sales hide that shortfall. So the agent looks for one every few seconds,
+// as well as at each expiry, and records an incident. Most files with holds never need the table of incidents, so the first shortfall
+// creates it.
+//
+// The agent corrects nothing, because it cannot tell which part of the counter is sold.
+
+// counterWait bounds how long a table that a migration has locked can delay the expiry of other holds.
+const counterWait = time.Second
 
 // errNeedsIncidents ends an attempt, so that no row stays locked while the table of incidents is created.
 var errNeedsIncidents = errors.New("the table of incidents has not been looked up")
 
-// recordShortfalls finds the rows that have less than is about to be returned. The transaction must have locked them.
-func (p *pass) recordShortfalls(
-	ctx context.Context, tx *sql.Tx, r *change.Returner, rows []*change.HeldRow,
-) (short []change.Shortfall, err error) {
+func findShort(ctx context.Context, q querier, r *change.Returner, rows []*change.HeldRow) (short []change.Shortfall, err error) {
 	query := r.FindShort(rows)
 	if query == "" {
 		return nil, nil
 	}
-	err = eachRow(ctx, tx, query, func(found *sql.Rows) error {
+	err = eachRow(ctx, q, query, func(found *sql.Rows) error {
 		var s change.Shortfall
 		err := found.Scan(&s.Row, &s.Found, &s.Held)
 		short = append(short, s)
 		return err
 	})
-	switch {
+	return short, err
+}
+
+// recordShortfalls finds the rows that have less than their holds.
+func (p *pass) recordShortfalls(
+	ctx context.Context, tx *sql.Tx, r *change.Returner, rows []*change.HeldRow,
+) (short []change.Shortfall, err error) {
+	switch short, err = findShort(ctx, tx, r, rows); {
 	case err != nil || len(short) == 0:
 		return nil, err
 	case p.recordsIncidents == nil:
@@ -59,12 +72,106 @@ func (p *pass) findIncidentTable(ctx context.Context) (err error) {
 	return nil
 }
 
-// reportShortfalls follows the commit. The log is the only report if the agent's role cannot use the table of incidents.
+// reportShortfalls follows the commit of an expiry. The log is the only report if the agent's role cannot use the table of incidents.
 func (p *pass) reportShortfalls(ctx context.Context, short []change.Shortfall) {
 	for _, s := range short {
-		p.log.Warn("an expiry has found less in a counter than its holds had", "row", s.Row, "found", s.Found, "held", s.Held)
+		p.log.Warn("an expiry has found less in a counter than its holds had", "shortfall", s.String())
 	}
 	if len(short) > 0 && *p.recordsIncidents {
 		p.catalog.followIncidents(ctx)
 	}
+}
+
+// checkCountersIfDue looks at the rows of the holds that expire next. Those holds are the oldest, so a migration concerns them first.
+// It only logs its errors, because expiry reports a table that stays unusable.
+func (e *Expiry) checkCountersIfDue(ctx context.Context) {
+	began := time.Now()
+	if e.count == 0 || began.Before(e.nextCheck) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
+	defer cancel()
+	page, _, err := readNextDue(ctx, e.table.DB, e.dialect, e.ofService+" AND due_at IS NOT NULL AND "+e.dialect.MayBeShort())
+	p := pass{Expiry: e}
+	for _, due := range page {
+		err = errors.Join(err, p.checkRows(ctx, due))
+	}
+	e.nextCheck = e.afterPause(time.Since(began))
+	if err != nil {
+		e.log.Debug("cannot compare the counters with their holds; will retry", "error", err)
+	}
+	if errors.Is(err, errInterrupted) || errors.Is(err, ErrUnchecked) { // it may have waited for a migration, whose result is about to matter
+		e.nextCheck = e.afterPause(0)
+	}
+}
+
+func (p *pass) checkRows(ctx context.Context, due *dueRows) error {
+	r, err := p.returner(ctx, due.recipe)
+	if err != nil {
+		return err
+	}
+	rows, err := heldRows(r, due)
+	if err != nil {
+		return err
+	}
+	reading, cancel := context.WithTimeout(ctx, counterWait)
+	defer cancel()
+	short, err := findShort(reading, p.table.DB, r, rows) // usually none, which needs no transaction
+	if reading.Err() != nil {
+		return errInterrupted
+	} else if len(short) == 0 {
+		return err
+	}
+	record := func(ctx context.Context, tx *sql.Tx) (err error) {
+		short, err = p.recordShortfalls(ctx, tx, r, rows)
+		return err
+	}
+	if err = p.transact(ctx, record); errors.Is(err, errNeedsIncidents) {
+		if err = p.findIncidentTable(ctx); err == nil {
+			err = p.transact(ctx, record)
+		}
+	}
+	if err == nil && len(short) > 0 && *p.recordsIncidents {
+		p.catalog.followIncidents(ctx)
+	}
+	return err
+}
+
+// reportShortCounters is checkCountersIfDue for --check. It warns once about each column that the file holds.
+func (d deriver) reportShortCounters(ctx context.Context, file operationsFile, report *agent.OperationsReport) {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	in := change.File{Dialect: d.dialect.ofChanges(), Operations: file.sources(), Tables: d.mover.tables}
+	if !hasVariants(in.Operations) || in.Tables == nil { // there is no table of holds yet
+		return
+	}
+	page, _, err := readNextDue(ctx, d.facts.Holds.DB, in.Dialect, in.Dialect.MayBeShort())
+	if err != nil {
+		report.Notes = append(report.Notes, "the counters were not compared with their holds: "+err.Error())
+	}
+	for _, due := range page {
+		if !in.MakesHoldsOn(due.target) {
+			continue
+		}
+		if short, err := d.findShortRows(ctx, due); err != nil {
+			report.Notes = append(report.Notes, fmt.Sprintf("%s was not compared with its holds: %v", due.target, err))
+		} else if len(short) > 0 {
+			report.Warnings = append(report.Warnings,
+				fmt.Sprintf("%s: set the column to the sum of each row's open orders and holds, or their expiry can free what is sold", short[0]))
+		}
+	}
+}
+
+func (d deriver) findShortRows(ctx context.Context, due *dueRows) ([]change.Shortfall, error) {
+	r, err := d.dialect.ofChanges().NewReturner(due.recipe, func(name change.TableName) (*change.Table, error) {
+		return d.readTable(ctx, name)
+	})
+	if err != nil {
+		return nil, err
+	}
+	rows, err := heldRows(r, due)
+	if err != nil {
+		return nil, err
+	}
+	return findShort(ctx, d.facts.Holds.DB, r, rows)
 }

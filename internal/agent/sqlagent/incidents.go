@@ -42,7 +42,7 @@ type incidents struct {
 var incidentTexts = map[string]string{
 	change.ClaimLost: "it committed, but another writer had freed its claim on %s",
 	change.FreeShort: "it committed, but freed less than its amount, because %s had too little apart from its holds",
-	change.HoldShort: "%s, so another writer has lowered the counter, and the row may be oversold",
+	change.HoldShort: "%s, so another writer or a migration has lowered the counter, and the row may be oversold",
 	change.RowKept:   "it aborted, but its row of %s was kept, because another writer had changed a number in it",
 }
 
@@ -93,8 +93,8 @@ func (c *Catalog) readIncidents(ctx context.Context) (map[string]string, error) 
 		if err := rows.Scan(&transaction, &kind, &subject); err != nil {
 			return nil, err
 		}
-		if transaction == change.ExpiryTransaction {
-			transaction = "expired holds"
+		if transaction == change.HoldsTransaction {
+			transaction = "holds"
 		}
 		if text, known := incidentTexts[kind]; listed[transaction] != "" {
 			continue

@@ -39,7 +39,7 @@ func (s *Snapshot) rowsDisturbed() (all []Finding) {
 				{
 					Case: "It keeps happening",
 					Advice: "Find the program that saves whole rows. If it locks optimistically, add version to the declared change. " +
-						"If a free stopped short, give each cancellation an idempotency key.",
+						"In Django, call protect_counters. If a free stopped short, give each cancellation an idempotency key.",
 				},
 			},
 		})

@@ -22,6 +22,46 @@ func (d *database) expectNoProblem(file string) {
 	}
 }
 
+func (in *instance) awaitShortfall(want string) {
+	in.t.Helper()
+	eventually(in.t, "the incident is listed", func() bool {
+		return strings.Contains(in.Resource.(interface{ Incidents() map[string]string }).Incidents()["holds"], want)
+	})
+}
+
+// The catalog looks the same after each of these migrations. A later sale would hide the shortfall from the expiry.
+func holdsNoticeRecreatedCounter(t *testing.T, d *database) {
+	const file = "operations: {buy: {use: stock.allocated, by: id, max: 9, hold: 1h, example: {id: 3, amount: 1}}}"
+	d.exec("CREATE TABLE stock (id int PRIMARY KEY, allocated int NOT NULL)", "INSERT INTO stock VALUES (1, 0), (2, 0), (3, 0)")
+	in := d.start(file)
+	in.commits(buy("hold", "a", 1, 2), buy("hold", "b", 1, 1))
+	in.stop()
+	const add, drop = "ALTER TABLE stock ADD %s bigint NOT NULL DEFAULT 0", "ALTER TABLE stock DROP COLUMN allocated"
+	d.exec(fmt.Sprintf(add, "wider"), "UPDATE stock SET wider = allocated", drop, "ALTER TABLE stock RENAME COLUMN wider TO allocated")
+	d.expectNoProblem(file) // the values were copied
+
+	const want = "stock.allocated with id = 1 was 0 while its holds had 3"
+	for _, migration := range [][]string{
+		{drop, fmt.Sprintf(add, "allocated")},
+		{"UPDATE stock SET id = 4 WHERE id = 1", "UPDATE stock SET id = 1 WHERE id = 2"},
+	} {
+		d.exec(migration...)
+		if report := d.check(file); len(report.Problems) > 0 || len(report.Warnings) != 1 || !strings.Contains(report.Warnings[0], want) {
+			t.Errorf("after %q, --check reports %q and %q", migration, report.Problems, report.Warnings)
+		}
+		in = d.start(file)
+		in.awaitShortfall(want)
+		in.stop()
+		d.exec("UPDATE stock SET allocated = 3 WHERE id = 1", "DELETE FROM "+d.incidentTable()) // the documented repair
+		d.expectNoProblem(file)
+	}
+	d.start(file)
+	d.age("true")
+	d.awaitHolds(0)
+	d.expect("SELECT allocated FROM stock WHERE id = 1", "0")
+	d.expect("SELECT count(*) FROM "+d.incidentTable(), "0")
+}
+
 func holdsFollowRenamedColumn(t *testing.T, d *database) {
 	const copies = 250 // more than a page
 	d.withShop()

@@ -35,6 +35,7 @@ var holdCases = cases{
 	"holds that are stranded are reported":   strandedHoldsAreReported,
 	"holds outlive their value's parent":     holdsOutliveTheirValuesParent,
 	"holds report a short counter":           holdsReportShortCounter,
+	"holds notice a recreated counter":       holdsNoticeRecreatedCounter,
 	"holds wait for a missing row":           holdsWaitForMissingRow,
 	"holds follow a renamed column":          holdsFollowRenamedColumn,
 	"holds follow a renamed table":           holdsFollowRenamedTable,
@@ -470,10 +471,7 @@ func holdsReportShortCounter(t *testing.T, d *database) {
 		d.expect("SELECT sum(allocated) FROM stock", "0")
 		d.expect("SELECT concat(count(*), ' ', max(kind)) FROM "+d.incidentTable(), "1 hold_short")
 	}
-	eventually(t, "the incident is listed", func() bool {
-		listed := in.Resource.(interface{ Incidents() map[string]string }).Incidents()
-		return strings.Contains(listed["expired holds"], "stock.allocated with id = 2 was 1 when holds of 3 expired")
-	})
+	in.awaitShortfall("stock.allocated with id = 2 was 1 while its holds had 3")
 }
 
 func holdsNeedTheirTable(t *testing.T, d *database) {

@@ -55,8 +55,8 @@ func (k amountHold) returnIfAny(h holdWriter, amount string) {
 }
 
 // totalHeld returns what all holds of a verb have on the column, for a statement on the row.
-func (h holdWriter) totalHeld(v verb) string {
-	isOnRow := h.isOnOuterRow(h.TextLiteral(v.profile().keyword))
+func (h holdWriter) totalHeld(v verb, conditions ...string) string {
+	isOnRow := h.isOnOuterRow(h.TextLiteral(v.profile().keyword), conditions...)
 	if h.keyHasSeveralSpellings() { // so that the primary key still narrows the search
 		isOnRow = "target = " + h.target() + " AND " + isOnRow
 	}

@@ -165,6 +165,13 @@ func (f File) Concerns(op *Operation, e *StrandedError) bool {
 	return slices.ContainsFunc(op.changes, func(d *declaration) bool { return d.canBeHeld() && f.mayBelong(e, d) })
 }
 
+// MakesHoldsOn reports whether the file makes holds on a column.
+func (f File) MakesHoldsOn(target string) bool {
+	return slices.ContainsFunc(f.Operations, func(op *Operation) bool {
+		return op.MakesHolds() && slices.ContainsFunc(op.changes, func(d *declaration) bool { return f.targetOf(d) == target })
+	})
+}
+
 // Endangers reports whether the operation must wait for stranded holds. A claim would not delete those holds, which could later free
 // what the claim has sold. A variant on their own target could take a hold for that of another row.
 func (f File) Endangers(op *Operation, e *StrandedError) bool {

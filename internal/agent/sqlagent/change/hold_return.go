@@ -199,15 +199,20 @@ func (r *Returner) Find(rows []*HeldRow) string {
 // Lock is Find for a query that also locks the rows as Return will.
 func (r *Returner) Lock(rows []*HeldRow) string { return r.Find(rows) + r.w.forUpdate() }
 
-// FindShort returns a query for the fields of a Shortfall, of each row whose counter has less than Return would subtract.
-// It returns "" if Return subtracts nothing.
+// MayBeShort returns the condition that selects the holds which FindShort concerns.
+func (d Dialect) MayBeShort() string {
+	return "kind = " + d.TextLiteral(use.profile().keyword) + " AND recipe IS NOT NULL"
+}
+
+// FindShort returns a query for the fields of a Shortfall, of each row whose counter has less than all of the row's holds.
+// One statement reads both, so it needs no lock. FindShort returns "" unless the holds are those of a use.
 func (r *Returner) FindShort(rows []*HeldRow) string {
 	w := &r.w
-	rows = slices.DeleteFunc(slices.Clone(rows), func(row *HeldRow) bool { return row.amount.Sign() == 0 })
 	if w.verb != use || len(rows) == 0 {
 		return ""
 	}
-	found, held := "COALESCE("+w.quote(w.column.Name)+", 0)", choose(rows, func(i int) string { return format(&rows[i].amount) })
+	h := holdWriter{writer: w, rowKey: r.key}
+	found, held := "COALESCE("+w.quote(w.column.Name)+", 0)", h.totalHeld(use, h.hasSameKey("recipe"))
 	return fmt.Sprintf("SELECT %s, %s, %s FROM %s%s AND %[2]s < %[3]s", w.subject(), found, held, w.qualified(w.table), r.whereAny(rows))
 }
 

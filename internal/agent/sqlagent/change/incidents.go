@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
+	"math/big"
 	"strings"
 )
 
@@ -48,19 +49,26 @@ func (w *writer) report(kind string, conditions ...string) statement {
 		w.IncidentTable(), factKey, w.factKeyValues(), kind, w.subject(), w.qualified(w.table), w.whereLater(conditions...)), 0)
 }
 
-// ExpiryTransaction takes the place of a transaction's id in the incidents of expiry. It sorts last, so that they hide no others.
-const ExpiryTransaction = "ffffffff-ffff-ffff-ffff-ffffffffffff"
+// HoldsTransaction takes the place of a transaction's id in the incidents of holds. It sorts last, so that they hide no others.
+const HoldsTransaction = "ffffffff-ffff-ffff-ffff-ffffffffffff"
 
-// Shortfall is a counter that has less than its expired holds.
+// Shortfall is a counter that has less than its holds.
 type Shortfall struct{ Row, Found, Held string }
 
-// RecordShortfall returns a statement that records an incident, unless the row has one. The caller must have locked the row.
+func (s Shortfall) String() string {
+	held := s.Held
+	if n, ok := new(big.Rat).SetString(held); ok { // MySQL pads it with 30 decimal places
+		held = format(n)
+	}
+	return fmt.Sprintf("%s was %s while its holds had %s", strings.ToValidUTF8(s.Row, "?"), s.Found, held)
+}
+
+// RecordShortfall returns a statement that records an incident, unless the row has one.
 func (d Dialect) RecordShortfall(service string, s Shortfall) string {
 	digest := sha256.Sum256([]byte(s.Row)) // takes the place of the operation and its part
-	key := fmt.Sprintf("%s, '%s', %d, %d", d.TextLiteral(service), ExpiryTransaction,
+	key := fmt.Sprintf("%s, '%s', %d, %d", d.TextLiteral(service), HoldsTransaction,
 		binary.BigEndian.Uint32(digest[:])>>1, binary.BigEndian.Uint32(digest[4:])>>1)
-	subject := fmt.Sprintf("%s was %s when holds of %s expired", strings.ToValidUTF8(s.Row, "?"), s.Found, s.Held)
 	isNew := fmt.Sprintf("NOT EXISTS (SELECT 1 FROM %s WHERE (%s) = (%s))", d.IncidentTable(), factKey, key)
 	return fmt.Sprintf("INSERT INTO %s (%s, kind, subject) SELECT %s, '%s', %s FROM (%s) new_incident",
-		d.IncidentTable(), factKey, key, HoldShort, d.TextLiteral(subject), d.selectIf(isNew))
+		d.IncidentTable(), factKey, key, HoldShort, d.TextLiteral(s.String()), d.selectIf(isNew))
 }
