@@ -29,4 +29,4 @@ def test_suite_of_an_application(vendor: str, tmp_path: Path) -> None:
     env["TEST_DATABASE_2"] = url._replace(path=f"/{name}_2").geturl()
     command = sys.executable, "-m", "pytest", "-q", "--ds=settings", "--basetemp=temporary"
     result = subprocess.run(command, cwd=tmp_path, env=os.environ | env, capture_output=True, text=True)
-    assert (result.returncode, "6 passed in" in result.stdout) == (0, True), result.stdout + result.stderr
+    assert (result.returncode, "7 passed in" in result.stdout) == (0, True), result.stdout + result.stderr

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import ExitStack
+from unittest import TestCase
 
 import pytest
 
@@ -23,6 +24,25 @@ def assent_holds(request: pytest.FixtureRequest) -> Iterator[None]:
     from . import _django_holds as holds  # Django is optional
 
     blocker = request.getfixturevalue("django_db_blocker")
+    aliases = _create_tables(request)
+    yield
+    with blocker.unblock(), ExitStack() as cleanup:
+        for alias in aliases:
+            cleanup.callback(holds.delete_holds, alias)
+
+
+@pytest.fixture(scope="class", autouse=True)
+def _assent_holds_of_class(request: pytest.FixtureRequest) -> None:
+    """Creates the table before `setUpTestData`. Only a plugin's autouse fixture runs before a class's own setup."""
+    if "assent_holds" in request.fixturenames and request.cls and issubclass(request.cls, TestCase):
+        _create_tables(request)
+
+
+def _create_tables(request: pytest.FixtureRequest) -> list[str]:
+    """Create the table of holds in each of the test's databases, once in a session. Return their aliases."""
+    from . import _django_holds as holds
+
+    blocker = request.getfixturevalue("django_db_blocker")
     aliases = [alias for alias in _test_databases(request) if holds.can_have_holds(alias)]
     prepared = request.session.stash.setdefault(_prepared, set())
     for alias in aliases:
@@ -31,10 +51,7 @@ def assent_holds(request: pytest.FixtureRequest) -> Iterator[None]:
             with blocker.unblock():
                 holds.create_empty_table(alias)
             prepared.add(alias)
-    yield
-    with blocker.unblock(), ExitStack() as cleanup:
-        for alias in aliases:
-            cleanup.callback(holds.delete_holds, alias)
+    return aliases
 
 
 def _test_databases(request: pytest.FixtureRequest) -> list[str]:

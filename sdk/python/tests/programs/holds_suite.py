@@ -38,6 +38,19 @@ def client(django_db_setup: None, assent_coordinator: Any) -> Any:
         yield client
 
 
+class TestClassData(TestCase):
+    """The first test to use this database, so no other has created the table."""
+
+    databases = frozenset({"second"})
+
+    @classmethod
+    def setUpTestData(cls) -> None:
+        cls.found = rows(f"SELECT name FROM {TABLE}", "second")
+
+    def test_table_was_there(self) -> None:
+        assert self.found == []
+
+
 @pytest.mark.django_db
 def test_recorder_finds_the_table() -> None:
     with atomic(Recorder(), "stock") as submission:
