@@ -10,6 +10,9 @@ import traceback
 from pathlib import PurePath
 from types import FrameType
 
+# The stack does not show which code has opened a transaction, so the advice covers both cases.
+IF_ENCLOSED = "if transaction.atomic() already encloses it, replace the outermost one instead"
+
 
 def what_to_wrap() -> str | None:
     """Return advice for an error message, if the caller runs inside a call of the ORM."""
@@ -18,13 +21,14 @@ def what_to_wrap() -> str | None:
     if not in_orm:
         return None
     call = f"{stack[in_orm[-1]][0].f_code.co_name}()"
+    what = "that call"
     for frame, line in stack[in_orm[-1] + 1 :]:
         if _module(frame).startswith("django.core."):
             break  # a library's view or command has made the call, and only the server lies further out
         if not _is_library(frame):
-            place = f"{frame.f_code.co_filename}:{line}"
-            return f"this code runs inside Django's {call}, so wrap the statement at {place} in assent_tx.django.atomic"
-    return f"this code runs inside Django's {call}, so wrap that call in assent_tx.django.atomic"
+            what = f"the statement at {frame.f_code.co_filename}:{line}"
+            break
+    return f"this code runs inside Django's {call}, so wrap {what} in assent_tx.django.atomic; {IF_ENCLOSED}"
 
 
 def _module(frame: FrameType) -> str:

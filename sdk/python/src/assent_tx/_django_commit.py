@@ -10,7 +10,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from ._added import Addition, BeforeCommit, snapshot
 from ._client import Client
 from ._django_additions import fetch, tracer_for
-from ._django_callers import what_to_wrap
+from ._django_callers import IF_ENCLOSED, what_to_wrap
 from ._errors import OutcomeUnknown, UsageError
 from ._io import Coro, block
 from ._local_commit import CommitOptions, needs_submission
@@ -65,7 +65,7 @@ def current_submission(using: str = DEFAULT_DB_ALIAS) -> Submission:
     """Return the submission of the `atomic` block that this thread has open on the database `using`."""
     if current := blocks.get(connections[using]):
         return current.submission
-    advice = what_to_wrap() or "call this inside assent_tx.django.atomic"
+    advice = what_to_wrap() or f"call this inside assent_tx.django.atomic; {IF_ENCLOSED}"
     raise UsageError(
         f"no local commit is open on the database {using!r}: {advice}; "
         "for views under ATOMIC_REQUESTS, add the middleware AtomicRequests"
