@@ -7,9 +7,10 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
+import django
 import pytest
 from django.core import serializers
-from django.db import IntegrityError, connections
+from django.db import IntegrityError, connections, transaction
 from django.db.models import F, Value
 from django.db.models.signals import post_save, pre_save
 from django.forms import modelform_factory
@@ -27,7 +28,7 @@ class Router:
 
 @contextmanager
 def tables(app: Any, alias: str) -> Iterator[None]:
-    created = app.Stock, app.Book, app.Seat
+    created = app.Stock, app.Book, app.Seat, app.Shelf
     with connections[alias].schema_editor() as editor:
         for model in created:
             editor.create_model(model)
@@ -50,6 +51,7 @@ def app(django_database: None, request: Any) -> Iterator[Any]:
         request.getfixturevalue("django_maria")
     protect_counters(models.Stock, "sold", "returned")  # each test repeats the calls
     protect_counters(models.Seat, "stock")
+    protect_counters(models.Shelf, "sold")
     with tables(models, alias), override_settings(DATABASE_ROUTERS=[Router(alias)]):
         yield models
 
@@ -87,6 +89,7 @@ SOURCES: dict[str, Callable[[Any], Any]] = {
     "query": lambda app: app.Stock.objects.get(),
     "raw query": lambda app: app.Stock.objects.raw("SELECT * FROM stockroom_stock")[0],
     "proxy": lambda app: app.Discounted.objects.get(),
+    "proxy with its own from_db": lambda app: app.Loaded.objects.get(),
     "subclass": lambda app: app.Book.objects.get(),
     "other field deferred": lambda app: app.Stock.objects.defer("returned").get(),
     "counter deferred": lambda app: app.Stock.objects.defer("sold").get(),
@@ -149,6 +152,15 @@ def test_expression_survives_a_save_that_has_not_applied_it(app: Any, stale: Any
     assert stored(app) == [(2, SOLD + 1)]
 
 
+def test_retry_after_a_rollback_assigns_the_expression_again(app: Any, stale: Any) -> None:
+    for fails in True, False:
+        with transaction.atomic():
+            stale.sold = F("sold") + 1
+            stale.save()
+            transaction.set_rollback(fails)
+    assert stored(app) == [(1, SOLD + 1)]
+
+
 def test_change_is_rejected_although_it_equals_the_concurrent_one(stale: Any) -> None:
     stale.sold += SOLD - READ
     stale.refresh_from_db(fields=["price"])
@@ -185,6 +197,50 @@ def test_explicit_write_passes(app: Any, stale: Any, way: str) -> None:
     stale.sold = 0
     EXPLICIT[way](app.Stock, stale)
     assert stored(app) == [(1, 0)]
+
+
+@pytest.mark.skipif(django.VERSION >= (6,), reason="Django 6 has no positional arguments in save()")
+@pytest.mark.filterwarnings("ignore:Passing positional arguments")
+def test_positional_arguments(app: Any, stale: Any) -> None:
+    stale.sold = 0
+    with tables(app, "sqlite"):
+        app.Stock.objects.using("sqlite").create(pk=2)
+        with pytest.raises(UsageError, match="protected"):
+            app.Stock(pk=2, sold=1).save(False, False, "sqlite")
+    stale.save(False, False, None, iter(["sold"]))
+    assert stored(app) == [(1, 0)]
+
+
+def test_fields_that_the_model_chooses_are_not_explicit(app: Any) -> None:
+    shelf = app.Shelf.objects.create(sold=READ)
+    app.Shelf.objects.update(sold=SOLD)
+    shelf.save()
+    shelf.sold = 4
+    with pytest.raises(UsageError, match=r"Value\(4\)"):
+        shelf.save()
+    assert app.Shelf.objects.get().sold == SOLD
+    shelf.sold = Value(4)
+    shelf.save()
+    assert app.Shelf.objects.get().sold == 4
+
+
+def test_advice_for_a_key_in_defaults(app: Any, stale: Any) -> None:
+    with pytest.raises(UsageError, match=r"Value\(0\)"):  # Django passes no update_fields here
+        app.Stock.objects.update_or_create(id=1, defaults={"id": 1, "sold": 0})
+    app.Stock.objects.update_or_create(id=1, defaults={"id": 1, "sold": Value(0)})
+    app.Stock.objects.update_or_create(id=2, defaults={"id": 2, "sold": Value(7)})
+    assert stored(app) == [(1, 0), (1, 7)]
+
+
+def test_advice_after_bulk_update(app: Any, stale: Any) -> None:
+    stale.sold = 0
+    app.Stock.objects.bulk_update([stale], ["sold"])
+    stale.price = 2
+    with pytest.raises(UsageError, match=r"bulk_update.* refresh_from_db\(fields=\['sold'\]\)"):
+        stale.save()
+    stale.refresh_from_db(fields=["sold"])
+    sell(app, stale).save()
+    assert stored(app) == [(2, SOLD)]
 
 
 def test_explicit_value_is_written_once(app: Any, stale: Any) -> None:

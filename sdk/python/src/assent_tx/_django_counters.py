@@ -7,6 +7,7 @@ To tell a stale value from an assigned one, each instance remembers the value th
 """
 
 import functools
+import inspect
 from collections.abc import Callable, Iterable, Iterator
 from copy import deepcopy
 from dataclasses import dataclass, replace
@@ -26,8 +27,8 @@ def protect_counters(model: type[Model], *names: str) -> None:
     """Stop `save()` from overwriting these fields of an existing row. Call it once, as in `AppConfig.ready`.
 
     `save()` then leaves the columns as they are, and raises `UsageError` if the instance's value was changed. It still
-    writes a new row, an expression such as `F("sold") + 1`, and a field that `update_fields` names. An expression is
-    applied once, and then replaced by the column's value.
+    writes a new row, an expression such as `F("sold") + 1`, and a field that its caller names in `update_fields`. An
+    expression is applied once, and then replaced by the column's value. A retry after a rollback must assign it again.
 
     The protection covers the model that has the column, with all its proxies and subclasses. It does not cover
     `update`, `bulk_update`, `bulk_create`, `loaddata` or the models of a migration.
@@ -73,7 +74,8 @@ class _Counter:
         self._saves: dict[int, _Save] = {}  # those in progress, by the id of the instance
 
     def install(self) -> None:
-        _override(self._model, "from_db", self._from_db, is_classmethod=True)
+        for model in self._model, *_subclasses_that_override(self._model, "from_db"):  # they need not call super()
+            _override(model, "from_db", self._from_db, is_classmethod=True)
         _override(self._model, "refresh_from_db", self._refresh_from_db)
         _override(self._model, "save", self._save)
         # A subclass of the field would show up in makemigrations.
@@ -99,9 +101,17 @@ class _Counter:
 
     def _save(self, instance: Model, original: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         # Only here can the caller's update_fields be told from those that Django derives for deferred fields.
-        is_explicit = bool(self._names.intersection(_names_in(kwargs, "update_fields") or ()))
+        # Those that the model's own save() chooses do not count either: they may be all fields, or all changed ones.
+        using, fields = kwargs.get("using"), _names_in(kwargs, "update_fields")
+        match args:  # Django 5 also takes force_insert, force_update, using and update_fields by position
+            case [bool(), bool(), alias] | [bool(), bool(), alias, None]:
+                using = alias
+            case [bool(), bool(), alias, Iterable() as names]:
+                using, fields = alias, list(names)
+                args = (*args[:3], fields)
+        is_explicit = bool(self._names.intersection(fields or ()))
         state, outer = vars(instance), self._saves.get(id(instance))
-        save = _Save(kwargs.get("using"), is_explicit, outer.write if outer else _Write())
+        save = _Save(using, is_explicit, outer.write if outer else _Write())
         known = {self._known: state[self._known]} if self._known in state else {}
         self._saves[id(instance)] = save
         try:
@@ -139,7 +149,8 @@ class _Counter:
             raise UsageError(
                 f"{self._model._meta.label}.{name} is a protected counter, and saving {value!r} could erase concurrent "
                 f"changes: assign an expression such as F({name!r}) + 1, or overwrite the column with "
-                f"save(update_fields=[{name!r}]); if the value came from a form, remove the field from the form"
+                f"save(update_fields=[{name!r}]) or by assigning Value({value!r}); if the value came from a form, "
+                f"remove the field from the form; if bulk_update has stored it, call refresh_from_db(fields=[{name!r}])"
             )
         return F(self._name)
 
@@ -166,6 +177,13 @@ def _names_in(kwargs: dict[str, Any], key: str) -> Iterable[str] | None:
     if isinstance(kwargs.get(key), Iterator):
         kwargs[key] = list(kwargs[key])
     return kwargs.get(key)
+
+
+def _subclasses_that_override(model: type[Model], name: str) -> Iterator[type[Model]]:
+    for subclass in model.__subclasses__():
+        if inspect.getattr_static(subclass, name) is not inspect.getattr_static(model, name):
+            yield subclass
+        yield from _subclasses_that_override(subclass, name)
 
 
 def _override(model: type[Model], name: str, around: Callable[..., Any], *, is_classmethod: bool = False) -> None:

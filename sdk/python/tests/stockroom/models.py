@@ -14,6 +14,18 @@ class Discounted(Stock):
         proxy = True
 
 
+class Loaded(Discounted):
+    class Meta:
+        proxy = True
+
+    @classmethod
+    def from_db(cls, db: str | None, field_names: Any, values: Any, **_: Any) -> Any:
+        """Like the example in Django's manual, this does not call super()."""
+        instance = cls(*values)
+        instance._state.adding, instance._state.db = False, db
+        return instance
+
+
 class Stamping(models.Model):
     stamps = models.IntegerField(default=0)
 
@@ -36,3 +48,11 @@ class Seat(models.Model):
     def save(self, **options: Any) -> None:
         self.row += 1
         super().save(**options)
+
+
+class Shelf(models.Model):
+    sold = models.IntegerField(default=0)
+
+    def save(self, **options: Any) -> None:
+        """Chooses the fields itself, as do models that track their changes."""
+        super().save(**options | {"update_fields": None if self._state.adding else ["sold"]})
