@@ -24,6 +24,7 @@ type group struct {
 	open     []*book // begun and not yet ended
 	said     map[saying]bool
 	rolls    map[txnid.ID]bool // a client requested a rollback
+	copies   map[txnid.ID]bool // the network duplicated a submission
 	gaveWay  map[txnid.ID]bool // a leader received a message requesting that it yield
 	claims   map[claim]uint64  // log index of the grant
 	released map[txnid.ID]bool
@@ -68,7 +69,8 @@ func newGroup(c *Cluster, s int) *group {
 	return &group{
 		c: c, shard: s, leaders: map[uint64]int{}, hashes: map[uint64][32]byte{}, books: map[txnid.ID]*book{}, claims: map[claim]uint64{},
 		released: map[txnid.ID]bool{}, wounds: map[txnid.ID]uint64{}, gaveWay: map[txnid.ID]bool{}, said: map[saying]bool{},
-		rolls: map[txnid.ID]bool{}, removed: map[int]bool{}, oracle: txn.New(uint32(s), uint32(c.w.Options().Shards)),
+		rolls: map[txnid.ID]bool{}, copies: map[txnid.ID]bool{}, removed: map[int]bool{},
+		oracle: txn.New(uint32(s), uint32(c.w.Options().Shards)),
 	}
 }
 

@@ -144,6 +144,9 @@ func (c *Cluster) Ask(id txnid.ID, ev func(shard.Token) shard.Event, answer func
 		if w.Chance(c.opt.DoublePct) {
 			c.lastToken++
 			copies = append(copies, &request{c: c, id: id, token: c.lastToken, ev: ev(c.lastToken), answer: func(*shard.Reply) {}})
+			if _, ok := q.ev.(*shard.Submit); ok {
+				c.groups[id.Shard(uint32(len(c.groups)))].copies[id] = true
+			}
 		}
 	}
 	for _, q := range copies {
@@ -163,6 +166,11 @@ func (c *Cluster) Ask(id txnid.ID, ev func(shard.Token) shard.Event, answer func
 			n.do(n.life, false, func() { c.route(n, q, 0) })
 		})
 	}
+}
+
+// Duplicated implements sessions.Cluster.
+func (c *Cluster) Duplicated(id txnid.ID) bool {
+	return c.groups[id.Shard(uint32(len(c.groups)))].copies[id]
 }
 
 // late records that a message is delayed, and returns the delay. A delayed request, such as the removal of a service, takes

@@ -2,11 +2,13 @@ package cluster
 
 import (
 	"slices"
+	"strconv"
 	"testing"
 
 	"go.uber.org/goleak"
 
 	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/sim"
 	"github.com/assent-tx/assent/internal/test/sim/sessions"
@@ -54,6 +56,40 @@ func TestRunOutlastsADelayedRemoval(t *testing.T) {
 	}
 	if c.response == nil || c.response.Err != nil || !c.response.Service.Removed {
 		t.Errorf("the run has ended without the removal, whose response is %+v", c.response)
+	}
+}
+
+// lateOriginal is a cluster in which the copy of a submission commits, and the original arrives after its shard has forgotten that.
+type lateOriginal struct {
+	*Cluster
+	overtaken bool
+}
+
+func (c *lateOriginal) Ask(id txnid.ID, ev func(shard.Token) shard.Event, answer func(*shard.Reply)) {
+	isFirst := !c.Duplicated(id)
+	c.Cluster.Ask(id, ev, func(r *shard.Reply) {
+		if c.overtaken || !isFirst || !c.Duplicated(id) || !c.Committed(id) {
+			answer(r)
+			return
+		}
+		c.overtaken = true
+		now := strconv.FormatInt(sim.StartMs+c.w.NowUs()/1000, 10)
+		answer(&shard.Reply{Err: &reason.Error{Code: reason.IDExpired, Details: map[string]string{"coordinator_time_ms": now}}})
+	})
+}
+
+// ID_EXPIRED says that a transaction ran once or never, even in the response to a client's first request.
+func TestExpiredIDOfADuplicatedSubmissionIsNoAbort(t *testing.T) {
+	opt := sessions.Options{Transactions: 40, Clients: 2, Services: 2, Keys: 2, Shards: 1, CalmAtUs: 40_000_000}
+	c := &lateOriginal{}
+	r := sessions.RunOn(0, opt, nil, func(w *sessions.World) sessions.Cluster {
+		c.Cluster = build(w, false)
+		c.Heal()
+		c.opt.DoublePct = 100
+		return c
+	})
+	if failure := r.Judged().Failure; failure != "" || !c.overtaken {
+		t.Errorf("a copy has overtaken its original: %t; the run's failure: %q", c.overtaken, failure)
 	}
 }
 

@@ -50,6 +50,8 @@ func (s *single) Committed(id txnid.ID) bool {
 	return t != nil && t.Status == txn.Committed
 }
 
+func (s *single) Duplicated(txnid.ID) bool { return false }
+
 func (s *single) Heal() {}
 
 func (s *single) Quiet() bool {

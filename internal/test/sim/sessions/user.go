@@ -221,7 +221,8 @@ const maxUntimely = 10
 
 // mistimed handles the rejection of an id for its timestamp, and reports whether err was one. The work
 // restarts under a new id based on the home shard's time. After a retry, however, an earlier attempt may
-// already have begun the transaction, so the outcome is unknown.
+// already have begun the transaction, so the outcome is unknown. A copy that the network has made counts as such an attempt,
+// because a simulated delay can outlast a simulated shard's short memory.
 func (u *user) mistimed(err *reason.Error) bool {
 	if err == nil {
 		u.untimely = 0
@@ -233,7 +234,7 @@ func (u *user) mistimed(err *reason.Error) bool {
 	if err.Code != reason.IDExpired && err.Code != reason.IDFromFuture {
 		return false
 	}
-	if u.tries > 0 {
+	if u.tries > 0 || u.w.cluster.Duplicated(u.id) {
 		u.end(check.Unknown)
 		return true
 	}

@@ -109,6 +109,8 @@ type Cluster interface {
 	Ask(id txnid.ID, ev func(shard.Token) shard.Event, answer func(*shard.Reply))
 	// Committed reports whether a transaction has committed and ended according to the log.
 	Committed(id txnid.ID) bool
+	// Duplicated reports whether the network has sent a copy of a transaction's submission.
+	Duplicated(id txnid.ID) bool
 	// Heal stops all faults that the cluster itself injects.
 	Heal()
 	// Quiet reports whether every shard has a leader and no transaction is open or holds a lock.
