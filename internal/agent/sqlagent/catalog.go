@@ -233,12 +233,14 @@ func (c *Catalog) reload(ctx context.Context, text []byte) error {
 	if err == nil {
 		err = c.checkFile(ctx, file)
 	}
-	if err == nil {
-		file, err = c.deriver().deriveAll(ctx, file)
-	}
 	if err != nil {
 		return err
 	}
+	file, problems, err := c.deriver().deriveAll(ctx, file)
+	if err != nil {
+		return err
+	}
+	c.markMisfits(file, file, problems)
 	if c.onlyReserves && file.countReserving() < len(file) {
 		return errors.New("it adds the first operation with statements: " +
 			"restart the agent, which then checks that the server allows prepared transactions")

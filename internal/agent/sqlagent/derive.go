@@ -233,15 +233,16 @@ func asFile(entries string) string {
 	return text
 }
 
-// deriveAll is derive for a file that must have no problem. It returns the first.
-func (d deriver) deriveAll(ctx context.Context, file operationsFile) (operationsFile, error) {
-	derived, problems := d.derive(ctx, file)
+// deriveAll is derive for a file that must have no mistake. It returns the first as its error. Stranded holds are no mistake of the file,
+// so they only disable operations, and remain in problems.
+func (d deriver) deriveAll(ctx context.Context, file operationsFile) (derived operationsFile, problems map[string]error, err error) {
+	derived, problems = d.derive(ctx, file)
 	for _, source := range file.sources() {
-		if err := problems[source.Name]; err != nil {
-			return nil, err
+		if err := problems[source.Name]; err != nil && !errors.As(err, new(strandedGroup)) {
+			return nil, nil, err
 		}
 	}
-	return derived, derived.checkLimits()
+	return derived, problems, derived.checkLimits()
 }
 
 // checkLimits applies the limits of the whole file.

@@ -79,7 +79,7 @@ func hasVariants(operations []*change.Operation) bool {
 // looks for it only if that, a claim or a free needs it.
 func (d deriver) findHolds(ctx context.Context, in *change.File) (TableState, error) {
 	watched, makesHolds := in.WatchedTargets(), hasVariants(in.Operations)
-	if !makesHolds && len(watched) == 0 && renamesOf(in) == nil {
+	if !makesHolds && len(watched) == 0 && in.Renames() == nil {
 		d.mover.forget()
 		return TableUnusable, nil
 	}

@@ -33,6 +33,8 @@ const (
 	overdueAfter     = time.Minute
 	maxListedTargets = 100
 	expiryTimeout    = 10 * time.Second // of one step
+	// tableWait bounds how long a periodic check waits for a table that a migration has locked.
+	tableWait = time.Second
 )
 
 // Expiry returns the expired holds of a service, and counts the others. It needs neither the coordinator nor the

@@ -31,10 +31,10 @@ type holdMover struct {
 	stranded atomic.Pointer[strandedHolds]
 
 	mu sync.Mutex
-	// A look reads all holds, so it is repeated before nextLook only if the tables or the renames have changed.
-	tables   map[change.TableName]*change.Table
-	renames  *change.Renames
-	nextLook time.Time
+	// A look reads all holds, so it is repeated before nextLook only if the tables or the file have changed.
+	tables     map[change.TableName]*change.Table
+	operations []*change.Operation
+	nextLook   time.Time
 }
 
 // holdGroup is the holds that have one target and recipe.
@@ -55,6 +55,9 @@ func (s strandedGroup) String() string {
 	return fmt.Sprintf("a migration has stranded %d of the holds on %s: %v", s.count, s.Target, s.cause)
 }
 
+// Error makes the group the reason why an operation is disabled.
+func (s strandedGroup) Error() string { return s.String() }
+
 type strandedHolds []strandedGroup
 
 // endangering returns why the operation must be disabled or must wait, or nil.
@@ -65,17 +68,10 @@ func (all strandedHolds) endangering(in *change.File, op *change.Operation) erro
 		case s.transient:
 			return fmt.Errorf("%w: %s", ErrUnchecked, s)
 		default:
-			return errors.New(s.String())
+			return s
 		}
 	}
 	return nil
-}
-
-func renamesOf(in *change.File) *change.Renames {
-	if len(in.Operations) == 0 {
-		return nil
-	}
-	return in.Operations[0].Renames
 }
 
 // latest returns the result of the latest look that has succeeded.
@@ -85,6 +81,16 @@ func (m *holdMover) latest() strandedHolds {
 	}
 	if stranded := m.stranded.Load(); stranded != nil {
 		return *stranded
+	}
+	return nil
+}
+
+// ambiguity returns an error if the holds of a recipe would return to a row that they may not stand for.
+func (m *holdMover) ambiguity(recipe string) error {
+	for _, s := range m.latest() {
+		if s.Recipe == recipe && s.cause.IsAmbiguous {
+			return s.cause
+		}
 	}
 	return nil
 }
@@ -115,10 +121,10 @@ func (m *holdMover) follow(ctx context.Context, d deriver, in *change.File) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	began := time.Now()
-	if began.Before(m.nextLook) && reflect.DeepEqual(m.tables, in.Tables) && reflect.DeepEqual(m.renames, renamesOf(in)) {
+	if began.Before(m.nextLook) && reflect.DeepEqual(m.tables, in.Tables) && slices.Equal(m.operations, in.Operations) {
 		return
 	}
-	m.tables, m.renames, m.nextLook = in.Tables, renamesOf(in), began
+	m.tables, m.operations, m.nextLook = in.Tables, in.Operations, began
 	for range maxMoves + 1 {
 		stranded, moved, err := m.look(ctx, d, in)
 		if err != nil {
@@ -150,7 +156,7 @@ func (m *holdMover) look(ctx context.Context, d deriver, in *change.File) (stran
 	for _, group := range groups {
 		var cause *change.StrandedError
 		transient := false
-		move, err := in.Dialect.PlanMove(group.StoredHolds, renamesOf(in), readTable)
+		move, err := in.PlanMove(group.StoredHolds, readTable)
 		if err != nil && !errors.As(err, &cause) { // the table may be locked, which says nothing new about its holds
 			if at := slices.IndexFunc(m.latest(), func(s strandedGroup) bool { return s.Recipe == group.Recipe }); at >= 0 {
 				cause, transient = m.latest()[at].cause, m.latest()[at].transient
@@ -181,11 +187,11 @@ func (m *holdMover) readGroups(ctx context.Context, d deriver) (groups []holdGro
 	if m.service != "" {
 		conditions = append(conditions, "service = "+dialect.TextLiteral(m.service))
 	}
-	query := "SELECT target, recipe, min(row_key), max(row_key), count(*) FROM " + dialect.HoldTable() +
+	query := "SELECT target, recipe, count(*) FROM " + dialect.HoldTable() +
 		" WHERE " + strings.Join(conditions, " AND ") + " GROUP BY target, recipe ORDER BY target"
 	err = eachRow(ctx, d.facts.Holds.DB, query, func(rows *sql.Rows) error {
-		g := holdGroup{StoredHolds: change.StoredHolds{SampleKeys: make([]string, 2)}}
-		err := rows.Scan(&g.Target, &g.Recipe, &g.SampleKeys[0], &g.SampleKeys[1], &g.count)
+		g := holdGroup{StoredHolds: change.StoredHolds{AreOwn: m.service != ""}}
+		err := rows.Scan(&g.Target, &g.Recipe, &g.count)
 		groups = append(groups, g)
 		return err
 	})

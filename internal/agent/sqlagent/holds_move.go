@@ -32,6 +32,9 @@ type movingHold struct {
 
 // run returns how many holds it has moved.
 func (g groupMove) run(ctx context.Context) (moved int, err error) {
+	if needed, err := g.isNeeded(ctx); !needed {
+		return 0, err
+	}
 	for after := ""; ; {
 		var names []string
 		query := fmt.Sprintf("SELECT DISTINCT name FROM %s WHERE %s AND name > %s ORDER BY name LIMIT %d",
@@ -50,6 +53,23 @@ func (g groupMove) run(ctx context.Context) (moved int, err error) {
 		}
 		moved += count
 	}
+}
+
+// isNeeded tries a tentative move on the holds that expire next, without locking them. A migration concerns those first.
+func (g groupMove) isNeeded(ctx context.Context) (bool, error) {
+	if !g.to.IsTentative {
+		return true, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, tableWait)
+	defer cancel()
+	holds, err := g.read(ctx, g.table.DB, fmt.Sprint(g.isMovable(), " AND due_at IS NOT NULL ORDER BY due_at LIMIT ", pageHolds))
+	if err == nil {
+		holds, err = g.withNewKeys(ctx, g.table.DB, holds)
+	}
+	if err != nil && (ctx.Err() != nil || g.table.IsTransient(err)) { // the next look tries again
+		return false, nil
+	}
+	return err == nil && len(holds) > 0, err
 }
 
 func (g groupMove) isMovable() string {
@@ -90,8 +110,8 @@ func (g groupMove) movePage(ctx context.Context, ofNames string) (moved int, err
 	return len(holds), tx.Commit()
 }
 
-func (g groupMove) read(ctx context.Context, tx *sql.Tx, where string) (holds []*movingHold, err error) {
-	err = eachRow(ctx, tx, "SELECT row_key, name, kind FROM "+g.dialect.HoldTable()+" WHERE "+where, func(rows *sql.Rows) error {
+func (g groupMove) read(ctx context.Context, q querier, where string) (holds []*movingHold, err error) {
+	err = eachRow(ctx, q, "SELECT row_key, name, kind FROM "+g.dialect.HoldTable()+" WHERE "+where, func(rows *sql.Rows) error {
 		h := new(movingHold)
 		err := rows.Scan(&h.key, &h.name, &h.kind)
 		h.newKey, holds = h.key, append(holds, h)
@@ -101,33 +121,49 @@ func (g groupMove) read(ctx context.Context, tx *sql.Tx, where string) (holds []
 }
 
 // withNewKeys returns the holds that change. A hold whose row is missing keeps its key and recipe, by which expiry waits for that row.
-func (g groupMove) withNewKeys(ctx context.Context, tx *sql.Tx, holds []*movingHold) (changed []*movingHold, err error) {
-	var rows []*change.HeldRow
-	var keys []string
-	byKey := map[string][]*movingHold{}
+func (g groupMove) withNewKeys(ctx context.Context, q querier, holds []*movingHold) (changed []*movingHold, err error) {
+	candidates := map[string][]*change.HeldRow{}
 	for _, h := range holds {
-		if row, err := g.to.Old.Row(h.key); err == nil && byKey[h.key] == nil { // expiry reports a key that fits no row
-			rows, keys = append(rows, row), append(keys, h.key)
-		}
-		byKey[h.key] = append(byKey[h.key], h)
+		candidates[h.key] = g.to.Old.Candidates(h.key) // expiry reports a key that fits no row
 	}
-	if len(rows) == 0 {
-		return nil, nil
-	}
-	err = eachRow(ctx, tx, g.to.NewKeys(rows), func(found *sql.Rows) error {
-		var position int
-		var newKey string
-		if err := found.Scan(&position, &newKey); err != nil {
-			return err
+	newKeys, err := g.findNewKeys(ctx, q, candidates)
+	for _, h := range holds {
+		if newKey, found := newKeys[h.key]; found && (newKey != h.key || g.to.Recipe != g.from.Recipe) {
+			h.newKey, changed = newKey, append(changed, h)
 		}
-		for _, h := range byKey[keys[position]] {
-			if h.newKey = newKey; newKey != h.key || g.to.Recipe != g.from.Recipe {
-				changed = append(changed, h)
+	}
+	return changed, err
+}
+
+// findNewKeys maps each old key to the key of its first candidate that exists. Two old keys can name one row, and a query then returns
+// only the first. So a candidate is missing only once a query has found nothing.
+func (g groupMove) findNewKeys(ctx context.Context, q querier, candidates map[string][]*change.HeldRow) (map[string]string, error) {
+	newKeys := map[string]string{}
+	for rank := 0; ; {
+		var keys []string
+		var rows []*change.HeldRow
+		for key, all := range candidates {
+			if _, found := newKeys[key]; !found && rank < len(all) {
+				keys, rows = append(keys, key), append(rows, all[rank])
 			}
 		}
-		return nil
-	})
-	return changed, err
+		if len(rows) == 0 {
+			return newKeys, nil
+		}
+		known := len(newKeys)
+		err := eachRow(ctx, q, g.to.NewKeys(rows), func(found *sql.Rows) error {
+			var position int
+			var newKey string
+			err := found.Scan(&position, &newKey)
+			newKeys[keys[position]] = newKey
+			return err
+		})
+		if err != nil {
+			return nil, err
+		} else if len(newKeys) == known {
+			rank++
+		}
+	}
 }
 
 // avoidCollisions renames each hold whose client has made another since the migration. The older hold then only expires.

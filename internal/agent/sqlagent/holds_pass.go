@@ -198,6 +198,11 @@ func (p *pass) returnAlone(ctx context.Context, r *change.Returner, due *dueRows
 }
 
 func (e *Expiry) returner(ctx context.Context, recipe string) (r *change.Returner, err error) {
+	if e.catalog != nil {
+		if err := e.catalog.mover.ambiguity(recipe); err != nil {
+			return nil, err
+		}
+	}
 	if r = e.returners[recipe]; r != nil {
 		return r, nil
 	}

@@ -18,9 +18,6 @@ import (
 //
 // The agent corrects nothing, because it cannot tell which part of the counter is sold.
 
-// counterWait bounds how long a table that a migration has locked can delay the expiry of other holds.
-const counterWait = time.Second
-
 // errNeedsIncidents ends an attempt, so that no row stays locked while the table of incidents is created.
 var errNeedsIncidents = errors.New("the table of incidents has not been looked up")
 
@@ -114,7 +111,7 @@ func (p *pass) checkRows(ctx context.Context, due *dueRows) error {
 	if err != nil {
 		return err
 	}
-	reading, cancel := context.WithTimeout(ctx, counterWait)
+	reading, cancel := context.WithTimeout(ctx, tableWait)
 	defer cancel()
 	short, err := findShort(reading, p.table.DB, r, rows) // usually none, which needs no transaction
 	if reading.Err() != nil {

@@ -24,7 +24,7 @@ func deriveOn(ctx context.Context, entries string, item *change.Table) (operatio
 	if err != nil {
 		return nil, err
 	}
-	return deriver{
+	file, _, err = deriver{
 		dialect:   MySQL,
 		readTable: func(context.Context, change.TableName) (*change.Table, error) { return item, nil },
 		check:     func(context.Context, *Statement) error { return nil },
@@ -33,6 +33,7 @@ func deriveOn(ctx context.Context, entries string, item *change.Table) (operatio
 			Holds:  HoldTable{State: func(context.Context, bool) (TableState, error) { return TableUsable, nil }},
 		},
 	}.deriveAll(ctx, file)
+	return file, err
 }
 
 func TestMistakesInHoldsSayWhatToWrite(t *testing.T) {

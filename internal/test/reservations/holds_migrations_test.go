@@ -4,6 +4,7 @@ package reservations
 
 import (
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 )
@@ -178,10 +179,11 @@ func holdsAreNotTakenForAnotherRows(_ *testing.T, d *database) {
 	d.expect("SELECT sum(units) FROM stock", "0")
 }
 
-func holdsAreStrandedByAmbiguousKey(_ *testing.T, d *database) {
+func holdsAreStrandedByAmbiguousKey(t *testing.T, d *database) {
 	in := d.withHeldStock()
 	d.replaceStockKey("code")
-	in.awaitVote(buyStock("keep", 1, 2), "stranded")
+	eventually(t, "the holds are reported", func() bool { return strings.Contains(in.overdue(), "stranded 2 of the holds") })
+	in.awaitVote(buyStock("keep", 1, 2), "insufficient")
 	d.expectProblem(heldStock, "no longer a unique key of stock: create a unique index")
 	d.exec("CREATE UNIQUE INDEX former ON stock (site, item)")
 	in.awaitVote(buyStock("keep", 1, 2), "yes")
@@ -189,4 +191,116 @@ func holdsAreStrandedByAmbiguousKey(_ *testing.T, d *database) {
 	d.age("true")
 	d.awaitHolds(0)
 	d.expect("SELECT sum(units * code) FROM stock", "12")
+}
+
+// Each key is held twice, and one of the holds is in use during the migration. So the row has two spellings afterwards.
+func holdsFollowConvertedKeys(t *testing.T, d *database) {
+	const id, compact = "6f9619ff-8b86-4011-b42d-00c04fc964ff", "6f9619ff8b864011b42d00c04fc964ff"
+	type conversion struct{ from, to, key, newKey string }
+	conversions := []conversion{{"int", "numeric(9,2)", "1", "1"}, {"char(8)", "varchar(8)", `"ab"`, `"ab"`}}
+	if d.kind == "mysql" {
+		conversions = append(conversions, conversion{"varchar(8) CHARACTER SET latin1", "varchar(8) CHARACTER SET utf8mb4", `"café"`, `"café"`})
+	}
+	if d.kind == "postgres" || d.number("SELECT VERSION() LIKE '%MariaDB%'") == 1 { // MySQL has no such type
+		conversions = append(conversions, conversion{"char(32)", "uuid", `"` + compact + `"`, `"` + id + `"`},
+			conversion{"uuid", "varchar(36)", `"` + id + `"`, `"` + id + `"`})
+	}
+	const file = "operations: {buy: {take: stock.units, by: id, hold: 1h}}"
+	buy := func(variant, name, key string) string {
+		return fmt.Sprintf(`{"op":"buy.%s","hold":%q,"id":%s,"amount":1}`, variant, name, key)
+	}
+	for _, c := range conversions {
+		t.Logf("from %s to %s", c.from, c.to)
+		d.exec("CREATE TABLE stock (id "+c.from+" PRIMARY KEY, units int NOT NULL)",
+			"INSERT INTO stock VALUES ("+strings.ReplaceAll(c.key, `"`, "'")+", 3)")
+		in := d.start(file)
+		in.commits(buy("hold", "ada", c.key), buy("hold", "bo", c.key), buy("hold", "cy", c.key))
+		in.stop()
+		d.exec("UPDATE "+d.holdTable()+" SET used_by = 'a transaction' WHERE name = 'bo'",
+			"ALTER TABLE stock "+d.either("ALTER id TYPE "+c.to+" USING id::"+c.to, "MODIFY id "+c.to))
+		d.start(file).stop()
+		d.exec("UPDATE " + d.holdTable() + " SET used_by = NULL")
+		in = d.start(file)
+		in.commits(buy("keep", "ada", c.newKey), buy("keep", "bo", c.newKey))
+		d.age("true")
+		d.awaitHolds(0)
+		d.expect("SELECT units FROM stock", "1")
+		in.stop()
+		d.exec("DROP TABLE stock")
+	}
+}
+
+// The old name still exists after each of these migrations.
+func holdsFollowTheFile(_ *testing.T, d *database) {
+	rename := func(from, to string) string { return "ALTER TABLE stock RENAME COLUMN " + from + " TO " + to }
+	for _, c := range []struct {
+		migration              []string
+		table, column, renamed string
+	}{
+		{[]string{"UPDATE stock SET other = units"}, "stock", "other", "columns: {stock.units: other}"},
+		{
+			[]string{rename("units", "x"), rename("other", "units"), rename("x", "other")},
+			"stock", "other", "columns: {stock.units: other, stock.other: units}",
+		},
+		{[]string{rename("units", "c"), rename("other", "units")}, "stock", "c", "columns: {stock.units: b, stock.b: c}"},
+		{[]string{"INSERT INTO product SELECT id, units FROM stock"}, "product", "units", "tables: {stock: product}"},
+	} {
+		d.exec("CREATE TABLE stock (id int PRIMARY KEY, units int NOT NULL, other int NOT NULL)", "INSERT INTO stock VALUES (1, 5, 70)",
+			"CREATE TABLE product (id int PRIMARY KEY, units int NOT NULL)")
+		const file = "operations: {buy: {take: %s.%s, by: id, hold: 1h}}\n"
+		in := d.start(fmt.Sprintf(file, "stock", "units"))
+		in.commits(buy("hold", "ada", 1, 3), buy("hold", "bo", 1, 2))
+		in.stop()
+		d.exec(c.migration...)
+		in = d.start(fmt.Sprintf(file, c.table, c.column) + "renamed: {" + c.renamed + "}")
+		in.commits(buy("keep", "ada", 1, 3))
+		d.age("true")
+		d.awaitHolds(0)
+		d.expect("SELECT "+c.column+" FROM "+c.table, "2")
+		in.stop()
+		d.exec("DROP TABLE stock", "DROP TABLE product")
+	}
+}
+
+// The natural key id becomes sku, and a new id takes its place.
+func holdsAreStrandedByReusedKeyName(t *testing.T, d *database) {
+	d.exec("CREATE TABLE stock (id int PRIMARY KEY, units int NOT NULL)", "INSERT INTO stock VALUES (1, 5), (2, 5)")
+	in := d.start("operations: {buy: {take: stock.units, by: id, hold: 1h}}")
+	in.commits(buy("hold", "ada", 1, 3))
+	in.stop()
+	d.exec("ALTER TABLE stock RENAME COLUMN id TO sku", "ALTER TABLE stock ADD id int", "UPDATE stock SET id = 3 - sku")
+	d.replaceStockKey("id")
+	const file = "operations: {buy: {take: stock.units, by: id, hold: 1h}}\nrenamed: {columns: {stock.id: sku}}"
+	d.expectProblem(file, "stock has both id and sku")
+	d.start(file)
+	d.age("true")
+	eventually(t, "expiry has tried the hold", func() bool { return d.number("SELECT count(failure) FROM "+d.holdTable()) == 1 })
+	d.expect("SELECT sum(units) FROM stock", "7")
+}
+
+// No name is left by which to recognize the columns. The file changes while the agent runs.
+func strandedHoldsDisableWhatCouldHarmThem(t *testing.T, d *database) {
+	d.exec("CREATE TABLE seat (id int PRIMARY KEY, state varchar(8) NOT NULL, sold int NOT NULL)", "INSERT INTO seat VALUES (1, 'free', 0)")
+	const before = `operations:
+  book: {claim: seat.state, by: id, from: free, to: taken, hold: 1h}
+  unbook: {claim: seat.state, by: id, from: taken, to: free}
+  buy: {use: seat.sold, by: id, max: 5, hold: 1h}
+  cancel: {free: seat.sold, by: id}
+`
+	path := d.write(before)
+	in := d.start(before, "--operations="+path)
+	in.commits(`{"op":"book.hold","hold":"ada","id":1}`, buy("hold", "ada", 1, 4))
+	d.exec("ALTER TABLE seat RENAME COLUMN state TO status", "ALTER TABLE seat RENAME COLUMN sold TO taken", "ALTER TABLE seat RENAME TO place")
+	after := strings.NewReplacer("seat.state", "place.status", "seat.sold", "place.taken").Replace(before)
+	replace := func(file string) { must(t, os.Rename(d.write(file), path)) }
+	const unbook, cancel = `{"op":"unbook","id":1}`, `{"op":"cancel","id":1,"amount":4}`
+	replace(after)
+	in.awaitVote(`{"op":"buy","id":1,"amount":1}`, "yes")
+	in.vote(prepare(unbook), "no .*is disabled.*stranded")
+	in.vote(prepare(cancel), "no .*is disabled.*stranded")
+
+	replace(after + "renamed: {tables: {seat: place}, columns: {seat.state: status, seat.sold: taken}}")
+	in.awaitVote(unbook, "yes")
+	in.commits(cancel)
+	d.expect("SELECT taken FROM place", "4")
 }

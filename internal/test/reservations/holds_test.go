@@ -42,6 +42,10 @@ var holdCases = cases{
 	"holds follow their keys":                holdsFollowTheirKeys,
 	"holds are not taken for another row's":  holdsAreNotTakenForAnotherRows,
 	"holds are stranded by an ambiguous key": holdsAreStrandedByAmbiguousKey,
+	"holds follow converted keys":            holdsFollowConvertedKeys,
+	"holds follow the file":                  holdsFollowTheFile,
+	"holds are stranded by a reused name":    holdsAreStrandedByReusedKeyName,
+	"holds that are stranded disable claims": strandedHoldsDisableWhatCouldHarmThem,
 	"holds model":                            holdsModel,
 }
 

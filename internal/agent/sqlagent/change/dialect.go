@@ -95,8 +95,8 @@ type holdSyntax interface {
 	encodesAsHex(c *Column) bool
 	// splitKey returns the values in a result of encodeColumns.
 	splitKey(encoded string) []string
-	// isQuotedAs reports whether one of those values is a string or a number, as the column's present type would make it.
-	isQuotedAs(encoded string, i int, c *Column) bool
 	// keyLiteral returns one of those values, not in hexadecimal, for the column's present type.
 	keyLiteral(c *Column, value string) (literal string, ok bool)
+	// conversions returns what such a value may have become, if the server has converted the column to its present type.
+	conversions(c *Column, value string) []string
 }

@@ -7,6 +7,9 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
+
+	"golang.org/x/text/encoding/charmap"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent/sqltext"
 )
@@ -118,8 +121,20 @@ func (mysql) encodesAsHex(c *Column) bool { return !c.encodesAsNumber() }
 
 func (mysql) splitKey(encoded string) []string { return strings.Split(encoded, ",") }
 
-// isQuotedAs has nothing to test, because a recipe says which values are in hexadecimal.
-func (mysql) isQuotedAs(string, int, *Column) bool { return true }
+// conversions concerns bytes: those of a UUID and its text, and those of latin1 and UTF-8.
+func (mysql) conversions(c *Column, value string) (converted []string) {
+	const uuidBytes = 16
+	if id, err := hex.DecodeString(strings.ReplaceAll(value, "-", "")); c.Kind == UUID && err == nil && len(id) == uuidBytes {
+		return []string{string(id)}
+	}
+	if c.Kind == Text && len(value) == uuidBytes {
+		converted = append(converted, fmt.Sprintf("%x-%x-%x-%x-%x", value[:4], value[4:6], value[6:8], value[8:10], value[10:]))
+	}
+	if text, err := charmap.Windows1252.NewDecoder().String(value); c.Kind == Text && err == nil && !utf8.ValidString(value) {
+		converted = append(converted, text)
+	}
+	return converted
+}
 
 func (mysql) keyLiteral(c *Column, value string) (literal string, ok bool) {
 	if c.encodesAsNumber() {

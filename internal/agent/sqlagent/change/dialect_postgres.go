@@ -132,13 +132,12 @@ func (postgres) splitKey(array string) (texts []string) {
 	return texts
 }
 
-func (postgres) isQuotedAs(array string, i int, c *Column) bool {
-	var elements []json.RawMessage
-	if json.Unmarshal([]byte(array), &elements) != nil || i >= len(elements) {
-		return false
+// conversions has only the padding of char(n) to undo, because the server converts a literal as it has converted the column.
+func (postgres) conversions(c *Column, value string) []string {
+	if trimmed := strings.TrimRight(value, " "); c.Kind == Text && trimmed != value {
+		return []string{trimmed}
 	}
-	isQuoted := elements[i][0] == '"'
-	return c.Kind == Other || isQuoted != (c.isExactNumber() || c.Kind == Boolean)
+	return nil
 }
 
 // keyLiteral leaves the conversion to the server.

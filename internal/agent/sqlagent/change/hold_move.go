@@ -19,7 +19,7 @@ import (
 // StoredHolds is the holds that have one target and recipe.
 type StoredHolds struct {
 	Target, Recipe string
-	SampleKeys     []string // the lowest and highest row_key
+	AreOwn         bool // the file's service has made them
 }
 
 // Move says what some stored holds should have instead.
@@ -27,13 +27,17 @@ type Move struct {
 	Target, Recipe string
 	// Old finds the rows by their old keys. It is nil if row_key stays.
 	Old *Returner
-	key []*Column
+	// IsTentative means that the recipe stays. The catalog does not show that a key had another type, so only the rows can tell.
+	IsTentative bool
+	key         []*Column
 }
 
 // StrandedError says why the agent cannot tell what some holds stand for.
 type StrandedError struct {
+	IsAmbiguous bool // their recipe still fits the table, so expiry would not notice
+
 	cause, advice string
-	target        string
+	held          StoredHolds
 	recipe        recipe
 	table         *Table // nil if it is missing
 }
@@ -41,27 +45,28 @@ type StrandedError struct {
 func (e *StrandedError) Error() string { return e.cause + ": " + e.advice }
 
 // PlanMove returns the next move of some holds, or nil if they need none. Any error but a StrandedError is from readTable.
-func (d Dialect) PlanMove(held StoredHolds, renames *Renames, readTable func(TableName) (*Table, error)) (*Move, error) {
+func (f File) PlanMove(held StoredHolds, readTable func(TableName) (*Table, error)) (*Move, error) {
 	r, known := readWholeRecipe(held.Recipe)
 	if !known { // a later version has stored it, and a move could lose a part
 		return nil, nil //nolint:nilnil // no move
 	}
-	old := TableName{r.Schema, r.Table}
-	table, err := readTable(old)
-	if name, renamed := renames.table(old); err == nil && renamed && (table == nil || table.Unusable != "") { // a view may have the old name
-		table, err = readTable(name)
-	}
+	old := r
+	table, column, err := f.locate(old, readTable)
 	if err != nil {
 		return nil, err
 	}
-	stranded := &StrandedError{target: held.Target, recipe: r}
+	stranded := &StrandedError{held: held, recipe: r}
 	if table != nil && table.Unusable == "" {
-		r.rename(table, renames)
+		r.rename(table, column, f.Renames())
 		stranded.table, stranded.recipe = table, r
+		if stranded.cause, stranded.advice = old.ambiguousKey(table, f.Renames()); stranded.cause != "" {
+			stranded.IsAmbiguous = true
+			return nil, stranded
+		}
 	}
-	returner, err := d.NewReturner(r.encode(), func(TableName) (*Table, error) { return table, nil })
+	returner, err := f.Dialect.NewReturner(r.encode(), func(TableName) (*Table, error) { return table, nil })
 	if err != nil {
-		stranded.cause, stranded.advice = err.Error(), r.repair(stranded.table)
+		stranded.cause, stranded.advice = err.Error(), old.repair(stranded.table, f.Renames())
 		return nil, stranded
 	}
 	move := &Move{Target: table.target(returner.w.column), Recipe: r.encode()}
@@ -69,12 +74,44 @@ func (d Dialect) PlanMove(held StoredHolds, renames *Renames, readTable func(Tab
 		return move, nil
 	}
 	move.Old, move.key = returner, returner.presentKey()
-	r.setKey(d, move.key)
+	r.setKey(f.Dialect, move.key)
 	move.Recipe = r.encode()
-	if move.Recipe == held.Recipe && !slices.ContainsFunc(held.SampleKeys, func(key string) bool { return !d.fitsTypes(key, move.key) }) {
+	move.IsTentative = move.Recipe == held.Recipe
+	if move.IsTentative && slices.ContainsFunc(move.key, f.Dialect.hasSeveralSpellings) { // instances could disagree for ever
 		return nil, nil //nolint:nilnil // no move
 	}
 	return move, nil
+}
+
+// Renames returns the file's key renamed. It may be nil.
+func (f File) Renames() *Renames {
+	if len(f.Operations) == 0 {
+		return nil
+	}
+	return f.Operations[0].Renames
+}
+
+// locate returns the present table and column of some holds. Among their successive names, it prefers the first on which the file
+// makes holds, because a migration may keep the old column, or reuse its name. Otherwise it takes the first that exists.
+func (f File) locate(r recipe, readTable func(TableName) (*Table, error)) (table *Table, column *Column, err error) {
+	for _, name := range f.Renames().tableNames(r.tableName()) {
+		t, err := readTable(name)
+		if err != nil {
+			return nil, nil, err
+		} else if t == nil {
+			continue
+		}
+		columns := t.existing(f.Renames().columnNames(r.tableName(), r.Column))
+		if at := slices.IndexFunc(columns, func(c *Column) bool { return f.MakesHoldsOn(t.target(c)) }); at >= 0 && t.Unusable == "" {
+			return t, columns[at], nil
+		}
+		if table == nil || table.Unusable != "" { // a view may have the old name
+			if table, column = t, nil; len(columns) > 0 {
+				column = columns[0]
+			}
+		}
+	}
+	return table, column, nil
 }
 
 func readWholeRecipe(encoded string) (r recipe, known bool) {
@@ -84,30 +121,62 @@ func readWholeRecipe(encoded string) (r recipe, known bool) {
 	return r, known
 }
 
-// rename gives the recipe the present names of its table and columns.
-func (r *recipe) rename(t *Table, renames *Renames) {
-	old := TableName{r.Schema, r.Table}
-	all := func(names []string) (present []string) {
-		for _, name := range names {
-			present = append(present, renames.column(t, old, name))
+func (r *recipe) tableName() TableName { return TableName{r.Schema, r.Table} }
+
+// rename gives the recipe the present names of its table and columns. held is nil if the held column is missing.
+func (r *recipe) rename(t *Table, held *Column, renames *Renames) {
+	old := r.tableName()
+	present := func(name string) string {
+		if columns := t.existing(renames.columnNames(old, name)); len(columns) > 0 {
+			return columns[0].Name
 		}
-		return present
+		return name
 	}
-	r.Schema, r.Table, r.Column, r.Key, r.Hex = t.heldSchema(), t.Name, renames.column(t, old, r.Column), all(r.Key), all(r.Hex)
+	all := func(names []string) (renamed []string) {
+		for _, name := range names {
+			renamed = append(renamed, present(name))
+		}
+		return renamed
+	}
+	r.Schema, r.Table, r.Key, r.Hex = t.heldSchema(), t.Name, all(r.Key), all(r.Hex)
+	if held != nil {
+		r.Column = held.Name
+	}
 	if r.Version != "" {
-		r.Version = renames.column(t, old, r.Version)
+		r.Version = present(r.Version)
 	}
 }
 
+// ambiguousKey describes a renamed key column whose old name exists too. New holds may store that name as well, so the agent cannot
+// tell which column a hold means. Both results are empty if there is no such column.
+func (r *recipe) ambiguousKey(t *Table, renames *Renames) (cause, advice string) {
+	for _, name := range r.Key {
+		if columns := t.existing(renames.columnNames(r.tableName(), name)); len(columns) > 1 {
+			return fmt.Sprintf("their key %s is listed under renamed, but %s has both %s and %s", name, t.Name, columns[0].Name, columns[1].Name),
+				"if the first has new values, delete the older holds, and correct their rows; then remove the entry"
+		}
+	}
+	return "", ""
+}
+
 // repair returns the advice for stranded holds. t is nil if their table is missing.
-func (r *recipe) repair(t *Table) string {
-	const advice = "if it has a new name, add renamed: {%s: {%s: NEW_NAME}} to the operations file; if it is gone, delete the holds"
-	if t == nil {
-		return fmt.Sprintf(advice, "tables", r.Table)
+func (r *recipe) repair(t *Table, renames *Renames) string {
+	const (
+		add     = "if it has a new name, add renamed: {%s: {%s: NEW_NAME}} to the operations file; if it is gone, delete the holds"
+		correct = "renamed gives it the name %s, which is missing too: correct that entry; if it is gone, delete the holds"
+	)
+	if tables := renames.tableNames(r.tableName()); t == nil && len(tables) > 1 {
+		return fmt.Sprintf(correct, tables[len(tables)-1].Name)
+	} else if t == nil {
+		return fmt.Sprintf(add, "tables", r.Table)
 	}
 	for _, name := range append([]string{r.Column}, r.Key...) {
-		if _, err := t.column(name); err != nil {
-			return fmt.Sprintf(advice, "columns", t.Name+"."+name)
+		switch names := renames.columnNames(r.tableName(), name); {
+		case len(t.existing(names)) > 0:
+		case len(names) > 1:
+			return fmt.Sprintf(correct, names[len(names)-1])
+		default:
+			return fmt.Sprintf(add, "columns", t.Name+"."+name)
 		}
 	}
 	return "create a unique index on it until the agent has moved the holds; or correct the rows, and delete the holds"
@@ -116,37 +185,13 @@ func (r *recipe) repair(t *Table) string {
 // presentKey returns the columns by which a new hold would name its row. It must agree with withHolds.
 func (r *Returner) presentKey() (key []*Column) {
 	t := r.w.table
-	columns := func(names []string) (all []*Column) {
-		for _, name := range names {
-			if column, err := t.column(name); err == nil {
-				all = append(all, column)
-			}
-		}
-		return all
-	}
-	if key = columns(t.Keys[0]); t.HasPrimaryKey && len(key) == len(t.Keys[0]) && !slices.ContainsFunc(key, (*Column).eludesFacts) {
+	if key = t.existing(t.Keys[0]); t.HasPrimaryKey && len(key) == len(t.Keys[0]) && !slices.ContainsFunc(key, (*Column).eludesFacts) {
 		return key
 	}
-	return columns(t.Keys[slices.IndexFunc(t.Keys, func(names []string) bool { return sameSet(names, namesOf(r.w.key)) })])
+	return t.existing(t.Keys[slices.IndexFunc(t.Keys, func(names []string) bool { return sameSet(names, namesOf(r.w.key)) })])
 }
 
-// fitsTypes reports whether a row_key has the form that the present types of its columns give it.
-func (d Dialect) fitsTypes(rowKey string, key []*Column) bool {
-	values := d.splitKey(rowKey)
-	if len(values) != len(key) {
-		return false
-	}
-	for i, c := range key {
-		_, fraction, _ := strings.Cut(values[i], ".")
-		hasScale := c.Kind == Integer || c.Kind == Decimal && c.Precision > 0
-		if hasScale && len(fraction) != max(c.Scale, 0) || !d.isQuotedAs(rowKey, i, c) {
-			return false
-		}
-	}
-	return true
-}
-
-// NewKeys returns a query for the position and the new row_key of each row that exists.
+// NewKeys returns a query for the new row_key of each row that exists, after the first position at which rows has it.
 func (m *Move) NewKeys(rows []*HeldRow) string {
 	w := &m.Old.w
 	return "SELECT " + choose(rows, strconv.Itoa) + ", " + w.encode(m.key...) + " FROM " + w.qualified(w.table) + m.Old.whereAny(rows)
@@ -155,54 +200,7 @@ func (m *Move) NewKeys(rows []*HeldRow) string {
 // Unfinished returns the error for holds whose move has failed.
 func (m *Move) Unfinished(cause error) *StrandedError {
 	return &StrandedError{
-		cause: "moving them has failed: " + cause.Error(), target: m.Target,
+		cause: "moving them has failed: " + cause.Error(), held: StoredHolds{Target: m.Target},
 		advice: "the agent retries; if their keys have new values, correct the rows, and delete the holds",
 	}
-}
-
-// Concerns reports whether stranded holds may belong to a column that the operation can hold.
-func (f File) Concerns(op *Operation, e *StrandedError) bool {
-	return slices.ContainsFunc(op.changes, func(d *declaration) bool { return d.canBeHeld() && f.mayBelong(e, d) })
-}
-
-// MakesHoldsOn reports whether the file makes holds on a column.
-func (f File) MakesHoldsOn(target string) bool {
-	return slices.ContainsFunc(f.Operations, func(op *Operation) bool {
-		return op.MakesHolds() && slices.ContainsFunc(op.changes, func(d *declaration) bool { return f.targetOf(d) == target })
-	})
-}
-
-// Endangers reports whether the operation must wait for stranded holds. A claim would not delete those holds, which could later free
-// what the claim has sold. A variant on their own target could take a hold for that of another row.
-func (f File) Endangers(op *Operation, e *StrandedError) bool {
-	return slices.ContainsFunc(op.changes, func(d *declaration) bool {
-		return d.canBeHeld() && (d.meetsHolds && f.mayBelong(e, d) || op.IsVariant() && f.targetOf(d) == e.target)
-	})
-}
-
-// mayBelong reports whether the change has the column of stranded holds, or a held column that shares a part of its name with theirs.
-func (f File) mayBelong(e *StrandedError, d *declaration) bool {
-	target, t, r := f.targetOf(d), f.Tables[d.table], e.recipe
-	if target == "" || target == e.target {
-		return target != ""
-	}
-	similar := t.Name == r.Table || strings.EqualFold(d.column, r.Column)
-	if e.table != nil {
-		column, err := e.table.column(r.Column)
-		similar = t.is(e.table) && (err != nil || t.target(column) == target)
-	}
-	holdsAlike := func(other *declaration) bool { return other.keyword == r.Verb && f.targetOf(other) == target }
-	return similar && slices.ContainsFunc(f.Operations, func(op *Operation) bool {
-		return op.MakesHolds() && slices.ContainsFunc(op.changes, holdsAlike)
-	})
-}
-
-// targetOf returns "" if the change's column does not exist.
-func (f File) targetOf(d *declaration) string {
-	if t := f.Tables[d.table]; t != nil {
-		if column, err := t.column(d.column); err == nil {
-			return t.target(column)
-		}
-	}
-	return ""
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // Renames is the key renamed of an operations file. The catalog cannot tell a renamed column from one that was dropped while another
-// was added, so the file says which it is. An entry applies only to a name that no longer exists, and so may stay in the file.
+// was added, so the file says which it is. Entries can form chains, and may stay in the file; see File.locate.
 type Renames struct {
 	tables, columns []rename
 }
@@ -62,37 +62,54 @@ func (n TableName) isNamedBy(parts []string) bool {
 	return strings.EqualFold(parts[len(parts)-1], n.Name) && (len(parts) == 1 || n.Schema == "" || strings.EqualFold(parts[0], n.Schema))
 }
 
-// table returns a table's new name, if it has one.
-func (r *Renames) table(old TableName) (name TableName, renamed bool) {
-	if r == nil {
-		return old, false
+// chain returns a name, and then the later names that next gives it. Entries may form a cycle, as after a rollback.
+func chain[Name comparable](name Name, next func(Name) Name) (names []Name) {
+	for ; !slices.Contains(names, name); name = next(name) {
+		names = append(names, name)
 	}
-	for _, entry := range r.tables {
-		switch {
-		case !old.isNamedBy(entry.from):
-		case len(entry.to) == 1:
-			return TableName{old.Schema, entry.to[0]}, true
-		default:
-			return TableName{entry.to[0], entry.to[1]}, true
-		}
-	}
-	return old, false
+	return names
 }
 
-// column returns the present name of a column that a hold names. The file may name its table by the present name, or by oldTable.
-func (r *Renames) column(t *Table, oldTable TableName, old string) string {
-	column, err := t.column(old)
-	if err != nil && r != nil {
-		at := slices.IndexFunc(r.columns, func(entry rename) bool {
-			table, name := entry.from[:len(entry.from)-1], entry.from[len(entry.from)-1]
-			return strings.EqualFold(name, old) && (oldTable.isNamedBy(table) || TableName{t.Schema, t.Name}.isNamedBy(table))
-		})
-		if at >= 0 {
-			column, err = t.column(r.columns[at].to[0])
+// tableNames returns the name that a hold has for its table, and then the table's later names.
+func (r *Renames) tableNames(old TableName) []TableName {
+	if r == nil {
+		return []TableName{old}
+	}
+	return chain(old, func(name TableName) TableName {
+		at := slices.IndexFunc(r.tables, func(entry rename) bool { return name.isNamedBy(entry.from) })
+		switch {
+		case at < 0:
+			return name
+		case len(r.tables[at].to) == 1:
+			return TableName{name.Schema, r.tables[at].to[0]}
+		}
+		return TableName{r.tables[at].to[0], r.tables[at].to[1]}
+	})
+}
+
+// columnNames is tableNames for a column. An entry may use any name of the column's table.
+func (r *Renames) columnNames(table TableName, old string) []string {
+	if r == nil {
+		return []string{old}
+	}
+	tables := r.tableNames(table)
+	return chain(old, func(name string) string {
+		for _, entry := range r.columns {
+			qualifier, column := entry.from[:len(entry.from)-1], entry.from[len(entry.from)-1]
+			if strings.EqualFold(column, name) && slices.ContainsFunc(tables, func(t TableName) bool { return t.isNamedBy(qualifier) }) {
+				return entry.to[0]
+			}
+		}
+		return name
+	})
+}
+
+// existing returns the columns of a table that have one of the names.
+func (t *Table) existing(names []string) (columns []*Column) {
+	for _, name := range names {
+		if column, err := t.column(name); err == nil && !slices.Contains(columns, column) {
+			columns = append(columns, column)
 		}
 	}
-	if err != nil {
-		return old
-	}
-	return column.Name
+	return columns
 }

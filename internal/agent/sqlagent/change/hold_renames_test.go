@@ -28,14 +28,27 @@ func TestMalformedRenamesAreRejected(t *testing.T) {
 	}
 }
 
-func TestRenameAppliesOnlyToNameThatIsGone(t *testing.T) {
-	renames := &Renames{columns: []rename{{[]string{"shop", "item", "allocated"}, []string{"reserved"}}}}
-	for _, c := range []struct{ schema, other, want string }{
-		{"shop", "id", "reserved"}, {"shop", "allocated", "allocated"}, {"store", "id", "allocated"},
+func TestRenamesFormChains(t *testing.T) {
+	var doc yaml.Node
+	text := "{tables: {shop.item: product, product: store.article}, columns: {item.a: b, store.article.b: c, product.c: a}}"
+	if err := yaml.Unmarshal([]byte(text), &doc); err != nil {
+		t.Fatal(err)
+	}
+	renames, err := ParseRenames(doc.Content[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	for table, want := range map[TableName]string{
+		{"shop", "item"}:     "[{shop item} {shop product} {store article}] [a b c]",
+		{"other", "item"}:    "[{other item}] [a b]",
+		{"store", "article"}: "[{store article}] [a]",
 	} {
-		table := &Table{Schema: c.schema, Name: "item", Columns: []Column{{Name: "reserved"}, {Name: c.other}}}
-		if got := renames.column(table, TableName{c.schema, "item"}, "allocated"); got != c.want {
-			t.Errorf("%+v: the hold's column is %s", c, got)
+		var tables []struct{ Schema, Name string }
+		for _, name := range renames.tableNames(table) {
+			tables = append(tables, name)
+		}
+		if got := fmt.Sprint(tables, renames.columnNames(table, "a")); got != want {
+			t.Errorf("%v: got %s, want %s", table, got, want)
 		}
 	}
 }

@@ -131,32 +131,64 @@ type HeldRow struct {
 
 // Row returns the row that a hold's row_key names.
 func (r *Returner) Row(rowKey string) (*HeldRow, error) {
+	if row := r.rowOf(r.valuesOf(rowKey)); row != nil {
+		return row, nil
+	}
+	return nil, fmt.Errorf("its row_key does not fit the key of %s", r.w.table.Name)
+}
+
+// Candidates returns the row that a row_key names, and then those that a change of the key's types may have made of that row.
+func (r *Returner) Candidates(rowKey string) (rows []*HeldRow) {
+	values := r.valuesOf(rowKey)
+	spellings := [][]string{values}
+	for i, value := range values {
+		for _, earlier := range spellings { // range does not see what the loop appends
+			for _, converted := range r.w.conversions(r.key[i], value) {
+				spellings = append(spellings, slices.Replace(slices.Clone(earlier), i, i+1, converted))
+			}
+		}
+	}
+	for _, spelling := range spellings {
+		if row := r.rowOf(spelling); row != nil {
+			rows = append(rows, row)
+		}
+	}
+	return rows
+}
+
+// valuesOf returns one value for each column of the key, or nil.
+func (r *Returner) valuesOf(rowKey string) []string {
 	values := r.w.splitKey(rowKey)
-	misfit := fmt.Errorf("its row_key does not fit the key of %s", r.w.table.Name)
 	if len(values) != len(r.key) {
-		return nil, misfit
+		return nil
+	}
+	for i, column := range r.key {
+		if slices.Contains(r.hex, column.Name) {
+			decoded, err := hex.DecodeString(values[i])
+			if err != nil {
+				return nil
+			}
+			values[i] = string(decoded)
+		}
+	}
+	return values
+}
+
+// rowOf returns nil unless the values fit the present types of the key.
+func (r *Returner) rowOf(values []string) *HeldRow {
+	if values == nil {
+		return nil
 	}
 	row, conditions := &HeldRow{}, make([]string, len(values))
 	for i, column := range r.key {
-		literal, ok := r.keyLiteral(column, values[i])
+		literal, ok := r.w.keyLiteral(column, values[i])
 		if !ok {
-			return nil, misfit
+			return nil
 		}
 		row.literals, conditions[i] = append(row.literals, literal), r.w.quote(column.Name)+" = "+literal
 	}
 	row.condition = strings.Join(conditions, " AND ")
-	return row, nil
-}
-
-// keyLiteral returns one value of a row_key for the column's present type.
-func (r *Returner) keyLiteral(column *Column, value string) (literal string, ok bool) {
-	if slices.Contains(r.hex, column.Name) {
-		decoded, err := hex.DecodeString(value)
-		if value = string(decoded); err != nil {
-			return "", false
-		}
-	}
-	return r.w.keyLiteral(column, value)
+	return row
 }
 
 // Add adds a hold to what Return gives back to its row.

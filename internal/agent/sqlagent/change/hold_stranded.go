@@ -1,0 +1,55 @@
+package change
+
+import (
+	"slices"
+	"strings"
+)
+
+// The agent cannot tell which column stranded holds belong to. These methods say which operations of a file they may concern.
+
+// Concerns reports whether stranded holds may belong to a column that the operation can hold.
+func (f File) Concerns(op *Operation, e *StrandedError) bool {
+	return slices.ContainsFunc(op.changes, func(d *declaration) bool { return d.canBeHeld() && f.mayBelong(e, d) })
+}
+
+// Endangers reports whether the operation must wait for stranded holds. A claim would not delete those holds, and a free would
+// subtract what they have. After their repair, their expiry could then free what has been sold.
+//
+// The variants need not wait, because hasSameKey keeps them from the hold of another row.
+func (f File) Endangers(op *Operation, e *StrandedError) bool {
+	return slices.ContainsFunc(op.changes, func(d *declaration) bool { return d.meetsHolds && f.mayBelong(e, d) })
+}
+
+// mayBelong reports whether the change has the column of stranded holds, or a held column that may have replaced theirs.
+func (f File) mayBelong(e *StrandedError, d *declaration) bool {
+	target, t, r := f.targetOf(d), f.Tables[d.table], e.recipe
+	if target == "" || target == e.held.Target {
+		return target != ""
+	}
+	// The table of another service's holds may only be hidden from this role, so those need a part of the name in common.
+	mayHaveReplaced := e.held.AreOwn || t.Name == r.Table || strings.EqualFold(d.column, r.Column)
+	if e.table != nil {
+		column, err := e.table.column(r.Column)
+		mayHaveReplaced = t.is(e.table) && (err != nil || t.target(column) == target)
+	}
+	return mayHaveReplaced && f.makesHolds(func(other *declaration) bool { return other.keyword == r.Verb && f.targetOf(other) == target })
+}
+
+// MakesHoldsOn reports whether the file makes holds on a column.
+func (f File) MakesHoldsOn(target string) bool {
+	return f.makesHolds(func(d *declaration) bool { return f.targetOf(d) == target })
+}
+
+func (f File) makesHolds(with func(*declaration) bool) bool {
+	return slices.ContainsFunc(f.Operations, func(op *Operation) bool { return op.MakesHolds() && slices.ContainsFunc(op.changes, with) })
+}
+
+// targetOf returns "" if the change's column does not exist.
+func (f File) targetOf(d *declaration) string {
+	if t := f.Tables[d.table]; t != nil {
+		if column, err := t.column(d.column); err == nil {
+			return t.target(column)
+		}
+	}
+	return ""
+}
