@@ -272,7 +272,7 @@ func holdsAreStrandedByReusedKeyName(t *testing.T, d *database) {
 	d.replaceStockKey("id")
 	const file = "operations: {buy: {take: stock.units, by: id, hold: 1h}}\nrenamed: {columns: {stock.id: sku}}"
 	d.expectProblem(file, "stock has both id and sku")
-	d.start(file)
+	d.start(file).vote(prepare(buy("keep", "ada", 1, 3)), "no .*is disabled.*stranded")
 	d.age("true")
 	eventually(t, "expiry has tried the hold", func() bool { return d.number("SELECT count(failure) FROM "+d.holdTable()) == 1 })
 	d.expect("SELECT sum(units) FROM stock", "7")
@@ -280,8 +280,10 @@ func holdsAreStrandedByReusedKeyName(t *testing.T, d *database) {
 
 // No name is left by which to recognize the columns. The file changes while the agent runs.
 func strandedHoldsDisableWhatCouldHarmThem(t *testing.T, d *database) {
-	d.exec("CREATE TABLE seat (id int PRIMARY KEY, state varchar(8) NOT NULL, sold int NOT NULL)", "INSERT INTO seat VALUES (1, 'free', 0)")
+	d.exec("CREATE TABLE seat (id int PRIMARY KEY, state varchar(8) NOT NULL, sold int NOT NULL)", "INSERT INTO seat VALUES (1, 'free', 0)",
+		"CREATE TABLE room (id int PRIMARY KEY, guest varchar(8))", "INSERT INTO room VALUES (1, NULL), (2, NULL)")
 	const before = `operations:
+  stay: {claim: room.guest, by: id, hold: 1h}
   book: {claim: seat.state, by: id, from: free, to: taken, hold: 1h}
   unbook: {claim: seat.state, by: id, from: taken, to: free}
   buy: {use: seat.sold, by: id, max: 5, hold: 1h}
@@ -289,7 +291,7 @@ func strandedHoldsDisableWhatCouldHarmThem(t *testing.T, d *database) {
 `
 	path := d.write(before)
 	in := d.start(before, "--operations="+path)
-	in.commits(`{"op":"book.hold","hold":"ada","id":1}`, buy("hold", "ada", 1, 4))
+	in.commits(`{"op":"book.hold","hold":"ada","id":1}`, buy("hold", "ada", 1, 4), `{"op":"stay.hold","hold":"ada","id":1,"guest":"Ada"}`)
 	d.exec("ALTER TABLE seat RENAME COLUMN state TO status", "ALTER TABLE seat RENAME COLUMN sold TO taken", "ALTER TABLE seat RENAME TO place")
 	after := strings.NewReplacer("seat.state", "place.status", "seat.sold", "place.taken").Replace(before)
 	replace := func(file string) { must(t, os.Rename(d.write(file), path)) }
@@ -298,6 +300,7 @@ func strandedHoldsDisableWhatCouldHarmThem(t *testing.T, d *database) {
 	in.awaitVote(`{"op":"buy","id":1,"amount":1}`, "yes")
 	in.vote(prepare(unbook), "no .*is disabled.*stranded")
 	in.vote(prepare(cancel), "no .*is disabled.*stranded")
+	in.commits(`{"op":"stay","id":2,"guest":"Bo"}`)
 
 	replace(after + "renamed: {tables: {seat: place}, columns: {seat.state: status, seat.sold: taken}}")
 	in.awaitVote(unbook, "yes")

@@ -15,9 +15,11 @@ func (f File) Concerns(op *Operation, e *StrandedError) bool {
 // Endangers reports whether the operation must wait for stranded holds. A claim would not delete those holds, and a free would
 // subtract what they have. After their repair, their expiry could then free what has been sold.
 //
-// The variants need not wait, because hasSameKey keeps them from the hold of another row.
+// hasSameKey keeps a variant from the hold of another row, so a variant waits only if the name of a key column is ambiguous.
 func (f File) Endangers(op *Operation, e *StrandedError) bool {
-	return slices.ContainsFunc(op.changes, func(d *declaration) bool { return d.meetsHolds && f.mayBelong(e, d) })
+	return slices.ContainsFunc(op.changes, func(d *declaration) bool {
+		return d.meetsHolds && f.mayBelong(e, d) || e.IsAmbiguous && op.IsVariant() && f.targetOf(d) == e.held.Target
+	})
 }
 
 // mayBelong reports whether the change has the column of stranded holds, or a held column that may have replaced theirs.
@@ -26,8 +28,11 @@ func (f File) mayBelong(e *StrandedError, d *declaration) bool {
 	if target == "" || target == e.held.Target {
 		return target != ""
 	}
-	// The table of another service's holds may only be hidden from this role, so those need a part of the name in common.
-	mayHaveReplaced := e.held.AreOwn || t.Name == r.Table || strings.EqualFold(d.column, r.Column)
+	// Even a column with unrelated names may have replaced a missing table's. There are two exceptions. The table of another service's
+	// holds may only be hidden from this role. And a claim that has had holds of its own is older than the migration, which would have
+	// disabled it.
+	isOlder := d.canBeHeld() && slices.Contains(f.HeldTargets, target)
+	mayHaveReplaced := e.held.AreOwn && !isOlder || t.Name == r.Table || strings.EqualFold(d.column, r.Column)
 	if e.table != nil {
 		column, err := e.table.column(r.Column)
 		mayHaveReplaced = t.is(e.table) && (err != nil || t.target(column) == target)
