@@ -238,7 +238,7 @@ func asFile(entries string) string {
 func (d deriver) deriveAll(ctx context.Context, file operationsFile) (derived operationsFile, problems map[string]error, err error) {
 	derived, problems = d.derive(ctx, file)
 	for _, source := range file.sources() {
-		if err := problems[source.Name]; err != nil && !errors.As(err, new(strandedGroup)) {
+		if err := problems[source.Name]; err != nil && !errors.As(err, new(endangeredError)) {
 			return nil, nil, err
 		}
 	}

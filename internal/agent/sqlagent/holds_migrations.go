@@ -55,8 +55,10 @@ func (s strandedGroup) String() string {
 	return fmt.Sprintf("a migration has stranded %d of the holds on %s: %v", s.count, s.Target, s.cause)
 }
 
-// Error makes the group the reason why an operation is disabled.
-func (s strandedGroup) Error() string { return s.String() }
+// endangeredError says that stranded holds disable an operation.
+type endangeredError string
+
+func (e endangeredError) Error() string { return string(e) }
 
 type strandedHolds []strandedGroup
 
@@ -68,7 +70,7 @@ func (all strandedHolds) endangering(in *change.File, op *change.Operation) erro
 		case s.transient:
 			return fmt.Errorf("%w: %s", ErrUnchecked, s)
 		default:
-			return s
+			return endangeredError(s.String())
 		}
 	}
 	return nil
