@@ -111,7 +111,7 @@ var (
 func (r *tableReading) readColumns(ctx context.Context) error {
 	rows, err := r.rows(ctx, `SELECT column_name, column_type, data_type, numeric_precision, numeric_scale, character_maximum_length,
 			is_nullable, IF(column_default IS NULL OR column_default = 'NULL' AND is_nullable = 'YES', '', 'default'), extra, generation_expression,
-			column_default
+			column_default, character_set_name
 		FROM information_schema.columns WHERE table_schema = {schema} AND table_name = {table} ORDER BY ordinal_position`)
 	for _, row := range rows {
 		dataType, generation := row[2], row[9]
@@ -120,6 +120,7 @@ func (r *tableReading) readColumns(ctx context.Context) error {
 		c.HasDefault = row[7] != "" || strings.Contains(row[8], "auto_increment")
 		c.Fresh = strings.Contains(row[8], "auto_increment") || freshDefault.MatchString(row[10])
 		c.Generated = generation != ""
+		c.UTF8 = strings.HasPrefix(row[11], "utf8")
 		switch {
 		case c.Type == "tinyint(1)":
 			c.Kind, c.Bits = change.Boolean, integerBits[dataType]

@@ -130,7 +130,7 @@ func (mysql) conversions(c *Column, value string) (converted []string) {
 	if c.Kind == Text && len(value) == uuidBytes {
 		converted = append(converted, fmt.Sprintf("%x-%x-%x-%x-%x", value[:4], value[4:6], value[6:8], value[8:10], value[10:]))
 	}
-	if text, err := charmap.Windows1252.NewDecoder().String(value); c.Kind == Text && err == nil && !utf8.ValidString(value) {
+	if text, err := charmap.Windows1252.NewDecoder().String(value); c.UTF8 && err == nil && !utf8.ValidString(value) {
 		converted = append(converted, text)
 	}
 	return converted
@@ -140,7 +140,7 @@ func (mysql) keyLiteral(c *Column, value string) (literal string, ok bool) {
 	if c.encodesAsNumber() {
 		return value, decimalNumber.MatchString(value)
 	}
-	return fmt.Sprintf("UNHEX('%x')", value), true
+	return fmt.Sprintf("UNHEX('%x')", value), !c.UTF8 || utf8.ValidString(value) // MySQL would fail to compare other bytes
 }
 
 // Merged statements

@@ -72,6 +72,7 @@ type Column struct {
 
 	Labels []string // of an enum on MySQL; PostgreSQL rejects other values itself
 	Binary bool     // it is a UUID in 16 bytes
+	UTF8   bool     // on MySQL, it stores its text as UTF-8
 
 	Nullable   bool
 	HasDefault bool
