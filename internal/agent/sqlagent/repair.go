@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
 	"github.com/assent-tx/assent/internal/protocol/outcome"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/participant"
@@ -73,6 +74,9 @@ func (r *Reservations) endWithCurrentFile(ctx context.Context, tx *sql.Tx, id st
 			return stored, nil
 		}
 		entry.Args.identify(r.catalog.quotedService, id, position)
+		if t := file[stored.Name]; t.isDerived() && !t.fits(entry) {
+			return r.catalog.withNewNames(ctx, stored, t)
+		}
 		current, err := file.replacement(stored, participant.Phase(decision), entry)
 		if err != nil {
 			return nil, fmt.Errorf("%s%w", wire.RepairRejection, err)
@@ -121,7 +125,7 @@ func (f operationsFile) replacement(stored *definition, phase participant.Phase,
 	if t.definition.version == entry.Version { // these statements fit, whatever reserve does now
 		return stored, nil
 	}
-	if entry.Reserve != "" && entry.Reserve != t.definition.reserve {
+	if !t.fits(entry) {
 		return nil, fmt.Errorf("the reserve of %s has changed: give assent agent finish --operations a file with the former reserve "+
 			"and statements that fit it, or discard the reservation", name)
 	}
@@ -138,6 +142,44 @@ func (f operationsFile) replacement(stored *definition, phase participant.Phase,
 		}
 	}
 	return t.definition, nil
+}
+
+// fits reports whether the template has the reserve that a reservation has run, or the statements that it has stored.
+func (t *template) fits(entry reserved) bool {
+	return entry.Reserve == "" || entry.Reserve == t.definition.reserve || entry.Version == t.definition.version
+}
+
+// withNewNames gives stored the SQL of a derived template, if the file's renames explain all that differs in their confirms and
+// cancels. The decision then does just what it would have done before the migration, whatever the reserve does now.
+// The parameters keep their old names, under which the reservation has stored its arguments.
+func (c *Catalog) withNewNames(ctx context.Context, stored *definition, t *template) (*definition, error) {
+	readTable := func(name change.TableName) (*change.Table, error) { return c.readTable(ctx, name) }
+	explained, err := t.derived.source.Renames.Explain(stored.texts(), t.definition.texts(), readTable)
+	if err != nil {
+		return nil, fmt.Errorf("read the tables of %s: %w", stored.Name, err)
+	}
+	if !explained {
+		return nil, fmt.Errorf("%s%s has changed in more than renamed explains: list each rename there, undo other changes, "+
+			"and restart the agent; or discard the reservation", wire.RepairRejection, stored.Name)
+	}
+	for i, s := range t.definition.Confirm {
+		stored.Confirm[i].SQL = s.SQL
+	}
+	for i, s := range t.definition.Cancel {
+		stored.Cancel[i].SQL = s.SQL
+	}
+	return stored, nil
+}
+
+// texts returns each statement with its phase and its parameters.
+func (d *definition) texts() (texts []string) {
+	for _, phase := range []participant.Phase{participant.PhaseCommit, participant.PhaseRollback} {
+		statements, key := d.ending(phase)
+		for _, s := range statements {
+			texts = append(texts, fmt.Sprint(key, ": ", s.SQL, " ", s.Params))
+		}
+	}
+	return texts
 }
 
 // hashReserve returns a hash of a reserve's statements, which ignores their spacing and expectations. Reservations

@@ -56,6 +56,7 @@ var declaredCases = cases{
 func (s server) runDeclared(t *testing.T, more cases) {
 	all := maps.Clone(declaredCases)
 	maps.Copy(all, holdCases)
+	maps.Copy(all, renameCases)
 	maps.Copy(all, more)
 	for name, run := range all {
 		t.Run(name, func(t *testing.T) {

@@ -55,6 +55,7 @@
 //	hold_return.go           the statements that return expired holds
 //	hold_move.go             how stored holds follow a migration
 //	hold_renames.go          what the file says was renamed
+//	renamed_statements.go    whether that explains how a reservation's stored statements differ from the present ones
 //
 // # Dialects
 //
