@@ -128,31 +128,38 @@ func (m *holdMover) follow(ctx context.Context, d deriver, in *change.File) {
 	}
 	m.tables, m.operations, m.nextLook = in.Tables, in.Operations, began
 	for range maxMoves + 1 {
-		stranded, moved, err := m.look(ctx, d, in)
+		found, err := m.look(ctx, d, in)
 		if err != nil {
 			if m.log != nil {
 				m.log.Debug("cannot compare the holds with the catalog; will retry", "error", err)
 			}
 			return
 		}
-		m.stranded.Store(&stranded)
-		if moved {
+		m.stranded.Store(&found.stranded)
+		if found.moved {
 			continue
 		}
-		if len(stranded) == 0 {
+		if len(found.stranded) == 0 && !found.leftBehind {
 			m.nextLook = time.Now().Add(min(countPause*time.Since(began), dormantInterval))
 		}
 		return
 	}
 }
 
+// lookResult is what one look has found and done.
+type lookResult struct {
+	stranded   strandedHolds
+	moved      bool
+	leftBehind bool // a move has skipped holds, such as those in use
+}
+
 // look makes the next move of each group of holds.
-func (m *holdMover) look(ctx context.Context, d deriver, in *change.File) (stranded strandedHolds, moved bool, err error) {
+func (m *holdMover) look(ctx context.Context, d deriver, in *change.File) (found lookResult, err error) {
 	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
 	defer cancel()
 	groups, err := m.readGroups(ctx, d)
 	if err != nil {
-		return nil, false, err
+		return found, err
 	}
 	readTable := func(name change.TableName) (*change.Table, error) { return d.readTable(ctx, name) }
 	for _, group := range groups {
@@ -166,8 +173,9 @@ func (m *holdMover) look(ctx context.Context, d deriver, in *change.File) (stran
 		}
 		if move != nil && m.service != "" {
 			count, err := groupMove{in.Dialect, d.facts.Holds, m.service, group.StoredHolds, move}.run(ctx)
+			found.leftBehind = found.leftBehind || !move.IsTentative && count < group.count
 			if count > 0 {
-				moved = true
+				found.moved = true
 				m.log.Info("holds have followed a migration", "from", group.Target, "to", move.Target, "holds", count)
 			}
 			if err != nil {
@@ -176,16 +184,16 @@ func (m *holdMover) look(ctx context.Context, d deriver, in *change.File) (stran
 		}
 		if cause != nil {
 			concerns := slices.ContainsFunc(in.Operations, func(op *change.Operation) bool { return in.Concerns(op, cause) })
-			stranded = append(stranded, strandedGroup{group, cause, concerns, transient})
+			found.stranded = append(found.stranded, strandedGroup{group, cause, concerns, transient})
 		}
 	}
-	return stranded, moved, nil
+	return found, nil
 }
 
-// readGroups omits the holds that are in use. Their reservations rely on the old spelling, and may need the new file to end.
+// readGroups includes the holds that are in use, although those cannot move yet.
 func (m *holdMover) readGroups(ctx context.Context, d deriver) (groups []holdGroup, err error) {
 	dialect := d.dialect.ofChanges()
-	conditions := []string{"recipe IS NOT NULL", "used_by IS NULL"}
+	conditions := []string{"recipe IS NOT NULL"}
 	if m.service != "" {
 		conditions = append(conditions, "service = "+dialect.TextLiteral(m.service))
 	}

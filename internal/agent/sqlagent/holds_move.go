@@ -72,6 +72,7 @@ func (g groupMove) isNeeded(ctx context.Context) (bool, error) {
 	return err == nil && len(holds) > 0, err
 }
 
+// isMovable omits the holds that are in use, because their reservations rely on the old spelling.
 func (g groupMove) isMovable() string {
 	text := g.dialect.TextLiteral
 	return "target = " + text(g.from.Target) + " AND recipe = " + text(g.from.Recipe) + " AND service = " + text(g.service) +

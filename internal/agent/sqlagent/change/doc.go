@@ -54,6 +54,7 @@
 //	hold_claim.go            what a held claim does to its row
 //	hold_return.go           the statements that return expired holds
 //	hold_move.go             how stored holds follow a migration
+//	hold_stranded.go         which operations the holds that cannot follow may concern
 //	hold_renames.go          what the file says was renamed
 //	renamed_statements.go    whether that explains how a reservation's stored statements differ from the present ones
 //
