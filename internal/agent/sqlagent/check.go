@@ -79,7 +79,7 @@ func (s *Sessions) CheckFile(
 		check, checkDerived = exceptOn(table, check), exceptOn(table, checkDerived)
 		report.Notes = append(report.Notes, "the statements on "+table+" are not checked until an agent has created it")
 	}
-	d := deriver{dialect, readTable, check, facts, false, new(sync.Map), new(holdMover)}
+	d := deriver{dialect: dialect, readTable: readTable, check: check, facts: facts, heldTargets: new(sync.Map), mover: new(holdMover)}
 	if file.operations, err = d.deriveForReport(ctx, file.operations, &report); err != nil {
 		return report, err
 	}

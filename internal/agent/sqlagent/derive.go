@@ -111,6 +111,7 @@ type deriver struct {
 	check     CheckFunc
 	facts     FactTables
 	creates   bool // it may create the tables of facts and holds; false for --check
+	reloads   bool // the file is not installed yet
 	// heldTargets has each watched column on which it has ever seen a hold.
 	heldTargets *sync.Map
 	mover       *holdMover
@@ -131,6 +132,7 @@ func (d deriver) derive(ctx context.Context, file operationsFile) (derived opera
 	}
 	var unread error
 	in.Tables, unread = d.readTables(ctx, in.Operations)
+	in.IsProvisional = d.reloads || unread != nil
 	derived, problems = maps.Clone(file), map[string]error{}
 	holds, holdsUnknown := d.findHolds(ctx, &in)
 	stranded := d.mover.latest()
@@ -236,6 +238,7 @@ func asFile(entries string) string {
 // deriveAll is derive for a file that must have no mistake. It returns the first as its error. Stranded holds are no mistake of the file,
 // so they only disable operations, and remain in problems.
 func (d deriver) deriveAll(ctx context.Context, file operationsFile) (derived operationsFile, problems map[string]error, err error) {
+	d.reloads = true
 	derived, problems = d.derive(ctx, file)
 	for _, source := range file.sources() {
 		if err := problems[source.Name]; err != nil && !errors.As(err, new(endangeredError)) {

@@ -139,7 +139,7 @@ func (m *holdMover) follow(ctx context.Context, d deriver, in *change.File) {
 		if found.moved {
 			continue
 		}
-		if len(found.stranded) == 0 && !found.leftBehind {
+		if len(found.stranded) == 0 && !found.leftBehind && !in.IsProvisional {
 			m.nextLook = time.Now().Add(min(countPause*time.Since(began), dormantInterval))
 		}
 		return

@@ -180,7 +180,7 @@ func (p *pass) attempt(ctx context.Context, r *change.Returner, due *dueRows, lo
 		if err != nil || len(expired.rows) == 0 {
 			return err
 		}
-		if short, err = p.recordShortfalls(ctx, tx, r, rows); err != nil {
+		if short, err = p.recordShortfalls(ctx, tx, r.FindShort(rows)); err != nil {
 			return err
 		}
 		returned, err = p.giveBack(ctx, tx, r, expired, byKey)

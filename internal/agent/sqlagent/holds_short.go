@@ -21,8 +21,8 @@ import (
 // errNeedsIncidents ends an attempt, so that no row stays locked while the table of incidents is created.
 var errNeedsIncidents = errors.New("the table of incidents has not been looked up")
 
-func findShort(ctx context.Context, q querier, r *change.Returner, rows []*change.HeldRow) (short []change.Shortfall, err error) {
-	query := r.FindShort(rows)
+// findShort runs a result of FindShort or FindShortOfAll.
+func findShort(ctx context.Context, q querier, query string) (short []change.Shortfall, err error) {
 	if query == "" {
 		return nil, nil
 	}
@@ -35,11 +35,9 @@ func findShort(ctx context.Context, q querier, r *change.Returner, rows []*chang
 	return short, err
 }
 
-// recordShortfalls finds the rows that have less than their holds.
-func (p *pass) recordShortfalls(
-	ctx context.Context, tx *sql.Tx, r *change.Returner, rows []*change.HeldRow,
-) (short []change.Shortfall, err error) {
-	switch short, err = findShort(ctx, tx, r, rows); {
+// recordShortfalls is findShort, but also records an incident for each row.
+func (p *pass) recordShortfalls(ctx context.Context, tx *sql.Tx, query string) (short []change.Shortfall, err error) {
+	switch short, err = findShort(ctx, tx, query); {
 	case err != nil || len(short) == 0:
 		return nil, err
 	case p.recordsIncidents == nil:
@@ -97,7 +95,7 @@ func (e *Expiry) checkCountersIfDue(ctx context.Context) {
 	if err != nil {
 		e.log.Debug("cannot compare the counters with their holds; will retry", "error", err)
 	}
-	if errors.Is(err, errInterrupted) || errors.Is(err, ErrUnchecked) { // it may have waited for a migration, whose result is about to matter
+	if errors.Is(err, ErrUnchecked) { // it may have waited for a migration, whose result is about to matter
 		e.nextCheck = e.afterPause(0)
 	}
 }
@@ -113,14 +111,13 @@ func (p *pass) checkRows(ctx context.Context, due *dueRows) error {
 	}
 	reading, cancel := context.WithTimeout(ctx, tableWait)
 	defer cancel()
-	short, err := findShort(reading, p.table.DB, r, rows) // usually none, which needs no transaction
-	if reading.Err() != nil {
-		return errInterrupted
-	} else if len(short) == 0 {
+	query := r.FindShortOfAll(rows)
+	short, err := findShort(reading, p.table.DB, query) // usually none, which needs no transaction
+	if err != nil || len(short) == 0 {
 		return err
 	}
 	record := func(ctx context.Context, tx *sql.Tx) (err error) {
-		short, err = p.recordShortfalls(ctx, tx, r, rows)
+		short, err = p.recordShortfalls(ctx, tx, query)
 		return err
 	}
 	if err = p.transact(ctx, record); errors.Is(err, errNeedsIncidents) {
@@ -147,7 +144,7 @@ func (d deriver) reportShortCounters(ctx context.Context, file operationsFile, r
 		report.Notes = append(report.Notes, "the counters were not compared with their holds: "+err.Error())
 	}
 	for _, due := range page {
-		if !in.MakesHoldsOn(due.target) {
+		if !in.MakesHoldsOn(due.target) || d.mover.ambiguity(due.recipe) != nil {
 			continue
 		}
 		if short, err := d.findShortRows(ctx, due); err != nil {
@@ -170,5 +167,5 @@ func (d deriver) findShortRows(ctx context.Context, due *dueRows) ([]change.Shor
 	if err != nil {
 		return nil, err
 	}
-	return findShort(ctx, d.facts.Holds.DB, r, rows)
+	return findShort(ctx, d.facts.Holds.DB, r.FindShortOfAll(rows))
 }

@@ -36,7 +36,9 @@ func (c *Catalog) deriveAtStart(ctx context.Context) {
 }
 
 func (c *Catalog) deriver() deriver {
-	return deriver{c.dialect, c.readTable, c.check, c.facts, true, &c.heldTargets, &c.mover}
+	return deriver{
+		dialect: c.dialect, readTable: c.readTable, check: c.check, facts: c.facts, creates: true, heldTargets: &c.heldTargets, mover: &c.mover,
+	}
 }
 
 // followMigrations runs apart from the goroutine that watches the file, which may wait long for the coordinator.

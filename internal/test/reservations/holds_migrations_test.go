@@ -278,12 +278,12 @@ func holdsAreStrandedByReusedKeyName(t *testing.T, d *database) {
 	d.expect("SELECT sum(units) FROM stock", "7")
 }
 
-// No name is left by which to recognize the columns. The file changes while the agent runs.
+// No name is left by which to recognize the claimed column. The file changes while the agent runs.
 func strandedHoldsDisableWhatCouldHarmThem(t *testing.T, d *database) {
 	d.exec("CREATE TABLE seat (id int PRIMARY KEY, state varchar(8) NOT NULL, sold int NOT NULL)", "INSERT INTO seat VALUES (1, 'free', 0)",
-		"CREATE TABLE room (id int PRIMARY KEY, guest varchar(8))", "INSERT INTO room VALUES (1, NULL), (2, NULL)")
+		"CREATE TABLE room (id int PRIMARY KEY, guest varchar(8))", "INSERT INTO room VALUES (1, 'free'), (2, 'free')")
 	const before = `operations:
-  stay: {claim: room.guest, by: id, hold: 1h}
+  stay: {claim: room.guest, by: id, from: free, hold: 1h}
   book: {claim: seat.state, by: id, from: free, to: taken, hold: 1h}
   unbook: {claim: seat.state, by: id, from: taken, to: free}
   buy: {use: seat.sold, by: id, max: 5, hold: 1h}
@@ -292,8 +292,8 @@ func strandedHoldsDisableWhatCouldHarmThem(t *testing.T, d *database) {
 	path := d.write(before)
 	in := d.start(before, "--operations="+path)
 	in.commits(`{"op":"book.hold","hold":"ada","id":1}`, buy("hold", "ada", 1, 4), `{"op":"stay.hold","hold":"ada","id":1,"guest":"Ada"}`)
-	d.exec("ALTER TABLE seat RENAME COLUMN state TO status", "ALTER TABLE seat RENAME COLUMN sold TO taken", "ALTER TABLE seat RENAME TO place")
-	after := strings.NewReplacer("seat.state", "place.status", "seat.sold", "place.taken").Replace(before)
+	d.exec("ALTER TABLE seat RENAME COLUMN state TO status", "ALTER TABLE seat RENAME TO place")
+	after := strings.NewReplacer("seat.state", "place.status", "seat.sold", "place.sold").Replace(before)
 	replace := func(file string) { must(t, os.Rename(d.write(file), path)) }
 	const unbook, cancel = `{"op":"unbook","id":1}`, `{"op":"cancel","id":1,"amount":4}`
 	replace(after)
@@ -302,8 +302,51 @@ func strandedHoldsDisableWhatCouldHarmThem(t *testing.T, d *database) {
 	in.vote(prepare(cancel), "no .*is disabled.*stranded")
 	in.commits(`{"op":"stay","id":2,"guest":"Bo"}`)
 
-	replace(after + "renamed: {tables: {seat: place}, columns: {seat.state: status, seat.sold: taken}}")
+	replace(after + "renamed: {tables: {seat: place}, columns: {seat.state: status}}")
 	in.awaitVote(unbook, "yes")
 	in.commits(cancel)
-	d.expect("SELECT taken FROM place", "4")
+	d.expect("SELECT sold FROM place", "4")
+}
+
+// Staff delete a held row. Its key resembles another, and does not fit the key's next type.
+func holdsOfDeletedRowStayBehind(t *testing.T, d *database) {
+	similar := d.either("7 ", "x") // MySQL ignores trailing spaces in a key
+	d.exec("CREATE TABLE stock (id varchar(8) PRIMARY KEY, units int NOT NULL)",
+		"INSERT INTO stock VALUES ('7', 1), ('legacy', 1), ('"+similar+"', 1)")
+	const file = "operations: {buy: {take: stock.units, by: id, hold: 1h}}"
+	in := d.start(file)
+	for _, key := range []string{"7", "legacy", similar} {
+		in.commits(fmt.Sprintf(`{"op":"buy.hold","hold":%q,"id":%q,"amount":1}`, "cart/"+key+".", key))
+	}
+	in.stop()
+	d.exec("DELETE FROM stock WHERE id <> '7'")
+	in = d.start(file)
+	d.age("name = 'cart/" + similar + ".'")
+	eventually(t, "the row is missing", func() bool { return d.number("SELECT count(failure) FROM "+d.holdTable()) == 1 })
+	in.stop()
+	d.exec("DELETE FROM "+d.holdTable()+" WHERE failure IS NOT NULL",
+		"ALTER TABLE stock "+d.either("ALTER id TYPE int USING id::int", "MODIFY id int"))
+	d.start(file).commits(buy("keep", "cart/7.", 7, 1))
+	d.expect("SELECT units FROM stock", "0")
+}
+
+// The counts are copied to another column, and the old one stays.
+func holdsFollowOnlyClearFile(t *testing.T, d *database) {
+	d.exec("CREATE TABLE stock (id int PRIMARY KEY, units int NOT NULL, other int NOT NULL)", "INSERT INTO stock VALUES (1, 5, 0)")
+	const onOld, onNew = "{take: stock.units, by: id, hold: 1h}", "{take: stock.other, by: id, hold: 1h}"
+	fileWith := func(operations string) string {
+		return "operations: {" + operations + "}\nrenamed: {columns: {stock.units: other}}"
+	}
+	path := d.write("operations: {buy: " + onOld + "}")
+	in := d.start("operations: {buy: "+onOld+"}", "--operations="+path)
+	in.commits(buy("hold", "ada", 1, 3))
+	d.exec("UPDATE stock SET other = units")
+	d.expectProblem(fileWith("buy: "+onNew+", lend: "+onOld), "the file holds both")
+
+	moved := "SELECT count(*) FROM " + d.holdTable() + " WHERE target LIKE '%other'"
+	must(t, os.Rename(d.write(fileWith("buy: "+onNew+", lend: {take: stock.typo, by: id}")), path))
+	in.awaitGauge("operations_file_valid", 0)
+	d.expect(moved, "0")
+	must(t, os.Rename(d.write(fileWith("buy: "+onNew)), path))
+	eventually(t, "the hold has followed", func() bool { return d.number(moved) == 1 })
 }

@@ -46,6 +46,8 @@ var holdCases = cases{
 	"holds follow the file":                  holdsFollowTheFile,
 	"holds are stranded by a reused name":    holdsAreStrandedByReusedKeyName,
 	"holds that are stranded disable claims": strandedHoldsDisableWhatCouldHarmThem,
+	"holds of a deleted row stay behind":     holdsOfDeletedRowStayBehind,
+	"holds follow only a clear file":         holdsFollowOnlyClearFile,
 	"holds model":                            holdsModel,
 }
 

@@ -25,6 +25,9 @@ type File struct {
 	HasHolds bool
 	// HeldTargets has those of WatchedTargets on which another file has made holds. A claim must replace those holds too.
 	HeldTargets []string
+	// IsProvisional is true if the agent may yet reject the file, or could not read all its tables. Holds do not follow such a file
+	// to another column while their own exists.
+	IsProvisional bool
 	// Prints requests Derived.Printed.
 	Prints bool
 }

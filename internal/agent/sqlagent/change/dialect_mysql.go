@@ -123,11 +123,10 @@ func (mysql) splitKey(encoded string) []string { return strings.Split(encoded, "
 
 // conversions concerns bytes: those of a UUID and its text, and those of latin1 and UTF-8.
 func (mysql) conversions(c *Column, value string) (converted []string) {
-	const uuidBytes = 16
-	if id, err := hex.DecodeString(strings.ReplaceAll(value, "-", "")); c.Kind == UUID && err == nil && len(id) == uuidBytes {
+	if id := uuidBytes(value); c.Kind == UUID && id != nil {
 		return []string{string(id)}
 	}
-	if c.Kind == Text && len(value) == uuidBytes {
+	if c.Kind == Text && len(value) == uuidLength {
 		converted = append(converted, fmt.Sprintf("%x-%x-%x-%x-%x", value[:4], value[4:6], value[6:8], value[8:10], value[10:]))
 	}
 	if text, err := charmap.Windows1252.NewDecoder().String(value); c.UTF8 && err == nil && !utf8.ValidString(value) {

@@ -132,17 +132,17 @@ func (postgres) splitKey(array string) (texts []string) {
 	return texts
 }
 
-// conversions has only the padding of char(n) to undo, because the server converts a literal as it has converted the column.
-func (postgres) conversions(c *Column, value string) []string {
-	if trimmed := strings.TrimRight(value, " "); c.Kind == Text && trimmed != value {
-		return []string{trimmed}
-	}
-	return nil
-}
+// conversions has none, because the server converts a literal as it has converted the column.
+func (postgres) conversions(*Column, string) []string { return nil }
 
-// keyLiteral leaves the conversion to the server.
-func (postgres) keyLiteral(_ *Column, value string) (literal string, ok bool) {
-	return PostgreSQL.TextLiteral(value), true
+// keyLiteral rejects what the server could not convert to an integer or a UUID, because that would fail the statement of a whole page.
+func (postgres) keyLiteral(c *Column, value string) (literal string, ok bool) {
+	ok = c.Kind != UUID || uuidBytes(strings.Trim(value, "{}")) != nil
+	if c.Kind == Integer {
+		whole, fraction, _ := strings.Cut(strings.TrimSpace(value), ".")
+		value, ok = whole, decimalNumber.MatchString(whole) && strings.Trim(fraction, "0") == ""
+	}
+	return PostgreSQL.TextLiteral(value), ok
 }
 
 // Merged statements

@@ -215,7 +215,13 @@ func describeExpiry(t *testing.T, f File, encoded string) string {
 	must(t, err)
 	var rows []*HeldRow
 	for _, values := range [][]string{{"31", "61"}, {"32", "62"}} {
-		rowKey := strings.Join(values[:len(r.key)], ",")
+		key := slices.Clone(values[:len(r.key)])
+		for i, column := range r.key {
+			if f.Dialect == PostgreSQL && column.Kind == UUID {
+				key[i] = `"00000000-0000-0000-0000-0000000000` + key[i] + `"`
+			}
+		}
+		rowKey := strings.Join(key, ",")
 		if f.Dialect == PostgreSQL {
 			rowKey = "[" + rowKey + "]"
 		}

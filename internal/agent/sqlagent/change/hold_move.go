@@ -51,16 +51,20 @@ func (f File) PlanMove(held StoredHolds, readTable func(TableName) (*Table, erro
 		return nil, nil //nolint:nilnil // no move
 	}
 	old := r
-	table, column, err := f.locate(old, readTable)
+	found, rival, err := f.locate(old, readTable)
 	if err != nil {
 		return nil, err
 	}
-	stranded := &StrandedError{held: held, recipe: r}
+	table, stranded := found.table, &StrandedError{held: held, recipe: r}
 	if table != nil && table.Unusable == "" {
-		r.rename(table, column, f.Renames())
+		r.rename(table, found.column, f.Renames())
 		stranded.table, stranded.recipe = table, r
-		if stranded.cause, stranded.advice = old.ambiguousKey(table, f.Renames()); stranded.cause != "" {
-			stranded.IsAmbiguous = true
+		stranded.cause, stranded.advice = old.ambiguousKey(table, f.Renames())
+		if rival != "" {
+			stranded.cause = "renamed gives their column the name " + rival + ", but the file holds both"
+			stranded.advice = "hold only the new column until the holds have followed; before you reuse an old name, remove its entry"
+		}
+		if stranded.IsAmbiguous = stranded.cause != ""; stranded.IsAmbiguous {
 			return nil, stranded
 		}
 	}
@@ -91,27 +95,45 @@ func (f File) Renames() *Renames {
 	return f.Operations[0].Renames
 }
 
-// locate returns the present table and column of some holds. Among their successive names, it prefers the first on which the file
-// makes holds, because a migration may keep the old column, or reuse its name. Otherwise it takes the first that exists.
-func (f File) locate(r recipe, readTable func(TableName) (*Table, error)) (table *Table, column *Column, err error) {
+// place is a table, and perhaps its column, in which some holds may now belong.
+type place struct {
+	table  *Table
+	column *Column
+}
+
+// locate returns the present place of some holds, among their successive names. A migration may keep the old column, or reuse its
+// name, so it prefers a column on which the file makes holds. Otherwise it takes the first that exists.
+// rival is another column on which the file makes holds, if there is one.
+func (f File) locate(r recipe, readTable func(TableName) (*Table, error)) (found place, rival string, err error) {
+	var held []place
 	for _, name := range f.Renames().tableNames(r.tableName()) {
 		t, err := readTable(name)
 		if err != nil {
-			return nil, nil, err
+			return place{}, "", err
 		} else if t == nil {
 			continue
 		}
 		columns := t.existing(f.Renames().columnNames(r.tableName(), r.Column))
-		if at := slices.IndexFunc(columns, func(c *Column) bool { return f.MakesHoldsOn(t.target(c)) }); at >= 0 && t.Unusable == "" {
-			return t, columns[at], nil
+		for _, c := range columns {
+			if t.Unusable == "" && f.MakesHoldsOn(t.target(c)) {
+				held = append(held, place{t, c})
+			}
 		}
-		if table == nil || table.Unusable != "" { // a view may have the old name
-			if table, column = t, nil; len(columns) > 0 {
-				column = columns[0]
+		if found.table == nil || found.table.Unusable != "" { // a view may have the old name
+			if found = (place{table: t}); len(columns) > 0 {
+				found.column = columns[0]
 			}
 		}
 	}
-	return table, column, nil
+	if len(held) > 0 && (!f.IsProvisional || found.column == nil) {
+		found = held[0]
+	}
+	for _, other := range held[min(1, len(held)):] {
+		if target := other.table.target(other.column); target != held[0].table.target(held[0].column) {
+			rival = target
+		}
+	}
+	return found, rival, nil
 }
 
 func readWholeRecipe(encoded string) (r recipe, known bool) {
@@ -138,7 +160,7 @@ func (r *recipe) rename(t *Table, held *Column, renames *Renames) {
 		}
 		return renamed
 	}
-	r.Schema, r.Table, r.Key, r.Hex = t.heldSchema(), t.Name, all(r.Key), all(r.Hex)
+	r.Schema, r.Table, r.Key, r.Hex, r.Padded = t.heldSchema(), t.Name, all(r.Key), all(r.Hex), all(r.Padded)
 	if held != nil {
 		r.Column = held.Name
 	}

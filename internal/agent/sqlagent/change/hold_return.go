@@ -23,6 +23,7 @@ type recipe struct {
 	Version      string   `json:"version,omitempty"`
 	From         *string  `json:"from,omitempty"` // of a claim
 	NullsAreZero bool     `json:"nulls_are_zero,omitempty"`
+	Padded       []string `json:"padded,omitempty"` // the columns of row_key whose trailing spaces mean nothing
 }
 
 func (h holdWriter) recipe() string {
@@ -41,11 +42,14 @@ func (h holdWriter) recipe() string {
 }
 
 func (r *recipe) setKey(d Dialect, key []*Column) {
-	r.Key, r.Hex = nil, nil
+	r.Key, r.Hex, r.Padded = nil, nil, nil
 	for _, column := range key {
 		r.Key = append(r.Key, column.Name)
 		if d.encodesAsHex(column) {
 			r.Hex = append(r.Hex, column.Name)
+		}
+		if strings.HasPrefix(column.Type, "character(") { // PostgreSQL's char(n); a conversion to another type removes the spaces
+			r.Padded = append(r.Padded, column.Name)
 		}
 	}
 }
@@ -65,6 +69,7 @@ func (r *recipe) isValid() bool {
 func (h holdWriter) hasSameKey(stored string) string {
 	var r recipe
 	r.setKey(h.Dialect, h.rowKey)
+	r.Padded = nil // 0.8.0 does not store it
 	_, key, _ := strings.Cut(strings.TrimSuffix(r.encode(), "}"), `"column":"",`)
 	condition := "POSITION(" + h.TextLiteral(key) + " IN " + stored + ") > 0"
 	if r.Hex == nil && h.encodesAsHex(&Column{Kind: Text}) {
@@ -75,9 +80,9 @@ func (h holdWriter) hasSameKey(stored string) string {
 
 // Returner builds the statements that return the expired holds of one recipe. They have no placeholders.
 type Returner struct {
-	w   writer
-	key []*Column
-	hex []string // see recipe
+	w           writer
+	key         []*Column
+	hex, padded []string // see recipe
 }
 
 // NewReturner reads a recipe, and the table that it names. readTable returns nil if there is none.
@@ -107,7 +112,7 @@ func (d Dialect) NewReturner(encoded string, readTable func(TableName) (*Table, 
 	if ch.column, err = table.column(r.Column); err != nil {
 		return nil, err
 	}
-	returner := &Returner{w: writer{Dialect: d, change: ch}, hex: r.Hex}
+	returner := &Returner{w: writer{Dialect: d, change: ch}, hex: r.Hex, padded: r.Padded}
 	for _, name := range r.Key {
 		column, err := table.column(name)
 		if err != nil {
@@ -163,6 +168,9 @@ func (r *Returner) valuesOf(rowKey string) []string {
 		return nil
 	}
 	for i, column := range r.key {
+		if slices.Contains(r.padded, column.Name) {
+			values[i] = strings.TrimRight(values[i], " ")
+		}
 		if slices.Contains(r.hex, column.Name) {
 			decoded, err := hex.DecodeString(values[i])
 			if err != nil {
@@ -172,6 +180,16 @@ func (r *Returner) valuesOf(rowKey string) []string {
 		}
 	}
 	return values
+}
+
+const uuidLength = 16 // in bytes
+
+// uuidBytes returns nil unless the text is a UUID, with or without its hyphens.
+func uuidBytes(text string) []byte {
+	if id, err := hex.DecodeString(strings.ReplaceAll(text, "-", "")); err == nil && len(id) == uuidLength {
+		return id
+	}
+	return nil
 }
 
 // rowOf returns nil unless the values fit the present types of the key.
@@ -236,15 +254,25 @@ func (d Dialect) MayBeShort() string {
 	return "kind = " + d.TextLiteral(use.profile().keyword) + " AND recipe IS NOT NULL"
 }
 
-// FindShort returns a query for the fields of a Shortfall, of each row whose counter has less than all of the row's holds.
-// One statement reads both, so it needs no lock. FindShort returns "" unless the holds are those of a use.
+// FindShort returns a query for the fields of a Shortfall, of each row whose counter has less than Return would subtract.
+// It returns "" if Return subtracts nothing.
 func (r *Returner) FindShort(rows []*HeldRow) string {
+	rows = slices.DeleteFunc(slices.Clone(rows), func(row *HeldRow) bool { return row.amount.Sign() == 0 })
+	return r.findLess(rows, choose(rows, func(i int) string { return format(&rows[i].amount) }))
+}
+
+// FindShortOfAll is FindShort for all holds of the rows, which can be many. One statement reads both sides, so it needs no lock.
+func (r *Returner) FindShortOfAll(rows []*HeldRow) string {
+	h := holdWriter{writer: &r.w, rowKey: r.key}
+	return r.findLess(rows, h.totalHeld(use, h.hasSameKey("recipe")))
+}
+
+func (r *Returner) findLess(rows []*HeldRow, held string) string {
 	w := &r.w
 	if w.verb != use || len(rows) == 0 {
 		return ""
 	}
-	h := holdWriter{writer: w, rowKey: r.key}
-	found, held := "COALESCE("+w.quote(w.column.Name)+", 0)", h.totalHeld(use, h.hasSameKey("recipe"))
+	found := "COALESCE(" + w.quote(w.column.Name) + ", 0)"
 	return fmt.Sprintf("SELECT %s, %s, %s FROM %s%s AND %[2]s < %[3]s", w.subject(), found, held, w.qualified(w.table), r.whereAny(rows))
 }
 

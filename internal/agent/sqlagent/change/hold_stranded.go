@@ -1,6 +1,7 @@
 package change
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 )
@@ -17,7 +18,8 @@ func (f File) Concerns(op *Operation, e *StrandedError) bool {
 //
 // hasSameKey keeps a variant from the hold of another row, so a variant waits only if the name of a key column is ambiguous.
 func (f File) Endangers(op *Operation, e *StrandedError) bool {
-	return slices.ContainsFunc(op.changes, func(d *declaration) bool {
+	all := cmp.Or(op.base, op).changes // otherwise a client could make a hold that it cannot keep
+	return slices.ContainsFunc(all, func(d *declaration) bool {
 		return d.meetsHolds && f.mayBelong(e, d) || e.IsAmbiguous && op.IsVariant() && f.targetOf(d) == e.held.Target
 	})
 }
@@ -28,16 +30,25 @@ func (f File) mayBelong(e *StrandedError, d *declaration) bool {
 	if target == "" || target == e.held.Target {
 		return target != ""
 	}
-	// Even a column with unrelated names may have replaced a missing table's. There are two exceptions. The table of another service's
-	// holds may only be hidden from this role. And a claim that has had holds of its own is older than the migration, which would have
-	// disabled it.
-	isOlder := d.canBeHeld() && slices.Contains(f.HeldTargets, target)
-	mayHaveReplaced := e.held.AreOwn && !isOlder || t.Name == r.Table || strings.EqualFold(d.column, r.Column)
+	mayHaveReplaced := t.Name == r.Table || strings.EqualFold(d.column, r.Column) || f.isLikeClaim(e, d)
 	if e.table != nil {
 		column, err := e.table.column(r.Column)
 		mayHaveReplaced = t.is(e.table) && (err != nil || t.target(column) == target)
 	}
 	return mayHaveReplaced && f.makesHolds(func(other *declaration) bool { return other.keyword == r.Verb && f.targetOf(other) == target })
+}
+
+// isLikeClaim reports whether a held claim of the change's column may have made some holds, although its table and its column both have
+// other names. A claim that has had holds under its present names has not, because the migration would have disabled it.
+// And the table of another service's holds may only be hidden from this role.
+func (f File) isLikeClaim(e *StrandedError, d *declaration) bool {
+	var from constant
+	if e.recipe.From != nil {
+		from = constant{*e.recipe.From, true}
+	}
+	target := f.targetOf(d)
+	return e.held.AreOwn && !slices.Contains(f.HeldTargets, target) &&
+		f.makesHolds(func(other *declaration) bool { return other.meetsHolds && other.from == from && f.targetOf(other) == target })
 }
 
 // MakesHoldsOn reports whether the file makes holds on a column.
