@@ -16,7 +16,7 @@ func (f File) Concerns(op *Operation, e *StrandedError) bool {
 // Endangers reports whether the operation must wait for stranded holds. A claim would not delete those holds, and a free would
 // subtract what they have. After their repair, their expiry could then free what has been sold.
 //
-// hasSameKey keeps a variant from the hold of another row, so a variant waits only if the name of a key column is ambiguous.
+// hasSameKey keeps a variant from the hold of another row, so a variant waits for that only if the renames are ambiguous.
 func (f File) Endangers(op *Operation, e *StrandedError) bool {
 	all := cmp.Or(op.base, op).changes // otherwise a client could make a hold that it cannot keep
 	return slices.ContainsFunc(all, func(d *declaration) bool {
@@ -47,8 +47,9 @@ func (f File) isLikeClaim(e *StrandedError, d *declaration) bool {
 		from = constant{*e.recipe.From, true}
 	}
 	target := f.targetOf(d)
-	return e.held.AreOwn && !slices.Contains(f.HeldTargets, target) &&
-		f.makesHolds(func(other *declaration) bool { return other.meetsHolds && other.from == from && f.targetOf(other) == target })
+	return e.held.AreOwn && !slices.Contains(f.HeldTargets, target) && f.makesHolds(func(other *declaration) bool {
+		return other.meetsHolds && other.from == from && f.targetOf(other) == target
+	})
 }
 
 // MakesHoldsOn reports whether the file makes holds on a column.
