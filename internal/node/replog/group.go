@@ -237,6 +237,15 @@ func (g *group) watchLeadership() {
 	}
 }
 
+// recheckLeadership must follow a shutdown. The Raft library stops its leader before it changes its state, so watchLeadership may
+// have received the last notification while the state still said leader.
+func (g *group) recheckLeadership() {
+	select {
+	case g.notify <- false:
+	default: // a notification is still pending
+	}
+}
+
 // currentLeadership returns a consistent reading of state and term. The Raft library increases its term only while it is
 // not the leader, so if the term is the same before and after the state is read, the two belong together.
 func (g *group) currentLeadership() Leadership {

@@ -673,6 +673,7 @@ func (l *Log) shutDownGroups() <-chan struct{} {
 	for _, g := range l.groups {
 		if g.raft != nil {
 			futures = append(futures, g.raft.Shutdown())
+			g.recheckLeadership()
 		}
 	}
 	for _, g := range l.groups {
