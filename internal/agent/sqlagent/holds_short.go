@@ -105,13 +105,9 @@ func (p *pass) checkRows(ctx context.Context, due *dueRows) error {
 	if err != nil {
 		return err
 	}
-	rows, err := heldRows(r, due)
-	if err != nil {
-		return err
-	}
 	reading, cancel := context.WithTimeout(ctx, tableWait)
 	defer cancel()
-	query := r.FindShortOfAll(rows)
+	query := r.FindShortOfAll(fittingRows(r, due))
 	short, err := findShort(reading, p.table.DB, query) // usually none, which needs no transaction
 	if err != nil || len(short) == 0 {
 		return err
@@ -163,9 +159,15 @@ func (d deriver) findShortRows(ctx context.Context, due *dueRows) ([]change.Shor
 	if err != nil {
 		return nil, err
 	}
-	rows, err := heldRows(r, due)
-	if err != nil {
-		return nil, err
+	return findShort(ctx, d.facts.Holds.DB, r.FindShortOfAll(fittingRows(r, due)))
+}
+
+// fittingRows is heldRows without the keys that no longer fit the table. Expiry reports those keys.
+func fittingRows(r *change.Returner, due *dueRows) (rows []*change.HeldRow) {
+	for _, held := range due.rows {
+		if row, err := r.Row(held.key); err == nil {
+			rows = append(rows, row)
+		}
 	}
-	return findShort(ctx, d.facts.Holds.DB, r.FindShortOfAll(rows))
+	return rows
 }

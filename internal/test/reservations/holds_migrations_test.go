@@ -35,8 +35,10 @@ func holdsNoticeRecreatedCounter(t *testing.T, d *database) {
 	const file = "operations: {buy: {use: stock.allocated, by: id, max: 9, hold: 1h, example: {id: 3, amount: 1}}}"
 	d.exec("CREATE TABLE stock (id int PRIMARY KEY, allocated int NOT NULL)", "INSERT INTO stock VALUES (1, 0), (2, 0), (3, 0)")
 	in := d.start(file)
-	in.commits(buy("hold", "a", 1, 2), buy("hold", "b", 1, 1))
+	in.commits(buy("hold", "a", 1, 2), buy("hold", "b", 1, 1), buy("hold", "misfit", 3, 1))
 	in.stop()
+	// A key that fits no row must not hide the other rows.
+	d.exec("UPDATE " + d.holdTable() + " SET row_key = " + d.either(`'["legacy"]'`, "'legacy'") + " WHERE name = 'misfit'")
 	const add, drop = "ALTER TABLE stock ADD %s bigint NOT NULL DEFAULT 0", "ALTER TABLE stock DROP COLUMN allocated"
 	d.exec(fmt.Sprintf(add, "wider"), "UPDATE stock SET wider = allocated", drop, "ALTER TABLE stock RENAME COLUMN wider TO allocated")
 	d.expectNoProblem(file) // the values were copied
@@ -56,6 +58,7 @@ func holdsNoticeRecreatedCounter(t *testing.T, d *database) {
 		d.exec("UPDATE stock SET allocated = 3 WHERE id = 1", "DELETE FROM "+d.incidentTable()) // the documented repair
 		d.expectNoProblem(file)
 	}
+	d.exec("DELETE FROM " + d.holdTable() + " WHERE name = 'misfit'")
 	d.start(file)
 	d.age("true")
 	d.awaitHolds(0)
