@@ -31,10 +31,28 @@ type holdMover struct {
 	stranded atomic.Pointer[strandedHolds]
 
 	mu sync.Mutex
-	// A look reads all holds, so it is repeated before nextLook only if the tables or the file have changed.
-	tables     map[change.TableName]*change.Table
-	operations []*change.Operation
-	nextLook   time.Time
+	// A look reads all holds, so it is repeated before nextLook only if its input has changed.
+	input    lookInput
+	nextLook time.Time
+}
+
+// lookInput is the part of a file and the catalog that decides where holds move.
+type lookInput struct {
+	tables        map[change.TableName]*change.Table
+	renames       *change.Renames
+	heldColumns   []string
+	isProvisional bool
+}
+
+func lookInputOf(in *change.File) lookInput {
+	return lookInput{in.Tables, in.Renames(), in.HeldColumns(), in.IsProvisional}
+}
+
+// covers reports whether a look with this input makes every move that a look with the other would. It compares contents, because
+// a file that has a mistake is parsed again twice a second.
+func (l lookInput) covers(other lookInput) bool {
+	other.isProvisional = other.isProvisional && l.isProvisional
+	return reflect.DeepEqual(l, other)
 }
 
 // holdGroup is the holds that have one target and recipe.
@@ -123,10 +141,10 @@ func (m *holdMover) follow(ctx context.Context, d deriver, in *change.File) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	began := time.Now()
-	if began.Before(m.nextLook) && reflect.DeepEqual(m.tables, in.Tables) && slices.Equal(m.operations, in.Operations) {
+	if began.Before(m.nextLook) && m.input.covers(lookInputOf(in)) {
 		return
 	}
-	m.tables, m.operations, m.nextLook = in.Tables, in.Operations, began
+	m.input, m.nextLook = lookInputOf(in), began
 	for range maxMoves + 1 {
 		found, err := m.look(ctx, d, in)
 		if err != nil {
@@ -139,7 +157,7 @@ func (m *holdMover) follow(ctx context.Context, d deriver, in *change.File) {
 		if found.moved {
 			continue
 		}
-		if len(found.stranded) == 0 && !found.leftBehind && !in.IsProvisional {
+		if len(found.stranded) == 0 && !found.leftBehind {
 			m.nextLook = time.Now().Add(min(countPause*time.Since(began), dormantInterval))
 		}
 		return

@@ -131,7 +131,7 @@ func (p *pass) checkRows(ctx context.Context, due *dueRows) error {
 func (d deriver) reportShortCounters(ctx context.Context, file operationsFile, report *agent.OperationsReport) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	in := change.File{Dialect: d.dialect.ofChanges(), Operations: file.sources(), Tables: d.mover.tables}
+	in := change.File{Dialect: d.dialect.ofChanges(), Operations: file.sources(), Tables: d.mover.input.tables}
 	if !hasVariants(in.Operations) || in.Tables == nil { // there is no table of holds yet
 		return
 	}

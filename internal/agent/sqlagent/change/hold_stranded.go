@@ -52,10 +52,21 @@ func (f File) isLikeClaim(e *StrandedError, d *declaration) bool {
 	})
 }
 
-// MakesHoldsOn reports whether the file makes holds on a column.
-func (f File) MakesHoldsOn(target string) bool {
-	return f.makesHolds(func(d *declaration) bool { return f.targetOf(d) == target })
+// HeldColumns returns the targets on which the file makes holds.
+func (f File) HeldColumns() (targets []string) {
+	for _, op := range f.Operations {
+		if !op.MakesHolds() {
+			continue
+		}
+		for _, d := range op.changes {
+			targets = append(targets, f.targetOf(d))
+		}
+	}
+	return targets
 }
+
+// MakesHoldsOn reports whether the file makes holds on a column.
+func (f File) MakesHoldsOn(target string) bool { return slices.Contains(f.HeldColumns(), target) }
 
 func (f File) makesHolds(with func(*declaration) bool) bool {
 	return slices.ContainsFunc(f.Operations, func(op *Operation) bool { return op.MakesHolds() && slices.ContainsFunc(op.changes, with) })
