@@ -38,9 +38,9 @@ func (f File) mayBelong(e *StrandedError, d *declaration) bool {
 	return mayHaveReplaced && f.makesHolds(func(other *declaration) bool { return other.keyword == r.Verb && f.targetOf(other) == target })
 }
 
-// isLikeClaim reports whether a held claim of the change's column may have made some holds, although its table and its column both have
-// other names. A claim that has had holds under its present names has not, because the migration would have disabled it.
-// And the table of another service's holds may only be hidden from this role.
+// isLikeClaim reports whether the change's column may be that of stranded claim holds, with a new table name and a new column name.
+// It excludes two cases. A column that has had holds under its present name is another column, because such a rename disables .hold.
+// The holds of another service may only look stranded, because this role cannot see their table.
 func (f File) isLikeClaim(e *StrandedError, d *declaration) bool {
 	var from constant
 	if e.recipe.From != nil {
