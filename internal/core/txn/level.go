@@ -87,7 +87,10 @@ const (
 	// LevelBackupExtents adds where a restored backup ended, and the local commits that it lacks; see backup_extent.go.
 	LevelBackupExtents = LevelRefusalPositions
 
-	levelTop = LevelRefusalPositions // the highest in this source; a binary may support less, see Level
+	// LevelWoundKeys makes the key that a wound names independent of the order in which its victim took its locks.
+	LevelWoundKeys = 15
+
+	levelTop = LevelWoundKeys // the highest in this source; a binary may support less, see Level
 )
 
 // needs returns the lowest level at which a kind of record may be written.
