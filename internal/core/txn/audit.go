@@ -127,7 +127,7 @@ func (s *State) subject(a *Audit) []byte {
 			for i, instance := range v.Instances {
 				v.Instances[i] = instance.asRegistered()
 			}
-			return appendTraits(appendServiceWithBroker(nil, &v), &v)
+			return appendResponseRules(appendTraits(appendServiceWithBroker(nil, &v), &v), &v)
 		}
 	case DeedDrain, DeedUndrain, DeedRemove:
 		if m := s.members[a.Subject]; m != nil {

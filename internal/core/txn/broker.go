@@ -75,6 +75,7 @@ func (r *reader) putBroker() *Service {
 	v := r.urls(r.instance())
 	v.Broker = r.string()
 	r.traits(v)
+	r.responseRules(v)
 	return v
 }
 

@@ -487,12 +487,12 @@ func AppendForget(dst []byte, c Forget) []byte {
 
 // AppendPutService appends a PUT_SERVICE command. Apply sets Generation, the times and Draining.
 func AppendPutService(dst []byte, v *Service) []byte {
-	traits := v.traits()
+	fields := append(v.traits(), v.responseRules()...)
 	switch { // use the oldest kind that can hold v, so that older versions can read it
-	case v.Broker != "" || len(traits) > 0:
+	case v.Broker != "" || len(fields) > 0:
 		start := len(dst)
 		dst = str(appendURLs(appendInstance(append(dst, byte(kindPutBroker)), v), v), v.Broker)
-		return appendTail(dst, start, traits)
+		return appendTail(dst, start, fields)
 	case v.VoteURL != "" || v.BatchURL != "":
 		return appendURLs(appendInstance(append(dst, byte(kindPutURLs)), v), v)
 	case v.needsLevelInstances():

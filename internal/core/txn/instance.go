@@ -133,6 +133,7 @@ func (v *Service) setInstances(list []*Service) {
 	v.VoteURL = primary.VoteURL
 	v.BatchURL = primary.BatchURL
 	v.Zone = primary.Zone
+	v.RequireOutcome = primary.RequireOutcome
 	v.OwnWatermark = !slices.ContainsFunc(list, func(o *Service) bool { return !o.OwnWatermark })
 	v.Instance = ""
 	v.Instances = list

@@ -5,7 +5,7 @@ import "slices"
 // The traits of an instance are its zone, and whether it has its own watermark. No rule of Apply depends on them. Each
 // instance states its own, so an older instance neither inherits nor erases those of another.
 
-// traits returns the tagged fields of a PUT_SERVICE. Only kindPutBroker has them.
+// traits returns the traits as tagged fields of a PUT_SERVICE. Only kindPutBroker has such fields.
 func (v *Service) traits() (fields tail) {
 	if v.Zone != "" {
 		fields = append(fields, field{tagServiceZone, str(nil, v.Zone)})

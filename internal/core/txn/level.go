@@ -89,6 +89,8 @@ const (
 
 	// LevelWoundKeys makes the key that a wound names independent of the order in which its victim took its locks.
 	LevelWoundKeys = 15
+	// LevelResponseRules adds the rules by which an instance's responses count as a success; see response_rules.go.
+	LevelResponseRules = LevelWoundKeys
 
 	levelTop = LevelWoundKeys // the highest in this source; a binary may support less, see Level
 )

@@ -30,6 +30,7 @@ import (
 //	14  the verified runs and lost commits of services, and local commits
 //	15  the codes of refusals, the zones of members, and the traits of instances
 //	16  the positions of refusals, the extents of a backup, and the local commits that it lacks
+//	17  the response rules of instances
 //
 // Versions 1 and 2 are read but never written. Each later version is written until the log's level allows the
 // next, so that a member running the previous release can read the snapshot and hashes the same bytes.
@@ -50,11 +51,14 @@ const (
 	snapshotVersion14 = 14
 	snapshotVersion15 = 15
 	snapshotVersion16 = 16
+	snapshotVersion17 = 17
 )
 
 // snapshotVersion returns the version that is written at a level.
 func snapshotVersion(level uint32) byte {
 	switch {
+	case level >= LevelResponseRules:
+		return snapshotVersion17
 	case level >= LevelRefusalPositions:
 		return snapshotVersion16
 	case level >= LevelRefusalCodes:
@@ -135,6 +139,9 @@ func (s *State) appendHead(dst []byte, shared *sharedPayloads) []byte {
 			dst = appendRegistered(dst, v)
 		default:
 			dst = uv(str(appendService(dst, v), v.ExecuteURL), uint64(v.Partitions))
+		}
+		if s.level >= LevelResponseRules {
+			dst = appendResponseRules(dst, v)
 		}
 	}
 	names := make([]string, 0, len(s.served))
@@ -676,8 +683,10 @@ func (r *reader) registration(version byte) func() *Service {
 		return r.serviceWithVerification
 	case snapshotVersion15:
 		return r.serviceWithTraits
+	case snapshotVersion16:
+		return r.serviceWithUnknown
 	}
-	return r.serviceWithUnknown
+	return r.serviceWithResponseRules
 }
 
 func (s *State) restoreEnded(version byte, r *reader) *Txn {

@@ -33,6 +33,8 @@ const (
 	tagServiceOwnWatermark
 	tagAbortPosition
 	tagComparedUnknown
+	tagServiceRequireOutcome
+	tagServiceActionBodies
 )
 
 // tags has the record that each field belongs to, as in kindNames, and the level that it requires. Wrappers such
@@ -51,6 +53,9 @@ var tags = map[tag]struct {
 
 	tagServiceZone:         {"PUT_SERVICE", LevelInstanceTraits},
 	tagServiceOwnWatermark: {"PUT_SERVICE", LevelInstanceTraits},
+
+	tagServiceRequireOutcome: {"PUT_SERVICE", LevelResponseRules},
+	tagServiceActionBodies:   {"PUT_SERVICE", LevelResponseRules},
 }
 
 type field struct {

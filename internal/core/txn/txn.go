@@ -320,6 +320,9 @@ type Service struct {
 	// OwnWatermark is true if the instance applies a watermark only to the records of this service. In a service's own
 	// entry, it is true if all instances do.
 	OwnWatermark bool
+	// RequireOutcome is true if a response of the instance acknowledges a decision only if it states the outcome. A
+	// service's own entry has the value of the instance whose URLs it has.
+	RequireOutcome bool
 
 	// Apply sets the fields below.
 
@@ -355,6 +358,9 @@ type ServiceAction struct {
 	AnyBody    bool     // a successful status counts even if the body looks like an error
 
 	ValidateURL string // checks the payload of an after-commit action before the decision; may be empty
+
+	// These JSON objects describe the bodies of responses; see response_rules.go.
+	DoneBodies, RefusedBodies, UndoneBodies []string
 }
 
 // Action returns the service's action with the given name, or nil.
