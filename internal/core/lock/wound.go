@@ -3,6 +3,7 @@ package lock
 import (
 	"cmp"
 	"container/heap"
+	"iter"
 	"slices"
 
 	"github.com/assent-tx/assent/internal/fault/mutant"
@@ -72,6 +73,18 @@ func (t *Table) WoundWait() {
 		return
 	}
 	t.woundWait = true
+	t.checkAllWaiters()
+}
+
+// ResetChecks discards what NextCycle and NextWound have yet to examine, and has NextWound examine every waiting claim
+// instead. That also breaks every cycle. A snapshot does not store pending checks, so a caller that has put them off beyond
+// a possible snapshot must call ResetChecks before it resumes them. Wound-wait must be enabled.
+func (t *Table) ResetChecks() {
+	t.newWaiters, t.woundChecks = nil, nil
+	t.checkAllWaiters()
+}
+
+func (t *Table) checkAllWaiters() {
 	for _, owner := range t.sortedOwners() {
 		if c := t.claims[owner]; !c.granted() {
 			t.woundChecks.add(woundCheck{claim: c})
@@ -199,21 +212,41 @@ func (t *Table) Blocks(w Wait) bool {
 }
 
 // WoundOf returns the wait of an older claim that the owner blocks, if there is one. It picks the first by
-// node, and then by queue position.
-func (t *Table) WoundOf(owner txnid.ID) (Wait, bool) {
-	c := t.claims[owner]
-	if c == nil {
-		return Wait{}, false
+// key, and then by queue position.
+func (t *Table) WoundOf(owner txnid.ID) (first Wait, found bool) {
+	for w := range t.olderWaiters(owner) {
+		if !found || w.Key < first.Key {
+			first, found = w, true
+		}
 	}
-	for i := range c.parts() {
-		p := c.partAt(i)
-		for j := range p.slots {
-			if n := p.slots[j].node; n != nil {
-				if w, found := n.olderWaiter(c); found {
-					return w, true
+	return first, found
+}
+
+// WoundOfByStep is WoundOf for logs below txn.LevelWoundKeys. It picks the key that the owner requested first. A snapshot
+// does not store that order, so a restored table may pick another key.
+func (t *Table) WoundOfByStep(owner txnid.ID) (Wait, bool) {
+	for w := range t.olderWaiters(owner) {
+		return w, true
+	}
+	return Wait{}, false
+}
+
+// olderWaiters yields, for each of the owner's nodes, the first older waiter that the owner blocks there.
+func (t *Table) olderWaiters(owner txnid.ID) iter.Seq[Wait] {
+	return func(yield func(Wait) bool) {
+		c := t.claims[owner]
+		if c == nil {
+			return
+		}
+		for i := range c.parts() {
+			p := c.partAt(i)
+			for j := range p.slots {
+				if n := p.slots[j].node; n != nil {
+					if w, found := n.olderWaiter(c); found && !yield(w) {
+						return
+					}
 				}
 			}
 		}
 	}
-	return Wait{}, false
 }

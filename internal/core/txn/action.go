@@ -176,7 +176,7 @@ func (s *State) woundSpared(t *Txn) {
 	if t.Status != Active || !t.hasStartedAction() || !t.GivesWay() || s.salvaging {
 		return
 	}
-	if w, found := s.locks.WoundOf(t.ID); found {
+	if w, found := s.WoundOf(t.ID); found {
 		s.wound(w)
 		s.breakCycles()
 	}

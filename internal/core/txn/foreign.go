@@ -438,4 +438,9 @@ func DescribeWound(w lock.Wait) string {
 }
 
 // WoundOf returns the wait of one older transaction that is blocked by the claim of id, if there is one.
-func (s *State) WoundOf(id txnid.ID) (lock.Wait, bool) { return s.locks.WoundOf(id) }
+func (s *State) WoundOf(id txnid.ID) (lock.Wait, bool) {
+	if s.level < LevelWoundKeys || mutant.On("wound-names-key-by-step") {
+		return s.locks.WoundOfByStep(id)
+	}
+	return s.locks.WoundOf(id)
+}

@@ -87,8 +87,11 @@ const (
 	// LevelBackupExtents adds where a restored backup ended, and the local commits that it lacks; see backup_extent.go.
 	LevelBackupExtents = LevelRefusalPositions
 
-	// LevelWoundKeys makes the key that a wound names independent of the order in which its victim took its locks.
+	// LevelWoundKeys makes wounds independent of when a replica has loaded a snapshot. That concerns the key that a wound names
+	// (State.WoundOf), and the conflicts that arise during a pause (applyEndPause).
 	LevelWoundKeys = 15
+	// LevelGuessedLocks adds the lock mode XGuessed to snapshots; see reconcile_locks.go.
+	LevelGuessedLocks = LevelWoundKeys
 	// LevelResponseRules adds the rules by which an instance's responses count as a success; see response_rules.go.
 	LevelResponseRules = LevelWoundKeys
 

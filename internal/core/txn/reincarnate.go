@@ -201,6 +201,10 @@ func (s *State) RestartedMs() uint64 { return s.restartedMs }
 func AppendEndPause(dst []byte) []byte { return append(dst, byte(kindEndPause)) }
 
 func (s *State) applyEndPause() {
+	// Settlements during the pause have moved waiters. Only a replica that has loaded no snapshot since then knows which.
+	if s.paused && s.level >= LevelWoundKeys && !mutant.On("pause-keeps-lock-checks") {
+		s.locks.ResetChecks()
+	}
 	s.paused = false
 	s.restartTimeouts()
 	s.emit(Effect{Kind: EffectPauseEnded})

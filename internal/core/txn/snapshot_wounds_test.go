@@ -1,6 +1,10 @@
 package txn
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/assent-tx/assent/internal/protocol/reason"
+)
 
 // The oldest transaction waits for a saga, which is spared because it has started an action. When the saga then waits for
 // the youngest, it first wounds the youngest and then yields itself. A replica that has just loaded a snapshot must agree.
@@ -29,5 +33,66 @@ func TestSnapshotDoesNotChangeTheOrderOfWounds(t *testing.T) {
 	}
 	if leader.s.Hash() != follower.s.Hash() {
 		t.Errorf("the replicas differ:\n--- leader\n%s--- follower\n%s", leader.s, follower.s)
+	}
+}
+
+// lockStep is a step that takes exclusive locks.
+func lockStep(n int, step uint32, keys ...string) *Enlist {
+	return &Enlist{ID: testID(n), Step: step, Locks: exclusive(keys...)}
+}
+
+// withAction adds an action to a step, which makes its transaction a saga that is spared while it waits for nothing.
+func withAction(c *Enlist) *Enlist {
+	c.Branches = []EnlistBranch{{Service: "a", Generation: 1}}
+	c.Ops = []EnlistOp{{Payload: []byte("1"), Act: &Action{Name: "charge", Kind: Undoable, Now: true}}}
+	return c
+}
+
+// takeSteps opens the steps' transactions at the same time, so that the lower id is older, and applies the steps.
+func (c *clocked) takeSteps(steps ...*Enlist) {
+	for _, step := range steps {
+		c.apply(epochMs, openCommand(step.ID), AppendEnlist(nil, step))
+	}
+}
+
+// A saga takes c/1 before a/1, and an older transaction waits for each key. The saga is wounded when it has to wait itself.
+func TestSnapshotDoesNotChangeTheKeyOfAWound(t *testing.T) {
+	for level, want := range map[uint32]struct{ running, loaded string }{
+		LevelWoundKeys:     {"a", "a"},
+		LevelWoundKeys - 1: {"c", "a"}, // as released
+	} {
+		running := bootedShards(t, 1)[0]
+		running.s.level = level
+		running.takeSteps(lockStep(1, 1, "b/1"), withAction(lockStep(4, 1, "c/1")), lockStep(4, 2, "a/1"))
+		loaded := *running
+		loaded.s = backedUp(t, []*clocked{running})[0]
+		for replica, service := range map[*clocked]string{running: want.running, &loaded: want.loaded} {
+			replica.takeSteps(lockStep(2, 1, "c/1"), lockStep(3, 1, "a/1"), lockStep(4, 3, "b/1"))
+			if got := replica.s.Get(testID(4)).Abort; got == nil || got.Service != service {
+				t.Errorf("level %d: the saga's abort is %+v, want a wound at the service %s", level, got, service)
+			}
+		}
+	}
+}
+
+// During the pause, a settlement hands a/1 to t2. That closes a cycle: t2 now waits for t3 at a/2, and t3 for t2 at a/3.
+func TestSnapshotDuringAPauseDoesNotChangeTheVictims(t *testing.T) {
+	running := bootedShards(t, 1)[0]
+	running.takeSteps(withAction(lockStep(1, 1, "a/1")), lockStep(2, 1, "a/3"), lockStep(3, 1, "a/2"), lockStep(3, 2, "a/3"), lockStep(2, 2, "a/1", "a/2"))
+	running.apply(epochMs, AppendAbort(nil, AbortCmd{ID: testID(1), Reason: reason.Timeout}))
+	paused := secondIncarnation
+	paused.Pause = true
+	running.s = restoredFrom(t, backedUp(t, []*clocked{running}), paused)[0]
+	running.apply(epochMs, AppendSettle(nil, SettleCmd{ID: testID(1)}))
+
+	loaded := *running
+	loaded.s = backedUp(t, []*clocked{running})[0]
+	running.apply(epochMs, AppendEndPause(nil))
+	loaded.apply(epochMs, AppendEndPause(nil))
+	if running.s.Get(testID(3)).Abort == nil || running.s.Get(testID(2)).StepPending {
+		t.Fatalf("the cycle is not broken:\n%s", running.s)
+	}
+	if running.s.Hash() != loaded.s.Hash() {
+		t.Errorf("the replicas differ:\n--- running\n%s--- loaded\n%s", running.s, loaded.s)
 	}
 }
