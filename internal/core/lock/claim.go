@@ -133,7 +133,9 @@ func (c *claim) lacks(s *slot) (mode Mode, converts, needed bool) {
 		return mode, false, true
 	}
 	mode = Join(h.mode, mode)
-	return mode, true, mode != h.mode
+	// An intention lock from before a restore must not lead past the unknown locks of another owner.
+	guessed := h.node.holding.present&XGuessed.bit() != 0
+	return mode, true, mode != h.mode || guessed
 }
 
 // newPart creates the slots for a folded set.
@@ -154,7 +156,7 @@ func (p *part) check() error {
 			return errors.New("a node without a key")
 		case i > 0 && p.slots[i-1].key >= s.key:
 			return fmt.Errorf("%q does not sort before %q", p.slots[i-1].key, s.key)
-		case !s.mode.Valid():
+		case !s.mode.known():
 			return fmt.Errorf("%q has the unknown mode %d", s.key, s.mode)
 		}
 	}

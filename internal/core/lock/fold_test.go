@@ -38,11 +38,11 @@ func TestModeCompatibilityAndJoinMatchTheMatrix(t *testing.T) {
 }
 
 // covers reports whether strong grants everything that weak does. The order is IS < IX < SIX <
-// UIX < X, IS < S < UBefore < U < UIX, UBefore < SIX, and C < X.
+// UIX < X, IS < S < UBefore < U < UIX, UBefore < SIX, C < X, and XGuessed < X.
 func covers(strong, weak Mode) bool {
 	above := [modes][]Mode{
 		IS: {IX, S, SIX, X, UBefore, U, UIX}, IX: {SIX, X, UIX}, S: {SIX, X, UBefore, U, UIX}, SIX: {X, UIX},
-		UBefore: {SIX, X, U, UIX}, U: {X, UIX}, UIX: {X}, C: {X},
+		UBefore: {SIX, X, U, UIX}, U: {X, UIX}, UIX: {X}, C: {X}, XGuessed: {X},
 	}
 	return strong == weak || slices.Contains(above[weak], strong)
 }

@@ -18,6 +18,9 @@ type Mode uint8
 //
 // C (commute) is for changes that give the same state in any order, like Gray and Reuter's increment lock. It is
 // compatible only with itself, so it also excludes every lock on a descendant. Joined with any other mode it is X.
+//
+// XGuessed stands for unknown locks below a node, which a restore from a backup has lost. It is granted beside any holders,
+// because their locks did not conflict with the lost ones. It then blocks every other request like X. Only a restore takes it.
 const (
 	IS Mode = iota
 	IX
@@ -28,6 +31,7 @@ const (
 	U
 	UIX
 	C
+	XGuessed
 
 	modes = iota // at most 16, the width of a modeSet
 )
@@ -35,18 +39,20 @@ const (
 // modeSet is a bit mask of modes.
 type modeSet uint16
 
-// Valid reports whether m is a known mode.
-func (m Mode) Valid() bool { return m < modes }
+// Valid reports whether m is a mode that a record may request.
+func (m Mode) Valid() bool { return m.known() && m != XGuessed }
 
-// String returns the mode's conventional name. UBefore is shown as U.
+func (m Mode) known() bool { return m < modes }
+
+// String returns the mode's conventional name. UBefore is shown as U, and XGuessed as X.
 func (m Mode) String() string {
 	if m >= modes {
 		return "invalid"
 	}
-	return [modes]string{"IS", "IX", "S", "SIX", "X", "U", "U", "UIX", "C"}[m]
+	return [modes]string{"IS", "IX", "S", "SIX", "X", "U", "U", "UIX", "C", "X"}[m]
 }
 
-// ParseMode returns the mode with the given name, or false if there is none. It never returns UBefore.
+// ParseMode returns the mode with the given name, or false if there is none. It never returns UBefore or XGuessed.
 func ParseMode(name string) (Mode, bool) {
 	for m := range Mode(modes) {
 		if m != UBefore && m.String() == name {
@@ -75,7 +81,10 @@ var conflictsOf = [modes]modeSet{
 
 // conflicts returns the set of modes that block a request for m when another owner holds them.
 func (m Mode) conflicts() modeSet {
-	set := conflictsOf[m]
+	if m == XGuessed {
+		return 0
+	}
+	set := conflictsOf[m] | XGuessed.bit()
 	switch {
 	case mutant.On("lock-compat-s-x") && (m == S || m == X):
 		set &^= S.bit() | X.bit()
@@ -118,15 +127,16 @@ func (m Mode) yields() modeSet {
 func mutual(a, b Mode) bool { return a.yields()&b.bit() == 0 }
 
 var join = [modes][modes]Mode{
-	IS:      {IS, IX, S, SIX, X, UBefore, U, UIX, X},
-	IX:      {IX, IX, SIX, SIX, X, SIX, UIX, UIX, X},
-	S:       {S, SIX, S, SIX, X, UBefore, U, UIX, X},
-	SIX:     {SIX, SIX, SIX, SIX, X, SIX, UIX, UIX, X},
-	X:       {X, X, X, X, X, X, X, X, X},
-	UBefore: {UBefore, SIX, UBefore, SIX, X, UBefore, U, UIX, X},
-	U:       {U, UIX, U, UIX, X, U, U, UIX, X},
-	UIX:     {UIX, UIX, UIX, UIX, X, UIX, UIX, UIX, X},
-	C:       {X, X, X, X, X, X, X, X, C},
+	IS:       {IS, IX, S, SIX, X, UBefore, U, UIX, X, X},
+	IX:       {IX, IX, SIX, SIX, X, SIX, UIX, UIX, X, X},
+	S:        {S, SIX, S, SIX, X, UBefore, U, UIX, X, X},
+	SIX:      {SIX, SIX, SIX, SIX, X, SIX, UIX, UIX, X, X},
+	X:        {X, X, X, X, X, X, X, X, X, X},
+	UBefore:  {UBefore, SIX, UBefore, SIX, X, UBefore, U, UIX, X, X},
+	U:        {U, UIX, U, UIX, X, U, U, UIX, X, X},
+	UIX:      {UIX, UIX, UIX, UIX, X, UIX, UIX, UIX, X, X},
+	C:        {X, X, X, X, X, X, X, X, C, X},
+	XGuessed: {X, X, X, X, X, X, X, X, X, XGuessed},
 }
 
 // Join returns the weakest mode that grants everything that a and b grant. The join of UBefore and IX is SIX,
@@ -147,8 +157,8 @@ func (m Mode) intention() Mode {
 }
 
 // below returns the part of m that is still needed on a node whose ancestors are held in mode cover. S, SIX and
-// the update modes already grant reading all descendants, and X grants everything. An ancestor in mode C needs no
-// case: the intention lock for m, which is requested first, has turned it into X.
+// the update modes already grant reading all descendants, and X grants everything. An ancestor in mode C or XGuessed
+// needs no case: the intention lock for m, which is requested first, has turned it into X.
 func (m Mode) below(cover Mode) (rest Mode, needed bool) {
 	switch {
 	case cover == X:

@@ -16,16 +16,17 @@ import (
 // matrix is the textbook compatibility matrix, deliberately independent of the package's
 // tables. Rows are requested modes, and columns are held modes.
 const matrix = `
-    IS IX S  SIX X  U- U  UIX C
-IS  y  y  y  y   n  y  n  n   n
-IX  y  y  n  n   n  n  n  n   n
-S   y  n  y  n   n  n  n  n   n
-SIX y  n  n  n   n  n  n  n   n
-X   n  n  n  n   n  n  n  n   n
-U-  y  n  y  n   n  n  n  n   n
-U   y  n  y  n   n  n  n  n   n
-UIX y  n  n  n   n  n  n  n   n
-C   n  n  n  n   n  n  n  n   y`
+    IS IX S  SIX X  U- U  UIX C  X?
+IS  y  y  y  y   n  y  n  n   n  n
+IX  y  y  n  n   n  n  n  n   n  n
+S   y  n  y  n   n  n  n  n   n  n
+SIX y  n  n  n   n  n  n  n   n  n
+X   n  n  n  n   n  n  n  n   n  n
+U-  y  n  y  n   n  n  n  n   n  n
+U   y  n  y  n   n  n  n  n   n  n
+UIX y  n  n  n   n  n  n  n   n  n
+C   n  n  n  n   n  n  n  n   y  n
+X?  y  y  y  y   y  y  y  y   y  y`
 
 var together = func() (ok [modes][modes]bool) {
 	for i, line := range strings.Split(strings.TrimSpace(matrix), "\n")[1:] {

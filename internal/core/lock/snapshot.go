@@ -267,7 +267,7 @@ func (r *reader) slot(drafts []draft, key string) (*draft, slot) {
 	if r.err == nil && i >= uint64(len(drafts)) {
 		r.fail("a node names a claim that is not there")
 	}
-	if r.err == nil && !s.mode.Valid() {
+	if r.err == nil && !s.mode.known() {
 		r.fail("unknown mode")
 	}
 	if r.err != nil {

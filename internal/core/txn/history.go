@@ -137,7 +137,7 @@ func declaredMode(m lock.Mode) (declared lock.Mode, ok bool) {
 		return lock.U, true
 	case lock.X, lock.C:
 		return m, true
-	case lock.IS, lock.IX:
+	case lock.IS, lock.IX, lock.XGuessed:
 	}
 	return 0, false
 }

@@ -17,6 +17,10 @@ import (
 // Two homes can then name holders of one key, because one of them has missed a release. Fencing tokens show which
 // transaction held the key later: it has the greater token. That transaction gets the key. The earlier holder has
 // already released the key, and so has nothing left to protect there.
+//
+// A home records only the first keys of a transaction. If the lock shard lacks the claim too, the transaction takes the keys'
+// services in the mode XGuessed, beside their other holders. Waiting for mode X instead would not protect its keys: an older
+// transaction overtakes a waiter, a claim waits at only one service at a time, and a release cancels the wait.
 
 // A holding is what one transaction holds and awaits at one shard.
 type holding struct {
@@ -84,13 +88,14 @@ func (s *State) foreignHolding(t *Txn, part *Foreign) holding {
 		h.held, _ = s.locks.Needs(t.ID)
 		h.token = max(t.Token, claim.Token)
 	case t.KeysOmitted || t.Keys == "":
-		h.guessed = true
 		for _, service := range part.Services {
-			h.held = append(h.held, lock.Need{Key: service, Mode: lock.X})
+			h.held = append(h.held, lock.Need{Key: service, Mode: lock.XGuessed})
 		}
+		h.pending = part.outstanding()
 	default:
 		// Keys includes those of a step that was still waiting, or was when the transaction aborted.
 		h.guessed = t.StepPending || t.Interactive && t.Abort != nil
+		h.pending = part.outstanding()
 		// Keys that belong to another partition of the service do no harm here.
 		for key, mode := range t.Keys.All() {
 			if slices.Contains(part.Services, lock.Service(key)) {
@@ -102,6 +107,19 @@ func (s *State) foreignHolding(t *Txn, part *Foreign) holding {
 		h.token = 0
 	}
 	return h
+}
+
+// outstanding returns the locks for which the home still awaits a grant.
+func (f *Foreign) outstanding() []lock.Need {
+	if f.Granted {
+		return nil
+	}
+	return f.Needs
+}
+
+// guessedServices returns the locks of mode XGuessed among those that are held.
+func (h holding) guessedServices() []lock.Need {
+	return slices.DeleteFunc(slices.Clone(h.held), func(n lock.Need) bool { return n.Mode != lock.XGuessed })
 }
 
 // hasEarlierRequests reports whether a claim has been granted all requests of a part before the latest. claim may be nil.
@@ -123,6 +141,10 @@ func (s *State) replaceLocks(holdings []holding) {
 	if s.level >= levelWoundWait {
 		s.locks.WoundWait()
 	}
+	// A tail must be applied at its own level. PlanRestore rebuilds the locks of a salvaged backup again.
+	if !s.salvaging && slices.ContainsFunc(holdings, func(h holding) bool { return len(h.guessedServices()) > 0 }) {
+		s.applyLevel(min(Level, LevelGuessedLocks), &reader{}) // the table is empty, so this wounds no transaction
+	}
 	slices.SortStableFunc(holdings, func(a, b holding) int { return cmp.Compare(b.token, a.token) })
 	// An update lock admits no new reader, so the readers that preceded it must get in first.
 	for _, h := range holdings {
@@ -131,7 +153,13 @@ func (s *State) replaceLocks(holdings []holding) {
 	for i := range holdings {
 		h := &holdings[i]
 		if taken := s.takeFree(h.t, h.held, lock.U); h.guessed {
-			h.pending = taken
+			h.pending = append(taken, h.pending...)
+		}
+	}
+	// These locks block every later request, so they follow the other held locks, and precede the waiters.
+	for _, h := range holdings {
+		if services := h.guessedServices(); len(services) > 0 && !mutant.On("guessed-keys-are-free") {
+			s.locks.Extend(h.t.ID, h.t.AgeMs, lock.Fold(services))
 		}
 	}
 	// An older request goes first, as it would in a queue.

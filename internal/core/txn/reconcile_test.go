@@ -149,8 +149,8 @@ func TestHomeThatOmitsKeysLocksTheirService(t *testing.T) {
 	}
 
 	other := prepareWithLocksAt(logs[0], 2, 1, 10, "a/other")
-	if _, behind, _ := salvaged(t, logs)[1].Waiting(batch, 9); !slices.Equal(behind, []txnid.ID{other}) {
-		t.Errorf("it waits for %v, want %v, whose key it may never have had", behind, other)
+	if s := salvaged(t, logs)[1]; !s.HoldsLock(batch, "a") || !s.HoldsLock(other, "a/other") {
+		t.Errorf("the batch must hold the service, and the other transaction must keep its key:\n%s", s)
 	}
 }
 
