@@ -32,7 +32,7 @@ packages = $$($(GO) list -tags integration ./... | grep $(1) -E '$(2)')
 
 # These tests only compute, and the race detector makes them many times slower, so they run without
 # it. Some seeds of internal/test/sim/single also run with it, to show that shards share no memory.
-SIMULATIONS = /internal/test/(overload|sim/(actions|cluster|exhaust|keys|order|sessions|single|steady))$$
+SIMULATIONS = /internal/test/(overload|sim/(actions|cluster|exhaust|keys|order|records|sessions|single|steady))$$
 
 # The race detector covers these packages in the integration tier. The deep tier adds OTHER_RACES, which
 # start few goroutines or are expensive with it.
@@ -246,8 +246,8 @@ fmt: ## format as `make lint` wants it
 	$(GOLANGCI) fmt ./...
 
 # The simulators run one after the other, because each uses all CPUs. A failure does not stop the later ones.
-sim: ## SEEDS simulated coordinators, as many each with actions, order keys and idempotency keys, and CLUSTERS simulated clusters, from FIRST_SEED on; it prints one seed for each kind of failure
-	@failed=; for batch in single:$(SEEDS) actions:$(SEEDS) order:$(SEEDS) keys:$(SEEDS) cluster:$(CLUSTERS); do \
+sim: ## SEEDS simulated coordinators, as many each with actions, order keys, idempotency keys and fuzzed records, and CLUSTERS simulated clusters, from FIRST_SEED on; it prints one seed for each kind of failure
+	@failed=; for batch in single:$(SEEDS) actions:$(SEEDS) order:$(SEEDS) keys:$(SEEDS) records:$(SEEDS) cluster:$(CLUSTERS); do \
 		echo "== $${batch%:*}: $${batch#*:} seeds from $(or $(FIRST_SEED),0)"; \
 		$(GOTEST) ./internal/test/sim/$${batch%:*} -timeout 0 -v -run '^Test(Restore)?Seeds' \
 			-seed $(or $(FIRST_SEED),0) -seeds $${batch#*:} || failed="$$failed $${batch%:*}"; \

@@ -24,6 +24,8 @@ actions='internal/test/sim/actions|^TestSeeds$|-seeds=199'
 keys='internal/test/sim/keys|^TestSeeds$|-seeds=199'
 local_commit='internal/test/sim/order|^TestSeedsFollowTheLocalCommit$|-seeds=199'
 order='internal/test/sim/order|^TestSeeds$|-seeds=299'
+# The fuzzer finds some bugs in only one seed of a hundred. It stops at the first.
+records='internal/test/sim/records|^TestSeeds$|-seeds=2000'
 search='internal/test/sim/exhaust|^TestSearch$/^actions|'
 search_mark='internal/test/sim/exhaust|^TestSearch$/^local_commit$|'
 search_crash='internal/test/sim/exhaust|^TestSearch$/^local_crash$|'
@@ -192,6 +194,12 @@ one-phase-leaves-no-tombstone|$order
 one-phase-loses-messages     |$order
 restore-keeps-claims         |$search_skew
 snapshot-repeats-wound-checks|internal/core/txn|^TestSnapshotDoesNotChangeTheOrderOfWounds$|-rapid.nofailfile
+snapshot-repeats-wound-checks|$records
+snapshot-repeats-wound-checks|internal/test/sim/records|^TestLatestReleaseAppliesTheSameBytes$|-seeds=2000
+wound-names-key-by-step      |$records
+wound-names-key-by-step      |internal/core/txn|^TestSnapshotDoesNotChangeTheKeyOfAWound$|-rapid.nofailfile
+pause-keeps-lock-checks      |internal/core/txn|^TestSnapshotDuringAPauseDoesNotChangeTheVictims$|-rapid.nofailfile
+guessed-keys-are-free        |internal/core/txn|^TestOlderTransactionWaitsForGuessedKeys$|-rapid.nofailfile
 restored-claim-keeps-request |$search_skew
 restored-claim-is-releasing  |$search_skew
 restored-claim-is-releasing  |internal/core/txn|^TestRestoredClaimRespondsToItsHome$|-rapid.nofailfile

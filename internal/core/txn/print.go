@@ -40,7 +40,8 @@ func (s *State) String() string {
 		printTxn(&b, s.txns[id])
 	}
 	lists := [][]*Txn{
-		s.outboxOnly(), s.sagas.items[s.sagas.head:], s.done.items[s.done.head:], s.deferred[0].sorted(), s.deferred[1].sorted(),
+		byID(s.outboxOnly()).sorted(), s.sagas.items[s.sagas.head:], s.done.items[s.done.head:],
+		s.deferred[0].sorted(), s.deferred[1].sorted(),
 	}
 	for _, list := range lists {
 		for _, t := range list {

@@ -2,347 +2,29 @@ package txn
 
 import (
 	"fmt"
-	"slices"
 	"testing"
-
-	"pgregory.net/rapid"
 
 	"github.com/assent-tx/assent/internal/core/lock"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
-// history generates logs of mostly valid commands, and some invalid ones, over a few
-// transactions and services.
-type history struct {
-	t     *rapid.T
-	nowMs uint64
-	term  uint64
-	begun []Begin
+// LastKind, CheckForgetting and CheckFinal are for any_log_test.go. That file must be outside this package, because its
+// generator imports the package.
+const LastKind = byte(lastKind)
 
-	shards uint32
-	level  uint32 // of the log
-	points []hashedPoint
-}
-
-// hashedPoint is an applied VERIFY and the state hash at that point.
-type hashedPoint struct {
-	index uint64
-	sum   [32]byte
-}
-
-// hashed gives the hashes of an entry's captures to a state, as its driver does.
-func hashed(s *State, effects []Effect) (points []hashedPoint, err error) {
-	for i := range effects {
-		if e := &effects[i]; e.Kind == EffectVerify {
-			p := hashedPoint{e.Index, e.Capture.Hash()}
-			points = append(points, p)
-			if _, err := s.Hashed(p.index, p.sum); err != nil {
-				return nil, err
-			}
+// CheckForgetting checks that F never passes an id that is open or could still begin.
+func CheckForgetting(s *State, services []string, nowMs uint64) error {
+	for _, name := range services {
+		if err := neededBelow(s, name); err != nil {
+			return err
 		}
 	}
-	return points, nil
+	return boundedByF(s, nowMs)
 }
 
-func (h *history) pick(n int, what string) int { return rapid.IntRange(0, n-1).Draw(h.t, what) }
-
-func (h *history) id() txnid.ID {
-	if len(h.begun) > 0 && h.pick(8, "known") > 0 {
-		return h.begun[h.pick(len(h.begun), "which")].ID
-	}
-	return h.newID()
-}
-
-// newID usually returns a current id, and sometimes a past or future one.
-func (h *history) newID() txnid.ID {
-	at := int64(h.nowMs) + int64([]int{0, 0, 0, -3_000, -20_000, 50_000}[h.pick(6, "clock")])
-	return txnid.New(uint64(at), [10]byte{9: byte(h.pick(4, "random"))})
-}
-
-func (h *history) begin() *Begin {
-	c := Begin{ID: h.newID(), Digest: [32]byte{byte(h.pick(2, "body"))}, TimeoutMs: 1000}
-	if h.pick(4, "again") == 0 {
-		c.ID = h.id()
-	}
-	var needs []lock.Need
-	for i := range services {
-		if h.pick(2, "branch") == 0 && (i < len(services)-1 || len(c.Branches) > 0) {
-			continue
-		}
-		c.Branches = append(c.Branches, BeginBranch{Service: services[i], Generation: uint64(1 + h.pick(3, "generation")), Ops: [][]byte{{1}, {2}}[:1+h.pick(2, "ops")]})
-		if h.pick(3, "keys") > 0 {
-			needs = append(needs, lock.Need{Key: services[i] + []string{"", "/k", "/k/l", "/m"}[h.pick(4, "key")], Mode: []lock.Mode{lock.S, lock.X}[h.pick(2, "mode")]})
-		}
-	}
-	c.OnePhase = len(c.Branches) == 1 && h.pick(2, "one phase") == 0
-	c.Locks, c.Foreign = h.split(needs)
-	return &c
-}
-
-// split gives some of the keys to other shards, where there are any.
-func (h *history) split(needs []lock.Need) (here []lock.Need, foreign []LockPart) {
-	if h.shards == 1 {
-		return lock.Fold(needs), nil
-	}
-	partitions := uint32(h.pick(3, "partitions"))
-	for _, p := range SplitLocks(lock.Fold(needs), func(string) uint32 { return partitions }, h.shards) {
-		if p.Shard == 0 {
-			here = p.Needs
-		} else {
-			foreign = append(foreign, p)
-		}
-	}
-	return here, foreign
-}
-
-// spread appends a cross-shard lock command.
-func (h *history) spread(dst []byte) []byte {
-	shard, request := uint32(1+h.pick(int(h.shards)-1, "shard")), uint32(1+h.pick(3, "request"))
-	switch h.pick(6, "spread") {
-	case 0, 1:
-		return AppendLocked(dst, Locked{ID: h.id(), Shard: shard, Request: request, Token: uint64(h.pick(50, "token"))})
-	case 2:
-		return AppendYield(dst, Yield{ID: h.id(), Shard: shard, Request: request})
-	case 3:
-		return AppendDrainHere(dst, services[h.pick(len(services), "service")], uint64(1+h.pick(3, "generation")))
-	case 4:
-		c := ClaimCmd{ID: h.stranger(), AgeMs: h.nowMs - uint64(h.pick(3, "age")), Request: request}
-		c.Whole = c.ID[15]&1 == 0
-		needs := []lock.Need{{Key: services[h.pick(len(services), "service")] + []string{"", "/k", "/k/l", "/m"}[h.pick(4, "key")], Mode: []lock.Mode{lock.S, lock.X}[h.pick(2, "mode")]}}
-		c.Needs = lock.Fold(needs)
-		return AppendClaim(dst, &c)
-	}
-	c := Release{ID: h.stranger(), Token: uint64(h.pick(50, "token"))}
-	switch h.pick(3, "release") {
-	case 0:
-		c.Service = services[h.pick(len(services), "service")]
-	case 1:
-		c.Waiting = true
-	}
-	return AppendRelease(dst, c)
-}
-
-// stranger returns an id homed at another shard. Local ids differ from it in their first half.
-func (h *history) stranger() txnid.ID {
-	return txnid.New(epochMs, [10]byte{2: 1, 9: byte(h.pick(5, "stranger"))})
-}
-
-// step appends a command of an interactive transaction.
-func (h *history) step(dst []byte) []byte {
-	switch h.pick(4, "step") {
-	case 0:
-		c := Open{ID: h.newID(), TimeoutMs: 1000, IdleMs: 1000}
-		h.begun = append(h.begun, Begin{ID: c.ID})
-		return AppendOpen(dst, &c)
-	case 1:
-		return AppendSeal(dst, h.id())
-	}
-	b := h.begin()
-	c := Enlist{ID: h.id(), Step: uint32(1 + h.pick(4, "number")), Locks: b.Locks, Foreign: b.Foreign}
-	for i := range b.Branches {
-		c.Branches = append(c.Branches, EnlistBranch{Service: b.Branches[i].Service, Generation: b.Branches[i].Generation})
-		c.Ops = append(c.Ops, EnlistOp{Branch: uint32(i), Now: h.pick(2, "now") == 0, Payload: []byte{1}})
-	}
-	return AppendEnlist(dst, &c)
-}
-
-// member appends a membership or placement command.
-func (h *history) member(dst []byte) []byte {
-	id := func() string { return []string{"n1", "n2", "n3", "n4", ""}[h.pick(5, "member")] }
-	switch h.pick(6, "membership") {
-	case 4:
-		return AppendVerify(dst)
-	case 5:
-		if len(h.points) == 0 {
-			return dst
-		}
-		p := h.points[h.pick(len(h.points), "point")]
-		return AppendHash(dst, p.index, p.sum)
-	case 0:
-		return AppendRemoveMember(dst, id())
-	case 1:
-		c := Place{Shard: uint32(h.pick(int(h.shards)+1, "place"))}
-		for range h.pick(4, "voters") {
-			c.Voters = append(c.Voters, id())
-		}
-		return AppendPlace(dst, c)
-	case 3:
-		return AppendReplicas(dst, uint32(h.pick(MaxVoters+2, "replicas")))
-	}
-	return AppendPutMember(dst, &Member{ID: id(), Name: "n", Level: uint32(h.pick(int(Level)+2, "level")), Draining: h.pick(2, "draining") == 0})
-}
-
-var services = []string{"a", "a-b", "c"}
-
-func (h *history) command(dst []byte) []byte {
-	switch what := h.pick(10, "family"); {
-	case what < 3:
-		return h.step(dst)
-	case what < 6 && h.shards > 1:
-		return h.spread(dst)
-	}
-	if h.level >= levelMembers && h.pick(10, "members") == 0 {
-		return h.member(dst)
-	}
-	if h.level >= LevelSettle && h.pick(10, "settles") == 0 {
-		return AppendSettle(dst, SettleCmd{ID: h.id(), Branch: uint32(h.pick(4, "branch")), Committed: h.pick(2, "committed") == 0, Reason: "r"})
-	}
-	switch h.pick(20, "command") {
-	case 0, 1, 2, 3, 4:
-		c := h.begin()
-		h.begun = append(h.begun, *c)
-		return AppendBegin(dst, c)
-	case 5, 6, 7, 8:
-		if len(h.begun) == 0 {
-			return dst
-		}
-		b := &h.begun[h.pick(len(h.begun), "commit")]
-		c := Commit{ID: b.ID, Enlisted: uint32(len(b.Branches))}
-		for i := range b.Branches {
-			switch h.pick(12, "vote") {
-			case 0:
-			case 1, 2:
-				c.ReadOnly = append(c.ReadOnly, uint32(i))
-			default:
-				c.Yes = append(c.Yes, uint32(i))
-			}
-		}
-		return AppendCommit(dst, c)
-	case 9, 10:
-		why := []reason.Code{reason.VotedNo, reason.Timeout, reason.ClientRollback}[h.pick(3, "why")]
-		return AppendAbort(dst, AbortCmd{ID: h.id(), Reason: why, Message: "m", Refused: h.pick(3, "refused") == 0})
-	case 11, 12, 13, 14, 15:
-		fate := []Fate{FateDone, FateDone, FateDone, FateDone, FateHazardUnknown, FateHazardCommitted, FateHazardRolledBack, FateOpen, FateReadOnly}[h.pick(9, "fate")]
-		return AppendAck(dst, Ack{ID: h.id(), Branch: uint32(h.pick(4, "branch")), Fate: fate})
-	case 16, 17:
-		c := Forget{Count: uint32(h.pick(4, "count"))}
-		if h.pick(3, "by age") == 0 {
-			c.EndedBeforeMs = h.nowMs - 5_000
-		}
-		return AppendForget(dst, c)
-	case 18:
-		name := services[h.pick(len(services), "service")]
-		switch h.pick(3, "registry") {
-		case 0:
-			return AppendPutService(dst, &Service{Name: name, Isolated: h.pick(2, "isolated") == 0, Resources: []string{"r"}})
-		case 1:
-			return AppendDrainService(dst, name)
-		}
-		return AppendRemoveService(dst, name)
-	}
-	return AppendResolve(dst, h.id(), "note")
-}
-
-func (h *history) entry() (term uint64, entry []byte) {
-	h.nowMs += uint64([]int{0, 1, 1_000, 15_000}[h.pick(4, "passes")])
-	if h.level >= LevelClocks && h.pick(10, "clock jumps") == 0 {
-		h.nowMs += uint64([]int{0, 120_000, 7_200_000}[h.pick(3, "ahead")])
-		h.nowMs -= uint64([]int{0, 120_000, 7_200_000}[h.pick(3, "back")])
-	}
-	entry = make([]byte, HeaderBytes)
-	computed := h.term
-	switch h.pick(12, "term") {
-	case 0:
-		h.term++
-		computed = h.term
-		entry = AppendLead(entry, Lead{Node: "n"})
-	case 1:
-		computed--
-	}
-	PutHeader(entry, computed, h.nowMs)
-	for range h.pick(4, "commands") {
-		entry = h.command(entry)
-	}
-	return h.term, entry
-}
-
-// For any log, the invariants hold after every entry, and replay is deterministic, including
-// from a snapshot at any point. Decisions and ends are final. W and F never decrease, and F
-// never passes an id that is open or could still begin.
-func TestInvariantsHoldForAnyLog(t *testing.T) {
-	rapid.Check(t, func(rt *rapid.T) {
-		h := &history{t: rt, nowMs: epochMs + 100_000, term: 1, shards: uint32(1 + 2*rapid.IntRange(0, 1).Draw(rt, "more shards"))}
-		st, twin := New(0, h.shards), New(0, h.shards)
-		raise := rapid.IntRange(0, 40).Draw(rt, "level at")
-		if h.shards > 1 {
-			raise = 1 // from the first entry on
-		}
-		truncate := rapid.IntRange(1, 40).Draw(rt, "snapshot after")
-		decided := map[txnid.ID]bool{}
-		below := make([]txnid.ID, len(services))
-		for index := uint64(1); index <= 40; index++ {
-			term, entry := h.entry()
-			if int(index) == raise {
-				entry = AppendLevel(append([]byte(nil), entry[:HeaderBytes]...), Level)
-			}
-			w, f, members, logMs := st.Watermark(), st.Forgotten(), st.MembersVersion(), st.LogMs()
-			var effects []Effect
-			var points [2][]hashedPoint
-			for i, s := range []*State{st, twin} {
-				effects = effects[:0]
-				if err := s.Apply(index, term, entry, &effects); err != nil {
-					rt.Fatalf("entry %d: %v", index, err)
-				}
-				if err := s.Check(); err != nil {
-					rt.Fatalf("entry %d: %v", index, err)
-				}
-				var err error
-				if points[i], err = hashed(s, effects); err != nil {
-					rt.Fatalf("entry %d: %v", index, err)
-				}
-			}
-			if !slices.Equal(points[0], points[1]) {
-				rt.Fatalf("entry %d: two replicas hash %x and %x", index, points[0], points[1])
-			}
-			h.points = append(h.points, points[0]...)
-			if int(index) == truncate {
-				restored, err := Restore(0, h.shards, snapshotOf(twin))
-				if err != nil {
-					rt.Fatal(err)
-				}
-				twin = restored
-			}
-			if st.Hash() != twin.Hash() || st.String() != twin.String() {
-				rt.Fatalf("after entry %d, snapshot after %d:\n%s\n%s", index, truncate, st, twin)
-			}
-			if h.level = st.Level(); st.MembersVersion() < members || st.MembersVersion() != twin.MembersVersion() {
-				rt.Fatalf("members version from %d to %d", members, st.MembersVersion())
-			}
-			if st.LogMs() < logMs {
-				rt.Fatalf("log time from %d to %d", logMs, st.LogMs())
-			}
-			if st.Watermark() < w || st.Forgotten().Less(f) {
-				rt.Fatalf("W from %d to %d, F from %s to %s", w, st.Watermark(), f, st.Forgotten())
-			}
-			for i, name := range services {
-				if f := st.ForgottenAt(name); f.Less(below[i]) || f.Less(st.Forgotten()) || f != twin.ForgottenAt(name) {
-					rt.Fatalf("F at %s from %s to %s, %s after a snapshot, F is %s", name, below[i], f, twin.ForgottenAt(name), st.Forgotten())
-				} else {
-					below[i] = f
-				}
-				if err := neededBelow(st, name); err != nil {
-					rt.Fatal(err)
-				}
-			}
-			if f2 := twin.Forgotten(); f2 != st.Forgotten() {
-				rt.Fatalf("F is %s, and %s after a snapshot", st.Forgotten(), f2)
-			}
-			if err := final(st, decided); err != nil {
-				rt.Fatal(err)
-			}
-			if err := boundedByF(st, h.nowMs); err != nil {
-				rt.Fatal(err)
-			}
-			if _, err := Describe(entry); err != nil {
-				rt.Fatal(err)
-			}
-		}
-	})
-}
-
-// final checks that no decision is changed, and remembers new ones.
-func final(s *State, decided map[txnid.ID]bool) error {
+// CheckFinal checks that no decision is changed, and remembers new ones.
+func CheckFinal(s *State, decided map[txnid.ID]bool) error {
 	for id, t := range s.txns {
 		committed, known := decided[id]
 		switch {
@@ -363,7 +45,8 @@ func final(s *State, decided map[txnid.ID]bool) error {
 func neededBelow(s *State, service string) error {
 	f := s.ForgottenAt(service)
 	for _, id := range s.LiveIDs() {
-		if t := s.Get(id); id.Less(f) && (t.Interactive && t.Status == Active || s.mayCall(id, service)) {
+		// A transaction with a check can add only messages, which have a bound of their own.
+		if t := s.Get(id); id.Less(f) && (t.Interactive && t.Status == Active && t.CheckBranch() < 0 || s.mayCall(id, service)) {
 			return fmt.Errorf("%s may call %s, and is below its F %s", id, service, f)
 		}
 	}

@@ -9,6 +9,7 @@
 //	sessions  interactive transactions, over shards that crash independently
 //	cluster   the same clients over several nodes, with every shard replicated
 //	steady    hours of steady load during a prolonged fault
+//	records   no leader: drawn records, applied beside twins and beside the latest release
 //	exhaust   no randomness: every interleaving of events for small configurations
 //
 // Each seeded simulator embeds a World, which holds the virtual clock and event queue, the random number

@@ -6,6 +6,8 @@ import (
 	"runtime"
 	"runtime/debug"
 	"strings"
+
+	"github.com/assent-tx/assent/internal/core/txn"
 )
 
 // StartMs is the wall-clock time at the start of a run, in Unix milliseconds.
@@ -18,11 +20,13 @@ type World struct {
 	Dice
 	Met   Counters
 	Lines *Lines // nil disables logging
+
+	twins map[*txn.State]*Twins
 }
 
 // NewWorld returns the initial world for a seed.
 func NewWorld(seed, stream uint64, lines *Lines) World {
-	return World{Seed: seed, Dice: NewDice(seed, stream), Met: Counters{}, Lines: lines}
+	return World{Seed: seed, Dice: NewDice(seed, stream), Met: Counters{}, Lines: lines, twins: map[*txn.State]*Twins{}}
 }
 
 // Result is the outcome of one run.

@@ -113,7 +113,7 @@ func (l *wal) commit(data []byte) {
 	w := l.w
 	l.entries = append(l.entries, logged{l.term, data})
 	l.effects = l.effects[:0]
-	if err := l.tip.Apply(uint64(len(l.entries)), l.term, data, &l.effects); err != nil {
+	if err := w.ApplyTo(l.tip, uint64(len(l.entries)), l.term, data, &l.effects); err != nil {
 		w.Fail("entry %d: %v", len(l.entries), err)
 	}
 	if err := l.tip.Check(); err != nil {

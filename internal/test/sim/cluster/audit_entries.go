@@ -18,7 +18,7 @@ const hashEvery = 32
 func (g *group) durable(index uint64, e *rec) {
 	w := g.c.w
 	g.effects = g.effects[:0]
-	if err := g.oracle.Apply(index, e.term, e.data, &g.effects); err != nil {
+	if err := w.ApplyTo(g.oracle, index, e.term, e.data, &g.effects); err != nil {
 		w.Fail("shard %d: cannot apply the log: %v", g.shard, err)
 	}
 	if index%8 == 0 {

@@ -40,12 +40,7 @@ func (l *shardLog) elect() {
 	cfg.MaxEntryBytes = 1 + w.IntN(2)<<16 // with tiny entries, a failover can separate any two records
 	r := &replica{log: l, archived: w.IntN(len(l.forgotten) + 1), waiting: map[shard.Token]func(*shard.Reply){}}
 	r.Driver = sim.NewDriver(&w.World, sim.Host{Propose: r.propose, Reply: r.reply, Call: r.call})
-	var snapshot []byte
-	_ = l.state.Capture().Write(func(b []byte) error { // Write fails only if the callback does
-		snapshot = append(snapshot, b...)
-		return nil
-	})
-	r.Start(cfg, snapshot)
+	r.Start(cfg, sim.Snapshot(l.state))
 	l.leader, l.term = r, l.term+1
 	w.Line("shard %d: term %d", l.index, l.term)
 	r.archiveSoon()
@@ -90,7 +85,7 @@ func (r *replica) commit(entry []byte) {
 	w.Line("shard %d: %s", l.index, records)
 	index := l.state.Applied() + 1
 	var effects []txn.Effect
-	if err := cmp.Or(err, l.state.Apply(index, l.term, entry, &effects), r.Shard.Apply(r.Time(), index, l.term, entry)); err != nil {
+	if err := cmp.Or(err, w.ApplyTo(l.state, index, l.term, entry, &effects), r.Shard.Apply(r.Time(), index, l.term, entry)); err != nil {
 		w.Fail("shard %d: %v", l.index, err)
 	}
 	for _, e := range effects {

@@ -79,7 +79,7 @@ func (r *replica) commit(entry []byte) {
 	}
 	index := l.state.Applied() + 1
 	var effects []txn.Effect
-	if err := l.state.Apply(index, l.term, entry, &effects); err != nil {
+	if err := w.ApplyTo(l.state, index, l.term, entry, &effects); err != nil {
 		w.Fail("shard %d: %v", l.index, err)
 	}
 	if err := r.Shard.Apply(r.Time(), index, l.term, entry); err != nil {

@@ -176,7 +176,7 @@ func (c *coord) append(r record) {
 	w := c.w
 	c.log = append(c.log, r)
 	var effects []txn.Effect
-	if err := c.oracle.Apply(uint64(len(c.log)), r.term, r.entry, &effects); err != nil {
+	if err := w.ApplyTo(c.oracle, uint64(len(c.log)), r.term, r.entry, &effects); err != nil {
 		w.Fail("cannot apply the log: %v", err)
 	}
 	if err := c.oracle.Check(); err != nil {

@@ -73,7 +73,7 @@ func (h *home) commit(p *proposal) {
 	h.w.traceEntry(index, e.data)
 	h.audit.durable(index, &e, func() {
 		h.log.effects = h.log.effects[:0]
-		if err := h.log.oracle.Apply(index, e.term, e.data, &h.log.effects); err != nil {
+		if err := h.w.ApplyTo(h.log.oracle, index, e.term, e.data, &h.log.effects); err != nil {
 			h.w.Fail("the oracle cannot apply entry %d: %v", index, err)
 		}
 		h.hashed(h.log.oracle)

@@ -2,6 +2,7 @@ package steady
 
 import (
 	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/sim"
 )
@@ -18,6 +19,7 @@ type node struct {
 	applied   uint64
 	disk      []byte // holds a snapshot while the node is down
 	waiting   map[shard.Token]func(*shard.Reply)
+	reference *txn.State // applies the same entries as the shard; nil unless the seed uses twins
 }
 
 // appendUs is the time that an entry takes to become durable.
@@ -62,6 +64,12 @@ func (n *node) start() {
 	n.waiting = map[shard.Token]func(*shard.Reply){}
 	n.Start(n.config(), n.disk)
 	n.disk = nil
+	if n.w.UsesTwins() {
+		var err error
+		if n.reference, err = sim.Load(n.snapshot()); err != nil {
+			n.w.Fail("%v", err)
+		}
+	}
 	n.Step(&shard.Lead{Term: n.term})
 }
 
@@ -79,10 +87,7 @@ func (n *node) stop() {
 	}
 }
 
-func (n *node) snapshot() (b []byte) {
-	_ = n.Shard.State().Capture().Write(func(piece []byte) error { b = append(b, piece...); return nil }) // fails only if the callback does
-	return b
-}
+func (n *node) snapshot() []byte { return sim.Snapshot(n.Shard.State()) }
 
 // restart loses all state that is not in the log, including the messages that the process has yet to send.
 func (n *node) restart() {
@@ -135,6 +140,11 @@ func (n *node) propose(entry []byte) {
 		n.applied++
 		if err := n.Shard.Apply(n.Time(), n.applied, term, entry); err != nil {
 			n.w.Fail("%v", err)
+		}
+		if n.reference != nil {
+			if err := n.w.ApplyTo(n.reference, n.applied, term, entry, new([]txn.Effect)); err != nil {
+				n.w.Fail("%v", err)
+			}
 		}
 		n.Flush()
 	})

@@ -1,0 +1,103 @@
+package records
+
+import (
+	"hash/crc32"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/test/sim"
+)
+
+const (
+	shards = 2
+	// entriesPerPhase is how many entries each shard gets before the moment of a restore, and again after it.
+	entriesPerPhase = 40
+)
+
+var situations sim.Situations
+
+// The situations that the usual seeds must reach.
+var (
+	SagaWounded   = situations.New("a saga was wounded")
+	Deadlocked    = situations.New("a deadlock was broken")
+	ClaimWounded  = situations.New("a claim of another home was asked to yield")
+	GrantedPaused = situations.New("a paused shard granted a step its locks")
+)
+
+// world is one run. Its shards exchange no messages: each generator invents those of the other shard.
+type world struct {
+	sim.World
+	level uint32
+	logs  [shards]*Generator
+	// apply applies an entry to a log's state, and checks what the test is about.
+	apply func(g *Generator, index uint64, entry []byte, effects *[]txn.Effect) error
+}
+
+// Run runs one seed at the newest level, with twins.
+func Run(seed uint64, lines *sim.Lines) sim.Result {
+	w := &world{World: sim.NewWorld(seed, 0, lines), level: txn.Level}
+	var twins [shards]sim.Twins
+	w.apply = func(g *Generator, index uint64, entry []byte, effects *[]txn.Effect) error {
+		return twins[g.shard].Apply(g.State, index, g.Term, entry, effects)
+	}
+	return w.Run(w.run)
+}
+
+func (w *world) run() {
+	contentionPct := sim.Pick(w.Dice, 100, 100, 70, 20)
+	for i := range w.logs {
+		w.logs[i] = NewGenerator(uint32(i), shards, contentionPct, w.IntN)
+	}
+	w.phase()
+	if w.Chance(50) {
+		w.restore()
+	}
+	w.phase()
+}
+
+func (w *world) phase() {
+	for _, g := range w.logs {
+		w.commit(g, g.Lead(w.level))
+		for range entriesPerPhase {
+			w.commit(g, g.Next())
+		}
+	}
+}
+
+func (w *world) restore() {
+	change := txn.Reincarnation{Cluster: cluster, Incarnation: 2, Pause: w.Chance(70)}
+	w.Line("restore, paused: %t", change.Pause)
+	snapshots, err := txn.Reincarnate(change, sim.Snapshot(w.logs[0].State), sim.Snapshot(w.logs[1].State))
+	if err != nil {
+		w.Fail("restore: %v", err)
+	}
+	for i, g := range w.logs {
+		if g.State, err = sim.Load(snapshots[i]); err != nil {
+			w.Fail("restored shard %d: %v", i, err)
+		}
+	}
+}
+
+func (w *world) commit(g *Generator, entry []byte) {
+	if w.Lines != nil {
+		records, _ := txn.Describe(entry) // Apply reports any error
+		w.Line("shard %d: %s", g.shard, records)
+	}
+	w.Mix(uint64(crc32.ChecksumIEEE(entry)))
+	var effects []txn.Effect
+	if err := w.apply(g, g.State.Applied()+1, entry, &effects); err != nil {
+		w.Fail("shard %d: %v", g.shard, err)
+	}
+	g.NoteHashes(effects)
+	for _, e := range effects {
+		switch {
+		case e.Kind == txn.EffectWounded && e.Txn != nil && e.Txn.Undoable():
+			w.Hit(SagaWounded)
+		case e.Kind == txn.EffectDeadlock:
+			w.Hit(Deadlocked)
+		case e.Kind == txn.EffectGiveWay:
+			w.Hit(ClaimWounded)
+		case e.Kind == txn.EffectStepGranted && g.State.Paused():
+			w.Hit(GrantedPaused)
+		}
+	}
+}
