@@ -97,6 +97,7 @@ func TestSilentServiceAdviceFitsItsInstances(t *testing.T) {
 			w := calm()
 			w.silent(time.Hour)
 			w.a.Instances, w.a.Health.InDoubt, w.a.OpenTransactions = c.instances, open, open
+			w.a.Identity = "5c1f" // as an agent registers
 			ways := fmt.Sprint(NewCache(w).Get().Findings[0].Ways)
 			if strings.Contains(ways, "--config") != c.config || strings.Contains(ways, "new and old") != c.several {
 				t.Errorf("%s, %d open: advice = %s", name, open, ways)

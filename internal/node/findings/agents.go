@@ -130,11 +130,25 @@ func otherCoordinatorRemedies(where string) []Way {
 	}
 }
 
+// mayHaveAgent reports whether advice about agents can apply to a service. An agent registers the identity of its data
+// or the name of its broker, so a service with neither has no agent.
+func mayHaveAgent(v *wire.Service) bool { return v.Identity != "" || v.Broker != "" }
+
+// lacksAgent reports whether the named service is registered, and cannot have an agent.
+func (s *Snapshot) lacksAgent(service string) bool {
+	for i := range s.Services {
+		if v := &s.Services[i]; v.Name == service {
+			return !mayHaveAgent(v)
+		}
+	}
+	return false
+}
+
 // inNodeRemedies is for a service that may have lost its agent because a node was restarted without its configuration.
 // A registration does not say where its agent runs, but one inside a node listens on loopback by default.
 func inNodeRemedies(v *wire.Service) []Way {
 	onLoopback := func(instance wire.Instance) bool { return strings.Contains(instance.Address, "://127.0.0.1:") }
-	if !slices.ContainsFunc(v.Instances, onLoopback) {
+	if !mayHaveAgent(v) || !slices.ContainsFunc(v.Instances, onLoopback) {
 		return nil
 	}
 	return []Way{restartWithConfig}

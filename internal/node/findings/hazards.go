@@ -42,8 +42,11 @@ func (s *Snapshot) hazard(service string, list []*wire.Transaction) Finding {
 	}
 	remedy := Way{
 		Case:   "The data has not been checked",
-		Advice: "Make sure that it matches what was settled, then record what you found. " + discardFirst,
+		Advice: "Make sure that it matches what was settled, then record what you found.",
 		Action: Resolve,
+	}
+	if !s.lacksAgent(service) {
+		remedy.Advice += " " + discardFirst
 	}
 	first, differ, held := list[0], 0, false
 	var inDoubt []string // the Idempotency-Keys of actions whose outcome is not known

@@ -55,10 +55,13 @@ func heldCleanupRemedies(v *wire.Service) []Way {
 	if held.WaitsAt == "" || held.WaitsAt == v.Name || v.OwnWatermark {
 		return []Way{inspect}
 	}
+	advice := "A service without an SDK can register with own_watermark."
+	if mayHaveAgent(v) {
+		advice = "Upgrade the agent or SDK of all its instances, and remove those that have stopped. " + advice
+	}
 	return []Way{inspect, {
-		Case: v.Name + " should not wait for other services",
-		Advice: "Upgrade the agent or SDK of all its instances, and remove those that have stopped. " +
-			"A service without an SDK can register with own_watermark.",
+		Case:    v.Name + " should not wait for other services",
+		Advice:  advice,
 		Command: "assent service get " + v.Name, Action: ShowService, Target: v.Name,
 	}}
 }

@@ -111,7 +111,7 @@ func (s *Snapshot) instancesFailing(v *wire.Service) []Finding {
 			Command: "assent service get " + v.Name,
 		}
 	}
-	if needed && rm.Cause(f.Said) == "" {
+	if needed && mayHaveAgent(v) && rm.Cause(f.Said) == "" {
 		f.Ways = slices.Insert(f.Ways, 1, restartWithConfig)
 	}
 	if s.mayBeScaledToZero(v) {

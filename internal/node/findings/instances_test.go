@@ -60,7 +60,7 @@ func TestInstancesAreReportedSoonOnlyIfAnOrderOrAFailoverNeedsThem(t *testing.T)
 	} {
 		s := &Snapshot{At: now, Vitals: []wire.Vitals{{Answered: true}, {Answered: true}, {Answered: true}}}
 		s.Services = []wire.Service{{Instances: []wire.Instance{{Name: "a"}, {Name: "b"}, {Name: "c"}}}}
-		s.Services[0].Name = "bank"
+		s.Services[0].Name, s.Services[0].Identity = "bank", "5c1f"
 		for _, apply := range c.changes {
 			apply(s)
 		}

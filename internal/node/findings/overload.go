@@ -104,7 +104,7 @@ func (s *Snapshot) nameQueueing(f *Finding) {
 	}
 }
 
-var serviceDownRemedy = Way{Case: "A service is down", Advice: "Start or repair it, or its agent. Less load would not help."}
+var serviceDownRemedy = Way{Case: "A service is down", Advice: "Start or repair it. Less load would not help."}
 
 func describeOverload(o *wire.Overload, node string) (what string, remedy Way) {
 	switch flow.Cause(o.Cause) {

@@ -235,8 +235,10 @@ func (s *Snapshot) failing(kind Kind, v *wire.Service, w *waits) Finding {
 		f.Ways = append(f.Ways, Way{Case: "Undecided transactions cannot wait", Advice: "Roll them back.", Command: "assent txn rollback ID"})
 	}
 	if h.InDoubt+h.Outbox > 0 || slices.ContainsFunc(preparing.Transactions, awaitsOnePhase) {
-		advice := "Settle its unfinished branches manually. This releases their locks. " +
-			wire.SettledReservationAdvice("ID/BRANCH", "--commit") + " (after an abort, use --rollback)."
+		advice := "Settle its unfinished branches manually. This releases their locks."
+		if mayHaveAgent(v) {
+			advice += " " + wire.SettledReservationAdvice("ID/BRANCH", "--commit") + " (after an abort, use --rollback)."
+		}
 		f.Ways = append(f.Ways, settleRemedy(name, "It is permanently gone", advice))
 	}
 	return f
@@ -267,8 +269,11 @@ func (s *Snapshot) unfinishedBranches(kind Kind, v *wire.Service, w *waits) Find
 			transactions(h.InDoubt, "is", "are", "decided, but not finished at "+name+".",
 				Filter{List: Transactions, Service: name, State: "in_doubt"}),
 		}
-		f.Ways = append(f.Ways, forceSettleRemedy(name,
-			"It will never succeed", "Correct its data manually, then settle the branch. This releases its locks. "+discardFirst))
+		advice := "Correct its data manually, then settle the branch. This releases its locks."
+		if mayHaveAgent(v) {
+			advice += " " + discardFirst
+		}
+		f.Ways = append(f.Ways, forceSettleRemedy(name, "It will never succeed", advice))
 		if branch := s.stuck[name]; branch != "" {
 			f.Ways = reservationRemedies(name, branch)
 		}

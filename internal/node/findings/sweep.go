@@ -82,7 +82,7 @@ func (s *Snapshot) sweepFindings() (all []Finding) {
 		}
 	}
 	for _, service := range slices.Sorted(maps.Keys(orphaned)) {
-		all = append(all, orphans(service, orphaned[service]))
+		all = append(all, s.orphans(service, orphaned[service]))
 	}
 	for _, service := range slices.Sorted(maps.Keys(unread)) {
 		if e := unread[service]; s.At.Sub(e.Since) >= sweepFailureAge {
@@ -101,7 +101,7 @@ func (s *Snapshot) sweepFindings() (all []Finding) {
 	return all
 }
 
-func orphans(service string, v *wire.Vitals) Finding {
+func (s *Snapshot) orphans(service string, v *wire.Vitals) Finding {
 	n := v.OrphanCounts[service]
 	f := Finding{
 		Kind: Orphan, Severity: Critical, Subject: service, Outlook: "They stay prepared until you commit them or roll them back.",
@@ -142,11 +142,14 @@ func orphans(service string, v *wire.Vitals) Finding {
 	if n > named {
 		f.Affected = append(f.Affected, Affected{Text: fmt.Sprintf("The service's in-doubt listing has %d more.", n-named)})
 	}
-	f.Ways = append(f.Ways, Way{
-		Case: "You have to end one directly in its database", Command: "assent agent finish --kind KIND --dsn-file FILE --dsn-ca FILE",
-		Advice: "Run this with the agent's own files, and without --dsn-ca if the agent has none. It lists the prepared branches. " +
-			"Add --commit ID/BRANCH or --rollback ID/BRANCH to finish one.",
-	}, wakeRemedy(service, "You have finished them", "Sweep the service again."))
+	if !s.lacksAgent(service) {
+		f.Ways = append(f.Ways, Way{
+			Case: "You have to end one directly in its database", Command: "assent agent finish --kind KIND --dsn-file FILE --dsn-ca FILE",
+			Advice: "Run this with the agent's own files, and without --dsn-ca if the agent has none. It lists the prepared branches. " +
+				"Add --commit ID/BRANCH or --rollback ID/BRANCH to finish one.",
+		})
+	}
+	f.Ways = append(f.Ways, wakeRemedy(service, "You have finished them", "Sweep the service again."))
 	return f
 }
 
