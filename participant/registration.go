@@ -46,6 +46,10 @@ type Registration struct {
 	// declares it. It is omitted while the coordinator is too old to support it.
 	OwnWatermark bool `json:"own_watermark,omitempty"`
 
+	// RequireOutcome makes a 2xx acknowledge a commit or rollback only if its body states the outcome. Set it if you have
+	// written the HTTP handlers yourself. A coordinator that is too old for it rejects the registration.
+	RequireOutcome bool `json:"require_outcome,omitempty"`
+
 	// Operations declares the service's operations by the "op" of their payloads, so that the coordinator
 	// derives their lock keys.
 	Operations map[string]Declaration `json:"operations,omitempty"`
@@ -108,6 +112,12 @@ type ActionEndpoints struct {
 	Undone  []int `json:"undone,omitempty"`   // further statuses that end an undo, such as that of "already refunded"
 	Retry   []int `json:"retry,omitempty"`    // statuses that are never a refusal, even 422
 	AnyBody bool  `json:"any_body,omitempty"` // a success counts even if its body is an HTML page or a JSON error
+
+	// These describe the bodies of 2xx responses by their members, such as {"code": 0}. Once do or undo has a description
+	// of its success, any other 2xx that is not a refusal is retried. A coordinator that is too old rejects them.
+	DoneBodies    []map[string]any `json:"done_bodies,omitempty"`
+	RefusedBodies []map[string]any `json:"refused_bodies,omitempty"`
+	UndoneBodies  []map[string]any `json:"undone_bodies,omitempty"`
 
 	// Params and Locks are as in a Declaration. Only an action with an Undo may have them.
 	Params map[string]string `json:"params,omitempty"`

@@ -12,6 +12,8 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/go-json-experiment/json/jsontext"
+
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -29,6 +31,9 @@ type actionFlags struct {
 	Retry         []string `group:"actions" sep:"none" placeholder:"ACTION=STATUS,..." help:"HTTP statuses that are retried and never count as a refusal, even 422."`
 	Done          []string `group:"actions" sep:"none" placeholder:"ACTION=STATUS,..." help:"HTTP statuses that mean success (default: 2xx except 202)."`
 	Undone        []string `group:"actions" sep:"none" placeholder:"ACTION=STATUS,..." help:"HTTP statuses that complete the undo, in addition to 2xx, such as 409 for \"already refunded\"."`
+	DoneBody      []string `group:"actions" sep:"none" placeholder:"ACTION=JSON" help:"Members of a 2xx body that mean success, as a JSON object; repeat the flag for alternatives. Any other 2xx is then retried, unless it is a refusal."`
+	RefusedBody   []string `group:"actions" sep:"none" placeholder:"ACTION=JSON" help:"Members of a 2xx body that mean the action is refused; repeat the flag for alternatives."`
+	UndoneBody    []string `group:"actions" sep:"none" placeholder:"ACTION=JSON" help:"Members of a 2xx body that complete the undo; repeat the flag for alternatives. Any other 2xx is then retried."`
 	AnyBody       []string `group:"actions" placeholder:"ACTION" help:"Accept a successful status even if the body is an HTML page or a JSON error."`
 	Credential    []string `group:"actions" sep:"none" placeholder:"ACTION=NAME" help:"Send the headers of this credential (see assent serve --credential) with calls of the action."`
 	ActionTimeout []string `group:"actions" sep:"none" placeholder:"ACTION=D" help:"Timeout for one attempt of the action (default: --prepare-timeout)."`
@@ -51,6 +56,9 @@ func (f *actionFlags) actions() (map[string]rest.Action, error) {
 		{"--retry", "STATUS", f.Retry, func(a *rest.Action, v string) error { return setStatuses(&a.Retry, v) }},
 		{"--done", "STATUS", f.Done, func(a *rest.Action, v string) error { return setStatuses(&a.Done, v) }},
 		{"--undone", "STATUS", f.Undone, func(a *rest.Action, v string) error { return setStatuses(&a.Undone, v) }},
+		{"--done-body", "JSON", f.DoneBody, func(a *rest.Action, v string) error { return addBodies(&a.DoneBodies, v) }},
+		{"--refused-body", "JSON", f.RefusedBody, func(a *rest.Action, v string) error { return addBodies(&a.RefusedBodies, v) }},
+		{"--undone-body", "JSON", f.UndoneBody, func(a *rest.Action, v string) error { return addBodies(&a.UndoneBodies, v) }},
 		{"--action-timeout", "DURATION", f.ActionTimeout, setTimeout},
 	} {
 		seen := map[string]bool{}
@@ -61,7 +69,7 @@ func (f *actionFlags) actions() (map[string]rest.Action, error) {
 			switch {
 			case name == "" || value == "":
 				return nil, fmt.Errorf("%s %s: expected ACTION=%s", flag.name, text, flag.form)
-			case seen[name]:
+			case seen[name] && flag.form != "JSON": // descriptions of bodies add up
 				return nil, fmt.Errorf("%s names %q twice: specify it once for each action", flag.name, name)
 			case !known && flag.name != "--action":
 				return nil, fmt.Errorf("%s: no --action is named %q", flag.name, name)
@@ -109,6 +117,19 @@ func setStatuses(statuses *[]uint32, list string) error {
 	return nil
 }
 
+// addBodies reads the description of a body, or a list of them as the API shows it.
+func addBodies(descriptions *[]jsontext.Value, text string) error {
+	if !strings.HasPrefix(text, "[") {
+		text = "[" + text + "]"
+	}
+	var list []jsontext.Value
+	if rest.Decode([]byte(text), &list) != nil || len(list) == 0 {
+		return errors.New(`expected a JSON object, quoted for the shell, such as '{"code":0}'`)
+	}
+	*descriptions = append(*descriptions, list...)
+	return nil
+}
+
 func setTimeout(a *rest.Action, text string) error {
 	d, err := input.Duration(text)
 	a.Timeout = rest.NonZero(d)
@@ -139,6 +160,14 @@ func actionsText(out io.Writer, s *rest.Service) {
 		}{{"refused on", a.Refused}, {"retried on", a.Retry}, {"done on", a.Done}, {"undone on", a.Undone}} {
 			if len(rule.statuses) > 0 {
 				notes = append(notes, fmt.Sprint(rule.label, " ", rule.statuses))
+			}
+		}
+		for _, rule := range []struct {
+			label  string
+			bodies []jsontext.Value
+		}{{"refused on", a.RefusedBodies}, {"done on", a.DoneBodies}, {"undone on", a.UndoneBodies}} {
+			for _, body := range rule.bodies {
+				notes = append(notes, rule.label+" "+string(body))
 			}
 		}
 		if a.AnyBody {

@@ -12,8 +12,8 @@ import (
 	"github.com/assent-tx/assent/internal/config"
 )
 
-// verbatimFlags take payloads, lock keys, search text, notes and DSNs, in which every character counts.
-var verbatimFlags = []string{"op", "after-commit", "check", "lock", "shared", "update", "key", "idempotency-key", "order", "reason", "note", "tables", "dsn", "by-hand", "outbox", "text"}
+// verbatimFlags take JSON, lock keys, search text, notes and DSNs, in which every character counts.
+var verbatimFlags = []string{"op", "after-commit", "check", "lock", "shared", "update", "key", "idempotency-key", "order", "reason", "note", "tables", "dsn", "by-hand", "outbox", "text", "done-body", "refused-body", "undone-body"}
 
 // spellings returns a value for a flag, and the same value as a person might type it.
 func spellings(v *kong.Value) (plain, asTyped string) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -61,16 +62,19 @@ type servicePutCmd struct {
 
 	OwnWatermark bool `help:"The service applies forgotten_below only to its own records, so that need not wait for other services."`
 
+	RequireOutcome bool `help:"Accept a 2xx to a commit or rollback only if its body states the outcome. Recommended for a service without an SDK."`
+
 	actionFlags
 }
 
 // Help is shown by --help.
 func (*servicePutCmd) Help() string {
-	return `  assent service put bank-a --base http://127.0.0.1:7081
+	return `  assent service put bank-a --base http://127.0.0.1:7081 --require-outcome
   assent service put bank-b --prepare http://b/p --commit http://b/c --rollback http://b/r --max-in-flight 64
   assent service put bank-c --base http://c/assent --execute http://c/assent/execute --in-doubt http://c/assent/in-doubt
   assent service put hotel --action book=http://h/book --undo book=http://h/cancel --action mail=http://h/mail
   assent service put mail --action send=http://m/send --done send=200,202 --validate send=http://m/check
+  assent service put sms --action send=http://s/send --done-body 'send={"code":0}'
   assent service put bank-d --base http://d1/assent --instance d1 --operations operations.yaml
 
 A service prepares operations, has actions, or both. The file for --operations looks like this:
@@ -103,7 +107,7 @@ func (c *servicePutCmd) Run(ctx context.Context, std *streams) error {
 			Batch:    c.Batch,
 		},
 		Capabilities: c.Capability, Resources: c.Resource, Isolation: c.Isolation, RequireKeys: c.RequireKeys, LockPartitions: c.LockPartitions,
-		Instance: c.Instance, Exclusive: c.Exclusive, Zone: c.Zone, OwnWatermark: c.OwnWatermark,
+		Instance: c.Instance, Exclusive: c.Exclusive, Zone: c.Zone, OwnWatermark: c.OwnWatermark, RequireOutcome: c.RequireOutcome,
 		Limits: rest.ServiceLimits{
 			PrepareTimeout: rest.NonZero(c.PrepareTimeout),
 			FinishTimeout:  rest.NonZero(c.FinishTimeout),
@@ -136,8 +140,18 @@ func (c *servicePutCmd) Run(ctx context.Context, std *streams) error {
 	if err != nil {
 		return err
 	}
-	return show(&c.clientFlags, std.out, response, serviceText)
+	return show(&c.clientFlags, std.out, response, func(out io.Writer, s *rest.Service) {
+		serviceText(out, s)
+		if prepares && !c.RequireOutcome && s.Identity == "" { // SDKs and agents have an identity, and never fail with a 200
+			fmt.Fprint(out, requireOutcomeAdvice)
+		}
+	})
 }
+
+const requireOutcomeAdvice = `
+Recommended: add --require-outcome, once the service responds to a commit with {"outcome":"committed"} and to a
+rollback with {"outcome":"rolled_back"}. Without that flag, an error with status 200 can count as a commit.
+`
 
 type serviceGetCmd struct {
 	clientFlags
@@ -155,15 +169,24 @@ func (c *serviceGetCmd) Run(ctx context.Context, std *streams) error {
 
 type serviceListCmd struct {
 	clientFlags
+	Resource string `placeholder:"NAME" help:"List only the services that have registered this resource."`
 }
 
 // Run lists the services.
 func (c *serviceListCmd) Run(ctx context.Context, std *streams) error {
-	response, err := c.client().do(ctx, http.MethodGet, "/v1/services", nil)
+	path := "/v1/services"
+	if c.Resource != "" {
+		path += "?resource=" + url.QueryEscape(c.Resource)
+	}
+	response, err := c.client().do(ctx, http.MethodGet, path, nil)
 	if err != nil {
 		return err
 	}
 	return show(&c.clientFlags, std.out, response, func(out io.Writer, list *rest.ServiceList) {
+		if len(list.Services) == 0 && c.Resource != "" {
+			fmt.Fprintf(out, "no service has registered the resource %q\n", c.Resource)
+			return
+		}
 		if len(list.Services) == 0 {
 			fmt.Fprintln(out, "no services; register one with: assent service put NAME --base URL")
 			return
@@ -232,6 +255,9 @@ func serviceText(out io.Writer, s *rest.Service) {
 	}
 	row(w, "STATE", state)
 	row(w, "HEALTH", healthText(s))
+	for _, warning := range s.Warnings {
+		row(w, "WARNING", warning)
+	}
 	if h := &s.Health; h.InFlight+h.Waiting > 0 {
 		calls := fmt.Sprintf("%d in flight, %d waiting", h.InFlight, h.Waiting)
 		if !h.RetryAt.IsZero() {
@@ -253,6 +279,7 @@ func serviceText(out io.Writer, s *rest.Service) {
 		optional(w, "IN DOUBT", s.HTTP.InDoubt)
 		optional(w, "VOTE", s.HTTP.Vote)
 		optional(w, "BATCH", s.HTTP.Batch)
+		optional(w, "REQUIRE OUTCOME", requireOutcomeText(s))
 	}
 	optional(w, "RESOURCES", strings.Join(s.Resources, ", "))
 	row(w, "CAPABILITIES", strings.Join(s.Capabilities, ", "))

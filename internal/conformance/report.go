@@ -48,6 +48,7 @@ func indent(text, by string) string { return by + strings.ReplaceAll(text, "\n",
 type Report struct {
 	Results []Result
 	Log     string // the end of the program's log; may be empty
+	Advice  string // a recommendation that no case enforces; may be empty
 }
 
 // Count returns the numbers of cases by their result.
@@ -70,6 +71,9 @@ func (r *Report) Summarize(w io.Writer) {
 	passed, failed, skipped := r.Count()
 	if log := strings.TrimSpace(r.Log); failed > 0 && log != "" {
 		fmt.Fprintf(w, "\nThe program's log ends:\n%s\n", indent(log, "  "))
+	}
+	if r.Advice != "" {
+		fmt.Fprintf(w, "\n%s\n", r.Advice)
 	}
 	fmt.Fprintln(w)
 	for _, result := range r.Results {

@@ -4980,7 +4980,7 @@ type Branch struct {
 	Results [][]byte `protobuf:"bytes,5,rep,name=results,proto3" json:"results,omitempty"`
 	// How many operations the branch has.
 	Operations uint32 `protobuf:"varint,6,opt,name=operations,proto3" json:"operations,omitempty"`
-	// Calls made in its current phase, since the coordinator last started.
+	// Calls made in all its phases, since the coordinator last started.
 	Attempts uint32 `protobuf:"varint,7,opt,name=attempts,proto3" json:"attempts,omitempty"`
 	// Why the last call got no definite response.
 	LastError string `protobuf:"bytes,8,opt,name=last_error,proto3" json:"last_error,omitempty"`
@@ -5341,8 +5341,7 @@ type PutServiceRequest struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Its HTTP callbacks. Absent: it has only actions.
 	Http *HttpEndpoints `protobuf:"bytes,2,opt,name=http,proto3" json:"http,omitempty"`
-	// Labels for what it offers, which the coordinator does not interpret. At most 64, each of 1 to
-	// 256 bytes.
+	// Names for what it offers, by which ListServices finds it. At most 64, each of 1 to 256 bytes.
 	Resources []string `protobuf:"bytes,3,rep,name=resources,proto3" json:"resources,omitempty"`
 	// Absent: tombstone.
 	Capabilities []Capability `protobuf:"varint,4,rep,packed,name=capabilities,proto3,enum=assent.v1.Capability" json:"capabilities,omitempty"`
@@ -5378,9 +5377,12 @@ type PutServiceRequest struct {
 	Zone string `protobuf:"bytes,15,opt,name=zone,proto3" json:"zone,omitempty"`
 	// The instance applies forgotten_below only to the records of this service. Once all instances
 	// do, that watermark no longer waits for other services.
-	OwnWatermark  bool `protobuf:"varint,16,opt,name=own_watermark,proto3" json:"own_watermark,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	OwnWatermark bool `protobuf:"varint,16,opt,name=own_watermark,proto3" json:"own_watermark,omitempty"`
+	// A 2xx from this instance acknowledges a commit or rollback only if its body states the outcome,
+	// as in {"outcome":"committed"}. Recommended for every service that is written without an SDK.
+	RequireOutcome bool `protobuf:"varint,17,opt,name=require_outcome,proto3" json:"require_outcome,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PutServiceRequest) Reset() {
@@ -5525,6 +5527,13 @@ func (x *PutServiceRequest) GetOwnWatermark() bool {
 	return false
 }
 
+func (x *PutServiceRequest) GetRequireOutcome() bool {
+	if x != nil {
+		return x.RequireOutcome
+	}
+	return false
+}
+
 // The parameters of an operation, and the locks that the coordinator derives from them.
 type Declaration struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5614,7 +5623,15 @@ type Action struct {
 	// The types of the payload's parameters, as in Declaration. Only for an action with an undo.
 	Params map[string]string `protobuf:"bytes,12,rep,name=params,proto3" json:"params,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Lock templates, as in Declaration. Only for an action with an undo.
-	Locks         []*Lock `protobuf:"bytes,13,rep,name=locks,proto3" json:"locks,omitempty"`
+	Locks []*Lock `protobuf:"bytes,13,rep,name=locks,proto3" json:"locks,omitempty"`
+	// Descriptions of the bodies that mean success of do, such as {"code":0}. A body matches a
+	// description if it has all its members. If the list is not empty, any other 2xx that is not a
+	// refusal is an unknown outcome. Each list has at most 32 descriptions of up to 256 bytes.
+	DoneBodies []*structpb.Struct `protobuf:"bytes,14,rep,name=done_bodies,proto3" json:"done_bodies,omitempty"`
+	// Descriptions of the bodies with which a 2xx is a refusal. They take precedence over done_bodies.
+	RefusedBodies []*structpb.Struct `protobuf:"bytes,15,rep,name=refused_bodies,proto3" json:"refused_bodies,omitempty"`
+	// Descriptions of the bodies that end an undo. If the list is not empty, any other 2xx is retried.
+	UndoneBodies  []*structpb.Struct `protobuf:"bytes,16,rep,name=undone_bodies,proto3" json:"undone_bodies,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5736,6 +5753,27 @@ func (x *Action) GetParams() map[string]string {
 func (x *Action) GetLocks() []*Lock {
 	if x != nil {
 		return x.Locks
+	}
+	return nil
+}
+
+func (x *Action) GetDoneBodies() []*structpb.Struct {
+	if x != nil {
+		return x.DoneBodies
+	}
+	return nil
+}
+
+func (x *Action) GetRefusedBodies() []*structpb.Struct {
+	if x != nil {
+		return x.RefusedBodies
+	}
+	return nil
+}
+
+func (x *Action) GetUndoneBodies() []*structpb.Struct {
+	if x != nil {
+		return x.UndoneBodies
 	}
 	return nil
 }
@@ -5968,7 +6006,11 @@ type Service struct {
 	// The zone of the nameless instance, or else of the latest. Absent: unknown.
 	Zone string `protobuf:"bytes,24,opt,name=zone,proto3" json:"zone,omitempty"`
 	// All its instances have registered with own_watermark.
-	OwnWatermark  bool `protobuf:"varint,25,opt,name=own_watermark,proto3" json:"own_watermark,omitempty"`
+	OwnWatermark bool `protobuf:"varint,25,opt,name=own_watermark,proto3" json:"own_watermark,omitempty"`
+	// The nameless instance, or else the latest, has registered with require_outcome.
+	RequireOutcome bool `protobuf:"varint,26,opt,name=require_outcome,proto3" json:"require_outcome,omitempty"`
+	// Likely mistakes in the registration. Only PutService and GetService set it.
+	Warnings      []string `protobuf:"bytes,27,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6178,6 +6220,20 @@ func (x *Service) GetOwnWatermark() bool {
 	return false
 }
 
+func (x *Service) GetRequireOutcome() bool {
+	if x != nil {
+		return x.RequireOutcome
+	}
+	return false
+}
+
+func (x *Service) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 // One of the processes that serve a service.
 type Instance struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -6200,9 +6256,11 @@ type Instance struct {
 	// The same for agents that run the same statements. Absent: it has not reported an operations file.
 	StatementsDigest string `protobuf:"bytes,9,opt,name=statements_digest,proto3" json:"statements_digest,omitempty"`
 	// Why it cannot load its operations file. It keeps the previous contents.
-	FileError     string `protobuf:"bytes,10,opt,name=file_error,proto3" json:"file_error,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	FileError string `protobuf:"bytes,10,opt,name=file_error,proto3" json:"file_error,omitempty"`
+	// It has registered with require_outcome.
+	RequireOutcome bool `protobuf:"varint,11,opt,name=require_outcome,proto3" json:"require_outcome,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Instance) Reset() {
@@ -6303,6 +6361,13 @@ func (x *Instance) GetFileError() string {
 		return x.FileError
 	}
 	return ""
+}
+
+func (x *Instance) GetRequireOutcome() bool {
+	if x != nil {
+		return x.RequireOutcome
+	}
+	return false
 }
 
 // How an instance has responded to the coordinator's calls.
@@ -7099,7 +7164,9 @@ func (x *GetServiceRequest) GetName() string {
 type ListServicesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// next_page_token of the previous page.
-	PageToken     string `protobuf:"bytes,1,opt,name=page_token,proto3" json:"page_token,omitempty"`
+	PageToken string `protobuf:"bytes,1,opt,name=page_token,proto3" json:"page_token,omitempty"`
+	// Only the services that have exactly this name in their resources. Absent: all services.
+	Resource      string `protobuf:"bytes,2,opt,name=resource,proto3" json:"resource,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7137,6 +7204,13 @@ func (*ListServicesRequest) Descriptor() ([]byte, []int) {
 func (x *ListServicesRequest) GetPageToken() string {
 	if x != nil {
 		return x.PageToken
+	}
+	return ""
+}
+
+func (x *ListServicesRequest) GetResource() string {
+	if x != nil {
+		return x.Resource
 	}
 	return ""
 }
@@ -9095,7 +9169,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\bLockWait\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\tR\x04mode\x12\x10\n" +
-	"\x03for\x18\x03 \x03(\tR\x03for\"\xc3\x06\n" +
+	"\x03for\x18\x03 \x03(\tR\x03for\"\xed\x06\n" +
 	"\x11PutServiceRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x04http\x18\x02 \x01(\v2\x18.assent.v1.HttpEndpointsR\x04http\x12\x1c\n" +
@@ -9115,7 +9189,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"operations\x12\x16\n" +
 	"\x06broker\x18\x0e \x01(\tR\x06broker\x12\x12\n" +
 	"\x04zone\x18\x0f \x01(\tR\x04zone\x12$\n" +
-	"\rown_watermark\x18\x10 \x01(\bR\rown_watermark\x1aM\n" +
+	"\rown_watermark\x18\x10 \x01(\bR\rown_watermark\x12(\n" +
+	"\x0frequire_outcome\x18\x11 \x01(\bR\x0frequire_outcome\x1aM\n" +
 	"\fActionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
 	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\x1aU\n" +
@@ -9127,7 +9202,7 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x05locks\x18\x02 \x03(\v2\x0f.assent.v1.LockR\x05locks\x1a9\n" +
 	"\vParamsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcc\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x87\x05\n" +
 	"\x06Action\x12\x0e\n" +
 	"\x02do\x18\x01 \x01(\tR\x02do\x12\x12\n" +
 	"\x04undo\x18\x02 \x01(\tR\x04undo\x12\x1c\n" +
@@ -9144,7 +9219,10 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	" \x01(\bR\bany_body\x12\x1a\n" +
 	"\bvalidate\x18\v \x01(\tR\bvalidate\x125\n" +
 	"\x06params\x18\f \x03(\v2\x1d.assent.v1.Action.ParamsEntryR\x06params\x12%\n" +
-	"\x05locks\x18\r \x03(\v2\x0f.assent.v1.LockR\x05locks\x1a9\n" +
+	"\x05locks\x18\r \x03(\v2\x0f.assent.v1.LockR\x05locks\x129\n" +
+	"\vdone_bodies\x18\x0e \x03(\v2\x17.google.protobuf.StructR\vdone_bodies\x12?\n" +
+	"\x0erefused_bodies\x18\x0f \x03(\v2\x17.google.protobuf.StructR\x0erefused_bodies\x12=\n" +
+	"\rundone_bodies\x18\x10 \x03(\v2\x17.google.protobuf.StructR\rundone_bodies\x1a9\n" +
 	"\vParamsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd5\x01\n" +
@@ -9160,7 +9238,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\rServiceLimits\x12$\n" +
 	"\rmax_in_flight\x18\x01 \x01(\rR\rmax_in_flight\x12C\n" +
 	"\x0fprepare_timeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x0fprepare_timeout\x12A\n" +
-	"\x0efinish_timeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0efinish_timeout\"\xfd\t\n" +
+	"\x0efinish_timeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0efinish_timeout\"\xc3\n" +
+	"\n" +
 	"\aService\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x04http\x18\x02 \x01(\v2\x18.assent.v1.HttpEndpointsR\x04http\x12\x1c\n" +
@@ -9193,13 +9272,15 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x14unchanged_operations\x18\x16 \x03(\tR\x14unchanged_operations\x12\x16\n" +
 	"\x06broker\x18\x17 \x01(\tR\x06broker\x12\x12\n" +
 	"\x04zone\x18\x18 \x01(\tR\x04zone\x12$\n" +
-	"\rown_watermark\x18\x19 \x01(\bR\rown_watermark\x1aM\n" +
+	"\rown_watermark\x18\x19 \x01(\bR\rown_watermark\x12(\n" +
+	"\x0frequire_outcome\x18\x1a \x01(\bR\x0frequire_outcome\x12\x1a\n" +
+	"\bwarnings\x18\x1b \x03(\tR\bwarnings\x1aM\n" +
 	"\fActionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12'\n" +
 	"\x05value\x18\x02 \x01(\v2\x11.assent.v1.ActionR\x05value:\x028\x01\x1aU\n" +
 	"\x0fOperationsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
-	"\x05value\x18\x02 \x01(\v2\x16.assent.v1.DeclarationR\x05value:\x028\x01\"\x81\x03\n" +
+	"\x05value\x18\x02 \x01(\v2\x16.assent.v1.DeclarationR\x05value:\x028\x01\"\xab\x03\n" +
 	"\bInstance\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12:\n" +
@@ -9219,7 +9300,8 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\n" +
 	"file_error\x18\n" +
 	" \x01(\tR\n" +
-	"file_error\"r\n" +
+	"file_error\x12(\n" +
+	"\x0frequire_outcome\x18\v \x01(\bR\x0frequire_outcome\"r\n" +
 	"\x0eInstanceHealth\x12@\n" +
 	"\rfailing_since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\rfailing_since\x12\x1e\n" +
 	"\n" +
@@ -9282,11 +9364,12 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\rmessage_error\x18\r \x01(\tR\rmessage_error\x12(\n" +
 	"\x0fqueued_messages\x18\x0e \x01(\rR\x0fqueued_messages\"'\n" +
 	"\x11GetServiceRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"5\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"Q\n" +
 	"\x13ListServicesRequest\x12\x1e\n" +
 	"\n" +
 	"page_token\x18\x01 \x01(\tR\n" +
-	"page_token\"p\n" +
+	"page_token\x12\x1a\n" +
+	"\bresource\x18\x02 \x01(\tR\bresource\"p\n" +
 	"\x14ListServicesResponse\x12.\n" +
 	"\bservices\x18\x01 \x03(\v2\x12.assent.v1.ServiceR\bservices\x12(\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\x0fnext_page_token\"(\n" +
@@ -9686,6 +9769,7 @@ var file_assent_v1_assent_proto_goTypes = []any{
 	(*durationpb.Duration)(nil),         // 120: google.protobuf.Duration
 	(*structpb.ListValue)(nil),          // 121: google.protobuf.ListValue
 	(*timestamppb.Timestamp)(nil),       // 122: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),             // 123: google.protobuf.Struct
 }
 var file_assent_v1_assent_proto_depIdxs = []int32{
 	34,  // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
@@ -9786,138 +9870,141 @@ var file_assent_v1_assent_proto_depIdxs = []int32{
 	120, // 95: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
 	117, // 96: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
 	35,  // 97: assent.v1.Action.locks:type_name -> assent.v1.Lock
-	120, // 98: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
-	120, // 99: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
-	71,  // 100: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
-	10,  // 101: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
-	11,  // 102: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
-	72,  // 103: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
-	12,  // 104: assent.v1.Service.state:type_name -> assent.v1.ServiceState
-	122, // 105: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
-	122, // 106: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
-	84,  // 107: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
-	118, // 108: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
-	74,  // 109: assent.v1.Service.instances:type_name -> assent.v1.Instance
-	119, // 110: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
-	122, // 111: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
-	122, // 112: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
-	75,  // 113: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
-	122, // 114: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	120, // 115: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
-	63,  // 116: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
-	122, // 117: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
-	122, // 118: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
-	122, // 119: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	122, // 120: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
-	122, // 121: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
-	73,  // 122: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
-	73,  // 123: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
-	99,  // 124: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
-	100, // 125: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
-	13,  // 126: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
-	101, // 127: assent.v1.ShardPlacement.lagging:type_name -> assent.v1.LaggingVoter
-	104, // 128: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
-	122, // 129: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
-	122, // 130: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
-	107, // 131: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
-	120, // 132: assent.v1.ListFindingsResponse.keys_kept_for:type_name -> google.protobuf.Duration
-	122, // 133: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
-	108, // 134: assent.v1.Finding.affected:type_name -> assent.v1.Affected
-	122, // 135: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
-	109, // 136: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
-	70,  // 137: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
-	69,  // 138: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
-	70,  // 139: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
-	69,  // 140: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
-	14,  // 141: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
-	17,  // 142: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
-	19,  // 143: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
-	23,  // 144: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
-	24,  // 145: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
-	25,  // 146: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
-	26,  // 147: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
-	30,  // 148: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
-	36,  // 149: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
-	37,  // 150: assent.v1.TransactionService.GetKeyOutcome:input_type -> assent.v1.GetKeyOutcomeRequest
-	39,  // 151: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
-	43,  // 152: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
-	45,  // 153: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
-	48,  // 154: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
-	49,  // 155: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
-	50,  // 156: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
-	51,  // 157: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
-	52,  // 158: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
-	53,  // 159: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
-	55,  // 160: assent.v1.TransactionService.CheckOrphan:input_type -> assent.v1.CheckOrphanRequest
-	57,  // 161: assent.v1.TransactionService.ListRecovery:input_type -> assent.v1.ListRecoveryRequest
-	61,  // 162: assent.v1.TransactionService.FinishOrphans:input_type -> assent.v1.FinishOrphansRequest
-	68,  // 163: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
-	85,  // 164: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
-	86,  // 165: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
-	90,  // 166: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
-	88,  // 167: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
-	76,  // 168: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
-	83,  // 169: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
-	78,  // 170: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
-	79,  // 171: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
-	80,  // 172: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
-	81,  // 173: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
-	91,  // 174: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
-	92,  // 175: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
-	93,  // 176: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
-	94,  // 177: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
-	95,  // 178: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
-	96,  // 179: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
-	97,  // 180: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
-	102, // 181: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
-	105, // 182: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
-	63,  // 183: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
-	63,  // 184: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
-	22,  // 185: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
-	63,  // 186: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
-	63,  // 187: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
-	63,  // 188: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
-	27,  // 189: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
-	31,  // 190: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
-	63,  // 191: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
-	38,  // 192: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
-	40,  // 193: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
-	44,  // 194: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
-	46,  // 195: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
-	63,  // 196: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
-	63,  // 197: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
-	63,  // 198: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
-	62,  // 199: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
-	62,  // 200: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
-	54,  // 201: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
-	56,  // 202: assent.v1.TransactionService.CheckOrphan:output_type -> assent.v1.CheckOrphanResponse
-	58,  // 203: assent.v1.TransactionService.ListRecovery:output_type -> assent.v1.ListRecoveryResponse
-	59,  // 204: assent.v1.TransactionService.FinishOrphans:output_type -> assent.v1.RecoveryEntry
-	73,  // 205: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
-	73,  // 206: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
-	87,  // 207: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
-	73,  // 208: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
-	89,  // 209: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
-	77,  // 210: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
-	73,  // 211: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
-	73,  // 212: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
-	82,  // 213: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
-	82,  // 214: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
-	82,  // 215: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
-	98,  // 216: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
-	98,  // 217: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
-	98,  // 218: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
-	98,  // 219: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
-	98,  // 220: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
-	98,  // 221: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
-	98,  // 222: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
-	103, // 223: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
-	106, // 224: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
-	183, // [183:225] is the sub-list for method output_type
-	141, // [141:183] is the sub-list for method input_type
-	141, // [141:141] is the sub-list for extension type_name
-	141, // [141:141] is the sub-list for extension extendee
-	0,   // [0:141] is the sub-list for field type_name
+	123, // 98: assent.v1.Action.done_bodies:type_name -> google.protobuf.Struct
+	123, // 99: assent.v1.Action.refused_bodies:type_name -> google.protobuf.Struct
+	123, // 100: assent.v1.Action.undone_bodies:type_name -> google.protobuf.Struct
+	120, // 101: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
+	120, // 102: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
+	71,  // 103: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
+	10,  // 104: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
+	11,  // 105: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
+	72,  // 106: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
+	12,  // 107: assent.v1.Service.state:type_name -> assent.v1.ServiceState
+	122, // 108: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
+	122, // 109: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
+	84,  // 110: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
+	118, // 111: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
+	74,  // 112: assent.v1.Service.instances:type_name -> assent.v1.Instance
+	119, // 113: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
+	122, // 114: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
+	122, // 115: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
+	75,  // 116: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
+	122, // 117: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	120, // 118: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
+	63,  // 119: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
+	122, // 120: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
+	122, // 121: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
+	122, // 122: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	122, // 123: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
+	122, // 124: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
+	73,  // 125: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
+	73,  // 126: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
+	99,  // 127: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
+	100, // 128: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
+	13,  // 129: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
+	101, // 130: assent.v1.ShardPlacement.lagging:type_name -> assent.v1.LaggingVoter
+	104, // 131: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
+	122, // 132: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
+	122, // 133: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
+	107, // 134: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
+	120, // 135: assent.v1.ListFindingsResponse.keys_kept_for:type_name -> google.protobuf.Duration
+	122, // 136: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
+	108, // 137: assent.v1.Finding.affected:type_name -> assent.v1.Affected
+	122, // 138: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
+	109, // 139: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
+	70,  // 140: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
+	69,  // 141: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
+	70,  // 142: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
+	69,  // 143: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
+	14,  // 144: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
+	17,  // 145: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
+	19,  // 146: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
+	23,  // 147: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
+	24,  // 148: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
+	25,  // 149: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
+	26,  // 150: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
+	30,  // 151: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
+	36,  // 152: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
+	37,  // 153: assent.v1.TransactionService.GetKeyOutcome:input_type -> assent.v1.GetKeyOutcomeRequest
+	39,  // 154: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
+	43,  // 155: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
+	45,  // 156: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
+	48,  // 157: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
+	49,  // 158: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
+	50,  // 159: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
+	51,  // 160: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
+	52,  // 161: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
+	53,  // 162: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
+	55,  // 163: assent.v1.TransactionService.CheckOrphan:input_type -> assent.v1.CheckOrphanRequest
+	57,  // 164: assent.v1.TransactionService.ListRecovery:input_type -> assent.v1.ListRecoveryRequest
+	61,  // 165: assent.v1.TransactionService.FinishOrphans:input_type -> assent.v1.FinishOrphansRequest
+	68,  // 166: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
+	85,  // 167: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
+	86,  // 168: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
+	90,  // 169: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
+	88,  // 170: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
+	76,  // 171: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
+	83,  // 172: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
+	78,  // 173: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
+	79,  // 174: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
+	80,  // 175: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
+	81,  // 176: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
+	91,  // 177: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
+	92,  // 178: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
+	93,  // 179: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
+	94,  // 180: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
+	95,  // 181: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
+	96,  // 182: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
+	97,  // 183: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
+	102, // 184: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
+	105, // 185: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
+	63,  // 186: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
+	63,  // 187: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
+	22,  // 188: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
+	63,  // 189: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
+	63,  // 190: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
+	63,  // 191: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
+	27,  // 192: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
+	31,  // 193: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
+	63,  // 194: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
+	38,  // 195: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
+	40,  // 196: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
+	44,  // 197: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
+	46,  // 198: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
+	63,  // 199: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
+	63,  // 200: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
+	63,  // 201: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
+	62,  // 202: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
+	62,  // 203: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
+	54,  // 204: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
+	56,  // 205: assent.v1.TransactionService.CheckOrphan:output_type -> assent.v1.CheckOrphanResponse
+	58,  // 206: assent.v1.TransactionService.ListRecovery:output_type -> assent.v1.ListRecoveryResponse
+	59,  // 207: assent.v1.TransactionService.FinishOrphans:output_type -> assent.v1.RecoveryEntry
+	73,  // 208: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
+	73,  // 209: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
+	87,  // 210: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
+	73,  // 211: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
+	89,  // 212: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
+	77,  // 213: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
+	73,  // 214: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
+	73,  // 215: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
+	82,  // 216: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
+	82,  // 217: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
+	82,  // 218: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
+	98,  // 219: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
+	98,  // 220: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
+	98,  // 221: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
+	98,  // 222: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
+	98,  // 223: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
+	98,  // 224: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
+	98,  // 225: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
+	103, // 226: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
+	106, // 227: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
+	186, // [186:228] is the sub-list for method output_type
+	144, // [144:186] is the sub-list for method input_type
+	144, // [144:144] is the sub-list for extension type_name
+	144, // [144:144] is the sub-list for extension extendee
+	0,   // [0:144] is the sub-list for field type_name
 }
 
 func init() { file_assent_v1_assent_proto_init() }

@@ -35,7 +35,8 @@ func (a response) String() string {
 
 // reading returns the coordinator's own rules for interpreting a response.
 func (e *env) reading(phase string, operations int) rmhttp.Reading {
-	return rmhttp.Reading{Phase: phases[phase], Operations: operations, ReadOnly: true, NoStatus: e.suite.target.NoStatus}
+	t := &e.suite.target
+	return rmhttp.Reading{Phase: phases[phase], Operations: operations, ReadOnly: true, NoStatus: t.NoStatus, RequireOutcome: t.RequireOutcome}
 }
 
 // kind classifies the response in one word: yes, no, read_only (prepare), executed, refused

@@ -41,6 +41,8 @@ type Target struct {
 	Codes bool
 	// Positions means that a no vote names the operation that was refused.
 	Positions bool
+	// RequireOutcome means that the service registers require_outcome.
+	RequireOutcome bool
 
 	// URLs replaces BaseURL for the routes that it has, such as "prepare", "in-doubt" and "actions/NAME/do".
 	URLs map[string]string

@@ -77,7 +77,7 @@ func RunService(ctx context.Context, baseURL, file string, o conformance.Options
 	if err != nil {
 		return nil, err
 	}
-	return &conformance.Report{Results: results}, nil
+	return &conformance.Report{Results: results, Advice: advice(target)}, nil
 }
 
 // probe reports a mistake in the setup once, rather than as a failure of every case.
@@ -127,7 +127,7 @@ func (f *casesFile) target(baseURL string) (*contract.Target, error) {
 	has := func(feature string) bool { return slices.Contains(f.Features, feature) }
 	p, a := f.Payloads, f.Action.Payloads
 	t := &contract.Target{
-		Service: f.Service, BaseURL: baseURL, Identity: f.Identity, Effects: f.countEffects,
+		Service: f.Service, BaseURL: baseURL, Identity: f.Identity, Effects: f.countEffects, RequireOutcome: has("require_outcome"),
 		NoStatus: !has("status"), OnePhase: has("one_phase"), InDoubt: has("in_doubt"), Execute: has("execute"),
 		Succeed: p.Add.payload(), Refuse: p.Refuse.payload(), ReadOnly: p.Read.payload(), Throw: p.Throw.payload(),
 		Violate: p.Violate.payload(), Conflict: p.Conflict.payload(), Swallow: p.Swallow.payload(), Commit: p.Commit.payload(),
@@ -155,7 +155,8 @@ func (f *casesFile) target(baseURL string) (*contract.Target, error) {
 		}
 		t.Key = keys[0].Text()
 	}
-	return t, applyFeatures(t, f.Features, slices.Concat([]string{"status", "one_phase", "in_doubt", "execute", "results"}, programFeatures))
+	serviceFeatures := []string{"status", "one_phase", "in_doubt", "execute", "require_outcome", "results"}
+	return t, applyFeatures(t, f.Features, slices.Concat(serviceFeatures, programFeatures))
 }
 
 func (f *casesFile) countEffects(ctx context.Context, marker string) (int, error) {

@@ -98,3 +98,24 @@ func TestRulesAreDocumented(t *testing.T) {
 		}
 	}
 }
+
+// The service acknowledges a rollback without stating its outcome.
+func TestRequireOutcomeIsRecommendedOrEnforced(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"vote":"yes"}`) }))
+	defer server.Close()
+	const cases = "service: s\neffects: 'echo 0 # ${marker}'\npayloads:\n  add: '\"${marker}\"'\n  refuse: '1'\n"
+	o := conformance.Options{Match: regexp.MustCompile("^rollback applies nothing"), Timeout: time.Minute}
+	for more, want := range map[string]struct{ advised, fails bool }{
+		"": {advised: true}, "identity: abc": {}, "features: [require_outcome]": {fails: true},
+	} {
+		report, err := RunService(t.Context(), server.URL, writeCases(t, cases+more), o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var text strings.Builder
+		report.Summarize(&text)
+		if strings.Contains(text.String(), "Recommended") != want.advised || (report.Results[0].Failure != "") != want.fails {
+			t.Errorf("%q: %s", more, &text)
+		}
+	}
+}

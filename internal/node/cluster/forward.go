@@ -23,6 +23,7 @@ const (
 	withDecider = "-decider" // drop decided_by, and commit without the client
 	withTraits  = "-traits"  // drop the zone of an instance, and its own watermark
 	withRuling  = "-ruling"  // roll back an orphan that its check has committed
+	withLevel15 = "-level15" // drop require_outcome and the descriptions of bodies, and take a failure for a success
 )
 
 // The calls that a transaction's home shard executes.
@@ -103,6 +104,7 @@ var (
 // The calls that shard 0 executes, which holds the registry and the member table.
 var (
 	putServiceCall = driverCall("put-service", (*driver.Driver).PutService).clientWrite().
+			variant(withLevel15, (*wire.ServiceSpec).NeedsLevel15).
 			variant(withTraits, (*wire.ServiceSpec).NeedsLevel13).
 			variant(withLevel11, (*wire.ServiceSpec).NeedsLevel11).
 			variant(withLevel10, (*wire.ServiceSpec).NeedsLevel10).

@@ -88,6 +88,7 @@ func TestEveryPeerCallHasAPinnedFormat(t *testing.T) {
 	pinned["submit-decider"] = true
 	pinned["put-service-level11"] = true
 	pinned["put-service-traits"] = true
+	pinned["put-service-level15"] = true
 	pinned["end-orphan-ruling"] = true
 	delete(pinned, "file")
 	delete(pinned, "numbers")
@@ -133,6 +134,7 @@ func TestRequestUsesTheCallNameThatItsFeaturesNeed(t *testing.T) {
 		"put-service":         put(),
 		"put-service-actions": put(wire.Action{}),
 		"put-service-level8":  put(wire.Action{AnyBody: true}),
+		"put-service-level15": put(wire.Action{AnyBody: true, DoneBodies: []string{`{"code":0}`}}),
 		"put-service-level11": put(wire.Action{Declaration: wire.Declaration{Locks: []wire.DeclaredLock{{Mode: wire.Commute}}}}),
 		"put-service-level9":  put(wire.Action{AnyBody: true, ValidateURL: "http://h/v"}),
 	} {

@@ -201,6 +201,7 @@ func serviceActions(specs []wire.Action) (list []txn.ServiceAction) {
 			Name: a.Name, DoURL: a.DoURL, UndoURL: a.UndoURL, Tombstone: a.Tombstone, Refused: a.Refused,
 			Credential: a.Credential, TimeoutMs: uint32(a.Timeout.Milliseconds()),
 			Done: a.Done, Undone: a.Undone, Retry: a.Retry, AnyBody: a.AnyBody, ValidateURL: a.ValidateURL,
+			DoneBodies: a.DoneBodies, RefusedBodies: a.RefusedBodies, UndoneBodies: a.UndoneBodies,
 		})
 	}
 	return list
@@ -212,6 +213,7 @@ func describeActions(list []txn.ServiceAction) (specs []wire.Action) {
 			Name: a.Name, DoURL: a.DoURL, UndoURL: a.UndoURL, Tombstone: a.Tombstone, Refused: a.Refused,
 			Credential: a.Credential, Timeout: time.Duration(a.TimeoutMs) * time.Millisecond,
 			Done: a.Done, Undone: a.Undone, Retry: a.Retry, AnyBody: a.AnyBody, ValidateURL: a.ValidateURL,
+			DoneBodies: a.DoneBodies, RefusedBodies: a.RefusedBodies, UndoneBodies: a.UndoneBodies,
 		})
 	}
 	return specs

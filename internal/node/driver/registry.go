@@ -123,7 +123,7 @@ func (d *Driver) endpoint(v *txn.Service) rm.Endpoint {
 		FinishTimeout:  time.Duration(v.FinishTimeoutMs) * time.Millisecond,
 		Actions:        actions(v),
 		InDoubtURL:     v.InDoubtURL, VoteURL: v.VoteURL, BatchURL: v.BatchURL,
-		Instances: d.instanceEndpoints(v), Exclusive: v.Exclusive,
+		Instances: d.instanceEndpoints(v), Exclusive: v.Exclusive, RequireOutcome: v.RequireOutcome,
 	}
 }
 
@@ -146,6 +146,7 @@ func actions(v *txn.Service) map[string]rm.Action {
 		}
 		out.Refused, out.Done, out.Undone, out.Retry, out.AnyBody = statuses(a.Refused), statuses(a.Done),
 			statuses(a.Undone), statuses(a.Retry), a.AnyBody
+		out.DoneBodies, out.RefusedBodies, out.UndoneBodies = a.DoneBodies, a.RefusedBodies, a.UndoneBodies
 		byName[a.Name] = out
 	}
 	return byName

@@ -297,6 +297,7 @@ type Endpoint struct {
 	BatchURL       string        // accepts several calls in one request; may be empty
 	ReadOnly       bool          // may vote read_only
 	OnePhase       bool          // accepts one-phase prepare
+	RequireOutcome bool          // a 2xx acknowledges a commit or rollback only if it states the outcome
 	MaxInFlight    int           // > 0
 	PrepareTimeout time.Duration // per prepare or execute attempt
 	FinishTimeout  time.Duration // per commit, rollback or status attempt
@@ -326,6 +327,9 @@ type Action struct {
 	AnyBody        bool          // a successful status counts even if the body looks like an error
 	Credential     string        // name of a credential in the nodes' configuration; may be empty
 	Timeout        time.Duration // per attempt
+
+	// These describe the bodies of 2xx responses; see wire.BodyMatches.
+	DoneBodies, RefusedBodies, UndoneBodies []string
 }
 
 // URL returns the URL for a call, or "" if the service has none for it.

@@ -167,6 +167,9 @@ func actionsBody(m map[string]*assentv1.Action) (map[string]rest.Action, error) 
 			Do: a.GetDo(), Undo: a.GetUndo(), Tombstone: a.GetTombstone(), Refused: a.GetRefused(), Credential: a.GetCredential(), Timeout: timeout,
 			Done: a.GetDone(), Undone: a.GetUndone(), Retry: a.GetRetry(), AnyBody: a.GetAnyBody(),
 			Validate: a.GetValidate(), Params: a.GetParams(), Locks: locks,
+			DoneBodies:    descriptionsBody(a.GetDoneBodies()),
+			RefusedBodies: descriptionsBody(a.GetRefusedBodies()),
+			UndoneBodies:  descriptionsBody(a.GetUndoneBodies()),
 		}
 	}
 	return out, nil
@@ -179,6 +182,9 @@ func actionSpecs(m map[string]rest.Action) (list []wire.Action) {
 			Name: name, DoURL: a.Do, UndoURL: a.Undo, Tombstone: a.Tombstone,
 			Refused: a.Refused, Credential: a.Credential, Timeout: a.Timeout.Duration,
 			Done: a.Done, Undone: a.Undone, Retry: a.Retry, AnyBody: a.AnyBody, ValidateURL: a.Validate,
+			DoneBodies:    descriptionSpecs(a.DoneBodies),
+			RefusedBodies: descriptionSpecs(a.RefusedBodies),
+			UndoneBodies:  descriptionSpecs(a.UndoneBodies),
 		})
 	}
 	return list
@@ -191,6 +197,9 @@ func actionsJSON(list []wire.Action) map[string]rest.Action {
 			Do: a.DoURL, Undo: a.UndoURL, Tombstone: a.Tombstone, Refused: a.Refused, Credential: a.Credential, Timeout: rest.NonZero(a.Timeout),
 			Done: a.Done, Undone: a.Undone, Retry: a.Retry, AnyBody: a.AnyBody, Validate: a.ValidateURL,
 			Params: a.Declaration.Params, Locks: templatesJSON(a.Declaration.Locks),
+			DoneBodies:    descriptionsJSON(a.DoneBodies),
+			RefusedBodies: descriptionsJSON(a.RefusedBodies),
+			UndoneBodies:  descriptionsJSON(a.UndoneBodies),
 		}
 	}
 	return out
@@ -203,6 +212,9 @@ func actionsProto(list []wire.Action) map[string]*assentv1.Action {
 			Do: a.DoURL, Undo: a.UndoURL, Tombstone: a.Tombstone, Refused: a.Refused, Credential: a.Credential,
 			Done: a.Done, Undone: a.Undone, Retry: a.Retry, AnyBody: a.AnyBody, Validate: a.ValidateURL,
 			Params: a.Declaration.Params, Locks: templatesProto(a.Declaration.Locks),
+			DoneBodies:    descriptionsProto(a.DoneBodies),
+			RefusedBodies: descriptionsProto(a.RefusedBodies),
+			UndoneBodies:  descriptionsProto(a.UndoneBodies),
 		}
 		if a.Timeout != 0 {
 			out[a.Name].Timeout = durationpb.New(a.Timeout)

@@ -97,6 +97,10 @@ func (s *Server) serveResource(rs *resource, w http.ResponseWriter, r *http.Requ
 	slices.Sort(allowed)
 	allow := strings.Join(allowed, ", ")
 	w.Header().Set("Allow", allow)
-	p := problemOf(reason.New(reason.MethodNotAllowed, "use "+allow, "method %s is not allowed for %.200s", r.Method, r.URL.Path))
+	hint := "use " + allow
+	if r.URL.Path == "/v1/services" {
+		hint += " to list the services, or PUT /v1/services/NAME to register one"
+	}
+	p := problemOf(reason.New(reason.MethodNotAllowed, hint, "method %s is not allowed for %.200s", r.Method, r.URL.Path))
 	s.writeError(w, r, &p)
 }

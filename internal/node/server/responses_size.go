@@ -110,6 +110,7 @@ func sizeOfService(s *rest.Service) int {
 	for name, a := range s.Actions {
 		n += actionBytes + len(name) + len(a.Do) + len(a.Undo) + len(a.Validate) + len(a.Credential) +
 			4*(len(a.Refused)+len(a.Done)+len(a.Undone)+len(a.Retry))
+		n += sizeOfTexts(a.DoneBodies) + sizeOfTexts(a.RefusedBodies) + sizeOfTexts(a.UndoneBodies)
 		n += sizeOfDeclaration(rest.Declaration{Params: a.Params, Locks: a.Locks})
 	}
 	for name, d := range s.Operations {

@@ -36,8 +36,8 @@ var serviceMethods = []method{
 	},
 	{
 		name: "ListServices", rule: needs(access.Read), verb: http.MethodGet, pattern: "/v1/services",
-		query: []string{"page_token"},
-		serve: bind(pageTokenOfURL, pageTokenOfMessage, (*Server).listServices, servicesJSON, servicesProto),
+		query: []string{"page_token", "resource"},
+		serve: bind(serviceQueryOfURL, serviceQueryOfMessage, (*Server).listServices, servicesJSON, servicesProto),
 	},
 	{
 		name: "DeleteService", rule: needs(access.Register), verb: http.MethodDelete, pattern: "/v1/services/{name}",
@@ -71,7 +71,7 @@ func putServiceBody(m *assentv1.PutServiceRequest) (*rest.PutServiceBody, error)
 		},
 		Resources: m.GetResources(), RequireKeys: m.GetRequireKeys(), LockPartitions: m.GetLockPartitions(), Identity: m.GetIdentity(),
 		Instance: m.GetInstance(), Exclusive: m.GetExclusive(), Broker: m.GetBroker(),
-		Zone: m.GetZone(), OwnWatermark: m.GetOwnWatermark(),
+		Zone: m.GetZone(), OwnWatermark: m.GetOwnWatermark(), RequireOutcome: m.GetRequireOutcome(),
 	}
 	var err error
 	if b.Actions, err = actionsBody(m.GetActions()); err != nil {
@@ -105,7 +105,9 @@ func (s *Server) putService(ctx context.Context, p params, b *rest.PutServiceBod
 	if err != nil {
 		return wire.Service{}, err
 	}
-	return s.coordinator.PutService(ctx, spec)
+	v, err := s.coordinator.PutService(ctx, spec)
+	v.Warnings = spec.LikelyMistakes() // v may have the URLs of another instance
+	return v, err
 }
 
 // serviceSpec validates a registration and converts it to the coordinator's type.
@@ -119,7 +121,7 @@ func serviceSpec(name string, b *rest.PutServiceBody) (wire.ServiceSpec, error) 
 		PrepareTimeout: l.PrepareTimeout.Duration, FinishTimeout: l.FinishTimeout.Duration,
 		Actions: actionSpecs(b.Actions), InDoubtURL: b.HTTP.InDoubt,
 		Instance: b.Instance, Exclusive: b.Exclusive, Broker: b.Broker, VoteURL: b.HTTP.Vote, BatchURL: b.HTTP.Batch,
-		Zone: strings.TrimSpace(b.Zone), OwnWatermark: b.OwnWatermark,
+		Zone: strings.TrimSpace(b.Zone), OwnWatermark: b.OwnWatermark, RequireOutcome: b.RequireOutcome,
 	}
 	if err := addDeclarations(&s, b); err != nil {
 		return s, err
@@ -170,7 +172,9 @@ func (g *guard) PutService(ctx context.Context, spec wire.ServiceSpec) (wire.Ser
 }
 
 func (s *Server) getService(ctx context.Context, p params, _ none) (wire.Service, error) {
-	return s.coordinator.Service(ctx, p.service)
+	v, err := s.coordinator.Service(ctx, p.service)
+	v.Warnings = v.LikelyMistakes()
+	return v, err
 }
 
 func (g *guard) Service(ctx context.Context, name string) (wire.Service, error) {
@@ -184,18 +188,23 @@ func (g *guard) Service(ctx context.Context, name string) (wire.Service, error) 
 
 func pageTokenOfURL(r *request) (string, error) { return r.query.Get("page_token"), nil }
 
-func pageTokenOfMessage(m *assentv1.ListServicesRequest) (string, error) {
-	return m.GetPageToken(), nil
+// serviceQuery selects services. An empty field selects all.
+type serviceQuery struct{ pageToken, resource string }
+
+func serviceQueryOfURL(r *request) (serviceQuery, error) {
+	return serviceQuery{r.query.Get("page_token"), r.query.Get("resource")}, nil
 }
 
-// listServices returns the services whose names sort after the page token.
-func (s *Server) listServices(ctx context.Context, _ params, pageToken string) ([]wire.Service, error) {
-	list, err := s.coordinator.Services(ctx) // sorted by name
-	at, found := slices.BinarySearchFunc(list, pageToken, func(v wire.Service, name string) int { return cmp.Compare(v.Name, name) })
-	if found {
-		at++
-	}
-	return list[at:], err
+func serviceQueryOfMessage(m *assentv1.ListServicesRequest) (serviceQuery, error) {
+	return serviceQuery{m.GetPageToken(), m.GetResource()}, nil
+}
+
+// listServices returns the services that offer the resource, and whose names sort after the page token.
+func (s *Server) listServices(ctx context.Context, _ params, q serviceQuery) ([]wire.Service, error) {
+	list, err := s.coordinator.Services(ctx) // a copy, sorted by name
+	return slices.DeleteFunc(list, func(v wire.Service) bool {
+		return v.Name <= q.pageToken || q.resource != "" && !slices.Contains(v.Resources, q.resource)
+	}), err
 }
 
 func (g *guard) Services(ctx context.Context) ([]wire.Service, error) {
@@ -310,6 +319,7 @@ func serviceJSON(s *wire.Service) *rest.Service {
 		Actions: actionsJSON(s.Actions), Instances: instancesJSON(s.Instances), Exclusive: s.Exclusive,
 		Operations: declarationsJSON(s.Operations), OperationsVersion: s.OperationsVersion, OperationsPending: s.OperationsPending,
 		UnchangedOperations: s.UnchangedOperations, Zone: s.Zone, OwnWatermark: s.OwnWatermark,
+		RequireOutcome: s.RequireOutcome, Warnings: s.Warnings,
 		Health: rest.ServiceHealth{
 			AnsweredAt: rest.TimeOf(s.Health.Answered), Failures: uint32(s.Health.Failures),
 			FailingSince: rest.TimeOf(s.Health.FailingSince), LastError: s.Health.LastError,
@@ -344,6 +354,7 @@ func serviceProto(s *wire.Service) *assentv1.Service {
 		Actions: actionsProto(s.Actions), Instances: instancesProto(s.Instances), Exclusive: s.Exclusive,
 		Operations: declarationsProto(s.Operations), OperationsVersion: s.OperationsVersion, OperationsPending: s.OperationsPending,
 		UnchangedOperations: s.UnchangedOperations, Zone: s.Zone, OwnWatermark: s.OwnWatermark,
+		RequireOutcome: s.RequireOutcome, Warnings: s.Warnings,
 		Health: &assentv1.ServiceHealth{
 			AnsweredAt: timestamp(s.Health.Answered), Failures: uint32(s.Health.Failures), FailingSince: timestamp(s.Health.FailingSince),
 			LastError: utf8Only(s.Health.LastError), InFlight: uint32(s.Health.InFlight),

@@ -32,6 +32,18 @@ func TestStatusListsAreChecked(t *testing.T) {
 		`"refused":[409],"retry":[409]`: "INVALID_SERVICE retry[0]",
 		`"any_body":"yes"`:              "INVALID_FIELD any_body",
 
+		`"done_bodies":[{"a":0}],"refused_bodies":[{"a":0,"b":1}]`: "",
+		`"done_bodies":[{"a":0,"b":1}],"refused_bodies":[{"a":0}]`: "INVALID_SERVICE done_bodies[0]",
+
+		`"done_bodies":{"a":0}`:       "INVALID_FIELD done_bodies",
+		`"done_bodies":[{}]`:          "INVALID_FIELD done_bodies[0]",
+		`"done_bodies":[{"a":1e999}]`: "INVALID_FIELD done_bodies[0]",
+		`"refused_bodies":[null]`:     "INVALID_FIELD refused_bodies[0]",
+		`"undone_bodies":[{"a":0}]`:   "INVALID_SERVICE undone_bodies",
+
+		`"done_bodies":[{"a":"` + strings.Repeat("x", 256) + `"}]`:      "INVALID_FIELD done_bodies[0]",
+		`"done_bodies":[` + strings.Repeat(`{"a":0},`, 32) + `{"a":0}]`: "INVALID_FIELD done_bodies",
+
 		`"done":[` + strings.Repeat("200,", 100) + `200]`: "INVALID_FIELD done",
 	} {
 		got := ""
@@ -74,5 +86,31 @@ func TestSpaceInAQueryIsEncoded(t *testing.T) {
 	w := send(t, newServer(t, &fake{}, Limits{}), "PUT", "/v1/services/a", `{"actions":{"pay":{"do":"http://h/d?why=order failed"}}}`)
 	if !strings.Contains(w.Body.String(), "?why=order%20failed") {
 		t.Error(w.Body)
+	}
+}
+
+func TestMistakesInARegistrationAreExplained(t *testing.T) {
+	s := newServer(t, &fake{}, Limits{})
+	urls := func(commit, rollback string) string {
+		return `{"http":{"prepare":"http://h/p","commit":"http://h/` + commit + `","rollback":"http://h/` + rollback + `"}}`
+	}
+	for body, want := range map[string]string{
+		urls("c", "r"): "",
+		urls("p", "p"): "",
+		urls("c", "c"): "",
+		urls("p", "r"): `"warnings":["http.commit is the same URL`,
+		urls("c", "p"): `"warnings":["http.rollback is the same URL`,
+
+		`{"http":{"abort":"http://h/a"}}`: "valid here: prepare, commit, rollback, status",
+
+		`{"actions":{"a":{"do":"http://h/d","undo":"http://h/u","done_bodies":[{"code":0}]}}}`: "but no undone_bodies",
+	} {
+		got := send(t, s, "PUT", "/v1/services/a", body).Body.String()
+		if !strings.Contains(got, want) || want == "" && strings.Contains(got, "warnings") {
+			t.Errorf("%s: %s", body, got)
+		}
+	}
+	if got := send(t, s, "POST", "/v1/services", goodPut).Body.String(); !strings.Contains(got, "PUT /v1/services/NAME") {
+		t.Errorf("POST: %s", got)
 	}
 }

@@ -31,6 +31,11 @@ type Action struct {
 	Retry   []uint32 `json:"Retry,omitempty"`  // statuses that are never a refusal
 	AnyBody bool     `json:"AnyBody,omitzero"` // a successful status counts even if the body looks like an error
 
+	// These JSON objects describe the bodies of 2xx responses; see response_rules.go.
+	DoneBodies    []string `json:"DoneBodies,omitempty"`
+	RefusedBodies []string `json:"RefusedBodies,omitempty"`
+	UndoneBodies  []string `json:"UndoneBodies,omitempty"`
+
 	ValidateURL string `json:"ValidateURL,omitzero"` // called before the decision if the action runs after the commit
 
 	Declaration Declaration `json:"Declaration,omitzero"` // only for an action with an undo
@@ -133,6 +138,9 @@ func (a *Action) check() error {
 		}
 	}
 	if err := a.checkStatuses(at); err != nil {
+		return err
+	}
+	if err := a.checkBodies(at); err != nil {
 		return err
 	}
 	if a.Credential != "" && !isName(a.Credential) { // do not quote it: it may be the secret itself

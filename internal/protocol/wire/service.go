@@ -36,6 +36,8 @@ type ServiceSpec struct {
 
 	Zone         string `json:"Zone,omitzero"`         // where the instance runs; may be empty
 	OwnWatermark bool   `json:"OwnWatermark,omitzero"` // a watermark applies only to the records of this service
+
+	RequireOutcome bool `json:"RequireOutcome,omitzero"` // an acknowledgment of this instance must state the outcome
 }
 
 // NeedsLevel13 reports whether the registration has a field that versions below log level 13 would drop.
@@ -69,6 +71,8 @@ type Service struct {
 	UnchangedOperations []string `json:"UnchangedOperations,omitempty"`
 	// EncodedDeclarations is set in a summary, instead of Operations and the declarations of Actions.
 	EncodedDeclarations []byte `json:"-"`
+	// Warnings is set by the node that responds to the client; see ServiceSpec.LikelyMistakes.
+	Warnings []string `json:"-"`
 }
 
 // ServiceHealth describes how a service has been responding to calls from the shard leaders.

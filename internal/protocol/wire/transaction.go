@@ -173,7 +173,7 @@ type Branch struct {
 	Vote       string   `json:"Vote"`    // yes, no, read_only; empty if not known (votes are not logged)
 	Results    [][]byte `json:"Results"` // JSON values from the prepare response; best effort after a failover
 	Operations uint32   `json:"Operations"`
-	Attempts   uint32   `json:"Attempts"`   // calls of the current phase by this leader
+	Attempts   uint32   `json:"Attempts"`   // calls of all phases by this leader
 	LastError  string   `json:"LastError"`  // from the last indefinite response; may be empty
 	Hazard     string   `json:"Hazard"`     // what the participant reported instead: unknown, committed, rolled_back; or empty
 	Resolution string   `json:"Resolution"` // the operator's note on a resolved hazard

@@ -12,6 +12,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/refusal"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // An action is called like any HTTP API: the body is the user's payload, and the coordinator's metadata
@@ -102,7 +103,15 @@ func (a *actionReading) read(p rm.Phase) rm.Result {
 	default:
 		return unexpectedStatus(a.status, shown)
 	}
-	if what := a.contradiction(); what != "" {
+	field, descriptions := "done_bodies", a.DoneBodies
+	if p == rm.Undo {
+		field, descriptions = "undone_bodies", a.UndoneBodies
+	}
+	if len(descriptions) > 0 && successful(a.status) { // the registration says what a success is, so nothing is guessed
+		if !a.matches(descriptions) {
+			return indefinite(fmt.Sprintf("status %d, but the body matches nothing in the action's %s", a.status, field), shown)
+		}
+	} else if what := a.contradiction(); what != "" {
 		return rm.FailedInBody(a.status, what, excerpt(shown))
 	}
 	if p == rm.Undo {
@@ -116,10 +125,18 @@ func (a *actionReading) refuses() bool {
 	switch {
 	case slices.Contains(a.Refused, a.status):
 		return true
+	case a.status == http.StatusAccepted && !slices.Contains(a.Done, a.status): // the work may yet take effect
+		return false
+	case successful(a.status):
+		return a.matches(a.RefusedBodies)
 	case a.status == http.StatusUnprocessableEntity && !slices.Contains(a.Done, a.status):
 		return true
 	}
 	return (a.status == http.StatusConflict || a.status == http.StatusUnprocessableEntity) && saysRefused(a.body)
+}
+
+func (a *actionReading) matches(descriptions []string) bool {
+	return wire.BodyMatches(withoutMark(a.body), descriptions)
 }
 
 // contradiction describes a body that contradicts its successful status, or returns "".
@@ -213,10 +230,13 @@ func saysRefused(body []byte) bool {
 // participant contract, RFC 9457, and the common {"error": {"code": …, "message": …}}.
 func refusedAction(status int, body []byte) rm.Result {
 	texts := map[string]string{}
+	var number string // an API that refuses with 200 usually numbers its codes; with a 4xx, a number often repeats the status
 	take := func(prefix string) func(name, value []byte) error {
 		return func(name, value []byte) error {
 			if value[0] == '"' {
 				texts[prefix+string(name)] = unquote(value)
+			} else if _, err := strconv.Atoi(string(value)); err == nil && successful(status) && string(name) == "code" {
+				number = string(value)
 			}
 			return nil
 		}
@@ -241,7 +261,7 @@ func refusedAction(status int, body []byte) rm.Result {
 		Reason:   first("reason", "code", "error.code"),
 		Message:  first("message", "error.message", "error", "detail", "title"),
 	}
-	r.Code = cmp.Or(refusal.Accept(texts["code"]), refusal.Accept(texts["error.code"]))
+	r.Code = cmp.Or(refusal.Accept(texts["code"]), refusal.Accept(texts["error.code"]), refusal.Accept(number))
 	if r.Reason == "" {
 		r.Reason, r.Message = r.Message, ""
 	}

@@ -13,6 +13,11 @@ import (
 
 const page = "<html><body>We are back in a minute.</body></html>"
 
+// decodeFinish reads a response from a service without require_outcome.
+func decodeFinish(phase rm.Phase, status int, body []byte, noStatus bool) rm.Result {
+	return (&Reading{Phase: phase, NoStatus: noStatus}).Read(status, body)
+}
+
 func TestDecodeFinishResponses(t *testing.T) {
 	for _, c := range []struct {
 		status           int
@@ -33,6 +38,17 @@ func TestDecodeFinishResponses(t *testing.T) {
 		{200, `{"outcome":"unknown"}`, "contradicts unknown", "done"},
 		{200, `{"outcome":"prepared"}`, "indefinite", "indefinite"},
 		{200, `{"outcome":"fine"}`, "done", "done"}, // not a protocol outcome, so treated like any object
+		{200, `{"vote":"yes"}`, "done", "done"},
+		{200, `{"Outcome":"COMMITTED"}`, "done", "contradicts committed"},
+		{200, `{"outcome":"committed","Outcome":"fine"}`, "done", "contradicts committed"},
+		{200, `{"outcome":"ROLLED_BACK"}`, "contradicts rolled_back", "done"},
+		{200, `{"_outcome":"RolledBack"}`, "contradicts rolled_back", "done"},
+		{200, `{"outcome":"rolled-back"}`, "contradicts rolled_back", "done"},
+		{200, `{"outcome":"aborted"}`, "contradicts rolled_back", "done"},
+		{200, `{"outcome":"PREPARED"}`, "indefinite", "indefinite"},
+		{200, `{"OUTCOME":"Failed"}`, "indefinite", "indefinite"},
+		{200, `{"outcome":"committed","Outcome":"aborted"}`, "indefinite", "indefinite"},
+		{200, `{"outcome":"committed","outcome":"no"}`, "indefinite", "indefinite"},
 		{200, `{"outcome":"committed","outcome":"rolled_back"}`, "indefinite", "indefinite"},
 		{200, `{"status":"ok","code":0,"error":null,"errors":[],"message":{"a":1}}`, "done", "done"},
 		{200, `{"success":true,"code":"200"}`, "done", "done"},

@@ -9,6 +9,8 @@ type Reading struct {
 	Operations int  // number of operations in an execute
 	ReadOnly   bool // the service may vote read_only
 	NoStatus   bool // the service has no status endpoint
+
+	RequireOutcome bool // see rm.Endpoint
 }
 
 // Read interprets the response to a call of the participant contract. Actions use actionReading instead.
@@ -21,7 +23,7 @@ func (a *Reading) Read(status int, body []byte) rm.Result {
 	case rm.Status:
 		return decodeStatus(status, body)
 	default:
-		return decodeFinish(a.Phase, status, body, a.NoStatus)
+		return a.finish(status, body)
 	}
 }
 

@@ -155,6 +155,11 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 		return rm.Result{Reason: rm.Printable(err.Error(), rm.MaxReasonBytes), Undelivered: true}
 	}
 	hidden := secretsOf(credential)
+	defer func() {
+		if r.Kind == rm.Indefinite && t.ctx.Err() == nil { // a shutdown has nothing to do with the URL
+			r.Reason = rm.WithURL(r.Reason, hidden.hideIn(target))
+		}
+	}()
 	if hasReferences(c.Result) {
 		resolved := *c
 		resolved.Result = resolveReferences(c.Result, credential)
@@ -215,7 +220,9 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 	case c.Repair != nil:
 		r = decodeRepair(resp.status, hidden.mask(body))
 	default:
-		read := Reading{Phase: c.Phase, Operations: len(c.Operations), ReadOnly: e.ReadOnly, NoStatus: e.StatusURL == ""}
+		read := Reading{
+			Phase: c.Phase, Operations: len(c.Operations), ReadOnly: e.ReadOnly, NoStatus: e.StatusURL == "", RequireOutcome: e.RequireOutcome,
+		}
 		r = read.Read(resp.status, hidden.mask(body))
 	}
 	if why := unexpectedFormat(resp, c.Phase, len(body)); why != "" && r.Kind == rm.Indefinite && cut == nil {

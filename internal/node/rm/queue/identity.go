@@ -85,11 +85,11 @@ func (s *echoes) verify(instance string, c *rm.Call, e *rm.Endpoint, serviceMs u
 	case r.Identity == c.Identity:
 		s.record(c.Service, from, e, serviceMs)
 	case r.Identity != "":
-		return rm.Misdirected(r, "it has the identity of other data")
+		return rm.Misdirected(r, rm.WithURL("it has the identity of other data", e.URL(c)))
 	case r.Kind != rm.Indefinite && r.Kind != rm.Done && !c.Phase.Acts():
 		// Only a participant sends a vote or an outcome, and it checks the identity in the call.
 	case s.required(c.Service, from, e):
-		out := rm.Misdirected(r, "it lacks the header "+rm.IdentityHeader+", which earlier responses had")
+		out := rm.Misdirected(r, rm.WithURL("it lacks the header "+rm.IdentityHeader+", which earlier responses had", e.URL(c)))
 		out.Unclear = out.Unclear || r.Kind == rm.Done // the outcome in a status response needs no echo
 		return out
 	}

@@ -117,6 +117,7 @@ var bodies = map[string]struct {
 		PageToken string `json:"page_token"`
 	}{}, nil},
 	"ListServicesRequest": {struct {
+		Resource  string `json:"resource"`
 		PageToken string `json:"page_token"`
 	}{}, nil},
 	"ListTransactionsRequest": {struct {

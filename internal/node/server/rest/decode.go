@@ -44,8 +44,7 @@ func semanticError(err *json.SemanticError) error {
 		known.Message = fmt.Sprintf("field %q: %s", field, known.Message)
 		return known.About(field)
 	case errors.Is(err.Err, json.ErrUnknownName):
-		return reason.New(reason.UnknownField, "remove or rename it; field names are case-sensitive, docs/reference/api.md lists them",
-			"field %q is not known", field).About(field)
+		return reason.New(reason.UnknownField, unknownFieldHint(err.GoType), "field %q is not known", field).About(field)
 	case field == "":
 		return reason.New(reason.InvalidJSON, "send one JSON object", "the body is %s where an object is expected", kindName(err.JSONKind))
 	case errors.Is(err.Err, strconv.ErrRange):
@@ -60,6 +59,22 @@ func semanticError(err *json.SemanticError) error {
 		code = c
 	}
 	return reason.New(code, "write "+want, "field %q is %s where %s is expected", field, kindName(err.JSONKind), want).About(field)
+}
+
+// unknownFieldHint lists the fields of the struct in which an unknown field was found.
+func unknownFieldHint(t reflect.Type) string {
+	var names []string
+	if t != nil && t.Kind() == reflect.Struct {
+		for _, f := range reflect.VisibleFields(t) {
+			if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" && name != "-" {
+				names = append(names, name)
+			}
+		}
+	}
+	if len(names) == 0 {
+		return "remove it; no fields are valid here"
+	}
+	return "remove or rename it; field names are case-sensitive, and these are valid here: " + strings.Join(names, ", ")
 }
 
 // codeOfField gives a field with the wrong type the same reason code as one with an invalid value.

@@ -1,5 +1,7 @@
 package rest
 
+import "github.com/go-json-experiment/json/jsontext"
+
 // PutServiceBody is the body of PUT /v1/services/{name}.
 type PutServiceBody struct {
 	HTTP         HTTPEndpoints `json:"http,omitzero"`
@@ -21,6 +23,8 @@ type PutServiceBody struct {
 
 	Zone         string `json:"zone,omitzero"`          // where the instance runs
 	OwnWatermark bool   `json:"own_watermark,omitzero"` // forgotten_below applies only to this service's records
+
+	RequireOutcome bool `json:"require_outcome,omitzero"` // an acknowledgment must state the outcome
 }
 
 // HTTPEndpoints are the callbacks of a service.
@@ -48,6 +52,10 @@ type Action struct {
 	Retry      []uint32 `json:"retry,omitempty"`
 	AnyBody    bool     `json:"any_body,omitzero"`
 	Validate   string   `json:"validate,omitzero"`
+
+	DoneBodies    []jsontext.Value `json:"done_bodies,omitempty"`
+	RefusedBodies []jsontext.Value `json:"refused_bodies,omitempty"`
+	UndoneBodies  []jsontext.Value `json:"undone_bodies,omitempty"`
 
 	Params map[string]string `json:"params,omitempty"`
 	Locks  []LockTemplate    `json:"locks,omitempty"`
@@ -91,6 +99,9 @@ type Service struct {
 
 	Zone         string `json:"zone,omitzero"`
 	OwnWatermark bool   `json:"own_watermark,omitzero"`
+
+	RequireOutcome bool     `json:"require_outcome,omitzero"`
+	Warnings       []string `json:"warnings,omitempty"`
 }
 
 // ServiceHealth describes how a service has been responding.

@@ -1,0 +1,75 @@
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+)
+
+func TestRequireOutcomeCanBeSetWhileATransactionIsOpen(t *testing.T) {
+	url, _ := serving(t)
+	o := operator{t, url}
+	h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case "/prepare":
+			fmt.Fprint(w, `{"vote":"yes"}`)
+		case "/commit":
+			fmt.Fprint(w, `{"outcome":"committed"}`)
+		default:
+			http.NotFound(w, r)
+		}
+	}))
+	defer h.Close()
+	put := strings.ReplaceAll("service put a --instance one --prepare @/prepare --rollback @/rollback --commit @", "@", h.URL)
+	o.says(put+"/typo", exitOK, "Recommended: add --require-outcome")
+	id := o.submits("--op a=1 --wait decided", exitOK)
+	o.awaits(id, "(calling "+h.URL+"/typo)")
+	o.says(put+"/prepare --require-outcome", exitOK, "WARNING http.commit is the same URL", "REQUIRE OUTCOME true")
+	o.awaits(id, "which require_outcome demands")
+	if text := o.says(put+"/commit --require-outcome", exitOK); strings.Contains(text, "Recommended") || strings.Contains(text, "WARNING") {
+		t.Errorf("a correct registration gets advice: %s", text)
+	}
+	o.awaits(id, "STATE committed")
+	o.says("service put a --instance two --base "+h.URL+"/two", exitOK, "REQUIRE OUTCOME only these instances: one")
+}
+
+func TestRefundThatFailsWithA200IsRetried(t *testing.T) {
+	url, _ := serving(t)
+	o := operator{t, url}
+	var refunds atomic.Int32
+	h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		code := 0
+		if r.URL.Path == "/book" {
+			code = 52
+		} else if r.URL.Path == "/refund" && refunds.Add(1) == 1 {
+			code = 500
+		}
+		fmt.Fprintf(w, `{"code":%d}`, code)
+	}))
+	defer h.Close()
+	o.says(strings.ReplaceAll(`service put p --action pay=@/pay --undo pay=@/refund --done-body pay={"code":0} --undone-body pay=[{"code":0}] `+
+		`--action book=@/book --undo book=@/cancel --refused-body book={"code":51} --refused-body book={"code":52}`, "@", h.URL),
+		exitOK, `refused on {"code":51}; refused on {"code":52}`, `done on {"code":0}; undone on {"code":0}`)
+	o.awaits(o.submits("--op p/pay=1 --op p/book=1 --wait none", exitOK), "STATE aborted")
+	if n := refunds.Load(); n < 2 {
+		t.Errorf("%d refunds, want the failed one and its retry", n)
+	}
+	o.says("service put p --action pay="+h.URL+" --done-body pay={code:0}", exitUsage, "quoted for the shell")
+}
+
+func TestServicesAreListedByResource(t *testing.T) {
+	url, _ := serving(t)
+	o := operator{t, url}
+	h := httptest.NewServer(http.NotFoundHandler())
+	defer h.Close()
+	o.says("service put hotel --resource rooms,b&b --base "+h.URL, exitOK)
+	o.says("service put hostel --resource rooms --base "+h.URL, exitOK)
+	o.says("service list --resource rooms", exitOK, "hotel", "hostel")
+	o.says("service list --resource room", exitOK, `no service has registered the resource "room"`)
+	if text := o.says("service list --resource b&b", exitOK, "hotel"); strings.Contains(text, "hostel") {
+		t.Errorf("the list is not filtered: %s", text)
+	}
+}
