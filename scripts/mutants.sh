@@ -62,7 +62,8 @@ derived-cancel-follows-key   |$declared
 derived-ending-keeps-version |$declared
 derived-lock-always-commutes |$declared
 derived-use-omits-amount     |$declared
-divergence-ignored           |internal/core/shard|^TestDivergedReplicaHalts$|
+divergence-ignored           |internal/core/shard|^TestDivergedReplicaIsSetAside$|
+hash-needs-no-majority       |internal/core/shard|^TestDivergedReplicaIsSetAside$|
 drain-admits                 |$sim
 end-at-first-ack             |$sim
 execute-as-if-new            |$sessions

@@ -34,6 +34,7 @@ type backupCmd struct {
 	Data           []string `placeholder:"DIR" sep:"none" help:"Instead of asking the cluster, read the data directory of a stopped node; repeat for each survivor."`
 	Config         string   `placeholder:"FILE" help:"Configuration file of a stopped node; provides the default of --data, and shows whether authentication was required."`
 	FormerReplicas bool     `help:"With --data, also accept a shard that had been moved away from these nodes, however old their copy is."`
+	AcceptDiverged bool     `help:"With --data, also accept the state of a replica that has diverged. Use it only if no healthy replica of a shard is left."`
 }
 
 // Help is shown by --help.
@@ -61,7 +62,7 @@ func (c *backupCmd) Run(ctx context.Context, std *streams) error {
 	if err := c.check(); err != nil {
 		return err
 	}
-	write, err := c.source()
+	write, err := c.source(std.err)
 	if err != nil {
 		return &exitError{exitUsage, err}
 	}
@@ -114,7 +115,7 @@ func (c *backupCmd) Run(ctx context.Context, std *streams) error {
 }
 
 // source returns the function that writes the backup. That returns the id of the cluster that --url points to, if known.
-func (c *backupCmd) source() (func(context.Context, *os.File) (cluster string, err error), error) {
+func (c *backupCmd) source(warnings io.Writer) (func(context.Context, *os.File) (cluster string, err error), error) {
 	if !c.salvages() {
 		return func(ctx context.Context, f *os.File) (string, error) {
 			_, cluster, err := c.client().send(ctx, &discovery.Request{Method: http.MethodGet, Path: "/v1/backup", Wait: maxBackupTime, To: f})
@@ -122,7 +123,9 @@ func (c *backupCmd) source() (func(context.Context, *os.File) (cluster string, e
 		}, nil
 	}
 	dirs, settings, err := c.survivorDirs()
-	return func(ctx context.Context, f *os.File) (string, error) { return "", c.salvage(ctx, f, dirs, settings) }, err
+	return func(ctx context.Context, f *os.File) (string, error) {
+		return "", c.salvage(ctx, f, warnings, dirs, settings)
+	}, err
 }
 
 func (c *backupCmd) check() error {
@@ -133,6 +136,8 @@ func (c *backupCmd) check() error {
 		return &exitError{exitUsage, errors.New("specify the destination of a salvaged backup with --out FILE")}
 	case c.FormerReplicas && !c.salvages():
 		return &exitError{exitUsage, errors.New("--former-replicas needs --data")}
+	case c.AcceptDiverged && !c.salvages():
+		return &exitError{exitUsage, errors.New("--accept-diverged needs --data")}
 	case (c.Out == "") == (c.Dir == ""):
 		return &exitError{exitUsage, errors.New("specify the destination with either --out FILE or --dir DIR")}
 	case c.Keep < 0, c.Keep > 0 && c.Dir == "":

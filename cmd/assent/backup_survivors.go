@@ -29,12 +29,20 @@ type survivor struct {
 	*replog.Stopped
 	dir    string
 	member string
+
+	setAside []uint32 // the shards in which it has diverged
+	noted    bool     // some survivor knows that it has diverged
+}
+
+// hasDiverged reports whether the survivor's replica of a shard is known to have diverged. Older versions did not record the shard.
+func (s survivor) hasDiverged(shard uint32) bool {
+	return slices.Contains(s.setAside, shard) || s.noted && len(s.setAside) == 0
 }
 
 func (c *backupCmd) salvages() bool { return len(c.Data) > 0 || c.Config != "" }
 
 // salvage writes a backup of the survivors.
-func (c *backupCmd) salvage(ctx context.Context, to io.Writer, dirs []string, settings config.NodeSettings) error {
+func (c *backupCmd) salvage(ctx context.Context, to, warnings io.Writer, dirs []string, settings config.NodeSettings) error {
 	var survivors []survivor
 	defer func() {
 		for _, s := range survivors {
@@ -46,13 +54,19 @@ func (c *backupCmd) salvage(ctx context.Context, to io.Writer, dirs []string, se
 		if err != nil {
 			return err
 		}
-		survivors = append(survivors, survivor{stopped, dir, stopped.Identity().Member})
+		survivors = append(survivors, survivor{Stopped: stopped, dir: dir, member: stopped.Identity().Member})
 	}
 	if err := checkSurvivors(survivors); err != nil {
 		return err
 	}
+	if err := readVerdicts(survivors); err != nil {
+		return err
+	}
 	shards, err := c.salvageShards(ctx, survivors)
 	if err != nil {
+		return err
+	}
+	if err := c.checkDivergence(shards, warnings); err != nil {
 		return err
 	}
 	id := survivors[0].Identity()
@@ -101,7 +115,7 @@ func isWithin(path, dir string) bool {
 	}
 }
 
-// checkSurvivors verifies that the directories belong to different members of one cluster, and that none has diverged.
+// checkSurvivors verifies that the directories belong to different members of one cluster.
 func checkSurvivors(survivors []survivor) error {
 	first := survivors[0].Identity()
 	for i, s := range survivors {
@@ -120,13 +134,38 @@ func checkSurvivors(survivors []survivor) error {
 		case twin >= 0:
 			return fmt.Errorf("%s and %s both belong to member %s: specify only the newer one", survivors[twin].dir, s.dir, s.member)
 		}
+	}
+	return nil
+}
+
+// readVerdicts adds to each survivor what the directories record about its divergence.
+func readVerdicts(survivors []survivor) error {
+	for i, s := range survivors {
 		diverged, err := cluster.DivergedMembers(s.dir)
 		if err != nil {
 			return err
 		}
-		if at := slices.IndexFunc(survivors, func(o survivor) bool { return slices.Contains(diverged, o.member) }); at >= 0 {
-			return fmt.Errorf("the state of node %s has diverged from the leader's: leave out %s", survivors[at].Identity().Node, survivors[at].dir)
+		for j := range survivors {
+			survivors[j].noted = survivors[j].noted || slices.Contains(diverged, survivors[j].member)
 		}
+		if survivors[i].setAside, err = cluster.SetAsideShards(s.dir); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkDivergence rejects a shard that comes from a diverged replica. With --accept-diverged, it only names each such shard.
+func (c *backupCmd) checkDivergence(shards []salvagedShard, warnings io.Writer) error {
+	for i, s := range shards {
+		if s.Diverged == nil && !s.from.hasDiverged(uint32(i)) {
+			continue
+		}
+		problem := fmt.Sprintf("shard %d comes from node %s, whose state has diverged", i, s.from.Identity().Node)
+		if !c.AcceptDiverged {
+			return fmt.Errorf("%s: leave out %s or, if no healthy replica of the shard is left, pass --accept-diverged", problem, s.from.dir)
+		}
+		fmt.Fprintf(warnings, "assent: %s; check the open transactions before you release the restored cluster\n", problem)
 	}
 	return nil
 }
@@ -180,8 +219,17 @@ func (c *backupCmd) salvageShards(ctx context.Context, survivors []survivor) ([]
 	return nil, fmt.Errorf("%s\n%s", strings.Join(problems, "\n"), advice)
 }
 
-// salvageShard reads a shard from the replica that Raft would elect.
+// salvageShard reads a shard from the replica that Raft would elect. Among equal logs it takes the first that has not diverged.
 func salvageShard(survivors []survivor, shard uint32) (salvagedShard, error) {
+	var healthy, diverged []survivor
+	for _, node := range survivors {
+		if node.hasDiverged(shard) {
+			diverged = append(diverged, node)
+		} else {
+			healthy = append(healthy, node)
+		}
+	}
+	survivors = slices.Concat(healthy, diverged)
 	var s salvagedShard
 	groups := make([]*replog.StoredGroup, len(survivors))
 	replicas := make([]salvage.Replica, len(survivors))
@@ -213,9 +261,7 @@ func salvageShard(survivors []survivor, shard uint32) (salvagedShard, error) {
 	}
 	var err error
 	snapshot := func() (*txn.State, error) { return storedState(log, shard, s.from.Identity().Shards) }
-	if s.Shard, err = salvage.Split(snapshot, entries, committed); errors.Is(err, txn.ErrDiverged) {
-		return s, fmt.Errorf("shard %d has diverged: %w; leave out %s", shard, err, s.from.dir)
-	} else if err != nil {
+	if s.Shard, err = salvage.Split(snapshot, entries, committed); err != nil {
 		return s, fmt.Errorf("%s: shard %d: %w", s.from.dir, shard, err)
 	}
 	return s, nil

@@ -316,8 +316,15 @@ groups:
         expr: max by (job, cluster, node) (assent_member_diverged) > 0
         labels: {severity: critical, finding: node_diverged}
         annotations:
-          summary: "The state of node {{ $labels.node }} differed from the leader's"
+          summary: "The state of node {{ $labels.node }} has diverged"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentreplicadiverged
+
+      - alert: AssentReplicasDisagree
+        expr: max by (job, cluster) (assent_shards_disputed) > 0
+        labels: {severity: critical, finding: replicas_disagree}
+        annotations:
+          summary: "The voters of a shard have different states, and no majority agrees"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentreplicasdisagree
 
       - alert: AssentVotersMissing
         expr: max by (job, cluster) (assent_shards_missing_voters) > 0

@@ -262,6 +262,22 @@ tests:
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentvoterlagging
       - {alertname: AssentVoterLagging, eval_time: 7m, exp_alerts: []}
 
+  - name: a leader reports that its voters disagree
+    interval: 1m
+    input_series:
+      - {series: 'assent_shards_disputed{cluster="a", instance="a1"}', values: 0 1 0}
+      - {series: 'assent_shards_disputed{cluster="a", instance="a2"}', values: 0 0 0}
+    alert_rule_test:
+      - {alertname: AssentReplicasDisagree, eval_time: 0m, exp_alerts: []}
+      - alertname: AssentReplicasDisagree
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: replicas_disagree, severity: critical}
+            exp_annotations:
+              summary: "The voters of a shard have different states, and no majority agrees"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentreplicasdisagree
+      - {alertname: AssentReplicasDisagree, eval_time: 2m, exp_alerts: []}
+
   - name: the others report a diverged node until it is removed
     interval: 1m
     input_series:
@@ -274,7 +290,7 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: a, finding: node_diverged, severity: critical, node: n3}
             exp_annotations:
-              summary: "The state of node n3 differed from the leader's"
+              summary: "The state of node n3 has diverged"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentreplicadiverged
       - {alertname: AssentReplicaDiverged, eval_time: 2m, exp_alerts: []}
 

@@ -17,7 +17,9 @@ var (
 	descShards     = prometheus.NewDesc("assent_shards", "Number of shards in the cluster.", nil, nil)
 	descLeaderless = prometheus.NewDesc("assent_shards_without_leader", "Shards with no leader known to this node.", nil, nil)
 	descDiverged   = prometheus.NewDesc("assent_member_diverged",
-		"1 for a member whose state diverged from the leader's, until it is removed. Reported by every node.", []string{"node"}, nil)
+		"1 for a member whose state has contradicted a logged hash, until it is removed. Reported by every node.", []string{"node"}, nil)
+	descDisputed = prometheus.NewDesc("assent_shards_disputed",
+		"Shards that this node leads, and whose voters have different states without a majority.", nil, nil)
 	descImpaired = prometheus.NewDesc("assent_node_impaired",
 		"1 if this node cannot connect to a service that others reach, or they cannot connect to it.", nil, nil)
 	descCannotCall = prometheus.NewDesc("assent_member_cannot_call",
@@ -59,7 +61,7 @@ func countBatches(registry *prometheus.Registry, calls *rmhttp.Transport) {
 // Describe implements prometheus.Collector.
 func (collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		descShards, descLeaderless, descDiverged, descImpaired, descBackup, descUnprotected,
+		descShards, descLeaderless, descDiverged, descDisputed, descImpaired, descBackup, descUnprotected,
 		descDiskSize, descDiskFree, descDiskMinFree, descDirectoryGone, descAgentDown, descQueueLimit, descCannotCall, descLocalCommitsOff,
 	} {
 		ch <- d
@@ -77,7 +79,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v float64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v, labels...)
 	}
-	var unprotected, leaderless, impaired, gone float64
+	var unprotected, leaderless, impaired, gone, disputed float64
 	if p := c.m.cfg.Protection; p == wire.ProtectionNone || p == wire.ProtectionUpgrading {
 		unprotected = 1
 	}
@@ -103,6 +105,12 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descLeaderless, leaderless)
 	gauge(descBackup, float64(max(v.Backup.UnixMilli(), 0))/1000)
 	gauge(descQueueLimit, float64(v.MaxKeyWaiters))
+	for _, s := range v.Shards {
+		if s.Disputed {
+			disputed++
+		}
+	}
+	gauge(descDisputed, disputed)
 	for _, name := range c.m.DivergedNodes() {
 		gauge(descDiverged, 1, name)
 	}

@@ -180,7 +180,7 @@ func (m *Node) assemble() error {
 		m.GRPC = l.grpc.Addr()
 	}
 	c.API.Coordinator, c.API.ClusterID, c.API.Refused = m, m.ClusterID, m.metrics.Refused
-	c.API.HasItsVotes = m.HasItsVotes
+	c.API.HasItsVotes, c.API.StateObjection = m.HasItsVotes, m.StateObjection
 	c.API.Registerer, c.API.Gatherer, c.API.Logger = c.Registry, c.Registry, c.Logger
 	m.API, err = server.New(c.API)
 	return err

@@ -82,8 +82,12 @@ func (m *Node) follow(f cluster.Founding) error {
 	if m.identity.Shards != 0 { // before the log is replayed, which could otherwise overflow the archive's queue
 		m.startHistory(m.identity.Cluster, m.identity.Incarnation)
 	}
-	m.Driver = driver.New(m.nodeConfig(f.Shards), m.caller, m.metrics)
+	config := m.nodeConfig(f.Shards)
 	var err error
+	if config.SetAside, err = cluster.SetAsideShards(m.cfg.Data); err != nil {
+		return err
+	}
+	m.Driver = driver.New(config, m.caller, m.metrics)
 	if m.Log, err = replog.Open(m.logConfig(f)); err != nil {
 		return err
 	}
@@ -106,7 +110,8 @@ func (m *Node) follow(f cluster.Founding) error {
 func (m *Node) nodeConfig(shards uint32) driver.Config {
 	c := m.cfg.Node
 	c.Name, c.Shards, c.Logger = m.cfg.Name, shards, m.cfg.Logger
-	c.Halting, c.History = m.Halting, m.history
+	c.History = m.history
+	c.RecordSetAside = func(shard uint32) error { return cluster.RecordSetAside(m.cfg.Data, shard) }
 	c.Shard.MaxResultBytes = m.cfg.resultBytes(shards)
 	if c.LowSpace == nil {
 		c.LowSpace = func() bool { return m.Log.LowSpace() }
@@ -128,12 +133,7 @@ func (m *Node) logConfig(f cluster.Founding) replog.Config {
 	c.Voters = f.Voters
 	c.Observer = replog.Observer{Append: m.metrics.Appended, Snapshot: m.metrics.Snapshotted}
 	c.MaxOpenFiles = m.files.tables
-	if end := c.OnFatal; end != nil {
-		c.OnFatal = func(err error) {
-			m.Halting(err)
-			end(err)
-		}
-	}
+	c.WithholdsSnapshots = func(shard uint32) bool { return m.Driver.Comparison(shard).SetAside }
 	for i := range f.Shards {
 		c.Machines = append(c.Machines, m.Driver.Machine(i))
 	}

@@ -89,9 +89,13 @@ func TestSplitEndsAtTheLastEntryThatALeaderHasApplied(t *testing.T) {
 	}
 }
 
-func TestSplitRejectsADivergedReplica(t *testing.T) {
-	_, err := Split(empty, logOf(txn.AppendVerify(nil), txn.AppendHash(nil, 2, [32]byte{1})), 0)
-	if !errors.Is(err, txn.ErrDiverged) {
-		t.Errorf("got %v, want ErrDiverged", err)
+func TestSplitReportsADivergedReplicaAndKeepsItsLog(t *testing.T) {
+	log := logOf(txn.AppendVerify(nil), txn.AppendHash(nil, 2, [32]byte{1}), txn.AppendVerify(nil))
+	s, err := Split(empty, log, uint64(len(log)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !errors.Is(s.Diverged, txn.ErrDiverged) || s.State.Applied() != uint64(len(log)) {
+		t.Errorf("got %v after entry %d, want ErrDiverged after the whole log", s.Diverged, s.State.Applied())
 	}
 }

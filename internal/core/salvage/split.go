@@ -1,6 +1,8 @@
 package salvage
 
 import (
+	"cmp"
+	"errors"
 	"slices"
 
 	"github.com/assent-tx/assent/internal/core/txn"
@@ -18,22 +20,23 @@ type Shard struct {
 	KnowsIdentities bool
 	// Placement has the voters that shard 0 wants for each shard, after its tail. That tail can be long in an idle cluster.
 	Placement map[uint32][]string
+	// Diverged wraps txn.ErrDiverged if the replica's state contradicts a hash in its log, and is otherwise nil.
+	Diverged error
 }
 
 // Split divides a log where the proof that it was committed ends. The entries follow the snapshot, and those up to
 // committed need no proof. snapshot is called twice, and must return a new state each time.
-//
-// The error wraps txn.ErrDiverged if the replica's state contradicts a hash that a leader has logged.
 func Split(snapshot func() (*txn.State, error), entries []txn.LogEntry, committed uint64) (Shard, error) {
 	st, err := snapshot()
 	if err != nil {
 		return Shard{}, err
 	}
 	p := proof{committed: committed, causes: map[cause]uint64{}}
-	if err := replay(st, entries, p.observe); err != nil {
+	diverged, err := replay(st, entries, p.observe)
+	if err != nil {
 		return Shard{}, err
 	}
-	s := Shard{State: st, LastMs: st.NowMs(), KnowsIdentities: st.KnowsIdentities(), Placement: st.Placements()}
+	s := Shard{State: st, LastMs: st.NowMs(), KnowsIdentities: st.KnowsIdentities(), Placement: st.Placements(), Diverged: diverged}
 	tail := slices.IndexFunc(entries, func(e txn.LogEntry) bool { return e.Index > p.committed })
 	if tail < 0 {
 		return s, nil
@@ -42,27 +45,29 @@ func Split(snapshot func() (*txn.State, error), entries []txn.LogEntry, committe
 	if s.State, err = snapshot(); err != nil {
 		return Shard{}, err
 	}
-	return s, replay(s.State, entries[:tail], func(txn.LogEntry, []txn.Effect) {})
+	_, err = replay(s.State, entries[:tail], func(txn.LogEntry, []txn.Effect) {})
+	return s, err
 }
 
-// replay applies entries like a replica, which includes the comparison of its state with the leader's.
-func replay(st *txn.State, entries []txn.LogEntry, observe func(txn.LogEntry, []txn.Effect)) error {
+// replay applies entries like a replica. diverged describes the first logged hash that the state contradicts.
+func replay(st *txn.State, entries []txn.LogEntry, observe func(txn.LogEntry, []txn.Effect)) (diverged, _ error) {
 	var effects []txn.Effect
 	for _, e := range entries {
 		effects = effects[:0]
-		if err := st.Apply(e.Index, e.Term, e.Data, &effects); err != nil {
-			return err
+		if err := st.Apply(e.Index, e.Term, e.Data, &effects); errors.Is(err, txn.ErrDiverged) {
+			diverged = cmp.Or(diverged, err)
+		} else if err != nil {
+			return nil, err
 		}
 		for i := range effects {
 			if f := &effects[i]; f.Kind == txn.EffectVerify {
-				if _, err := st.Hashed(f.Index, f.Capture.Hash()); err != nil {
-					return err
-				}
+				_, err := st.Hashed(f.Index, f.Capture.Hash())
+				diverged = cmp.Or(diverged, err)
 			}
 		}
 		observe(e, effects)
 	}
-	return nil
+	return diverged, nil
 }
 
 // A proof finds entries that a leader must have applied, and that were therefore committed, as were all before them.

@@ -16,7 +16,10 @@ func (s *Shard) effect(e *txn.Effect) {
 	switch e.Kind { //nolint:exhaustive // only a leader handles the other effects
 	case txn.EffectStale:
 		s.notice(Notice{Kind: NoticeStaleEntry})
+	case txn.EffectBooted:
+		s.lastVerifyMs = s.st.LogMs()
 	case txn.EffectVerify:
+		s.lastVerifyMs = s.st.LogMs()
 		s.out.Captures = append(s.out.Captures, Capture{Index: e.Index, State: e.Capture})
 	case txn.EffectVerified:
 		s.notice(Notice{Kind: NoticeVerified, N: int(e.Index)})

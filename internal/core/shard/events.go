@@ -536,8 +536,8 @@ const (
 	NoticeLevel                            // N: the log has reached this level
 	NoticeMember                           // Member, Text: put, removed
 	NoticePlaced                           // N: the shard; Text: its intended voters
-	NoticeVerified                         // N: the index at which the state matched the leader's
-	NoticeDiverged                         // Text: the state differs from the leader's; the replica will halt
+	NoticeVerified                         // N: the index at which the state matched the logged hash
+	NoticeDiverged                         // Text: the state contradicts a logged hash, so the replica is now set aside
 	NoticeStuck                            // ID, Service, Text: an undo is stuck
 	NoticeDelivered                        // ID, Service; Text: the fate of a message; N: its attempts
 	NoticeSettled                          // ID, Service: an operator ended the branch; Text

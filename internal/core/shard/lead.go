@@ -49,6 +49,8 @@ type leadership struct {
 
 	// forgetProposed is true while a FORGET is in flight. There is at most one at a time.
 	forgetProposed bool
+	// hashProposed is the index of the latest VERIFY for which this leadership has proposed a hash.
+	hashProposed uint64
 
 	// blockedSinceMs has the log time at which this leader saw each transaction start waiting for a lock on
 	// this shard. It is cleaned lazily, so it may include transactions that no longer wait.
@@ -96,6 +98,9 @@ type thisTerm struct {
 // lead starts a new leadership by proposing LEAD. Nothing else is proposed until that record is applied.
 func (s *Shard) lead(term uint64, level uint32) {
 	s.follow()
+	if s.setAside {
+		return
+	}
 	if level == 0 {
 		level = txn.Level
 	}
@@ -260,6 +265,6 @@ func (s *Shard) resume() {
 	}
 	s.leases.sinceUs = s.now.MonoUs
 	s.timers.forgetUs = s.now.MonoUs + s.cfg.ForgetCheckIntervalUs
-	s.timers.verifyUs = s.now.MonoUs + s.cfg.HashCheckIntervalUs
+	s.scheduleFirstVerify()
 	s.notice(Notice{Kind: NoticeLeading, N: len(live)})
 }

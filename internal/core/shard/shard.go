@@ -41,6 +41,7 @@ package shard
 
 import (
 	"bytes"
+	"errors"
 	"slices"
 
 	"github.com/assent-tx/assent/internal/core/txn"
@@ -155,6 +156,9 @@ type Shard struct {
 	memory    Memory        // the latest report
 	readings  clockReadings // maps this process's monotonic clock to log time
 	deadlocks []Deadlock    // the latest maxDeadlocks that this replica has seen as a leader, oldest first
+
+	setAside     bool   // this replica has diverged; see verify.go
+	lastVerifyMs uint64 // log time of the latest VERIFY or BOOT that this process has applied, or 0
 
 	effects []txn.Effect // effects of the entry that is being applied
 	out     Ready        // output that has accumulated since the last Advance
@@ -279,6 +283,8 @@ func (s *Shard) take(ev Event) {
 		s.removeInstance(ev)
 	case *Hashed:
 		s.hashed(ev)
+	case *HashAgreed:
+		s.hashAgreed(ev)
 	case *Lead:
 		s.lead(ev.Term, ev.Level)
 	case *RaiseLevel:
@@ -301,7 +307,9 @@ func (s *Shard) Apply(now Time, index, term uint64, entry []byte) error {
 	s.setNow(now)
 	s.effects = s.effects[:0]
 	paused := s.st.Paused()
-	if err := s.st.Apply(index, term, entry, &s.effects); err != nil {
+	if err := s.st.Apply(index, term, entry, &s.effects); errors.Is(err, txn.ErrDiverged) {
+		s.diverged(err)
+	} else if err != nil {
 		return err
 	}
 	s.readClocks()

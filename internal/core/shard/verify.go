@@ -2,8 +2,12 @@ package shard
 
 import "github.com/assent-tx/assent/internal/core/txn"
 
-// Replicas compare their states periodically; see package txn. Every replica passes its captures to its
-// driver for hashing, and the leader writes its own hash to the log.
+// Replicas compare their states periodically; see package txn. Every replica passes its captures to its driver for hashing.
+// The drivers exchange the hashes, and the leader logs a hash once a majority of the voters has reported it. The leader's own
+// hash counts like any other.
+//
+// A replica that contradicts a logged hash is set aside: it keeps applying entries, but never leads again. Only a leader
+// decides, calls services and serves reads.
 
 // Capture is the state at a point where replicas are compared.
 type Capture struct {
@@ -15,9 +19,26 @@ type Capture struct {
 type Hashed struct {
 	Index uint64
 	Hash  [32]byte
+	// Standalone means that the shard has no other replica, so this hash is the majority's.
+	Standalone bool
 }
 
-func (*Hashed) event() {}
+// HashAgreed delivers a hash that a majority of the voters has reported; see txn.Tally. It may be repeated.
+type HashAgreed txn.PointHash
+
+func (*Hashed) event()     {}
+func (*HashAgreed) event() {}
+
+// A new leader waits at least 1/firstVerifyDivisor of the interval, so that hashing does not prolong the failover.
+const firstVerifyDivisor = 60
+
+// scheduleFirstVerify continues the interval that began with the last VERIFY of any leader. If each leader started a new
+// interval, frequent changes of leader would prevent all comparisons.
+func (s *Shard) scheduleFirstVerify() {
+	intervalUs := s.cfg.HashCheckIntervalUs
+	elapsedUs := max(int64(s.st.LogMs())-int64(s.lastVerifyMs), 0) * 1000
+	s.timers.verifyUs = s.now.MonoUs + max(intervalUs-elapsedUs, intervalUs/firstVerifyDivisor)
+}
 
 // verify proposes a comparison if at least HashCheckEntries entries were applied since the last one.
 func (s *Shard) verify() {
@@ -30,17 +51,39 @@ func (s *Shard) verify() {
 	}
 }
 
-// hashed compares a hash with the leader's or, on the leader, proposes it. A replica that has diverged steps
-// down, and its next Apply returns the error.
+// hashed compares this replica's hash with the logged one, if the log already has it.
 func (s *Shard) hashed(ev *Hashed) {
 	verdict, err := s.st.Hashed(ev.Index, ev.Hash)
 	switch {
 	case err != nil:
-		s.notice(Notice{Kind: NoticeDiverged, Text: err.Error()})
-		s.follow()
+		s.diverged(err)
 	case verdict == txn.VerdictEqual:
 		s.notice(Notice{Kind: NoticeVerified, N: int(ev.Index)})
-	case verdict == txn.VerdictUnlogged && s.leading:
+	case verdict == txn.VerdictUnlogged && ev.Standalone:
+		s.hashAgreed(&HashAgreed{Index: ev.Index, Hash: ev.Hash})
+	}
+}
+
+func (s *Shard) hashAgreed(ev *HashAgreed) {
+	if s.leading && ev.Index > s.hashProposed {
+		s.hashProposed = ev.Index
 		s.command(txn.AppendHash(s.openEntry(), ev.Index, ev.Hash))
 	}
 }
+
+func (s *Shard) diverged(why error) {
+	if !s.setAside {
+		s.notice(Notice{Kind: NoticeDiverged, Text: why.Error()})
+		s.SetAside()
+	}
+}
+
+// SetAside keeps this replica from ever leading. The driver must remember a NoticeDiverged, and call SetAside after each
+// restart, because a later snapshot hides the hash that the replica has contradicted.
+func (s *Shard) SetAside() {
+	s.setAside = true
+	s.follow()
+}
+
+// IsSetAside reports whether this replica has contradicted a logged hash.
+func (s *Shard) IsSetAside() bool { return s.setAside }

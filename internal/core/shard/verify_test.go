@@ -2,8 +2,6 @@ package shard
 
 import (
 	"errors"
-	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/assent-tx/assent/internal/core/txn"
@@ -40,7 +38,9 @@ func verifying() Config {
 	return cfg
 }
 
-func (r *replicas) time() Time { return Time{MonoUs: r.nowUs, WallMs: 1_750_000_000_000} }
+func (r *replicas) time() Time {
+	return Time{MonoUs: r.nowUs, WallMs: 1_750_000_000_000 + uint64(r.nowUs/1000)}
+}
 
 func (r *replicas) act(i int) {
 	rd := r.list[i].Ready()
@@ -94,6 +94,16 @@ func (r *replicas) hash(i int) {
 	r.captures[i] = nil
 }
 
+// tally passes the majority's hash to the leader. Every replica votes.
+func (r *replicas) tally() {
+	var reports [][]txn.PointHash
+	for _, s := range r.list {
+		reports = append(reports, s.State().UnloggedHashes())
+	}
+	agreed, _ := txn.Tally(reports)
+	r.step(0, new(HashAgreed(agreed)))
+}
+
 // put registers a service, and rollback records an abort.
 func (r *replicas) put(name string, misses ...int) {
 	r.step(0, &PutService{Token: 1, Service: &txn.Service{Name: name}})
@@ -122,7 +132,7 @@ func (r *replicas) verify() {
 // Replicas of one log agree on the state hash, including one that hashes late and one restored
 // from a snapshot.
 func TestReplicasAgreeOnTheStateHash(t *testing.T) {
-	r := newReplicas(t, 4)
+	r := newReplicas(t, 5)
 	r.put("a")
 	r.put("b")
 	if err := r.list[2].Restore(snapshotOf(r.list[0])); err != nil {
@@ -136,14 +146,20 @@ func TestReplicasAgreeOnTheStateHash(t *testing.T) {
 	}
 	r.captures[3] = nil
 	r.hash(2)
-	r.hash(0) // the leader, which logs it
+	r.hash(0)
+	if r.tally(); len(r.proposed) > 0 {
+		t.Fatal("two of five voters got a hash logged")
+	}
+	r.hash(4)
+	r.tally()
+	r.tally() // a repetition logs nothing more
 	if len(r.proposed) != 1 {
 		t.Fatalf("%d entries proposed", len(r.proposed))
 	}
 	r.commit()
 	r.hash(1)
 	r.hash(3)
-	for i, want := range []int{1, 1, 1, 0} {
+	for i, want := range []int{1, 1, 1, 0, 1} {
 		if r.errs[i] != nil || r.verified[i] != want || r.diverged[i] > 0 {
 			t.Errorf("replica %d: verified %d times, %v", i, r.verified[i], r.errs[i])
 		}
@@ -159,31 +175,66 @@ func snapshotOf(s *Shard) (snapshot []byte) {
 	return snapshot
 }
 
-// A diverged replica halts when it applies the leader's hash, or at the next entry if its own
-// hash is late. The others continue.
-func TestDivergedReplicaHalts(t *testing.T) {
+// The minority is set aside, whether it leads or follows, and whether it hashes before or after the log has the hash.
+func TestDivergedReplicaIsSetAside(t *testing.T) {
+	for _, c := range []struct {
+		minority int
+		misses   []int
+		late     bool
+	}{{1, []int{1}, false}, {1, []int{1}, true}, {0, []int{1, 2}, false}, {0, []int{1, 2}, true}} {
+		r := newReplicas(t, 3)
+		for n := range byte(3) {
+			r.rollback(n)
+		}
+		r.rollback(9, c.misses...)
+		r.verify()
+		for i := range r.list {
+			if i != c.minority || !c.late {
+				r.hash(i)
+			}
+		}
+		r.tally()
+		r.commit()
+		if owes := r.list[c.minority].State().OwesComparison(); owes != c.late {
+			t.Errorf("%+v: owes a comparison = %t", c, owes)
+		}
+		r.hash(c.minority)
+		for i, s := range r.list {
+			if want := i == c.minority; s.IsSetAside() != want || (r.diverged[i] == 1) != want || want && s.Leading() {
+				t.Fatalf("%+v: replica %d: set aside = %t, leading = %t, %d notices", c, i, s.IsSetAside(), s.Leading(), r.diverged[i])
+			}
+		}
+		if r.step(c.minority, &Lead{Term: 1}); len(r.proposed) > 0 {
+			t.Fatalf("%+v: the replica has proposed LEAD", c)
+		}
+		r.step(2, &Lead{Term: 1})
+		r.commit()
+		if err := errors.Join(r.errs...); err != nil || r.list[c.minority].State().Applied() != r.index {
+			t.Errorf("%+v: the replica has stopped applying entries: %v", c, err)
+		}
+	}
+}
+
+// The leader changes three times in each interval.
+func TestComparisonsContinueAcrossLeaders(t *testing.T) {
+	const intervalUs, intervals = 60_000_000, 5
 	r := newReplicas(t, 3)
-	for n := range byte(3) {
-		r.rollback(n)
+	for _, s := range r.list {
+		s.cfg.HashCheckIntervalUs, s.cfg.HashCheckEntries = intervalUs, 1
 	}
-	r.rollback(9, 1, 2) // which both followers miss
-	r.verify()
-	mine, theirs := r.captures[0][0].State.Hash(), r.captures[1][0].State.Hash()
-	r.hash(0)
-	r.hash(1)
-	r.commit()
-	if err := r.errs[1]; !errors.Is(err, txn.ErrDiverged) || !strings.Contains(err.Error(), fmt.Sprintf("%x", mine)) || !strings.Contains(err.Error(), fmt.Sprintf("%x", theirs)) {
-		t.Errorf("at the leader's hash: %v", err)
+	for change := range 3*intervals + 1 {
+		leader := (change + 1) % 3
+		r.step(change%3, &Follow{})
+		r.step(leader, &Lead{Term: 1})
+		r.commit()
+		for range 20 {
+			r.nowUs += intervalUs / 60
+			r.step(leader, &Tick{})
+			r.commit()
+		}
 	}
-	if r.hash(2); r.diverged[2] != 1 || r.errs[2] != nil {
-		t.Errorf("after a late hash: %d notices, %v", r.diverged[2], r.errs[2])
-	}
-	r.rollback(4)
-	if !errors.Is(r.errs[2], txn.ErrDiverged) {
-		t.Errorf("at the next entry: %v", r.errs[2])
-	}
-	if r.errs[0] != nil || r.list[0].State().Get(txnid.New(1_750_000_000_000, [10]byte{4})) == nil {
-		t.Errorf("the leader: %v", r.errs[0])
+	if got := len(r.captures[0]); got != intervals {
+		t.Errorf("%d comparisons in %d intervals", got, intervals)
 	}
 }
 
@@ -208,9 +259,6 @@ func TestDivergedLeaderStepsDown(t *testing.T) {
 	if r.act(0); r.list[0].Leading() || reported != reason.OutcomeUnknown {
 		t.Errorf("leading = %t, code = %q; want false, OUTCOME_UNKNOWN", r.list[0].Leading(), reported)
 	}
-	if r.commit(); !errors.Is(r.errs[0], txn.ErrDiverged) {
-		t.Errorf("error = %v, want ErrDiverged", r.errs[0])
-	}
 }
 
 // States are compared only if the check is enabled, the level supports it, the interval has
@@ -231,6 +279,7 @@ func TestStateHashesAreComparedOnlyWhenDue(t *testing.T) {
 	r.verify()
 	quiet("after VERIFY")
 	r.hash(0)
+	r.tally()
 	r.commit()
 	quiet("after HASH")
 	if wake := r.list[0].Ready().WakeAtUs; wake <= r.nowUs || wake > r.nowUs+1_000 {

@@ -60,7 +60,7 @@ const (
 	EffectPlaced                     // Shard
 	EffectReplicas                   // the desired number of voters per shard is as requested
 	EffectVerify                     // Capture is the state at entry Index: hash it and call Hashed
-	EffectVerified                   // the state at entry Index matched the leader's
+	EffectVerified                   // the state at entry Index matched the logged hash
 	EffectStarted                    // Txn, Branch: an action may be called
 	EffectActed                      // Txn, Branch: an action has responded, or is doubted
 	EffectDelivered                  // Txn, Branch: an after-commit action is done or dropped
@@ -102,12 +102,11 @@ type Effect struct {
 
 // Apply applies one committed entry and appends its effects to eff, in the order in which they happened. An
 // error means that this replica cannot continue and must halt. The causes are an unknown or damaged record,
-// an index out of order, a record of another cluster or shard, and a state that differs from the leader's
-// (ErrDiverged).
+// an index out of order, and a record of another cluster or shard.
+//
+// ErrDiverged is the exception. The whole entry has then been applied, and later entries can follow.
 func (s *State) Apply(index, term uint64, entry []byte, eff *[]Effect) error {
-	if s.diverged != nil {
-		return s.diverged
-	}
+	s.diverged = nil
 	if index <= s.applied {
 		return fmt.Errorf("entry %d applied after entry %d", index, s.applied)
 	}
@@ -140,7 +139,7 @@ func (s *State) Apply(index, term uint64, entry []byte, eff *[]Effect) error {
 		}
 	}
 	s.chargeAffected((*eff)[firstEffect:])
-	return nil
+	return s.diverged
 }
 
 func (s *State) emit(e Effect) { *s.effects = append(*s.effects, e) }
@@ -340,7 +339,7 @@ func (s *State) applyOne(k kind, term uint64, r *reader) {
 		s.applyVerify()
 	case kindHash:
 		if index, sum := r.uint(), r.digest(); r.err == nil {
-			r.err = s.applyHash(index, sum)
+			s.applyHash(index, sum)
 		}
 	case kindSettle:
 		if c := r.settle(); r.err == nil {

@@ -513,8 +513,8 @@ type State struct {
 	// memory is current between entries; see memory.go.
 	memory memoryAccount
 
-	// points are the latest log positions at which replicas compare their states. diverged is set once this
-	// replica is found to differ from the leader, and from then on it applies nothing. See verify.go.
+	// points are the latest log positions at which replicas compare their states. diverged is set if the
+	// latest entry has a hash that this replica contradicts. See verify.go.
 	points   []point
 	diverged error
 	// registryVersion changes whenever services does. Its value is not comparable between replicas.

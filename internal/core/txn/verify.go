@@ -4,16 +4,18 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/assent-tx/assent/internal/fault/mutant"
 )
 
 // Replicas compare their states. Equal logs must produce equal states, and a replica that has diverged
-// (through a bug in Apply, a faulty snapshot or a memory error) must stop.
+// (through a bug in Apply, a faulty snapshot or a memory error) must not act on its state.
 //
 //	VERIFY applied --> every replica captures its state at this point in the log,
 //	                   hashes it outside its loop, and passes the result to Hashed
-//	HASH {point, leader's hash} applied --> a replica whose own hash differs halts
+//	a majority of the voters reports one hash (Tally) --> the leader logs HASH {point, hash}
+//	HASH applied --> a replica whose own hash differs gets ErrDiverged
 //
 // The hash covers the snapshot's bytes, which contain the whole replicated state in a fixed order, in the
 // format of the log's level. Apply only captures the state, which snapshots also do, and more often. The rest
@@ -22,12 +24,10 @@ import (
 // a faulty snapshot or silent corruption.
 //
 // Points and hashes are not replicated state. A replica skips a comparison if it was restored from a snapshot
-// taken after the point, or stops or reaches a later point before it has hashed it. The leader's hash is
-// authoritative. Two hashes cannot show which state is correct, and what matters is that the two states
-// do not both continue.
+// taken after the point, or stops or reaches a later point before it has hashed it.
 
-// ErrDiverged is wrapped by the error of a replica whose state differs from the leader's.
-var ErrDiverged = errors.New("the state of this replica differs from the leader's")
+// ErrDiverged is wrapped by the error of a replica whose state contradicts a logged hash.
+var ErrDiverged = errors.New("the state of this replica contradicts the logged hash")
 
 // maxPoints is the number of points that are remembered. Hashes arrive long before that many accumulate.
 const maxPoints = 8
@@ -42,6 +42,16 @@ type point struct {
 func (s *State) LastVerify() uint64 {
 	if n := len(s.points); n > 0 {
 		return s.points[n-1].index
+	}
+	return 0
+}
+
+// LastLoggedHash returns the index of the last VERIFY for which this replica has applied a HASH, or 0 if there is none.
+func (s *State) LastLoggedHash() uint64 {
+	for _, p := range slices.Backward(s.points) {
+		if p.logged != nil {
+			return p.index
+		}
 	}
 	return 0
 }
@@ -66,20 +76,73 @@ func (s *State) applyVerify() {
 	s.emit(Effect{Kind: EffectVerify, Index: s.applied, Capture: s.Capture()})
 }
 
-func (s *State) applyHash(index uint64, sum [32]byte) error {
+func (s *State) applyHash(index uint64, sum [32]byte) {
 	p := s.point(index)
 	if p == nil || p.logged != nil { // restored from a later snapshot, or a second leader logged the hash again
-		return nil
+		return
 	}
 	p.logged = &sum
 	if p.own == nil {
-		return nil
+		return
 	}
-	if err := s.compare(p); err != nil {
-		return err
+	if err := p.compare(); err != nil {
+		s.diverged = err
+		return
 	}
 	s.emit(Effect{Kind: EffectVerified, Index: index})
-	return nil
+}
+
+// PointHash is one replica's hash of its state at a VERIFY.
+type PointHash struct {
+	Index uint64
+	Hash  [32]byte
+}
+
+// UnloggedHashes returns this replica's hashes for the points after the last one with a logged hash, newest first.
+func (s *State) UnloggedHashes() (hashes []PointHash) {
+	for _, p := range slices.Backward(s.points) {
+		if p.logged != nil {
+			break
+		}
+		if p.own != nil {
+			hashes = append(hashes, PointHash{p.index, *p.own})
+		}
+	}
+	return hashes
+}
+
+// OwesComparison reports whether the log has a hash that is newer than all of this replica's own. The next call to Hashed
+// may then show that the replica has diverged.
+func (s *State) OwesComparison() bool {
+	for _, p := range slices.Backward(s.points) {
+		if p.own != nil || p.logged != nil {
+			return p.own == nil
+		}
+	}
+	return false
+}
+
+// Tally counts the hashes that a shard's voters have reported. reports has one element for every voter, also for a voter that
+// has reported nothing. agreed is the latest hash that a majority shares, and has the index 0 if there is none. disputed is true
+// if two voters differ at a later point.
+func Tally(reports [][]PointHash) (agreed PointHash, disputed bool) {
+	all := slices.Concat(reports...)
+	for _, h := range all {
+		votes := 0
+		for _, report := range reports {
+			if slices.Contains(report, h) {
+				votes++
+			}
+		}
+		if (2*votes > len(reports) || mutant.On("hash-needs-no-majority")) && h.Index > agreed.Index {
+			agreed = h
+		}
+	}
+	for _, h := range all {
+		differs := func(other PointHash) bool { return other.Index == h.Index && other.Hash != h.Hash }
+		disputed = disputed || h.Index > agreed.Index && slices.ContainsFunc(all, differs)
+	}
+	return agreed, disputed
 }
 
 // Verdict is the result of a comparison at the time when a replica has computed its own hash.
@@ -89,11 +152,10 @@ type Verdict uint8
 const (
 	VerdictNone     Verdict = iota // the point is no longer remembered, or was already hashed
 	VerdictUnlogged                // no leader has logged a hash yet
-	VerdictEqual                   // this state matches the leader's
+	VerdictEqual                   // this state matches the logged hash
 )
 
-// Hashed reports this replica's hash of an EffectVerify's capture. An error wraps ErrDiverged, and every later
-// call to Apply returns it.
+// Hashed reports this replica's hash of an EffectVerify's capture. An error wraps ErrDiverged.
 func (s *State) Hashed(index uint64, sum [32]byte) (Verdict, error) {
 	p := s.point(index)
 	switch {
@@ -104,18 +166,17 @@ func (s *State) Hashed(index uint64, sum [32]byte) (Verdict, error) {
 		return VerdictUnlogged, nil
 	}
 	p.own = &sum
-	return VerdictEqual, s.compare(p)
+	return VerdictEqual, p.compare()
 }
 
-func (s *State) compare(p *point) error {
+func (p *point) compare() error {
 	if *p.own == *p.logged {
 		return nil
 	}
 	if mutant.On("divergence-ignored") {
 		return nil
 	}
-	s.diverged = fmt.Errorf("%w: at entry %d its hash is %x, and the leader logged %x", ErrDiverged, p.index, *p.own, *p.logged)
-	return s.diverged
+	return fmt.Errorf("%w: at entry %d its hash is %x, and the log has %x", ErrDiverged, p.index, *p.own, *p.logged)
 }
 
 // Hash returns the SHA-256 of the snapshot. It is equal on all replicas at the same index.
@@ -133,7 +194,7 @@ func (c *Capture) Hash() [32]byte {
 // AppendVerify appends a VERIFY command, at which all replicas hash their state.
 func AppendVerify(dst []byte) []byte { return append(dst, byte(kindVerify)) }
 
-// AppendHash appends a HASH command with the leader's hash for the VERIFY at the given index.
+// AppendHash appends a HASH command with the majority's hash for the VERIFY at the given index.
 func AppendHash(dst []byte, index uint64, sum [32]byte) []byte {
 	return append(uv(append(dst, byte(kindHash)), index), sum[:]...)
 }

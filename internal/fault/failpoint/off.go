@@ -4,7 +4,10 @@
 // unless the build tag "failpoints" is set.
 package failpoint
 
-import "time"
+import (
+	"io"
+	"time"
+)
 
 // Enabled reports whether failpoints are compiled in.
 const Enabled = false
@@ -17,3 +20,6 @@ func ClockAhead() time.Duration { return 0 }
 
 // Here kills the process if the named point is armed and has been reached the configured number of times.
 func Here(string) {}
+
+// MisreadSnapshot plants a bug in the loading of a shard's snapshot.
+func MisreadSnapshot(_ uint32, snapshot io.Reader) io.Reader { return snapshot }

@@ -3,6 +3,7 @@
 package failpoint
 
 import (
+	"io"
 	"os"
 	"strconv"
 	"strings"
@@ -57,4 +58,15 @@ func Here(point string) {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 		select {}
 	}
+}
+
+// MisreadSnapshot plants a bug in the loading of a shard's snapshot. With ASSENT_MISREAD_<shard>=old:new, the node reads
+// the text new wherever the snapshot has old. Both must have the same length.
+func MisreadSnapshot(shard uint32, snapshot io.Reader) io.Reader {
+	old, misread, armed := strings.Cut(os.Getenv("ASSENT_MISREAD_"+strconv.Itoa(int(shard))), ":")
+	if !armed {
+		return snapshot
+	}
+	content, _ := io.ReadAll(snapshot) // the caller rejects a snapshot that ends early
+	return strings.NewReader(strings.ReplaceAll(string(content), old, misread))
 }

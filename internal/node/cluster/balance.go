@@ -140,7 +140,8 @@ func (c *Cluster) view(r *running) (v placement.View, behind map[uint32]bool, ok
 			}
 			there, up := statuses[m.Member]
 			o := slices.IndexFunc(there.Shards, func(o shardStatus) bool { return o.Shard == i })
-			if o >= 0 && there.Shards[o].Applied+caughtUpEntries >= st.Shards[at].Last {
+			// A replica that is set aside never counts as caught up, so it is neither promoted nor chosen to lead.
+			if o >= 0 && !there.Shards[o].SetAside && there.Shards[o].Applied+caughtUpEntries >= st.Shards[at].Last {
 				s.CaughtUp = append(s.CaughtUp, m.Member)
 			}
 			if o >= 0 && there.Shards[o].Unfit || c.impaired(m.Member) {

@@ -13,6 +13,8 @@
 //	status.go    status exchange: which nodes are up and which shards they lead
 //	vitals.go    the health of each member
 //	notes.go     the time of the latest backup, and diverged members
+//	divergence.go finding the hash of a shard's majority, and keeping diverged replicas from leading
+//	set_aside_file.go remembering those replicas across restarts
 //	witness.go   detecting data directories that were reverted to an earlier state
 //	failover.go  replacing a dead leader without waiting for the election timeout
 //	gone.go      saving the state of nodes whose data directory is gone
@@ -46,6 +48,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -182,6 +185,8 @@ type running struct {
 	begun    time.Time
 	caughtUp atomic.Bool // the local copy of the registry has caught up at least once
 	wasReady atomic.Bool // every voting replica on this node has caught up at least once
+
+	wasCompared atomic.Bool // StateObjection has had no objection at least once
 }
 
 // New returns a Cluster for a node that has not started yet.
@@ -237,6 +242,7 @@ func (c *Cluster) Start(d *driver.Driver, log *replog.Log) {
 	c.running.Store(r)
 	c.wg.Go(c.watchMemory)
 	c.wg.Go(c.surveyVoters)
+	c.wg.Go(c.watchDivergence)
 	if c.cfg.Port != nil {
 		c.wg.Go(c.testify)
 		c.wg.Go(c.broadcastStatus)
@@ -263,7 +269,9 @@ func (c *Cluster) Leave(ctx context.Context) {
 		left := 0
 		for i := range r.driver.Shards() {
 			g := r.log.Group(i)
-			another := func(m replog.Replica) bool { return m.Voter && m.Member != c.self.Member }
+			another := func(m replog.Replica) bool {
+				return m.Voter && m.Member != c.self.Member && !c.isSetAside(r, m.Member, i)
+			}
 			if g.Leader() != c.self.Member || !slices.ContainsFunc(g.Members(), another) {
 				continue // not the leader, or no other voter could take over
 			}
@@ -325,6 +333,12 @@ func (c *Cluster) Health() wire.Health {
 	if r.log.DirectoryGone() {
 		h.Ready, h.Message = false, directoryGoneText+": "+directoryGoneHint
 		return h
+	}
+	for i := range r.driver.Shards() {
+		if h.Shards[i].Leader == "" && c.allSetAside(r, i) {
+			h.Ready, h.Message = false, fmt.Sprintf(allSetAsideText, i)+": "+wire.AcceptDivergedHint
+			return h
+		}
 	}
 	if c.cfg.Port == nil {
 		return h

@@ -36,6 +36,7 @@ type replicaProgress struct {
 	Start         uint64           `json:"start"`
 	Members       []replog.Replica `json:"members,omitempty"` // empty if the node has no replica
 	DirectoryGone bool             `json:"directory_gone,omitempty"`
+	SetAside      bool             `json:"set_aside,omitempty"`
 }
 
 func (c *Cluster) doReplicaProgress(_ context.Context, d *driver.Driver, shard uint32) (replicaProgress, error) {
@@ -46,7 +47,7 @@ func (c *Cluster) doReplicaProgress(_ context.Context, d *driver.Driver, shard u
 	stats := g.Stats()
 	return replicaProgress{
 		Applied: stats.AppliedIndex, Last: stats.LastIndex, Start: stats.StartIndex,
-		Members: g.Members(), DirectoryGone: c.directoryGone(),
+		Members: g.Members(), DirectoryGone: c.directoryGone(), SetAside: d.Comparison(shard).SetAside,
 	}, nil
 }
 
@@ -76,15 +77,15 @@ func (c *Cluster) lastCopy(ctx context.Context, r *running, shard uint32) (strin
 	return chooseLastCopy(shard, replicas)
 }
 
-// chooseLastCopy picks the replica that has applied the most entries, among the replicas that responded. It returns ""
-// if enough voters are intact to elect a leader.
+// chooseLastCopy picks the replica that has applied the most entries, among those that responded and are not set aside.
+// It returns "" if enough voters are intact to elect a leader.
 //
 // chooseLastCopy fails if a later entry may have been acknowledged to a client. An acknowledged entry is in the logs of
 // a quorum, and the leader of that time has applied it. So if no responding replica has applied the entry, that leader
 // must be unreachable or have restarted.
 func chooseLastCopy(shard uint32, replicas map[string]replicaProgress) (member string, err error) {
 	for _, m := range slices.Sorted(maps.Keys(replicas)) {
-		if member == "" || replicas[m].Applied > replicas[member].Applied {
+		if !replicas[m].SetAside && (member == "" || replicas[m].Applied > replicas[member].Applied) {
 			member = m
 		}
 	}
@@ -103,7 +104,7 @@ func chooseLastCopy(shard uint32, replicas map[string]replicaProgress) (member s
 		if !responded || p.Last > best.Applied {
 			ahead++
 		}
-		if !responded || p.Start > best.Applied {
+		if !responded || max(p.Start, p.Applied) > best.Applied {
 			unknown = append(unknown, nameOf(m.Member))
 		}
 	}

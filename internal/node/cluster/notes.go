@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -9,24 +8,19 @@ import (
 	"sync"
 	"time"
 
-	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/replog"
 )
 
 // Notes record events that happen on one node but must remain known after that node is gone: the time of the latest
-// backup, and which members have diverged. Notes are not in the log, because a halting node cannot append to the log.
+// backup, and which members have diverged. Notes are not in the log, because no replica may be left that can append to it.
 // Instead, every node gossips the notes in its status and saves them in a file. Notes only inform operators; no
 // decision depends on them.
 
 const notesFile = "notes.json"
 
-const (
-	// maxAhead is how far a backup's timestamp may be ahead of this node's clock. A later timestamp would
-	// hide the fact that backups have stopped.
-	maxAhead = time.Hour
-	// haltReportTimeout is how long a halting node may spend reporting the cause.
-	haltReportTimeout = 2 * time.Second
-)
+// maxAhead is how far a backup's timestamp may be ahead of this node's clock. A later timestamp would
+// hide the fact that backups have stopped.
+const maxAhead = time.Hour
 
 // noteStore holds this node's notes.
 type noteStore struct {
@@ -82,30 +76,6 @@ func (c *Cluster) mergeNotes(r *running, received notes) {
 	if err := replog.ReplaceFile(c.cfg.Dir, notesFile, encode(c.gossip.read())); err != nil {
 		c.log.Warn("cannot save the notes on backups and diverged nodes for the next start", "error", err)
 	}
-}
-
-// Halting is called with the reason why this node must stop. If the node has diverged, Halting saves a note and
-// notifies the other members. Without the note, the other members would consider this node merely down.
-func (c *Cluster) Halting(why error) {
-	r := c.running.Load()
-	if r == nil || !errors.Is(why, txn.ErrDiverged) {
-		return
-	}
-	ctx, cancel := context.WithTimeout(c.ctx, haltReportTimeout)
-	last := c.ownStatus(r)
-	last.Notes.Diverged = []string{c.self.Member}
-	go func() { // a hung disk must not keep the process alive
-		defer cancel()
-		var all sync.WaitGroup
-		if c.cfg.Port != nil {
-			for _, m := range c.others(r) {
-				all.Go(func() { _, _ = c.cfg.Port.Call(ctx, m, "status", encode(last)) }) // any recipient passes it on
-			}
-		}
-		c.mergeNotes(r, last.Notes)
-		all.Wait()
-	}()
-	<-ctx.Done()
 }
 
 // DivergedNodes returns the sorted names of the members that have diverged.

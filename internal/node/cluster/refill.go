@@ -42,10 +42,16 @@ var (
 		if err := d.History().Flush(ctx); err != nil {
 			return nil, err
 		}
-		return d.History().Holdings(), nil
+		holdings := d.History().Holdings()
+		for i := range holdings {
+			if d.Comparison(uint32(i)).SetAside {
+				holdings[i].Stored = nil // its records may be wrong
+			}
+		}
+		return holdings, nil
 	})
 	recordsCall = driverCall("history-records", func(d *driver.Driver, ctx context.Context, q recordsAt) ([][]byte, error) {
-		if d.History() == nil || q.Shard >= d.Shards() {
+		if d.History() == nil || q.Shard >= d.Shards() || d.Comparison(q.Shard).SetAside {
 			return nil, nil
 		}
 		return d.History().Read(ctx, q.Shard, q.Range)

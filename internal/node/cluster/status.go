@@ -59,11 +59,25 @@ func (c *Cluster) ownStatus(r *running) status {
 			Members: members,
 			Held:    h.Held,
 		}
-		own.Unfit = impaired || r.driver.BlocksKeys(i)
+		comparison := r.driver.Comparison(i)
+		own.Hashes, own.SetAside = encodeHashes(comparison.Hashes), comparison.SetAside
+		_, own.Disputed = c.tally(r, i)
+		// Every leader on this node reads the registry from the local replica of shard 0.
+		own.Unfit = impaired || own.SetAside || r.driver.Comparison(0).SetAside || r.driver.BlocksKeys(i)
 		own.Memory = r.driver.MemoryUse(i)
 		s.Shards = append(s.Shards, own)
 	}
 	return s
+}
+
+// shard returns the report about one replica, or the zero value if the node has no such replica.
+func (s *status) shard(shard uint32) shardStatus {
+	for i := range s.Shards {
+		if s.Shards[i].Shard == shard {
+			return s.Shards[i]
+		}
+	}
+	return shardStatus{}
 }
 
 // leads returns, for each shard, the term in which this node leads it, or 0.

@@ -109,7 +109,10 @@ func (c *Cluster) vitalsFromStatus(r *running, member string) wire.Vitals {
 	v.DirectoryGone = last.status.DirectoryGone && c.up(member)
 	v.Impairment = c.impairment(member)
 	for _, s := range last.status.Shards {
-		v.Shards = append(v.Shards, wire.ReplicaVitals{Shard: s.Shard, Leading: s.Leading && c.up(member), Applied: s.Applied})
+		v.Shards = append(v.Shards, wire.ReplicaVitals{
+			Shard: s.Shard, Leading: s.Leading && c.up(member), Applied: s.Applied, SetAside: s.SetAside, Disputed: s.Disputed && c.up(member),
+		})
+		v.Diverged = v.Diverged || s.SetAside
 	}
 	return v
 }

@@ -3,17 +3,12 @@
 package cluster_test
 
 import (
-	"bytes"
-	"context"
-	"errors"
 	"os"
 	"path/filepath"
 	"slices"
 	"testing"
 	"time"
 
-	"github.com/assent-tx/assent/internal/core/shard"
-	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node"
 	"github.com/assent-tx/assent/internal/node/expiry"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -140,48 +135,4 @@ func TestBackupTimeIsKept(t *testing.T) {
 	}
 	w.restart(third)
 	w.await("a node with a damaged file learns the backup time", func() bool { return third.vitalsOf(third).Backup.Equal(taken) })
-}
-
-func TestDivergenceOutlivesTheReplica(t *testing.T) {
-	w := newWorld(t, 1)
-	for _, name := range []string{"n1", "n2", "n3"} {
-		m := w.add(name)
-		m.fatal, m.election = make(chan error, 1), 1500
-		m.change = func(c *node.Config) {
-			c.Node.Shard = shard.DefaultConfig()
-			c.Node.Shard.HashCheckIntervalUs, c.Node.Shard.HashCheckEntries = 50_000, 1
-		}
-	}
-	w.startAll()
-	at := w.leader(0)
-	faulty := w.other(at)
-
-	// A follower forgets a registration.
-	var before bytes.Buffer
-	snapshot, err := at.Driver.Machine(0).Snapshot()
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.serve(at, "bank-a")
-	registered := at.Log.Group(0).Stats().LastIndex
-	w.await("the follower applies the registration", func() bool { return faulty.Driver.Shard(0).Applied >= registered })
-	if err := errors.Join(snapshot.Persist(&before), faulty.Driver.Machine(0).Restore(&before)); err != nil {
-		t.Fatal(err)
-	}
-	w.await("the follower halts", func() bool { return len(faulty.fatal) > 0 })
-	faulty.stop()
-	if err := <-faulty.fatal; !errors.Is(err, txn.ErrDiverged) {
-		t.Fatal(err)
-	}
-	w.await("its peers report the divergence", func() bool { return at.vitalsOf(faulty).Diverged })
-	other := w.other(at)
-	other.stop()
-	if w.restart(at); !at.vitalsOf(faulty).Diverged || at.gauge("assent_member_diverged") != 1 {
-		t.Errorf("after a restart: %q", at.DivergedNodes())
-	}
-	w.restart(other)
-	if _, err := repeated(t, func(ctx context.Context) (wire.Cluster, error) { return at.RemoveMember(ctx, faulty.name) }); err != nil {
-		t.Fatal(err)
-	}
-	w.await("the removal clears the gauge", func() bool { return at.gauge("assent_member_diverged") == 0 })
 }

@@ -63,7 +63,7 @@ type backupResponse struct {
 	Piece []byte `json:"piece,omitempty"`
 }
 
-// status is a node's report about itself. It is used for routing; safety never depends on it.
+// status is a node's report about itself. It is used for routing and to compare replicas, and may arrive late.
 type status struct {
 	Member  string `json:"member"`
 	Level   uint32 `json:"level"`
@@ -117,10 +117,21 @@ type shardStatus struct {
 	Held    bool             `json:"held,omitempty"`    // restored with --hold, and not released yet
 
 	// Unfit means that the replica should lead only as a last resort: it would reject idempotency keys, or its node
-	// is impaired. Both use one field, so that the balancer of 0.5.0 avoids impaired nodes too.
+	// is impaired or has diverged. All use one field, so that the balancer of 0.5.0 avoids impaired nodes too.
 	Unfit bool `json:"blocks_keys,omitempty"`
 
 	Memory wire.MemoryUse `json:"memory,omitzero"`
+
+	// See divergence.go.
+	Hashes   []hashReport `json:"hashes,omitempty"`
+	SetAside bool         `json:"set_aside,omitempty"`
+	Disputed bool         `json:"disputed,omitempty"` // as in wire.ReplicaVitals
+}
+
+// hashReport is a txn.PointHash.
+type hashReport struct {
+	Index uint64 `json:"index"`
+	Hash  []byte `json:"hash"`
 }
 
 // leaderReport names a shard's leader. The reporting node learned it directly from that leader.

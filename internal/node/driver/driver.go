@@ -61,9 +61,10 @@ type Config struct {
 	// returns, because the disk may already be almost full at startup. It may be nil.
 	LowAtStart func() bool
 
-	// Halting is called with the reason as soon as it is known that a shard will reject its next entry,
-	// which may not arrive for a long time. It may be nil.
-	Halting func(why error)
+	// SetAside lists the shards whose replicas were set aside in an earlier run. RecordSetAside durably adds a shard to
+	// that list for the next run, and may be nil.
+	SetAside       []uint32
+	RecordSetAside func(shard uint32) error
 
 	// Peers reaches the other nodes of the cluster. It is nil if there are none.
 	Peers Peers
@@ -207,7 +208,7 @@ func (d *Driver) Start(log Log) error {
 	}
 	d.cluster, d.incarnation = log.ClusterID(), log.Incarnation()
 	for _, r := range d.runners {
-		err := r.run(context.Background(), func(sh *shard.Shard) { sh.Identify(cluster, uint32(log.Incarnation())) })
+		err := r.runAlways(context.Background(), func(sh *shard.Shard) { sh.Identify(cluster, uint32(log.Incarnation())) })
 		if err != nil {
 			return err
 		}
@@ -251,7 +252,7 @@ func (d *Driver) setLowSpace(low bool) {
 		return
 	}
 	for _, r := range d.runners {
-		_ = r.run(context.Background(), func(sh *shard.Shard) { sh.Step(d.now(), &shard.Space{Low: low}) }) // fails only at shutdown
+		_ = r.runAlways(context.Background(), func(sh *shard.Shard) { sh.Step(d.now(), &shard.Space{Low: low}) }) // fails only at shutdown
 	}
 	d.lowSpace.Store(low)
 	if low {

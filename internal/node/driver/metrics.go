@@ -9,7 +9,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/assent-tx/assent/internal/core/shard"
-	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/telemetry"
 	"github.com/assent-tx/assent/internal/protocol/reason"
@@ -106,7 +105,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	m.stale = counter("stale_entries_total", "Log entries ignored because they were computed in another term.").WithLabelValues()
 	m.leads = counter("leaderships_total", "Number of times this node became the leader of a shard.").WithLabelValues()
 	m.checks = counter("state_checks_total",
-		"Comparisons of this replica's state with the leader's, by result. A replica that diverged halts.", "result")
+		"Comparisons of this replica's state with the logged hash, by result. A replica that diverged is set aside.", "result")
 	m.forwarded = counter("forwarded_requests_total",
 		"Requests forwarded to a leader on another node, by result: answered, refused, unreachable.", "result")
 	m.relayed = counter("relayed_calls_total",
@@ -307,7 +306,7 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 	var open, done, doubt, hazards, settled, restored, paused, posted, stuck, locks, waiters, queue, leading int
 	var age, w float64
 	for _, r := range n.runners {
-		err := r.run(ctx, func(sh *shard.Shard) {
+		err := r.runAlways(ctx, func(sh *shard.Shard) {
 			st := sh.State()
 			open += st.Live()
 			done += st.Done()
@@ -401,12 +400,9 @@ func (d *Driver) observe(idx uint32, e *shard.Notice, span *telemetry.Span) {
 	case shard.NoticePlaced:
 		d.log.Info("shard placed", "shard", e.N, "voters", e.Text)
 	case shard.NoticeVerified:
-		d.log.Debug("the state matches the leader's", "shard", idx, "entry", e.N)
+		d.log.Debug("the state matches the logged hash", "shard", idx, "entry", e.N)
 	case shard.NoticeDiverged:
-		d.log.Error("STATE DIVERGED: this replica is about to stop; rejoin it with an empty data directory", "shard", idx, "error", e.Text)
-		if d.cfg.Halting != nil {
-			d.loops.Go(func() { d.cfg.Halting(txn.ErrDiverged) })
-		}
+		d.logSetAside(idx, e.Text)
 	case shard.NoticeLevel:
 		d.log.Info("the log has reached a feature level", "shard", idx, "level", e.N)
 	case shard.NoticeResolved:

@@ -1,10 +1,12 @@
 package driver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -45,6 +47,9 @@ type runner struct {
 	heldCleanups heldCleanups // loop only
 
 	reminders checkReminders // see check_reminder.go
+
+	comparison atomic.Pointer[Comparison] // see set_aside.go
+	unrecorded error                      // loop only: why the verdict on this replica is not durable; it fails the log
 
 	unhashed latestCapture
 	memory   memoryExchange
@@ -104,6 +109,11 @@ func newRunner(d *Driver, cfg shard.Config) *runner {
 		waiting:    map[shard.Token]chan shard.Reply{},
 	}
 	r.status.Store(&wire.ShardHealth{Shard: r.idx})
+	if slices.Contains(d.cfg.SetAside, r.idx) {
+		r.sh.SetAside()
+		d.logSetAside(r.idx, "it contradicted a logged hash before this start")
+	}
+	r.comparison.Store(&Comparison{SetAside: r.sh.IsSetAside()})
 	return r
 }
 
@@ -180,6 +190,7 @@ func (r *runner) apply(b *applyBatch) {
 	var err error
 	for i := range b.entries {
 		e := &b.entries[i]
+		r.postponeLead()
 		if err = r.sh.Apply(r.d.now(), e.Index, e.Term, e.Data); err != nil {
 			err = fmt.Errorf("shard %d cannot apply its log: %w", r.idx, err)
 			break
@@ -188,7 +199,8 @@ func (r *runner) apply(b *applyBatch) {
 	}
 	r.publish()
 	r.publishMembers()
-	b.done <- err
+	r.publishComparison() // before the log counts the entries as applied, which opens the gate of a rollout
+	b.done <- cmp.Or(err, r.unrecorded)
 }
 
 func (r *runner) lead(l replog.Leadership) {
@@ -196,6 +208,9 @@ func (r *runner) lead(l replog.Leadership) {
 	if !l.Leading {
 		r.step(&shard.Follow{})
 		return
+	}
+	if r.sh.IsSetAside() {
+		r.d.signalLeadershipChange() // so that the cluster transfers the leadership at once
 	}
 	r.relead = time.Now().Add(releadPause)
 	r.step(&shard.Lead{Term: l.Term, Level: r.d.allKnow.Load()})
@@ -216,7 +231,7 @@ func (r *runner) proposalFailed(err error) {
 
 // act carries out the effects that the shard has requested.
 func (r *runner) act() {
-	if r.raft.Leading && !r.sh.Leading() && time.Now().After(r.relead) {
+	if r.shouldLead() && time.Now().After(r.relead) {
 		r.lead(r.raft)
 	}
 	for {
@@ -294,6 +309,7 @@ func (r *runner) post(ev shard.Event) {
 
 func (r *runner) report() {
 	r.publishMemoryUse()
+	r.publishComparison()
 	st := r.sh.State()
 	leading := r.sh.Leading()
 	r.newLog.Store(st.Booted() && st.Level() <= txn.LevelSpread)
@@ -323,7 +339,7 @@ func (r *runner) untilWake() time.Duration {
 	if r.wakeAtUs > 0 {
 		wait = time.Duration(r.wakeAtUs-r.d.now().MonoUs) * time.Microsecond
 	}
-	if r.raft.Leading && !r.sh.Leading() {
+	if r.shouldLead() {
 		wait = min(wait, time.Until(r.relead)+time.Millisecond)
 	}
 	return max(wait, 0)
@@ -517,8 +533,16 @@ func tooLate(ctx context.Context) bool {
 	return ctx.Err() != nil && !mutant.On("ended-request-is-sent")
 }
 
-// run runs f on the shard's goroutine.
+// run runs f on the shard's goroutine, unless the replica is set aside.
 func (r *runner) run(ctx context.Context, f func(*shard.Shard)) error {
+	if r.comparison.Load().SetAside {
+		return shard.NotLeader(r.idx)
+	}
+	return r.runAlways(ctx, f)
+}
+
+// runAlways is like run, for the maintenance that a replica needs even if it is set aside.
+func (r *runner) runAlways(ctx context.Context, f func(*shard.Shard)) error {
 	if tooLate(ctx) {
 		return flow.ShardInbox.Reject()
 	}

@@ -8,13 +8,14 @@ import (
 
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/fault/failpoint"
 	"github.com/assent-tx/assent/internal/node/replog"
 )
 
 // Snapshot implements replog.Machine.
 func (r *runner) Snapshot() (replog.Snapshot, error) {
 	var c *txn.Capture
-	if err := r.run(context.Background(), func(sh *shard.Shard) { c = sh.State().Capture() }); err != nil {
+	if err := r.runAlways(context.Background(), func(sh *shard.Shard) { c = sh.State().Capture() }); err != nil {
 		return nil, err
 	}
 	return snapshot{c, r}, nil
@@ -26,13 +27,13 @@ func (r *runner) Restore(from io.Reader) error {
 	r.encoding.Lock()
 	defer r.encoding.Unlock()
 	var err error
-	runErr := r.run(context.Background(), func(sh *shard.Shard) {
+	runErr := r.runAlways(context.Background(), func(sh *shard.Shard) {
 		// A deposed leader must stop serving lists before its index is empty.
 		r.step(&shard.Follow{})
 		r.act()
 		r.unhashed.drop()
 		r.index.reset(nil)
-		if err = sh.RestoreFrom(chunksOf(from)); err != nil {
+		if err = sh.RestoreFrom(chunksOf(failpoint.MisreadSnapshot(r.idx, from))); err != nil {
 			return
 		}
 		r.archiveRestored()

@@ -1,6 +1,7 @@
 package driver
 
 import (
+	"slices"
 	"sync"
 
 	"github.com/assent-tx/assent/internal/core/shard"
@@ -8,7 +9,7 @@ import (
 
 // hash hashes a captured state outside the loop, and returns the result to the shard as an event.
 func (r *runner) hash(c shard.Capture) {
-	if !r.unhashed.put(c) {
+	if !r.unhashed.put(c, r.sh.State().LastLoggedHash()) {
 		return
 	}
 	r.d.loops.Go(func() {
@@ -22,7 +23,7 @@ func (r *runner) hash(c shard.Capture) {
 	})
 }
 
-// hashNext hashes the capture that is waiting, and returns nil if there is none.
+// hashNext hashes the oldest capture that is waiting, and returns nil if there is none.
 func (r *runner) hashNext() *shard.Hashed {
 	r.encoding.RLock()
 	defer r.encoding.RUnlock()
@@ -30,37 +31,41 @@ func (r *runner) hashNext() *shard.Hashed {
 	if !ok {
 		return nil
 	}
-	return &shard.Hashed{Index: c.Index, Hash: c.State.Hash()}
+	return &shard.Hashed{Index: c.Index, Hash: c.State.Hash(), Standalone: r.d.cfg.Peers == nil}
 }
 
 // latestCapture passes captures to a single goroutine, and drops those that a newer one overtakes. A replica that
 // replays its log or catches up passes many comparisons at once, and hashing them all would delay it by far more
-// than the entries do.
+// than the entries do. The capture for the last logged hash stays, because the log may have no hash for a newer one.
 type latestCapture struct {
 	mu      sync.Mutex
-	capture shard.Capture // State is nil if there is none
-	taking  bool          // a goroutine will call take
+	waiting []shard.Capture // at most two, oldest first
+	taking  bool            // a goroutine will call take
 }
 
-// put reports whether the caller must start a goroutine that calls take until it fails.
-func (l *latestCapture) put(c shard.Capture) (start bool) {
+// put reports whether the caller must start a goroutine that calls take until it fails. logged is txn.State.LastLoggedHash.
+func (l *latestCapture) put(c shard.Capture, logged uint64) (start bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	start = !l.taking
-	l.capture, l.taking = c, true
+	l.waiting = append(slices.DeleteFunc(l.waiting, func(old shard.Capture) bool { return old.Index != logged }), c)
+	l.taking = true
 	return start
 }
 
 func (l *latestCapture) drop() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.capture = shard.Capture{}
+	l.waiting = nil
 }
 
 func (l *latestCapture) take() (c shard.Capture, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	c, l.capture = l.capture, shard.Capture{}
-	l.taking = c.State != nil
+	l.taking = len(l.waiting) > 0
+	if l.taking {
+		c = l.waiting[0]
+		l.waiting = slices.Delete(l.waiting, 0, 1)
+	}
 	return c, l.taking
 }

@@ -7,11 +7,12 @@ import (
 	"github.com/assent-tx/assent/internal/core/txn"
 )
 
-func TestOnlyTheLatestCaptureWaitsToBeHashed(t *testing.T) {
+func TestOnlyTheLatestAndTheLoggedCaptureWaitToBeHashed(t *testing.T) {
 	var l latestCapture
+	var logged uint64
 	put := func(index uint64, wantStart bool) {
 		t.Helper()
-		if start := l.put(shard.Capture{Index: index, State: &txn.Capture{}}); start != wantStart {
+		if start := l.put(shard.Capture{Index: index, State: &txn.Capture{}}, logged); start != wantStart {
 			t.Fatalf("capture %d starts a goroutine: %v, want %v", index, start, wantStart)
 		}
 	}
@@ -29,4 +30,12 @@ func TestOnlyTheLatestCaptureWaitsToBeHashed(t *testing.T) {
 	take(0)
 	put(4, true)
 	take(4)
+
+	logged = 6
+	for index := uint64(5); index <= 8; index++ {
+		put(index, false)
+	}
+	take(6)
+	take(8)
+	take(0)
 }

@@ -9,7 +9,7 @@ import (
 
 // The state is hashed off the event loop. The next check is due only after the hash is logged,
 // so growth of an idle log shows that checks complete. Replay compares the logged hashes, and
-// a mismatch would end the process.
+// a mismatch would set the replica aside.
 func TestStateHashesAreLoggedAndVerifiedOnReplay(t *testing.T) {
 	s := start(t, func(c *shard.Config) { c.HashCheckIntervalUs, c.HashCheckEntries = 1_000, 1 })
 	s.register(newFake(t, "a"), nil)

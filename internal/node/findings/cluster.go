@@ -34,7 +34,7 @@ func (s *Snapshot) clusterFindings() (all []Finding) {
 		}
 		switch {
 		case s.vitalsOf(m.ID).Diverged:
-			all = append(all, diverged(s.nodeArgument(m.ID, m.Name)))
+			all = append(all, s.diverged(&m))
 		case s.vitalsOf(m.ID).DirectoryGone:
 			all = append(all, s.directoryGone(&m))
 		case m.State == "down" && !needed:
@@ -45,12 +45,13 @@ func (s *Snapshot) clusterFindings() (all []Finding) {
 	}
 	switch {
 	case s.quorumGone(): // the remedies of NoLeader would stop the nodes that hold the last copies
+	case len(s.shardsSetAside()) > 0: // no election can help, and NodeDiverged has the remedy
 	case slices.ContainsFunc(s.Cluster.Shards, leaderless):
 		all = append(all, s.noLeader(missing))
 	case len(s.Missing) > 0 && !s.onlyIsolatedNodesMissing():
 		all = append(all, s.incomplete())
 	}
-	return slices.Concat(all, s.votersMissing(), s.unprotected())
+	return slices.Concat(all, s.replicasDisagree(), s.votersMissing(), s.unprotected())
 }
 
 func (s *Snapshot) noLeader(down []string) Finding {
@@ -132,25 +133,6 @@ func (s *Snapshot) nodeDown(m *wire.Member) Finding {
 		f.Affected = append(f.Affected, Affected{Text: "If one more node stops, transactions may stop too."})
 	}
 	return f
-}
-
-func diverged(node string) Finding {
-	return Finding{
-		Kind: NodeDiverged, Severity: Critical, Subject: node,
-		Cause: "The state of node " + node + " diverged from the leader's", Outlook: needsOperator,
-		Affected: []Affected{{Text: "It halted, and its replicas cannot be trusted."}},
-		Ways: []Way{
-			{
-				Case:    "Only this node diverged",
-				Advice:  "Keep its data directory and log for a bug report. Add a node with an empty directory, then remove this one.",
-				Command: "assent cluster remove " + node,
-				Action:  RemoveNode,
-				Target:  node,
-			},
-			showClusterRemedy("Several nodes diverged",
-				"The leader may be the one that is wrong. Copy all data directories before you change anything."),
-		},
-	}
 }
 
 func (s *Snapshot) incomplete() Finding {

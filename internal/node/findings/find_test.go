@@ -320,6 +320,16 @@ var cases = []struct {
 	{"down", "warning node_down n3", "If one more node stops", func(w *world) { w.stop(2) }},
 	{"no quorum", "critical no_leader", "Shard 0 has no leader: n2 and n3 are down", func(w *world) { w.stop(1); w.stop(2); w.cluster.Shards[0].Leader = "" }},
 	{"diverged", "critical node_diverged n2", "cluster remove n2", func(w *world) { w.stop(1); w.vitals[1].Diverged = true }},
+	{"set aside", "critical node_diverged n2", "has diverged in shard 0", func(w *world) {
+		w.vitals[1].Diverged, w.vitals[1].Shards = true, []wire.ReplicaVitals{{SetAside: true}}
+	}},
+	{"the only voter is set aside", "critical node_diverged n2", "backup --data DIR --accept-diverged", func(w *world) {
+		w.vitals[1].Diverged, w.vitals[1].Shards = true, []wire.ReplicaVitals{{SetAside: true}}
+		w.cluster.Replicas, w.cluster.Shards[0].Leader, w.cluster.Shards[0].Voters = 1, "", []string{w.vitals[1].Member}
+	}},
+	{"no majority", "critical replicas_disagree n1", "Keep n1 running", func(w *world) {
+		w.vitals[0].Shards = []wire.ReplicaVitals{{Leading: true, Disputed: true}}
+	}},
 	{"a voter lags", "warning voter_lagging n3", "transactions may wait until n3 has caught up", func(w *world) {
 		w.cluster.Shards[0].Lagging = []wire.LaggingVoter{{Member: w.cluster.Members[2].ID, Entries: 9000, Lag: 2 * time.Minute}}
 	}},

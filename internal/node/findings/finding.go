@@ -57,6 +57,7 @@ const (
 	NodeImpaired       Kind = "node_impaired"
 	NodeCannotCall     Kind = "node_cannot_call"
 	NodeDiverged       Kind = "node_diverged"
+	ReplicasDisagree   Kind = "replicas_disagree"
 	ZoneHoldsQuorum    Kind = "zone_holds_quorum"
 	ZoneSettings       Kind = "zone_settings"
 	VoterLagging       Kind = "voter_lagging"
@@ -118,6 +119,7 @@ var Alerts = map[Kind]string{
 	NodeImpaired:       "AssentNodeImpaired",
 	NodeCannotCall:     "AssentNodeCannotCall",
 	NodeDiverged:       "AssentReplicaDiverged",
+	ReplicasDisagree:   "AssentReplicasDisagree",
 	ZoneHoldsQuorum:    "AssentZoneHoldsQuorum",
 	ZoneSettings:       "AssentZoneSettings",
 	VoterLagging:       "AssentVoterLagging",

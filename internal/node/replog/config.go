@@ -50,6 +50,8 @@ type Config struct {
 	// If OnFatal is nil, the error is logged and the process exits with ExitFatal.
 	// ErrDirectoryGone does not end the process: see Log.DirectoryGone.
 	OnFatal func(error)
+	// WithholdsSnapshots reports whether a shard's state must not be sent to other members. It may be nil.
+	WithholdsSnapshots func(shard uint32) bool
 	// Observer is notified of completed work. Its functions must return quickly.
 	Observer Observer
 

@@ -53,6 +53,8 @@ type transport struct {
 
 	catchUps *catchUps // is told of the followers' progress
 
+	withholdsSnapshots func() bool // see Config.WithholdsSnapshots; may be nil
+
 	paces        sync.Map      // *linkEstimate by raft.ServerID
 	distances    sync.Map      // *distance by raft.ServerID
 	stuckAfter   time.Duration // a pipeline that blocks for this long is closed
@@ -65,6 +67,9 @@ func (l *Log) newTransport(shard uint32, catchUps *catchUps) *transport {
 	t := &transport{
 		self: raft.ServerAddress(l.id.member()), rpcs: make(chan raft.RPC), closed: make(chan struct{}),
 		stuckAfter: pipelineTimeout, pipelines: map[*pipeline]struct{}{}, disconnected: make(chan struct{}), catchUps: catchUps,
+	}
+	if l.cfg.WithholdsSnapshots != nil {
+		t.withholdsSnapshots = func() bool { return l.cfg.WithholdsSnapshots(shard) }
 	}
 	if l.cfg.Peers == nil {
 		_, t.Transport = raft.NewInmemTransport(t.self)
@@ -166,10 +171,15 @@ func (t *transport) TimeoutNow(
 	return retryIfStale(func() error { return t.urgent.TimeoutNow(id, target, args, resp) })
 }
 
+var errSnapshotWithheld = errors.New("this replica is set aside, so it sends no snapshot")
+
 // InstallSnapshot implements raft.Transport.
 func (t *transport) InstallSnapshot(
 	id raft.ServerID, target raft.ServerAddress, args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
 ) error {
+	if t.withholdsSnapshots != nil && t.withholdsSnapshots() {
+		return errSnapshotWithheld
+	}
 	if pool, ok := t.bulk.(*raft.NetworkTransport); ok {
 		pool.CloseStreams() // a pooled connection may be stale, and data cannot be read twice
 	}

@@ -138,3 +138,15 @@ func TestLeadershipTransferSkipsStaleConnections(t *testing.T) {
 		t.Errorf("the transfer to a restarted peer failed: %v", err)
 	}
 }
+
+func TestWithheldSnapshotIsNotSent(t *testing.T) {
+	l := &Log{cfg: Config{WithholdsSnapshots: func(shard uint32) bool { return shard == 1 }}}
+	for shard, want := range []bool{false, true} {
+		sender := l.newTransport(uint32(shard), nil)
+		err := sender.InstallSnapshot("b", "b", &raft.InstallSnapshotRequest{}, &raft.InstallSnapshotResponse{}, nil)
+		if errors.Is(err, errSnapshotWithheld) != want {
+			t.Errorf("shard %d: %v", shard, err)
+		}
+		_ = sender.Close()
+	}
+}

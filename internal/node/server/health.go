@@ -62,6 +62,11 @@ func readyPage(s *Server, _ *method) http.Handler {
 func agentsReadyPage(s *Server, _ *method) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := s.health()
+		if h.Ready && s.stateObjection != nil {
+			if objection := s.stateObjection(); objection != "" {
+				h.Ready, h.Message = false, objection
+			}
+		}
 		switch {
 		case !h.Ready:
 		case s.agentsStarted != nil && !s.agentsStarted():

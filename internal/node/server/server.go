@@ -44,6 +44,8 @@ type Config struct {
 	LocalCommitsOff func() bool
 	// HasItsVotes reports whether the node votes wherever it should. It may be nil.
 	HasItsVotes func() bool
+	// StateObjection returns why the state of the node's replicas should stop a rollout, or "". It may be nil.
+	StateObjection func() string
 
 	Logins Logins
 	Trail  io.Writer // audit log: one JSON line per login, rejection and operator action; may be nil
@@ -74,6 +76,7 @@ type Server struct {
 	agentsStarted       func() bool // may be nil
 	localCommitsOff     func() bool // likewise
 	hasItsVotes         func() bool // likewise
+	stateObjection      func() string
 
 	logins Logins
 	rates  *rates
@@ -99,7 +102,7 @@ func New(cfg Config) (*Server, error) {
 		exemplars: cfg.Exemplars, log: cfg.Logger, version: cfg.Version,
 		crossOrigin: http.NewCrossOriginProtection(), hosts: cfg.Hosts, tls: cfg.TLS, idleWorkers: make(chan func()), configFile: cfg.ConfigFile,
 		noIdempotencyHeader: cfg.NoIdempotencyHeader, agentsStarted: cfg.AgentsStarted,
-		localCommitsOff: cfg.LocalCommitsOff, hasItsVotes: cfg.HasItsVotes,
+		localCommitsOff: cfg.LocalCommitsOff, hasItsVotes: cfg.HasItsVotes, stateObjection: cfg.StateObjection,
 	}
 	if s.hosts == nil {
 		s.hosts = NewHosts(HostHint, cfg.Logger)

@@ -6,6 +6,12 @@ import "time"
 // and all of it.
 const Recent = time.Minute
 
+// AcceptDivergedCommand begins the way back for a shard in which every replica is set aside, and AcceptDivergedHint describes it.
+const (
+	AcceptDivergedCommand = "assent backup --data DIR --accept-diverged --out FILE"
+	AcceptDivergedHint    = "stop all nodes, run '" + AcceptDivergedCommand + "', and restore that file into a new directory"
+)
+
 // Vitals are the health indicators that only a member itself can report.
 type Vitals struct {
 	Member string `json:"Member"` // same as Member.ID
@@ -15,7 +21,7 @@ type Vitals struct {
 	Shards   []ReplicaVitals `json:"Shards"`   // as last reported
 	Heard    time.Time       `json:"Heard"`    // time of that report; zero if none since the requesting node started
 	DiskLow  bool            `json:"DiskLow"`  // it rejects new transactions
-	Diverged bool            `json:"Diverged"` // its state differed from the leader's; stays set until removal, even after a restart
+	Diverged bool            `json:"Diverged"` // a replica has contradicted a logged hash; stays set until removal, even after a restart
 	Backup   time.Time       `json:"Backup"`   // time of the cluster's latest completely read backup; zero if none
 
 	Impairment *Impairment `json:"Impairment,omitzero"` // nil if it has none; also set without a response
@@ -88,6 +94,9 @@ type ReplicaVitals struct {
 	Applied uint64 `json:"Applied"`
 	Open    int    `json:"Open"`    // open transactions; set only if the member responded
 	Hazards int    `json:"Hazards"` // set only if the member responded
+
+	SetAside bool `json:"SetAside,omitzero"` // the replica has diverged, so it only stores entries and votes
+	Disputed bool `json:"Disputed,omitzero"` // the replica leads, and no majority resolves a difference between the voters' states
 }
 
 // Disk describes the disk that holds the data directory. Sizes are in bytes.

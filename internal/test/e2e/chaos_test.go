@@ -129,7 +129,7 @@ func TestChaos(t *testing.T) {
 }
 
 // lookAtComparisons records whether replicas have compared their states. A node that has
-// diverged exits.
+// diverged logs that.
 func (c *chaos) lookAtComparisons(ctx context.Context) {
 	for _, n := range c.Nodes {
 		metrics, _ := n.Get(ctx, "/metrics") // the node may be down, and a restart resets its counters

@@ -42,6 +42,8 @@ type cluster struct {
 	balance string      // a load balancer in front of all nodes
 	lost    atomic.Bool // the cluster was restored, so it may reject the retries of clients
 
+	mayDiverge bool // the test has planted a bug
+
 	secrets *serveproc.Secrets // nil: it is not protected
 	shop    string             // the token of caller and client
 	issued  []string           // every token and key
@@ -680,6 +682,9 @@ func (c *cluster) quiet(ctx context.Context) (settled bool) {
 		if n.Died() {
 			c.t.Errorf("%s exited unexpectedly with code %d", n.Name, n.ExitCode())
 			return false
+		}
+		if !c.mayDiverge && strings.Contains(n.LogText(), "STATE DIVERGED") {
+			c.t.Errorf("a replica of %s has diverged", n.Name)
 		}
 	}
 	if err := c.Ready(ctx); err != nil {

@@ -36,13 +36,6 @@ const (
 	heldTransfers    = "SELECT id FROM transfer WHERE held = 1"
 )
 
-func failOn(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // queryRows returns the rows that the statements produce in one session.
 func queryRows(ctx context.Context, t *testing.T, query func(context.Context, string, ...string) (string, error), database string, statements ...string) []string {
 	t.Helper()

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
 )
 
 // Host is a simulator's model of what surrounds a shard. Its functions may keep their arguments. They run between
@@ -90,6 +91,9 @@ func (d *Driver) Step(ev shard.Event) {
 
 // Flush handles one Ready. The order of its parts decides the order of random draws, and so what each seed does.
 func (d *Driver) Flush() {
+	if d.Shard.IsSetAside() {
+		panic(txn.ErrDiverged)
+	}
 	rd := d.Shard.Ready()
 	for _, entry := range rd.Entries {
 		d.host.Propose(slices.Clone(entry))
@@ -119,7 +123,7 @@ func passCopies[T any](items []T, handle func(*T)) {
 }
 
 func (d *Driver) hashLater(c *shard.Capture) {
-	d.Later(int64(c.Index%5)*1000, func() { d.Step(&shard.Hashed{Index: c.Index, Hash: c.State.Hash()}) })
+	d.Later(int64(c.Index%5)*1000, func() { d.Step(&shard.Hashed{Index: c.Index, Hash: c.State.Hash(), Standalone: true}) })
 }
 
 // wakeAt schedules the Tick that the shard requested, unless one is due by then.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/test/sim/sessions"
 )
@@ -371,13 +372,42 @@ func (r *replica) act() {
 		r.n.later(r.g.c.w.UpTo(10_000), false, func() {
 			if r.sh != nil {
 				r.step(&shard.Hashed{Index: v.Index, Hash: v.State.Hash()})
+				r.g.tallyHashes()
 			}
 		})
 	}
 	r.wake(wake)
 }
 
+// tallyHashes passes the hash of the voters' majority to each replica that believes it leads.
+func (g *group) tallyHashes() {
+	var reports [][]txn.PointHash
+	for _, voter := range g.latest.voters {
+		var hashes []txn.PointHash
+		if r := g.c.nodes[voter].reps[g.shard]; r != nil && r.sh != nil {
+			hashes = r.sh.State().UnloggedHashes()
+		}
+		reports = append(reports, hashes)
+	}
+	agreed, disputed := txn.Tally(reports)
+	if disputed {
+		g.c.w.Fail("the voters of shard %d have different states", g.shard)
+	}
+	for _, n := range g.c.nodes {
+		if r := n.reps[g.shard]; agreed.Index > 0 && r != nil && r.sh != nil && r.sh.Leading() {
+			n.later(0, false, func() {
+				if r.sh != nil {
+					r.step(new(shard.HashAgreed(agreed)))
+				}
+			})
+		}
+	}
+}
+
 func (r *replica) noticed(n *shard.Notice) {
+	if n.Kind == shard.NoticeDiverged {
+		r.g.c.w.Fail("%s: %s", r, n.Text)
+	}
 	if n.Kind == shard.NoticeBegan && r.lead != nil {
 		r.lead.began[n.ID] = r.n.mono()
 	}

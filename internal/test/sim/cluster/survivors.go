@@ -223,6 +223,9 @@ func (g *group) salvage(v survival) salvage.Shard {
 		}
 	}
 	part, err := salvage.Split(func() (*txn.State, error) { return g.decode(d.snap.state), nil }, entries, committed)
+	if err == nil {
+		err = part.Diverged
+	}
 	if err != nil {
 		w.Fail("salvage shard %d: %v", g.shard, err)
 	}

@@ -154,7 +154,7 @@ func (h *home) hash(c shard.Capture) {
 	life := h.life
 	h.w.At(int64(c.Index%5)*10_000, func() {
 		if h.life == life {
-			h.step(&shard.Hashed{Index: c.Index, Hash: c.State.Hash()})
+			h.step(&shard.Hashed{Index: c.Index, Hash: c.State.Hash(), Standalone: true})
 		}
 	})
 }

@@ -1,0 +1,108 @@
+//go:build integration
+
+package cluster_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/node"
+	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// comparingWorld has three nodes that compare their states all the time.
+func comparingWorld(t *testing.T) (w *world, leader, follower, third *machine) {
+	w = newWorld(t, 1)
+	for _, name := range []string{"n1", "n2", "n3"} {
+		m := w.add(name)
+		m.election = 1500
+		m.change = func(c *node.Config) {
+			c.Node.Shard = shard.DefaultConfig()
+			c.Node.Shard.HashCheckIntervalUs, c.Node.Shard.HashCheckEntries = 100_000, 1
+		}
+	}
+	w.startAll()
+	leader = w.leader(0)
+	follower = w.other(leader)
+	for _, m := range w.members {
+		if m != leader && m != follower {
+			third = m
+		}
+	}
+	w.serve(leader, "bank-a", "bank-b")
+	return w, leader, follower, third
+}
+
+// diverge makes a follower forget a registration.
+func (w *world) diverge(leader, follower *machine) {
+	var before bytes.Buffer
+	snapshot, err := leader.Driver.Machine(0).Snapshot()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.serve(leader, "forgotten")
+	registered := leader.Log.Group(0).Stats().LastIndex
+	w.await("the follower applies the registration", func() bool { return follower.Driver.Shard(0).Applied >= registered })
+	if err := errors.Join(snapshot.Persist(&before), follower.Driver.Machine(0).Restore(&before)); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func TestReplicaThatIsSetAsideVotesButNeverLeads(t *testing.T) {
+	w, at, faulty, third := comparingWorld(t)
+	w.diverge(at, faulty)
+	w.await("its peers report the divergence", func() bool { return at.gauge("assent_member_diverged") == 1 })
+
+	// The restart replays the whole log correctly, so only the record of the verdict keeps the replica aside.
+	if w.restart(faulty); !faulty.Driver.Comparison(0).SetAside || faulty.StateObjection() == "" {
+		t.Fatal("the replica is trusted again after a restart")
+	}
+	if _, err := faulty.Driver.BackupOfReplica(t.Context(), 0); code(err) != reason.NotLeader {
+		t.Errorf("a backup of the replica: %v", err)
+	}
+	if _, err := at.TransferShard(t.Context(), 0, faulty.name); err == nil {
+		t.Error("a transfer to the replica was accepted")
+	}
+
+	third.stop()
+	w.submit(faulty, transfer(driver.NewID().String(), 1, 2, 1))
+
+	// Of the two nodes that run next, only the faulty one has that transfer, so only it can win the election.
+	at.stop()
+	w.restart(third)
+	w.await("the leadership is handed over", func() bool { return third.leads(0) })
+	w.submit(third, transfer(driver.NewID().String(), 1, 2, 1))
+
+	faulty.stop()
+	third.stop()
+	if w.restart(at); !at.vitalsOf(faulty).Diverged || at.gauge("assent_member_diverged") != 1 {
+		t.Errorf("after a restart: %q", at.DivergedNodes())
+	}
+	w.restart(third)
+	if _, err := repeated(t, func(ctx context.Context) (wire.Cluster, error) { return at.RemoveMember(ctx, faulty.name) }); err != nil {
+		t.Fatal(err)
+	}
+	w.await("the removal clears the gauge", func() bool { return at.gauge("assent_member_diverged") == 0 })
+}
+
+func TestDisagreementWithoutAMajorityStopsNothing(t *testing.T) {
+	w, at, faulty, third := comparingWorld(t)
+	third.stop()
+	w.diverge(at, faulty)
+	disputed := func() bool { return at.gauge("assent_shards_disputed")+faulty.gauge("assent_shards_disputed") > 0 }
+	w.await("the leader reports the disagreement", disputed)
+	w.submit(at, transfer(driver.NewID().String(), 1, 2, 1))
+	if at.Driver.Comparison(0).SetAside || faulty.Driver.Comparison(0).SetAside {
+		t.Fatal("one of two voters has outvoted the other")
+	}
+	w.restart(third)
+	w.await("the third voter decides", func() bool { return faulty.Driver.Comparison(0).SetAside && !disputed() })
+	if at.Driver.Comparison(0).SetAside || third.Driver.Comparison(0).SetAside {
+		t.Error("a healthy replica is set aside")
+	}
+}

@@ -1,0 +1,34 @@
+package cluster
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+
+	"github.com/assent-tx/assent/internal/node/replog"
+)
+
+// The data directory has one empty file for each shard whose replica is set aside. The notes cannot hold this verdict, because a
+// node starts although its notes are damaged, and an older version drops the fields that it does not know.
+const setAsidePrefix = "set-aside-"
+
+// RecordSetAside durably records in a data directory that its replica of a shard is set aside.
+func RecordSetAside(dir string, shard uint32) error {
+	return replog.ReplaceFile(dir, setAsidePrefix+strconv.Itoa(int(shard)), nil)
+}
+
+// SetAsideShards returns the shards that RecordSetAside has recorded in a directory, which need not exist.
+func SetAsideShards(dir string) (shards []uint32, _ error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil && !os.IsNotExist(err) {
+		return nil, fmt.Errorf("look for replicas that are set aside: %w", err)
+	}
+	for _, e := range entries {
+		number, found := strings.CutPrefix(e.Name(), setAsidePrefix)
+		if shard, err := strconv.ParseUint(number, 10, 32); found && err == nil {
+			shards = append(shards, uint32(shard))
+		}
+	}
+	return shards, nil
+}

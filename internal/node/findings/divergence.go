@@ -1,0 +1,92 @@
+package findings
+
+import (
+	"slices"
+	"strconv"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// shardsSetAside returns the numbers of the shards in which every voter is set aside.
+func (s *Snapshot) shardsSetAside() (shards []string) {
+	for _, r := range s.Cluster.Shards {
+		setAside := func(v wire.ReplicaVitals) bool { return v.Shard == r.Shard && v.SetAside }
+		mayLead := func(member string) bool { return !slices.ContainsFunc(s.vitalsOf(member).Shards, setAside) }
+		if leaderless(r) && len(r.Voters) > 0 && !slices.ContainsFunc(r.Voters, mayLead) {
+			shards = append(shards, strconv.Itoa(int(r.Shard)))
+		}
+	}
+	return shards
+}
+
+func shardsWhere(v wire.Vitals, match func(wire.ReplicaVitals) bool) (shards []string) {
+	for _, r := range v.Shards {
+		if match(r) {
+			shards = append(shards, strconv.Itoa(int(r.Shard)))
+		}
+	}
+	return shards
+}
+
+func shardsText(shards []string) string {
+	return plural(len(shards), "shard ", "shards ") + joinNames(shards)
+}
+
+func (s *Snapshot) diverged(m *wire.Member) Finding {
+	node := s.nodeArgument(m.ID, m.Name)
+	f := Finding{
+		Kind: NodeDiverged, Severity: Critical, Subject: node,
+		Cause: "The state of node " + node + " has diverged", Outlook: needsOperator,
+		Affected: []Affected{{Text: "Its state has contradicted a hash in the log, and cannot be trusted."}},
+	}
+	if shards := shardsWhere(s.vitalsOf(m.ID), func(r wire.ReplicaVitals) bool { return r.SetAside }); len(shards) > 0 {
+		f.Cause += " in " + shardsText(shards)
+		f.Affected = append(f.Affected, Affected{Text: "It is set aside there: while it runs, it stores entries and votes, but does not lead."})
+	}
+	if m.State == "down" {
+		f.Affected = append(f.Affected, Affected{Text: "It is down."})
+	}
+	if stopped := s.shardsSetAside(); len(stopped) > 0 {
+		f.Affected = append(f.Affected, Affected{Text: "No replica may lead " + shardsText(stopped) + ", so no transaction begins or ends there."})
+		f.Ways = []Way{{
+			Case: "No replica may lead",
+			Advice: "Stop all nodes, and keep their data directories. Salvage a backup from those, and restore it into a new directory. " +
+				"The restored cluster is paused until you release it.",
+			Command: wire.AcceptDivergedCommand,
+		}}
+		return f
+	}
+	f.Ways = []Way{
+		{
+			Case: "Replace it",
+			Advice: "Restart no other node meanwhile. Keep its data directory and log for a bug report. " +
+				"Add a node with an empty directory, then remove this one.",
+			Command: "assent cluster remove " + node,
+			Action:  RemoveNode,
+			Target:  node,
+		},
+		showClusterRemedy("Several nodes diverged", "Copy all data directories first. Then replace one node at a time."),
+	}
+	return f
+}
+
+// replicasDisagree returns one finding for each leader whose voters differ without a majority.
+func (s *Snapshot) replicasDisagree() (all []Finding) {
+	for _, v := range s.Vitals {
+		shards := shardsWhere(v, func(r wire.ReplicaVitals) bool { return r.Disputed })
+		if len(shards) == 0 {
+			continue
+		}
+		all = append(all, Finding{
+			Kind: ReplicasDisagree, Severity: Critical, Subject: v.Name,
+			Cause:       "The voters of " + shardsText(shards) + " have different states, and no majority agrees",
+			Affected:    []Affected{{Text: "At least one state is wrong. After a failover, a transaction could get another outcome."}},
+			NotAffected: "Transactions continue with the state of the leader, " + v.Name + ".", Outlook: needsOperator,
+			Ways: []Way{
+				showClusterRemedy("A voter is down, or runs an older version", "Start or upgrade it, so that its state counts."),
+				{Case: "All voters count", Advice: "Keep " + v.Name + " running. Replace the other voters one at a time, and keep their directories."},
+			},
+		})
+	}
+	return all
+}
