@@ -12,8 +12,10 @@ import (
 
 const (
 	// twinSeedInterval is the distance between two seeds that use twins. It is a prime, because some simulators choose
-	// their faults by the seed's remainder.
-	twinSeedInterval = 11
+	// their faults by the seed's remainder. A seed takes several times as long with twins.
+	twinSeedInterval = 31
+	// firstTwinSeed is low enough for the shortest series of the integration tier.
+	firstTwinSeed = 7
 	// olderTwinLoads is the number of loads for which the older twin is kept.
 	olderTwinLoads = 16
 	// twinBytesPerEntry limits the work for a large state. A state of ten times this size is loaded before every tenth entry.
@@ -33,7 +35,7 @@ type Twins struct {
 }
 
 // UsesTwins reports whether the run's seed is among those that use twins. Twins draw nothing, so they do not change the run.
-func (w *World) UsesTwins() bool { return w.Seed%twinSeedInterval == 1 }
+func (w *World) UsesTwins() bool { return w.Seed%twinSeedInterval == firstTwinSeed }
 
 // ApplyTo applies an entry to a simulator's reference state of a shard, with twins if the seed uses them.
 func (w *World) ApplyTo(s *txn.State, index, term uint64, entry []byte, effects *[]txn.Effect) error {
