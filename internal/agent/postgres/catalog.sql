@@ -63,7 +63,9 @@ WITH RECURSIVE spelled AS (
     NULL::boolean
   FROM indexes
   UNION ALL
-  SELECT conname, 'check constraint', NULL, pg_get_expr(conbin, conrelid), NOT convalidated, unstable, NULL, NULL, NULL, NULL
+  SELECT conname, 'check constraint', -- a NOT NULL constraint has no expression
+    (SELECT array_agg(attname) FROM pg_catalog.pg_attribute WHERE contype = 'n' AND attrelid = conrelid AND attnum = ANY (conkey)),
+    pg_get_expr(conbin, conrelid), NOT convalidated, unstable, NULL, NULL, NULL, NULL
   FROM checks WHERE conrelid <> 0
   UNION ALL
   SELECT conname, 'domain constraint', ARRAY[c.attname], pg_get_expr(conbin, 0), NOT convalidated, unstable, NULL, NULL, NULL, NULL

@@ -62,7 +62,8 @@ type Catalog struct {
 	incidents     incidents
 	holdsFull     atomic.Bool // as of the last count
 	heldTargets   sync.Map    // see deriver
-	mover         holdMover
+	mover         *holdMover
+	deriving      sync.Mutex // keeps the plan of mover from being that of a replaced file
 
 	noRehearsals bool        // the value of --no-rehearsals
 	onlyReserves bool        // every operation of the first file reserves, so the server may not allow prepared transactions
@@ -111,7 +112,7 @@ func (c *Catalog) Start(ctx context.Context, branches participant.Resource) erro
 	if c == nil {
 		return nil
 	}
-	c.deriveAtStart(ctx)
+	c.deriveAndReplace(ctx, c.versions.Load().current, nil)
 	passed, err := c.checkAtStart(ctx, branches)
 	if err != nil {
 		return err
@@ -122,6 +123,7 @@ func (c *Catalog) Start(ctx context.Context, branches participant.Resource) erro
 		c.watching.Go(func() { c.checkUntilPassed(ctx, first.handWritten()) })
 	}
 	c.watching.Go(func() { c.followMigrations(ctx) })
+	c.watching.Go(func() { c.mover.run(ctx) })
 	if c.checkPrivileges != nil {
 		c.watching.Go(func() { c.followPrivileges(ctx) })
 	}
@@ -153,7 +155,7 @@ func loadCatalog(s *Sessions, env *agent.Environment, dialect Dialect, check Che
 			Help: "0 while the operations file has an error and the agent keeps its previous contents, otherwise 1.",
 		}),
 	}
-	c.mover.service, c.mover.log = c.service, c.log
+	c.mover = &holdMover{service: c.service, log: c.log, planned: make(chan struct{}, 1)}
 	c.valid.Set(1)
 	file, err := s.readFile(dialect)
 	if err != nil {
@@ -233,14 +235,12 @@ func (c *Catalog) reload(ctx context.Context, text []byte) error {
 	if err == nil {
 		err = c.checkFile(ctx, file)
 	}
+	if err == nil {
+		file, err = c.deriver().deriveAll(ctx, file)
+	}
 	if err != nil {
 		return err
 	}
-	file, problems, err := c.deriver().deriveAll(ctx, file)
-	if err != nil {
-		return err
-	}
-	c.markMisfits(file, file, problems)
 	if c.onlyReserves && file.countReserving() < len(file) {
 		return errors.New("it adds the first operation with statements: " +
 			"restart the agent, which then checks that the server allows prepared transactions")
@@ -249,21 +249,21 @@ func (c *Catalog) reload(ctx context.Context, text []byte) error {
 	c.logWarnings(warnings, text)
 	c.warnAboutIsolation(file)
 	c.log.Info("the operations file has changed; it takes effect once the coordinator has applied it", "file", c.path)
-	if err := c.install(ctx, file); err != nil {
+	if err := c.applyOrRevert(ctx, c.deriveAndReplace(ctx, file, c.versions.Load().current)); err != nil {
 		err = fmt.Errorf("register the operations: %w", err)
 		if ctx.Err() == nil {
 			c.rejected, c.rejection = text, err
 		}
 		return err
 	}
+	c.mover.wake()
 	c.loaded, c.rejected = text, nil
 	c.unchecked.Store(false)
 	return nil
 }
 
-// install replaces the current file, unless the coordinator rejects the new one.
-func (c *Catalog) install(ctx context.Context, file operationsFile) error {
-	before := c.versions.Swap(&versions{current: file, previous: c.versions.Load().current})
+// applyOrRevert is apply, but returns to the earlier versions if the coordinator rejects the current file.
+func (c *Catalog) applyOrRevert(ctx context.Context, before *versions) error {
 	err := c.apply(ctx)
 	if err != nil && ctx.Err() == nil { // otherwise the coordinator may have the new declarations
 		c.versions.Store(before)

@@ -111,7 +111,6 @@ type deriver struct {
 	check     CheckFunc
 	facts     FactTables
 	creates   bool // it may create the tables of facts and holds; false for --check
-	reloads   bool // the file is not installed yet
 	// heldTargets has each watched column on which it has ever seen a hold.
 	heldTargets *sync.Map
 	mover       *holdMover
@@ -132,19 +131,18 @@ func (d deriver) derive(ctx context.Context, file operationsFile) (derived opera
 	}
 	var unread error
 	in.Tables, unread = d.readTables(ctx, in.Operations)
-	in.IsProvisional = d.reloads || unread != nil
+	in.IsProvisional = unread != nil
 	derived, problems = maps.Clone(file), map[string]error{}
 	holds, holdsUnknown := d.findHolds(ctx, &in)
-	stranded := d.mover.latest()
 	results, hasFacts, unknown := d.compile(ctx, in)
 	for name, result := range results {
 		old := file[name].derived
-		switch danger := stranded.endangering(&in, old.source); {
+		switch danger := d.mover.endangering(&in, old.source); {
 		case errors.Is(result.Err, change.ErrUnread):
 			problems[name] = fmt.Errorf("%w: %w", result.Err, unread)
 		case result.Err != nil:
 			problems[name] = result.Err
-		case result.WantsHolds && holdsUnknown != nil:
+		case len(result.HoldTargets) > 0 && holdsUnknown != nil:
 			problems[name] = fmt.Errorf("%w: %w", ErrUnchecked, holdsUnknown)
 		case old.source.IsVariant() && holds != TableUsable && (holds != TableCreatable || d.creates):
 			problems[name] = d.lacksHoldTable(old.source, holds)
@@ -235,17 +233,16 @@ func asFile(entries string) string {
 	return text
 }
 
-// deriveAll is derive for a file that must have no mistake. It returns the first as its error. Stranded holds are no mistake of the file,
-// so they only disable operations, and remain in problems.
-func (d deriver) deriveAll(ctx context.Context, file operationsFile) (derived operationsFile, problems map[string]error, err error) {
-	d.reloads = true
-	derived, problems = d.derive(ctx, file)
+// deriveAll is derive for a file that must have no mistake. It returns the first as its error.
+func (d deriver) deriveAll(ctx context.Context, file operationsFile) (operationsFile, error) {
+	d.mover = nil // holds must not follow a file that may be rejected, and stranded holds are no mistake of the file
+	derived, problems := d.derive(ctx, file)
 	for _, source := range file.sources() {
-		if err := problems[source.Name]; err != nil && !errors.As(err, new(endangeredError)) {
-			return nil, nil, err
+		if err := problems[source.Name]; err != nil {
+			return nil, err
 		}
 	}
-	return derived, problems, derived.checkLimits()
+	return derived, derived.checkLimits()
 }
 
 // checkLimits applies the limits of the whole file.
@@ -276,7 +273,7 @@ func (d deriver) deriveForReport(ctx context.Context, file operationsFile, repor
 		}
 	}
 	d.mover.report(report)
-	d.reportShortCounters(ctx, derived, report)
+	d.reportShortCounters(ctx, report)
 	if entries != "" {
 		report.Derived = asFile(entries)
 	}

@@ -89,7 +89,7 @@ func (r *Reservations) memberFor(ctx context.Context, c *participant.Call) *memb
 	return &member{call: r.link.SDK.AsReservation(c, p.record(), nil), plan: p, Work: Work{Steps: steps}}
 }
 
-// noWaitKey marks a context in which the catalog must not call the coordinator.
+// noWaitKey marks a context in which the catalog must not call the coordinator or the database.
 type noWaitKey struct{}
 
 // takeTurn takes the turn of m's branch, if m can be queued at once. m may be nil. Call release when it leaves its group.

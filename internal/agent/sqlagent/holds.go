@@ -90,10 +90,11 @@ func (d deriver) findHolds(ctx context.Context, in *change.File) (TableState, er
 	if in.HasHolds = state == TableUsable; !in.HasHolds {
 		return state, err
 	}
-	d.mover.follow(ctx, d, in) // first, because it can bring holds to a watched column
+	d.mover.plan(ctx, d, *in)
 	for _, target := range watched {
 		// A column stays held, or its claims would be derived again whenever its last hold ends.
 		_, held := d.heldTargets.Load(target)
+		held = held || slices.ContainsFunc(d.mover.latest(), func(g misplacedHolds) bool { return g.move != nil && g.move.to.Target == target })
 		if dialect := d.dialect.ofChanges(); !held {
 			query := "SELECT EXISTS (SELECT 1 FROM " + dialect.HoldTable() + " WHERE target = " + dialect.TextLiteral(target) + ")"
 			if err := d.facts.Holds.DB.QueryRowContext(ctx, query).Scan(&held); err != nil {

@@ -43,7 +43,8 @@ type Expiry struct {
 	dialect      change.Dialect
 	table        HoldTable
 	readTable    SchemaFunc
-	catalog      *Catalog // may be nil
+	catalog      *Catalog   // may be nil
+	mover        *holdMover // likewise
 	sdk          agentlink.SDK[participant.Call, participant.Vote]
 	service      string
 	ofService    string // the condition that selects the service's holds
@@ -60,6 +61,8 @@ type Expiry struct {
 	count     int
 	nextCount time.Time
 	nextCheck time.Time                   // of the counters
+	unchecked string                      // the condition for the rows after the previous check; empty for all rows
+	warnedAt  time.Time                   // about a failed check
 	waits     int                         // for single rows
 	returners map[string]*change.Returner // by recipe; each count forgets them, so that a migration takes effect
 
@@ -90,6 +93,9 @@ func (s *Sessions) StartExpiry(
 		expired: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "assent_agent_holds_expired_total", Help: "Holds that this instance has returned after their time.",
 		}),
+	}
+	if catalog != nil {
+		e.mover = catalog.mover
 	}
 	for _, c := range []prometheus.Collector{e.held, e.overdue, e.expired} {
 		if err := env.Registerer.Register(c); err != nil {
@@ -177,13 +183,13 @@ func (e *Expiry) countIfDue(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
 	defer cancel()
 	err := e.countHolds(ctx)
-	e.nextCount = e.afterPause(time.Since(began))
+	e.nextCount = afterPause(countEvery*e.interval, time.Since(began))
 	return err
 }
 
 // afterPause returns when to repeat periodic work that has taken some time.
-func (e *Expiry) afterPause(took time.Duration) time.Time {
-	return time.Now().Add(min(max(countEvery*e.interval, countPause*took), dormantInterval))
+func afterPause(least, took time.Duration) time.Time {
+	return time.Now().Add(min(max(least, countPause*took), dormantInterval))
 }
 
 // countHolds sets the gauges, and has the coordinator read the overdue holds if they have changed.
@@ -200,10 +206,8 @@ func (e *Expiry) countHolds(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if e.catalog != nil {
-		for _, s := range e.catalog.mover.latest() { // before they expire
-			listed[s.Target] = s.String()
-		}
+	for _, s := range e.mover.stranded() { // before they expire
+		listed[s.Target] = s.String()
 	}
 	rowless, err := e.readRowless(ctx)
 	if err != nil {

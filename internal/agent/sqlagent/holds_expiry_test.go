@@ -3,12 +3,16 @@ package sqlagent
 import (
 	"bytes"
 	"context"
+	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"log/slog"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
 )
 
 func TestFailingExpiryIsLoggedOnceAndBacksOff(t *testing.T) {
@@ -29,6 +33,28 @@ func TestFailingExpiryIsLoggedOnceAndBacksOff(t *testing.T) {
 		}
 		if n := strings.Count(logged.String(), "the server is down"); n != 1 {
 			t.Errorf("the error is logged %d times: %s", n, &logged)
+		}
+	})
+}
+
+type unreachableServer struct{ driver.Connector }
+
+func (unreachableServer) Connect(context.Context) (driver.Conn, error) {
+	return nil, errors.New("the server is down")
+}
+
+func TestFailingCheckOfCountersWarnsOnceAMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var logged bytes.Buffer
+		e := &Expiry{dialect: change.MySQL, count: 1, log: slog.New(slog.NewTextHandler(&logged, nil))}
+		e.table.DB = sql.OpenDB(unreachableServer{})
+		defer e.table.DB.Close()
+		for range 90 {
+			e.checkCountersIfDue(t.Context())
+			time.Sleep(time.Second)
+		}
+		if n := strings.Count(logged.String(), "the server is down"); n != 2 {
+			t.Errorf("the error is logged %d times in 90 s: %s", n, &logged)
 		}
 	})
 }

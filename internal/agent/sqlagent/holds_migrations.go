@@ -8,108 +8,80 @@ import (
 	"log/slog"
 	"reflect"
 	"slices"
-	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"github.com/assent-tx/assent/internal/agent"
 	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
 )
 
-// Each time the agent derives its file, it first compares the stored holds with the catalog; see change/hold_move.go. So the holds
-// have moved before the operations that fit a migration take effect. holds_move.go has the SQL.
-
-// maxMoves is how many moves one hold can need: one for its names, and one for its key.
-const maxMoves = 2
+// Each time the agent derives its file, it compares the stored holds with the catalog, and plans their moves; see change/hold_move.go.
+// holds_move.go carries the plan out.
 
 // holdMover moves the holds of one service. The zero value is for --check: it looks at the holds of all services, and moves none.
 // A nil holdMover looks at no holds.
 type holdMover struct {
-	service  string
-	log      *slog.Logger
-	stranded atomic.Pointer[strandedHolds]
+	service   string
+	log       *slog.Logger
+	misplaced atomic.Pointer[[]misplacedHolds]
+	planned   chan struct{} // wakes run
 
-	mu sync.Mutex
-	// A look reads all holds, so it is repeated before nextLook only if its input has changed.
-	input    lookInput
-	nextLook time.Time
+	// Planning reads all holds, so it is repeated before nextPlan only if its input has changed. Catalog.deriving guards both fields.
+	input    change.File
+	nextPlan time.Time
 }
 
-// lookInput is the part of a file and the catalog that decides where holds move.
-type lookInput struct {
-	tables        map[change.TableName]*change.Table
-	renames       *change.Renames
-	heldColumns   []string
-	isProvisional bool
-}
-
-func lookInputOf(in *change.File) lookInput {
-	return lookInput{in.Tables, in.Renames(), in.HeldColumns(), in.IsProvisional}
-}
-
-// covers reports whether a look with this input makes every move that a look with the other would. It compares contents, because
-// a file that has a mistake is parsed again twice a second.
-func (l lookInput) covers(other lookInput) bool {
-	other.isProvisional = other.isProvisional && l.isProvisional
-	return reflect.DeepEqual(l, other)
-}
-
-// holdGroup is the holds that have one target and recipe.
-type holdGroup struct {
+// misplacedHolds is holds of one target and recipe that a migration has left behind.
+type misplacedHolds struct {
 	change.StoredHolds
-	count int
+	count    int
+	move     *groupMove            // nil if the agent cannot tell where they belong
+	stranded *change.StrandedError // set in that case, and if their previous move has failed
 }
 
-// strandedGroup is holds that the agent can neither return nor move.
-type strandedGroup struct {
-	holdGroup
-	cause        *change.StrandedError
-	concernsFile bool
-	transient    bool // their move was interrupted
+func (g misplacedHolds) String() string {
+	return fmt.Sprintf("a migration has stranded %d of the holds on %s: %v", g.count, g.Target, g.stranded)
 }
 
-func (s strandedGroup) String() string {
-	return fmt.Sprintf("a migration has stranded %d of the holds on %s: %v", s.count, s.Target, s.cause)
+func (g misplacedHolds) isMoving() bool { return g.move != nil && !g.move.ended.Load() }
+
+func (g misplacedHolds) hasFailed() bool {
+	return g.move != nil && g.move.ended.Load() && g.move.failure != nil
 }
 
-// endangeredError says that stranded holds disable an operation.
-type endangeredError string
+// latest returns the latest plan.
+func (m *holdMover) latest() []misplacedHolds {
+	if m == nil || m.misplaced.Load() == nil {
+		return nil
+	}
+	return *m.misplaced.Load()
+}
 
-func (e endangeredError) Error() string { return string(e) }
+func (m *holdMover) stranded() []misplacedHolds {
+	return slices.DeleteFunc(slices.Clone(m.latest()), func(g misplacedHolds) bool { return g.stranded == nil })
+}
 
-type strandedHolds []strandedGroup
-
-// endangering returns why the operation must be disabled or must wait, or nil.
-func (all strandedHolds) endangering(in *change.File, op *change.Operation) error {
-	for _, s := range all {
-		switch {
-		case !in.Endangers(op, s.cause):
-		case s.transient:
-			return fmt.Errorf("%w: %s", ErrUnchecked, s)
-		default:
-			return endangeredError(s.String())
+// endangering returns why the operation must be disabled, or nil.
+func (m *holdMover) endangering(in *change.File, op *change.Operation) error {
+	for _, g := range m.stranded() {
+		if in.Endangers(op, g.stranded) {
+			return errors.New(g.String())
 		}
 	}
 	return nil
 }
 
-// latest returns the result of the latest look that has succeeded.
-func (m *holdMover) latest() strandedHolds {
-	if m == nil {
-		return nil
-	}
-	if stranded := m.stranded.Load(); stranded != nil {
-		return *stranded
-	}
-	return nil
-}
-
-// ambiguity returns an error if the holds of a recipe would return to a row that they may not stand for.
-func (m *holdMover) ambiguity(recipe string) error {
-	for _, s := range m.latest() {
-		if s.Recipe == recipe && s.cause.IsAmbiguous {
-			return s.cause
+// checkReturn returns an error if the holds of a recipe would return to a row or column that they may not stand for.
+func (m *holdMover) checkReturn(recipe string) error {
+	for _, g := range m.latest() {
+		switch {
+		case g.Recipe != recipe:
+		case g.stranded != nil && g.stranded.IsAmbiguous:
+			return g.stranded
+		case g.isMoving(), g.move != nil && g.move.to.Target != g.Target:
+			return fmt.Errorf("%w: the holds have yet to move", ErrUnchecked)
 		}
 	}
 	return nil
@@ -118,107 +90,89 @@ func (m *holdMover) ambiguity(recipe string) error {
 // forget is for a file that has nothing to do with holds. Expiry then reports stranded holds once they are due.
 func (m *holdMover) forget() {
 	if m != nil {
-		m.stranded.Store(nil)
+		m.misplaced.Store(new([]misplacedHolds))
 	}
 }
 
 // report adds the stranded holds to the result of --check. Those that resemble nothing in the file may be another service's.
 func (m *holdMover) report(report *agent.OperationsReport) {
-	for _, s := range m.latest() {
-		if !s.concernsFile {
-			report.Notes = append(report.Notes, s.String())
-		} else if !slices.Contains(report.Problems, s.String()) {
-			report.Problems = append(report.Problems, s.String())
+	for _, g := range m.stranded() {
+		if !slices.ContainsFunc(m.input.Operations, func(op *change.Operation) bool { return m.input.Concerns(op, g.stranded) }) {
+			report.Notes = append(report.Notes, g.String())
+		} else if !slices.Contains(report.Problems, g.String()) {
+			report.Problems = append(report.Problems, g.String())
 		}
 	}
 }
 
-// follow moves the holds that a migration has left behind, and records those that are stranded.
-func (m *holdMover) follow(ctx context.Context, d deriver, in *change.File) {
+// plan finds the misplaced holds. It writes nothing.
+func (m *holdMover) plan(ctx context.Context, d deriver, in change.File) {
 	if m == nil {
 		return
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
 	began := time.Now()
-	if began.Before(m.nextLook) && m.input.covers(lookInputOf(in)) {
+	mayWait := len(m.latest()) == 0 && began.Before(m.nextPlan) || slices.ContainsFunc(m.latest(), misplacedHolds.isMoving)
+	if mayWait && reflect.DeepEqual(in, m.input) {
 		return
 	}
-	m.input, m.nextLook = lookInputOf(in), began
-	for range maxMoves + 1 {
-		found, err := m.look(ctx, d, in)
-		if err != nil {
-			if m.log != nil {
-				m.log.Debug("cannot compare the holds with the catalog; will retry", "error", err)
-			}
-			return
-		}
-		m.stranded.Store(&found.stranded)
-		if found.moved {
-			continue
-		}
-		if len(found.stranded) == 0 && !found.leftBehind {
-			m.nextLook = time.Now().Add(min(countPause*time.Since(began), dormantInterval))
-		}
-		return
-	}
-}
-
-// lookResult is what one look has found and done.
-type lookResult struct {
-	stranded   strandedHolds
-	moved      bool
-	leftBehind bool // a move has skipped holds, such as those in use
-}
-
-// look makes the next move of each group of holds.
-func (m *holdMover) look(ctx context.Context, d deriver, in *change.File) (found lookResult, err error) {
 	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
 	defer cancel()
 	groups, err := m.readGroups(ctx, d)
 	if err != nil {
-		return found, err
+		if m.log != nil {
+			m.log.Debug("cannot compare the holds with the catalog; will retry", "error", err)
+		}
+		return
 	}
-	readTable := func(name change.TableName) (*change.Table, error) { return d.readTable(ctx, name) }
-	for _, group := range groups {
-		var cause *change.StrandedError
-		transient := false
-		move, err := in.PlanMove(group.StoredHolds, readTable)
-		if err != nil && !errors.As(err, &cause) { // the table may be locked, which says nothing new about its holds
-			if at := slices.IndexFunc(m.latest(), func(s strandedGroup) bool { return s.Recipe == group.Recipe }); at >= 0 {
-				cause, transient = m.latest()[at].cause, m.latest()[at].transient
-			}
-		}
-		if move != nil && m.service != "" {
-			count, err := groupMove{in.Dialect, d.facts.Holds, m.service, group.StoredHolds, move}.run(ctx)
-			found.leftBehind = found.leftBehind || !move.IsTentative && count < group.count
-			if count > 0 {
-				found.moved = true
-				m.log.Info("holds have followed a migration", "from", group.Target, "to", move.Target, "holds", count)
-			}
-			if err != nil {
-				cause, transient = move.Unfinished(err), ctx.Err() != nil || d.facts.Holds.IsTransient(err)
-			}
-		}
-		if cause != nil {
-			concerns := slices.ContainsFunc(in.Operations, func(op *change.Operation) bool { return in.Concerns(op, cause) })
-			found.stranded = append(found.stranded, strandedGroup{group, cause, concerns, transient})
+	m.input = in
+	var misplaced []misplacedHolds
+	for _, g := range groups {
+		if g = m.planGroup(ctx, d, g); g.move != nil || g.stranded != nil {
+			misplaced = append(misplaced, g)
 		}
 	}
-	return found, nil
+	m.misplaced.Store(&misplaced)
+	m.nextPlan = afterPause(0, time.Since(began))
+}
+
+// planGroup sets the fields move and stranded.
+func (m *holdMover) planGroup(ctx context.Context, d deriver, g misplacedHolds) misplacedHolds {
+	var earlier misplacedHolds
+	if at := slices.IndexFunc(m.latest(), func(other misplacedHolds) bool { return other.StoredHolds == g.StoredHolds }); at >= 0 {
+		earlier = m.latest()[at]
+	}
+	to, err := m.input.PlanMove(g.StoredHolds, func(name change.TableName) (*change.Table, error) { return d.readTable(ctx, name) })
+	if err != nil && !errors.As(err, &g.stranded) { // the table may be locked, which says nothing new about its holds
+		return earlier
+	}
+	if to == nil || m.service == "" {
+		return g
+	}
+	g.move = &groupMove{
+		dialect: m.input.Dialect, table: d.facts.Holds, service: m.service, from: g.StoredHolds, to: to,
+		calls: semaphore.NewWeighted(maxMovingCalls), remaining: "TRUE",
+	}
+	switch {
+	case earlier.isMoving(): // isNeeded could overlook the rest
+	case earlier.hasFailed():
+		g.stranded = to.Unfinished(earlier.move.failure)
+	case to.IsTentative && !g.move.isNeeded(ctx):
+		g.move = nil
+	default:
+		g.move.isRepeat = earlier.move != nil && reflect.DeepEqual(to, earlier.move.to)
+	}
+	return g
 }
 
 // readGroups includes the holds that are in use, although those cannot move yet.
-func (m *holdMover) readGroups(ctx context.Context, d deriver) (groups []holdGroup, err error) {
+func (m *holdMover) readGroups(ctx context.Context, d deriver) (groups []misplacedHolds, err error) {
 	dialect := d.dialect.ofChanges()
-	conditions := []string{"recipe IS NOT NULL"}
+	query := "SELECT target, recipe, count(*) FROM " + dialect.HoldTable() + " WHERE recipe IS NOT NULL"
 	if m.service != "" {
-		conditions = append(conditions, "service = "+dialect.TextLiteral(m.service))
+		query += " AND service = " + dialect.TextLiteral(m.service)
 	}
-	query := "SELECT target, recipe, count(*) FROM " + dialect.HoldTable() +
-		" WHERE " + strings.Join(conditions, " AND ") + " GROUP BY target, recipe ORDER BY target"
-	err = eachRow(ctx, d.facts.Holds.DB, query, func(rows *sql.Rows) error {
-		g := holdGroup{StoredHolds: change.StoredHolds{AreOwn: m.service != ""}}
+	err = eachRow(ctx, d.facts.Holds.DB, query+" GROUP BY target, recipe ORDER BY target", func(rows *sql.Rows) error {
+		var g misplacedHolds
 		err := rows.Scan(&g.Target, &g.Recipe, &g.count)
 		groups = append(groups, g)
 		return err

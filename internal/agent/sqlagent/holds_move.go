@@ -4,14 +4,29 @@ import (
 	"context"
 	"crypto/rand"
 	"database/sql"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"github.com/assent-tx/assent/internal/agent/sqlagent/change"
+	"github.com/assent-tx/assent/participant"
 )
 
-// Holds are moved in pages, each of which has all holds of some names. Only holds of one name can collide, as when the key [1, 2]
-// becomes [2, 1] in a cart that has both rows. A page is one local transaction, which skips locked holds and locks no other row.
+// Holds are moved in the background, in pages that each have all holds of some names. Only holds of one name can collide, as when
+// the key [1, 2] becomes [2, 1] in a cart that has both rows. A page is one local transaction, which locks only the holds that it moves.
+//
+// Operations cannot see a hold until it has moved. So a call that names a hold first moves that hold. A claim or free depends on
+// all holds of its row, and is retried until the move has ended. Expiry waits too; see checkReturn.
+
+// maxMovingCalls bounds the connections that calls use to move their holds.
+const maxMovingCalls = 4
+
+var errMoving = fmt.Errorf("%w: the agent is moving the column's holds after a migration", participant.ErrOverloaded)
 
 // movingPrefix precedes the kind of a hold between the two updates of its page, so that holds can exchange their keys.
 const movingPrefix = "~"
@@ -23,95 +38,177 @@ type groupMove struct {
 	service string
 	from    change.StoredHolds
 	to      *change.Move
+	calls   *semaphore.Weighted
+	moved   atomic.Int64
+	// isRepeat means that the same move has ended before, and left holds behind. Those can stay for a day, so no call waits for them.
+	isRepeat bool
+
+	// Only holdMover.run writes the following fields.
+	remaining string // the condition for the names that are left
+	failure   error  // may be read once ended is set
+	ended     atomic.Bool
 }
 
 type movingHold struct {
 	holdID
 	key, newKey string
+	hasRow      bool
 }
 
-// run returns how many holds it has moved.
-func (g groupMove) run(ctx context.Context) (moved int, err error) {
-	if needed, err := g.isNeeded(ctx); !needed {
-		return 0, err
+func (m *holdMover) wake() {
+	select {
+	case m.planned <- struct{}{}:
+	default:
 	}
-	for after := ""; ; {
-		var names []string
-		query := fmt.Sprintf("SELECT DISTINCT name FROM %s WHERE %s AND name > %s ORDER BY name LIMIT %d",
-			g.dialect.HoldTable(), g.isMovable(), g.dialect.TextLiteral(after), pageHolds)
-		err := eachRow(ctx, g.table.DB, query, func(rows *sql.Rows) error {
-			err := rows.Scan(&after)
-			names = append(names, g.dialect.TextLiteral(after))
-			return err
-		})
-		if err != nil || len(names) == 0 {
-			return moved, err
+}
+
+// run carries out the latest plan. The moves take turns, so a locked table does not stop the others.
+func (m *holdMover) run(ctx context.Context) {
+	for ctx.Err() == nil {
+		var retry <-chan time.Time
+		for _, g := range m.latest() {
+			if !g.isMoving() {
+				continue
+			}
+			switch names, err := g.move.movePage(ctx, g.move.remaining); {
+			case err == nil && len(names) == pageHolds:
+				g.move.remaining = "name < " + names[len(names)-1]
+				m.wake()
+			case errors.Is(err, errRowsSkipped): // a call or another instance was first
+				retry = time.After(expiryInterval)
+			case err != nil && g.move.table.IsTransient(err):
+				if g.move.failure == nil && ctx.Err() == nil {
+					m.log.Warn("cannot move holds; will retry", "from", g.Target, "error", err)
+				}
+				g.move.failure, retry = err, time.After(expiryInterval)
+			default:
+				g.move.failure = err
+				g.move.ended.Store(true)
+				if count := g.move.moved.Load(); err == nil && count > 0 {
+					m.log.Info("holds have followed a migration", "from", g.Target, "to", g.move.to.Target, "holds", count)
+				}
+			}
 		}
-		count, err := g.movePage(ctx, "name IN ("+strings.Join(names, ", ")+")")
-		if err != nil {
-			return moved, err
+		select {
+		case <-ctx.Done():
+		case <-m.planned:
+		case <-retry:
 		}
-		moved += count
 	}
+}
+
+// admit returns nil once the holds on which a call depends have moved. Otherwise the call must be retried.
+func (m *holdMover) admit(ctx context.Context, in invocation) error {
+	for _, g := range m.latest() {
+		if !g.isMoving() && !g.hasFailed() {
+			continue
+		}
+		var name string
+		switch needsAll, depends := in.derived.HoldTargets[g.move.to.Target]; {
+		case needsAll && !g.move.isRepeat, depends && ctx.Value(noWaitKey{}) != nil:
+			return errMoving
+		case depends && g.isMoving() && json.Unmarshal(in.args[change.HoldParam], &name) == nil:
+			if err := g.move.moveName(ctx, name); err != nil {
+				return fmt.Errorf("%w: %s", errMoving, err.Error()) // a wrapped error of the database could become a no vote
+			}
+		}
+	}
+	return nil
+}
+
+func (g *groupMove) moveName(ctx context.Context, name string) error {
+	ofName := "name = " + g.dialect.TextLiteral(name)
+	if holds, err := g.read(ctx, g.table.DB, narrow(ofName, g.isMovable())); err != nil || len(holds) == 0 {
+		return err
+	}
+	if err := g.calls.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer g.calls.Release(1)
+	_, err := g.movePage(ctx, ofName)
+	return err
 }
 
 // isNeeded tries a tentative move on the holds that expire next, without locking them. A migration concerns those first.
-func (g groupMove) isNeeded(ctx context.Context) (bool, error) {
-	if !g.to.IsTentative {
-		return true, nil
-	}
+func (g *groupMove) isNeeded(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, tableWait)
 	defer cancel()
 	holds, err := g.read(ctx, g.table.DB, fmt.Sprint(g.isMovable(), " AND due_at IS NOT NULL ORDER BY due_at LIMIT ", pageHolds))
 	if err == nil {
 		holds, err = g.withNewKeys(ctx, g.table.DB, holds)
 	}
-	if err != nil && (ctx.Err() != nil || g.table.IsTransient(err)) { // the next look tries again
-		return false, nil
+	if err != nil { // the move reports a lasting error, and the next plan tries again after any other
+		return ctx.Err() == nil && !g.table.IsTransient(err)
 	}
-	return err == nil && len(holds) > 0, err
+	return len(holds) > 0
 }
 
 // isMovable omits the holds that are in use, because their reservations rely on the old spelling.
-func (g groupMove) isMovable() string {
+func (g *groupMove) isMovable() string {
 	text := g.dialect.TextLiteral
 	return "target = " + text(g.from.Target) + " AND recipe = " + text(g.from.Recipe) + " AND service = " + text(g.service) +
 		" AND used_by IS NULL"
 }
 
-func (g groupMove) movePage(ctx context.Context, ofNames string) (moved int, err error) {
+// movePage moves the holds of the last names that meet a condition, and returns those names as literals.
+// Names often ascend with time. The oldest holds then move last, so that isNeeded stays true for other instances.
+func (g *groupMove) movePage(ctx context.Context, condition string) (names []string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
+	defer cancel()
 	tx, err := g.table.Begin(ctx)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	defer tx.Rollback() //nolint:errcheck // a broken connection rolls back too
-	holds, err := g.read(ctx, tx, g.isMovable()+" AND "+ofNames+" FOR UPDATE SKIP LOCKED")
+	query := fmt.Sprintf("SELECT DISTINCT name FROM %s WHERE %s ORDER BY name DESC LIMIT %d",
+		holdsByIndex(g.dialect, "hold_name"), narrow(condition, g.isMovable()), pageHolds)
+	err = eachRow(ctx, tx, query, func(rows *sql.Rows) error {
+		var name string
+		err := rows.Scan(&name)
+		names = append(names, g.dialect.TextLiteral(name))
+		return err
+	})
+	if err != nil || len(names) == 0 {
+		return nil, err
+	}
+	return names, g.moveAndCommit(ctx, tx, "name IN ("+strings.Join(names, ", ")+")")
+}
+
+func (g *groupMove) moveAndCommit(ctx context.Context, tx *sql.Tx, ofNames string) error {
+	holds, err := g.read(ctx, tx, narrow(ofNames, g.isMovable()))
 	if err == nil && g.to.Old != nil {
 		holds, err = g.withNewKeys(ctx, tx, holds)
 	}
 	if err != nil || len(holds) == 0 {
-		return 0, err
+		return err
 	}
 	text := g.dialect.TextLiteral
 	if err := g.update(ctx, tx, "kind = CONCAT("+text(movingPrefix)+", kind)", "", holds...); err != nil {
-		return 0, err
+		return err
 	}
 	if err := g.avoidCollisions(ctx, tx, holds, ofNames); err != nil {
-		return 0, err
+		return err
 	}
 	var newKeys strings.Builder
+	found := []string{"NULL"}
 	for _, h := range holds {
 		newKeys.WriteString(" WHEN " + text(h.key) + " THEN " + text(h.newKey))
+		if h.hasRow {
+			found = append(found, text(h.key))
+		}
 	}
-	assignments := fmt.Sprintf("target = %s, recipe = %s, row_key = CASE row_key%s END, kind = SUBSTRING(kind, %d), "+
-		"due_at = expires_at, failure = NULL, failing_since = NULL", text(g.to.Target), text(g.to.Recipe), &newKeys, len(movingPrefix)+1)
+	// MySQL assigns from left to right, so recipe must precede row_key.
+	assignments := fmt.Sprintf("target = %s, recipe = CASE WHEN row_key IN (%s) THEN %s ELSE %s END, row_key = CASE row_key%s END, "+
+		"kind = SUBSTRING(kind, %d), due_at = expires_at, failure = NULL, failing_since = NULL",
+		text(g.to.Target), strings.Join(found, ", "), text(g.to.Recipe), text(g.to.RecipeOfOldKey), &newKeys, len(movingPrefix)+1)
 	if err := g.update(ctx, tx, assignments, movingPrefix, holds...); err != nil {
-		return 0, err
+		return err
 	}
-	return len(holds), tx.Commit()
+	g.moved.Add(int64(len(holds)))
+	return tx.Commit()
 }
 
-func (g groupMove) read(ctx context.Context, q querier, where string) (holds []*movingHold, err error) {
+func (g *groupMove) read(ctx context.Context, q querier, where string) (holds []*movingHold, err error) {
 	err = eachRow(ctx, q, "SELECT row_key, name, kind FROM "+g.dialect.HoldTable()+" WHERE "+where, func(rows *sql.Rows) error {
 		h := new(movingHold)
 		err := rows.Scan(&h.key, &h.name, &h.kind)
@@ -121,16 +218,20 @@ func (g groupMove) read(ctx context.Context, q querier, where string) (holds []*
 	return holds, err
 }
 
-// withNewKeys returns the holds that change. A hold whose row is missing keeps its key and recipe, by which expiry waits for that row.
-func (g groupMove) withNewKeys(ctx context.Context, q querier, holds []*movingHold) (changed []*movingHold, err error) {
+// withNewKeys returns the holds that change.
+func (g *groupMove) withNewKeys(ctx context.Context, q querier, holds []*movingHold) (changed []*movingHold, err error) {
 	candidates := map[string][]*change.HeldRow{}
 	for _, h := range holds {
 		candidates[h.key] = g.to.Old.Candidates(h.key) // expiry reports a key that fits no row
 	}
 	newKeys, err := g.findNewKeys(ctx, q, candidates)
+	isRenamed := g.to.Target != g.from.Target || g.to.RecipeOfOldKey != g.from.Recipe
 	for _, h := range holds {
-		if newKey, found := newKeys[h.key]; found && (newKey != h.key || g.to.Recipe != g.from.Recipe) {
-			h.newKey, changed = newKey, append(changed, h)
+		if newKey, found := newKeys[h.key]; found {
+			h.newKey, h.hasRow = newKey, true
+		}
+		if isRenamed || h.newKey != h.key || h.hasRow && !g.to.IsTentative {
+			changed = append(changed, h)
 		}
 	}
 	return changed, err
@@ -138,7 +239,7 @@ func (g groupMove) withNewKeys(ctx context.Context, q querier, holds []*movingHo
 
 // findNewKeys maps each old key to the key of its first candidate that exists. Two old keys can name one row, and a query then returns
 // only the first. So a candidate is missing only once a query has found nothing.
-func (g groupMove) findNewKeys(ctx context.Context, q querier, candidates map[string][]*change.HeldRow) (map[string]string, error) {
+func (g *groupMove) findNewKeys(ctx context.Context, q querier, candidates map[string][]*change.HeldRow) (map[string]string, error) {
 	newKeys := map[string]string{}
 	for rank := 0; ; {
 		var keys []string
@@ -168,8 +269,8 @@ func (g groupMove) findNewKeys(ctx context.Context, q querier, candidates map[st
 }
 
 // avoidCollisions renames each hold whose client has made another since the migration. The older hold then only expires.
-func (g groupMove) avoidCollisions(ctx context.Context, tx *sql.Tx, holds []*movingHold, ofNames string) error {
-	others, err := g.read(ctx, tx, "target = "+g.dialect.TextLiteral(g.to.Target)+" AND "+ofNames)
+func (g *groupMove) avoidCollisions(ctx context.Context, tx *sql.Tx, holds []*movingHold, ofNames string) error {
+	others, err := g.read(ctx, tx, narrow(ofNames, "target = "+g.dialect.TextLiteral(g.to.Target)))
 	if err != nil {
 		return err
 	}
@@ -178,7 +279,8 @@ func (g groupMove) avoidCollisions(ctx context.Context, tx *sql.Tx, holds []*mov
 		taken[movingHold{holdID: other.holdID, key: other.key}] = true
 	}
 	for _, h := range holds {
-		if !taken[movingHold{holdID: h.holdID, key: h.newKey}] {
+		if place := (movingHold{holdID: h.holdID, key: h.newKey}); !taken[place] {
+			taken[place] = true
 			continue
 		}
 		name := "superseded/" + rand.Text()
@@ -190,13 +292,12 @@ func (g groupMove) avoidCollisions(ctx context.Context, tx *sql.Tx, holds []*mov
 	return nil
 }
 
-// update changes holds that the transaction has locked, and whose kinds have a prefix.
-func (g groupMove) update(ctx context.Context, tx *sql.Tx, assignments, prefix string, holds ...*movingHold) error {
-	text := g.dialect.TextLiteral
-	keys := make([]string, len(holds))
-	for i, h := range holds {
-		keys[i] = "row_key = " + text(h.key) + " AND name = " + text(h.name) + " AND kind = " + text(prefix+h.kind)
+// update changes holds whose kinds have a prefix. It returns errRowsSkipped if one has been moved, used or returned since it was read.
+func (g *groupMove) update(ctx context.Context, tx *sql.Tx, assignments, prefix string, holds ...*movingHold) error {
+	rows := &dueRows{target: g.from.Target, recipe: g.from.Recipe}
+	for _, h := range holds {
+		rows.add(h.key, holdID{h.name, prefix + h.kind})
 	}
-	where := " WHERE target = " + text(g.from.Target) + " AND (" + strings.Join(keys, " OR ") + ")"
-	return execExpecting(ctx, tx, "UPDATE "+holdsByKey(g.dialect)+" SET "+assignments+where, int64(len(holds)))
+	update := "UPDATE " + holdsByIndex(g.dialect, "PRIMARY") + " SET " + assignments + rows.where(g.dialect, "used_by IS NULL")
+	return execExpecting(ctx, tx, update, int64(len(holds)))
 }

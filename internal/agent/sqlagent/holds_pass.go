@@ -94,29 +94,25 @@ func (p *pass) readPage(ctx context.Context) (page []*dueRows, count int, err er
 		defer tx.Rollback() //nolint:errcheck // it only reads
 		q = tx
 	}
-	return readNextDue(ctx, q, p.dialect, condition)
-}
-
-// readNextDue returns a page of the holds that meet a condition, and are the next to expire.
-func readNextDue(ctx context.Context, q querier, d change.Dialect, condition string) (page []*dueRows, count int, err error) {
-	query := fmt.Sprintf("SELECT target, recipe, row_key, name, kind FROM %s WHERE %s ORDER BY due_at LIMIT %d",
-		d.HoldTable(), condition, pageHolds)
+	query := fmt.Sprintf("SELECT target, COALESCE(recipe, ''), row_key, name, kind FROM %s WHERE %s ORDER BY due_at LIMIT %d",
+		p.dialect.HoldTable(), condition, pageHolds)
 	err = eachRow(ctx, q, query, func(rows *sql.Rows) error {
-		var target, key string
-		var recipe sql.NullString
+		var target, recipe, key string
 		var id holdID
-		if err := rows.Scan(&target, &recipe, &key, &id.name, &id.kind); err != nil {
-			return err
-		}
-		at := slices.IndexFunc(page, func(d *dueRows) bool { return d.target == target && d.recipe == recipe.String })
-		if at < 0 {
-			at, page = len(page), append(page, &dueRows{target: target, recipe: recipe.String})
-		}
-		page[at].add(key, id)
-		count++
-		return nil
+		err := rows.Scan(&target, &recipe, &key, &id.name, &id.kind)
+		page, count = addHold(page, target, recipe, key, id), count+1
+		return err
 	})
 	return page, count, err
+}
+
+func addHold(page []*dueRows, target, recipe, key string, id holdID) []*dueRows {
+	at := slices.IndexFunc(page, func(d *dueRows) bool { return d.target == target && d.recipe == recipe })
+	if at < 0 {
+		at, page = len(page), append(page, &dueRows{target: target, recipe: recipe})
+	}
+	page[at].add(key, id)
+	return page
 }
 
 func (d *dueRows) add(key string, id holdID) {
@@ -198,10 +194,8 @@ func (p *pass) returnAlone(ctx context.Context, r *change.Returner, due *dueRows
 }
 
 func (e *Expiry) returner(ctx context.Context, recipe string) (r *change.Returner, err error) {
-	if e.catalog != nil {
-		if err := e.catalog.mover.ambiguity(recipe); err != nil {
-			return nil, err
-		}
+	if err := e.mover.checkReturn(recipe); err != nil {
+		return nil, err
 	}
 	if r = e.returners[recipe]; r != nil {
 		return r, nil

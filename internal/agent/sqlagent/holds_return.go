@@ -64,11 +64,11 @@ func (e *Expiry) isDue() string {
 
 // byKey returns the table of holds for a statement with whereDue. MySQL would weigh every index, or scan a small table and
 // wait for the locks of other holds.
-func (e *Expiry) byKey() string { return holdsByKey(e.dialect) }
+func (e *Expiry) byKey() string { return holdsByIndex(e.dialect, "PRIMARY") }
 
-func holdsByKey(d change.Dialect) string {
+func holdsByIndex(d change.Dialect, index string) string {
 	if d == change.MySQL {
-		return d.HoldTable() + " FORCE INDEX (PRIMARY)"
+		return d.HoldTable() + " FORCE INDEX (" + index + ")"
 	}
 	return d.HoldTable()
 }
@@ -81,23 +81,27 @@ func (e *Expiry) deletion() string {
 }
 
 // whereDue selects those of the holds that no one has used or replaced since their page was read.
-//
-// After many holds have expired, the statistics still say that few are due. IS TRUE leaves one index to choose from.
-func (e *Expiry) whereDue(due *dueRows) string {
-	text := e.dialect.TextLiteral
+func (e *Expiry) whereDue(due *dueRows) string { return due.where(e.dialect, e.isDue()) }
+
+// narrow joins two conditions so that only the first can choose an index. The statistics are wrong after many holds have expired or moved.
+func narrow(indexed, other string) string { return indexed + " AND (" + other + ") IS TRUE" }
+
+// where selects those of the holds that still have their recipe, and meet a condition.
+func (d *dueRows) where(dialect change.Dialect, condition string) string {
+	text := dialect.TextLiteral
 	var names, keys []string
-	for _, row := range due.rows {
+	for _, row := range d.rows {
 		for _, id := range row.holds {
 			names = append(names, text(id.name))
 			keys = append(keys, "row_key = "+text(row.key)+" AND name = "+text(id.name)+" AND kind = "+text(id.kind))
 		}
 	}
-	selects := "target = " + text(due.target) + " AND (" + strings.Join(keys, " OR ") + ")" // MariaDB would scan for a list of tuples
-	unchanged := "COALESCE(recipe, '') = " + text(due.recipe) + " AND " + e.isDue()
-	if e.dialect == change.PostgreSQL {
+	selects := "target = " + text(d.target) + " AND (" + strings.Join(keys, " OR ") + ")" // MariaDB would scan for a list of tuples
+	unchanged := "COALESCE(recipe, '') = " + text(d.recipe) + " AND " + condition
+	if dialect == change.PostgreSQL {
 		selects, unchanged = "name IN ("+strings.Join(names, ", ")+")", unchanged+" AND "+selects
 	}
-	return " WHERE " + selects + " AND (" + unchanged + ") IS TRUE"
+	return " WHERE " + narrow(selects, unchanged)
 }
 
 // heldRows returns the rows in the form that r takes.

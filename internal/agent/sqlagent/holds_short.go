@@ -1,6 +1,7 @@
 package sqlagent
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -12,8 +13,8 @@ import (
 )
 
 // The counter of a use includes its holds. If it has less than they do, a stale save or a migration has erased some, and their expiry
-// could free what has been sold since. The next sales hide that shortfall. So the agent looks for one every few seconds,
-// as well as at each expiry, and records an incident. Most files with holds never need the table of incidents, so the first shortfall
+// could free what has been sold since. The next sales hide that shortfall. So the agent keeps going through all held rows,
+// also looks at each expiry, and records an incident. Most files with holds never need the table of incidents, so the first shortfall
 // creates it.
 //
 // The agent corrects nothing, because it cannot tell which part of the counter is sold.
@@ -77,8 +78,30 @@ func (p *pass) reportShortfalls(ctx context.Context, short []change.Shortfall) {
 	}
 }
 
-// checkCountersIfDue looks at the rows of the holds that expire next. Those holds are the oldest, so a migration concerns them first.
-// It only logs its errors, because expiry reports a table that stays unusable.
+// readUnchecked returns the next page of the rows that have holds of a use. After the last page, it starts again.
+func (e *Expiry) readUnchecked(ctx context.Context) (page []*dueRows, err error) {
+	query := fmt.Sprintf("SELECT target, row_key, min(recipe) FROM %s WHERE %s GROUP BY target, row_key ORDER BY target, row_key LIMIT %d",
+		e.byKey(), narrow(cmp.Or(e.unchecked, "TRUE"), e.ofService+" AND "+e.dialect.MayBeShort()), pageHolds)
+	var target, key, recipe string
+	count := 0
+	err = eachRow(ctx, e.table.DB, query, func(rows *sql.Rows) error {
+		err := rows.Scan(&target, &key, &recipe)
+		page, count = addHold(page, target, recipe, key, holdID{}), count+1
+		return err
+	})
+	after := "(target, row_key) > (%s, %s)"
+	if e.dialect == change.MySQL { // it would scan for a comparison of tuples
+		after = "(target > %s OR target = %[1]s AND row_key > %s)"
+	}
+	if count == pageHolds {
+		e.unchecked = fmt.Sprintf(after, e.dialect.TextLiteral(target), e.dialect.TextLiteral(key))
+	} else if err == nil {
+		e.unchecked = ""
+	}
+	return page, err
+}
+
+// checkCountersIfDue compares one page of rows with their holds.
 func (e *Expiry) checkCountersIfDue(ctx context.Context) {
 	began := time.Now()
 	if e.count == 0 || began.Before(e.nextCheck) {
@@ -86,29 +109,41 @@ func (e *Expiry) checkCountersIfDue(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, expiryTimeout)
 	defer cancel()
-	page, _, err := readNextDue(ctx, e.table.DB, e.dialect, e.ofService+" AND due_at IS NOT NULL AND "+e.dialect.MayBeShort())
+	page, err := e.readUnchecked(ctx)
 	p := pass{Expiry: e}
 	for _, due := range page {
-		err = errors.Join(err, p.checkRows(ctx, due))
+		if failure := p.checkRows(ctx, due); errors.Is(failure, ErrUnchecked) {
+			began = time.Now() // a wait for a migration must not lengthen the pause, because its result is about to matter
+		} else {
+			err = errors.Join(err, failure)
+		}
 	}
-	e.nextCheck = e.afterPause(time.Since(began))
-	if err != nil {
-		e.log.Debug("cannot compare the counters with their holds; will retry", "error", err)
+	if e.nextCheck = afterPause(0, time.Since(began)); e.unchecked == "" {
+		e.nextCheck = afterPause(countEvery*e.interval, time.Since(began))
 	}
-	if errors.Is(err, ErrUnchecked) { // it may have waited for a migration, whose result is about to matter
-		e.nextCheck = e.afterPause(0)
+	if err != nil && !errors.Is(err, context.Canceled) && time.Since(e.warnedAt) > dormantInterval {
+		e.warnedAt = time.Now()
+		e.log.Warn("cannot compare some counters with their holds; will retry", "error", err)
 	}
 }
 
-func (p *pass) checkRows(ctx context.Context, due *dueRows) error {
-	r, err := p.returner(ctx, due.recipe)
-	if err != nil {
-		return err
+// findShortRows also returns the query that it has run.
+func (e *Expiry) findShortRows(ctx context.Context, due *dueRows, wait time.Duration) (short []change.Shortfall, query string, err error) {
+	r, err := e.returner(ctx, due.recipe)
+	if err == nil {
+		ctx, cancel := context.WithTimeout(ctx, wait)
+		defer cancel()
+		query = r.FindShortOfAll(fittingRows(r, due))
+		short, err = findShort(ctx, e.table.DB, query)
 	}
-	reading, cancel := context.WithTimeout(ctx, tableWait)
-	defer cancel()
-	query := r.FindShortOfAll(fittingRows(r, due))
-	short, err := findShort(reading, p.table.DB, query) // usually none, which needs no transaction
+	if err != nil {
+		err = fmt.Errorf("%s was not compared with its holds: %w", due.target, err)
+	}
+	return short, query, err
+}
+
+func (p *pass) checkRows(ctx context.Context, due *dueRows) error {
+	short, query, err := p.findShortRows(ctx, due, tableWait) // usually none, which needs no transaction
 	if err != nil || len(short) == 0 {
 		return err
 	}
@@ -128,38 +163,30 @@ func (p *pass) checkRows(ctx context.Context, due *dueRows) error {
 }
 
 // reportShortCounters is checkCountersIfDue for --check. It warns once about each column that the file holds.
-func (d deriver) reportShortCounters(ctx context.Context, file operationsFile, report *agent.OperationsReport) {
+func (d deriver) reportShortCounters(ctx context.Context, report *agent.OperationsReport) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	in := change.File{Dialect: d.dialect.ofChanges(), Operations: file.sources(), Tables: d.mover.input.tables}
-	if !hasVariants(in.Operations) || in.Tables == nil { // there is no table of holds yet
-		return
-	}
-	page, _, err := readNextDue(ctx, d.facts.Holds.DB, in.Dialect, in.Dialect.MayBeShort())
-	if err != nil {
-		report.Notes = append(report.Notes, "the counters were not compared with their holds: "+err.Error())
-	}
-	for _, due := range page {
-		if !in.MakesHoldsOn(due.target) || d.mover.ambiguity(due.recipe) != nil {
-			continue
+	in, reported := d.mover.input, map[string]bool{}
+	e := Expiry{dialect: in.Dialect, table: d.facts.Holds, readTable: d.readTable, ofService: "TRUE", returners: map[string]*change.Returner{}}
+	for more := hasVariants(in.Operations); more; more = e.unchecked != "" { // in is empty if there is no table of holds yet
+		page, err := e.readUnchecked(ctx)
+		if err != nil {
+			report.Notes = append(report.Notes, "not all counters were compared with their holds: "+err.Error())
+			return
 		}
-		if short, err := d.findShortRows(ctx, due); err != nil {
-			report.Notes = append(report.Notes, fmt.Sprintf("%s was not compared with its holds: %v", due.target, err))
-		} else if len(short) > 0 {
-			report.Warnings = append(report.Warnings,
-				fmt.Sprintf("%s: set the column to the sum of each row's open orders and holds, or their expiry can free what is sold", short[0]))
+		for _, due := range page {
+			if reported[due.recipe] || !in.MakesHoldsOn(due.target) || d.mover.checkReturn(due.recipe) != nil {
+				continue
+			}
+			short, _, err := e.findShortRows(ctx, due, checkTimeout)
+			if reported[due.recipe] = err != nil || len(short) > 0; err != nil {
+				report.Notes = append(report.Notes, err.Error())
+			} else if len(short) > 0 {
+				report.Warnings = append(report.Warnings,
+					fmt.Sprintf("%s: set the column to the sum of each row's open orders and holds, or their expiry can free what is sold", short[0]))
+			}
 		}
 	}
-}
-
-func (d deriver) findShortRows(ctx context.Context, due *dueRows) ([]change.Shortfall, error) {
-	r, err := d.dialect.ofChanges().NewReturner(due.recipe, func(name change.TableName) (*change.Table, error) {
-		return d.readTable(ctx, name)
-	})
-	if err != nil {
-		return nil, err
-	}
-	return findShort(ctx, d.facts.Holds.DB, r.FindShortOfAll(fittingRows(r, due)))
 }
 
 // fittingRows is heldRows without the keys that no longer fit the table. Expiry reports those keys.

@@ -24,7 +24,7 @@ func deriveOn(ctx context.Context, entries string, item *change.Table) (operatio
 	if err != nil {
 		return nil, err
 	}
-	file, _, err = deriver{
+	file, err = deriver{
 		dialect:   MySQL,
 		readTable: func(context.Context, change.TableName) (*change.Table, error) { return item, nil },
 		check:     func(context.Context, *Statement) error { return nil },

@@ -28,16 +28,18 @@ type rederived struct {
 	file operationsFile
 }
 
-// deriveAtStart replaces the placeholders of the first file, before that is registered.
-func (c *Catalog) deriveAtStart(ctx context.Context) {
-	file, problems := c.deriver().derive(ctx, c.versions.Load().current)
-	c.versions.Store(&versions{current: file})
+// deriveAndReplace makes a file the current one, before it is registered. previous is nil for the first file.
+func (c *Catalog) deriveAndReplace(ctx context.Context, file, previous operationsFile) (before *versions) {
+	c.deriving.Lock()
+	defer c.deriving.Unlock()
+	file, problems := c.deriver().derive(ctx, file)
 	c.markMisfits(file, file, problems)
+	return c.versions.Swap(&versions{current: file, previous: previous})
 }
 
 func (c *Catalog) deriver() deriver {
 	return deriver{
-		dialect: c.dialect, readTable: c.readTable, check: c.check, facts: c.facts, creates: true, heldTargets: &c.heldTargets, mover: &c.mover,
+		dialect: c.dialect, readTable: c.readTable, check: c.check, facts: c.facts, creates: true, heldTargets: &c.heldTargets, mover: c.mover,
 	}
 }
 
@@ -63,6 +65,9 @@ func (c *Catalog) followMigrations(ctx context.Context) {
 
 // rederive compares the current file with the catalog, and reports whether it could read all of that.
 func (c *Catalog) rederive(ctx context.Context) (conclusive bool) {
+	c.deriving.Lock()
+	defer c.deriving.Unlock()
+	defer c.mover.wake()
 	base := c.versions.Load()
 	file, problems := c.deriver().derive(ctx, base.current)
 	if c.markMisfits(base.current, file, problems) {
@@ -117,7 +122,8 @@ func (c *Catalog) installRederived(ctx context.Context) {
 		return
 	}
 	c.log.Info("a table has changed; the operations derived from it take effect once the coordinator has applied them", "file", c.path)
-	if err := c.install(ctx, next.file); err != nil && ctx.Err() == nil {
+	c.versions.Store(&versions{current: next.file, previous: next.base.current})
+	if err := c.applyOrRevert(ctx, next.base); err != nil && ctx.Err() == nil {
 		c.log.Error("cannot register the operations that were derived again; will retry", "file", c.path, "error", err)
 	}
 }

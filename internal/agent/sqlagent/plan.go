@@ -131,6 +131,9 @@ func (c *Catalog) plan(ctx context.Context, transaction string, payloads []json.
 	for i := range fields {
 		if name, named := fields[i].Op(); named {
 			in, err := c.invoke(ctx, name, fields[i], i)
+			if err == nil && in.isDerived() {
+				err = c.mover.admit(ctx, in)
+			}
 			if err != nil {
 				return nil, err
 			}

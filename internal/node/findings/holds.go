@@ -41,6 +41,10 @@ func (s *Snapshot) holdsRowless() (all []Finding) {
 			Ways: []Way{
 				{Case: "You have deleted the row on purpose", Advice: "Do nothing, or delete its holds if a new row will get its key."},
 				{Case: "The row was deleted by mistake", Advice: "Restore the row within a day."},
+				{
+					Case:   "The row's key has changed, as when a SKU is corrected",
+					Advice: "What they hold stays taken. Within a day, set row_key to the new key in assent_change.hold (on MySQL, assent_v1_hold).",
+				},
 			},
 		})
 	}

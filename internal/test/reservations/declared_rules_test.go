@@ -3,6 +3,7 @@
 package reservations
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -120,6 +121,10 @@ var commonRules = []rule{
 	{"n int", "TRIGGER UPDATE", takeN + ", acknowledge: [g@]", ""},
 	{"n int", "TRIGGER UPDATE", "read: @.n, by: id", ""},
 	{"n int", "TRIGGER DELETE", insertID, "add acknowledge: [g@]"},
+	{"n int", "TRIGGER UPDATE repack_trigger", takeN, ""},
+	{"n int", "TRIGGER UPDATE pt_osc_shop_@_upd", takeN, ""},
+	{"n int", "TRIGGER DELETE pt_osc_shop_@_del", insertID, ""},
+	{"n int", "TRIGGER UPDATE pt_osc_audit", takeN, "add acknowledge: [pt_osc_audit]"},
 	{"n int", "TRIGGER DELETE", takeN, ""},
 }
 
@@ -132,7 +137,9 @@ var postgresRules = []rule{
 	{"n int", "CREATE TABLE a@ (n int, m int UNIQUE NULLS NOT DISTINCT)", appendN, "could be a duplicate"},
 	{"n int", "CREATE RULE r AS ON UPDATE TO @ DO INSTEAD NOTHING", takeN, "has a rule"},
 	{"n int", "CREATE TABLE c@ () INHERITS (@)", takeN, "is inherited"},
-	{"n int, m int", "ALTER TABLE @ ADD CHECK (m > 0) NOT VALID", takeN, "run VALIDATE CONSTRAINT"},
+	{"n int, m int", "ALTER TABLE @ ADD CHECK (m > 0) NOT VALID", takeN, ""},
+	{"n int, m int", "ALTER TABLE @ ADD CHECK (n >= 0) NOT VALID", takeN, "run VALIDATE CONSTRAINT"},
+	{"n int, m int NOT NULL", "ALTER TABLE @ ADD CHECK (m >= 0) NOT VALID", takeN + ", version: m", "run VALIDATE CONSTRAINT"},
 	{"n int, m int", "CREATE UNIQUE INDEX ON @ (m) WHERE n IS NULL", claimN, "setting it back could fail"},
 	{"n text", "CREATE UNIQUE INDEX ON @ (lower(n))", claimN, "setting it back could fail"},
 	{"n int, m int", "CREATE UNIQUE INDEX ON @ (m) WHERE m > 0", "take: @.n, by: m", "is not a unique key"},
@@ -178,7 +185,8 @@ func checkRules(t *testing.T, d *database, rules []rule, first int) {
 		r.declaration, r.want = named(r.declaration), named(r.want)
 		d.exec(named("CREATE TABLE @ (id int PRIMARY KEY, " + r.columns + ")"))
 		if event, isTrigger := strings.CutPrefix(r.more, "TRIGGER "); isTrigger {
-			d.addTrigger(named("g@"), event, named("@"))
+			event, name, _ := strings.Cut(event, " ")
+			d.addTrigger(named(cmp.Or(name, "g@")), event, named("@"))
 		} else if r.more != "" {
 			d.exec(strings.Split(named(r.more), "; ")...)
 		}
@@ -193,5 +201,22 @@ func checkRules(t *testing.T, d *database, rules []rule, first int) {
 		if !strings.Contains(got+"$", r.want) || r.want == "" && got != "" {
 			t.Errorf("{%s} on (%s) %s: got %q, want %q", r.declaration, r.columns, r.more, got, r.want)
 		}
+	}
+}
+
+// An update tests every check of its row, so a confirm must not be the first to update a row that violates one.
+func invalidRowFailsBeforeVote(_ *testing.T, d *database) {
+	const file = "operations: {buy: {take: stock.units, by: id, hold: 1h}, restock: {give: stock.units, by: id}}"
+	d.exec("CREATE TABLE stock (id int PRIMARY KEY, units int NOT NULL, sku text)", "INSERT INTO stock VALUES (1, 9, 'a'), (2, 9, NULL)")
+	in := d.start(file)
+	in.commits(buy("hold", "ada", 1, 1), buy("hold", "ada", 2, 1))
+	in.stop()
+	d.exec("ALTER TABLE stock ADD CONSTRAINT has_sku CHECK (sku IS NOT NULL) NOT VALID")
+	in = d.start(file)
+	for _, payload := range []string{
+		`{"op":"buy","id":%d,"amount":1}`, `{"op":"restock","id":%d,"amount":1}`, `{"op":"buy.release","hold":"ada","id":%d}`,
+	} {
+		in.commits(fmt.Sprintf(payload, 1))
+		in.vote(prepare(fmt.Sprintf(payload, 2)), "no .*has_sku")
 	}
 }

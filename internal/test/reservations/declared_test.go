@@ -76,6 +76,8 @@ func TestDeclaredChangesOnPostgres(t *testing.T) {
 		"a publication gets no new table":      publicationGetsNoNewTable,
 		"doubtful schemas get warnings":        doubtfulSchemasGetWarnings,
 		"row security needs an exempt role":    rowSecurityNeedsAnExemptRole,
+		"an invalid row fails before the vote": invalidRowFailsBeforeVote,
+		"holds of 0.8.0 are not rewritten":     holdsWithoutPaddedAreNotRewritten,
 		"values are not rehearsed":             valuesAreNotRehearsed,
 	})
 }

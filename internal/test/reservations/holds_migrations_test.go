@@ -3,10 +3,14 @@
 package reservations
 
 import (
+	"database/sql"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/assent-tx/assent/participant"
 )
 
 func (d *database) expectProblem(file, want string) {
@@ -221,7 +225,9 @@ func holdsFollowConvertedKeys(t *testing.T, d *database) {
 		in.stop()
 		d.exec("UPDATE "+d.holdTable()+" SET used_by = 'a transaction' WHERE name = 'bo'",
 			"ALTER TABLE stock "+d.either("ALTER id TYPE "+c.to+" USING id::"+c.to, "MODIFY id "+c.to))
-		d.start(file).stop()
+		in = d.start(file)
+		in.rollBack(in.accepts(buy("keep", "ada", c.newKey), buy("keep", "cy", c.newKey))) // both holds have then moved
+		in.stop()
 		d.exec("UPDATE " + d.holdTable() + " SET used_by = NULL")
 		in = d.start(file)
 		in.commits(buy("keep", "ada", c.newKey), buy("keep", "bo", c.newKey))
@@ -281,7 +287,7 @@ func holdsAreStrandedByReusedKeyName(t *testing.T, d *database) {
 	d.expect("SELECT sum(units) FROM stock", "7")
 }
 
-// No name is left by which to recognize the claimed column. The file changes while the agent runs.
+// The columns keep their names in a renamed table. The file changes while the agent runs.
 func strandedHoldsDisableWhatCouldHarmThem(t *testing.T, d *database) {
 	d.exec("CREATE TABLE seat (id int PRIMARY KEY, state varchar(8) NOT NULL, sold int NOT NULL)", "INSERT INTO seat VALUES (1, 'free', 0)",
 		"CREATE TABLE room (id int PRIMARY KEY, guest varchar(8))", "INSERT INTO room VALUES (1, 'free'), (2, 'free')")
@@ -295,8 +301,8 @@ func strandedHoldsDisableWhatCouldHarmThem(t *testing.T, d *database) {
 	path := d.write(before)
 	in := d.start(before, "--operations="+path)
 	in.commits(`{"op":"book.hold","hold":"ada","id":1}`, buy("hold", "ada", 1, 4), `{"op":"stay.hold","hold":"ada","id":1,"guest":"Ada"}`)
-	d.exec("ALTER TABLE seat RENAME COLUMN state TO status", "ALTER TABLE seat RENAME TO place")
-	after := strings.NewReplacer("seat.state", "place.status", "seat.sold", "place.sold").Replace(before)
+	d.exec("ALTER TABLE seat RENAME TO place")
+	after := strings.NewReplacer("seat.state", "place.state", "seat.sold", "place.sold").Replace(before)
 	replace := func(file string) { must(t, os.Rename(d.write(file), path)) }
 	const unbook, cancel = `{"op":"unbook","id":1}`, `{"op":"cancel","id":1,"amount":4}`
 	replace(after)
@@ -305,7 +311,7 @@ func strandedHoldsDisableWhatCouldHarmThem(t *testing.T, d *database) {
 	in.vote(prepare(cancel), "no .*is disabled.*stranded")
 	in.commits(`{"op":"stay","id":2,"guest":"Bo"}`)
 
-	replace(after + "renamed: {tables: {seat: place}, columns: {seat.state: status}}")
+	replace(after + "renamed: {tables: {seat: place}}")
 	in.awaitVote(unbook, "yes")
 	in.commits(cancel)
 	d.expect("SELECT sold FROM place", "4")
@@ -352,4 +358,90 @@ func holdsFollowOnlyClearFile(t *testing.T, d *database) {
 	d.expect(moved, "0")
 	must(t, os.Rename(d.write(fileWith("buy: "+onNew)), path))
 	eventually(t, "the hold has followed", func() bool { return d.number(moved) == 1 })
+}
+
+// A locked hold keeps the move from ending. The old column stays, so an expiry could return holds to it.
+func holdsMoveBesideOtherWork(t *testing.T, d *database) {
+	const file = "operations: {buy: {use: stock.%s, by: id, max: 5, hold: 1h}, cancel: {free: stock.%[1]s, by: id}}\n"
+	const cancel = `{"op":"cancel","id":1,"amount":5}`
+	d.exec("CREATE TABLE stock (id int PRIMARY KEY, sold int NOT NULL, taken int NOT NULL)", "INSERT INTO stock VALUES (1, 0, 0), (2, 0, 0)")
+	in := d.start(fmt.Sprintf(file, "sold"))
+	in.commits(buy("hold", "ada", 1, 1), buy("hold", "bo", 1, 2), buy("hold", "cy", 1, 1), buy("hold", "di", 1, 1))
+	in.stop()
+	d.exec("UPDATE stock SET taken = sold")
+	d.age("name = 'di'")
+	locker, err := d.db.BeginTx(t.Context(), &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	must(t, err)
+	defer locker.Rollback() //nolint:errcheck // for a test that fails earlier
+	_, err = locker.Exec("UPDATE " + d.holdTable() + " SET amount = amount WHERE name = 'ada'")
+	must(t, err)
+
+	in = d.start(fmt.Sprintf(file, "taken") + "renamed: {columns: {stock.sold: taken}}")
+	in.commits(buy("hold", "new", 2, 1), `{"op":"buy","id":2,"amount":1}`)
+	in.commits(buy("keep", "bo", 1, 2)) // the item is sold out, so this needs the hold
+	in.commits(buy("release", "cy", 1, 0))
+	if v, err := in.Prepare(t.Context(), prepare(cancel)); !errors.Is(err, participant.ErrOverloaded) {
+		t.Fatalf("a free that cannot see Ada's hold got %+v, %v; want a retry", v, err)
+	}
+	eventually(t, "expiry has postponed Di's hold", func() bool {
+		return d.number("SELECT count(*) FROM "+d.holdTable()+" WHERE due_at > expires_at") == 1
+	})
+	must(t, locker.Rollback())
+	in.commits(cancel)
+	d.awaitHolds(2)
+	d.expect("SELECT taken FROM stock WHERE id = 1", "1") // Ada's
+	d.expect("SELECT sold FROM stock WHERE id = 1", "5")
+}
+
+func holdsWithoutPaddedAreNotRewritten(_ *testing.T, d *database) {
+	const file = "operations: {buy: {take: stock.units, by: id, hold: 1h}}"
+	d.exec("CREATE TABLE stock (id char(8) PRIMARY KEY, units int NOT NULL)", "INSERT INTO stock VALUES ('ab', 1)")
+	in := d.start(file)
+	in.commits(`{"op":"buy.hold","hold":"ada","id":"ab","amount":1}`)
+	in.stop()
+	d.exec("UPDATE " + d.holdTable() + ` SET recipe = replace(recipe, ',"padded":["id"]', '')`)
+	in = d.start(file)
+	in.rollBack(in.accepts(`{"op":"buy.keep","hold":"ada","id":"ab","amount":1}`))
+	d.expect("SELECT count(*) FROM "+d.holdTable()+" WHERE recipe NOT LIKE '%padded%'", "1")
+}
+
+func holdsOfDroppedTableHarmNoClaim(t *testing.T, d *database) {
+	d.withShop()
+	d.exec("CREATE TABLE bike (id int PRIMARY KEY, rider varchar(8))", "INSERT INTO bike VALUES (1, NULL)")
+	in := d.start(heldShop + "  ride: {claim: bike.rider, by: id, hold: 1h}")
+	in.commits(`{"op":"ride.hold","hold":"ada","id":1,"rider":"Ada"}`)
+	in.stop()
+	d.exec("DROP TABLE bike")
+	in = d.start(heldShop)
+	in.commits(book("hold", "bo", "Bo"))
+	eventually(t, "the hold is reported", func() bool { return strings.Contains(in.overdue(), "stranded 1 of the holds") })
+}
+
+// Row 999 has the newest hold, and its key sorts last.
+func holdsAreComparedOnEveryPage(t *testing.T, d *database) {
+	const file = "operations: {buy: {use: stock.allocated, by: id, max: 9, hold: 1h, example: {id: 0, amount: 1}}}"
+	d.exec("CREATE TABLE stock (id int PRIMARY KEY, allocated int NOT NULL)", "INSERT INTO stock VALUES (0, 0), (999, 0)")
+	in := d.start(file)
+	in.commits(buy("hold", "first", 0, 1))
+	d.copyHold(150, "i")
+	in.commits(buy("hold", "ada", 999, 2))
+	d.exec("UPDATE stock SET allocated = 0 WHERE id = 999")
+	const want = "id = 999 was 0 while its holds had 2"
+	if warnings := d.check(file).Warnings; len(warnings) != 1 || !strings.Contains(warnings[0], want) {
+		t.Fatalf("--check warns %q", warnings)
+	}
+	in.awaitShortfall(want)
+}
+
+// It follows the runbook's advice for a missing row.
+func holdsCanBeGivenCorrectedKey(t *testing.T, d *database) {
+	d.exec("CREATE TABLE stock (id varchar(8) PRIMARY KEY, units int NOT NULL)", "INSERT INTO stock VALUES ('MUG-1', 2)")
+	d.start("operations: {buy: {take: stock.units, by: id, hold: 1h}}").commits(`{"op":"buy.hold","hold":"ada","id":"MUG-1","amount":2}`)
+	d.exec("UPDATE stock SET id = 'MUG-2'")
+	d.age("true")
+	eventually(t, "the row is missing", func() bool { return d.number("SELECT count(failure) FROM "+d.holdTable()) == 1 })
+	d.exec("UPDATE " + d.holdTable() + " SET row_key = " +
+		d.either(`'["MUG-2"]' WHERE row_key = '["MUG-1"]'`, "HEX('MUG-2') WHERE row_key = HEX('MUG-1')"))
+	d.awaitHolds(0)
+	d.expect("SELECT units FROM stock", "2")
 }

@@ -48,6 +48,10 @@ var holdCases = cases{
 	"holds that are stranded disable claims": strandedHoldsDisableWhatCouldHarmThem,
 	"holds of a deleted row stay behind":     holdsOfDeletedRowStayBehind,
 	"holds follow only a clear file":         holdsFollowOnlyClearFile,
+	"holds move beside other work":           holdsMoveBesideOtherWork,
+	"holds of a dropped table harm no claim": holdsOfDroppedTableHarmNoClaim,
+	"holds are compared on every page":       holdsAreComparedOnEveryPage,
+	"holds can be given a corrected key":     holdsCanBeGivenCorrectedKey,
 	"holds model":                            holdsModel,
 }
 

@@ -25,7 +25,7 @@ type File struct {
 	HasHolds bool
 	// HeldTargets has those of WatchedTargets on which another file has made holds. A claim must replace those holds too.
 	HeldTargets []string
-	// IsProvisional is true if the agent may yet reject the file, or could not read all its tables. Holds do not follow such a file
+	// IsProvisional is true if the agent could not read all the file's tables. Holds do not follow such a file
 	// to another column while their own exists.
 	IsProvisional bool
 	// Prints requests Derived.Printed.
@@ -53,8 +53,8 @@ type Derived struct {
 	Rehearses bool
 	// WantsFacts is true if the result depends on File.HasFacts.
 	WantsFacts bool
-	// WantsHolds is true if the result depends on the table of holds.
-	WantsHolds bool
+	// HoldTargets has the columns whose holds the statements depend on. An entry is false if only the hold that the call names matters.
+	HoldTargets map[string]bool
 
 	Warnings []string // about what the database can do to the operation
 	Advice   []string // about what the author may have overlooked; it never fails a check
@@ -172,7 +172,7 @@ func (c *compiler) agreeOnKey(ch *change) error {
 // derive builds an operation whose changes have passed all checks.
 func (c *compiler) derive(op *Operation) Derived {
 	r := &reservation{name: op.Name}
-	derived := Derived{Contained: true}
+	derived := Derived{HoldTargets: map[string]bool{}, Contained: true}
 	var writers []*writer
 	var types []string
 	for _, ch := range c.changes {
@@ -193,7 +193,10 @@ func (c *compiler) derive(op *Operation) Derived {
 		writers, types = append(writers, w), append(types, w.argumentTypes(w)...)
 		derived.Contained = derived.Contained && !ch.runsCode()
 		derived.WantsFacts = derived.WantsFacts || ch.wantsFacts()
-		derived.WantsHolds = derived.WantsHolds || ch.isHeld() || ch.meetsHolds
+		if ch.isHeld() || ch.meetsHolds {
+			target := ch.table.target(ch.column)
+			derived.HoldTargets[target] = derived.HoldTargets[target] || ch.meetsHolds
+		}
 	}
 	r.confirm = append(r.confirm, r.afterConfirms...)
 	if op.IsVariant() {

@@ -160,7 +160,7 @@ func describe(t *testing.T, out *strings.Builder, f File, d Derived) {
 		return
 	}
 	out.WriteString(d.YAML)
-	comment("traits", fmt.Sprintf("contained=%t rehearses=%t facts=%t holds=%t", d.Contained, d.Rehearses, d.WantsFacts, d.WantsHolds))
+	comment("traits", fmt.Sprintf("contained=%t rehearses=%t facts=%t holds=%t", d.Contained, d.Rehearses, d.WantsFacts, len(d.HoldTargets) > 0))
 	var rows []string
 	for _, s := range d.Statements {
 		switch {

@@ -23,7 +23,7 @@ const (
 )
 
 const (
-	holdParam = "hold"
+	HoldParam = "hold" // the parameter that names a hold
 
 	maxHoldTime       = 30 * 24 * time.Hour
 	maxHoldNameLength = 128 // in characters
@@ -187,19 +187,19 @@ func (c *compiler) addHold(op *Operation, r *reservation) error {
 		}
 		// It is not below the row's key, because it would then conflict with all that commutes on the row.
 		row := c.keySegments(ch.table, ch.key[:min(len(ch.key), maxKeyColumns-1)])
-		r.addLock(lock{key: keyRoot(ch.table) + ".hold/{" + holdParam + "}" + row, mode: exclusive})
+		r.addLock(lock{key: keyRoot(ch.table) + ".hold/{" + HoldParam + "}" + row, mode: exclusive})
 	}
-	if slices.ContainsFunc(r.params, func(p param) bool { return strings.EqualFold(p.name, holdParam) }) {
+	if slices.ContainsFunc(r.params, func(p param) bool { return strings.EqualFold(p.name, HoldParam) }) {
 		return fmt.Errorf("the parameter %s names a hold, so it cannot also be a value: "+
-			"give that another name, as in by: {name: column}, amount: name or to: {param: name}", holdParam)
+			"give that another name, as in by: {name: column}, amount: name or to: {param: name}", HoldParam)
 	}
 	if op.variant == releasing {
 		r.params = slices.DeleteFunc(r.params, func(p param) bool { return !slices.Contains(keyParams, p.name) })
 	}
-	r.params = slices.Insert(r.params, 0, param{name: holdParam, kind: "string", maxLength: maxHoldNameLength})
+	r.params = slices.Insert(r.params, 0, param{name: HoldParam, kind: "string", maxLength: maxHoldNameLength})
 	// All clients whose name is missing would otherwise share one hold.
-	named := c.Dialect.statement(c.Dialect.selectIf("LENGTH("+c.Dialect.asText(argument(holdParam))+") > 0"),
-		refusal{codeInvalid, holdParam + " is empty: send a name such as cart/42"})
+	named := c.Dialect.statement(c.Dialect.selectIf("LENGTH("+c.Dialect.asText(argument(HoldParam))+") > 0"),
+		refusal{codeInvalid, HoldParam + " is empty: send a name such as cart/42"})
 	r.reserve = slices.Insert(r.reserve, 0, named)
 	return nil
 }

@@ -17,17 +17,16 @@ import (
 // If neither applies, the holds are stranded. They are never returned to a guess.
 
 // StoredHolds is the holds that have one target and recipe.
-type StoredHolds struct {
-	Target, Recipe string
-	AreOwn         bool // the file's service has made them
-}
+type StoredHolds struct{ Target, Recipe string }
 
 // Move says what some stored holds should have instead.
 type Move struct {
 	Target, Recipe string
+	// RecipeOfOldKey is for a hold whose row is missing. That hold keeps its row_key, by which expiry waits for the row.
+	RecipeOfOldKey string
 	// Old finds the rows by their old keys. It is nil if row_key stays.
 	Old *Returner
-	// IsTentative means that the recipe stays. The catalog does not show that a key had another type, so only the rows can tell.
+	// IsTentative means that a hold moves only if its row_key changes. The catalog does not show that a key had another type.
 	IsTentative bool
 	key         []*Column
 }
@@ -44,7 +43,7 @@ type StrandedError struct {
 
 func (e *StrandedError) Error() string { return e.cause + ": " + e.advice }
 
-// PlanMove returns the next move of some holds, or nil if they need none. Any error but a StrandedError is from readTable.
+// PlanMove returns the move of some holds, or nil if they need none. Any error but a StrandedError is from readTable.
 func (f File) PlanMove(held StoredHolds, readTable func(TableName) (*Table, error)) (*Move, error) {
 	r, known := readWholeRecipe(held.Recipe)
 	if !known { // a later version has stored it, and a move could lose a part
@@ -73,16 +72,18 @@ func (f File) PlanMove(held StoredHolds, readTable func(TableName) (*Table, erro
 		stranded.cause, stranded.advice = err.Error(), old.repair(stranded.table, f.Renames())
 		return nil, stranded
 	}
-	move := &Move{Target: table.target(returner.w.column), Recipe: r.encode()}
-	if move.Target != held.Target || move.Recipe != held.Recipe { // on its own, because it also applies to holds whose rows are missing
-		return move, nil
-	}
-	move.Old, move.key = returner, returner.presentKey()
+	move := &Move{Target: table.target(returner.w.column), RecipeOfOldKey: r.encode(), Old: returner, key: returner.presentKey()}
+	lackedPadded := r.Padded == nil
 	r.setKey(f.Dialect, move.key)
 	move.Recipe = r.encode()
-	move.IsTentative = move.Recipe == held.Recipe
-	if move.IsTentative && slices.ContainsFunc(move.key, f.Dialect.hasSeveralSpellings) { // instances could disagree for ever
-		return nil, nil //nolint:nilnil // no move
+	if lackedPadded { // 0.8.0 does not store that field, which is no reason to rewrite a hold
+		r.Padded = nil
+	}
+	move.IsTentative = held == StoredHolds{move.Target, r.encode()}
+	if r.encode() == move.RecipeOfOldKey && slices.ContainsFunc(move.key, f.Dialect.hasSeveralSpellings) {
+		if move.Old = nil; move.IsTentative { // instances could disagree about row_key for ever
+			return nil, nil //nolint:nilnil // no move
+		}
 	}
 	return move, nil
 }

@@ -115,7 +115,7 @@ func (h holdWriter) onRow(where string) string {
 }
 
 func (h holdWriter) isOwn() string {
-	return "name = " + argument(holdParam) + " AND kind = " + h.kind()
+	return "name = " + argument(HoldParam) + " AND kind = " + h.kind()
 }
 
 // isOnOuterRow returns the condition that selects the column's holds of one kind, in a subquery of a statement on their row.
@@ -145,7 +145,7 @@ func (h holdWriter) ownKey() string {
 	}
 	// Without expires_at, the server may read the whole primary key.
 	return fmt.Sprintf("COALESCE((SELECT min(row_key) FROM %s WHERE name = %s AND %s), %s)",
-		h.HoldTable(), argument(holdParam), h.isOnOuterRow(h.kind(), "expires_at IS NOT NULL"), key)
+		h.HoldTable(), argument(HoldParam), h.isOnOuterRow(h.kind(), "expires_at IS NOT NULL"), key)
 }
 
 func (h holdWriter) whereOwn() string {
@@ -165,7 +165,7 @@ func (h holdWriter) useOwn() {
 	}
 	insert := func(usedBy string) string {
 		due := h.HoldTime(h.operation.base.holdFor) // so that it is reported if its reservation never ends
-		values := strings.Join([]string{h.target(), h.ownKey(), argument(holdParam), h.kind(), argument(ServiceArgument), due, usedBy}, ", ")
+		values := strings.Join([]string{h.target(), h.ownKey(), argument(HoldParam), h.kind(), argument(ServiceArgument), due, usedBy}, ", ")
 		return "INSERT INTO " + h.HoldTable() + " (target, row_key, name, kind, service, due_at, used_by) SELECT " + values +
 			" FROM " + h.qualified(h.table) + h.where(h.key)
 	}

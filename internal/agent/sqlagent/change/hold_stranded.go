@@ -30,7 +30,7 @@ func (f File) mayBelong(e *StrandedError, d *declaration) bool {
 	if target == "" || target == e.held.Target {
 		return target != ""
 	}
-	mayHaveReplaced := t.Name == r.Table || strings.EqualFold(d.column, r.Column) || f.isLikeClaim(e, d)
+	mayHaveReplaced := t.Name == r.Table || strings.EqualFold(d.column, r.Column)
 	if e.table != nil {
 		column, err := e.table.column(r.Column)
 		mayHaveReplaced = t.is(e.table) && (err != nil || t.target(column) == target)
@@ -38,35 +38,10 @@ func (f File) mayBelong(e *StrandedError, d *declaration) bool {
 	return mayHaveReplaced && f.makesHolds(func(other *declaration) bool { return other.keyword == r.Verb && f.targetOf(other) == target })
 }
 
-// isLikeClaim reports whether the change's column may be that of stranded claim holds, with a new table name and a new column name.
-// It excludes two cases. A column that has had holds under its present name is another column, because such a rename disables .hold.
-// The holds of another service may only look stranded, because this role cannot see their table.
-func (f File) isLikeClaim(e *StrandedError, d *declaration) bool {
-	var from constant
-	if e.recipe.From != nil {
-		from = constant{*e.recipe.From, true}
-	}
-	target := f.targetOf(d)
-	return e.held.AreOwn && !slices.Contains(f.HeldTargets, target) && f.makesHolds(func(other *declaration) bool {
-		return other.meetsHolds && other.from == from && f.targetOf(other) == target
-	})
-}
-
-// HeldColumns returns the targets on which the file makes holds.
-func (f File) HeldColumns() (targets []string) {
-	for _, op := range f.Operations {
-		if !op.MakesHolds() {
-			continue
-		}
-		for _, d := range op.changes {
-			targets = append(targets, f.targetOf(d))
-		}
-	}
-	return targets
-}
-
 // MakesHoldsOn reports whether the file makes holds on a column.
-func (f File) MakesHoldsOn(target string) bool { return slices.Contains(f.HeldColumns(), target) }
+func (f File) MakesHoldsOn(target string) bool {
+	return f.makesHolds(func(d *declaration) bool { return f.targetOf(d) == target })
+}
 
 func (f File) makesHolds(with func(*declaration) bool) bool {
 	return slices.ContainsFunc(f.Operations, func(op *Operation) bool { return op.MakesHolds() && slices.ContainsFunc(op.changes, with) })

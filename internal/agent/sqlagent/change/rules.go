@@ -3,6 +3,7 @@ package change
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -12,7 +13,7 @@ const byHand = "write the phases by hand"
 // check rejects a change whose confirm or cancel could fail, or have the wrong effect. The rules in this file apply to all verbs.
 func (c *compiler) check(ch *change) error {
 	return cmp.Or(
-		ch.verb.check(c, ch), c.checkNulls(ch), c.checkTouch(ch), c.checkVersion(ch), ch.checkUnverified(), ch.checkSideEffects(),
+		ch.verb.check(c, ch), c.checkNulls(ch), c.checkTouch(ch), c.checkVersion(ch), c.checkUnverified(ch), ch.checkSideEffects(),
 		c.checkOrder(ch),
 	)
 }
@@ -69,16 +70,28 @@ func (c *compiler) checkTouch(ch *change) error {
 	return nil
 }
 
-// checkUnverified rejects an update of a table with rows that no update may be able to change.
-func (ch *change) checkUnverified() error {
+// checkUnverified rejects an update of a column whose old values may violate a constraint.
+func (c *compiler) checkUnverified(ch *change) error {
+	written := append([]*Column{ch.column, ch.version}, ch.touch...)
 	for _, k := range ch.table.Constraints {
-		if k.Unverified && ch.updates() {
+		isUsed := func(column *Column) bool { return column != nil && c.uses(ch.table, k, column) }
+		if k.Unverified && ch.updates() && slices.ContainsFunc(written, isUsed) {
 			return fmt.Errorf("the %s %s is NOT VALID, so updating an old row could fail after the decision: run VALIDATE CONSTRAINT",
 				k.Kind, k.Name)
 		}
 	}
 	return nil
 }
+
+// confirmMayMeetInvalidRow reports whether the confirm is the first to update a row that may violate a NOT VALID check.
+// An update tests all checks of its row, whichever columns it writes.
+func (ch *change) confirmMayMeetInvalidRow() bool {
+	return ch.updates() && (ch.writesAtConfirm || ch.operation.variant == releasing) &&
+		slices.ContainsFunc(ch.table.Constraints, func(k Constraint) bool { return k.Unverified })
+}
+
+// migrationTrigger matches the triggers of pg_repack and pt-online-schema-change. They only repeat each write in a copy of the table.
+var migrationTrigger = regexp.MustCompile(`^(?:repack_trigger|pt_osc_.+_(?:ins|upd|del))$`)
 
 // sideEffect is something beyond its row that a change can set off.
 type sideEffect struct {
@@ -116,6 +129,9 @@ func (ch *change) checkSideEffects() error {
 	var names []string
 	var first string
 	for _, effect := range ch.sideEffects() {
+		if migrationTrigger.MatchString(effect.name) {
+			continue
+		}
 		if !slices.Contains(names, effect.name) {
 			names = append(names, effect.name)
 		}

@@ -59,6 +59,7 @@ func (c *compiler) write(ch *change, out *reservation) *writer {
 	} else {
 		ch.verb.write(w)
 	}
+	out.rehearses = out.rehearses || ch.confirmMayMeetInvalidRow()
 	w.lockByKeyFirst()
 	if ch.operation.variant == keeping && ch.meetsHolds && ch.counts() { // it must not count the holds that its operation deletes
 		w.confirm, w.afterConfirms = nil, w.confirm
