@@ -68,7 +68,7 @@ final class JdbcCommit {
 
   private <T extends @Nullable Object, E extends Throwable> T perform(Assent.LocalFunction<T, E> work) throws E, SQLException {
     if (Dialect.of(connection) != Dialect.POSTGRESQL) {
-      Sql.execute(connection, "SAVEPOINT assent_begun");
+      connection.setSavepoint("assent_begun");
     }
     ConnectionHandle handle = new ConnectionHandle(connection, local.operations());
     Operations outer = Operations.find();

@@ -26,7 +26,7 @@ final class MySqlRecords implements Records {
   @Override
   public void write(int record) throws SQLException {
     written.put(record, counters());
-    Sql.execute(connection, "SAVEPOINT assent_added_" + record);
+    connection.setSavepoint("assent_added_" + record); // SQL filters, such as Druid's wall, reject the statement
   }
 
   @Override
@@ -52,7 +52,7 @@ final class MySqlRecords implements Records {
       if (!release("assent_begun")) {
         throw Records.endedEarly();
       }
-      Sql.execute(connection, "SAVEPOINT assent_begun");
+      connection.setSavepoint("assent_begun");
     }
     return List.copyOf(found);
   }

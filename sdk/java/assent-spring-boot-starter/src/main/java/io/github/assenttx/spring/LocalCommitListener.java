@@ -54,8 +54,8 @@ final class LocalCommitListener implements TransactionExecutionListener {
     if (connection == null) {
       return;
     }
-    detector.begin(connection.holder());
     PendingCommit pending = new PendingCommit(() -> assent.localCommit(service, connection.use()), connection, detector);
+    pending.begin();
     if (detector.isOnMySql() && properties.trackSavepoints()) {
       pending.followJdbcSavepoints();
     }

@@ -28,6 +28,7 @@ final class PendingCommit implements TransactionSynchronization {
   private boolean submitted;
   private boolean marked;
   private @Nullable RuntimeException failure;
+  private @Nullable SQLException savepointFailure;
 
   PendingCommit(Supplier<LocalCommit> local, BoundConnection connection, RollbackDetector detector) {
     this.local = SingletonSupplier.of(local);
@@ -47,6 +48,7 @@ final class PendingCommit implements TransactionSynchronization {
     PendingCommit pending = find().filter(found -> !found.closed).orElseThrow(() -> new IllegalStateException("LocalCommits needs an open, "
         + "writable @Transactional of the primary manager and DataSource, and assent.enabled. In an own branch, use Tx.current() instead"));
     pending.used = true;
+    pending.checkSavepoint();
     return pending.local.obtain().operations();
   }
 
@@ -60,6 +62,17 @@ final class PendingCommit implements TransactionSynchronization {
       TransactionSynchronizationManager.clearSynchronization();
       TransactionSynchronizationManager.initSynchronization();
       hooks.stream().filter(hook -> !(hook instanceof PendingCommit)).forEach(TransactionSynchronizationManager::registerSynchronization);
+    }
+  }
+
+  void begin() {
+    savepointFailure = detector.begin(connection.holder());
+  }
+
+  /** Without the detector's savepoint, the mark would fail as if the transaction had ended early. */
+  private void checkSavepoint() {
+    if (savepointFailure != null) {
+      throw LocalCommits.translate(savepointFailure);
     }
   }
 
@@ -81,6 +94,7 @@ final class PendingCommit implements TransactionSynchronization {
     local = SingletonSupplier.of(reserved);
     used = true;
     submitted = true;
+    checkSavepoint();
   }
 
   boolean isEmpty() {
@@ -95,6 +109,7 @@ final class PendingCommit implements TransactionSynchronization {
   /** Spring's own timeout also bounds the submission. */
   void mark(@Nullable Duration deadline, Runnable flush) throws SQLException {
     try {
+      checkSavepoint(); // the application may have ignored the failure of an addition
       ConnectionHolder holder = connection.holder();
       local.obtain().limit(deadline, holder.hasTimeout() ? Duration.ofMillis(holder.getTimeToLiveInMillis()) : null);
       submitted = true;

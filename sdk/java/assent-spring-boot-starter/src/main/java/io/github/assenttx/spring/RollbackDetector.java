@@ -14,12 +14,20 @@ final class RollbackDetector {
   /** Remembered, so that a lazy connection to PostgreSQL stays lazy. */
   private volatile @Nullable Boolean needed;
 
-  /** Never throws, because Spring would leave the transaction open. After a failure, the mark fails too. */
-  void begin(ConnectionHolder holder) {
+  /** Returns why a needed savepoint is missing, or null. It never throws, because Spring would leave the transaction open. */
+  @Nullable SQLException begin(ConnectionHolder holder) {
     try {
-      execute(holder, "SAVEPOINT assent_begun");
+      if (needed == null) {
+        needed = holder.getConnection().getMetaData().getDatabaseProductName().matches("MySQL.*|MariaDB.*");
+      }
+      if (isOnMySql()) {
+        holder.getConnection().setSavepoint("assent_begun"); // SQL filters, such as Druid's wall, reject the statement
+      }
+      return null;
     } catch (SQLException | RuntimeException e) {
-      LogFactory.getLog(RollbackDetector.class).debug("cannot set the savepoint of a local commit", e);
+      String message = "cannot set the savepoint that a local commit needs: " + e.getMessage();
+      LogFactory.getLog(RollbackDetector.class).debug(message, e);
+      return isOnMySql() ? new SQLException(message, e instanceof SQLException sql ? sql.getSQLState() : null, e) : null;
     }
   }
 
@@ -30,21 +38,13 @@ final class RollbackDetector {
 
   /** Undoes {@link #begin}, because an XA transaction cannot start inside another transaction. */
   void withdraw(ConnectionHolder holder) {
-    try {
-      execute(holder, "ROLLBACK");
+    if (!isOnMySql()) {
+      return;
+    }
+    try (Statement statement = holder.getConnection().createStatement()) {
+      statement.execute("ROLLBACK");
     } catch (SQLException e) { // the branch's first statement reports the cause
       LogFactory.getLog(RollbackDetector.class).debug("cannot remove the savepoint of a local commit", e);
-    }
-  }
-
-  private void execute(ConnectionHolder holder, String sql) throws SQLException {
-    if (needed == null) {
-      needed = holder.getConnection().getMetaData().getDatabaseProductName().matches("MySQL.*|MariaDB.*");
-    }
-    if (isOnMySql()) {
-      try (Statement statement = holder.getConnection().createStatement()) {
-        statement.execute(sql);
-      }
     }
   }
 }
