@@ -11,6 +11,7 @@
 
   <properties>
     <tested-boot.version>${spring-boot.version}</tested-boot.version>
+    <tested-cloud.version>2025.0.0</tested-cloud.version>
   </properties>
 
   <dependencyManagement>
@@ -19,6 +20,13 @@
         <groupId>org.springframework.boot</groupId>
         <artifactId>spring-boot-dependencies</artifactId>
         <version>${tested-boot.version}</version>
+        <type>pom</type>
+        <scope>import</scope>
+      </dependency>
+      <dependency>
+        <groupId>org.springframework.cloud</groupId>
+        <artifactId>spring-cloud-dependencies</artifactId>
+        <version>${tested-cloud.version}</version>
         <type>pom</type>
         <scope>import</scope>
       </dependency>
@@ -83,9 +91,19 @@
       <scope>test</scope>
     </dependency>
     <dependency>
-      <groupId>io.github.openfeign</groupId>
-      <artifactId>feign-core</artifactId>
-      <version>13.5</version>
+      <groupId>org.springframework.cloud</groupId>
+      <artifactId>spring-cloud-starter-openfeign</artifactId>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.cloud</groupId>
+      <artifactId>spring-cloud-starter-circuitbreaker-resilience4j</artifactId>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>com.alibaba</groupId>
+      <artifactId>druid</artifactId>
+      <version>1.2.24</version>
       <scope>test</scope>
     </dependency>
     <dependency>
@@ -143,6 +161,9 @@
     <profile>
       <!-- Spring Boot 4 has its support for Flyway in a separate module. -->
       <id>boot4</id>
+      <properties>
+        <tested-cloud.version>2025.1.1</tested-cloud.version>
+      </properties>
       <dependencies>
         <dependency>
           <groupId>org.springframework.boot</groupId>

@@ -98,7 +98,8 @@ record AnnotatedMethod(String bean, Method method, Annotation annotation, boolea
     }
     if (annotation instanceof AssentTransactional || annotation instanceof AssentJoin) {
       boolean own = !(annotation instanceof AssentTransactional transactional) || transactional.own();
-      require(!own || properties.own() != null, "needs the setting assent.own: the service name of the agent on this database");
+      require(!own || properties.own() != null, "needs the setting assent.own: the service name of the agent on this database"
+          + (annotation instanceof AssentTransactional ? ". If the method only calls other services, set own = false instead" : ""));
       require(!beans.containsSingleton(bean) || AopUtils.isAopProxy(beans.getBean(bean)), "has no effect, because its bean has no proxy");
     } else {
       require(beans.getBeanNamesForType(Participant.class).length > 0,

@@ -27,6 +27,8 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
 import org.springframework.boot.web.servlet.FilterRegistrationBean;
+import org.springframework.cloud.openfeign.FeignBuilderCustomizer;
+import org.springframework.cloud.openfeign.FeignCircuitBreaker;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Conditional;
@@ -171,6 +173,20 @@ public class AssentAutoConfiguration {
     @Bean
     static FlywayHistory assentFlywayHistory() {
       return new FlywayHistory();
+    }
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnClass(name = "org.springframework.cloud.openfeign.FeignCircuitBreaker")
+  static class FeignConfiguration {
+    /** It adds no header. Only the clients that have an {@link AssentFeignInterceptor} send one. */
+    @Bean
+    FeignBuilderCustomizer assentFeignCalls() {
+      return builder -> {
+        if (builder instanceof FeignCircuitBreaker.Builder) {
+          builder.addCapability(new FeignCalls.Carrier());
+        }
+      };
     }
   }
 

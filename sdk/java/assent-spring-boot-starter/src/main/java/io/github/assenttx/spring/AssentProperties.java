@@ -16,7 +16,7 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param poolSize Size of the connection pool, if it cannot be detected.
  * @param isolation Isolation level of branches.
  * @param deadline When an annotated method or a submission gives up. By default, each try gets its timeout plus 10 seconds.
- * @param unjoinedRequests What to do if a request names a transaction, and succeeds without joining it.
+ * @param unjoinedRequests What to do if a request names a transaction, and writes outside it or succeeds without joining it.
  * @param participant Settings of the annotated operations and actions.
  * @param compatibility Set to 0.4 for the behavior of that release, where later ones differ.
  * @param decidedBy Service name of the agent on the application's database, for local commits.
@@ -48,7 +48,7 @@ public record AssentProperties(@DefaultValue("true") boolean enabled, @DefaultVa
   public enum Unjoined {
     /** Log a warning. */
     WARN,
-    /** Fail the request, and abort the transaction. */
+    /** Fail the request, roll back its plain transaction, and abort the caller's transaction. */
     REJECT
   }
 

@@ -10,7 +10,7 @@ import org.springframework.web.context.request.ServletRequestAttributes;
 
 /** The HTTP request that this thread serves, if the application has Spring's web support. */
 final class CurrentRequest {
-  /** The request attribute that says that the caller's transaction was joined, or deliberately left alone. */
+  /** This request attribute says that the caller's transaction was joined or deliberately left alone, or NOT_JOINED reported. */
   static final String HANDLED = "io.github.assenttx.handled";
 
   private static final boolean HAS_WEB = AssentAutoConfiguration.isPresent("jakarta.servlet.http.HttpServletRequest")

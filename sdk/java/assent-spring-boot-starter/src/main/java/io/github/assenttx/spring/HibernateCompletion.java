@@ -2,6 +2,7 @@ package io.github.assenttx.spring;
 
 import jakarta.persistence.EntityManager;
 import java.util.List;
+import org.hibernate.FlushMode;
 import org.hibernate.engine.spi.SessionImplementor;
 import org.springframework.dao.support.DataAccessUtils;
 import org.springframework.orm.jpa.EntityManagerHolder;
@@ -23,6 +24,14 @@ final class HibernateCompletion {
         complete(holder.getEntityManager());
       }
     }
+  }
+
+  /** Returns whether a session's commit would leave its changed entities unwritten. */
+  static boolean flushesManually() {
+    return TransactionSynchronizationManager.getResourceMap().values().stream().anyMatch(resource ->
+        resource instanceof EntityManagerHolder holder && holder.getEntityManager().isOpen()
+            && holder.getEntityManager().getDelegate() instanceof SessionImplementor session
+            && session.getHibernateFlushMode() == FlushMode.MANUAL);
   }
 
   private static void complete(EntityManager entities) {

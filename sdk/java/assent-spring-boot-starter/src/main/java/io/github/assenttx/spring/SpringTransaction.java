@@ -76,7 +76,7 @@ final class SpringTransaction implements LocalTransaction {
     checkNoneActive();
     TransactionStatus status;
     try {
-      status = manager.getTransaction(SEPARATE);
+      status = ControllerCall.beginBranch(() -> manager.getTransaction(SEPARATE));
     } catch (TransactionException e) {
       throw new SQLException(e.getMessage(), e);
     }

@@ -32,7 +32,7 @@ final class UnjoinedFilter implements Filter {
 
   @Override
   public void doFilter(ServletRequest request, ServletResponse response, FilterChain chain) throws IOException, ServletException {
-    if (request instanceof HttpServletRequest http && !READS.contains(http.getMethod()) && CurrentRequest.invitesJoin(http::getHeader)) {
+    if (request instanceof HttpServletRequest http && CurrentRequest.invitesJoin(http::getHeader)) {
       CheckedResponse checked = new CheckedResponse(http, (HttpServletResponse) response);
       chain.doFilter(request, checked);
       checked.check();
@@ -52,8 +52,9 @@ final class UnjoinedFilter implements Filter {
     }
 
     void check() {
+      ControllerCall.end(); // a session store writes when the response begins
       // An asynchronous request may join on another thread, where this filter cannot see it.
-      if (checked.getAndSet(true) || getStatus() >= SC_BAD_REQUEST || request.isAsyncStarted()
+      if (checked.getAndSet(true) || READS.contains(request.getMethod()) || getStatus() >= SC_BAD_REQUEST || request.isAsyncStarted()
           || request.getAttribute(CurrentRequest.HANDLED) != null) {
         return;
       }
@@ -82,6 +83,18 @@ final class UnjoinedFilter implements Filter {
     public void flushBuffer() throws IOException {
       check();
       super.flushBuffer();
+    }
+
+    @Override
+    public void sendError(int status) throws IOException {
+      ControllerCall.end();
+      super.sendError(status);
+    }
+
+    @Override
+    public void sendError(int status, String message) throws IOException {
+      ControllerCall.end();
+      super.sendError(status, message);
     }
 
     @Override

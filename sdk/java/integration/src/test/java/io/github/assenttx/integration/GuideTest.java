@@ -9,12 +9,14 @@ import java.nio.file.Path;
 import java.util.List;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
-import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /** Keeps the guide's code the same as the code that runs. */
 class GuideTest {
-  @Test
-  void everyListingIsPartOfTheExampleOrOfATest() throws IOException {
+  @ParameterizedTest
+  @ValueSource(strings = {"java.md", "from-seata.md"})
+  void everyListingIsPartOfTheExampleOrOfATest(String guide) throws IOException {
     StringBuilder tested = new StringBuilder();
     for (String directory : List.of("../example/src", "src/test")) {
       try (Stream<Path> files = Files.walk(Path.of(directory))) {
@@ -25,7 +27,7 @@ class GuideTest {
     }
     String code = (tested + Files.readString(Path.of("../example/pom.xml"))).replaceAll("\\s", "");
     List<String> listings = Pattern.compile("(?s)```(?:java|xml|properties)\n(.*?)```")
-        .matcher(Files.readString(Path.of("../../../docs/guides/java.md"))).results().map(found -> found.group(1)).toList();
+        .matcher(Files.readString(Path.of("../../../docs/guides", guide))).results().map(found -> found.group(1)).toList();
     assertFalse(listings.isEmpty());
     listings.forEach(listing -> assertTrue(code.contains(listing.replaceAll("\\s", "")), listing));
   }

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import io.github.assenttx.Assent;
 import io.github.assenttx.AssentException;
 import io.github.assenttx.spring.AssentTransactional;
+import io.github.assenttx.spring.WriteDetection;
 import io.github.assenttx.test.TestCoordinator;
 import java.sql.Connection;
 import java.sql.DriverManager;
@@ -153,6 +154,11 @@ class MySqlIT {
         write("held"); // unlike sleep(), a lock wait does not notice that its client is gone
       }));
     }
+  }
+
+  @Test
+  void onlyChangedRowsCountAsWrites() {
+    WriteDetection.check(DATABASE.jdbcUrl());
   }
 
   @Test

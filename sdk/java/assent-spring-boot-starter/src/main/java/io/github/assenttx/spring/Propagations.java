@@ -1,0 +1,82 @@
+package io.github.assenttx.spring;
+
+import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
+import org.aopalliance.intercept.MethodInterceptor;
+import org.aopalliance.intercept.MethodInvocation;
+import org.jspecify.annotations.Nullable;
+import org.springframework.aop.Advisor;
+import org.springframework.aop.Pointcut;
+import org.springframework.aop.PointcutAdvisor;
+import org.springframework.aop.framework.Advised;
+import org.springframework.aop.framework.AopProxyUtils;
+import org.springframework.aop.support.DefaultPointcutAdvisor;
+import org.springframework.beans.factory.config.SmartInstantiationAwareBeanPostProcessor;
+import org.springframework.transaction.interceptor.TransactionAspectSupport;
+import org.springframework.transaction.interceptor.TransactionInterceptor;
+import org.springframework.transaction.support.TransactionTemplate;
+
+/**
+ * Finds the propagation of a transaction, which a transaction manager does not report to its listeners. Existing proxies get an advice
+ * right inside their transaction, so that Spring Data's repositories and rules by method name work like {@code @Transactional}.
+ * A TransactionTemplate bean is recognized by its transactions' name.
+ */
+final class Propagations implements SmartInstantiationAwareBeanPostProcessor {
+  private final Reporter reporter = new Reporter();
+  private final Map<String, TransactionTemplate> templates = new ConcurrentHashMap<>();
+
+  /** Returns null if the application has called the transaction manager in another way. */
+  @Nullable Integer of(ControllerCall.Outermost local) {
+    TransactionTemplate template = templates.get(local.transaction.getTransactionName());
+    return template == null ? local.propagation : Integer.valueOf(template.getPropagationBehavior());
+  }
+
+  /** The proxy of a bean in a circular reference is seen only here. */
+  @Override
+  public Object getEarlyBeanReference(Object bean, String name) {
+    return postProcessAfterInitialization(bean, name);
+  }
+
+  @Override
+  public Object postProcessAfterInitialization(Object bean, String name) {
+    if (bean instanceof TransactionTemplate template) {
+      String given = template.getName();
+      String transactionName = given == null || given.isEmpty() || templates.containsKey(given) ? name : given;
+      template.setName(transactionName);
+      templates.put(transactionName, template);
+    }
+    for (Object layer = bean; layer instanceof Advised proxy; layer = AopProxyUtils.getSingletonTarget(layer)) {
+      addReporter(proxy);
+    }
+    return bean;
+  }
+
+  private void addReporter(Advised proxy) {
+    if (proxy.isFrozen() || proxy.indexOf(reporter) >= 0) {
+      return;
+    }
+    Advisor[] advisors = proxy.getAdvisors();
+    for (int i = advisors.length - 1; i >= 0; i--) { // backwards, because an insertion moves the later advisors
+      if (advisors[i].getAdvice() instanceof TransactionInterceptor) {
+        Pointcut methods = advisors[i] instanceof PointcutAdvisor advisor ? advisor.getPointcut() : Pointcut.TRUE;
+        proxy.addAdvisor(i + 1, new DefaultPointcutAdvisor(methods, reporter));
+      }
+    }
+  }
+
+  /** Spring offers the current transaction's attributes only to subclasses of TransactionAspectSupport. */
+  private static final class Reporter extends TransactionAspectSupport implements MethodInterceptor {
+    @Override
+    public @Nullable Object invoke(MethodInvocation invocation) throws Throwable {
+      ControllerCall call = ControllerCall.current();
+      TransactionInfo info = currentTransactionInfo();
+      if (call != null && info != null && info.getTransactionAttribute() != null) {
+        ControllerCall.Outermost local = call.find(info.getTransactionStatus());
+        if (local != null) {
+          local.propagation = info.getTransactionAttribute().getPropagationBehavior();
+        }
+      }
+      return invocation.proceed();
+    }
+  }
+}

@@ -1,0 +1,83 @@
+package io.github.assenttx.spring;
+
+import java.sql.Connection;
+import java.sql.ResultSet;
+import java.sql.SQLException;
+import java.sql.Savepoint;
+import java.sql.Statement;
+import org.jspecify.annotations.Nullable;
+import org.springframework.jdbc.datasource.ConnectionHolder;
+import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+
+/** Asks the database whether a local transaction has changed rows. It needs no privilege, and a locking read does not count. */
+final class WriteDetector {
+  /** A locking read also gets a transaction id, and an UPDATE that matches no row also locks its table. Only a write does both. */
+  private static final String POSTGRES_HAS_WRITTEN = """
+      SELECT CASE WHEN txid_current_if_assigned() IS NULL THEN false ELSE EXISTS (
+        SELECT 1 FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
+        WHERE l.pid = pg_backend_pid() AND l.mode IN ('RowExclusiveLock', 'AccessExclusiveLock')
+          AND c.relkind = 'r' AND c.relpersistence <> 't') END""";
+
+  private static final String MYSQL_COUNTERS = """
+      SHOW SESSION STATUS WHERE Variable_name IN ('Handler_write', 'Handler_update', 'Handler_delete', 'Com_insert', 'Com_insert_select',
+        'Com_update', 'Com_update_multi', 'Com_delete', 'Com_delete_multi', 'Com_replace', 'Com_replace_select', 'Com_load')""";
+
+  /** A write raises both. A query's internal temporary table raises only the rows, and an UPDATE without a match only the statements. */
+  private record Counters(long statements, long rows) {}
+
+  private final ConnectionHolder holder;
+  private final @Nullable Counters atBegin;
+
+  private WriteDetector(ConnectionHolder holder, @Nullable Counters atBegin) {
+    this.holder = holder;
+    this.atBegin = atBegin;
+  }
+
+  /** Watches the thread's only transaction, which has just begun. Returns null if that transaction does not use JDBC. */
+  static @Nullable WriteDetector begin() throws SQLException {
+    for (var resource : TransactionSynchronizationManager.getResourceMap().entrySet()) {
+      if (resource.getValue() instanceof ConnectionHolder holder) {
+        // A lazy connection must stay lazy, because the application may not have chosen its database yet.
+        boolean counted = !(resource.getKey() instanceof LazyConnectionDataSourceProxy)
+            && holder.getConnection().getMetaData().getDatabaseProductName().matches("MySQL.*|MariaDB.*");
+        return new WriteDetector(holder, counted ? counters(holder.getConnection()) : null);
+      }
+    }
+    return null;
+  }
+
+  /** Throws if the database cannot say. The transaction can then still commit. */
+  boolean hasWritten() throws SQLException {
+    Connection connection = holder.getConnection();
+    if (atBegin != null) {
+      Counters now = counters(connection);
+      return now.statements > atBegin.statements && now.rows > atBegin.rows;
+    }
+    if (!connection.getMetaData().getDatabaseProductName().equals("PostgreSQL")) {
+      throw new SQLException("the check needs PostgreSQL, or MySQL or MariaDB without LazyConnectionDataSourceProxy");
+    }
+    Savepoint beforeQuery = connection.setSavepoint(); // a failed query would silently turn the COMMIT into a rollback
+    try (Statement statement = connection.createStatement(); ResultSet row = statement.executeQuery(POSTGRES_HAS_WRITTEN)) {
+      return row.next() && row.getBoolean(1);
+    } finally {
+      connection.rollback(beforeQuery);
+      connection.releaseSavepoint(beforeQuery);
+    }
+  }
+
+  private static Counters counters(Connection connection) throws SQLException {
+    long statements = 0;
+    long rows = 0;
+    try (Statement statement = connection.createStatement(); ResultSet row = statement.executeQuery(MYSQL_COUNTERS)) {
+      while (row.next()) {
+        if (row.getString(1).startsWith("Com_")) {
+          statements += row.getLong(2);
+        } else {
+          rows += row.getLong(2);
+        }
+      }
+    }
+    return new Counters(statements, rows);
+  }
+}
