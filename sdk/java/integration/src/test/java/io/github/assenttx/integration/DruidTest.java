@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.fail;
 
 import com.alibaba.druid.filter.FilterAdapter;
 import com.alibaba.druid.pool.DruidDataSource;
+import com.alibaba.druid.wall.WallFilter;
 import io.github.assenttx.Assent;
 import io.github.assenttx.Operation;
 import io.github.assenttx.TxOptions;
@@ -79,9 +80,16 @@ class DruidTest {
         operations.add(PAY);
         return Postgres.update(db, insert);
       });
+
+      ((WallFilter) pool.getProxyFilters().get(0)).getConfig().setNoneBaseStatementAllow(true);
+      assent.commit("maria", pool, (db, operations) -> {
+        operations.add(PAY);
+        operations.beforeCommit(transaction -> Postgres.update(db, insert));
+        return null;
+      });
     }
-    assertEquals(4, DATABASE.query("SELECT text FROM note").size());
-    Await.equal(4, () -> servers.database.query("SELECT n FROM paid").size());
+    assertEquals(5, DATABASE.query("SELECT text FROM note").size());
+    Await.equal(5, () -> servers.database.query("SELECT n FROM paid").size());
   }
 
   @Test

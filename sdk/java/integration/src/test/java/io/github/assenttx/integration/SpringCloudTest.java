@@ -201,12 +201,13 @@ class SpringCloudTest {
   void headerBelongsToOneCall() {
     Echo echo = business.getBean(Echo.class);
     assertTrue(echo.equals(echo));
+    // This call comes first, because concurrent first calls race in Spring Cloud's creation of the client's converters.
+    assent.run(tx -> assertEquals(tx.id() + tx.id(), echo.headerTwice()));
     IntStream.range(0, 20).parallel().forEach(i -> {
       assent.run(tx -> assertEquals(tx.id(), echo.header()));
       assertEquals("null", echo.header());
     });
     assent.run(tx -> assertEquals("null", business.getBean(Stranger.class).header()));
-    assent.run(tx -> assertEquals(tx.id() + tx.id(), echo.headerTwice()));
   }
 
   @Test
