@@ -679,6 +679,7 @@ func (s *State) applyAck(c Ack) {
 	switch {
 	case t == nil || int(c.Branch) >= len(t.Branches): // no such branch
 	case c.Fate != FateDone && !c.Fate.Hazard() && !s.unsent(t, c): // no fate that an ACK can give
+	case !t.Status.Decided() && s.level >= LevelEarlyAcks: // no branch ends before the decision, not even a settled check
 	case t.Branches[c.Branch].Settled != nil:
 		s.ackSettled(t, c)
 	case t.Branches[c.Branch].Fate == FateFinishing: // otherwise a duplicate, from this leader or an earlier one

@@ -92,6 +92,8 @@ const (
 	LevelWoundKeys = 15
 	// LevelGuessedLocks adds the lock mode XGuessed to snapshots; see reconcile_locks.go.
 	LevelGuessedLocks = LevelWoundKeys
+	// LevelEarlyAcks ignores every ACK that precedes its transaction's decision.
+	LevelEarlyAcks = LevelWoundKeys
 	// LevelResponseRules adds the rules by which an instance's responses count as a success; see response_rules.go.
 	LevelResponseRules = LevelWoundKeys
 

@@ -38,3 +38,19 @@ func TestPayloadsKeptForUnresponsiveServicesAreBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+// After a restore, an operator can settle the check of a local commit before its decision. An ACK must not end that branch,
+// because no replica could load a snapshot with an ended branch of an undecided transaction.
+func TestAckOfASettledCheckIsIgnoredBeforeTheDecision(t *testing.T) {
+	c := bootedShards(t, 1)[0]
+	local := beginOf(testID(1), []string{"a", "db"})
+	local.Branches[1].Act = &Action{Name: "check", Kind: Check}
+	local.LocalIdleMs = 1000
+	c.apply(epochMs, AppendBegin(nil, local))
+	c.s = restoredFrom(t, backedUp(t, []*clocked{c}), secondIncarnation)[0]
+	c.apply(epochMs, AppendSettle(nil, SettleCmd{ID: local.ID, Branch: 1, Committed: true}),
+		AppendAck(nil, Ack{ID: local.ID, Branch: 1, Fate: FateHazardUnknown}))
+	if b := c.s.Get(local.ID).Branches[1]; b.Settled == nil || b.Fate != FateOpen {
+		t.Errorf("the check must be settled and still open:\n%s", c.s)
+	}
+}

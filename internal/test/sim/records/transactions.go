@@ -143,6 +143,8 @@ func (g *Generator) ending() []byte {
 	case g.chance(20):
 		c := txn.SettleCmd{ID: t.ID, Branch: g.anyBranch(t), Committed: g.chance(50), Reason: "r"}
 		return g.audited(txn.DeedSettle, t.ID.String(), txn.AppendSettle(nil, c))
+	case t.MayBeMarked() && g.State.Level() < txn.LevelEarlyAcks:
+		return nil // no leader writes this ACK, and the released rules rely on that
 	default:
 		unusual := pick(g, txn.FateHazardUnknown, txn.FateHazardCommitted, txn.FateHazardRolledBack,
 			txn.FateNeverContacted, txn.FateOpen, txn.FateReadOnly)
