@@ -183,6 +183,15 @@ var cases = []struct {
 		w.a.Health.Cause, w.a.Health.InDoubt, w.a.OpenTransactions = rm.Slow, 0, 0
 	}},
 	{"errors with 200", "critical service_silent a", "any_body", func(w *world) { w.silent(time.Hour); w.a.Health.Cause = rm.ErrorInBody }},
+	{"a new address keeps require_outcome", "critical service_silent a", "--base URL --require-outcome", func(w *world) {
+		w.silent(time.Hour)
+		w.a.Identity, w.a.RequireOutcome = "", true
+	}},
+	{"a new address keeps the descriptions of bodies", "critical service_silent a", "URL --done-body ACTION=JSON --undone-body ACTION=JSON", func(w *world) {
+		w.silent(time.Hour)
+		ok := []string{`{"code":0}`}
+		w.a.Identity, w.a.Actions = "", []wire.Action{{Name: "mail", DoneBodies: ok}, {Name: "pay", DoneBodies: ok, UndoneBodies: ok}}
+	}},
 	{"a long step", "", "", func(w *world) { w.silent(time.Hour); w.a.Health.Cause, w.a.Health.InDoubt = rm.InProgress, 0 }},
 	{"a check waits", "critical service_silent a", "1 transaction is waiting for a check", func(w *world) {
 		w.silent(time.Hour)

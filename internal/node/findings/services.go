@@ -306,9 +306,27 @@ func movedRemedy(v *wire.Service) Way {
 			"It registers that itself. Then check the registration."
 		moved.Command = "assent service get " + v.Name
 	case v.PrepareURL == "" && len(v.Actions) > 0:
-		moved.Advice, moved.Command = keep, "assent service put "+v.Name+" --action ACTION=URL"
+		moved.Advice, moved.Command = keep, "assent service put "+v.Name+" --action ACTION=URL"+responseRuleFlags(v)
 	default:
-		moved.Advice, moved.Command = keep, "assent service put "+v.Name+" --base URL"
+		moved.Advice, moved.Command = keep, "assent service put "+v.Name+" --base URL"+responseRuleFlags(v)
 	}
 	return moved
+}
+
+// responseRuleFlags returns the flags that say which of a service's responses are a success. If an operator registered the
+// service again without them, the call that is failing could at once count as done.
+func responseRuleFlags(v *wire.Service) (flags string) {
+	add := func(flag string, needed bool) {
+		if needed && !strings.Contains(flags, flag) {
+			flags += " " + flag
+		}
+	}
+	add("--require-outcome", v.RequireOutcome)
+	for i := range v.Actions {
+		a := &v.Actions[i]
+		add("--done-body ACTION=JSON", len(a.DoneBodies) > 0)
+		add("--refused-body ACTION=JSON", len(a.RefusedBodies) > 0)
+		add("--undone-body ACTION=JSON", len(a.UndoneBodies) > 0)
+	}
+	return flags
 }
