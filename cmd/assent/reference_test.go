@@ -22,7 +22,7 @@ const (
 	referenceCommand = "scripts/go.sh test ./cmd/assent -run TestCommandReference -update"
 
 	// The flags of this command are those that all clients of the API have.
-	plainClient = "assent service list"
+	plainClient = "assent service get"
 
 	// A command refers to an earlier section that describes at least this many of its flags.
 	minSharedFlags = 3
@@ -49,6 +49,12 @@ func TestCommandReference(t *testing.T) {
 	}
 	if string(stored) != page {
 		t.Errorf("docs/reference/commands.md is stale; run: %s", referenceCommand)
+	}
+}
+
+func TestClientFlagsAreCommonToAllClients(t *testing.T) {
+	if strings.Contains(commandReference(t), "Takes these [client flags](#client-flags): `--url`, `--output`") {
+		t.Errorf("%s has a flag of its own; choose another command as plainClient", plainClient)
 	}
 }
 
