@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -94,6 +95,25 @@ func TestListingOfAnActionServiceIsAddedAfterAnUpgrade(t *testing.T) {
 	lists := func(body []byte) bool { return bytes.Contains(body, []byte("in_doubt")) }
 	if got := registry.accepted; len(got) != 2 || lists(got[0]) || !lists(got[1]) {
 		t.Errorf("registrations: %s; want one without the listing and one with it", got)
+	}
+}
+
+// Other new fields are omitted for an older cluster. Without these, a failure would count as a success.
+func TestResponseRulesAreNeverOmittedForAnOlderCluster(t *testing.T) {
+	code := func(n int) []map[string]any { return []map[string]any{{"code": n}} }
+	r := participant.Registration{
+		RequireOutcome: true, Zone: "a", Broker: "nats:1", Instance: "one", Identity: "data",
+		Actions: map[string]participant.ActionEndpoints{"pay": {DoneBodies: code(0), RefusedBodies: code(51), UndoneBodies: code(0)}},
+	}
+	for _, field := range []string{"require_outcome", "done_bodies", "refused_bodies", "undone_bodies"} {
+		server := httptest.NewServer(&upgradingRegistry{
+			field: field, status: http.StatusBadRequest, reason: discovery.ReasonUnknownField, rejections: math.MaxInt,
+		})
+		err := participant.Register(t.Context(), nil, server.URL, "cards", r)
+		server.Close()
+		if err == nil || !strings.Contains(err.Error(), "400 Bad Request") {
+			t.Errorf("%s: error = %v", field, err)
+		}
 	}
 }
 

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"github.com/assent-tx/assent/participant"
 )
 
 func TestRequireOutcomeCanBeSetWhileATransactionIsOpen(t *testing.T) {
@@ -58,6 +60,37 @@ func TestRefundThatFailsWithA200IsRetried(t *testing.T) {
 		t.Errorf("%d refunds, want the failed one and its retry", n)
 	}
 	o.says("service put p --action pay="+h.URL+" --done-body pay={code:0}", exitUsage, "quoted for the shell")
+}
+
+func TestUnlistedRefusalCanBeListedWhileItIsRetried(t *testing.T) {
+	url, _ := serving(t)
+	o := operator{t, url}
+	h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"code":51}`) }))
+	defer h.Close()
+	put := strings.ReplaceAll(`service put p --action pay=@/pay --undo pay=@/refund --done-body pay={"code":0}`, "@", h.URL)
+	o.says(put, exitOK)
+	id := o.submits("--op p/pay=1 --wait none", exitOK)
+	o.awaits(id, "refused_bodies")
+	o.says(put+` --refused-body pay={"code":51}`, exitOK)
+	o.awaits(id, "DOUBTED p/pay: refused") // the earlier attempts had an unknown outcome
+}
+
+func TestGoSDKRegistersResponseRules(t *testing.T) {
+	url, _ := serving(t)
+	h := httptest.NewServer(http.NotFoundHandler())
+	defer h.Close()
+	code := func(n int) []map[string]any { return []map[string]any{{"code": n}} }
+	err := participant.Register(t.Context(), nil, url, "p", participant.Registration{
+		HTTP: participant.Endpoints{Prepare: h.URL, Commit: h.URL, Rollback: h.URL}, RequireOutcome: true,
+		Actions: map[string]participant.ActionEndpoints{
+			"pay": {Do: h.URL + "/pay", Undo: h.URL + "/refund", DoneBodies: code(0), RefusedBodies: code(51), UndoneBodies: code(1)},
+		},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	o := operator{t, url}
+	o.says("service get p", exitOK, "REQUIRE OUTCOME true", `refused on {"code":51}; done on {"code":0}; undone on {"code":1}`)
 }
 
 func TestServicesAreListedByResource(t *testing.T) {

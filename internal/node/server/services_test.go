@@ -104,6 +104,7 @@ func TestMistakesInARegistrationAreExplained(t *testing.T) {
 		`{"http":{"abort":"http://h/a"}}`: "valid here: prepare, commit, rollback, status",
 
 		`{"actions":{"a":{"do":"http://h/d","undo":"http://h/u","done_bodies":[{"code":0}]}}}`: "but no undone_bodies",
+		`{"actions":{"a":{"do":"http://h/d"}},"require_outcome":true}`:                         "require_outcome does not apply to actions",
 	} {
 		got := send(t, s, "PUT", "/v1/services/a", body).Body.String()
 		if !strings.Contains(got, want) || want == "" && strings.Contains(got, "warnings") {

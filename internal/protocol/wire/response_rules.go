@@ -135,6 +135,9 @@ func (s *ServiceSpec) LikelyMistakes() (warnings []string) {
 		warnings = append(warnings,
 			fmt.Sprintf("http.%[1]s is the same URL as http.prepare: correct it, unless that URL also handles a %[1]s", call))
 	}
+	if s.RequireOutcome && s.CommitURL == "" {
+		warnings = append(warnings, "require_outcome does not apply to actions: describe their successes with done_bodies and undone_bodies")
+	}
 	for i := range s.Actions {
 		if a := &s.Actions[i]; len(a.DoneBodies) > 0 && a.UndoURL != "" && len(a.UndoneBodies) == 0 {
 			warnings = append(warnings,

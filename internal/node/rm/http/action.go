@@ -103,13 +103,13 @@ func (a *actionReading) read(p rm.Phase) rm.Result {
 	default:
 		return unexpectedStatus(a.status, shown)
 	}
-	field, descriptions := "done_bodies", a.DoneBodies
+	fields, descriptions := "done_bodies or refused_bodies", a.DoneBodies
 	if p == rm.Undo {
-		field, descriptions = "undone_bodies", a.UndoneBodies
+		fields, descriptions = "undone_bodies", a.UndoneBodies
 	}
 	if len(descriptions) > 0 && successful(a.status) { // the registration says what a success is, so nothing is guessed
 		if !a.matches(descriptions) {
-			return indefinite(fmt.Sprintf("status %d, but the body matches nothing in the action's %s", a.status, field), shown)
+			return indefinite(fmt.Sprintf("status %d, but the body matches nothing in the action's %s", a.status, fields), shown)
 		}
 	} else if what := a.contradiction(); what != "" {
 		return rm.FailedInBody(a.status, what, excerpt(shown))
