@@ -244,6 +244,7 @@ func (c *Cluster) Start(d *driver.Driver, log *replog.Log) {
 	c.wg.Go(c.surveyVoters)
 	c.wg.Go(c.watchDivergence)
 	if c.cfg.Port != nil {
+		c.wg.Go(c.snapshotAfterVerdicts)
 		c.wg.Go(c.testify)
 		c.wg.Go(c.broadcastStatus)
 		c.wg.Go(c.watchDisconnects)

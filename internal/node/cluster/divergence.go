@@ -43,6 +43,38 @@ func (c *Cluster) watchDivergence() {
 	}
 }
 
+// snapshotAfterVerdicts has a leader take one snapshot for each replica that is set aside. The replica's replacement then starts
+// from the leader's state. From an older snapshot or the first entry, every replacement could repeat the divergence.
+func (c *Cluster) snapshotAfterVerdicts() {
+	type replica struct {
+		member string
+		shard  uint32
+	}
+	r := c.running.Load()
+	tick := time.NewTicker(c.cfg.BalanceEvery)
+	defer tick.Stop()
+	done := map[replica]bool{}
+	for {
+		select {
+		case <-tick.C:
+		case <-c.ctx.Done():
+			return
+		}
+		for i := range r.driver.Shards() {
+			for _, m := range r.log.Group(i).Members() {
+				if !r.driver.Shard(i).Leading || done[replica{m.Member, i}] || !c.isSetAside(r, m.Member, i) {
+					continue
+				}
+				err := r.log.RenewSnapshot(i)
+				if err != nil {
+					c.log.Debug("the snapshot for a replacement failed; will retry", "shard", i, "error", err)
+				}
+				done[replica{m.Member, i}] = err == nil
+			}
+		}
+	}
+}
+
 // tally is txn.Tally for a shard that this node leads. For any other shard it returns zero values.
 func (c *Cluster) tally(r *running, shard uint32) (agreed txn.PointHash, disputed bool) {
 	if !r.driver.Shard(shard).Leading {

@@ -106,3 +106,14 @@ func TestDisagreementWithoutAMajorityStopsNothing(t *testing.T) {
 		t.Error("a healthy replica is set aside")
 	}
 }
+
+// A replacement that replayed the entries before the verdict could diverge in the same way, however often it is replaced.
+func TestReplacementCannotReplayADivergence(t *testing.T) {
+	w, at, faulty, _ := comparingWorld(t)
+	before := at.Log.Group(0).Stats().LastIndex
+	w.diverge(at, faulty)
+	w.await("the leader has a later snapshot, and lacks the start of the log", func() bool {
+		stats := w.leader(0).Log.Group(0).Stats()
+		return stats.SnapshotIndex > before && stats.FirstIndex > 1
+	})
+}

@@ -87,7 +87,7 @@ func transferWarning(v placement.View, shard uint32, leader string) string {
 	case placement.Departing:
 		return fmt.Sprintf(undone, shard, name, "that node is draining, low on disk space or giving up its replica")
 	case placement.Unfit:
-		return fmt.Sprintf(undone, shard, name, "that node is impaired, or its history is incomplete")
+		return fmt.Sprintf(undone, shard, name, "that node is impaired or has diverged, or its history is incomplete")
 	case placement.NotPreferred:
 		return fmt.Sprintf(undone, shard, name, "that node is outside --leader-zones")
 	case placement.Uneven:

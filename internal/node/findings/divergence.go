@@ -58,7 +58,7 @@ func (s *Snapshot) diverged(m *wire.Member) Finding {
 	}
 	f.Ways = []Way{
 		{
-			Case: "Replace it",
+			Case: "Only this node diverged",
 			Advice: "Restart no other node meanwhile. Keep its data directory and log for a bug report. " +
 				"Add a node with an empty directory, then remove this one.",
 			Command: "assent cluster remove " + node,
@@ -84,7 +84,9 @@ func (s *Snapshot) replicasDisagree() (all []Finding) {
 			NotAffected: "Transactions continue with the state of the leader, " + v.Name + ".", Outlook: needsOperator,
 			Ways: []Way{
 				showClusterRemedy("A voter is down, or runs an older version", "Start or upgrade it, so that its state counts."),
-				{Case: "All voters count", Advice: "Keep " + v.Name + " running. Replace the other voters one at a time, and keep their directories."},
+				// Each voter may lead another shard, so the advice must not depend on the leader.
+				showClusterRemedy("All voters are up and upgraded",
+					"Replace the voter that leads the fewest of the shards that disagree, and keep its directory. Then check the status again."),
 			},
 		})
 	}

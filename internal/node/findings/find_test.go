@@ -336,7 +336,7 @@ var cases = []struct {
 		w.vitals[1].Diverged, w.vitals[1].Shards = true, []wire.ReplicaVitals{{SetAside: true}}
 		w.cluster.Replicas, w.cluster.Shards[0].Leader, w.cluster.Shards[0].Voters = 1, "", []string{w.vitals[1].Member}
 	}},
-	{"no majority", "critical replicas_disagree n1", "Keep n1 running", func(w *world) {
+	{"no majority", "critical replicas_disagree n1", "the voter that leads the fewest", func(w *world) {
 		w.vitals[0].Shards = []wire.ReplicaVitals{{Leading: true, Disputed: true}}
 	}},
 	{"a voter lags", "warning voter_lagging n3", "transactions may wait until n3 has caught up", func(w *world) {

@@ -65,7 +65,7 @@ func (l *Log) written() (bytes uint64) {
 // WAL files.
 func (l *Log) reclaim() error {
 	for _, g := range l.groups {
-		if err := g.truncateLog(); err != nil {
+		if err := g.truncateLog(shortTrailing); err != nil {
 			return fmt.Errorf("snapshot of shard %d: %w", g.shard, err)
 		}
 	}
@@ -81,8 +81,15 @@ func (l *Log) reclaim() error {
 	return l.db.compact()
 }
 
-// truncateLog takes a snapshot, if there is space for one, and truncates almost all entries below it.
-func (g *group) truncateLog() error {
+// RenewSnapshot takes a snapshot of a shard, if there is space for one. It truncates even a short log, so that a new
+// member starts from that snapshot and not from the first entry.
+func (l *Log) RenewSnapshot(shard uint32) error {
+	g := l.groups[shard]
+	return g.truncateLog(min(l.cfg.TrailingEntries, g.store.last.Load()/2))
+}
+
+// truncateLog takes a snapshot, if there is space for one, and keeps only the trailing entries below it.
+func (g *group) truncateLog(trailing uint64) error {
 	metas, err := g.snaps.List()
 	if err != nil {
 		return err
@@ -92,7 +99,7 @@ func (g *group) truncateLog() error {
 			return nil // a failed write would end the process
 		}
 	}
-	if err := g.setTrailing(shortTrailing); err != nil {
+	if err := g.setTrailing(trailing); err != nil {
 		return err
 	}
 	err = g.snapshot()
