@@ -1,28 +1,30 @@
 package io.github.assenttx.spring;
 
+import jakarta.servlet.ServletException;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import java.util.List;
-import java.util.Optional;
+import java.util.Map;
+import java.util.Objects;
+import java.util.concurrent.ConcurrentHashMap;
 import org.jspecify.annotations.Nullable;
-import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.beans.factory.BeanFactoryUtils;
+import org.springframework.context.ApplicationContext;
 import org.springframework.core.Ordered;
-import org.springframework.util.function.SingletonSupplier;
+import org.springframework.core.annotation.AnnotationAwareOrderComparator;
 import org.springframework.web.method.HandlerMethod;
 import org.springframework.web.servlet.HandlerAdapter;
 import org.springframework.web.servlet.ModelAndView;
 import org.springframework.web.servlet.function.HandlerFunction;
+import org.springframework.web.servlet.support.RequestContextUtils;
 
 /**
  * Surrounds a controller with a {@link ControllerCall}, and leaves the rest to the usual adapter. A HandlerInterceptor would also
  * surround the application's exception handlers and some of its interceptors, whose writes are not the caller's work.
  */
 final class ControllerAdapter implements HandlerAdapter, Ordered {
-  private final SingletonSupplier<List<HandlerAdapter>> others;
-
-  ControllerAdapter(ObjectProvider<HandlerAdapter> adapters) {
-    this.others = SingletonSupplier.of(() -> adapters.orderedStream().filter(adapter -> !(adapter instanceof ControllerAdapter)).toList());
-  }
+  /** A DispatcherServlet with its own context also has its own adapters. */
+  private final Map<ApplicationContext, List<HandlerAdapter>> others = new ConcurrentHashMap<>();
 
   @Override
   public int getOrder() {
@@ -31,15 +33,14 @@ final class ControllerAdapter implements HandlerAdapter, Ordered {
 
   @Override
   public boolean supports(Object handler) {
-    return (handler instanceof HandlerMethod || handler instanceof HandlerFunction) && CurrentRequest.invitesJoin(CurrentRequest::header)
-        && usual(handler).isPresent();
+    return (handler instanceof HandlerMethod || handler instanceof HandlerFunction) && CurrentRequest.invitesJoin(CurrentRequest::header);
   }
 
   @Override
   public @Nullable ModelAndView handle(HttpServletRequest request, HttpServletResponse response, Object handler) throws Exception {
     ControllerCall.start(request.getMethod() + " " + request.getRequestURI());
     try {
-      return usual(handler).orElseThrow().handle(request, response, handler);
+      return usual(request, handler).handle(request, response, handler);
     } finally {
       ControllerCall.end();
     }
@@ -52,7 +53,15 @@ final class ControllerAdapter implements HandlerAdapter, Ordered {
     return -1;
   }
 
-  private Optional<HandlerAdapter> usual(Object handler) {
-    return others.obtain().stream().filter(adapter -> adapter.supports(handler)).findFirst();
+  private HandlerAdapter usual(HttpServletRequest request, Object handler) throws ServletException {
+    ApplicationContext context = Objects.requireNonNull(RequestContextUtils.findWebApplicationContext(request));
+    return others.computeIfAbsent(context, ControllerAdapter::findOthers).stream().filter(adapter -> adapter.supports(handler)).findFirst()
+        .orElseThrow(() -> new ServletException("no adapter for the handler " + handler));
+  }
+
+  /** Finds and sorts the adapters as a DispatcherServlet does. */
+  private static List<HandlerAdapter> findOthers(ApplicationContext context) {
+    return BeanFactoryUtils.beansOfTypeIncludingAncestors(context, HandlerAdapter.class, true, false).values().stream()
+        .filter(adapter -> !(adapter instanceof ControllerAdapter)).sorted(AnnotationAwareOrderComparator.INSTANCE).toList();
   }
 }

@@ -18,6 +18,14 @@ final class HibernateConnection {
     return owner(connection).isPresent();
   }
 
+  /** Returns whether a session has begun a transaction, but will connect only for its first statement. */
+  static boolean isDelayed() {
+    return TransactionSynchronizationManager.getResourceMap().values().stream().anyMatch(resource ->
+        resource instanceof EntityManagerHolder holder && holder.getEntityManager().isOpen()
+            && holder.getEntityManager().getDelegate() instanceof SessionImplementor session && session.isTransactionInProgress()
+            && !session.getJdbcCoordinator().getLogicalConnection().isPhysicallyConnected());
+  }
+
   static void disconnect(Connection connection) {
     owner(connection).ifPresent(LogicalConnectionImplementor::manualDisconnect);
   }

@@ -11,6 +11,7 @@ import org.springframework.aop.PointcutAdvisor;
 import org.springframework.aop.framework.Advised;
 import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.aop.support.DefaultPointcutAdvisor;
+import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.config.SmartInstantiationAwareBeanPostProcessor;
 import org.springframework.transaction.interceptor.TransactionAspectSupport;
 import org.springframework.transaction.interceptor.TransactionInterceptor;
@@ -19,11 +20,16 @@ import org.springframework.transaction.support.TransactionTemplate;
 /**
  * Finds the propagation of a transaction, which a transaction manager does not report to its listeners. Existing proxies get an advice
  * right inside their transaction, so that Spring Data's repositories and rules by method name work like {@code @Transactional}.
- * A TransactionTemplate bean is recognized by its transactions' name.
+ * A singleton TransactionTemplate is recognized by its transactions' name. The instances of a prototype would all share one name.
  */
 final class Propagations implements SmartInstantiationAwareBeanPostProcessor {
   private final Reporter reporter = new Reporter();
   private final Map<String, TransactionTemplate> templates = new ConcurrentHashMap<>();
+  private final BeanFactory beans;
+
+  Propagations(BeanFactory beans) {
+    this.beans = beans;
+  }
 
   /** Returns null if the application has called the transaction manager in another way. */
   @Nullable Integer of(ControllerCall.Outermost local) {
@@ -39,7 +45,7 @@ final class Propagations implements SmartInstantiationAwareBeanPostProcessor {
 
   @Override
   public Object postProcessAfterInitialization(Object bean, String name) {
-    if (bean instanceof TransactionTemplate template) {
+    if (bean instanceof TransactionTemplate template && beans.containsBean(name) && beans.isSingleton(name)) {
       String given = template.getName();
       String transactionName = given == null || given.isEmpty() || templates.containsKey(given) ? name : given;
       template.setName(transactionName);

@@ -65,7 +65,8 @@ final class UnjoinedWrites implements TransactionExecutionListener {
   public void beforeCommit(TransactionExecution transaction) {
     ControllerCall call = ControllerCall.current();
     ControllerCall.Outermost local = call == null ? null : call.find(transaction);
-    if (call == null || local == null || local.detector == null) {
+    // JPA's manager also calls this for a rollback-only transaction, which it then rolls back.
+    if (call == null || local == null || local.detector == null || transaction.isRollbackOnly()) {
       return;
     }
     Integer propagation = propagations.of(local);

@@ -1,6 +1,7 @@
 package io.github.assenttx.spring;
 
 import io.github.assenttx.Assent;
+import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
@@ -18,13 +19,13 @@ import org.springframework.web.servlet.HandlerAdapter;
 @ConditionalOnBean({AssentAutoConfiguration.class, HandlerAdapter.class})
 class UnjoinedWritesAutoConfiguration {
   @Bean
-  static Propagations assentPropagations() {
-    return new Propagations();
+  static Propagations assentPropagations(BeanFactory beans) {
+    return new Propagations(beans);
   }
 
   @Bean
-  ControllerAdapter assentControllerAdapter(ObjectProvider<HandlerAdapter> adapters) {
-    return new ControllerAdapter(adapters);
+  ControllerAdapter assentControllerAdapter() {
+    return new ControllerAdapter();
   }
 
   /** The listener is no bean, because Spring Boot would add it only to the transaction manager that it creates itself. */
