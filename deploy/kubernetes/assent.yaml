@@ -80,7 +80,7 @@ metadata:
     app.kubernetes.io/name: assent
     app.kubernetes.io/instance: "assent"
   annotations:
-    checksum/pod: "f8b0e9b570429c9cb085f6b14e8b98b22a4578ccca85b50d8867ecb2cf5dae93"
+    checksum/pod: "e314760acf8fd3680a07925a9fd202fabca3bf02527e6bc145e8f294da376b16"
 spec:
   replicas: 3
   serviceName: assent-nodes
@@ -169,6 +169,13 @@ spec:
             - {name: https, containerPort: 7070}
             - {name: grpc, containerPort: 7071}
             - {name: peer, containerPort: 7072}
+          # A rollout stops at the first pod whose state has diverged, or whose agents do not start. This is not the readiness probe, because
+          # one disabled operation would then take every pod out of the Service. The node votes meanwhile, so it must not be restarted.
+          startupProbe:
+            httpGet: {scheme: HTTPS, port: 7070, path: /readyz/agents}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 1000000
           readinessProbe:
             httpGet: {scheme: HTTPS, port: 7070, path: /readyz}
             # During this delay, DNS caches may still give other nodes this pod's old address, so the next pod

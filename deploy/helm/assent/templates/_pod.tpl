@@ -65,15 +65,13 @@ spec:
         - {name: https, containerPort: 7070}
         - {name: grpc, containerPort: 7071}
         - {name: peer, containerPort: 7072}
-      {{- if $inside }}
-      # A rollout stops at the first pod whose agents do not start. This is not the readiness probe, because one disabled
-      # operation would then take every pod out of the Service. The node votes meanwhile, so it must not be restarted.
+      # A rollout stops at the first pod whose state has diverged, or whose agents do not start. This is not the readiness probe, because
+      # one disabled operation would then take every pod out of the Service. The node votes meanwhile, so it must not be restarted.
       startupProbe:
         httpGet: {scheme: HTTPS, port: 7070, path: /readyz/agents}
         periodSeconds: 2
         timeoutSeconds: 2
         failureThreshold: 1000000
-      {{- end }}
       readinessProbe:
         httpGet: {scheme: HTTPS, port: 7070, path: /readyz}
         # During this delay, DNS caches may still give other nodes this pod's old address, so the next pod
