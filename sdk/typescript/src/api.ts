@@ -23,6 +23,7 @@ const FINAL = new Set([
 const TURNED_AWAY = new Set(["OVERLOADED", "NOT_READY", "NOT_LEADER", "UPGRADE_PENDING", "HISTORY_INCOMPLETE", "CLUSTER_HELD"]);
 const KEY_IN_USE = "IDEMPOTENCY_KEY_IN_USE";
 const REPEAT = "repeat the call with the same idempotency key";
+const NO_RESULT = "the call was canceled or its deadline had passed";
 const MAX_BACKOFF_MS = 500;
 
 export interface Call<T> {
@@ -71,9 +72,10 @@ export class Api {
   async #retry<T>(scope: Scope, call: Call<T>, passage: Passage | undefined): Promise<T> {
     const request = { method: call.method ?? "POST", path: call.path, body: call.body && stringify(call.body) };
     const overload = new OverloadRetries(this.#budget, call.adds, call.failFast);
+    const { signal } = scope.deadline;
     let maybeAccepted = false;
     let silences = 0;
-    let last: Rejected | string = "the call was canceled or its deadline had passed";
+    let last: Rejected | string = NO_RESULT;
     for (let attempt = 1; !scope.deadline.passed && !this.#closed; attempt++) {
       const deadline = passage ? passage.admit(scope.deadline) : scope.deadline;
       if (!deadline) {
@@ -81,6 +83,10 @@ export class Api {
         break;
       }
       const response = await this.#nodes.send(request, scope, silences, deadline);
+      if ("failure" in response && signal?.aborted) {
+        maybeAccepted ||= response.sent;
+        break; // a healthy node may have been holding the request
+      }
       passage?.report("status" in response && response.status < 500);
       let delayMs = 0;
       if ("wrongCluster" in response) {
@@ -125,15 +131,14 @@ export class Api {
     if (maybeAccepted) await call.onUnanswered?.();
     const why = typeof last === "string" ? last : last.message;
     if (maybeAccepted && call.affects) throw new OutcomeUnknown(call.affects, call.key ? `${why}; ${REPEAT}` : why);
-    const { signal } = scope.deadline;
-    if (call.key && maybeAccepted && signal?.aborted && typeof last === "string")
-      throw new Rejected(
-        "CANCELED",
-        "the call was canceled, possibly while another held its key",
-        { hint: REPEAT },
-        { cause: signal.reason },
-      );
-    throw typeof last === "string" ? new Rejected("UNREACHABLE", last, {}, { cause: signal?.reason }) : last;
+    if (signal?.aborted && (typeof last === "string" || last.reason === "OUTCOME_UNKNOWN")) {
+      const mayHaveWaited = call.key && maybeAccepted;
+      const detail = mayHaveWaited ? ", possibly while another held its key" : last === NO_RESULT ? "" : `; before that: ${why}`;
+      throw new Rejected("CANCELED", `the call was canceled${detail}`, mayHaveWaited ? { hint: REPEAT } : {}, {
+        cause: signal.reason,
+      });
+    }
+    throw typeof last === "string" ? new Rejected("UNREACHABLE", last) : last;
   }
 
   get(scope: Scope, id: string): Promise<Transaction> {

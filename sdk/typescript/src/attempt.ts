@@ -210,8 +210,8 @@ export class Attempt implements Steps {
   }
 
   /** Waits until the actions of the aborted transaction are undone, which a retry could overtake. It returns whether they are. */
-  async undone(t: Transaction): Promise<boolean> {
-    const scope = this.#within(UNDO_MS);
+  async undone(t: Transaction, withinMs = UNDO_MS): Promise<boolean> {
+    const scope = this.#within(Math.min(withinMs, UNDO_MS));
     for (let poll = 1; ; poll++) {
       const branches = t.branches ?? [];
       if (t.hazard || t.restored || branches.some((b) => b.state === "hazard")) return false;

@@ -13,15 +13,16 @@ export interface Passage {
   readonly isProbe: boolean;
   /** Returns the deadline of the next attempt, or undefined to give up. */
   admit(deadline: Deadline): Deadline | undefined;
-  /** Reports an attempt's end. Any status below 500 is a sign of life. */
+  /** Reports an attempt's end, unless its caller has canceled it. Any status below 500 is a sign of life. */
   report(isAlive: boolean): void;
   leave(): void;
 }
 
 export class Breaker {
-  /** When the earliest attempt began that no sign of life has followed. */
+  /** When the earliest failed attempt began that no sign of life has followed. */
   #silentSince: number | undefined;
-  #lastAttemptAt = -Infinity;
+  #failedAt = -Infinity;
+  #respondedAt = -Infinity;
   #isDown = false;
   #isProbing = false;
   #nextProbeAt = 0;
@@ -30,6 +31,7 @@ export class Breaker {
   enter(nodes: number): Passage {
     let isProbe = this.#isDown && !this.#isProbing && performance.now() >= this.#nextProbeAt;
     let attemptsLeft = nodes;
+    let began = 0;
     const probeDeadline = new Deadline(PROBE_MS);
     this.#isProbing ||= isProbe;
     const leave = (): void => {
@@ -42,13 +44,18 @@ export class Breaker {
         return isProbe;
       },
       admit: (deadline) => {
+        began = performance.now();
         if (!this.#isDown) leave();
         const ms = !isProbe ? this.#patienceMs() : attemptsLeft-- > 0 ? probeDeadline.remainingMs : 0;
         return ms > 0 ? new Deadline(Math.min(ms, deadline.remainingMs), deadline.signal) : undefined;
       },
       report: (isAlive) => {
-        this.#lastAttemptAt = performance.now();
-        if (!isAlive) return;
+        if (!isAlive) {
+          this.#failedAt = performance.now();
+          this.#silentSince ??= Math.max(began, this.#respondedAt);
+          return;
+        }
+        this.#respondedAt = performance.now();
         this.#silentSince = undefined;
         this.#isDown = false;
         leave();
@@ -61,9 +68,8 @@ export class Breaker {
   #patienceMs(): number {
     if (this.#isDown) return 0;
     const now = performance.now();
-    if (this.#silentSince === undefined || now - this.#lastAttemptAt > OUTAGE_MS) this.#silentSince = now;
-    this.#lastAttemptAt = now;
-    const ms = this.#silentSince + OUTAGE_MS - now;
+    if (now - this.#failedAt > OUTAGE_MS) this.#silentSince = undefined;
+    const ms = (this.#silentSince ?? now) + OUTAGE_MS - now;
     this.#isDown = ms <= 0;
     return ms;
   }

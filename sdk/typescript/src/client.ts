@@ -11,7 +11,7 @@ import { commitArguments, commitLocally, type LocalWork } from "./local-commit.j
 import { assertOutside, inside } from "./nesting.js";
 import type { Scope } from "./nodes.js";
 import { MaybePrepared, OwnBranches } from "./own.js";
-import { type ReservedWork, ReserveFirst, reserveFirstArguments } from "./reserve-first.js";
+import { type ReservedWork, ReserveFirst, reserveFirstArguments, SUBMISSION_SHARE } from "./reserve-first.js";
 import { BackgroundChecks } from "./return-early.js";
 import type { ConnectionOptions } from "./settings.js";
 import { Slots } from "./slots.js";
@@ -208,7 +208,7 @@ export class Assent<Db = never> {
   ): Promise<T> {
     const { options, work } = commitArguments<CommitOptions, LocalDb, T>(local, second, third);
     assertOutside();
-    return this.#decideLocally(local.service, options, (submission) => commitLocally(local, submission, work));
+    return this.#decideLocally(local.service, options, (submission) => commitLocally(local, submission, work, options.signal));
   }
 
   /**
@@ -234,9 +234,9 @@ export class Assent<Db = never> {
     const { options, call } = reserveFirstArguments<CommitOptions, LocalDb, T>(local, operations, third, fourth);
     const slots = this.#slots.get(local.service) ?? new Slots(this.#reserveFirstLimit);
     this.#slots.set(local.service, slots);
-    return this.#decideLocally(local.service, options, (submission) =>
-      new ReserveFirst(call, submission, slots, submission.scope.deadline).run(),
-    );
+    const scope = this.#scope((options.timeoutMs ?? SUBMIT_TIMEOUT_MS) + GRACE_MS, options);
+    const attempt = (submission: Submission): Promise<T> => new ReserveFirst(call, submission, slots, scope.deadline).run();
+    return this.#decideLocally(local.service, options, attempt, scope);
   }
 
   /**
@@ -370,8 +370,13 @@ export class Assent<Db = never> {
     this.close();
   }
 
-  /** Calls `attempt` with a new submission, and again if that submission loses a conflict. */
-  async #decideLocally<T>(service: string, options: CommitOptions, attempt: (submission: Submission) => Promise<T>): Promise<T> {
+  /** Calls `attempt` with a new submission, and again if that submission loses a conflict. With `shared`, all have one deadline. */
+  async #decideLocally<T>(
+    service: string,
+    options: CommitOptions,
+    attempt: (submission: Submission) => Promise<T>,
+    shared?: Scope,
+  ): Promise<T> {
     const { locks, timeoutMs, idleTimeoutMs, tries = TRIES, labels, wait, signal } = options;
     const fields = {
       decided_by: { service, locks: encodeLocks(locks) },
@@ -380,15 +385,20 @@ export class Assent<Db = never> {
       labels,
       idempotency_key: keyOf(options),
     };
-    const newScope = (): Scope => this.#scope((timeoutMs ?? SUBMIT_TIMEOUT_MS) + GRACE_MS, options);
+    const newScope = (): Scope => shared ?? this.#scope((timeoutMs ?? SUBMIT_TIMEOUT_MS) + GRACE_MS, options);
     const request = { fields, wait, failFast: this.#failFast, background: this.#background, signal, newScope };
+    const retryBy = shared?.deadline.share(SUBMISSION_SHARE);
+    let conflict: unknown;
     for (let tried = 1; ; tried++) {
       signal?.throwIfAborted();
       const submission = new Submission(this.#api, this.#ids, request);
       try {
         return await attempt(submission);
       } catch (error) {
-        if (tried >= tries || !(await submission.mayRetry())) throw error;
+        // The deadline has cut a retry off, so the conflict is why the call has failed.
+        if (conflict && shared?.deadline.passed && !signal?.aborted && !submission.hasResponse) throw conflict;
+        if (tried >= tries || !(await submission.mayRetry(retryBy?.remainingMs)) || retryBy?.passed) throw error;
+        conflict = error;
       }
       await new Deadline(Infinity, signal).sleep(backoffMs(tried - 1, 25));
     }

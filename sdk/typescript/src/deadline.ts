@@ -5,10 +5,11 @@ export const LONGEST_TIMER_MS = 2 ** 31 - 1;
 /** A time limit, and the caller's signal. `AbortSignal.any` could combine them, but leaks memory in Node 20. */
 export class Deadline {
   readonly signal: AbortSignal | undefined;
+  readonly #began = performance.now();
   readonly #at: number;
 
   constructor(ms: number, signal?: AbortSignal) {
-    this.#at = performance.now() + ms;
+    this.#at = this.#began + ms;
     this.signal = signal;
   }
 
@@ -18,6 +19,11 @@ export class Deadline {
 
   get passed(): boolean {
     return this.remainingMs === 0;
+  }
+
+  /** Returns the deadline that passes after a fraction of this one's whole time. */
+  share(fraction: number): Deadline {
+    return new Deadline(this.#began + (this.#at - this.#began) * fraction - performance.now(), this.signal);
   }
 
   /** Waits for `ms`, or until the deadline passes. */

@@ -35,7 +35,7 @@ export class Rejected extends Error {
   override readonly name = "Rejected";
   /**
    * The coordinator's stable code, or `UNREACHABLE` if no coordinator accepted the request in time, or `CANCELED` if the
-   * signal ended a `run` that may have been waiting for its idempotency key.
+   * signal ended the call. The signal's reason is then the `cause`.
    */
   readonly reason: string;
   /** What to do about it. */

@@ -6,9 +6,10 @@
 // This file has the local side. See submission.ts for the coordinator's, and savepoints.ts for what a rollback drops.
 // See reserve-first.ts for the order of steps in which the submission comes first.
 import type { Operations } from "./additions.js";
-import { UsageError } from "./errors.js";
+import { Deadline, ignore } from "./deadline.js";
+import { Aborted, UsageError } from "./errors.js";
 import { type Dialect, isLocal, type Local } from "./local.js";
-import { constraintChecks, LocalTransaction } from "./local-transaction.js";
+import { constraintChecks, type GiveUp, LocalTransaction } from "./local-transaction.js";
 import type { Operation, Transaction } from "./transaction.js";
 
 export type LocalWork<Db, T> = (db: Db, operations: Operations<Db>) => T | PromiseLike<T>;
@@ -65,20 +66,25 @@ export function commitArguments<Options extends object, Db, T>(
 export async function decide<Db, T>(
   decider: Decider,
   transact: (perform: Perform<Db>) => PromiseLike<unknown>,
-  perform: (db: Db) => Promise<Performed<T>>,
+  perform: (db: Db, giveUp: GiveUp | undefined) => Promise<Performed<T>>,
 ): Promise<T> {
   let performed: Promise<Performed<T>> | undefined;
   let failure: { error: unknown } | undefined;
+  let giveUp!: GiveUp;
+  const givenUp = new Promise<never>((_, reject) => (giveUp = reject));
   try {
-    await transact(async (db) => {
+    const ended = transact(async (db) => {
       if (performed) throw new UsageError("transaction must call its function only once: retry the whole commit instead");
-      performed = perform(db);
-      await performed;
+      const steps = perform(db, decider.isTest ? undefined : giveUp); // a test's transaction must keep its connection
+      performed = Promise.race([steps, givenUp]);
+      performed.catch(ignore);
+      await steps;
     });
+    await Promise.race([ended, givenUp]);
   } catch (error) {
     failure = { error };
   }
-  // The requests below wait for the local transaction, which has ended by now.
+  // The requests below wait for the local transaction, which has ended by now, or has no mark.
   if (!performed) throw await decider.release(failure?.error ?? new UsageError("transaction must call its function"));
   const { value, isMarked } = await performed.catch(async (error: unknown) => {
     throw await decider.release(error);
@@ -89,20 +95,25 @@ export async function decide<Db, T>(
 }
 
 /** Runs one attempt of `commit`. */
-export async function commitLocally<Db, T>(local: Local<Db>, decider: Decider, work: LocalWork<Db, T>): Promise<T> {
+export async function commitLocally<Db, T>(
+  local: Local<Db>,
+  decider: Decider,
+  work: LocalWork<Db, T>,
+  signal?: AbortSignal,
+): Promise<T> {
   const dialect = await dialectOf(local);
-  const perform = (db: Db): Promise<Performed<T>> => {
-    const tx = new LocalTransaction(local, db, dialect);
+  const perform = (db: Db, giveUp: GiveUp | undefined): Promise<Performed<T>> => {
+    const tx = new LocalTransaction(local, db, dialect, giveUp);
     return tx.use(async (handle) => {
       await tx.records?.begin();
-      const value = await tx.call(() => work(handle, tx.additions.operations));
+      const value = await tx.call(() => work(handle, tx.additions.operations), new Deadline(Infinity, signal));
       await tx.flush();
       const operations = await tx.additions.close();
       if (!decider.isNeeded(operations)) return { value, isMarked: false };
       if (dialect === "postgres") for (const check of constraintChecks(decider.isTest)) await tx.query(check);
-      const { transaction, mark } = await decider.submit(operations);
-      if (tx.additions.hasCallbacks) await runCallbacks(tx, transaction, handle);
-      if (mark) await tx.execute(mark);
+      const ready = await decider.submit(operations);
+      if (tx.additions.hasCallbacks) await runCallbacks(tx, local.service, ready, handle);
+      if (ready.mark) await tx.execute(ready.mark);
       return { value, isMarked: true };
     });
   };
@@ -118,9 +129,14 @@ export async function dialectOf<Db>({ tracking }: Local<Db>): Promise<Dialect | 
 }
 
 /** Fails if a callback undoes earlier work. Without a savepoint, the mark still notices an ended transaction. */
-async function runCallbacks<Db>(tx: LocalTransaction<Db>, transaction: Transaction, handle: Db): Promise<void> {
+async function runCallbacks<Db>(tx: LocalTransaction<Db>, service: string, ready: Ready, handle: Db): Promise<void> {
+  const { transaction, allowedMs } = ready;
+  const message =
+    `beforeCommit took more than ${allowedMs} ms, so nothing has committed: ` +
+    "shorten the callback, or raise the idle timeout (idleTimeoutMs) and timeoutMs";
+  const tooSlow = (): Aborted => new Aborted(transaction.id, { reason: "IDLE_TIMEOUT", message, service });
   const hasSavepoint = await tx.setSavepoint("assent_submitted");
-  await tx.call(() => tx.additions.runCallbacks(transaction, handle, () => tx.flush()));
+  await tx.call(() => tx.additions.runCallbacks(transaction, handle, () => tx.flush()), new Deadline(allowedMs), tooSlow);
   if (!hasSavepoint) return;
   const mistake = "beforeCommit has undone earlier work, or ignored an SQL error, so the transaction is rolled back";
   await tx.releaseSavepoint("assent_submitted", mistake);

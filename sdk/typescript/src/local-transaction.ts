@@ -1,6 +1,9 @@
 // An open local transaction, in which the application's code and the SDK's statements take turns.
 import { Additions } from "./additions.js";
+import { type Deadline, ignore } from "./deadline.js";
+import { destroy, type DriverConnection, isConnection } from "./driver.js";
 import { UsageError } from "./errors.js";
+import { connectionOf, Handles } from "./handles.js";
 import type { Dialect, Local } from "./local.js";
 import { inside } from "./nesting.js";
 import { hasCode, MysqlRecords, PostgresRecords, type Records } from "./records.js";
@@ -10,6 +13,11 @@ import { type Followed, followSavepoints } from "./savepoints.js";
 const CANNOT_PREPARE = "1295";
 /** No such savepoint, no transaction and a failed transaction on PostgreSQL. No such savepoint on MySQL. */
 const LACKS_SAVEPOINT = ["3B001", "25P01", "25P02", "1305"];
+/** How long code that can no longer commit may take to end by itself, which saves its connection. */
+const GRACE_MS = 1000;
+
+/** Ends the call without waiting for its local transaction, which has no mark and will never commit. */
+export type GiveUp = (error: unknown) => void;
 
 /**
  * Returns PostgreSQL's statements for the checks that would otherwise take their locks at COMMIT. In a test, they leave
@@ -26,9 +34,14 @@ export class LocalTransaction<Db> {
   readonly records: Records | undefined;
   readonly #local: Local<Db>;
   readonly #db: Db;
+  readonly #handles = new Handles();
+  readonly #giveUp: GiveUp | undefined;
   #followed: Followed<Db> | undefined;
+  #connection: DriverConnection | undefined;
 
-  constructor(local: Local<Db>, db: Db, dialect: Dialect | undefined) {
+  /** Without `giveUp`, the application's code has no time limit. */
+  constructor(local: Local<Db>, db: Db, dialect: Dialect | undefined, giveUp: GiveUp | undefined) {
+    this.#giveUp = giveUp;
     this.#local = local;
     this.#db = db;
     const query = (statement: string): PromiseLike<object[]> => this.query(statement);
@@ -39,22 +52,53 @@ export class LocalTransaction<Db> {
 
   /** Calls `steps` with the application's handle. Once this has ended, the transaction is ready for its COMMIT or ROLLBACK. */
   async use<T>(steps: (handle: Db) => Promise<T>): Promise<T> {
-    this.#followed = await followSavepoints(this.#local, this.#db, this.additions, this.records);
+    this.#followed = await followSavepoints(this.#local, this.#db, this.additions, this.records, this.#handles);
     const { handle, cancelNested, unwatch } = this.#followed;
     try {
-      return await steps(handle);
+      const connection = this.#followed.connection ?? (await connectionOf(this.#db));
+      if (isConnection(connection)) this.#connection = connection;
+      const value = await steps(handle);
+      this.#handles.close("commit");
+      return value;
     } catch (error) {
       await this.additions.abandon();
       await cancelNested?.();
       throw error;
     } finally {
+      this.#handles.close("rollback");
       unwatch?.();
     }
   }
 
-  /** Calls the application's code. */
-  call<T>(code: () => T | PromiseLike<T>): Promise<T> {
-    return inside(`on ${this.#local.service}`, () => this.additions.around(code));
+  /**
+   * Calls the application's code. Nothing can commit once `limit` has passed or the connection is lost. If the code still runs
+   * a moment later, this destroys the connection, and throws the signal's reason, the result of `tooSlow` or the driver's error.
+   */
+  async call<T>(code: () => T | PromiseLike<T>, limit: Deadline, tooSlow?: () => Error): Promise<T> {
+    const run = (): Promise<T> => inside(`on ${this.#local.service}`, () => this.additions.around(code));
+    if (!this.#giveUp) return run();
+    let grace: NodeJS.Timeout | undefined;
+    let stop!: (error: unknown) => void;
+    const stopped = new Promise<{ error: unknown }>((resolve) => {
+      stop = (error) => (grace ??= setTimeout(resolve, GRACE_MS, { error }));
+    });
+    const unwatch = limit.watch(Infinity, () => {
+      const error: unknown = limit.signal?.reason ?? tooSlow?.();
+      if (error !== undefined) stop(error);
+    });
+    this.#connection?.on("error", stop);
+    const ended = await Promise.race([run().then((value) => ({ value })), stopped]).finally(() => {
+      unwatch();
+      clearTimeout(grace);
+      this.#connection?.off("error", stop);
+    });
+    if ("value" in ended) return ended.value;
+    this.#handles.close("rollback");
+    // After Knex's trx.rollback(), the connection may serve another transaction.
+    const isReleased = this.#connection && (this.#db as { isCompleted?(): boolean }).isCompleted?.();
+    if (this.#connection && !isReleased) await destroy(this.#connection).catch(ignore);
+    this.#giveUp(ended.error);
+    throw ended.error;
   }
 
   async flush(): Promise<void> {

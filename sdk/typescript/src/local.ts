@@ -2,6 +2,7 @@
 import type { Additions } from "./additions.js";
 import { causes } from "./database.js";
 import { ignore } from "./deadline.js";
+import { survivePoolErrors } from "./driver.js";
 import { messageOf, UsageError } from "./errors.js";
 import { hasCode } from "./records.js";
 
@@ -84,6 +85,7 @@ interface PgPool<Client> {
 /** Runs transactions on a node-postgres pool. The handle is one of its clients. */
 export function localPg<Client extends PgClient>(service: string, pool: PgPool<Client>): Local<Client> {
   if (typeof pool?.totalCount !== "number") throw new UsageError("localPg needs a service name and a pg.Pool");
+  survivePoolErrors(pool);
   async function transaction(work: (db: Client) => Promise<void>): Promise<void> {
     const client = await pool.connect();
     let broken = false;
@@ -135,6 +137,7 @@ export function localDrizzle<Db extends { execute(statement: string): PromiseLik
     throw new UsageError("localDrizzle needs a service name and the database itself: a nested transaction cannot decide");
   const isSingleConnection = ["connectionParameters", "beginTransaction"].some((member) => member in (db.$client ?? {})); // pg, mysql2
   if (isSingleConnection) throw new UsageError("localDrizzle needs a pool, or concurrent calls would commit each other's work");
+  survivePoolErrors(db.$client);
   const isMysql = (db as unknown as DrizzleParts).dialect?.escapeName("a") === "`a`";
   return {
     service,

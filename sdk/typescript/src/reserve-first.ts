@@ -9,7 +9,7 @@ import { Aborted, Rejected, UsageError } from "./errors.js";
 import { isObject, parse, stringify } from "./json.js";
 import { isLocal, isPoolTimeout, type Local, PRISMA_TIMEOUT, timeLimits } from "./local.js";
 import { decide, type Decider, type Perform, type Performed, type Ready } from "./local-commit.js";
-import { constraintChecks, LocalTransaction } from "./local-transaction.js";
+import { constraintChecks, type GiveUp, LocalTransaction } from "./local-transaction.js";
 import { assertOutside } from "./nesting.js";
 import { ENDED, hasCode } from "./records.js";
 import type { Slots } from "./slots.js";
@@ -20,6 +20,8 @@ import type { Operation, Transaction } from "./transaction.js";
  * overloaded pool would give every connection to a call that is about to expire.
  */
 const CONNECTION_SHARE = 3 / 4;
+/** The share of its deadline in which a call may submit. A later submission would often run its actions only to undo them. */
+export const SUBMISSION_SHARE = 3 / 4;
 
 /** A local setting ends with its transaction. Unlike a savepoint, it allows a later SET TRANSACTION. */
 const NOTE_BEGUN = "SET LOCAL assent.begun = 'on'";
@@ -87,7 +89,7 @@ export class ReserveFirst<Db, T> {
     this.#deadline.signal?.throwIfAborted();
     if (operations.length === 0)
       throw new UsageError("reserveFirst has no operations to reserve: use commit, or an ordinary transaction");
-    const slot = await this.#slots.take(this.#deadline);
+    const slot = await this.#slots.take(this.#deadline.share(SUBMISSION_SHARE));
     if (!slot) throw this.#deadline.signal?.reason ?? this.#noSlot();
     const reserveAndTransact = async (perform: Perform<Db>): Promise<void> => {
       try {
@@ -101,7 +103,7 @@ export class ReserveFirst<Db, T> {
         slot.free();
       }
     };
-    return decide(this.#decider, reserveAndTransact, (db: Db) => this.#perform(db));
+    return decide(this.#decider, reserveAndTransact, (db: Db, giveUp) => this.#perform(db, giveUp));
   }
 
   /** Runs the local transaction, unless its connection is late. The pools cannot cancel a wait, so a late one rolls back at once. */
@@ -142,10 +144,10 @@ export class ReserveFirst<Db, T> {
     });
   }
 
-  #perform(db: Db): Promise<Performed<T>> {
+  #perform(db: Db, giveUp: GiveUp | undefined): Promise<Performed<T>> {
     const { local, work } = this.#call;
     const { transaction, dialect } = this.#ready;
-    const tx = new LocalTransaction(local, db, dialect);
+    const tx = new LocalTransaction(local, db, dialect, giveUp);
     return tx.use(async (handle) => {
       const mark = await this.#guard(tx);
       const workAndFlush = async (): Promise<T> => {
@@ -155,7 +157,12 @@ export class ReserveFirst<Db, T> {
       };
       let value: T;
       try {
-        value = await tx.call(() => tx.additions.runReserved(workAndFlush));
+        const limit = new Deadline(this.#check.remainingMs, this.#deadline.signal);
+        value = await tx.call(
+          () => tx.additions.runReserved(workAndFlush),
+          limit,
+          () => this.#tooSlow(undefined),
+        );
       } catch (error) {
         throw this.#check.passed && hasCode(error, PRISMA_TIMEOUT) ? this.#tooSlow(error) : error;
       }
@@ -202,7 +209,7 @@ export class ReserveFirst<Db, T> {
   #noSlot(): Rejected {
     const message =
       `nothing was submitted, because too many other calls (reserveFirstLimit is ${this.#slots.limit}) ` +
-      `still lacked a connection to ${this.#call.local.service} at the call's deadline`;
+      `still lacked a connection to ${this.#call.local.service} when a quarter of the call's time was left`;
     const hint = "send fewer calls, or find out what holds the pool's connections";
     return new Rejected("OVERLOADED", message, { cause: "reserve_first_limit", hint });
   }

@@ -1,5 +1,6 @@
 // Connects an ORM's handle to the additions of its local transaction, so that they follow its savepoints.
 import type { Additions } from "./additions.js";
+import { connectionOf, type Handles, isTypeorm } from "./handles.js";
 import { isObject } from "./json.js";
 import type { Local } from "./local.js";
 import { NestedCalls } from "./nested-calls.js";
@@ -9,6 +10,8 @@ import { type Method, Statements } from "./statements.js";
 export interface Followed<Db> {
   /** The handle for the application. */
   handle: Db;
+  /** The driver's connection, if its statements are watched. */
+  connection?: unknown;
   /** Rolls back the nested transactions that are still open. Call it before the outermost one rolls back. */
   cancelNested?(): Promise<void>;
   /** Call it before the connection is released. */
@@ -25,10 +28,13 @@ export async function followSavepoints<Db>(
   db: Db,
   additions: Additions<Db>,
   records: Records | undefined,
+  handles: Handles,
 ): Promise<Followed<Db>> {
-  if (!records) return { handle: method ? countAdditions(db, method, additions) : db };
+  const lent = handles.lend(db);
+  if (!records) return { handle: method ? countAdditions(lent, method, additions) : lent };
   const statements = new Statements(additions.nested, records);
-  const connection = (await tracking?.attach?.(db, additions)) as { query: Method } | undefined;
+  const connection = (await (isTypeorm(db) ? connectionOf(db) : tracking?.attach?.(db, additions))) as
+    { query: Method } | undefined;
   const unwatch = typeof connection?.query === "function" ? statements.watchConnection(connection) : undefined;
   const calls = new NestedCalls();
   let savepoints = 0;
@@ -44,7 +50,7 @@ export async function followSavepoints<Db>(
     const start = async (inner: Db): Promise<unknown> => {
       if (!unwatch) records.noteSavepoint(savepoint, false);
       try {
-        return await call.unlessCanceled(() => nested.run(() => work(follow(inner))));
+        return await call.unlessCanceled(() => nested.run(() => work(follow(handles.lend(inner)))));
       } catch (error) {
         additions.undo(nested);
         await calls.cancelInside(nested);
@@ -83,7 +89,13 @@ export async function followSavepoints<Db>(
     });
   }
   const takesScripts = isObject(connection) && "connectionParameters" in connection && !("native" in connection);
-  return { handle: method ? follow(db) : db, cancelNested: () => calls.cancelInside(undefined), unwatch, takesScripts };
+  return {
+    handle: method ? follow(lent) : lent,
+    connection,
+    cancelNested: () => calls.cancelInside(undefined),
+    unwatch,
+    takesScripts,
+  };
 }
 
 /** Prisma would run a batch in a new transaction, which commits by itself. */

@@ -43,7 +43,6 @@ export class Submission implements Decider {
   readonly #api: Api;
   readonly #ids: Ids;
   readonly #request: LocalRequest;
-  #scope: Scope | undefined;
   /** Set once the coordinator may know the submission. */
   #sent: { id: string; scope: Scope; response?: Transaction } | undefined;
 
@@ -53,9 +52,8 @@ export class Submission implements Decider {
     this.#request = request;
   }
 
-  /** Its first use starts the deadline. */
-  get scope(): Scope {
-    return (this.#scope ??= this.#request.newScope());
+  get hasResponse(): boolean {
+    return this.#sent?.response !== undefined;
   }
 
   isNeeded(operations: Operation[]): boolean {
@@ -65,7 +63,7 @@ export class Submission implements Decider {
   }
 
   async submit(operations: Operation[]): Promise<Ready> {
-    const { scope } = this;
+    const scope = this.#request.newScope();
     return this.#ids.use(this.#request.fields.idempotency_key, undefined, async (id) => {
       const response = await this.#send(scope, id, operations);
       this.#sent = { id, scope, response };
@@ -102,10 +100,10 @@ export class Submission implements Decider {
   }
 
   /** Returns whether the submission lost a conflict, once its actions are undone. */
-  async mayRetry(): Promise<boolean> {
+  async mayRetry(withinMs?: number): Promise<boolean> {
     if (!this.#sent?.response?.abort?.retry) return false;
     const { id, scope, response } = this.#sent;
-    return new Attempt(this.#api, scope, id).undone(response);
+    return new Attempt(this.#api, scope, id).undone(response, withinMs);
   }
 
   /** Spares the other services the wait for the idle timeout. */

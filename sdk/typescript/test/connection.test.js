@@ -66,7 +66,7 @@ test("TLS verifies the node, and presents the client's certificate", async (t) =
   server.on("tlsClientError", () => failed.abort());
   await assert.rejects(new Assent({ endpoints, certFile, keyFile }).get(newId(), { signal: failed.signal }), {
     name: "Rejected",
-    reason: "UNREACHABLE",
+    reason: "CANCELED",
   });
 });
 
@@ -98,7 +98,7 @@ test("a submission that was never sent is rejected, not unknown", async (t) => {
   const assent = new Assent({ endpoints: node.url });
   await assert.rejects(assent.submit([{ service: "bank", payload: 1 }], { signal: AbortSignal.abort() }), {
     name: "Rejected",
-    reason: "UNREACHABLE",
+    reason: "CANCELED",
   });
   assert.equal(node.headers, undefined);
 });

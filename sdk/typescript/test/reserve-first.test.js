@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { after, before, describe, test } from "node:test";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import {
   Assent,
   currentOperations,
@@ -25,15 +26,19 @@ import { drizzle } from "drizzle-orm/node-postgres";
 import Knex from "knex";
 import { createConnection, createPool } from "mysql2/promise";
 import { Pool } from "pg";
+import { DataSource } from "typeorm";
 import { z } from "zod";
 import { PrismaClient as MysqlClient } from "./prisma/dist/generated/mysql/client.js";
 import { PrismaClient } from "./prisma/dist/generated/prisma/client.js";
-import { charge, insert, NEST, perform, scenariosFor, Undo, undo } from "./scenarios.js";
+import { charge, insert, localTypeorm, NEST, perform, scenariosFor, Undo, undo } from "./scenarios.js";
 import { createDatabase, gate, listen, serverUrl, until } from "./support.js";
 
 const LONG = { timeoutMs: 240_000, idleTimeoutMs: 240_000 };
 const TABLE = "CREATE TABLE line (n int PRIMARY KEY)";
-const ADAPTERS = { postgres: ["pg", "Drizzle", "Prisma", "Knex", "hand-written"], mysql: ["Drizzle", "Prisma", "Knex"] };
+const ADAPTERS = {
+  postgres: ["pg", "Drizzle", "Prisma", "Knex", "TypeORM", "hand-written"],
+  mysql: ["Drizzle", "Prisma", "Knex", "TypeORM"],
+};
 const EACH = Object.entries(ADAPTERS).flatMap(([engine, orms]) => orms.map((orm) => [engine, orm]));
 /** By engine, which is also the name of its agent. */
 const servers = {};
@@ -86,12 +91,14 @@ before(async () => {
     Drizzle: localDrizzle("postgres", drizzle(shop.pool)),
     Prisma: localPrisma("postgres", new PrismaClient({ adapter: new PrismaPg(shop.pool) })),
     Knex: localKnex("postgres", knex),
+    TypeORM: await openTypeorm("postgres"),
     "hand-written": { service: "postgres", transaction: (work) => knex.transaction(work), execute: (trx, sql) => trx.raw(sql) },
   };
   locals.mysql = {
     Drizzle: localDrizzle("mysql", drizzleMysql(mysql)),
     Prisma: localPrisma("mysql", openMysqlPrisma("")),
     Knex: localKnex("mysql", openKnex("mysql")),
+    TypeORM: await openTypeorm("mysql"),
   };
 });
 
@@ -103,6 +110,12 @@ function openKnex(engine, config) {
   const knex = Knex({ client: engine === "mysql" ? "mysql2" : "pg", connection: servers[engine].dsn, ...config });
   cleanups.push(() => knex.destroy());
   return knex;
+}
+
+async function openTypeorm(engine) {
+  const source = await new DataSource({ type: engine, url: servers[engine].dsn }).initialize();
+  cleanups.push(() => source.destroy());
+  return localTypeorm(engine, source);
 }
 
 function openMysqlPrisma(parameters) {
@@ -169,6 +182,32 @@ for (const [engine, orm] of EACH) {
       assert.deepEqual(await order(locals[engine][orm], { id, work }), [`charge/${id}`, undefined]);
     });
 
+    test("a task that outlives a failed function stores nothing, also during the ROLLBACK", async () => {
+      const local = locals[engine][orm];
+      for (const call of [(work) => order(local, { work }), (work) => assent.commit(local, work)]) {
+        await servers[engine].query("DELETE FROM line");
+        const writes = [];
+        let handle, task;
+        async function keepWriting() {
+          for (let n = 0; n < 20; n++) await nextTurn(writes.push(Promise.allSettled([write(local)(handle)])));
+        }
+        await assert.rejects(
+          call((db) => ((handle = db), Promise.all([undo(), (task = keepWriting())]))),
+          Undo,
+        );
+        await task;
+        await Promise.all(writes);
+        await assert.rejects(async () => write(local)(handle));
+        assert.deepEqual(await servers[engine].query("SELECT n FROM line"), []);
+      }
+    });
+
+    test("a handle is dead after the COMMIT", async () => {
+      const local = locals[engine][orm];
+      const { db: handle } = await order(local, { work: (db) => write(local)(db).then(() => ({ db })) });
+      await assert.rejects(async () => write(local)(handle));
+    });
+
     test("a function that outlasts the idle timeout commits nothing", async () => {
       const local = locals[engine][orm];
       const work = async (db, { id }) => {
@@ -183,6 +222,61 @@ for (const [engine, orm] of EACH) {
     });
   });
 }
+
+void describe("a function that hangs", { concurrency: true, timeout: 120_000 }, () => {
+  const BRIEF = { ...LONG, idleTimeoutMs: 300 };
+  const inCallback = (work) => (_, operations) => {
+    operations.push(...payment("hung"));
+    operations.beforeCommit((_transaction, db) => work(db));
+  };
+
+  /** `call` gets a function that writes and then hangs, and a signal that fires after that write. */
+  async function assertEnds(local, call, expected, hang = gate) {
+    const statement = insert(++lastRow);
+    const caller = new AbortController();
+    const work = (db) => local.execute(db, statement).then(() => (caller.abort(new Undo()), hang(db)));
+    let ended;
+    // On a busy machine, the time may pass before the write.
+    await until(() => (ended = call(work, caller.signal)).catch(() => caller.signal.aborted));
+    await assert.rejects(ended, expected);
+    await local.transaction((db) => local.execute(db, statement)); // the row is neither locked nor stored
+  }
+
+  for (const [engine, orm] of EACH) {
+    test(`ends at the idle timeout with ${orm} on ${engine}`, () =>
+      assertEnds(locals[engine][orm], (work) => order(locals[engine][orm], { ...BRIEF, work }), /IDLE_TIMEOUT/));
+  }
+
+  for (const [name, call, expected] of [
+    ["a canceled reserveFirst", (local, work, signal) => order(local, { work, signal }), Undo],
+    ["a canceled commit", (local, work, signal) => assent.commit(local, { signal }, work), Undo],
+    ["beforeCommit", (local, work) => assent.commit(local, BRIEF, inCallback(work)), /IDLE_TIMEOUT/],
+  ]) {
+    test(`loses its running statement and its connection in ${name}`, async () => {
+      const pool = await openPool();
+      const local = localDrizzle("postgres", drizzle(pool));
+      const session = async () => (await pool.query("SELECT pg_backend_pid() AS pid")).rows[0].pid;
+      const first = await session();
+      await assertEnds(
+        local,
+        (work, signal) => call(local, work, signal),
+        expected,
+        (db) => db.execute("SELECT pg_sleep(600)"),
+      );
+      assert.notEqual(await session(), first);
+    });
+  }
+
+  test("ends when the server closes its connection, and the process survives", async () => {
+    const pool = await openPool();
+    const local = localDrizzle("postgres", drizzle(pool));
+    const idle = (db) => db.execute("SET idle_in_transaction_session_timeout = 1").then(gate);
+    await assertEnds(local, (work) => assent.commit(local, work), /idle-in-transaction/, idle);
+    const { rows } = await pool.query("SELECT pg_backend_pid() AS pid");
+    await servers.postgres.query(`SELECT pg_terminate_backend(${rows[0].pid})`);
+    await until(() => pool.totalCount === 0);
+  });
+});
 
 for (const orm of ADAPTERS.mysql) {
   test(`a deadlock that a function of ${orm} ignores on MariaDB pays nothing`, async (t) => {

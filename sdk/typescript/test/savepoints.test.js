@@ -9,22 +9,21 @@ import { drizzle as drizzleMysql } from "drizzle-orm/mysql2";
 import { drizzle } from "drizzle-orm/node-postgres";
 import Knex from "knex";
 import { createPool } from "mysql2/promise";
+import { DataSource } from "typeorm";
 import { PrismaClient as MysqlClient } from "./prisma/dist/generated/mysql/client.js";
 import { PrismaClient } from "./prisma/dist/generated/prisma/client.js";
-import { add, charge, expectUndo, insert, NEST, perform, scenariosFor, Undo, undo } from "./scenarios.js";
+import { add, charge, expectUndo, insert, localTypeorm, NEST, perform, scenariosFor, Undo, undo } from "./scenarios.js";
 import { createDatabase, serverUrl } from "./support.js";
 
 const PROGRAMS = Number(process.env.ASSENT_TEST_PROGRAMS ?? 30);
 const TABLE = "CREATE TABLE line (n int PRIMARY KEY)";
 const PATIENT = { maxWait: 240_000, timeout: 240_000 };
-const ignore = () => {};
 const locals = {};
 const servers = {};
 const cleanups = [];
 
 before(async () => {
   const postgres = await createDatabase(TABLE);
-  postgres.pool.on("acquire", (client) => client.off("error", ignore).on("error", ignore)); // Drizzle has no listener
   servers.PostgreSQL = async (statement) => (await postgres.pool.query(statement)).rows;
   const url = serverUrl("ASSENT_TEST_MARIADB_DSN");
   const mysql = createPool(url);
@@ -35,11 +34,15 @@ before(async () => {
   const knex = Knex({ client: "pg", connection: postgres.dsn });
   const knexMysql = Knex({ client: "mysql2", connection: url });
   const prismaMysql = new MysqlClient({ adapter: new PrismaMariaDb(url) });
+  const typeorm = await new DataSource({ type: "postgres", url: postgres.dsn }).initialize();
+  const typeormMysql = await new DataSource({ type: "mysql", url }).initialize();
+  cleanups.push(typeorm.destroy.bind(typeorm), typeormMysql.destroy.bind(typeormMysql));
   locals.PostgreSQL = {
     pg: localPg("shop-db", postgres.pool),
     Drizzle: localDrizzle("shop-db", drizzle(postgres.pool)),
     Prisma: localPrisma("shop-db", new PrismaClient({ adapter: new PrismaPg(postgres.pool) }), PATIENT),
     Knex: localKnex("shop-db", knex),
+    TypeORM: localTypeorm("shop-db", typeorm),
     "a hand-written adapter": {
       service: "shop-db",
       nestedMethod: "transaction",
@@ -51,6 +54,7 @@ before(async () => {
     Drizzle: localDrizzle("shop-db", drizzleMysql(mysql)),
     Prisma: localPrisma("shop-db", prismaMysql, PATIENT),
     Knex: localKnex("shop-db", knexMysql),
+    TypeORM: localTypeorm("shop-db", typeormMysql),
   };
   cleanups.push(knex.destroy.bind(knex), knexMysql.destroy.bind(knexMysql), postgres.drop);
   cleanups.push(prismaMysql.$disconnect.bind(prismaMysql), mysql.end.bind(mysql));
@@ -142,7 +146,10 @@ function generate(seed, orm, local, isConcurrent) {
   return block(isConcurrent ? 2 : 3);
 }
 
-const ADAPTERS = { PostgreSQL: ["pg", "Drizzle", "Prisma", "Knex"], MariaDB: ["Drizzle", "Prisma", "Knex"] };
+const ADAPTERS = {
+  PostgreSQL: ["pg", "Drizzle", "Prisma", "Knex", "TypeORM"],
+  MariaDB: ["Drizzle", "Prisma", "Knex", "TypeORM"],
+};
 
 for (const [server, orm] of Object.entries(ADAPTERS).flatMap(([name, orms]) => orms.map((one) => [name, one]))) {
   void describe(`${orm} on ${server}`, () => {

@@ -4,7 +4,16 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { currentOperations } from "@assent-tx/sdk";
 
 /** Each ORM's method for a nested transaction. */
-export const NEST = { Drizzle: "transaction", Prisma: "$transaction", Knex: "transaction" };
+export const NEST = { Drizzle: "transaction", Prisma: "$transaction", Knex: "transaction", TypeORM: "transaction" };
+
+/** The guide's adapter. */
+export const localTypeorm = (service, source) => ({
+  service,
+  transaction: (work) => source.transaction(work),
+  execute: (manager, statement) => manager.query(statement),
+  nestedMethod: "transaction",
+  tracking: { dialect: () => source.options.type, query: (manager, statement) => manager.query(statement) },
+});
 
 /** Returns the numbers from the first bound to the last. */
 function numbers(bounds) {

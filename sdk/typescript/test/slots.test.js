@@ -43,6 +43,7 @@ async function start(t, options) {
   async function submit({ id, operations: [{ service, payload }] }) {
     node.peak = Math.max(node.peak, node.submitted.push(payload) - node.begun);
     if (service === "hung") await node.recovered;
+    if (service === "held") return node.conflict({ id, state: "aborted", abort: { reason: "LOCK_TIMEOUT", retry: true } });
     return service === "closed"
       ? { id, state: "aborted" }
       : { id, state: "preparing", idle_timeout: "10m0s", ...node.times, mark: { sql: "SELECT 1" } };
@@ -247,4 +248,48 @@ test("a call that returns early does not wait for the commit request", async (t)
   node.assent.close();
   node.checked.open();
   await node.assent.drain();
+});
+
+test("a call stops waiting for a slot when a quarter of its deadline is left", async (t) => {
+  const node = await start(t, { reserveFirstLimit: 1 });
+  const first = node.order("first");
+  await until(() => node.waiting === 1);
+  const late = assert.rejects(node.order("late", { timeoutMs: 10_000 }), { reason: "OVERLOADED" });
+  const inTime = node.order("in time", { timeoutMs: 11_000 });
+  node.advance(15_000); // of 20 and 21 seconds
+  node.pool.open();
+  await Promise.all([first, late, inTime]);
+  assert.deepEqual(node.submitted, ["first", "in time"]);
+});
+
+for (const [name, waits] of Object.entries({
+  "begins no retry in its last quarter": [8000, 8000],
+  "ends a retry": [8000, 12_000],
+})) {
+  test(`the one deadline of a call ${name}, and the conflict is reported`, async (t) => {
+    const node = await start(t);
+    t.mock.timers.reset(); // only the clock is scripted
+    let now = 0;
+    performance.now.mock.mockImplementation(() => now);
+    node.conflict = (aborted) => {
+      now += waits[node.submitted.length - 1] ?? 0;
+      return now === 20_000 && node.submitted.length === 2 ? { id: aborted.id, state: "preparing" } : aborted;
+    };
+    await assert.rejects(node.order(1, { service: "held", timeoutMs: 10_000 }), { reason: "LOCK_TIMEOUT" });
+    assert.equal(node.submitted.length, 2);
+  });
+}
+
+test("canceled calls say so, and do not add up to an outage", async (t) => {
+  const node = await start(t, { failFast: true });
+  node.pool.open();
+  for (const n of numbers(7)) {
+    const caller = new AbortController();
+    const canceled = assert.rejects(node.order(n, { service: "hung", signal: caller.signal }), { reason: "CANCELED" });
+    await Promise.race([until(() => node.submitted.includes(n)), canceled]);
+    node.advance(1000);
+    caller.abort();
+    await canceled;
+  }
+  assert.equal(await node.order("healthy"), "healthy");
 });
