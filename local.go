@@ -1,6 +1,7 @@
 package assent
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -48,6 +49,8 @@ type LocalTx struct {
 	savepoint bool
 	// ownExec is a built-in adapter's original Exec. A program that wraps Exec may expect to see only the mark.
 	ownExec func(ctx context.Context, statement string) error
+	// interrupt ends a built-in adapter's transaction while another goroutine may be using it.
+	interrupt func()
 }
 
 // Local adapts a transaction of database/sql, or of a library on top of it.
@@ -62,8 +65,9 @@ func Local(service string, tx *sql.Tx, locks ...Lock) LocalTx {
 			err = tx.QueryRowContext(ctx, statement).Scan(&value)
 			return value, err
 		},
-		Commit:   func(context.Context) error { return tx.Commit() },
-		Rollback: func(context.Context) error { return tx.Rollback() },
+		Commit:    func(context.Context) error { return tx.Commit() },
+		Rollback:  func(context.Context) error { return tx.Rollback() },
+		interrupt: func() { _ = tx.Rollback() }, // it may have ended already
 	}
 }
 
@@ -84,6 +88,7 @@ func LocalPgx[Tag any](service string, tx pgxTx[Tag], locks ...Lock) LocalTx {
 		Service: service, Locks: locks, Exec: exec, ownExec: exec, Commit: tx.Commit, Rollback: tx.Rollback, Query: pgxQuery(tx),
 		// pgx has no method that reports this. An undetected savepoint is safe, but Commit waits until its context ends.
 		savepoint: fmt.Sprintf("%T", tx) == "*pgx.dbSimulatedNestedTx",
+		interrupt: func() { closePgxSocket(tx) },
 	}
 }
 
@@ -194,6 +199,10 @@ type localCall struct {
 	id         string
 	undecided  bool          // the coordinator may be waiting for this call
 	abort      *AbortedError // set if the call has run out of time, which says more than the coordinator's reason
+
+	readyAt     time.Time     // when the mark arrived
+	allowed     time.Duration // from then until the coordinator runs the check by itself
+	cancelBegin func()        // ends the context of LocalWork.Begin, if the call has one
 }
 
 type decidedBy struct {
@@ -225,7 +234,7 @@ func (l *localCall) mark(ctx context.Context) (*Transaction, error) {
 	if !l.undecided {
 		return t, t.err()
 	}
-	if err := l.beforeCommit(ctx, *t); err != nil {
+	if err := l.beforeCommit(ctx, got); err != nil {
 		return nil, err
 	}
 	if err := l.local.Exec(ctx, got.Mark.SQL); err != nil {
@@ -295,14 +304,14 @@ func (l *localCall) checkConstraints(ctx context.Context) error {
 
 // beforeCommit calls LocalTx.BeforeCommit. A savepoint detects a callback that has undone earlier work, because such a
 // rollback also removes the savepoint.
-func (l *localCall) beforeCommit(ctx context.Context, prepared Transaction) error {
+func (l *localCall) beforeCommit(ctx context.Context, got *submitted) error {
 	if l.local.BeforeCommit == nil {
 		return nil
 	}
 	if err := l.local.Exec(ctx, setSubmitted); err != nil {
 		return fmt.Errorf("set a savepoint for BeforeCommit: %w", err)
 	}
-	if err := l.callBeforeCommit(ctx, prepared); err != nil {
+	if err := l.callBeforeCommit(ctx, got); err != nil {
 		return fmt.Errorf("BeforeCommit: %w", err)
 	}
 	if err := l.local.Exec(ctx, releaseSubmitted); err != nil {
@@ -312,10 +321,21 @@ func (l *localCall) beforeCommit(ctx context.Context, prepared Transaction) erro
 }
 
 // callBeforeCommit also fails if the callback has ignored the error of an Add.
-func (l *localCall) callBeforeCommit(ctx context.Context, prepared Transaction) error {
+func (l *localCall) callBeforeCommit(ctx context.Context, got *submitted) error {
 	ctx, done := l.added.enter(ctx)
 	defer done()
-	if err := l.local.BeforeCommit(ctx, &prepared); err != nil {
+	var expiry time.Time
+	if _, known := markDialect(got.Mark.SQL); known { // a Recorder's mark never expires
+		expiry = l.readyAt.Add(l.allowed)
+	}
+	prepared := got.Transaction
+	stopped, err := l.callUntil(ctx, expiry, func(ctx context.Context) error { return l.local.BeforeCommit(ctx, &prepared) })
+	switch {
+	case stopped && !expiry.IsZero() && time.Since(expiry) >= stopGrace:
+		return l.tooSlow(cmp.Or(err, errStopped))
+	case stopped:
+		return errors.Join(ctx.Err(), err)
+	case err != nil:
 		return err
 	}
 	return l.added.close()
@@ -333,9 +353,7 @@ func (l *localCall) submit(ctx context.Context) (*submitted, error) {
 	got, arrived, err := l.send(ctx, body, keys)
 	if err == nil {
 		l.undecided = !got.Committed() && !got.Aborted()
-		if l.undecided && got.Mark.SQL == "" {
-			return nil, fmt.Errorf("the coordinator issued no mark: %s", got.waits())
-		}
+		l.readyAt, l.allowed = time.Now(), got.timeForMark(l.local.IdleTimeout)
 		return got, nil
 	}
 	if l.submission.ID == "" && l.c.clock.learn(l.id, err) {
@@ -351,14 +369,31 @@ func (l *localCall) submit(ctx context.Context) (*submitted, error) {
 // send also reports whether a submission that has failed may have arrived.
 func (l *localCall) send(ctx context.Context, body *submitBody, keys []home.Key) (got *submitted, arrived bool, err error) {
 	if !l.c.failFast {
-		got, err = l.c.submit(ctx, newTransaction, body, keys)
-		return got, err != nil && errors.As(unknown(l.id, err, nil), new(*UnknownOutcomeError)), err
+		return l.awaitMark(ctx, body, keys)
 	}
 	fast := &fastSubmission{c: l.c}
 	if got, err = fast.send(ctx, body); err == nil {
 		got, err = l.c.acceptResponse(body, keys, got)
 	}
 	return got, fast.arrived, err
+}
+
+// awaitMark is send for a client that does not fail fast. A node holds a request only for a limited time, and may then
+// respond while the transaction still waits for a key.
+func (l *localCall) awaitMark(ctx context.Context, body *submitBody, keys []home.Key) (got *submitted, arrived bool, err error) {
+	got, err = l.c.submit(ctx, newTransaction, body, keys)
+	if err != nil {
+		return nil, errors.As(unknown(l.id, err, nil), new(*UnknownOutcomeError)), err
+	}
+	for pause := retries.First; got.Mark.SQL == "" && !got.Committed() && !got.Aborted(); pause = retries.Next(pause) {
+		if !sleep(ctx, pause) {
+			return nil, true, fmt.Errorf("%w; last: %s", ended(ctx), got.waits())
+		}
+		if got, err = l.c.submit(ctx, noNewWork, body, keys); err != nil {
+			return nil, true, fromRetry(err)
+		}
+	}
+	return got, true, nil
 }
 
 func (l *localCall) rollBackLocal(ctx context.Context) {

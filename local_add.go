@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // RunLocal calls f, and then commits like Commit. f does its work in the local transaction, and any code that gets f's
@@ -113,7 +114,9 @@ func (l *localCall) collect(ctx context.Context, f func(context.Context) error) 
 	a.open = true
 	inside, done := a.enter(ctx)
 	defer done()
-	if err := f(inside); err != nil {
+	if stopped, err := l.callUntil(inside, time.Time{}, f); stopped {
+		return errors.Join(ctx.Err(), err)
+	} else if err != nil {
 		return err
 	}
 	if err := a.close(); err != nil {

@@ -30,7 +30,7 @@ type LocalWork struct {
 	// Submission.Timeout applies too.
 	IdleTimeout time.Duration
 	// Begin takes a connection, and returns a new transaction whose BeforeCommit does the work. The context ends if the
-	// wait takes too long, and otherwise lasts as long as the transaction.
+	// wait or the work takes too long, and otherwise lasts as long as the transaction.
 	Begin func(context.Context) (LocalTx, error)
 
 	nested bool // the pool is really an open transaction
@@ -79,9 +79,11 @@ func WorkPgx[Tag any, T pgxTx[Tag]](
 //
 // A call that runs out of time has committed nothing, and returns one of these errors:
 //
-//   - *Error with ReasonOverloaded: until ctx's deadline, too many other calls lacked a connection (see Config.ReserveFirstLimit).
+//   - *Error with ReasonOverloaded: for three quarters of the time until ctx's deadline, too many other calls lacked a
+//     connection (see Config.ReserveFirstLimit).
 //   - *AbortedError with "NO_CONNECTION": the pool took three quarters of the idle timeout, or until ctx's deadline.
-//   - *AbortedError with ReasonIdleTimeout: the function outlasted the idle timeout.
+//   - *AbortedError with ReasonIdleTimeout: the function outlasted the idle timeout. A second after that timeout, its
+//     context ends and its transaction is rolled back.
 //
 // The first two also wrap context.DeadlineExceeded.
 func (c *Client) ReserveFirst(ctx context.Context, s Submission, work LocalWork) (*Transaction, error) {
@@ -102,13 +104,14 @@ func (c *Client) ReserveFirst(ctx context.Context, s Submission, work LocalWork)
 	}}
 	untilCommit, cancel := context.WithCancel(ctx) // database/sql rolls back when the context of BeginTx ends
 	defer cancel()
+	call.cancelBegin = cancel
 	returned := false
 	defer func() {
 		if !returned && call.undecided {
 			_ = call.release(ctx, errors.New("the function has panicked")) // the caller gets the panic
 		}
 	}()
-	t, err := call.markWork(untilCommit, cancel)
+	t, err := call.markWork(untilCommit)
 	returned = true
 	t, err = call.commitMarked(ctx, t, err)
 	if failed, ok := errors.AsType[*functionError](err); ok {
@@ -120,13 +123,11 @@ func (c *Client) ReserveFirst(ctx context.Context, s Submission, work LocalWork)
 // firstCall is one call of Client.ReserveFirst. Its LocalTx has no functions until begin has set them.
 type firstCall struct {
 	localCall
-	work    LocalWork
-	readyAt time.Time     // when the mark arrived
-	allowed time.Duration // from then until the coordinator runs the check by itself
+	work LocalWork
 }
 
-// markWork is like localCall.mark. cancel ends ctx.
-func (l *firstCall) markWork(ctx context.Context, cancel func()) (*Transaction, error) {
+// markWork is like localCall.mark. cancelBegin ends ctx.
+func (l *firstCall) markWork(ctx context.Context) (*Transaction, error) {
 	slot, err := l.c.reserveLimits.of(l.work.Service).take(ctx)
 	if err != nil {
 		return nil, err
@@ -140,7 +141,6 @@ func (l *firstCall) markWork(ctx context.Context, cancel func()) (*Transaction, 
 	if !l.undecided {
 		return t, t.err()
 	}
-	l.readyAt, l.allowed = time.Now(), got.timeForMark(l.work.IdleTimeout)
 	slot.keep(l.allowed)
 
 	marked := false
@@ -149,7 +149,7 @@ func (l *firstCall) markWork(ctx context.Context, cancel func()) (*Transaction, 
 			l.rollBackLocal(ctx)
 		}
 	}()
-	if err := l.begin(ctx, cancel, slot); err != nil {
+	if err := l.begin(ctx, slot); err != nil {
 		return nil, err
 	}
 	slot.connected()
@@ -171,11 +171,11 @@ func (s *submitted) timeForMark(requestedIdle time.Duration) time.Duration {
 	return min(idle, timeout-s.ReadyAt.Sub(s.BeganAt))
 }
 
-// begin takes a connection, and calls cancel if that takes too long. The last quarter of the time is left for the
+// begin takes a connection, and calls cancelBegin if that takes too long. The last quarter of the time is left for the
 // function. Otherwise a pool that is behind would give each connection to a call that is about to expire.
-func (l *firstCall) begin(ctx context.Context, cancel func(), slot *slot) error {
+func (l *firstCall) begin(ctx context.Context, slot *slot) error {
 	wait := l.allowed * 3 / 4
-	timer := time.AfterFunc(wait, cancel)
+	timer := time.AfterFunc(wait, l.cancelBegin)
 	defer timer.Stop()
 	var local LocalTx
 	err := slot.inTurn(ctx, func() (err error) {
@@ -199,9 +199,9 @@ func (l *firstCall) begin(ctx context.Context, cancel func(), slot *slot) error 
 }
 
 // abortWith returns the error of a call that has run out of time. The coordinator sees only a rollback or a missing mark.
-func (l *firstCall) abortWith(reason, message string, cause error) error {
+func (l *localCall) abortWith(reason, message string, cause error) error {
 	l.abort = &AbortedError{
-		ID: l.id, Reason: reason, Message: message, Service: l.work.Service, Retry: reason == reasonNoConnection,
+		ID: l.id, Reason: reason, Message: message, Service: l.local.Service, Retry: reason == reasonNoConnection,
 		Unsettled: l.submission.ID != "", // until release learns the outcome, another call with this id may commit it
 	}
 	return fmt.Errorf("%w: %w", l.abort, cause)

@@ -88,8 +88,13 @@ type slot struct {
 	targetWait time.Duration
 }
 
-// take waits for a slot. The caller must free it.
+// take waits for a slot. The caller must free it. The last quarter of the time until ctx's deadline is left for the
+// other steps, because a later submission would often run its actions only to undo them.
 func (l *reserveLimit) take(ctx context.Context) (*slot, error) {
+	var tooLate <-chan time.Time
+	if deadline, ok := ctx.Deadline(); ok {
+		tooLate = time.After(time.Until(deadline) / 4 * 3)
+	}
 	s := &slot{limit: l, granted: make(chan struct{})}
 	l.mu.Lock()
 	waiter := l.waiting.PushBack(s)
@@ -97,12 +102,16 @@ func (l *reserveLimit) take(ctx context.Context) (*slot, error) {
 	l.mu.Unlock()
 	select {
 	case <-s.granted:
+	case <-tooLate:
 	case <-ctx.Done():
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if ctx.Err() != nil {
-		err := ended(ctx)
+	if ctx.Err() != nil || !s.counted {
+		err := context.DeadlineExceeded
+		if ctx.Err() != nil {
+			err = ended(ctx)
+		}
 		if !s.counted {
 			l.waiting.Remove(waiter)
 			if errors.Is(err, context.DeadlineExceeded) {
@@ -118,7 +127,7 @@ func (l *reserveLimit) take(ctx context.Context) (*slot, error) {
 	return s, nil
 }
 
-// overloaded returns the rejection of a call that has got no slot before its deadline. It requires mu.
+// overloaded returns the rejection of a call that has got no slot in time. It requires mu.
 func (l *reserveLimit) overloaded() *Error {
 	return &Error{
 		Status: http.StatusTooManyRequests, Reason: ReasonOverloaded, Details: map[string]string{"cause": "reserve_first_limit"},

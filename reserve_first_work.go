@@ -40,7 +40,7 @@ func (l *firstCall) runWork(ctx context.Context, got *submitted) error {
 	if err := l.execAll(ctx, before); err != nil {
 		return fmt.Errorf("begin the local transaction: %w", err)
 	}
-	if err := l.callBeforeCommit(ctx, got.Transaction); err != nil {
+	if err := l.callBeforeCommit(ctx, got); err != nil {
 		return &functionError{err}
 	}
 	if err := ctx.Err(); err != nil {
@@ -88,8 +88,7 @@ func (l *firstCall) markOnMySQL(ctx context.Context, mark string) error {
 // markFailed also looks at the time, because a late mark can get a serialization failure in place of AS012.
 func (l *firstCall) markFailed(err error) error {
 	if sqlState(err) == "AS012" || time.Since(l.readyAt) >= l.allowed {
-		return l.abortWith(ReasonIdleTimeout, fmt.Sprintf("the function ended after the idle timeout or the timeout, which left it %v: "+
-			"shorten the function, or raise LocalWork.IdleTimeout and Submission.Timeout", l.allowed), err)
+		return l.tooSlow(err)
 	}
 	return fmt.Errorf("run the mark for the database of service %q: %w", l.work.Service, err)
 }

@@ -103,6 +103,52 @@ func (s *shaky) order(t *testing.T, deadline time.Duration) (held time.Duration,
 	return held, err
 }
 
+func TestLocalCommitWaitsForItsMarkUntilItsDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		id := assent.NewID()
+		var freeAt time.Time
+		s := newShaky(t, false, func(w http.ResponseWriter, r *http.Request, _ bool) (bool, error) {
+			waits := path.Base(r.URL.Path) == "transactions" && time.Now().Before(freeAt)
+			if waits {
+				fmt.Fprintf(w, `{"id":%q,"state":"preparing"}`, id)
+			}
+			return waits, nil
+		})
+		end := func(context.Context) error { return nil }
+		local := assent.LocalTx{Service: "shop", Exec: func(context.Context, string) error { return nil }, Commit: end, Rollback: end}
+		for held, want := range map[time.Duration]error{30 * time.Second: nil, time.Hour: context.DeadlineExceeded} {
+			freeAt = time.Now().Add(held)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			_, err := s.Commit(ctx, local, assent.Submission{ID: id, Operations: []assent.Operation{{Service: "bank"}}})
+			cancel()
+			if !errors.Is(err, want) {
+				t.Errorf("with a key that is held for %v: error = %v, want %v", held, err, want)
+			}
+		}
+		if s.rollbacks.Load() != 1 {
+			t.Errorf("%d rollbacks, want one for the call that gave up", s.rollbacks.Load())
+		}
+	})
+}
+
+func TestCanceledCallsDoNotAddUpToAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newShaky(t, true, hangs)
+		for range 7 {
+			ctx, cancel := context.WithCancel(t.Context())
+			time.AfterFunc(time.Second, cancel)
+			_, err := s.ReserveFirst(ctx, paying("bank"), assent.Work("shop", nil, nil))
+			if !errors.Is(err, context.Canceled) {
+				t.Fatalf("error = %v, want the cancellation", err)
+			}
+		}
+		s.recover()
+		if _, err := s.order(t, time.Minute); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func causeOf(err error) string {
 	rejected, ok := errors.AsType[*assent.Error](err)
 	if !ok || rejected.Permanent() || errors.As(err, new(*assent.UnknownOutcomeError)) {

@@ -385,3 +385,25 @@ func TestReserveFirstRejectsMisuseBeforeItSubmits(t *testing.T) {
 		t.Errorf("a call after the outer transaction has ended: %v, with the submissions %v", err, s.Submissions())
 	}
 }
+
+func TestOverloadRejectsBeforeItSubmits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newBusyShop(t)
+		s.Answer("bank", assenttest.Slow(50*time.Millisecond, s.reserve))
+		const orders = 1800 // 60 a second, of which the pool serves 20
+		for range orders {
+			s.callers.Go(func() {
+				ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+				defer cancel()
+				if _, err := s.Client.ReserveFirst(ctx, paying("bank"), s.work(time.Second)); err == nil {
+					s.committed.Add(1)
+				}
+			})
+			time.Sleep(time.Second / 60)
+		}
+		s.callers.Wait()
+		if undone := s.reserved.Load() - s.committed.Load(); undone > orders/50 || s.committed.Load() < orders/3 {
+			t.Errorf("%d calls have committed, and %d have reserved in vain", s.committed.Load(), undone)
+		}
+	})
+}

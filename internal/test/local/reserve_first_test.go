@@ -231,7 +231,7 @@ func untilConnected(t *testing.T, call func() error) (err error) {
 func (s *system) lateWork(t *testing.T) {
 	order := assent.NewID()
 	slow := poolOf(s.db)(insertThen(order, func(ctx context.Context, _ assent.LocalTx, prepared *assent.Transaction) error {
-		s.awaitAbort(ctx, t, prepared.ID)
+		s.awaitAbort(context.WithoutCancel(ctx), t, prepared.ID)
 		return nil
 	}))
 	slow.IdleTimeout = 200 * time.Millisecond
@@ -259,6 +259,35 @@ func (s *system) lateWork(t *testing.T) {
 	s.want(t, order, 0, 0)
 }
 
+func (s *system) hungWork(t *testing.T) {
+	other := s.open(t, "app", "shop")
+	for name, work := range s.pools(t) {
+		order := assent.NewID()
+		var handle assent.LocalTx
+		hung := work(insertThen(order, func(ctx context.Context, local assent.LocalTx, _ *assent.Transaction) error {
+			handle = local
+			eventually(t, "the function's context has ended", func() bool { return ctx.Err() != nil })
+			_, err := other.ExecContext(context.WithoutCancel(ctx), insertOrder(order)) // waits for the function's own row
+			check(t, err)
+			return nil
+		}))
+		hung.IdleTimeout = 200 * time.Millisecond
+		wantError(t, untilConnected(t, func() error {
+			_, err := s.Client.ReserveFirst(t.Context(), payment(order), hung)
+			return err
+		}), "IDLE_TIMEOUT")
+		s.want(t, order, 1, 0) // the other connection's row
+
+		order = assent.NewID()
+		if handle.Exec(t.Context(), insertOrder(order)) == nil {
+			t.Errorf("%s: the handle works after the call", name)
+		}
+		_, err := s.Client.ReserveFirst(t.Context(), payment(order), work(insertThen(order, nil)))
+		check(t, err)
+		s.want(t, order, 1, 1)
+	}
+}
+
 // oppositeOrders lets Commit hold a row or the only connection, and want the key that ReserveFirst holds.
 func (s *system) oppositeOrders(t *testing.T) {
 	for cause, db := range map[string]*sql.DB{"no connection": s.db, "uplicate": s.open(t, "app", "shop")} {
@@ -284,7 +313,8 @@ func (s *system) oppositeOrders(t *testing.T) {
 		loser := assent.NewID()
 		_, err := s.Client.ReserveFirst(t.Context(), locking(loser), work)
 		commit() // on a busy machine, the time may have passed before Begin
-		if text := fmt.Sprint(err); !strings.Contains(text, cause) && !strings.Contains(text, "no connection") {
+		text := fmt.Sprint(err)
+		if !strings.Contains(text, cause) && !strings.Contains(text, "no connection") && !strings.Contains(text, "IDLE_TIMEOUT") {
 			t.Errorf("error = %v, want one with %q", err, cause)
 		}
 		check(t, <-committed)

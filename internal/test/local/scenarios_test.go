@@ -189,7 +189,11 @@ func (s *system) checkReserveFirstScenario(t *testing.T, scenario scenario, work
 		}
 	case scenario.selects("failed", s.engine()):
 		want, payments = nil, 0
-		wantError(t, err, "uplicate")
+		cause := "uplicate"
+		if scenario["scenario"] == "the server closes the connection" {
+			cause = "terminating connection"
+		}
+		wantError(t, err, cause)
 	default:
 		check(t, err)
 	}
