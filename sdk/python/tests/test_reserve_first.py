@@ -211,6 +211,77 @@ def test_slow_block_names_the_idle_timeout(shop: Shop, isolation: str, client: C
     assert stored() == NOTHING
 
 
+def until_too_slow(call: Callable[[], object]) -> None:
+    """On a busy machine, a short idle timeout can pass before the block begins."""
+
+    def is_too_slow() -> bool:
+        with pytest.raises(Aborted) as error:
+            call()
+        return error.value.reason != "NO_CONNECTION" and error.match("IDLE_TIMEOUT")
+
+    eventually(is_too_slow)
+
+
+def test_hung_statement_is_stopped(shop: Shop, stored: Stored) -> None:
+    def hang(execute: Execute, transaction: Transaction) -> None:
+        order(execute, transaction)
+        execute("SELECT pg_sleep(600)")
+
+    until_too_slow(lambda: shop.place(hang, idle_timeout=0.2))
+    shop.place()  # needs the same row
+    assert stored() == BOTH
+
+
+@pytest.mark.usefixtures("maria_agent")
+@pytest.mark.parametrize(("server", "service"), [("engine", "shop-db"), ("maria", "maria")])
+def test_hung_block_frees_its_pool(
+    server: str, service: str, request: Any, client: Client[Any], stored: Stored
+) -> None:
+    engine = create_engine(request.getfixturevalue(server).url, pool_size=1, max_overflow=0, pool_timeout=180)
+    insert, finished = text("INSERT INTO note VALUES ('hung')"), []
+
+    def place() -> None:
+        with (
+            Session(engine) as session,
+            reserve_first(client, session, service, [pay()], **LONG | {"idle_timeout": 0.2}),
+        ):
+            session.execute(insert)
+            with engine.connect() as second:
+                finished.append(second.execute(insert))
+            session.execute(text("SELECT 1"))
+
+    until_too_slow(place)
+    engine.dispose()
+    assert (len(finished), stored()) == (1, NOTHING)
+
+
+def test_hung_callback_is_stopped(client: Client[Any], small: Any, stored: Stored) -> None:
+    def hang(_: Transaction) -> None:
+        session.execute(text("SELECT pg_sleep(600)"))
+
+    with Session(small) as session:
+        session.add(Note(text="order"))
+        with pytest.raises(Aborted, match=r"IDLE_TIMEOUT.*before_commit"):
+            commit(client, session, "shop-db", [pay()], before_commit=hang, **LONG | {"idle_timeout": 0.2})
+    assert (small.pool.checkedout(), stored()) == (0, NOTHING)
+
+
+def test_late_statement_stores_nothing(with_sqlalchemy: Shop, stored: Stored) -> None:
+    handles: list[Execute] = []
+    with pytest.raises(ZeroDivisionError):
+        with_sqlalchemy.place(lambda execute, _: handles.append(execute) or 1 / 0)
+    handles[0]("INSERT INTO note VALUES ('late')")  # must not commit by itself
+    handles[0]("ROLLBACK")
+    assert stored() == NOTHING
+
+
+def test_wait_for_a_slot_leaves_a_quarter_of_the_deadline(shop: Shop, stored: Stored, monkeypatch: Any) -> None:
+    waits, take = [], _slots.Slots.take
+    monkeypatch.setattr(_slots.Slots, "take", lambda *arguments: waits.append(arguments[-1]) or take(*arguments))
+    shop.place(deadline=4000)
+    assert (waits, stored()) == ([pytest.approx(3000, abs=100)], BOTH)
+
+
 @pytest.mark.parametrize("limit", ["idle_timeout", "timeout", "deadline"])
 def test_exhausted_pool_recovers(shop: Shop, limit: str, stored: Stored) -> None:
     client = shop.new_client(reserve_first_limit=1)

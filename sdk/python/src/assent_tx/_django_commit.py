@@ -12,6 +12,7 @@ from ._client import Client
 from ._django_additions import fetch, tracer_for
 from ._django_callers import IF_ENCLOSED, what_to_wrap
 from ._errors import OutcomeUnknown, UsageError
+from ._expiry import shut_down
 from ._io import Coro, block
 from ._local_commit import CommitOptions, needs_submission
 from ._model import Operation, Transaction
@@ -198,6 +199,9 @@ class Block:
             self._connection.set_rollback(True)
         self._outermost.close()
         self.release()
+
+    def disconnect(self) -> None:
+        shut_down(self._connection.connection)
 
     def release(self) -> None:
         """Return the connection to its pool, where Django would keep it while the thread waits for the coordinator."""

@@ -9,13 +9,16 @@ Only the callbacks may do local work after the submission. The transaction then 
 could be a deadlock that nobody detects.
 """
 
+import math
 import typing
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import AbstractContextManager, AsyncExitStack, nullcontext
 from typing import Any, TypedDict, TypeVar
 
 from ._added import Added, Addition, BeforeCommit
 from ._database import check_outside, invoke
 from ._errors import Aborted, LocalCommitLost, OutcomeUnknown, Rejected, Replayed, UsageError
+from ._expiry import Expiry, time_for_mark
 from ._io import Coro
 from ._model import (
     Duration,
@@ -73,6 +76,9 @@ class Deciding(typing.Protocol):
 
     async def rollback(self) -> None:
         """End the transaction if it is still open."""
+
+    def disconnect(self) -> None:
+        """End the database session of a synchronous driver, from another thread."""
 
 
 def merge_options(options: CommitOptions, additions: Iterable[Addition]) -> dict[str, Any]:
@@ -134,7 +140,7 @@ class LocalCommit:
         operations = [op for addition in additions for op in addition.operations]
         view = await self._submit(operations, merge_options(self._options, additions))
         if callbacks := [addition.before_commit for addition in additions if addition.before_commit]:
-            await self._call(callbacks, transaction_of(view))
+            await self._call(callbacks, view)
         await self._mark(view)
         self._prepared = view
         self._marked = True
@@ -189,10 +195,22 @@ class LocalCommit:
                     raise Unanswered(str(error), error) from None
                 raise
 
-    async def _call(self, callbacks: list[BeforeCommit], transaction: Transaction) -> None:
+    async def _call(self, callbacks: list[BeforeCommit], view: View) -> None:
+        transaction, is_async = transaction_of(view), self._protocol.nodes.io.is_async
+        allowed = math.inf if self._rehearsal else time_for_mark(view)
+        message = (
+            f"before_commit took more than {allowed:g} s, so nothing has committed: "
+            "shorten the callback, or raise idle_timeout and timeout"
+        )
+        expiry = Expiry(allowed, lambda: Aborted(transaction.id, "IDLE_TIMEOUT", message, self._service))
         await self._execute("SAVEPOINT assent_submitted")
-        for callback in callbacks:
-            await invoke(self._protocol.nodes.io.is_async, callback, transaction)
+        async with AsyncExitStack() as limit:
+            if is_async:
+                await limit.enter_async_context(expiry.canceling())
+            else:
+                limit.enter_context(self._disconnecting(expiry))
+            for callback in callbacks:
+                await invoke(is_async, callback, transaction)
         await self._local.run(self._local.flush)
         self._local.added.check_complete()
         try:
@@ -202,6 +220,11 @@ class LocalCommit:
                 raise
             raise UsageError("before_commit has undone earlier work or ignored an error: all is rolled back") from error
         await self._check_constraints()
+
+    def _disconnecting(self, expiry: Expiry) -> AbstractContextManager[None]:
+        if self._rehearsal:
+            return nullcontext()
+        return expiry.disconnecting(self._protocol.nodes.io, self._local.disconnect)
 
     async def _mark(self, view: View) -> None:
         self._local.added.check_complete()

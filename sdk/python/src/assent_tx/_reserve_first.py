@@ -14,14 +14,14 @@ import warnings
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import asynccontextmanager, contextmanager
-from datetime import datetime
 
 from ._checkout import Wait
 from ._database import check_outside, inside, server_error
 from ._errors import Aborted, UsageError
+from ._expiry import Expiry, time_for_mark
 from ._io import block
 from ._local_commit import CommitOptions, Deciding, LocalCommit
-from ._model import Operation, Transaction, View, parse_duration, transaction_of
+from ._model import Operation, Transaction, View, transaction_of
 from ._protocol import Protocol, check_options
 from ._return_early import BackgroundChecks
 from ._slots import Slot
@@ -29,6 +29,7 @@ from ._traces import lacks_savepoint
 
 # The rest of the allowed time is for the block. Otherwise an overloaded pool would serve only calls that then expire.
 _SHARE_FOR_CONNECTING = 0.75
+_SHARE_FOR_A_SLOT = 0.75  # of the deadline; a later submission would often run its actions only to undo them
 _SETTING = "assent.reserved"
 _NOT_MARKABLE, _MARKED_LATE = "AS011", "AS012"
 
@@ -97,7 +98,7 @@ class ReserveFirst(LocalCommit):
     def blocking(self, operations: Iterable[Operation]) -> Iterator[Transaction]:
         transaction = block(self._reserve(operations))
         try:
-            with inside(transaction.id, _ADVICE):
+            with self._disconnecting(self._expiry()), inside(transaction.id, _ADVICE):
                 yield transaction
         except BaseException as error:
             block(self._abandon(error))
@@ -108,12 +109,16 @@ class ReserveFirst(LocalCommit):
     async def awaiting(self, operations: Iterable[Operation]) -> AsyncIterator[Transaction]:
         transaction = await self._reserve(operations)
         try:
-            with inside(transaction.id, _ADVICE):
-                yield transaction
+            async with self._expiry().canceling():
+                with inside(transaction.id, _ADVICE):
+                    yield transaction
         except BaseException as error:
             await self._abandon(error)
             raise
         await self.run()
+
+    def _expiry(self) -> Expiry:
+        return Expiry(self._reserved_at + self._allowed - time.monotonic(), self._too_slow)
 
     async def _reserve(self, operations: Iterable[Operation]) -> Transaction:
         check_options(self._options, CommitOptions)
@@ -141,10 +146,10 @@ class ReserveFirst(LocalCommit):
         if self._local.has_connection():  # the calls that hold the slots may be waiting for this connection
             view = await super()._request_mark()
         else:
-            await self._slots.take(self._slot, self._scope.remaining())
+            await self._slots.take(self._slot, _SHARE_FOR_A_SLOT * self._scope.remaining())
             with self._slots.submitting(self._slot):
                 view = await super()._request_mark()
-        self._reserved_at, self._allowed = time.monotonic(), _time_for_mark(view)
+        self._reserved_at, self._allowed = time.monotonic(), time_for_mark(view)
         return view
 
     async def _connect(self) -> None:
@@ -199,18 +204,12 @@ class ReserveFirst(LocalCommit):
             return UsageError(WROTE_NOTHING if self._local.added.dialect == "postgresql" else ENDED)
         # A late mark can also get a serialization failure, and some drivers of MySQL hide the SQLSTATE.
         if state == _MARKED_LATE or time.monotonic() - self._reserved_at >= self._allowed:
-            message = (
-                f"the wait for a connection and the block of reserve_first took more than {self._allowed:g} s, "
-                "so nothing has committed: shorten the block, or raise idle_timeout and timeout"
-            )
-            return Aborted(self._prepared["id"], "IDLE_TIMEOUT", message, self._service)
+            return self._too_slow()
         return None
 
-
-def _time_for_mark(view: View) -> float:
-    """Return how long after this response the coordinator runs the check: at the idle timeout, or at the timeout."""
-    idle_timeout = parse_duration(view["idle_timeout"])
-    if not view.keys() >= {"timeout", "began_at", "ready_at"}:
-        return idle_timeout
-    used = datetime.fromisoformat(view["ready_at"]) - datetime.fromisoformat(view["began_at"])
-    return min(idle_timeout, parse_duration(view["timeout"]) - used.total_seconds())
+    def _too_slow(self) -> Aborted:
+        message = (
+            f"the wait for a connection and the block of reserve_first took more than {self._allowed:g} s, "
+            "so nothing has committed: shorten the block, or raise idle_timeout and timeout"
+        )
+        return Aborted(self._prepared["id"], "IDLE_TIMEOUT", message, self._service)

@@ -15,6 +15,7 @@ from ._client import AsyncClient, Client
 from ._counter import Counter
 from ._database import check_outside
 from ._errors import UsageError
+from ._expiry import shut_down
 from ._io import Coro, block
 from ._local_commit import CommitOptions
 from ._model import Operation, Transaction
@@ -307,6 +308,14 @@ class DecidingSession:
                 "if session.commit() ran first, its work is stored without these operations, so remove that call; "
                 "after a failed commit, repeat its work too"
             )
+
+    def disconnect(self) -> None:
+        if self._connection.invalidated or self._connection.closed:
+            return
+        pooled = self._connection.connection
+        driver = pooled.dbapi_connection
+        pooled.detach()  # frees its place in the pool, for which the code may be waiting
+        shut_down(driver)
 
     async def rollback(self) -> None:
         def run() -> None:

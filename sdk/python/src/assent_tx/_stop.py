@@ -111,17 +111,17 @@ def _end_transaction(driver: Any) -> None:
             log.debug("cannot roll back before the function has returned: %s", error)
 
     rollback = threading.Thread(target=roll_back, name="assent-rollback", daemon=True)
-    _cancel_statement(driver)
+    cancel_statement(driver)
     rollback.start()  # the driver makes it wait for the statement
     for pause in _CANCEL_PAUSES:
         rollback.join(pause)
         if not rollback.is_alive():
             return
-        _cancel_statement(driver)  # the server ignores a request that overtakes its statement
+        cancel_statement(driver)  # the server ignores a request that overtakes its statement
     rollback.join()
 
 
-def _cancel_statement(driver: Any) -> None:
+def cancel_statement(driver: Any) -> None:
     try:
         if driver.closed or driver.info.transaction_status != _ACTIVE:
             return
