@@ -212,7 +212,8 @@ public final class Assent {
     Objects.requireNonNull(source, "source");
     Objects.requireNonNull(work, "work");
     try (ReservedCommit reserved = reservedCommit(service, options, operations, null)) {
-      return new JdbcCommit(source, reserved::begin).<T, E>run((db, closed) -> work.call(db, reserved.transaction()));
+      return new JdbcCommit(source, reserved::begin)
+          .<T, E>run((db, closed) -> reserved.<T, E, SQLException>callInTime(() -> work.call(db, reserved.transaction())));
     }
   }
 

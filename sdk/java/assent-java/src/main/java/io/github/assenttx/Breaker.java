@@ -12,9 +12,10 @@ final class Breaker {
   private static final Duration PROBE = Duration.ofSeconds(3);
   private static final Duration PROBE_INTERVAL = Duration.ofSeconds(1);
 
-  /** When the earliest attempt began that no sign of life has followed. */
+  /** When the earliest failed attempt began that no sign of life has followed. */
   private @Nullable Long silentSinceNanos;
-  private long lastAttemptNanos;
+  private long failedNanos;
+  private long respondedNanos = System.nanoTime();
   private long nextProbeNanos = System.nanoTime();
   private boolean down;
   private boolean probing;
@@ -37,9 +38,10 @@ final class Breaker {
       return 0;
     }
     long now = System.nanoTime();
-    long since = silentSinceNanos == null || now - lastAttemptNanos > OUTAGE.toNanos() ? now : silentSinceNanos;
-    silentSinceNanos = since;
-    lastAttemptNanos = now;
+    if (now - failedNanos > OUTAGE.toNanos()) {
+      silentSinceNanos = null;
+    }
+    long since = silentSinceNanos == null ? now : silentSinceNanos;
     long millis = TimeUnit.NANOSECONDS.toMillis(since + OUTAGE.toNanos() - now);
     down = millis <= 0;
     return millis;
@@ -50,6 +52,7 @@ final class Breaker {
     private final Deadline probeDeadline = Deadline.after(PROBE);
     private boolean probe;
     private int attemptsLeft;
+    private long beganNanos;
 
     private Passage(boolean probe, int nodes) {
       this.probe = probe;
@@ -64,6 +67,7 @@ final class Breaker {
     /** Returns how long the next attempt may take. If that is not positive, the call must give up. */
     long admit() {
       synchronized (Breaker.this) {
+        beganNanos = System.nanoTime();
         if (!down) {
           close();
         }
@@ -77,11 +81,16 @@ final class Breaker {
     /** Reports an attempt's end. Any status below 500 is a sign of life. */
     void report(boolean alive) {
       synchronized (Breaker.this) {
-        lastAttemptNanos = System.nanoTime();
         if (alive) {
+          respondedNanos = System.nanoTime();
           silentSinceNanos = null;
           down = false;
           close();
+        } else if (!Thread.currentThread().isInterrupted()) { // a healthy node may have been holding a canceled request
+          failedNanos = System.nanoTime();
+          if (silentSinceNanos == null) {
+            silentSinceNanos = beganNanos - respondedNanos > 0 ? beganNanos : respondedNanos;
+          }
         }
       }
     }

@@ -32,6 +32,7 @@ public final class LocalCommit {
   private @Nullable Deadline deadline;
   /** Set if the submission has preceded the local transaction. */
   private @Nullable ReservedMark reserved;
+  private @Nullable Expiry callbackLimit;
   private boolean prepared;
   private boolean detached;
 
@@ -103,9 +104,15 @@ public final class LocalCommit {
     if (operations.isEmpty() && options == null) {
       return false;
     }
-    Json response = submit(Objects.requireNonNullElse(options, TxOptions.defaults()), operations);
+    TxOptions actual = Objects.requireNonNullElse(options, TxOptions.defaults());
+    Json response = submit(actual, operations);
     if (!added.callbacks().isEmpty()) {
-      runCallbacks(Transaction.of(response), flush);
+      Deadline end = Deadline.after(ReservedCommit.timeForMark(response, actual.idleTimeout));
+      callbackLimit = new Expiry(connection, service, response, actual);
+      callbackLimit.call(end, () -> {
+        runCallbacks(Transaction.of(response), flush);
+        return true;
+      });
     }
     writeMark(response);
     return true;
@@ -188,10 +195,17 @@ public final class LocalCommit {
     detached = true;
   }
 
-  /** Rolls back the local transaction, and releases the other services. Call it if COMMIT was never sent. */
+  /**
+   * Rolls back the local transaction, and releases the other services. Call it if COMMIT was never sent.
+   *
+   * @throws AbortedException if a slow callback has lost the connection, so that a framework's failed rollback does not hide that cause
+   */
   public void rollBack() {
     endLocalTransaction();
     decider.release();
+    if (callbackLimit != null) {
+      callbackLimit.rethrow();
+    }
   }
 
   /**

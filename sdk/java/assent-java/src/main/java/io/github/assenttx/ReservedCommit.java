@@ -7,6 +7,7 @@ import java.time.Instant;
 import java.time.format.DateTimeParseException;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 
@@ -33,6 +34,13 @@ public final class ReservedCommit implements AutoCloseable {
   private final Deadline expiry;
   /** Set once a {@link LocalCommit} is responsible for the submission, or the submission is canceled. */
   private boolean done;
+  private @Nullable Expiry timeLimit;
+
+  /** The application's function, with its arguments. It may have two kinds of checked exception. */
+  @FunctionalInterface
+  public interface Code<T extends @Nullable Object, E extends Throwable, F extends Throwable> {
+    T call() throws E, F;
+  }
 
   /** Takes a connection, and begins the local transaction on the calling thread. */
   @FunctionalInterface
@@ -44,7 +52,8 @@ public final class ReservedCommit implements AutoCloseable {
   /** Waits for a permit, and submits. */
   ReservedCommit(String service, Decider decider, ReserveFirstLimit limit, TxOptions options, List<Operation> operations,
       Deadline deadline, Function<Connection, LocalCommit> localCommit) {
-    ReserveFirstLimit.Permit acquired = limit.acquire(deadline);
+    // A submission in the last quarter would often run its actions only to undo them.
+    ReserveFirstLimit.Permit acquired = limit.acquire(Deadline.after(Duration.ofMillis(deadline.millisLeft() * 3 / 4)));
     if (acquired == null) {
       throw notSubmitted();
     }
@@ -67,7 +76,7 @@ public final class ReservedCommit implements AutoCloseable {
   }
 
   /** Returns the time until the coordinator runs the check by itself. It does so at the idle timeout, or earlier at the timeout. */
-  private static Duration timeForMark(Json response, Duration idleTimeout) {
+  static Duration timeForMark(Json response, Duration idleTimeout) {
     try {
       Duration used = Duration.between(Instant.parse(response.get("began_at").string()), Instant.parse(response.get("ready_at").string()));
       Duration left = parseDuration(response.get("timeout").string()).minus(used);
@@ -101,7 +110,7 @@ public final class ReservedCommit implements AutoCloseable {
       return new AssentException("nothing was submitted, because the thread was interrupted", null);
     }
     return new RejectedException("OVERLOADED", "nothing was submitted, because earlier calls that reserve first were still waiting for "
-        + "connections at the deadline",
+        + "connections when a quarter of the deadline was left",
         Map.of("cause", "reserve_first_limit", "hint", "retry later, or check the pool and " + LIMIT_SETTING));
   }
 
@@ -127,8 +136,18 @@ public final class ReservedCommit implements AutoCloseable {
     }
     LocalCommit local = localCommit.apply(connection);
     local.adopt(ReservedMark.begin(connection, response, options, expiry));
+    timeLimit = new Expiry(connection, service, response, options);
     done = true;
     return local;
+  }
+
+  /**
+   * Calls the function after {@link #begin}, and closes its connection if it still runs a second after the allowed time.
+   *
+   * @throws AbortedException with IDLE_TIMEOUT, when such a function returns or fails with an SQL error
+   */
+  public <T extends @Nullable Object, E extends Throwable, F extends Throwable> T callInTime(Code<T, E, F> function) throws E, F {
+    return Objects.requireNonNull(timeLimit, "begin must come first").call(expiry, function);
   }
 
   private Connection connectInTime(Connector connector) throws SQLException {

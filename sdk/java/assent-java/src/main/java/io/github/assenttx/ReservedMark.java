@@ -35,20 +35,13 @@ record ReservedMark(Connection connection, boolean postgres, Json response, TxOp
     } catch (SQLException e) {
       // Above read committed, the row of the coordinator's check causes a serialization failure.
       if ("AS012".equals(e.getSQLState()) || "40001".equals(e.getSQLState()) && expiry.hasPassed()) {
-        throw tooSlow(e, service);
+        throw Expiry.tooSlow(service, response, options, e);
       }
       throw explain(e, service);
     }
     if (!intact) {
       throw new SQLException(ENDED, "AS011");
     }
-  }
-
-  private AbortedException tooSlow(SQLException e, String service) {
-    String message = "the function ended too late, so nothing has committed: shorten the function, or raise both the idle timeout of "
-        + options.idleTimeout.toMillis() + " ms and the timeout in TxOptions";
-    Transaction.Abort abort = new Transaction.Abort("IDLE_TIMEOUT", message, service, false);
-    return new AbortedException(response.get("id").string(), abort, AbortedException.Cause.UNKNOWN, e);
   }
 
   private SQLException explain(SQLException e, String service) {

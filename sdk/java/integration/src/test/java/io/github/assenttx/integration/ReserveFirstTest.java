@@ -400,6 +400,48 @@ class ReserveFirstTest {
   }
 
   @ParameterizedTest
+  @CsvSource({"shop-db,JDBC", "maria,JDBC"})
+  void functionThatHangsLosesItsConnection(String service, Adapter adapter) throws Exception {
+    try (Shop shop = new Shop(adapter, service, Map.of(), null)) {
+      shop.order(1);
+      try (Connection last = shop.pool.getConnection()) {
+        Await.equal("IDLE_TIMEOUT", // on a busy machine, the time may pass before the function has begun
+            () -> assertThrows(AbortedException.class, () -> shop.order(PATIENT.idleTimeout(Duration.ofMillis(300)), 2, (db, reserved) -> {
+              insert(db, 2);
+              shop.pool.getConnection().close(); // needs the function's own place in the pool
+              insert(db, 3);
+            })).reason());
+      }
+      shop.order(2);
+      shop.audit(1, 2);
+    }
+  }
+
+  @Test
+  void callbackThatHangsLosesItsStatementAndItsHandle() throws Exception {
+    try (Shop shop = new Shop(Adapter.JDBC)) {
+      List<Connection> handles = new ArrayList<>();
+      failure(AbortedException.class, "IDLE_TIMEOUT", () -> shop.assent().commit("shop-db", shop.pool, (db, operations) -> {
+        insert(db, 1);
+        operations.add(PATIENT.idleTimeout(Duration.ofMillis(300)), debit(1).get(0));
+        operations.beforeCommit(reserved -> Postgres.update(db, "SELECT pg_sleep(600)"));
+        return handles.add(db);
+      }));
+      failure(SQLException.class, "the function has ended", () -> insert(handles.get(0), 2));
+
+      JdbcTemplate sql = new JdbcTemplate(shop.source);
+      LocalCommits commits = shop.context.getBean(LocalCommits.class);
+      failure(AbortedException.class, "IDLE_TIMEOUT", () -> new TransactionTemplate(shop.manager).executeWithoutResult(status -> {
+        sql.update("INSERT INTO line VALUES (1)");
+        commits.add(PATIENT.idleTimeout(Duration.ofMillis(300)), debit(1).get(0));
+        commits.beforeCommit(reserved -> sql.execute("SELECT pg_sleep(600)"));
+      }));
+      shop.order(1);
+      shop.audit(1);
+    }
+  }
+
+  @ParameterizedTest
   @EnumSource
   void isolationLevelAppliesToOneCall(Adapter adapter) throws Exception {
     try (Shop shop = new Shop(adapter)) {

@@ -1,0 +1,20 @@
+package io.github.assenttx;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import org.junit.jupiter.api.Test;
+
+/** Tests what counts as the silence of a coordinator. */
+class BreakerTest {
+  @Test
+  void interruptedAttemptUsesUpNoPatience() {
+    try (Breaker.Passage passage = new Breaker().enter(1)) {
+      passage.admit();
+      Thread.currentThread().interrupt();
+      passage.report(false);
+      assertTrue(Thread.interrupted());
+      assertEquals(Breaker.OUTAGE.toMillis(), passage.admit());
+    }
+  }
+}
