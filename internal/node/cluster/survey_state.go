@@ -181,12 +181,14 @@ func (s *survey) compare(target wire.Target, trials map[string]reach.Trial, now 
 }
 
 // retryIfInconclusive keeps a slow response or a brief outage from wasting the only try of a target without a listing.
-// A longer outage postpones the target, since a service may be registered long before it starts.
+// A longer outage postpones the target, since a service may be registered long before it starts. A server that accepts
+// connections and treats all members alike is not postponed: it has started, and further tries would show no difference.
 func (s *survey) retryIfInconclusive(target wire.Target, trials map[string]reach.Trial) {
-	inconclusive := false
+	inconclusive, results := false, map[reach.Trial]bool{}
 	for member, trial := range trials { // order does not matter: one is enough
 		_, followed := s.failures[memberTarget{member, target}]
 		inconclusive = inconclusive || trial.Reachability != wire.Reachable && !followed
+		results[reach.Trial{Reachability: trial.Reachability, Cause: trial.Cause}] = true
 	}
 	e := s.registry.Endpoint(target.Service)
 	once := e != nil && (target.Action != "" || e.InDoubtURL == "")
@@ -196,7 +198,8 @@ func (s *survey) retryIfInconclusive(target wire.Target, trials map[string]reach
 		return
 	}
 	delete(s.retries, target)
-	if inconclusive && once && !slices.Contains(s.postponed, target) {
+	alike := len(results) == 1 && !results[reach.Trial{Reachability: wire.Unreachable, Cause: wire.CannotConnect}]
+	if inconclusive && once && !alike && !slices.Contains(s.postponed, target) {
 		s.postponed = append(s.postponed, target)
 	}
 }

@@ -20,6 +20,7 @@ type surveyed struct {
 	byName    map[string]*rm.Endpoint
 	digests   map[string]string
 	fails     func(member, service string) bool
+	failure   reach.Trial
 	tries     map[string]int // by service
 	responses map[string]surveyResponse
 }
@@ -27,6 +28,7 @@ type surveyed struct {
 func newSurveyed() *surveyed {
 	w := &surveyed{byName: map[string]*rm.Endpoint{}, digests: map[string]string{}, tries: map[string]int{}}
 	w.survey, w.fails = newSurvey(w), func(_, _ string) bool { return false }
+	w.failure = reach.Trial{Reachability: wire.Unreachable, Cause: wire.CannotConnect}
 	return w
 }
 
@@ -66,7 +68,7 @@ func (w *surveyed) run(rounds int) (most int) {
 			for _, target := range targets {
 				trial := reach.Trial{Reachability: wire.Reachable}
 				if w.fails(member, target.Service) {
-					trial = reach.Trial{Reachability: wire.Unreachable, Cause: wire.CannotConnect}
+					trial = w.failure
 				}
 				response.Trials = append(response.Trials, trial)
 			}
@@ -132,6 +134,18 @@ func TestSurveyTriesAServiceThatStartsLateInLaterPasses(t *testing.T) {
 		w.run(passes * passRounds)
 		if got := w.blocked("n3"); len(got) != blocked || blocked == 0 && w.tries["mail"] != before+1 {
 			t.Errorf("with %q failing, n3 cannot call %q after %d more tries", failing, got, w.tries["mail"]-before)
+		}
+	}
+}
+
+func TestSurveyLeavesAServerAloneThatTreatsAllVotersAlike(t *testing.T) {
+	for _, failure := range []reach.Trial{{}, {Reachability: wire.Unsteady}, {Reachability: wire.Unreachable, Cause: wire.CallerRejected}} {
+		w := newSurveyed()
+		w.digests["n3"] = "other"
+		w.register("cards", false)
+		w.failure, w.fails = failure, func(_, _ string) bool { return true }
+		if w.run(10 * passRounds); w.tries["cards"] != 1+maxRetries {
+			t.Errorf("%+v: %d tries, want %d", failure, w.tries["cards"], 1+maxRetries)
 		}
 	}
 }
