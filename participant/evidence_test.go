@@ -2,6 +2,8 @@ package participant_test
 
 import (
 	"errors"
+	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -51,5 +53,21 @@ func TestTablesThatAreStillBeingLoadedAreNoEvidence(t *testing.T) {
 	}
 	if _, err := evidence.Of(p)(t.Context(), "", evidence.Request{}); !errors.Is(err, participant.ErrIdentity) {
 		t.Errorf("error = %v, want %v", err, participant.ErrIdentity)
+	}
+}
+
+func TestEvidenceHasTheOperationsThatFit(t *testing.T) {
+	p := start(t, openLedger(t, ledgerFile(t)), func(c *participant.Config) { c.Handler = handler{} })
+	q, now := evidence.Request{Operations: true}, time.Now().UnixMilli()
+	for i, payload := range []string{`"` + strings.Repeat("x", evidence.MaxOperationsBytes) + `"`, `7`} {
+		row := id(now + int64(i))
+		vote(t, p, prepareCall(row, payload), "yes")
+		finish(t, p, row, participant.PhaseCommit, participant.OutcomeCommitted)
+		q.Branches = append(q.Branches, evidence.Branch{Transaction: row, Branch: 1})
+	}
+	q.Branches = append(q.Branches, evidence.Branch{Transaction: id(now + 2), Branch: 1})
+	report, err := evidence.Of(p)(t.Context(), "", q)
+	if got := fmt.Sprintf("%.20s", report.Operations); err != nil || got != "[[] [7] []]" {
+		t.Errorf("operations = %s, error = %v", got, err)
 	}
 }

@@ -77,13 +77,18 @@ func addPayloads(ctx context.Context, api *client, entries []rest.RecoveryEntry,
 		if !wanted(e) {
 			continue
 		}
-		id := e.Transaction.ID
+		id, listed := e.Transaction.ID, e.Transaction.Branches
 		response, err := api.do(ctx, http.MethodGet, transactionPath(id), nil)
 		if err == nil {
 			e.Transaction, err = read[rest.Transaction](response)
 		}
 		if err != nil {
 			return fmt.Errorf("transaction %s: %w", quoteIfNeeded(id), err)
+		}
+		for j := range min(len(listed), len(e.Transaction.Branches)) {
+			if b := &e.Transaction.Branches[j]; len(b.Payloads) == 0 {
+				b.Payloads = listed[j].Payloads // the operations to reverse, which only the list has
+			}
 		}
 	}
 	return nil

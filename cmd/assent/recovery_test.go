@@ -4,6 +4,7 @@ package main
 
 import (
 	"maps"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -210,4 +211,50 @@ func TestBranchThatIsLostTogetherWithTheClusterIsAHazard(t *testing.T) {
 		return strings.Contains(s.says("txn get "+order.id+" -o json", exitOK), `"service":"mail","state":"done"`)
 	})
 	s.audit("o1")
+}
+
+// passRetention places orders until the shard has forgotten the first few. Their calls have then told the services to clean up
+// all earlier orders.
+func (s *smallShop) passRetention() {
+	s.t.Helper()
+	const few = 15
+	var ids []string
+	s.await("the shard to forget orders", func() bool {
+		ids = append(ids, s.reserve(100+len(ids)).complete().id)
+		return len(ids) > few && strings.Contains(s.says("txn get "+ids[few]+" -o json", exitOK), `"archived":true`)
+	})
+}
+
+// Stock is not restored, so it has no lost commit of its own.
+func TestUnresolvedEntryKeepsItsEvidence(t *testing.T) {
+	t.Parallel()
+	s := openSmallShop(t, "1s", "shop", "payments")
+	order := s.reserve(1)
+	restore := s.server.Backup(t)
+	order.complete()
+	restore()
+	s.await("the loss", func() bool { _, out := s.try("service verify shop"); return strings.Contains(out, " 1 lost") })
+	s.await("the cancel", func() bool {
+		code, _ := s.try("recovery cancel " + order.id + " --kept stock --reason restored")
+		return code == exitOK
+	})
+	s.passRetention()
+	s.says("recovery list", exitFailed, "payments: rolled back, stock: committed", "Reverse it at stock.", `stock: [{"amount":1,"name":"o1","op":"take"}]`)
+	s.awaitFindings("hold back the clean-up")
+}
+
+func TestRestoredTransactionKeepsItsEvidence(t *testing.T) {
+	t.Parallel()
+	s := openSmallShop(t, "1s", shopServices...)
+	order := s.reserve(1)
+	s.says("backup --out "+filepath.Join(s.dir, "backup"), exitOK)
+	s.stopNode()
+	s.restoreCluster()
+	s.await("the abort", func() bool {
+		s.try("txn rollback " + order.id)
+		_, list := s.try("recovery list")
+		return strings.Contains(list, "None of its databases")
+	})
+	s.passRetention()
+	s.says("recovery list", exitFailed, "payments: rolled back, stock: rolled back", "None of its databases")
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/search"
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/evidence"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // recoveryText prints entries with the same details together, since a restore leaves hundreds that are alike.
@@ -80,10 +81,28 @@ func entryDetails(e *rest.RecoveryEntry) string {
 	p.line("Actions", strings.Join(actions, ", "))
 	p.line("Messages", strings.Join(messages, ", "))
 	p.line("What to do", quoteIfNeeded(e.Action+": "+e.Advice))
+	for _, b := range e.Transaction.Branches {
+		kept := slices.ContainsFunc(e.Records, func(r rest.DatabaseRecord) bool {
+			return fmt.Sprint(r.Branch) == b.ID && (r.State == string(evidence.Committed) || r.State == string(evidence.CleanedUp))
+		})
+		if e.Action == string(wire.ActionReverse) && kept {
+			p.line("To reverse", quoteIfNeeded(b.Service+": "+operationsText(&b)))
+		}
+	}
 	for _, command := range e.Commands {
 		p.command(quoteIfNeeded(command))
 	}
 	return text.String()
+}
+
+func operationsText(b *rest.Branch) string {
+	switch {
+	case len(b.Payloads) > 0:
+		return fmt.Sprintf("%s", b.Payloads)
+	case b.ResultsOmitted:
+		return "not shown (operations need the role read-data, and large ones are left out)"
+	}
+	return "the service has not reported its operations, so find them by the labels and keys"
 }
 
 // recordText calls an absent record lost if its transaction has committed.

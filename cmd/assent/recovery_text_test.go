@@ -48,3 +48,22 @@ func TestIncompleteRecoveryListIsNoAllClear(t *testing.T) {
 		}
 	}
 }
+
+func TestReverseShowsItsOperationsOrSaysWhyNot(t *testing.T) {
+	transaction := func(fields string) string {
+		return `{"id":"` + someID + `","state":"committed","branches":[{"id":"1","service":"payments"` + fields + `}]}`
+	}
+	for _, c := range []struct{ output, fields, says string }{
+		{"", `,"payloads":[{"amount":4711}]`, `payments: [{"amount":4711}]`},
+		{"-o json", `,"payloads":[{"amount":4711}]`, "4711"},
+		{"", `,"results_omitted":true`, "read-data"},
+		{"", "", "has not reported"},
+	} {
+		list := `{"entries":[{"transaction":` + transaction(c.fields) +
+			`,"action":"reverse","unresolved":true,"records":[{"service":"payments","branch":1,"state":"committed"}]}]}`
+		_, url := startFake(t, response{200, list}, response{200, transaction("")})
+		if _, out, errText := assent(t, "", strings.Fields("recovery list "+c.output+" --url "+url)...); !strings.Contains(out, c.says) {
+			t.Errorf("%+v:\n%s%s", c, out, errText)
+		}
+	}
+}

@@ -4245,7 +4245,8 @@ func (x *ListRecoveryResponse) GetNotes() []string {
 // A transaction that a restore or a failover has left in question.
 type RecoveryEntry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The coordinator's record, without payloads. It has little more than the id if the backup or the history lacks it.
+	// The coordinator's record. It has little more than the id if the backup or the history lacks it.
+	// Only the branches to reverse have payloads.
 	Transaction *Transaction `protobuf:"bytes,1,opt,name=transaction,proto3" json:"transaction,omitempty"`
 	// What each database holds of it now.
 	Records []*DatabaseRecord `protobuf:"bytes,2,rep,name=records,proto3" json:"records,omitempty"`

@@ -9,10 +9,7 @@ import (
 )
 
 var (
-	recoveryCall = clusterCall("recovery",
-		func(c *Cluster, ctx context.Context, d *driver.Driver, q wire.RecoveryQuery) (wire.RecoveryPage, error) {
-			return d.Recovery(ctx, c.Lists, q)
-		})
+	recoveryCall         = driverCall("recovery", (*driver.Driver).Recovery)
 	endAuditedOrphanCall = driverCall("end-audited-orphan", (*driver.Driver).EndAuditedOrphan).clientWrite()
 )
 

@@ -24,6 +24,7 @@ import (
 	"github.com/assent-tx/assent/internal/fault/failpoint"
 	"github.com/assent-tx/assent/internal/node/history"
 	"github.com/assent-tx/assent/internal/node/lostcommits"
+	"github.com/assent-tx/assent/internal/node/recovery"
 	"github.com/assent-tx/assent/internal/node/replog"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/telemetry"
@@ -141,10 +142,12 @@ type Driver struct {
 	dates    dates
 	sweeping *sweeping
 	verifier *lostcommits.Verifier
-	files    operationsFiles
-	stop     chan struct{}
-	stopOnce sync.Once
-	loops    sync.WaitGroup
+
+	inQuestion recovery.Needed // only the verifier uses it
+	files      operationsFiles
+	stop       chan struct{}
+	stopOnce   sync.Once
+	loops      sync.WaitGroup
 
 	leadershipChanged chan struct{}
 	incarnation       uint64 // set by Start

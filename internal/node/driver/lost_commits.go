@@ -20,6 +20,7 @@ type verifying struct{ d *Driver }
 
 // shardLeaders reaches the leader of any shard.
 type shardLeaders interface {
+	Transactions(ctx context.Context, q wire.ListQuery) (wire.TransactionPage, error)
 	SearchAt(ctx context.Context, at uint32, q wire.SearchQuery) (wire.SearchPart, error)
 	HorizonAt(ctx context.Context, at uint32) (lostcommits.Horizon, error)
 }
@@ -82,6 +83,12 @@ func (v verifying) Record(ctx context.Context, c *txn.Compared) error {
 		return rep.Err
 	}
 	return ctx.Err()
+}
+
+func (v verifying) InQuestion(ctx context.Context) (services map[string]bool, complete bool) {
+	ctx, cancel := context.WithTimeout(ctx, 3*sweepCallTimeout) // for the hazards, the orphans and the lost commits
+	defer cancel()
+	return v.d.inQuestion.Services(ctx, v.d.recoverySource())
 }
 
 func (v verifying) LatestRestore(ctx context.Context) (lostcommits.Restore, error) {

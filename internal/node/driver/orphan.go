@@ -69,12 +69,10 @@ func (d *Driver) CheckOrphan(ctx context.Context, q wire.OrphanQuery) (wire.Orph
 // verifyMark rules on a branch of a committed transaction. It only reads: a check would replace a lost mark with a row that says no.
 func (d *Driver) verifyMark(ctx context.Context, id txnid.ID, t *wire.Transaction, skip []string) wire.OrphanCheck {
 	decider := t.LocalCheck().Service
-	e := d.registry.Load().find(decider)
-	if e == nil {
-		return wire.OrphanCheck{Ruling: orphan.RulingAfterCommit(evidence.Unverifiable)}
-	}
-	states, err := []evidence.State(nil), errors.New(silentEarlier)
-	if !slices.Contains(skip, decider) {
+	states, err := []evidence.State{evidence.Unverifiable}, error(nil) // unless the service is still registered
+	if e := d.registry.Load().find(decider); e != nil && slices.Contains(skip, decider) {
+		err = errors.New(silentEarlier)
+	} else if e != nil {
 		states, err = d.readRecords(ctx, e.service, []lostcommits.Wanted{{ID: id, Branch: evidence.LocalCommit, Decided: t.Decided}})
 	}
 	if err != nil {

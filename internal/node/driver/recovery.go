@@ -14,11 +14,9 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// Recovery returns a page of the recovery list. This node must lead shard 0. all lists the transactions of every shard.
-func (d *Driver) Recovery(ctx context.Context, all Lists, q wire.RecoveryQuery) (wire.RecoveryPage, error) {
-	source := recovery.Source{
-		Transactions: all.Transactions, Transaction: d.sweeping.Transaction, ReadRecords: d.readRecords, Uncompared: d.verifier.Uncompared,
-	}
+// Recovery returns a page of the recovery list. This node must lead shard 0.
+func (d *Driver) Recovery(ctx context.Context, q wire.RecoveryQuery) (wire.RecoveryPage, error) {
+	source := d.recoverySource()
 	if err := d.lead(ctx, 0, func(sh *shard.Shard) { source.RestartedMs = sh.State().RestartedMs() }); err != nil {
 		return wire.RecoveryPage{}, err
 	}
@@ -26,11 +24,18 @@ func (d *Driver) Recovery(ctx context.Context, all Lists, q wire.RecoveryQuery) 
 		return wire.RecoveryPage{}, reason.New(reason.ClusterHeld, "release it first: assent cluster release",
 			"the restored cluster calls no service while it is paused")
 	}
-	source.Sweep = d.SweepReport()
+	return source.List(ctx, q)
+}
+
+func (d *Driver) recoverySource() *recovery.Source {
+	source := &recovery.Source{
+		Sweep: d.SweepReport(), Transactions: verifying{d}.leaders().Transactions, Transaction: d.sweeping.Transaction,
+		ReadRecords: d.readRecords, ReadOperations: d.verifier.ReadOperations, Uncompared: d.verifier.Uncompared,
+	}
 	for _, e := range d.registry.Load().byName.Scan {
 		source.Services = append(source.Services, e.service)
 	}
-	return source.List(ctx, q)
+	return source
 }
 
 func (d *Driver) readRecords(ctx context.Context, service *txn.Service, wanted []lostcommits.Wanted) ([]evidence.State, error) {

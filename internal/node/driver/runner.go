@@ -18,6 +18,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/replog"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -365,6 +366,9 @@ func (r *runner) call(c *shard.Call) {
 	done.Generation, done.MaxInFlight = e.service.Generation, e.service.MaxInFlight
 	forgotten := r.forgotten(e.service, recordsOf(c), c.Forgotten).From
 	r.countGrowth(e.service, c, forgotten)
+	if recordsOf(c) != ofActions && justRestored(r.sh.State()) {
+		forgotten = txnid.ID{}
+	}
 	out := &rm.Call{
 		Phase: phases[c.Phase], Cluster: r.d.cluster, Service: c.Service, Identity: e.service.Identity,
 		Generation: c.Generation, Txn: c.ID, Branch: c.Branch + 1, Attempt: c.Attempt,

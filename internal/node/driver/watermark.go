@@ -71,6 +71,14 @@ func (r *runner) forgotten(v *txn.Service, kind records, own txnid.ID) txn.Neede
 	return f
 }
 
+// justRestored reports whether calls must carry no watermark yet. A restore expires all earlier ids, so a service would delete the
+// record of a restored transaction as soon as its branch ends, before package lostcommits has stopped that service's clean-up.
+func justRestored(st *txn.State) bool {
+	const graceMs = 5 * 60_000 // for the backup's open transactions to end
+	recent := st.RestartedMs() != 0 && st.LogMsAt(st.NowMs()) < st.RestartedMs()+graceMs
+	return recent && (st.Hazards() > 0 || st.Get(st.Forgotten()) != nil)
+}
+
 // lower returns the bound with the lower id, or a if they are equal.
 func lower(a, b txn.Needed) txn.Needed {
 	if b.From.Less(a.From) {

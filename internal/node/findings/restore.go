@@ -32,7 +32,8 @@ func (s *Snapshot) pausedCluster() []Finding {
 // about such transactions give no advice of their own. They all have this remedy, which shows that of recovery.Advise.
 var followRecoveryList = Way{
 	Case: "You have not reconciled them yet", Command: "assent recovery list",
-	Advice: "List the transactions, and do what each entry says. The list then prints the command that resolves them.",
+	Advice: "List the transactions, and do what each entry says. The list then prints the command that resolves them. " +
+		"Until then, they hold back the clean-up of old records at their services, for up to seven days.",
 }
 
 // restored reports the transactions that are hazards because of a restore, regardless of how their branches

@@ -40,7 +40,7 @@ var orphanCauses = map[string]struct{ text, when, advice string }{
 		"Fix the error, or roll the branch back at the service.",
 	},
 	wire.OrphanMarked:        {text: "belongs to a local transaction that has committed."},
-	wire.OrphanMarkForgotten: {text: "has no mark, but one may have been cleaned up."},
+	wire.OrphanMarkForgotten: {text: "has a mark that cannot be verified, or may have been cleaned up."},
 	wire.OrphanMarkLost:      {text: "belongs to a transaction whose local commit is lost."},
 	wire.OrphanMarkOpen: {
 		"waits for a local transaction that is still open.", "Its local transaction is open",

@@ -10,6 +10,7 @@
 //
 // check.go checks one service, compare.go compares its commits, and verifier.go decides when. mark.go looks for one local commit.
 // records.go reads what a database holds of given transactions. uncompared.go names the services whose losses may be unlisted.
+// keep.go withdraws the run of the services whose records an operator still needs.
 // A check probes every instance, which also shows its health to package queue. unwatched.go probes the other services.
 package lostcommits
 
@@ -44,6 +45,8 @@ type Coordinator interface {
 	Call(ctx context.Context, c *rm.Call) (rm.Result, error)
 	// Record returns once the result is in the log.
 	Record(ctx context.Context, c *txn.Compared) error
+	// InQuestion returns the services of the transactions in the recovery list. Its calls must not overlap.
+	InQuestion(ctx context.Context) (services map[string]bool, complete bool)
 }
 
 // Horizon is what a shard's leader tells services.
@@ -54,9 +57,7 @@ type Horizon struct {
 
 const (
 	// settleTime is how long a new run is watched. Acknowledgements from the old server may still arrive meanwhile.
-	settleTime = 15 * time.Second
-	// recoveryTime is how long unresolved losses hold the watermark, so that a server which has them can be recognized.
-	recoveryTime = 6 * time.Hour
+	settleTime   = 15 * time.Second
 	idsPerRecord = 10_000
 )
 
@@ -102,7 +103,7 @@ func (v *Verifier) check(ctx context.Context, service *txn.Service, p *progress,
 	case requested:
 	case on.Run == "": // it was downgraded
 		return v.setRun(ctx, service, "", "")
-	case on.Run == stored.Run, repeated && !settled, repeated && p.final && holdsWatermark(stored):
+	case on.Run == stored.Run, repeated && !settled, repeated && p.final && v.holdsWatermark(service):
 		return nil
 	}
 	run := stored.Run
@@ -150,12 +151,6 @@ func (v *Verifier) check(ctx context.Context, service *txn.Service, p *progress,
 	return nil
 }
 
-// holdsWatermark reports whether the list of lost commits still depends on the database's old watermark.
-func holdsWatermark(v *txn.Verification) bool {
-	recoverable := len(v.Lost) > len(v.Aborted) && !v.Unguarded && time.Since(unixMs(v.SinceMs)) < recoveryTime
-	return recoverable || v.More
-}
-
 func (p *progress) noteServers(servers []server) {
 	p.servers = nil
 	if len(servers) < 2 {
@@ -175,7 +170,9 @@ func (v *Verifier) probe(ctx context.Context, service *txn.Service) ([]server, e
 	reports, errs := make([]evidence.Report, len(names)), make([]error, len(names))
 	var calls sync.WaitGroup
 	for i, name := range names {
-		calls.Go(func() { reports[i], errs[i] = readEvidence(ctx, v.coordinator, service, []string{name}, nil) })
+		calls.Go(func() {
+			reports[i], errs[i] = readEvidence(ctx, v.coordinator, service, []string{name}, evidence.Request{})
+		})
 	}
 	calls.Wait()
 	byRun := map[string]server{}
@@ -200,12 +197,12 @@ func (v *Verifier) probe(ctx context.Context, service *txn.Service) ([]server, e
 
 // readEvidence calls one of the instances. The report is empty if that responds with an ordinary status.
 func readEvidence(
-	ctx context.Context, c Coordinator, service *txn.Service, instances []string, branches []evidence.Branch,
+	ctx context.Context, c Coordinator, service *txn.Service, instances []string, q evidence.Request,
 ) (evidence.Report, error) {
 	result, err := c.Call(ctx, &rm.Call{
 		Phase: rm.Status, Service: service.Name, Generation: service.Generation, Shards: c.Shards(), Attempt: 1,
 		Txn: txnid.Floor(1), Branch: 1, // no transaction has this id
-		Only: instances, Verify: &evidence.Request{Branches: branches},
+		Only: instances, Verify: &q,
 	})
 	r := result.Evidence
 	switch {
@@ -213,7 +210,7 @@ func readEvidence(
 		return evidence.Report{}, err
 	case r.Run == "" || r.Run == txn.NoRun || len(r.Run) > evidence.MaxRunBytes:
 		return evidence.Report{}, errors.New("the service reports an invalid run")
-	case len(r.Outcomes) != len(branches):
+	case len(r.Outcomes) != len(q.Branches):
 		return evidence.Report{}, errors.New("the service does not report one outcome for each branch")
 	}
 	return *r, nil
@@ -252,7 +249,8 @@ func (v *Verifier) record(ctx context.Context, c *comparison, run string) error 
 	if c.service.Verification.Run == "" {
 		caveat = "" // the server is not known to have changed
 	}
-	if latest := v.coordinator.Service(c.service.Name); latest != nil && run != "" && holdsWatermark(&latest.Verification) {
+	v.keepEvidence(ctx)
+	if latest := v.coordinator.Service(c.service.Name); latest != nil && run != "" && v.holdsWatermark(latest) {
 		run = txn.NoRun
 	}
 	return v.setRun(ctx, c.service, run, caveat)

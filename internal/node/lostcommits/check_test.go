@@ -255,7 +255,7 @@ func TestRecoveredCommitsLeaveTheListAlthoughTheirRowsAreDeleted(t *testing.T) {
 }
 
 func TestWatermarkOfTheServerThatLostCommitsDoesNotClearThem(t *testing.T) {
-	for wait, second := range map[time.Duration]*database{recoveryTime: nil, 0: {}} { // the latter is an older instance
+	for wait, second := range map[time.Duration]*database{RecoveryTime: nil, 0: {}} { // the latter is an older instance
 		inWorld(t, func(w *world, db *database) {
 			backup := db.copy("b")
 			w.use(backup, second)

@@ -197,7 +197,7 @@ func (c *comparison) readInBulk(ctx context.Context, _ uint32, commits []commit)
 	for i, b := range commits {
 		branches[i] = evidence.Branch{Transaction: b.id.String(), Branch: b.branch}
 	}
-	report, err := readEvidence(ctx, c.coordinator, c.service, c.server.instances, branches)
+	report, err := readEvidence(ctx, c.coordinator, c.service, c.server.instances, evidence.Request{Branches: branches})
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package lostcommits
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"slices"
 	"sync"
@@ -23,6 +24,7 @@ type Wanted struct {
 	ID      txnid.ID
 	Branch  uint32    // or evidence.LocalCommit
 	Decided time.Time // zero if it is not known
+	Listed  time.Time // when the transaction entered the recovery list; zero if that is not known
 }
 
 // reading is what a service has reported about one record.
@@ -50,6 +52,28 @@ func (v *Verifier) ReadRecords(ctx context.Context, service *txn.Service, wanted
 	return states, nil
 }
 
+// ReadOperations returns evidence.Report.Operations for up to evidence.MaxBranches records, or nil if no instance reports them.
+func (v *Verifier) ReadOperations(ctx context.Context, service *txn.Service, wanted []Wanted) [][]json.RawMessage {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	q := requestFor(wanted)
+	q.Operations = true
+	reports, _ := v.readAtOnce(ctx, service, instancesWithStatus(service), q) // the advice holds without the operations
+	for _, r := range reports {
+		if len(r.Operations) == len(wanted) {
+			return r.Operations
+		}
+	}
+	return nil
+}
+
+func requestFor(wanted []Wanted) (q evidence.Request) {
+	for _, w := range wanted {
+		q.Branches = append(q.Branches, evidence.Branch{Transaction: w.ID.String(), Branch: w.Branch})
+	}
+	return q
+}
+
 func (v *Verifier) read(ctx context.Context, service *txn.Service, wanted []Wanted) ([]reading, error) {
 	instances := CheckingInstances(service)
 	knowsMarks := len(instances) > 0
@@ -59,11 +83,7 @@ func (v *Verifier) read(ctx context.Context, service *txn.Service, wanted []Want
 	if len(instances) == 0 {
 		return slices.Repeat([]reading{{unread: true}}, len(wanted)), nil
 	}
-	branches := make([]evidence.Branch, len(wanted))
-	for i, w := range wanted {
-		branches[i] = evidence.Branch{Transaction: w.ID.String(), Branch: w.Branch}
-	}
-	reports, err := v.readAtOnce(ctx, service, instances, branches)
+	reports, err := v.readAtOnce(ctx, service, instances, requestFor(wanted))
 	switch {
 	case len(reports) == 0 && err != nil:
 		return nil, err
@@ -87,7 +107,7 @@ func (v *Verifier) read(ctx context.Context, service *txn.Service, wanted []Want
 // readAtOnce returns the reports of the instances that send one, and the error of one that has failed. It calls all instances at
 // once, so that one that hangs cannot use up the time.
 func (v *Verifier) readAtOnce(
-	ctx context.Context, service *txn.Service, instances []string, branches []evidence.Branch,
+	ctx context.Context, service *txn.Service, instances []string, q evidence.Request,
 ) ([]evidence.Report, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -95,7 +115,7 @@ func (v *Verifier) readAtOnce(
 	var calls sync.WaitGroup
 	for i, instance := range instances {
 		calls.Go(func() {
-			if reports[i], errs[i] = readEvidence(ctx, v.coordinator, service, []string{instance}, branches); reports[i].Run != "" {
+			if reports[i], errs[i] = readEvidence(ctx, v.coordinator, service, []string{instance}, q); reports[i].Run != "" {
 				time.AfterFunc(markGrace, cancel) // a restored registry may still list the instances of lost machines
 			}
 		})
@@ -147,10 +167,19 @@ func stateOf(service *txn.Service, w Wanted, r reading) evidence.State {
 		return evidence.Absent
 	case stored.IsLost(w.ID) && !stored.IsAborted(w.ID):
 		return evidence.Lost
-	case !r.unread && below && !r.assumed:
+	case !r.unread && below && !r.assumed && !cleanedSinceListed(w, r.watermarks):
 		return evidence.CleanedUp
 	}
 	return evidence.Unverifiable
+}
+
+// cleanedSinceListed reports whether the clean-up may have continued while the transaction was in question. It may then have
+// deleted the record of a cancel, so the watermark no longer proves that the branch has ended as decided.
+func cleanedSinceListed(w Wanted, watermarks []evidence.Watermark) bool {
+	raisedSince := func(m evidence.Watermark) bool {
+		return isBelow(w.ID, []evidence.Watermark{m}) && txnid.Floor(uint64(w.Listed.UnixMilli())).String() < m.Below
+	}
+	return !w.Listed.IsZero() && (time.Since(w.Listed) >= RecoveryTime || slices.ContainsFunc(watermarks, raisedSince))
 }
 
 // belowAfterResharding reports whether another shard's watermark may have deleted a record, because the number of shards has changed.

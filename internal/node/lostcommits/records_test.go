@@ -2,6 +2,7 @@ package lostcommits
 
 import (
 	"testing"
+	"time"
 
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/rm"
@@ -35,6 +36,23 @@ func TestMissingRecordIsAbsentOnlyAtOrAboveTheWatermark(t *testing.T) {
 	} {
 		if got := stateOf(&c.service, Wanted{ID: id, Decided: unixMs(1000)}, c.reading); got != c.want {
 			t.Errorf("%s: the record is %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+func TestCleanUpProvesAnOutcomeOnlyIfItStoppedWhenTheTransactionWasListed(t *testing.T) {
+	for _, c := range []struct {
+		listedAgo, watermarkAgo time.Duration
+		want                    evidence.State
+	}{
+		{time.Hour, 2 * time.Hour, evidence.CleanedUp},
+		{time.Hour, time.Minute, evidence.Unverifiable},
+		{RecoveryTime, RecoveryTime + time.Hour, evidence.Unverifiable},
+	} {
+		below := txnid.Floor(uint64(time.Now().Add(-c.watermarkAgo).UnixMilli()))
+		r := reading{watermarks: []evidence.Watermark{{Shards: 1, Below: below.String()}}}
+		if got := stateOf(&txn.Service{}, Wanted{ID: txnid.Floor(1000), Listed: time.Now().Add(-c.listedAgo)}, r); got != c.want {
+			t.Errorf("%+v: the record is %s", c, got)
 		}
 	}
 }

@@ -24,7 +24,7 @@ func (v *Verifier) Uncompared(ctx context.Context, clusterRestored bool) (silent
 		slots <- struct{}{}
 		probes.Go(func() {
 			defer func() { <-slots }()
-			reports, err := v.readAtOnce(ctx, service, instancesWithStatus(service), nil)
+			reports, err := v.readAtOnce(ctx, service, instancesWithStatus(service), evidence.Request{})
 			mu.Lock()
 			defer mu.Unlock()
 			if len(reports) == 0 && err != nil {

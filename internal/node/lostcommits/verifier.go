@@ -36,8 +36,10 @@ type Verifier struct {
 	comparing   chan struct{} // a semaphore
 	lookingUp   chan struct{} // likewise
 	schedule    schedule.Schedule[*entry]
+	keeping     sync.Mutex // held by keepEvidence
 
 	mu       sync.Mutex
+	kept     map[string]bool   // the services whose records the recovery list needs
 	services map[uint64]*entry // by generation, which is unique among all services
 }
 
@@ -68,6 +70,9 @@ func (v *Verifier) Run(stop <-chan struct{}) {
 	var others sync.WaitGroup
 	defer others.Wait()
 	others.Go(func() { v.probeUnwatched(stop) })
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	others.Go(func() { v.keepEvidenceRegularly(ctx) })
 	v.schedule.Run(stop)
 }
 

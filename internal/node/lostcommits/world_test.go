@@ -45,6 +45,8 @@ type world struct {
 	restore     Restore
 	searches    int
 	onSearch    func()
+
+	inQuestion, listFails bool
 }
 
 // inWorld runs a test whose service has two instances on a verified database.
@@ -183,6 +185,12 @@ func (w *world) Service(name string) *txn.Service {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.state.Service(name)
+}
+
+func (w *world) InQuestion(context.Context) (services map[string]bool, complete bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return map[string]bool{"db": w.inQuestion && !w.listFails}, !w.listFails
 }
 
 func (*world) Shards() uint32 { return shards }

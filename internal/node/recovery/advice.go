@@ -7,6 +7,7 @@
 //   - advice.go: the table, as a pure function
 //   - facts.go: what each record proves
 //   - list.go: collects the entries, and reads their databases
+//   - needed.go: names the services that must keep their records for the entries
 //   - finish.go: ends an entry's orphans
 package recovery
 

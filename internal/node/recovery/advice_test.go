@@ -92,6 +92,11 @@ func TestAdvice(t *testing.T) {
 		"reserved, expired, marked":       {order("committed prepared", only(wire.Transaction{})), wire.ActionCommit, "at payments"},
 		"reserved, expired, mark too old": {order("cleaned_up prepared", only(wire.Transaction{})), wire.ActionCompare, "rows at shop"},
 
+		"reserved, the shop deleted":   {order("unverifiable prepared prepared"), wire.ActionCompare, "commit t --reason TEXT assent recovery cancel t --reason"},
+		"paid, the shop deleted":       {order("unverifiable committed committed"), wire.ActionCompare, "at shop"},
+		"expired, the shop deleted":    {order("unverifiable prepared", only(wire.Transaction{}), func(e *wire.RecoveryEntry) { e.Records[1].Orphan = wire.OrphanUnchecked }), wire.ActionCompare, "rows at shop"},
+		"long ended, without evidence": {order("cleaned_up unverifiable cleaned_up", forgotten), wire.ActionCompare, "payments"},
+
 		"lost everywhere":               {order("absent absent absent"), wire.ActionNone, "Reverse nothing"},
 		"lost everywhere, or canceled":  {order("absent rolled_back lost", keyed), wire.ActionNone, "key still reports a commit"},
 		"lost everywhere, card charged": {order("absent absent absent", with("before_commit", "done")), wire.ActionReview, "undo those"},
@@ -148,7 +153,7 @@ func TestNoAdviceForACommittedOrderLosesMoney(t *testing.T) {
 			for _, second := range all {
 				states := []string{mark, first, second}
 				a := Advise(order(strings.Join(states, " ")))
-				orderInQuestion := mark == "lost" || mark == "resolved"
+				orderInQuestion := mark == "lost" || mark == "resolved" || mark == "unverifiable"
 				if mark == "absent" && (a.MayCommit || a.Action == wire.ActionRepeat) || orderInQuestion && a.Action == wire.ActionCommit {
 					t.Errorf("%v: the advice completes a payment whose order is lost: %+v", states, a)
 				}

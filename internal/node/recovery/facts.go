@@ -35,6 +35,7 @@ type facts struct {
 
 	handled      string // the number of an open branch whose changes an operator may have made by hand
 	awaitsRuling bool   // the sweep will end the open branches once the deciding database allows it
+	unverifiable bool   // a record is missing, and nothing shows how its branch has ended
 }
 
 func factsOf(e *wire.RecoveryEntry) *facts {
@@ -52,8 +53,11 @@ func factsOf(e *wire.RecoveryEntry) *facts {
 		if found == open && b.Handled() {
 			f.handled = strconv.FormatUint(uint64(r.Branch), 10)
 		}
-		f.awaitsRuling = f.awaitsRuling || r.Orphan == wire.OrphanMarkOpen || r.Orphan == wire.OrphanUnchecked && !f.committed()
+		f.unverifiable = f.unverifiable || r.State == evidence.Unverifiable
 	}
+	f.awaitsRuling = slices.ContainsFunc(e.Records, func(r wire.DatabaseRecord) bool {
+		return r.Orphan == wire.OrphanMarkOpen || r.Orphan == wire.OrphanUnchecked && !f.committed() && f.mark.State != evidence.Unverifiable
+	})
 	for i := range f.services {
 		slices.Sort(f.services[i])
 		f.services[i] = slices.Compact(f.services[i])
@@ -94,7 +98,7 @@ func (f *facts) effectOf(r wire.DatabaseRecord, b *wire.Branch) effect {
 		return unknown
 	case !gone, b.Hazard == "rolled_back":
 		return lacks
-	case b.Hazard == "unknown":
+	case b.Hazard == "unknown", r.Branch == evidence.LocalCommit && r.State == evidence.Unverifiable && f.committed():
 		return unknown
 	case b.Hazard == "committed" || f.committed():
 		if r.State == evidence.CleanedUp {
@@ -131,7 +135,7 @@ func (f *facts) inDoubt() bool {
 // endedAlike reports whether the old cluster had ended the transaction, and no database can have gone back to before that end.
 // A rolled-back branch is no proof of an abort, because this cluster has also rolled back the reservations of a restored database.
 func (f *facts) endedAlike() bool {
-	return f.LocalForgotten() && f.mark.State != evidence.Absent && !f.some(lacks)
+	return f.LocalForgotten() && f.mark.State != evidence.Absent && !f.some(lacks) && !f.unverifiable
 }
 
 // running reports whether the coordinator has yet to end a branch. A restored transaction is "aborting" even after its end.

@@ -2,10 +2,12 @@ package recovery
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/node/lostcommits"
@@ -22,6 +24,9 @@ const (
 	branchesPerPage = 2000
 )
 
+// payloadBytesPerPage leaves room for the rest of a page in a gRPC message.
+const payloadBytesPerPage = 1 << 20
+
 // readAtOnce limits the services whose databases are read concurrently.
 const readAtOnce = 32
 
@@ -34,10 +39,11 @@ type Source struct {
 	Sweep       sweep.Report
 	RestartedMs uint64 // when the cluster resumed after its latest restore, or 0
 
-	Transactions func(ctx context.Context, q wire.ListQuery) (wire.TransactionPage, error)
-	Transaction  func(ctx context.Context, id string) (wire.Transaction, error)
-	ReadRecords  func(ctx context.Context, service *txn.Service, wanted []lostcommits.Wanted) ([]evidence.State, error)
-	Uncompared   func(ctx context.Context, clusterRestored bool) (silent, waiting []string)
+	Transactions   func(ctx context.Context, q wire.ListQuery) (wire.TransactionPage, error)
+	Transaction    func(ctx context.Context, id string) (wire.Transaction, error)
+	ReadRecords    func(ctx context.Context, service *txn.Service, wanted []lostcommits.Wanted) ([]evidence.State, error)
+	ReadOperations func(ctx context.Context, service *txn.Service, wanted []lostcommits.Wanted) [][]json.RawMessage
+	Uncompared     func(ctx context.Context, clusterRestored bool) (silent, waiting []string)
 }
 
 // Covers reports whether the list has a transaction that is listed as a hazard. It leaves out those that involve no database's
@@ -159,7 +165,7 @@ func (s *Source) one(ctx context.Context, text string) (wire.RecoveryPage, error
 	return page, nil
 }
 
-// entry returns an entry whose records have no state yet, unless they cannot be read.
+// entry returns an entry whose records are unverifiable until complete reads them. Those of a deleted service stay so.
 func (s *Source) entry(ctx context.Context, id txnid.ID, l lead) (e wire.RecoveryEntry, err error) {
 	e.Unresolved = l.hazard != nil
 	if e.Transaction, err = s.lookUp(ctx, id, l); err != nil {
@@ -170,7 +176,7 @@ func (s *Source) entry(ctx context.Context, id txnid.ID, l lead) (e wire.Recover
 	record := func(service string, branch uint32) *wire.DatabaseRecord {
 		at := slices.IndexFunc(e.Records, func(r wire.DatabaseRecord) bool { return r.Service == service && r.Branch == branch })
 		if at < 0 {
-			at, e.Records = len(e.Records), append(e.Records, wire.DatabaseRecord{Service: service, Branch: branch})
+			at, e.Records = len(e.Records), append(e.Records, wire.DatabaseRecord{Service: service, Branch: branch, State: evidence.Unverifiable})
 		}
 		return &e.Records[at]
 	}
@@ -223,17 +229,66 @@ func (s *Source) lookUp(ctx context.Context, id txnid.ID, l lead) (wire.Transact
 	return wire.Transaction{ID: id.String()}, nil
 }
 
-// complete reads the records of the entries, with one request for each service, and adds the advice.
+// complete reads the records of the entries, and adds the advice.
 func (s *Source) complete(ctx context.Context, entries []wire.RecoveryEntry) {
-	wanted, records := map[string][]lostcommits.Wanted{}, map[string][]*wire.DatabaseRecord{}
+	unread := func(p place) bool { return p.record.State == evidence.Unverifiable }
+	s.atEachService(entries, unread, func(service *txn.Service, wanted []lostcommits.Wanted, places []place) {
+		states, err := s.ReadRecords(ctx, service, wanted)
+		for i, p := range places {
+			switch r := p.record; {
+			case err != nil:
+				r.State = evidence.NoResponse
+			case r.Orphan != "" && service.StatusURL == "": // only its listing says so
+				r.State = evidence.Prepared
+			default:
+				r.State = states[i]
+			}
+		}
+	})
 	for i := range entries {
-		t := &entries[i].Transaction
-		id, _ := txnid.Parse(t.ID) // entry has formatted it
-		for j := range entries[i].Records {
-			if r := &entries[i].Records[j]; r.State == "" {
-				r.State = evidence.Unverifiable // unless its service is still registered
-				wanted[r.Service] = append(wanted[r.Service], lostcommits.Wanted{ID: id, Branch: r.Branch, Decided: t.Decided})
-				records[r.Service] = append(records[r.Service], r)
+		entries[i].Advice = Advise(&entries[i])
+	}
+	s.addOperations(ctx, entries)
+}
+
+// addOperations sets the payloads of the branches to reverse. The coordinator has dropped them, but the services' records may have them.
+func (s *Source) addOperations(ctx context.Context, entries []wire.RecoveryEntry) {
+	toReverse := func(p place) bool {
+		return p.entry.Advice.Action == wire.ActionReverse && p.record.State == evidence.Committed
+	}
+	s.atEachService(entries, toReverse, func(service *txn.Service, wanted []lostcommits.Wanted, places []place) {
+		for i, operations := range s.ReadOperations(ctx, service, wanted) {
+			b := branchOf(&places[i].entry.Transaction, *places[i].record)
+			for _, operation := range operations {
+				b.Payloads = append(b.Payloads, operation)
+			}
+		}
+	})
+	budget := payloadBytesPerPage
+	for i := range entries {
+		budget = wire.LimitData(&entries[i].Transaction, budget)
+	}
+}
+
+// place is a record within its entry.
+type place struct {
+	entry  *wire.RecoveryEntry
+	record *wire.DatabaseRecord
+}
+
+// atEachService calls read concurrently, once for each registered service that has selected records.
+func (s *Source) atEachService(
+	entries []wire.RecoveryEntry, selected func(place) bool, read func(*txn.Service, []lostcommits.Wanted, []place),
+) {
+	wanted, places := map[string][]lostcommits.Wanted{}, map[string][]place{}
+	for i := range entries {
+		e := &entries[i]
+		id, _ := txnid.Parse(e.Transaction.ID) // entry has formatted it
+		w := lostcommits.Wanted{ID: id, Decided: e.Transaction.Decided, Listed: s.listedSince(id, &e.Transaction)}
+		for j, r := range e.Records {
+			if p := (place{e, &e.Records[j]}); selected(p) {
+				w.Branch = r.Branch
+				wanted[r.Service], places[r.Service] = append(wanted[r.Service], w), append(places[r.Service], p)
 			}
 		}
 	}
@@ -246,23 +301,24 @@ func (s *Source) complete(ctx context.Context, entries []wire.RecoveryEntry) {
 		slots <- struct{}{}
 		reads.Go(func() {
 			defer func() { <-slots }()
-			states, err := s.ReadRecords(ctx, service, wanted[service.Name])
-			for i, r := range records[service.Name] {
-				switch {
-				case err != nil:
-					r.State = evidence.NoResponse
-				case r.Orphan != "" && service.StatusURL == "": // only its listing says so
-					r.State = evidence.Prepared
-				default:
-					r.State = states[i]
-				}
-			}
+			read(service, wanted[service.Name], places[service.Name])
 		})
 	}
 	reads.Wait()
-	for i := range entries {
-		entries[i].Advice = Advise(&entries[i])
+}
+
+// listedSince returns the earliest time at which a transaction can have become a hazard or a lost commit, or zero if it is neither.
+func (s *Source) listedSince(id txnid.ID, t *wire.Transaction) (since time.Time) {
+	if Covers(t) {
+		since = t.Ended
 	}
+	for _, service := range s.Services {
+		v := &service.Verification
+		if found := time.UnixMilli(int64(v.SinceMs)); v.IsLost(id) && (since.IsZero() || found.Before(since)) {
+			since = found
+		}
+	}
+	return since
 }
 
 // incomplete names the services whose losses the list cannot show yet.
@@ -298,9 +354,6 @@ func (s *Source) notes() (all []string) {
 		v := &service.Verification
 		if len(v.Unknown) > 0 {
 			all = append(all, lostcommits.BackupCoverage(service, s.RestartedMs))
-		}
-		if v.Run == txn.NoRun && len(v.Lost) == 0 && len(v.Resolved) == 0 {
-			all = append(all, "The database server of "+service.Name+" has changed, and is still being compared.")
 		}
 		if v.Caveat != "" {
 			all = append(all, "Not all commits of "+service.Name+" could be compared: see assent service verify "+service.Name+".")

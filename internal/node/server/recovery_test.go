@@ -2,7 +2,9 @@ package server
 
 import (
 	"context"
+	"testing"
 
+	"github.com/assent-tx/assent/internal/node/auth/access"
 	"github.com/assent-tx/assent/internal/protocol/evidence"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -29,4 +31,14 @@ func (r *recorder) Recovery(_ context.Context, q wire.RecoveryQuery) (wire.Recov
 
 func (r *recorder) FinishOrphans(_ context.Context, q wire.FinishRequest) (wire.RecoveryEntry, error) {
 	return fullRecovery().Entries[0], r.record("FinishOrphans", q)
+}
+
+func TestOperationsToReverseAreShownOnlyToThoseWhoSeePayloads(t *testing.T) {
+	e := wire.RecoveryEntry{Transaction: wire.Transaction{Owner: "shop", Branches: []wire.Branch{{Payloads: [][]byte{[]byte(`30`)}}}}}
+	for name, want := range map[string]int{"shop": 1, "another": 0} {
+		c := &caller{Identity: &access.Identity{Name: name}}
+		if b := c.redactedEntry(e).Transaction.Branches[0]; len(b.Payloads) != want || b.Withheld != (want == 0) {
+			t.Errorf("%s sees %+v", name, b)
+		}
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"encoding/json"
 	"errors"
 )
 
@@ -14,6 +15,8 @@ const (
 	MaxBranches = 500
 	MaxMarks    = 500
 	MaxRunBytes = 64
+
+	MaxOperationsBytes = 512 << 10
 )
 
 // Request is the member "verify" of a status call. Without branches, it only requests the run and the watermarks.
@@ -21,6 +24,8 @@ type Request struct {
 	Branches []Branch `json:"branches,omitempty"`
 	// MarksAfter, if set, requests the next marks after this id. Only an agent that checks local commits gets it.
 	MarksAfter string `json:"marks_after,omitempty"`
+	// Operations also requests the payloads of the branches, for an operator who has to reverse them.
+	Operations bool `json:"operations,omitempty"`
 }
 
 // LocalCommit is the branch number that stands for a transaction's local commit. Real branches start at 1.
@@ -38,6 +43,8 @@ type Report struct {
 	Run string `json:"run"`
 	// Outcomes has the status of each requested branch.
 	Outcomes []string `json:"outcomes,omitempty"`
+	// Operations has the payloads of each requested branch, or none for a branch whose payloads are not stored or do not fit.
+	Operations [][]json.RawMessage `json:"operations,omitempty"`
 	// Watermarks were read after the outcomes, so they cover every record that had been deleted.
 	Watermarks []Watermark `json:"watermarks,omitempty"`
 	// Marks are in the order of their ids. The list is empty at their end, and nil if the agent does not know MarksAfter.

@@ -16,7 +16,7 @@ const (
 	CleanedUp    State = "cleaned_up"   // the id is below the watermark, so the branch had ended as decided
 	Lost         State = "lost"         // an earlier comparison found it absent, but the watermark has since passed the id
 	Resolved     State = "resolved"     // an operator has resolved its loss, and may have repeated the work by hand
-	Unverifiable State = "unverifiable" // the service reports no outcomes, or no watermark that applies
+	Unverifiable State = "unverifiable" // the service reports no outcomes, or no watermark that proves how the branch ended
 )
 
 // NoResponse is the state of every record of a database that cannot be read.

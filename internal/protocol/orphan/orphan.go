@@ -118,11 +118,11 @@ func Ruled(r localcommit.Ruling) Ending {
 // A database that has lost the mark has lost the application's rows too, so a commit would complete a payment without its order.
 func RulingAfterCommit(mark evidence.State) localcommit.Ruling {
 	switch mark {
-	case evidence.Committed, evidence.CleanedUp, evidence.Unverifiable:
+	case evidence.Committed, evidence.CleanedUp:
 		return localcommit.NoRuling
 	case evidence.Absent:
 		return localcommit.MarkLost
-	case evidence.Lost, evidence.Resolved, evidence.NoResponse, evidence.Prepared, evidence.RolledBack:
+	case evidence.Lost, evidence.Resolved, evidence.Unverifiable, evidence.NoResponse, evidence.Prepared, evidence.RolledBack:
 	}
 	return localcommit.MustWait
 }

@@ -46,9 +46,9 @@ func TestOperatorChoosesOnlyIfTheOutcomeIsLost(t *testing.T) {
 func TestCommittedBranchIsCanceledOnlyIfItsMarkIsProvablyLost(t *testing.T) {
 	commit, wait := Ending{Step: Commit, MayCommit: true}, Ending{Step: Report}
 	for mark, want := range map[evidence.State]Ending{
-		evidence.Committed: commit, evidence.CleanedUp: commit, evidence.Unverifiable: commit,
+		evidence.Committed: commit, evidence.CleanedUp: commit,
 		evidence.Absent: {Step: Report, MayCancel: true},
-		evidence.Lost:   wait, evidence.Resolved: wait, evidence.NoResponse: wait,
+		evidence.Lost:   wait, evidence.Resolved: wait, evidence.NoResponse: wait, evidence.Unverifiable: wait,
 	} {
 		if got := Next(Committed, RulingAfterCommit(mark)); got != want {
 			t.Errorf("the mark is %s: %+v, want %+v", mark, got, want)

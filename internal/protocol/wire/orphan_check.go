@@ -32,7 +32,7 @@ func (c *OrphanCheck) Explanation() string {
 	case c.Cause == OrphanMarkOpen:
 		return "its local transaction is still open in the database of " + c.Service
 	case c.Cause == OrphanMarkForgotten:
-		return "the database of " + c.Service + " has no mark for it, but may have cleaned one up"
+		return "the database of " + c.Service + " shows no mark for it, but may have cleaned one up, or is no longer checked"
 	case c.Cause == OrphanMarkLost:
 		return "the database of " + c.Service + " has lost its local commit"
 	case c.Error == "":

@@ -33,7 +33,7 @@ const (
 	OrphanMarked        = "marked"         // the deciding database has its mark
 	OrphanUnmarked      = "unmarked"       // the check has said no
 	OrphanMarkOpen      = "mark_open"      // its local transaction has run the mark, and has not ended
-	OrphanMarkForgotten = "mark_forgotten" // there is no mark, but one may have been deleted
+	OrphanMarkForgotten = "mark_forgotten" // no mark was found, but one may have been deleted or be unreadable
 	OrphanMarkLost      = "mark_lost"      // its transaction has committed, but the deciding database has lost the mark
 	OrphanUnchecked     = "unchecked"      // a database that may decide it does not respond
 )

@@ -3,8 +3,10 @@ package backend
 import (
 	"context"
 	"database/sql"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/assent-tx/assent/internal/protocol/evidence"
@@ -63,6 +65,9 @@ func (b *Backend) readEvidence(ctx context.Context, r evidence.Request) (report 
 		}
 		if err == nil && len(r.Branches) > 0 {
 			report.Outcomes, err = b.readOutcomes(ctx, s, r.Branches)
+		}
+		if err == nil && r.Operations {
+			report.Operations, err = b.readOperations(ctx, s, r.Branches)
 		}
 		if err == nil && r.MarksAfter != "" {
 			report.Marks, err = b.listMarks(ctx, s, r.MarksAfter)
@@ -149,6 +154,50 @@ func (b *Backend) readOutcomes(ctx context.Context, s store.Querier, branches []
 		outcomes[i] = step.Response.Value
 	}
 	return outcomes, nil
+}
+
+// readOperations returns evidence.Report.Operations.
+func (b *Backend) readOperations(ctx context.Context, s store.Querier, branches []evidence.Branch) ([][]json.RawMessage, error) {
+	all, names, room := make([][]json.RawMessage, len(branches)), map[string]json.RawMessage{}, evidence.MaxOperationsBytes
+	for i, branch := range branches {
+		row, err := store.ReadRow(ctx, s, b.Queries.Read, protocol.BranchKey(branch))
+		if err == nil && isReservation(row.Operations) {
+			row.Operations, err = b.payloadsOf(ctx, s, recordOf(row.Operations), names)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if encoded, err := json.Marshal(row.Operations); err == nil && len(encoded) <= room {
+			all[i], room = row.Operations, room-len(encoded)
+		}
+	}
+	return all, nil
+}
+
+// payloadsOf rebuilds the payloads of a reservation from its record. names caches the name of each version of an operation.
+func (b *Backend) payloadsOf(
+	ctx context.Context, s store.Querier, record json.RawMessage, names map[string]json.RawMessage,
+) ([]json.RawMessage, error) {
+	var operations []struct {
+		Version string
+		Args    map[string]json.RawMessage
+	}
+	err := json.Unmarshal(record, &operations)
+	payloads := make([]json.RawMessage, len(operations))
+	for i := 0; i < len(operations) && err == nil; i++ {
+		version := operations[i].Version
+		if names[version] == nil {
+			var definition struct{ Name json.RawMessage }
+			row, err := store.ReadRow(ctx, s, b.Queries.Read, definitionKey(version).BranchKey)
+			if err == nil && len(row.Operations) == 1 && json.Unmarshal(row.Operations[0], &definition) == nil {
+				names[version] = definition.Name // otherwise the arguments are still worth showing
+			}
+		}
+		fields := map[string]json.RawMessage{"op": names[version]}
+		maps.Copy(fields, operations[i].Args)
+		payloads[i], err = json.Marshal(fields)
+	}
+	return payloads, err
 }
 
 func (b *Backend) readWatermarks(ctx context.Context, s store.Querier) (list []evidence.Watermark, err error) {

@@ -1,0 +1,57 @@
+package lostcommits
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/core/txn"
+)
+
+// The advice for a transaction rests on the records at all its services, including those that have lost nothing. So none of them
+// has a verified run while the transaction is in the recovery list. A lower forgotten_below would not stop their clean-up: an
+// agent remembers the highest one, and applies it to a restored database as soon as that is verified.
+
+// RecoveryTime limits how long a transaction in the recovery list holds back the clean-up of its services.
+const RecoveryTime = 7 * 24 * time.Hour
+
+// holdsWatermark reports whether a service must not delete records. Its own losses need the old watermark too, so that a server
+// which has those commits can be recognized.
+func (v *Verifier) holdsWatermark(service *txn.Service) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	stored := &service.Verification
+	recoverable := len(stored.Lost) > len(stored.Aborted) && !stored.Unguarded && time.Since(unixMs(stored.SinceMs)) < RecoveryTime
+	return recoverable || stored.More || v.kept[service.Name]
+}
+
+// keepEvidenceRegularly notices new hazards and orphans, and the entries that have left the list.
+func (v *Verifier) keepEvidenceRegularly(ctx context.Context) {
+	for {
+		select {
+		case <-time.After(interval):
+			if slices.ContainsFunc(v.coordinator.Services(), func(s *txn.Service) bool { return s.Verification.Run != "" }) {
+				v.keepEvidence(ctx)
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// keepEvidence withdraws the verified run of each service in question. A later check of the service verifies the run again.
+func (v *Verifier) keepEvidence(ctx context.Context) {
+	v.keeping.Lock()
+	defer v.keeping.Unlock()
+	kept, complete := v.coordinator.InQuestion(ctx)
+	for _, service := range v.coordinator.Services() {
+		if stored := &service.Verification; stored.Run == txn.NoRun && !complete {
+			kept[service.Name] = true // the rest of the list may need it
+		} else if stored.Run != "" && kept[service.Name] {
+			_ = v.setRun(ctx, service, txn.NoRun, stored.Caveat) // the next round retries
+		}
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.kept = kept
+}

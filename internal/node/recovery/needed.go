@@ -1,0 +1,77 @@
+package recovery
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node/lostcommits"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// lookupsPerRound limits the lost commits that one call of Needed.Services looks up. The next call continues.
+const lookupsPerRound = 2000
+
+// Needed finds the services whose records the list needs. Its zero value is ready to use.
+type Needed struct {
+	byService map[string]lookedUp
+}
+
+// lookedUp has the services that take part in the first few of one service's lost commits.
+type lookedUp struct {
+	ids      []txnid.ID
+	services map[string]bool
+}
+
+// Services returns the services of the entries that are younger than lostcommits.RecoveryTime. It calls no service.
+func (n *Needed) Services(ctx context.Context, s *Source) (services map[string]bool, complete bool) {
+	services, complete = map[string]bool{}, true
+	recent := func(ms uint64) bool { return time.Since(time.UnixMilli(int64(ms))) < lostcommits.RecoveryTime }
+	add := func(to map[string]bool, id txnid.ID, l lead) bool {
+		e, err := s.entry(ctx, id, l)
+		for _, r := range e.Records {
+			to[r.Service] = true
+		}
+		complete = complete && err == nil
+		return err == nil
+	}
+	for q, more := (wire.ListQuery{State: "hazard", PageSize: entriesPerPage}), true; more; more = q.PageToken != "" {
+		page, err := s.Transactions(ctx, q)
+		complete, q.PageToken = complete && err == nil, page.NextPageToken
+		for i := range page.Transactions {
+			if t := &page.Transactions[i]; Covers(t) && (t.Ended.IsZero() || time.Since(t.Ended) < lostcommits.RecoveryTime) {
+				add(services, txnid.ID{}, lead{hazard: t})
+			}
+		}
+	}
+	for _, o := range s.Sweep.Orphans {
+		if id, err := txnid.Parse(o.Transaction); err == nil && CoversOrphan(o.Cause) && recent(id.UnixMs()) {
+			add(services, id, lead{orphans: []wire.Orphan{o}})
+		}
+	}
+	earlier, lookups := n.byService, 0
+	n.byService = map[string]lookedUp{}
+	for _, service := range s.Services {
+		v, done := &service.Verification, earlier[service.Name]
+		if !recent(v.SinceMs) {
+			continue
+		}
+		if done.services == nil || !slices.Equal(done.ids, v.Lost[:min(len(done.ids), len(v.Lost))]) {
+			done = lookedUp{services: map[string]bool{}}
+		}
+		for _, id := range v.Lost[len(done.ids):] {
+			if !v.IsUnknown(id) { // otherwise only its mark is known, which a restored cluster never deletes
+				if lookups++; lookups > lookupsPerRound || !add(done.services, id, lead{}) {
+					complete = false
+					break
+				}
+			}
+			done.ids = v.Lost[:len(done.ids)+1]
+		}
+		n.byService[service.Name] = done
+		maps.Copy(services, done.services)
+	}
+	return services, complete
+}
