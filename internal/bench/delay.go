@@ -14,6 +14,15 @@ const maxChunksInFlight = 256
 // delayedLink returns a loopback address that leads to target, and adds half of roundTrip in each direction. As on a
 // real network, a write does not wait for earlier ones to arrive. stop closes the link and its connections.
 func delayedLink(ctx context.Context, target string, roundTrip time.Duration) (address string, stop func(), err error) {
+	delayed := func(ctx context.Context, to, from net.Conn) { copyDelayed(ctx, to, from, roundTrip/2) }
+	return startRelay(ctx, target, delayed, delayed)
+}
+
+// copyFunc serves one direction of a relayed connection.
+type copyFunc func(ctx context.Context, to, from net.Conn)
+
+// startRelay returns a loopback address that leads to target. stop ends the context of the copies, and waits for them.
+func startRelay(ctx context.Context, target string, requests, responses copyFunc) (address string, stop func(), err error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return "", nil, err
@@ -31,8 +40,8 @@ func delayedLink(ctx context.Context, target string, roundTrip time.Duration) (a
 				_ = near.Close()
 				continue
 			}
-			running.Go(func() { copyDelayed(ctx, far, near, roundTrip/2) })
-			running.Go(func() { copyDelayed(ctx, near, far, roundTrip/2) })
+			running.Go(func() { requests(ctx, far, near) })
+			running.Go(func() { responses(ctx, near, far) })
 		}
 	})
 	return listener.Addr().String(), func() {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	assent "github.com/assent-tx/assent"
@@ -20,11 +21,13 @@ const (
 	OrderSeparate = "separate" // the same, with a process for each agent
 	OrderEarly    = "early"    // like OrderInside, with a client that returns early
 	OrderFirst    = "first"    // like OrderInside, but the client reserves before it takes a connection
+	OrderOwn      = "own"      // three own branches, with the agents inside the node
+	OrderBare     = "bare"     // the same three prepared transactions without a coordinator
 	OrderSaga     = "saga"     // the same writes as a hand-written saga over outbox tables
 	OrderPlain    = "plain"    // the same writes as three independent commits
 )
 
-var orderForms = []string{OrderInside, OrderSeparate, OrderEarly, OrderFirst, OrderSaga, OrderPlain}
+var orderForms = []string{OrderInside, OrderSeparate, OrderEarly, OrderFirst, OrderOwn, OrderBare, OrderSaga, OrderPlain}
 
 // OrdersConfig configures RunOrders. Duration and Warmup apply to each form.
 type OrdersConfig struct {
@@ -32,6 +35,8 @@ type OrdersConfig struct {
 	Forms []string      // the last is the baseline
 	Pause time.Duration // of a client between its orders; it counts for the rate, but not for the latency
 	Hot   bool          // every order takes the same item
+
+	relayed *atomic.Int64 // the statements so far, if the DSNs lead through counting relays
 }
 
 // Validate rejects settings that cannot be measured together.
@@ -72,7 +77,8 @@ type OrderResult struct {
 	P99       float64 `json:"p99_ms"`
 	Committed int     `json:"committed"`
 
-	DatabaseCPU float64 `json:"database_cpu_us_per_order"` // of all SQL servers on this machine
+	DatabaseCPU float64 `json:"database_cpu_us_per_order"`      // of all SQL servers on this machine
+	Statements  float64 `json:"statements_per_order,omitempty"` // of the application and the agents; 0 if not counted
 }
 
 // orderSeries collects the rounds of one form.
@@ -82,10 +88,13 @@ type orderSeries struct {
 	place func(ctx context.Context, id string) error
 	// around runs a round, and whatever the form needs beside its clients.
 	around func(ctx context.Context, round func(context.Context) error) error
+	// countStatements returns the statements that the databases have run so far, or 0 if that is unknown.
+	countStatements func(context.Context) (int64, error)
 
 	rates      []float64
 	latencies  []time.Duration
 	databaseUs float64
+	statements int64
 }
 
 // RunOrders measures the forms of the example shop's order in alternating rounds, with one coordinator. An order inserts
@@ -94,6 +103,17 @@ func RunOrders(ctx context.Context, cfg OrdersConfig, progress io.Writer) (*Orde
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
+	report, err := measureOrders(ctx, cfg, progress)
+	if err == nil && !shopEngines[cfg.Agent].mysql && slices.Contains(cfg.Forms, OrderOwn) {
+		if err = countPostgresStatements(ctx, cfg, report); errors.Is(err, errNotLoopback) {
+			fmt.Fprintln(progress, err)
+			return report, nil
+		}
+	}
+	return report, err
+}
+
+func measureOrders(ctx context.Context, cfg OrdersConfig, progress io.Writer) (*OrdersReport, error) {
 	b := &run{cfg: cfg.Config, coord: &coordinator{}, dir: cfg.Dir, http: newClient(1)}
 	defer b.http.CloseIdleConnections()
 	if b.dir == "" {
@@ -132,19 +152,25 @@ func (b *run) compareOrders(ctx context.Context, cfg *OrdersConfig, shops shopsB
 		at := shops[shopOf(form)]
 		s := &orderSeries{form: form, pause: cfg.Pause, place: at.placePlain}
 		s.around = func(ctx context.Context, round func(context.Context) error) error { return round(ctx) }
+		s.countStatements = func(ctx context.Context) (int64, error) { return cfg.countStatements(ctx, at) }
 		switch form {
+		case OrderBare:
+			s.place = at.placeBare
 		case OrderSaga:
 			saga := newShopSaga(at)
 			s.place, s.around = saga.placeOrder, saga.withRelays
-		case OrderInside, OrderSeparate, OrderEarly, OrderFirst:
+		case OrderInside, OrderSeparate, OrderEarly, OrderFirst, OrderOwn:
 			client, err := assent.New(assent.Config{Endpoints: b.coord.urls, FailFast: true, ReturnEarly: form == OrderEarly})
 			if err != nil {
 				return nil, err
 			}
 			defer client.Close()
 			place := at.place
-			if form == OrderFirst {
+			switch form {
+			case OrderFirst:
 				place = at.placeFirst
+			case OrderOwn:
+				place = at.placeOwn
 			}
 			s.place = func(ctx context.Context, id string) error { return place(ctx, client, id) }
 		}
@@ -155,6 +181,10 @@ func (b *run) compareOrders(ctx context.Context, cfg *OrdersConfig, shops shopsB
 	}
 	for round := range b.cfg.Rounds {
 		for _, s := range series {
+			before, err := s.countStatements(ctx)
+			if err != nil {
+				return nil, err
+			}
 			placed, databaseUs, err := b.orderRound(ctx, s, b.cfg.Duration/time.Duration(b.cfg.Rounds))
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", s.form, err)
@@ -162,6 +192,11 @@ func (b *run) compareOrders(ctx context.Context, cfg *OrdersConfig, shops shopsB
 			if len(placed.latencies) == 0 {
 				return nil, fmt.Errorf("%s: no order was committed in a whole round: raise --duration", s.form)
 			}
+			after, err := s.countStatements(ctx)
+			if err != nil {
+				return nil, err
+			}
+			s.statements += after - before
 			s.rates = append(s.rates, placed.rate())
 			s.latencies = append(s.latencies, placed.latencies...)
 			s.databaseUs += databaseUs
@@ -224,7 +259,7 @@ func (s *orderSeries) result(baseline *orderSeries) OrderResult {
 	return OrderResult{
 		Form: s.form, PerSecond: median(s.rates), Ratio: median(ratios),
 		P50: ms(quantile(s.latencies, 0.5)), P99: ms(quantile(s.latencies, 0.99)), Committed: len(s.latencies),
-		DatabaseCPU: s.databaseUs / float64(len(s.latencies)),
+		DatabaseCPU: s.databaseUs / float64(len(s.latencies)), Statements: float64(s.statements) / float64(len(s.latencies)),
 	}
 }
 
@@ -245,6 +280,9 @@ func (r *OrdersReport) Print(w io.Writer) {
 	for _, f := range r.Forms {
 		if f.DatabaseCPU > 0 {
 			fmt.Fprintf(w, "%s: the SQL servers on this machine used %.0f us of CPU time for each order\n", f.Form, f.DatabaseCPU)
+		}
+		if f.Statements > 0 {
+			fmt.Fprintf(w, "%s: %.1f SQL statements for each order\n", f.Form, f.Statements)
 		}
 	}
 }

@@ -54,7 +54,7 @@ type shop struct {
 
 // shopOf returns the name of the shop at which a form places its orders.
 func shopOf(form string) string {
-	if form == OrderEarly || form == OrderFirst {
+	if form == OrderEarly || form == OrderFirst || form == OrderOwn {
 		return OrderInside
 	}
 	return form

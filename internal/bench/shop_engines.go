@@ -18,6 +18,8 @@ type shopEngine struct {
 	recreate  func(ctx context.Context, server, name string) (db *sql.DB, dsn string, err error)
 	inDialect func(statement string) string
 	analyze   string // is followed by a table
+	mysql     bool
+	twoPhase  twoPhaseSQL
 
 	// commitAll runs statements as one transaction, in one round trip.
 	commitAll func(ctx context.Context, db *sql.DB, statements ...boundStatement) error
@@ -36,6 +38,7 @@ var shopEngines = map[string]*shopEngine{
 	"postgres": {
 		recreate: recreatePostgres, inDialect: func(statement string) string { return statement }, analyze: "ANALYZE ",
 		commitAll: commitAllPostgres,
+		twoPhase:  twoPhaseSQL{"BEGIN", "PREPARE TRANSACTION NAME", "COMMIT PREPARED NAME", "ROLLBACK PREPARED NAME"},
 		// A plan that was cached while the outbox was small would scan all its dead rows.
 		relaySetting: `SET enable_seqscan = off`,
 		deleteMessages: func(ids string) boundStatement {
@@ -46,6 +49,8 @@ var shopEngines = map[string]*shopEngine{
 		recreate: recreateMySQL, analyze: "ANALYZE TABLE ",
 		inDialect: func(statement string) string { return numberedPlaceholder.ReplaceAllString(statement, "?") },
 		commitAll: commitAllMySQL,
+		mysql:     true,
+		twoPhase:  twoPhaseSQL{"XA START NAME", "XA END NAME; XA PREPARE NAME", "XA COMMIT NAME", "XA ROLLBACK NAME"},
 		// The relay's deletes must not lock the gaps that new messages go into.
 		relaySetting: `SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED`,
 		deleteMessages: func(ids string) boundStatement {
