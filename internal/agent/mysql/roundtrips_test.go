@@ -33,9 +33,9 @@ func TestRoundTripsPerBranchDoNotGrow(t *testing.T) {
 		run            func()
 	}{
 		// The start, the statement with the check for irreversible writes, the prepare and the commit. MySQL detaches a
-		// prepared branch, so its session is released, and the commit checks the server and reads the outcome row.
-		{"two phases", 4, 7, func() { a.write(withdraw(1, 1)) }},
-		{"two statements", 5, 8, func() { a.write(withdraw(1, 1), withdraw(2, 1)) }},
+		// prepared branch, so its session is released in a request of its own.
+		{"two phases", 4, 5, func() { a.write(withdraw(1, 1)) }},
+		{"two statements", 5, 6, func() { a.write(withdraw(1, 1), withdraw(2, 1)) }},
 		{"one phase", 3, 3, func() {
 			c := prepareCall(newID(), op(withdraw(1, 1)))
 			c.OnePhase = true

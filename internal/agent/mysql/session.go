@@ -111,6 +111,9 @@ func (s *session) BeginBareNext() bool {
 	return s.beginBare
 }
 
+// JoinsStatements tells the SDK whether a request may have several statements.
+func (s *session) JoinsStatements() bool { return s.joins }
+
 // BeginTx implements driver.ConnBeginTx.
 func (s *session) BeginTx(ctx context.Context, options driver.TxOptions) (driver.Tx, error) {
 	if s.beginBare {

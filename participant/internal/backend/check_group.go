@@ -14,57 +14,64 @@ const (
 	overlapAfter = 10 * time.Millisecond
 )
 
-// checkGroups combines the lookups of concurrent checks. All checks that arrive while one lookup is running share the
-// next lookup. checkGroups is safe for concurrent use.
-type checkGroups struct {
-	lookUp func(ctx context.Context, transactions []string) (Marks, error)
+// ShareLookups returns a function whose concurrent calls share a call of lookUp, as the checks of local commits do.
+func ShareLookups[K, R any](lookUp func(context.Context, []K) (R, error)) func(context.Context, K) (R, error) {
+	return (&lookupGroups[K, R]{lookUp: lookUp}).find
+}
+
+type checkGroups = lookupGroups[string, Marks]
+
+// lookupGroups combines the lookups of concurrent checks. All checks that arrive while one lookup is running share the
+// next lookup. lookupGroups is safe for concurrent use.
+type lookupGroups[K, R any] struct {
+	lookUp func(ctx context.Context, keys []K) (R, error)
 
 	mu     sync.Mutex
-	newest *checkGroup
+	newest *checkGroup[K, R]
 }
 
 // checkGroup is the set of checks that share one lookup. The first check to join the group runs the lookup.
-type checkGroup struct {
-	transactions []string // guarded by checkGroups.mu until closed is set
-	closed       bool     // it takes no more members
+type checkGroup[K, R any] struct {
+	keys   []K  // guarded by lookupGroups.mu until closed is set
+	closed bool // it takes no more members
 
-	done  chan struct{} // closed once marks and err are set
-	marks Marks
-	err   error
+	done   chan struct{} // closed once result and err are set
+	result R
+	err    error
 }
 
-// find returns the result of a lookup that includes transaction, and that starts after find was called.
-func (g *checkGroups) find(ctx context.Context, transaction string) (Marks, error) {
-	group, previous, first := g.join(transaction)
+// find returns the result of a lookup that includes key, and that starts after find was called.
+func (g *lookupGroups[K, R]) find(ctx context.Context, key K) (none R, _ error) {
+	group, previous, first := g.join(key)
 	if first {
 		g.run(ctx, group, previous)
-		return group.marks, group.err
+		return group.result, group.err
 	}
 	select {
 	case <-group.done:
-		return group.marks, group.err
+		return group.result, group.err
 	case <-ctx.Done():
-		return nil, ctx.Err()
+		return none, ctx.Err()
 	}
 }
 
-func (g *checkGroups) join(transaction string) (group, previous *checkGroup, first bool) {
+func (g *lookupGroups[K, R]) join(key K) (group, previous *checkGroup[K, R], first bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.newest == nil || g.newest.closed {
 		previous, first = g.newest, true
-		g.newest = &checkGroup{done: make(chan struct{})}
+		g.newest = &checkGroup[K, R]{done: make(chan struct{})}
 	}
 	group = g.newest
-	group.transactions = append(group.transactions, transaction)
-	group.closed = len(group.transactions) == maxGroupChecks
+	group.keys = append(group.keys, key)
+	group.closed = len(group.keys) == maxGroupChecks
 	return group, previous, first
 }
 
 // run waits for the previous group, and then runs the lookup of group. ctx belongs to the group's first check, so all
 // checks of the group fail if that ctx ends. This is acceptable for two reasons: ctx rarely ends, because a check's
 // work outlives its call, and the coordinator retries a failed check.
-func (g *checkGroups) run(ctx context.Context, group, previous *checkGroup) {
+func (g *lookupGroups[K, R]) run(ctx context.Context, group, previous *checkGroup[K, R]) {
 	defer close(group.done)
 	if previous != nil {
 		select {
@@ -75,5 +82,5 @@ func (g *checkGroups) run(ctx context.Context, group, previous *checkGroup) {
 	g.mu.Lock()
 	group.closed = true
 	g.mu.Unlock()
-	group.marks, group.err = g.lookUp(ctx, group.transactions)
+	group.result, group.err = g.lookUp(ctx, group.keys)
 }

@@ -95,6 +95,16 @@ func (d *xaDriver) AllowOwn(ctx context.Context) error {
 // VoteOnOwn implements backend.Driver. A yes also requires the outcome row, which is the
 // branch's first write, so work that the server has rolled back in part never gets one.
 func (d *xaDriver) VoteOnOwn(ctx context.Context, c backend.Call) (v backend.Vote, found bool, err error) {
+	if !d.server.MariaDB {
+		switch shared, err := d.findOwn(ctx, c.BranchKey); {
+		case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded): // the context may be another vote's
+		case err != nil:
+			return backend.Vote{}, false, err
+		case shared.isPrepared(&c):
+			v, err = c.RepeatPrepared("", 0, nil) // an own branch has no operations
+			return v, true, err
+		}
+	}
 	if v, found, err = d.Repeat(ctx, &c, nil); err != nil || found {
 		return v, found, err
 	}

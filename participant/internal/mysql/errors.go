@@ -16,6 +16,7 @@ const (
 	syntaxError        = 1064
 	unknownThread      = 1094
 	engineUnsupported  = 1178 // SAVEPOINT after any use of an Aria table
+	unknownVariable    = 1193
 	incompleteRollback = 1196 // a warning
 	lockWaitTimeout    = 1205
 	deadlock           = 1213

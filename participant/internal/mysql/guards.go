@@ -67,8 +67,12 @@ func noGuards() guards { return guards{} }
 // completeQuery fails with subqueryRows while the tables are incomplete. It must run outside of a transaction, where it
 // takes neither a lock nor the transaction's snapshot.
 func (p *participantGuards) completeQuery(g guards) string {
-	incomplete := g.incomplete + ` OR ` + p.reload.conditionIfDue(&p.reload.byTransaction)
-	return `SELECT (SELECT 1 UNION ALL SELECT 2 FROM DUAL WHERE ` + incomplete + `) INTO @assent_check`
+	return `SELECT (SELECT 1 UNION ALL SELECT 2 FROM DUAL WHERE ` + p.incompleteCondition(g) + `) INTO @assent_check`
+}
+
+// incompleteCondition returns the SQL condition of completeQuery. If the condition holds, the caller must call recheck.
+func (p *participantGuards) incompleteCondition(g guards) string {
+	return g.incomplete + ` OR ` + p.reload.conditionIfDue(&p.reload.byTransaction)
 }
 
 // unfitCondition returns the SQL condition for the settings under which a transaction must neither begin nor commit.

@@ -26,6 +26,17 @@ type bareBeginner interface {
 	// BeginBareNext makes the next BeginTx, and the end of its transaction, send no statement. It does nothing and
 	// returns false if the connection is limited to one statement in each request.
 	BeginBareNext() bool
+	// JoinsStatements reports whether a request may have several statements.
+	JoinsStatements() bool
+}
+
+func joinsStatements(conn *sql.Conn) (joins bool) {
+	_ = conn.Raw(func(driverConn any) error { // if the connection is closed, its next use fails too
+		c, ok := driverConn.(bareBeginner)
+		joins = ok && c.JoinsStatements()
+		return nil
+	})
+	return joins
 }
 
 // pendingStart is the start of a bare transaction that has not been sent yet.

@@ -3,7 +3,6 @@ package mysql
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -35,23 +34,34 @@ var writeToLog = []string{
 	fmt.Sprintf(`DELETE FROM assent_watermark WHERE shards = %d AND shard = CONNECTION_ID()`, store.ReplicaWaitRows),
 }
 
+// semiSyncVariables turn semi-synchronous replication on. MariaDB has only the second. On MySQL each belongs to a
+// plugin, which may be loaded at any time, and is an unknownVariable until then. SHOW VARIABLES would need no such
+// error, but it evaluates every variable of the server.
+var semiSyncVariables = [...]string{"rpl_semi_sync_source_enabled", "rpl_semi_sync_master_enabled"}
+
+func selectIsOn(variable string) string {
+	return `SELECT CONCAT(@@global.` + variable + `) NOT IN ('0', 'OFF')`
+}
+
 // awaitReplicaAtCommit makes the commit of tx wait until a semi-synchronous replica, if there is one, has all that
-// tx has seen.
-func awaitReplicaAtCommit(ctx context.Context, tx *sql.Tx) error {
-	var name, value string
-	// On MySQL the variable belongs to a plugin, which may be loaded at any time.
-	err := tx.QueryRowContext(ctx, `SHOW GLOBAL VARIABLES
-		WHERE Variable_name IN ('rpl_semi_sync_master_enabled', 'rpl_semi_sync_source_enabled') AND Value = 'ON'`).Scan(&name, &value)
-	if errors.Is(err, sql.ErrNoRows) {
-		return nil
+// tx has seen. It reports whether the commit will wait.
+func (m *Server) awaitReplicaAtCommit(ctx context.Context, tx *sql.Tx) (waits bool, err error) {
+	variables := semiSyncVariables[:]
+	if m.MariaDB {
+		variables = variables[1:]
 	}
-	for i := 0; i < len(writeToLog) && err == nil; i++ {
+	for i := 0; i < len(variables) && !waits && err == nil; i++ {
+		if err = tx.QueryRowContext(ctx, selectIsOn(variables[i])).Scan(&waits); IsError(err, unknownVariable) {
+			err = nil
+		}
+	}
+	for i := 0; i < len(writeToLog) && waits && err == nil; i++ {
 		_, err = tx.ExecContext(ctx, writeToLog[i])
 	}
 	if err != nil {
-		return fmt.Errorf("wait for the replica: %w", err)
+		return false, fmt.Errorf("wait for the replica: %w", err)
 	}
-	return nil
+	return waits, nil
 }
 
 func (d driver) Confirm(ctx context.Context, c *backend.Call, state string) error {
@@ -63,7 +73,8 @@ func (d driver) Confirm(ctx context.Context, c *backend.Call, state string) erro
 		if !slices.Contains(backend.Confirming(state), r.State) {
 			return false, store.ErrUnconfirmed
 		}
-		return true, awaitReplicaAtCommit(ctx, tx)
+		_, err = d.server.awaitReplicaAtCommit(ctx, tx)
+		return true, err
 	})
 }
 
@@ -90,7 +101,8 @@ func (d *xaDriver) confirmPrepared(ctx context.Context, c *backend.Call) (r *sto
 		if err != nil {
 			return err
 		}
-		return awaitReplicaAtCommit(ctx, tx)
+		_, err = d.server.awaitReplicaAtCommit(ctx, tx)
+		return err
 	})
 	return r, err
 }

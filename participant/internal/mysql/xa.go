@@ -124,13 +124,19 @@ func (x *XA) preparesEarly(tx *sql.Tx) bool {
 
 // Recover returns this database's prepared branches, without their ages.
 func (x *XA) Recover(ctx context.Context, conn store.Querier) (list []backend.InDoubt, err error) {
+	columns, visit := x.recoverScanner(&list)
+	err = store.ForEachRow(ctx, conn, `XA RECOVER`, nil, columns, visit)
+	return list, err
+}
+
+// recoverScanner adds this database's rows of XA RECOVER to list.
+func (x *XA) recoverScanner(list *[]backend.InDoubt) (columns []any, visit func()) {
 	var format int64
 	var gtridLength, bqualLength int
 	var data string
-	err = store.ForEachRow(ctx, conn, `XA RECOVER`, nil, []any{&format, &gtridLength, &bqualLength, &data}, func() {
+	return []any{&format, &gtridLength, &bqualLength, &data}, func() {
 		if b, ours := x.parseXID(format, gtridLength, data); ours {
-			list = append(list, b)
+			*list = append(*list, b)
 		}
-	})
-	return list, err
+	}
 }

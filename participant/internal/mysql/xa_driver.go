@@ -31,10 +31,15 @@ type xaDriver struct {
 	backend.Native
 	txs  *XA
 	lost atomic.Uint64
+
+	findOwn func(context.Context, protocol.BranchKey) (ownLookup, error) // shares calls of lookUpOwn
+	// sawSemiSync only saves lookUpOwn an attempt that would fail. Every lookup reads the setting again.
+	sawSemiSync atomic.Bool
 }
 
 func (d *xaDriver) Start(ctx context.Context) error {
 	d.txs = newXA(d.server, d.B.Identity)
+	d.findOwn = backend.ShareLookups(d.lookUpOwn)
 	if _, err := d.list(ctx); err != nil { // the account needs the privilege
 		return err
 	}

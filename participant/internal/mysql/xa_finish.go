@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/outcome"
@@ -101,8 +102,10 @@ const isDurablyCommitted = `SELECT EXISTS (SELECT 1 FROM assent_outcome WHERE tx
 // It reports whether the branch is then known to be committed.
 func (d *xaDriver) endDetached(ctx context.Context, c *backend.Call, statement string) (committed bool, err error) {
 	ended := false
-	end := func(conn *sql.Conn) error {
-		switch _, err := conn.ExecContext(ctx, statement); {
+	end := func(conn *sql.Conn) (err error) {
+		switch committed, err = endOnPrimary(ctx, conn, c, statement); {
+		case IsError(err, subqueryRows):
+			return ErrReadOnly
 		case IsError(err, xaUnknown, xaRolledBack):
 			return nil
 		case IsLockTimeout(err): // a backup blocks commits
@@ -111,13 +114,10 @@ func (d *xaDriver) endDetached(ctx context.Context, c *backend.Call, statement s
 			return fmt.Errorf("%s prepared transaction: %w", c.Kind, err)
 		}
 		ended = true
-		if c.Kind != outcome.Commit {
-			return nil
-		}
-		return conn.QueryRowContext(ctx, isDurablyCommitted, c.Transaction, c.Branch).Scan(&committed)
+		return nil
 	}
 	if !d.server.MariaDB { // MySQL detaches the transaction in XA PREPARE, unless xa_detach_on_prepare is off
-		if err := d.B.DB.OnPrimary(ctx, end); err != nil || ended {
+		if err := d.B.DB.OnServer(ctx, end); err != nil || ended {
 			return committed, err
 		}
 	}
@@ -127,7 +127,27 @@ func (d *xaDriver) endDetached(ctx context.Context, c *backend.Call, statement s
 	if err := d.detach(ctx, c); err != nil {
 		return false, err
 	}
-	err = d.B.DB.OnPrimary(ctx, end)
+	err = d.B.DB.OnServer(ctx, end)
+	return committed, err
+}
+
+// endOnPrimary runs the statement that ends a branch, and reports whether the branch is then known to be committed.
+// On a read-only server it fails with subqueryRows instead. It takes one request if the connection allows that.
+func endOnPrimary(ctx context.Context, conn *sql.Conn, c *backend.Call, statement string) (committed bool, err error) {
+	requests := []string{failIf(readOnlyCondition), statement}
+	if c.Kind == outcome.Commit {
+		requests = append(requests, string(appendQuery(nil, isDurablyCommitted, c.Transaction, c.Branch)))
+	}
+	if joinsStatements(conn) {
+		requests = []string{strings.Join(requests, "; ")}
+	}
+	for i := 0; i < len(requests) && err == nil; i++ {
+		if c.Kind == outcome.Commit && i == len(requests)-1 {
+			err = conn.QueryRowContext(ctx, requests[i]).Scan(&committed)
+		} else {
+			_, err = conn.ExecContext(ctx, requests[i])
+		}
+	}
 	return committed, err
 }
 

@@ -1,0 +1,183 @@
+package mysql
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/assent-tx/assent/participant/internal/backend"
+	"github.com/assent-tx/assent/participant/internal/pool"
+	"github.com/assent-tx/assent/participant/internal/protocol"
+	"github.com/assent-tx/assent/participant/internal/store"
+)
+
+// The vote on an own branch only looks the branch up, so concurrent votes share one lookup. A shared lookup can only
+// lead to a yes. A branch that the lookup does not find is looked up again by itself.
+//
+// Without semi-synchronous replication, a lookup writes nothing and needs no transaction. It takes two requests,
+// because reading the variable of a plugin that is not loaded ends a request:
+//
+//	check the tables and the server; XA RECOVER; read the outcome rows; read the first of semiSyncVariables
+//	check that the server is the same, and still fit; read the second of semiSyncVariables
+//
+// If either variable is on, the lookup is repeated in a transaction, whose commit waits for the replica.
+
+// ownLookup is what one server has shown of some own branches.
+type ownLookup struct {
+	listed  []backend.InDoubt    // by XA RECOVER
+	written []protocol.BranchKey // the branches that had an application's outcome row after the listing
+}
+
+func (l ownLookup) isPrepared(c *backend.Call) bool {
+	return contains(l.listed, c) && slices.Contains(l.written, c.BranchKey)
+}
+
+var (
+	errNeedsTransaction = errors.New("the lookup needs a transaction")
+	errGuardFailed      = errors.New("a guard has rejected the server")
+)
+
+// lookUpOwn returns once the semi-synchronous replica, if there is one, has the branches that were found.
+func (d *xaDriver) lookUpOwn(ctx context.Context, keys []protocol.BranchKey) (found ownLookup, err error) {
+	if !d.sawSemiSync.Load() {
+		err = d.B.DB.OnServer(ctx, func(conn *sql.Conn) (err error) {
+			found, err = d.lookUpOwnJoined(ctx, conn, keys)
+			return err
+		})
+		if !errors.Is(err, errNeedsTransaction) {
+			return found, d.explainRecover(err)
+		}
+	}
+	return d.lookUpOwnInTransaction(ctx, keys)
+}
+
+func (d *xaDriver) lookUpOwnInTransaction(ctx context.Context, keys []protocol.BranchKey) (found ownLookup, err error) {
+	err = d.readUncommitted(ctx, d.server.guards.current, func(tx *sql.Tx) (err error) {
+		if found.listed, err = d.txs.Recover(ctx, tx); err != nil {
+			return d.explainRecover(err)
+		}
+		columns, visit := found.rowScanner()
+		if err := store.ForEachRow(ctx, tx, d.server.ownRowsQuery(keys), nil, columns, visit); err != nil {
+			return fmt.Errorf("read outcome rows: %w", err)
+		}
+		waits, err := d.server.awaitReplicaAtCommit(ctx, tx)
+		d.sawSemiSync.Store(waits)
+		return err
+	})
+	return found, err
+}
+
+// lookUpOwnJoined returns errNeedsTransaction unless it has proved that there is no replica to wait for.
+func (d *xaDriver) lookUpOwnJoined(ctx context.Context, conn *sql.Conn, keys []protocol.BranchKey) (found ownLookup, err error) {
+	if !joinsStatements(conn) {
+		return found, errNeedsTransaction
+	}
+	m, g := d.server, d.server.guards.current()
+	defer func() {
+		if errors.Is(err, errGuardFailed) {
+			err = m.recheck(ctx, conn, g)
+		}
+		if err != nil && !errors.Is(err, errNeedsTransaction) {
+			pool.Discard(conn) // READ UNCOMMITTED may still be pending, and the next connection may reach the primary
+		}
+	}()
+	unfit := m.unfitCondition(g, false, logging{})
+	listing := joinedQuery{text: `XA RECOVER`}
+	listing.columns, listing.visit = d.txs.recoverScanner(&found.listed)
+	rows := joinedQuery{text: `SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED; ` + m.ownRowsQuery(keys)}
+	rows.columns, rows.visit = found.rowScanner()
+
+	first, err := m.queryUnreplicated(ctx, conn, unfit+` OR `+m.guards.incompleteCondition(g), semiSyncVariables[0], listing, rows)
+	if err != nil {
+		return found, err
+	}
+	second, err := m.queryUnreplicated(ctx, conn, unfit, semiSyncVariables[1])
+	if err == nil && first != second { // outside of a transaction, a proxy may send each request to another server
+		err = errNeedsTransaction
+	}
+	return found, err
+}
+
+// joinedQuery is the part of a request that returns one result set. Its rows are read as in store.ForEachRow.
+type joinedQuery struct {
+	text    string
+	columns []any
+	visit   func()
+}
+
+// queryUnreplicated runs queries in one request, and identifies the server that ran them. It returns errGuardFailed if
+// the SQL condition unfit held before the queries, and errNeedsTransaction if the variable semiSync was on after them.
+func (m *Server) queryUnreplicated(
+	ctx context.Context, conn *sql.Conn, unfit, semiSync string, queries ...joinedQuery,
+) (server string, err error) {
+	rejected, replicates := true, true
+	guard := joinedQuery{m.boundedSelect() + `CONCAT(@@server_uuid, ` + serverName + `), ` + unfit, []any{&server, &rejected}, func() {}}
+	probe := joinedQuery{selectIsOn(semiSync), []any{&replicates}, func() {}}
+	queries = slices.Concat([]joinedQuery{guard}, queries, []joinedQuery{probe})
+	switch read, err := queryEach(ctx, conn, queries); {
+	case read > 0 && rejected:
+		return "", errGuardFailed
+	case read == len(queries)-1 && IsError(err, unknownVariable):
+		return server, nil
+	case err != nil || replicates:
+		return "", cmp.Or(err, errNeedsTransaction)
+	}
+	return server, nil
+}
+
+// queryEach runs queries in one request, and returns how many of their result sets it has read completely.
+func queryEach(ctx context.Context, conn *sql.Conn, queries []joinedQuery) (read int, err error) {
+	texts := make([]string, len(queries))
+	for i, q := range queries {
+		texts[i] = q.text
+	}
+	rows, err := conn.QueryContext(ctx, strings.Join(texts, "; "))
+	if err != nil {
+		return 0, err
+	}
+	defer rows.Close()
+	for i, q := range queries {
+		if i > 0 && !rows.NextResultSet() {
+			return i, cmp.Or(rows.Err(), errors.New("the server has not responded to every statement of a request"))
+		}
+		for rows.Next() {
+			if err := rows.Scan(q.columns...); err != nil {
+				return i, err
+			}
+			q.visit()
+		}
+		if err := rows.Err(); err != nil {
+			return i, err
+		}
+	}
+	return len(queries), nil
+}
+
+// boundedSelect begins a query that waits for a table's metadata lock no longer than a transaction would. It needs MySQL.
+func (m *Server) boundedSelect() string {
+	if m.timeouts.Lock <= 0 {
+		return `SELECT `
+	}
+	return fmt.Sprintf(`SELECT /*+ SET_VAR(lock_wait_timeout = %.0f) */ `, math.Ceil(m.timeouts.Lock.Seconds()))
+}
+
+// ownRowsQuery selects the keys whose rows assent_v1_enter_own has written. It must run at read uncommitted.
+func (m *Server) ownRowsQuery(keys []protocol.BranchKey) string {
+	query := []byte(m.boundedSelect() + `txn, branch FROM assent_outcome FORCE INDEX (PRIMARY)
+		WHERE state = 'committed' AND session = '` + ownSession + `' AND (FALSE`)
+	for _, key := range keys {
+		query = appendQuery(query, ` OR txn = ? AND branch = ?`, key.Transaction, key.Branch)
+	}
+	return string(append(query, ')'))
+}
+
+// rowScanner adds the rows of ownRowsQuery to l.
+func (l *ownLookup) rowScanner() (columns []any, visit func()) {
+	var key protocol.BranchKey
+	return []any{&key.Transaction, &key.Branch}, func() { l.written = append(l.written, key) }
+}
