@@ -38,10 +38,10 @@ run_part() {
 	mysql-8.4 | mysql-9)
 		local -x ASSENT_TEST_MYSQL=$servers/$part
 		run ./internal/test/mysqltest ./internal/agent/mysql ./internal/test/transitiontest
-		run ./participant ./internal/test/reservations ./internal/test/local ./internal/test/guards -run MySQL
+		run ./participant ./internal/test/reservations ./internal/test/local -run MySQL
 		run ./internal/declare -run WithServer
 		run -tags integration,deep ./internal/test/e2e -run '^Test(DatabaseFailover|DatabaseRestore|LocalCommitsStayAtomic)/mysql'
-		run_tagged ./internal/test/own ./examples/conformance/client ./internal/test/sdks -run '^TestMySQL'
+		run_tagged ./internal/test/own ./internal/test/guards ./examples/conformance/client ./internal/test/sdks -run '^TestMySQL'
 		run ./internal/test/e2e -run 'TestShopDatabases$'
 		;;
 	valkey)

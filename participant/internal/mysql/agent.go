@@ -64,15 +64,14 @@ func (driver) GroupResults(key protocol.BranchKey, results []byte) agentlink.Sta
 	return agentlink.Statement{SQL: string(appendQuery(nil, store.UpdateResults, results, key.Transaction, key.Branch))}
 }
 
-func (d driver) GroupClosing(lowest map[protocol.Home]string) (statements []agentlink.Statement) {
-	for h, id := range lowest { // in any order: all must succeed
-		guard := appendQuery(nil, failIf(store.IsBelowWatermark), h.Shards, h.Shard, d.B.ShardScope(h), id)
-		statements = append(statements, agentlink.Statement{SQL: string(guard)})
-	}
+func (d driver) GroupClosing(lowest map[protocol.Home]string) []agentlink.Statement {
 	reload := &d.server.guards.reload
 	unfit := readOnlyCondition + ` OR ` + notSyncingCondition + ` OR ` + d.server.guards.current().incomplete
 	unfit += ` OR ` + reload.conditionIfDue(&reload.byGroup)
-	return append(statements, agentlink.Statement{SQL: failIf(unfit)})
+	for h, id := range lowest { // in any order: each fails the group
+		unfit += string(appendQuery(nil, ` OR `+store.IsBelowWatermark, h.Shards, h.Shard, d.B.ShardScope(h), id))
+	}
+	return []agentlink.Statement{{SQL: failIf(unfit)}}
 }
 
 var errOwnOnMariaDB = fmt.Errorf("own branches on MariaDB, which can confirm a commit from another session without making it: %w",

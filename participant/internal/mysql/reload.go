@@ -78,7 +78,8 @@ func (r *reloadGuard) condition() string {
 	if v == nil {
 		return `FALSE`
 	}
-	const other = `(` + serverName + ` <> '%s' OR (SELECT ` + createdAt + clusterTable + `) <> %d)`
+	const created = `coalesce((SELECT UNIX_TIMESTAMP(create_time)` + clusterTable + ` LIMIT 1), 0)` // cheaper than createdAt's aggregate
+	const other = `(` + serverName + ` <> '%s' OR ` + created + ` <> %d)`
 	return fmt.Sprintf(`EXISTS (SELECT 1 FROM assent_cluster) AND `+other, v.server, v.created)
 }
 
