@@ -23,9 +23,12 @@ type OwnDatabase struct {
 	// MySQL means that DB is MySQL 8.4 or later, with the driver github.com/go-sql-driver/mysql. As in any MySQL
 	// transaction, a failed statement may undo only itself, so the branch's function must return its error.
 	MySQL bool
+	// MultiStatements saves three round trips in each branch on MySQL. Set it only if the DSN has multiStatements=true.
+	MultiStatements bool
 }
 
-// Check returns an error if DB is unreachable, is MariaDB, or does not match the field MySQL. Call it at startup.
+// Check returns an error if DB is unreachable, is MariaDB, or does not match the fields MySQL and MultiStatements.
+// Call it at startup.
 func (d OwnDatabase) Check(ctx context.Context) error {
 	if d.Service == "" || d.DB == nil {
 		return errIncompleteDatabase
@@ -40,6 +43,10 @@ func (d OwnDatabase) Check(ctx context.Context) error {
 				"use reservations instead (docs/guides/reservations.md)")
 	case d.MySQL == strings.HasPrefix(version, "PostgreSQL"):
 		return fmt.Errorf("assent: OwnDatabase.MySQL is %t, but the version of %s is %q", d.MySQL, d.Service, version)
+	case d.MySQL && d.MultiStatements:
+		if err := d.DB.QueryRowContext(ctx, `DO 0; SELECT 1`).Scan(new(int)); err != nil {
+			return fmt.Errorf("assent: send two statements to %s: %w; %s", d.Service, err, multiStatementsHint)
+		}
 	}
 	return nil
 }
@@ -137,7 +144,7 @@ func (tx *Tx) own(ctx context.Context, id stepID, d OwnDatabase, f func(context.
 	}
 	var branch localBranch = &postgresBranch{conn: conn}
 	if d.MySQL {
-		branch = &xaBranch{pool: d.DB, conn: conn}
+		branch = &xaBranch{pool: d.DB, conn: conn, joins: d.MultiStatements}
 	}
 	local, err := branch.enter(ctx, d, string(tickets[0]))
 	if err != nil {

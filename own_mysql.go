@@ -28,7 +28,18 @@ type xaBranch struct {
 	conn     *sql.Conn
 	local    *sql.Tx
 	script   xaScript
+	joins    bool // see OwnDatabase.MultiStatements
 	prepared bool
+}
+
+const multiStatementsHint = "OwnDatabase.MultiStatements needs multiStatements=true in the DSN"
+
+// requests joins statements if the connection allows that. The server stops at the first statement that fails.
+func (b *xaBranch) requests(statements []string) []string {
+	if b.joins {
+		return []string{strings.Join(statements, "; ")}
+	}
+	return statements
 }
 
 func (b *xaBranch) enter(ctx context.Context, d OwnDatabase, ticket string) (_ *sql.Tx, err error) {
@@ -38,14 +49,20 @@ func (b *xaBranch) enter(ctx context.Context, d OwnDatabase, ticket string) (_ *
 	}
 	// MySQL's default, REPEATABLE READ, would hide what was committed before a later step got its keys.
 	level := strings.ToUpper(cmp.Or(d.Isolation, sql.LevelReadCommitted).String())
+	// With arguments, the driver would by default prepare the call in a round trip of its own.
+	call := fmt.Sprintf(`CALL assent_v1_begin_own(_utf8mb4 X'%x', '%s')`, ticket, level)
 	var reply []byte
-	if err := b.local.QueryRowContext(ctx, `CALL assent_v1_begin_own(?, ?)`, ticket, level).Scan(&reply); err != nil {
+	if err := b.local.QueryRowContext(ctx, call).Scan(&reply); err != nil {
 		return nil, err
 	}
 	if err := json.Unmarshal(reply, &b.script); err != nil {
 		return nil, err
 	}
-	return b.local, execAll(ctx, b.local.ExecContext, b.script.Enter)
+	err = execAll(ctx, b.local.ExecContext, b.requests(b.script.Enter))
+	if b.joins && sqlState(err) == "42000" { // the state of a syntax error
+		err = fmt.Errorf("%w; %s", err, multiStatementsHint)
+	}
+	return b.local, err
 }
 
 func (b *xaBranch) prepare(ctx context.Context) error {
@@ -57,7 +74,7 @@ func (b *xaBranch) prepare(ctx context.Context) error {
 	case err != nil:
 		return fmt.Errorf("the work is lost, perhaps because the function outlasted the transaction's timeout or left rows open: %w", err)
 	}
-	if err := execAll(ctx, b.local.ExecContext, b.script.Prepare[1:]); err != nil {
+	if err := execAll(ctx, b.local.ExecContext, b.requests(b.script.Prepare[1:])); err != nil {
 		return fmt.Errorf("%w: %w", errMaybePrepared, err)
 	}
 	b.prepared = true

@@ -58,6 +58,8 @@ conform_own() { # PROGRAM [FRAMEWORK]
 if [ "${1:-}" = --mysql ]; then
   check maven package -Dtest=MySqlIT -Dsurefire.failIfNoSpecifiedTests=false
   check conform_own JdbcProgram
+  ASSENT_TEST_JDBC_OPTIONS='&allowMultiQueries=true&useLocalSessionState=true' \
+    check maven package -Dtest=MySqlIT -Dsurefire.failIfNoSpecifiedTests=false
   for framework in jpa mybatis template; do
     check conform_own SpringProgram $framework
   done

@@ -26,12 +26,18 @@ import (
 type mysqlSystem struct {
 	*system
 	mysql *mysqltest.Server
+	joins bool // the application sets OwnDatabase.MultiStatements
 }
 
-func TestMySQLOwnBranches(t *testing.T) {
+func TestMySQLOwnBranches(t *testing.T) { testMySQLOwnBranches(t, false) }
+
+func TestMySQLOwnBranchesWithMultiStatements(t *testing.T) { testMySQLOwnBranches(t, true) }
+
+func testMySQLOwnBranches(t *testing.T, joins bool) {
 	s := &mysqlSystem{
 		&system{Coordinator: assenttest.Start(t)},
 		mysqltest.Start(t, mysqltest.Options{Binlog: true, Flags: []string{"--innodb-rollback-on-timeout"}}),
+		joins,
 	}
 	check(t, s.mysql.SQL(t.Context(), "", `CREATE DATABASE shop`, `CREATE TABLE shop.orders (id varchar(64) PRIMARY KEY)`, `CREATE USER agent, app`,
 		`GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE ON shop.* TO agent`,
@@ -51,7 +57,7 @@ func TestMySQLOwnBranches(t *testing.T) {
 	for name, test := range map[string]func(*testing.T){
 		"session": s.session, "failures": s.failedWork, "misconfiguration": s.misconfiguration, "late client": s.lateClient,
 		"rollback of an open branch": s.rollbackWhileOpen, "hung client": s.hungClient, "lost response to XA PREPARE": s.lostXAPrepare,
-		"canceled statement": s.canceledStatement, "abort with a full pool": s.abortWithFullPool,
+		"canceled statement": s.canceledStatement, "abort with a full pool": s.abortWithFullPool, "round trips": s.roundTrips,
 	} {
 		t.Run(name, test)
 	}
@@ -61,6 +67,7 @@ func TestMySQLOwnBranches(t *testing.T) {
 func (s *mysqlSystem) open(t *testing.T, wrap func(net.Conn) net.Conn) assent.OwnDatabase {
 	config := mysql.NewConfig()
 	config.User, config.Net, config.Addr, config.DBName = "app", "tcp", s.mysql.Address, "shop"
+	config.MultiStatements = s.joins
 	config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := (&net.Dialer{}).DialContext(ctx, network, address)
 		return wrap(conn), err
@@ -70,7 +77,7 @@ func (s *mysqlSystem) open(t *testing.T, wrap func(net.Conn) net.Conn) assent.Ow
 	db := sql.OpenDB(connector)
 	db.SetMaxOpenConns(1)
 	t.Cleanup(func() { db.Close() })
-	return assent.OwnDatabase{Service: "shop-db", DB: db, MySQL: true}
+	return assent.OwnDatabase{Service: "shop-db", DB: db, MySQL: true, MultiStatements: s.joins}
 }
 
 func (s *mysqlSystem) query(t *testing.T, statements ...string) string {
@@ -187,6 +194,12 @@ func (s *mysqlSystem) misconfiguration(t *testing.T) {
 	asPostgres := assent.OwnDatabase{Service: "shop-db", DB: s.shop.DB}
 	wantError(t, asPostgres.Check(t.Context()), "OwnDatabase.MySQL is false")
 	rejects(asPostgres, `service "shop-db" is a MySQL database`)
+	if !s.joins {
+		joining := s.shop
+		joining.MultiStatements = true
+		wantError(t, joining.Check(t.Context()), "multiStatements=true")
+		rejects(joining, "multiStatements=true")
+	}
 	rejects(on("shop?xa_detach_on_prepare=0"), "set xa_detach_on_prepare to ON")
 	rejects(on(s.mysql.Database(t)), "check that the agent uses this database")
 	rejects(assent.OwnDatabase{Service: "shop-db", DB: s.shop.DB, MySQL: true, Isolation: sql.LevelSerializable}, "must be READ COMMITTED")
@@ -222,6 +235,28 @@ func (c hookedConn) Write(b []byte) (int, error) {
 		return c.hook(b)
 	}
 	return c.Conn.Write(b)
+}
+
+func (s *mysqlSystem) roundTrips(t *testing.T) {
+	requests := 0
+	shop := s.open(t, func(conn net.Conn) net.Conn {
+		return hookedConn{conn, "", func(request []byte) (int, error) {
+			requests++
+			return conn.Write(request)
+		}}
+	})
+	check(t, shop.Check(t.Context()))
+	requests = 0
+	id, err := s.own(t, shop, statements(insertOrder("counted")))
+	check(t, err)
+	want := 2 + 3 + 1 + 3 + 1 // BEGIN and the procedure, script.enter, the work, script.prepare, ROLLBACK
+	if s.joins {
+		want = 2 + 1 + 1 + 2 + 1
+	}
+	if requests != want {
+		t.Errorf("got %d requests, want %d", requests, want)
+	}
+	s.wantOrders(t, id, "counted", 1)
 }
 
 // A client that stalls before XA START is stopped by the tombstone, and by the watermark once that is deleted.

@@ -41,7 +41,7 @@ final class LocalWork implements AutoCloseable {
     if (dialect == Dialect.POSTGRESQL) {
       enter("enter_own", ticket);
     } else {
-      xa = new XaBranch(connection);
+      xa = new XaBranch(connection, MultiQueries.areAllowed(source, connection));
       xa.enter(ticket, level());
     }
   }

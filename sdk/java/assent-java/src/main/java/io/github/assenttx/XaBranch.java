@@ -6,16 +6,19 @@ import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.Statement;
+import java.util.List;
 import javax.sql.DataSource;
 
 /** An own branch on MySQL. It runs the statements that the agent's procedure returns; see sdk/sql/README.md. */
 final class XaBranch {
   private final Connection connection;
+  private final boolean joinsStatements;
   private Json script = Json.NULL;
   private boolean prepared;
 
-  XaBranch(Connection connection) {
+  XaBranch(Connection connection, boolean joinsStatements) {
     this.connection = connection;
+    this.joinsStatements = joinsStatements;
   }
 
   void enter(Json ticket, String isolation) throws SQLException {
@@ -64,8 +67,13 @@ final class XaBranch {
   }
 
   private void run(String part) throws SQLException {
-    for (Json statement : script.get(part).elements()) {
-      Sql.execute(connection, statement.string());
+    List<String> statements = script.get(part).elements().stream().map(Json::string).toList();
+    if (joinsStatements && !statements.isEmpty()) {
+      MultiQueries.execute(connection, statements);
+      return;
+    }
+    for (String statement : statements) {
+      Sql.execute(connection, statement);
     }
   }
 }

@@ -37,6 +37,7 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 @Timeout(300)
 class MySqlIT {
   private static final Postgres DATABASE = Postgres.fromVariable("ASSENT_TEST_DSN");
+  private static final String OPTIONS = System.getenv().getOrDefault("ASSENT_TEST_JDBC_OPTIONS", "");
 
   @AutoClose
   private static TestCoordinator coordinator;
@@ -69,7 +70,7 @@ class MySqlIT {
     coordinator = TestCoordinator.start();
     coordinator.startAgent("shop-db", DATABASE.uri().toString());
     context = new SpringApplicationBuilder(Notes.class).bannerMode(Banner.Mode.OFF).web(WebApplicationType.NONE).properties(
-        "logging.level.root=error", "spring.datasource.url=" + DATABASE.jdbcUrl(), "spring.flyway.locations=db/mysql",
+        "logging.level.root=error", "spring.datasource.url=" + DATABASE.jdbcUrl() + OPTIONS, "spring.flyway.locations=db/mysql",
         "spring.data.jpa.repositories.enabled=false", "assent.endpoints=" + coordinator.url(), "assent.own=shop-db",
         "assent.decided-by=shop-db").run();
     notes = context.getBean(Notes.class);
