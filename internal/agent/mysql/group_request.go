@@ -66,7 +66,7 @@ func (tx *groupTx) onlyCounts(work []*sqlagent.Work, operations [][]*operation) 
 }
 
 // runCounted runs calls in one request that returns no rows. That costs less than runJoined, but its errors do not
-// identify a statement.
+// identify a statement. It skips the implied queries: a call that fails here runs again by itself, with all its statements.
 func (tx *groupTx) runCounted(
 	ctx context.Context, begin string, rows []agentlink.Statement, work []*sqlagent.Work, operations [][]*operation,
 ) error {
@@ -91,7 +91,10 @@ func (tx *groupTx) runCounted(
 			continue
 		}
 		for _, op := range call {
-			for _, st := range op.statements {
+			for j, st := range op.statements {
+				if op.Statements[j].Implied {
+					continue
+				}
 				positions = append(positions, len(texts))
 				if st.query {
 					st.text = countedTest(st.text)
@@ -122,7 +125,11 @@ func (tx *groupTx) runCounted(
 			return &skippedError{s}
 		}
 	}
-	return setResults(rest, func(_, _, _ int, r *sqlagent.StatementResult) error {
+	return setResults(rest, func(call, step, statement int, r *sqlagent.StatementResult) error {
+		if rest[call].Steps[step].Statements[statement].Implied {
+			r.RowCount = 1
+			return nil
+		}
 		r.RowCount = counts[positions[0]-1]
 		positions = positions[1:]
 		return nil

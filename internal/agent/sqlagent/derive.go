@@ -214,6 +214,7 @@ func (d deriver) template(ctx context.Context, source *change.Operation, result 
 		s := &t.allStatements[i]
 		s.line = source.Line
 		s.silent, s.UsualRows, s.anyRows = !result.Statements[i].IsRead, result.Statements[i].UsualRows, result.Statements[i].AnyRows
+		s.implied = result.Statements[i].Implied
 		if err := s.check(ctx, source.Name, d.check); err != nil {
 			return nil, err
 		}

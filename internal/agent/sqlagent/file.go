@@ -53,6 +53,7 @@ type templateStatement struct {
 	settings          []string // see settingsOf
 	silent            bool     // see Statement
 	anyRows           bool     // likewise
+	implied           bool     // likewise
 }
 
 // arguments has what the database gets for each parameter.
@@ -71,6 +72,7 @@ func (a arguments) bind(statements []templateStatement) *Operation {
 		}
 		op.Statements[i] = Statement{
 			SQL: s.SQL, Args: args, Expect: s.Expect, Lists: s.Lists, AnyRows: s.anyRows, silent: s.silent, usualRows: s.UsualRows,
+			Implied: s.implied,
 		}
 	}
 	return op

@@ -41,6 +41,8 @@ type Statement struct {
 	Lists []bool `json:"-"`
 	// AnyRows marks a derived statement for which no number of rows is unusual. If it is a query, it has at most one.
 	AnyRows bool `json:"-"`
+	// Implied marks a derived query that a request may skip if its failure refuses no call; see change.Traits.
+	Implied bool `json:"-"`
 
 	silent    bool   // the operation's result leaves it out
 	usualRows *int64 // see change.Traits

@@ -66,6 +66,9 @@ type Derived struct {
 type Traits struct {
 	IsRead  bool // the other statements' results mean nothing to a client
 	AnyRows bool // no number of rows is unusual
+	// Implied marks a query that only finds the reason for a refusal. A later write of the reserve repeats its conditions,
+	// so the query has its one row whenever that write succeeds.
+	Implied bool
 	// UsualRows is set for a statement without an expectation. Another number of rows may mean an incident.
 	UsualRows *int64
 }
@@ -219,7 +222,7 @@ func (c *compiler) derive(op *Operation) Derived {
 
 func (r *reservation) traits() (all []Traits) {
 	for _, s := range slices.Concat(r.reserve, r.confirm, r.cancel) {
-		t := Traits{IsRead: s.isRead, AnyRows: s.rows == anyNumber}
+		t := Traits{IsRead: s.isRead, AnyRows: s.rows == anyNumber, Implied: s.implied}
 		if s.tolerant && !t.AnyRows {
 			t.UsualRows = new(int64(s.rows))
 		}

@@ -78,8 +78,12 @@ func (w *writer) describe(v counter, amount string) description {
 // count builds the statements of a single call.
 func (w *writer) count(v counter) {
 	d := w.describe(v, w.value(w.column, w.amount))
+	firstTest := len(w.reserve)
 	w.testRow(d.guards)
 	if d.reserve.writes() {
+		for i := firstTest; i < len(w.reserve); i++ {
+			w.reserve[i].implied = true
+		}
 		w.require(w.update(d.reserve.assignments, d.reserve.conditions...), d.exceeded)
 		w.keepFacts()
 	} else {

@@ -102,3 +102,30 @@ func TestPartitionsOfPostgreSQLAreNotMerged(t *testing.T) {
 		}
 	}
 }
+
+// A give's reserve writes nothing, so only its queries can refuse it.
+func TestOnlyQueriesThatAWriteRepeatsAreImplied(t *testing.T) {
+	tables := map[TableName]*Table{{Name: "wallet"}: {
+		Schema: "public", Name: "wallet", Keys: [][]string{{"id"}},
+		Columns: []Column{{Name: "id", Kind: Integer, Bits: 64}, {Name: "cents", Kind: Integer, Bits: 64, Nullable: true}},
+	}}
+	for verb, want := range map[string]int{"take": 3, "give": 0} { // not_found, null_value and overflow
+		var doc yaml.Node
+		if err := yaml.Unmarshal([]byte("{"+verb+": wallet.cents, by: id}"), &doc); err != nil {
+			t.Fatal(err)
+		}
+		op, err := Parse(&yaml.Node{Value: "a"}, doc.Content[0])
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := Compile(File{Dialect: MySQL, Operations: []*Operation{op}, Tables: tables})["a"]
+		if got.Err != nil || len(got.Statements) <= want {
+			t.Fatalf("%s: got %d statements and the error %v", verb, len(got.Statements), got.Err)
+		}
+		for i, s := range got.Statements {
+			if s.Implied != (i < want) {
+				t.Errorf("%s: statement %d has Implied = %t", verb, i, s.Implied)
+			}
+		}
+	}
+}

@@ -87,6 +87,7 @@ type statement struct {
 	rows     int
 	isRead   bool // the client gets its rows
 	tolerant bool // it succeeds with any other number of rows too
+	implied  bool // see Traits
 	refusal
 }
 
