@@ -7,21 +7,26 @@ import (
 	"flag"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/assent-tx/assent/internal/test/mysqltest"
 )
 
 // BenchmarkCommand runs the command that follows the test's flags, and passes its output on. For each {postgres},
 // {mysql}, {redis}, {kafka}, {nats} or {rabbitmq} in the arguments, it starts a server and substitutes its DSN.
+// {mysql-8.4} is that version from `scripts/install-test-deps.sh servers`, with its default of a binary log.
 // This is how scripts/performance gets its servers. The default command measures two PostgreSQL agents.
 func BenchmarkCommand(b *testing.B) {
 	args := slices.Clone(flag.Args())
 	if len(args) == 0 {
 		args = []string{must(b, released), "bench", "--concurrency", "16", "--dsn", "{postgres}", "--dsn", "{postgres}"}
 	}
-	for _, s := range slices.Concat(benchDatabases, benchBrokers, []benchServer{{"postgres", startBenchPostgres}}) {
+	others := []benchServer{{"postgres", startBenchPostgres}, {"mysql-8.4", startBenchMySQL84}}
+	for _, s := range slices.Concat(benchDatabases, benchBrokers, others) {
 		for i, arg := range args {
 			if before, after, ok := strings.Cut(arg, "{"+s.kind+"}"); ok {
 				args[i] = before + s.start(b) + after
@@ -38,4 +43,13 @@ func BenchmarkCommand(b *testing.B) {
 			b.Fatalf("%v: %v", args, err)
 		}
 	}
+}
+
+func startBenchMySQL84(t testing.TB) string {
+	installation, err := filepath.Abs("../../../bin/servers/mysql-8.4")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv(mysqltest.InstallationVariable, installation)
+	return "mysql://root@" + mysqltest.Start(t, mysqltest.Options{Binlog: true}).Address
 }
