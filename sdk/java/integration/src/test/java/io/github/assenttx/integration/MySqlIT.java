@@ -36,8 +36,11 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 /** Tests the starter on MySQL, with an agent that starts before the first migration. Only {@code test.sh --mysql} runs it. */
 @Timeout(300)
 class MySqlIT {
-  private static final Postgres DATABASE = Postgres.fromVariable("ASSENT_TEST_DSN");
+  private static final Postgres SERVER = Postgres.fromVariable("ASSENT_TEST_DSN");
   private static final String OPTIONS = System.getenv().getOrDefault("ASSENT_TEST_JDBC_OPTIONS", "");
+  /** A database stays bound to its first coordinator, so each run needs its own. */
+  private static final String NAME = "notes_" + System.currentTimeMillis();
+  private static final Postgres DATABASE = SERVER.database(NAME);
 
   @AutoClose
   private static TestCoordinator coordinator;
@@ -67,6 +70,7 @@ class MySqlIT {
 
   @BeforeAll
   static void start() throws Exception {
+    SERVER.query("CREATE DATABASE " + NAME);
     coordinator = TestCoordinator.start();
     coordinator.startAgent("shop-db", DATABASE.uri().toString());
     context = new SpringApplicationBuilder(Notes.class).bannerMode(Banner.Mode.OFF).web(WebApplicationType.NONE).properties(
