@@ -45,7 +45,8 @@ final class ManagedReserveFirst extends ReserveFirstTemplate {
       Execution call = new Execution();
       T value;
       try {
-        value = work.call(call.begin(reserved), reserved.transaction());
+        TransactionStatus status = call.begin(reserved);
+        value = reserved.<T, E, E>callInTime(() -> work.call(status, reserved.transaction()));
       } catch (Throwable failure) {
         call.rollBack(failure);
         throw failure;

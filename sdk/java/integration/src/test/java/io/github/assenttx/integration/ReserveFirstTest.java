@@ -400,7 +400,7 @@ class ReserveFirstTest {
   }
 
   @ParameterizedTest
-  @CsvSource({"shop-db,JDBC", "maria,JDBC"})
+  @CsvSource({"shop-db,JDBC", "shop-db,SPRING", "shop-db,JPA", "maria,JDBC"})
   void functionThatHangsLosesItsConnection(String service, Adapter adapter) throws Exception {
     try (Shop shop = new Shop(adapter, service, Map.of(), null)) {
       shop.order(1);
