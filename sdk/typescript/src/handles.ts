@@ -6,6 +6,7 @@
 import { isConnection } from "./driver.js";
 import { UsageError } from "./errors.js";
 import { isObject } from "./json.js";
+import { isKysely, KyselyConnection } from "./kysely.js";
 import { excuse } from "./unhandled.js";
 
 /** The methods that send a statement in pg, mysql2 and Postgres.js. */
@@ -41,6 +42,7 @@ const another = (object: object, ...args: unknown[]): object => Reflect.construc
 
 /** The handles of one local transaction. */
 export class Handles {
+  readonly kyselyConnection = new KyselyConnection();
   /** The copied query runners. Each counts its savepoints, so nested transactions must share one. */
   readonly #runners = new WeakSet<object>();
   #ending: "commit" | "rollback" | undefined;
@@ -48,6 +50,10 @@ export class Handles {
   /** Returns the application's copy of `db`, or `db` itself if its library is unknown. */
   lend<Db>(db: Db): Db {
     if (isConnection(db)) return this.#guard(db);
+    if (isKysely(db))
+      return this.kyselyConnection.lend(db, () => {
+        if (this.#ending) throw this.#tooLate();
+      });
     if (isDrizzle(db)) {
       const session: unknown = Object.create(db.session, { client: { value: this.#guard(db.session.client) } });
       const copy = another(db, db.dialect, session, db.schema, db.nestedIndex, db.mode);
@@ -87,12 +93,16 @@ export class Handles {
 
   /** Reports a late statement as its caller expects: to a callback, through a promise, or by throwing for a cursor. */
   #reject(client: object, args: unknown[]): unknown {
-    const error = this.#excused(
-      new UsageError("the statement was not sent, because its local transaction has ended: await every query in the function"),
-    );
+    const error = this.#tooLate();
     const [query, callback] = [args[0], args.at(-1)];
     if (!isConnection(client) || (isObject(query) && "submit" in query)) throw error;
     return typeof callback === "function" ? process.nextTick(callback, error) : Promise.reject(error);
+  }
+
+  #tooLate(): Error {
+    return this.#excused(
+      new UsageError("the statement was not sent, because its local transaction has ended: await every query in the function"),
+    );
   }
 
   /** After a rollback, the caller already has an error. After a commit, only this error shows that a write is lost. */

@@ -2,6 +2,7 @@
 import type { Additions } from "./additions.js";
 import { connectionOf, type Handles, isTypeorm } from "./handles.js";
 import { isObject } from "./json.js";
+import { isKysely } from "./kysely.js";
 import type { Local } from "./local.js";
 import { NestedCalls } from "./nested-calls.js";
 import type { Records } from "./records.js";
@@ -33,8 +34,8 @@ export async function followSavepoints<Db>(
   const lent = handles.lend(db);
   if (!records) return { handle: method ? countAdditions(lent, method, additions) : lent };
   const statements = new Statements(additions.nested, records);
-  const connection = (await (isTypeorm(db) ? connectionOf(db) : tracking?.attach?.(db, additions))) as
-    { query: Method } | undefined;
+  const attached = await (isTypeorm(db) ? connectionOf(db) : tracking?.attach?.(db, additions));
+  const connection = isKysely(db) ? handles.kyselyConnection : (attached as { query: Method } | undefined);
   const unwatch = typeof connection?.query === "function" ? statements.watchConnection(connection) : undefined;
   const calls = new NestedCalls();
   let savepoints = 0;

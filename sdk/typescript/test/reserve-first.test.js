@@ -30,13 +30,13 @@ import { DataSource } from "typeorm";
 import { z } from "zod";
 import { PrismaClient as MysqlClient } from "./prisma/dist/generated/mysql/client.js";
 import { PrismaClient } from "./prisma/dist/generated/prisma/client.js";
-import { charge, insert, localTypeorm, NEST, perform, scenariosFor, Undo, undo } from "./scenarios.js";
+import { charge, insert, localKysely, localTypeorm, NEST, perform, scenariosFor, Undo, undo } from "./scenarios.js";
 import { createDatabase, gate, listen, serverUrl, until } from "./support.js";
 
 const LONG = { timeoutMs: 240_000, idleTimeoutMs: 240_000 };
 const TABLE = "CREATE TABLE line (n int PRIMARY KEY)";
 const ADAPTERS = {
-  postgres: ["pg", "Drizzle", "Prisma", "Knex", "TypeORM", "hand-written"],
+  postgres: ["pg", "Drizzle", "Prisma", "Knex", "TypeORM", "Kysely", "hand-written"],
   mysql: ["Drizzle", "Prisma", "Knex", "TypeORM"],
 };
 const EACH = Object.entries(ADAPTERS).flatMap(([engine, orms]) => orms.map((orm) => [engine, orm]));
@@ -92,6 +92,7 @@ before(async () => {
     Prisma: localPrisma("postgres", new PrismaClient({ adapter: new PrismaPg(shop.pool) })),
     Knex: localKnex("postgres", knex),
     TypeORM: await openTypeorm("postgres"),
+    Kysely: localKysely("postgres", "postgres", shop.pool),
     "hand-written": { service: "postgres", transaction: (work) => knex.transaction(work), execute: (trx, sql) => trx.raw(sql) },
   };
   locals.mysql = {

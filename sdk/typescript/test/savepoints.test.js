@@ -12,7 +12,19 @@ import { createPool } from "mysql2/promise";
 import { DataSource } from "typeorm";
 import { PrismaClient as MysqlClient } from "./prisma/dist/generated/mysql/client.js";
 import { PrismaClient } from "./prisma/dist/generated/prisma/client.js";
-import { add, charge, expectUndo, insert, localTypeorm, NEST, perform, scenariosFor, Undo, undo } from "./scenarios.js";
+import {
+  add,
+  charge,
+  expectUndo,
+  insert,
+  localKysely,
+  localTypeorm,
+  NEST,
+  perform,
+  scenariosFor,
+  Undo,
+  undo,
+} from "./scenarios.js";
 import { createDatabase, serverUrl } from "./support.js";
 
 const PROGRAMS = Number(process.env.ASSENT_TEST_PROGRAMS ?? 30);
@@ -43,6 +55,7 @@ before(async () => {
     Prisma: localPrisma("shop-db", new PrismaClient({ adapter: new PrismaPg(postgres.pool) }), PATIENT),
     Knex: localKnex("shop-db", knex),
     TypeORM: localTypeorm("shop-db", typeorm),
+    Kysely: localKysely("shop-db", "postgres", postgres.pool),
     "a hand-written adapter": {
       service: "shop-db",
       nestedMethod: "transaction",
@@ -55,6 +68,7 @@ before(async () => {
     Prisma: localPrisma("shop-db", prismaMysql, PATIENT),
     Knex: localKnex("shop-db", knexMysql),
     TypeORM: localTypeorm("shop-db", typeormMysql),
+    Kysely: localKysely("shop-db", "mysql", mysql.pool),
   };
   cleanups.push(knex.destroy.bind(knex), knexMysql.destroy.bind(knexMysql), postgres.drop);
   cleanups.push(prismaMysql.$disconnect.bind(prismaMysql), mysql.end.bind(mysql));
@@ -147,8 +161,8 @@ function generate(seed, orm, local, isConcurrent) {
 }
 
 const ADAPTERS = {
-  PostgreSQL: ["pg", "Drizzle", "Prisma", "Knex", "TypeORM"],
-  MariaDB: ["Drizzle", "Prisma", "Knex", "TypeORM"],
+  PostgreSQL: ["pg", "Drizzle", "Prisma", "Knex", "TypeORM", "Kysely"],
+  MariaDB: ["Drizzle", "Prisma", "Knex", "TypeORM", "Kysely"],
 };
 
 for (const [server, orm] of Object.entries(ADAPTERS).flatMap(([name, orms]) => orms.map((one) => [name, one]))) {
@@ -185,6 +199,15 @@ test("Knex's siblings keep their own operations", async () => {
   const place = (n) => (inner) => add(local, inner, n).then(() => n === 2 && undo());
   const work = (trx) => Promise.allSettled([1, 2, 3].map((n) => trx.transaction(place(n))));
   assert.deepEqual(await audit("PostgreSQL", local, work), [1, 3]);
+});
+
+test("Kysely's rollback to a savepoint cannot race with another task, also through a derived handle", async () => {
+  const local = locals.PostgreSQL.Kysely;
+  const error = await audit("PostgreSQL", local, async (tx) => {
+    await local.execute(tx, "SAVEPOINT a");
+    await Promise.all([add(local, tx, 1), local.execute(tx.withSchema("public"), "ROLLBACK TO a")]);
+  });
+  assert.equal(error.name, "UsageError");
 });
 
 test("Knex cannot end the outermost transaction itself", async () => {

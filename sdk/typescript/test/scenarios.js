@@ -2,6 +2,7 @@
 import { readFileSync } from "node:fs";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { currentOperations } from "@assent-tx/sdk";
+import { Kysely, MysqlDialect, PostgresDialect, sql } from "kysely";
 
 /** Each ORM's method for a nested transaction. */
 export const NEST = { Drizzle: "transaction", Prisma: "$transaction", Knex: "transaction", TypeORM: "transaction" };
@@ -14,6 +15,17 @@ export const localTypeorm = (service, source) => ({
   nestedMethod: "transaction",
   tracking: { dialect: () => source.options.type, query: (manager, statement) => manager.query(statement) },
 });
+
+/** The README's adapter. The tested version of Kysely does not reject late statements itself. */
+export function localKysely(service, engine, pool) {
+  const db = new Kysely({ dialect: engine === "mysql" ? new MysqlDialect({ pool }) : new PostgresDialect({ pool }) });
+  return {
+    service,
+    transaction: (work) => db.transaction().execute(work),
+    execute: (tx, statement) => sql.raw(statement).execute(tx),
+    tracking: { dialect: () => engine, query: async (tx, statement) => (await sql.raw(statement).execute(tx)).rows },
+  };
+}
 
 /** Returns the numbers from the first bound to the last. */
 function numbers(bounds) {
@@ -55,13 +67,16 @@ export async function add(local, db, n) {
   charge(n);
 }
 
+let savepoints = 0;
+
 /** Runs a scenario's steps, up to the end of the nested transaction. `nest` names the handle's method for one. */
 export async function perform(steps, local, db, nest, pay = charge) {
   const attempt = (statement) => Promise.allSettled([local.execute(db, statement)]);
   const inSavepoint = async (work) => {
-    await local.execute(db, "SAVEPOINT nested");
-    await work(db).catch((error) => (error instanceof Undo ? local.execute(db, "ROLLBACK TO nested") : Promise.reject(error)));
-    await local.execute(db, "RELEASE nested");
+    const name = `nested_${++savepoints}`; // MySQL would replace an outer savepoint of the same name
+    await local.execute(db, `SAVEPOINT ${name}`);
+    await work(db).catch((error) => (error instanceof Undo ? local.execute(db, `ROLLBACK TO ${name}`) : Promise.reject(error)));
+    await local.execute(db, `RELEASE SAVEPOINT ${name}`);
   };
   const nested = (inner) => perform(steps, local, inner, nest, pay);
   for (const step of steps) {
