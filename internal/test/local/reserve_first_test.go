@@ -310,11 +310,13 @@ func (s *system) oppositeOrders(t *testing.T) {
 			commit()
 			return begin(ctx)
 		}
-		loser := assent.NewID()
+		loser, began := assent.NewID(), time.Now()
 		_, err := s.Client.ReserveFirst(t.Context(), locking(loser), work)
 		commit() // on a busy machine, the time may have passed before Begin
 		text := fmt.Sprint(err)
-		if !strings.Contains(text, cause) && !strings.Contains(text, "no connection") && !strings.Contains(text, "IDLE_TIMEOUT") {
+		// If Commit keeps the row for a second after the timeout, the function is stopped before it sees the duplicate.
+		stopped := db != s.db && time.Since(began) > time.Second && strings.Contains(text, "IDLE_TIMEOUT")
+		if !strings.Contains(text, cause) && !strings.Contains(text, "no connection") && !stopped {
 			t.Errorf("error = %v, want one with %q", err, cause)
 		}
 		check(t, <-committed)

@@ -2,6 +2,7 @@ package io.github.assenttx;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
@@ -50,6 +51,21 @@ class ReserveFirstLimitTest {
       caller.join();
     }
     assertEquals(List.of(5, 1, 4, 2, 3), order);
+  }
+
+  @Test
+  void callStopsWaitingWhenAQuarterOfItsDeadlineIsLeft() {
+    ReserveFirstLimit limit = new ReserveFirstLimit(1, clock::get);
+    await(limit).reserved();
+    Deadline deadline;
+    int tries = 0;
+    do { // a busy machine may wake the caller late, but a wait for the whole deadline never leaves any time
+      assertTrue(++tries <= 8, "every call has waited until its deadline");
+      Deadline own = Deadline.after(Duration.ofMillis(100L << tries));
+      assertEquals("OVERLOADED", assertThrows(RejectedException.class,
+          () -> new ReservedCommit("shop-db", null, limit, TxOptions.defaults(), List.of(), own, null)).reason());
+      deadline = own;
+    } while (deadline.millisLeft() < 10);
   }
 
   @Test
