@@ -10,7 +10,7 @@
 //
 // check.go checks one service, compare.go compares its commits, and verifier.go decides when. mark.go looks for one local commit.
 // records.go reads what a database holds of given transactions. uncompared.go names the services whose losses may be unlisted.
-// keep.go withdraws the run of the services whose records an operator still needs.
+// keep.go pauses the run of the services whose records an operator still needs.
 // A check probes every instance, which also shows its health to package queue. unwatched.go probes the other services.
 package lostcommits
 
@@ -85,7 +85,7 @@ type server struct {
 }
 
 // check compares a service's commits if its server has changed, or on request.
-func (v *Verifier) check(ctx context.Context, service *txn.Service, p *progress, requested bool) error {
+func (v *Verifier) check(ctx context.Context, service *txn.Service, p *progress, requested, suspected bool) error {
 	servers, err := v.probe(ctx, service)
 	p.noteServers(servers)
 	if err != nil {
@@ -97,17 +97,24 @@ func (v *Verifier) check(ctx context.Context, service *txn.Service, p *progress,
 	}
 	on, stored := servers[0], &service.Verification
 	moved := on.Run != "" && stored.Run != "" && on.Run != stored.Run
+	paused := stored.Run == pausedRun(on.Run)
 	repeated := on.Run == p.run
 	settled := !moved || repeated && time.Since(p.runSince) >= settleTime
 	switch {
-	case requested:
+	case requested, suspected:
 	case on.Run == "": // it was downgraded
 		return v.setRun(ctx, service, "", "")
 	case on.Run == stored.Run, repeated && !settled, repeated && p.final && v.holdsWatermark(service):
 		return nil
+	case paused && !repeated: // a new leader waits for settleTime, because its sweep has yet to find the orphans
+		p.run, p.runSince = on.Run, time.Now()
+		return nil
+	case paused:
+		p.final = true
+		return v.setRunUnlessKept(ctx, service, on.Run, stored.Caveat)
 	}
 	run := stored.Run
-	if moved { // first, so that a return to the verified run is compared too
+	if moved && !paused { // first, so that a return to the verified run is compared too
 		run = txn.NoRun
 		if err := v.setRun(ctx, service, run, ""); err != nil {
 			return err
@@ -115,6 +122,7 @@ func (v *Verifier) check(ctx context.Context, service *txn.Service, p *progress,
 	}
 	began := time.Now()
 	c := &comparison{coordinator: v.coordinator, service: service, server: on, guarded: moved && !on.mixed}
+	c.withHazards = requested || !paused
 	if err := v.compare(ctx, c); err != nil {
 		return err
 	}
@@ -141,7 +149,7 @@ func (v *Verifier) check(ctx context.Context, service *txn.Service, p *progress,
 	}
 	if len(c.lost) > 0 {
 		v.log.Error("a service's database has lost commits: see assent service verify", "service", service.Name, "commits", len(c.lost))
-	} else if moved {
+	} else if moved && !paused {
 		v.log.Info("compared a service's commits after its database server changed", "service", service.Name,
 			"commits", c.compared, "unverified", p.comparison.Unverified)
 	}
@@ -249,9 +257,17 @@ func (v *Verifier) record(ctx context.Context, c *comparison, run string) error 
 	if c.service.Verification.Run == "" {
 		caveat = "" // the server is not known to have changed
 	}
+	return v.setRunUnlessKept(ctx, c.service, run, caveat)
+}
+
+func (v *Verifier) setRunUnlessKept(ctx context.Context, service *txn.Service, run, caveat string) error {
 	v.keepEvidence(ctx)
-	if latest := v.coordinator.Service(c.service.Name); latest != nil && run != "" && v.holdsWatermark(latest) {
-		run = txn.NoRun
+	if latest := v.coordinator.Service(service.Name); latest != nil && run != "" && v.holdsWatermark(latest) {
+		if stored := &latest.Verification; len(stored.Lost) > len(stored.Aborted) {
+			run = txn.NoRun // any other run would make the list Unguarded
+		} else if !stopsCleanup(run) {
+			run = pausedRun(run)
+		}
 	}
-	return v.setRun(ctx, c.service, run, caveat)
+	return v.setRun(ctx, service, run, caveat)
 }

@@ -26,6 +26,7 @@ type comparison struct {
 	service     *txn.Service
 	server      server
 	guarded     bool // the server cannot raise its watermark meanwhile
+	withHazards bool // an open hazard can be a lost commit too
 
 	compared, prepared int
 	lost, found        []txnid.ID // the changes to the service's list
@@ -168,7 +169,7 @@ func (c *comparison) commitsIn(page []wire.Transaction) (commits []commit) {
 			continue
 		}
 		for j := range t.Branches {
-			if b := &t.Branches[j]; b.Service == c.service.Name && needsRecord(b) {
+			if b := &t.Branches[j]; b.Service == c.service.Name && c.needsRecord(b) {
 				commits = append(commits, commit{id: id, branch: uint32(j + 1)})
 			}
 		}
@@ -185,9 +186,9 @@ func (c *comparison) checkedHere(t *wire.Transaction) bool {
 	return b != nil && b.Service == c.service.Name && b.Settlement == nil && c.server.Run != ""
 }
 
-// needsRecord is true for an open hazard too, so that one list has all that a failover has lost.
-func needsRecord(b *wire.Branch) bool {
-	openHazard := b.State == "hazard" && b.Resolution == ""
+// needsRecord can be true for an open hazard too, so that one list has all that a failover has lost.
+func (c *comparison) needsRecord(b *wire.Branch) bool {
+	openHazard := c.withHazards && b.State == "hazard" && b.Resolution == ""
 	return b.Action == "" && b.Settlement == nil && (b.State == "committed" || openHazard)
 }
 

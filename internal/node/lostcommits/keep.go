@@ -3,9 +3,11 @@ package lostcommits
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/evidence"
 )
 
 // The advice for a transaction rests on the records at all its services, including those that have lost nothing. So none of them
@@ -14,6 +16,14 @@ import (
 
 // RecoveryTime limits how long a transaction in the recovery list holds back the clean-up of its services.
 const RecoveryTime = 7 * 24 * time.Hour
+
+const pausedPrefix = "paused-"
+
+// pausedRun stands for a run that is verified, but must delete no records. Like txn.NoRun, it matches no server. Unlike txn.NoRun,
+// it shows a later check that the server has not changed, so days of commits need no comparison.
+func pausedRun(run string) string { return pausedPrefix + evidence.RunOf(run) }
+
+func stopsCleanup(run string) bool { return run == txn.NoRun || strings.HasPrefix(run, pausedPrefix) }
 
 // holdsWatermark reports whether a service must not delete records. Its own losses need the old watermark too, so that a server
 // which has those commits can be recognized.
@@ -39,16 +49,16 @@ func (v *Verifier) keepEvidenceRegularly(ctx context.Context) {
 	}
 }
 
-// keepEvidence withdraws the verified run of each service in question. A later check of the service verifies the run again.
+// keepEvidence pauses the verified run of each service in question. A later check of the service resumes the run.
 func (v *Verifier) keepEvidence(ctx context.Context) {
 	v.keeping.Lock()
 	defer v.keeping.Unlock()
 	kept, complete := v.coordinator.InQuestion(ctx)
 	for _, service := range v.coordinator.Services() {
-		if stored := &service.Verification; stored.Run == txn.NoRun && !complete {
-			kept[service.Name] = true // the rest of the list may need it
+		if stored := &service.Verification; stopsCleanup(stored.Run) {
+			kept[service.Name] = kept[service.Name] || !complete // the rest of the list may need it
 		} else if stored.Run != "" && kept[service.Name] {
-			_ = v.setRun(ctx, service, txn.NoRun, stored.Caveat) // the next round retries
+			_ = v.setRun(ctx, service, pausedRun(stored.Run), stored.Caveat) // the next round retries
 		}
 	}
 	v.mu.Lock()

@@ -48,5 +48,6 @@ func (v *Verifier) awaitsComparison(service *txn.Service, reports []evidence.Rep
 	if clusterRestored && !searched && len(CheckingInstances(service)) > 0 {
 		return true
 	}
-	return slices.ContainsFunc(reports, func(r evidence.Report) bool { return r.Run != service.Verification.Run && r.Run != e.run })
+	run := service.Verification.Run
+	return slices.ContainsFunc(reports, func(r evidence.Report) bool { return r.Run != run && pausedRun(r.Run) != run && r.Run != e.run })
 }

@@ -155,7 +155,7 @@ func (v *Verifier) begin(e *entry, requested bool) schedule.Work {
 	e.awaited = requested
 	searched := e.searched && !requested
 	return func(ctx context.Context) func() {
-		err := v.check(ctx, service, &p, requested || suspected)
+		err := v.check(ctx, service, &p, requested, suspected)
 		if err != nil && suspected {
 			v.Suspect(service.Name)
 		}

@@ -355,6 +355,9 @@ func (s *Source) notes() (all []string) {
 		if len(v.Unknown) > 0 {
 			all = append(all, lostcommits.BackupCoverage(service, s.RestartedMs))
 		}
+		if v.Run == txn.NoRun && len(v.Lost) == 0 && len(v.Resolved) == 0 {
+			all = append(all, "The database server of "+service.Name+" has changed, and is still being compared.")
+		}
 		if v.Caveat != "" {
 			all = append(all, "Not all commits of "+service.Name+" could be compared: see assent service verify "+service.Name+".")
 		}

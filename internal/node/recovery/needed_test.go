@@ -58,3 +58,10 @@ func TestEntriesNeedTheRecordsOfTheirOwnServicesForALimitedTime(t *testing.T) {
 		expect("", true)
 	})
 }
+
+func TestListSaysThatAChangedServerIsStillBeingCompared(t *testing.T) {
+	s := &Source{Services: []*txn.Service{{Name: "shop", Verification: txn.Verification{Run: txn.NoRun}}}}
+	if notes := s.notes(); len(notes) != 1 || !strings.Contains(notes[0], "shop has changed") {
+		t.Errorf("notes = %q, want one about the server of shop", notes)
+	}
+}
