@@ -94,6 +94,8 @@ const (
 	LevelGuessedLocks = LevelWoundKeys
 	// LevelEarlyAcks ignores every ACK that precedes its transaction's decision.
 	LevelEarlyAcks = LevelWoundKeys
+	// LevelSettledRevocations never reports the abort of a settled one-phase transaction as retryable.
+	LevelSettledRevocations = LevelWoundKeys
 	// LevelResponseRules adds the rules by which an instance's responses count as a success; see response_rules.go.
 	LevelResponseRules = LevelWoundKeys
 

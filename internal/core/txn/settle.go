@@ -107,7 +107,11 @@ func (s *State) applySettle(c SettleCmd) {
 			s.decided(t)
 			s.breakCycles()
 		default:
-			s.abort(t, t.Revoked, true)
+			why := *t.Revoked
+			if s.level >= LevelSettledRevocations {
+				why.Retryable = false // a snapshot does not store the flag of a revocation
+			}
+			s.abort(t, &why, true)
 			s.breakCycles()
 		}
 	}

@@ -96,3 +96,17 @@ func TestSnapshotDuringAPauseDoesNotChangeTheVictims(t *testing.T) {
 		t.Errorf("the replicas differ:\n--- running\n%s--- loaded\n%s", running.s, loaded.s)
 	}
 }
+
+// A snapshot does not store whether the ABORT that revoked a one-phase transaction was retryable.
+func TestSnapshotDoesNotChangeTheAbortOfASettledRevocation(t *testing.T) {
+	running, id := bootedShards(t, 1)[0], testID(1)
+	running.apply(epochMs, AppendBegin(nil, beginOf(id, []string{"a", "one-phase"})),
+		AppendAbort(nil, AbortCmd{ID: id, Reason: reason.VotedNo, Retryable: true}))
+	loaded := *running
+	loaded.s = backedUp(t, []*clocked{running})[0]
+	running.apply(epochMs, AppendSettle(nil, SettleCmd{ID: id}))
+	loaded.apply(epochMs, AppendSettle(nil, SettleCmd{ID: id}))
+	if got, want := loaded.s.Get(id).Abort, running.s.Get(id).Abort; got == nil || want == nil || *got != *want {
+		t.Errorf("the abort is %+v after a snapshot, and %+v without one", got, want)
+	}
+}
