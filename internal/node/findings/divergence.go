@@ -47,7 +47,7 @@ func (s *Snapshot) diverged(m *wire.Member) Finding {
 		f.Affected = append(f.Affected, Affected{Text: "It is down."})
 	}
 	if stopped := s.shardsSetAside(); len(stopped) > 0 {
-		f.Affected = append(f.Affected, Affected{Text: "No replica may lead " + shardsText(stopped) + ", so no transaction begins or ends there."})
+		f.Affected = append(f.Affected, Affected{Text: "No replica may lead " + shardsText(stopped) + ", so transactions stop there."})
 		f.Ways = []Way{{
 			Case: "No replica may lead",
 			Advice: "Stop all nodes, and keep their data directories. Salvage a backup from those, and restore it into a new directory. " +

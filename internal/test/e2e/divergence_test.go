@@ -189,7 +189,7 @@ func TestSnapshotBugInEveryNode(t *testing.T) {
 			d.Nodes = []*serveproc.Process{restored}
 			d.connect()
 			for id, state := range d.bank.told {
-				if got, err := d.client.Get(o.ctx, id); err != nil || string(got.State) != state {
+				if got, err := d.client.Get(o.ctx, id); err != nil || got.State != state {
 					t.Fatalf("transaction %s was %s, and is now %+v: %v", id, state, got, err)
 				}
 			}

@@ -98,7 +98,7 @@ func (g *Generator) NoteHashes(effects []txn.Effect) {
 
 // entry leaves out the commands that the log's level does not allow.
 func (g *Generator) entry(commands ...[]byte) []byte {
-	entry := make([]byte, txn.HeaderBytes)
+	entry := new([txn.HeaderBytes]byte)[:]
 	txn.PutHeader(entry, g.Term, g.NowMs)
 	for _, command := range commands {
 		if g.allows(command) {
