@@ -79,8 +79,7 @@ func WorkPgx[Tag any, T pgxTx[Tag]](
 //
 // A call that runs out of time has committed nothing, and returns one of these errors:
 //
-//   - *Error with ReasonOverloaded: for three quarters of the time until ctx's deadline, too many other calls lacked a
-//     connection (see Config.ReserveFirstLimit).
+//   - *Error with ReasonOverloaded: until ctx's deadline, too many other calls lacked a connection (see Config.ReserveFirstLimit).
 //   - *AbortedError with "NO_CONNECTION": the pool took three quarters of the idle timeout, or until ctx's deadline.
 //   - *AbortedError with ReasonIdleTimeout: the function outlasted the idle timeout. A second after that timeout, its
 //     context ends and its transaction is rolled back.

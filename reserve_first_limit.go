@@ -20,6 +20,8 @@ import (
 //     connection promptly raises the limit by one again.
 //   - Free slots go alternately to the oldest and the newest waiter. No call starves, and a new call does not queue
 //     behind a whole backlog that is bound for a hung service.
+//   - A waiter is late when a quarter of its time is left, and would often run its actions only to undo them. Late
+//     waiters get only the slots that no other waiter needs, newest first.
 
 const (
 	defaultReserveFirstLimit = 128
@@ -53,6 +55,7 @@ type reserveLimit struct {
 	current    int // the limit that applies now, from 1 to size
 	counted    int
 	waiting    list.List // of *slot, oldest first; empty unless counted >= current
+	late       list.List // like waiting, from which its slots come
 	newestNext bool
 	inPool     int
 	beforePool list.List // of chan struct{}, oldest first
@@ -88,32 +91,38 @@ type slot struct {
 	targetWait time.Duration
 }
 
-// take waits for a slot. The caller must free it. The last quarter of the time until ctx's deadline is left for the
-// other steps, because a later submission would often run its actions only to undo them.
+// take waits for a slot. The caller must free it.
 func (l *reserveLimit) take(ctx context.Context) (*slot, error) {
-	var tooLate <-chan time.Time
+	var late <-chan time.Time
 	if deadline, ok := ctx.Deadline(); ok {
-		tooLate = time.After(time.Until(deadline) / 4 * 3)
+		late = time.After(time.Until(deadline) / 4 * 3)
 	}
 	s := &slot{limit: l, granted: make(chan struct{})}
 	l.mu.Lock()
-	waiter := l.waiting.PushBack(s)
+	queue := &l.waiting
+	waiter := queue.PushBack(s)
 	l.grant()
 	l.mu.Unlock()
 	select {
 	case <-s.granted:
-	case <-tooLate:
 	case <-ctx.Done():
+	case <-late:
+		l.mu.Lock()
+		if !s.counted {
+			queue, waiter = &l.late, l.late.PushBack(queue.Remove(waiter))
+		}
+		l.mu.Unlock()
+		select {
+		case <-s.granted:
+		case <-ctx.Done():
+		}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if ctx.Err() != nil || !s.counted {
-		err := context.DeadlineExceeded
-		if ctx.Err() != nil {
-			err = ended(ctx)
-		}
+	if ctx.Err() != nil {
+		err := ended(ctx)
 		if !s.counted {
-			l.waiting.Remove(waiter)
+			queue.Remove(waiter)
 			if errors.Is(err, context.DeadlineExceeded) {
 				err = fmt.Errorf("%w; %w", err, l.overloaded())
 			}
@@ -127,7 +136,7 @@ func (l *reserveLimit) take(ctx context.Context) (*slot, error) {
 	return s, nil
 }
 
-// overloaded returns the rejection of a call that has got no slot in time. It requires mu.
+// overloaded returns the rejection of a call that has got no slot before its deadline. It requires mu.
 func (l *reserveLimit) overloaded() *Error {
 	return &Error{
 		Status: http.StatusTooManyRequests, Reason: ReasonOverloaded, Details: map[string]string{"cause": "reserve_first_limit"},
@@ -160,13 +169,15 @@ func (s *slot) freeIfStuck() {
 
 // grant gives the free slots to waiters. It requires mu.
 func (l *reserveLimit) grant() {
-	for l.counted < l.current && l.waiting.Len() > 0 {
-		next := l.waiting.Front()
-		if l.newestNext {
+	for l.counted < l.current && l.waiting.Len()+l.late.Len() > 0 {
+		queue, next := &l.waiting, l.waiting.Front()
+		if next == nil {
+			queue, next = &l.late, l.late.Back()
+		} else if l.newestNext {
 			next = l.waiting.Back()
 		}
 		l.newestNext = !l.newestNext
-		s := l.waiting.Remove(next).(*slot) //nolint:forcetypeassert // the list has nothing else
+		s := queue.Remove(next).(*slot) //nolint:forcetypeassert // the list has nothing else
 		s.counted = true
 		l.counted++
 		close(s.granted)

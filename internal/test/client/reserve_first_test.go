@@ -386,22 +386,41 @@ func TestReserveFirstRejectsMisuseBeforeItSubmits(t *testing.T) {
 	}
 }
 
+// orderWithin starts an order that has a deadline. It counts the order as timed out if it fails after its submission.
+func (s *busyShop) orderWithin(t *testing.T, deadline, takes time.Duration) {
+	s.callers.Go(func() {
+		ctx, cancel := context.WithTimeout(t.Context(), deadline)
+		defer cancel()
+		if _, err := s.Client.ReserveFirst(ctx, paying("bank"), s.work(takes)); err == nil {
+			s.committed.Add(1)
+		} else if !strings.Contains(err.Error(), "nothing was submitted") {
+			s.timedOut.Add(1)
+		}
+	})
+}
+
+func TestBurstMayUseItsWholeDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newBusyShop(t)
+		for range 1900 {
+			s.orderWithin(t, 20*time.Second, 200*time.Millisecond) // the pool serves 100 a second
+		}
+		s.callers.Wait()
+		wantCount(t, "committed", &s.committed, 1900)
+	})
+}
+
 func TestOverloadRejectsBeforeItSubmits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newBusyShop(t)
 		s.Answer("bank", assenttest.Slow(50*time.Millisecond, s.reserve))
-		const orders = 1800 // 60 a second, of which the pool serves 20
+		const orders = 3600 // 60 a second, of which the pool serves 20
 		for range orders {
-			s.callers.Go(func() {
-				ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-				defer cancel()
-				if _, err := s.Client.ReserveFirst(ctx, paying("bank"), s.work(time.Second)); err == nil {
-					s.committed.Add(1)
-				}
-			})
+			s.orderWithin(t, 20*time.Second, time.Second)
 			time.Sleep(time.Second / 60)
 		}
-		s.callers.Wait()
+		wantCount(t, "submitted in vain during the overload", &s.timedOut, 0)
+		s.callers.Wait() // the last calls are late, and get slots because no others wait
 		if undone := s.reserved.Load() - s.committed.Load(); undone > orders/50 || s.committed.Load() < orders/3 {
 			t.Errorf("%d calls have committed, and %d have reserved in vain", s.committed.Load(), undone)
 		}

@@ -275,11 +275,11 @@ def test_late_statement_stores_nothing(with_sqlalchemy: Shop, stored: Stored) ->
     assert stored() == NOTHING
 
 
-def test_wait_for_a_slot_leaves_a_quarter_of_the_deadline(shop: Shop, stored: Stored, monkeypatch: Any) -> None:
+def test_wait_for_a_slot_may_take_the_whole_deadline(shop: Shop, stored: Stored, monkeypatch: Any) -> None:
     waits, take = [], _slots.Slots.take
     monkeypatch.setattr(_slots.Slots, "take", lambda *arguments: waits.append(arguments[-1]) or take(*arguments))
     shop.place(deadline=4000)
-    assert (waits, stored()) == ([pytest.approx(3000, abs=100)], BOTH)
+    assert (waits, stored()) == ([pytest.approx(4000, abs=100)], BOTH)
 
 
 @pytest.mark.parametrize("limit", ["idle_timeout", "timeout", "deadline"])

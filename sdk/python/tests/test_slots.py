@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from assent_tx import _slots
+from assent_tx import Rejected, _slots
 from assent_tx._io import Job, block
 from assent_tx._slots import Slot, Slots
 
@@ -113,6 +113,27 @@ class Service:
             await self._loop.sleep(delay := self._delay())
         self._slots.free(slot)
         self.committed += delay <= TIMEOUT
+
+
+def test_late_calls_get_slots_last_and_newest_first(loop: Loop, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(loop, "wait", lambda _, seconds: loop.sleep(seconds))
+    slots, events = Slots(1, loop), []
+
+    async def call(name: str, seconds: float) -> None:
+        slot = Slot()
+        slot.add_done_callback(lambda _: (events.append(name), slots.free(slot)))
+        try:
+            await slots.take(slot, seconds)
+        except Rejected as error:
+            events.append((error.reason, loop.now))
+            slots.free(slot)
+
+    block(slots.take(first := Slot(), 1))
+    for name, seconds in {"older late": 20, "in time": 21, "expired": 12, "newer late": 20}.items():
+        loop.resume(call(name, seconds))
+    loop.advance(15)
+    slots.free(first)
+    assert events == [("OVERLOADED", 12), "in time", "newer late", "older late"]
 
 
 # If every submission freed its slot after 250 ms, 512 a second would join a queue that serves 200. The queue may be

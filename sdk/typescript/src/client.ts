@@ -11,10 +11,10 @@ import { commitArguments, commitLocally, type LocalWork } from "./local-commit.j
 import { assertOutside, inside } from "./nesting.js";
 import type { Scope } from "./nodes.js";
 import { MaybePrepared, OwnBranches } from "./own.js";
-import { type ReservedWork, ReserveFirst, reserveFirstArguments, SUBMISSION_SHARE } from "./reserve-first.js";
+import { type ReservedWork, ReserveFirst, reserveFirstArguments } from "./reserve-first.js";
 import { BackgroundChecks } from "./return-early.js";
 import type { ConnectionOptions } from "./settings.js";
-import { Slots } from "./slots.js";
+import { Slots, TIMELY_SHARE } from "./slots.js";
 import { IDLE_TIMEOUT_MS, Submission } from "./submission.js";
 import {
   duration,
@@ -387,7 +387,7 @@ export class Assent<Db = never> {
     };
     const newScope = (): Scope => shared ?? this.#scope((timeoutMs ?? SUBMIT_TIMEOUT_MS) + GRACE_MS, options);
     const request = { fields, wait, failFast: this.#failFast, background: this.#background, signal, newScope };
-    const retryBy = shared?.deadline.share(SUBMISSION_SHARE);
+    const retryBy = shared?.deadline.share(TIMELY_SHARE);
     let conflict: unknown;
     for (let tried = 1; ; tried++) {
       signal?.throwIfAborted();

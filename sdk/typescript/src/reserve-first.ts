@@ -20,8 +20,6 @@ import type { Operation, Transaction } from "./transaction.js";
  * overloaded pool would give every connection to a call that is about to expire.
  */
 const CONNECTION_SHARE = 3 / 4;
-/** The share of its deadline in which a call may submit. A later submission would often run its actions only to undo them. */
-export const SUBMISSION_SHARE = 3 / 4;
 
 /** A local setting ends with its transaction. Unlike a savepoint, it allows a later SET TRANSACTION. */
 const NOTE_BEGUN = "SET LOCAL assent.begun = 'on'";
@@ -89,7 +87,7 @@ export class ReserveFirst<Db, T> {
     this.#deadline.signal?.throwIfAborted();
     if (operations.length === 0)
       throw new UsageError("reserveFirst has no operations to reserve: use commit, or an ordinary transaction");
-    const slot = await this.#slots.take(this.#deadline.share(SUBMISSION_SHARE));
+    const slot = await this.#slots.take(this.#deadline);
     if (!slot) throw this.#deadline.signal?.reason ?? this.#noSlot();
     const reserveAndTransact = async (perform: Perform<Db>): Promise<void> => {
       try {
@@ -209,7 +207,7 @@ export class ReserveFirst<Db, T> {
   #noSlot(): Rejected {
     const message =
       `nothing was submitted, because too many other calls (reserveFirstLimit is ${this.#slots.limit}) ` +
-      `still lacked a connection to ${this.#call.local.service} when a quarter of the call's time was left`;
+      `still lacked a connection to ${this.#call.local.service} at the call's deadline`;
     const hint = "send fewer calls, or find out what holds the pool's connections";
     return new Rejected("OVERLOADED", message, { cause: "reserve_first_limit", hint });
   }

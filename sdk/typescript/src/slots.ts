@@ -4,12 +4,16 @@ import type { Deadline } from "./deadline.js";
 
 /** How often a submission without a response is tested for being stuck. */
 const INTERVAL_MS = 250;
+/** After this share of its deadline, a call is late: its submission would often run its actions only to undo them. */
+export const TIMELY_SHARE = 3 / 4;
 
 /** The slots of one client for one deciding service. */
 export class Slots {
   readonly limit: number;
   /** The oldest caller is first. Callers wait only while no slot is free. */
   readonly #waiting: (() => void)[] = [];
+  /** The callers that have left `#waiting` for lack of time. They get only the slots that no other caller needs, newest first. */
+  readonly #late: (() => void)[] = [];
   readonly submissions = new Submissions();
   /** The limit that applies now. A slow pool lowers it. */
   #current: number;
@@ -34,12 +38,19 @@ export class Slots {
         cancel();
         admit();
       };
-      const cancel = deadline.watch(Infinity, () => {
-        cancel();
-        this.#waiting.splice(this.#waiting.indexOf(waiter), 1);
-        resolve(undefined);
-      });
-      this.#waiting.push(waiter);
+      let cancel: () => void;
+      const waitIn = (queue: (() => void)[], until: Deadline, next: () => void): void => {
+        cancel = until.watch(Infinity, () => {
+          cancel();
+          queue.splice(queue.indexOf(waiter), 1);
+          next();
+        });
+        queue.push(waiter);
+      };
+      const giveUp = (): void => resolve(undefined);
+      waitIn(this.#waiting, deadline.share(TIMELY_SHARE), () =>
+        deadline.passed ? giveUp() : waitIn(this.#late, deadline, giveUp),
+      );
     });
   }
 
@@ -47,8 +58,8 @@ export class Slots {
   count(change: number, toNewest = false): void {
     this.#taken += change;
     if (toNewest) this.#isOldestNext = false;
-    while (this.#taken < this.#current && this.#waiting.length > 0) {
-      const admit = this.#isOldestNext ? this.#waiting.shift()! : this.#waiting.pop()!;
+    while (this.#taken < this.#current && this.#waiting.length + this.#late.length > 0) {
+      const admit = (this.#isOldestNext ? this.#waiting.shift() : this.#waiting.pop()) ?? this.#late.pop()!;
       this.#isOldestNext = !this.#isOldestNext;
       admit();
     }

@@ -9,6 +9,7 @@ import type { Dialect } from "./local.js";
 import type { Decider, Ready } from "./local-commit.js";
 import type { Scope } from "./nodes.js";
 import type { BackgroundChecks } from "./return-early.js";
+import { TIMELY_SHARE } from "./slots.js";
 import { encodeOperation, isAborted, isDecided, type Operation, parseDuration, type Transaction } from "./transaction.js";
 
 const CHECK_MS = 20_000;
@@ -45,6 +46,8 @@ export class Submission implements Decider {
   readonly #request: LocalRequest;
   /** Set once the coordinator may know the submission. */
   #sent: { id: string; scope: Scope; response?: Transaction } | undefined;
+  /** Whether the wait for a slot has left so little time that a missing response says nothing about the coordinator. */
+  #isLate = false;
 
   constructor(api: Api, ids: Ids, request: LocalRequest) {
     this.#api = api;
@@ -64,6 +67,7 @@ export class Submission implements Decider {
 
   async submit(operations: Operation[]): Promise<Ready> {
     const scope = this.#request.newScope();
+    this.#isLate = scope.deadline.share(TIMELY_SHARE).passed;
     return this.#ids.use(this.#request.fields.idempotency_key, undefined, async (id) => {
       const response = await this.#send(scope, id, operations);
       this.#sent = { id, scope, response };
@@ -116,7 +120,8 @@ export class Submission implements Decider {
       return new Replayed(await awaitHolder(this.#api, { ...scope, deadline }, error.transaction));
     }
     if (!response || !isDecided(response)) await new Attempt(this.#api, scope, id).sendLast("rollback");
-    if (!response && error instanceof Rejected && error.reason === "OUTCOME_UNKNOWN")
+    const reason = error instanceof Rejected && error.reason;
+    if (!response && (reason === "OUTCOME_UNKNOWN" || (reason === "UNREACHABLE" && this.#isLate && scope.deadline.passed)))
       return new Aborted(id, { reason: "CLIENT_ROLLBACK", message: "the mark did not arrive in time" }, { cause: error });
     return error;
   }

@@ -250,16 +250,16 @@ test("a call that returns early does not wait for the commit request", async (t)
   await node.assent.drain();
 });
 
-test("a call stops waiting for a slot when a quarter of its deadline is left", async (t) => {
+test("calls with a quarter of their deadline left get slots last, newest first", async (t) => {
   const node = await start(t, { reserveFirstLimit: 1 });
   const first = node.order("first");
   await until(() => node.waiting === 1);
-  const late = assert.rejects(node.order("late", { timeoutMs: 10_000 }), { reason: "OVERLOADED" });
-  const inTime = node.order("in time", { timeoutMs: 11_000 });
+  const timeouts = { "older late": 10_000, "in time": 11_000, "newer late": 10_000 };
+  const orders = Object.entries(timeouts).map(([name, timeoutMs]) => node.order(name, { timeoutMs }));
   node.advance(15_000); // of 20 and 21 seconds
   node.pool.open();
-  await Promise.all([first, late, inTime]);
-  assert.deepEqual(node.submitted, ["first", "in time"]);
+  await Promise.all([first, ...orders]);
+  assert.deepEqual(node.submitted, ["first", "in time", "newer late", "older late"]);
 });
 
 for (const [name, waits] of Object.entries({
@@ -292,4 +292,18 @@ test("canceled calls say so, and do not add up to an outage", async (t) => {
     await canceled;
   }
   assert.equal(await node.order("healthy"), "healthy");
+});
+
+test("a late call whose deadline ends its submission does not blame the coordinator", async (t) => {
+  const node = await start(t, { reserveFirstLimit: 1 });
+  const first = node.order("first");
+  await until(() => node.waiting === 1);
+  const late = assert.rejects(node.order("late", { service: "hung", timeoutMs: 10_000 }), { reason: "CLIENT_ROLLBACK" });
+  node.advance(19_900);
+  node.pool.open();
+  await first;
+  await until(() => node.submitted.includes("late"));
+  node.advance(100);
+  let hasEnded = false;
+  await Promise.all([late.finally(() => (hasEnded = true)), until(() => (node.advance(0), hasEnded))]);
 });

@@ -29,7 +29,6 @@ from ._traces import lacks_savepoint
 
 # The rest of the allowed time is for the block. Otherwise an overloaded pool would serve only calls that then expire.
 _SHARE_FOR_CONNECTING = 0.75
-_SHARE_FOR_A_SLOT = 0.75  # of the deadline; a later submission would often run its actions only to undo them
 _SETTING = "assent.reserved"
 _NOT_MARKABLE, _MARKED_LATE = "AS011", "AS012"
 
@@ -146,7 +145,7 @@ class ReserveFirst(LocalCommit):
         if self._local.has_connection():  # the calls that hold the slots may be waiting for this connection
             view = await super()._request_mark()
         else:
-            await self._slots.take(self._slot, _SHARE_FOR_A_SLOT * self._scope.remaining())
+            await self._slots.take(self._slot, self._scope.remaining())
             with self._slots.submitting(self._slot):
                 view = await super()._request_mark()
         self._reserved_at, self._allowed = time.monotonic(), time_for_mark(view)

@@ -9,6 +9,9 @@ hot key from holding up the others:
 
 A call that waits long for its connection lowers the limit to what the pool has served. Each call that gets its
 connection promptly raises the limit by one again.
+
+A waiting call is late when a quarter of its time is left, and would often run its actions only to undo them. Late calls
+get only the slots that no other call needs, newest first.
 """
 
 import math
@@ -40,6 +43,7 @@ class Slots:
     def after_fork(self) -> None:
         self._lock = threading.RLock()  # the garbage collector may end an abandoned call at any time
         self._waiting: OrderedDict[Slot, None] = OrderedDict()  # in order of arrival
+        self._late: dict[Slot, None] = {}  # in the order in which they left `_waiting`
         self._submitting: set[Slot] = set()
         self._reserved: dict[Slot, tuple[float, int]] = {}  # the time of the mark, and `_served` at that time
         self._current = self._limit  # the limit that applies now
@@ -51,11 +55,17 @@ class Slots:
         self._quickest, self._quickest_at = 0.0, -math.inf
 
     async def take(self, slot: Slot, seconds: float) -> None:
+        deadline = time.monotonic() + seconds
         with self._lock:
             self._waiting[slot] = None
             self._admit()
         if not slot.done():
-            await self._io.wait(slot, max(seconds, 0))
+            await self._io.wait(slot, max(seconds * 3 / 4, 0))
+        with self._lock:
+            if slot in self._waiting:
+                self._late[slot] = self._waiting.pop(slot)
+        if not slot.done():
+            await self._io.wait(slot, max(deadline - time.monotonic(), 0))
         if not slot.done():
             message = "nothing was submitted, because too many calls were reserving or waiting for a connection"
             hint = "retry later; if the connection pool is not the bottleneck, raise reserve_first_limit"
@@ -115,13 +125,14 @@ class Slots:
     def free(self, slot: Slot) -> None:
         with self._lock:
             self._waiting.pop(slot, None)
+            self._late.pop(slot, None)
             self._submitting.discard(slot)
             self._reserved.pop(slot, None)
             self._admit()
 
     def _admit(self) -> None:
-        while self._waiting and len(self._submitting) + len(self._reserved) < self._current:
-            slot, _ = self._waiting.popitem(last=self._newest_is_next)
+        while (self._waiting or self._late) and len(self._submitting) + len(self._reserved) < self._current:
+            slot, _ = self._waiting.popitem(last=self._newest_is_next) if self._waiting else self._late.popitem()
             self._newest_is_next = not self._newest_is_next
             self._submitting.add(slot)
             slot.set_result(None)

@@ -23,6 +23,9 @@ import org.jspecify.annotations.Nullable;
  *
  * <p>A call that waits long for its connection lowers the limit to what the pool has served. Each call that gets its connection promptly
  * raises the limit by one again.
+ *
+ * <p>A waiting call is late when a quarter of its time is left, and would often run its actions only to undo them. Late calls get only the
+ * permits that no other call needs, newest first.
  */
 final class ReserveFirstLimit {
   /** The interval at which a submission without a response is tested for being stuck. */
@@ -31,6 +34,7 @@ final class ReserveFirstLimit {
   private final int limit;
   private final LongSupplier clockMillis;
   private final Deque<Permit> waiting = new ArrayDeque<>();
+  private final Deque<Permit> late = new ArrayDeque<>();
   /** The permits that are SUBMITTING or RESERVED. No caller waits while they are fewer than the current limit. */
   private int counted;
   /** The limit that applies now. */
@@ -69,12 +73,25 @@ final class ReserveFirstLimit {
 
   /** Waits until the caller may submit, and returns null if the deadline passes first. */
   @Nullable Permit acquire(Deadline deadline) {
+    return acquire(Deadline.after(Duration.ofMillis(deadline.millisLeft() * 3 / 4)), deadline);
+  }
+
+  @Nullable Permit acquire(Deadline lateAt, Deadline deadline) {
     Permit permit = new Permit();
     synchronized (this) {
       waiting.addLast(permit);
       admit();
     }
-    if (!deadline.acquire(permit.admitted) || deadline.hasPassed()) {
+    boolean admitted = lateAt.acquire(permit.admitted);
+    if (!admitted) {
+      synchronized (this) {
+        if (waiting.remove(permit)) {
+          late.addLast(permit);
+        }
+      }
+      admitted = deadline.acquire(permit.admitted);
+    }
+    if (!admitted || deadline.hasPassed()) {
       permit.close();
       return null;
     }
@@ -84,8 +101,8 @@ final class ReserveFirstLimit {
 
   /** Alternates, so that no caller starves, and a new call does not queue behind a whole backlog for a hung service. */
   private void admit() {
-    while (counted < current && !waiting.isEmpty()) {
-      Permit next = oldestIsNext ? waiting.removeFirst() : waiting.removeLast();
+    while (counted < current && waiting.size() + late.size() > 0) {
+      Permit next = waiting.isEmpty() ? late.removeLast() : oldestIsNext ? waiting.removeFirst() : waiting.removeLast();
       oldestIsNext = !oldestIsNext;
       next.state = State.SUBMITTING;
       next.admittedAt = clockMillis.getAsLong();
@@ -180,7 +197,7 @@ final class ReserveFirstLimit {
       if (timer != null) {
         timer.cancel(false);
       }
-      if (state == State.WAITING) {
+      if (state == State.WAITING && !late.remove(this)) {
         waiting.remove(this);
       }
       counted += (next.counts() ? 1 : 0) - (state.counts() ? 1 : 0);

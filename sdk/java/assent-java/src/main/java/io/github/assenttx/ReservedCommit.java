@@ -52,8 +52,7 @@ public final class ReservedCommit implements AutoCloseable {
   /** Waits for a permit, and submits. */
   ReservedCommit(String service, Decider decider, ReserveFirstLimit limit, TxOptions options, List<Operation> operations,
       Deadline deadline, Function<Connection, LocalCommit> localCommit) {
-    // A submission in the last quarter would often run its actions only to undo them.
-    ReserveFirstLimit.Permit acquired = limit.acquire(Deadline.after(Duration.ofMillis(deadline.millisLeft() * 3 / 4)));
+    ReserveFirstLimit.Permit acquired = limit.acquire(deadline);
     if (acquired == null) {
       throw notSubmitted();
     }
@@ -110,7 +109,7 @@ public final class ReservedCommit implements AutoCloseable {
       return new AssentException("nothing was submitted, because the thread was interrupted", null);
     }
     return new RejectedException("OVERLOADED", "nothing was submitted, because earlier calls that reserve first were still waiting for "
-        + "connections when a quarter of the deadline was left",
+        + "connections at the deadline",
         Map.of("cause", "reserve_first_limit", "hint", "retry later, or check the pool and " + LIMIT_SETTING));
   }
 

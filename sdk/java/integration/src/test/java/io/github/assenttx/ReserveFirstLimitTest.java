@@ -2,7 +2,6 @@ package io.github.assenttx;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNull;
-import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
@@ -30,13 +29,23 @@ class ReserveFirstLimitTest {
 
   @Test
   void permitsGoAlternatelyToTheNewestAndTheOldestCaller() throws InterruptedException {
+    assertEquals(List.of(5, 1, 4, 2, 3), orderOfFiveCallers(List.of()));
+  }
+
+  @Test
+  void lateCallersGetPermitsLastAndNewestFirst() throws InterruptedException {
+    assertEquals(List.of(4, 2, 5, 3, 1), orderOfFiveCallers(List.of(1, 3, 5)));
+  }
+
+  private List<Integer> orderOfFiveCallers(List<Integer> late) throws InterruptedException {
     ReserveFirstLimit limit = new ReserveFirstLimit(1, clock::get);
     ReserveFirstLimit.Permit first = await(limit);
     List<Integer> order = new CopyOnWriteArrayList<>();
     List<Thread> callers = new ArrayList<>();
     for (int number : List.of(1, 2, 3, 4, 5)) {
       Thread caller = new Thread(() -> {
-        ReserveFirstLimit.Permit permit = await(limit);
+        ReserveFirstLimit.Permit permit =
+            late.contains(number) ? limit.acquire(Deadline.after(Duration.ZERO), Deadline.after(Duration.ofMinutes(10))) : await(limit);
         order.add(number);
         permit.close();
       });
@@ -50,22 +59,7 @@ class ReserveFirstLimitTest {
     for (Thread caller : callers) {
       caller.join();
     }
-    assertEquals(List.of(5, 1, 4, 2, 3), order);
-  }
-
-  @Test
-  void callStopsWaitingWhenAQuarterOfItsDeadlineIsLeft() {
-    ReserveFirstLimit limit = new ReserveFirstLimit(1, clock::get);
-    await(limit).reserved();
-    Deadline deadline;
-    int tries = 0;
-    do { // a busy machine may wake the caller late, but a wait for the whole deadline never leaves any time
-      assertTrue(++tries <= 8, "every call has waited until its deadline");
-      Deadline own = Deadline.after(Duration.ofMillis(100L << tries));
-      assertEquals("OVERLOADED", assertThrows(RejectedException.class,
-          () -> new ReservedCommit("shop-db", null, limit, TxOptions.defaults(), List.of(), own, null)).reason());
-      deadline = own;
-    } while (deadline.millisLeft() < 10);
+    return order;
   }
 
   @Test
