@@ -62,22 +62,9 @@ func (l *localCall) interrupt() {
 	}
 }
 
-// returnedToPool reports whether a function has ended its *pgxpool.Tx, whose Conn then belongs to the next borrower.
-// No method reports that without using the connection, so this reads a field that only Commit and Rollback change.
-func returnedToPool(tx reflect.Value) bool {
-	if tx.Type().String() != "*pgxpool.Tx" {
-		return false
-	}
-	borrowed := tx.Elem().FieldByName("c")
-	return borrowed.IsValid() && borrowed.IsZero()
-}
-
 // closePgxSocket is the only way to end a pgx.Tx that another goroutine uses. The pool later discards the connection.
 func closePgxSocket(tx any) {
 	value := reflect.ValueOf(tx)
-	if returnedToPool(value) {
-		return
-	}
 	for _, name := range []string{"Conn", "PgConn", "Conn"} {
 		method := value.MethodByName(name)
 		if !method.IsValid() || method.Type().NumIn() != 0 || method.Type().NumOut() != 1 {

@@ -288,28 +288,6 @@ func (s *system) hungWork(t *testing.T) {
 	}
 }
 
-// hungAfterRollback lets a function return its connection to the pool, and then hang while another borrower has it.
-func (s *system) hungAfterRollback(t *testing.T) {
-	if work, ok := s.pools(t)["pgx"]; ok { // database/sql protects its next borrower itself
-		ctx, cancel := context.WithCancel(t.Context())
-		var next assent.LocalTx
-		_, err := s.Client.ReserveFirst(ctx, payment(assent.NewID()),
-			work(func(ctx context.Context, local assent.LocalTx, _ *assent.Transaction) (err error) {
-				check(t, local.Rollback(ctx))
-				next, err = work(nil).Begin(context.WithoutCancel(ctx))
-				check(t, err)
-				cancel()
-				time.Sleep(1500 * time.Millisecond) // the client stops the function after a second, which must have no visible effect
-				return errBroken
-			}))
-		cancel()
-		if err == nil || next.Rollback == nil {
-			t.Fatalf("error = %v, want one from a function that has run", err)
-		}
-		check(t, next.Rollback(t.Context()))
-	}
-}
-
 // oppositeOrders lets Commit hold a row or the only connection, and want the key that ReserveFirst holds.
 func (s *system) oppositeOrders(t *testing.T) {
 	for cause, db := range map[string]*sql.DB{"no connection": s.db, "uplicate": s.open(t, "app", "shop")} {

@@ -202,7 +202,6 @@ func (s *system) run(t *testing.T) {
 	t.Run("reserving first frees its connection before the commit request", s.connectionReturns)
 	t.Run("reserving first gives up when the timeouts do", s.lateWork)
 	t.Run("a function that hangs loses its transaction", s.hungWork)
-	t.Run("a function that hangs after its rollback spares the next borrower", s.hungAfterRollback)
 	t.Run("reserving first beside Commit costs only a timeout", s.oppositeOrders)
 	t.Run("verify lists a lost local commit", s.lostCommit)
 	t.Run("verify names an abort whose local transaction has committed", s.wrongAbort)
