@@ -6,6 +6,7 @@ import (
 	"context"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/test/mysqltest"
@@ -39,16 +40,15 @@ func TestMySQLSharedVotes(t *testing.T) {
 	})
 	t.Run("an open branch gets no vote", func(t *testing.T) {
 		f := e.newFixture(t)
-		c := f.branch("write")
-		tx, err := f.agentDB.BeginTx(t.Context(), nil)
-		must(t, err)
-		_, err = tx.Exec(`INSERT INTO assent_outcome (txn, branch, state, digest, op_count, one_phase, token, term, home, updated_ms, session)
-			VALUES (?, 1, 'committed', '', 0, FALSE, '', 0, 0, 0, 'own')`, c.Transaction)
-		must(t, err)
-		if got, err := ownVote(f, c)(t.Context()); err == nil {
+		if got, err := ownVote(f, f.openOwnBranch())(t.Context()); err == nil {
 			t.Errorf("responded with %s", got)
 		}
-		must(t, tx.Rollback())
+	})
+	t.Run("failing votes spoil no others", e.isolatesVotes)
+	t.Run("failing votes spoil no others in a transaction", func(t *testing.T) {
+		single := *e
+		single.flags = []string{"--no-multi-statements"}
+		single.isolatesVotes(t)
 	})
 	for _, role := range []string{"source", "master"} {
 		t.Run("the plugin "+role+" is loaded later", func(t *testing.T) { e.waitsForNewPlugin(t, role) })
@@ -77,5 +77,50 @@ func (e *engine) waitsForNewPlugin(t *testing.T, role string) {
 	exec(t, e.admin, `UNINSTALL PLUGIN `+plugin)
 	if got := f.response(send); got != "yes" {
 		t.Errorf("vote = %s, want yes", got)
+	}
+}
+
+// openOwnBranch returns a branch whose application holds the outcome row until the test ends.
+func (f *fixture) openOwnBranch() *participant.Call {
+	c := f.branch("write")
+	tx, err := f.agentDB.Begin()
+	must(f.t, err)
+	f.t.Cleanup(func() { must(f.t, tx.Rollback()) })
+	_, err = tx.Exec(`INSERT INTO assent_outcome (txn, branch, state, digest, op_count, one_phase, token, term, home, updated_ms, session)
+		VALUES (?, 1, 'committed', '', 0, FALSE, '', 0, 0, 0, 'own')`, c.Transaction)
+	must(f.t, err)
+	return c
+}
+
+// isolatesVotes votes on prepared branches, along with votes on open branches and votes that a rollback cancels.
+func (e *engine) isolatesVotes(t *testing.T) {
+	f := e.newFixture(t)
+	busy, stop := context.WithCancel(t.Context())
+	var voting, failing sync.WaitGroup
+	defer voting.Wait()
+	defer stop()
+	defer failing.Wait()
+	for range 4 {
+		prepared, open := ownVote(f, f.ownBranch()), ownVote(f, f.openOwnBranch())
+		voting.Go(func() {
+			for busy.Err() == nil {
+				if got, err := prepared(t.Context()); err != nil || got != "yes" {
+					t.Errorf("vote = %q, %v; want yes", got, err)
+				}
+			}
+		})
+		failing.Go(func() {
+			if got, err := open(t.Context()); err == nil {
+				t.Errorf("an open branch got the vote %s", got)
+			}
+			for i := range 40 {
+				c := f.branch("write")
+				// The vote's work outlives its call, so the rollback cancels it at a different point each time.
+				ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i)*100*time.Microsecond)
+				_, _ = ownVote(f, c)(ctx)
+				cancel()
+				_, _ = finish(f.agent, c, participant.PhaseRollback)(t.Context())
+			}
+		})
 	}
 }

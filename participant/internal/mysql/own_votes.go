@@ -44,6 +44,13 @@ var (
 
 // lookUpOwn returns once the semi-synchronous replica, if there is one, has the branches that were found.
 func (d *xaDriver) lookUpOwn(ctx context.Context, keys []protocol.BranchKey) (found ownLookup, err error) {
+	defer func() {
+		// A rollback cancels the vote that runs the lookup. The other votes must recognize that, but the driver may report
+		// only the connection that it has closed.
+		if err != nil {
+			err = cmp.Or(ctx.Err(), err)
+		}
+	}()
 	if !d.sawSemiSync.Load() {
 		err = d.B.DB.OnServer(ctx, func(conn *sql.Conn) (err error) {
 			found, err = d.lookUpOwnJoined(ctx, conn, keys)
