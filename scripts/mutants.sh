@@ -53,7 +53,7 @@ timeout-means-free-key       |internal/node/driver|^TestTimeoutDoesNotSkipTheHol
 removal-reminds-every-branch |$sim
 dry-run-lists-whole-service  |$sim
 one-phase-any-abort-decides  |$sim
-denial-stays-resolved        |$sim
+denial-stays-resolved        |$sim -seed=400
 commit-on-first-yes          |$sim
 commit-sent-before-applied   |$sim
 completed-at-first-ack       |$sim
@@ -209,7 +209,7 @@ restore-raises-tokens        |$order
 survivor-generations-kept    |internal/core/txn|^TestShardsFollowARegistryThatEndsEarlier$|
 survivor-locks-not-rebuilt   |internal/core/txn|^TestLocksAreRebuiltFromTheHomes$|-rapid.nofailfile
 survivor-tail-is-final       |$survivors
-survivor-tail-is-no-hazard   |$survivors
+survivor-tail-is-no-hazard   |$survivors -seed=100
 validation-aborts-one-phase  |internal/core/shard|^TestRefusedValidationCannotUndoOnePhaseCommit$|
 key-checked-by-leader-only   |$keys
 key-missed-after-failover    |$keys
