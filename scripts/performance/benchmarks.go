@@ -19,7 +19,10 @@ type row struct{ workload, baseline, unit string }
 const (
 	perSecond = "/s"
 	millis    = " ms"
+	count     = ""
 
+	onePostgres = " --participants postgres --dsn {postgres}"
+	oneMySQL    = " --participants mysql --dsn {mysql-8.4}"
 	twoPostgres = " --dsn {postgres} --dsn {postgres}"
 	twoMariaDB  = " --participants mysql --dsn {mysql} --dsn {mysql}"
 )
@@ -76,9 +79,10 @@ var benchmarks = []benchmark{
 	},
 	{"idempotency", assentBench("--idempotency"), fromJSON(idempotency), []row{{"Idempotency keys", "without", perSecond}}},
 	{"batching", assentBench("--batching"), fromJSON(batching), []row{{"Batching, 256 clients", "without", perSecond}}},
-	sdkBenchmark("TypeScript"),
-	sdkBenchmark("Python"),
-	sdkBenchmark("Java"),
+	ownBenchmark("PostgreSQL", "bare PREPARE TRANSACTION", onePostgres, false),
+	ownBenchmark("PostgreSQL", "bare PREPARE TRANSACTION", onePostgres, true),
+	ownBenchmark("MySQL", "bare XA", oneMySQL, false),
+	ownBenchmark("MySQL", "bare XA", oneMySQL, true),
 	{
 		"failover",
 		command{"-test.v -test.run ^TestFailoverGap$ -failover.kills 7", "-failover.kills 1"},
@@ -148,9 +152,19 @@ func brokerBenchmark(title string) benchmark {
 	}
 }
 
-func sdkBenchmark(title string) benchmark {
-	name := strings.ToLower(title)
-	return benchmark{name, sdkBench(name), sdk, []row{{title + " SDK, 16 clients", "hand-written calls", perSecond}}}
+func ownBenchmark(title, bare, flags string, hot bool) benchmark {
+	name, workload := strings.ToLower(title)+"-own", title+" own branches"
+	if hot {
+		name, workload, flags = name+"-hot", workload+", hot item", flags+" --hot"
+	}
+	rows := []row{
+		{workload, "plain commits", perSecond},
+		{workload + ", against a floor", bare, perSecond},
+		{workload + ": the server's CPU time", "plain commits", millis},
+		{workload + ": statements", "plain commits", count},
+	}
+	command := assentBench("--orders own,bare,plain --concurrency 16 --duration 6s --warmup 1s" + flags)
+	return benchmark{name, command, fromJSON(ownBranches), rows}
 }
 
 // selectBenchmarks returns the named benchmarks, or all of them if there are no names.

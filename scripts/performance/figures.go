@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
-	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -63,6 +61,15 @@ func reservingFirst(r *bench.OrdersReport) []figure {
 	return []figure{
 		{first.PerSecond, plain.PerSecond}, {first.PerSecond, commit.PerSecond}, {first.DatabaseCPU / 1000, plain.DatabaseCPU / 1000},
 	}
+}
+
+// ownBranches has the figures of reservingFirst, and also compares the statements of the first form with those of the last.
+func ownBranches(r *bench.OrdersReport) []figure {
+	figures := reservingFirst(r)
+	if figures == nil {
+		return nil
+	}
+	return append(figures, figure{r.Forms[0].Statements, r.Forms[2].Statements})
 }
 
 // orderLatency compares each form with the next, in reverse order.
@@ -135,24 +142,9 @@ func scaleOut(r *bench.Scaling) (figures []figure) {
 }
 
 var (
-	sdkRate    = regexp.MustCompile(`round \d+: (?i:sdk) +([\d.]+)`)
-	manualRate = regexp.MustCompile(`round \d+:.* hand-written +([\d.]+)`)
-	gapAfter   = regexp.MustCompile(`after the kill: p50 (\S+),`)
-	gapBefore  = regexp.MustCompile(`before the kill: p50 (\S+),`)
+	gapAfter  = regexp.MustCompile(`after the kill: p50 (\S+),`)
+	gapBefore = regexp.MustCompile(`before the kill: p50 (\S+),`)
 )
-
-// sdk parses the rounds that an SDK's bench.sh prints.
-func sdk(output string) ([]figure, error) {
-	rounds, err := pairs(output, sdkRate, manualRate, func(s string) (float64, error) { return strconv.ParseFloat(s, 64) })
-	if err != nil {
-		return nil, err
-	}
-	var rates, baselines []float64
-	for _, f := range rounds {
-		rates, baselines = append(rates, f.Assent), append(baselines, f.Baseline)
-	}
-	return []figure{{median(rates), median(baselines)}}, nil
-}
 
 // failover parses the log of TestFailoverGap.
 func failover(output string) ([]figure, error) {
@@ -174,9 +166,4 @@ func pairs(output string, assent, baseline *regexp.Regexp, parse func(string) (f
 		figures, err = append(figures, figure{a, b}), errors.Join(err, errA, errB)
 	}
 	return figures, err
-}
-
-func median(values []float64) float64 {
-	s := slices.Sorted(slices.Values(values))
-	return (s[(len(s)-1)/2] + s[len(s)/2]) / 2
 }

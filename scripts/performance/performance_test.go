@@ -75,6 +75,10 @@ func TestOrdersAreComparedWithTheirBaselines(t *testing.T) {
 	if got, want := reservingFirst(r), []figure{{4, 10}, {4, 3}, {2, 1}}; !slices.Equal(got, want) {
 		t.Errorf("reserving first = %v, want %v", got, want)
 	}
+	r.Forms[0].Statements, r.Forms[2].Statements = 50, 5
+	if got, want := ownBranches(r), []figure{{4, 10}, {4, 3}, {2, 1}, {50, 5}}; !slices.Equal(got, want) {
+		t.Errorf("own branches = %v, want %v", got, want)
+	}
 	if got, want := orderLatency(r), []figure{{6, 2}, {3, 6}}; !slices.Equal(got, want) {
 		t.Errorf("latencies = %v, want %v", got, want)
 	}
@@ -86,9 +90,7 @@ func TestTextOutputIsParsed(t *testing.T) {
 		output string
 		want   []figure
 	}{
-		{sdk, "warm-up: SDK 1/s, hand-written 9/s\nround 1: SDK 80/s, hand-written 100/s\n", []figure{{80, 100}}},
-		{sdk, "round 2: hand-written   100.0 transactions/s\nround 2: sdk      50.0 transactions/s\n", []figure{{50, 100}}},
-		{sdk, "round 1: sdk 50.0 transactions/s\n", nil},
+		{failover, "after the kill: p50 1.2s, p90 2s\n", nil},
 		{failover, "after the kill: p50 1.2s, p90 2s\nbefore the kill: p50 12ms, p90 1s\n", []figure{{1200, 12}}},
 	} {
 		if got, err := tc.parse(tc.output); !slices.Equal(got, tc.want) || (err != nil) != (tc.want == nil) {

@@ -16,14 +16,14 @@ const (
 )
 
 // programs holds absolute paths, because the tests run in their package's directory.
-type programs struct{ root, assent, tests string }
+type programs struct{ assent, tests string }
 
 func build(ctx context.Context, withTests bool) (programs, error) {
 	root, err := os.Getwd()
 	if err != nil {
 		return programs{}, err
 	}
-	p := programs{root, filepath.Join(root, workDir, "assent"), filepath.Join(root, workDir, "e2e.test")}
+	p := programs{filepath.Join(root, workDir, "assent"), filepath.Join(root, workDir, "e2e.test")}
 	builds := [][]string{{"build", "-o", p.assent, "./cmd/assent"}}
 	if withTests {
 		builds = append(builds, []string{"test", "-c", "-vet=off", "-tags", "integration,deep", "-o", p.tests, "./" + e2eDir})
@@ -54,18 +54,13 @@ func assentBench(flags string) command {
 	return command{withServers + defaults + flags, short}
 }
 
-// sdkBench runs five rounds of four seconds.
-func sdkBench(language string) command {
-	return command{args: withServers + "env ASSENT_BIN={assent} ASSENT_TEST_DSN={postgres} {root}/sdk/" + language + "/bench.sh --seconds 4"}
-}
-
 // execute runs a benchmark, and returns its standard output.
 func (p programs) execute(ctx context.Context, b benchmark, trial bool) (string, error) {
 	args := strings.Fields(b.command.args)
 	if trial {
 		args = append(args, strings.Fields(b.command.short)...)
 	}
-	paths := strings.NewReplacer("{assent}", p.assent, "{root}", p.root)
+	paths := strings.NewReplacer("{assent}", p.assent)
 	for i := range args {
 		args[i] = paths.Replace(args[i])
 	}

@@ -52,7 +52,7 @@ func TestBenchDatabasesPassesItsAudit(t *testing.T) {
 
 // startBenchPostgres starts a server with room for the pools of both an agent and a baseline.
 func startBenchPostgres(t testing.TB) string {
-	return pgtest.Start(t, "max_connections = 200", "max_prepared_transactions = 300").DSN("postgres")
+	return pgtest.Start(t, "max_connections = 250", "max_prepared_transactions = 300").DSN("postgres")
 }
 
 // paymentFlags starts two servers, and returns the flags for payments between them, followed by more.
