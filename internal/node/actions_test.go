@@ -423,6 +423,7 @@ func TestOutboxIsBoundedAndItsMessagesCanBeDropped(t *testing.T) {
 	}
 	a.fail("/mail", 503)
 	now, later := a.post("", at(0, pay, mail)).ID, a.post("", at(1, mail+`,"delay":"720h"`)).ID
+	a.await("2", func() any { return a.health().Outbox }) // "completed" may precede the ACK record that queues the message
 	a.lists("state=outbox", now, later)
 	a.lists("state=outbox&service=bank")
 	if h := a.health(); h.Outbox != 2 {
