@@ -220,3 +220,19 @@ func TestRepeatedRequestSucceedsWithoutACall(t *testing.T) {
 		}
 	}
 }
+
+// The agent may finish a clean-up that the old cluster has ordered after the restored cluster has listed the mark.
+func TestAdviceForACommitThatTheBackupLacksSurvivesTheCleanUp(t *testing.T) {
+	for state, want := range map[evidence.State]wire.RecoveryAction{
+		evidence.Committed: wire.ActionReview, evidence.CleanedUp: wire.ActionReview,
+		evidence.Absent: wire.ActionCompare, evidence.Unverifiable: wire.ActionCompare,
+	} {
+		got := Advise(&wire.RecoveryEntry{
+			Transaction: wire.Transaction{State: "committed", Restored: true},
+			Records:     []wire.DatabaseRecord{{Service: "shop", Branch: evidence.LocalCommit, State: state, Listed: true}},
+		})
+		if got.Action != want {
+			t.Errorf("the mark is %s: got %s, want %s", state, got.Action, want)
+		}
+	}
+}

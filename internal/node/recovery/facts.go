@@ -67,7 +67,9 @@ func factsOf(e *wire.RecoveryEntry) *facts {
 
 // decidedAt tells a local commit from a lost commit whose branch number has left the history.
 func (f *facts) decidedAt(r wire.DatabaseRecord) bool {
-	return len(f.Branches) > 0 || r.State == evidence.Committed || !r.Listed
+	// A commit that the backup lacks was listed for its mark. The old cluster's last clean-up may have deleted the mark since.
+	hadMark := r.State == evidence.Committed || r.State == evidence.CleanedUp && f.notInBackup() && f.committed()
+	return len(f.Branches) > 0 || hadMark || !r.Listed
 }
 
 // branchOf returns the coordinator's record of a branch, or else an empty one.
