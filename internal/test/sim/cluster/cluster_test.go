@@ -28,6 +28,22 @@ func TestCommuteLocksStaySerializable(t *testing.T) {
 	}).MustMeet(sessions.Commuted, sessions.Spread)
 }
 
+// A deposed leader receives a snapshot before its shard learns that it no longer leads.
+func TestSnapshotReachesAStaleLeader(t *testing.T) {
+	sim.Seeds(t, 20, func(seed uint64, lines *sim.Lines) sim.Result {
+		opt := sessions.Options{Transactions: 60, Clients: 5, Services: 2, Keys: 3, Shards: 3, CalmAtUs: 40_000_000}
+		r := sessions.RunOn(seed, opt, lines, func(w *sessions.World) sessions.Cluster {
+			c := &Cluster{w: w, opt: Options{
+				Nodes: 3, Grow: 3, Replicas: 3, DelayUs: 2000, SyncUs: 100, QueueUs: 50, PreVote: true, Retained: 50,
+				WordUs: 1_000_000, SplitEveryUs: 500_000, SplitUs: 4_000_000, SnapshotEveryUs: 50_000,
+			}}
+			c.found(func(int) []int { return []int{0, 1, 2} })
+			return c
+		})
+		return r.Judged()
+	}).MustMeet(RestoredWhileLeading)
+}
+
 // No move crowds a zone, and every shard continues while any one zone is cut off.
 func TestZones(t *testing.T) { sim.Seeds(t, 30, RunZones).MustMeet(zoneSituations...) }
 

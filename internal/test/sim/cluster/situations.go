@@ -39,7 +39,6 @@ var (
 	SnapshotSent              = situations.New("snapshot installed")
 	SnapshotWithOpenInstalled = situations.New("snapshot with open transactions installed")
 	OwnSnapshotWithOpen       = situations.New("own snapshot with open transactions restored")
-	RestoredWhileLeading      = situations.New("snapshot installed at a stale leader")
 	ZombieCalled              = situations.New("deposed leader called a participant")
 	ZombieMessaged            = situations.New("deposed leader sent a message to another shard")
 	ZombieTold                = situations.New("deposed leader responded to a client")
@@ -73,3 +72,6 @@ var ofClients = sim.Situations{
 	sessions.Committed, sessions.Aborted, sessions.Unknown, sessions.Questioned, sessions.Untimely,
 	sessions.Overloaded, sessions.OldTerm, sessions.Revoked, sessions.Verified,
 }
+
+// RestoredWhileLeading is too rare with random options, so it has a test of its own.
+const RestoredWhileLeading sim.Situation = "snapshot installed at a stale leader"
