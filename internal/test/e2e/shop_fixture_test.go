@@ -376,7 +376,7 @@ func (s *testShop) embedAgents() {
 	for _, p := range s.parts {
 		s.await("the registration of "+p.Service, func() bool {
 			registration, err := s.Cluster.Nodes[0].Get(s.t.Context(), "/v1/services/"+p.Service)
-			return err == nil && !strings.Contains(string(registration), p.balancer.url+"/")
+			return err == nil && !strings.Contains(string(registration), `"`+p.balancer.url+"/") // an old error may still name the URL
 		})
 	}
 }
