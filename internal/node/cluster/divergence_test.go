@@ -23,7 +23,7 @@ func comparingWorld(t *testing.T) (w *world, leader, follower, third *machine) {
 		m.election = 1500
 		m.change = func(c *node.Config) {
 			c.Node.Shard = shard.DefaultConfig()
-			c.Node.Shard.HashCheckIntervalUs, c.Node.Shard.HashCheckEntries = 100_000, 1
+			c.Node.Shard.HashCheckIntervalUs, c.Node.Shard.HashCheckEntries = 100_000, 0 // also while the log is idle
 		}
 	}
 	w.startAll()
