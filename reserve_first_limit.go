@@ -95,7 +95,7 @@ type slot struct {
 func (l *reserveLimit) take(ctx context.Context) (*slot, error) {
 	var late <-chan time.Time
 	if deadline, ok := ctx.Deadline(); ok {
-		late = time.After(time.Until(deadline) / 4 * 3)
+		late = time.After(time.Until(deadline)/4*3 + time.Nanosecond) // with exactly a quarter left, it still competes for a slot
 	}
 	s := &slot{limit: l, granted: make(chan struct{})}
 	l.mu.Lock()
