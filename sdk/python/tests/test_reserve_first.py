@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
+from importlib.metadata import version
 from types import SimpleNamespace
 from typing import Any, TypeAlias
 
@@ -225,6 +226,8 @@ def until_too_slow(call: Callable[[], object]) -> None:
 def test_hung_statement_is_stopped(shop: Shop, stored: Stored) -> None:
     def hang(execute: Execute, transaction: Transaction) -> None:
         order(execute, transaction)
+        if version("sqlalchemy") == "2.0.0":  # it closes the connection before asyncpg can cancel the statement
+            execute("SET LOCAL client_connection_check_interval = 100")
         execute("SELECT pg_sleep(600)")
 
     until_too_slow(lambda: shop.place(hang, idle_timeout=0.2))
