@@ -87,6 +87,7 @@ func (w *world) commit(g *Generator, entry []byte) {
 	if err := w.apply(g, g.State.Applied()+1, entry, &effects); err != nil {
 		w.Fail("shard %d: %v", g.shard, err)
 	}
+	w.MixOutput(effects)
 	g.NoteHashes(effects)
 	for _, e := range effects {
 		switch {
