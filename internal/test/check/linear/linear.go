@@ -21,7 +21,7 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// MaxOperations limits the operations on one transaction or key, because the search is exponential in the
+// MaxOperations limits the operations on one transaction or key, because the search can be exponential in the
 // number of concurrent operations.
 const MaxOperations = 1000
 
@@ -52,7 +52,7 @@ type operation struct {
 }
 
 // search checks each object separately for linearizability, in the order of the objects' names.
-func search(operations []operation, model porcupine.Model) []Problem {
+func search(operations []operation, m model) []Problem {
 	var problems []Problem
 	slices.SortStableFunc(operations, func(a, b operation) int {
 		return cmp.Or(cmp.Compare(a.object, b.object), cmp.Compare(a.call, b.call))
@@ -62,7 +62,7 @@ func search(operations []operation, model porcupine.Model) []Problem {
 		for n < len(operations) && operations[n].object == operations[0].object {
 			n++
 		}
-		if why := explain(operations[:n], model); why != "" {
+		if why := explain(operations[:n], m, patience); why != "" {
 			problems = append(problems, Problem{operations[0].object, why})
 		}
 		operations = operations[n:]
@@ -71,21 +71,21 @@ func search(operations []operation, model porcupine.Model) []Problem {
 }
 
 // explain returns why the operations on one object are not linearizable, or "" if they are.
-func explain(operations []operation, model porcupine.Model) string {
+func explain(operations []operation, m model, timeout time.Duration) string {
 	if n := len(operations); n > MaxOperations {
 		return fmt.Sprintf("%d operations are too many to check: at most %d", n, MaxOperations)
 	}
 	var all []porcupine.Operation
 	for i, o := range operations {
-		all = append(all, porcupine.Operation{ClientId: i, Input: o.input, Call: o.call, Output: o.output, Return: o.reply})
+		all = append(all, porcupine.Operation{ClientId: i, Input: i, Call: o.call, Return: o.reply})
 	}
-	verdict, info := porcupine.CheckOperationsVerbose(model, all, patience)
+	verdict, info := porcupine.CheckOperationsVerbose(m.pruned(operations), all, timeout)
 	if verdict == porcupine.Ok {
 		return ""
 	}
 	var b strings.Builder
 	if verdict == porcupine.Unknown {
-		fmt.Fprintf(&b, "no verdict within %s", patience)
+		fmt.Fprintf(&b, "no verdict within %s", timeout)
 	} else {
 		best := 0
 		for _, of := range info.PartialLinearizations() {
@@ -100,7 +100,7 @@ func explain(operations []operation, model porcupine.Model) string {
 		if o.reply == never {
 			reply = "never"
 		}
-		fmt.Fprintf(&b, "\n  invoked at %d, returned at %s: %s", o.call, reply, model.DescribeOperation(o.input, o.output))
+		fmt.Fprintf(&b, "\n  invoked at %d, returned at %s: %s", o.call, reply, m.DescribeOperation(o.input, o.output))
 	}
 	return b.String()
 }

@@ -125,6 +125,10 @@ func (l *Locks) Granted() (n int) {
 
 // Check returns the keys that two transactions held at the same time in conflicting modes.
 func (l *Locks) Check() []Problem {
+	return search(l.operations(), model{lockModel, lockTiming})
+}
+
+func (l *Locks) operations() (operations []operation) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	granted := map[string][]grant{} // by transaction
@@ -133,7 +137,6 @@ func (l *Locks) Check() []Problem {
 			granted[g.id] = append(granted[g.id], g)
 		}
 	}
-	var operations []operation
 	for _, id := range slices.Sorted(maps.Keys(granted)) {
 		from, to := int64(0), int64(never) // the interval in which the transaction ended
 		for _, g := range granted[id] {
@@ -147,7 +150,7 @@ func (l *Locks) Check() []Problem {
 		}
 		operations = append(operations, uses(granted[id], from, to)...)
 	}
-	return search(operations, lockModel)
+	return operations
 }
 
 // uses returns the lock operations of a transaction that ended between from and to.
@@ -205,6 +208,17 @@ var lockModel = porcupine.Model{
 			return u.id + " ends"
 		}
 	},
+}
+
+// lockTiming takes a brief use as soon as it is legal, because a brief use never changes the holders.
+func lockTiming(s any, o operation) timing {
+	h, u := s.(held), o.input.(use) //nolint:forcetypeassert // the model sees no other types
+	if u.what == once {
+		if legal, _ := h.apply(u); legal {
+			return eager
+		}
+	}
+	return anyTime
 }
 
 // apply reports whether u is legal and returns the next state. States are never modified in place.

@@ -78,10 +78,13 @@ func (s *Status) Check() []Problem {
 	return checkStatus(s.asked)
 }
 
-// checkStatus models each request as two operations. The request takes effect at one instant, and its
-// response, which may wait for a decision, reflects the state at another.
 func checkStatus(asked []inquiry) []Problem {
-	var operations []operation
+	return search(statusOperations(asked), model{statusModel, statusTiming})
+}
+
+// statusOperations models each request as two operations. The request takes effect at one instant, and its
+// response, which may wait for a decision, reflects the state at another.
+func statusOperations(asked []inquiry) (operations []operation) {
 	for _, a := range asked {
 		if a.question != Look && a.outcome != NotFound {
 			operations = append(operations, operation{a.id, a.question, nil, a.call, a.reply})
@@ -90,7 +93,7 @@ func checkStatus(asked []inquiry) []Problem {
 			operations = append(operations, operation{a.id, a.question, a.outcome, a.call, a.reply})
 		}
 	}
-	return search(operations, statusModel)
+	return operations
 }
 
 // state is the state of a transaction, as far as clients can observe it.
@@ -112,12 +115,25 @@ var statusModel = porcupine.Model{
 		}
 		return tell(s.(state), o.(Outcome)) //nolint:forcetypeassert // the model sees no other types
 	},
+	Equal: func(a, b any) bool { return a == b },
 	DescribeOperation: func(q, o any) string {
 		if o == nil {
 			return fmt.Sprintf("%s takes effect", q)
 		}
 		return fmt.Sprintf("%s returns %s", q, o)
 	},
+}
+
+// statusTiming relies on a transaction never returning to an earlier state. So an operation that has no effect now has
+// none later. The exception is a commit before the begin: later it may seal the transaction, which only allows more responses.
+func statusTiming(s any, o operation) timing {
+	if s == absent && o.input == Commit && o.output == nil {
+		return lazy
+	}
+	if legal, next := statusModel.Step(s, o.input, o.output); legal && next == s {
+		return eager
+	}
+	return anyTime
 }
 
 // arrives returns the state after a request takes effect. A rollback does not change a transaction that
