@@ -211,7 +211,7 @@ func TestReservationsGuide(t *testing.T) {
 	})
 }
 
-// reservationRecipe returns the schema and the operations file of the guide's recipe for a table.
+// reservationRecipe returns the schema and the operations file of the manual's recipe for a table.
 func reservationRecipe(t *testing.T, table string) (schema, operations string) {
 	t.Helper()
 	holds := map[string]string{
@@ -219,7 +219,11 @@ func reservationRecipe(t *testing.T, table string) (schema, operations string) {
 		"wallet_entry": "wallet_entry", "stock": "stock.allocated", "coupon": "coupon/{",
 	}[table]
 	creates := cmp.Or(map[string]string{"wallet": "entry"}[table], table) // two recipes have a wallet
-	return blocks(t, reservationsGuide, "sql", "CREATE TABLE "+creates)[0], blocks(t, reservationsGuide, "yaml", holds)[0]
+	page := reservationsGuide
+	if table == "coupon" || table == "wallet" {
+		page = "docs/reference/custom-reservations.md"
+	}
+	return blocks(t, page, "sql", "CREATE TABLE "+creates)[0], blocks(t, page, "yaml", holds)[0]
 }
 
 // startDeclaredAgent starts an agent with an operations file, and kills it when the test ends.
