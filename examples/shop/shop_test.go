@@ -25,8 +25,10 @@ import (
 
 func TestReadmeQuotesTheShopsFiles(t *testing.T) {
 	for language, file := range map[string]string{"go": "order.go", "yaml": "payments.yaml"} {
-		if excerpt := readmeBlock(t, language); !strings.Contains(read(t, file), excerpt) {
-			t.Errorf("%s does not contain\n%s", file, excerpt)
+		for _, page := range []string{"README.md", "../../README.md"} {
+			if excerpt := readmeBlock(t, page, language); !strings.Contains(read(t, file), excerpt) {
+				t.Errorf("%s does not contain what %s quotes:\n%s", file, page, excerpt)
+			}
 		}
 	}
 }
@@ -39,7 +41,7 @@ func TestShopRunsAsTheReadmeSays(t *testing.T) {
 		t.Errorf("the shop starts with a warning:\n%s", log)
 	}
 
-	for _, step := range strings.Split(readmeBlock(t, "console"), "$ ")[1:] {
+	for _, step := range strings.Split(readmeBlock(t, "README.md", "console"), "$ ")[1:] {
 		command, want, _ := strings.Cut(step, "\n")
 		command = strings.ReplaceAll(command, "127.0.0.1:8080", address)
 		got := shell(t, command+" --retry 5") // after a 503 on a busy computer
@@ -142,7 +144,7 @@ func TestShopRunsAsTheReadmeSays(t *testing.T) {
 func script(t *testing.T, shop, mail, coordinator string) *exec.Cmd {
 	ctx, cancel := context.WithTimeout(t.Context(), 9*time.Minute)
 	t.Cleanup(cancel)
-	cmd := exec.CommandContext(ctx, regexp.MustCompile(`(?m)^examples/\S+`).FindString(read(t, "../../README.md")))
+	cmd := exec.CommandContext(ctx, regexp.MustCompile(`(?m)^examples/\S+`).FindString(read(t, "README.md")))
 	cmd.Dir = "../.."
 	port := func(address string) string { return strings.TrimPrefix(address, "127.0.0.1:") }
 	cmd.Env = append(os.Environ(), "SHOP_PORT="+port(shop), "MAIL_PORT="+port(mail), "COORDINATOR_PORT="+port(coordinator),
@@ -219,11 +221,11 @@ func awaitOutput(t *testing.T, command, want string) {
 	}
 }
 
-func readmeBlock(t *testing.T, language string) string {
+func readmeBlock(t *testing.T, page, language string) string {
 	t.Helper()
-	_, rest, found := strings.Cut(read(t, "../../README.md"), "```"+language+"\n")
+	_, rest, found := strings.Cut(read(t, page), "```"+language+"\n")
 	if !found {
-		t.Fatalf("the README has no %s block", language)
+		t.Fatalf("%s has no %s block", page, language)
 	}
 	block, _, _ := strings.Cut(rest, "```")
 	return block

@@ -78,18 +78,6 @@ func TestQuickstartRunsAsWritten(t *testing.T) {
 	}
 }
 
-// TestReadmeExampleRunsAsWritten runs the README's transaction across two services, changing only the ports.
-func TestReadmeExampleRunsAsWritten(t *testing.T) {
-	t.Parallel()
-	const page = "README.md"
-	steps, builds := strings.CutPrefix(strings.Join(blocks(t, page, "", "bank-a"), "\n"), "make build\n")
-	if !builds { // runExamples replaces this step
-		t.Fatalf("the example does not begin with the build:\n%s", steps)
-	}
-	shown := slices.Collect(strings.Lines(blocks(t, page, "text", "bank-a")[0]))
-	runExamples(t, "sh", []string{"set -eu", curlFunction(t), steps, blocks(t, page, "", "kill ")[0]}, shown...)
-}
-
 // TestServicesAreAddedReplacedAndRemovedUnderLoad runs the guide to services, changing only the addresses. The guide's
 // load stops at the first transfer that fails, which must be the one that meets the removal.
 func TestServicesAreAddedReplacedAndRemovedUnderLoad(t *testing.T) {

@@ -30,13 +30,17 @@ export function sitePath(page: string): string {
   return page.replace(/\bREADME(?=\.md$)/, "index");
 }
 
-/** Returns the sidebar, which has the headings and links of the manual's index. */
+/** Returns the sidebar, which has the headings and links of the manual's index. The groups of its first section start open. */
 export function sidebar(): DefaultTheme.SidebarItem[] {
   const groups: { text: string; collapsed: boolean; items: DefaultTheme.SidebarItem[] }[] = [];
+  let sections = 0;
   for (const line of readFileSync(path.join(root, "docs/README.md"), "utf8").split("\n")) {
+    if (line.startsWith("## ")) {
+      sections++;
+    }
     const heading = /^##+ (.*)/.exec(line);
     if (heading) {
-      groups.push({ text: heading[1], collapsed: groups.length > 0, items: [] });
+      groups.push({ text: heading[1], collapsed: sections > 1, items: [] });
     }
     for (const [, text, target] of line.matchAll(/\[([^\]]+)\]\(([^)]+)\)/g)) {
       groups.at(-1)?.items.push({ text, link: "/" + sitePath(path.posix.join("docs", target)) });
