@@ -1,0 +1,81 @@
+package driver
+
+import (
+	"context"
+
+	"github.com/assent-tx/assent/internal/core/shard"
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// This file has the requests that apply to any transaction, whether one-shot or interactive.
+
+func parseID(s string) (txnid.ID, error) {
+	id, err := txnid.Parse(s)
+	if err != nil {
+		return id, reason.New(reason.InvalidID, "use UUIDv7 ids (RFC 9562), in lower case", "%q: %v", s, err)
+	}
+	return id, nil
+}
+
+// Transaction returns the current state of a transaction, with the payloads of its unfinished branches.
+func (d *Driver) Transaction(ctx context.Context, id string) (wire.Transaction, error) {
+	tid, err := parseID(id)
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	return d.get(ctx, tid, true)
+}
+
+func (d *Driver) get(ctx context.Context, id txnid.ID, payloads bool) (wire.Transaction, error) {
+	token := shard.Token(d.tokens.Add(1))
+	rep := d.home(id).do(ctx, token, &shard.Get{Token: token, ID: id}, &shard.Cancel{ID: id})
+	t, err := d.orArchived(ctx, id, withData(rep.View, payloads), rep.Err, archivedGet)
+	return t, asError(err)
+}
+
+// Rollback aborts an undecided transaction. For an unknown id, it ensures that the id can never begin.
+func (d *Driver) Rollback(ctx context.Context, id string) (wire.Transaction, error) {
+	tid, err := parseID(id)
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	check, unchecked := d.checkBeforeRollback(ctx, tid)
+	if unchecked != nil {
+		return wire.Transaction{}, unchecked
+	}
+	if check != nil && check.Ruling == localcommit.MustCommit {
+		return wire.Transaction{}, committedLocally(tid, check.Service)
+	}
+	if check != nil && check.Ruling == localcommit.MustWait && len(check.Silent) > 0 { // an older agent would act on the abort
+		return wire.Transaction{}, markUnchecked(tid, check.Silent[0])
+	}
+	token := shard.Token(d.tokens.Add(1))
+	rep := d.home(tid).do(ctx, token, &shard.Rollback{Token: token, ID: tid}, &shard.Cancel{ID: tid})
+	t, refused := d.orArchived(ctx, tid, withData(rep.View, false), rep.Err, archivedRollback)
+	if refused != nil && refused.Code == reason.IDExpired {
+		refused = d.explainExpiry(ctx, tid, refused, check)
+	}
+	return t, asError(refused)
+}
+
+var postedWork = map[string]shard.PostedWork{"run": shard.RunPosted, "drop": shard.DropPosted}
+
+// Resolve closes a hazard with an operator's note.
+func (d *Driver) Resolve(ctx context.Context, id string, r wire.Resolution) (wire.Transaction, error) {
+	tid, err := parseID(id)
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	if len(r.Note) == 0 || len(r.Note) > txn.MaxMessageBytes {
+		return wire.Transaction{}, reason.New(reason.InvalidField, "describe what you found and did",
+			"note: %d bytes; 1 to %d are allowed", len(r.Note), txn.MaxMessageBytes)
+	}
+	token := shard.Token(d.tokens.Add(1))
+	rep := d.home(tid).do(ctx, token, &shard.Resolve{Token: token, ID: tid, Note: r.Note, Posted: postedWork[r.AfterCommit]},
+		&shard.Cancel{ID: tid})
+	return d.result(&rep)
+}
