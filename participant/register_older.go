@@ -19,12 +19,12 @@ func (r *Registration) registerCompatible(
 ) (registry.Acceptance, error) {
 	accepted, err := r.registerOnce(ctx, nodes, service)
 	tooNew := func() bool { return registry.IsTooNew(err) }
-	if plain, differs := r.withoutLevel13(); differs && tooNew() {
+	if plain, differs := r.withoutInstanceTraits(); differs && tooNew() {
 		accepted, err = plain.registerCompatible(ctx, nodes, service, now)
 		accepted.Plain = true
 		return accepted, err
 	}
-	if older, losses := r.withoutLevel11(); len(losses) > 0 && (tooNew() || registry.RejectsModeOrType(err)) {
+	if older, losses := r.withoutCommuteAndBroker(); len(losses) > 0 && (tooNew() || registry.RejectsModeOrType(err)) {
 		if accepted, err = older.registerCompatible(ctx, nodes, service, now); err == nil && !now.Registered {
 			nodes.Logger().WarnContext(ctx, "assent: until all nodes of the cluster are upgraded, the service is registered "+
 				strings.Join(losses, "; "), "service", service)
@@ -35,7 +35,7 @@ func (r *Registration) registerCompatible(
 	if !tooNew() {
 		return accepted, err
 	}
-	older := r.withoutLevel10()
+	older := r.withoutVoteAndBatch()
 	lacks := older.HTTP != r.HTTP
 	if lacks {
 		accepted, err = older.registerOnce(ctx, nodes, service)
@@ -48,7 +48,7 @@ func (r *Registration) registerCompatible(
 	if !tooNew() {
 		return accepted, err
 	}
-	reduced, losses := r.withoutLevel9()
+	reduced, losses := r.withoutInstancesAndDeclarations()
 	if len(losses) > 0 && (!now.Registered || !now.Identified || now.Unswept) {
 		_, err = reduced.registerOnce(ctx, nodes, service)
 	}
@@ -72,16 +72,16 @@ func (r *Registration) addMissing(
 	ctx context.Context, nodes *discovery.Nodes, service string, has registry.Acceptance,
 ) (registry.Acceptance, error) {
 	accepted, err := r.registerOnce(ctx, nodes, service)
-	if plain, differs := r.withoutLevel13(); differs && has.Older && registry.IsTooNew(err) {
+	if plain, differs := r.withoutInstanceTraits(); differs && has.Older && registry.IsTooNew(err) {
 		accepted, err = plain.registerOnce(ctx, nodes, service)
 		accepted.Plain = true
 	}
 	return accepted, err
 }
 
-// withoutLevel13 returns a copy without the fields that a cluster below log level 13 rejects. The service then works
+// withoutInstanceTraits returns a copy without the fields that a cluster below log level 13 rejects. The service then works
 // as it did before it had them.
-func (r *Registration) withoutLevel13() (plain Registration, differs bool) {
+func (r *Registration) withoutInstanceTraits() (plain Registration, differs bool) {
 	plain = *r
 	plain.Zone, plain.OwnWatermark = "", false
 	if r.hasOnlyActions() {
@@ -90,9 +90,9 @@ func (r *Registration) withoutLevel13() (plain Registration, differs bool) {
 	return plain, r.Zone != "" || r.OwnWatermark || plain.HTTP != r.HTTP
 }
 
-// withoutLevel11 returns a copy that a cluster below log level 11 accepts, and describes what the service
+// withoutCommuteAndBroker returns a copy that a cluster below log level 11 accepts, and describes what the service
 // loses by that. An exclusive lock covers commute, and no lock depends on an optional parameter.
-func (r *Registration) withoutLevel11() (older Registration, losses []string) {
+func (r *Registration) withoutCommuteAndBroker() (older Registration, losses []string) {
 	older = *r
 	older.Operations = maps.Clone(r.Operations)
 	commutes, optional := false, false
@@ -119,17 +119,17 @@ func (r *Registration) withoutLevel11() (older Registration, losses []string) {
 	return older, losses
 }
 
-// withoutLevel10 returns a copy without the fields that a cluster below log level 10 rejects.
-func (r *Registration) withoutLevel10() Registration {
+// withoutVoteAndBatch returns a copy without the fields that a cluster below log level 10 rejects.
+func (r *Registration) withoutVoteAndBatch() Registration {
 	older := *r
 	older.HTTP.Vote, older.HTTP.Batch = "", ""
 	return older
 }
 
-// withoutLevel9 returns a copy without the fields that a cluster below log level 9 rejects, and describes
+// withoutInstancesAndDeclarations returns a copy without the fields that a cluster below log level 9 rejects, and describes
 // what the service loses by that. It is safe to omit them all.
-func (r *Registration) withoutLevel9() (reduced Registration, losses []string) {
-	reduced = r.withoutLevel10()
+func (r *Registration) withoutInstancesAndDeclarations() (reduced Registration, losses []string) {
+	reduced = r.withoutVoteAndBatch()
 	reduced.Instance, reduced.Exclusive, reduced.Operations, reduced.Actions = "", false, nil, maps.Clone(r.Actions)
 	validates, declares := false, len(r.Operations) > 0
 	for name, a := range r.Actions { // in any order: the result is a map

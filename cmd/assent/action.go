@@ -226,7 +226,7 @@ func actionsSummary(s *rest.Service) string {
 // inOutbox reports whether the branch is a message (an after-commit action) that is in the outbox and is
 // not held back by a hazard.
 func inOutbox(t *rest.Transaction, b *rest.Branch) bool {
-	return t.State == "committed" && b.When == afterCommit && (b.State == "waiting" || b.State == "acting")
+	return t.State == wire.TxnCommitted && b.When == afterCommit && (b.State == wire.BranchWaiting || b.State == wire.BranchActing)
 }
 
 // unfinishedGroup is a group of unfinished actions that the transaction's own state does not reveal.
@@ -239,11 +239,11 @@ func unfinishedActions(t *rest.Transaction) []unfinishedGroup {
 	var stuck, inDoubt, held, failing, queued, outbox []string
 	for _, b := range t.Branches {
 		switch name := target(b.Service, b.Action); {
-		case b.State == "stuck":
+		case b.State == wire.BranchStuck:
 			stuck = append(stuck, name)
-		case b.State == "doubted":
+		case b.State == wire.BranchDoubted:
 			inDoubt = append(inDoubt, name)
-		case b.State == "held":
+		case b.State == wire.BranchHeld:
 			held = append(held, name)
 		case inOutbox(t, &b) && !b.FailingSince.IsZero():
 			failing = append(failing, name)
@@ -279,7 +279,7 @@ func pendingActionsText(out io.Writer, t *rest.Transaction) {
 		name, branch := quoteIfNeeded(target(b.Service, b.Action)), quoteIfNeeded(t.ID)+" "+quoteIfNeeded(b.ID)
 		retry, settle := "assent txn retry "+branch, "assent txn settle "+branch
 		switch {
-		case b.State == "stuck", b.State == "undoing" && b.LastError != "":
+		case b.State == wire.BranchStuck, b.State == wire.BranchUndoing && b.LastError != "":
 			fmt.Fprintf(out, "\n%s is not undone yet. Once the service is fixed: assent service wake %s\n", name, quoteIfNeeded(b.Service))
 			fmt.Fprintf(out, "If you have undone it manually: %s undone --reason ... (done, if it stays in effect)\n", settle)
 		case b.Action != "" && b.When != "check" && b.Hazard == "unknown" && b.Resolution == "":
@@ -309,7 +309,7 @@ func pendingActionsText(out io.Writer, t *rest.Transaction) {
 // resolveCommand returns the command line that resolves the transaction's hazard or settlement.
 func resolveCommand(t *rest.Transaction) string {
 	command := "assent txn resolve " + t.ID + " --note ..."
-	if slices.ContainsFunc(t.Branches, func(b rest.Branch) bool { return b.State == "held" }) {
+	if slices.ContainsFunc(t.Branches, func(b rest.Branch) bool { return b.State == wire.BranchHeld }) {
 		command += " --after-commit run (or drop)"
 	}
 	return command

@@ -16,6 +16,7 @@ import (
 	"github.com/assent-tx/assent/internal/node/search"
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 	"github.com/assent-tx/assent/internal/text/escape"
 )
 
@@ -83,13 +84,13 @@ func branchPath(id, branch string) string {
 // ended reports whether every branch has carried out the decision, apart from after-commit actions.
 // A restored transaction stays in the state aborting until it is resolved, even if they have.
 func ended(t *rest.Transaction) bool {
-	return t.State == "committed" || t.State == "aborted" || t.Restored && !t.EndedAt.IsZero()
+	return t.State == wire.TxnCommitted || t.State == wire.TxnAborted || t.Restored && !t.EndedAt.IsZero()
 }
 
 // hazardousBranch reports whether a branch ended, or may have ended, otherwise than decided. A
 // restored transaction is a hazard even without one.
 func hazardousBranch(t *rest.Transaction) bool {
-	return slices.ContainsFunc(t.Branches, func(b rest.Branch) bool { return b.Hazard != "" || b.State == "hazard" })
+	return slices.ContainsFunc(t.Branches, func(b rest.Branch) bool { return b.Hazard != "" || b.State == wire.BranchHazard })
 }
 
 // hazardRows explain why a transaction needs an operator.
@@ -114,7 +115,7 @@ func hazardRows(w io.Writer, t *rest.Transaction) {
 func transactionText(out io.Writer, t *rest.Transaction) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	row(w, "TRANSACTION", t.ID)
-	row(w, "STATE", t.State)
+	row(w, "STATE", string(t.State))
 	if t.IdempotencyKey != "" {
 		row(w, "IDEMPOTENCY KEY", t.IdempotencyKey)
 	}
@@ -165,7 +166,7 @@ func transactionText(out io.Writer, t *rest.Transaction) {
 	fmt.Fprintln(out)
 	w = table(out, "BRANCH", "SERVICE", "STATE", "VOTE", "TRIES", "NOTE")
 	for _, b := range t.Branches {
-		row(w, b.ID, target(b.Service, b.Action), b.State, b.Vote, fmt.Sprint(b.Attempts), branchNote(&b))
+		row(w, b.ID, target(b.Service, b.Action), string(b.State), b.Vote, fmt.Sprint(b.Attempts), branchNote(&b))
 	}
 	_ = w.Flush() // writes to a buffer, so it cannot fail
 	unacknowledgedText(out, t)

@@ -243,7 +243,7 @@ func readComparedRecovery(ctx context.Context, api *client) (*rest.RecoveryList,
 	for _, e := range list.Entries {
 		for _, r := range e.Records {
 			state := evidence.State(r.State)
-			if e.Transaction.State == "committed" && !r.Listed && (state == evidence.Absent || state == evidence.RolledBack) {
+			if e.Transaction.State == wire.TxnCommitted && !r.Listed && (state == evidence.Absent || state == evidence.RolledBack) {
 				behind[r.Service] = true
 			}
 		}

@@ -162,7 +162,7 @@ func (o placedOrder) store() placedOrder {
 
 func (o placedOrder) commit(wait string) placedOrder {
 	o.t.Helper()
-	if t := o.post("/v1/transactions/"+o.id+"/commit", `{"wait":"`+wait+`"}`); !strings.HasPrefix(t.State, "commit") {
+	if t := o.post("/v1/transactions/"+o.id+"/commit", `{"wait":"`+wait+`"}`); !strings.HasPrefix(string(t.State), "commit") {
 		o.t.Fatalf("order %s is %s", o.name, t.State)
 	}
 	return o

@@ -68,7 +68,7 @@ func entryDetails(e *rest.RecoveryEntry) string {
 		databases = append(databases, quoteIfNeeded(r.Service+": "+strings.ReplaceAll(recordText(e, r), "_", " ")))
 	}
 	for _, b := range e.Transaction.Branches {
-		switch text := quoteIfNeeded(target(b.Service, b.Action) + ": " + strings.ReplaceAll(b.State, "_", " ")); b.When {
+		switch text := quoteIfNeeded(target(b.Service, b.Action) + ": " + strings.ReplaceAll(string(b.State), "_", " ")); b.When {
 		case "before_commit":
 			actions = append(actions, text)
 		case "after_commit":
@@ -107,7 +107,7 @@ func operationsText(b *rest.Branch) string {
 
 // recordText calls an absent record lost if its transaction has committed.
 func recordText(e *rest.RecoveryEntry, r rest.DatabaseRecord) string {
-	if evidence.State(r.State) == evidence.Absent && e.Transaction.State == "committed" {
+	if evidence.State(r.State) == evidence.Absent && e.Transaction.State == wire.TxnCommitted {
 		return string(evidence.Lost)
 	}
 	return r.State

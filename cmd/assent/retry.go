@@ -8,6 +8,7 @@ import (
 	"net/http"
 
 	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 type txnRetryCmd struct {
@@ -71,7 +72,7 @@ func (c *txnRetryCmd) Run(ctx context.Context, std *streams) error {
 func markDelivered(t *rest.Transaction, branch string) {
 	for i := range t.Branches {
 		if b := &t.Branches[i]; b.ID == branch && inOutbox(t, b) {
-			b.State, b.LastError, b.FailingSince, b.RetryAt = "done", "", rest.Time{}, rest.Time{}
+			b.State, b.LastError, b.FailingSince, b.RetryAt = wire.BranchDone, "", rest.Time{}, rest.Time{}
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/node/server/rest"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // serviceCmd is `assent service`.
@@ -200,7 +201,7 @@ func (c *serviceListCmd) Run(ctx context.Context, std *streams) error {
 			case !s.Health.AnsweredAt.IsZero():
 				responding = "yes"
 			}
-			row(w, s.Name, s.State, fmt.Sprint(s.OpenTransactions), responding, strings.Join(s.Capabilities, ","),
+			row(w, s.Name, string(s.State), fmt.Sprint(s.OpenTransactions), responding, strings.Join(s.Capabilities, ","),
 				s.HTTP.Prepare, actionsSummary(&s))
 		}
 		_ = w.Flush() // writes to a buffer, so it cannot fail
@@ -235,7 +236,7 @@ func (c *serviceDeleteCmd) Run(ctx context.Context, std *streams) error {
 	}); err != nil {
 		return err
 	}
-	if s.State != "removed" {
+	if s.State != wire.ServiceRemoved {
 		left := fmt.Sprintf("%d open transactions", s.OpenTransactions)
 		if s.Health.Outbox > 0 {
 			left += fmt.Sprintf(" and %d actions in its outbox", s.Health.Outbox)
@@ -250,7 +251,7 @@ func serviceText(out io.Writer, s *rest.Service) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	row(w, "NAME", s.Name)
 	state := fmt.Sprintf("%s, %d open transactions", s.State, s.OpenTransactions)
-	if s.State == "draining" {
+	if s.State == wire.ServiceDraining {
 		state += "; it is removed when the last one ends, and can then be registered again"
 	}
 	row(w, "STATE", state)

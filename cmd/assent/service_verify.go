@@ -158,7 +158,7 @@ func keyTexts(t *rest.Transaction) (keys []string) {
 // currentState returns a branch's state in the history, unless its database now contradicts that. current may be nil.
 func currentState(b *rest.Branch, current *rest.RecoveryEntry) string {
 	if current == nil || b.Action != "" && b.When != "check" {
-		return b.State
+		return string(b.State)
 	}
 	for _, r := range current.Records {
 		agrees := slices.Contains([]evidence.State{evidence.Committed, evidence.CleanedUp, evidence.Unverifiable}, evidence.State(r.State))
@@ -166,7 +166,7 @@ func currentState(b *rest.Branch, current *rest.RecoveryEntry) string {
 			return recordText(current, r)
 		}
 	}
-	return b.State
+	return string(b.State)
 }
 
 func lostCommitRow(w io.Writer, service string, t *rest.Transaction, current *rest.RecoveryEntry) {
@@ -185,7 +185,7 @@ func lostCommitRow(w io.Writer, service string, t *rest.Transaction, current *re
 	case t.Hazard:
 		note = "also a hazard"
 	}
-	if strings.HasPrefix(t.State, "abort") {
+	if t.State == wire.TxnAborting || t.State == wire.TxnAborted {
 		note = "committed only here"
 	}
 	cell := func(items []string) string { return cmp.Or(strings.Join(items, " "), "-") }

@@ -69,7 +69,8 @@ func (c *txnSettleCmd) Run(ctx context.Context, std *streams) error {
 		heading := "KEYS THAT ARE FREE"
 		if c.DryRun {
 			heading = "KEYS THAT WOULD BE FREE"
-			if t.State == "committing" && c.Outcome == "rolled_back" || t.State == "aborting" && (c.Outcome == "committed" || c.Outcome == "done") {
+			if t.State == wire.TxnCommitting && c.Outcome == "rolled_back" ||
+				t.State == wire.TxnAborting && (c.Outcome == "committed" || c.Outcome == "done") {
 				fmt.Fprintf(out, "\nThe decision stands: settling this branch as %s would cause a hazard.\n", c.Outcome)
 			}
 		}
@@ -94,7 +95,7 @@ func reservationWarning(out io.Writer, t *rest.Transaction, branch, outcome stri
 // unacknowledgedText prints advice for each branch whose participant fails to acknowledge the decision.
 func unacknowledgedText(out io.Writer, t *rest.Transaction) {
 	for _, b := range t.Branches {
-		if b.LastError == "" || b.State != "committing" && b.State != "rolling_back" {
+		if b.LastError == "" || b.State != wire.BranchCommitting && b.State != wire.BranchRollingBack {
 			continue
 		}
 		service := quoteIfNeeded(b.Service)
@@ -108,7 +109,7 @@ func unacknowledgedText(out io.Writer, t *rest.Transaction) {
 		fmt.Fprintf(out, "If it is permanently lost: assent txn settle %s %s OUTCOME --reason ... (see --help)\n",
 			quoteIfNeeded(t.ID), quoteIfNeeded(b.ID))
 		decision := "--commit"
-		if b.State == "rolling_back" {
+		if b.State == wire.BranchRollingBack {
 			decision = "--rollback"
 		}
 		fmt.Fprintln(out, wire.SettledReservationAdvice(quoteIfNeeded(t.ID+"/"+b.ID), decision))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/node/server/rest"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // This file implements the commands for interactive transactions: begin, step and commit.
@@ -92,7 +93,7 @@ func (c *txnBeginCmd) Run(ctx context.Context, std *streams) error {
 	if err := show(&c.clientFlags, std.out, response, func(out io.Writer, t *rest.Transaction) { fmt.Fprintln(out, t.ID) }); err != nil {
 		return err
 	}
-	if b.IdempotencyKey != nil && (t.State == "committing" || t.State == "committed") {
+	if b.IdempotencyKey != nil && (t.State == wire.TxnCommitting || t.State == wire.TxnCommitted) {
 		return &exitError{exitReplayed, fmt.Errorf("nothing is left to do: transaction %s has committed with this idempotency key", t.ID)}
 	}
 	return nil

@@ -194,13 +194,13 @@ func (a *agency) reaches(id, states string) (t rest.Transaction) {
 	a.Helper()
 	a.await(states, func() any {
 		t = ask[rest.Transaction](a, "GET /v1/transactions/"+id, "")
-		got := t.State
+		got := string(t.State)
 		if t.Abort != nil {
 			got += " " + t.Abort.Reason
 		}
 		got += ":"
 		for _, b := range t.Branches {
-			got += " " + b.State
+			got += " " + string(b.State)
 		}
 		return got
 	})

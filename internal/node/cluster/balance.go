@@ -248,11 +248,11 @@ func (c *Cluster) applyFlags(v *wire.Member, q *memberFlags) {
 	switch {
 	case q.Leaving == nil:
 	case *q.Leaving:
-		v.State = "leaving"
-	case v.State == "leaving":
-		v.State = "down"
+		v.State = wire.MemberLeaving
+	case v.State == wire.MemberLeaving:
+		v.State = wire.MemberDown
 		if c.up(v.ID) {
-			v.State = "up"
+			v.State = wire.MemberUp
 		}
 	}
 }

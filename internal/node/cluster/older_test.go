@@ -105,9 +105,9 @@ func TestOlderLeaderRejectsLogLevel8Features(t *testing.T) {
 	}
 	_, err := at.PutService(ctx, wire.ServiceSpec{Name: "bank", PrepareURL: url, CommitURL: url, RollbackURL: url, InDoubtURL: url})
 	rejected("in_doubt", err)
-	for _, state := range []string{"failing", "restored"} {
+	for _, state := range []wire.ListState{"failing", "restored"} {
 		_, err = at.Transactions(ctx, wire.ListQuery{State: state})
-		rejected(state, err)
+		rejected(string(state), err)
 	}
 	_, err = at.RetryBranch(ctx, driver.NewID().String(), "1")
 	rejected("retry", err)

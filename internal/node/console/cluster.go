@@ -101,7 +101,7 @@ func (d *clusterDetail) addShard(s *wire.ShardReplicas) shardRow {
 			class, notes = "off care", append(notes, "down")
 		case !votes:
 			class, notes = "wait", append(notes, "non-voting")
-		case row.Leader != nil && n.State == "up" && !n.Draining:
+		case row.Leader != nil && n.State == wire.MemberUp && !n.Draining:
 			row.Movable = true
 		}
 		switch own := n.replica(s.Shard); {
@@ -119,7 +119,7 @@ func (d *clusterDetail) addShard(s *wire.ShardReplicas) shardRow {
 	return row
 }
 
-func (n *nodeRow) down() bool { return n.State == "down" }
+func (n *nodeRow) down() bool { return n.State == wire.MemberDown }
 
 func (n *nodeRow) replica(shard uint32) *wire.ReplicaVitals {
 	for i := range n.Vitals.Shards {
@@ -141,7 +141,7 @@ func (n *nodeRow) Badge() template.HTML {
 		return badge("stop grave", "Data gone")
 	case n.Vitals.DiskLow:
 		return badge("stop grave", "Disk full")
-	case n.State != "up":
+	case n.State != wire.MemberUp:
 		return badge("wait", codeLabel(n.State))
 	case n.Draining:
 		return badge("wait", "Draining")

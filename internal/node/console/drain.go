@@ -11,7 +11,7 @@ import (
 // successors returns the members that can take over as the shard's leader.
 func successors(c *wire.Cluster, s *wire.ShardReplicas) []wire.Member {
 	return slices.DeleteFunc(slices.Clone(c.Members), func(m wire.Member) bool {
-		return m.State != "up" || m.Draining || m.ID == s.Leader || !slices.Contains(s.Voters, m.ID)
+		return m.State != wire.MemberUp || m.Draining || m.ID == s.Leader || !slices.Contains(s.Voters, m.ID)
 	})
 }
 
@@ -62,7 +62,7 @@ func previewDrain(ctx context.Context, v *pageRequest) (view, error) {
 
 func previewUndrain(ctx context.Context, v *pageRequest) (view, error) {
 	n, err := v.queriedNode(ctx)
-	if err == nil && !n.Draining && n.State != "leaving" {
+	if err == nil && !n.Draining && n.State != wire.MemberLeaving {
 		return nothingToDo("Undrain "+n.Name, "It is not drained.")
 	}
 	f := &form{

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/internal/node/findings"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // findingsPage is the data of the findings page, which is the console's home page. Critical findings (Urgent)
@@ -138,9 +139,9 @@ func (v *pageRequest) remedyView(f *findings.Finding, w findings.Way) remedyView
 		id, branch, _ := strings.Cut(w.Target, "/")
 		return remedyView{Way: w, Label: b.label, To: link(p.name, "id", id, "branch", branch)}
 	case w.Action == findings.ShowMessages:
-		return remedyView{Way: w, Label: b.label, To: link(p.name, "state", "failing", "service", w.Target)}
+		return remedyView{Way: w, Label: b.label, To: link(p.name, "state", wire.ListFailing, "service", w.Target)}
 	case w.Action == findings.ResolveRestored:
-		return remedyView{Way: w, Label: b.label, To: link(p.name, "state", "restored")}
+		return remedyView{Way: w, Label: b.label, To: link(p.name, "state", wire.ListRestored)}
 	case w.Action == findings.Wake && (f.Kind == findings.Orphan || f.Kind == findings.SweepFailing || f.Kind == findings.CleanupFailing):
 		return remedyView{Way: w, Label: "Sweep now", To: link(p.name, "service", w.Target, "sweep", "yes"), AtOnce: true}
 	case w.Action == findings.Resolve && f.Kind == findings.Hazard && f.HeldUp() > 1:

@@ -27,7 +27,8 @@ func passingChecks(s *findings.Snapshot) (checks []check) {
 	all(len(s.Services), slices.ContainsFunc(s.Services, func(v wire.Service) bool {
 		return failing(&v.Health) || v.Health.FailingMessages+v.Health.FailingChecks > 0
 	}), "Services without failures", findings.ServiceSilent)
-	all(len(c.Members), slices.ContainsFunc(c.Members, func(m wire.Member) bool { return m.State == "down" }), "Nodes up", findings.NodeDown)
+	anyDown := slices.ContainsFunc(c.Members, func(m wire.Member) bool { return m.State == wire.MemberDown })
+	all(len(c.Members), anyDown, "Nodes up", findings.NodeDown)
 	all(len(c.Shards), slices.ContainsFunc(c.Shards, func(r wire.ShardReplicas) bool { return r.Leader == "" }),
 		"Shards with a leader", findings.NoLeader)
 

@@ -189,13 +189,13 @@ func (w *world) submit(state string, ops ...wire.Operation) string {
 	w.t.Helper()
 	tx, err := w.Submit(w.t.Context(), wire.Submission{Operations: ops, Wait: wire.WaitNone, Timeout: wire.MaxTimeout})
 	must(w.t, err)
-	w.reach(tx.ID, state)
+	w.reach(tx.ID, wire.TxnState(state))
 	return tx.ID
 }
 
-func (w *world) reach(id, state string) {
+func (w *world) reach(id string, state wire.TxnState) {
 	w.t.Helper()
-	eventually(w.t, id+" is "+state, func() bool {
+	eventually(w.t, id+" is "+string(state), func() bool {
 		tx, err := w.Transaction(w.t.Context(), id)
 		return err == nil && (tx.State == state || tx.Hazard && state == "hazard")
 	})

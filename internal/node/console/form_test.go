@@ -225,13 +225,13 @@ func TestResolveRunsOrDropsHeldActions(t *testing.T) {
 	w.service("mail")
 	w.service("stock").answer("commit", 409, `{"outcome":"rolled_back"}`)
 	b := newTab(t)
-	for choice, state := range map[string]string{"Run them": "done", "Drop them": "dropped"} {
+	for choice, state := range map[string]wire.BranchState{"Run them": "done", "Drop them": "dropped"} {
 		id := w.submit("hazard", op("stock", "k"), wire.Operation{Service: "mail", Action: "book", Payload: []byte(`{}`), AfterCommit: true})
 		b.open(w.console)
 		b.use("Resolve…")
 		b.click(choice)
 		b.confirm("ok")
-		eventually(t, "the action is "+state, func() bool {
+		eventually(t, "the action is "+string(state), func() bool {
 			tx, err := w.Transaction(t.Context(), id)
 			return err == nil && !tx.Hazard && tx.Branches[1].State == state
 		})

@@ -19,9 +19,9 @@ func step(service string) wire.Operation {
 	return wire.Operation{Service: service, Action: "book", Payload: []byte(`{"card":"secret-payload"}`)}
 }
 
-func (w *world) reachBranch(id string, branch int, state string) {
+func (w *world) reachBranch(id string, branch int, state wire.BranchState) {
 	w.t.Helper()
-	eventually(w.t, "a branch of "+id+" is "+state, func() bool {
+	eventually(w.t, "a branch of "+id+" is "+string(state), func() bool {
 		tx, err := w.Transaction(w.t.Context(), id)
 		return err == nil && tx.Branches[branch-1].State == state
 	})

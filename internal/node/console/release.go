@@ -22,12 +22,13 @@ func previewRelease(ctx context.Context, v *pageRequest) (view, error) {
 		Effects: []effect{countedEffect(len(c.Shards), "shard resumes", "shards resume", "work.")},
 	}
 	for _, kind := range []struct {
-		state, one, many, text string
-		warn                   bool
+		state           wire.ListState
+		one, many, text string
+		warn            bool
 	}{
-		{"restored", "restored transaction", "restored transactions", "may have ended differently in the old cluster.", true},
-		{"in_doubt", "decision is", "decisions are", "sent to services again.", false},
-		{"outbox", "transaction has", "transactions have", "messages to send, which the old cluster may have sent already.", true},
+		{wire.ListRestored, "restored transaction", "restored transactions", "may have ended differently in the old cluster.", true},
+		{wire.ListInDoubt, "decision is", "decisions are", "sent to services again.", false},
+		{wire.ListOutbox, "transaction has", "transactions have", "messages to send, which the old cluster may have sent already.", true},
 	} {
 		list, err := v.api.Transactions(ctx, wire.ListQuery{State: kind.state, PageSize: bulkSize})
 		if err != nil {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/reason"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // removeTimeout limits the wait for open transactions: those of a lost service never end on their own.
@@ -16,7 +17,7 @@ func previewRemove(ctx context.Context, v *pageRequest) (view, error) {
 		return view{}, err
 	}
 	title := "Remove " + s.Name
-	if s.State != "active" {
+	if s.State != wire.ServiceActive {
 		return nothingToDo(title, "%s has already stopped accepting new work.", s.Name)
 	}
 	f := &form{
@@ -34,17 +35,17 @@ func remove(ctx context.Context, v *pageRequest) (flash, error) {
 	name := v.Query.Get("service")
 	s, err := v.api.DeleteService(brief, name)
 	// A remote leader's response may miss the deadline, or count only its own shard's transactions.
-	if s.State != "removed" && !hasReason(err, reason.PermissionDenied) {
-		if now, unread := v.api.Service(ctx, name); unread == nil && now.State == "draining" {
+	if s.State != wire.ServiceRemoved && !hasReason(err, reason.PermissionDenied) {
+		if now, unread := v.api.Service(ctx, name); unread == nil && now.State == wire.ServiceDraining {
 			s, err = now, nil
 		} else if hasReason(unread, reason.NotFound) && !hasReason(err, reason.NotFound) {
-			s.State, err = "removed", nil
+			s.State, err = wire.ServiceRemoved, nil
 		}
 	}
-	if s.State == "removed" || err == nil && s.OpenTransactions == 0 {
+	if s.State == wire.ServiceRemoved || err == nil && s.OpenTransactions == 0 {
 		v.Query.Del("back") // the previous page was about the service, which is gone or about to be
 	}
-	if s.State == "removed" {
+	if s.State == wire.ServiceRemoved {
 		return flash{Text: "You removed " + name + "."}, err
 	}
 	return flash{Text: name + " no longer accepts new work.", More: "It will be removed once nothing is open there."}, err

@@ -78,7 +78,7 @@ func (s serviceRow) state() (rank int, class, label string) {
 		return 1, "warn care", s.findingLabel()
 	case s.Failing():
 		return 1, "warn care", "Failing"
-	case s.State != "active":
+	case s.State != wire.ServiceActive:
 		return 2, "wait", codeLabel(s.State)
 	case s.Health.Cause == rm.InProgress:
 		return 2, "run", "Working"

@@ -53,7 +53,7 @@ func previewSettle(ctx context.Context, v *pageRequest) (view, error) {
 		return view{Title: title, Data: &form{
 			Lead: "Nothing can be settled here. " + count(len(o.withCheck), "transaction", "transactions") +
 				" with a check " + plural(len(o.withCheck), "stays", "stay") + " open. " + pendingCheckAdvice,
-			First: markup(`<a href="%s">See the undecided transactions</a>`, link("transactions", "state", "active", "service", s.Name)),
+			First: markup(`<a href="%s">See the undecided transactions</a>`, link("transactions", "state", wire.ListActive, "service", s.Name)),
 		}}, nil
 	case len(o.ids) == 0:
 		return nothingToDo(title, "Nothing is open at %s.", s.Name)
@@ -96,10 +96,10 @@ func previewSettle(ctx context.Context, v *pageRequest) (view, error) {
 	v.addPayloads(ctx, f, work)
 	var undecided []string
 	for _, state := range undecidedStates {
-		f.Hidden[state] = strings.Join(o.undecided[state], " ")
+		f.Hidden[string(state)] = strings.Join(o.undecided[state], " ")
 		undecided = append(undecided, o.undecided[state]...)
 	}
-	if len(undecided) > 0 && s.State == "active" {
+	if len(undecided) > 0 && s.State == wire.ServiceActive {
 		const why = "If clients are still sending it work, keys will be locked again."
 		f.First = why + " Stop the clients first, or have a user with the register role remove the service."
 		if v.May("DeleteService", s.Name) {
@@ -210,7 +210,7 @@ func (v *pageRequest) abortUndecided(ctx context.Context, service string, t *fla
 		return 0, reason.New(reason.StillAnswers, "nothing was changed", "the service is responding again")
 	}
 	for _, state := range undecidedStates {
-		n += v.forEach(ctx, strings.Fields(v.Typed(state)), t, func(id, _ string) error {
+		n += v.forEach(ctx, strings.Fields(v.Typed(string(state))), t, func(id, _ string) error {
 			// The form may come from a node of an earlier version, whose preview includes transactions
 			// with a pending check.
 			if open, err := v.api.Transaction(ctx, id); err != nil {

@@ -12,7 +12,7 @@ import (
 const maxCounted = 99
 
 // openStates are the states of open transactions, in the order in which a transaction passes through them.
-var openStates = []string{"active", "preparing", "in_doubt"}
+var openStates = []wire.ListState{wire.ListActive, wire.ListPreparing, wire.ListInDoubt}
 
 // tally is the number of transactions in a list, or a lower bound if more is set.
 type tally struct {
@@ -30,10 +30,10 @@ func (t tally) String() string {
 // countStates counts the transactions that match q's filters, for each state that has unfinished work. Ended
 // transactions are not counted, since their number only reflects the retention. If a list cannot be read, it
 // returns nil, and the page is shown without counts.
-func (v *pageRequest) countStates(ctx context.Context, q wire.ListQuery) map[string]tally {
-	counts := map[string]tally{}
+func (v *pageRequest) countStates(ctx context.Context, q wire.ListQuery) map[wire.ListState]tally {
+	counts := map[wire.ListState]tally{}
 	q = wire.ListQuery{Service: q.Service, Reason: q.Reason, OlderThan: q.OlderThan, PageSize: maxCounted}
-	for _, q.State = range slices.Concat(openStates, []string{"hazard", "stuck", "outbox", "failing"}) {
+	for _, q.State = range slices.Concat(openStates, []wire.ListState{wire.ListHazard, wire.ListStuck, wire.ListOutbox, wire.ListFailing}) {
 		if !mayHave(v.snapshot, q.State) {
 			counts[q.State] = tally{}
 			continue
@@ -49,7 +49,7 @@ func (v *pageRequest) countStates(ctx context.Context, q wire.ListQuery) map[str
 	for _, state := range openStates {
 		open = tally{open.n + counts[state].n, open.more || counts[state].more}
 	}
-	counts["open"] = open
+	counts[listOpen] = open
 	if q.Service == "" && q.Reason == "" && q.OlderThan == 0 {
 		useTotals(v.snapshot, counts)
 	}
@@ -58,12 +58,12 @@ func (v *pageRequest) countStates(ctx context.Context, q wire.ListQuery) map[str
 
 // mayHave reports false if the snapshot shows that a state's list is empty. That saves searching a large outbox
 // for failures that do not exist.
-func mayHave(s *findings.Snapshot, state string) bool {
-	if state != "stuck" && state != "failing" || slices.Contains(s.Missing, "services") {
+func mayHave(s *findings.Snapshot, state wire.ListState) bool {
+	if state != wire.ListStuck && state != wire.ListFailing || slices.Contains(s.Missing, "services") {
 		return true
 	}
 	for i := range s.Services {
-		if h := &s.Services[i].Health; state == "stuck" && h.Stuck > 0 || state == "failing" && h.FailingMessages > 0 {
+		if h := &s.Services[i].Health; state == wire.ListStuck && h.Stuck > 0 || state == wire.ListFailing && h.FailingMessages > 0 {
 			return true
 		}
 	}
@@ -71,16 +71,16 @@ func mayHave(s *findings.Snapshot, state string) bool {
 }
 
 // useTotals replaces lower bounds with the exact numbers that the shards' leaders report.
-func useTotals(s *findings.Snapshot, counts map[string]tally) {
+func useTotals(s *findings.Snapshot, counts map[wire.ListState]tally) {
 	if slices.Contains(s.Missing, "vitals") {
 		return
 	}
-	totals := map[string]int{}
+	totals := map[wire.ListState]int{}
 	for i := range s.Vitals {
 		for _, replica := range s.Vitals[i].Shards {
 			if replica.Leading {
-				totals["open"] += replica.Open
-				totals["hazard"] += replica.Hazards
+				totals[listOpen] += replica.Open
+				totals[wire.ListHazard] += replica.Hazards
 			}
 		}
 	}

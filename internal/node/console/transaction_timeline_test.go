@@ -14,13 +14,13 @@ import (
 
 func TestTimelinePositionsEachPhase(t *testing.T) {
 	at := time.UnixMilli
-	pay := func(state string) wire.Branch {
+	pay := func(state wire.BranchState) wire.Branch {
 		return wire.Branch{Service: "pay", Action: "charge", When: "before_commit", State: state}
 	}
-	mail := func(state string) wire.Branch {
+	mail := func(state wire.BranchState) wire.Branch {
 		return wire.Branch{Service: "mail", Action: "send", When: "after_commit", State: state}
 	}
-	bank := func(state string) wire.Branch { return wire.Branch{Service: "bank", State: state} }
+	bank := func(state wire.BranchState) wire.Branch { return wire.Branch{Service: "bank", State: state} }
 	inStep, failing, settled := pay("done"), mail("acting"), bank("committed")
 	inStep.Action, inStep.InStep = "reserve", true
 	failing.LastError, failing.FailingSince = "status 503", at(300_000)

@@ -17,19 +17,25 @@ import (
 // option is one choice of a filter.
 type option struct{ Value, Label string }
 
+// The console has two more state filters than the API.
+const (
+	listOpen wire.ListState = "open"
+	listAll  wire.ListState = "all"
+)
+
 // stateOptions are the state filters of the API's transaction list, plus "open" and "all".
 var stateOptions = []option{
-	{"open", "Open"},
-	{"active", "Active"},
-	{"preparing", "Preparing"},
-	{"in_doubt", "In doubt"},
-	{"hazard", "Hazards"},
-	{"stuck", "Stuck undos"},
-	{"outbox", "Outbox"},
-	{"failing", "Failing messages"},
-	{"committed", "Committed"},
-	{"aborted", "Aborted"},
-	{"all", "All"},
+	{string(listOpen), "Open"},
+	{string(wire.ListActive), "Active"},
+	{string(wire.ListPreparing), "Preparing"},
+	{string(wire.ListInDoubt), "In doubt"},
+	{string(wire.ListHazard), "Hazards"},
+	{string(wire.ListStuck), "Stuck undos"},
+	{string(wire.ListOutbox), "Outbox"},
+	{string(wire.ListFailing), "Failing messages"},
+	{string(wire.ListCommitted), "Committed"},
+	{string(wire.ListAborted), "Aborted"},
+	{string(listAll), "All"},
 }
 
 var ageOptions = []option{{"", "Any age"}, {"10s", "10 s"}, {"1m", "1 min"}, {"10m", "10 min"}, {"1h", "1 h"}, {"1d", "1 day"}}
@@ -66,7 +72,7 @@ func optionTags(list []option, chosen string) (tags template.HTML) {
 }
 
 type transactionList struct {
-	State                  string
+	State                  wire.ListState
 	States                 []stateTab
 	Ages, Withins, Reasons template.HTML
 	Filtered               bool
@@ -146,7 +152,7 @@ func readTransactions(ctx context.Context, v *pageRequest) (view, error) {
 		return view{}, err
 	}
 	d := &transactionList{
-		State: v.Query.Get("state"), Search: q,
+		State: wire.ListState(v.Query.Get("state")), Search: q,
 		Ages: optionTags(ageOptions, v.Query.Get("age")), Reasons: optionTags(reasonOptions, q.Reason),
 		Filtered: q.Service+q.Reason+v.Query.Get("age")+v.Query.Get("within") != "",
 	}
@@ -166,20 +172,21 @@ func readTransactions(ctx context.Context, v *pageRequest) (view, error) {
 	states := stateOptions
 	v.static = q.Searches() || readings != nil
 	if v.static { // a search has no filter for all open states at once
-		states = slices.DeleteFunc(slices.Clone(states), func(o option) bool { return o.Value == "open" })
+		states = slices.DeleteFunc(slices.Clone(states), func(o option) bool { return o.Value == string(listOpen) })
 	}
-	if d.State == "" && q.Reason != "" || v.static && (d.State == "" || d.State == "open") { // these filters are mainly for ended transactions
-		d.State = "all"
+	// These filters are mainly for ended transactions.
+	if d.State == "" && q.Reason != "" || v.static && (d.State == "" || d.State == listOpen) {
+		d.State = listAll
 	}
-	d.State = cmp.Or(d.State, "open")
-	d.Ended = d.State == "all" || d.State == "committed" || d.State == "aborted"
+	d.State = cmp.Or(d.State, listOpen)
+	d.Ended = d.State == listAll || d.State == wire.ListCommitted || d.State == wire.ListAborted
 	d.Clear = v.without("after", "service", "reason", "age", "within")
 	order := "oldest first"
 	q.Newest = d.Ended
 	if q.Newest {
 		order = "newest first"
 	}
-	if d.State != "open" && d.State != "all" {
+	if d.State != listOpen && d.State != listAll {
 		q.State = d.State
 	}
 
@@ -195,7 +202,7 @@ func readTransactions(ctx context.Context, v *pageRequest) (view, error) {
 			found.History.CompleteSince = q.Since
 		}
 		d.Coverage = coverageOf(found.History)
-	case d.State == "open":
+	case d.State == listOpen:
 		found.TransactionPage, err = v.openTransactions(ctx, q.ListQuery)
 	default:
 		found.TransactionPage, err = v.api.Transactions(ctx, q.ListQuery)
@@ -207,13 +214,13 @@ func readTransactions(ctx context.Context, v *pageRequest) (view, error) {
 	for i := range found.Transactions {
 		d.Rows = append(d.Rows, summarizeStatus(&found.Transactions[i]))
 	}
-	var counts map[string]tally
+	var counts map[wire.ListState]tally
 	if !v.static {
 		counts = v.countStates(ctx, q.ListQuery)
 	}
-	for _, o := range withOption(states, d.State) {
+	for _, o := range withOption(states, string(d.State)) {
 		tab := stateTab{option: o}
-		if n, counted := counts[o.Value]; counted {
+		if n, counted := counts[wire.ListState(o.Value)]; counted {
 			tab.Count = n.String()
 		}
 		d.States = append(d.States, tab)

@@ -17,7 +17,7 @@ func newAttempt() wire.Beginning {
 	return wire.Beginning{ID: driver.NewID().ForKey(orderKey).String(), IdempotencyKey: orderKey, Timeout: time.Hour, IdleTimeout: time.Hour}
 }
 
-func (s *system) wantBegin(t *testing.T, b wire.Beginning, state string) {
+func (s *system) wantBegin(t *testing.T, b wire.Beginning, state wire.TxnState) {
 	t.Helper()
 	if got, err := s.driver.Begin(t.Context(), b); err != nil || got.ID != b.ID || got.State != state {
 		t.Errorf("the begin of %s: got %s %s, %v; want it to be %s", b.ID, got.ID, got.State, err, state)

@@ -23,7 +23,7 @@ func TestCompletionIsReportedConsistently(t *testing.T) {
 		if tx, err := s.driver.Transaction(t.Context(), sub.ID); err != nil || tx.State != "committed" {
 			t.Errorf("%s, on lookup: %+v, %v", when, tx, err)
 		}
-		for state, want := range map[string]int{"committed": 1, "committing": 0, "": 1} {
+		for state, want := range map[wire.ListState]int{"committed": 1, "committing": 0, "": 1} {
 			p, err := s.driver.Transactions(t.Context(), wire.ListQuery{State: state})
 			if err != nil || len(p.Transactions) != want {
 				t.Errorf("%s: %d transactions are listed as %q, %v", when, len(p.Transactions), state, err)

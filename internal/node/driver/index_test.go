@@ -9,6 +9,7 @@ import (
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/core/txn"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // said returns the summary that the event loop produces for a record.
@@ -81,7 +82,7 @@ func comparePage(t *testing.T, when string, random *rand.Rand, x *index, all map
 	t.Helper()
 	names := []string{"", "in_doubt", "hazard", "active", "preparing", "committing", "committed", "aborting", "aborted"}
 	name, service := names[random.IntN(len(names))], []string{"", "a", "b", "c", "d"}[random.IntN(5)]
-	states, _ := statesOf(name)
+	states, _ := statesOf(wire.ListState(name))
 	newest, limit := random.IntN(2) == 0, 1+random.IntN(30)
 	var after txnid.ID
 	if random.IntN(2) == 0 {

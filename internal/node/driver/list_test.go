@@ -77,14 +77,14 @@ func TestListMatchesResponses(t *testing.T) {
 	for i := range 20 {
 		s.tick() // so that its id is the latest
 		done := s.submit(wire.Submission{Operations: []wire.Operation{op("a", fmt.Sprint(i))}, Wait: wire.WaitCompleted})
-		page, err := s.driver.Transactions(t.Context(), wire.ListQuery{State: done.State, Service: "a", Newest: true, PageSize: 1})
+		page, err := s.driver.Transactions(t.Context(), wire.ListQuery{State: wire.ListState(done.State), Service: "a", Newest: true, PageSize: 1})
 		if err != nil || len(page.Transactions) != 1 || page.Transactions[0].ID != done.ID || len(page.Transactions[0].Branches[0].Results) != 1 {
 			t.Fatalf("response = %+v, but the list has %+v, %v", done, page, err)
 		}
 	}
 	s.tick()
 	open := s.begin(wire.Beginning{IdleTimeout: time.Minute})
-	for state, want := range map[string]int{"": 21, "active": 1, "preparing": 0, "committed": 20} {
+	for state, want := range map[wire.ListState]int{"": 21, "active": 1, "preparing": 0, "committed": 20} {
 		if page, err := s.driver.Transactions(t.Context(), wire.ListQuery{State: state}); err != nil || len(page.Transactions) != want {
 			t.Errorf("%q: %d, want %d; %v", state, len(page.Transactions), want, err)
 		}

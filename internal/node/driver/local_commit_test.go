@@ -63,7 +63,7 @@ func (s *system) wantMark(t *testing.T, order wire.Submission) wire.Transaction 
 
 func TestOnlyAnAgentsResultDecidesALocalCommit(t *testing.T) {
 	t.Parallel()
-	for found, state := range map[localcommit.Result]string{localcommit.Committed: "committed", localcommit.RolledBack: "aborted", localcommit.Forgotten: "aborted"} {
+	for found, state := range map[localcommit.Result]wire.TxnState{localcommit.Committed: "committed", localcommit.RolledBack: "aborted", localcommit.Forgotten: "aborted"} {
 		t.Run(string(found), func(t *testing.T) {
 			s, _ := startWithServices(t)
 			calls := s.registerDecider(t, "shop", shopIdentity, "", "{}", localcommit.Open, found)

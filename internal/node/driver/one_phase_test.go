@@ -41,7 +41,7 @@ func TestUndeliveredOnePhaseTransactionCanAbort(t *testing.T) {
 // A one-phase prepare without a response may have committed, so no abort is reported until the
 // participant confirms it.
 func TestOnePhaseAbortWaitsForAnUnresponsiveParticipant(t *testing.T) {
-	for outcome, want := range map[string]string{"committed": "committed", "rolled_back": "aborted"} {
+	for outcome, want := range map[string]wire.TxnState{"committed": "committed", "rolled_back": "aborted"} {
 		t.Run(outcome, func(t *testing.T) {
 			s := start(t, nil)
 			a := newFake(t, "a")

@@ -56,9 +56,9 @@ func (n *narrowService) call(action, payload string) string {
 	return id
 }
 
-func (n *narrowService) await(id, state string) {
+func (n *narrowService) await(id string, state wire.BranchState) {
 	n.t.Helper()
-	n.eventually("the action is "+state, func() bool {
+	n.eventually("the action is "+string(state), func() bool {
 		t, err := n.driver.Transaction(n.t.Context(), id)
 		return err == nil && t.Branches[0].State == state
 	})

@@ -16,7 +16,7 @@ func TestAdviceSuggestsOnlyApplicableCommands(t *testing.T) {
 	}
 	hazard := func(state, message string) func(*world) {
 		return func(w *world) {
-			w.byState["hazard"] = []wire.Transaction{{ID: "h", State: state, Hazard: true, Branches: []wire.Branch{{Service: "a", Hazard: "unknown"}, {Service: "b", State: message}}}}
+			w.byState["hazard"] = []wire.Transaction{{ID: "h", State: wire.TxnState(state), Hazard: true, Branches: []wire.Branch{{Service: "a", Hazard: "unknown"}, {Service: "b", State: wire.BranchState(message)}}}}
 		}
 	}
 	const settle = "assent txn settle ID BRANCH OUTCOME --reason TEXT"

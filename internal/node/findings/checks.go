@@ -26,7 +26,7 @@ func (s *Snapshot) checksFailing() (all []Finding) {
 			Cause: count(h.FailingChecks, "check") + " at " + name + plural(h.FailingChecks, " keeps", " keep") + " failing",
 			Affected: []Affected{
 				transactions(h.FailingChecks, "is", "are", "waiting for a check, with no timeout.",
-					Filter{List: Transactions, Service: name, State: "active"}),
+					Filter{List: Transactions, Service: name, State: wire.ListActive}),
 				{Text: "Their messages are not sent, although their local transactions may have committed."},
 			},
 			NotAffected: "Transactions whose clients commit or roll back by themselves.", Outlook: keepsRetrying,

@@ -26,7 +26,7 @@ func (s *Snapshot) vitalsOf(member string) wire.Vitals {
 func (s *Snapshot) clusterFindings() (all []Finding) {
 	var missing []string
 	for _, m := range s.Cluster.Members {
-		needed := m.State == "down" && slices.ContainsFunc(s.Cluster.Shards, func(r wire.ShardReplicas) bool {
+		needed := m.State == wire.MemberDown && slices.ContainsFunc(s.Cluster.Shards, func(r wire.ShardReplicas) bool {
 			return leaderless(r) && slices.Contains(r.Voters, m.ID)
 		})
 		if needed {
@@ -37,7 +37,7 @@ func (s *Snapshot) clusterFindings() (all []Finding) {
 			all = append(all, s.diverged(&m))
 		case s.vitalsOf(m.ID).DirectoryGone:
 			all = append(all, s.directoryGone(&m))
-		case m.State == "down" && !needed:
+		case m.State == wire.MemberDown && !needed:
 			all = append(all, s.nodeDown(&m))
 		default:
 			all = append(all, s.voterLagging(&m)...)
@@ -116,7 +116,7 @@ func (s *Snapshot) nodeDown(m *wire.Member) Finding {
 		}
 		up := 0
 		for _, o := range s.Cluster.Members {
-			if o.State != "down" && slices.Contains(r.Voters, o.ID) {
+			if o.State != wire.MemberDown && slices.Contains(r.Voters, o.ID) {
 				up++
 			}
 		}

@@ -13,7 +13,7 @@ func (s *Snapshot) quorumGone() bool {
 		for _, voter := range r.Voters {
 			if s.vitalsOf(voter).DirectoryGone {
 				gone++
-			} else if slices.ContainsFunc(s.Cluster.Members, func(m wire.Member) bool { return m.ID == voter && m.State == "down" }) {
+			} else if slices.ContainsFunc(s.Cluster.Members, func(m wire.Member) bool { return m.ID == voter && m.State == wire.MemberDown }) {
 				down++
 			}
 		}
@@ -35,7 +35,7 @@ func (s *Snapshot) directoryGone(m *wire.Member) Finding {
 	if s.quorumGone() {
 		f.Affected = append(f.Affected, Affected{Text: "Transactions cannot begin or end."})
 		for _, other := range s.Cluster.Members {
-			if other.State == "down" {
+			if other.State == wire.MemberDown {
 				f.Ways = append(f.Ways, Way{
 					Case:   "Node " + other.Name + ", which is down, still has its directory",
 					Advice: "Start or reconnect it first. That may bring the quorum back.",

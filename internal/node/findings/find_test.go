@@ -58,7 +58,7 @@ func (w *world) Locks(ctx context.Context, _ wire.LockQuery) (wire.LockPage, err
 }
 
 func (w *world) Transactions(_ context.Context, q wire.ListQuery) (wire.TransactionPage, error) {
-	list := slices.DeleteFunc(slices.Clone(w.byState[q.State]), func(t wire.Transaction) bool { return !q.Admits(&t, time.Now()) })
+	list := slices.DeleteFunc(slices.Clone(w.byState[string(q.State)]), func(t wire.Transaction) bool { return !q.Admits(&t, time.Now()) })
 	if len(list) > q.PageSize {
 		return wire.TransactionPage{Transactions: list[:q.PageSize], NextPageToken: "more"}, nil
 	}
@@ -574,7 +574,7 @@ func TestViewersShareASnapshot(t *testing.T) {
 
 func TestSnapshotDoesNotWaitForALeaderlessShard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for state, wait := range map[string]time.Duration{"down": 0, "up": transferWait} {
+		for state, wait := range map[wire.MemberState]time.Duration{"down": 0, "up": transferWait} {
 			w, began := calm(), time.Now()
 			w.hangs, w.cluster.Shards[0].Leader, w.cluster.Members[0].State = true, "", state
 			if s := NewCache(w).Get(); s.At.Sub(began) != wait || !slices.Equal(s.Missing, []string{"services", "waits", "hazards"}) {

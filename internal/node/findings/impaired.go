@@ -14,7 +14,7 @@ var callFailures = []Kind{ServiceSilent, NotDelivered, MessageFailing, CheckFail
 func (s *Snapshot) withImpairedNodes(all []Finding) []Finding {
 	for _, m := range s.Cluster.Members {
 		impairment := s.vitalsOf(m.ID).Impairment
-		if impairment == nil || m.State == "down" {
+		if impairment == nil || m.State == wire.MemberDown {
 			continue
 		}
 		f := s.nodeImpaired(&m, impairment)
@@ -84,7 +84,7 @@ func (s *Snapshot) onlyIsolatedNodesMissing() bool {
 	unexplained := func(m wire.Member) bool {
 		v := s.vitalsOf(m.ID)
 		isolated := v.Impairment != nil && v.Impairment.Isolated
-		return m.State == "up" && !v.Answered && !isolated
+		return m.State == wire.MemberUp && !v.Answered && !isolated
 	}
 	return slices.Equal(s.Missing, []string{"vitals"}) && !slices.ContainsFunc(s.Cluster.Members, unexplained)
 }

@@ -57,7 +57,7 @@ func lagOf(r *wire.ShardReplicas, member string) (lag time.Duration, lags bool) 
 func (s *Snapshot) currentVoters(r *wire.ShardReplicas) (n int) {
 	for i := range s.Cluster.Members {
 		m := &s.Cluster.Members[i]
-		if _, lags := lagOf(r, m.ID); !lags && m.State != "down" && slices.Contains(r.Voters, m.ID) {
+		if _, lags := lagOf(r, m.ID); !lags && m.State != wire.MemberDown && slices.Contains(r.Voters, m.ID) {
 			n++
 		}
 	}

@@ -86,7 +86,7 @@ func outboxFilling(v *wire.Service) []Finding {
 			{
 				What:   count(h.Outbox, "message"),
 				Text:   plural(h.Outbox, "is", "are") + " waiting.",
-				Filter: Filter{List: Transactions, Service: name, State: "outbox"},
+				Filter: Filter{List: Transactions, Service: name, State: wire.ListOutbox},
 			},
 		},
 		NotAffected: "Transactions without a message to " + name + " continue.",
@@ -107,7 +107,7 @@ func failingMessages(v *wire.Service) Affected {
 	return Affected{
 		What:   count(n, "message"),
 		Text:   plural(n, "has", "have") + " not been delivered.",
-		Filter: Filter{List: Transactions, Service: v.Name, State: "failing"},
+		Filter: Filter{List: Transactions, Service: v.Name, State: wire.ListFailing},
 	}
 }
 
@@ -121,7 +121,7 @@ func queuedMessages(v *wire.Service) []Affected {
 	return []Affected{{
 		What:   count(n, "message") + " to " + v.Name,
 		Text:   plural(n, "is queued behind an earlier one", "are queued behind earlier ones") + " with the same order key.",
-		Filter: Filter{List: Transactions, Service: v.Name, State: "outbox"},
+		Filter: Filter{List: Transactions, Service: v.Name, State: wire.ListOutbox},
 	}}
 }
 

@@ -16,7 +16,7 @@ func (s *Snapshot) nodesCannotCall() (all []Finding) {
 	}
 	for _, m := range s.Cluster.Members {
 		own := slices.DeleteFunc(slices.Clone(s.Vitals[at].Obstacles), func(o wire.Obstacle) bool { return o.Member != m.ID })
-		if len(own) > 0 && m.State != "down" {
+		if len(own) > 0 && m.State != wire.MemberDown {
 			all = append(all, s.nodeCannotCall(&m, own))
 		}
 	}

@@ -10,7 +10,7 @@ import (
 // findStuckReservation returns "ID/BRANCH" of a reservation that the service fails to end, or "" if a sample has none.
 func findStuckReservation(ctx context.Context, from Source, service string) string {
 	// On error, the finding just has less detail.
-	page, _ := from.Transactions(ctx, wire.ListQuery{Service: service, State: "in_doubt", PageSize: sampleSize})
+	page, _ := from.Transactions(ctx, wire.ListQuery{Service: service, State: wire.ListInDoubt, PageSize: sampleSize})
 	for _, t := range page.Transactions {
 		for _, b := range t.Branches {
 			if b.Service == service && b.StuckReservation() {

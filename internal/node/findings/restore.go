@@ -14,7 +14,7 @@ func (s *Snapshot) pausedCluster() []Finding {
 		Kind: ClusterHeld, Severity: Critical, Cause: "The cluster is paused after a restore", Outlook: "It stays paused until you release it.",
 		Affected: []Affected{
 			{Text: "No transaction begins or is decided, no service is called, and no timeout runs."},
-			{What: "Messages in the outbox", Text: "are not sent.", Filter: Filter{List: Transactions, State: "outbox"}},
+			{What: "Messages in the outbox", Text: "are not sent.", Filter: Filter{List: Transactions, State: wire.ListOutbox}},
 		},
 		NotAffected: "You can read, register services, settle and resolve.",
 		Ways: []Way{
@@ -48,7 +48,7 @@ func (s *Snapshot) restored() []Finding {
 		Cause: "The old cluster may have ended " + plural(len(list), "a restored transaction", "restored transactions") + " differently",
 		Affected: []Affected{
 			transactions(len(list), "was", "were", "undecided in the backup.",
-				Filter{List: Transactions, State: "restored"}).lowerBoundIfMore(s.hazards.NextPageToken),
+				Filter{List: Transactions, State: wire.ListRestored}).lowerBoundIfMore(s.hazards.NextPageToken),
 			{
 				Text: "Until you resolve them, aborted ones stay in the state aborting, " +
 					"and after-commit actions are held unless a check has confirmed them.",
@@ -73,7 +73,8 @@ func (s *Snapshot) endedByOldCluster() []Finding {
 		Kind: Hazard, Severity: Notice,
 		Cause: "The old cluster had already ended " + plural(len(list), "a transaction", "transactions") + " that the backup has as committing",
 		Affected: []Affected{transactions(len(list), "keeps its payload,", "keep their payloads,",
-			"in case the old cluster reported a hazard.", Filter{List: Transactions, State: "hazard"}).lowerBoundIfMore(s.hazards.NextPageToken)},
+			"in case the old cluster reported a hazard.",
+			Filter{List: Transactions, State: wire.ListHazard}).lowerBoundIfMore(s.hazards.NextPageToken)},
 		NotAffected: "The services' watermarks show that no database has lost them since.",
 		Outlook:     "They stay listed until you resolve them.",
 		Ways:        []Way{followRecoveryList},

@@ -177,7 +177,7 @@ func (f *Filter) Matches(t *wire.Transaction) bool {
 
 // MayBeArchived reports whether a transaction with nothing left to do can match.
 func (f *Filter) MayBeArchived() bool {
-	return !f.Hazard && (f.State == "" || f.State == "committed" || f.State == "aborted")
+	return !f.Hazard && (f.State == "" || f.State == wire.ListCommitted || f.State == wire.ListAborted)
 }
 
 // terms returns terms that every matching record of a segment has. An index without normal values finds a label
@@ -205,7 +205,7 @@ func (f *Filter) terms(g *segment) (terms []uint32) {
 	}
 	if f.Reason != "" {
 		terms = append(terms, term(termReason, f.Reason))
-	} else if f.State == "aborted" {
+	} else if f.State == wire.ListAborted {
 		terms = append(terms, term(termAborted))
 	}
 	return terms

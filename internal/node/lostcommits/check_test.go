@@ -72,7 +72,7 @@ func TestLateAcknowledgementFromTheOldServerIsListed(t *testing.T) {
 
 func TestOnlyBranchesThatNeedARecordAreLost(t *testing.T) {
 	inWorld(t, func(w *world, db *database) {
-		add := func(state string, b wire.Branch) string {
+		add := func(state wire.TxnState, b wire.Branch) string {
 			added := w.add()
 			b.Service = "db"
 			added.State, added.Branches[1] = state, b

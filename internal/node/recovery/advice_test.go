@@ -49,7 +49,7 @@ func restoredAbort(why reason.Code) change {
 	}
 }
 
-func with(when, state string) change {
+func with(when string, state wire.BranchState) change {
 	return func(e *wire.RecoveryEntry) {
 		e.Transaction.Branches = slices.Insert(e.Transaction.Branches, 2, wire.Branch{Service: "mail", Action: "a", When: when, State: state})
 	}

@@ -37,7 +37,7 @@ func (n *Needed) Services(ctx context.Context, s *Source) (services map[string]b
 		complete = complete && err == nil
 		return err == nil
 	}
-	for q, more := (wire.ListQuery{State: "hazard", PageSize: entriesPerPage}), true; more; more = q.PageToken != "" {
+	for q, more := (wire.ListQuery{State: wire.ListHazard, PageSize: entriesPerPage}), true; more; more = q.PageToken != "" {
 		page, err := s.Transactions(ctx, q)
 		complete, q.PageToken = complete && err == nil, page.NextPageToken
 		for i := range page.Transactions {

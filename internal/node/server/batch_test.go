@@ -172,7 +172,7 @@ func TestBatchLinesHaveTheirOwnHeaders(t *testing.T) {
 	f := &fake{}
 	f.submit = func(ctx context.Context, s wire.Submission) (wire.Transaction, error) {
 		end, _ := ctx.Deadline()
-		return wire.Transaction{ID: someID, State: fmt.Sprint(time.Until(end) > 2*time.Minute, " ", s.TraceParent)}, nil
+		return wire.Transaction{ID: someID, State: wire.TxnState(fmt.Sprint(time.Until(end) > 2*time.Minute, " ", s.TraceParent))}, nil
 	}
 	body := lineFor("a", "") + lineFor("a", `"request_timeout":"1m","traceparent":"`+own+`","tracestate":"k=v",`)
 	wantOutcomes(t, sendBatch(t, newServer(t, f, Limits{}), strings.NewReader(body), rest.TimeoutHeader, "10m", "Traceparent", goldenTrace),

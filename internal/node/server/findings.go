@@ -91,7 +91,7 @@ func findingsProto(snapshot *findings.Snapshot) *assentv1.ListFindingsResponse {
 // listPath returns the API path that lists what f selects.
 func listPath(f findings.Filter) string {
 	q := url.Values{}
-	for name, value := range map[string]string{"service": f.Service, "state": f.State, "key": f.Key} {
+	for name, value := range map[string]string{"service": f.Service, "state": string(f.State), "key": f.Key} {
 		if value != "" {
 			q.Set(name, value)
 		}

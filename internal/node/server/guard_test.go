@@ -256,7 +256,7 @@ func TestAccessToOtherCallersTransactionsIsRestricted(t *testing.T) {
 		t.Errorf("another identity got %s, want only the state and the reason", got)
 	}
 	f.t.Abort = nil
-	for _, f.t.State = range []string{"active", "committed"} {
+	for _, f.t.State = range []wire.TxnState{"active", "committed"} {
 		s.expect(t, 403, "payments", get, "")
 		s.expect(t, 403, "submit", get, "")
 	}

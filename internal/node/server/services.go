@@ -348,7 +348,7 @@ func serviceProto(s *wire.Service) *assentv1.Service {
 		Limits: &assentv1.ServiceLimits{
 			MaxInFlight: uint32(s.MaxInFlight), PrepareTimeout: durationpb.New(s.PrepareTimeout), FinishTimeout: durationpb.New(s.FinishTimeout),
 		},
-		Generation: s.Generation, State: serviceStates.values[s.State], OpenTransactions: uint32(s.OpenTransactions),
+		Generation: s.Generation, State: serviceStates.values[string(s.State)], OpenTransactions: uint32(s.OpenTransactions),
 		RegisteredAt: timestamp(s.Registered), UpdatedAt: timestamp(s.Updated),
 		LockPartitions: s.LockPartitions, Identity: s.Identity, Broker: s.Broker,
 		Actions: actionsProto(s.Actions), Instances: instancesProto(s.Instances), Exclusive: s.Exclusive,

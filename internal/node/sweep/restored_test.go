@@ -35,7 +35,7 @@ func TestBranchOfRestoredAbortIsReported(t *testing.T) {
 		"in the backup":                     {"aborting", "rolled_back", ended, 1, false},
 		"resolved":                          {"aborted", "rolled_back", ended, 2, false},
 	} {
-		tx := wire.Transaction{State: c.state, Restored: true, Ended: c.ended, Branches: []wire.Branch{{Service: "bank", State: c.branchState}}}
+		tx := wire.Transaction{State: wire.TxnState(c.state), Restored: true, Ended: c.ended, Branches: []wire.Branch{{Service: "bank", State: wire.BranchState(c.branchState)}}}
 		if c.state == "aborting" || c.state == "aborted" {
 			tx.Abort = &wire.Abort{}
 		}

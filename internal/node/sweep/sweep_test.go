@@ -105,7 +105,7 @@ func (w *world) Transaction(_ context.Context, id string) (wire.Transaction, err
 	if code, ok := map[string]reason.Code{"": reason.NotFound, "expired": reason.IDExpired, "unreachable": reason.NotReady}[w.states[id]]; ok {
 		return wire.Transaction{}, &reason.Error{Code: code}
 	}
-	return wire.Transaction{State: w.states[id], Branches: []wire.Branch{{Service: w.owner, State: w.states[id]}}}, nil
+	return wire.Transaction{State: wire.TxnState(w.states[id]), Branches: []wire.Branch{{Service: w.owner, State: wire.BranchState(w.states[id])}}}, nil
 }
 
 func (w *world) CheckOrphan(_ context.Context, q wire.OrphanQuery) (wire.OrphanCheck, error) {

@@ -44,7 +44,7 @@ const (
 )
 
 // StateOf returns the State for the fields state and restored of a transaction in the API.
-func StateOf(state string, restored bool) State {
+func StateOf[S ~string](state S, restored bool) State {
 	s := State(state)
 	if restored && (s == Aborting || s == Aborted) {
 		return Restored

@@ -33,6 +33,10 @@ func InField(err error, field string) error {
 }
 
 // NotOneOf returns the error for a field whose value is not one of the allowed names.
-func NotOneOf(value string, names ...string) *Error {
+func NotOneOf[S ~string](value S, known ...S) *Error {
+	names := make([]string, len(known))
+	for i, name := range known {
+		names[i] = string(name)
+	}
 	return New(InvalidField, "use one of: "+strings.Join(names, ", "), "%.60q is not a known value", value)
 }

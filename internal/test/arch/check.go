@@ -23,12 +23,13 @@ type goList struct {
 	Dir        string
 	Export     string // file with the package's export data
 	GoFiles    []string
+	Deps       []string // all packages that it depends on, also indirectly
 }
 
 // list builds and lists the packages and all of their dependencies.
 func list(ctx context.Context, root string, packages ...string) (map[string]goList, error) {
 	cmd := exec.CommandContext(ctx,
-		"go", append([]string{"list", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles", "--"}, packages...)...)
+		"go", append([]string{"list", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles,Deps", "--"}, packages...)...)
 	cmd.Dir = root
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr

@@ -93,10 +93,10 @@ func outcome(t wire.Transaction, err error) string {
 		return string(rejected.Code)
 	case t.Abort != nil:
 		return string(t.Abort.Reason)
-	case strings.HasPrefix(t.State, "commit"):
+	case strings.HasPrefix(string(t.State), "commit"):
 		return committed
 	}
-	return t.State
+	return string(t.State)
 }
 
 // phase is a time with a constant number of arrivals a second.

@@ -1,6 +1,10 @@
 package rest
 
-import "github.com/go-json-experiment/json/jsontext"
+import (
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
 
 // SubmitBody is the body of POST /v1/transactions.
 type SubmitBody struct {
@@ -25,9 +29,9 @@ type DecidedByBody struct {
 
 // KeyOutcome is the response to GET /v1/transactions:outcome.
 type KeyOutcome struct {
-	State       string       `json:"state"`
-	Transaction *Transaction `json:"transaction,omitzero"`
-	KnownSince  Time         `json:"known_since"`
+	State       wire.KeyState `json:"state"`
+	Transaction *Transaction  `json:"transaction,omitzero"`
+	KnownSince  Time          `json:"known_since"`
 }
 
 // Mark is the statement that the client runs in that local transaction.
@@ -66,19 +70,19 @@ type SettleBody struct {
 
 // Transaction is the response that describes a transaction.
 type Transaction struct {
-	ID        string    `json:"id"`
-	State     string    `json:"state"`
-	Abort     *Abort    `json:"abort,omitzero"`
-	Branches  []Branch  `json:"branches"`
-	OnePhase  bool      `json:"one_phase,omitzero"`
-	Hazard    bool      `json:"hazard,omitzero"`
-	Replayed  bool      `json:"replayed,omitzero"`
-	Timeout   Duration  `json:"timeout,omitzero"`
-	WaitsFor  *LockWait `json:"waits_for,omitzero"`
-	BeganAt   Time      `json:"began_at,omitzero"`
-	GrantedAt Time      `json:"granted_at,omitzero"`
-	DecidedAt Time      `json:"decided_at,omitzero"`
-	EndedAt   Time      `json:"ended_at,omitzero"`
+	ID        string        `json:"id"`
+	State     wire.TxnState `json:"state"`
+	Abort     *Abort        `json:"abort,omitzero"`
+	Branches  []Branch      `json:"branches"`
+	OnePhase  bool          `json:"one_phase,omitzero"`
+	Hazard    bool          `json:"hazard,omitzero"`
+	Replayed  bool          `json:"replayed,omitzero"`
+	Timeout   Duration      `json:"timeout,omitzero"`
+	WaitsFor  *LockWait     `json:"waits_for,omitzero"`
+	BeganAt   Time          `json:"began_at,omitzero"`
+	GrantedAt Time          `json:"granted_at,omitzero"`
+	DecidedAt Time          `json:"decided_at,omitzero"`
+	EndedAt   Time          `json:"ended_at,omitzero"`
 
 	Interactive bool     `json:"interactive,omitzero"`
 	IdleTimeout Duration `json:"idle_timeout,omitzero"`
@@ -116,7 +120,7 @@ type Abort struct {
 type Branch struct {
 	ID         string           `json:"id"`
 	Service    string           `json:"service"`
-	State      string           `json:"state"`
+	State      wire.BranchState `json:"state"`
 	Vote       string           `json:"vote,omitzero"`
 	Results    []jsontext.Value `json:"results,omitempty"`
 	Operations uint32           `json:"operations"`
