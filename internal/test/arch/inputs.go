@@ -150,7 +150,7 @@ var RawInputs = map[string]string{
 	"internal/test/arch":           "test tool",
 	"internal/bench":               "reads /proc, and passes the environment on",
 	"internal/fault/failpoint":     "test builds only",
-	"internal/fault/mutant":        "test builds only",
+	"internal/test/mutant":         "test builds only",
 	"internal/testbed/localserver": "test bed",
 	"internal/testbed/serveproc":   "test bed",
 	"internal/test/wiretest":       "test bed",

@@ -72,7 +72,7 @@ func forbidden(from, to string) string {
 		return "start a node through internal/node"
 	case under(to, "internal/test") && !under(from, "internal/test"):
 		return "it is test support"
-	case ringOf(from) == Pure && ring != Pure && to != "internal/fault/mutant":
+	case ringOf(from) == Pure && ring != Pure:
 		return "the pure ring imports only pure packages"
 	case ringOf(from) == Public && ring != Public && ring != Pure:
 		return "users compile it, so it imports only public and pure packages"

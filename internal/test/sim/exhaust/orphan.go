@@ -2,7 +2,6 @@ package exhaust
 
 import (
 	"github.com/assent-tx/assent/internal/core/shard"
-	"github.com/assent-tx/assent/internal/fault/mutant"
 	"github.com/assent-tx/assent/internal/protocol/localcommit"
 	"github.com/assent-tx/assent/internal/protocol/orphan"
 )
@@ -57,9 +56,6 @@ func (w *world) checkOrphan(t, b int) {
 
 // rule records the ruling on an orphan. After one that allows nothing, the check is repeated.
 func (r *row) rule(found localcommit.Result) {
-	if mutant.On("orphan-silence-is-rollback") && found == "" {
-		found = localcommit.RolledBack
-	}
 	if ruling := localcommit.Rule(r.decidedBy != "", found); ending(ruling).MayCommit || ending(ruling).MayRollBack {
 		r.orphan.ruling = ruling
 	}

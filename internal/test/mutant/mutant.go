@@ -1,5 +1,5 @@
-//go:build mutants
-
+// Package mutant switches the planted bugs on. Only the files that scripts/plant generates import it. The environment
+// variable ASSENT_MUTANT names the one bug that is active.
 package mutant
 
 import "os"
