@@ -21,7 +21,7 @@ func TestWaitingForKeyIsNotActivityOfItsHolder(t *testing.T) {
 			}
 			open := txn.AppendOpen(nil, &txn.Open{ID: holder, TimeoutMs: 60_000, IdleMs: 5000})
 			at(0, &Lead{Term: s.term})
-			at(0, &Submit{Token: 1, ID: holder, Begin: open, Wait: WaitNone, Claim: KeyClaim{Key: "order/1", AbsentBelow: 1}})
+			at(0, &Submit{Token: 1, ID: holder, Begin: open, Wait: WaitNone, Idempotency: KeyLookup{Key: "order/1", AbsentBelow: 1}})
 			at(3000, &AwaitHolder{Token: 2, ID: holder})
 			if cancels {
 				at(4000, &Cancel{Token: 2, ID: holder})

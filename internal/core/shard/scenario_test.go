@@ -490,7 +490,7 @@ func (s *scenario) parse(t *testing.T, d *datadriven.TestData, from int, b *txn.
 			b.LocalIdleMs = 5000
 			ev.Demand.Decider = d.CmdArgs[i].Vals[0]
 		case name == "key":
-			ev.Claim = KeyClaim{Key: d.CmdArgs[i].Vals[0], AbsentBelow: 1}
+			ev.Idempotency = KeyLookup{Key: d.CmdArgs[i].Vals[0], AbsentBelow: 1}
 		case name == "two-deciders":
 			ev.Demand.DeciderInstances = 2
 		case name == "fail-fast":

@@ -49,13 +49,13 @@ func (q *request) attempt() {
 	if l.deposed != nil && w.fault(20) {
 		r = l.deposed
 	}
-	claim := shard.KeyClaim{Key: q.key, AbsentBelow: uint64(r.archived) + 1}
+	lookup := shard.KeyLookup{Key: q.key, AbsentBelow: uint64(r.archived) + 1}
 	archived := slices.IndexFunc(l.forgotten[:r.archived], q.heldBy)
 	if archived >= 0 {
-		claim.AbsentBelow = 0
+		lookup.AbsentBelow = 0
 	}
 	w.At(sim.Pick(w.Dice, 10, 10, w.UpTo(second)), func() {
-		ev := &shard.Submit{ID: q.id, Begin: q.begin, Labels: q.labels, Claim: claim, Wait: shard.WaitDecided}
+		ev := &shard.Submit{ID: q.id, Begin: q.begin, Labels: q.labels, Idempotency: lookup, Wait: shard.WaitDecided}
 		q.send(r, q.id, &ev.Token, ev, func(reply *shard.Reply) {
 			switch {
 			case reply.Err == nil && reply.View.Txn.Status.Decided(), reply.Err != nil && reply.Err.Code == reason.IDExpired:
