@@ -8,15 +8,15 @@ const (
 	inOrderBit = 1 << iota
 	nowBit
 	tombstoneBit
-	validateBit // this bit and the next require LevelOrder
-	orderBit    // the order key follows the delay
+	validateBit // validateBit and orderBit require LevelOrder
+	orderBit    // the action has an order key, which is encoded after DelayMs
 )
 
-// needsLevelOrder reports whether an action, which may be nil, has a field that earlier levels cannot store.
+// needsLevelOrder reports whether the action uses a field that the log cannot store below LevelOrder. a may be nil.
 func (a *Action) needsLevelOrder() bool { return a != nil && (a.Validate || a.Order != "") }
 
-// appendAction appends the part of an operation that the request defines: its action, if any, and its
-// dependencies.
+// appendAction appends an operation's action, which may be nil, and the operation's dependencies. It encodes only what
+// the client requested, and not the action's progress or result.
 func appendAction(dst []byte, a *Action, after []uint32) []byte {
 	if a == nil {
 		dst = append(dst, 0)
@@ -47,8 +47,8 @@ func appendIndices(dst []byte, list []uint32) []byte {
 	return dst
 }
 
-// action reads what appendAction wrote. at is the operation's own index, on which it must not depend.
-// ordered is true if the format has the fields of LevelOrder.
+// action reads what appendAction wrote. The parameter at is the index of the operation being read, and is used to
+// reject an operation that depends on itself. ordered is true if the format has the fields that LevelOrder added.
 func (r *reader) action(at int, ordered bool) (a *Action, after []uint32) {
 	if k := ActionKind(r.byte()); k > Check {
 		r.fail("unknown kind of action")
@@ -111,8 +111,8 @@ func (c *Enlist) onlyAfterCommit() bool {
 	return true
 }
 
-// prepares reports whether a step needs a prepared branch at a service. It does unless it has actions there and
-// no other operations.
+// prepares reports whether a step needs a prepared branch at the service with the given index in c.Branches. The result
+// is false only if the step has operations at that service and all of them are actions.
 func (c *Enlist) prepares(service uint32) bool {
 	acts := 0
 	for i := range c.Ops {
@@ -202,7 +202,8 @@ func (r *reader) enlistActions(k kind, intern func(string) string) *Enlist {
 	return c
 }
 
-// CheckBack is the check of an OPEN: the action that is called to learn the outcome while the client is silent.
+// CheckBack names the check of an interactive transaction. If the client goes silent, the leader calls this action to
+// find out whether the client has committed locally.
 type CheckBack struct {
 	Service    string
 	Generation uint64

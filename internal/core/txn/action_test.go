@@ -23,7 +23,7 @@ func TestActionsAreCopiedOnWrite(t *testing.T) {
 	}
 }
 
-// trip has a prepared branch, two actions with an undo and one that follows the commit.
+// trip returns a BEGIN with a prepared branch, two undoable actions and one after-commit action.
 func trip(n int) *Begin {
 	b := beginOf(testID(n), []string{"db", "hotel", "hotel", "mail"})
 	b.Branches[1].Act = &Action{Name: "book", Kind: Undoable, InOrder: true, Attempts: 3}
@@ -43,7 +43,8 @@ var (
 	}}
 )
 
-// actionsOfEach has every record of actions, and leaves transactions at each stage.
+// actionsOfEach returns commands that include every kind of record about actions. Applying them leaves transactions at
+// each stage.
 func actionsOfEach() [][]byte {
 	list := [][]byte{AppendLevel(nil, LevelActions)}
 	for n := 70; n < 78; n++ {
@@ -98,8 +99,7 @@ func TestActionsRoundTrip(t *testing.T) {
 	}
 }
 
-// A snapshot after any record preserves the whole state, as does a cluster restore from the
-// last one.
+// A snapshot taken after any record preserves the whole state. So does a cluster restore from the final snapshot.
 func TestActionsSurviveSnapshots(t *testing.T) {
 	s, seen := busyState(t), map[kind]bool{}
 	restore := func(snapshot []byte) {
@@ -192,8 +192,8 @@ func TestSagasAreForgotten(t *testing.T) {
 	}
 }
 
-// The cache shares only actions that are equal apart from their results. Reflection covers
-// future fields.
+// The cache shares only actions that are equal apart from their results. The test uses reflection, so that it also
+// covers fields that are added to Action later.
 func TestActionCacheSharesOnlyEqualActions(t *testing.T) {
 	plain := Action{Name: "book", Result: []byte("1")}
 	for i := range reflect.TypeFor[Action]().NumField() {

@@ -13,12 +13,14 @@ import (
 	"github.com/assent-tx/assent/internal/test/sim/records"
 )
 
-// For any log, the invariants hold after every entry, and replay is deterministic, including from a snapshot at any point.
-// Decisions and ends are final. W and F never decrease, and F never passes an id that is open or could still begin.
+// For any log, the invariants hold after every entry, and replay is deterministic, including from a snapshot at any
+// point. A decision never changes, and an ended transaction stays ended. The watermark and forgotten_below never
+// decrease, and forgotten_below never passes an id that is open or could still begin.
 func TestInvariantsHoldForAnyLog(t *testing.T) {
 	const entries = 40
 	rapid.Check(t, func(rt *rapid.T) {
-		// Booleans are the only values that rapid draws without a bias, which would distort the generator's percentages.
+		// Build integers from booleans, the only values that rapid draws uniformly. Biased integers would distort the
+		// generator's probabilities.
 		intN := func(n int) (v int) {
 			for span := 1; span < n; span *= 2 {
 				if rapid.Bool().Draw(rt, "bit") {
@@ -55,7 +57,7 @@ func TestInvariantsHoldForAnyLog(t *testing.T) {
 // bounds are the values of a state that never decrease.
 type bounds struct {
 	members, logMs, watermark uint64
-	forgotten                 []txnid.ID // F of the shard, and then of each service
+	forgotten                 []txnid.ID // forgotten_below of the whole shard, followed by forgotten_below of each service
 }
 
 func boundsOf(s *txn.State) bounds {
@@ -78,7 +80,8 @@ func (b bounds) follow(before bounds) error {
 	return nil
 }
 
-// The twins and the comparison with the latest release cover only the records that their generator draws.
+// The generator must produce every kind of record, because two checks cover only the records that it produces: the
+// comparison with states loaded from snapshots (sim.Twins), and the comparison with the latest release.
 func TestGeneratorDrawsEveryKindOfRecord(t *testing.T) {
 	const tailBit = 0x80
 	drawn := map[byte]bool{}

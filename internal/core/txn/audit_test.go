@@ -35,7 +35,7 @@ func TestOwnersAndTrailAreInBackups(t *testing.T) {
 
 func TestRegistrationsDoNotEvictOtherAuditEntries(t *testing.T) {
 	var commands [][]byte
-	for i := range 4 * MaxAudited { // each twice
+	for i := range 4 * MaxAudited { // each registration is sent twice
 		commands = append(commands, AppendPutService(AppendAudited(nil, &Audit{Deed: DeedRegister, Subject: "y"}), &Service{Name: "y", PrepareURL: strconv.Itoa(i / 2)}))
 	}
 	trail := withEntry(t, ownedState(t), commands...).Trail()

@@ -3,7 +3,7 @@ package txn
 import "testing"
 
 func TestRestoreKeepsWhereTheBackupEnded(t *testing.T) {
-	s := level12State(t) // has the local commits 1 to 3
+	s := level12State(t) // transactions 1 to 3 of this state are decided by local commits
 	s.booted = true
 	s.watermark = testID(0).UnixMs()
 	change := Reincarnation{Cluster: s.cluster, Incarnation: 9, ExpireMs: testID(99).UnixMs()}

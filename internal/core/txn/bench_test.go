@@ -18,7 +18,7 @@ func benchID(n int) txnid.ID {
 	return txnid.New(epochMs+uint64(n)/100, random)
 }
 
-// transferOf is a BEGIN with two branches and a key at each.
+// transferOf returns a BEGIN with two branches, each of which locks one key.
 func transferOf(n int) *Begin {
 	key := string(binary.AppendUvarint([]byte("k"), uint64(n)))
 	b := &Begin{ID: benchID(n), TimeoutMs: 5000}
@@ -135,7 +135,7 @@ func BenchmarkDecodeBegin(b *testing.B) {
 	}
 }
 
-// A loaded shard: 10,000 open, 100,000 ended.
+// loadedState returns a shard with 10,000 open and 100,000 ended transactions.
 func loadedState(b testing.TB) *State {
 	const ended, open = 100_000, 10_000
 	s := benchState(b)
@@ -149,7 +149,7 @@ func loadedState(b testing.TB) *State {
 	return s
 }
 
-// Capture blocks the shard; Write runs concurrently with it.
+// Capture blocks the shard's event loop, whereas Write runs concurrently with the loop.
 func BenchmarkCapture(b *testing.B) {
 	s := loadedState(b)
 	b.Run("capture", func(b *testing.B) {
@@ -170,7 +170,7 @@ func BenchmarkCapture(b *testing.B) {
 		}
 		b.ReportMetric(float64(bytes), "bytes")
 	})
-	b.Run("hash", func(b *testing.B) { // for VERIFY, off the event loop
+	b.Run("hash", func(b *testing.B) { // the state hash for VERIFY, which is computed outside the event loop
 		c := s.Capture()
 		for range b.N {
 			c.Hash()

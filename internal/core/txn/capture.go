@@ -6,30 +6,32 @@ import (
 	"sort"
 )
 
-// A snapshot is never held in memory as a whole. A Capture shares what is immutable with the state, and is encoded
-// chunk by chunk. See snapshot.go for the format, and source.go for the other direction.
+// A snapshot is never held in memory as a whole. A Capture points to the immutable parts of the state instead of
+// copying them, and is encoded chunk by chunk. See snapshot.go for the format, and source.go for reading a snapshot in
+// chunks.
 
 const (
-	// chunkBytes is the size at which a chunk ends. It may be longer by one transaction.
+	// chunkBytes is the target size of a chunk. A chunk may exceed it by one ended transaction, which is never split.
 	chunkBytes = 64 << 10
-	// minSharedBytes is the size from which a reference to a payload takes less memory than a copy.
+	// minSharedBytes is the size of the smallest payload that a Capture points to instead of copying. For a smaller
+	// payload, the copy takes less memory than the reference.
 	minSharedBytes = 192
 )
 
-// Capture is the state at one log index. Taking it encodes only the open transactions. Ended ones and payloads are
-// immutable, so it just keeps pointers to them.
+// Capture is a frozen view of the state at one log index. The mutable state, such as the open transactions, is encoded
+// when the Capture is taken. Ended transactions and payloads are immutable, so the Capture only points to them.
 type Capture struct {
-	head     []byte // everything but the ended transactions and the shared payloads
+	head     []byte // the encoded state, without the ended transactions and the payloads in shared
 	shared   sharedPayloads
 	hazards  []*Txn
 	done     []*Txn
 	deferred [2]byID
 	sagas    []*Txn
-	posted   []*Txn // the outbox, except those in hazards; layout sorts it, outside the shard's loop
+	posted   []*Txn // the outbox's transactions that are not in hazards; layout sorts them, outside the shard's event loop
 	level    uint32
 }
 
-// Capture captures the state. Later Apply calls do not change it.
+// Capture returns a frozen view of the state, which later calls of Apply do not change.
 func (s *State) Capture() *Capture {
 	c := &Capture{
 		// Clone the queues, since they clear their slots on pop.
@@ -52,11 +54,12 @@ func (s *State) Capture() *Capture {
 type sharedPayloads []sharedPayload
 
 type sharedPayload struct {
-	at   int // where it belongs in the encoding
+	at   int // the offset in the encoding at which data must be inserted
 	data []byte
 }
 
-// bin appends a byte string, but only notes the contents of a long one. A nil list appends everything.
+// bin appends the length and the bytes of v to dst. If v is long, bin appends only the length, and adds a reference to
+// v to the list p. If p is nil, the bytes are always appended.
 func (p *sharedPayloads) bin(dst, v []byte) []byte {
 	if p == nil || len(v) < minSharedBytes {
 		return bin(dst, v)
@@ -78,7 +81,8 @@ type section struct {
 	ended   []*Txn
 }
 
-// A position in a layout is a section, and how many of its bytes and transactions have been written.
+// A position is a cursor in a layout: the index of a section, and how many of that section's bytes and transactions
+// have been written.
 type position struct{ section, encoded, ended int }
 
 func (c *Capture) layout() layout {
@@ -104,7 +108,8 @@ func (c *Capture) layout() layout {
 	return layout{sections, c.level}
 }
 
-// chunk encodes the chunk that starts at p into buf, and advances p. The chunk is empty at the end.
+// chunk encodes the chunk that starts at p into buf, and advances p. It returns an empty chunk at the end of the
+// snapshot.
 func (l layout) chunk(buf []byte, p *position) []byte {
 	buf = buf[:0]
 	for len(buf) < chunkBytes && p.section < len(l.sections) {
@@ -135,7 +140,8 @@ func (c *Capture) Write(put func([]byte) error) error {
 	return nil
 }
 
-// An IndexedCapture returns any range of a snapshot's bytes by encoding it again. It is safe for concurrent use.
+// An IndexedCapture gives random access to a snapshot's bytes without storing them: each requested range is encoded
+// again. It is safe for concurrent use.
 type IndexedCapture struct {
 	layout layout
 	starts []chunkStart

@@ -9,7 +9,8 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
-// bulkyState has n open transactions with even numbers, and n in the outbox. Each has its own payload.
+// bulkyState returns a state with n open transactions, which have even numbers, and n transactions in the outbox. Each
+// transaction has a different payload.
 func bulkyState(t *testing.T, n, payloadBytes int) *State {
 	s := withEntry(t, New(0, 1), AppendLevel(nil, Level))
 	random := rand.NewChaCha8([32]byte{})

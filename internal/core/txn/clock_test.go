@@ -17,7 +17,7 @@ const (
 	hourMs   = 60 * minuteMs
 )
 
-// clocked is a log whose leaders have clocks of their own.
+// clocked is a test log in which the test chooses each leader's wall clock.
 type clocked struct {
 	t     *testing.T
 	s     *State
@@ -45,7 +45,7 @@ func (c *clocked) apply(wallMs uint64, commands ...[]byte) {
 	}
 }
 
-// lead changes the leader, and with it the clock.
+// lead starts the term of a new leader, whose clock reads wallMs.
 func (c *clocked) lead(wallMs uint64) {
 	c.t.Helper()
 	c.term++
@@ -63,12 +63,12 @@ func (c *clocked) end(wallMs, idMs uint64) txnid.ID {
 
 func TestLogTimeConvergesAfterAClockCorrection(t *testing.T) {
 	c := newClocked(t, 0, epochMs)
-	wall := uint64(epochMs + 2*hourMs) // two hours ahead
+	wall := uint64(epochMs + 2*hourMs) // the clock is two hours ahead
 	c.apply(wall)
 	if c.s.LogMs() != wall {
 		t.Fatalf("log time is %d ms behind the clock", wall-c.s.LogMs())
 	}
-	wall -= 2 * hourMs // corrected
+	wall -= 2 * hourMs // the clock is corrected
 	c.apply(wall)
 	for before := c.s.LogMs(); c.s.LogMs() > wall+closeMs; before = c.s.LogMs() {
 		wall += 7
@@ -224,8 +224,8 @@ func TestSpansStaySortedAndMerged(t *testing.T) {
 	})
 }
 
-// A transaction stuck at one service does not stop other services from forgetting. One that
-// may still add a branch at any service does.
+// A transaction that is stuck at one service does not keep other services from deleting their old records. A
+// transaction that may still add branches delays the cleanup at every service.
 func TestStuckTransactionDelaysCleanupOnlyAtItsService(t *testing.T) {
 	c := newClocked(t, 0, epochMs)
 	begin := func(at uint64, names ...string) txnid.ID {

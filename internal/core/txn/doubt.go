@@ -10,7 +10,7 @@ import "github.com/assent-tx/assent/internal/protocol/txnid"
 //	                                  --ACTED refused--> ended; the refusal was definite
 //	                                  --ACK unknown----> hazard; the doubt remained
 
-// Doubt records a refusal that does not prove that the action had no effect.
+// Doubt records that the retry of an action was refused, although an earlier attempt may have taken effect.
 type Doubt struct {
 	ID     txnid.ID
 	Branch uint32 // 0-based
@@ -43,7 +43,7 @@ func (s *State) applyDoubt(c Doubt) {
 	s.emit(Effect{Kind: EffectActed, ID: t.ID, Txn: t, Branch: c.Branch})
 }
 
-// unsent reports whether an ACK ends an action of which no attempt was delivered.
+// unsent reports whether c is a valid ACK for a started action whose calls never reached the service.
 func (s *State) unsent(t *Txn, c Ack) bool {
 	b := &t.Branches[c.Branch]
 	return s.level >= LevelDoubt && c.Fate == FateNeverContacted && b.undoable() && b.Act.Progress == Started

@@ -12,7 +12,7 @@ var extendedService = &Service{Name: "pay", InDoubtURL: "http://pay/in-doubt", A
 	{Name: "charge", DoURL: "http://pay/do", Done: []uint32{200, 202}, Undone: []uint32{409}, Retry: []uint32{422}, AnyBody: true},
 }}
 
-// level8OfEach has every record of LevelDoubt.
+// level8OfEach returns commands that include every kind of record that LevelDoubt added.
 func level8OfEach() [][]byte {
 	act := BeginBranch{Service: "saga", Generation: 9, Ops: [][]byte{[]byte("1")}, Act: &Action{Name: "act", Kind: Undoable}}
 	id := testID(96)

@@ -33,8 +33,8 @@ func AppendLevel(dst []byte, level uint32) []byte {
 	return uv(append(dst, byte(kindLevel)), uint64(level))
 }
 
-// AppendDrainHere appends a DRAIN command, after which this shard accepts no new branches for that generation
-// of the service.
+// AppendDrainHere appends the per-shard form of the DRAIN_SERVICE command. After the command, this shard accepts no new
+// branches for the given generation of the service.
 func AppendDrainHere(dst []byte, service string, generation uint64) []byte {
 	return uv(str(append(dst, byte(kindDrainHere)), service), generation)
 }

@@ -10,8 +10,9 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
-// backupWithBatch returns two shards. Shard 1 is captured before it grants the keys of a batch and of a bystander, and their home after
-// both have prepared. The batch has more keys than its home records. Both use the services a and b.
+// backupWithBatch returns the two shards of a backup with two transactions, batch and bystander, which both use the
+// services a and b. Their lock shard, shard 1, is captured before it grants their keys. Their home, shard 0, is
+// captured after both have prepared. batch has more keys than fit in Txn.Keys, so a restore must guess its locks.
 func backupWithBatch(t *testing.T) (logs []*clocked, batch, bystander txnid.ID) {
 	keys := []string{"b/batch"}
 	for i := range MaxKeyBytes {
@@ -23,7 +24,8 @@ func backupWithBatch(t *testing.T) (logs []*clocked, batch, bystander txnid.ID) 
 
 func TestOlderTransactionWaitsForGuessedKeys(t *testing.T) {
 	foreign, own := testID(1).At(0, 2), testID(1).At(1, 2)
-	// A request of the older transaction is on its way, or waits for a claim that the restore drops.
+	// In the backup, the older transaction's lock request has either not reached the lock shard, or waits behind a
+	// foreign claim that the restore drops.
 	for name, request := range map[string]func(logs []*clocked, key string) txnid.ID{
 		"a submission": func(logs []*clocked, key string) txnid.ID {
 			b := beginOf(foreign, []string{"a"})

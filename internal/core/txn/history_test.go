@@ -83,7 +83,8 @@ func TestLogLevel10StateSurvivesSnapshots(t *testing.T) {
 	}
 }
 
-// An OWNED wrapper is valid from level 7 on, and must not smuggle in a later record.
+// An OWNED wrapper is valid from level 7 on, but the wrapped record must still be rejected if it needs a higher level
+// than the log has.
 func TestWrappedLabelsNeedTheirLevel(t *testing.T) {
 	s := withEntry(t, New(0, 1), AppendLevel(nil, LevelOrder))
 	command := append(AppendOwned(nil, "shop"), labeled(orderLabels, openCommand(testID(1)))...)
@@ -166,7 +167,8 @@ func TestOwnBranchIsAloneAtItsService(t *testing.T) {
 	}
 }
 
-// The client gets its ticket only when the step holds its locks, and may have prepared at any time since.
+// The client gets the permit to prepare its own branch only when the step holds its locks. From then on the client may
+// have prepared, so an abort must reach the branch.
 func TestAbortReachesOwnBranchOnceGranted(t *testing.T) {
 	s := level10State(t)
 	applyCommands(t, s, stepAt(testID(2), 1, true, lock.Need{Key: "db/orders/1", Mode: lock.X}))

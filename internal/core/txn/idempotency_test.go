@@ -6,7 +6,8 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
-// A restore loses the archive, and must still know that it has thereby lost keys.
+// A restore loses the history, and with it the idempotency keys of forgotten transactions. The restored state must
+// remember that keys were in use, so that the loss can be reported.
 func TestReshardingKeepsKeysAndTheirUse(t *testing.T) {
 	const key, nowMs, shards = "order/4711", 1_800_000_000_000, 5
 	id := txnid.Floor(nowMs).ForKey(key)

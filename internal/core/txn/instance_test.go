@@ -9,7 +9,8 @@ func bankAt(instance string, change func(*Service)) []byte {
 	return AppendPutService(nil, v)
 }
 
-// An instance that did not register one_phase would only prepare, while the coordinator reports a commit.
+// If an instance without the one_phase capability stayed registered, it would only prepare on a one-phase call, while
+// the coordinator would report a commit.
 func TestNewCapabilitiesReplaceTheOtherInstances(t *testing.T) {
 	s := withEntry(t, New(0, 1), AppendLevel(nil, LevelInstances), bankAt("a", func(*Service) {}), bankAt("b", func(v *Service) { v.Capabilities |= OnePhase }))
 	if v := s.Service("bank"); v.Capabilities&OnePhase == 0 || v.FindInstance("a") != nil || v.FindInstance("b") == nil {
@@ -17,7 +18,8 @@ func TestNewCapabilitiesReplaceTheOtherInstances(t *testing.T) {
 	}
 }
 
-// An undo may precede its do only if no instance runs a do that arrives late.
+// An undo may be sent before its action has responded only if every instance refuses an action that arrives after its
+// undo.
 func TestTombstoneNeedsEveryInstance(t *testing.T) {
 	tombstone := func(v *Service) { v.Actions[0].Tombstone = true }
 	s := withEntry(t, New(0, 1), AppendLevel(nil, LevelInstances), bankAt("a", tombstone), bankAt("b", func(*Service) {}), bankAt("c", tombstone))

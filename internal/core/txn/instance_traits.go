@@ -2,10 +2,12 @@ package txn
 
 import "slices"
 
-// The traits of an instance are its zone, and whether it has its own watermark. No rule of Apply depends on them. Each
-// instance states its own, so an older instance neither inherits nor erases those of another.
+// The traits of an instance are the fields Service.Zone and Service.OwnWatermark. No rule of Apply depends on them.
+// Traits are stored per instance. So an instance of an older version, which sends no traits, neither inherits nor
+// erases the traits of another instance.
 
-// traits returns the traits as tagged fields of a PUT_SERVICE. Only kindPutBroker has such fields.
+// traits encodes Zone and OwnWatermark as tagged fields of a PUT_SERVICE. Of the kinds of PUT_SERVICE, only
+// kindPutBroker can have tagged fields.
 func (v *Service) traits() (fields tail) {
 	if v.Zone != "" {
 		fields = append(fields, field{tagServiceZone, str(nil, v.Zone)})
@@ -21,7 +23,8 @@ func (r *reader) traits(v *Service) {
 	r.field(tagServiceOwnWatermark, func() { v.OwnWatermark = true })
 }
 
-// appendTraits appends what follows each service's verification in a snapshot, from version 15.
+// appendTraits appends Zone and OwnWatermark for a service and for each of its instances. From snapshot version 15 on,
+// this data follows the service's Verification.
 func appendTraits(dst []byte, v *Service) []byte {
 	for _, o := range slices.Concat([]*Service{v}, v.Instances) {
 		dst = flag(str(dst, o.Zone), o.OwnWatermark)

@@ -9,40 +9,47 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
-// This file keeps what package lostcommits has found out about a service's database. A transaction has at most one
-// prepared branch at a service, so its id identifies a lost commit.
+// A database can lose commits that it has acknowledged, for example in a failover to a lagging standby. Package
+// lostcommits finds them by comparing the history with the database's records, and this file stores the results. A
+// transaction has at most one prepared branch at a service, so the transaction's id identifies a lost commit.
 
 const (
-	// MaxLost limits the lost commits that are listed for one service at a time, and the resolved ones.
+	// MaxLost limits the length of each service's Verification.Lost, and of its Verification.Resolved.
 	MaxLost = 100_000
-	// Once all services together list maxLostInAll, each further service may list minLost.
+	// maxLostInAll limits the lost commits that are listed for all services together. Even when that limit is reached,
+	// each service may list up to minLost.
 	maxLostInAll = 1_000_000
 	minLost      = 100
 
-	// NoRun is a verified run that matches no server, so the service deletes no records.
+	// NoRun is a value of Verification.Run that matches no server lifetime, and so keeps the service from deleting
+	// records.
 	NoRun = "none"
 )
 
-// Verification is the state of one service. Its lists are sorted, and are never modified in place.
+// Verification is what is known about the commits that one service's database has lost. Its lists are sorted, and are
+// never modified in place.
 type Verification struct {
-	// Run is the run of the service's server on which it may delete old records. If empty, it may do so on any.
+	// Run identifies the verified server lifetime: a period in which the database's data cannot have gone back in time.
+	// The service may delete old records only during that server lifetime, so that a lost commit is not mistaken for a
+	// deleted record. If Run is empty, the restriction does not apply.
 	Run string
 
 	Lost    []txnid.ID
-	More    bool   // commits with higher ids are lost too, and are listed once these are resolved
-	SinceMs uint64 // when the first of Lost was found
-	Caveat  string // what could not be verified then, or else when the server last changed
-	// Unguarded means that a server which lacks one of Lost may have raised its watermark above it. Until then, a
-	// watermark above a listed commit proves that its server has that commit.
+	More    bool   // Lost was truncated; the lost commits with higher ids are listed once the listed commits are resolved
+	SinceMs uint64 // when the first commit in Lost was found to be missing
+	Caveat  string // what could not be verified when the commits were found lost, or else when the server last changed
+	// Unguarded is true if a database server may have raised its cleanup watermark past a commit in Lost without having
+	// that commit. While Unguarded is false, a watermark above a listed commit proves that the server had the commit.
 	Unguarded bool
-	// Aborted is the subset of Lost in which this service has the commit, and the other services lack it: each transaction
-	// aborted despite its local commit here.
+	// Aborted is the subset of Lost where the loss is the other way round. The client committed locally in this
+	// service's database, but the transaction aborted, so the other services lack the commit.
 	Aborted []txnid.ID
-	// Unknown is the subset of Aborted that a restore has cut short, rather than an abort: the coordinator's backup lacks
-	// those transactions.
+	// Unknown is the subset of Aborted for which no abort is recorded. Instead, the coordinator was restored from a
+	// backup that lacks these transactions.
 	Unknown []txnid.ID
 
-	// An operator has resolved these, and the ids up to ResolvedThrough. They are not reported again.
+	// Resolved lists the lost commits that an operator has resolved. All ids up to ResolvedThrough count as resolved
+	// too. A resolved commit is not reported again.
 	Resolved        []txnid.ID
 	ResolvedThrough txnid.ID
 }
@@ -61,7 +68,7 @@ func unionOfIDs(a, b []txnid.ID) []txnid.ID {
 	return slices.Compact(all)
 }
 
-// IsLost reports whether a commit is listed.
+// IsLost reports whether a commit is listed in Lost.
 func (v *Verification) IsLost(id txnid.ID) bool { return hasID(v.Lost, id) }
 
 // IsAborted reports whether a commit is listed in Aborted.
@@ -75,16 +82,17 @@ func (v *Verification) IsResolved(id txnid.ID) bool {
 	return !v.ResolvedThrough.Less(id) || hasID(v.Resolved, id)
 }
 
-// Compared is the COMPARED record: all or part of the result of a comparison.
+// Compared is the COMPARED record. It carries the result, or a part of the result, of searching a service's database
+// for lost commits.
 type Compared struct {
 	Service     string
 	Generation  uint64
 	Run, Caveat string
 	Lost        []txnid.ID
-	Found       []txnid.ID // listed as lost, but present after all
-	Unguarded   bool       // the server may raise its watermark even under NoRun
-	Aborted     bool       // Lost also belongs in Verification.Aborted
-	Unknown     bool       // and in Verification.Unknown
+	Found       []txnid.ID // commits that were listed as lost, but that the database has after all
+	Unguarded   bool       // the server may raise its cleanup watermark even while Verification.Run is NoRun
+	Aborted     bool       // also add the ids in Lost to Verification.Aborted
+	Unknown     bool       // also add the ids in Lost to Verification.Unknown
 }
 
 // AppendCompared appends a COMPARED command.
@@ -147,7 +155,7 @@ func (s *State) applyCompared(c *Compared) {
 	}
 	v.Run = c.Run
 	if v.More && c.Run != "" {
-		v.Run = NoRun // only the database knows the rest
+		v.Run = NoRun // stop the cleanup: the database's records are needed to find the lost commits that did not fit
 	}
 	v.Unguarded = len(v.Lost) > 0 && (v.Unguarded || c.Unguarded || v.Run != NoRun)
 	s.storeVerification(service, v)
@@ -162,8 +170,9 @@ func (s *State) roomForLost(service *Service) int {
 	return min(max(len(service.Verification.Lost)+max(free, 0), minLost), MaxLost)
 }
 
-// AppendResolveLost appends a RESOLVE_LOST command. It is rejected unless the service lists exactly count commits,
-// so that an operator does not resolve one that was added after they read the list.
+// AppendResolveLost appends a RESOLVE_LOST command. count is the number of lost commits that the operator has seen. The
+// command is rejected if the service's list is not empty and has a different length. So an operator does not resolve a
+// commit that was added after they read the list.
 func AppendResolveLost(dst []byte, service string, count uint64) []byte {
 	return uv(str(append(dst, byte(kindResolveLost)), service), count)
 }
@@ -175,7 +184,7 @@ func (s *State) applyResolveLost(name string, count uint64) {
 		return
 	}
 	old := &service.Verification
-	if listed := uint64(len(old.Lost)); listed > 0 && listed != count { // with none listed, this may be a retry
+	if listed := uint64(len(old.Lost)); listed > 0 && listed != count { // accept an empty list, because the command may be a retry
 		s.emit(Effect{Kind: EffectServiceRefused, Name: name, Reason: reason.LostCommitsChanged, Service: service})
 		return
 	}
@@ -210,7 +219,7 @@ func (r *reader) lostIDs() (ids []txnid.ID) {
 	return ids
 }
 
-// appendVerification appends what follows each service in a snapshot, from version 14.
+// appendVerification appends a service's Verification, which follows the service from snapshot version 14 on.
 func appendVerification(dst []byte, v *Verification) []byte {
 	dst = appendIDs(str(dst, v.Run), v.Lost)
 	dst = flag(str(uv(flag(dst, v.More), v.SinceMs), v.Caveat), v.Unguarded)
