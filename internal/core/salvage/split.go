@@ -9,23 +9,25 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
-// Shard is what a backup gets from one replica.
+// Shard is the data that one surviving replica contributes to a salvaged backup.
 type Shard struct {
-	// State results from the entries that are known to be committed, and Tail has the rest.
+	// State is the result of applying the entries that are known to be committed. Tail has the remaining entries.
 	State *txn.State
 	Tail  []txn.LogEntry
-	// LastMs is the time of the last entry, in Unix ms. It is 0 if the replica never got one from a leader.
+	// LastMs is the time of the last entry, in Unix ms. It is 0 if the replica never received an entry from a leader.
 	LastMs uint64
 	// KnowsIdentities is true if the state or the tail records a request of an authenticated caller.
 	KnowsIdentities bool
-	// Placement has the voters that shard 0 wants for each shard, after its tail. That tail can be long in an idle cluster.
+	// Placement has the desired voters of each shard, which only shard 0 records. Unlike State, it includes the changes
+	// in Tail, because the tail of an idle cluster can reach far back.
 	Placement map[uint32][]string
 	// Diverged wraps txn.ErrDiverged if the replica's state contradicts a hash in its log, and is otherwise nil.
 	Diverged error
 }
 
-// Split divides a log where the proof that it was committed ends. The entries follow the snapshot, and those up to
-// committed need no proof. snapshot is called twice, and must return a new state each time.
+// Split divides a log into the entries that are provably committed, which it applies, and the rest, the tail. entries
+// are the log's entries after its snapshot. The caller already knows that the entries up to the index committed are
+// committed. Split calls snapshot up to twice, and each call must return a new copy of the snapshot's state.
 func Split(snapshot func() (*txn.State, error), entries []txn.LogEntry, committed uint64) (Shard, error) {
 	st, err := snapshot()
 	if err != nil {
@@ -49,7 +51,8 @@ func Split(snapshot func() (*txn.State, error), entries []txn.LogEntry, committe
 	return s, err
 }
 
-// replay applies entries like a replica. diverged describes the first logged hash that the state contradicts.
+// replay applies entries to st as a replica would. diverged describes the first hash in the log that differs from the
+// hash of st at the same index, and is nil if there is none.
 func replay(st *txn.State, entries []txn.LogEntry, observe func(txn.LogEntry, []txn.Effect)) (diverged, _ error) {
 	var effects []txn.Effect
 	for _, e := range entries {
@@ -70,8 +73,9 @@ func replay(st *txn.State, entries []txn.LogEntry, observe func(txn.LogEntry, []
 	return diverged, nil
 }
 
-// A proof finds entries that a leader must have applied, and that were therefore committed, as were all before them.
-// It rests on "Record first" and "Failover continues" in docs/internals/protocol.md:
+// A proof infers from a log's contents how much of the log was committed. A leader proposes some records only after it
+// has applied a certain earlier record. The later record thus proves that the earlier record was committed, along with
+// all entries before it. This relies on "Record first" and "Failover continues" in docs/internals/protocol.md:
 //
 //	a later record                       proves
 //	an acknowledgement or a delivery     the decision
@@ -81,9 +85,9 @@ func replay(st *txn.State, entries []txn.LogEntry, observe func(txn.LogEntry, []
 //	any other than LEAD                  the first LEAD of its term
 type proof struct {
 	committed uint64
-	// causes has the indexes of the records that may yet be proven.
+	// causes has the log index of each event, such as a decision, that a later record could prove to be committed.
 	causes map[cause]uint64
-	// ledTerm is the term of the latest LEAD, and ledIndex the first LEAD of that term.
+	// ledTerm is the term of the latest LEAD record, and ledIndex is the index of the first LEAD record in that term.
 	ledTerm, ledIndex uint64
 }
 
@@ -95,7 +99,7 @@ type cause struct {
 
 func (p *proof) observe(e txn.LogEntry, effects []txn.Effect) {
 	proves := func(index uint64) {
-		if index < e.Index { // records in one entry did not wait for each other
+		if index < e.Index { // a record proves nothing about its own entry, whose records were all proposed together
 			p.committed = max(p.committed, index)
 		}
 	}
@@ -123,7 +127,7 @@ func (p *proof) observe(e txn.LogEntry, effects []txn.Effect) {
 				proves(p.causes[granted])
 			}
 		case txn.EffectAcked, txn.EffectDelivered:
-			if f.Txn.Branches[f.Branch].Settled == nil { // an operator's SETTLE can race with the decision
+			if f.Txn.Branches[f.Branch].Settled == nil { // a SETTLE proves nothing: it may be proposed before the decision is applied
 				proves(p.causes[decided])
 			}
 		case txn.EffectVerified:

@@ -5,11 +5,12 @@ import (
 	"slices"
 )
 
-// A service has a feature, such as own branches or the undo of an action, if any of its instances has the URL for
-// it. Calls that need the URL go only to those instances. The results of this file are derived, and never stored.
+// This file computes which optional features a service offers, such as own branches or the undo of an action. A service
+// offers a feature if at least one of its instances has registered the feature's URL. Calls for the feature go only to
+// the instances that have the URL. The results are computed on demand, and never stored.
 
-// Offered returns the service with the optional URLs that any of its instances has. It shows what the service can do,
-// but not where: the URLs may belong to different instances.
+// Offered returns a view of the service in which an optional URL is set if any instance has it. Use the result only to
+// test what the service can do, and not to route a call: its URLs may belong to different instances.
 func (v *Service) Offered() *Service {
 	if len(v.Instances) < 2 {
 		return v
@@ -34,13 +35,13 @@ func (v *Service) Offered() *Service {
 	return &all
 }
 
-// OfferedWith returns what the service would offer after a registration.
+// OfferedWith returns what Offered would return after the registration put was applied.
 func (v *Service) OfferedWith(put *Service) *Service {
 	return v.offeredBy(v.instancesWith(put))
 }
 
-// OfferedWithout returns what the service would offer without an instance. The last instance cannot be removed, so
-// it changes nothing.
+// OfferedWithout returns what Offered would return after the named instance was removed. A service with a single
+// instance is returned unchanged, because its last instance cannot be removed.
 func (v *Service) OfferedWithout(instance string) *Service {
 	if len(v.Instances) < 2 {
 		return v
@@ -48,7 +49,8 @@ func (v *Service) OfferedWithout(instance string) *Service {
 	return v.offeredBy(v.instancesWithout(instance))
 }
 
-// Irreplaceable reports whether only this instance can prepare, run some action or undo one.
+// Irreplaceable reports whether the named instance can do something that no other instance of the service can: prepare
+// a branch, run a particular action, or undo that action.
 func (v *Service) Irreplaceable(instance string) bool {
 	own := v.FindInstance(instance)
 	others := v.instancesWithout(instance)

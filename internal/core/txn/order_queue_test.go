@@ -85,7 +85,8 @@ func TestOrderedMessageCommitsOnlyWithAQueueTicket(t *testing.T) {
 	}
 }
 
-// A replica of an earlier version halts at the new fields, so they must not hide in a record of its level.
+// A replica of an earlier release halts on the fields that LevelOrder adds. So a record with such a field must require
+// LevelOrder, and a record kind of an earlier level must not accept the field.
 func TestOrderNeedsItsLevel(t *testing.T) {
 	for _, c := range level9OfEach()[1:] {
 		if k := kind(c[0]); k != kindCommit && k != kindOpen && CommandLevel(c) != LevelOrder {
@@ -100,7 +101,7 @@ func TestOrderNeedsItsLevel(t *testing.T) {
 	}
 }
 
-// Each new encoding of a record must be allowed inside the wrappers that its earlier encodings are.
+// If a wrapper such as OWNED accepts one encoding of a record, it must also accept every newer encoding of that record.
 func TestWrappersAcceptEveryEncoding(t *testing.T) {
 	for k := kindBoot; k <= lastKind; k++ {
 		var r *reader

@@ -2,12 +2,12 @@ package txn
 
 import "slices"
 
-// MaxNameBytes bounds the name of an identity.
+// MaxNameBytes limits the length of a caller's name, such as Txn.Owner.
 const MaxNameBytes = 256
 
-// AppendOwned appends an OWNED wrapper with the identity that begins a transaction. The caller must append the
-// BEGIN or OPEN next. The two form one record, so the transaction never exists without its owner. Package shard
-// enforces ownership.
+// AppendOwned appends an OWNED wrapper, which names the authenticated client that begins a transaction. The caller must
+// append the BEGIN or OPEN next. The wrapper and the wrapped command form one record, so the transaction never exists
+// without its owner. Package shard enforces ownership.
 func AppendOwned(dst []byte, owner string) []byte { return str(append(dst, byte(kindOwned)), owner) }
 
 // ownedKinds are the records that OWNED and KEYED can wrap.
@@ -16,7 +16,7 @@ var ownedKinds = []kind{
 	kindBeginCommuting, kindOpen, kindOpenChecked, kindLabeled,
 }
 
-// owned reads an OWNED wrapper and the kind of the wrapped record, but not its body.
+// owned reads an OWNED wrapper and the kind of the wrapped record. It leaves the wrapped record's body unread.
 func (r *reader) owned() (owner string, within kind) {
 	return r.name(), r.within(ownedKinds...)
 }

@@ -26,7 +26,7 @@ func TestPreviousLevelReplicaRejectsNewerRecords(t *testing.T) {
 	}
 	for _, command := range newest {
 		s := New(0, 1)
-		s.level = levelTop // even if the log claims this level
+		s.level = levelTop // the record must be rejected even if the log has reached this level
 		var effects []Effect
 		err := s.Apply(1, 1, entryOf(command), &effects)
 		if !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), "newer version") || len(effects) > 0 {

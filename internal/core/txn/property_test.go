@@ -13,7 +13,8 @@ import (
 // generator imports the package.
 const LastKind = byte(lastKind)
 
-// CheckForgetting checks that F never passes an id that is open or could still begin.
+// CheckForgetting checks that forgotten_below, the id below which participants may delete their records, never passes
+// an id that is open or could still begin.
 func CheckForgetting(s *State, services []string, nowMs uint64) error {
 	for _, name := range services {
 		if err := neededBelow(s, name); err != nil {
@@ -23,7 +24,7 @@ func CheckForgetting(s *State, services []string, nowMs uint64) error {
 	return boundedByF(s, nowMs)
 }
 
-// CheckFinal checks that no decision is changed, and remembers new ones.
+// CheckFinal checks that no decision in decided has changed, and adds the new decisions to that map.
 func CheckFinal(s *State, decided map[txnid.ID]bool) error {
 	for id, t := range s.txns {
 		committed, known := decided[id]
@@ -45,7 +46,7 @@ func CheckFinal(s *State, decided map[txnid.ID]bool) error {
 func neededBelow(s *State, service string) error {
 	f := s.ForgottenAt(service)
 	for _, id := range s.LiveIDs() {
-		// A transaction with a check can add only messages, which have a bound of their own.
+		// A transaction with a check is exempt: it can add only messages, and ForgottenActions is the bound for messages.
 		if t := s.Get(id); id.Less(f) && (t.Interactive && t.Status == Active && t.CheckBranch() < 0 || s.mayCall(id, service)) {
 			return fmt.Errorf("%s may call %s, and is below its F %s", id, service, f)
 		}
@@ -75,8 +76,8 @@ func boundedByF(s *State, nowMs uint64) error {
 	return nil
 }
 
-// The ids of ended transactions must not accumulate when one transaction stays in doubt, or on
-// a follower, which never computes F.
+// The ids of ended transactions must not accumulate in the heaps. That must hold while one transaction stays in doubt,
+// and on a follower, which never computes forgotten_below.
 func TestEndedTransactionsLeaveNothing(t *testing.T) {
 	s := benchState(t)
 	const n = 10_000

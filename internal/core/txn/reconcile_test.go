@@ -107,7 +107,8 @@ func exclusive(keys ...string) (needs []lock.Need) {
 	return lock.Fold(needs)
 }
 
-// prepareWithLocksAt makes a transaction Preparing at its home, with keys that another shard has granted with the token.
+// prepareWithLocksAt makes transaction n Preparing at its home shard. The home records that the given shard has granted
+// the keys, with token as its grant counter.
 func prepareWithLocksAt(home *clocked, n int, shard uint32, token uint64, keys ...string) txnid.ID {
 	b := beginOf(testID(n).At(home.s.shard, home.s.shards), []string{"a"})
 	b.Foreign = []LockPart{{Shard: shard, Needs: exclusive(keys...)}}
@@ -117,12 +118,13 @@ func prepareWithLocksAt(home *clocked, n int, shard uint32, token uint64, keys .
 
 func TestLocksAreRebuiltFromTheHomes(t *testing.T) {
 	logs := bootedShards(t, 3)
-	// The lock shard ends first. Its own transaction has since released a/1, and one of a lagging home has released a/2.
+	// The log of shard 2, the lock shard, ends earliest. It still shows own as the holder of a/1, and shard 0 still
+	// shows earlier as the holder of a/2. Shard 1 shows that both keys were then granted to later.
 	own, unknown := beginOf(testID(1).At(2, 3), []string{"a", "X", "a/1"}), testID(2).At(0, 3)
 	logs[2].apply(epochMs, AppendBegin(nil, own), AppendClaim(nil, &ClaimCmd{ID: unknown, Request: 1, Whole: true, Needs: exclusive("a/3")}))
 	earlier := prepareWithLocksAt(logs[0], 3, 2, 10, "a/2")
 	later := prepareWithLocksAt(logs[1], 4, 2, 20, "a/1", "a/2")
-	// A transaction that begins in a tail must wait for what was rebuilt.
+	// A transaction that begins in the uncommitted tail of a log must wait for the locks in the rebuilt table.
 	holder := prepareWithLocksAt(logs[1], 5, 0, 30, "a/4")
 	waiter := beginOf(testID(6).At(0, 3), []string{"a", "X", "a/4"})
 
@@ -160,7 +162,7 @@ func TestMessageOfATailQueuesBehindCommittedOnes(t *testing.T) {
 	logs[1].apply(epochMs,
 		AppendBegin(nil, &Begin{ID: first, TimeoutMs: 1000, Branches: []BeginBranch{publish(localKey)}}),
 		AppendTicket(nil, first, 5*MaxShards), AppendCommit(nil, Commit{ID: first, Enlisted: 1, Yes: []uint32{0}}))
-	second := beginOf(testID(2).At(0, 2), []string{"a", "one-phase"}) // it takes its ticket with its BEGIN
+	second := beginOf(testID(2).At(0, 2), []string{"a", "one-phase"}) // one-phase, so its BEGIN also assigns its ticket
 	second.Branches = append(second.Branches, publish(localKey))
 
 	s := salvaged(t, logs, AppendBegin(nil, second))[0]

@@ -21,7 +21,8 @@ func level7State(t testing.TB) *State {
 	return withEntry(t, busyState(t), slices.Concat(actionsOfEach(), ownedOfEach(), [][]byte{AppendBegin(nil, saga), AppendActed(nil, &Acted{ID: saga.ID, Branch: 1})})...)
 }
 
-// Replicas of both versions compare hashes of their snapshots. The file was written by commit 7057185.
+// During an upgrade, replicas of two releases compare the hashes of their snapshots, so the bytes must be identical.
+// The golden file was written by commit 7057185.
 func TestLevel7IsAppliedAsReleased(t *testing.T) {
 	released, err := os.ReadFile("testdata/golden/snapshot-v9.bin")
 	if err != nil {
@@ -95,7 +96,7 @@ func level14State(t testing.TB) *State {
 
 func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
 	for _, release := range []struct {
-		commit, file string // the commit wrote the file
+		commit, file string // a golden file, and the git commit whose code wrote it
 		state        *State
 	}{
 		{"02e09d7", "snapshot-v11.bin", level9State(t)},

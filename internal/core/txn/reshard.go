@@ -9,8 +9,9 @@ import (
 	"strings"
 )
 
-// A restore can change the number of shards. That moves every id to another home, and every key to another
-// lock shard and order shard, so it is allowed only if nothing is in progress. What remains is moved as follows:
+// A restore can change the number of shards. The number determines the home shard of each transaction id, and the shard
+// of each lock key and order key. So it can change only if the backup has no work in progress. The remaining state is
+// moved as follows:
 //
 //	retained outcomes         to the new home of their id
 //	expired ids               to every shard, since each new home gets ids of several old ones
@@ -18,17 +19,19 @@ import (
 //	registry, replica count   stay in shard 0
 //	audit trail               of shard k, to shard k modulo the new number
 //
-// A participant keeps one watermark for each pair of shard and shard count, so the new shards start with none.
-// Their first forgotten_below covers ids that other shards used to own. The promise of forgotten_below still holds, because
-// all those ids have ended or expired. Shards other than 0 start without knowledge of services. They need it
-// only to reject stale copies of the registry, and no node of the restored cluster has one.
+// A participant keeps one watermark for each pair of shard number and shard count, so it has no watermark for the new
+// shards yet. The first watermark (forgotten_below) that a new shard sends also covers ids that belonged to other
+// shards. That is safe, because all those ids have ended or expired.
+//
+// Shards other than 0 start with an empty State.served. They need its old entries only to detect stale copies of the
+// registry, and no node of the restored cluster has a stale copy.
 
-// Unfinished counts what ties a state to its number of shards.
+// Unfinished counts the work in progress that prevents a change in the number of shards.
 type Unfinished struct {
 	Open    int // transactions that have not ended
 	Outbox  int // ended transactions with undelivered messages
 	Hazards int // ended transactions that wait for an operator
-	Claims  int // locks held or awaited for transactions of other homes
+	Claims  int // foreign claims: locks held or requested outside a transaction's home shard
 	Queued  int // places in order queues
 }
 
@@ -96,7 +99,7 @@ func reshard(old []*State, shards uint32) ([]*State, error) {
 	registry.replicas = old[0].replicas
 	registry.membersChangedAt = registry.applied
 	moveOutcomes(old, states)
-	return restoreAll(captureAll(states)) // decoding derives the counters and indexes
+	return restoreAll(captureAll(states)) // a round trip through snapshots rebuilds the derived counters and indexes
 }
 
 func checkReshardable(old []*State) error {
@@ -143,8 +146,8 @@ func expiredAnywhere(old []*State) (watermark uint64, spans []span) {
 	return watermark, spans
 }
 
-// inheritTrails takes over the audit trails of the old shards that map to this one. Merged trails are
-// renumbered, and are subject to MaxAudited.
+// inheritTrails gives this shard the audit trail of every old shard whose number, modulo the new number of shards, is
+// s.shard. If there are several, their entries are merged by time, renumbered, and limited to MaxAudited.
 func (s *State) inheritTrails(old []*State) {
 	var entries []*AuditEntry
 	for i := int(s.shard); i < len(old); i += int(s.shards) {
@@ -160,8 +163,9 @@ func (s *State) inheritTrails(old []*State) {
 	}
 }
 
-// moveOutcomes files every retained outcome at its new home, in the order in which they ended. One that was
-// past retention and set aside is retained again, and the first FORGET sets it aside by the new shard's clocks.
+// moveOutcomes moves every ended transaction to its new home shard, in the order in which the transactions ended. A
+// transaction from State.deferred, whose retention was already over, returns to ordinary retention. A later FORGET
+// decides by the new shard's clocks whether to defer it again.
 func moveOutcomes(old, states []*State) {
 	var ended []*Txn
 	for _, s := range old {
@@ -172,10 +176,10 @@ func moveOutcomes(old, states []*State) {
 	})
 	for _, t := range ended {
 		s := states[t.ID.Shard(uint32(len(states)))]
-		t.Foreign = nil // it names old shards, and they have released its locks
+		t.Foreign = nil // Foreign has the numbers of old shards, which have already released the transaction's locks
 		for i := range t.Branches {
 			if b := &t.Branches[i]; b.opsBytes() > 0 {
-				s.keepOps(t, b) // merged shards share one MaxOwedBytes
+				s.keepOps(t, b) // the payloads from several old shards must now fit in one shard's MaxOwedBytes
 			}
 		}
 		s.txns[t.ID] = t

@@ -92,7 +92,8 @@ func TestReshardKeepsEveryIDFromRunningAgain(t *testing.T) {
 			if len(old[0].s.expiredAbove) == 0 {
 				t.Fatal("no span above the watermark")
 			}
-			// These ids are later than the restore and are set aside, and those after them are retained as usual.
+			// These ids are later than the time of the restore, and go to State.deferred. The transactions that follow
+			// them are retained as usual.
 			for i := range 12 {
 				end(epochMs+2*minuteMs, epochMs+5*hourMs+uint64(i), i)
 			}

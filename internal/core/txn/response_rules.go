@@ -2,8 +2,9 @@ package txn
 
 import "slices"
 
-// The response rules of an instance are RequireOutcome, and the descriptions of its actions' response bodies. Only the
-// transport interprets them. No rule of Apply depends on them, so they can change while transactions are open.
+// Response rules say which responses of an instance count as a success or a refusal. They consist of Service.RequireOutcome,
+// and each action's DoneBodies, RefusedBodies and UndoneBodies. This package only stores the rules; the transport that calls
+// the service interprets them. Apply does not depend on the rules, so they can change while transactions are open.
 
 func (a *ServiceAction) bodies() [3]*[]string {
 	return [...]*[]string{&a.DoneBodies, &a.RefusedBodies, &a.UndoneBodies}
@@ -25,7 +26,7 @@ func (r *reader) responseRules(v *Service) {
 	r.field(tagServiceActionBodies, func() { r.actionBodies(v) })
 }
 
-// appendActionBodies appends three lists for each action, in the order of the actions.
+// appendActionBodies appends the DoneBodies, RefusedBodies and UndoneBodies of each action, in the order of v.Actions.
 func appendActionBodies(dst []byte, v *Service) []byte {
 	for i := range v.Actions {
 		for _, list := range v.Actions[i].bodies() {
@@ -48,7 +49,8 @@ func (r *reader) actionBodies(v *Service) {
 	}
 }
 
-// appendResponseRules appends the last part of a service in a snapshot, from version 17.
+// appendResponseRules appends the response rules of a service and its instances. From snapshot version 17 on, they are
+// the last part of a service's encoding.
 func appendResponseRules(dst []byte, v *Service) []byte {
 	for _, o := range slices.Concat([]*Service{v}, v.Instances) {
 		dst = appendActionBodies(flag(dst, o.RequireOutcome), o)

@@ -10,7 +10,8 @@ import (
 
 var secondIncarnation = Reincarnation{Cluster: [16]byte{7}, Incarnation: 2}
 
-// The home is captured while its first request is outstanding, and the lock shard at any other moment.
+// The backup captures the home shard while a transaction's first lock request is unanswered, and captures the lock
+// shard earlier or later. In each case, the restored lock shard must be able to respond to that request.
 func TestRestoredClaimRespondsToItsHome(t *testing.T) {
 	id, needs := testID(2).At(0, 2), exclusive("a/k", "db/k")
 	claim := func(request uint32) []byte {
@@ -96,7 +97,8 @@ func TestAbortedWaiterIsRestoredWithOnlyTheKeysThatItHad(t *testing.T) {
 	}
 }
 
-// The holder began after its home was captured, so its claim is dropped. The waiter must still count as having waited.
+// The lock's holder began after the backup captured its home shard, so the restore drops its claim and grants the lock
+// to the waiter. The waiter must still get the flag Restored, because it was waiting for locks in the backup.
 func TestWaiterThatARestoreGrantsIsMarked(t *testing.T) {
 	logs := bootedShards(t, 2)
 	waiter := beginOf(testID(2).At(1, 2), []string{"a", "X", "a/k"})

@@ -2,10 +2,10 @@ package txn
 
 import "github.com/assent-tx/assent/internal/protocol/reason"
 
-// Once a one-phase transaction holds its locks, its participant may have committed without the coordinator
-// knowing. A timeout or a client therefore cannot abort it with a record alone. The ABORT record revokes it
-// instead: from then on the participant is asked to roll back, and never again to prepare, and its response is
-// recorded as the decision.
+// Once a one-phase transaction holds its locks, its participant may have committed without the coordinator knowing. An
+// ABORT record, whether for a timeout or a client's request, therefore cannot decide the transaction. The ABORT only
+// revokes it: from then on, the leader sends the participant rollbacks and no more prepares. The participant's response
+// is recorded as the decision.
 //
 //	             ABORT                         rolled back: ABORT, refused
 //	Preparing ----------> Preparing, revoked ------------------------------> Aborted
@@ -15,12 +15,12 @@ import "github.com/assent-tx/assent/internal/protocol/reason"
 //
 // The rollback leaves a tombstone, so the participant refuses any prepare that is still in flight.
 
-// revokes reports whether an ABORT revokes the transaction.
+// revokes reports whether the ABORT c only revokes t, which leaves the decision to t's one-phase participant.
 func (s *State) revokes(t *Txn, c *AbortCmd) bool {
 	return s.revocable(t) && t.Revoked == nil && !c.Refused && c.Reason != reason.Wounded
 }
 
-// revocable reports whether the transaction is in the only state in which it can be, or stay, revoked.
+// revocable reports whether t may have Revoked set. That requires a one-phase transaction that is Preparing.
 func (s *State) revocable(t *Txn) bool {
 	return s.level >= LevelRevoke && t.Status == Preparing && t.OnePhase
 }

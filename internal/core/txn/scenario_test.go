@@ -67,7 +67,7 @@ func testID(n int) txnid.ID {
 	return txnid.New(epochMs+uint64(n)*1000, [10]byte{8: byte(n >> 8), 9: byte(n)})
 }
 
-// short writes t1, t2, ... for ids.
+// short replaces the transaction ids in text with t1, t2, and so on.
 func short(text string) string {
 	for n := range 128 {
 		text = strings.ReplaceAll(text, testID(n).String(), "t"+strconv.Itoa(n))

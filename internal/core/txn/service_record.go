@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// This file encodes registrations with actions. Each encoding extends the one before it.
+// This file encodes the registrations of services, from LevelActions on. Each newer encoding consists of the previous
+// encoding followed by the new fields.
 
 // appendActing appends a registration with its actions.
 func appendActing(dst []byte, v *Service) []byte {
@@ -59,7 +60,7 @@ func (r *reader) extended() *Service {
 	return v
 }
 
-// needsLevelInstances reports whether a registration has a field that earlier levels cannot store.
+// needsLevelInstances reports whether a registration has a field that cannot be stored below LevelInstances.
 func (v *Service) needsLevelInstances() bool {
 	return v.Instance != "" || v.Exclusive || len(v.Operations) > 0 ||
 		slices.ContainsFunc(v.Actions, func(a ServiceAction) bool { return a.ValidateURL != "" })
@@ -76,7 +77,7 @@ func (r *reader) instance() *Service {
 	return v
 }
 
-// appendUndeclared is like appendInstance, without the declarations.
+// appendUndeclared is like appendInstance, but omits the declared operations, v.Operations.
 func appendUndeclared(dst []byte, v *Service) []byte {
 	dst = appendExtended(dst, v)
 	for i := range v.Actions {
@@ -95,8 +96,8 @@ func (r *reader) undeclared() *Service {
 	return v
 }
 
-// AppendServiceState appends a service with its instances and versions, as a snapshot has it. Each distinct
-// declaration is stored once.
+// AppendServiceState appends a service with its instances and versions, in the snapshot format. Instances with equal
+// Operations share one stored copy.
 func AppendServiceState(dst []byte, v *Service) []byte {
 	declarations := v.Declarations()
 	dst = appendList(appendList(dst, declarations, nil), v.Retired, nil)
@@ -146,8 +147,8 @@ func (r *reader) urls(v *Service) *Service {
 	return v
 }
 
-// appendServiceURLs appends those URLs for a service and each of its instances. In a snapshot, they follow what
-// AppendServiceState wrote.
+// appendServiceURLs appends the VoteURL and BatchURL of a service and of each of its instances. In a snapshot, they
+// follow the output of AppendServiceState.
 func appendServiceURLs(dst []byte, v *Service) []byte {
 	dst = appendURLs(dst, v)
 	for _, instance := range v.Instances {

@@ -20,7 +20,7 @@ func TestPayloadsKeptForUnresponsiveServicesAreBounded(t *testing.T) {
 			AppendCommit(nil, Commit{ID: id, Enlisted: 1, Yes: []uint32{0}}))
 		return c.s.Get(id)
 	}
-	const fit = MaxOwedBytes/(1<<20) - 1 // a payload takes a little more than its bytes
+	const fit = MaxOwedBytes/(1<<20) - 1 // one fewer, because each payload also counts opBytes of overhead
 	first := decide()
 	for i := 1; i < fit; i++ {
 		if b := decide().Branches[0]; len(b.Ops) != 1 || b.OpsDropped {

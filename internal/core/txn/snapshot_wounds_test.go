@@ -6,8 +6,9 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
-// The oldest transaction waits for a saga, which is spared because it has started an action. When the saga then waits for
-// the youngest, it first wounds the youngest and then yields itself. A replica that has just loaded a snapshot must agree.
+// The oldest transaction waits for a saga, which is not wounded because it has started an action. When the saga then
+// waits for the youngest transaction, the youngest is wounded first, and the saga second. A replica that has just
+// loaded a snapshot must wound them in the same order.
 func TestSnapshotDoesNotChangeTheOrderOfWounds(t *testing.T) {
 	leader := bootedShards(t, 1)[0]
 	oldest, saga, youngest := testID(1), testID(2), testID(3)
@@ -41,7 +42,7 @@ func lockStep(n int, step uint32, keys ...string) *Enlist {
 	return &Enlist{ID: testID(n), Step: step, Locks: exclusive(keys...)}
 }
 
-// withAction adds an action to a step, which makes its transaction a saga that is spared while it waits for nothing.
+// withAction adds an action to a step. Once the action has started, the transaction is wounded only if it waits for a lock.
 func withAction(c *Enlist) *Enlist {
 	c.Branches = []EnlistBranch{{Service: "a", Generation: 1}}
 	c.Ops = []EnlistOp{{Payload: []byte("1"), Act: &Action{Name: "charge", Kind: Undoable, Now: true}}}
@@ -59,7 +60,7 @@ func (c *clocked) takeSteps(steps ...*Enlist) {
 func TestSnapshotDoesNotChangeTheKeyOfAWound(t *testing.T) {
 	for level, want := range map[uint32]struct{ running, loaded string }{
 		LevelWoundKeys:     {"a", "a"},
-		LevelWoundKeys - 1: {"c", "a"}, // as released
+		LevelWoundKeys - 1: {"c", "a"}, // the behavior of earlier releases, which must not change
 	} {
 		running := bootedShards(t, 1)[0]
 		running.s.level = level

@@ -1,6 +1,6 @@
 package txn
 
-// A Source returns the next chunk of a snapshot, or an empty one at its end. The chunk is valid until the next call.
+// A Source returns the next chunk of a snapshot, or an empty chunk at the end. A chunk is valid only until the next call.
 type Source func() ([]byte, error)
 
 // SourceOf returns a Source for a snapshot that is in memory.
@@ -15,8 +15,9 @@ func SourceOf(snapshot []byte) Source {
 // has reports whether at least n bytes remain, and makes them available in r.b.
 func (r *reader) has(n int) bool { return n <= len(r.b) || r.fill(n) }
 
-// fill reads from the source until r.b has n bytes. The window grows only with bytes that have arrived, so a damaged
-// length cannot allocate much more than the snapshot holds.
+// fill reads from the source until r.b has at least n bytes, and reports whether it succeeded. n may come from a
+// corrupt length field, so the buffer is not allocated in advance. It grows as bytes arrive, and never gets much larger
+// than the snapshot.
 func (r *reader) fill(n int) bool {
 	if r.source == nil || r.err != nil {
 		return false

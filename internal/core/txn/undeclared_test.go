@@ -2,7 +2,8 @@ package txn
 
 import "testing"
 
-// An agent runs an operation during a pending change only if no retired declaration is empty.
+// An empty element of Service.Retired shows that transactions without declared operations may still be open. Agents
+// rely on this marker: while a change of declarations is pending, they run an operation only if the marker is absent.
 func TestUndeclaredTransactionsStayVisibleUntilSettled(t *testing.T) {
 	declaring := func(text string) []byte { return bankAt("a", func(v *Service) { v.Operations = []byte(text) }) }
 	undeclared := func(s *State) bool { return hasDeclaration(s.Service("bank").Retired, nil) }

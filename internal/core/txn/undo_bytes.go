@@ -5,8 +5,8 @@ import (
 	"maps"
 )
 
-// The payload and result of an undoable action cannot be dropped before its branch has ended, since
-// the undo needs them. The leader limits them by rejecting new work, so they are counted here.
+// This file counts the bytes of the payloads and results of undoable actions. An undo needs both, so they cannot be dropped
+// before the branch has ended. The leader instead limits their memory by rejecting new work when the count is too high.
 
 // UndoBytesAt returns the size of the payloads and results that are kept for the undoable actions and checks
 // of a service.
