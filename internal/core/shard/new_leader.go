@@ -1,7 +1,7 @@
 package shard
 
-// NewLeader reports that another shard has a new leader. It is only a hint: what it triggers would otherwise
-// happen after ResendUs.
+// NewLeader reports that another shard has a new leader, so that unanswered messages to that shard are resent at once.
+// The event is only an optimization: without it, they are resent after ResendUs.
 type NewLeader struct{ Shard uint32 }
 
 func (*NewLeader) event() {}
@@ -16,7 +16,8 @@ func (s *Shard) newLeader(shard uint32) {
 	l.unreachable = false
 	l.backlog = nil
 	s.refillBacklog(shard)
-	// The new leader repeats its lock requests itself, but this node may have sent its responses before it knew the new leader.
+	// Also repeat the responses to that shard's lock requests. Its new leader resends the requests by itself, but this
+	// node may have sent the responses to the old leader.
 	reported := 0
 	for _, id := range s.st.ForeignClaims() {
 		if id.Shard(s.cfg.Shards) == shard && reported < backlogBatch {

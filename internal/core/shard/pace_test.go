@@ -7,13 +7,13 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
-// route models the way of an entry in simulated time: a follower that syncs one entry at a time, and the network.
+// route simulates the latency of replicating an entry: the network, and a follower that syncs one entry at a time.
 type route struct {
 	syncUs, travelUs int64
 	reportedUs       int64 // what the shard is told about travelUs
 }
 
-// traffic is what a route carried.
+// traffic holds the measurements of one call of route.carry.
 type traffic struct {
 	meanUs  int64 // from a request to its response
 	entries int
@@ -66,7 +66,7 @@ func (r route) carry(t *testing.T, gapUs float64) traffic {
 	return got
 }
 
-// A commit is two records, so each may take 1.25 round trips.
+// Each record may take at most 1.25 round trips, so that a commit, which needs two records, takes at most 2.5.
 func TestRecordTakesOneRoundTripBetweenDistantNodes(t *testing.T) {
 	for _, travelUs := range []int64{10_000, 30_000, 100_000, 350_000} {
 		for _, perRoundTrip := range []float64{0.5, 3, 20, 50} {

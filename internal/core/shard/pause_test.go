@@ -42,7 +42,7 @@ func TestRestoredSagaIsAHazard(t *testing.T) {
 		}
 		p.do("crash snapshot; lead; resolve t1 run").shows("call do t1/2")
 
-		p = start().do("crash snapshot; lead; after 1").shows("ABORT t1 TIMEOUT") // a failover does not restart it again
+		p = start().do("crash snapshot; lead; after 1").shows("ABORT t1 TIMEOUT") // a failover does not restart the timeout again
 		if p.do("answer t1 1 done; answer t1 1 ok; answer t1 0 ok; after 100"); !p.txn(1).NeedsOperator() || p.sh.State().Hazards() != 1 {
 			t.Errorf("%s", p.sh)
 		}
@@ -74,7 +74,7 @@ func TestPausedShardDoesNothing(t *testing.T) {
 	quiet("get t1").shows("t1 preparing")
 	quiet("submit t4 follows=m follows=m").shows("t4 committed")
 	quiet("settle t4 0 committed").shows("t4 settled")
-	quiet("settle t2 0 committed; resolve t2; after 5000").shows("t2 settled") // which grants t3 its lock
+	quiet("settle t2 0 committed; resolve t2; after 5000").shows("t2 settled") // settling t2 grants t3 its lock
 
 	p.do("release").shows("RELEASE_HOLD").shows("call do t1/0").shows("call prepare t3/0").shows("call do t4/1").lacks("call do t4/0")
 	p.do("after 999").lacks("ABORT")

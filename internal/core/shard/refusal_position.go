@@ -5,9 +5,9 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/refusal"
 )
 
-// refusedOperation returns the position of the operation that a service has refused, given that the call carried the
-// operations from first up to, but not including, end. If the call had only one operation, the service need not name
-// it. A conflict is not the fault of any operation.
+// refusedOperation returns the position of the operation that a service has refused, or 0 if that is unknown. The call
+// carried the operations in [first, end). If it carried only one operation, the service need not name the position. A
+// conflict with another transaction also yields 0, because no operation is at fault.
 func refusedOperation(ev *CallDone, first, end int) refusal.Position {
 	switch {
 	case ev.Retryable:
@@ -19,7 +19,7 @@ func refusedOperation(ev *CallDone, first, end int) refusal.Position {
 	return 0
 }
 
-// refusedPrepare is refusedOperation for a no vote.
+// refusedPrepare returns the position of the operation that caused a no vote, or 0 if that is unknown.
 func refusedPrepare(b *txn.Branch, ev *CallDone) refusal.Position {
 	if b.Own {
 		return 0

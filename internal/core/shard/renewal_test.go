@@ -26,7 +26,8 @@ func withInstance(t *testing.T) (s *Shard, register func(), now *Time) {
 	return d.s, register, now
 }
 
-// A node takes a later time as proof that the instance is alive.
+// A jump of the wall clock must not change an instance's renewal time, because nodes take a later renewal time as proof
+// that the instance is alive.
 func TestClockStepDoesNotRenewInstance(t *testing.T) {
 	s, _, now := withInstance(t)
 	s.Step(Time{MonoUs: now.MonoUs + 1000, WallMs: now.WallMs + 5000}, &Tick{})

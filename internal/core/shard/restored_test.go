@@ -86,7 +86,8 @@ func TestOnlyItsCheckCommitsARestoredTransaction(t *testing.T) {
 	start().do("answer t1 0 refused").shows("ABORT t1 CHECK_REFUSED").wantHazard()
 }
 
-// The old cluster may have aborted it without a call, and advised its client to retry. No participant then refuses it.
+// The cluster from before the restore may have aborted the transaction without calling a participant, and advised the
+// client to retry. No participant would then refuse the restored transaction, so the work could be done twice.
 func TestRestoredSubmissionThatWaitedForALockIsAHazard(t *testing.T) {
 	p := newPlay(t, scenarioDefaults()).do("submit t2 c X a/k; submit t1 a b X a/k").restore(1000, false)
 	p.do("lead; rollback t2; answer t2 0 ok; after 100; answer t1 0 yes; answer t1 1 yes; answer t1 0 ok; answer t1 1 ok; after 100")

@@ -9,23 +9,25 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
-// This file applies the fair-share rule of package flow to the places for open transactions.
+// This file shares the limit on open transactions fairly among users, by the rule of flow.Pool.
 //
-// At first a user is one identity at one service, so that a flood affects neither the identity's other services nor
-// the service's other clients. Closer to the limit, each identity and each service also counts as a whole.
+// Near the limit, each pair of a client identity and a service is one user. A client that floods one service then
+// affects neither its own work at other services nor that service's other clients. Still closer to the limit, the rule
+// also applies to the total of each identity, and to the total of each service.
 
-// recountUs is how often the open transactions are counted while places are scarce.
+// recountUs is how often the open transactions are recounted while their number is near the limit.
 const recountUs = 500_000
 
-// shares counts the open transactions at countedUs, and those accepted since. It is empty far from the limit.
+// shares counts open transactions by user, by owner and by service. It includes the transactions that were open at
+// countedUs and all that were accepted since. It is empty while the shard is far below its limit.
 type shares struct {
 	byUser             map[flow.User]int64
 	byOwner, byService map[string]int64
 	countedUs          int64
 }
 
-// newServices returns the services at which the work would add a transaction. A new transaction that names no service
-// counts under the empty name.
+// newServices returns the services whose count of open transactions rises if the work is accepted. A new transaction
+// that names no service counts under the empty name.
 func (w *newWork) newServices() (services []string) {
 	for _, l := range w.Lanes {
 		if !w.run.uses(l) && !slices.Contains(services, l.Service) {
@@ -80,7 +82,8 @@ func (s *Shard) countShares() {
 	s.shares = c
 }
 
-// checkShares returns an error if places are scarce, and the work belongs to a user that has many.
+// checkShares returns an error if the shard is near its limit on open transactions, and the work's owner or service
+// already has its fair share of them.
 func (s *Shard) checkShares(w *newWork) *reason.Error {
 	limit := s.cfg.MaxOpenTransactions
 	stored := s.st.Live() + len(s.unrecorded)
@@ -88,7 +91,8 @@ func (s *Shard) checkShares(w *newWork) *reason.Error {
 	if s.now.MonoUs >= s.shares.countedUs+recountUs {
 		s.shares = shares{}
 	}
-	// A transaction with a branch has been judged already, and rejecting its steps would only keep it open longer.
+	// A transaction that has a branch passed this check earlier. Rejecting its later steps would only keep it open
+	// longer.
 	places := flow.Places(int64(limit), int64(free))
 	if !places.Scarce() || w.run != nil && len(w.run.t.Branches) > 0 {
 		return nil

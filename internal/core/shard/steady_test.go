@@ -22,7 +22,7 @@ type steady struct {
 	hung    []Call // calls to the unresponsive participant
 	replies map[Token]Reply
 
-	said     map[MessageKind]int // to other shards
+	said     map[MessageKind]int // counts the messages sent to other shards
 	messages []Message           // kept if keep is set
 	keep     bool
 }

@@ -9,20 +9,21 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
-// A reservation whose confirm or cancel keeps failing holds its keys in mode C. Other reservations can still share
-// them, until a reader waits for the stuck one and they queue behind that reader:
+// A reservation is stuck if its confirm or cancel keeps failing. It still holds its keys in the commute mode (C), which
+// other reservations can share. But once a reader waits for the stuck reservation, new reservations queue behind the
+// reader:
 //
 //	reservation --waits for--> reader --waits for--> stuck reservation
 //
-// The lock shard then ends the reader's wait as a lock timeout would, and likewise that of an exclusive writer. No
-// request overtakes another and no holder loses a lock, so fairness and isolation do not depend on this file. A
-// reader that delays no reservation keeps waiting.
+// The lock shard then aborts the reader with a lock timeout. It treats a waiting exclusive writer in the same way. No
+// request overtakes another and no holder loses a lock, so fairness and isolation do not depend on this file. A reader
+// that delays no reservation keeps waiting.
 
 // stuckReservationUs is how long after its decision a failing reservation counts as stuck. Readers wait out
 // shorter failures.
 const stuckReservationUs = 3_000_000
 
-// maxEndedWaits limits how many waits are examined for one reservation at a time.
+// maxEndedWaits limits how many blocking transactions one call of unblockReservation examines.
 const maxEndedWaits = 64
 
 // stuckServices returns the services at which a transaction has a stuck reservation.
@@ -51,7 +52,8 @@ func (s *Shard) reportStuck(inquiry *Message) {
 	}
 }
 
-// handleStuck remembers a report. It needs no retraction, because a branch that recovers releases its keys.
+// handleStuck notes that another shard's transaction has a stuck reservation at m.Service. The note is never retracted:
+// a branch that recovers releases its keys, and then blocks nothing.
 func (s *Shard) handleStuck(m *Message) {
 	if w, exists := s.foreign.watches[m.ID]; exists && !slices.Contains(w.stuckAt, m.Service) {
 		w.stuckAt = append(w.stuckAt, m.Service)
@@ -59,7 +61,8 @@ func (s *Shard) handleStuck(m *Message) {
 	}
 }
 
-// waitsToReserve reports whether a transaction waits here in a mode that it could share with a reservation.
+// waitsToReserve reports whether a transaction waits for a lock on this shard, in a mode that is compatible with the
+// locks of reservations.
 func (s *Shard) waitsToReserve(id txnid.ID) bool {
 	need, _, waits := s.st.Waiting(id, 0)
 	return waits && (need.Mode == lock.C || need.Mode == lock.IX)
@@ -76,7 +79,8 @@ func (s *Shard) stuckWait(id txnid.ID) (lock.Wait, bool) {
 	return lock.Wait{}, false
 }
 
-// unblockReservation ends the waits that make a transaction wait indirectly for a stuck reservation.
+// unblockReservation aborts the transactions that block id while they themselves wait for a stuck reservation. It does
+// nothing if id waits for a stuck reservation directly.
 func (s *Shard) unblockReservation(id txnid.ID) {
 	if _, directly := s.stuckWait(id); directly {
 		return

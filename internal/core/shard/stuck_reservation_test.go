@@ -17,7 +17,7 @@ type hotAccount struct {
 	shards []*steady
 	home   *steady
 	begun  int
-	// stuck is a reservation whose commit gets the response confirm.
+	// stuck is the transaction of a reservation. Its commit calls get the response in the field confirm.
 	stuck   txnid.ID
 	confirm AnswerKind
 }
