@@ -6,7 +6,8 @@ import (
 	"github.com/assent-tx/assent/internal/core/txn"
 )
 
-// An ACK causes an append of its own only if it releases locks at another shard, where waiters are invisible.
+// An ACK normally waits for the next entry. It is proposed immediately if it releases locks at another shard, because
+// this shard cannot see whether those locks have waiters.
 func TestAckWaitsUnlessItReleasesForeignLocks(t *testing.T) {
 	for first, wantAppends := range []int{0, 1} {
 		d, id := leads(t, 2), homedID(0, 2, 1)

@@ -69,8 +69,8 @@ func (p play) lacks(text string) {
 	}
 }
 
-// succeed makes the shard take over from a leader whose clock was aheadMs fast and whose last
-// record was command.
+// succeed makes the shard take over from another leader. That leader's clock was aheadMs fast, and the last record that
+// it wrote was the given command.
 func (p play) succeed(aheadMs uint64, command []byte) play {
 	p.t.Helper()
 	p.do("crash")
@@ -101,16 +101,18 @@ func TestActionsAreUndoneInReverse(t *testing.T) {
 	})
 }
 
-// A call may hang for ten minutes.
+// An action counts as stuck a minute after the abort even if its call has not returned, since a call may hang for ten
+// minutes.
 func TestActionsAreStuckAfterAMinute(t *testing.T) {
 	const aborted = "submit t1 undoable=a undoable=b timeout=600000; answer t1 0 done; after 30000; rollback t1"
 	newPlay(t, scenarioDefaults()).do(aborted + "; after 59999").lacks("is stuck")
 	newPlay(t, scenarioDefaults()).do(aborted + "; after 60000").shows("is stuck").shows("call undo t1/0")
 
-	newPlay(t, scenarioDefaults()).do(aborted + "; after 30000; answer t1 1 yes; after 30000").shows("is stuck") // not a valid response to a do
+	// A yes vote is not a valid response to an action.
+	newPlay(t, scenarioDefaults()).do(aborted + "; after 30000; answer t1 1 yes; after 30000").shows("is stuck")
 
 	p := newPlay(t, scenarioDefaults()).do(aborted + "; after 59000; answer t1 1 done").shows("call undo t1/1")
-	p.do("after 59000").lacks("is stuck") // the undo has a minute of its own
+	p.do("after 59000").lacks("is stuck") // the one-minute limit starts again for the undo
 	p.do("answer t1 1 ok; after 59000").lacks("is stuck")
 	p.do("settle t1 0 rolled_back force; after 60000").lacks("is stuck")
 }
@@ -137,7 +139,7 @@ func TestLateResponseContradictsSettlement(t *testing.T) {
 	}
 
 	p := newPlay(t, scenarioDefaults()).do("submit t1 undoable=a; rollback t1")
-	p.step(&Settle{Token: 99, ID: testID(1), Reason: "not found", Force: true}) // and is not in the log yet
+	p.step(&Settle{Token: 99, ID: testID(1), Reason: "not found", Force: true}) // the settlement is not applied yet
 	if p.do("answer t1 0 done"); !p.sh.State().Get(testID(1)).Hazard() {
 		t.Errorf("no hazard for a response after the settlement:\n%s", p.sh)
 	}
@@ -257,7 +259,8 @@ func (p play) askElsewhere(step uint32, key string) play {
 	return p.do("commit")
 }
 
-// A transaction with a check can get no prepared branch, however long it is open.
+// A transaction with a check can never add a prepared branch. So however long it stays open, it does not keep
+// participants from deleting their records of old prepared branches.
 func TestOpenCheckDoesNotHoldBackParticipantCleanup(t *testing.T) {
 	p := newPlay(t, scenarioDefaults())
 	p.do("open t1 check=a; rollback t9; after 90000000; after 90000000")

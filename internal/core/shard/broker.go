@@ -5,7 +5,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
-// AcceptBroker moves a service to another broker, and keeps its outbox; see txn/broker.go.
+// AcceptBroker switches a service to another message broker, and keeps the service's undelivered messages; see txn/broker.go.
 type AcceptBroker struct {
 	Token                   Token
 	Service, Broker, Reason string

@@ -2,8 +2,8 @@ package shard
 
 import "testing"
 
-// In each case, a request is canceled while it waits for the log. The state of its transaction would then look like
-// a success, although the request has had no effect.
+// In each case, a request is canceled while it waits for the log. Replying with just the transaction's state would look
+// like a success, although the request has had no effect.
 func TestCanceledRequestPassesTheOrdinaryChecks(t *testing.T) {
 	for name, c := range map[string]struct{ before, request, reached, cancel, want string }{
 		"submission of other work": {

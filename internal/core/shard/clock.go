@@ -7,8 +7,9 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
-// An id contains a timestamp from the clock of a node or a client, which this shard compares with its own
-// clock. That clock may be wrong, or differ from the previous leader's; see package txn.
+// A transaction id contains a timestamp from the clock of the node or client that generated it. The leader compares the
+// timestamp with its own clock. The leader's clock may itself be wrong, or differ from the previous leader's clock; see
+// package txn.
 
 // IDTimeMs returns the time, in Unix ms, that new ids should carry.
 func (s *Shard) IDTimeMs() uint64 { return s.st.IDTimeMs(s.now.WallMs) }
@@ -30,7 +31,8 @@ func (s *Shard) checkIDTime(id txnid.ID) *reason.Error {
 // TimeDetail is the key in an error's details for the time, in Unix ms, that new ids should carry.
 const TimeDetail = "coordinator_time_ms"
 
-// addCoordinatorTime adds this shard's time and number to an error that rejects an id for its timestamp.
+// addCoordinatorTime adds the time that new ids should carry, the shard's number and the number of shards to an error
+// that rejects an id for its timestamp.
 func (s *Shard) addCoordinatorTime(err *reason.Error) {
 	if err.Code != reason.IDExpired && err.Code != reason.IDFromFuture {
 		return

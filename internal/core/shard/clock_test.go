@@ -202,8 +202,8 @@ func TestForgettingDrainsBacklogInBatches(t *testing.T) {
 	}
 }
 
-// A process that restarts nightly still forgets outcomes older than a day. It waits first,
-// because its clock may have changed.
+// A process that restarts nightly still forgets outcomes older than a day. After each start it waits before it forgets
+// any, because its clock may have changed.
 func TestOutcomesExpireDespiteFrequentRestarts(t *testing.T) {
 	day := func(cfg *Config) { cfg.RetentionMs = 24 * hourMs }
 	c := newClocked(t, day)

@@ -2,7 +2,7 @@ package shard
 
 import "testing"
 
-// voterFailing returns a shard whose service a has failed t1's prepare, and goes on failing for 6 s.
+// voterFailing returns a shard at which service "a" has failed t1's prepare, and has kept failing for 6 s.
 func voterFailing(t *testing.T, options string) play {
 	t.Helper()
 	p := newPlay(t, scenarioDefaults()).do("submit t1 a X a/k decided-by=db timeout=600000 %s; answer t1 0 lost", options)
@@ -16,7 +16,7 @@ func TestFailFastGivesUpOnAVoterThatIsDown(t *testing.T) {
 	p.do("submit t3 a decided-by=db timeout=600000").shows("BEGIN t3")
 	p.do("submit t4 b follows=a decided-by=db timeout=600000 fail-fast; answer t4 0 yes").shows("with the mark")
 
-	p.do("after 3000; submit t5 a decided-by=db fail-fast").shows("BEGIN t5") // the probe
+	p.do("after 3000; submit t5 a decided-by=db fail-fast").shows("BEGIN t5") // admitted to test whether the service is back
 	p.do("submit t6 a decided-by=db fail-fast").shows("OVERLOADED")
 	p.do("after 500").shows("ABORT t5").lacks("ABORT t3")
 
@@ -55,7 +55,8 @@ func TestFailFastDoesNotWaitBehindACheckThatKeepsFailing(t *testing.T) {
 	p.do("after 2000; answer t1 2 lost; after 500").shows("ABORT t2").lacks("ABORT t1")
 }
 
-// The rollback cannot reach a voter that is down, and the client holds a database connection until the response.
+// The response does not wait for the rollbacks. A rollback cannot reach a service that is down, and the client holds a
+// database connection until it has the response.
 func TestFailFastRespondsAtTheAbortByDefault(t *testing.T) {
 	const response = "reply 1: t1 aborting"
 	voterFailing(t, "commutes wait=default fail-fast").shows(response)

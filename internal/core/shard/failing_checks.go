@@ -7,22 +7,24 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
-// failingChecks counts a service's checks whose latest call failed. They need a count of their own: no timeout ends
-// their transactions, and any other response resets the service's failures.
+// failingChecks tracks a service's checks whose latest call failed. (A check asks whether a client's own database
+// transaction has committed.) No timeout ends a transaction whose check keeps failing. The service's general health can
+// hide these failures, because a response to any other call resets its failure count.
 type failingChecks struct {
-	sinceMs map[txnid.ID]uint64 // when each first failed; a transaction has at most one check
-	byTime  inDoubt             // the same times, sorted
-	// outage covers the checks of local commits that have failed since one last got a response. It is zero while no
-	// check is pending, because only a retry can show that the service is back.
+	sinceMs map[txnid.ID]uint64 // by transaction, when its check first failed; a transaction has at most one check
+	byTime  inDoubt             // the values of sinceMs, sorted
+	// outage tracks the consecutive failures of local commits' checks. It is reset when no failing check is left.
+	// Otherwise submissions would be rejected forever, because only a retried check can show that the service is back.
 	outage flow.Health
 
-	// unanswered has the checks of local commits that have been called and have had no response. A frozen agent shows here
-	// long before its calls time out.
+	// unanswered has the local commits whose check has been called and has had no response. It reveals a frozen agent
+	// long before the calls time out.
 	unanswered map[txnid.ID]struct{}
-	// instances is the service's number of instances at the latest submission. A service with N instances counts as silent
-	// only once N checks are unanswered, because the next check would go to another instance.
+	// instances is how many instances the service had at the latest submission. A service with N instances counts as
+	// hanging only once N checks are unanswered. Until then, the next check would go to another instance.
 	instances int
-	// silentUs is the later of the latest response and the time when unanswered reached the number of instances.
+	// silentUs is when the service's silence began: the time of its latest response to a check, or the time at which
+	// len(unanswered) reached instances, whichever is later.
 	silentUs int64
 }
 
@@ -39,7 +41,8 @@ func (f *failingChecks) noteLocalCall(id txnid.ID, nowUs int64) {
 
 func (f *failingChecks) awaitsEveryInstance() bool { return len(f.unanswered) >= max(f.instances, 1) }
 
-// hanging reports whether no check has had a response for as long as failures take to count as an outage.
+// hanging reports whether there are at least as many unanswered checks as instances, and no check has had a response
+// for flow.OutageUs.
 func (f *failingChecks) hanging(nowUs int64) bool {
 	return f.awaitsEveryInstance() && nowUs-f.silentUs >= flow.OutageUs
 }
@@ -51,15 +54,15 @@ func (f *failingChecks) noteLocalCheck(ev *CallDone, nowUs int64) {
 		f.outage.Responded(nowUs)
 		f.silentUs = nowUs
 		delete(f.unanswered, ev.ID)
-	case ev.Unsent: // a wait for a slot is not the service's failure
+	case ev.Unsent: // the call never left this node's queue, so the service has not failed
 	default:
 		f.outage.Failed(nowUs, ev.Reason)
 	}
 }
 
-// checkDecider rejects a submission whose check would fail. Such a transaction would keep its locks at healthy
-// services, and no timeout would end it. A check that hangs may only be slow, so hanging checks reject only a
-// submission with fail_fast.
+// checkDecider rejects a new local commit if the checks at its deciding service keep failing. The transaction would
+// keep its locks at healthy services, and no timeout would end it. Checks that hang without failing may only be slow,
+// so they cause a rejection only if failFast is set.
 func (s *Shard) checkDecider(service string, failFast bool) *reason.Error {
 	p := s.participants.byService[service]
 	down := p != nil && (p.checks.outage.Down() || failFast && p.checks.hanging(s.now.MonoUs))
@@ -69,7 +72,7 @@ func (s *Shard) checkDecider(service string, failFast bool) *reason.Error {
 	return flow.DeciderDown.RejectFor(flow.User{Service: service}, service)
 }
 
-// add is idempotent.
+// add records that a transaction's check has failed. Only the time of the first failure is kept.
 func (f *failingChecks) add(id txnid.ID, nowMs uint64) {
 	if _, known := f.sinceMs[id]; known {
 		return
@@ -81,7 +84,7 @@ func (f *failingChecks) add(id txnid.ID, nowMs uint64) {
 	f.byTime.add(nowMs, 1)
 }
 
-// remove is idempotent.
+// remove stops tracking a transaction's check. It is idempotent.
 func (f *failingChecks) remove(id txnid.ID) {
 	delete(f.unanswered, id)
 	if ms, known := f.sinceMs[id]; known {

@@ -66,7 +66,7 @@ func TestCollectionsGrowLinearly(t *testing.T) {
 	}
 }
 
-// A response makes the leader look at each branch of its transaction once, not at each pair.
+// The leader's work for one response is linear in the number of the transaction's branches, not quadratic.
 func TestLongSagasGrowLinearly(t *testing.T) {
 	response := func(n int) float64 {
 		responses := []CallDone{{Answer: VoteYes}, {Answer: Executed, Results: [][]byte{nil}}, {Answer: Refused}, {Answer: Acknowledged}, {Answer: Acknowledged}}

@@ -12,7 +12,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
-// leads returns a drive that leads one of the given number of shards.
+// leads returns a test driver whose replica leads shard 0 in a cluster with the given number of shards.
 func leads(t *testing.T, shards uint32) *drive {
 	t.Helper()
 	cfg := DefaultConfig()
@@ -106,8 +106,8 @@ func TestHeldStepsProceedAfterDuplicate(t *testing.T) {
 	d.enlist(11, &txn.Enlist{ID: id, Step: 1, Locks: exclusive("s/a")})
 	d.all()
 	d.enlist(12, &txn.Enlist{ID: id, Step: 2, Locks: exclusive("s/b")})
-	d.enlist(13, &txn.Enlist{ID: id, Step: 2, Locks: exclusive("s/b")}) // its connection broke
-	d.enlist(14, &txn.Enlist{ID: id, Step: 2, Locks: exclusive("s/b")}) // and again
+	d.enlist(13, &txn.Enlist{ID: id, Step: 2, Locks: exclusive("s/b")}) // a retry, as after a broken connection
+	d.enlist(14, &txn.Enlist{ID: id, Step: 2, Locks: exclusive("s/b")}) // a second retry
 	d.enlist(15, &txn.Enlist{ID: id, Step: 3, Locks: exclusive("s/c")})
 	d.step(&Rollback{Token: 20, ID: holder})
 	d.all()
@@ -134,8 +134,8 @@ func TestSealedTransactionIsNotWounded(t *testing.T) {
 	}
 }
 
-// The timeout ends phase 1 even if it expires while an abort is in flight that is then
-// ignored.
+// A transaction still times out in phase 1 if its deadline passes while an ABORT is in flight, and the state machine
+// then ignores that ABORT.
 func TestTimeoutStillFiresAfterAnIgnoredAbort(t *testing.T) {
 	d := leads(t, 2)
 	id := homedID(0, 2, 2)
@@ -183,10 +183,10 @@ func TestObsoleteClaimsDoNotLeak(t *testing.T) {
 		d.step(&Message{Kind: MessageAsk, From: 1, ID: id, Request: request, AgeMs: id.UnixMs(), Needs: exclusive(key)})
 	}
 	ask(id, 1, "s/a")
-	ask(other, 1, "s/a") // waits, so a release is needed immediately
+	ask(other, 1, "s/a") // with a waiter, the release below is proposed immediately
 	d.all()
 	d.step(&Message{Kind: MessageRelease, From: 1, ID: id, Waiting: true, Token: 5})
-	ask(id, 2, "s/b") // overtaken by it
+	ask(id, 2, "s/b") // a request that the release has overtaken
 	d.all()
 	d.step(&Message{Kind: MessageRelease, From: 1, ID: id, Token: 5})
 	d.all()
@@ -238,9 +238,9 @@ func TestStepAfterSealIsRejected(t *testing.T) {
 	}
 }
 
-// Locks without an operation are tied to the registration that they were computed from. A
-// draining service grants none, even while the drain record is in flight. Otherwise it could
-// be registered with new partitions while a key is still held under the old ones.
+// A draining service grants no locks to a step without operations, even while the drain record is in flight. Locks are
+// computed from one registration of the service. Without this rule, the service could be registered with new partitions
+// while a key is still held under the old partitions.
 func TestDrainingServiceGrantsNoNewLocks(t *testing.T) {
 	register := func(d *drive, partitions uint32) {
 		d.step(&PutService{Token: 90, Service: &txn.Service{
@@ -273,13 +273,13 @@ func TestDrainingServiceGrantsNoNewLocks(t *testing.T) {
 			register(d, 1)
 			d.open(1, id, 600_000)
 			d.open(2, other, 600_000)
-			lockOnly(d, 3, id, 1) // before: removal waits for it
+			lockOnly(d, 3, id, 1) // before the drain: the removal must wait for this lock
 			drains(d)
 			lockOnly(d, 4, other, 1) // while the drain is in flight
 			d.all()
 			wants(d, 3, "")
 			wants(d, 4, reason.ServiceDraining)
-			lockOnly(d, 5, other, 1) // after it is applied
+			lockOnly(d, 5, other, 1) // after the drain is applied
 			d.all()
 			wants(d, 5, reason.ServiceDraining)
 			if d.s.st.Service("s") == nil || !d.s.inUse("s") {
@@ -354,7 +354,7 @@ func TestStaleResponseFromSameTermIsIgnored(t *testing.T) {
 		t.Fatalf("calls = %+v, want one with First = 2", late)
 	}
 
-	// runner.proposalFailed: Follow, then Lead in the same term.
+	// Step down and lead again in the same term, as the driver does in runner.proposalFailed.
 	d.step(&Follow{})
 	d.step(&Lead{Term: 1})
 	again := d.allCalls(1)
@@ -398,7 +398,7 @@ func TestRequeuedWaiterInquiresAboutTheLockHolder(t *testing.T) {
 		Foreign: []txn.LockPart{{Shard: 1, Needs: exclusive("s/b")}},
 	}
 	d.step(&Submit{Token: 1, ID: id, Begin: txn.AppendBegin(nil, &b), Locks: b.Locks, Wait: WaitDecided})
-	d.all() // it has s/a, and waits for s/b at shard 1
+	d.all() // the transaction holds s/a, and waits for s/b at shard 1
 	d.step(&Message{Kind: MessageAsk, From: 1, ID: older, Request: 1, AgeMs: 1, Needs: exclusive("s/a")})
 	d.all()
 	if c := d.s.State().ForeignClaim(older); c == nil || !c.Granted {
@@ -489,7 +489,7 @@ func TestYieldingTransactionRequeuesDespiteAFullQueue(t *testing.T) {
 	if c := d.s.State().ForeignClaim(younger); c == nil || !c.Granted || !c.AskedToGiveWay {
 		t.Fatalf("claim = %+v, want Granted and AskedToGiveWay", c)
 	}
-	// Its home shard has recorded YIELD and requests the lock again.
+	// The younger transaction's home has recorded YIELD, and requests the lock again.
 	d.s.Step(d.time(), &Message{Kind: MessageAsk, From: 1, ID: younger, Request: 2, AgeMs: 2, Whole: true, Needs: exclusive("s/a")})
 	for _, m := range d.s.Ready().Messages {
 		if m.Kind == MessageRefused {
@@ -617,7 +617,7 @@ func TestCommitIsAcceptedAtWaitingLimit(t *testing.T) {
 	}
 }
 
-// The abort names the limit that has ended the wait, even if the other shard has not said which key is contended.
+// The message of a lock timeout names the time limit, even if the other shard has not reported which key is contended.
 func TestLockTimeoutNamesItsLimitWithoutAKey(t *testing.T) {
 	d := leads(t, 2)
 	d.s.cfg.MaxLockWaitUs = 200_000

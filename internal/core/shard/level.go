@@ -5,8 +5,8 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
-// Package txn explains levels. A command that needs a higher level than the log has reached is rejected or
-// omitted, because a member that does not support it would have to halt.
+// A level is a version of the log's records and rules; see package txn. A command that needs a higher level than the
+// log has reached is rejected or omitted, because a member that does not support the command would have to halt.
 
 // levels is the leader's knowledge of the levels that members support.
 type levels struct {
@@ -17,7 +17,7 @@ type levels struct {
 	proposed uint32
 }
 
-// raiseLevel records that every member supports a level, and proposes it if the log is below it.
+// raiseLevel records that every member supports the given level. If the log's level is lower, it proposes to raise it.
 func (s *Shard) raiseLevel(level uint32) {
 	if s.levels.known == 0 {
 		return

@@ -9,31 +9,33 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
-// This file tracks the links to other shards. A request is normally resent until the shard responds. But a
-// shard that has been silent for a while is considered away, and receives only probes. When it is back, the
+// This file tracks the links to other shards. A request is normally resent until the other shard responds. But a shard
+// that has been silent for a while counts as unreachable, and receives only probes. When the shard responds again, the
 // requests that are still needed are sent in small batches.
 
 const (
-	// unreachableAfter is the number of resend intervals without a message after which a shard is away.
+	// unreachableAfter is the number of resend intervals without a message after which a shard counts as unreachable.
 	unreachableAfter = 5
-	// maxPendingReleases limits the releases that are remembered for a shard that is away. The shard discovers
-	// the rest by inquiring, as it does those of a leader that crashed.
+	// maxPendingReleases limits how many lock releases are remembered for an unreachable shard. Further releases are
+	// dropped. The other shard recovers from that as from a crash of this leader: it asks whether the transactions have
+	// ended (inquire.go).
 	maxPendingReleases = 10_000
-	// A shard that is back receives backlogBatch requests every backlogPauseUs.
+	// A shard that has become reachable again receives backlogBatch requests every backlogPauseUs.
 	backlogBatch   = 256
 	backlogPauseUs = 10_000
 )
 
 // link is the leader's volatile state for another shard.
 type link struct {
-	sinceUs     int64    // time of the first request since the shard's last message; 0 if there is none
+	sinceUs     int64    // when the first request after the other shard's latest message was sent; 0 if none was
 	unreachable bool     // the shard receives only probes; backlog is empty while this is set
-	releases    int      // number of entries for this shard in foreign.releases
-	backlog     []resend // requests still to be sent since the shard came back
+	releases    int      // number of lock releases that the other shard has yet to confirm; see foreign.releases
+	backlog     []resend // requests that wait to be sent in batches, after an outage or a change of leader
 	dueUs       int64    // time of the next probe or backlog batch; 0 if neither is due
 }
 
-// sendRequest sends a message that requires a response, unless its shard is away. It reports whether it sent it.
+// sendRequest sends a message that requires a response, and returns true. If the receiving shard counts as unreachable,
+// sendRequest sends nothing and returns false.
 func (s *Shard) sendRequest(m Message) bool {
 	l := &s.foreign.links[m.To]
 	if !l.unreachable && l.sinceUs != 0 && s.now.MonoUs-l.sinceUs >= unreachableAfter*s.cfg.ResendUs {
@@ -74,7 +76,8 @@ func (s *Shard) addToBacklog(shard uint32, r resend) {
 	s.scheduleLink(l, s.now.MonoUs)
 }
 
-// refillBacklog fills the backlog of a shard that is back with every request that is still needed.
+// refillBacklog queues the releases, lock requests and yield requests that a shard still needs when it becomes
+// reachable again.
 func (s *Shard) refillBacklog(shard uint32) {
 	var releases []release
 	for r := range s.foreign.releases { // order does not matter: they are sorted
@@ -103,7 +106,7 @@ func (s *Shard) queueLockRequest(t *txn.Txn, shard uint32) {
 	}
 }
 
-// fireLinks probes the shards that are away, and sends the next backlog batch to those that are back.
+// fireLinks probes the unreachable shards, and sends the next batch of queued requests to the reachable shards.
 func (s *Shard) fireLinks() {
 	if s.now.MonoUs < s.foreign.linksDueUs {
 		return
@@ -120,7 +123,7 @@ func (s *Shard) fireLinks() {
 		}
 		l.dueUs = 0
 		if l.unreachable {
-			// The probe is an empty release, which every version confirms immediately.
+			// The probe is a release that names no transaction. Every version of Assent confirms such a release immediately.
 			s.send(Message{Kind: MessageRelease, To: uint32(i), Token: s.st.Grants()})
 			s.scheduleLink(l, s.now.MonoUs+s.cfg.ResendUs)
 			continue

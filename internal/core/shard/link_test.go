@@ -84,8 +84,8 @@ func (d *steady) ask(id txnid.ID, key string) {
 	d.hear(Message{Kind: MessageAsk, ID: id, Request: 1, AgeMs: epochMs + uint64(d.nowUs/1000), Whole: true, Needs: lock.Fold([]lock.Need{{Key: key, Mode: lock.X}})})
 }
 
-// others keeps live transactions of shard 1 holding locks here, for a second each, until
-// happened returns true. It returns the elapsed seconds.
+// others simulates background load. Every second, it replaces the locks of `live` transactions of shard 1 with those of
+// new transactions. It returns the elapsed seconds once happened returns true, or -1 if the time runs out.
 func (d *steady) others(live, seconds int, happened func() bool) int {
 	d.t.Helper()
 	var before []txnid.ID
@@ -164,7 +164,7 @@ func TestNewLeaderKeepsInquiryBackoff(t *testing.T) {
 		clear(d.said)
 		for range 60 {
 			d.nowUs += 1_000_000
-			d.hear(Message{Kind: MessageRelease, ID: d.id(1<<30, 1, 2)}) // their home shard is reachable
+			d.hear(Message{Kind: MessageRelease, ID: d.id(1<<30, 1, 2)}) // any message keeps shard 1 counted as reachable
 		}
 		return d.said[MessageInquire]
 	}

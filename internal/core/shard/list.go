@@ -8,27 +8,30 @@ import (
 // DefaultTimeoutMs returns the timeout of a transaction that specifies none.
 func (s *Shard) DefaultTimeoutMs() uint32 { return s.cfg.DefaultTimeoutMs }
 
-// Listed is a transaction's entry in listings. The driver maintains the listings outside the shard, so that
-// a page costs the shard only as much as the transactions on it.
+// Listed is a transaction's entry in the index from which transactions are listed. The driver maintains that index
+// outside the shard, so that the shard's work for one page of results is proportional to the size of the page.
 type Listed struct {
 	ID  txnid.ID
 	Txn *txn.Txn // nil if the transaction is forgotten
 
-	// The fields below were copied while the shard was quiescent, because Txn keeps changing until it ends.
+	// The fields below are copied from Txn inside the shard's loop, because the shard keeps changing Txn until the
+	// transaction ends.
 	Status        txn.Status
-	NeedsOperator bool         // listed among the hazards
-	Posted        bool         // it has actions in the outbox
+	NeedsOperator bool         // the transaction is listed among the hazards
+	Posted        bool         // the transaction has undelivered after-commit actions
 	Branches      []txn.Branch // only the service names may be read
 
-	Unrecorded bool // the end is not recorded yet: the ACKs will follow, unless the leader was deposed
+	// Unrecorded is true if Status shows the transaction as ended although its ACK records are not yet applied. The
+	// records will follow, unless the leader has been deposed.
+	Unrecorded bool
 }
 
 func listed(t *txn.Txn) Listed {
 	return Listed{ID: t.ID, Txn: t, Status: t.Status, NeedsOperator: t.NeedsOperator(), Posted: t.Posted(), Branches: t.Branches}
 }
 
-// relist records how an effect changes the listings. An entry often has consecutive effects on the same
-// transaction, and only the last is kept.
+// relist adds the transaction that an effect has changed to Ready.Listed. A log entry often has consecutive effects on
+// the same transaction, and then only the last update is kept.
 func (s *Shard) relist(e *txn.Effect) {
 	var l Listed
 	switch {
@@ -46,7 +49,8 @@ func (s *Shard) relist(e *txn.Effect) {
 	s.out.Listed = append(s.out.Listed, l)
 }
 
-// relistEnded lists a transaction as ended before its ACKs are applied or, if told is false, reverts that.
+// relistEnded lists a transaction as ended before its ACKs are applied. If reported is false, it reverts the listing to
+// the recorded status instead.
 func (s *Shard) relistEnded(r *run, reported bool) {
 	l := listed(r.t)
 	l.Unrecorded = reported

@@ -6,7 +6,8 @@ import (
 	"github.com/assent-tx/assent/internal/core/txn"
 )
 
-// Compared records the result of comparing a service's commits with its database; see txn/lost_commits.go.
+// Compared records the result of searching a service's database for commits that the database acknowledged but has
+// since lost; see txn/lost_commits.go.
 type Compared struct {
 	Token  Token
 	Result *txn.Compared
