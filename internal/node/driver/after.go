@@ -12,7 +12,8 @@ import (
 // An operation can depend only on earlier operations, but cycles are still possible: all prepared
 // operations at one service form a single branch, which inherits the dependencies of each of them.
 
-// comesAfter adds other to after, the dependencies of branch self, unless it is self or already there.
+// comesAfter records that branch self depends on branch other. It appends other to after, the dependencies of self,
+// unless other equals self or is already listed.
 func comesAfter(after []uint32, self, other int) []uint32 {
 	if self == other || slices.Contains(after, uint32(other)) {
 		return after

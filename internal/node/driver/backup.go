@@ -8,7 +8,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
-// maxBackupBytes is the most that a backup file can hold of one shard.
+// maxBackupBytes limits the size of one shard's state in a backup file.
 const maxBackupBytes int64 = 4 << 30
 
 // BackupAt returns a snapshot of a shard that this node leads. As with log snapshots, the state is

@@ -19,9 +19,9 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// BenchmarkCommit runs transactions from 1 and 64 clients over two participants that respond
-// immediately, on a real log with fsync. It reports txn/s and the ratio to the four bare HTTP
-// calls that a transaction needs, measured in the same run.
+// BenchmarkCommit runs transactions from 1 and 64 clients over two participants that respond immediately, on a real log
+// with fsync. It reports txn/s, and the ratio to a baseline that it also measures: the four bare HTTP calls that a
+// transaction needs.
 func BenchmarkCommit(b *testing.B) {
 	for _, clients := range []int{1, 64} {
 		b.Run(fmt.Sprintf("clients=%d", clients), func(b *testing.B) { benchCommit(b, clients) })

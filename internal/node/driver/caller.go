@@ -24,14 +24,15 @@ func withCaller(ctx context.Context, token shard.Token, ev shard.Event) shard.Ev
 	return ev
 }
 
-// isNonOwner reports whether the caller is a guest, that is, the transaction belongs to another identity.
+// isNonOwner reports whether the caller is authenticated as someone other than the transaction's owner. It returns
+// false if the caller or the owner is anonymous.
 func isNonOwner(ctx context.Context, owner string) bool {
 	name := wire.CallerOf(ctx).Name
 	return name != "" && owner != "" && owner != name
 }
 
-// forNonOwner limits the response to a guest's step to the transaction's state and the outcome of that
-// step. Otherwise, enlisting a step would be a way to read another identity's transaction.
+// forNonOwner redacts the response to a step if the caller does not own the transaction. The caller sees the transaction's
+// state and the outcome of its own step. Otherwise, enlisting a step would be a way to read another identity's transaction.
 func forNonOwner(ctx context.Context, t wire.Transaction, s *wire.Step) wire.Transaction {
 	if !isNonOwner(ctx, t.Owner) {
 		return t
@@ -40,7 +41,8 @@ func forNonOwner(ctx context.Context, t wire.Transaction, s *wire.Step) wire.Tra
 	t.OmitSubject()
 	if a := t.Abort; a != nil {
 		ofStep := a.Reason == reason.ExecuteRefused || a.Reason == reason.ExecuteConflict || a.Reason == reason.ActionRefused
-		// After the abort, every step is reported as a replay, whether or not it was ever enlisted.
+		// Show the abort's details only if this step caused the abort. A replay does not qualify: after the abort,
+		// every step is reported as a replay, even a step that was never enlisted.
 		if !ofStep || t.Replayed || !slices.Contains(s.Services(), a.Service) {
 			t.Abort = &wire.Abort{Reason: a.Reason, Message: "details are shown to the transaction's owner", Retry: a.Retry}
 		}

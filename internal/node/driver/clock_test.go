@@ -78,9 +78,9 @@ func (p *teller) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write([]byte(`{"vote":"yes"}`))
 }
 
-// A service with its own data store may forget past a transaction that is open only elsewhere.
-// A service that shares the store may not, nor may one without a data identity, since it might
-// share it.
+// The watermark of a service with its own data store may pass a transaction that is open only at another service. The
+// watermark of a service that shares the other service's store must not. A service without a data identity might share
+// the store, so its watermark is held back too.
 func TestForgottenBelowFollowsDataIdentity(t *testing.T) {
 	s := start(t, func(c *shard.Config) { c.RetainedTransactions, c.ForgetBatch, c.ForgetCheckIntervalUs = 1, 1, 1000 })
 	data := map[string]string{"dead": "1", "alone": "2", "twin": "1", "unknown": ""}
@@ -125,7 +125,7 @@ func TestForgottenBelowFollowsDataIdentity(t *testing.T) {
 	services["dead"].stuck.Store(false)
 }
 
-// A saga may take weeks, and holds nothing prepared.
+// An open saga must not hold back the watermark of prepared branches: it may take weeks, and has no prepared branch.
 func TestOpenSagaDoesNotHoldBackForgottenBelow(t *testing.T) {
 	s := start(t, func(c *shard.Config) { c.RetainedTransactions, c.ForgetBatch, c.ForgetCheckIntervalUs = 1, 1, 1000 })
 	bank := &teller{}

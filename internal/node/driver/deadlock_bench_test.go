@@ -107,7 +107,7 @@ func benchDeadlock(b *testing.B, shards uint32, members int) {
 			}
 		}
 	}
-	b.ReportMetric(0, "ns/op") // of no meaning here
+	b.ReportMetric(0, "ns/op") // suppress the default metric, which is meaningless here
 	floor := quantile(free, 0.5)
 	for _, of := range []struct {
 		name string

@@ -23,7 +23,8 @@ func entryOf(v *txn.Service) *registered {
 	return &registered{service: v, declarations: func() *declarations { return compileDeclarations(v) }}
 }
 
-// The nameless instance has stopped, but never expires. Only new work under its locks may depend on it.
+// The instance without a name has stopped, but its registration never expires. Only new work whose locks were derived
+// from that instance's declarations may wait for it.
 func TestCallsDoNotWaitForAnOutdatedInstance(t *testing.T) {
 	e := entryOf(&txn.Service{Version: 2, Instances: []*txn.Service{{Operations: declaring("a/{id}")}, {Instance: "new", Operations: declaring("b/{id}"), SinceVersion: 2}}})
 	for name, c := range map[string]struct {

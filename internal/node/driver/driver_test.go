@@ -390,7 +390,7 @@ func TestDeadParticipantTimesOutWithoutBlockingOthers(t *testing.T) {
 	if got.Abort == nil || got.Abort.Reason != reason.Timeout || got.Abort.Service != "dead" {
 		t.Fatalf("transaction = %+v, abort = %+v; want a timeout at the dead service", got, got.Abort)
 	}
-	// The keys at a are free again although the transaction cannot end.
+	// The locks at service a are released, although the dead service keeps the transaction from ending.
 	if next := s.submit(wire.Submission{Operations: []wire.Operation{op("a", "x")}}); next.Abort != nil {
 		t.Fatalf("unexpected abort: %+v", next.Abort)
 	}
@@ -506,7 +506,7 @@ func TestForgottenIDIsRejectedAsExpired(t *testing.T) {
 	s := start(t, func(c *shard.Config) { c.RetainedTransactions, c.ForgetBatch, c.ForgetCheckIntervalUs = 1, 1, 1000 })
 	a := newFake(t, "a")
 	s.register(a, nil)
-	// Ids of 20 s ago: records younger than the watermark's lag are kept in any case.
+	// Use ids from about 20 s ago. The watermark trails the clock, and the shard keeps every record above the watermark.
 	var ids []string
 	for i := range 3 {
 		id := driver.NewIDAt(time.Now().Add(-time.Duration(20-i) * time.Second)).String()

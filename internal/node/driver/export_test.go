@@ -8,7 +8,7 @@ import (
 	"github.com/assent-tx/assent/internal/core/shard"
 )
 
-// KeyedStep is for tests that need two keys with one number.
+// KeyedStep lets tests find two step keys that hash to the same step number.
 var KeyedStep = keyedStep
 
 // WaitReady returns when every shard leads.

@@ -9,23 +9,26 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// minGrowthWindow keeps the first few calls from being taken for a high rate.
+// minGrowthWindow is the shortest period over which the growth rate of a service's records is averaged. Without it, the
+// first few calls would look like a high rate.
 const minGrowthWindow = 10 * time.Second
 
-// growth counts the records that a service has been given since one of its watermarks fell behind.
+// growth counts the calls that have added a record at a service since the service's watermark fell behind the shard's.
+// The count is used to estimate how many old records the service cannot delete.
 type growth struct {
 	since   time.Time
 	records int
 }
 
-// heldCleanups has the services whose latest call carried a watermark behind the shard's. It belongs to one term.
+// heldCleanups tracks the services that cannot delete their old records yet, because their watermark lags behind the
+// shard's. It is reset when the Raft term changes.
 type heldCleanups struct {
 	term      uint64
 	byService map[string]*[recordKinds]growth
 }
 
-// keepsRecords reports whether a service is known to keep a record of each call. Of the brokers' agents, only Kafka's
-// keeps records. It is recognized as the only one that registers as exclusive.
+// keepsRecords reports whether a service is known to store a record of each call. Among the agents for message brokers,
+// only the Kafka agent does. It is also the only broker agent that registers as exclusive, so Exclusive identifies it.
 func keepsRecords(v *txn.Service) bool {
 	return v.OwnWatermark || v.Identity != "" && (v.Broker == "" || v.Exclusive)
 }
@@ -38,10 +41,11 @@ func behind(st *txn.State, forgotten txnid.ID) time.Duration {
 	return time.Duration(st.Watermark()+1-forgotten.UnixMs()) * time.Millisecond
 }
 
-// countGrowth notes a call to v, and the watermark that it carries.
+// countGrowth counts a call to service v if the call's watermark, forgotten, lags behind the shard's. If the watermark
+// has caught up, countGrowth resets the count.
 func (r *runner) countGrowth(v *txn.Service, c *shard.Call, forgotten txnid.ID) {
 	if c.Failures > 0 || c.Phase != shard.PhasePrepare && c.Phase != shard.PhaseDo {
-		return // it adds no record
+		return // only the first attempt of a prepare or a do adds a record at the service
 	}
 	held := &r.heldCleanups
 	if held.term != c.Term {
@@ -65,7 +69,8 @@ func (r *runner) countGrowth(v *txn.Service, c *shard.Call, forgotten txnid.ID) 
 	g.records++
 }
 
-// heldCleanup describes what holds back a service's clean-up in this shard. It must run on the shard's loop.
+// heldCleanup reports which transaction of this shard keeps a service from deleting its old records, and estimates how
+// many records have piled up. It must run on the shard's loop.
 func (r *runner) heldCleanup(service string) (out wire.HeldCleanup) {
 	st := r.sh.State()
 	kinds := r.heldCleanups.byService[service]
@@ -84,7 +89,7 @@ func (r *runner) heldCleanup(service string) (out wire.HeldCleanup) {
 		}
 		holder := r.forgotten(e.service, kind, own)
 		lag := behind(st, holder.From)
-		if lag == 0 || st.Get(holder.From) == nil { // the cached bound may outlive its transaction
+		if lag == 0 || st.Get(holder.From) == nil { // holder comes from a cache, so its transaction may be gone by now
 			continue
 		}
 		perSecond := float64(g.records) / max(time.Since(g.since), minGrowthWindow).Seconds()

@@ -16,7 +16,7 @@ const hintEvery = time.Minute
 // hints rate-limits log lines about operations that lock a whole service because they declare no keys.
 type hints struct {
 	mu   sync.Mutex
-	last map[string]time.Time // by registered service
+	last map[string]time.Time // when the line was last logged, for each registered service
 }
 
 func (h *hints) due(service string) bool {
@@ -48,7 +48,8 @@ type operationRef struct {
 
 func (p operationRef) String() string { return "operations[" + strconv.Itoa(p.index) + "]" }
 
-// undeclared counts an operation without keys, and logs it at most once per hintEvery and service.
+// undeclared counts an operation that declares no lock keys. It also logs a hint, at most once per hintEvery for each
+// service.
 func (d *Driver) undeclared(service string, at operationRef) {
 	d.metrics.undeclared(service)
 	if !d.hints.due(service) {

@@ -20,7 +20,8 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// archiving is a system that forgets a transaction as soon as its id allows, with the services a and b.
+// archiving is a system with the services a and b. It moves an ended transaction to the archive as soon as the id is
+// old enough to expire.
 type archiving struct {
 	*system
 	a    *fake

@@ -15,8 +15,8 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// This file assigns ids to requests that have none. The node that receives a request does so before it forwards the
-// request, so that its own retries are idempotent.
+// This file assigns ids to requests that have none. The node that receives a request assigns the id before it forwards
+// the request, so that forwarding it again cannot begin a second transaction.
 //
 // A shard validates an id's timestamp against its leader's clock and its log's time. This node's clock
 // may differ, so ids generated here are adjusted by the offset last learned from their home shard.
@@ -28,8 +28,8 @@ type dates []atomic.Int64
 // leader can change between attempts.
 const maxRedated = 3
 
-// SubmitWithNewID calls submit with a new id. Its home is that of the idempotency key, or else the shard of the first
-// lock key.
+// SubmitWithNewID calls submit with a new id. The id is chosen so that the transaction's home shard is the shard of its
+// idempotency key or, without an idempotency key, the shard of its first lock key.
 func (d *Driver) SubmitWithNewID(
 	ctx context.Context, s wire.Submission, submit func(context.Context, wire.Submission) (wire.Transaction, error),
 ) (wire.Transaction, error) {
@@ -46,8 +46,9 @@ func (d *Driver) SubmitWithNewID(
 	})
 }
 
-// BeginWithNewID calls begin with a new id. The id gets the home shard of the idempotency key. Without a key, it gets
-// the home of the attempt that it retries, because that attempt's record has the age to inherit.
+// BeginWithNewID calls begin with a new id. The id is chosen so that the transaction's home shard is the shard of its
+// idempotency key. Without a key, a retry gets the home shard of the transaction b.RetryOf. The retry inherits that
+// transaction's age for lock conflicts, and only that shard knows the age.
 func (d *Driver) BeginWithNewID(
 	ctx context.Context, b wire.Beginning, begin func(context.Context, wire.Beginning) (wire.Transaction, error),
 ) (wire.Transaction, error) {
@@ -68,9 +69,10 @@ func (d *Driver) BeginWithNewID(
 	})
 }
 
-// withNewID runs a request with a new id, whose timestamp it adjusts to the id's home. A request that is rejected for
-// that timestamp had no effect, so it is retried with an id based on the time in the rejection. (If an earlier attempt
-// may have taken effect, the error is OUTCOME_UNKNOWN instead.)
+// withNewID runs a request with a new id, after adjusting the id's timestamp to the clock of its home shard. If the
+// shard rejects the timestamp as too old or too new, the request had no effect. It is then repeated with another id,
+// based on the shard's time in the rejection. (If an earlier attempt may have taken effect, the error is
+// OUTCOME_UNKNOWN instead, and the request is not repeated.)
 func (d *Driver) withNewID(id txnid.ID, do func(id string) (wire.Transaction, error)) (wire.Transaction, error) {
 	ahead := &d.dates[id.Shard(d.cfg.Shards)]
 	for made := 1; ; made++ {

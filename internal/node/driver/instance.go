@@ -60,7 +60,8 @@ func describeInstances(out *wire.Service, v *txn.Service) {
 	}
 }
 
-// instanceEndpoints returns how to reach each of a service's instances, or nil if it has only its nameless one.
+// instanceEndpoints returns how to reach each of a service's instances. It returns nil if the service's only instance
+// registered without a name.
 func (d *Driver) instanceEndpoints(v *txn.Service) (list []rm.Instance) {
 	for _, instance := range v.Instances {
 		own := *instance
@@ -72,13 +73,14 @@ func (d *Driver) instanceEndpoints(v *txn.Service) (list []rm.Instance) {
 	return list
 }
 
-// addInstanceHealth adds the renewals that this leader of shard 0 has seen, and the failures of this node's calls.
+// addInstanceHealth adds to each instance when it last renewed its registration, and whether this node's calls to it
+// are failing. This node must lead shard 0, which receives the renewals.
 func (d *Driver) addInstanceHealth(ctx context.Context, services []wire.Service) error {
 	for batch := range slices.Chunk(services, perTurn) {
 		if !slices.ContainsFunc(batch, func(s wire.Service) bool { return len(s.Instances) > 0 }) {
 			continue
 		}
-		renewed := map[wire.InstanceRef]uint64{} // batch is not written in the loop, which may run after ctx has ended
+		renewed := map[wire.InstanceRef]uint64{} // the time of each instance's latest renewal; filled in on the shard's loop
 		var refs []wire.InstanceRef
 		for i := range batch {
 			for _, instance := range batch[i].Instances {

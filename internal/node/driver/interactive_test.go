@@ -675,7 +675,7 @@ func TestCommitIsRejectedWhileStepRuns(t *testing.T) {
 		_, _ = s.driver.Enlist(t.Context(), tx.ID, step)
 		r, err := s.driver.Transaction(t.Context(), tx.ID)
 		if f.count("execute "+tx.ID) < 2 && timeout < time.Minute {
-			continue // a retry proves that f's first response has arrived
+			continue // try a longer timeout: only a second call to f proves that f's first response arrived in time
 		}
 		if err != nil || r.Abort == nil || r.Abort.Reason != reason.Timeout || r.Abort.Service != "f" || !strings.Contains(r.Abort.Message, "no result from f") || !strings.Contains(r.Abort.Message, "500") {
 			t.Errorf("%+v, %v", r.Abort, err)

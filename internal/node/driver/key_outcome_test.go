@@ -46,7 +46,7 @@ func TestKeyOutcomeFollowsTheCallersAttempts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for archived := false; !archived && !t.Failed(); { // also while it moves to the archive
+	for archived := false; !archived && !t.Failed(); { // the outcome must also be right while the transaction moves to the archive
 		got := wantKeyOutcome(shop, t, s.driver, wire.KeyCommitted, paid.ID)
 		archived = got.Transaction != nil && got.Transaction.Archived
 	}

@@ -13,7 +13,8 @@ func (d *Driver) signalLeadershipChange() {
 	}
 }
 
-// NewLeader notifies the other shards that this node leads that a shard has a new leader. It does not block.
+// NewLeader announces that the given shard has a new leader. It notifies every other shard that this node leads, and
+// does not block.
 func (d *Driver) NewLeader(of uint32) {
 	for _, r := range d.runners {
 		if r.idx != of && r.health().Leading {

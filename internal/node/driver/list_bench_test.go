@@ -16,8 +16,9 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// BenchmarkLists compares listing with 1,000 and 100,000 retained transactions, and throughput
-// with and without two clients that list continuously, or 64 that ask for an unknown key's outcome. It reports ratios within one run.
+// BenchmarkLists compares listing with 1,000 and 100,000 retained transactions. It also compares throughput with and
+// without readers: two clients that list continuously, or 64 that request an unknown idempotency key's outcome. It
+// reports ratios between its own measurements.
 func BenchmarkLists(b *testing.B) {
 	n := driver.New(driver.Config{Name: "n1", Shard: shard.DefaultConfig()}, queue.New(queue.Config{}, rmhttp.New(rmhttp.Config{})), nil)
 	log, err := replog.Open(replog.Config{Dir: b.TempDir(), NodeID: "n1", Machines: []replog.Machine{n.Machine(0)}})
@@ -74,7 +75,7 @@ func BenchmarkLists(b *testing.B) {
 		for range clients {
 			reading.Go(func() {
 				for ctx.Err() == nil {
-					read(ctx) // fails when this ends
+					read(ctx) // fails when ctx is canceled
 				}
 			})
 		}

@@ -75,7 +75,7 @@ func TestOnlyAnAgentsResultDecidesALocalCommit(t *testing.T) {
 	}
 }
 
-// An agent of 0.6.0 deletes only marks with the shared scope.
+// An agent of release 0.6.0 deletes only the marks with a plain localcommit.Scope, so it must not get marks with an OwnScope.
 func TestMarkNamesItsInstallationUnlessAnAgentIsTooOld(t *testing.T) {
 	t.Parallel()
 	ownScope := regexp.MustCompile(localcommit.Scope("shop", "00000001") + `-[0-9a-f]{16}'\)$`)

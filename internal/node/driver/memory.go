@@ -8,16 +8,16 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// memoryExchange passes estimates out of a shard's loop, and reports into it. It bypasses the inbox, which may be
-// full just when a report matters.
+// memoryExchange passes a shard's estimated memory use out of the shard's loop, and reports on the memory budget into
+// the loop. It bypasses the inbox, which may be full just when memory is short.
 type memoryExchange struct {
-	report atomic.Pointer[shard.Memory] // nil once the shard has it
+	report atomic.Pointer[shard.Memory] // the pending report; nil once the loop has passed it to the shard
 
 	mu  sync.Mutex
 	use wire.MemoryUse
 }
 
-// MemoryUse returns the estimate for this node's replica of a shard. It does not wait for the shard.
+// MemoryUse returns the estimated memory use of this node's replica of a shard. It does not wait for the shard.
 func (d *Driver) MemoryUse(shard uint32) wire.MemoryUse {
 	m := &d.runners[shard].memory
 	m.mu.Lock()
@@ -25,7 +25,7 @@ func (d *Driver) MemoryUse(shard uint32) wire.MemoryUse {
 	return m.use
 }
 
-// ReportMemory gives a shard a report, which takes effect before its next event.
+// ReportMemory gives a shard a report on the memory budget. The report takes effect before the shard's next event.
 func (d *Driver) ReportMemory(to uint32, report *shard.Memory) {
 	d.runners[to].memory.report.Store(report)
 }

@@ -21,8 +21,8 @@ type Metrics struct {
 	refused      *prometheus.CounterVec // by reason
 	overloads    *prometheus.CounterVec // by reason
 	lockWait     prometheus.Histogram
-	prepare      prometheus.Histogram // begun to decided
-	finish       prometheus.Histogram // decided to ended
+	prepare      prometheus.Histogram // time from a transaction's begin to its decision
+	finish       prometheus.Histogram // time from a transaction's decision to its end
 	retries      *serviceCounter
 	hazards      *serviceCounter
 	delivered    *serviceCounter
@@ -50,7 +50,7 @@ type Metrics struct {
 	messages     *prometheus.CounterVec // by shard
 	members      atomic.Pointer[func() (up, down int)]
 
-	committed, abortedVote, abortedOther prometheus.Counter // hot counters, resolved once
+	committed, abortedVote, abortedOther prometheus.Counter // frequently used series of transactions, looked up only once
 
 	lately lately
 	driver atomic.Pointer[Driver]
@@ -334,7 +334,7 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 			}
 		})
 		if err != nil {
-			return // stopping or stuck: a missing series shows that, a wrong value would hide it
+			return // the shard is stopping or stuck; omit the gauges, because partial sums would hide the problem
 		}
 	}
 	gauge := func(d *prometheus.Desc, v float64) { ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, v) }
@@ -347,7 +347,7 @@ func (c *stateCollector) Collect(ch chan<- prometheus.Metric) {
 			stats := (*g).Stats()
 			appends += stats.Appends
 			appended += stats.AppendedBytes
-			fsyncs = max(fsyncs, stats.Fsyncs) // all shards share one database
+			fsyncs = max(fsyncs, stats.Fsyncs) // not a sum: all shards share one database, and report the same counter
 		}
 	}
 	if count := c.m.members.Load(); count != nil {
@@ -410,8 +410,8 @@ func (d *Driver) observe(idx uint32, e *shard.Notice, span *telemetry.Span) {
 	case shard.NoticeSettled:
 		d.logOf(span).Warn("an operator ended a branch", "transaction", e.ID.String(), "service", e.Service, "outcome", e.Text)
 	case shard.NoticeRetry:
-		// Log only when the number of consecutive failures doubles, not on every failure. Other phases
-		// are not logged: the calls of an undecided transaction end with its timeout.
+		// Log only the 4th, 8th, 16th, ... consecutive failure of a call. Prepares, executes and validations are never
+		// logged, because their retries end with the transaction's timeout.
 		switch {
 		case e.N < 4 || e.N&(e.N-1) != 0:
 		case e.Phase == shard.PhaseDo: // in a saga or the outbox, retries may continue for weeks

@@ -13,16 +13,18 @@ import (
 )
 
 const (
-	// fileReportLifetime spans several probes, even if an instance that hangs delays each round.
+	// fileReportLifetime is how long an instance's report on its operations file stays valid. It covers several rounds
+	// of probes, even if an instance that hangs delays each round.
 	fileReportLifetime = 2 * time.Minute
 
 	maxDigestBytes        = 64
 	maxOperationNameBytes = 128
-	maxFileServices       = 1000 // in each list of the vitals
-	maxFileInstances      = 16   // that are named for a service
+	maxFileServices       = 1000 // limit on the services in each list of problems in wire.Vitals
+	maxFileInstances      = 16   // limit on the instance names that such a list shows for one service
 )
 
-// operationsFiles keeps what instances say about their operations files and their local commits when the verifier probes them.
+// operationsFiles keeps the latest report of each agent instance: the state of its operations file, and why it has
+// disabled local commits, if it has. The reports arrive in the responses to the verifier's probes.
 type operationsFiles struct {
 	mu      sync.Mutex
 	reports map[fileOwner]fileReport
@@ -30,7 +32,7 @@ type operationsFiles struct {
 }
 
 type fileOwner struct {
-	generation uint64 // unique among all services
+	generation uint64 // identifies the service, because no two services have the same generation
 	instance   string
 }
 
@@ -40,7 +42,7 @@ type fileReport struct {
 	at              time.Time
 }
 
-// record takes the result of a call that requested evidence.
+// record stores the report in an instance's response r to the verifier's call c.
 func (f *operationsFiles) record(c *rm.Call, r *rm.Result) {
 	if r.Kind == rm.Indefinite {
 		if r.Undelivered && len(c.Only) == 1 {
@@ -72,7 +74,8 @@ func (f *operationsFiles) record(c *rm.Call, r *rm.Result) {
 	f.reports[owner] = fileReport{file, rm.Printable(r.Evidence.LocalCommitsOff, rm.MaxReasonBytes), now}
 }
 
-// forgetLocalCommits is for an instance that has stopped. It may stay registered for minutes beside its repaired successor.
+// forgetLocalCommits clears an unreachable instance's report that local commits are disabled. A stopped instance may
+// stay registered for minutes, and the problem would still be shown after a working instance has replaced it.
 func (f *operationsFiles) forgetLocalCommits(owner fileOwner) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -82,7 +85,7 @@ func (f *operationsFiles) forgetLocalCommits(owner fileOwner) {
 	}
 }
 
-// of returns the zero value if the instance has not reported a file recently.
+// of returns an instance's latest report, or the zero value if the instance has not reported recently.
 func (f *operationsFiles) of(generation uint64, instance string) fileReport {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -92,7 +95,7 @@ func (f *operationsFiles) of(generation uint64, instance string) fileReport {
 	return fileReport{}
 }
 
-// addOperationsFiles adds the state of its file to each instance of a service.
+// addOperationsFiles adds to each instance of a service the digest of its operations file, and any error in that file.
 func (d *Driver) addOperationsFiles(s *wire.Service) {
 	e := d.registry.Load().find(s.Name)
 	if e == nil {
@@ -104,7 +107,8 @@ func (d *Driver) addOperationsFiles(s *wire.Service) {
 	}
 }
 
-// fileProblems returns the two lists of wire.Vitals about operations files.
+// fileProblems returns two lists for wire.Vitals: the services with an instance that cannot use its operations file,
+// and the services whose instances have files with different statements.
 func (d *Driver) fileProblems() (unusable, different []wire.DisabledOperations) {
 	for _, service := range (verifying{d}).Services() {
 		broken, versions := wire.DisabledOperations{Service: service.Name}, wire.DisabledOperations{Service: service.Name}
@@ -131,8 +135,9 @@ func (d *Driver) fileProblems() (unusable, different []wire.DisabledOperations) 
 	return unusable, different
 }
 
-// withFailingOperations adds the first instance of each service that cannot run an operation, unless the service is
-// listed already. A listing comes from only one instance.
+// withFailingOperations extends listed, the disabled operations that the sweep has found. The sweep calls only one
+// instance of each service, so it misses failures at the others. For each service that is not in listed, the first
+// instance that reports a failing operation is added.
 func (d *Driver) withFailingOperations(listed []wire.DisabledOperations) []wire.DisabledOperations {
 	all, known := slices.Clone(listed), countsByService(listed)
 	for _, service := range (verifying{d}).Services() {
@@ -150,7 +155,7 @@ func (d *Driver) withFailingOperations(listed []wire.DisabledOperations) []wire.
 	return all
 }
 
-// localCommitsOff returns that list of wire.Vitals.
+// localCommitsOff returns the services with an instance that has disabled local commits, for wire.Vitals.
 func (d *Driver) localCommitsOff() (all []wire.DisabledOperations) {
 	for _, service := range (verifying{d}).Services() {
 		off := wire.DisabledOperations{Service: service.Name}

@@ -22,10 +22,13 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// After a restore or a rebind, a mark may be the only record of a decision. So whatever ends an orphan calls CheckOrphan
-// first: the node's sweep, the API's rollback, and through the API the agents' sweep, finish and rebind.
+// An orphan is a prepared branch that belongs to no open transaction. Its transaction may have been a local commit, which the
+// client decided by committing a row (the mark) in its own database. After a restore from a backup, or after a database is
+// rebound to a new cluster, the mark may be the only record of that decision. So all code that ends an orphan calls
+// CheckOrphan first: the node's sweep, the API's rollback and, through the API, the agents' sweep, finish and rebind.
 
-// orphanCheckTimeout covers the attempts at all instances. It is shorter than an agent's wait for the response.
+// orphanCheckTimeout bounds the total time for trying the check at all instances of a service. It is shorter than the
+// time that an agent waits for the response of CheckOrphan.
 const orphanCheckTimeout = 6 * time.Second
 
 const (
@@ -33,12 +36,14 @@ const (
 	silentEarlier = "it did not respond to an earlier check"
 )
 
-// CheckOrphan returns what the deciding database allows for the prepared branches of a transaction. There is no ruling if
-// this cluster runs the transaction or has decided it, because it then calls the check itself. The exception is a commit whose
-// mark may since have been lost. Any node may call it.
+// CheckOrphan consults the database that decides a local commit, and returns a ruling on the transaction's prepared
+// branches, such as commit, roll back or wait. Any node may call CheckOrphan.
 //
-// The transaction may begin meanwhile. That is safe, because a check's yes or no is permanent: the transaction's own
-// check will get the same result.
+// There is no ruling if the transaction is open in this cluster or was decided here, because its shard then calls the
+// check. The exception is a committed transaction whose mark the database may have lost since.
+//
+// The transaction may begin during the call. That is safe, because a check's yes or no is permanent: the transaction's
+// own check will get the same result.
 func (d *Driver) CheckOrphan(ctx context.Context, q wire.OrphanQuery) (wire.OrphanCheck, error) {
 	id, err := parseID(q.ID)
 	if err != nil {
@@ -60,16 +65,18 @@ func (d *Driver) CheckOrphan(ctx context.Context, q wire.OrphanQuery) (wire.Orph
 	}
 	check := d.lookForMark(ctx, id, q.Skip)
 	if check.Error != "" && state != orphan.Expired && state != orphan.Restored && d.predatesRestart(id) {
-		// A sweep would roll the branch back before the deciding agent has even found the restored cluster.
+		// The id may be from before the restore, and some database could not be searched for its mark, so wait. Otherwise a
+		// sweep could roll the branch back before the deciding database's agent has even connected to the restored cluster.
 		check.Ruling, check.Cause = localcommit.MustWait, wire.OrphanUnchecked
 	}
 	return check, nil
 }
 
-// verifyMark rules on a branch of a committed transaction. It only reads: a check would replace a lost mark with a row that says no.
+// verifyMark returns the ruling for a branch of a committed local commit, depending on whether the deciding database still
+// has the mark. It only reads the mark. Calling the check instead would replace a lost mark with a row that records an abort.
 func (d *Driver) verifyMark(ctx context.Context, id txnid.ID, t *wire.Transaction, skip []string) wire.OrphanCheck {
 	decider := t.LocalCheck().Service
-	states, err := []evidence.State{evidence.Unverifiable}, error(nil) // unless the service is still registered
+	states, err := []evidence.State{evidence.Unverifiable}, error(nil) // the result if the service is no longer registered
 	if e := d.registry.Load().find(decider); e != nil && slices.Contains(skip, decider) {
 		err = errors.New(silentEarlier)
 	} else if e != nil {
@@ -90,7 +97,7 @@ func (d *Driver) verifyMark(ctx context.Context, id txnid.ID, t *wire.Transactio
 	return check
 }
 
-// runCheck rules on a branch that names its deciding service.
+// runCheck returns the ruling for an orphan whose deciding service is known (q.DecidedBy), by calling that service's check.
 func (d *Driver) runCheck(ctx context.Context, id txnid.ID, q wire.OrphanQuery) wire.OrphanCheck {
 	found, err := d.callCheck(ctx, id, q)
 	check := wire.OrphanCheck{Ruling: localcommit.Rule(true, found), Service: q.DecidedBy}
@@ -110,7 +117,8 @@ func (d *Driver) runCheck(ctx context.Context, id txnid.ID, q wire.OrphanQuery) 
 	return check
 }
 
-// callCheck returns one of the results of a check, or else an error.
+// callCheck calls the check of service q.DecidedBy, with up to one attempt for each instance. It returns either a valid
+// result or an error.
 func (d *Driver) callCheck(ctx context.Context, id txnid.ID, q wire.OrphanQuery) (localcommit.Result, error) {
 	e := d.registry.Load().find(q.DecidedBy)
 	switch {
@@ -143,7 +151,8 @@ func (d *Driver) callCheck(ctx context.Context, id txnid.ID, q wire.OrphanQuery)
 	return "", failure
 }
 
-// lookForMark rules on a branch that names no deciding service. It only reads, in all databases but those to skip.
+// lookForMark returns the ruling for an orphan whose deciding service is not known. It searches for the transaction's
+// mark in the databases of all services except those in skip, and writes nothing.
 func (d *Driver) lookForMark(ctx context.Context, id txnid.ID, skip []string) wire.OrphanCheck {
 	if d.Shard(0).Held {
 		return wire.OrphanCheck{Ruling: localcommit.NoRuling, Error: clusterPaused}
@@ -165,16 +174,17 @@ func (d *Driver) lookForMark(ctx context.Context, id txnid.ID, skip []string) wi
 	return check
 }
 
-// predatesRestart reports whether an id may be older than the moment when this cluster resumed after a restore. The old cluster
-// may have run it, even if it is younger than the restore itself.
+// predatesRestart reports whether an id may have been created before this cluster resumed work after a restore. The old
+// cluster may have run such a transaction, even if the id was created between the restore and the resumption.
 func (d *Driver) predatesRestart(id txnid.ID) bool {
 	restartedMs := max(d.runners[0].restartedMs.Load(), d.home(id).restartedMs.Load())
-	return restartedMs != 0 && id.UnixMs() < restartedMs+d.cfg.Shard.MaxIDAheadMs // its client's clock may be ahead
+	return restartedMs != 0 && id.UnixMs() < restartedMs+d.cfg.Shard.MaxIDAheadMs // the client's clock may have been ahead
 }
 
-// checkBeforeRollback looks for a mark only if another cluster may have run the id, so an ordinary rollback waits for
-// no lookup. After a rebind, the other cluster's marks can be only at the services that registered here after the id
-// was created. The result is nil if nothing was looked up.
+// checkBeforeRollback searches for a mark which shows that the transaction has committed under an earlier cluster. It
+// searches only if an earlier cluster may have run the id, so an ordinary rollback is not delayed. That is possible after a
+// restore, or after a database was rebound to this cluster. In the second case, only the services that registered after the
+// id was created are searched. The result is nil if there was no search, or if the second case found no mark.
 func (d *Driver) checkBeforeRollback(ctx context.Context, id txnid.ID) (*wire.OrphanCheck, error) {
 	registry, q := d.registry.Load(), wire.OrphanQuery{ID: id.String()}
 	restored, rebound := d.predatesRestart(id), false
@@ -196,8 +206,9 @@ func (d *Driver) checkBeforeRollback(ctx context.Context, id txnid.ID) (*wire.Or
 	return &check, nil
 }
 
-// beganHere reports whether this cluster runs or has decided a transaction, so that no mark can overrule it. Unlike a lookup,
-// it takes no place among the waiting requests, so overload does not keep an open transaction from being rolled back.
+// beganHere reports whether a transaction is open in this cluster or was decided here, so that no mark from an earlier
+// cluster can overrule its state. Unlike Driver.get, it does not count toward the shard's limit on waiting requests. An
+// open transaction can therefore be rolled back even under overload.
 func (d *Driver) beganHere(ctx context.Context, id txnid.ID) bool {
 	began := false
 	err := d.home(id).run(ctx, func(sh *shard.Shard) {
@@ -207,7 +218,9 @@ func (d *Driver) beganHere(ctx context.Context, id txnid.ID) bool {
 	return err == nil && began
 }
 
-// explainExpiry adds to the rejection of an expired id what is known about its mark. check is that of checkBeforeRollback.
+// explainExpiry refines the ID_EXPIRED error of a rollback. If a database has the transaction's mark, the error becomes
+// ALREADY_COMMITTED. If a database could not be searched, the error's details say so. check is the result of
+// checkBeforeRollback, and may be nil.
 func (d *Driver) explainExpiry(ctx context.Context, id txnid.ID, expired *reason.Error, check *wire.OrphanCheck) *reason.Error {
 	if check == nil {
 		check = new(d.lookForMark(ctx, id, nil))
@@ -229,7 +242,8 @@ func committedLocally(id txnid.ID, service string) *reason.Error {
 		"transaction %s is committed in the database of service %q", id, service)
 }
 
-// markUnchecked rejects a request that could abort an id while the database that may have committed it is silent.
+// markUnchecked returns the error for a request that could abort a transaction from before a restore, while the
+// database in which the transaction may have committed does not respond.
 func markUnchecked(id txnid.ID, service string) *reason.Error {
 	err := flow.DeciderDown.RejectFor(flow.User{Service: service}, service)
 	err.Message += ", and transaction " + id.String() + " may have committed there before the restore"

@@ -12,10 +12,10 @@ import (
 
 const (
 	recentSlots   = 6
-	maxRecentKeys = 1000 // per slot; further keys are not counted
+	maxRecentKeys = 1000 // distinct keys in each time slot; further keys are not counted
 )
 
-// recent counts events by key over the last wire.Recent. Times are offsets from any fixed instant.
+// recent counts events by key in a sliding window of length wire.Recent. Times are offsets from any fixed instant.
 type recent[K comparable] struct {
 	mu    sync.Mutex
 	slots [recentSlots]struct {

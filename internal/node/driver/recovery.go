@@ -45,7 +45,8 @@ func (d *Driver) readRecords(ctx context.Context, service *txn.Service, wanted [
 	return d.verifier.ReadRecords(ctx, service, wanted)
 }
 
-// EndAuditedOrphan records an operator's request, and then ends the branch. This node must lead the transaction's home shard.
+// EndAuditedOrphan ends an orphaned branch for an operator, after recording the request in the audit trail. This node
+// must lead the transaction's home shard.
 func (d *Driver) EndAuditedOrphan(ctx context.Context, q wire.AuditedOrphan) (bool, error) {
 	b := q.ListedBranch
 	id, err := parseID(b.Transaction)
@@ -60,9 +61,9 @@ func (d *Driver) EndAuditedOrphan(ctx context.Context, q wire.AuditedOrphan) (bo
 	if err := d.auditRepair(ctx, id, rm.Printable(q.Detail, txn.MaxMessageBytes), q.Reason); err != nil {
 		return false, err
 	}
-	defer d.sweeping.soon(b.Service) // which clears the finding
+	defer d.sweeping.soon(b.Service) // sweep again, so that the status stops reporting the orphan
 	if _, err := d.EndOrphan(ctx, b); err != nil {
-		// The service's own text may quote data that the caller must not see.
+		// Return only the error's general cause. The service's full error text may quote data that the caller must not see.
 		return false, reason.New(reason.OutcomeUnknown, "repeat the request; if a reservation's statements fail, use: assent txn repair",
 			"service %q has not ended branch %d: %s", b.Service, b.Branch, wire.Cause(err.Error()))
 	}

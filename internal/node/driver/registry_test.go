@@ -228,7 +228,7 @@ func TestMisspelledServiceGetsASuggestion(t *testing.T) {
 	}{
 		{"", "wallets", true},
 		{"", "hotel", false},
-		{"shop", "wallets", false}, // its role may not cover wallet
+		{"shop", "wallets", false}, // no suggestion: the caller's role may not let it see the service wallet
 	} {
 		ctx := wire.WithCaller(t.Context(), wire.Caller{Name: c.caller})
 		_, err := s.driver.Submit(ctx, wire.Submission{Operations: []wire.Operation{op(c.service, "x")}})

@@ -11,28 +11,31 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// A restored cluster repeats the commits that its backup has as unacknowledged. If the old cluster has ended such a branch, the
-// service may have cleaned its record up, and then responds "unknown". That is no loss if the service's watermark is above the id.
+// A restored cluster resends every commit that was unacknowledged at the time of the backup. The old cluster may have
+// finished such a branch after the backup, and the service may have deleted its record since. The service then responds
+// "unknown", which normally means that it has lost the branch. If the service's watermark is above the transaction's
+// id, the record was merely cleaned up.
 //
-// The watermark must be read before the branch ends here. Until then, this cluster's calls keep the watermark at or below the id,
-// so only the old cluster can have raised it. Afterwards a lost branch would look the same.
+// The watermark must be read before this cluster ends the branch. Until then, this cluster's calls keep the watermark at or
+// below the id, so only the old cluster can have raised it. Afterwards, a lost branch would look like a cleaned-up one.
 //
-// The result is recorded as a settlement, which every log level has. That keeps the transaction listed with its payload, as it must
-// be: the old cluster may have ended the branch as a hazard.
+// The result is recorded as a settlement, which every log level supports. A settlement keeps the transaction and its
+// payload listed for an operator. That is necessary, because the old cluster may have ended the branch as a hazard.
 
-// maxWatermarkReads is the number of attempts of a commit after which a watermark that cannot be read no longer delays the hazard.
+// maxWatermarkReads limits the attempts of a commit that gets the response "unknown" while the service's watermark
+// cannot be read. After that many attempts, the branch becomes a hazard.
 const maxWatermarkReads = 3
 
-// commitOrigin says what the response "unknown" to a commit can mean.
+// commitOrigin classifies a commit call by how to interpret a participant's response that it does not know the branch.
 type commitOrigin uint8
 
 const (
-	ordinaryCommit commitOrigin = iota // the branch is a hazard
-	restoredCommit                     // the old cluster may have ended the branch
-	remindedCommit                     // the old cluster has ended it, and the shard repeats the commit as for any settled branch
+	ordinaryCommit commitOrigin = iota // the response "unknown" makes the branch a hazard
+	restoredCommit                     // from a backup: the cluster before the restore may have ended the branch
+	remindedCommit                     // already settled as ended by the old cluster; settled branches still get commit calls
 )
 
-// originOf must be called in the shard's loop.
+// originOf classifies a call by whether it commits a branch from before a restore. It must run on the shard's loop.
 func (r *runner) originOf(c *shard.Call) commitOrigin {
 	st := r.sh.State()
 	if c.Phase != shard.PhaseCommit || st.RestartedMs() == 0 {
@@ -51,7 +54,8 @@ func (r *runner) originOf(c *shard.Call) commitOrigin {
 	return ordinaryCommit
 }
 
-// excuseCleanedUp changes the response "unknown" into an acknowledgment if the old cluster had ended the branch. It blocks.
+// excuseCleanedUp changes a participant's response "unknown" to a commit into an acknowledgment, if the cluster before the
+// restore had already ended the branch. It may wait for the service and the log, so it must not run on the shard's loop.
 func (d *Driver) excuseCleanedUp(service *txn.Service, origin commitOrigin, done *shard.CallDone) {
 	if origin == remindedCommit {
 		done.Answer = shard.Acknowledged

@@ -44,7 +44,8 @@ func (s *system) restore() {
 	s.open()
 }
 
-// The old cluster may have issued the mark of such an id, so it must not abort while its database is silent.
+// A local commit with an id from before the restore may have committed under the old cluster. It must not abort while
+// its deciding database does not respond.
 func TestIDFromBeforeARestoreWaitsForItsDatabase(t *testing.T) {
 	s := start(t, nil)
 	order := localOrder()
@@ -52,7 +53,7 @@ func TestIDFromBeforeARestoreWaitsForItsDatabase(t *testing.T) {
 	for _, op := range order.Operations {
 		s.register(newFake(t, op.Service), nil)
 	}
-	s.registerDecider(t, "shop", shopIdentity, localcommit.Committed) // it responds to no lookup
+	s.registerDecider(t, "shop", shopIdentity, localcommit.Committed) // the service responds to no search for a mark
 	before := time.Now()
 	s.restore()
 	for _, clockAhead := range []time.Duration{0, 40 * time.Second} {

@@ -10,11 +10,13 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// checkResubmission keeps a local commit from beginning if an earlier cluster has run it, and its client has committed.
-// Before READY, the new transaction could abort without a check, which would cancel the reservations of a stored order.
+// checkResubmission rejects the submission of a local commit if an earlier cluster has run the same id, and the client has
+// committed its database transaction. If the transaction began again, it could abort without consulting that database, as it
+// may until its READY record. The abort would cancel the reservations of, say, an order that the client has stored.
 //
-// Only an id from before a restore or a rebind needs the lookup. The real check would also stop a mark that is still open,
-// but it would fail every order whose client has merely waited for this cluster to start.
+// Only an id from before a restore or a rebind is looked up, and the lookup only reads the mark. Calling the check
+// would also catch a mark that is not committed yet. But the check records an abort if it finds no mark, so it would
+// fail every transaction whose client has merely waited for this cluster to start.
 func (d *Driver) checkResubmission(ctx context.Context, reg *registry, id txnid.ID, by *wire.DecidedBy) *reason.Error {
 	if by == nil {
 		return nil
@@ -30,7 +32,7 @@ func (d *Driver) checkResubmission(ctx context.Context, reg *registry, id txnid.
 		return nil
 	}
 	switch _, err := d.get(ctx, id, false); {
-	case err == nil, errors.Is(err, &reason.Error{Code: reason.IDExpired}): // it cannot begin again
+	case err == nil, errors.Is(err, &reason.Error{Code: reason.IDExpired}): // a known or expired id cannot begin again
 		return nil
 	case !errors.Is(err, &reason.Error{Code: reason.NotFound}):
 		return asReason(err)

@@ -7,13 +7,14 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
-// retryableText marks a conflict in the no vote of PostgreSQL agents that predate the vote's
-// "retryable" field. It also works while the log's level cannot store that field.
+// retryableText matches the text by which a PostgreSQL agent's no vote indicates a transient conflict, such as "40001,
+// retryable: ". It is needed for agents that predate the vote's "retryable" field, and while the log's level is too low
+// to store that field.
 var retryableText = regexp.MustCompile(`\b[0-9A-Z]{5}, retryable: `)
 
-// advisesRetry reports whether the client of an aborted transaction should run the same work again:
-// it conflicted with other transactions, or a participant lost its open local transaction. After a
-// hazard it should not, since part of the work may still be in effect.
+// advisesRetry reports whether the client of an aborted transaction should run the same work again. That is the case if
+// the transaction conflicted with others, or a participant lost its open database transaction. A transaction with a
+// hazard should never be retried, since part of its work may still be in effect.
 func advisesRetry(t *txn.Txn) bool {
 	if t.Hazard() {
 		return false

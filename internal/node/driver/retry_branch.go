@@ -14,7 +14,8 @@ func (d *Driver) RetryBranch(ctx context.Context, id, branch string) (wire.Retri
 	return d.retryBranch(ctx, id, branch, false)
 }
 
-// RepublishMessage is RetryBranch for a message that its receiver is to accept although its record has expired.
+// RepublishMessage is like RetryBranch for a message. It also instructs the receiver to accept the message even if the
+// receiver can no longer tell whether it is a duplicate.
 func (d *Driver) RepublishMessage(ctx context.Context, id, branch string) (wire.Retried, error) {
 	return d.retryBranch(ctx, id, branch, true)
 }

@@ -17,7 +17,8 @@ import (
 type HistoryParts interface {
 	SearchAt(ctx context.Context, at uint32, q wire.SearchQuery) (wire.SearchPart, error)
 	ExportAt(ctx context.Context, at uint32, q wire.ExportRange) (wire.ExportPart, error)
-	// HistoryID names the numbering of records, which a restore starts again.
+	// HistoryID returns the cluster and incarnation within which the numbers of archived records are valid. A restore
+	// begins a new incarnation, and restarts the numbering.
 	HistoryID() (cluster string, incarnation uint64)
 }
 
@@ -54,8 +55,8 @@ func (l Lists) Search(ctx context.Context, q wire.SearchQuery) (wire.SearchPage,
 	}, nil
 }
 
-// SearchAt returns one shard's part of a search. It reads memory before the archive, so a transaction that is
-// forgotten in between is found twice rather than not at all.
+// SearchAt returns one shard's part of a search. It reads memory before the archive, so a transaction that moves to the
+// archive in between is found twice rather than not at all.
 func (d *Driver) SearchAt(ctx context.Context, at uint32, q wire.SearchQuery) (wire.SearchPart, error) {
 	q.PageSize = pageSize(q.PageSize)
 	f, err := history.NewFilter(q, time.Now())
@@ -64,7 +65,7 @@ func (d *Driver) SearchAt(ctx context.Context, at uint32, q wire.SearchQuery) (w
 	}
 	list := q.ListQuery
 	if q.Key != "" {
-		list.Service = "" // it then qualifies the key, and the transaction need not have a branch there
+		list.Service = "" // Service names the key's service here; a transaction can lock the key without a branch there
 	}
 	var live, archived wire.SearchPart
 	if live.Transactions, err = d.transactionsAt(ctx, at, list, f.After(), f); err != nil {
@@ -104,7 +105,7 @@ func (x *index) narrow(found []*txn.Txn, f *history.Filter) (left []*txn.Txn, be
 	}), beyond
 }
 
-// hasKey reports whether a transaction has a key at any service.
+// hasKey reports whether wanted is among a transaction's lock keys, at any service.
 func hasKey(t *txn.Txn, wanted string) bool {
 	for path := range t.Keys.All() {
 		if _, key, _ := strings.Cut(path, "/"); cmp.Or(key, wire.WholeService) == wanted {

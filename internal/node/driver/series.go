@@ -11,7 +11,8 @@ import (
 // A counter that first appears with the value 1 hides its first event, because no increase is ever
 // observed. Counters whose labels are known in advance are therefore initialized to 0.
 
-// The abort reasons, and the rejection reasons that depend on more than the request itself.
+// The reasons whose counters are initialized to 0: those for aborts, and those for rejections that depend on the
+// coordinator's state rather than on the request alone.
 var (
 	abortReasons = []reason.Code{
 		reason.VotedNo, reason.Timeout, reason.LockTimeout, reason.TooManyWaiters, reason.ClientRollback, reason.Deadlock, reason.Wounded,

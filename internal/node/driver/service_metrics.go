@@ -102,7 +102,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 	defer cancel()
 	services, err := n.servicesHere(ctx)
 	if err != nil {
-		return // stopping or stuck: a missing series shows that, a wrong value would hide it
+		return // a shard is stopping or stuck; omit the gauges, because partial values would hide the problem
 	}
 	swept := n.SweepReport()
 	problems, unverified := n.verifier.Report()
@@ -150,7 +150,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		switch {
 		case h.Failures < 2: // a single failure is noise
 		case h.Cause == rm.InProgress: // the service is working on a long step
-		case h.Cause == rm.RecordExpired && h.FailingMessages > 0: // only those messages fail
+		case h.Cause == rm.RecordExpired && h.FailingMessages > 0: // individual messages fail, but the service works
 		case h.Cause == rm.SignatureRefused:
 			refusing = secondsSince(h.FailingSince)
 		default:
@@ -239,7 +239,7 @@ func (d *Driver) instanceFailingSince(service string) (since time.Time) {
 type serviceGauges struct {
 	name     string
 	readings []reading
-	blocking bool // it is failing while branches wait for it, which alerts derive from two gauges
+	blocking bool // the service is failing while branches wait for it; alerts detect this from two gauges
 }
 
 type reading struct {
@@ -248,8 +248,9 @@ type reading struct {
 	labels []string
 }
 
-// worstServices selects at most maxShownServices. The gauges take turns to choose their worst service, so that a
-// problem that many services share cannot keep the alert for another from firing.
+// worstServices selects the services whose gauges are exported, at most maxShownServices. It takes the worst service by
+// each gauge, then the second worst by each gauge, and so on. A problem that many services share therefore cannot crowd
+// out a rarer problem, whose alert would then not fire.
 func worstServices(all []*serviceGauges) (shown []*serviceGauges) {
 	if len(all) <= maxShownServices {
 		return all

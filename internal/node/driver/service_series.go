@@ -9,13 +9,15 @@ import (
 )
 
 const (
-	// maxShownServices is the number of services that a counter or gauge names.
+	// maxShownServices limits how many services get their own series in one counter or gauge.
 	maxShownServices = 1000
-	// maxTimedServices is the same for a histogram, which has a series for each bucket.
+	// maxTimedServices limits how many services get their own series in a histogram. The limit is lower, because a
+	// histogram has a series for each bucket.
 	maxTimedServices = 200
-	// otherServices is the label of all further services. It is not a valid name.
+	// otherServices is the label that the services beyond the limit share. No real service can have this name.
 	otherServices = "(other)"
-	// keepNamedFor is how long a service keeps its series after an event. It exceeds the ranges in the alert rules.
+	// keepNamedFor is the minimum time for which a service keeps its own series after its latest event. It is longer
+	// than the time ranges that the alert rules query.
 	keepNamedFor = 5 * time.Minute
 )
 
@@ -25,20 +27,21 @@ type metricVec[M any] interface {
 	DeletePartialMatch(labels prometheus.Labels) int
 }
 
-// serviceSeries bounds the number of services in one metric. At the limit, a service with an event replaces one that
-// has had none lately. Each metric chooses for itself, so healthy services never crowd a counter of failures.
+// serviceSeries bounds the number of services that have their own series in one metric. At the limit, a service with a
+// new event replaces a service that has had no event for keepNamedFor. Each metric has its own set of services, so busy
+// but healthy services never displace failing ones from a counter of failures.
 type serviceSeries[M any] struct {
 	vec   metricVec[M]
 	limit int
 
-	mu    sync.Mutex // also held while series are created, so that a replaced service leaves none behind
+	mu    sync.Mutex // also held while a series is created, so that none is created for a service that was just evicted
 	named map[string]*list.Element
 	byUse list.List // of *namedService, least recently used first
 }
 
 type namedService struct {
 	name string
-	used time.Time // zero before its first event
+	used time.Time // the time of the service's latest event; zero before the first
 }
 
 type serviceCounter = serviceSeries[prometheus.Counter]
@@ -47,7 +50,8 @@ func newServiceSeries[M any](vec metricVec[M], limit int) *serviceSeries[M] {
 	return &serviceSeries[M]{vec: vec, limit: limit, named: map[string]*list.Element{}}
 }
 
-// with returns the series that records an event. The first label is the service, and may be overwritten.
+// with returns the series in which to record an event. labels[0] is the service. It is overwritten with otherServices
+// if the metric has no room for the service.
 func (s *serviceSeries[M]) with(labels ...string) M {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -57,7 +61,7 @@ func (s *serviceSeries[M]) with(labels ...string) M {
 	return s.vec.WithLabelValues(labels...)
 }
 
-// use records that a service has an event, and reports whether the metric names it.
+// use records that a service has an event, and reports whether the service gets its own series.
 func (s *serviceSeries[M]) use(service string) bool {
 	now := time.Now()
 	e := s.place(service)

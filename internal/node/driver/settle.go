@@ -33,12 +33,13 @@ func outcomeName(b *txn.Branch, effect bool) string {
 	return outcomeRolledBack
 }
 
-// fitsBranch rejects an action's outcome for a prepared branch and vice versa, since the operator may
-// have inspected the wrong branch. Rejecting a nonexistent branch is left to the shard.
+// fitsBranch checks that the outcome of a settlement suits the kind of branch: done or undone for an action, and
+// committed or rolled_back for a prepared branch. A mismatch suggests that the operator has inspected the wrong branch.
+// Rejecting a nonexistent branch is left to the shard.
 func (d *Driver) fitsBranch(ctx context.Context, id txnid.ID, number uint64, s *wire.Settlement) (refused error) {
 	err := d.home(id).run(ctx, func(sh *shard.Shard) {
 		t := sh.State().Get(id)
-		if t == nil || number > uint64(len(t.Branches)) || int(number-1) == t.LocalCheck() { // either wording fits a local commit
+		if t == nil || number > uint64(len(t.Branches)) || int(number-1) == t.LocalCheck() { // a local commit's check accepts both kinds
 			return
 		}
 		if b := &t.Branches[number-1]; (b.Act != nil) != s.OfAction() {
@@ -132,7 +133,8 @@ func AddReleases(t *wire.Transaction, held []string) {
 	t.Releases = t.Releases[:min(len(t.Releases), shard.MaxReleases)]
 }
 
-// addSettlement adds how an operator ended a branch, and a hazard if the participant contradicted that.
+// addSettlement adds to out the outcome with which an operator settled a branch. It also reports a hazard if the
+// participant has contradicted the operator.
 func addSettlement(out *wire.Branch, t *txn.Txn, b *txn.Branch) {
 	out.Settlement = &wire.Settlement{Outcome: outcomeName(b, b.Settled.Committed), Reason: b.Settled.Reason, At: unixMs(b.Settled.AtMs)}
 	if b.Settled.Denied && !b.Fate.Hazard() {

@@ -236,7 +236,8 @@ func TestLockPagesResumeAfterThePreviousRow(t *testing.T) {
 		t.Fatal(err)
 	}
 	whole, err := s.driver.Locks(t.Context(), wire.LockQuery{})
-	if err != nil || len(whole.Locks) != testShards+2 || whole.NextPageToken != "" { // the whole service covers its key; "plain", "plain/k"
+	// Expect one row per shard for the service-wide lock, which covers that service's key, plus "plain" and "plain/k".
+	if err != nil || len(whole.Locks) != testShards+2 || whole.NextPageToken != "" {
 		t.Fatalf("Locks = %+v, %v; want all locks on one page", whole, err)
 	}
 	for size := 1; size <= len(whole.Locks); size++ {

@@ -16,13 +16,13 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// slowLog is a log of which one shard's appends are held up while gate is locked.
+// slowLog is a log that blocks one shard's appends while gate is locked.
 type slowLog struct {
 	*replog.Log
 	shard uint32
 	gate  sync.Mutex
 
-	roundTrip time.Duration // what that shard's group reports
+	roundTrip time.Duration // the round-trip time that the slow shard's Raft group reports
 }
 
 type slowGroup struct {
@@ -81,7 +81,8 @@ func short(t *testing.T, ms int) context.Context {
 	return ctx
 }
 
-// The driver passes the log's round trip on to the shard, which then does not wait for the entries in flight.
+// The driver reports the log's round-trip time to the shard. If that time is long, the shard proposes new entries
+// without waiting for the entries in flight.
 func TestEntriesOverlapBetweenDistantNodes(t *testing.T) {
 	s, log := startDistant(t, 1, 0, 2*time.Second)
 	s.register(newFake(t, "f"), nil)
@@ -115,8 +116,7 @@ func TestRetryIsNotRejectedWhileItsRecordIsInFlight(t *testing.T) {
 	wantCode(t, again, reason.OutcomeUnknown)
 }
 
-// Likewise, a retried step must not be reported as rejected while its first record is in
-// flight.
+// A retried step must not be reported as rejected while the record of its first attempt is in flight.
 func TestStepRetryIsNotRejectedWhileItsRecordIsInFlight(t *testing.T) {
 	s, log := startSlow(t, 2, 1)
 	f := newFake(t, "f")

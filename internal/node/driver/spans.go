@@ -40,7 +40,7 @@ func (r *runner) traceNotice(e *shard.Notice) *telemetry.Span {
 	case span == nil:
 	case e.Kind == shard.NoticeEnded:
 		r.traceRecord(span, t)
-	case e.Kind == shard.NoticeStep: // the record does not store step times
+	case e.Kind == shard.NoticeStep: // sent now, because the transaction's record does not keep the times of steps
 		now := time.Now()
 		span.Child(fmt.Sprint("step ", e.N)).Send(telemetry.Facts{
 			Name: "assent step locks", From: now.Add(-time.Duration(e.DurUs) * time.Microsecond), To: now,

@@ -12,11 +12,12 @@ import (
 
 const (
 	maxTypoEdits        = 2    // how far a misspelled name may be from the registered one
-	maxSearchedServices = 1000 // keeps a rejection cheap
+	maxSearchedServices = 1000 // with more services than this, no name is suggested, so that a rejection stays cheap
 )
 
-// withSuggestion adds a similar name to the rejection of an unknown service, which is among requested. An authenticated
-// caller gets none: the driver does not know its roles, which may hide that service.
+// withSuggestion adds a "did you mean" hint to an UNKNOWN_SERVICE error. requested lists the services that the request
+// names. An authenticated caller gets no suggestion: its roles may forbid it to see the suggested service, and the
+// driver does not know the roles.
 func (reg *registry) withSuggestion(ctx context.Context, refused *reason.Error, requested []string) *reason.Error {
 	if refused.Code != reason.UnknownService || wire.CallerOf(ctx).Name != "" || reg.byName.Len() > maxSearchedServices {
 		return refused

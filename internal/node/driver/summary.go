@@ -9,10 +9,11 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// This file summarizes all services for the findings. Thousands of registrations are too large to fetch every second,
-// so a node reads its own copy of the registry, and fetches only what leaders alone know.
+// This file summarizes all services for the findings, the problems that assent status reports. Thousands of
+// registrations are too large to fetch every second. So a node reads them from its own copy of the registry, and
+// fetches only the health and transaction counts from the shards' leaders.
 
-// FailingInstances returns the instances to which this node's calls fail. It must lead shard 0.
+// FailingInstances returns the instances to which this node's calls fail. This node must lead shard 0.
 func (d *Driver) FailingInstances() (wire.FailingInstances, error) {
 	if err := d.leads(0); err != nil {
 		return wire.FailingInstances{}, err
@@ -41,7 +42,8 @@ func (d *Driver) instanceFailures(service string) map[string]queue.Failure {
 	return calls.Failures(service)
 }
 
-// forgetProbes runs when this node starts or stops leading shard 0, since only that leader keeps the results current.
+// forgetProbes discards the results of this node's probes of instances. It runs when the node starts or stops leading
+// shard 0, since only that shard's leader keeps the results current.
 func (d *Driver) forgetProbes() {
 	if calls, ok := d.caller.(interface{ ForgetProbes() }); ok {
 		calls.ForgetProbes()

@@ -13,7 +13,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// selects is enough attempts to take both branches of a select that chooses at random.
+// selects is how often to repeat a request so that a select with two ready cases almost certainly takes each of them.
 const selects = 40
 
 func ended(t *testing.T) context.Context {
@@ -36,7 +36,8 @@ func TestTimeoutDoesNotSkipTheLookupOfAMark(t *testing.T) {
 	wantCode(t, err, reason.NotFound)
 }
 
-// The rejection by a limit that was lowered would say that a committed transaction, or an accepted step, had no effect.
+// A retry may exceed a limit that was lowered after the first attempt. Rejecting it without looking up its id would
+// wrongly imply that a committed transaction, or an accepted step, had no effect.
 func TestTimeoutDoesNotSkipTheLookupOfARetriedID(t *testing.T) {
 	s := start(t, nil)
 	s.register(newFake(t, "f"), nil)
@@ -57,7 +58,8 @@ func TestTimeoutDoesNotSkipTheLookupOfARetriedID(t *testing.T) {
 	}
 }
 
-// The holder of a key overrides any other rejection, even if the log is too slow to confirm the holder's state.
+// If a transaction holds the request's idempotency key, the response must be about that holder rather than any other
+// rejection, even if the log is too slow to confirm the holder's state.
 func TestTimeoutDoesNotSkipTheHolderOfAKey(t *testing.T) {
 	s, log := startSlow(t, 1, 0)
 	if _, err := s.driver.Begin(t.Context(), wire.Beginning{IdempotencyKey: orderKey, Timeout: time.Hour, IdleTimeout: time.Hour}); err != nil {
@@ -77,8 +79,9 @@ func TestTimeoutDoesNotSkipTheHolderOfAKey(t *testing.T) {
 
 func oneWaitingRequest(cfg *shard.Config) { cfg.MaxWaitingRequests = 1 }
 
-// waitForHolder submits a transaction that has a key and waits for a lock. A retry then waits for that holder, although a
-// limit rejects the retry. It takes the only place that oneWaitingRequest leaves.
+// waitForHolder submits a transaction that holds an idempotency key and waits for a lock. It then sends a retry with
+// the same key. The retry exceeds a limit, but still waits for the holder. Under oneWaitingRequest, the shard then has
+// no room for another waiting request.
 func (s *system) waitForHolder(t *testing.T) (holder string, result <-chan error) {
 	t.Helper()
 	s.register(newFake(t, "a"), nil)
@@ -92,7 +95,7 @@ func (s *system) waitForHolder(t *testing.T) (holder string, result <-chan error
 	done, d := make(chan error, 1), s.driver
 	go func() {
 		var err error = overloaded
-		for errors.Is(err, overloaded) { // the lookup below may have the place
+		for errors.Is(err, overloaded) { // the lookup below may be the one request that is allowed to wait
 			_, err = d.Submit(context.Background(), retry)
 		}
 		done <- err

@@ -34,16 +34,18 @@ func (r *runner) hashNext() *shard.Hashed {
 	return &shard.Hashed{Index: c.Index, Hash: c.State.Hash(), Standalone: r.d.cfg.Peers == nil}
 }
 
-// latestCapture passes captures to a single goroutine, and drops those that a newer one overtakes. A replica that
-// replays its log or catches up passes many comparisons at once, and hashing them all would delay it by far more
-// than the entries do. The capture for the last logged hash stays, because the log may have no hash for a newer one.
+// latestCapture queues captured copies of the state for the single goroutine that hashes them. A new capture replaces
+// older captures that are still waiting. A replica that replays its log or catches up produces many captures in a short
+// time, and hashing them all would take far longer than applying the entries. One older capture is kept: the capture
+// for the last hash in the log, because the log may have no hash to compare a newer capture with.
 type latestCapture struct {
 	mu      sync.Mutex
 	waiting []shard.Capture // at most two, oldest first
-	taking  bool            // a goroutine will call take
+	taking  bool            // the hashing goroutine is running, and will call take again
 }
 
-// put reports whether the caller must start a goroutine that calls take until it fails. logged is txn.State.LastLoggedHash.
+// put queues c, and drops the waiting captures except the one at index logged, which is txn.State.LastLoggedHash. It
+// reports whether the caller must start a goroutine that calls take until the queue is empty.
 func (l *latestCapture) put(c shard.Capture, logged uint64) (start bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

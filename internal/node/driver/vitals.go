@@ -10,12 +10,13 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// lately holds recent measurements for the vitals, since a counter does not show when it increased.
+// lately holds sliding windows of recent events, for the node's health report (wire.Vitals). The Prometheus counters
+// cannot serve that purpose, since a counter does not show when it increased.
 type lately struct {
 	begun            time.Time
 	writes           recent[time.Duration]
 	refusals, noKeys recent[string]
-	overloads        recent[wire.Overload] // without their counts
+	overloads        recent[wire.Overload] // Rejected is 0 in the keys; AddVitals fills it in from the counts
 }
 
 func (l *lately) now() time.Duration { return time.Since(l.begun) }

@@ -11,7 +11,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// The service dead has no identity, and does not acknowledge a commit.
+// The service named "dead" has no identity, and never acknowledges a commit.
 func TestOwnWatermarkWaitsOnlyForItsOwnWork(t *testing.T) {
 	s := start(t, func(c *shard.Config) { c.RetainedTransactions, c.ForgetBatch, c.ForgetCheckIntervalUs = 1, 1, 1000 })
 	services := map[string]*teller{"dead": {}, "own": {}, "released": {}, "mixed": {}}

@@ -11,7 +11,8 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// narrowService has one call slot for each kind of action, which the payload "block" occupies until release.
+// narrowService allows one concurrent call for each kind of action. A call with the payload "block" occupies that slot
+// until the test releases it.
 type narrowService struct {
 	*system
 	release func()
@@ -46,7 +47,7 @@ func (n *narrowService) call(action, payload string) string {
 	n.t.Helper()
 	id := n.submit(wire.Submission{Wait: wire.WaitNone, Operations: []wire.Operation{{Service: "shop", Action: action, Payload: []byte(`"` + payload + `"`)}}}).ID
 	n.await(id, "acting")
-	if payload == "block" { // until it has the slot, a later call may overtake it
+	if payload == "block" { // wait until the call has the slot, or a later call could overtake it
 		n.eventually("the slot is occupied", func() bool {
 			n.mu.Lock()
 			defer n.mu.Unlock()
@@ -97,7 +98,8 @@ func TestSettledUndoInQueueIsNotSent(t *testing.T) {
 	n.expectCalls("book", `/book "room"`, `/book "block"`)
 }
 
-// Otherwise the former leader could send a message that an operator has dropped at the new one.
+// A former leader must discard its queued calls. Otherwise it could send a message that an operator has dropped at the
+// new leader.
 func TestFormerLeaderSendsNoQueuedAction(t *testing.T) {
 	n := startNarrowService(t)
 	n.call("mail", "block")
