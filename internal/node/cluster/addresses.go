@@ -22,8 +22,8 @@ import (
 // next start.
 type addressBook struct {
 	mu         sync.Mutex
-	dir        string // empty means that nothing is persisted
-	saved      bool   // the files match the table
+	dir        string // where the table is saved; if empty, nothing is saved
+	saved      bool   // the files on disk have the current contents of table
 	table      map[string]*txn.Member
 	static     map[string]string          // from flags, by node name
 	advertised map[string]memberAddresses // advertised addresses, by member id
@@ -38,7 +38,8 @@ const (
 	membersCopy = "members.copy.json"
 )
 
-// OpenBook loads the member table saved by an earlier run. static maps node names to addresses.
+// OpenBook loads the member table that this node saved before its restart. static maps node names to the addresses
+// given in flags.
 func (c *Cluster) OpenBook(dir string, static map[string]string) error {
 	c.addresses.mu.Lock()
 	defer c.addresses.mu.Unlock()
@@ -89,9 +90,9 @@ func (b *addressBook) put(list []*txn.Member) {
 	}
 }
 
-// update merges list into the table and saves it, if the book has a directory. whole means that list is at
-// least as recent as the table and replaces it. Otherwise no member is dropped, and the more recent entry
-// for each member wins.
+// update applies list to the member table, and saves the table if the book has a directory. If whole is true, list is
+// at least as recent as the table, and replaces the table. Otherwise the two are merged: no member is dropped, and the
+// more recent entry for each member wins.
 func (b *addressBook) update(list []*txn.Member, whole bool) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -149,7 +150,7 @@ func (c *Cluster) Addresses(member string) []string {
 	}
 	list = append(list, c.addresses.static[nameOf(member)])
 	if host, _, err := net.SplitHostPort(c.cfg.Hint); err == nil && net.ParseIP(host) == nil {
-		list = append(list, c.cfg.Hint) // a host name may resolve to all nodes
+		list = append(list, c.cfg.Hint) // the --join host name may resolve to every node, including this member
 	}
 	return distinct(list)
 }

@@ -12,13 +12,13 @@ import (
 	"github.com/assent-tx/assent/internal/node/replog"
 )
 
-// announcement is the peer address that a flag gave this node. It is persisted for later starts that omit
-// the flag, because certificates and nodes in containers know a node by its host name rather than by its
-// listener's address.
+// announcement records the address that this node advertises to its peers, if a flag has set that address. The
+// announcement is saved, so that a later start without the flag advertises the same address. The listener's address
+// would not do, because certificates, and peers in containers, know a node by its host name.
 type announcement struct {
-	Listen  string `json:"listen"` // the value of --peer at the time
+	Listen  string `json:"listen"` // the value of --peer when the announcement was saved
 	Peer    string `json:"peer"`
-	Founder string `json:"founder,omitempty"` // this node's address in --cluster at the time
+	Founder string `json:"founder,omitempty"` // this node's address in --cluster when the announcement was saved
 }
 
 // announcedFile is the file in the data directory that holds the announcement.
@@ -28,11 +28,11 @@ const announcedFile = "announced.json"
 //
 //   - named, if a flag sets the address explicitly;
 //   - founder, this node's address in --cluster;
-//   - the address that either of them gave at an earlier start;
+//   - the saved address that named or founder gave at an earlier start;
 //   - derived, the address derived from the listener.
 //
-// A remembered address follows later changes to --peer (listen). An unchanged --cluster does not override
-// such a change, unless the remembered address had another host than the listener.
+// If --peer (listen) has changed since the address was saved, the saved address is adjusted to match. The adjusted
+// address even wins over founder, provided that founder is unchanged and the saved address had the same host as --peer.
 func PeerAddress(dir, member, named, founder, listen, derived string) (string, error) {
 	if named != "" {
 		return named, saveAnnouncement(dir, announcement{listen, named, founder})
@@ -46,7 +46,7 @@ func PeerAddress(dir, member, named, founder, listen, derived string) (string, e
 	}
 	now := old.follow(listen, derived)
 	if now == derived {
-		return now, nil // not persisted: the next start may use the previous flags again
+		return now, nil // keep the old announcement: the next start may go back to the previous flags
 	}
 	return now, saveAnnouncement(dir, announcement{listen, now, old.Founder})
 }
@@ -61,8 +61,9 @@ func lastAnnouncement(dir, member, listen string) (announcement, error) {
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return a, fmt.Errorf("read this node's announced addresses: %w", err)
 	}
-	// Older versions persisted only the member table. A host name there came from a flag, unless the listener
-	// is bound to all interfaces: in that case it may be a former name of the machine or container.
+	// Older versions saved no announcement, so look for this node's address in the saved member table. A host name in
+	// that table must have come from a flag. The exception is a listener on all interfaces: the name may then be an
+	// outdated host name of the machine or container.
 	host, _, err := net.SplitHostPort(listen)
 	if ip := net.ParseIP(host); err != nil || host == "" || ip != nil && ip.IsUnspecified() {
 		return announcement{}, nil //nolint:nilerr // the member table is of no use here
@@ -98,7 +99,8 @@ func (a announcement) follow(listen, derived string) string {
 	if port == wasPort {
 		port = nowPort
 	}
-	// A host name stays with its node when the IP address changes, unless --peer now gives another name.
+	// When the host in --peer changes, the announced host changes too. The exception is an announced host name, which
+	// stays valid at a new IP address. Only another host name in --peer replaces it.
 	isName := func(host string) bool { return net.ParseIP(host) == nil && host != "" && host != "localhost" }
 	if nowHost != wasHost && (!isName(host) || isName(nowHost)) {
 		host = derivedHost

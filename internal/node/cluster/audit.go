@@ -9,7 +9,7 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// auditTimeout is the timeout for recording an action that has already happened.
+// auditTimeout limits how long a request waits to add an already completed action to the audit trail.
 const auditTimeout = 5 * time.Second
 
 // AuditAt implements driver.Parts.
@@ -17,8 +17,8 @@ func (c *Cluster) AuditAt(ctx context.Context, shard uint32, q wire.AuditQuery) 
 	return auditCall.at(ctx, c, shard, auditListing{shard, q})
 }
 
-// auditTransfer adds a leadership transfer to the audit trail, even if the caller has disconnected. A
-// transfer writes no log record of its own that could carry the entry.
+// auditTransfer adds a leadership transfer to the audit trail, even if the caller has disconnected. The audit entry
+// needs a separate write, because the transfer itself writes no log record that could carry the entry.
 func (c *Cluster) auditTransfer(ctx context.Context, shard uint32, term uint64, to string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), auditTimeout)
 	defer cancel()

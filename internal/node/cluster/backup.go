@@ -23,7 +23,8 @@ import (
 // that received the request fetches the snapshots in chunks, which the leaders encode on demand.
 
 const (
-	// backupChunkBytes is the chunk size of one call. JSON encoding adds a third.
+	// backupChunkBytes is how much of a snapshot one call fetches. Base64 encoding in JSON makes the response a third
+	// larger.
 	backupChunkBytes = 4 << 20
 	// backupRetention is how long a leader keeps a captured snapshot after the last request for it.
 	backupRetention = time.Minute
@@ -40,15 +41,15 @@ type snapshotStore struct {
 	timer *time.Timer
 }
 
-// backupInitiator returns the member that started the backup with the given id. A node runs one backup at a
-// time, so its new backup replaces any leftovers of its previous one.
+// backupInitiator returns the member that started the backup with the given id. A member collects only one backup at a
+// time, so a new backup may replace the snapshots left over from the same member's previous backup.
 func backupInitiator(id string) string {
 	member, _, _ := strings.Cut(id, "/")
 	return member
 }
 
-// claim reserves k for the given backup. It fails while another node's backup is active.
-func (k *snapshotStore) claim(id string) error {
+// acquire dedicates the store to the backup with the given id. It fails while another node's backup is using the store.
+func (k *snapshotStore) acquire(id string) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if backupInitiator(k.id) != backupInitiator(id) && k.id != "" && time.Since(k.used) < backupRetention {
@@ -149,7 +150,7 @@ func (c *Cluster) serveBackup(
 	data, ok := c.snapshots.part(q.ID, q.Shard)
 	switch {
 	case !q.Read && !ok:
-		if err := c.snapshots.claim(q.ID); err != nil {
+		if err := c.snapshots.acquire(q.ID); err != nil {
 			return backupResponse{}, err
 		}
 		data, err := capture(ctx, q.Shard)
@@ -167,8 +168,8 @@ func (c *Cluster) serveBackup(
 		return backupResponse{}, reason.New(reason.InvalidField, "", "offset %d of %d bytes", q.Offset, data.Size())
 	}
 	chunk := data.Range(q.Offset, backupChunkBytes)
-	// Discard the snapshot only when the empty chunk after its end is requested, because a chunk whose
-	// response was lost is requested again.
+	// Keep the snapshot until the reader asks for the empty chunk past the end. Discarding the snapshot with the last
+	// real chunk would be too early: if that response is lost, the reader requests the chunk again.
 	c.snapshots.markRead(q.ID, q.Shard, len(chunk) == 0)
 	return backupResponse{Size: data.Size(), Piece: chunk}, nil
 }
@@ -209,7 +210,7 @@ func (c *Cluster) Backup(ctx context.Context) (*wire.Backup, error) {
 		return nil, err
 	}
 	taken := time.Now().UTC()
-	var read atomic.Uint32 // number of parts read completely
+	var read atomic.Uint32 // the number of shards whose snapshots have been read to the end
 	b.Part = func(ctx context.Context, shard uint32, put func([]byte) error) error {
 		for offset := int64(0); ; {
 			response, err := c.requestBackup(ctx, lastCopies[shard], backupRequest{ID: id, Shard: shard, Read: true, Offset: offset})

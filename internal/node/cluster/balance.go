@@ -15,9 +15,9 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/zone"
 )
 
-// The leader of shard 0 periodically examines the whole cluster and takes the next steps that package
-// placement proposes. Each step is a single change, made safe by the shard's own log. If the leader dies
-// midway, its successor continues from the state that it observes.
+// The balancer runs on the leader of shard 0. It periodically examines the whole cluster, and executes the steps that
+// package placement proposes. Each step is a single change, which the Raft group of a shard carries out safely. If the
+// leader of shard 0 dies midway, the next leader continues from the state that it observes.
 
 // caughtUpEntries is how many entries a replica may lag and still count as caught up.
 const caughtUpEntries = 256
@@ -57,7 +57,8 @@ func (c *Cluster) balance() {
 	}
 }
 
-// departing returns the leaving member whose replica s removes, or "".
+// departing returns the id of a member that is leaving the cluster, if step s removes one of that member's replicas.
+// Otherwise it returns "".
 func departing(v placement.View, s placement.Step) string {
 	remove, ok := s.(placement.Remove)
 	if ok && slices.ContainsFunc(v.Members, func(m placement.Member) bool { return m.ID == remove.Member && m.Gone }) {
@@ -66,8 +67,9 @@ func departing(v placement.View, s placement.Step) string {
 	return ""
 }
 
-// whileCopying returns the step to take, if any, while a removal waits for the member's history to be copied. That can
-// take long. An even number of voters raises the quorum and may put half of it in one zone, so the vote goes first.
+// whileCopying returns the step to take instead of remove while other nodes still copy the leaving member's history, or
+// nil to just wait. The copy can take long, so the member is demoted to a learner if it is one of an even number of
+// voters. An even number needs a larger quorum, and may leave half of the voters in one zone.
 func whileCopying(v placement.View, remove placement.Remove) placement.Step {
 	if voters := v.Shards[remove.Shard].Voters; len(voters)%2 == 0 && slices.Contains(voters, remove.Member) {
 		return placement.Demote(remove)
@@ -92,10 +94,10 @@ func changes(s placement.Step) uint32 {
 
 // view returns the cluster state for package placement. ok is false while status information is missing.
 //
-// behind holds the shards, keyed as by changes, in which a live voter does not know the current membership
-// yet. These shards must get no further membership change. The Raft library votes only for candidates that
-// are voters in its own configuration, so a voter that missed two changes might be needed for a later
-// quorum and never grant its vote.
+// behind marks the shards in which a live voter has not learned the current membership yet. Its key is the shard's
+// number plus 1, as the function changes returns it. A marked shard must get no further membership change. The Raft
+// library votes only for candidates that are voters in the local configuration. So a voter that missed two changes
+// might refuse every candidate, even when a quorum needs its vote.
 func (c *Cluster) view(r *running) (v placement.View, behind map[uint32]bool, ok bool) {
 	behind = map[uint32]bool{}
 	members := c.members(r)
@@ -129,7 +131,8 @@ func (c *Cluster) view(r *running) (v placement.View, behind map[uint32]bool, ok
 			return v, behind, false
 		}
 		for _, m := range st.Shards[at].Members {
-			// Its address has not been registered yet. A member never leaves the table while it has a replica.
+			// This replica's member has not registered its address yet, so the view is incomplete. The member cannot
+			// have been removed, because a member stays in the member table while it has a replica.
 			if !known(m.Member) {
 				return v, behind, false
 			}
@@ -140,7 +143,8 @@ func (c *Cluster) view(r *running) (v placement.View, behind map[uint32]bool, ok
 			}
 			there, up := statuses[m.Member]
 			o := slices.IndexFunc(there.Shards, func(o shardStatus) bool { return o.Shard == i })
-			// A replica that is set aside never counts as caught up, so it is neither promoted nor chosen to lead.
+			// A replica that is set aside (has diverged) never counts as caught up, so it is neither promoted nor
+			// chosen to lead.
 			if o >= 0 && !there.Shards[o].SetAside && there.Shards[o].Applied+caughtUpEntries >= st.Shards[at].Last {
 				s.CaughtUp = append(s.CaughtUp, m.Member)
 			}
@@ -232,7 +236,7 @@ func (c *Cluster) setMemberFlags(ctx context.Context, name string, q memberFlags
 		return wire.Cluster{}, err
 	}
 	out, err := c.Cluster(ctx)
-	for i := range out.Members { // the local copy of the table may lag briefly
+	for i := range out.Members { // show the change even if the local member table does not have it yet
 		if v := &out.Members[i]; v.ID == m.ID {
 			c.applyFlags(v, &q)
 		}
@@ -290,7 +294,7 @@ func (c *Cluster) TransferShard(ctx context.Context, shard uint32, to string) (w
 		}
 		to = m.ID
 	}
-	v, _, complete := c.view(r) // the statuses are incomplete just after a transfer
+	v, _, complete := c.view(r) // take the view now, because statuses are incomplete just after a transfer
 	if err := c.transfer(ctx, r, shard, to); err != nil {
 		return wire.Cluster{}, err
 	}

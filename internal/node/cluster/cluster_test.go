@@ -38,7 +38,7 @@ type machine struct {
 	t          *testing.T
 	name       string
 	dir        string
-	peer       string // its address
+	peer       string // the address at which other nodes dial this node
 	listen     string // its listen address if behind a proxy; defaults to peer
 	told       int    // --replicas
 	election   int    // timeout in ms; defaults to 500
@@ -304,7 +304,7 @@ func TestEveryNodeServesRequestsForAllShards(t *testing.T) {
 	w.found("n1", "n2", "n3")
 	w.serve(w.members[1], "bank-a", "bank-b")
 	for i, m := range w.members {
-		for range 4 { // at either shard
+		for range 4 { // random ids spread the transactions over both shards
 			w.submit(m, transfer(driver.NewID().String(), 1+i, 2+i, 1))
 		}
 		list, err := m.Transactions(t.Context(), wire.ListQuery{})
@@ -521,7 +521,7 @@ func TestFullDiskTransfersLeadership(t *testing.T) {
 	w.await("another node leads", func() bool {
 		for _, m := range w.members {
 			if m != full && m.leads(0) {
-				return !full.leads(0) // until it has learned of its successor, it rejects the work itself
+				return !full.leads(0) // the full node rejects new work until it has learned of the new leader
 			}
 		}
 		return false
@@ -608,7 +608,7 @@ func TestNodeWithoutQuorumNamesTheLastLeader(t *testing.T) {
 	// Stop the leader last, so that there is a quorum until then.
 	w.other(w.leader(0)).stop()
 	var leader, left *machine
-	w.await("the node knows the leader", func() bool { // which may have changed
+	w.await("the node knows the leader", func() bool { // the leader may have changed
 		leader = w.leader(0)
 		left = w.other(leader)
 		h := left.Health()

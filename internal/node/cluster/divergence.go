@@ -7,12 +7,14 @@ import (
 	"github.com/assent-tx/assent/internal/core/txn"
 )
 
-// Each replica reports the hashes of its state in its node's status, until the log has a hash for that point. A shard's leader
-// counts the voters' reports, and logs the hash of the majority. A report never becomes false, so a late status does no harm.
-// Learners, older versions and replicas that are set aside count for neither side.
+// Replicas detect divergence by hashing their state at the same log index. Each replica reports its hash in its node's
+// status. The shard's leader counts the voters' reports, and appends the majority's hash to the log, which ends the
+// reports for that index. The hash for an index never changes, so a late status does no harm. Only voters are counted,
+// and nodes of older versions report no hash.
 //
-// A replica that is set aside remains a Raft voter, and may even be elected: it may be the only live voter with the latest
-// entries. It then passes those entries on, and transfers the leadership.
+// A replica that contradicts the logged hash is "set aside": it reports no more hashes, and must not act as the leader.
+// The replica remains a Raft voter. It may even win an election, because it may be the only live voter with the latest
+// entries. The replica then replicates those entries, and transfers the leadership.
 
 func (c *Cluster) watchDivergence() {
 	r := c.running.Load()
@@ -43,8 +45,9 @@ func (c *Cluster) watchDivergence() {
 	}
 }
 
-// snapshotAfterVerdicts has a leader take one snapshot for each replica that is set aside. The replica's replacement then starts
-// from the leader's state. From an older snapshot or the first entry, every replacement could repeat the divergence.
+// snapshotAfterVerdicts makes a shard's leader take a new snapshot whenever another replica is set aside as diverged.
+// The replica's replacement then starts from the leader's current state. A replacement that replayed older log entries
+// instead could diverge in the same way.
 func (c *Cluster) snapshotAfterVerdicts() {
 	type replica struct {
 		member string
@@ -75,7 +78,9 @@ func (c *Cluster) snapshotAfterVerdicts() {
 	}
 }
 
-// tally is txn.Tally for a shard that this node leads. For any other shard it returns zero values.
+// tally compares the state hashes that a shard's voters have reported. agreed is the latest hash that a majority
+// shares, and disputed means that voters differ at a later index (see txn.Tally). tally returns zero values unless this
+// node leads the shard.
 func (c *Cluster) tally(r *running, shard uint32) (agreed txn.PointHash, disputed bool) {
 	if !r.driver.Shard(shard).Leading {
 		return agreed, false
@@ -108,7 +113,8 @@ func decodeHashes(reports []hashReport) (hashes []txn.PointHash) {
 	return hashes
 }
 
-// standAside notes that this node has diverged, and transfers the shard's leadership if this node has it.
+// standAside handles a local replica that has diverged. It gives up the shard's leadership if this node leads, and adds
+// this node to the gossiped list of diverged members.
 func (c *Cluster) standAside(r *running, shard uint32) {
 	if r.log.Group(shard).Leader() == c.self.Member {
 		if _, err := c.transferLeadership(shard, ""); err != nil {
@@ -127,7 +133,7 @@ func (c *Cluster) isSetAside(r *running, member string, shard uint32) bool {
 	return s.shard(shard).SetAside
 }
 
-// allSetAside reports whether a shard has no voter left that may lead.
+// allSetAside reports whether every voter of a shard is set aside as diverged, so that no voter may lead.
 func (c *Cluster) allSetAside(r *running, shard uint32) bool {
 	voters := r.log.Voters(shard)
 	return len(voters) > 0 && !slices.ContainsFunc(voters, func(m string) bool { return !c.isSetAside(r, m, shard) })
@@ -135,8 +141,10 @@ func (c *Cluster) allSetAside(r *running, shard uint32) bool {
 
 const allSetAsideText = "every replica of shard %d has diverged, so none may lead"
 
-// StateObjection returns why the state of this node's replicas should stop a rollout, or "". The node must be ready.
-// Only the comparisons of its start are awaited, so that the gate of a running node stays open.
+// StateObjection returns a reason why a rolling upgrade should not proceed past this node, or "" if there is none. The
+// reason is that a local replica has diverged, or has yet to compare its state with the hash in the log. Pending
+// comparisons count only until StateObjection first returns "", so that later routine comparisons do not block a
+// rollout. Call StateObjection only when the node is ready.
 func (c *Cluster) StateObjection() (objection string) {
 	for i := range c.Shards() {
 		switch r := c.running.Load(); {

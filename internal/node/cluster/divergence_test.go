@@ -58,7 +58,8 @@ func TestReplicaThatIsSetAsideVotesButNeverLeads(t *testing.T) {
 	w.diverge(at, faulty)
 	w.await("its peers report the divergence", func() bool { return at.gauge("assent_member_diverged") == 1 })
 
-	// The restart replays the whole log correctly, so only the record of the verdict keeps the replica aside.
+	// After the restart, the replica replays the whole log and has the correct state. Only the marker file keeps the
+	// replica set aside.
 	if w.restart(faulty); !faulty.Driver.Comparison(0).SetAside || faulty.StateObjection() == "" {
 		t.Fatal("the replica is trusted again after a restart")
 	}
@@ -72,7 +73,8 @@ func TestReplicaThatIsSetAsideVotesButNeverLeads(t *testing.T) {
 	third.stop()
 	w.submit(faulty, transfer(driver.NewID().String(), 1, 2, 1))
 
-	// Of the two nodes that run next, only the faulty one has that transfer, so only it can win the election.
+	// Two nodes will be running. Only the faulty node has the latest transfer in its log, so only the faulty node can
+	// win the election.
 	at.stop()
 	w.restart(third)
 	w.await("the leadership is handed over", func() bool { return third.leads(0) })
@@ -107,7 +109,8 @@ func TestDisagreementWithoutAMajorityStopsNothing(t *testing.T) {
 	}
 }
 
-// A replacement that replayed the entries before the verdict could diverge in the same way, however often it is replaced.
+// A diverged replica's replacement must start from a new snapshot. If replacements replayed the old entries, each could
+// diverge in the same way.
 func TestReplacementCannotReplayADivergence(t *testing.T) {
 	w, at, faulty, _ := comparingWorld(t)
 	before := at.Log.Group(0).Stats().LastIndex

@@ -23,7 +23,8 @@ const (
 	maxFailoverBackoff = 256 * time.Millisecond
 	// failoverTimeout bounds one attempt.
 	failoverTimeout = time.Second
-	// objectionWait is how long a candidate waits for the voters that it does not need for a quorum.
+	// objectionWait is how long a candidate waits for all polled voters to respond, in case a voter objects. After that
+	// time, the support of a quorum is enough.
 	objectionWait = 20 * time.Millisecond
 	// refusalTimeout is how long Cluster.dead waits for a port to refuse a connection.
 	refusalTimeout = 200 * time.Millisecond
@@ -78,8 +79,8 @@ func (c *Cluster) watchMember(member string, disconnected <-chan struct{}) {
 	}
 }
 
-// attemptFailover checks that member is dead, and starts an election in each of its shards whose voters agree.
-// It returns the result for Config.FailoverChecked.
+// attemptFailover checks whether member is dead. If so, it starts an election in each shard that member led, provided
+// that the shard's other voters agree. It returns the result for Config.FailoverChecked.
 func (c *Cluster) attemptFailover(r *running, member string) string {
 	ctx, cancel := context.WithTimeout(c.ctx, failoverTimeout)
 	defer cancel()
@@ -90,7 +91,7 @@ func (c *Cluster) attemptFailover(r *running, member string) string {
 	open := r.log.Candidacies(member)
 	requests := map[string][]replog.Candidacy{}        // by voter
 	verdicts := map[uint32]map[string]replog.Verdict{} // by shard and voter
-	awaited := map[uint32]int{}                        // by shard
+	awaited := map[uint32]int{}                        // by shard: the number of voters that have not responded yet
 	for _, candidacy := range open {
 		verdicts[candidacy.Shard] = map[string]replog.Verdict{}
 		for _, voter := range r.log.Voters(candidacy.Shard) {
@@ -134,8 +135,9 @@ func (c *Cluster) attemptFailover(r *running, member string) string {
 	return outcome
 }
 
-// dead reports whether a member's process is known to have died. A death is known long before the member's last status
-// expires. The test costs nothing if the member is connected to this node.
+// dead reports whether a member's process has died, judging by its closed connections and a refused dial. That evidence
+// is available long before the member counts as down for lack of a status. No dial is needed while the member has a
+// connection to this node.
 func (c *Cluster) dead(member string) bool {
 	if member == c.self.Member || c.cfg.Port == nil {
 		return false
@@ -145,7 +147,8 @@ func (c *Cluster) dead(member string) bool {
 	return c.cfg.Port.Down(ctx, member)
 }
 
-// poll returns a voter's verdicts by shard, or none if the call fails.
+// poll asks a voter whether this node should start elections to replace a dead leader. It returns the voter's verdict
+// for each shard, or nil if the call fails.
 func (c *Cluster) poll(ctx context.Context, voter string, q failoverRequest) map[uint32]replog.Verdict {
 	var response failoverResponse
 	body, err := c.cfg.Port.Call(ctx, voter, "failover", encode(q))
@@ -161,7 +164,8 @@ func (c *Cluster) poll(ctx context.Context, voter string, q failoverRequest) map
 
 var errTooManyCandidacies = errors.New("there are more candidacies than shards")
 
-// handleFailover responds to a poll. The response has no verdicts unless this node also finds the leader dead.
+// handleFailover responds to a voter that proposes to replace a dead leader. This node checks the leader for itself,
+// and abstains unless it also finds the leader dead.
 func (c *Cluster) handleFailover(ctx context.Context, from peer.Caller, body []byte) ([]byte, error) {
 	r := c.running.Load()
 	if r == nil || from.Stranger {

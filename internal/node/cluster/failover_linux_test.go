@@ -100,8 +100,8 @@ func (l *link) carry(in net.Conn) {
 // links holds the link from each node to each other.
 type links map[[2]*machine]*link
 
-// foundBehindLinks starts three nodes. Each resolves the others' names to a loopback address of its own, where
-// its links listen. change may be nil.
+// foundBehindLinks starts three nodes that connect to each other through proxies (links). Each node resolves its peers'
+// names to a separate loopback address, where that node's outgoing links listen. change may be nil.
 func (w *world) foundBehindLinks(change func(*node.Config)) links {
 	for i := range 3 {
 		m := w.add(fmt.Sprint("n", i+1))

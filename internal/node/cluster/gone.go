@@ -29,7 +29,7 @@ var (
 	replicaBackupCall   = clusterCall("replica-backup", (*Cluster).doReplicaBackup)
 )
 
-// replicaProgress says how much of a shard a node has. The indexes are those of replog.Stats.
+// replicaProgress says how much of a shard's log a node has stored and applied. replog.Stats defines the indexes.
 type replicaProgress struct {
 	Applied       uint64           `json:"applied"`
 	Last          uint64           `json:"last"`
@@ -55,8 +55,9 @@ func (c *Cluster) doReplicaBackup(ctx context.Context, d *driver.Driver, q backu
 	return c.serveBackup(ctx, q, d.BackupOfReplica)
 }
 
-// lastCopy returns the member from which to back up a shard that has no quorum because data directories are gone. For
-// any other shard it returns "".
+// lastCopy handles the backup of a shard that has lost its quorum because data directories have disappeared under
+// running nodes. It returns the member whose in-memory replica should be backed up. For any other shard it returns "",
+// which means that the leader serves the backup.
 func (c *Cluster) lastCopy(ctx context.Context, r *running, shard uint32) (string, error) {
 	anyGone := c.directoryGone() || slices.ContainsFunc(c.others(r), func(m string) bool {
 		s, _ := c.statusOf(m)
@@ -66,7 +67,7 @@ func (c *Cluster) lastCopy(ctx context.Context, r *running, shard uint32) (strin
 		return "", nil
 	}
 	replicas := map[string]replicaProgress{}
-	for _, m := range c.allMembers(r) { // ask again: the members' last statuses may predate the last commit
+	for _, m := range c.allMembers(r) { // fetch fresh indexes: the cached statuses may predate the last commit
 		attempt, cancel := context.WithTimeout(ctx, c.cfg.DownAfter)
 		p, err := replicaProgressCall.atMember(attempt, c, m, shard, shard)
 		cancel()
@@ -80,9 +81,10 @@ func (c *Cluster) lastCopy(ctx context.Context, r *running, shard uint32) (strin
 // chooseLastCopy picks the replica that has applied the most entries, among those that responded and are not set aside.
 // It returns "" if enough voters are intact to elect a leader.
 //
-// chooseLastCopy fails if a later entry may have been acknowledged to a client. An acknowledged entry is in the logs of
-// a quorum, and the leader of that time has applied it. So if no responding replica has applied the entry, that leader
-// must be unreachable or have restarted.
+// chooseLastCopy fails if the chosen replica may lack an entry that was acknowledged to a client. An acknowledged entry
+// is in the logs of a quorum, and the leader of that time has applied the entry. So there is a risk only if both of
+// these hold: a quorum may store later entries, and some voter may have applied later entries, for example before it
+// restarted or became unreachable.
 func chooseLastCopy(shard uint32, replicas map[string]replicaProgress) (member string, err error) {
 	for _, m := range slices.Sorted(maps.Keys(replicas)) {
 		if !replicas[m].SetAside && (member == "" || replicas[m].Applied > replicas[member].Applied) {
@@ -91,7 +93,7 @@ func chooseLastCopy(shard uint32, replicas map[string]replicaProgress) (member s
 	}
 	best := replicas[member]
 	var voters, intact, ahead int
-	var unknown []string // the voters that may have applied more
+	var unknown []string // the voters that may have applied more entries than best
 	for _, m := range best.Members {
 		if !m.Voter {
 			continue
@@ -109,7 +111,7 @@ func chooseLastCopy(shard uint32, replicas map[string]replicaProgress) (member s
 		}
 	}
 	switch quorum := voters/2 + 1; {
-	case intact >= quorum: // they will elect a leader
+	case intact >= quorum: // the voters that still have their directories will elect a leader
 		return "", nil
 	case ahead >= quorum && len(unknown) > 0:
 		return "", reason.New(reason.NotReady, staleCopyHint,

@@ -45,7 +45,8 @@ func (c *Cluster) checkIsolation() {
 	c.isolation = c.isolation.after(isolated, time.Now())
 }
 
-// handOver transfers a shard that this node leads to a better voter, if there is one.
+// handOver transfers the leadership of a shard from this impaired node to a voter with better connectivity, if there is
+// such a voter.
 func (c *Cluster) handOver(r *running, shard uint32) {
 	var candidates []placement.Voter
 	for _, member := range c.transferTargets(r, shard) {
@@ -66,7 +67,8 @@ func (c *Cluster) handOver(r *running, shard uint32) {
 		"shard", shard, "to", nameOf(to), "isolated", self.Isolated, "unreachable", self.Unreachable)
 }
 
-// canKeepLeading reports whether a voter can win the shard's election, and the balancer would let it lead.
+// canKeepLeading reports whether a transfer of the shard's leadership to member would last. The member must reach a
+// quorum of the voters, and must not be a node that the balancer moves leaders away from.
 func (c *Cluster) canKeepLeading(r *running, shard uint32, member string) bool {
 	s, _ := c.statusOf(member)
 	drained := slices.ContainsFunc(c.members(r), func(m *txn.Member) bool { return m.ID == member && (m.Draining || m.Leaving) })
@@ -83,7 +85,8 @@ func (c *Cluster) canKeepLeading(r *running, shard uint32, member string) bool {
 	return 2*votes > len(voters)
 }
 
-// voter describes a member for placement.Handover. Healed faults count until they are forgotten.
+// voter describes a member's connectivity and load for placement.Handover. The description includes faults that have
+// recently healed (see forgetRounds).
 func (c *Cluster) voter(r *running, member string) placement.Voter {
 	s, _ := c.statusOf(member)
 	v := placement.Voter{ID: member, Probes: s.Probes, Preferred: c.preferredLeaders(c.members(r))[member]}
@@ -98,7 +101,7 @@ func (c *Cluster) voter(r *running, member string) placement.Voter {
 	return v
 }
 
-// foundFaults returns the faults that this node has confirmed, in itself or in others.
+// foundFaults returns the connectivity faults that this node has confirmed, whichever member they affect.
 func (c *Cluster) foundFaults() []fault {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -122,8 +125,8 @@ func (c *Cluster) faultsOf(member string) []fault {
 	return slices.DeleteFunc(faults, func(f fault) bool { return f.Member != member })
 }
 
-// impaired reports whether a member has a fault. A healed fault counts until it is forgotten, so the member does not
-// lead again too soon.
+// impaired reports whether a member has a confirmed connectivity fault. A fault still counts for forgetRounds rounds
+// after it was last seen, so that the member does not lead again too soon.
 func (c *Cluster) impaired(member string) bool { return len(c.faultsOf(member)) > 0 }
 
 // impairment returns the faults of a member that have not healed, or nil.

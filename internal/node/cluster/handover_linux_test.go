@@ -21,7 +21,7 @@ func TestLeaderThatPeersCannotConnectToHandsOver(t *testing.T) {
 		return len(map[*machine]bool{w.leader(0): true, w.leader(1): true, w.leader(2): true}) == 3
 	})
 	w.serve(w.members[0], "bank-a", "bank-b")
-	isolated := w.leader(1) // the balancer runs elsewhere, and cannot call it
+	isolated := w.leader(1) // the balancer runs on another node, and cannot call the isolated node
 	for _, m := range w.members {
 		all.set(m, isolated, linkRefusing)
 	}

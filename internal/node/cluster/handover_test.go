@@ -27,9 +27,9 @@ import (
 // firewalled is a cluster whose nodes can be cut off from single services.
 type firewalled struct {
 	*world
-	server    *httptest.Server // of all services; the path is the service's name
+	server    *httptest.Server // serves all services; the URL's path is the service's name
 	hangs     atomic.Bool
-	blocked   sync.Map // of route
+	blocked   sync.Map // the keys have the type route
 	delivered sync.Map // by service
 	dials     atomic.Int64
 }
@@ -39,7 +39,8 @@ type route struct {
 	service string
 }
 
-// newFirewalled starts three nodes, of which the first few cannot probe, and waits until leaders are balanced.
+// newFirewalled starts three nodes, and waits until leaders are balanced. older is how many of the nodes act like a
+// version that cannot probe.
 func newFirewalled(t *testing.T, shards uint32, older int) *firewalled {
 	f := &firewalled{}
 	f.server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -179,11 +180,12 @@ func (f *firewalled) terms() (terms []uint64) {
 	return terms
 }
 
-// expectTerms checks that no leader has changed after the nodes have dialed services that many more times.
+// expectTerms waits until the nodes have made the given number of further dials to services. It then checks that the
+// shards' Raft terms equal want, which shows that no leader has changed.
 func (f *firewalled) expectTerms(want []uint64, dials int64) {
 	f.t.Helper()
 	start := f.dials.Load()
-	for n := range dials { // one deadline for all would depend on the machine's speed
+	for n := range dials { // wait for each dial separately, so that a slow machine does not time out
 		f.await("the nodes keep probing", func() bool { return f.dials.Load() > start+n })
 	}
 	if got := f.terms(); !slices.Equal(got, want) {
@@ -259,7 +261,7 @@ func TestServicesThatFailForAllCauseNoHandover(t *testing.T) {
 	}
 	f.expectTerms(terms, 1)
 
-	// They do not hide a fault of the leader either.
+	// Services that are down for every node must not hide a fault that only the leader has.
 	f.hangs.Store(false)
 	f.block("mail", f.leader(0))
 	f.send(0, "mail")

@@ -17,23 +17,24 @@ import (
 // would mislead. The count would be large on a busy shard that is healthy, and small on a quiet shard whose voter is
 // stuck.
 
-// lagResolution is how many samples of the leader's progress span Config.LagAfter, or the lag if that is longer.
+// lagResolution limits how often the leader's applied index is sampled. Samples are at least max(Config.LagAfter,
+// current lag) / lagResolution apart.
 const lagResolution = 16
 
 // voterPosition is how far a voter and its leader have applied a shard's log.
 type voterPosition struct {
 	member         string
 	up             bool
-	applied, ahead uint64 // by the voter, and by the leader
+	applied, ahead uint64 // the voter's applied index, and the leader's applied index
 }
 
-// leaderProgress says that the leader had applied an index by some time.
+// leaderProgress is one sample of the leader's applied index, with the time of the sample.
 type leaderProgress struct {
 	applied uint64
 	at      time.Time
 }
 
-// voterLag follows one voter of one shard.
+// voterLag tracks how far one voter of one shard is behind the leader.
 type voterLag struct {
 	lacks     []leaderProgress // the leader's progress that the voter has not reached yet, oldest first
 	overSince time.Time        // when the lag was first seen beyond the limit; zero while the lag is within the limit
@@ -67,10 +68,10 @@ func (v *voterLag) observe(now time.Time, p voterPosition, limit time.Duration) 
 	return 0
 }
 
-// shardLag follows the voters of one shard.
+// shardLag tracks the lag of each voter of one shard.
 type shardLag struct {
 	voters  map[string]*voterLag
-	lagging []wire.LaggingVoter // replaced, never modified
+	lagging []wire.LaggingVoter // readers keep this slice, so replace it instead of modifying it
 }
 
 // observe records the positions of all voters. positions is empty while the shard has no leader.
@@ -147,7 +148,8 @@ func (c *Cluster) watchLag(r *running, own *status) {
 	}
 }
 
-// VoterLags returns, by the name of each node, its longest lag in any shard in which it votes, or 0 if it does not lag.
+// VoterLags maps each node's name to the node's longest lag among the shards in which it votes. The value is 0 for a
+// node that does not lag.
 func (c *Cluster) VoterLags() map[string]time.Duration {
 	r := c.running.Load()
 	if r == nil {

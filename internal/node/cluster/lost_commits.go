@@ -20,7 +20,7 @@ func (c *Cluster) HorizonAt(ctx context.Context, shard uint32) (lostcommits.Hori
 	return horizonCall.at(ctx, c, shard, shard)
 }
 
-// VerifyService starts a comparison of a service's commits with its database.
+// VerifyService starts a search for commits that a service's database has acknowledged but no longer has.
 func (c *Cluster) VerifyService(ctx context.Context, name string) (wire.LostCommits, error) {
 	return verifyServiceCall.at(ctx, c, 0, name)
 }
@@ -30,7 +30,7 @@ func (c *Cluster) LostCommits(ctx context.Context, q wire.LostCommitsQuery) (wir
 	return lostCommitsCall.at(ctx, c, 0, q)
 }
 
-// ResolveLostCommits closes a service's lost commits.
+// ResolveLostCommits records that an operator has dealt with the commits that a service's database has lost.
 func (c *Cluster) ResolveLostCommits(ctx context.Context, q wire.LostCommitsResolution) (wire.LostCommits, error) {
 	return resolveLostCall.at(ctx, c, 0, q)
 }

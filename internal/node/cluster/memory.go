@@ -9,11 +9,12 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// A node's replicas share one memory budget, but their leaders may be on different nodes. So every status has the
-// node's budget and the size of its replicas, and each node works out what all members need. For what leaders do
-// with that, see memory.go in package shard.
+// All replicas on a node share the node's memory budget, but the leaders that accept work for those replicas may be on
+// different nodes. So each node reports its budget and the sizes of its replicas in its status. From these reports,
+// every node computes how much memory each member needs. memory.go in package shard explains how leaders use the
+// result.
 
-// memoryEvery is the interval at which a shard learns what the node's other shards have accepted.
+// memoryEvery is how often each local shard receives the current memory use of the nodes that replicate the shard.
 const memoryEvery = 100 * time.Millisecond
 
 func (c *Cluster) watchMemory() {
@@ -33,7 +34,8 @@ func (c *Cluster) watchMemory() {
 	}
 }
 
-// memoryBudget returns what the filters of idempotency keys leave of the node's budget.
+// memoryBudget returns the memory that transactions may use on this node. That is the configured budget, minus whatever
+// the history's idempotency key filters use beyond history.BaseFilterBytes.
 func (c *Cluster) memoryBudget(r *running) int64 {
 	store := r.driver.History()
 	if store == nil || c.cfg.MemoryBudgetBytes == 0 {
@@ -43,7 +45,8 @@ func (c *Cluster) memoryBudget(r *running) int64 {
 	return c.cfg.MemoryBudgetBytes - max(used-history.BaseFilterBytes, 0)
 }
 
-// ownMemory returns this node's memory, as the leaders count it.
+// ownMemory returns this node's memory limit, budget and use. The use is computed as the shards' leaders compute it
+// (see sumMemory).
 func (c *Cluster) ownMemory(r *running) wire.Memory {
 	_, members := c.memoryNeeds(r)
 	return wire.Memory{Limit: c.cfg.MemoryLimitBytes, Budget: c.memoryBudget(r), Use: wire.MemoryUse(members[c.self.Member].Use)}
@@ -68,8 +71,10 @@ func (c *Cluster) memoryNeeds(r *running) ([]shardStatus, map[string]*shard.Node
 	return sumMemory(r.driver.Shards(), append(peers, own))
 }
 
-// sumMemory returns the most advanced replica of each shard, and what each member needs for its shards at that
-// size. A member that is down or behind thus keeps room to catch up. Of equally advanced replicas, the last counts.
+// sumMemory returns the replica of each shard that has applied the most entries, and the memory that each member needs.
+// A member is charged the size of that most advanced replica for each of its shards, rather than the size of its own
+// replica. A member that is down or behind thus keeps enough room to catch up. If replicas tie, the last one in
+// statuses is used.
 func sumMemory(shards uint32, statuses []status) ([]shardStatus, map[string]*shard.NodeMemory) {
 	latest := make([]shardStatus, shards)
 	members := make(map[string]*shard.NodeMemory, len(statuses))

@@ -143,7 +143,7 @@ func setNumber(m *shard.Message, field protowire.Number, v uint64) bool {
 	return v <= limit
 }
 
-// setBytes sets a field that has a length, and reports whether v is a valid value for it.
+// setBytes sets a length-delimited field, and reports whether v is a valid value for the field.
 func setBytes(m *shard.Message, field protowire.Number, v []byte) bool {
 	switch field {
 	case fieldID, fieldBehind:
@@ -156,7 +156,7 @@ func setBytes(m *shard.Message, field protowire.Number, v []byte) bool {
 		} else {
 			m.Behind = append(m.Behind, id)
 		}
-		return id.IsZero() || id.Dated(id.UnixMs()) == id // Dated sets the version and the variant
+		return id.IsZero() || id.Dated(id.UnixMs()) == id // Dated sets the UUIDv7 version and variant bits, so a valid id is unchanged
 	case fieldNeed:
 		if len(v) == 0 {
 			return false

@@ -10,15 +10,16 @@ import (
 	"github.com/assent-tx/assent/internal/node/replog"
 )
 
-// Messages between shards normally travel on the stream to the other node. They are sent as JSON in a call if
-// they are too large for it, if they need a relay, or if there is no stream, as with an older version.
+// Messages between shards normally travel on the stream to the other node. A message is sent as JSON in a gRPC call
+// instead if it is too large for a stream's frame, if it needs a relay, or if there is no stream. Nodes of older
+// versions have no streams.
 //
 // A call carries a batch of whatever is queued. Batches are also limited in bytes,
 // because a message that requests the maximum number of long keys takes several megabytes, and a call must
 // fit in peer.MaxCallBytes.
 const (
 	maxBatch        = 128
-	maxBatchBytes   = 1 << 20 // the last message of a batch may exceed it
+	maxBatchBytes   = 1 << 20 // a soft limit: the last message may take a batch beyond this size
 	outboxMessages  = 8192
 	messagesTimeout = 2 * time.Second
 )
@@ -27,7 +28,7 @@ const (
 func (c *Cluster) Send(m *shard.Message) {
 	to := c.leader(m.To)
 	if to == "" || to == c.self.Member || c.cfg.Port == nil {
-		return // drop it; the shard resends it
+		return // drop the message; the sending shard will resend it
 	}
 	if c.via(to) == "" {
 		var buf [256]byte // enough for most messages
@@ -46,7 +47,7 @@ func (c *Cluster) Send(m *shard.Message) {
 	copied := *m
 	select {
 	case queue <- &copied:
-	default: // the queue is full; the shard resends it
+	default: // the queue is full, so drop the message; the sending shard will resend it
 	}
 }
 

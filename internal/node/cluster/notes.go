@@ -13,8 +13,8 @@ import (
 
 // Notes record events that happen on one node but must remain known after that node is gone: the time of the latest
 // backup, and which members have diverged. Notes are not in the log, because no replica may be left that can append to it.
-// Instead, every node gossips the notes in its status and saves them in a file. Notes only inform operators; no
-// decision depends on them.
+// Instead, every node gossips the notes in its status and saves them in a file. A running cluster only shows the
+// notes to operators. Salvaging a backup also reads them (see DivergedMembers).
 
 const notesFile = "notes.json"
 
@@ -52,7 +52,7 @@ func (b *noteStore) merge(received notes, members []string, now time.Time) (chan
 	return changed
 }
 
-// openNotes loads the notes saved by an earlier run.
+// openNotes loads the notes that this node saved before its restart.
 func (c *Cluster) openNotes(r *running) {
 	var kept notes
 	file := filepath.Join(c.cfg.Dir, notesFile)

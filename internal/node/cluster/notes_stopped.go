@@ -7,7 +7,8 @@ import (
 	"path/filepath"
 )
 
-// DivergedMembers returns the ids of the members that a stopped node knew to have diverged, possibly its own.
+// DivergedMembers reads the notes in a stopped node's data directory, and returns the ids of the members that are noted
+// as diverged. The list may include the stopped node itself.
 func DivergedMembers(dir string) ([]string, error) {
 	var kept notes
 	file := filepath.Join(dir, notesFile)

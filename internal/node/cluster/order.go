@@ -12,11 +12,12 @@ import (
 // orderHeadCall is served by the shard that keeps the queue of an order key.
 var orderHeadCall = driverCall("order-head", (*driver.Driver).OrderHead)
 
-// orderHeadTimeout bounds the lookups for one transaction.
+// orderHeadTimeout limits the total time that addQueueHeads spends on one transaction.
 const orderHeadTimeout = time.Second
 
-// addQueueHeads names the transactions for which t's queued messages wait. That is best effort: a transaction must
-// be readable while the shard of a queue is unavailable, or is led by an older version.
+// addQueueHeads sets QueuedBehind for each of t's messages that waits in the queue of an order key. The value is the
+// transaction at the head of that queue. Errors are ignored, because t must stay readable while the queue's shard is
+// unavailable or is led by an older version.
 func (c *Cluster) addQueueHeads(ctx context.Context, t *wire.Transaction) {
 	ctx, cancel := context.WithTimeout(ctx, orderHeadTimeout)
 	defer cancel()

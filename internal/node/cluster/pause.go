@@ -26,13 +26,14 @@ func (c *Cluster) ReleaseCluster(ctx context.Context) (wire.Cluster, error) {
 		if !slices.Contains(errs, nil) {
 			return wire.Cluster{}, errs[failed]
 		}
-		// Any other reason would imply to the client that nothing has changed.
+		// Some shards were released. Any error code other than OutcomeUnknown would tell the client that nothing has
+		// changed.
 		err := reason.New(reason.OutcomeUnknown, "retry the same request",
 			"some shards are released, but shard %d may still be paused: %v", failed, errs[failed])
 		err.RetryAfterMs = 1000
 		return wire.Cluster{}, err
 	}
 	v, err := c.Cluster(ctx)
-	v.Held = false // the leaders' status messages may not have arrived yet
+	v.Held = false // all shards are released, even if their leaders' statuses do not show that yet
 	return v, err
 }

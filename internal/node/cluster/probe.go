@@ -26,11 +26,12 @@ const maxProbedTargets = 16
 // call, and its result then counts as inconclusive.
 var probeCall = clusterCall("probe", (*Cluster).doProbe)
 
-// investigation is the state of the probes of one target.
+// investigation tracks which members fail to connect to one target (a service, or one of its actions) over several
+// rounds of probes.
 type investigation struct {
 	began     time.Time
 	suspected suspicions
-	confirmed bool // for any member, at any time
+	confirmed bool // this investigation has confirmed a fault of some member at least once
 }
 
 func (c *Cluster) watchServices() {
@@ -69,10 +70,13 @@ func (c *Cluster) investigate(r *running, open map[wire.Target]*investigation) {
 	targets := slices.Collect(maps.Keys(open))
 	results := c.probeEverywhere(r, targets)
 	var faults []fault
-	roomForOthers := maxProbedTargets / 2 // the faults of others must not keep this node from finding its own
+	// At most half of the investigations may concern only other members. The rest of the limit stays free, so that this
+	// node can still find its own faults.
+	roomForOthers := maxProbedTargets / 2
 	for i, target := range targets {
 		v := open[target]
-		// An overloaded service may drop new connections while it still responds on the old ones.
+		// Drop an unconfirmed investigation if the service has responded to a call in the meantime. An overloaded
+		// service may fail probes, which open new connections, while it still responds on existing connections.
 		if !v.confirmed && !c.cfg.Services.SilentSince(target, v.began) {
 			delete(open, target)
 			continue

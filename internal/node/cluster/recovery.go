@@ -18,7 +18,8 @@ func (c *Cluster) Recovery(ctx context.Context, q wire.RecoveryQuery) (wire.Reco
 	return recoveryCall.at(ctx, c, 0, q)
 }
 
-// FinishOrphans ends the orphans of a transaction if its advice allows that, and returns its entry afterwards.
+// FinishOrphans commits or rolls back a transaction's orphaned branches, if the advice in the transaction's entry of
+// the recovery list allows that. It returns the updated entry.
 func (c *Cluster) FinishOrphans(ctx context.Context, q wire.FinishRequest) (wire.RecoveryEntry, error) {
 	before, err := c.recoveryEntry(ctx, q.ID)
 	if err != nil {

@@ -11,17 +11,16 @@ import (
 	"github.com/assent-tx/assent/internal/node/replog"
 )
 
-// Two nodes that cannot reach each other may both be leaders, each forming a quorum with a third node.
-// Calls between them are relayed through that third node. A call is relayed at most once, to a node that
-// the relay reaches directly.
+// Two nodes that cannot reach each other may lead different shards, each forming a quorum with a third node. Calls
+// between the two leaders are relayed through that third node. A call passes through at most one relay.
 //
 //	n1 --- "messages" -x- n2
 //	n1 --- "relay" {n2, "messages"} --> n3 --- "messages" --> n2
 
 var errRelayedTwice = errors.New("a call can be relayed only once")
 
-// relayInfo returns the members that this node reaches and the shards that other members lead. Its status
-// passes this on to nodes that cannot reach those members directly.
+// relayInfo returns the members that this node can call directly, and the shards that other members report to lead.
+// This node puts both lists in its status, so that nodes that cannot reach a leader can find the leader and a relay.
 func (c *Cluster) relayInfo() (reaches []string, leads []leaderReport) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -42,8 +41,8 @@ func (c *Cluster) relayInfo() (reaches []string, leads []leaderReport) {
 	return reaches, leads
 }
 
-// via returns the member that relays calls to the member to. It returns "" if to is directly reachable, or
-// if there is no relay.
+// via returns the member through which to relay calls to the given destination. It returns "" if the destination is
+// directly reachable, or if no member can relay.
 func (c *Cluster) via(to string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -51,7 +50,7 @@ func (c *Cluster) via(to string) string {
 		return ""
 	}
 	found := ""
-	for member, h := range c.peers { // pick the first by name
+	for member, h := range c.peers { // pick the relay with the lowest id, so that the choice is stable
 		if member != to && time.Since(h.reached) < c.cfg.DownAfter && slices.Contains(h.status.Reaches, to) && (found == "" || member < found) {
 			found = member
 		}
@@ -73,7 +72,7 @@ func (c *Cluster) send(ctx context.Context, to, name string, body []byte) ([]byt
 
 // handleRelay relays a call to its destination.
 func (c *Cluster) handleRelay(ctx context.Context, from peer.Caller, body []byte) ([]byte, error) {
-	if !c.trustsPeer(ctx) { // the relayed call would carry this node's certificate
+	if !c.trustsPeer(ctx) { // otherwise an unverified caller would gain the trust that this node's certificate has
 		return nil, errUnverified
 	}
 	r := c.running.Load()

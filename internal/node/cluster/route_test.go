@@ -7,7 +7,8 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
-// A rejected retry proves nothing about an earlier attempt, unless it is based on the record.
+// The rejection of a retry does not prove that an earlier attempt had no effect, unless the rejection follows from the
+// transaction's record.
 func TestRejectedRetryDoesNotRuleOutALostAttempt(t *testing.T) {
 	for i, c := range []struct {
 		call            interface{ afterLostAttempt(error) error }

@@ -13,10 +13,10 @@ import (
 	"github.com/assent-tx/assent/internal/node/cluster/peer"
 )
 
-// All nodes may restart at new addresses, for example in containers or on restored machines. Each node then
-// knows some of the others through --cluster and --join, or is known to them. It sends its own address to
-// every node that it reaches, and learns the addresses of the rest. So the nodes find each other as long as
-// these links form a connected graph.
+// All nodes may restart at new addresses, for example in containers or on restored machines. The only valid addresses
+// are then those in --cluster and --join. Each node sends its own address to every node that it reaches, and learns the
+// addresses that those nodes know. So all nodes find each other, as long as the flags link the nodes into a connected
+// graph.
 //
 //	n3 --- status {n3 is at ...} --> n1 --- status {n3 is at ...} --> n2 ---> n3
 //	n2 --- hello -> an old address, or --join: which member is there?
@@ -26,7 +26,8 @@ import (
 const (
 	maxAdvertised = 1024
 	maxAddresses  = 4 // per member
-	// The search backs off, since a returning node also searches on its own.
+	// The bounds of the interval between searches. Backing off is harmless, because a missing node starts its own
+	// search when it returns.
 	searchEvery, maxSearchEvery = time.Second, 10 * time.Second
 	// startupGrace is how long after startup a member may stay unseen before a warning is logged.
 	startupGrace   = 5 * time.Second
@@ -67,8 +68,8 @@ func (b *addressBook) addAdvertised(list []memberAddresses) {
 	}
 }
 
-// addSourceHost adds the source address of a member's connection if it differs from the advertised one. A member
-// may not know its own address.
+// addSourceHost adds another possible address for a member: the host that the member's connection came from, with the
+// member's advertised port. That helps if the member advertises a wrong host, because it does not know its own address.
 func (b *addressBook) addSourceHost(member, host string) {
 	b.mu.Lock()
 	p := b.advertised[member]
@@ -136,7 +137,7 @@ func (c *Cluster) search() {
 func (c *Cluster) probeAddress(r *running, address string) {
 	h, err := c.hello(c.ctx, address)
 	switch {
-	case errors.Is(err, peer.ErrSelf): // all nodes may share the same flags
+	case errors.Is(err, peer.ErrSelf): // not an error: if all nodes share the same flags, an address may lead to this node
 		err = nil
 	case err != nil:
 	case h.Founding.Cluster != r.identity.Cluster:
@@ -195,7 +196,7 @@ func (c *Cluster) logMissing(r *running, logged map[string]string) {
 		switch {
 		case !slices.Contains(missing, m):
 		case logged[m] != "":
-			text = logged[m] // warn only once, until it responds again
+			text = logged[m] // do not warn again until the member has responded
 		case c.up(m) && !c.dead(m):
 			text = "a cluster node sends messages, but does not respond at its address"
 		case c.everSeen(m):
@@ -214,7 +215,8 @@ func (c *Cluster) logMissing(r *running, logged map[string]string) {
 	}
 }
 
-// missingCause returns why a member is missing. It returns a cause even if the connection was established.
+// missingCause returns why a member does not respond: the dial error, or else the error of the last status request, or
+// else a timeout. It never returns nil.
 func (c *Cluster) missingCause(member string) error {
 	err := c.cfg.Port.DialError(member)
 	c.mu.Lock()

@@ -9,8 +9,9 @@ import (
 	"github.com/assent-tx/assent/internal/node/replog"
 )
 
-// The data directory has one empty file for each shard whose replica is set aside. The notes cannot hold this verdict, because a
-// node starts although its notes are damaged, and an older version drops the fields that it does not know.
+// The data directory has one empty marker file for each shard whose local replica is set aside as diverged. notes.json
+// would not be a safe place for this fact: a node starts even if that file is damaged, and an older version drops
+// unknown fields when it rewrites the file.
 const setAsidePrefix = "set-aside-"
 
 // RecordSetAside durably records in a data directory that its replica of a shard is set aside.

@@ -15,19 +15,20 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// The leader of shard 0 surveys the voters, to find the services that a voter could not call if it led. In each round,
-// every voter compares its flags with the whole registry, and tries a few targets. The survey only reports. DESIGN.md
-// explains which targets are tried, and why.
+// The survey finds the services that a voter could not call if the voter became a leader. The leader of shard 0 runs
+// the survey in rounds. In each round, every voter checks whether its flags allow calls to each registered service, and
+// makes test calls to a few targets. The survey only reports problems, and moves no leader. DESIGN.md explains which
+// targets are tested, and why.
 
 // surveyCall is sent to each voter. A node of an older version rejects the call, and is left out of the comparison.
 var surveyCall = clusterCall("survey", (*Cluster).doSurvey)
 
-// surveyResponse is one member's part of a round.
+// surveyResponse is one voter's results for one round of the survey.
 type surveyResponse struct {
-	Settings    string          `json:"settings,omitempty"` // see Config.CallSettings
+	Settings    string          `json:"settings,omitempty"` // a digest of the voter's connection settings; see Config.CallSettings
 	SigningKeys []string        `json:"signing_keys,omitempty"`
-	Obstacles   []wire.Obstacle `json:"obstacles,omitempty"` // that follow from its flags
-	Trials      []reach.Trial   `json:"trials,omitempty"`    // one for each target of the request
+	Obstacles   []wire.Obstacle `json:"obstacles,omitempty"` // the services that the voter's flags do not let it call
+	Trials      []reach.Trial   `json:"trials,omitempty"`    // the result of the test call to each target in the request
 }
 
 func (c *Cluster) surveyVoters() {
@@ -46,7 +47,8 @@ func (c *Cluster) surveyVoters() {
 	}
 }
 
-// surveyOnce runs one round, and returns the obstacles of the voters that have responded.
+// surveyOnce runs one round of the survey. It returns the obstacles, which say which services a voter could not call,
+// and why. Voters that did not respond are left out.
 func (c *Cluster) surveyOnce(r *running, s *survey, paused bool) (found []wire.Obstacle) {
 	view, err := c.Cluster(c.ctx)
 	if err != nil {
@@ -66,7 +68,9 @@ func (c *Cluster) surveyOnce(r *running, s *survey, paused bool) (found []wire.O
 	securing := slices.ContainsFunc(voters, func(m wire.Member) bool { return m.Protection == wire.ProtectionUpgrading })
 	for _, m := range voters {
 		for _, o := range s.obstacles(m.ID, responses) {
-			// An impairment has its own finding. While a cluster is being secured, no service may require a signature.
+			// Skip two kinds of obstacles. An impaired member's connection failures are already reported as an
+			// impairment. Different signing keys are harmless while a voter runs with --accept-plain: the cluster is
+			// still being secured, so services must not require signatures yet.
 			if o.Cause == wire.CannotConnect && c.impaired(m.ID) || o.Cause == wire.OtherSigningKeys && securing {
 				continue
 			}
@@ -77,7 +81,8 @@ func (c *Cluster) surveyOnce(r *running, s *survey, paused bool) (found []wire.O
 	return found
 }
 
-// surveyEach returns the responses by member.
+// surveyEach makes all voters test the targets in parallel, and returns the responses by member id. A voter whose call
+// fails is left out.
 func (c *Cluster) surveyEach(r *running, voters []wire.Member, targets []wire.Target) map[string]surveyResponse {
 	ctx, cancel := context.WithTimeout(c.ctx, reach.TryTimeout+time.Second)
 	defer cancel()
@@ -104,15 +109,17 @@ func (c *Cluster) surveyEach(r *running, voters []wire.Member, targets []wire.Ta
 	return responses
 }
 
-// doSurvey takes the addresses from this node's own registry, so a caller cannot make it connect to any other.
+// doSurvey does this node's part of a survey round. The targets' addresses come from this node's own registry, so a
+// caller cannot make this node connect to an arbitrary address.
 func (c *Cluster) doSurvey(ctx context.Context, d *driver.Driver, targets []wire.Target) (surveyResponse, error) {
 	if len(targets) > maxSurveyed {
 		return surveyResponse{}, reason.New(reason.InvalidField, "", "at most %d targets can be tried at once", maxSurveyed)
 	}
-	if c.cfg.Port != nil && !c.isCaughtUp(c.running.Load()) { // it would compare its flags with an old registry
+	if c.cfg.Port != nil && !c.isCaughtUp(c.running.Load()) { // an outdated copy of the registry would give wrong results
 		return surveyResponse{}, notStarted()
 	}
-	// An agent that is about to start in this node may be the only instance that the node needs to call.
+	// Skip the services whose agent inside this node is not serving yet. Once that agent has started, it may be the
+	// only instance of the service that this node needs to call.
 	starting := map[string]bool{}
 	if c.cfg.AgentsDown != nil {
 		for _, a := range c.cfg.AgentsDown() {
@@ -146,8 +153,10 @@ func except(services iter.Seq2[string, *rm.Endpoint], skipped map[string]bool) i
 	}
 }
 
-// lacksSigningKeys reports whether a member has none of the signing keys of another member, with whom at least as many
-// members agree. During a rotation, all members have a key in common.
+// lacksSigningKeys reports whether member is the odd one out in its signing keys. That is so if member shares no key
+// with some other member, and the other member's keys are at least as widely shared. For example, if three members have
+// the keys A, A and B, only the third member is reported. A key rotation causes no report, because all members keep a
+// key in common.
 func lacksSigningKeys(member string, responses map[string]surveyResponse) bool {
 	share := func(a, b string) bool {
 		return slices.ContainsFunc(responses[a].SigningKeys, func(id string) bool { return slices.Contains(responses[b].SigningKeys, id) })

@@ -13,13 +13,14 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// These limits keep the traffic of a survey independent of the number of services.
+// A survey walks through the registry in passes, and each round of a pass tests only a few targets. These limits keep
+// the traffic independent of the number of services.
 const (
 	surveyTicks   = 5 // the pause between rounds, in units of Config.ProbeEvery
-	passRounds    = 6 // the least number of rounds from one pass over the registry to the next
-	newPerRound   = 8 // targets that a round takes from the pass
-	maxPerMember  = 4 // failing targets that are followed for one member, so that one member cannot hide another
-	maxRetries    = 3 // within one pass, of a target without a listing
+	passRounds    = 6 // the minimum number of rounds between the starts of two passes over the registry
+	newPerRound   = 8 // how many targets a round tests, besides those that have failed before
+	maxPerMember  = 4 // failing targets tracked per member, so that one member cannot use up maxFollowed
+	maxRetries    = 3 // retries per pass after an inconclusive test; see retryIfInconclusive
 	maxFollowed   = 32
 	maxSurveyed   = maxFollowed + newPerRound
 	afterLastName = "\xff" // sorts after the name of every service
@@ -31,24 +32,27 @@ type endpoints interface {
 	Endpoints(after string) iter.Seq2[string, *rm.Endpoint]
 }
 
-// survey chooses the targets of each round, and draws the conclusions. It does no I/O.
+// survey chooses which targets the voters test in each round, and concludes from the results which voters cannot call
+// which services. It does no I/O.
 type survey struct {
 	registry endpoints
 
-	settings   map[string]string // by member, its latest settings and signing keys
-	comparable bool              // several members have responded in the latest round
-	differ     bool              // their settings were not all the same
-	changed    bool              // a member's settings are new, so a pass must begin
+	settings   map[string]string // by member: the latest digest of its settings, and the ids of its signing keys
+	comparable bool              // at least two members responded in the latest round
+	differ     bool              // the members that responded in the latest round have different settings
+	changed    bool              // some member's settings have changed, so a new pass over the registry must begin
 
 	rounds  int
-	began   int                 // the round in which the current pass began
-	after   string              // the last service that the pass has taken
-	pending []wire.Target       // that it has taken, but not tried
-	retries map[wire.Target]int // of the targets in pending
-	// postponed has the targets whose retries were all inconclusive. Each later pass tries them once.
+	began   int                 // the round in which the current pass over the registry began
+	after   string              // the cursor of the pass: the name of the last service visited
+	pending []wire.Target       // the targets that the pass has queued, but not tested yet
+	retries map[wire.Target]int // how many retries each target in pending has used
+	// postponed lists the targets whose tests stayed inconclusive after all retries. Each later pass tests these
+	// targets once more.
 	postponed []wire.Target
-	// The passes with the current settings have covered every registration up to the version tried. The current pass
-	// covers those up to trying.
+	// tried and trying are versions of service registrations. Since the members' settings last changed, completed
+	// passes have tested every registration with a version <= tried. The current pass extends that to versions <=
+	// trying.
 	tried, trying uint64
 
 	failures map[memberTarget]failure
@@ -59,7 +63,7 @@ type memberTarget struct {
 	wire.Target
 }
 
-// failure is a target that one member has failed to call while another has succeeded.
+// failure tracks the evidence that one member cannot call a target that another member can call.
 type failure struct {
 	suspicion
 	trial reach.Trial
@@ -69,7 +73,8 @@ func newSurvey(registry endpoints) *survey {
 	return &survey{registry: registry, settings: map[string]string{}, retries: map[wire.Target]int{}, failures: map[memberTarget]failure{}}
 }
 
-// pauseTicks returns the pause before the next round, which is short while a conclusion is near.
+// pauseTicks returns the pause before the next round, in units of Config.ProbeEvery. The pause is short before the
+// first round, after settings have changed, and while a failure awaits confirmation.
 func (s *survey) pauseTicks() int {
 	unconfirmed := func(f failure) bool { return !f.confirmed }
 	if s.rounds == 0 || s.comparable && (s.changed || slices.ContainsFunc(slices.Collect(maps.Values(s.failures)), unconfirmed)) {
@@ -78,7 +83,8 @@ func (s *survey) pauseTicks() int {
 	return surveyTicks
 }
 
-// nextTargets returns at most maxSurveyed targets: those that have failed, and the next few of the pass.
+// nextTargets returns the targets to test in the next round, at most maxSurveyed. They are the failed targets that are
+// due for another test, and the next few targets of the current pass over the registry.
 func (s *survey) nextTargets() (targets []wire.Target) {
 	if !s.comparable {
 		return nil
@@ -122,8 +128,11 @@ func (s *survey) beginPass() {
 	}
 }
 
-// continuePass takes services until it has the targets for one round. A participant with a listing is called regularly
-// anyway. Any other server may rely on being left alone, so it is tried once, and only if the members' settings differ.
+// continuePass advances through the registry until s.pending has enough targets for one round.
+//
+// A participant that lists its prepared branches (InDoubtURL) gets regular calls anyway, so every pass tests it. Any
+// other server may rely on being left alone, for example to scale to zero. Such a server is tested only once, and only
+// if the members' settings differ.
 func (s *survey) continuePass() {
 	for service, e := range s.registry.Endpoints(s.after) {
 		if len(s.pending) >= newPerRound {
@@ -140,7 +149,8 @@ func (s *survey) continuePass() {
 	s.after = afterLastName
 }
 
-// record takes a round's responses, by member. Each has a trial for every target.
+// record updates the survey with one round's responses, which are keyed by member. Each response must have a trial for
+// every target.
 func (s *survey) record(targets []wire.Target, responses map[string]surveyResponse, now time.Time) {
 	s.rounds++
 	distinct := map[string]bool{}
@@ -161,7 +171,8 @@ func (s *survey) record(targets []wire.Target, responses map[string]surveyRespon
 	maps.DeleteFunc(s.failures, func(at memberTarget, _ failure) bool { return s.registry.Endpoint(at.Service) == nil })
 }
 
-// compare counts a failed trial against a member only if another member has succeeded. Otherwise the service may be down.
+// compare updates s.failures with the members' test results for one target. A failed test counts against a member only
+// if another member has succeeded. If no member has, the service itself may be down.
 func (s *survey) compare(target wire.Target, trials map[string]reach.Trial, now time.Time) {
 	serviceUp := slices.ContainsFunc(slices.Collect(maps.Values(trials)), func(t reach.Trial) bool { return t.Reachability == wire.Reachable })
 	for _, member := range slices.Sorted(maps.Keys(s.settings)) {
@@ -180,9 +191,12 @@ func (s *survey) compare(target wire.Target, trials map[string]reach.Trial, now 
 	}
 }
 
-// retryIfInconclusive keeps a slow response or a brief outage from wasting the only try of a target without a listing.
-// A longer outage postpones the target, since a service may be registered long before it starts. A server that accepts
-// connections and treats all members alike is not postponed: it has started, and further tries would show no difference.
+// retryIfInconclusive schedules another test of a target that is normally tested only once (see continuePass), if this
+// test was inconclusive. A slow response or a brief outage would otherwise leave the target untested.
+//
+// After maxRetries, the target is postponed to the next pass, because a service may be registered long before it
+// starts. The exception is a server that accepts connections and gives all members the same result. That server has
+// started, and further tests would show no difference between the members.
 func (s *survey) retryIfInconclusive(target wire.Target, trials map[string]reach.Trial) {
 	inconclusive, results := false, map[reach.Trial]bool{}
 	for member, trial := range trials { // order does not matter: one is enough
@@ -213,7 +227,8 @@ func (s *survey) failuresOf(member string) []memberTarget {
 	return keys
 }
 
-// obstacles returns what is known against a member, with one entry for each cause. responses are those of the latest round.
+// obstacles returns the services that a member could not call, grouped by cause. responses are the responses of the
+// latest round.
 func (s *survey) obstacles(member string, responses map[string]surveyResponse) []wire.Obstacle {
 	response, responded := responses[member]
 	if !responded {
@@ -240,7 +255,8 @@ func (s *survey) obstacles(member string, responses map[string]surveyResponse) [
 	return all
 }
 
-// withoutListing returns the first services to which no signed probe can be sent.
+// withoutListing returns up to wire.MaxObstacleServices services that have no URL for listing their prepared branches.
+// The survey cannot test whether these services accept a signature, because any other signed call would have an effect.
 func (s *survey) withoutListing() (services []string) {
 	for service, e := range s.registry.Endpoints("") {
 		if e.InDoubtURL == "" {

@@ -54,7 +54,7 @@ func (w *surveyed) Endpoints(after string) iter.Seq2[string, *rm.Endpoint] {
 	}
 }
 
-// run returns the largest number of targets in a round.
+// run executes the given number of rounds, and returns the largest number of targets in any round.
 func (w *surveyed) run(rounds int) (most int) {
 	for range rounds {
 		targets := w.nextTargets()

@@ -42,7 +42,8 @@ func demandingServer(t *testing.T) *httptest.Server {
 	return server
 }
 
-// awaitCannotCall waits until the findings of that kind are one that contains every text, or none if there is no text.
+// awaitCannotCall waits until exactly one finding says that a voter cannot call a service, and that finding contains
+// all texts. Without texts, it waits until there is no such finding.
 func (w *world) awaitCannotCall(texts ...string) {
 	w.t.Helper()
 	w.await(fmt.Sprintf("the findings say %q", texts), func() bool {

@@ -16,9 +16,9 @@ const (
 
 // suspicion accumulates the evidence for one fault.
 type suspicion struct {
-	since     time.Time // of the first evidence
+	since     time.Time // when the first evidence was seen
 	present   int       // consecutive rounds with evidence
-	absent    int       // consecutive rounds without
+	absent    int       // consecutive rounds without evidence
 	confirmed bool
 }
 
@@ -41,7 +41,7 @@ func (s suspicion) after(evidence bool, now time.Time) suspicion {
 	return s
 }
 
-// fault returns the report of a confirmed suspicion.
+// fault converts a confirmed suspicion to the form in which a node's status reports it.
 func (s suspicion) fault(member string, target wire.Target) fault {
 	return fault{Member: member, Target: target, Since: s.since, Healed: s.absent >= confirmRounds}
 }

@@ -13,8 +13,8 @@ func TestOnlyALastingDifferenceBetweenNodesIsAFault(t *testing.T) {
 	const cutOff = "-+ -+ -+ -+ "
 	for _, c := range []struct {
 		name   string
-		rounds string // in each, the result of n1 and that of n2
-		want   string // about n1
+		rounds string // for each round, the probe results of n1 and n2
+		want   string // the expected conclusion about n1
 	}{
 		{"cut off", cutOff, "fault"},
 		{"cut off briefly", "-+ -+ -+", ""},

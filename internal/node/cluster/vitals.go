@@ -76,7 +76,8 @@ func (c *Cluster) OwnVitals() (wire.Vitals, error) {
 	return v, nil
 }
 
-// failingFiles runs the checks, and returns those that fail in the order of their flags.
+// failingFiles runs the checks, which are keyed by the flag that names each file. It returns the failures, sorted by
+// flag.
 func failingFiles(checks map[string]func() error) (files []wire.UnusableFile) {
 	for _, flag := range slices.Sorted(maps.Keys(checks)) {
 		if err := checks[flag](); err != nil {

@@ -21,7 +21,7 @@ func TestJoiningNodeHasItsVotesOnlyOnceItVotes(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		shards uint32
-		votes  []int // of each node that joins, when it first has its votes
+		votes  []int // for each joining node, how many shards it votes in when HasItsVotes first returns true
 	}{
 		// The second node gets no vote, because two voters are no safer than one. The fourth is not needed.
 		"one shard": {1, []int{0, 1, 0}},

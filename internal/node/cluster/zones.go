@@ -34,8 +34,9 @@ func (c *Cluster) leaderZonesOf(member string) []string {
 	return s.LeaderZones
 }
 
-// preferredLeaders returns the set of members whose zone any member names in --leader-zones. Taking the union gives
-// every node the same answer while the flag is being changed, so that leaders do not move back and forth.
+// preferredLeaders returns the members that are in a preferred zone. A zone is preferred if any member lists it in
+// --leader-zones. Taking the union gives every node the same result while the flag is being changed node by node, so
+// that leaders do not move back and forth.
 func (c *Cluster) preferredLeaders(members []*txn.Member) map[string]bool {
 	var zones []string
 	for _, m := range members {
@@ -77,9 +78,10 @@ func (c *Cluster) foundingVoters(f *Founding, zones []string) [][]int {
 	return rows
 }
 
-// transferWarning returns a sentence if the balancer will undo a transfer of a shard to leader, and otherwise "".
+// transferWarning returns a warning for the operator if the balancer will undo the transfer of a shard to the given
+// leader. Otherwise it returns "".
 func transferWarning(v placement.View, shard uint32, leader string) string {
-	for i := range v.Shards { // a replica that lags only delays the balancer
+	for i := range v.Shards { // treat all voters as caught up: lag would only delay the balancer's move
 		v.Shards[i].CaughtUp = v.Shards[i].Voters
 	}
 	const undone = "The balancer will move shard %d away from %s again, because %s."

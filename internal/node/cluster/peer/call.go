@@ -90,7 +90,7 @@ func (p *Port) Handle(handlers map[string]Handler) {
 					}
 				}
 				out, err := h(ctx, from, in)
-				if errors.Is(err, ErrUnknownCall) { // from the node that the call was relayed to
+				if errors.Is(err, ErrUnknownCall) { // this node is a relay, and the final recipient does not know the call
 					return nil, status.Error(codes.Unimplemented, err.Error())
 				}
 				if err != nil {
@@ -125,7 +125,7 @@ func (p *Port) Call(ctx context.Context, member, name string, body []byte) ([]by
 
 // CallAddress is like Call, but calls whichever node listens at address, over a dedicated connection.
 func (p *Port) CallAddress(ctx context.Context, address, name string, body []byte) ([]byte, error) {
-	var refused atomic.Pointer[error] // gRPC reports dial errors only as text
+	var refused atomic.Pointer[error] // keeps the typed dial error, which gRPC would reduce to text
 	c, err := p.newClient(func(ctx context.Context) (net.Conn, error) {
 		c, err := p.connect(ctx, address, hello{Cluster: p.cfg.Cluster(), From: p.cfg.Self, Kind: kindCall})
 		if errors.Is(err, ErrRefused) || errors.Is(err, ErrSelf) {

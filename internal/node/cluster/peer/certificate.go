@@ -17,7 +17,7 @@ import (
 
 const (
 	warnInterval = time.Minute // minimum interval between identical warnings
-	maxWarnings  = 256         // warnings remembered; at this limit, all are forgotten
+	maxWarnings  = 256         // the size at which Port.warnedAt is cleared
 )
 
 // warnTLS logs why a TLS connection failed, if the cause is a missing or bad certificate. remote names the
@@ -110,8 +110,8 @@ func (p *Port) warnedRecently(what string, now time.Time) bool {
 	return false
 }
 
-// hostOf returns the host part of a. It identifies the remote end of an accepted connection that has not
-// sent its hello.
+// hostOf returns the host part of an address. Until an accepted connection has sent its hello, the host is all that
+// identifies the remote node.
 func hostOf(a net.Addr) string {
 	host, _, err := net.SplitHostPort(a.String())
 	if err != nil {

@@ -12,9 +12,11 @@ import (
 )
 
 const (
-	// windowBytes is how much a channel may send beyond what the other end has consumed. It is part of the format.
+	// windowBytes is the flow control window: how many bytes a channel may send that the other end has not read yet.
+	// Both ends assume this value, so it is part of the wire format.
 	windowBytes = 1 << 20
-	// dataFrameBytes is small enough that channels with much to send take turns.
+	// dataFrameBytes is the largest payload of a data frame. It is small, so that busy channels take turns on the
+	// stream.
 	dataFrameBytes = 32 << 10
 )
 
@@ -27,11 +29,11 @@ type channel struct {
 
 	// The remaining fields are guarded by stream.mu. Offsets wrap around, so only their differences matter.
 	unread   bytes.Buffer
-	received uint32 // offset of the end of unread
-	credited uint32 // offset that the latest frameCredit reported to the other end
+	received uint32 // offset just past the last byte received
+	credited uint32 // read offset that this end last reported to the sender, in a frameCredit
 	sent     uint32 // offset of the next byte to send
 	consumed uint32 // offset up to which the other end has read; sent - consumed <= windowBytes
-	err      error  // why the channel ended; it is then no longer in stream.channels
+	err      error  // why the channel ended, or nil; an ended channel is removed from stream.channels
 }
 
 // waiter blocks the reader or the writer of a channel.
@@ -54,7 +56,8 @@ func (s *stream) newChannelLocked(id uint32) *channel {
 
 func (w *waiter) expired() bool { return !w.deadline.IsZero() && time.Until(w.deadline) <= 0 }
 
-// wait releases mu until the waiter is woken, its deadline passes or also is closed. It may return early.
+// wait unlocks mu, blocks, and locks mu again. It stops blocking when notify is called, when the deadline passes, or
+// when the channel named also is closed. Spurious wakeups are possible.
 func (w *waiter) wait(mu *sync.Mutex, also <-chan struct{}) {
 	var timeout <-chan time.Time
 	if !w.deadline.IsZero() {
@@ -83,7 +86,8 @@ func (w *waiter) notify() {
 }
 
 func (w *waiter) setDeadline(t time.Time) {
-	if !t.IsZero() && (w.deadline.IsZero() || t.Before(w.deadline)) { // a later one is seen when the timer fires
+	// Wake the waiter only if the deadline moves earlier. The waiter notices a later deadline when its old timer fires.
+	if !t.IsZero() && (w.deadline.IsZero() || t.Before(w.deadline)) {
 		w.notify()
 	}
 	w.deadline = t
@@ -107,7 +111,7 @@ func (c *channel) Read(b []byte) (int, error) {
 		}
 		c.reader.wait(&s.mu, nil)
 	}
-	n, _ := c.unread.Read(b) // fails only if it is empty
+	n, _ := c.unread.Read(b) // fails only on an empty buffer
 	if c.unread.Len() == 0 && c.unread.Cap() > keptBufferBytes {
 		c.unread = bytes.Buffer{}
 	}
@@ -188,7 +192,7 @@ func (c *channel) endLocked(err error) {
 	c.writer.notify()
 }
 
-// closeLocked closes the channel from this end. reason is empty unless the other end should get an error.
+// closeLocked closes the channel from this end. The other end gets reason as an error, or io.EOF if reason is empty.
 func (c *channel) closeLocked(reason string) {
 	if c.err == nil {
 		c.stream.sendLocked(frame{kind: frameClose, channel: c.id, payload: []byte(reason)})

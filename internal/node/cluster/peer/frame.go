@@ -25,13 +25,13 @@ const (
 
 type frameKind uint8
 
-// Offsets count a channel's bytes in one direction, modulo 2^32.
+// The kinds of frames. An offset counts the bytes that a channel has carried in one direction, modulo 2^32.
 const (
-	frameOpen      frameKind = iota + 1 // the dialer opens a channel to the shard in value; channel numbers increase
-	frameData                           // the payload is the channel's data at the offset in value
-	frameCredit                         // the receiver has consumed the channel's data up to the offset in value
+	frameOpen      frameKind = iota + 1 // the dialer opens a channel, with a higher number than before; frame.value is the shard
+	frameData                           // the payload is data for the channel; frame.value is the data's offset
+	frameCredit                         // flow control: the receiver has read the channel's data up to offset frame.value
 	frameClose                          // the channel is closed; the payload, if any, is the text of an error
-	frameMessage                        // the payload is a message for the acceptor's MessageHandler
+	frameMessage                        // the payload is a message for the MessageHandler of the node that accepted the stream
 	frameKeepalive                      // the sender is alive, but has nothing to send
 )
 

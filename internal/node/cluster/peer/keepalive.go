@@ -7,16 +7,16 @@ import (
 	"google.golang.org/grpc"
 )
 
-// A hung process still accepts connections, and a dead machine never closes them. gRPC would take 12 s to
-// notice, and every other connection to that member would cost its next user a separate timeout. So when a
-// member's call connection has been silent for a while, the port pings the member. If nothing arrives, it
-// closes all equally silent connections to that address, and their users can retry elsewhere.
+// A hung process still accepts connections, and a dead machine never closes its connections. gRPC would take 12 s to
+// notice, and each other connection to that member would have to time out separately. So when a member's gRPC
+// connection has been silent for a while, the port pings the member. If no data arrives, the port closes all
+// connections to that address that stayed silent during the ping. Their users can then retry elsewhere.
 //
-// Connections with a deadline of their own are left to that deadline, because a large message on a slow
-// link also delays the response to the ping.
+// Another connection that has a read deadline is left open until that deadline. It may be carrying a large message over
+// a slow link, which would also delay the response to the ping.
 
 const (
-	pingCall = "ping" // older versions reject it as unknown, which also proves that they are alive
+	pingCall = "ping" // an older node rejects this call as unknown, but the rejection also proves that the node is alive
 	// A member is pinged after one second of silence, and its connections are closed after two more.
 	pingEvery, pingTimeout = time.Second, 2 * time.Second
 	idleCheckInterval      = pingEvery / 4
@@ -81,7 +81,7 @@ func (p *Port) ping(c *conn, client *grpc.ClientConn) {
 	var dead []*conn
 	p.mu.Lock()
 	for o := range p.conns {
-		// Accepted connections have no address, so they never match.
+		// Only connections that this node dialed can match, because accepted connections have an empty address.
 		if o.address == c.address && o.member == c.member && o.lastRead.Load() < begun && (o == c || !o.limited()) {
 			dead = append(dead, o)
 		}

@@ -30,7 +30,7 @@ func (p *Port) acceptTLS(raw net.Conn) (net.Conn, error) {
 	if p.cfg.TLS == nil {
 		return raw, nil
 	}
-	defer context.AfterFunc(p.ctx, func() { _ = raw.Close() })() // Port.Close does not track raw yet
+	defer context.AfterFunc(p.ctx, func() { _ = raw.Close() })() // raw is not in p.conns yet, so Port.Close would miss it
 	if err := raw.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return nil, err
 	}
@@ -46,7 +46,7 @@ func (p *Port) acceptTLS(raw net.Conn) (net.Conn, error) {
 	return c, nil
 }
 
-// hungUp reports whether the peer closed the connection, which is how a node without TLS reacts to a TLS
-// handshake. A node with TLS sends a certificate or an alert, and a problem with either must not cause a
-// fallback to plain TCP.
+// hungUp reports whether the peer closed the connection, which is how a node without TLS reacts to a TLS handshake.
+// Only this error may cause a fallback to plain TCP. A bad certificate or a TLS alert must not, because both show that
+// the peer uses TLS.
 func hungUp(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) }

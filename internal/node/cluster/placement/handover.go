@@ -8,11 +8,11 @@ import (
 // Voter describes how well a voter could lead its shard, given the state of its network.
 type Voter struct {
 	ID          string
-	Isolated    bool     // other members cannot connect to it
-	Unreachable []string // what it cannot connect to although another member can; without duplicates
-	Probes      bool     // false if its version cannot probe, so that Unreachable is unknown
-	Preferred   bool     // as in Member
-	Leads       int      // the number of shards that it leads
+	Isolated    bool     // the other members cannot connect to this voter
+	Unreachable []string // the services that this voter cannot connect to, although another member can; no duplicates
+	Probes      bool     // false if the voter's version cannot probe services, in which case Unreachable is unknown
+	Preferred   bool     // the operator wants leaders in this voter's zone
+	Leads       int      // the number of shards that this voter leads
 }
 
 // Handover returns the candidate that should take over from leader, or "" if the leader should stay.
@@ -33,8 +33,9 @@ func Handover(leader Voter, candidates []Voter) string {
 	}).ID
 }
 
-// betterThan reports whether v reaches everything that leader does, and more. One service's outage is never
-// traded for another's. Isolation is worse than either, because it affects the requests for all services.
+// betterThan reports whether v has strictly better connectivity than leader. v must reach every service that leader
+// reaches, and at least one more, so that a handover never cuts off a service that works now. Isolation from the other
+// members overrides that comparison, because isolation affects the requests for all services.
 func (v Voter) betterThan(leader Voter) bool {
 	if v.Isolated || leader.Isolated {
 		return !v.Isolated
@@ -42,14 +43,14 @@ func (v Voter) betterThan(leader Voter) bool {
 	return len(v.Unreachable) < len(leader.Unreachable) && len(without(v.Unreachable, leader.Unreachable)) == 0
 }
 
-// Isolated reports whether most other members cannot call a member, not even through a relay. reaches has an
-// entry for each other member that is up, and lists the members that respond to it.
+// Isolated reports whether most other members cannot call member, not even through a relay. reaches maps each other
+// live member to the members that it can call directly.
 func Isolated(member string, reaches map[string][]string) bool {
 	leadsToMember := func(id string) bool { return id == member || slices.Contains(reaches[id], member) }
 	failing := 0
 	// order does not matter: the members are counted
 	for _, reached := range reaches {
-		// A member that reaches no peer is more likely to have the fault itself.
+		// Do not count a peer that can call no one: the fault is probably that peer's own.
 		if len(reached) > 0 && !slices.ContainsFunc(reached, leadsToMember) {
 			failing++
 		}

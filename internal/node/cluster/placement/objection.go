@@ -9,12 +9,13 @@ type Objection uint8
 const (
 	NoObjection  Objection = iota
 	Departing              // the member is draining or gone, or its replica is being moved
-	Unfit                  // its replica is unfit
-	NotPreferred           // a preferred member can lead instead
-	Uneven                 // it leads too many shards, and one of them will move
+	Unfit                  // the member's replica should lead only as a last resort; see Shard.Unfit
+	NotPreferred           // the member is outside the preferred zones, and a member inside them can lead
+	Uneven                 // the member leads more than its share of the shards, so one leadership will move
 )
 
-// ObjectionTo returns why the planner would undo a transfer of a shard to leader, given the view from before it.
+// ObjectionTo predicts whether the planner would undo a transfer of a shard's leadership to the member leader, and
+// returns the reason. v is the view from before the transfer.
 func ObjectionTo(v View, shard uint32, leader string) Objection {
 	v.Shards = slices.Clone(v.Shards)
 	s := &v.Shards[shard]
@@ -30,7 +31,8 @@ func ObjectionTo(v View, shard uint32, leader string) Objection {
 	return NoObjection
 }
 
-// objection returns why a successor should take over a shard, regardless of load.
+// objection returns why a shard's current leader should hand over to another voter. It does not consider how many
+// shards each member leads.
 func (p *plan) objection(s *Shard) Objection {
 	successor := p.successor(s)
 	switch {
@@ -46,7 +48,8 @@ func (p *plan) objection(s *Shard) Objection {
 	return NoObjection
 }
 
-// favored reports whether a member is preferred as a leader, and its replica is fit.
+// favored reports whether a member is a first choice to lead s: the member is in a preferred zone, and is not listed in
+// s.Unfit.
 func (p *plan) favored(s *Shard, id string) bool {
 	return p.members[id].Preferred && !slices.Contains(s.Unfit, id)
 }

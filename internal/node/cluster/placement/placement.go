@@ -34,9 +34,9 @@ type Member struct {
 	Draining bool // the member must lead nothing and get no new replicas, but keeps its current replicas
 	Gone     bool // an operator has removed the member, so it must have no replicas
 
-	Zone       string // in the form of zone.Key; empty if unknown
-	FormerZone string // in the same form; set if the member's zone changed at its last start
-	Preferred  bool   // an operator wants leaders in its zone
+	Zone       string // normalized by zone.Key; empty if unknown
+	FormerZone string // the previous zone, also normalized, if the member's zone changed at its last start
+	Preferred  bool   // the operator wants leaders in this member's zone
 }
 
 // Shard is the current and the desired placement of one shard.
@@ -47,7 +47,7 @@ type Shard struct {
 	CaughtUp []string // the voters and learners that have nearly the whole log
 	Unfit    []string // replicas that would reject some requests, and so lead only as a last resort
 	Leader   string   // empty if unknown
-	Want     []string // the desired voters as recorded; nil if there is no record
+	Want     []string // the desired voters, as the latest Place step recorded them; nil before the first
 }
 
 // View is the state of a cluster at one moment.
@@ -55,7 +55,7 @@ type View struct {
 	Members  []Member
 	Shards   []Shard
 	Replicas int    // desired number of voters per shard; odd
-	Registry uint32 // the shard in which every member that is not a voter is a learner
+	Registry uint32 // the shard with the service registry, which every member replicates as a voter or a learner
 }
 
 // Step is one of Place, AddLearner, Promote, Demote, Remove and Transfer.
@@ -112,7 +112,7 @@ type plan struct {
 	leading map[string]int // per member, the number of shards that it leads
 	steps   []Step
 
-	preferredQuorum int // how many of a shard's voters should be preferred; 0 if no member is preferred
+	preferredQuorum int // how many of a shard's voters should be in preferred zones; 0 if no member is in one
 }
 
 func newPlan(v View) *plan {
@@ -153,8 +153,9 @@ func Next(v View) []Step {
 			busy[s.ID], settled = true, false
 		} else if !slices.Equal(s.Voters, s.Want) {
 			busy[s.ID] = true
-			// The shard is waiting. A wait for a member that is down may be long, so it does not hold up the
-			// rebalancing of other shards.
+			// The shard cannot move towards its desired voters yet. That normally postpones the rebalancing of other
+			// shards. The exception is a shard that waits only for members that are down, because that wait may be
+			// long.
 			settled = settled && len(s.Voters) <= len(s.Want) &&
 				!slices.ContainsFunc(without(s.Want, s.Voters), func(id string) bool { return p.members[id].Up })
 		} else if p.correct(s) {
@@ -205,7 +206,9 @@ func (p *plan) repair(s *Shard) []string {
 		m, ok := p.members[id]
 		return !ok || m.Gone
 	})
-	for len(want) > size { // keep the best layout; then drop the most loaded member first, and the leader last
+	// Drop the voter whose removal leaves the best spread across zones. On a tie, spare the leader, and drop the most
+	// loaded member.
+	for len(want) > size {
 		i := p.pick(want, func(a, b string) int {
 			return cmp.Or(p.compareRemoving(want, a, b), compareBool(a == s.Leader, b == s.Leader), -cmp.Compare(p.wanted[a], p.wanted[b]))
 		})
@@ -220,13 +223,15 @@ func (p *plan) repair(s *Shard) []string {
 		p.wanted[id]++
 		want = append(want, id)
 	}
-	if n := len(want); n > len(now) && n < size && n%2 == 0 { // the quorum of two is both: wait for a third
+	// Do not grow to an even number of voters while too few members are available. For example, two voters must both be
+	// up for a quorum, so a single voter waits until two more can be added.
+	if n := len(want); n > len(now) && n < size && n%2 == 0 {
 		p.wanted[want[n-1]]--
 		want = want[:n-1]
 	}
 	slices.Sort(want)
 	if len(want) == 0 || len(want) < len(now) && len(want) < size {
-		return now // keep the current voters, even gone ones, rather than shrink the group
+		return now // no replacement is available: keep the voters, even removed members, rather than shrink the group
 	}
 	if p.awaitsSaferMember(s, want) {
 		for _, id := range without(want, now) {
@@ -341,7 +346,9 @@ func (p *plan) shrink(s *Shard, extra []string) Step {
 	if !p.survives(without(s.Voters, []string{id})) {
 		return nil
 	}
-	if s.ID == p.v.Registry && !p.members[id].Gone { // removal would signal that it has left the cluster
+	// A member that stays in the cluster remains a learner of the registry shard. A node takes its removal from that
+	// shard to mean that it was removed from the cluster.
+	if s.ID == p.v.Registry && !p.members[id].Gone {
 		return Demote{s.ID, id}
 	}
 	return Remove{s.ID, id}
@@ -415,15 +422,15 @@ func (p *plan) emptiestOfEachZone() (emptiest []string) {
 	return emptiest
 }
 
-// move moves one replica to the member to. The replica comes from a member of able that is a desired voter of at least
-// two more shards than to is. move reports whether it found such a replica.
+// move plans to move one replica to the target member, to, and reports whether it found a replica to move. The donor is
+// a member in able that is a desired voter of at least two more shards than the target.
 func (p *plan) move(busy map[uint32]bool, able []string, to string) bool {
 	slices.SortStableFunc(able, func(a, b string) int { return -cmp.Compare(p.wanted[a], p.wanted[b]) })
 	for _, from := range able {
 		if p.wanted[from] < p.wanted[to]+2 {
 			return false
 		}
-		var give *Shard // preferably a shard that from does not lead
+		var give *Shard // the shard whose replica moves; preferably a shard that the donor does not lead
 		for i := range p.v.Shards {
 			s := &p.v.Shards[i]
 			if busy[s.ID] || !slices.Contains(s.Want, from) || slices.Contains(s.Want, to) || !p.mayMove(s.Want, from, to) {
@@ -443,7 +450,7 @@ func (p *plan) move(busy map[uint32]bool, able []string, to string) bool {
 	return false
 }
 
-// replace adds a step that replaces the member from with the member to in the shard's desired voters.
+// replace adds a Place step that swaps one of the shard's desired voters (from) for another member (to).
 func (p *plan) replace(s *Shard, from, to string) {
 	p.wanted[from]--
 	p.wanted[to]++
@@ -500,8 +507,8 @@ func (p *plan) relieve(busy map[uint32]bool) []hop {
 	return nil
 }
 
-// chain returns the shortest chain of transfers from the member from to a member that leads at least two fewer shards.
-// It returns nil if there is no such chain.
+// chain returns the shortest chain of leadership transfers that starts at the given member, and ends at a member that
+// leads at least two fewer shards. It returns nil if there is no such chain.
 func (p *plan) chain(busy map[uint32]bool, from string) []hop {
 	came := map[string]hop{from: {}}
 	for queue := []string{from}; len(queue) > 0; queue = queue[1:] {

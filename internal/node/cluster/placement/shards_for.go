@@ -2,8 +2,8 @@ package placement
 
 import "slices"
 
-// ShardsFor returns the shards in which a member should vote. They include the places that Next is about to record,
-// because a member that has just joined has no other.
+// ShardsFor returns the shards in which a member should be a voter. The result includes assignments that Next proposes
+// but that are not recorded yet. Otherwise a member that has just joined would seem to need no shards.
 func ShardsFor(v View, member string) (shards []Shard) {
 	planned := map[uint32][]string{}
 	for _, step := range Next(v) {

@@ -88,7 +88,8 @@ func (w *world) round(r *rand.Rand, calm bool) (steps int) {
 		}
 		if p, ok := s.(Promote); ok { // the voters may exceed the target by at most one
 			sh := w.v.Shards[p.Shard]
-			// A leader that crowds a zone must leave before other voters, and may need the new one as its successor.
+			// One more voter is allowed if the leader must leave an overfull zone. The leader is then removed before
+			// other voters, and may need the new voter as its successor.
 			needsSuccessor := w.member(p.Member).Zone != "" && !slices.Contains(sh.Want, sh.Leader)
 			if !slices.Contains(sh.Want, p.Member) || len(sh.Voters) > w.v.Replicas && !needsSuccessor {
 				w.t.Fatalf("%v: unwanted promotion in %+v", s, sh)

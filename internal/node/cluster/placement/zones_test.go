@@ -169,8 +169,8 @@ func (w *world) expectBestZones() {
 	}
 }
 
-// For every way to put 3 to 9 nodes into three zones, each shard survives any zone: as founded, and when the nodes get
-// their zones later.
+// For every way to put 3 to 9 nodes into three zones, each shard survives the loss of any one zone. That holds whether
+// the nodes have their zones from the start or get them later.
 func TestEveryShardSurvivesAnyOfThreeZones(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 3))
 	for sizes := range 7 * 7 * 7 {
