@@ -3,10 +3,12 @@
 package sdksql_test
 
 import (
+	"database/sql"
 	"testing"
 	"time"
 
 	"github.com/assent-tx/assent/internal/test/pgtest"
+	sdksql "github.com/assent-tx/assent/sdk/sql"
 )
 
 // A session keeps its plans, including those that it made while the table was empty.
@@ -48,4 +50,29 @@ func watermarkRisesRarely(t *testing.T, b *bank) {
 	send(past.Add(29 * time.Second))
 	b.wantValue(first, watermark)
 	b.wantValue(send(past.Add(30*time.Second)), watermark)
+}
+
+// The fourth revision ends the scans of pg_index. A role that cannot install it can still run the file.
+func keyCheckUsesAnIndex(t *testing.T, b *bank) {
+	scans := func() int {
+		const check = `SELECT pg_stat_get_xact_numscans('pg_index'::regclass) WHERE assent_v1.incomplete_tables() IS NULL`
+		tx := b.begin(sql.LevelDefault)
+		defer tx.Rollback()
+		var counts [2]int
+		for i := range counts {
+			if err := tx.QueryRow(check).Scan(&counts[i]); err != nil {
+				t.Fatal(err)
+			}
+		}
+		return counts[1] - counts[0]
+	}
+	b.exec(`ALTER FUNCTION assent_v1.incomplete_tables RESET ALL`, `CREATE ROLE bystander LOGIN`)
+	b.as("bystander").exec(sdksql.PostgreSQL)
+	if scans() == 0 {
+		t.Fatal("the third revision does not scan pg_index, so this test proves nothing")
+	}
+	b.exec(sdksql.PostgreSQL) // the session already has a plan
+	if n := scans(); n != 0 {
+		t.Errorf("one check scanned pg_index %d times", n)
+	}
 }
