@@ -56,8 +56,8 @@ func TestAgentSuiteOnASharedServer(t *testing.T) {
 		"declared operations": declaredOperations, "declared statements are checked": declaredStatementsAreChecked,
 		"roles": roles, "sessions": sessions, "schema in the DSN": schemaInDSN, "reads count": readsCount,
 		"agent tables are protected": agentTablesAreProtected, "schema is optional": schemaIsOptional,
-		"a commit overtakes prepares": commitOvertakesPrepares,
-		"stalled sessions are ended":  stalledSessionsAreEnded, "update of a view is rejected": updateOfViewIsRejected,
+		"a commit overtakes prepares": commitOvertakesPrepares, "own votes": ownVotes,
+		"stalled sessions are ended": stalledSessionsAreEnded, "update of a view is rejected": updateOfViewIsRejected,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, b) })
 	}

@@ -3,9 +3,12 @@
 package postgres
 
 import (
+	"fmt"
 	"log/slog"
 	"strings"
 	"testing"
+
+	"github.com/assent-tx/assent/participant"
 )
 
 // An agent whose role may not create the schema still starts, as it did before there was one.
@@ -35,5 +38,32 @@ func schemaIsOptional(t *testing.T, b *fixture) {
 	d.warnOfOutdatedSchema(t.Context())
 	if before != "" || !strings.Contains(log.String(), "outdated") {
 		t.Errorf("logged %q for current functions, and then %q for outdated ones", before, log.String())
+	}
+}
+
+// A vote uses a prepared statement, except behind a pooler, and does not depend on that statement.
+func ownVotes(t *testing.T, b *fixture) {
+	const statements = `SELECT count(*) FROM pg_prepared_statements WHERE statement LIKE '%pg_get_userbyid(ownerid)%'`
+	pooler := b.Bouncer(t, "pool_mode = transaction", "default_pool_size = 1")
+	for port, wantStatements := range map[int]int{b.Port: 1, pooler.Port: 0} {
+		direct := b.database(t)
+		dsn := strings.Replace(direct, fmt.Sprint(":", b.Port, "/"), fmt.Sprint(":", port, "/"), 1)
+		a, db := start(t, dsn, func(s *Settings) { s.MaxConnections = 1 }), open(t, direct)
+		voteOnBoth := func() {
+			ready, missing := prepareCall(newID()), prepareCall(newID())
+			mustExec(t, db, fmt.Sprintf(`BEGIN; PREPARE TRANSACTION 'assent:%s:%s:%d:%016d'`, ready.Cluster, ready.Transaction, ready.Branch, 0))
+			for want, c := range map[string]*participant.Call{"yes": ready, "no": missing} {
+				if v, err := a.Vote(t.Context(), c); err != nil || v.Vote != want {
+					t.Errorf("vote = %+v, %v; want %s", v, err, want)
+				}
+			}
+			finish(t, a, ready.Transaction, participant.PhaseRollback, participant.OutcomeRolledBack)
+		}
+		voteOnBoth()
+		if n := queryValue[int](t, a.db, statements); n != wantStatements {
+			t.Errorf("the session has %d prepared statements for votes, want %d", n, wantStatements)
+		}
+		mustExec(t, a.db, `DEALLOCATE ALL`)
+		voteOnBoth()
 	}
 }
