@@ -16,13 +16,14 @@ import (
 // chunk is half as large and gets twice the time per byte.
 
 const (
-	// chunkBytes is the size of a chunk of entries. It is small enough that a broken connection loses little
-	// and heartbeats do not queue for long. A single entry is never split.
+	// chunkBytes is the maximum size of the entries in one message. The limit is small, so that little must be resent
+	// after a connection breaks, and heartbeats do not queue for long. A single larger entry is sent whole.
 	chunkBytes = 512 << 10
-	// assumedBandwidth is a link's bandwidth in bytes per second, until a link proves slower. The Raft library
-	// assumes the same for snapshots.
+	// assumedBandwidth is the initial estimate of a link's bandwidth, in bytes per second. Timeouts lower the estimate.
+	// The Raft library assumes the same bandwidth for snapshots.
 	assumedBandwidth = 128 << 10
-	// maxHalvings is how many times the estimate may be halved, which gives a minimum of 4 KiB per second.
+	// maxHalvings is how many times a link's bandwidth estimate may be halved, which gives a minimum of 4 KiB per
+	// second.
 	maxHalvings = 5
 	// minSampleBytes is the size below which a message, such as a heartbeat, reveals nothing about bandwidth.
 	minSampleBytes = 1 << 10
@@ -33,9 +34,11 @@ func LinkTime(bytes int) time.Duration { return time.Duration(bytes) * time.Seco
 
 // linkEstimate estimates the bandwidth of the link to one member.
 type linkEstimate struct {
-	mu        sync.Mutex
-	halvings  int
-	responded bool // the member responded since the last halving; a dead member reveals nothing about its link
+	mu       sync.Mutex
+	halvings int
+	// responded is true if the member has responded since the estimate was last halved. Only then does a timeout halve
+	// the estimate, because a dead member's timeouts say nothing about the link's bandwidth.
+	responded bool
 }
 
 func (p *linkEstimate) halved() int {
@@ -79,7 +82,8 @@ func splitEntries(m *raft.AppendEntriesRequest, limit int) (first, rest *raft.Ap
 	}
 	piece := *m
 	piece.Entries = m.Entries[:n:n]
-	// After this chunk, the peer may hold entries from a former leader. It must not consider them committed.
+	// Cap the commit index at the end of this chunk. Beyond that index, the follower's log may still hold stale entries
+	// from a former leader, and a higher commit index would make the follower commit them.
 	piece.LeaderCommitIndex = min(m.LeaderCommitIndex, m.PrevLogEntry+uint64(n))
 	if n == len(m.Entries) {
 		return &piece, nil
@@ -97,12 +101,13 @@ type pacedConn struct {
 
 	mu          sync.Mutex
 	sent        messageSizes
-	awaiting    bool      // the wait for the response to sent[0] has begun
-	begun       time.Time // start of the current exchange; zero when pipelining
-	read, write time.Time // the deadlines as set by the library
+	awaiting    bool      // the Raft library has begun to wait for the response to sent[0]
+	begun       time.Time // when the current request began; zero if requests are pipelined
+	read, write time.Time // the deadlines that the Raft library set, before they are extended
 }
 
-// SetDeadline marks the start of an exchange, with no other message in flight.
+// SetDeadline is called by the Raft library before a request that is not pipelined. No other message is in flight then,
+// so the count of bytes in flight starts again at zero.
 func (c *pacedConn) SetDeadline(t time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -111,7 +116,8 @@ func (c *pacedConn) SetDeadline(t time.Time) error {
 	return c.applyDeadlines()
 }
 
-// SetWriteDeadline marks the start of a pipeline's next message.
+// SetWriteDeadline is called by the Raft library before each pipelined message, so it starts counting the bytes of a
+// new message.
 func (c *pacedConn) SetWriteDeadline(t time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -120,8 +126,8 @@ func (c *pacedConn) SetWriteDeadline(t time.Time) error {
 	return c.applyDeadlines()
 }
 
-// SetReadDeadline marks the start of the wait for a response. A new wait implies that the previous response has
-// arrived.
+// SetReadDeadline is called by the Raft library before it reads each pipelined response. The call implies that the
+// previous response has arrived, so the previous message no longer counts as in flight.
 func (c *pacedConn) SetReadDeadline(t time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -60,7 +60,7 @@ func TestPacingAdaptsToSlowLink(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = peer.Close() }()
-	go func() { _, _ = io.Copy(io.Discard, peer) }() // until it is closed
+	go func() { _, _ = io.Copy(io.Discard, peer) }() // ends when the connection is closed
 	p := new(linkEstimate)
 	c := &pacedConn{Conn: raw, pace: p}
 	for i, step := range []struct {
@@ -68,11 +68,11 @@ func TestPacingAdaptsToSlowLink(t *testing.T) {
 		answered bool
 		slower   int
 	}{
-		{2 * minSampleBytes, false, 0}, // has never responded
+		{2 * minSampleBytes, false, 0}, // no halving: the peer has never responded
 		{minSampleBytes / 2, true, 0},
-		{minSampleBytes / 2, false, 0}, // a heartbeat
+		{minSampleBytes / 2, false, 0}, // no halving: the message is as small as a heartbeat
 		{2 * minSampleBytes, false, 1},
-		{2 * minSampleBytes, false, 1}, // gone
+		{2 * minSampleBytes, false, 1}, // no further halving: the peer has not responded since the last halving
 		{minSampleBytes / 2, true, 1},
 		{2 * minSampleBytes, false, 2},
 		{chunkBytes, true, 1},

@@ -70,8 +70,8 @@ func BenchmarkOpenToLead(b *testing.B) {
 	}
 }
 
-// BenchmarkAppend measures a proposal until it completes, including fsync. Compare it with
-// BenchmarkFloor from the same run.
+// BenchmarkAppend measures a proposal until it completes, including fsync. Compare the result with BenchmarkFloor from
+// the same invocation of go test.
 func BenchmarkAppend(b *testing.B) {
 	for _, groups := range []int{1, 4} {
 		for _, writers := range []int{1, 64, 1000} {

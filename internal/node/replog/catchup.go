@@ -7,14 +7,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// After a follower has received a snapshot, it needs the entries that follow the snapshot. Sending the snapshot may
-// take longer than the leader takes to log SnapshotAfterBytes. The leader would then have truncated those entries, and
-// would send one snapshot after another forever. So the leader keeps the entries until the follower has caught up, as
-// long as the follower responds and there is room.
+// After a follower has received a snapshot, it needs the entries that follow the snapshot. But during a slow transfer,
+// the leader may take its next snapshot (see Config.SnapshotAfterBytes) and truncate those entries. The follower would
+// then need one snapshot after another, forever. So the leader keeps the entries until the follower has caught up, as
+// long as the follower responds and the entries do not take too much disk space.
 
 // catchUpSilence is how long a follower may be silent, on top of the election timeout, before the leader stops keeping
-// entries for it. The same limit releases the entries when the follower has been removed, or when this node has lost
-// its leadership.
+// entries for it. Responses also stop when the follower is removed or this node loses its leadership, so the timeout
+// covers those two cases as well.
 const catchUpSilence = 30 * time.Second
 
 // catchUps tracks the followers of one group that are catching up from a snapshot. A nil value tracks nothing.
@@ -31,14 +31,14 @@ type catchUp struct {
 	// too, because it needs the entry's term.
 	index         uint64
 	snapshotBytes int64
-	heardAt       time.Duration // on the log's clock
-	// volumes has the log's volume at the follower's snapshot and at each later truncation. volumes[0] is at or before
-	// index. The bytes appended since volumes[0] are therefore an upper bound of the bytes that are kept for the
-	// follower.
+	heardAt       time.Duration // when the follower last responded, or the snapshot transfer began; see Log.now
+	// volumes holds samples of the group's counter of appended bytes: one from the follower's snapshot, and one from
+	// each later truncation. The oldest remaining sample, volumes[0], was taken at or before the entry at index. So the
+	// counter's growth since volumes[0] is an upper bound of the bytes that are kept for the follower.
 	volumes []logVolume
 }
 
-// logVolume is the value of store.bytes when the log ended at index.
+// logVolume is a sample of the counter of appended bytes (store.bytes), taken when index was the log's last entry.
 type logVolume struct {
 	index uint64
 	bytes int64
@@ -87,16 +87,18 @@ func (c *catchUps) responded(member raft.ServerID, request *raft.AppendEntriesRe
 	for len(f.volumes) > 1 && f.volumes[1].index <= f.index {
 		f.volumes = f.volumes[1:]
 	}
-	if f.index+c.group.log.cfg.TrailingEntries > c.group.store.last.Load() { // any truncation leaves what it needs
+	// The follower has caught up once it lacks fewer than TrailingEntries, because a normal truncation keeps that many.
+	if f.index+c.group.log.cfg.TrailingEntries > c.group.store.last.Load() {
 		delete(c.followers, member)
 	}
 }
 
-// limitTruncation returns the highest index up to which the log may be truncated. high is the index that the snapshot
-// alone would allow.
+// limitTruncation returns the highest index that a truncation may delete, without deleting entries that a follower
+// needs to catch up. high is the index up to which the Raft library wants to delete.
 func (c *catchUps) limitTruncation(high uint64) uint64 {
 	g := c.group
-	// The snapshot's own last entry stays, since a follower may still continue from it after the next snapshot.
+	// Keep the last entry that the snapshot covers. A follower that receives this snapshot continues from that entry,
+	// and may do so after the next snapshot has been taken.
 	if high == g.snaps.index.Load() {
 		high--
 	}
@@ -125,7 +127,9 @@ func (c *catchUps) whyRelease(f *catchUp, bytes int64) string {
 		return "it has not responded lately"
 	case bytes > l.cfg.MaxCatchUpBytes:
 		return "it is too far behind"
-	case l.disk.lowOnSpace(bytes + 2*f.snapshotBytes): // releasing them later takes another snapshot; see truncateLog
+	case l.disk.lowOnSpace(bytes + 2*f.snapshotBytes):
+		// Leave room for two snapshots. Deleting the kept entries later requires a new snapshot, and truncateLog takes
+		// one only if twice a snapshot's size is free.
 		return "the disk is short of space"
 	}
 	return ""

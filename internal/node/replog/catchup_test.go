@@ -18,7 +18,7 @@ import (
 // installSnapshotRPC is the first byte of the Raft library's request that carries a snapshot.
 const installSnapshotRPC = 2
 
-// snapshotGate counts the snapshots that nodes send, and holds them up until it is opened.
+// snapshotGate counts the snapshots that nodes send, and blocks each transfer until the test opens the gate.
 type snapshotGate struct {
 	sent   atomic.Int32
 	opened chan struct{}
@@ -49,7 +49,7 @@ func (c *gatedConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// A held snapshot must not time out, however slow the machine is.
+// Deadlines are ignored, so that a snapshot that waits at the gate cannot time out on a slow machine.
 func (*gatedConn) SetReadDeadline(time.Time) error  { return nil }
 func (*gatedConn) SetWriteDeadline(time.Time) error { return nil }
 
@@ -73,7 +73,7 @@ func TestFollowerContinuesFromASnapshotThatWasOvertaken(t *testing.T) {
 		}
 	}
 	logAndSnapshot()
-	far := c.claim("n2")
+	far := c.newNode("n2")
 	c.start(far, func(cfg *Config) { cfg.Join, cfg.SnapshotAfterEntries = true, 1<<40 })
 	if err := lead.group().AddLearner(far.id); err != nil {
 		t.Fatal(err)
@@ -106,7 +106,7 @@ func (f freeSpace) GetDiskUsage(string) (vfs.DiskUsage, error) {
 
 func TestEntriesKeptForAFollowerAreBounded(t *testing.T) {
 	const entryBytes, perSnapshot, minFree = 1000, 10, 1 << 20
-	// leader is what a case may change after the snapshot was sent and two more were taken.
+	// leader holds the leader's state that a test case may change, after one snapshot was sent and two more were taken.
 	type leader struct {
 		*catchUps
 		free *atomic.Uint64

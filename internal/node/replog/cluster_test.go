@@ -128,7 +128,7 @@ func newTestCluster(t *testing.T, size int, with ...func(*Config)) *testCluster 
 	c := &testCluster{t: t, wires: &wires{listeners: map[string]*pipeListener{}, cut: map[string]bool{}, conns: map[net.Conn][2]string{}}}
 	var founders []string
 	for i := range size {
-		founders = append(founders, c.claim(fmt.Sprintf("n%d", i+1)).id)
+		founders = append(founders, c.newNode(fmt.Sprintf("n%d", i+1)).id)
 	}
 	for _, n := range c.nodes {
 		c.start(n, func(cfg *Config) {
@@ -148,7 +148,7 @@ func newTestCluster(t *testing.T, size int, with ...func(*Config)) *testCluster 
 	return c
 }
 
-func (c *testCluster) claim(name string) *testNode {
+func (c *testCluster) newNode(name string) *testNode {
 	n := &testNode{dir: c.t.TempDir()}
 	id, err := Claim(n.dir, name)
 	if err != nil {
@@ -277,7 +277,7 @@ func TestReplicationSurvivesFailoverAndRestarts(t *testing.T) {
 	}
 	lead := c.leader()
 	to := c.nodes[(slices.Index(c.nodes, lead)+1)%3]
-	c.await("the transfer", func() bool { // a node that has just lost leadership may reject it
+	c.await("the transfer", func() bool { // a node that has just lost leadership may reject the transfer
 		if now := c.leader(); now != to {
 			_ = now.group().Transfer(to.id)
 			return false
@@ -321,7 +321,7 @@ func TestGrowAndReplaceNode(t *testing.T) {
 	}
 	add(50)
 	for _, name := range []string{"n2", "n3", "n4"} {
-		n := c.claim(name)
+		n := c.newNode(name)
 		c.start(n, func(cfg *Config) {
 			cfg.Join = true
 			patient(cfg)
@@ -365,13 +365,13 @@ func TestNodeThatLostItsDirectoryCannotVote(t *testing.T) {
 	c.append("x")
 	lost := c.nodes[0]
 	c.stop(lost)
-	n := c.claim("n1")
+	n := c.newNode("n1")
 	if n.id == lost.id {
 		t.Fatal("the node kept its member id")
 	}
 	c.start(n, func(cfg *Config) { cfg.Join = true })
 	c.stop(c.nodes[1])
-	// One voter of three is left: with the newcomer there is no majority.
+	// Only one of the three voters is left. The node with the new directory must not count towards a majority.
 	done := make(chan error, 1)
 	c.nodes[2].group().Propose([]byte("y"), func(err error) { done <- err })
 	select {

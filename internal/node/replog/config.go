@@ -30,15 +30,15 @@ type Config struct {
 	// Join makes a new directory wait to be added to the existing cluster ClusterID, instead of
 	// bootstrapping a new one.
 	Join bool
-	// Incarnation is the incarnation of a new directory. 0 means 1.
+	// Incarnation is the cluster's incarnation, a counter that each restore from a backup raises. Only a new directory
+	// records this value. 0 means 1.
 	Incarnation uint64
 	// Peers connects this node's groups to the groups of other nodes. Peers is nil for a standalone node.
 	Peers Network
-	// AcceptOld lets the node participate even though other members have seen a later state of the node's directory
-	// (ErrPutBack). The writes that the node acknowledged after the directory's current state are lost, unless another
-	// member has them.
+	// AcceptOld lets the node participate with a directory that was reverted to an earlier state, instead of failing
+	// with ErrPutBack. The acknowledged writes that the revert erased are lost, unless another member has them.
 	AcceptOld     bool
-	skipWitnesses bool // for tests: participate without consulting witnesses
+	skipWitnesses bool // for tests: participate before other members have checked for a reverted directory
 	// Machines are the state machines, one per shard. Their number, 1 to 1,024, is fixed when the
 	// directory is created.
 	Machines []Machine
@@ -88,7 +88,7 @@ type Config struct {
 	// MinFreeBytes is the disk space that should stay free. When less space is free, LowSpace returns true and the log
 	// stops preallocating. 0 means no minimum.
 	MinFreeBytes uint64
-	// MaxOpenFiles bounds the tables that the database keeps open. Default 256.
+	// MaxOpenFiles limits the number of SSTable files that the database keeps open. Default 256.
 	MaxOpenFiles int
 	// CloseTimeoutMs bounds how long Close waits for accepted proposals. Default 2,000.
 	CloseTimeoutMs int
@@ -98,8 +98,8 @@ type Config struct {
 	FS vfs.FS
 }
 
-// Observer is notified of completed work. Its functions may be nil. They run synchronously on the path
-// that they observe.
+// Observer is notified of completed appends and snapshots. Its functions may be nil. They are called synchronously, so
+// a slow function delays the append or the snapshot.
 type Observer struct {
 	// Append is called after each synced write of a group's entries.
 	Append func(shard uint32, elapsed time.Duration, entries, bytes int)

@@ -82,13 +82,13 @@ func (a *tally) copy() map[string]int {
 //
 //tiers:slowrace
 func TestPowerLossKeepsAcknowledgedEntries(t *testing.T) {
-	const seed, runs, crashesPerRun, shards, writers = 20240607, 6, 6, 2, 3
+	const seed, trials, crashesPerTrial, shards, writers = 20240607, 6, 6, 2, 3
 	rng := rand.New(rand.NewPCG(seed, 1))
-	for run := range runs {
+	for trial := range trials {
 		disk := vfs.NewCrashableMem()
-		var base [shards]int // entries so far; each run uses new writer names
+		var base [shards]int // entries so far; each trial uses new writer names
 		round := 0
-		for range crashesPerRun {
+		for range crashesPerTrial {
 			round++
 			var machines []Machine
 			var recorders [shards]*recorder
@@ -111,7 +111,7 @@ func TestPowerLossKeepsAcknowledgedEntries(t *testing.T) {
 				lead(t, l.Group(uint32(s)))
 				acknowledged[s] = newTally()
 				for w := range writers {
-					name := fmt.Sprintf("%d.%d.%d.%d", run, round, s, w)
+					name := fmt.Sprintf("%d.%d.%d.%d", trial, round, s, w)
 					wg.Go(func() {
 						for i := 0; ; i++ {
 							select {
@@ -160,7 +160,7 @@ func TestPowerLossKeepsAcknowledgedEntries(t *testing.T) {
 			for s := range shards {
 				g := l.Group(uint32(s))
 				lead(t, g)
-				mustPropose(t, g, fmt.Sprintf("%d.%d.%d.probe/0", run, round, s)) // ensures that all earlier entries are applied
+				mustPropose(t, g, fmt.Sprintf("%d.%d.%d.probe/0", trial, round, s)) // ensures that all earlier entries are applied
 				got := recorders[s].stream()
 				inOrder(t, got, must[s], acknowledged[s].refused)
 				if len(got) < base[s] {

@@ -310,7 +310,7 @@ func TestTornFirstRecordDoesNotPreventStartup(t *testing.T) {
 	}
 	write(t, name, sound[:10])
 	for range 3 {
-		// Without this run's no-op and its proposal.
+		// Two entries are lost with the torn file: the no-op and the proposal that followed the last start.
 		if last, err := opens(t, dir); err != nil || last != had-2 {
 			t.Fatalf("%d entries, %v, want %d", last, err, had-2)
 		}

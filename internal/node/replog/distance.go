@@ -8,7 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// distanceSamples is how many heartbeats are compared. With the default election timeout, they span a second or two.
+// distanceSamples is the number of recent heartbeats from which the round-trip time is estimated. With the default
+// election timeout, that many heartbeats span a second or two.
 const distanceSamples = 16
 
 // distance measures the network's round trip to one member, as the duration of the fastest recent heartbeat. Heartbeats
@@ -16,7 +17,7 @@ const distanceSamples = 16
 // waited least in queues.
 type distance struct {
 	mu      sync.Mutex
-	samples []time.Duration // of the latest heartbeats, oldest first; empty if the last one failed
+	samples []time.Duration // round-trip times of the latest heartbeats, oldest first; cleared when a heartbeat fails
 }
 
 func (d *distance) record(took time.Duration, err error) {
@@ -32,7 +33,7 @@ func (d *distance) record(took time.Duration, err error) {
 	d.samples = append(d.samples, took)
 }
 
-// roundTrip returns 0 and false if the member does not respond.
+// roundTrip returns the shortest recent round-trip time, or 0 and false if the member does not respond.
 func (d *distance) roundTrip() (time.Duration, bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -60,7 +61,8 @@ func (t *transport) heartbeat(
 // RoundTrip implements Group.
 func (g *group) RoundTrip() time.Duration { return g.transport.quorumRoundTrip(g.voters()) }
 
-// quorumRoundTrip returns the round trip to the farthest voter of the nearest quorum, or 0 if no quorum responds.
+// quorumRoundTrip returns the round-trip time within which a quorum of voters responds, or 0 if no quorum responds.
+// This node's own time is 0. For example, if the two other voters are 1 ms and 30 ms away, the result is 1 ms.
 func (t *transport) quorumRoundTrip(voters []string) time.Duration {
 	var trips []time.Duration
 	for _, voter := range voters {

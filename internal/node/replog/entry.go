@@ -64,7 +64,8 @@ func entrySize(l *raft.Log) int {
 	return entryHeaderBytes + uvarintLen(uint64(len(l.Extensions))) + len(l.Extensions) + len(l.Data)
 }
 
-// putEntry encodes l into dst, which has entrySize(l) bytes; key is its key.
+// putEntry encodes l into dst, which has entrySize(l) bytes. key is the entry's database key, which the checksum covers
+// too.
 func putEntry(dst, key []byte, l *raft.Log) {
 	dst[0] = entryFormat
 	dst[1] = byte(l.Type)

@@ -23,7 +23,8 @@ var (
 	ErrLocked = errors.New("data directory in use")
 	// ErrDamaged means that data that was once durable is missing or corrupt.
 	ErrDamaged = errors.New("data directory damaged")
-	// ErrPutBack means that the directory was reverted: another member has seen a later state of it.
+	// ErrPutBack means that the directory was reverted to an earlier state, for example from a file system snapshot.
+	// The evidence is that another member has seen a later state of the directory.
 	ErrPutBack = errors.New("data directory put back to an earlier state")
 	// ErrDirectoryGone means that the files of a running log were deleted, moved or replaced.
 	ErrDirectoryGone = errors.New("data directory gone")
@@ -36,9 +37,9 @@ var (
 // DirError describes why a data directory was rejected. It wraps one of the sentinels above.
 type DirError struct {
 	Dir    string
-	Err    error  // the sentinel
-	Detail string // what was found
-	Hint   string // what to do about it
+	Err    error  // the sentinel error, such as ErrDamaged
+	Detail string // what is wrong with the directory
+	Hint   string // what the operator should do
 }
 
 func (e *DirError) Error() string {
@@ -50,7 +51,8 @@ func (e *DirError) Unwrap() error { return e.Err }
 const damagedHint = "nothing was changed; keep a copy of the directory for analysis, then restore it from a backup " +
 	"taken while the node was stopped (in a cluster, remove the node instead and rejoin it with an empty directory)"
 
-// originalsHint is for corruption that is detected only after opening the database has rewritten its files.
+// originalsHint replaces damagedHint if corruption is detected after the database was opened. Opening rewrites the
+// database's files, so the hint points to the preserved originals.
 const originalsHint = "the original files are in its subdirectory " + originalsName +
 	"; keep them for analysis, then restore the directory " +
 	"from a backup taken while the node was stopped (in a cluster, remove the node instead and rejoin it with an empty directory)"

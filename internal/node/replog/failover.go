@@ -29,30 +29,30 @@ type Verdict string
 
 // The verdicts.
 const (
-	// Abstain means that the voter cannot confirm the leader's death, or has no say in the shard.
+	// Abstain means that the node cannot confirm the leader's death, or cannot vote for the candidate in this shard.
 	Abstain Verdict = "abstain"
-	// Support means that the voter confirms the death, and will not start an early election in that term.
+	// Support means that the voter confirms the leader's death, and will not itself start an early election while in
+	// the candidate's current term.
 	Support Verdict = "support"
 	// Object means that the voter is the better candidate, or knows of another leader or election.
 	Object Verdict = "object"
 )
 
-// pledge names the member that this node expects to start the election that follows term. That member may be this node.
-// Pledges keep two voters from starting the same election and splitting the vote.
+// pledge records which candidate this node supports for the election of term+1. The candidate may be this node itself.
+// A node that has supported another candidate does not start that election early, which avoids a split vote.
 type pledge struct {
 	term      uint64
 	candidate string
 }
 
-// Orphaned reports whether the death of member would leave a shard without a leader, among the shards in which this
-// node votes. That is the case if member is the shard's leader, or if no leader is known and member is one of the
-// shard's voters.
+// Orphaned reports whether the death of member would leave any shard in which this node votes without a leader. A shard
+// counts if member is its leader, or if the shard has no known leader and member is one of its voters.
 func (l *Log) Orphaned(member string) bool {
 	return slices.ContainsFunc(l.groups, func(g *group) bool { return g.orphanedBy(member) })
 }
 
-// Candidacies returns the shards in which this node could succeed the member dead. The caller must have
-// confirmed that member's death.
+// Candidacies returns a Candidacy for each shard in which this node could replace a dead leader. dead is the id of the
+// member that died. The caller must have confirmed the death.
 func (l *Log) Candidacies(dead string) []Candidacy {
 	var list []Candidacy
 	for _, g := range l.groups {
@@ -65,8 +65,8 @@ func (l *Log) Candidacies(dead string) []Candidacy {
 	return list
 }
 
-// Consider returns this node's verdict on another member's candidacy. The caller must have confirmed the
-// death of the member dead independently of the candidate.
+// Consider returns this node's verdict on another member's request to replace a dead leader. dead is the id of the
+// member that died. The caller must have confirmed the death itself, without relying on the candidate.
 func (l *Log) Consider(dead, candidate string, c Candidacy) Verdict {
 	if c.Shard >= l.Shards() {
 		return Abstain
@@ -86,7 +86,9 @@ func (l *Log) Consider(dead, candidate string, c Candidacy) Verdict {
 	switch g.pledge {
 	case pledge{c.Term, self}:
 		return Object
-	case pledge{c.Term, candidate}: // even if more entries have arrived since: this node can no longer campaign
+	case pledge{c.Term, candidate}:
+		// This node has already supported the candidate, and so has given up its own candidacy. It repeats the support
+		// even if its log has since grown beyond the candidate's.
 		return Support
 	}
 	ahead := cmp.Or(cmp.Compare(c.LastTerm, own.LastTerm), cmp.Compare(c.LastIndex, own.LastIndex))
@@ -95,7 +97,8 @@ func (l *Log) Consider(dead, candidate string, c Candidacy) Verdict {
 	}
 	if ahead == 0 {
 		order := successionOrder(voters, dead, c.Shard, len(l.groups[0].Members()))
-		// A node in an older term cannot campaign, because the candidate would object.
+		// The logs are equally up to date, so the order of succession decides. But this node takes precedence only if
+		// it is in the candidate's term. With an older term it could not campaign, because the candidate would object.
 		precedes := own.Term == c.Term && slices.Index(order, self) < slices.Index(order, candidate)
 		if precedes || g.raft.State() != raft.Follower {
 			return Object
@@ -128,7 +131,8 @@ func (l *Log) Campaign(ctx context.Context, dead string, c Candidacy, verdicts m
 	if !ok {
 		return false
 	}
-	// TimeoutNow skips the pre-vote, and makes the voters disregard the leader that they still remember.
+	// Send TimeoutNow to the local Raft instance, as in a leadership transfer. The election then skips the pre-vote,
+	// and the other voters grant their votes although they still regard the dead member as their leader.
 	select {
 	case g.transport.rpcs <- localRPC(&raft.TimeoutNowRequest{RPCHeader: g.transport.header()}):
 		return true
@@ -175,9 +179,9 @@ func (g *group) position() (_ Candidacy, ok bool) {
 	return Candidacy{Shard: g.shard, Term: g.raft.CurrentTerm(), LastTerm: last.Term, LastIndex: last.Index}, err == nil
 }
 
-// successionOrder returns the order in which equally up-to-date voters succeed the member dead. The order rotates from
-// shard to shard, so that the dead member's shards go to different nodes. The rotation works both if the dead member
-// led consecutive shards (0, 1, 2), and if its shards were as far apart as there are nodes (0, 3, 6 with three nodes).
+// successionOrder ranks the surviving voters of a shard, to break the tie between candidates with equal logs. The order
+// rotates from shard to shard, so that the dead member's shards go to different nodes. The rotation spreads both
+// consecutive shards (0, 1, 2) and shards that were assigned round-robin (0, 3, 6 with three nodes).
 func successionOrder(voters []string, dead string, shard uint32, nodes int) []string {
 	order := slices.DeleteFunc(slices.Sorted(slices.Values(voters)), func(m string) bool { return m == dead })
 	if len(order) == 0 || nodes == 0 {

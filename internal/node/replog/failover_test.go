@@ -13,7 +13,7 @@ func newManualCluster(t *testing.T, size int) *testCluster {
 	return newTestCluster(t, size, func(cfg *Config) { cfg.ElectionTimeoutMs, cfg.Replicas = 600_000, size })
 }
 
-// elect makes n the leader, and waits until every running node has its first entry.
+// elect makes n the leader, and waits until every running node has the first entry of n's term.
 func (c *testCluster) elect(n *testNode) {
 	c.t.Helper()
 	g := n.log.groups[0]

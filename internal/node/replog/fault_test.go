@@ -145,7 +145,7 @@ func TestWriteErrorsAreFatal(t *testing.T) {
 			if errors.Is(err, ErrClosed) {
 				t.Errorf("the failed proposal: %v", err)
 			}
-			armed.Store(false) // the disk works again, but it is too late
+			armed.Store(false) // the disk works again, but the log must stay failed
 			if _, err := l.disk.Create("data/again", vfs.WriteCategoryUnspecified); err == nil {
 				t.Error("files are still created after the failure")
 			}
@@ -331,7 +331,7 @@ func TestHungDiskIsFatal(t *testing.T) {
 	if err := l.Close(); !errors.Is(err, ErrAppendStalled) {
 		t.Errorf("Close: %v", err)
 	}
-	if err := <-outcome; err == nil { // although the disk still hangs
+	if err := <-outcome; err == nil { // the proposal finishes although the disk still hangs
 		t.Error("the hung append was acknowledged")
 	}
 	disk.gate.Unlock()

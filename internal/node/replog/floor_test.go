@@ -95,7 +95,7 @@ func TestVoteIsStoredAtomically(t *testing.T) {
 		}
 	}
 	vote(5, "n2")
-	vote(6, "n2") // the same again, in another term
+	vote(6, "n2") // vote for the same candidate in a later term
 	told(6, "n2")
 	vote(7, "")
 	l = afterPowerCut(t, cfg, fs, l)

@@ -25,7 +25,7 @@ func realPath(dir string) string {
 		if err != nil {
 			return dir
 		}
-		path = wd + string(filepath.Separator) + path // filepath.Abs would apply ".." before it follows the links in wd
+		path = wd + string(filepath.Separator) + path // not filepath.Abs, which would resolve ".." without following symlinks in wd
 	}
 	resolved, err := filepath.EvalSymlinks(path)
 	if err != nil {
@@ -44,7 +44,7 @@ func (d *disk) noteWAL(path string) {
 	if !d.private {
 		return
 	}
-	info, _ := os.Stat(path) // without it, only a replacement of the file goes unnoticed
+	info, _ := os.Stat(path) // if Stat fails, checkDirectory can still detect a deleted file, but not a replaced file
 	d.wal.Store(&openWAL{path, info})
 }
 
@@ -61,7 +61,7 @@ func (d *disk) checkDirectory() error {
 	}
 	info, err := os.Stat(wal.path)
 	switch {
-	case d.wal.Load() != wal: // the database has moved on, and may have deleted the file itself
+	case d.wal.Load() != wal: // Pebble has switched to a new WAL file, and may have deleted the old file itself
 	case errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("%w: %s is missing", ErrDirectoryGone, wal.path)
 	case err == nil && wal.info != nil && !os.SameFile(info, wal.info):
@@ -70,8 +70,8 @@ func (d *disk) checkDirectory() error {
 	return nil
 }
 
-// watchDirectory fails the log when its directory is gone. watchDirectory has a goroutine apart from watchStalls,
-// because checking the directory blocks if the disk hangs.
+// watchDirectory fails the log when the data directory is deleted, moved or replaced. The check blocks if the disk
+// hangs, so it cannot share a goroutine with watchStalls, which must detect the hang.
 func (l *Log) watchDirectory() {
 	tick := time.NewTicker(directoryCheckInterval)
 	defer tick.Stop()
@@ -92,7 +92,8 @@ func (l *Log) watchDirectory() {
 // DirectoryGone reports whether the log has stopped because its files were deleted, moved or replaced.
 func (l *Log) DirectoryGone() bool { return errors.Is(l.failure(), ErrDirectoryGone) }
 
-// withdraw takes this node out of all groups, so that it neither leads nor votes.
+// withdraw shuts down this node's Raft instances after its data directory has disappeared. The process keeps running,
+// but neither leads nor votes.
 func (l *Log) withdraw(cause error) {
 	l.cfg.Logger.Error("this node acknowledges nothing more, and keeps its state only in memory", "error", cause,
 		"hint", "do not stop it yet: run 'assent backup --out FILE', then follow 'assent status'")

@@ -13,8 +13,8 @@ import (
 type hclogSink struct {
 	logger *slog.Logger
 	level  hclog.Level // the minimum level to log
-	// singleVoter means that the group has a single voter, for which an election at startup is normal and not
-	// worth a warning.
+	// singleVoter demotes the warning about a starting election to debug level. For a group's only voter, an election
+	// at startup is normal.
 	singleVoter bool
 }
 
@@ -27,7 +27,7 @@ var demotedMessages = map[string]bool{
 	"failed to pipeline appendEntries": true, "aborting pipeline replication": true,
 	"failed to make requestVote RPC": true, "failed to start pipeline replication to": true, "failed to contact": true,
 
-	// Messages from an instance without a replica, and about rejected vote requests.
+	// Messages from a node that is not a voter of the group, and messages about rejected vote requests.
 	"no known peers, aborting election": true, "not part of stable configuration, aborting election": true,
 	"heartbeat timeout reached, not part of a stable configuration or a non-voter, not triggering a leader election": true,
 	"rejecting vote request since we have a leader":                                                                  true,

@@ -5,10 +5,10 @@ import "github.com/hashicorp/raft"
 // heartbeatTransport responds to heartbeats on behalf of the Raft library, and then passes the heartbeats to the
 // library's main goroutine like any other message.
 //
-// The library would process a heartbeat on the connection's goroutine, so that a follower with a slow disk still
-// responds. But the library changes the term and the state on that goroutine, without synchronizing with the main
-// goroutine. A node that has just won term T could then append entries under the term of its successor, or an old term
-// could overwrite a newer term.
+// This avoids a race in the library. By default, the library processes a heartbeat on the connection's goroutine, so
+// that a follower with a slow disk still responds. But the library changes the term and the state on that goroutine,
+// without synchronizing with the main goroutine. A node that has just won an election could then append entries under
+// the next leader's term, or an old term could overwrite a newer term.
 //
 // The early response is safe because a heartbeat acknowledges no entry, and no read depends on a heartbeat. The
 // response only keeps the leader from stepping down.
@@ -29,14 +29,14 @@ func (t *heartbeatTransport) SetHeartbeatHandler(func(raft.RPC)) {
 	t.transport.SetHeartbeatHandler(t.handleHeartbeat)
 }
 
-// handleHeartbeat never blocks.
+// handleHeartbeat responds to a heartbeat, and queues it for the Raft library's main goroutine. It never blocks.
 func (t *heartbeatTransport) handleHeartbeat(rpc raft.RPC) {
 	response := &raft.AppendEntriesResponse{RPCHeader: t.header(), Term: t.store.term.Load(), LastLog: t.store.last.Load()}
 	if request, ok := rpc.Command.(*raft.AppendEntriesRequest); ok && request.Term >= response.Term {
 		response.Term, response.Success = request.Term, true
 		select {
 		case t.pending <- localRPC(request):
-		default: // one is already waiting, and the leader sends more
+		default: // drop this heartbeat: another is already queued, and the leader will send more
 		}
 	}
 	rpc.Respond(response, nil)

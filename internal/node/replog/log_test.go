@@ -446,7 +446,7 @@ func TestApplyErrorHalts(t *testing.T) {
 				t.Fatal(err)
 			}
 			lead(t, l.Group(0))
-			if how == "error" { // the second run hits the poison entry during replay
+			if how == "error" { // after the restart, the replay hits the poison entry again
 				mustPropose(t, l.Group(0), "good")
 				if err := propose(l.Group(0), "poison"); !errors.Is(err, ErrUnknown) {
 					t.Errorf("poison: %v", err)

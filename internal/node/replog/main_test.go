@@ -30,8 +30,8 @@ type recorder struct {
 	mu       sync.Mutex
 	changed  *sync.Cond
 	data     []string // in order, including those restored from a snapshot
-	indexes  []uint64 // of the entries applied since startup
-	restored int      // how many of data came from a snapshot
+	indexes  []uint64 // indexes of the entries applied since startup
+	restored int      // how many elements of data came from a snapshot
 	persist  func()   // called while a snapshot is written; may be nil
 	refuse   func(Entry) error
 	spoilt   error // returned by Persist and Restore

@@ -12,7 +12,8 @@ import (
 // changeTimeout limits the wait to enqueue a membership change in the Raft library.
 const changeTimeout = 2 * time.Second
 
-// electionSlack is added to a voter's initial timeout, so that campaignNow can shorten it.
+// electionSlack is added to the Raft timeouts at startup, so that campaignNow can trigger an election by subtracting it
+// from the heartbeat timeout again.
 const electionSlack = time.Nanosecond
 
 // campaignIfAlone starts an election immediately if this node is the only voter, since no other node could lead.
@@ -22,9 +23,10 @@ func (g *group) campaignIfAlone() {
 	}
 }
 
-// campaignNow makes a voter without a leader start an election now, by shortening its timeout: the Raft library then
-// checks the timeout again. Forcing an election with a message would depose a node that was elected in the
-// meantime, and leave its pending appends with an unknown outcome.
+// campaignNow makes this voter start an election now, unless it has a leader. campaignNow shortens the heartbeat
+// timeout slightly, which makes the Raft library check immediately whether the timeout has expired. Forcing an election
+// with a TimeoutNow message would depose a leader that was elected in the meantime, and leave that leader's pending
+// appends with an unknown outcome.
 func (g *group) campaignNow() {
 	rc := g.raft.ReloadableConfig()
 	rc.HeartbeatTimeout -= electionSlack
@@ -43,7 +45,7 @@ func (g *group) Leader() string {
 func (g *group) Members() []Replica {
 	f := g.raft.GetConfiguration()
 	if f.Error() != nil {
-		return nil // unreachable: the library reads a local copy
+		return nil // unreachable: GetConfiguration only reads the configuration from memory
 	}
 	var members []Replica
 	for _, s := range f.Configuration().Servers {
@@ -94,7 +96,8 @@ func (g *group) Transfer(to string) error {
 	return fmt.Errorf("shard %d: %w: %w", g.shard, ErrNotTaken, err)
 }
 
-// await also returns if the log fails. That may stop the Raft library, which then never resolves a queued future.
+// await waits until f resolves or the log fails. A failure of the log may stop the Raft library, which then never
+// resolves a queued future.
 func (g *group) await(f raft.Future) error {
 	resolved := make(chan error, 1)
 	go func() { resolved <- f.Error() }()

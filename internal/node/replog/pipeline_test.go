@@ -41,7 +41,7 @@ func TestMessagesSentWithinOneRoundTrip(t *testing.T) {
 		"entries above a chunk": {30 * time.Millisecond, 2 * chunkBytes, minWindow},
 	} {
 		follower := &frozenFollower{}
-		// The negative time makes a full pipeline give up at once.
+		// A negative stuckAfter makes a full pipeline time out immediately.
 		leader := &transport{Transport: follower, stuckAfter: -time.Hour, pipelines: map[*pipeline]struct{}{}}
 		leader.distance("b").record(c.roundTrip, nil)
 		p, err := leader.AppendEntriesPipeline("b", "b")
@@ -65,7 +65,7 @@ func (c *deadlineConn) SetReadDeadline(t time.Time) error { c.read = t; return n
 func (*deadlineConn) SetWriteDeadline(time.Time) error    { return nil }
 func (*deadlineConn) Write(p []byte) (int, error)         { return len(p), nil }
 
-// A large message keeps its time however many small ones follow, and gives it up with its response.
+// A large message extends the read deadline until its response arrives, however many small messages follow it.
 func TestDeadlineCoversTheMessagesInFlight(t *testing.T) {
 	raw, now := &deadlineConn{}, time.Now()
 	c := &pacedConn{Conn: raw, pace: new(linkEstimate)}

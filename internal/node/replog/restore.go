@@ -16,12 +16,12 @@ type Restoration struct {
 	Cluster     string // id of the cluster that was backed up; 32 hexadecimal digits
 	Incarnation uint64 // must exceed every earlier incarnation of this cluster
 	Shards      uint32
-	// Authenticated is true if the cluster required authentication. The directory remembers that.
+	// Authenticated is true if the cluster required authentication. The flag is stored in the new directory's identity.
 	Authenticated bool
 	// Term must exceed the term of every earlier leader, including those elected after the backup was taken,
 	// because participants reject calls from an older term.
 	Term uint64
-	// Snapshot returns the index of the last entry in a shard's snapshot, and its contents. It is
+	// Snapshot returns a shard's snapshot: the index of the last entry that it covers, and its contents. Snapshot is
 	// called once for each shard, in order.
 	Snapshot func(shard uint32) (index uint64, contents Contents, err error)
 	Logger   *slog.Logger // nil means slog.Default()
@@ -67,7 +67,7 @@ func Restore(dir, node string, r Restoration) (Identity, error) {
 	if r.FS == nil {
 		l.disk.FS, l.disk.private = vfs.Default, true
 	}
-	if err := l.claimEmpty(); err != nil {
+	if err := l.lockEmpty(); err != nil {
 		return Identity{}, fmt.Errorf("restore: %w", err)
 	}
 	l.id = identity{
@@ -81,8 +81,8 @@ func Restore(dir, node string, r Restoration) (Identity, error) {
 	return l.id.public(), errors.Join(err, l.lock.Close())
 }
 
-// claimEmpty checks that the directory is empty, creating it if necessary, and locks it.
-func (l *Log) claimEmpty() error {
+// lockEmpty checks that the directory is empty, creating it if necessary, and locks it.
+func (l *Log) lockEmpty() error {
 	dir := l.cfg.Dir
 	if err := makeDirectory(l.disk, dir); err != nil {
 		return err

@@ -39,12 +39,12 @@ type snapStore struct {
 	disk   vfs.FS
 	dir    string
 	retain int
-	// index is the index of the newest durable snapshot, or 0 if there is none. It advances before the Raft
-	// library truncates the log below it.
+	// index is the last log index that the newest durable snapshot covers, or 0 if there is no snapshot. index is
+	// updated before the Raft library truncates the entries that the snapshot covers.
 	index atomic.Uint64
 	end   atomic.Pointer[raft.Log] // the entry at index, without its data; nil if there is no snapshot
-	// installed means that the newest snapshot came from a leader, so the log may end below it. It is set by
-	// recover.
+	// installed means that the newest snapshot came from a leader, so the local log may legitimately end before the
+	// snapshot's index. recover sets the field at startup.
 	installed bool
 	logEnd    func() uint64 // the last index in the log
 }
@@ -52,7 +52,8 @@ type snapStore struct {
 // snapMeta is a snapshot's header.
 type snapMeta struct {
 	raft.SnapshotMeta
-	// Installed means that a leader sent the snapshot, and the local log ended below it at the time.
+	// Installed means that a leader sent the snapshot, and that the local log ended before the snapshot's index at the
+	// time.
 	Installed bool `json:",omitempty"`
 }
 
@@ -113,8 +114,8 @@ func (s *snapStore) Create(version raft.SnapshotVersion, index, term uint64, con
 	return k, nil
 }
 
-// List returns only the newest snapshot. Otherwise the Raft library could fall back to an older one at
-// startup, although the entries that follow it have been truncated.
+// List returns only the newest snapshot. Otherwise the Raft library could fall back to an older snapshot at startup,
+// although the entries that follow the older snapshot have been truncated.
 func (s *snapStore) List() ([]*raft.SnapshotMeta, error) {
 	metas, err := s.all()
 	return metas[:min(1, len(metas))], err
@@ -238,7 +239,7 @@ type snapSink struct {
 	tmp   string
 	file  vfs.File
 	frame []byte
-	size  uint64 // of the data in finished frames
+	size  uint64 // bytes of data in the frames written so far
 	done  bool
 }
 

@@ -9,12 +9,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// The log normally uses more disk space than it needs. The database preallocates WAL files and keeps old ones
-// for recycling, and the groups keep entries below their snapshots for lagging replicas. When space is low,
-// the log gives up all of these.
+// The log normally uses more disk space than it needs. The database preallocates WAL files and keeps old WAL files for
+// recycling. The groups keep some entries that their snapshots already cover, for lagging replicas. When disk space is
+// low, the log frees all this extra space.
 
-// While space is low, the log tries to reclaim more after every reclaimBytes written, or after reclaimInterval
-// if less was written.
+// While disk space is low, the log tries to free space again each time it has appended reclaimBytes. If it has appended
+// less, but more than nothing, it tries again after reclaimInterval.
 const (
 	reclaimBytes    = 16 << 20
 	reclaimInterval = 10 * time.Second
@@ -61,8 +61,8 @@ func (l *Log) written() (bytes uint64) {
 	return bytes
 }
 
-// reclaim reclaims space. It takes snapshots that leave almost no entries, and makes the database replace its
-// WAL files.
+// reclaim frees disk space. It snapshots each group and truncates almost all entries. It then makes the database
+// replace its preallocated WAL files with empty files, and purge the deleted entries.
 func (l *Log) reclaim() error {
 	for _, g := range l.groups {
 		if err := g.truncateLog(shortTrailing); err != nil {
@@ -71,8 +71,9 @@ func (l *Log) reclaim() error {
 	}
 	l.disk.reclaiming.Store(true)
 	defer l.disk.reclaiming.Store(false)
-	// Each flush retires one WAL file and starts the next, which is now created rather than recycled (see
-	// disk.ReuseForWrite). The current file's turn comes last, possibly one flush late.
+	// Flush often enough to replace every WAL file. Each flush switches to a new WAL file. While reclaiming is set, the
+	// switch deletes one of the up to memTables+1 files that await recycling (see disk.ReuseForWrite). The file that is
+	// in use now is deleted last, which takes one or two more flushes.
 	for range memTables + 3 {
 		if err := l.db.flush(); err != nil {
 			return err
@@ -88,7 +89,8 @@ func (l *Log) RenewSnapshot(shard uint32) error {
 	return g.truncateLog(min(l.cfg.TrailingEntries, g.store.last.Load()/2))
 }
 
-// truncateLog takes a snapshot, if there is space for one, and keeps only the trailing entries below it.
+// truncateLog takes a snapshot and truncates the log, keeping the last trailing entries. It does nothing if the disk
+// may lack the space for a snapshot.
 func (g *group) truncateLog(trailing uint64) error {
 	metas, err := g.snaps.List()
 	if err != nil {
@@ -96,7 +98,7 @@ func (g *group) truncateLog(trailing uint64) error {
 	}
 	if len(metas) > 0 {
 		if u, err := g.log.disk.GetDiskUsage(g.log.cfg.Dir); err == nil && u.AvailBytes < 2*uint64(metas[0].Size) {
-			return nil // a failed write would end the process
+			return nil // skip the snapshot, because running out of space while writing it would end the process
 		}
 	}
 	if err := g.setTrailing(trailing); err != nil {
@@ -109,7 +111,7 @@ func (g *group) truncateLog(trailing uint64) error {
 	return err
 }
 
-// setTrailing sets how many entries stay below a snapshot.
+// setTrailing sets how many entries stay in the log when a snapshot truncates it.
 func (g *group) setTrailing(entries uint64) error {
 	g.reloadMu.Lock()
 	defer g.reloadMu.Unlock()
@@ -127,7 +129,7 @@ func (d *database) flush() error {
 	select {
 	case <-flushed:
 		return nil
-	case <-d.log.failed: // the database may retry forever
+	case <-d.log.failed: // Pebble may retry a failed flush forever
 		return d.log.failure()
 	case <-d.log.closing:
 		return ErrClosed
@@ -168,15 +170,15 @@ func (d *database) compact() error {
 	return d.db.Compact(ctx, []byte{kindEntry}, []byte{kindEntry + 1}, false)
 }
 
-// lowOnSpace reports whether less than minFree would be free after writing another more bytes. If minFree is 0, it
-// reports whether that many bytes would not fit.
+// lowOnSpace reports whether the disk's free space is below minFree+more. more is the number of bytes that the caller
+// expects to write.
 func (d *disk) lowOnSpace(more int64) bool {
 	u, err := d.GetDiskUsage(d.dir)
 	return err == nil && u.AvailBytes < d.minFree+uint64(more)
 }
 
-// Preallocate does nothing unless there is space for both this file and the next, because the log would soon
-// have to reclaim the space.
+// Preallocate reserves disk space for the file, but only if twice that space is free on top of minFree: enough for this
+// file and the next. With less free space, the log would soon have to give the reserved space back.
 func (f *diskFile) Preallocate(offset, length int64) error {
 	if f.disk.reclaiming.Load() || f.disk.lowOnSpace(2*length) {
 		return nil

@@ -25,7 +25,7 @@ type volume struct {
 
 func (v *volume) used() (bytes uint64) {
 	_ = filepath.Walk(v.dir, func(_ string, info os.FileInfo, err error) error {
-		if err == nil && info.Mode().IsRegular() { // files come and go
+		if err == nil && info.Mode().IsRegular() { // the log may delete a file during the walk
 			bytes += uint64(info.Sys().(*syscall.Stat_t).Blocks) * 512
 		}
 		return nil
@@ -102,7 +102,7 @@ func TestReadErrorsAreFatal(t *testing.T) {
 	closeLog(t, l)
 
 	f := make(fatal, 1)
-	cfg.OnFatal, cfg.noEarlyElection, cfg.ElectionTimeoutMs = f.hook, true, 200 // entries are read once it leads
+	cfg.OnFatal, cfg.noEarlyElection, cfg.ElectionTimeoutMs = f.hook, true, 200 // the node reads its entries once it is the leader
 	cfg.Machines = []Machine{newRecorder()}
 	l = open(t, cfg)
 	armed.Store(true)

@@ -62,8 +62,9 @@ func (s *spares) close() {
 	}
 }
 
-// open runs an operation that opens a file. While it fails for lack of descriptors, open releases a spare one
-// and retries. One retry may not be enough, because another goroutine can take the descriptor first.
+// open runs an operation that opens a file. Each time the operation fails for lack of file descriptors, open releases a
+// spare descriptor and retries. One retry may not be enough, because another goroutine can take the released descriptor
+// first.
 func (d *disk) open(operation func() (vfs.File, error)) (vfs.File, error) {
 	for {
 		f, err := operation()

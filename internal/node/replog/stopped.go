@@ -18,8 +18,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Stopped is the data directory of a node that is not running. It is only read, so it may be on a read-only file
-// system. No node can start on it until Close.
+// Stopped gives read-only access to the data directory of a node that is not running. The directory may be on a
+// read-only file system. No node can start on the directory until Close is called.
 type Stopped struct {
 	dir   string
 	id    identity
@@ -30,7 +30,7 @@ type Stopped struct {
 
 const stoppedDamagedHint = "leave it out, or use a copy from before the damage"
 
-// OpenStopped opens a directory for reading. It rejects one with a *DirError, as Open does.
+// OpenStopped opens a data directory for reading. Like Open, it returns a *DirError if the directory cannot be used.
 func OpenStopped(dir string) (*Stopped, error) {
 	s := &Stopped{dir: dir}
 	if err := s.open(); err != nil {
@@ -94,7 +94,8 @@ func (s *Stopped) openDatabase() (err error) {
 	d.db, err = pebble.Open(dir, &pebble.Options{
 		FS: unlockedFS{vfs.Default}, ReadOnly: true, ErrorIfNotExists: true,
 		Logger: dbLogger{logger: slog.New(slog.DiscardHandler), fail: func(error) {}},
-		// The read that finds corruption also returns it. The default listener would end the process.
+		// Ignore corruption events, because Pebble's default listener would end the process. The read that finds the
+		// corruption still returns an error.
 		EventListener: &pebble.EventListener{DataCorruption: func(pebble.DataCorruptionInfo) {}},
 	})
 	if pebble.IsCorruptionError(err) || errors.Is(err, pebble.ErrDBDoesNotExist) || oserror.IsNotExist(err) {
@@ -106,7 +107,8 @@ func (s *Stopped) openDatabase() (err error) {
 	return nil
 }
 
-// unlockedFS keeps the database from rewriting its own lock file. The directory's lock covers it.
+// unlockedFS keeps Pebble from rewriting its own lock file. Pebble's lock is not needed, because the lock on the whole
+// data directory already keeps nodes out.
 type unlockedFS struct{ vfs.FS }
 
 func (unlockedFS) Lock(string) (io.Closer, error) { return io.NopCloser(nil), nil }
@@ -125,22 +127,23 @@ func (s *Stopped) Close() (err error) {
 	return err
 }
 
-// StoredGroup is what a stopped node has of one shard.
+// StoredGroup is one shard's Raft state, as read from a stopped node's directory.
 type StoredGroup struct {
 	// Term is the latest term that the node has seen.
 	Term uint64
-	// LastIndex and LastTerm identify the last entry, which may be that of the snapshot. They are 0 if there is none.
+	// LastIndex and LastTerm identify the log's last entry, or the snapshot's last entry if no entry follows the
+	// snapshot. Both are 0 if there is neither an entry nor a snapshot.
 	LastIndex, LastTerm uint64
 	// Voters and Learners are the latest configuration, which is the entry at MembersIndex.
 	Voters, Learners []string
 	MembersIndex     uint64
-	// Entries are the commands that follow the snapshot. The last of them may never have been committed.
+	// Entries are the commands that follow the snapshot. Entries at the end of the list may never have been committed.
 	Entries []Entry
 
 	dir      string
 	snaps    *snapStore
-	snapshot raft.SnapshotMeta // zero if there is none
-	terms    []uint64          // of all entries that follow the snapshot
+	snapshot raft.SnapshotMeta // zero if there is no snapshot
+	terms    []uint64          // the Raft term of each entry after the snapshot, including non-commands
 }
 
 // Group reads and verifies the log of a shard.
@@ -160,7 +163,9 @@ func (s *Stopped) Group(shard uint32) (*StoredGroup, error) {
 
 func (g *StoredGroup) read(d *database, prefix []byte) error {
 	metas, err := g.snaps.List()
-	if err != nil && !oserror.IsNotExist(err) { // a copy may lack empty directories; the floor detects a lost snapshot
+	// A missing snapshot directory is not an error, because a copy may omit empty directories. If a snapshot was really
+	// lost, Group finds a gap in the log, or a log that ends below the floor.
+	if err != nil && !oserror.IsNotExist(err) {
 		return err
 	}
 	if len(metas) > 0 {
@@ -183,7 +188,8 @@ func (g *StoredGroup) read(d *database, prefix []byte) error {
 		if err := getEntry(key, value, &l); err != nil {
 			return err
 		}
-		// A crash may have kept a leader's snapshot from replacing a log that it contradicts.
+		// If the log and the snapshot disagree on the term at the snapshot's index, ignore the rest of the log. The
+		// node crashed after it stored a leader's snapshot, but before it deleted its own conflicting entries.
 		superseded = superseded || l.Index == g.snapshot.Index && l.Term != g.snapshot.Term
 		if l.Index <= g.snapshot.Index || superseded {
 			return nil
@@ -230,8 +236,10 @@ func (g *StoredGroup) OpenSnapshot() (io.ReadCloser, error) {
 	return r, err
 }
 
-// Contradicts returns the index of an entry at which g cannot continue the log of another replica, or 0. g must be the
-// one that Raft would elect. It may differ from the other's uncommitted entries, but not within one term.
+// Contradicts returns an index at which the logs of two replicas conflict in a way that Raft rules out, or 0 if it
+// finds no conflict. g must be the more up-to-date replica, which Raft would elect. The logs conflict if g lacks the
+// last entry of other's snapshot, which was committed, or if entries with the same index and term have different data.
+// Entries with different terms are no conflict, because other's entry may be uncommitted.
 func (g *StoredGroup) Contradicts(other *StoredGroup) uint64 {
 	if committed := &other.snapshot; committed.Index >= g.snapshot.Index && g.termAt(committed.Index) != committed.Term {
 		return committed.Index
@@ -245,7 +253,8 @@ func (g *StoredGroup) Contradicts(other *StoredGroup) uint64 {
 	return 0
 }
 
-// termAt returns the term of the snapshot's last entry or a later one, or 0 if the log ends earlier.
+// termAt returns the term of the entry at index, or 0 if the log ends before index. index must not be below the
+// snapshot's index.
 func (g *StoredGroup) termAt(index uint64) uint64 {
 	switch {
 	case index == g.snapshot.Index:

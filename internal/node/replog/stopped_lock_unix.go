@@ -9,8 +9,9 @@ import (
 	"syscall"
 )
 
-// lockShared takes a lock that excludes a node's, without writing to its file. It returns ErrLocked if another process
-// has that lock, and nil if the file does not exist.
+// lockShared takes a read lock on a data directory's lock file, without writing to the file. The read lock keeps a node
+// from starting on the directory. lockShared returns ErrLocked if a node is already running there, and a nil Closer
+// without an error if the file does not exist.
 func lockShared(name string) (io.Closer, error) {
 	f, err := os.Open(name)
 	if errors.Is(err, os.ErrNotExist) {

@@ -67,7 +67,8 @@ func TestStoppedGroupHasTheEntriesAfterItsSnapshot(t *testing.T) {
 }
 
 func TestStoppedGroupFindsContradictingLogs(t *testing.T) {
-	// Each word is an entry: its term, and then its data. The snapshot covers those before the bar.
+	// group builds a replica from a string. Each word is an entry: its term, and then its data. The snapshot covers the
+	// entries before the "|".
 	group := func(log string) *StoredGroup {
 		g := &StoredGroup{}
 		for word := range strings.FieldsSeq(log) {

@@ -54,7 +54,7 @@ func TestStuckPipelineDoesNotHangTheSender(t *testing.T) {
 				}
 			}()
 			if c.disconnect {
-				time.Sleep(20 * time.Millisecond) // whether it is full by then or not
+				time.Sleep(20 * time.Millisecond) // the test holds whether or not the pipeline is full by then
 				leader.disconnect()
 			}
 			select {
