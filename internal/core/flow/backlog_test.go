@@ -29,7 +29,7 @@ func (l *queue) enter(n int) {
 	}
 }
 
-// serve lets n transactions through, one every gapUs. Each then commits, after elsewhereUs in other places.
+// serve serves n transactions, one every gapUs. Each transaction commits, having also spent elsewhereUs outside this queue.
 func (l *queue) serve(n int, gapUs, elsewhereUs int64) {
 	for range n {
 		l.nowUs += gapUs
@@ -113,7 +113,7 @@ func TestLatencyOfAServiceIsNoQueue(t *testing.T) {
 		l.enter(1)
 		l.serve(1, 7*second, 0)
 	}
-	for range 80 { // beside many others it takes 8 s
+	for range 80 { // with many concurrent calls, a call takes 8 s
 		l.enter(1)
 		l.nowUs += 100 * ms
 	}

@@ -1,5 +1,5 @@
-// Package flow decides how much work Assent accepts, and when it calls a service. It is pure: times are inputs, in
-// microseconds of a monotonic clock. DESIGN.md has the reasons, and the scenario behind each constant.
+// Package flow decides how much work Assent accepts, and when Assent calls a service. The package is pure: times are
+// inputs, in microseconds of a monotonic clock. DESIGN.md has the reasons, and the scenario behind each constant.
 //
 //	request --> Limit, Pool --> Backlog --> log --> Lane --> service
 //	            hard limits,    waiting             slots,      |
@@ -9,8 +9,8 @@
 //
 //	limits     every limit that rejects a request, with its cause, flag, hint and retry delay
 //	share      the fair-share rule
-//	backlog    predicts the wait in a queue, and rejects new work for it
-//	evidence   whether a queue has made transactions late, without which it rejects nothing
+//	backlog    predicts the wait in a queue, and rejects new work that would wait too long
+//	evidence   whether a queue has made transactions late; until then, its backlog rejects nothing
 //	lane       which call to a service gets a free slot
 //	order      which waiting call of one class goes first
 //	profile    what a lane has learned about each action, and whether that lets a call start
@@ -18,7 +18,9 @@
 //	throttle   spaces out calls while a quota is flooded
 //	retries    the order in which failed calls are retried
 //	health     whether a service, an instance or one kind of call is failing
+//	heap       a generic heap from which any item can be removed
 //
-// Package shard applies the first four to new work, and the last two to its calls and its outbox. Package queue runs the
-// lanes with goroutines and transports, and package server limits the requests in flight.
+// Package shard applies limits, fair shares and backlogs to new work, and tracks the Health of services. Package
+// shard/outbox uses Retries and Health for messages. Package queue runs the lanes with goroutines and transports, and
+// package server limits the requests in flight.
 package flow

@@ -1,9 +1,10 @@
 package flow
 
 const (
-	// OutageUs is how long calls must fail before their receiver counts as down. A restart is shorter.
+	// OutageUs is how long calls must keep failing before their receiver counts as down. An ordinary restart of the
+	// receiver takes less time, and so does not count.
 	OutageUs = 5_000_000
-	// Probes are as far apart as the failures have lasted, within these limits.
+	// The interval between probes of a failing receiver equals the length of the outage so far, clamped to this range.
 	minProbeUs, maxProbeUs = 250_000, 8_000_000
 )
 
@@ -12,10 +13,12 @@ const (
 type Health struct {
 	// RespondedUs is the time of the latest definite response, or 0 if there was none.
 	RespondedUs int64
-	// Failures is the number of calls that have failed since then. FailingUs is when the first of them failed, or 0.
+	// Failures is the number of calls that have failed since the latest definite response. FailingUs is when the first
+	// of those calls failed, or 0.
 	Failures  int
 	FailingUs int64
-	// FailedUs is when the latest call failed, even if a response has followed. LastError is its error until then.
+	// FailedUs is the time of the latest failure, and LastError is its error. A definite response clears LastError, but
+	// not FailedUs.
 	FailedUs  int64
 	LastError string
 
@@ -38,7 +41,8 @@ func (h *Health) Failed(nowUs int64, why string) {
 // Failing reports whether the latest call failed.
 func (h *Health) Failing() bool { return h.Failures > 0 }
 
-// FailingForUs returns the time from the first of the current failures to the latest. Time without calls proves nothing.
+// FailingForUs returns the time from the first to the latest of the current consecutive failures. The time since the
+// latest failure does not count, because the receiver may have recovered while nobody called it.
 func (h *Health) FailingForUs() int64 {
 	if !h.Failing() {
 		return 0
@@ -46,19 +50,22 @@ func (h *Health) FailingForUs() int64 {
 	return max(h.FailedUs-h.FailingUs, 0)
 }
 
-// Down reports whether all calls have failed for longer than a restart takes.
+// Down reports whether all calls have been failing for at least OutageUs.
 func (h *Health) Down() bool { return h.FailingForUs() >= OutageUs }
 
-// DownSince is like Down, but also counts the time since the latest failure. That is right while a response is awaited.
+// DownSince is like Down, but also counts the time since the latest failure. Use DownSince only while a response is
+// outstanding, since only then does silence mean that the outage continues.
 func (h *Health) DownSince(nowUs int64) bool { return h.Failing() && nowUs-h.FailingUs >= OutageUs }
 
-// Avoid keeps calls away until a time, when the next one finds out whether the receiver is back. A response ends that.
+// Avoid makes Avoided return true until untilUs, or until the receiver responds. The first call after untilUs tests
+// whether the receiver has recovered.
 func (h *Health) Avoid(untilUs int64) { h.probeUs = untilUs }
 
-// Probe keeps calls away for a time that grows with the outage, while one call finds out whether it is over.
+// Probe calls Avoid for an interval that grows with the outage. Other calls thus stay away from the receiver while a
+// single call tests whether it has recovered.
 func (h *Health) Probe(nowUs int64) {
 	h.Avoid(nowUs + min(max(h.FailingForUs(), minProbeUs), maxProbeUs))
 }
 
-// Avoided reports whether calls should still keep away.
+// Avoided reports whether calls should still stay away from the receiver, after Avoid or Probe.
 func (h *Health) Avoided(nowUs int64) bool { return nowUs < h.probeUs }

@@ -2,7 +2,7 @@ package flow
 
 import "slices"
 
-// HeapOrder orders the items of an Heap, and says where each keeps its position.
+// HeapOrder orders the items of a Heap. Index returns the field in which an item stores its position in the heap.
 type HeapOrder[T any] interface {
 	Less(a, b T) bool
 	Index(item T) *int

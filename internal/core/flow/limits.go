@@ -6,36 +6,38 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/reason"
 )
 
-// Cause is the detail "cause" of a rejection. It says what has run out, and is part of the API.
+// Cause says which resource has run out when a request is rejected. Clients see the value in the error detail "cause",
+// so the values are part of the API.
 type Cause string
 
 // The causes.
 const (
-	CauseService     Cause = "service"      // calls to a service
-	CauseServiceDown Cause = "service_down" // a service that does not respond
-	CauseKey         Cause = "key"          // waiters for a key
-	CauseNode        Cause = "node"         // a node's CPU time, or the speed of its disk
-	CauseShare       Cause = "share"        // one user's part of a limit
-	CauseMemory      Cause = "memory"       // a node's memory budget
-	CauseDisk        Cause = "disk"         // a node's disk space
-	CauseBacklog     Cause = "backlog"      // unfinished work that is stored for a service
-	CauseOpen        Cause = "open"         // places for open transactions
-	CauseRequests    Cause = "requests"     // requests in flight
+	CauseService     Cause = "service"      // too many calls are waiting for a service
+	CauseServiceDown Cause = "service_down" // a service does not respond
+	CauseKey         Cause = "key"          // too many transactions are waiting for a lock key
+	CauseNode        Cause = "node"         // a node lacks CPU time, or its disk is too slow
+	CauseShare       Cause = "share"        // one identity or service has used up its fair share of a limit
+	CauseMemory      Cause = "memory"       // a node's memory budget is running out
+	CauseDisk        Cause = "disk"         // a node's disk is nearly full
+	CauseBacklog     Cause = "backlog"      // too much unfinished work is stored for a service
+	CauseOpen        Cause = "open"         // too many transactions are open
+	CauseRequests    Cause = "requests"     // too many requests are in flight
 )
 
 // Limit is a reason to reject a request that may succeed later.
 type Limit struct {
-	// What and Default describe the limit in docs/reference/limits.md. Flag changes it, and is empty if it is fixed.
+	// What and Default describe the limit in docs/reference/limits.md. Flag is the command-line flag that changes the
+	// limit, or empty if the limit is fixed.
 	What, Flag, Default string
 
 	Code         reason.Code // OVERLOADED if empty
 	Cause        Cause
-	Message      string // a format
+	Message      string // a fmt format string for the arguments of Reject
 	Hint         string
 	RetryAfterMs uint32
 }
 
-// Limits has every limit, in the order of the manual.
+// Limits lists every limit, in the order of docs/reference/limits.md.
 var Limits []*Limit
 
 func define(l Limit) *Limit {
@@ -212,7 +214,7 @@ var (
 	})
 )
 
-// Reject returns the rejection of a request. args are those of l.Message.
+// Reject returns the error for a request that exceeds the limit. args fill in the format string l.Message.
 func (l *Limit) Reject(args ...any) *reason.Error { return l.RejectFor(User{}, args...) }
 
 // RejectFor is like Reject, and also names the service or identity that has reached the limit.
@@ -229,10 +231,11 @@ func (l *Limit) RejectFor(u User, args ...any) *reason.Error {
 	return err
 }
 
-// maxRetryAfterMs caps the delay that follows from a predicted wait.
+// maxRetryAfterMs caps the retry delay that RejectWait computes from a predicted wait.
 const maxRetryAfterMs = 5000
 
-// RejectWait returns the rejection for a verdict about the named queue. A retry is due once the excess has drained.
+// RejectWait returns the error for work that would wait too long in the named queue. The suggested retry delay is the
+// predicted wait minus the allowed wait, since the queue needs that long to become short enough.
 func (l *Limit) RejectWait(u User, name string, v Verdict) *reason.Error {
 	waitMs, limitMs := v.WaitUs/1000, v.LimitUs/1000
 	err := l.RejectFor(u, name, waitMs, limitMs)
@@ -240,8 +243,8 @@ func (l *Limit) RejectWait(u User, name string, v Verdict) *reason.Error {
 	return err
 }
 
-// ServiceDown changes a rejection for a limit that work for a service has reached, to say that the service is down. The
-// reason stays, since released clients know it.
+// ServiceDown replaces err, the rejection for a limit that a service's work has reached, with an error that says that
+// the service is down. The new error keeps the reason code of err, because released clients know that code.
 func ServiceDown(err *reason.Error, service string) *reason.Error {
 	down := serviceDown.RejectFor(User{Service: service}, service)
 	down.Code = err.Code

@@ -1,32 +1,35 @@
 package flow
 
-// Pool is something limited that users share, such as the places for open transactions or a node's memory.
+// Pool is a limited resource that users share, such as the capacity for open transactions or a node's memory.
 //
-// Once it is scarce, a user may hold only as much as is still free. The largest user is therefore rejected first, and
-// each leaves some for the next, however many users there are.
+// The fair-share rule: once the resource is scarce, a user may take more only while it holds less than is still free.
+// The largest user is therefore rejected first, and each user leaves something for the next, however many users there
+// are.
 type Pool struct {
 	Free int64
-	// Reserve is how much must be free for the rule not to apply. If it is 0, the rule always applies.
+	// The fair-share rule applies while Free is below Reserve. If Reserve is 0, the rule always applies.
 	Reserve int64
 }
 
-// reserveDivisor is the part of a limit that Places reserves for small users.
+// Places applies the fair-share rule to the last 1/reserveDivisor of a limit, which keeps room for small users.
 const reserveDivisor = 8
 
-// Places returns the pool for a limit of which some is free. The rule applies only close to the limit.
+// Places returns the pool for a limit, given how much of the limit is still free. The fair-share rule applies only when
+// the limit is nearly used up.
 func Places(limit, free int64) Pool { return Pool{Free: free, Reserve: max(limit/reserveDivisor, 1)} }
 
-// Scarce reports whether the rule applies.
+// Scarce reports whether so little is free that the fair-share rule applies.
 func (p Pool) Scarce() bool { return p.Reserve == 0 || max(p.Free, 1) < p.Reserve }
 
-// Allows reports whether a user that holds that much may take more. One that holds nothing always may.
+// Allows reports whether a user that already holds the given amount may take more. A user that holds nothing always may.
 func (p Pool) Allows(held int64) bool { return !p.Scarce() || held < max(p.Free, 1) }
 
-// User is an identity at a service. Either may be empty: without authentication, and before the first operation.
+// User is the unit of fair sharing: one client identity at one service. Owner is empty without authentication. Service
+// may be empty too, for example before a transaction's first operation.
 type User struct{ Owner, Service string }
 
-// recentRequests counts the requests that a backlog has judged. All counts are halved whenever recentAccepted have been
-// accepted, or there are that many users.
+// recentRequests counts each user's requests to a backlog, accepted or not. So that old requests fade, all counts are
+// halved whenever the number of accepted requests or of users reaches recentAccepted.
 type recentRequests struct {
 	byUser   map[User]int64
 	accepted int64
@@ -55,7 +58,7 @@ func (r *recentRequests) add(u User, accepted bool) {
 	}
 }
 
-// isSmall applies the rule to a user's equal part of what the queue has accepted.
+// isSmall reports whether a user has requested less than half of an equal share of what the queue has recently accepted.
 func (r *recentRequests) isSmall(u User) bool {
 	if len(r.byUser) < 2 {
 		return false

@@ -19,7 +19,7 @@ func newPool() *pool {
 
 func work() *Call { return &Call{Class: Beginning, Works: true} }
 
-// send starts as many of n calls as may start.
+// send tries to start n calls, and returns those that the lane allows.
 func (p *pool) send(n int) (sent []*Call) {
 	for c := work(); len(sent) < n && p.MayStart(p.nowUs, c); c = work() {
 		p.Start(p.nowUs, c)
@@ -93,7 +93,7 @@ func TestServiceThatRespondsToNothingGetsNoWindow(t *testing.T) {
 func TestOvertakenCallsDoNotUseUpTheWindow(t *testing.T) {
 	p := newPool()
 	p.serve(p.send(40), 50*ms)
-	p.send(21) // these hang
+	p.send(21) // these calls hang
 	p.nowUs += 100 * ms
 	p.serve(p.send(1), 50*ms)
 	if got := len(p.send(99)); got < 22 {

@@ -13,7 +13,7 @@ func BenchmarkClaimDrop(b *testing.B) {
 	for _, keys := range []int{1, 2, 256} {
 		b.Run(fmt.Sprintf("keys=%d", keys), func(b *testing.B) {
 			table := NewTable()
-			// Others hold the services, as in a busy table.
+			// Other claims already hold the services' nodes, as in a busy table.
 			var needs []Need
 			for i := range keys {
 				needs = append(needs, Need{Key: fmt.Sprintf("service-%d/accounts/%d", i%2, i), Mode: X})

@@ -89,7 +89,7 @@ func (t *Table) checkClaim(c *claim) error {
 	return c.checkChains()
 }
 
-// checkChains verifies the per-service chains of the first part.
+// checkChains verifies the lists that link each service's slots in the claim's first part; see slot.nextOfService.
 func (c *claim) checkChains() error {
 	chained := 0
 	for i := range c.slots {
@@ -125,7 +125,7 @@ func (t *Table) checkNode(n *node) error {
 		return errors.New("nobody holds it or waits")
 	}
 	var holding, waiting tally
-	queues := false // set at the first waiter that is not a conversion
+	queues := false // set at the first waiter that is not a lock upgrade
 	for s := n.holders.head; s != nil; s = s.next {
 		if err := t.checkSlot(n, &n.holders, s); err != nil {
 			return err
@@ -163,7 +163,8 @@ func (t *Table) checkNode(n *node) error {
 	return nil
 }
 
-// checkSlot verifies a slot's links. This also ends the walk over a list that has become circular.
+// checkSlot verifies a slot's pointers. It also fails on a list that has become circular, so that the caller does not
+// loop forever.
 func (t *Table) checkSlot(n *node, l *list, s *slot) error {
 	switch {
 	case s.node != n || s.key != n.key:

@@ -8,13 +8,13 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
-// A claim is everything that one owner holds or has requested: its first lock set, and one more part for each
-// later step. Only the last part may wait.
+// A claim is all the locks that one transaction, the owner, holds or has requested in this table. It has one part for
+// the first lock set, and one more part for each later step. Only the last part may wait.
 type claim struct {
 	owner txnid.ID
 	// ageMs is the time at which the owner's first attempt began. The older claim has the smaller value.
 	ageMs uint64
-	// The embedded part is the first. grown is nil unless the claim has been extended.
+	// The embedded part is the claim's first lock set. grown has the later sets, and is nil unless the claim has been extended.
 	part
 	grown *growth
 }
@@ -27,19 +27,20 @@ type growth struct {
 	held map[string]*slot
 }
 
-// A part is one folded lock set of a claim. A granted slot without a node was released, was replaced by a
-// conversion, or was not needed.
+// A part is the lock set of one call to Claim or Extend. (It is unrelated to txn.LockPart.) If a granted slot has a nil
+// node, then its lock was released, was replaced by an upgrade, or was already covered by another lock of the claim.
 type part struct {
 	// slots are in strictly ascending key order. They never move in memory, since nodes point to them.
 	slots []slot
 	// next is in [0, len(slots)]. The slots before it have been granted, the slot at next is waiting, and those
 	// after it have not been requested.
 	next int32
-	// index is scratch space for AppendSnapshot, used in the first part only.
+	// index is scratch space in which AppendSnapshot keeps the claim's position in the snapshot. Only a claim's first
+	// part uses it.
 	index int32
 }
 
-// older reports whether c is older than the other claim. Of two equal ages, the smaller id is older.
+// older reports whether c is older than the other claim. If the ages are equal, the claim with the smaller owner id is older.
 func (c *claim) older(than *claim) bool {
 	if c.ageMs != than.ageMs {
 		return c.ageMs < than.ageMs
@@ -58,10 +59,10 @@ func (p *part) done() bool { return int(p.next) == len(p.slots) }
 
 func (c *claim) granted() bool { return c.last().done() }
 
-// waitsAt reports whether s is the slot that the claim is waiting for.
+// waitsAt reports whether s is the claim's waiting request.
 func (c *claim) waitsAt(s *slot) bool { return !c.granted() && s == c.outstanding() }
 
-// outstanding returns the slot that is waiting. The claim must not be granted.
+// outstanding returns the claim's waiting request. The claim must be waiting.
 func (c *claim) outstanding() *slot {
 	p := c.last()
 	return &p.slots[p.next]
@@ -82,7 +83,7 @@ func (c *claim) partAt(i int) *part {
 	return c.grown.parts[i-1]
 }
 
-// grow adds a part.
+// grow extends the claim with the lock set of a further step.
 func (c *claim) grow(p *part) {
 	if c.grown == nil {
 		c.grown = &growth{held: make(map[string]*slot, len(c.slots)+len(p.slots))}
@@ -112,8 +113,9 @@ func (c *claim) holds(key string) *slot {
 	return nil
 }
 
-// lacks returns what an extended claim must still request for s. Nothing is needed if its locks on the node or
-// its ancestors already cover s. If it holds the node in a weaker mode, the request is a conversion.
+// lacks returns the mode that an extended claim must still request for s. needed is false if the claim's locks on the
+// node or its ancestors already cover s. converts is true if the claim already holds the node, so that the request is a
+// lock upgrade.
 func (c *claim) lacks(s *slot) (mode Mode, converts, needed bool) {
 	cover, covered := IS, false
 	for up, ok := parent(s.key); ok; up, ok = parent(up) {
@@ -133,12 +135,14 @@ func (c *claim) lacks(s *slot) (mode Mode, converts, needed bool) {
 		return mode, false, true
 	}
 	mode = Join(h.mode, mode)
-	// An intention lock from before a restore must not lead past the unknown locks of another owner.
+	// If the node is held in XGuessed, request it again even if the claim's mode is strong enough. Otherwise an
+	// intention lock from before a restore would let the claim lock keys below the node, which the holder of XGuessed
+	// may have locked.
 	guessed := h.node.holding.present&XGuessed.bit() != 0
 	return mode, true, mode != h.mode || guessed
 }
 
-// newPart creates the slots for a folded set.
+// newPart creates one slot for each lock in set, which must be a result of Fold.
 func (c *claim) newPart(set []Need) part {
 	p := part{slots: make([]slot, len(set))}
 	for i, n := range set {
@@ -163,7 +167,7 @@ func (p *part) check() error {
 	return nil
 }
 
-// link checks the first part and chains together the slots of each service.
+// link validates the claim's first part, and links the slots of each service into a list through nextOfService.
 func (c *claim) link() error {
 	if err := c.check(); err != nil {
 		return err
@@ -179,8 +183,8 @@ func (c *claim) link() error {
 				return fmt.Errorf("%q comes without a lock on its service", s.key)
 			}
 		}
-		// A service sorts before all its keys, so index 0 is always the head of a chain, and 0 can mark the
-		// end.
+		// A service's own node sorts before all its keys, and heads the service's list. Slot 0 is therefore never a
+		// successor, so a nextOfService of 0 can mark the end of a list.
 		if i != head {
 			s.nextOfService = c.slots[head].nextOfService
 			c.slots[head].nextOfService = int32(i)
@@ -191,13 +195,13 @@ func (c *claim) link() error {
 
 // after returns the next slot of the same service in the first part, or nil.
 func (c *claim) after(s *slot) *slot {
-	if s.nextOfService == 0 || int(s.nextOfService) >= len(c.slots) { // Abandon truncates slots but not the chains
+	if s.nextOfService == 0 || int(s.nextOfService) >= len(c.slots) { // Abandon truncates c.slots, so an index may point past the end
 		return nil
 	}
 	return &c.slots[s.nextOfService]
 }
 
-// eachAtService calls f for each slot of the service that holds a node or waits at one.
+// eachAtService calls f for each lock that the claim holds or is waiting for at the service.
 func (c *claim) eachAtService(service string, f func(s *slot)) {
 	if head, ok := c.find(service); ok {
 		for s := &c.slots[head]; s != nil; {

@@ -10,24 +10,24 @@
 //	                                    ^
 //	       Release (one service), Drop -+-> woken: the owners now granted
 //
-// Keys form a hierarchy of nodes. The key "service/a/b" is locked in mode S, U, X or C, and its ancestors
-// "service/a" and "service" in the matching intention mode (see Mode). A claim is one transaction's entry in
-// the table. It acquires the nodes of its folded set one at a time, in byte order of their paths, and has at
-// most one outstanding request.
+// Keys form a tree, and a "node" in this package is a node of that tree. The key "service/a/b" is locked in mode S, U,
+// X or C, and its ancestors "service/a" and "service" in the matching intention mode (see Mode). A claim is the locks
+// that one transaction, the claim's owner, holds or has requested in this table. A claim acquires the nodes of its lock
+// set (see Fold) one at a time, in byte order of their paths, and has at most one outstanding request.
 //
-// A one-shot transaction claims once. An interactive transaction extends its claim with each step; the code
-// says that the claim has "grown". A step requests only what the claim's locks on the node or its ancestors
-// do not already cover. A node that is held in a weaker mode is converted to the join of both modes (IS to
-// IX, S to X, IX and S to SIX). The weaker mode stays held while the conversion waits.
+// A one-shot transaction requests all its locks at once. An interactive transaction extends its claim with each step;
+// the code says that the claim has "grown". A step requests only what the claim's locks on the node or its ancestors do
+// not already cover. A lock that is held in a weaker mode is upgraded, which the code calls a conversion. The new mode
+// is the Join of both modes (IS to IX, S to X, IX and S to SIX). The weaker mode stays held while the conversion waits.
 //
 // Mode U is for reading now and writing later. Two claims that hold S and request X deadlock; two that
 // request U do not. U applies to the whole subtree: a new reader of a key below the node waits at the node in
 // mode IS, while a reader that already holds IS there continues. The number of readers that block the upgrade
 // can therefore only fall.
 //
-// To the table, an owner is just an id: it knows neither a transaction's home shard nor whether it is
-// prepared. It reports which claim blocks an older one, and which member of a cycle is the youngest. The
-// caller decides whether that transaction can still yield, and how.
+// To the table, an owner is just an id. The table knows neither a transaction's home shard nor whether the transaction
+// is prepared. The table reports which claim blocks an older claim, and which member of a cycle is the youngest. The
+// caller decides whether that transaction can still yield (give up its locks), and how.
 //
 // # Grant order
 //
@@ -36,24 +36,24 @@
 // younger waiters. This cannot starve a waiter. Later transactions are younger and a retry keeps its age, so
 // the set of transactions that can overtake it only shrinks.
 //
-// Conversions queue ahead of all other requests, oldest first, and no other request overtakes them: the other
-// waiters wait for the node's holders anyway, and converting claims are holders. A conversion thus overtakes
-// a waiter only where its claim was already ahead of it.
+// Conversions queue ahead of all other requests, oldest first, and no other request overtakes them. That is fair
+// because a converting claim already holds the node, and the other waiters wait for the node's holders anyway. A
+// conversion thus overtakes only waiters that its claim was already ahead of.
 //
 // # Wound-wait
 //
-// An older claim wounds a younger claim that it waits for, which must yield if it still can. A younger claim
-// waits for an older one (Rosenkrantz, Stearns, Lewis, 1978). In every wait cycle, however many tables it
-// spans, some older claim waits for a younger one. If the younger one cannot yield, it is either prepared, and
-// waits for nothing, or is already ending. So no cycle persists, and tables need not consult each other. There
-// is no grace period for the younger claim to finish: delays of 5 to 200 ms reduced throughput in the
-// simulation in policy_test.go.
+// An older claim that waits for a younger claim wounds it: the younger claim must yield if it still can. A younger
+// claim simply waits for an older claim (Rosenkrantz, Stearns, Lewis, 1978). In every wait cycle, however many tables
+// it spans, some older claim waits for a younger claim. If the younger claim cannot yield, its transaction is either
+// prepared, and waits for nothing, or is already ending. So no cycle persists, and tables need not consult each other.
+// There is no grace period for the younger claim to finish: delays of 5 to 200 ms reduced throughput in the simulation
+// in policy_test.go.
 //
 // Logs written before wound-wait was enabled must replay under the earlier policy, which a table follows until
 // WoundWait is called: only the victim of a cycle within this table yields, and incompatible older claims
 // overtake a waiter at most 8 times.
 //
-// An edge from an older to a younger claim can appear at only two moments:
+// In the wait-for graph, an edge from an older to a younger claim can appear at only two moments:
 //
 //   - A claim begins to wait. The holders and the conversions ahead of it may be younger. The other waiters
 //     ahead are older, since it has overtaken the younger ones (except in a queue that formed before
@@ -61,19 +61,18 @@
 //   - A claim converts its lock on a node, or begins to wait for that. Older waiters at the node may conflict
 //     with the new mode although they did not conflict with the old one.
 //
-// Every other change adds edges towards a claim that is being granted a lock. If the lock is granted on
-// arrival, the waiters that conflict with it are younger, because it would have queued behind older ones. If
-// it is granted from the queue, the conflicting waiters behind it were already waiting for it, and the waiters
-// that remain ahead of it do not conflict. NextWound therefore examines only these two cases. The model test
-// examines all edges.
+// Every other change adds edges only towards a claim c that is being granted a lock. If c gets the lock on arrival, the
+// conflicting waiters are younger than c, because c would have queued behind older waiters. If c gets the lock from the
+// queue, the conflicting waiters behind c were already waiting for c, and the waiters that remain ahead of c do not
+// conflict. NextWound therefore examines only the two moments in the list. The model test examines all edges.
 //
 // # Why wounding terminates
 //
-// NextWound examines conversions first, and then the oldest claim that has begun to wait. Call a claim at rest
-// if it waits for no younger claim that can yield. When a claim e is examined, all older claims are at rest.
-// A claim that yields then is younger than e, and its locks go to claims that were waiting for it. None of
-// those is older than e, or it would not have been at rest. So the claims older than e stay where they are,
-// and e itself does not yield again during this command.
+// NextWound examines conversions first, and then the oldest claim that has begun to wait. Call a claim "at rest" if it
+// waits for no younger claim that can yield. When a claim e is examined, all older claims are at rest. A claim r that
+// yields then is younger than e, and the locks of r go to claims that were waiting for r. None of those waiters is
+// older than e, because such a waiter would not have been at rest. So the claims older than e stay where they are, and
+// e itself does not yield again while the current log command is applied.
 //
 // Now let r yield to e at node n. If r is one-shot, it requests the same nodes in the same order, and waits at
 // n or earlier, since by then e holds n or is ahead in its queue. r acquires nothing after n and e requests
@@ -112,16 +111,16 @@
 //
 // # Why breaking cycles terminates
 //
-// The victim of a cycle is its youngest member. If it is one-shot, Restart releases all its locks, hands them
-// to their waiters, and claims the same set again with the same age. The claim then overtakes only younger
-// waiters, and is granted nothing that an older claim ahead of it waits for. So at that moment only younger
-// claims wait for it, and it is not the youngest member of any cycle.
+// The victim of a cycle is its youngest member. If the victim is one-shot, Restart releases all its locks, hands them
+// to their waiters, and requests the same set again with the same age. The victim then overtakes only younger waiters,
+// and is granted nothing that an older claim ahead of it waits for. So at that moment only younger claims wait for the
+// victim, and the victim is not the youngest member of any cycle.
 //
-// Nor can restarts continue forever within one command. Suppose that they did, and take the oldest claim that
-// is restarted infinitely often, at a moment when all older claims have come to rest. Each older claim that
-// blocks it still waits where it did when the claim was restarted. It did not wait for the claim then, and does
-// not later, because the claim is granted nothing from a queue while a conflicting older waiter is ahead of it.
-// So the claim is not the youngest member of any cycle, and is not restarted again.
+// Nor can restarts continue forever within one command. Suppose that they did, and let v be the oldest claim that is
+// restarted infinitely often. Take a moment when all older claims have come to rest. Each older claim that blocks v
+// still waits where it did when v was restarted. That older claim did not wait for v then. Nor does it later, because v
+// is granted nothing from a queue while a conflicting older waiter is ahead of v. So v is not the youngest member of
+// any cycle, and is not restarted again.
 //
 // # Why there are no range locks
 //

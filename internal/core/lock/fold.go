@@ -36,9 +36,9 @@ func Fold(needs []Need) []Need {
 		}
 	}
 
-	// cover[i] is the join of the modes of node i and its ancestors, which determines what is granted on its
-	// descendants. Subtrees are not contiguous in byte order ("a", "a-b", "a/c"), so the parent must be
-	// searched for. It is always present, and precedes its children.
+	// cover[i] is the Join of the modes of node i and its ancestors. It determines which locks on the descendants of
+	// node i are redundant. Subtrees are not contiguous in byte order ("a", "a-b", "a/c"), so a node's parent is found
+	// by binary search. The parent is always in the set, and precedes its children.
 	cover := make([]Mode, len(set))
 	needed := make([]bool, len(set))
 	for i, n := range set {

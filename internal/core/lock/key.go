@@ -10,7 +10,7 @@ import (
 	"golang.org/x/text/unicode/norm"
 )
 
-// Limits on a key, not counting its service.
+// Limits on a key. The service name that prefixes the key in the table does not count.
 const (
 	MaxKeyBytes    = 256
 	MaxKeySegments = 16
@@ -124,7 +124,8 @@ func Visible(key string) string {
 
 var unseen = []*unicode.RangeTable{unicode.Cf, unicode.Other_Default_Ignorable_Code_Point, unicode.Variation_Selector}
 
-// hasUnseen reports whether Visible may have anything to change. It is false for nearly every key.
+// hasUnseen reports whether key has invisible characters or white space that Visible may change. It is false for nearly
+// every key.
 func hasUnseen(key string) bool {
 	for i := 0; i < len(key); i++ {
 		switch c := key[i]; {

@@ -29,8 +29,8 @@ func (t *Table) Size(owner txnid.ID) (n int) {
 	for i := range c.parts() {
 		p := c.partAt(i)
 		for j := range p.slots {
-			// Slots that were released, replaced or not needed must not count: a restored table does not
-			// have them.
+			// Do not count slots that were released, replaced or not needed. A table restored from a snapshot lacks
+			// those slots, so the result would differ between replicas.
 			if p.slots[j].node != nil || j > int(p.next) {
 				n++
 			}

@@ -51,8 +51,8 @@ type modelClaim struct {
 	at    uint64
 	set   []Need
 	next  int
-	steps int  // extensions
-	wants Mode // what it waits for
+	steps int  // how often the claim has been extended
+	wants Mode // the mode that the claim is waiting for
 }
 
 type modelSlot struct {
@@ -441,8 +441,8 @@ func noCycle(t *rapid.T, table *Table) {
 type overtaking struct {
 	step    int
 	free    bool           // older claims may overtake without limit
-	arrival map[string]int // by node and owner: the step when first seen
-	passed  map[string]int // by node and owner: incompatible grants past it
+	arrival map[string]int // by node and owner: the step in which the request was first seen
+	passed  map[string]int // by node and owner: how many incompatible requests have overtaken the waiter
 	held    map[string]bool
 }
 
@@ -496,11 +496,11 @@ func (o *overtaking) watch(t *rapid.T, table *Table) {
 	}
 }
 
-// world holds the size and operation mix of one run.
+// world holds the keys, the modes and the mix of operations for one random test case.
 type world struct {
 	paths []string
 	modes []Mode
-	eager int // how many of every 4 steps are claims
+	eager int // how many of every 4 operations request locks
 	aging bool
 	steps bool // claims may be extended or abandon their waits
 }
@@ -519,7 +519,7 @@ var worlds = []world{
 
 func TestTableMatchesTheReferenceModel(t *testing.T) {
 	cycles, wounds := 0, 0
-	for range 20 { // until both have occurred, usually in the first batch
+	for range 20 { // repeat until both a cycle and a wound have occurred, which usually takes one iteration
 		modelled(t, &cycles, &wounds)
 		if cycles > 0 && wounds > 0 || t.Failed() {
 			return

@@ -20,8 +20,8 @@ import (
 // plan is a transaction of a workload, with the time that it takes.
 type plan struct {
 	steps  [][]Need
-	workUs []uint64 // after each step
-	long   bool     // the long reader
+	workUs []uint64 // the time that the transaction works after each step
+	long   bool     // the transaction is the workload's long-running reader
 }
 
 const (
@@ -29,7 +29,7 @@ const (
 	stepWorkUs   = 1000    // between two steps, on average
 	commitUs     = 2000    // prepare, log, commit, on average
 	rollbackUs   = 1000    // until the participants have acknowledged, on average
-	longCommitUs = 100_000 // the one-shot reader
+	longCommitUs = 100_000 // how long the long-running reader keeps its locks if it is one-shot
 )
 
 func about(r *rand.Rand, us uint64) uint64 { return us/2 + r.Uint64N(us+1) }
@@ -65,7 +65,7 @@ type client struct {
 	id      txnid.ID
 	bornUs  uint64 // start of the first attempt, which determines the age
 	step    int
-	try     int // events from earlier attempts are ignored
+	try     int // numbers the attempts, so that events from earlier attempts can be ignored
 	rolling bool
 }
 
@@ -90,15 +90,15 @@ func (a *agenda) Pop() any {
 	return last
 }
 
-// figures are the measurements of one run.
+// figures are the measurements of one simulation.
 type figures struct {
 	Commits, Readers           int
 	Aborts, Restarts, Needless int
 	Us                         uint64
 	WaitsUs                    []uint64 // ascending: latency minus the successful attempt's work and commit
 	LongestReaderUs            uint64
-	MostRestarts               int // within one command
-	EldestGaveWay              int // times the oldest was the victim, which risks starvation
+	MostRestarts               int // the most restarts that a single command has caused
+	EldestGaveWay              int // how often the oldest transaction was the victim, which risks starvation
 }
 
 func (f *figures) percentile(p float64) float64 {

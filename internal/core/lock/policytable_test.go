@@ -17,13 +17,12 @@ const (
 	woundWait                 // the real table: older claims overtake, and wound younger claims that block them
 )
 
-// manager is a lock table for the simulation; keys are services, so that no ancestors
-// take part.
+// manager is a lock table for the simulation. Every key has a single segment, so no intention locks are involved.
 type manager interface {
 	ask(owner txnid.ID, at uint64, set []Need) (granted bool)
 	leave(owner txnid.ID) (woken []txnid.ID)
 	giveUp(owner txnid.ID) (woken []txnid.ID)   // starts a rollback: stops waiting but keeps its locks
-	seal(owner txnid.ID)                        // marks it prepared, so it cannot be a victim
+	seal(owner txnid.ID)                        // marks the owner as prepared, so that it cannot be a victim
 	loser() (owner txnid.ID, needless, ok bool) // needless: the victim was not in a cycle
 }
 
@@ -91,7 +90,7 @@ type plainClaim struct {
 	at    uint64
 	todo  []Need
 	held  map[string]Mode
-	wants *plainSlot // waits at todo[0]
+	wants *plainSlot // the waiting request, which is for todo[0]
 	firm  bool       // prepared or rolling back, so it cannot be a victim
 }
 

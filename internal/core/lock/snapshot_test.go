@@ -10,8 +10,8 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 )
 
-// sample is a table with holders, queues, claims in the middle of their set, an
-// overtaken waiter, a partly and a wholly released claim.
+// sample returns a table with holders, queues, claims that have acquired only some of their locks, an overtaken waiter,
+// a partly released claim and a wholly released claim.
 func sample() *Table {
 	t := NewTable()
 	id := func(n uint64) txnid.ID { return txnid.Floor(n) }
@@ -251,7 +251,7 @@ func TestCheckDetectsBrokenInvariants(t *testing.T) {
 			t.Errorf("%s: not detected", name)
 		}
 	}
-	// The same for extended claims. Owner 2 is waiting to convert a/x.
+	// Now corrupt a table of extended claims. Owner 2 is waiting to upgrade its lock on a/x.
 	for name, spoil := range map[string]func(*Table){
 		"count of extended claims": func(tb *Table) { tb.extendedClaims-- },
 		"known nodes":              func(tb *Table) { delete(tb.claims[one].grown.held, "c/1") },
