@@ -150,7 +150,7 @@ func TestBackupAndRestoreValidateFilesAndFlags(t *testing.T) {
 	if code != 0 || !strings.Contains(out, "as incarnation 9") {
 		t.Fatalf("exit code %d\n%s%s", code, out, errText)
 	}
-	id, err := replog.Claim(data, "n1")
+	id, err := replog.EnsureIdentity(data, "n1")
 	if err != nil || id.Cluster != "00112233445566778899aabbccddeeff" || id.Incarnation != 9 || id.Shards != 2 || !strings.HasPrefix(id.Member, "n1@") {
 		t.Errorf("%+v, %v", id, err)
 	}

@@ -233,7 +233,7 @@ func (s *State) checkTxn(t *Txn) error {
 	switch {
 	case t.Status.Ended() && (t.hasClaim || s.locks.Has(t.ID)):
 		return errors.New("ended, but has locks")
-	case t.requestsLocks() && t.foreignGranted() && grantedHere:
+	case t.WaitsForLocks() && t.foreignGranted() && grantedHere:
 		return errors.New("active, but waits for no lock")
 	case t.Status == Preparing && !t.foreignGranted():
 		return errors.New("preparing without its locks at other shards")

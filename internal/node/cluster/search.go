@@ -38,7 +38,7 @@ const (
 // advertisedAddresses returns the addresses that this node advertises: its own, and those it knows for other
 // members.
 func (c *Cluster) advertisedAddresses(r *running) []memberAddresses {
-	list := []memberAddresses{{c.self.Member, r.log.Run(), []string{c.self.Peer}}}
+	list := []memberAddresses{{c.self.Member, r.log.Lifetime(), []string{c.self.Peer}}}
 	others := c.others(r)
 	c.addresses.mu.Lock()
 	defer c.addresses.mu.Unlock()

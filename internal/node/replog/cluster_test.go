@@ -150,11 +150,11 @@ func newTestCluster(t *testing.T, size int, with ...func(*Config)) *testCluster 
 
 func (c *testCluster) newNode(name string) *testNode {
 	n := &testNode{dir: c.t.TempDir()}
-	id, err := Claim(n.dir, name)
+	id, err := EnsureIdentity(n.dir, name)
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	if again, err := Claim(n.dir, name); err != nil || again.Member != id.Member {
+	if again, err := EnsureIdentity(n.dir, name); err != nil || again.Member != id.Member {
 		c.t.Fatal(again, err)
 	}
 	n.id = id.Member

@@ -147,6 +147,7 @@ var RawInputs = map[string]string{
 	"examples/shop":                "uses only what users can import",
 	"assenttest":                   "its Recorder reads only what the Go client writes",
 	"examples/stripe":              "uses only what users can import",
+	"scripts/plant":                "test tool",
 	"internal/test/arch":           "test tool",
 	"internal/bench":               "reads /proc, and passes the environment on",
 	"internal/fault/failpoint":     "test builds only",
