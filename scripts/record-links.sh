@@ -1,7 +1,8 @@
 #!/bin/sh
 # Adds the pages and sections that a release's alerts, messages and configuration files name to the list that
 # TestReleasedLinksResolve checks. Tests and the comments in source code are left out, since no installation shows them.
-# If a message names a section in words, add its link to the list by hand. Do the same for a released section that you move.
+# If a message names a section in words, or a page outside docs/, add its link to the list by hand.
+# Do the same for a released section that you move.
 #   scripts/record-links.sh COMMIT
 set -eu
 cd "$(dirname "$0")/.."
