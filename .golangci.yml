@@ -108,7 +108,7 @@ linters:
         text: local replacement
       # Open lists: who switches over them picks.
       - linters: [exhaustive]
-        text: (jsontext|reason)\.|type wire\.(Txn|Branch|List)State
+        text: (jsontext|reason)\.
       # A command's main exits; a node whose disk fails must not live on.
       - path: ^(cmd/assent|deploy/release|examples|scripts/.*|internal/node/replog)/
         linters: [forbidigo]

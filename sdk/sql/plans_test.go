@@ -57,7 +57,7 @@ func keyCheckUsesAnIndex(t *testing.T, b *bank) {
 	scans := func() int {
 		const check = `SELECT pg_stat_get_xact_numscans('pg_index'::regclass) WHERE assent_v1.incomplete_tables() IS NULL`
 		tx := b.begin(sql.LevelDefault)
-		defer tx.Rollback()
+		defer func() { _ = tx.Rollback() }()
 		var counts [2]int
 		for i := range counts {
 			if err := tx.QueryRow(check).Scan(&counts[i]); err != nil {
