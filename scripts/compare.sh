@@ -16,7 +16,7 @@ fail() {
 simulators='single actions order keys records sessions steady cluster'
 tests='^Test(Seeds.*|RestoreSeeds|Sessions|FaultsSpareUnrelatedTransactions)$'
 seeds=${SEEDS:-50}
-[[ $# = [12] && $seeds =~ ^[1-9][0-9]*$ ]] || fail 'usage: [SEEDS=50] scripts/compare.sh BASE [COMMIT]'
+[[ $# = [12] && $1 != -* && $seeds =~ ^[1-9][0-9]*$ ]] || fail 'usage: [SEEDS=50] scripts/compare.sh BASE [COMMIT]'
 
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
