@@ -89,7 +89,8 @@ func (t *Table) checkClaim(c *claim) error {
 	return c.checkChains()
 }
 
-// checkChains verifies the lists that link each service's slots in the claim's first part; see slot.nextOfService.
+// checkChains verifies the linked lists that group the transaction's first set of locks by service; see
+// slot.nextOfService.
 func (c *claim) checkChains() error {
 	chained := 0
 	for i := range c.slots {

@@ -14,21 +14,23 @@ type claim struct {
 	owner txnid.ID
 	// ageMs is the time at which the owner's first attempt began. The older claim has the smaller value.
 	ageMs uint64
-	// The embedded part is the claim's first lock set. grown has the later sets, and is nil unless the claim has been extended.
+	// The embedded part is the first set of locks that the transaction requested. grown has the sets of its later steps,
+	// and is nil until Extend adds one.
 	part
 	grown *growth
 }
 
-// growth is the additional state of a claim that has been extended by steps ("has grown").
+// growth is the additional state of a transaction that has requested more locks after its first set (see Table.Extend).
 type growth struct {
-	// parts are the parts after the first, in request order. It is never empty.
+	// parts are the transaction's lock sets after the first, in request order. It is never empty.
 	parts []*part
-	// held maps each key that the claim holds, in any of its parts, to the one slot that holds it.
+	// held indexes all the locks that the transaction holds, including those of its first lock set, by key.
 	held map[string]*slot
 }
 
-// A part is the lock set of one call to Claim or Extend. (It is unrelated to txn.LockPart.) If a granted slot has a nil
-// node, then its lock was released, was replaced by an upgrade, or was already covered by another lock of the claim.
+// A part is the set of locks that one call to Claim or Extend requested, with one slot for each lock. (It is unrelated
+// to txn.LockPart.) A slot stays in the part, with a nil node, if its lock was released, was replaced by an upgrade, or
+// was unnecessary because another lock of the transaction covered it.
 type part struct {
 	// slots are in strictly ascending key order. They never move in memory, since nodes point to them.
 	slots []slot
@@ -68,7 +70,7 @@ func (c *claim) outstanding() *slot {
 	return &p.slots[p.next]
 }
 
-// parts returns the number of parts, including the first.
+// parts returns the number of lock sets that the transaction has requested, including the first.
 func (c *claim) parts() int {
 	if c.grown == nil {
 		return 1
@@ -102,7 +104,7 @@ func (p *part) find(key string) (int, bool) {
 	return i, i < len(p.slots) && p.slots[i].key == key
 }
 
-// holds returns the slot through which the claim holds key, or nil if it does not hold it.
+// holds returns the transaction's granted lock on key, or nil if there is none.
 func (c *claim) holds(key string) *slot {
 	if c.grown != nil {
 		return c.grown.held[key]
@@ -113,9 +115,9 @@ func (c *claim) holds(key string) *slot {
 	return nil
 }
 
-// lacks returns the mode that an extended claim must still request for s. needed is false if the claim's locks on the
-// node or its ancestors already cover s. converts is true if the claim already holds the node, so that the request is a
-// lock upgrade.
+// lacks returns the mode that the transaction must request to get the lock s, given the locks that it already holds.
+// needed is false if its locks on the key or the key's ancestors already cover s. converts is true if the transaction
+// already holds the key, so that the request is a lock upgrade.
 func (c *claim) lacks(s *slot) (mode Mode, converts, needed bool) {
 	cover, covered := IS, false
 	for up, ok := parent(s.key); ok; up, ok = parent(up) {
@@ -135,9 +137,9 @@ func (c *claim) lacks(s *slot) (mode Mode, converts, needed bool) {
 		return mode, false, true
 	}
 	mode = Join(h.mode, mode)
-	// If the node is held in XGuessed, request it again even if the claim's mode is strong enough. Otherwise an
-	// intention lock from before a restore would let the claim lock keys below the node, which the holder of XGuessed
-	// may have locked.
+	// A holder in mode XGuessed had locked keys below this node, but a restore from a backup has lost which ones. So
+	// request the node again, and thus wait for that holder, even if this transaction's mode is strong enough. Otherwise
+	// an intention lock from before the restore would let this transaction lock one of the lost keys.
 	guessed := h.node.holding.present&XGuessed.bit() != 0
 	return mode, true, mode != h.mode || guessed
 }
@@ -167,7 +169,7 @@ func (p *part) check() error {
 	return nil
 }
 
-// link validates the claim's first part, and links the slots of each service into a list through nextOfService.
+// link validates the transaction's first set of locks, and chains the locks of each service into a linked list.
 func (c *claim) link() error {
 	if err := c.check(); err != nil {
 		return err
@@ -183,8 +185,8 @@ func (c *claim) link() error {
 				return fmt.Errorf("%q comes without a lock on its service", s.key)
 			}
 		}
-		// A service's own node sorts before all its keys, and heads the service's list. Slot 0 is therefore never a
-		// successor, so a nextOfService of 0 can mark the end of a list.
+		// The lock on the service itself ("bank") sorts before the locks on its keys ("bank/a"), and heads the service's
+		// list. So no link ever points to index 0, and 0 can mark the end of a list.
 		if i != head {
 			s.nextOfService = c.slots[head].nextOfService
 			c.slots[head].nextOfService = int32(i)
@@ -193,7 +195,7 @@ func (c *claim) link() error {
 	return nil
 }
 
-// after returns the next slot of the same service in the first part, or nil.
+// after returns the next lock at the same service as s in the transaction's first set of locks, or nil.
 func (c *claim) after(s *slot) *slot {
 	if s.nextOfService == 0 || int(s.nextOfService) >= len(c.slots) { // Abandon truncates c.slots, so an index may point past the end
 		return nil

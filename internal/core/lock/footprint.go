@@ -2,8 +2,9 @@ package lock
 
 import "github.com/assent-tx/assent/internal/protocol/txnid"
 
-// Footprint returns the number of slots in an owner's claim, and the total length of their keys. Unlike Size, it counts
-// released slots, which still take memory. A snapshot omits those slots, so the result may differ between replicas.
+// Footprint returns the number of lock entries (slots) that a transaction has in memory, and the total length of their
+// keys. Unlike Size, it also counts released locks. A snapshot omits released locks, so the result may differ between
+// replicas.
 func (t *Table) Footprint(owner txnid.ID) (slots, keyBytes int) {
 	c := t.claims[owner]
 	if c == nil {

@@ -101,7 +101,7 @@ type pacedConn struct {
 
 	mu          sync.Mutex
 	sent        messageSizes
-	awaiting    bool      // the Raft library has begun to wait for the response to sent[0]
+	awaiting    bool      // true if the Raft library has begun to wait for the response to the oldest message in flight
 	begun       time.Time // when the current request began; zero if requests are pipelined
 	read, write time.Time // the deadlines that the Raft library set, before they are extended
 }

@@ -32,19 +32,20 @@ type catchUp struct {
 	index         uint64
 	snapshotBytes int64
 	heardAt       time.Duration // when the follower last responded, or the snapshot transfer began; see Log.now
-	// volumes holds samples of the group's counter of appended bytes: one from the follower's snapshot, and one from
-	// each later truncation. The oldest remaining sample, volumes[0], was taken at or before the entry at index. So the
-	// counter's growth since volumes[0] is an upper bound of the bytes that are kept for the follower.
+	// volumes is used to estimate the size of the entries that are kept for this follower. It holds samples of the
+	// group's total of appended bytes: one from the follower's snapshot, and one from each later truncation. The oldest
+	// remaining sample was taken at or before the follower's last entry. So the bytes appended since that sample are an
+	// upper bound of the size.
 	volumes []logVolume
 }
 
-// logVolume is a sample of the counter of appended bytes (store.bytes), taken when index was the log's last entry.
+// logVolume records how many bytes this process had appended to a group's log when the log ended at index.
 type logVolume struct {
 	index uint64
 	bytes int64
 }
 
-// begin notes that the newest snapshot is being sent to a follower.
+// begin notes that the newest snapshot is being sent to a follower, so that the leader keeps the later entries for it.
 func (c *catchUps) begin(member raft.ServerID, snapshot *raft.InstallSnapshotRequest) {
 	if c == nil {
 		return
@@ -87,7 +88,8 @@ func (c *catchUps) responded(member raft.ServerID, request *raft.AppendEntriesRe
 	for len(f.volumes) > 1 && f.volumes[1].index <= f.index {
 		f.volumes = f.volumes[1:]
 	}
-	// The follower has caught up once it lacks fewer than TrailingEntries, because a normal truncation keeps that many.
+	// Stop keeping entries for the follower once it lags by fewer than TrailingEntries. A normal truncation leaves that
+	// many entries in the log anyway.
 	if f.index+c.group.log.cfg.TrailingEntries > c.group.store.last.Load() {
 		delete(c.followers, member)
 	}

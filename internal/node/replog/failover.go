@@ -24,7 +24,8 @@ type Candidacy struct {
 	LastIndex uint64 `json:"last_index"`
 }
 
-// Verdict is a voter's response to a Candidacy. An unknown value counts as Abstain.
+// Verdict is a voter's response to another voter's request to start an election (a Candidacy). An unknown value counts
+// as Abstain.
 type Verdict string
 
 // The verdicts.
@@ -34,7 +35,8 @@ const (
 	// Support means that the voter confirms the leader's death, and will not itself start an early election while in
 	// the candidate's current term.
 	Support Verdict = "support"
-	// Object means that the voter is the better candidate, or knows of another leader or election.
+	// Object vetoes the early election: the responding voter is a better candidate itself, or knows of another leader or
+	// election.
 	Object Verdict = "object"
 )
 
@@ -97,8 +99,9 @@ func (l *Log) Consider(dead, candidate string, c Candidacy) Verdict {
 	}
 	if ahead == 0 {
 		order := successionOrder(voters, dead, c.Shard, len(l.groups[0].Members()))
-		// The logs are equally up to date, so the order of succession decides. But this node takes precedence only if
-		// it is in the candidate's term. With an older term it could not campaign, because the candidate would object.
+		// The logs are equally up to date, so a fixed ranking of the voters breaks the tie. This node's better rank
+		// counts only if this node is in the candidate's term. With an older term, this node could not start the
+		// election itself, because the candidate would object.
 		precedes := own.Term == c.Term && slices.Index(order, self) < slices.Index(order, candidate)
 		if precedes || g.raft.State() != raft.Follower {
 			return Object
@@ -159,15 +162,17 @@ func (g *group) canVote(voters []string) bool {
 	return slices.Contains(voters, g.log.id.member()) && g.transport.participating.Load() && g.log.failure() == nil
 }
 
-// orphanedBy is Log.Orphaned for one shard. A shard with no known leader counts too, because a voter forgets its leader
-// as soon as it sees a higher term, even if the election of that term fails.
+// orphanedBy reports whether this node can vote in the shard, and the death of member would leave the shard without a
+// leader. That is so if member is the leader, or if member is a voter and no leader is known. The second case is needed
+// because a voter forgets its leader as soon as it sees a higher term, even if that term's election fails.
 func (g *group) orphanedBy(member string) bool {
 	leader, voters := g.Leader(), g.voters()
 	return (leader == member || leader == "" && slices.Contains(voters, member)) && g.canVote(voters)
 }
 
-// mayCampaign reports whether this node may start the election that follows term. Only a follower may start an
-// election, because the Raft library does not restart an election that is in progress. The caller must hold pledgeMu.
+// mayCampaign reports whether this node may start an early election for term+1, to replace the dead member. The node
+// must still be in term, and must not have supported a candidate for that election yet. It must also be a follower,
+// because the Raft library does not restart an election that is in progress. The caller must hold pledgeMu.
 func (g *group) mayCampaign(dead string, term uint64) bool {
 	return g.pledge.term < term && g.orphanedBy(dead) && g.raft.State() == raft.Follower && g.raft.CurrentTerm() == term
 }

@@ -76,7 +76,7 @@ func (s *hclogSink) Accept(name string, level hclog.Level, msg string, args ...a
 	s.logger.Log(context.Background(), to, name+": "+msg, plain...)
 }
 
-// dbLogger passes the database's log lines to slog. A fatal error fails the log.
+// dbLogger passes Pebble's log lines to slog. If Pebble logs a fatal error, all Raft groups on this node stop.
 type dbLogger struct {
 	logger *slog.Logger
 	fail   func(error)

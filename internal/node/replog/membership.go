@@ -12,8 +12,8 @@ import (
 // changeTimeout limits the wait to enqueue a membership change in the Raft library.
 const changeTimeout = 2 * time.Second
 
-// electionSlack is added to the Raft timeouts at startup, so that campaignNow can trigger an election by subtracting it
-// from the heartbeat timeout again.
+// electionSlack is added to the Raft timeouts at startup, so that campaignNow can subtract it from the heartbeat timeout
+// again. A shortened timeout makes the Raft library check immediately whether to start an election.
 const electionSlack = time.Nanosecond
 
 // campaignIfAlone starts an election immediately if this node is the only voter, since no other node could lead.

@@ -194,7 +194,7 @@ func (s *snapStore) open(id string) (*raft.SnapshotMeta, *snapReader, error) {
 	return meta, r, nil
 }
 
-// recover verifies the newest snapshot from end to end and sets the index.
+// recover verifies the checksums of the whole newest snapshot, and notes the last log index that the snapshot covers.
 func (s *snapStore) recover() error {
 	metas, err := s.List()
 	if err != nil || len(metas) == 0 {

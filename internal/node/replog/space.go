@@ -24,7 +24,8 @@ const (
 // files for recycling.
 const memTables = 4
 
-// shortTrailing replaces Config.TrailingEntries when space is low.
+// shortTrailing is how many entries a snapshot leaves in the log when disk space is low, instead of
+// Config.TrailingEntries.
 const shortTrailing = 16
 
 // LowSpace reports whether the disk has less than MinFreeBytes free, even after the log has reclaimed as much space as
@@ -71,9 +72,9 @@ func (l *Log) reclaim() error {
 	}
 	l.disk.reclaiming.Store(true)
 	defer l.disk.reclaiming.Store(false)
-	// Flush often enough to replace every WAL file. Each flush switches to a new WAL file. While reclaiming is set, the
-	// switch deletes one of the up to memTables+1 files that await recycling (see disk.ReuseForWrite). The file that is
-	// in use now is deleted last, which takes one or two more flushes.
+	// Flush often enough to replace every preallocated WAL file. Each flush switches to a new WAL file. While space is
+	// being reclaimed, the switch deletes one old file instead of recycling it (see disk.ReuseForWrite), and there are
+	// up to memTables+1 old files. The file that is in use now is deleted last, which takes one or two more flushes.
 	for range memTables + 3 {
 		if err := l.db.flush(); err != nil {
 			return err

@@ -164,7 +164,7 @@ func (s *Stopped) Group(shard uint32) (*StoredGroup, error) {
 func (g *StoredGroup) read(d *database, prefix []byte) error {
 	metas, err := g.snaps.List()
 	// A missing snapshot directory is not an error, because a copy may omit empty directories. If a snapshot was really
-	// lost, Group finds a gap in the log, or a log that ends below the floor.
+	// lost, a later check notices: the log has a gap, or ends before the index that the floor file records as durable.
 	if err != nil && !oserror.IsNotExist(err) {
 		return err
 	}
