@@ -27,7 +27,7 @@ type addressBook struct {
 	table      map[string]*txn.Member
 	static     map[string]string          // from flags, by node name
 	advertised map[string]memberAddresses // advertised addresses, by member id
-	found      map[string]string          // where each member responded to a search, by member id
+	found      map[string]string          // by member id: the address at which Cluster.search found the member
 }
 
 // MembersFile is the file in the data directory that holds the member table. It is only a hint: without

@@ -31,8 +31,9 @@ const announcedFile = "announced.json"
 //   - the saved address that named or founder gave at an earlier start;
 //   - derived, the address derived from the listener.
 //
-// If --peer (listen) has changed since the address was saved, the saved address is adjusted to match. The adjusted
-// address even wins over founder, provided that founder is unchanged and the saved address had the same host as --peer.
+// If --peer (listen) has changed since the address was saved, the saved address is adjusted to match, for example to a
+// new port. The adjusted address is preferred even to the address in --cluster, if that entry of --cluster is unchanged
+// and the saved address had the same host as the old --peer.
 func PeerAddress(dir, member, named, founder, listen, derived string) (string, error) {
 	if named != "" {
 		return named, saveAnnouncement(dir, announcement{listen, named, founder})
@@ -87,7 +88,8 @@ func (a announcement) isListener() bool {
 	return err1 == nil && err2 == nil && host == listened
 }
 
-// follow returns the announced address, adjusted for any change from a.Listen to listen.
+// follow adapts the saved address to a change of --peer, whose current value is listen. For example, if the port in
+// --peer has changed from 7001 to 7002, the saved address node1:7001 becomes node1:7002.
 func (a announcement) follow(listen, derived string) string {
 	host, port, err1 := net.SplitHostPort(a.Peer)
 	wasHost, wasPort, err2 := net.SplitHostPort(a.Listen)

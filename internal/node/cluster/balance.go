@@ -67,9 +67,10 @@ func departing(v placement.View, s placement.Step) string {
 	return ""
 }
 
-// whileCopying returns the step to take instead of remove while other nodes still copy the leaving member's history, or
-// nil to just wait. The copy can take long, so the member is demoted to a learner if it is one of an even number of
-// voters. An even number needs a larger quorum, and may leave half of the voters in one zone.
+// whileCopying returns a substitute for the removal of a leaving member's replica, which must wait until other nodes
+// have copied that member's transaction history. If the member is one of an even number of voters, the substitute
+// demotes it to a learner. Otherwise whileCopying returns nil. The copy can take long, and an even number of voters
+// would meanwhile need a larger quorum, and might have half of its voters in one zone.
 func whileCopying(v placement.View, remove placement.Remove) placement.Step {
 	if voters := v.Shards[remove.Shard].Voters; len(voters)%2 == 0 && slices.Contains(voters, remove.Member) {
 		return placement.Demote(remove)
@@ -77,7 +78,8 @@ func whileCopying(v placement.View, remove placement.Remove) placement.Step {
 	return nil
 }
 
-// changes returns 1 plus the number of the shard whose membership s changes, or 0 if s changes none.
+// changes identifies the shard whose Raft membership step s changes. It returns the shard's number plus 1, so that 0
+// can stand for a step that changes no membership.
 func changes(s placement.Step) uint32 {
 	switch s := s.(type) {
 	case placement.AddLearner:

@@ -124,7 +124,8 @@ func (c *Cluster) standAside(r *running, shard uint32) {
 	c.mergeNotes(r, notes{Diverged: []string{c.self.Member}})
 }
 
-// isSetAside reports whether a member's replica of a shard is set aside, as far as this node knows.
+// isSetAside reports whether a member's replica of a shard is barred from leading because its state has diverged, as
+// far as this node knows.
 func (c *Cluster) isSetAside(r *running, member string, shard uint32) bool {
 	if member == c.self.Member {
 		return r.driver.Comparison(shard).SetAside

@@ -16,15 +16,15 @@ import (
 // rejects the poll, and counts as abstaining.
 
 const (
-	// The bounds of the backoff between attempts. The first attempts are quick because a dying process may close its
-	// connections before it closes its listener. By the end of the last attempt, the default election timeout has
-	// passed.
+	// The bounds of the backoff between attempts to replace a leader whose connection broke. The first attempts are
+	// quick because a dying process may close its connections before it closes its listener. By the end of the last
+	// attempt, the default election timeout has passed.
 	minFailoverBackoff = time.Millisecond
 	maxFailoverBackoff = 256 * time.Millisecond
-	// failoverTimeout bounds one attempt.
+	// failoverTimeout bounds one attempt to confirm that a leader is dead and to start elections in its shards.
 	failoverTimeout = time.Second
-	// objectionWait is how long a candidate waits for all polled voters to respond, in case a voter objects. After that
-	// time, the support of a quorum is enough.
+	// objectionWait is how long a node that proposes to replace a dead leader waits for all other voters to respond, in
+	// case one objects. After that time, the support of a quorum is enough to start the election.
 	objectionWait = 20 * time.Millisecond
 	// refusalTimeout is how long Cluster.dead waits for a port to refuse a connection.
 	refusalTimeout = 200 * time.Millisecond

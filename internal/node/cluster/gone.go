@@ -78,8 +78,9 @@ func (c *Cluster) lastCopy(ctx context.Context, r *running, shard uint32) (strin
 	return chooseLastCopy(shard, replicas)
 }
 
-// chooseLastCopy picks the replica that has applied the most entries, among those that responded and are not set aside.
-// It returns "" if enough voters are intact to elect a leader.
+// chooseLastCopy picks the replica to back up after data directories have disappeared: the one that has applied the
+// most entries, among those that responded and have not diverged. It returns "" if enough voters are intact to elect a
+// leader.
 //
 // chooseLastCopy fails if the chosen replica may lack an entry that was acknowledged to a client. An acknowledged entry
 // is in the logs of a quorum, and the leader of that time has applied the entry. So there is a risk only if both of
@@ -93,7 +94,7 @@ func chooseLastCopy(shard uint32, replicas map[string]replicaProgress) (member s
 	}
 	best := replicas[member]
 	var voters, intact, ahead int
-	var unknown []string // the voters that may have applied more entries than best
+	var unknown []string // the voters that may have applied more entries than the chosen replica
 	for _, m := range best.Members {
 		if !m.Voter {
 			continue

@@ -45,8 +45,8 @@ func (c *Cluster) checkIsolation() {
 	c.isolation = c.isolation.after(isolated, time.Now())
 }
 
-// handOver transfers the leadership of a shard from this impaired node to a voter with better connectivity, if there is
-// such a voter.
+// handOver transfers the leadership of a shard from this node, which has a connectivity fault, to a voter with better
+// connectivity, if there is such a voter.
 func (c *Cluster) handOver(r *running, shard uint32) {
 	var candidates []placement.Voter
 	for _, member := range c.transferTargets(r, shard) {
@@ -112,7 +112,7 @@ func (c *Cluster) foundFaults() []fault {
 	return faults
 }
 
-// faultsOf returns the faults of a member that any live node reports.
+// faultsOf returns the connectivity faults of a member that any live node reports.
 func (c *Cluster) faultsOf(member string) []fault {
 	faults := c.foundFaults()
 	c.mu.Lock()
@@ -129,7 +129,7 @@ func (c *Cluster) faultsOf(member string) []fault {
 // after it was last seen, so that the member does not lead again too soon.
 func (c *Cluster) impaired(member string) bool { return len(c.faultsOf(member)) > 0 }
 
-// impairment returns the faults of a member that have not healed, or nil.
+// impairment summarizes a member's current connectivity faults. It returns nil if there are none.
 func (c *Cluster) impairment(member string) *wire.Impairment {
 	return summarize(slices.DeleteFunc(c.faultsOf(member), func(f fault) bool { return f.Healed }))
 }

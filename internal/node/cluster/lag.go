@@ -36,7 +36,7 @@ type leaderProgress struct {
 
 // voterLag tracks how far one voter of one shard is behind the leader.
 type voterLag struct {
-	lacks     []leaderProgress // the leader's progress that the voter has not reached yet, oldest first
+	lacks     []leaderProgress // samples of the leader's applied index that the voter has not reached yet, oldest first
 	overSince time.Time        // when the lag was first seen beyond the limit; zero while the lag is within the limit
 }
 

@@ -34,8 +34,9 @@ func (c *Cluster) watchMemory() {
 	}
 }
 
-// memoryBudget returns the memory that transactions may use on this node. That is the configured budget, minus whatever
-// the history's idempotency key filters use beyond history.BaseFilterBytes.
+// memoryBudget returns the memory that transactions may use on this node. The transaction history keeps filters in
+// memory to look up idempotency keys. If those filters outgrow their allowance (history.BaseFilterBytes), the excess is
+// deducted from the configured budget.
 func (c *Cluster) memoryBudget(r *running) int64 {
 	store := r.driver.History()
 	if store == nil || c.cfg.MemoryBudgetBytes == 0 {
@@ -52,7 +53,8 @@ func (c *Cluster) ownMemory(r *running) wire.Memory {
 	return wire.Memory{Limit: c.cfg.MemoryLimitBytes, Budget: c.memoryBudget(r), Use: wire.MemoryUse(members[c.self.Member].Use)}
 }
 
-// memoryNeeds calls sumMemory with the latest status of every member, including those that are down.
+// memoryNeeds returns the most advanced replica of each shard, and the memory that each member needs (see sumMemory).
+// It uses the latest status of every member, including those that are down.
 func (c *Cluster) memoryNeeds(r *running) ([]shardStatus, map[string]*shard.NodeMemory) {
 	own := status{Member: c.self.Member, MemoryBudget: c.memoryBudget(r), NoHistory: r.driver.History() == nil}
 	for i := range r.driver.Shards() {

@@ -22,7 +22,8 @@ const notesFile = "notes.json"
 // hide the fact that backups have stopped.
 const maxAhead = time.Hour
 
-// noteStore holds this node's notes.
+// noteStore holds this node's copy of the gossiped notes: the time of the latest backup, and which members have
+// diverged.
 type noteStore struct {
 	writing sync.Mutex // guards the file; acquired before mu, which is never held during I/O
 	mu      sync.Mutex
@@ -52,7 +53,7 @@ func (b *noteStore) merge(received notes, members []string, now time.Time) (chan
 	return changed
 }
 
-// openNotes loads the notes that this node saved before its restart.
+// openNotes loads the gossiped notes (latest backup, diverged members) that this node saved before its restart.
 func (c *Cluster) openNotes(r *running) {
 	var kept notes
 	file := filepath.Join(c.cfg.Dir, notesFile)
@@ -66,7 +67,8 @@ func (c *Cluster) openNotes(r *running) {
 	c.gossip.merge(kept, c.allMembers(r), time.Now())
 }
 
-// mergeNotes merges notes from this node or a peer, and saves them if they changed.
+// mergeNotes merges a backup time and a list of diverged members, from this node or a peer, into this node's notes. It
+// saves the notes if they changed.
 func (c *Cluster) mergeNotes(r *running, received notes) {
 	if !c.gossip.merge(received, c.allMembers(r), time.Now()) {
 		return

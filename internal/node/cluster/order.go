@@ -9,10 +9,12 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// orderHeadCall is served by the shard that keeps the queue of an order key.
+// orderHeadCall asks which transaction is first in the queue of an order key, a name shared by messages that must be
+// delivered in commit order. The shard that keeps the queue serves the call.
 var orderHeadCall = driverCall("order-head", (*driver.Driver).OrderHead)
 
-// orderHeadTimeout limits the total time that addQueueHeads spends on one transaction.
+// orderHeadTimeout limits the total time spent looking up which transactions one transaction's messages are queued
+// behind.
 const orderHeadTimeout = time.Second
 
 // addQueueHeads sets QueuedBehind for each of t's messages that waits in the queue of an order key. The value is the

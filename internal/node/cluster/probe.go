@@ -18,8 +18,8 @@ import (
 // as long as the members' results differ, even after the node has stopped leading. The node reports the confirmed
 // faults in its status.
 
-// maxProbedTargets bounds the targets in one round of probes. A sample of the targets is enough, since one fault
-// already impairs a node.
+// maxProbedTargets limits how many targets (services or their actions) one round of probes tries to connect to. A
+// sample is enough, since a single confirmed fault already marks a node as a poor choice of leader.
 const maxProbedTargets = 16
 
 // probeCall is sent to each member, whether or not the member leads a shard. A node of an older version rejects the
@@ -54,7 +54,8 @@ func (c *Cluster) watchServices() {
 	}
 }
 
-// openInvestigations adds to open the targets that have stopped responding and that this node cannot connect to.
+// openInvestigations starts tracking each target (a service, or one of its actions) that has stopped responding and
+// that this node cannot connect to. It adds these targets to open, so that all members will probe them.
 func (c *Cluster) openInvestigations(r *running, open map[wire.Target]*investigation) {
 	now, known := time.Now(), slices.Collect(maps.Keys(open))
 	suspects := c.cfg.Services.Suspects(now.Add(-c.cfg.ProbeEvery), maxProbedTargets-len(open), known)
@@ -65,18 +66,20 @@ func (c *Cluster) openInvestigations(r *running, open map[wire.Target]*investiga
 	}
 }
 
-// investigate runs one round of probes, publishes the confirmed faults, and deletes the finished investigations.
+// investigate makes all members try once to connect to each target in open. It publishes the confirmed connectivity
+// faults, and deletes the targets that need no more probes.
 func (c *Cluster) investigate(r *running, open map[wire.Target]*investigation) {
 	targets := slices.Collect(maps.Keys(open))
 	results := c.probeEverywhere(r, targets)
 	var faults []fault
-	// At most half of the investigations may concern only other members. The rest of the limit stays free, so that this
-	// node can still find its own faults.
+	// Targets that only other members fail to reach may take up at most half of maxProbedTargets. The other half stays
+	// free for targets that this node itself cannot reach.
 	roomForOthers := maxProbedTargets / 2
 	for i, target := range targets {
 		v := open[target]
-		// Drop an unconfirmed investigation if the service has responded to a call in the meantime. An overloaded
-		// service may fail probes, which open new connections, while it still responds on existing connections.
+		// Stop probing a service if no fault has been confirmed yet and the service has responded to a call in the
+		// meantime. An overloaded service may fail probes, which open new connections, while it still responds on
+		// existing connections.
 		if !v.confirmed && !c.cfg.Services.SilentSince(target, v.began) {
 			delete(open, target)
 			continue

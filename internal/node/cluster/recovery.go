@@ -13,13 +13,14 @@ var (
 	endAuditedOrphanCall = driverCall("end-audited-orphan", (*driver.Driver).EndAuditedOrphan).clientWrite()
 )
 
-// Recovery returns a page of the recovery list.
+// Recovery returns a page of the recovery list: the transactions that have heuristic outcomes (hazards), orphaned
+// branches or lost commits, each with advice for the operator.
 func (c *Cluster) Recovery(ctx context.Context, q wire.RecoveryQuery) (wire.RecoveryPage, error) {
 	return recoveryCall.at(ctx, c, 0, q)
 }
 
-// FinishOrphans commits or rolls back a transaction's orphaned branches, if the advice in the transaction's entry of
-// the recovery list allows that. It returns the updated entry.
+// FinishOrphans commits or rolls back the branches that a transaction has left prepared. It does so only if the advice
+// that Recovery gives for the transaction allows that. It returns the transaction's updated recovery entry.
 func (c *Cluster) FinishOrphans(ctx context.Context, q wire.FinishRequest) (wire.RecoveryEntry, error) {
 	before, err := c.recoveryEntry(ctx, q.ID)
 	if err != nil {

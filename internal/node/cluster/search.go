@@ -31,7 +31,7 @@ const (
 	searchEvery, maxSearchEvery = time.Second, 10 * time.Second
 	// startupGrace is how long after startup a member may stay unseen before a warning is logged.
 	startupGrace   = 5 * time.Second
-	maxMissingText = 5 // members named by missingText
+	maxMissingText = 5 // how many unresponsive members the message of /readyz names at most
 	searchHint     = "if nodes have moved, restart this node with the new address of one of them in --cluster or --join"
 )
 

@@ -14,12 +14,13 @@ import (
 // unknown fields when it rewrites the file.
 const setAsidePrefix = "set-aside-"
 
-// RecordSetAside durably records in a data directory that its replica of a shard is set aside.
+// RecordSetAside durably records in a data directory that its replica of a shard has diverged, and must not lead.
 func RecordSetAside(dir string, shard uint32) error {
 	return replog.ReplaceFile(dir, setAsidePrefix+strconv.Itoa(int(shard)), nil)
 }
 
-// SetAsideShards returns the shards that RecordSetAside has recorded in a directory, which need not exist.
+// SetAsideShards returns the shards whose replicas are marked as diverged in a data directory (see RecordSetAside). The
+// directory need not exist.
 func SetAsideShards(dir string) (shards []uint32, _ error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !os.IsNotExist(err) {

@@ -20,10 +20,11 @@ import (
 // makes test calls to a few targets. The survey only reports problems, and moves no leader. DESIGN.md explains which
 // targets are tested, and why.
 
-// surveyCall is sent to each voter. A node of an older version rejects the call, and is left out of the comparison.
+// surveyCall asks a voter to test whether it could call the registered services. A node of an older version rejects the
+// call, and is left out of the comparison.
 var surveyCall = clusterCall("survey", (*Cluster).doSurvey)
 
-// surveyResponse is one voter's results for one round of the survey.
+// surveyResponse is one voter's report on whether it could call the registered services, for one round of tests.
 type surveyResponse struct {
 	Settings    string          `json:"settings,omitempty"` // a digest of the voter's connection settings; see Config.CallSettings
 	SigningKeys []string        `json:"signing_keys,omitempty"`
@@ -68,9 +69,10 @@ func (c *Cluster) surveyOnce(r *running, s *survey, paused bool) (found []wire.O
 	securing := slices.ContainsFunc(voters, func(m wire.Member) bool { return m.Protection == wire.ProtectionUpgrading })
 	for _, m := range voters {
 		for _, o := range s.obstacles(m.ID, responses) {
-			// Skip two kinds of obstacles. An impaired member's connection failures are already reported as an
-			// impairment. Different signing keys are harmless while a voter runs with --accept-plain: the cluster is
-			// still being secured, so services must not require signatures yet.
+			// Two kinds of problems are not reported here. Failures to connect are skipped if the member already has a
+			// confirmed connectivity fault, which is reported separately. Different signing keys are harmless while a
+			// voter runs with --accept-plain: the cluster is still being secured, so services must not require
+			// signatures yet.
 			if o.Cause == wire.CannotConnect && c.impaired(m.ID) || o.Cause == wire.OtherSigningKeys && securing {
 				continue
 			}
@@ -109,8 +111,9 @@ func (c *Cluster) surveyEach(r *running, voters []wire.Member, targets []wire.Ta
 	return responses
 }
 
-// doSurvey does this node's part of a survey round. The targets' addresses come from this node's own registry, so a
-// caller cannot make this node connect to an arbitrary address.
+// doSurvey checks which services this node's flags do not let it call, and makes test calls to the targets. The
+// targets' addresses come from this node's own registry, so a caller cannot make this node connect to an arbitrary
+// address.
 func (c *Cluster) doSurvey(ctx context.Context, d *driver.Driver, targets []wire.Target) (surveyResponse, error) {
 	if len(targets) > maxSurveyed {
 		return surveyResponse{}, reason.New(reason.InvalidField, "", "at most %d targets can be tried at once", maxSurveyed)

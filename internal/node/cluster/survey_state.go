@@ -13,14 +13,15 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// A survey walks through the registry in passes, and each round of a pass tests only a few targets. These limits keep
-// the traffic independent of the number of services.
+// The survey tests whether every voter could call every service. A pass is one walk through the service registry. It is
+// split into rounds, each of which makes test calls to only a few targets (services or their actions). These limits
+// keep the traffic independent of the number of services.
 const (
 	surveyTicks   = 5 // the pause between rounds, in units of Config.ProbeEvery
 	passRounds    = 6 // the minimum number of rounds between the starts of two passes over the registry
 	newPerRound   = 8 // how many targets a round tests, besides those that have failed before
-	maxPerMember  = 4 // failing targets tracked per member, so that one member cannot use up maxFollowed
-	maxRetries    = 3 // retries per pass after an inconclusive test; see retryIfInconclusive
+	maxPerMember  = 4 // failing targets tracked per member, so that one member cannot use up the total (maxFollowed)
+	maxRetries    = 3 // how often an inconclusive test call is retried within one pass over the registry
 	maxFollowed   = 32
 	maxSurveyed   = maxFollowed + newPerRound
 	afterLastName = "\xff" // sorts after the name of every service
@@ -44,15 +45,15 @@ type survey struct {
 
 	rounds  int
 	began   int                 // the round in which the current pass over the registry began
-	after   string              // the cursor of the pass: the name of the last service visited
-	pending []wire.Target       // the targets that the pass has queued, but not tested yet
+	after   string              // the name of the last service that the current pass over the registry has visited
+	pending []wire.Target       // the services and actions that are queued for a test call
 	retries map[wire.Target]int // how many retries each target in pending has used
 	// postponed lists the targets whose tests stayed inconclusive after all retries. Each later pass tests these
 	// targets once more.
 	postponed []wire.Target
-	// tried and trying are versions of service registrations. Since the members' settings last changed, completed
-	// passes have tested every registration with a version <= tried. The current pass extends that to versions <=
-	// trying.
+	// tried and trying record which service registrations have been tested with the members' current settings. Both are
+	// registration versions. Completed passes over the registry have covered all versions up to tried, and the current
+	// pass will cover those up to trying.
 	tried, trying uint64
 
 	failures map[memberTarget]failure

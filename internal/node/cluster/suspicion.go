@@ -6,23 +6,25 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// A fault is confirmed after confirmRounds consecutive rounds with evidence. A service that merely restarts does not
-// produce evidence for that long. A confirmed fault is forgotten only after forgetRounds consecutive rounds without
-// evidence, so that a flapping link does not move leaders each time it flaps.
+// A connectivity fault is confirmed once confirmRounds consecutive rounds of checks have found evidence of it. A
+// service that merely restarts does not produce evidence for that long. A confirmed fault is forgotten only after
+// forgetRounds consecutive rounds without evidence, so that a flapping link does not move leaders each time it flaps.
 const (
 	confirmRounds = 4
 	forgetRounds  = 30
 )
 
-// suspicion accumulates the evidence for one fault.
+// suspicion tracks a possible connectivity fault over several rounds of checks, until the fault is confirmed or
+// dismissed.
 type suspicion struct {
 	since     time.Time // when the first evidence was seen
-	present   int       // consecutive rounds with evidence
-	absent    int       // consecutive rounds without evidence
+	present   int       // consecutive rounds of checks that observed the fault
+	absent    int       // consecutive rounds of checks that did not observe the fault
 	confirmed bool
 }
 
-// after returns the suspicion after one more round. The zero value means that no suspicion is left.
+// after returns the state after one more round of checks. evidence says whether that round observed the fault. A zero
+// result means that the fault is no longer suspected.
 func (s suspicion) after(evidence bool, now time.Time) suspicion {
 	if !evidence {
 		s.present = 0
@@ -46,7 +48,7 @@ func (s suspicion) fault(member string, target wire.Target) fault {
 	return fault{Member: member, Target: target, Since: s.since, Healed: s.absent >= confirmRounds}
 }
 
-// suspicions holds the members that may be cut off from one target.
+// suspicions holds, by member id, the evidence that members cannot connect to one particular service or action.
 type suspicions map[string]suspicion
 
 // after returns the suspicions after a round of probes, whose results are keyed by member. A failed probe is

@@ -55,9 +55,10 @@ func inZones(name string, zones []string) bool {
 	return slices.ContainsFunc(zones, func(other string) bool { return zone.Same(name, other) })
 }
 
-// foundingVoters returns Founding.Voters for a new cluster. zones has the founders' zones, in the order of the
-// founders. The result is nil unless every founder has a zone. That condition also rules out a founder of an older
-// version, which would ignore the result and bootstrap with different voters.
+// foundingVoters chooses each shard's initial voters for a new cluster, spread across zones (Founding.Voters). zones
+// has the founders' zones, in the order of the founders. The result is nil unless every founder has a zone. That
+// condition also rules out a founder of an older version, which would ignore the result and bootstrap with different
+// voters.
 func (c *Cluster) foundingVoters(f *Founding, zones []string) [][]int {
 	if len(f.Founders) <= f.Replicas || slices.Contains(zones, "") {
 		return nil

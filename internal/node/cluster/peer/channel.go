@@ -20,7 +20,8 @@ const (
 	dataFrameBytes = 32 << 10
 )
 
-// channel is a connection to a shard within a stream. It implements net.Conn.
+// channel is one shard's Raft connection, multiplexed with others over a shared TCP connection (a stream). It
+// implements net.Conn.
 type channel struct {
 	stream *stream
 	id     uint32
@@ -57,7 +58,7 @@ func (s *stream) newChannelLocked(id uint32) *channel {
 func (w *waiter) expired() bool { return !w.deadline.IsZero() && time.Until(w.deadline) <= 0 }
 
 // wait unlocks mu, blocks, and locks mu again. It stops blocking when notify is called, when the deadline passes, or
-// when the channel named also is closed. Spurious wakeups are possible.
+// when the Go channel passed as the second argument is closed. Spurious wakeups are possible.
 func (w *waiter) wait(mu *sync.Mutex, also <-chan struct{}) {
 	var timeout <-chan time.Time
 	if !w.deadline.IsZero() {

@@ -12,8 +12,8 @@ import (
 // connection has been silent for a while, the port pings the member. If no data arrives, the port closes all
 // connections to that address that stayed silent during the ping. Their users can then retry elsewhere.
 //
-// Another connection that has a read deadline is left open until that deadline. It may be carrying a large message over
-// a slow link, which would also delay the response to the ping.
+// The exception is a connection, other than the pinged one, that has a read deadline: it is left open until that
+// deadline. It may be carrying a large message over a slow link, which would also delay the response to the ping.
 
 const (
 	pingCall = "ping" // an older node rejects this call as unknown, but the rejection also proves that the node is alive

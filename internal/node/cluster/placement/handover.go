@@ -34,8 +34,9 @@ func Handover(leader Voter, candidates []Voter) string {
 }
 
 // betterThan reports whether v has strictly better connectivity than leader. v must reach every service that leader
-// reaches, and at least one more, so that a handover never cuts off a service that works now. Isolation from the other
-// members overrides that comparison, because isolation affects the requests for all services.
+// reaches, and at least one more, so that a handover never cuts off a service that works now. If either voter is
+// isolated (the other members cannot connect to it), v is better exactly if v is not isolated. Isolation takes priority
+// because it affects the requests for all services.
 func (v Voter) betterThan(leader Voter) bool {
 	if v.Isolated || leader.Isolated {
 		return !v.Isolated

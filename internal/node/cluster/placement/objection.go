@@ -48,8 +48,8 @@ func (p *plan) objection(s *Shard) Objection {
 	return NoObjection
 }
 
-// favored reports whether a member is a first choice to lead s: the member is in a preferred zone, and is not listed in
-// s.Unfit.
+// favored reports whether a member is a first choice to lead s: the member is in a preferred zone, and its replica is
+// not one that should lead only as a last resort (s.Unfit).
 func (p *plan) favored(s *Shard, id string) bool {
 	return p.members[id].Preferred && !slices.Contains(s.Unfit, id)
 }

@@ -197,8 +197,8 @@ func (p *plan) size(now int) int {
 	return max(1, min(max(now, staying-1), staying))
 }
 
-// repair returns what the shard's desired voters should be. It drops the members that are gone, and then drops or adds
-// members to reach the number that size returns.
+// repair returns what the shard's desired voters should be. It drops the members that an operator has removed, and then
+// drops or adds members to reach the target number of voters (see size).
 func (p *plan) repair(s *Shard) []string {
 	now := s.wants()
 	size := p.size(len(now))
@@ -294,7 +294,7 @@ func (p *plan) converge(s *Shard) Step {
 		return nil
 	}
 	missing, extra := without(s.Want, s.Voters), without(s.Voters, s.Want)
-	if len(s.Voters) > len(s.Want) { // Want changed during a move: remove one voter before adding the next
+	if len(s.Voters) > len(s.Want) { // the desired voters changed during a move: remove one voter before adding the next
 		if step := p.shrink(s, extra); step != nil {
 			return step
 		}
@@ -308,7 +308,7 @@ func (p *plan) converge(s *Shard) Step {
 			return Promote{s.ID, id}
 		}
 	}
-	if s.ID == p.v.Registry { // add the registry's learners even while a change of voters is waiting
+	if s.ID == p.v.Registry { // every member must replicate the registry shard, even while a change of its voters is waiting
 		for _, m := range p.v.Members {
 			if m.Up && !m.Gone && !slices.Contains(s.Voters, m.ID) && !slices.Contains(s.Learners, m.ID) {
 				return AddLearner{s.ID, m.ID}
@@ -366,11 +366,11 @@ func (p *plan) survives(voters []string) bool {
 }
 
 // successors returns the members that could take over as the shard's leader. A successor is a current and desired voter
-// other than the leader, which is up and caught up, and is neither draining nor gone. An unfit replica qualifies only
-// if the leader must hand over.
+// other than the leader, which is up and caught up, and is neither draining nor gone. A replica that would reject some
+// requests (Shard.Unfit) qualifies only if the leader must hand over.
 //
-// If some successors are favored (preferred and fit), only the favored ones are returned. If the leader is favored and
-// may stay, a member that is not favored is never returned.
+// Members that are in a preferred zone and not unfit are favored. If any successor is favored, or if the current leader
+// is favored and may stay, only favored successors are returned.
 func (p *plan) successors(s *Shard) (able []string) {
 	for _, id := range s.Voters {
 		if slices.Contains(s.Unfit, id) && !p.mustHandOver(s) {
@@ -422,8 +422,9 @@ func (p *plan) emptiestOfEachZone() (emptiest []string) {
 	return emptiest
 }
 
-// move plans to move one replica to the target member, to, and reports whether it found a replica to move. The donor is
-// a member in able that is a desired voter of at least two more shards than the target.
+// move plans to move one replica from a more loaded member (the donor) to the target member, to. It reports whether it
+// found a replica to move. able lists the possible donors. A donor must be a desired voter of at least two more shards
+// than the target.
 func (p *plan) move(busy map[uint32]bool, able []string, to string) bool {
 	slices.SortStableFunc(able, func(a, b string) int { return -cmp.Compare(p.wanted[a], p.wanted[b]) })
 	for _, from := range able {
@@ -543,8 +544,8 @@ func without(a, b []string) []string {
 	return slices.DeleteFunc(slices.Clone(a), func(id string) bool { return slices.Contains(b, id) })
 }
 
-// mustHandOver reports whether a shard's leader has to give up its leadership, even if only an unfit replica can take
-// over.
+// mustHandOver reports whether a shard's leader has to give up its leadership, even to a replica that would reject some
+// requests (Shard.Unfit).
 func (p *plan) mustHandOver(s *Shard) bool {
 	m := p.members[s.Leader]
 	return m.Draining || m.Gone || !slices.Contains(s.Want, s.Leader)
