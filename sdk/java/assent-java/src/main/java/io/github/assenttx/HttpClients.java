@@ -17,7 +17,10 @@ final class HttpClients {
     return endpoints.stream().allMatch(url -> url.getScheme().equals("http")) ? Direct.CLIENT : Pooled.CLIENT;
   }
 
-  /** Reads responses on the selector's thread, which is cheaper than waking another. So {@link BoundedBody} must never block. */
+  /**
+   * Reads responses on the selector's thread, which is cheaper than waking another. So {@link BoundedBody} must never block. The JDK's
+   * own retry also resolves the host on that thread, but the first attempt has usually left the address in the JVM's cache.
+   */
   private static final class Direct {
     static final HttpClient CLIENT = builder().executor(Runnable::run).build();
   }
