@@ -19,15 +19,16 @@ type Shard struct {
 	// KnowsIdentities is true if the state or the tail records a request of an authenticated caller.
 	KnowsIdentities bool
 	// Placement has the desired voters of each shard, which only shard 0 records. Unlike State, it includes the changes
-	// in Tail, because the tail of an idle cluster can reach far back.
+	// in Tail. In an idle cluster, even an old change may be in Tail, because no later entry proves that it was
+	// committed.
 	Placement map[uint32][]string
 	// Diverged wraps txn.ErrDiverged if the replica's state contradicts a hash in its log, and is otherwise nil.
 	Diverged error
 }
 
 // Split divides a log into the entries that are provably committed, which it applies, and the rest, the tail. entries
-// are the log's entries after its snapshot. The caller already knows that the entries up to the index committed are
-// committed. Split calls snapshot up to twice, and each call must return a new copy of the snapshot's state.
+// are the log's entries after its snapshot. The parameter committed is the highest index that the caller already knows
+// to be committed. Split calls snapshot up to twice, and each call must return a new copy of the snapshot's state.
 func Split(snapshot func() (*txn.State, error), entries []txn.LogEntry, committed uint64) (Shard, error) {
 	st, err := snapshot()
 	if err != nil {

@@ -111,7 +111,7 @@ func (c *Enlist) onlyAfterCommit() bool {
 	return true
 }
 
-// prepares reports whether a step needs a prepared branch at the service with the given index in c.Branches. The result
+// prepares reports whether a step needs a two-phase branch at the service with the given index in c.Branches. The result
 // is false only if the step has operations at that service and all of them are actions.
 func (c *Enlist) prepares(service uint32) bool {
 	acts := 0

@@ -21,14 +21,16 @@ const (
 // Capture is a frozen view of the state at one log index. The mutable state, such as the open transactions, is encoded
 // when the Capture is taken. Ended transactions and payloads are immutable, so the Capture only points to them.
 type Capture struct {
-	head     []byte // the encoded state, without the ended transactions and the payloads in shared
+	head     []byte // the encoded state, without ended transactions and large payloads
 	shared   sharedPayloads
 	hazards  []*Txn
 	done     []*Txn
 	deferred [2]byID
 	sagas    []*Txn
-	posted   []*Txn // the outbox's transactions that are not in hazards; layout sorts them, outside the shard's event loop
-	level    uint32
+	// posted has the ended transactions with undelivered messages, except those that are listed in hazards. The method
+	// layout sorts them later, outside the shard's event loop.
+	posted []*Txn
+	level  uint32
 }
 
 // Capture returns a frozen view of the state, which later calls of Apply do not change.

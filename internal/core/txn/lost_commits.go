@@ -21,28 +21,29 @@ const (
 	maxLostInAll = 1_000_000
 	minLost      = 100
 
-	// NoRun is a value of Verification.Run that matches no server lifetime, and so keeps the service from deleting
-	// records.
+	// NoRun is stored in Verification.Run to keep a service from deleting old records. The service deletes them only
+	// while Run identifies the current lifetime of its database server, and NoRun never does.
 	NoRun = "none"
 )
 
 // Verification is what is known about the commits that one service's database has lost. Its lists are sorted, and are
 // never modified in place.
 type Verification struct {
-	// Run identifies the verified server lifetime: a period in which the database's data cannot have gone back in time.
-	// The service may delete old records only during that server lifetime, so that a lost commit is not mistaken for a
-	// deleted record. If Run is empty, the restriction does not apply.
+	// Run identifies the lifetime of the database server that was last searched for lost commits. Within one server
+	// lifetime, the data cannot go back in time. The service may delete old records only during that lifetime, so that a
+	// lost commit is not mistaken for a deleted record. If Run is empty, the restriction does not apply.
 	Run string
 
 	Lost    []txnid.ID
 	More    bool   // Lost was truncated; the lost commits with higher ids are listed once the listed commits are resolved
 	SinceMs uint64 // when the first commit in Lost was found to be missing
-	Caveat  string // what could not be verified when the commits were found lost, or else when the server last changed
-	// Unguarded is true if a database server may have raised its cleanup watermark past a commit in Lost without having
-	// that commit. While Unguarded is false, a watermark above a listed commit proves that the server had the commit.
+	Caveat  string // what the search for lost commits could not verify; once set, it is kept while Lost is not empty
+	// Unguarded is true if the database may have gone on deleting old records while it lacked a commit in Lost. Its
+	// cleanup watermark (the id below which it deletes records) then proves nothing. While Unguarded is false, a
+	// watermark above a listed commit proves that the database had the commit after all.
 	Unguarded bool
-	// Aborted is the subset of Lost where the loss is the other way round. The client committed locally in this
-	// service's database, but the transaction aborted, so the other services lack the commit.
+	// Aborted is the subset of Lost that this service's database has, and the other services lack. The client committed
+	// locally in this database, but the distributed transaction aborted.
 	Aborted []txnid.ID
 	// Unknown is the subset of Aborted for which no abort is recorded. Instead, the coordinator was restored from a
 	// backup that lacks these transactions.
@@ -90,7 +91,7 @@ type Compared struct {
 	Run, Caveat string
 	Lost        []txnid.ID
 	Found       []txnid.ID // commits that were listed as lost, but that the database has after all
-	Unguarded   bool       // the server may raise its cleanup watermark even while Verification.Run is NoRun
+	Unguarded   bool       // the database may go on deleting old records, even while it is told to stop (see NoRun)
 	Aborted     bool       // also add the ids in Lost to Verification.Aborted
 	Unknown     bool       // also add the ids in Lost to Verification.Unknown
 }

@@ -15,12 +15,14 @@ import "github.com/assent-tx/assent/internal/protocol/reason"
 //
 // The rollback leaves a tombstone, so the participant refuses any prepare that is still in flight.
 
-// revokes reports whether the ABORT c only revokes t, which leaves the decision to t's one-phase participant.
+// revokes reports whether c is the first ABORT that must wait for the response of the one-phase participant of t, which
+// may already have committed. The participant is then asked to roll back, and its response is the decision.
 func (s *State) revokes(t *Txn, c *AbortCmd) bool {
 	return s.revocable(t) && t.Revoked == nil && !c.Refused && c.Reason != reason.Wounded
 }
 
-// revocable reports whether t may have Revoked set. That requires a one-phase transaction that is Preparing.
+// revocable reports whether t is in the state in which an abort needs the participant's confirmation (see Txn.Revoked):
+// t is a one-phase transaction that is Preparing, and the log has reached LevelRevoke.
 func (s *State) revocable(t *Txn) bool {
 	return s.level >= LevelRevoke && t.Status == Preparing && t.OnePhase
 }

@@ -31,7 +31,7 @@ func (r *reader) acting() *Service {
 	return v
 }
 
-// extended reports whether a registration has a field that needs LevelDoubt.
+// extended reports whether a registration has a field that the log cannot store before it reaches LevelDoubt.
 func (v *Service) extended() bool {
 	return v.InDoubtURL != "" || slices.ContainsFunc(v.Actions, func(a ServiceAction) bool {
 		return a.AnyBody || len(a.Done)+len(a.Undone)+len(a.Retry) > 0
@@ -139,7 +139,7 @@ func (r *reader) serviceState() *Service {
 	return v
 }
 
-// appendURLs appends the URLs that need LevelOwnBranches.
+// appendURLs appends VoteURL and BatchURL, which the log can store once it has reached LevelOwnBranches.
 func appendURLs(dst []byte, v *Service) []byte { return str(str(dst, v.VoteURL), v.BatchURL) }
 
 func (r *reader) urls(v *Service) *Service {
