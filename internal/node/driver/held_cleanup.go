@@ -13,8 +13,8 @@ import (
 // first few calls would look like a high rate.
 const minGrowthWindow = 10 * time.Second
 
-// growth counts the calls that have added a record at a service since the service's watermark fell behind the shard's.
-// The count is used to estimate how many old records the service cannot delete.
+// growth counts the records that calls have added at a service since an old transaction began to block the service's
+// clean-up. The count is used to estimate how many old records the service cannot delete.
 type growth struct {
 	since   time.Time
 	records int
@@ -33,7 +33,8 @@ func keepsRecords(v *txn.Service) bool {
 	return v.OwnWatermark || v.Identity != "" && (v.Broker == "" || v.Exclusive)
 }
 
-// behind returns how far a service's watermark is behind the shard's.
+// behind returns by how much time a service's clean-up lags. It compares the timestamp of forgotten, the id below which
+// the service may delete its records, with the time up to which the shard has expired ids.
 func behind(st *txn.State, forgotten txnid.ID) time.Duration {
 	if forgotten.IsZero() || forgotten.UnixMs() > st.Watermark() {
 		return 0
@@ -41,11 +42,11 @@ func behind(st *txn.State, forgotten txnid.ID) time.Duration {
 	return time.Duration(st.Watermark()+1-forgotten.UnixMs()) * time.Millisecond
 }
 
-// countGrowth counts a call to service v if the call's watermark, forgotten, lags behind the shard's. If the watermark
-// has caught up, countGrowth resets the count.
+// countGrowth counts the record that call c adds at service v, if an old transaction is blocking the service's
+// clean-up. Otherwise it resets the count. forgotten is the id below which the service may delete its records.
 func (r *runner) countGrowth(v *txn.Service, c *shard.Call, forgotten txnid.ID) {
 	if c.Failures > 0 || c.Phase != shard.PhasePrepare && c.Phase != shard.PhaseDo {
-		return // only the first attempt of a prepare or a do adds a record at the service
+		return // only the first attempt of a prepare or an action adds a record at the service
 	}
 	held := &r.heldCleanups
 	if held.term != c.Term {

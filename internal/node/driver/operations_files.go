@@ -23,8 +23,9 @@ const (
 	maxFileInstances      = 16   // limit on the instance names that such a list shows for one service
 )
 
-// operationsFiles keeps the latest report of each agent instance: the state of its operations file, and why it has
-// disabled local commits, if it has. The reports arrive in the responses to the verifier's probes.
+// operationsFiles keeps the latest report of each agent instance: the state of the file that defines its operations,
+// and why it has disabled local commits, if it has. The reports arrive in the responses to the probes of package
+// lostcommits.
 type operationsFiles struct {
 	mu      sync.Mutex
 	reports map[fileOwner]fileReport
@@ -135,9 +136,9 @@ func (d *Driver) fileProblems() (unusable, different []wire.DisabledOperations) 
 	return unusable, different
 }
 
-// withFailingOperations extends listed, the disabled operations that the sweep has found. The sweep calls only one
-// instance of each service, so it misses failures at the others. For each service that is not in listed, the first
-// instance that reports a failing operation is added.
+// withFailingOperations completes listed, the disabled operations that the periodic scan of services (the sweep) has
+// found. The sweep calls only one instance of each service, so it misses failures at the others. For each service that
+// is not in listed, the first instance that reports a failing operation is added.
 func (d *Driver) withFailingOperations(listed []wire.DisabledOperations) []wire.DisabledOperations {
 	all, known := slices.Clone(listed), countsByService(listed)
 	for _, service := range (verifying{d}).Services() {

@@ -27,8 +27,8 @@ import (
 // rebound to a new cluster, the mark may be the only record of that decision. So all code that ends an orphan calls
 // CheckOrphan first: the node's sweep, the API's rollback and, through the API, the agents' sweep, finish and rebind.
 
-// orphanCheckTimeout bounds the total time for trying the check at all instances of a service. It is shorter than the
-// time that an agent waits for the response of CheckOrphan.
+// orphanCheckTimeout bounds the total time for asking a service's instances whether a client's local commit has
+// happened. It is shorter than the time that an agent waits for the response of CheckOrphan.
 const orphanCheckTimeout = 6 * time.Second
 
 const (
@@ -39,8 +39,9 @@ const (
 // CheckOrphan consults the database that decides a local commit, and returns a ruling on the transaction's prepared
 // branches, such as commit, roll back or wait. Any node may call CheckOrphan.
 //
-// There is no ruling if the transaction is open in this cluster or was decided here, because its shard then calls the
-// check. The exception is a committed transaction whose mark the database may have lost since.
+// There is no ruling if the transaction is open in this cluster or was decided here, because its shard then consults
+// the database itself. The exception is a committed transaction, if the database may since have lost the row that
+// proves the commit (the mark).
 //
 // The transaction may begin during the call. That is safe, because a check's yes or no is permanent: the transaction's
 // own check will get the same result.
@@ -65,15 +66,17 @@ func (d *Driver) CheckOrphan(ctx context.Context, q wire.OrphanQuery) (wire.Orph
 	}
 	check := d.lookForMark(ctx, id, q.Skip)
 	if check.Error != "" && state != orphan.Expired && state != orphan.Restored && d.predatesRestart(id) {
-		// The id may be from before the restore, and some database could not be searched for its mark, so wait. Otherwise a
-		// sweep could roll the branch back before the deciding database's agent has even connected to the restored cluster.
+		// The client may have committed this transaction in its own database before the restore, and some database
+		// could not be asked, so wait. Otherwise a sweep could roll the branch back before that database's agent has
+		// even connected to the restored cluster.
 		check.Ruling, check.Cause = localcommit.MustWait, wire.OrphanUnchecked
 	}
 	return check, nil
 }
 
-// verifyMark returns the ruling for a branch of a committed local commit, depending on whether the deciding database still
-// has the mark. It only reads the mark. Calling the check instead would replace a lost mark with a row that records an abort.
+// verifyMark decides what to do with a leftover prepared branch of a transaction that the client has committed in its
+// own database. The result depends on whether that database still has the row that proves the commit (the mark).
+// verifyMark only reads the row. The usual check must not be called, because it records an abort if the row is missing.
 func (d *Driver) verifyMark(ctx context.Context, id txnid.ID, t *wire.Transaction, skip []string) wire.OrphanCheck {
 	decider := t.LocalCheck().Service
 	states, err := []evidence.State{evidence.Unverifiable}, error(nil) // the result if the service is no longer registered
@@ -97,7 +100,8 @@ func (d *Driver) verifyMark(ctx context.Context, id txnid.ID, t *wire.Transactio
 	return check
 }
 
-// runCheck returns the ruling for an orphan whose deciding service is known (q.DecidedBy), by calling that service's check.
+// runCheck decides what to do with an orphaned prepared branch, by asking service q.DecidedBy whether the client has
+// committed the transaction in that service's database.
 func (d *Driver) runCheck(ctx context.Context, id txnid.ID, q wire.OrphanQuery) wire.OrphanCheck {
 	found, err := d.callCheck(ctx, id, q)
 	check := wire.OrphanCheck{Ruling: localcommit.Rule(true, found), Service: q.DecidedBy}
@@ -117,8 +121,8 @@ func (d *Driver) runCheck(ctx context.Context, id txnid.ID, q wire.OrphanQuery) 
 	return check
 }
 
-// callCheck calls the check of service q.DecidedBy, with up to one attempt for each instance. It returns either a valid
-// result or an error.
+// callCheck asks service q.DecidedBy whether the client has committed the transaction in that service's database. It
+// makes up to one attempt for each instance, and returns either a valid result or an error.
 func (d *Driver) callCheck(ctx context.Context, id txnid.ID, q wire.OrphanQuery) (localcommit.Result, error) {
 	e := d.registry.Load().find(q.DecidedBy)
 	switch {
@@ -151,8 +155,9 @@ func (d *Driver) callCheck(ctx context.Context, id txnid.ID, q wire.OrphanQuery)
 	return "", failure
 }
 
-// lookForMark returns the ruling for an orphan whose deciding service is not known. It searches for the transaction's
-// mark in the databases of all services except those in skip, and writes nothing.
+// lookForMark decides what to do with an orphaned prepared branch, if it is not known in which database the client may
+// have committed. It searches for the row that proves such a commit (the mark) at all services except those in skip,
+// and writes nothing.
 func (d *Driver) lookForMark(ctx context.Context, id txnid.ID, skip []string) wire.OrphanCheck {
 	if d.Shard(0).Held {
 		return wire.OrphanCheck{Ruling: localcommit.NoRuling, Error: clusterPaused}
@@ -181,10 +186,11 @@ func (d *Driver) predatesRestart(id txnid.ID) bool {
 	return restartedMs != 0 && id.UnixMs() < restartedMs+d.cfg.Shard.MaxIDAheadMs // the client's clock may have been ahead
 }
 
-// checkBeforeRollback searches for a mark which shows that the transaction has committed under an earlier cluster. It
-// searches only if an earlier cluster may have run the id, so an ordinary rollback is not delayed. That is possible after a
-// restore, or after a database was rebound to this cluster. In the second case, only the services that registered after the
-// id was created are searched. The result is nil if there was no search, or if the second case found no mark.
+// checkBeforeRollback searches the services' databases for a row (the mark) which proves that the transaction has
+// committed under an earlier cluster. So that an ordinary rollback is not delayed, it searches in only two cases. If
+// the id may predate a restore, it searches all services. Otherwise it searches the services that registered after the
+// id was created, since their databases may have come from another cluster. The result is nil if there was no search,
+// or if the second kind of search found no mark.
 func (d *Driver) checkBeforeRollback(ctx context.Context, id txnid.ID) (*wire.OrphanCheck, error) {
 	registry, q := d.registry.Load(), wire.OrphanQuery{ID: id.String()}
 	restored, rebound := d.predatesRestart(id), false
@@ -206,9 +212,9 @@ func (d *Driver) checkBeforeRollback(ctx context.Context, id txnid.ID) (*wire.Or
 	return &check, nil
 }
 
-// beganHere reports whether a transaction is open in this cluster or was decided here, so that no mark from an earlier
-// cluster can overrule its state. Unlike Driver.get, it does not count toward the shard's limit on waiting requests. An
-// open transaction can therefore be rolled back even under overload.
+// beganHere reports whether a transaction is open in this cluster or was decided here, so that nothing an earlier
+// cluster did can overrule its state. Unlike Driver.get, it does not count toward the shard's limit on waiting
+// requests. An open transaction can therefore be rolled back even under overload.
 func (d *Driver) beganHere(ctx context.Context, id txnid.ID) bool {
 	began := false
 	err := d.home(id).run(ctx, func(sh *shard.Shard) {
@@ -218,9 +224,9 @@ func (d *Driver) beganHere(ctx context.Context, id txnid.ID) bool {
 	return err == nil && began
 }
 
-// explainExpiry refines the ID_EXPIRED error of a rollback. If a database has the transaction's mark, the error becomes
-// ALREADY_COMMITTED. If a database could not be searched, the error's details say so. check is the result of
-// checkBeforeRollback, and may be nil.
+// explainExpiry refines the ID_EXPIRED error of a rollback. If a database has a row which proves that the client has
+// committed the transaction, the error becomes ALREADY_COMMITTED. If a database could not be searched, the error's
+// details say so. check is the result of checkBeforeRollback, and may be nil.
 func (d *Driver) explainExpiry(ctx context.Context, id txnid.ID, expired *reason.Error, check *wire.OrphanCheck) *reason.Error {
 	if check == nil {
 		check = new(d.lookForMark(ctx, id, nil))

@@ -14,7 +14,8 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// Recovery returns a page of the recovery list. This node must lead shard 0.
+// Recovery returns a page of the recovery list: the transactions that an operator must deal with because of a hazard,
+// an orphaned branch or a lost commit. This node must lead shard 0.
 func (d *Driver) Recovery(ctx context.Context, q wire.RecoveryQuery) (wire.RecoveryPage, error) {
 	source := d.recoverySource()
 	if err := d.lead(ctx, 0, func(sh *shard.Shard) { source.RestartedMs = sh.State().RestartedMs() }); err != nil {

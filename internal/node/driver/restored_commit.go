@@ -22,17 +22,24 @@ import (
 // The result is recorded as a settlement, which every log level supports. A settlement keeps the transaction and its
 // payload listed for an operator. That is necessary, because the old cluster may have ended the branch as a hazard.
 
-// maxWatermarkReads limits the attempts of a commit that gets the response "unknown" while the service's watermark
-// cannot be read. After that many attempts, the branch becomes a hazard.
+// maxWatermarkReads limits the attempts to commit a branch from a backup, if the service does not know the branch and
+// cannot be asked whether it has merely deleted the old record. After that many attempts, the branch is reported as a
+// hazard (a heuristic outcome).
 const maxWatermarkReads = 3
 
 // commitOrigin classifies a commit call by how to interpret a participant's response that it does not know the branch.
 type commitOrigin uint8
 
 const (
-	ordinaryCommit commitOrigin = iota // the response "unknown" makes the branch a hazard
-	restoredCommit                     // from a backup: the cluster before the restore may have ended the branch
-	remindedCommit                     // already settled as ended by the old cluster; settled branches still get commit calls
+	// ordinaryCommit: if the participant does not know the branch, the branch is reported as a hazard (a heuristic
+	// outcome).
+	ordinaryCommit commitOrigin = iota
+	// restoredCommit: the branch comes from a backup. The cluster before the restore may have ended the branch, and the
+	// participant may have deleted its record since.
+	restoredCommit
+	// remindedCommit: the log already records that the cluster before the restore has ended the branch. The shard still
+	// sends the commit, and the response "unknown" counts as an acknowledgment.
+	remindedCommit
 )
 
 // originOf classifies a call by whether it commits a branch from before a restore. It must run on the shard's loop.

@@ -10,13 +10,15 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
-// checkResubmission rejects the submission of a local commit if an earlier cluster has run the same id, and the client has
-// committed its database transaction. If the transaction began again, it could abort without consulting that database, as it
-// may until its READY record. The abort would cancel the reservations of, say, an order that the client has stored.
+// checkResubmission rejects the submission of a local commit if an earlier cluster has run the same id, and the client
+// has committed its database transaction. If the transaction began again, it could abort before its READY record
+// without consulting that database. The abort would cancel the reservations of, say, an order that the client has
+// stored.
 //
-// Only an id from before a restore or a rebind is looked up, and the lookup only reads the mark. Calling the check
-// would also catch a mark that is not committed yet. But the check records an abort if it finds no mark, so it would
-// fail every transaction whose client has merely waited for this cluster to start.
+// The database is consulted only if the id predates a restore or the registration of the database's service. The lookup
+// only reads the row that proves the commit (the mark). The agent's check would also catch a mark that is not committed
+// yet. But the check records an abort if it finds no mark, so it would fail every transaction whose client has merely
+// waited for this cluster to start.
 func (d *Driver) checkResubmission(ctx context.Context, reg *registry, id txnid.ID, by *wire.DecidedBy) *reason.Error {
 	if by == nil {
 		return nil

@@ -65,7 +65,9 @@ func (d *Driver) SearchAt(ctx context.Context, at uint32, q wire.SearchQuery) (w
 	}
 	list := q.ListQuery
 	if q.Key != "" {
-		list.Service = "" // Service names the key's service here; a transaction can lock the key without a branch there
+		// In a search by lock key, q.Service only says which service the key belongs to. Do not require a branch at
+		// that service, because a transaction can lock the key without one.
+		list.Service = ""
 	}
 	var live, archived wire.SearchPart
 	if live.Transactions, err = d.transactionsAt(ctx, at, list, f.After(), f); err != nil {

@@ -239,7 +239,9 @@ func (d *Driver) instanceFailingSince(service string) (since time.Time) {
 type serviceGauges struct {
 	name     string
 	readings []reading
-	blocking bool // the service is failing while branches wait for it; alerts detect this from two gauges
+	// blocking is true if the service is failing while branches wait for it. Alerts detect that by combining two
+	// gauges, so worstServices ranks these services separately.
+	blocking bool
 }
 
 type reading struct {

@@ -39,7 +39,8 @@ func outcomeName(b *txn.Branch, effect bool) string {
 func (d *Driver) fitsBranch(ctx context.Context, id txnid.ID, number uint64, s *wire.Settlement) (refused error) {
 	err := d.home(id).run(ctx, func(sh *shard.Shard) {
 		t := sh.State().Get(id)
-		if t == nil || number > uint64(len(t.Branches)) || int(number-1) == t.LocalCheck() { // a local commit's check accepts both kinds
+		// Any outcome's name is accepted for the branch that stands for the client's own database commit (LocalCheck).
+		if t == nil || number > uint64(len(t.Branches)) || int(number-1) == t.LocalCheck() {
 			return
 		}
 		if b := &t.Branches[number-1]; (b.Act != nil) != s.OfAction() {
@@ -117,8 +118,8 @@ func (l Lists) Held(ctx context.Context, id string) (keys []string, err error) {
 	return keys, nil
 }
 
-// AddReleases adds to t.Releases the keys in held that a settlement releases. held lists the
-// transaction's keys across all shards.
+// AddReleases adds to t.Releases the lock keys that are released when an operator ends a branch of t by hand. It
+// selects them from held, the transaction's keys at all shards.
 func AddReleases(t *wire.Transaction, held []string) {
 	if t.Replayed {
 		return

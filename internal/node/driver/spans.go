@@ -25,8 +25,8 @@ import (
 // do not wait indefinitely for the rest of a trace.
 const lateCall = time.Minute
 
-// traceNotice sends the spans that a notice completes. It returns the span of the notice's transaction,
-// or nil if there is none or it is not sampled.
+// traceNotice sends the tracing spans that end with the shard's event e. It returns the span of the event's
+// transaction, or nil if there is none or it is not sampled.
 func (r *runner) traceNotice(e *shard.Notice) *telemetry.Span {
 	if r.d.cfg.Tracer == nil {
 		return nil

@@ -44,8 +44,9 @@ type latestCapture struct {
 	taking  bool            // the hashing goroutine is running, and will call take again
 }
 
-// put queues c, and drops the waiting captures except the one at index logged, which is txn.State.LastLoggedHash. It
-// reports whether the caller must start a goroutine that calls take until the queue is empty.
+// put queues c, a copy of the state, for hashing. It drops the copies that are still waiting, except the copy at log
+// index logged, the latest index for which the log has a hash to compare with. put reports whether the caller must
+// start a goroutine that calls take until the queue is empty.
 func (l *latestCapture) put(c shard.Capture, logged uint64) (start bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
