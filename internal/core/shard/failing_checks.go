@@ -23,12 +23,12 @@ type failingChecks struct {
 	// instances is how many instances the service had at the latest submission. A service with N instances counts as
 	// hanging only once N checks are unanswered. Until then, the next check would go to another instance.
 	instances int
-	// silentUs is when the service's silence began: the time of its latest response to a check, or the time at which
-	// len(unanswered) reached instances, whichever is later.
+	// silentUs is when the service began to look frozen. It is the later of two times: the service's latest response to
+	// a check, and the moment at which there were as many unanswered checks as instances of the service.
 	silentUs int64
 }
 
-// noteLocalCall records that a local commit's check is being called.
+// noteLocalCall records that the service is being asked whether the client of transaction id has committed locally.
 func (f *failingChecks) noteLocalCall(id txnid.ID, nowUs int64) {
 	if f.unanswered == nil {
 		f.unanswered = map[txnid.ID]struct{}{}
@@ -41,13 +41,13 @@ func (f *failingChecks) noteLocalCall(id txnid.ID, nowUs int64) {
 
 func (f *failingChecks) awaitsEveryInstance() bool { return len(f.unanswered) >= max(f.instances, 1) }
 
-// hanging reports whether there are at least as many unanswered checks as instances, and no check has had a response
-// for flow.OutageUs.
+// hanging reports whether the service seems frozen: it has at least as many unanswered checks as it has instances, and
+// has responded to no check for flow.OutageUs.
 func (f *failingChecks) hanging(nowUs int64) bool {
 	return f.awaitsEveryInstance() && nowUs-f.silentUs >= flow.OutageUs
 }
 
-// noteLocalCheck records the outcome of a call of a local commit's check.
+// noteLocalCheck records the outcome of a call that asked whether a client has committed locally.
 func (f *failingChecks) noteLocalCheck(ev *CallDone, nowUs int64) {
 	switch _, definite := localOutcomes[ev.Answer]; {
 	case definite, ev.StillOpen:
@@ -60,9 +60,9 @@ func (f *failingChecks) noteLocalCheck(ev *CallDone, nowUs int64) {
 	}
 }
 
-// checkDecider rejects a new local commit if the checks at its deciding service keep failing. The transaction would
-// keep its locks at healthy services, and no timeout would end it. Checks that hang without failing may only be slow,
-// so they cause a rejection only if failFast is set.
+// checkDecider rejects a new local commit if the service of the client's database keeps failing checks, the calls that
+// ask whether a client has committed. The new transaction would keep its locks at healthy services, and no timeout would
+// end it. Checks that hang without failing may only be slow, so they cause a rejection only if failFast is set.
 func (s *Shard) checkDecider(service string, failFast bool) *reason.Error {
 	p := s.participants.byService[service]
 	down := p != nil && (p.checks.outage.Down() || failFast && p.checks.hanging(s.now.MonoUs))

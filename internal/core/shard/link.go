@@ -27,7 +27,7 @@ const (
 
 // link is the leader's volatile state for another shard.
 type link struct {
-	sinceUs     int64    // when the first request after the other shard's latest message was sent; 0 if none was
+	sinceUs     int64    // when the oldest request since the other shard last sent anything went out; 0 if none
 	unreachable bool     // the shard receives only probes; backlog is empty while this is set
 	releases    int      // number of lock releases that the other shard has yet to confirm; see foreign.releases
 	backlog     []resend // requests that wait to be sent in batches, after an outage or a change of leader

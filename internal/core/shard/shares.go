@@ -18,8 +18,8 @@ import (
 // recountUs is how often the open transactions are recounted while their number is near the limit.
 const recountUs = 500_000
 
-// shares counts open transactions by user, by owner and by service. It includes the transactions that were open at
-// countedUs and all that were accepted since. It is empty while the shard is far below its limit.
+// shares counts open transactions by owner, by service, and by the pair of both (a user). It includes the transactions
+// that were open at countedUs and all that were accepted since. It is empty while the shard is far below its limit.
 type shares struct {
 	byUser             map[flow.User]int64
 	byOwner, byService map[string]int64

@@ -26,7 +26,7 @@ const stuckReservationUs = 3_000_000
 // maxEndedWaits limits how many blocking transactions one call of unblockReservation examines.
 const maxEndedWaits = 64
 
-// stuckServices returns the services at which a transaction has a stuck reservation.
+// stuckServices returns the services at which confirming or canceling a transaction's reservation keeps failing.
 func (s *Shard) stuckServices(id txnid.ID) (services []string) {
 	r := s.runs[id]
 	if r == nil {
@@ -45,7 +45,8 @@ func (s *Shard) stuckServices(id txnid.ID) (services []string) {
 	return services
 }
 
-// reportStuck responds to a lock shard's inquiry with the transaction's stuck reservations.
+// reportStuck responds to another shard that asks about a transaction with locks there. It names each service at which
+// confirming or canceling the transaction's reservation keeps failing.
 func (s *Shard) reportStuck(inquiry *Message) {
 	for _, service := range s.stuckServices(inquiry.ID) {
 		s.send(Message{Kind: MessageStuck, To: inquiry.From, ID: inquiry.ID, Service: service})
@@ -68,7 +69,7 @@ func (s *Shard) waitsToReserve(id txnid.ID) bool {
 	return waits && (need.Mode == lock.C || need.Mode == lock.IX)
 }
 
-// stuckWait returns a transaction's wait for a stuck reservation, if it has one.
+// stuckWait returns a transaction's lock wait, if the blocker is a reservation whose confirm or cancel keeps failing.
 func (s *Shard) stuckWait(id txnid.ID) (lock.Wait, bool) {
 	need, blockers, _ := s.st.Waiting(id, maxBehind)
 	for _, blocker := range blockers {
@@ -79,8 +80,9 @@ func (s *Shard) stuckWait(id txnid.ID) (lock.Wait, bool) {
 	return lock.Wait{}, false
 }
 
-// unblockReservation aborts the transactions that block id while they themselves wait for a stuck reservation. It does
-// nothing if id waits for a stuck reservation directly.
+// unblockReservation aborts the transactions that block id while they themselves wait for a stuck reservation, one whose
+// confirm or cancel keeps failing. An example is a reader that is queued ahead of id. unblockReservation does nothing if
+// id waits for a stuck reservation directly.
 func (s *Shard) unblockReservation(id txnid.ID) {
 	if _, directly := s.stuckWait(id); directly {
 		return
