@@ -55,7 +55,7 @@ func (w *world) name(j *job, home *node, unixMs uint64) {
 func (w *world) submit(j *job, n *node) {
 	b := &txn.Begin{ID: j.id, TimeoutMs: timeoutMs, OnePhase: j.onePhase}
 	for _, s := range j.services {
-		b.Branches = append(b.Branches, txn.BeginBranch{Service: s.name, Generation: 1, Ops: [][]byte{{1}}})
+		b.Branches = append(b.Branches, txn.BeginBranch{Service: s.name, Generation: s.generation, Ops: [][]byte{{1}}})
 	}
 	for _, p := range txn.SplitLocks(lock.Fold(j.needs), func(string) uint32 { return 1 }, uint32(len(w.nodes))) {
 		if int(p.Shard) == n.index {

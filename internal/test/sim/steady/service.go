@@ -20,6 +20,8 @@ type service struct {
 	home   int   // the lock shard of its keys
 	backUs int64 // when it became responsive again
 
+	generation uint64 // of its registration
+
 	rows  map[txnid.ID]sim.Outcome
 	below []txnid.ID        // by shard: transactions with lower ids have ended and their rows are deleted
 	using map[string][]*job // jobs that are prepared and not yet ended, by groupOf their key
@@ -34,9 +36,25 @@ type token struct {
 func newService(w *world, index int) *service {
 	name := fmt.Sprintf("s%d", index)
 	return &service{
-		w: w, index: index, name: name, home: int(txn.LockShard(name, "", 1, uint32(w.opt.Shards))),
+		w: w, index: index, name: name, generation: 1, home: int(txn.LockShard(name, "", 1, uint32(w.opt.Shards))),
 		rows: map[txnid.ID]sim.Outcome{}, below: make([]txnid.ID, w.opt.Shards), using: map[string][]*job{}, token: map[string]token{},
 	}
+}
+
+// register adds the services to the registry. Only a restore needs that: it treats an unregistered service as removed.
+func (w *world) register() {
+	w.pass(10 * ms) // shard 0 starts to lead
+	for _, s := range w.services {
+		w.nodes[0].ask(func(t shard.Token) shard.Event {
+			return &shard.PutService{Token: t, Service: &txn.Service{Name: s.name, Capabilities: txn.OnePhase}}
+		}, func(r *shard.Reply) {
+			if r == nil || r.Err != nil {
+				w.Fail("register %s: %+v", s.name, r)
+			}
+			s.generation = r.Service.Service.Generation
+		})
+	}
+	w.pass(50 * ms)
 }
 
 func (w *world) service(name string) *service {

@@ -62,6 +62,7 @@ func (w *world) live() {
 		w.At(opt.LateUs, w.clocksGoWrong)
 	}
 	if opt.BackupUs > 0 {
+		w.register()
 		w.At(opt.BackupUs, w.backUp)
 	}
 	w.At(0, w.arrivals)
