@@ -30,7 +30,12 @@ resolve() {
 # simulate prints "TEST SEED HASH" for each seed of the simulator $2 in the tree $1.
 simulate() {
 	(cd "$1" && scripts/go.sh test -vet=off -count=1 -timeout 0 -v "./internal/test/sim/$2" -run "$tests" -seeds "$seeds" -hashes) \
-		>"$dir/log" 2>&1 || fail "$(grep -v '^hash ' "$dir/log" | tail -n 30)"$'\n'"the simulator $2 fails in $1"
+		>"$dir/log" 2>&1 || {
+		grep -v '^hash ' "$dir/log" | tail -n 30 >&2
+		# A seed that fails still has a hash. After a crash or a build error, hashes are missing.
+		grep -qx FAIL <(grep -B1 $'^FAIL\t' "$dir/log") || fail "the simulator $2 does not finish in $1"
+		echo "the simulator $2 fails in $1; its hashes are compared anyway" >&2
+	}
 	grep '^hash ' "$dir/log" | cut -d' ' -f2- | LC_ALL=C sort -k1,1 -k2,2n || fail "the simulator $2 ran no seed in $1"
 }
 
