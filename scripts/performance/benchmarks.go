@@ -14,12 +14,29 @@ type benchmark struct {
 	rows    []row
 }
 
-type row struct{ workload, baseline, unit string }
+type row struct {
+	workload string
+	metric   metric
+	baseline string
+}
+
+type metric struct{ name, unit string }
+
+var (
+	rate       = metric{"rate", perSecond}
+	latency    = metric{"latency", millis}
+	cpuTime    = metric{"database CPU time", millis}
+	statements = metric{"SQL statements", ""}
+	delay      = metric{"delay", millis}
+	gap        = metric{"longest gap", millis}
+)
 
 const (
 	perSecond = "/s"
 	millis    = " ms"
-	count     = ""
+
+	plainCommits = "plain commits"
+	outboxSaga   = "outbox saga"
 
 	onePostgres = " --participants postgres --dsn {postgres}"
 	oneMySQL    = " --participants mysql --dsn {mysql-8.4}"
@@ -27,151 +44,152 @@ const (
 	twoMariaDB  = " --participants mysql --dsn {mysql} --dsn {mysql}"
 )
 
-// benchmarks is in the order of the table. The page states the rounds and sizes, so change both together.
-var benchmarks = []benchmark{
-	ordersBenchmark("PostgreSQL", " --participants postgres"+twoPostgres),
-	orderSagaBenchmark("PostgreSQL", " --participants postgres"+twoPostgres),
-	reserveFirstBenchmark("PostgreSQL", " --participants postgres"+twoPostgres),
-	hotItemBenchmark("PostgreSQL", " --participants postgres"+twoPostgres),
-	orderLatencyBenchmark("PostgreSQL", " --participants postgres"+twoPostgres),
-	ordersBenchmark("MariaDB", twoMariaDB),
-	orderSagaBenchmark("MariaDB", twoMariaDB),
-	reserveFirstBenchmark("MariaDB", twoMariaDB),
-	hotItemBenchmark("MariaDB", twoMariaDB),
-	orderLatencyBenchmark("MariaDB", twoMariaDB),
-	{
-		"hot-account",
-		assentBench("--payments reservations,statements --hot --delay 10ms --concurrency 256 --participants postgres-agents" + twoPostgres),
-		fromJSON(payments),
-		[]row{{"PostgreSQL reservations, hot account, 256 clients", "prepared transactions", perSecond}},
-	},
-	{
-		"payments",
-		assentBench("--payments changes,plain --concurrency 256 --participants postgres-agents" + twoPostgres),
-		fromJSON(paymentsWithCPU),
-		[]row{
-			{"PostgreSQL declared changes, 256 clients", "plain commits, 64 clients", perSecond},
-			{"PostgreSQL's CPU time for each such payment", "plain commits, 64 clients", millis},
+// section is one table of the page. Its title must differ from the page's other headings, whose anchors it would take.
+type section struct {
+	title      string
+	benchmarks []benchmark
+}
+
+// sections is in the order of the page. The page states the rounds and sizes, so change both together.
+var sections = []section{
+	{"Transactions across services", []benchmark{
+		floorBenchmark("two-phase", "Two-phase commit", ""),
+		{
+			"by-hand", assentBench("--by-hand {postgres}"), fromJSON(byHandRate),
+			[]row{{"Two-phase commit, waiting for all commits", rate, "hand-written coordinator"}},
 		},
-	},
-	reservationsBenchmark("PostgreSQL", " --participants postgres-agents"+twoPostgres),
-	reservationsBenchmark("MariaDB", twoMariaDB),
-	floorBenchmark("postgres", "PostgreSQL prepared, 16 clients", "--concurrency 16"+twoPostgres),
-	floorBenchmark("mariadb", "MariaDB prepared, 16 clients", "--concurrency 16"+twoMariaDB),
-	floorBenchmark("redis", "Redis, 256 clients", "--concurrency 256 --participants redis --dsn {redis} --dsn {redis}"),
-	brokerBenchmark("Kafka"),
-	brokerBenchmark("RabbitMQ"),
-	brokerBenchmark("NATS"),
-	floorBenchmark("two-phase", "Two-phase commit", ""),
-	{
-		"by-hand", assentBench("--by-hand {postgres}"), fromJSON(byHandRate),
-		[]row{{"Two-phase commit with a durable log", "hand-written coordinator", perSecond}},
-	},
-	{
-		"latency", assentBench("--by-hand {postgres} --concurrency 1"), fromJSON(byHandLatency),
-		[]row{{"Commit latency, 1 client", "hand-written coordinator", millis}},
-	},
-	floorBenchmark("sagas", "Sagas", "--actions"),
-	{"tls", assentBench("--tls --token --rounds 15"), fromJSON(protection), []row{{"TLS, tokens, signed calls", "without", perSecond}}},
-	{
-		"history", assentBench("--history --records 500000"), fromJSON(history),
-		[]row{{"History", "without", perSecond}, {"Label lookup, 500,000 records", "5,000 records", millis}},
-	},
-	{"idempotency", assentBench("--idempotency"), fromJSON(idempotency), []row{{"Idempotency keys", "without", perSecond}}},
-	{"batching", assentBench("--batching"), fromJSON(batching), []row{{"Batching, 256 clients", "without", perSecond}}},
-	ownBenchmark("PostgreSQL", "bare PREPARE TRANSACTION", onePostgres, false),
-	ownBenchmark("PostgreSQL", "bare PREPARE TRANSACTION", onePostgres, true),
-	ownBenchmark("MySQL", "bare XA", oneMySQL, false),
-	ownBenchmark("MySQL", "bare XA", oneMySQL, true),
-	{
-		"failover",
-		command{"-test.v -test.run ^TestFailoverGap$ -failover.kills 7", "-failover.kills 1"},
-		failover,
-		[]row{{"Failover gap, 1 shard", "no failure", millis}, {"Failover gap, 6 shards", "no failure", millis}},
-	},
-	{
-		"scale-out", assentBench("--scaling --tables scale-out --node-cpu 0.2"), fromJSON(scaleOut),
-		[]row{{"3 shards, 3 nodes, CPU quota", "1 shard", perSecond}, {"6 shards, 6 nodes, CPU quota", "1 shard", perSecond}},
-	},
+		{
+			"latency", assentBench("--by-hand {postgres} --concurrency 1"), fromJSON(byHandLatency),
+			[]row{{"Two-phase commit, 1 client", latency, "hand-written coordinator"}},
+		},
+		floorBenchmark("sagas", "Sagas", "--actions"),
+	}},
+	{"Orders with a local commit", []benchmark{
+		ordersBenchmark("postgresql-orders", "inside,separate,plain,saga --participants postgres"+twoPostgres,
+			append(orderCosts("PostgreSQL orders"),
+				comparison{"separate", "plain", row{"PostgreSQL orders, separate agents", rate, plainCommits}})...),
+		ordersBenchmark("postgresql-first", "first,inside,plain --concurrency 256 --participants postgres"+twoPostgres,
+			comparison{"first", "plain", row{"PostgreSQL orders, reserving first", rate, plainCommits}},
+			comparison{"first", "inside", row{"PostgreSQL orders, reserving first", rate, "Assent with Commit"}}),
+		ordersBenchmark("postgresql-hot-item", "first,saga --hot --concurrency 256 --participants postgres"+twoPostgres,
+			comparison{"first", "saga", row{"PostgreSQL orders, reserving first, hot item", rate, outboxSaga}}),
+		ordersBenchmark("postgresql-order-latency",
+			"early,inside,plain --concurrency 1 --pause 20ms --duration 6s --warmup 1s --participants postgres"+twoPostgres,
+			comparison{"inside", "plain", row{"PostgreSQL orders, 1 client", latency, plainCommits}},
+			comparison{"early", "plain", row{"PostgreSQL orders, 1 client, returning early", latency, plainCommits}}),
+		ordersBenchmark("mariadb-orders", "inside,plain,saga"+twoMariaDB, orderCosts("MariaDB orders")...),
+	}},
+	{"Orders as own branches", slices.Concat(
+		ownBenchmarks("PostgreSQL", onePostgres),
+		ownBenchmarks("MySQL", oneMySQL),
+	)},
+	{"Payments and events through agents", []benchmark{
+		{
+			"payments",
+			assentBench("--payments changes,plain --concurrency 256 --participants postgres-agents" + twoPostgres),
+			fromJSON(paymentsWithCPU),
+			rateAndCPU("PostgreSQL declared changes, 256 clients", "plain commits, 64 clients"),
+		},
+		{
+			"hot-account",
+			assentBench("--payments reservations,statements --hot --delay 10ms --concurrency 256 --participants postgres-agents" + twoPostgres),
+			fromJSON(payments),
+			[]row{{"PostgreSQL reservations, hot account, 256 clients", rate, "prepared transactions"}},
+		},
+		reservationsBenchmark("PostgreSQL", " --participants postgres-agents"+twoPostgres),
+		reservationsBenchmark("MariaDB", twoMariaDB),
+		floorBenchmark("postgres", "PostgreSQL prepared, 16 clients", "--concurrency 16"+twoPostgres),
+		floorBenchmark("mariadb", "MariaDB prepared, 16 clients", "--concurrency 16"+twoMariaDB),
+		floorBenchmark("redis", "Redis, 256 clients", "--concurrency 256 --participants redis --dsn {redis} --dsn {redis}"),
+		{
+			"kafka",
+			assentBench("--participants kafka --dsn {kafka} --outbox {postgres} --update reservations --duration 48s"),
+			fromJSON(broker),
+			[]row{{"A write and a Kafka event", rate, "outbox table"}, {"A write and a Kafka event", delay, "outbox table"}},
+		},
+	}},
+	{"Optional features", []benchmark{
+		{"tls", assentBench("--tls --token --rounds 15"), fromJSON(protection), []row{{"TLS, tokens, signed calls", rate, "without"}}},
+		{
+			"history", assentBench("--history --records 500000"), fromJSON(history),
+			[]row{{"History", rate, "without"}, {"Label lookup, 500,000 records", latency, "5,000 records"}},
+		},
+		{"idempotency", assentBench("--idempotency"), fromJSON(idempotency), []row{{"Idempotency keys", rate, "without"}}},
+		{"batching", assentBench("--batching"), fromJSON(batching), []row{{"Batching, 256 clients", rate, "without"}}},
+	}},
+	{"Clusters", []benchmark{
+		{
+			"failover",
+			command{"-test.v -test.run ^TestFailoverGap$ -failover.kills 7", "-failover.kills 1"},
+			failover,
+			[]row{{"Failover, 1 shard", gap, "no failure"}, {"Failover, 6 shards", gap, "no failure"}},
+		},
+		{
+			"scale-out", assentBench("--scaling --tables scale-out --node-cpu 0.2"), fromJSON(scaleOut),
+			[]row{{"3 shards, 3 nodes, CPU quota", rate, "1 shard"}, {"6 shards, 6 nodes, CPU quota", rate, "1 shard"}},
+		},
+	}},
 }
 
-func ordersBenchmark(title, flags string) benchmark {
-	rows := []row{
-		{title + " orders, agents inside", "plain commits", perSecond}, {title + " orders, separate agents", "plain commits", perSecond},
+var benchmarks = func() (all []benchmark) {
+	for _, s := range sections {
+		all = append(all, s.benchmarks...)
 	}
-	return benchmark{strings.ToLower(title) + "-orders", assentBench("--orders inside,separate,plain" + flags), fromJSON(orders), rows}
+	return all
+}()
+
+// comparison is a row that compares two forms of `assent bench --orders`.
+type comparison struct {
+	form, baselineForm string
+	row
 }
 
-func orderSagaBenchmark(title, flags string) benchmark {
-	cpu := title + "'s CPU time for each order"
-	rows := []row{{title + " orders, against a saga", "outbox saga", perSecond}, {cpu, "outbox saga", millis}, {cpu, "plain commits", millis}}
-	return benchmark{strings.ToLower(title) + "-saga", assentBench("--orders inside,plain,saga" + flags), fromJSON(ordersWithCPU), rows}
-}
-
-func reserveFirstBenchmark(title, flags string) benchmark {
-	workload := title + " orders, reserving first, 256 clients"
-	rows := []row{
-		{workload, "plain commits", perSecond},
-		{title + " orders, reserving first, against Commit", "Commit", perSecond},
-		{title + "'s CPU time when reserving first", "plain commits", millis},
+func ordersBenchmark(name, args string, comparisons ...comparison) benchmark {
+	b := benchmark{name: name, command: assentBench("--orders " + args), parse: fromJSON(orders(comparisons))}
+	for _, c := range comparisons {
+		b.rows = append(b.rows, c.row)
 	}
-	command := assentBench("--orders first,inside,plain --concurrency 256" + flags)
-	return benchmark{strings.ToLower(title) + "-first", command, fromJSON(reservingFirst), rows}
+	return b
 }
 
-func hotItemBenchmark(title, flags string) benchmark {
-	rows := []row{{title + " orders, reserving first, hot item", "outbox saga", perSecond}}
-	command := assentBench("--orders first,saga --hot --concurrency 256" + flags)
-	return benchmark{strings.ToLower(title) + "-hot-item", command, fromJSON(orders), rows}
-}
-
-func orderLatencyBenchmark(title, flags string) benchmark {
-	rows := []row{
-		{title + " order latency, 1 client", "plain commits", millis}, {title + " order latency, returning early", "waiting", millis},
+func orderCosts(workload string) []comparison {
+	return []comparison{
+		{"inside", "plain", row{workload, rate, plainCommits}},
+		{"inside", "saga", row{workload, rate, outboxSaga}},
+		{"inside", "plain", row{workload, cpuTime, plainCommits}},
+		{"inside", "saga", row{workload, cpuTime, outboxSaga}},
 	}
-	command := assentBench("--orders early,inside,plain --concurrency 1 --pause 20ms --duration 6s --warmup 1s" + flags)
-	return benchmark{strings.ToLower(title) + "-order-latency", command, fromJSON(orderLatency), rows}
+}
+
+func ownBenchmarks(title, flags string) []benchmark {
+	name, workload := strings.ToLower(title)+"-own", title+" own branches"
+	flags += " --concurrency 16 --duration 6s --warmup 1s"
+	return []benchmark{
+		ordersBenchmark(name, "own,bare,plain"+flags,
+			comparison{"own", "plain", row{workload, rate, plainCommits}},
+			comparison{"own", "bare", row{workload, rate, "floor"}},
+			comparison{"own", "plain", row{workload, cpuTime, plainCommits}},
+			comparison{"own", "plain", row{workload, statements, plainCommits}}),
+		ordersBenchmark(name+"-hot", "own,plain --hot"+flags,
+			comparison{"own", "plain", row{workload + ", hot item", rate, plainCommits}}),
+	}
+}
+
+func rateAndCPU(workload, baseline string) []row {
+	return []row{{workload, rate, baseline}, {workload, cpuTime, baseline}}
 }
 
 func reservationsBenchmark(title, flags string) benchmark {
-	rows := []row{{title + " reservations", "floor", perSecond}, {title + "'s CPU time for each payment", "floor", millis}}
-	return benchmark{
-		strings.ToLower(title) + "-reservations", assentBench("--payments reservations,loop" + flags), fromJSON(paymentsWithCPU), rows,
-	}
+	command := assentBench("--payments reservations,loop" + flags)
+	return benchmark{strings.ToLower(title) + "-reservations", command, fromJSON(paymentsWithCPU), rateAndCPU(title+" reservations", "floor")}
 }
 
 func floorBenchmark(name, workload, flags string) benchmark {
-	return benchmark{name, assentBench(flags), fromJSON(floor), []row{{workload, "floor", perSecond}}}
+	return benchmark{name, assentBench(flags), fromJSON(floor), []row{{workload, rate, "floor"}}}
 }
 
-func brokerBenchmark(title string) benchmark {
-	name := strings.ToLower(title)
-	flags := fmt.Sprintf("--participants %s --dsn {%[1]s} --outbox {postgres} --update reservations --duration 48s", name)
-	return benchmark{
-		name, assentBench(flags), fromJSON(broker), []row{{title, "outbox table", perSecond}, {title + " delay", "outbox table", millis}},
-	}
-}
-
-func ownBenchmark(title, bare, flags string, hot bool) benchmark {
-	name, workload := strings.ToLower(title)+"-own", title+" own branches"
-	if hot {
-		name, workload, flags = name+"-hot", workload+", hot item", flags+" --hot"
-	}
-	rows := []row{
-		{workload, "plain commits", perSecond},
-		{workload + ", against a floor", bare, perSecond},
-		{workload + ": the server's CPU time", "plain commits", millis},
-		{workload + ": statements", "plain commits", count},
-	}
-	command := assentBench("--orders own,bare,plain --concurrency 16 --duration 6s --warmup 1s" + flags)
-	return benchmark{name, command, fromJSON(ownBranches), rows}
-}
-
-// selectBenchmarks returns the named benchmarks, or all of them if there are no names.
+// selectBenchmarks returns the named benchmarks.
 func selectBenchmarks(names []string) (selected []benchmark, err error) {
-	if len(names) == 0 {
-		return benchmarks, nil
-	}
 	var known []string
 	for _, b := range benchmarks {
 		known = append(known, b.name)

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 )
 
 // The chart's layout, in pixels.
@@ -13,7 +12,7 @@ const (
 	margin              = 16
 	baselineColumn      = 360
 	plotLeft, plotRight = 570, 850 // with room for a label on each side
-	plotTop             = 102
+	plotTop             = 84
 	rowHeight           = 22
 )
 
@@ -35,7 +34,7 @@ line { stroke: var(--grid) }
 // chart draws each throughput as a bar from 1 to its ratio. It omits times, so that further right is always better.
 func chart(r *results) string {
 	const title = "Throughput as a multiple of each workload's baseline (logarithmic; higher is better)"
-	rows := slices.DeleteFunc(r.rows(), func(m measuredRow) bool { return m.unit != perSecond })
+	rows := slices.DeleteFunc(r.rows(benchmarks), func(m measuredRow) bool { return m.metric != rate })
 	low, high, description := 0.1, 10.0, r.caption()
 	for _, m := range rows {
 		low, high = min(low, m.ratio()), max(high, m.ratio())
@@ -51,8 +50,7 @@ func chart(r *results) string {
 		s.rect("stripe", 0, plotTop+i*rowHeight, chartWidth, rowHeight)
 	}
 	s.text("head", margin, 26, title)
-	s.text("start", margin, 46, r.origin.caption())
-	s.text("start", margin, 64, strings.TrimSpace(r.footnotes()))
+	s.text("start", margin, 46, r.caption())
 	s.text("head", margin, plotTop-8, "workload")
 	s.text("head", baselineColumn, plotTop-8, "baseline")
 	for _, tick := range []float64{0.1, 1, 10} {

@@ -32,52 +32,18 @@ func fromJSON[R any](pick func(*R) []figure) func(string) ([]figure, error) {
 	}
 }
 
-// orders compares each form with the last.
-func orders(r *bench.OrdersReport) (figures []figure) {
-	for i := range len(r.Forms) - 1 {
-		figures = append(figures, figure{r.Forms[i].PerSecond, r.Forms[len(r.Forms)-1].PerSecond})
+// orders picks a figure for each comparison. A form that the report lacks yields zero, which benchmark.check rejects.
+func orders(comparisons []comparison) func(*bench.OrdersReport) []figure {
+	return func(r *bench.OrdersReport) (figures []figure) {
+		values := map[string]map[metric]float64{}
+		for _, f := range r.Forms {
+			values[f.Form] = map[metric]float64{rate: f.PerSecond, latency: f.P50, cpuTime: f.DatabaseCPU / 1000, statements: f.Statements}
+		}
+		for _, c := range comparisons {
+			figures = append(figures, figure{values[c.form][c.metric], values[c.baselineForm][c.metric]})
+		}
+		return figures
 	}
-	return figures
-}
-
-// ordersWithCPU compares the first form's rate with that of the last, and its CPU time with that of each other form, in reverse order.
-func ordersWithCPU(r *bench.OrdersReport) (figures []figure) {
-	if len(r.Forms) < 2 {
-		return nil
-	}
-	figures = orders(r)[:1]
-	for i := len(r.Forms) - 1; i > 0; i-- {
-		figures = append(figures, figure{r.Forms[0].DatabaseCPU / 1000, r.Forms[i].DatabaseCPU / 1000})
-	}
-	return figures
-}
-
-// reservingFirst compares the first of three forms with the last and the second by rate, and with the last by CPU time.
-func reservingFirst(r *bench.OrdersReport) []figure {
-	if len(r.Forms) != 3 {
-		return nil
-	}
-	first, commit, plain := r.Forms[0], r.Forms[1], r.Forms[2]
-	return []figure{
-		{first.PerSecond, plain.PerSecond}, {first.PerSecond, commit.PerSecond}, {first.DatabaseCPU / 1000, plain.DatabaseCPU / 1000},
-	}
-}
-
-// ownBranches has the figures of reservingFirst, and also compares the statements of the first form with those of the last.
-func ownBranches(r *bench.OrdersReport) []figure {
-	figures := reservingFirst(r)
-	if figures == nil {
-		return nil
-	}
-	return append(figures, figure{r.Forms[0].Statements, r.Forms[2].Statements})
-}
-
-// orderLatency compares each form with the next, in reverse order.
-func orderLatency(r *bench.OrdersReport) (figures []figure) {
-	for i := len(r.Forms) - 1; i > 0; i-- {
-		figures = append(figures, figure{r.Forms[i-1].P50, r.Forms[i].P50})
-	}
-	return figures
 }
 
 func payments(r *bench.PaymentsReport) (figures []figure) {

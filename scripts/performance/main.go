@@ -7,8 +7,8 @@
 // Usage:
 //
 //	performance                    replace all results
-//	performance NAME...            repeat some benchmarks; the table marks rows from another day or machine
-//	performance overload           measure only the chart of commits against offered load, on any machine
+//	performance -resume            measure what today's run on this machine lacks, after a failure or an interruption
+//	performance NAME...            print the results of some benchmarks, or of "overload", without saving
 //	performance -render            only write the table and the charts
 //	performance -trial [NAME...]   check that benchmarks work, with short rounds and without saving
 package main
@@ -32,15 +32,18 @@ const (
 func main() {
 	renderOnly := flag.Bool("render", false, "only write the table and the charts, from the saved results")
 	trial := flag.Bool("trial", false, "use short rounds, and save nothing")
+	resume := flag.Bool("resume", false, "complete the run that began today on this machine")
 	flag.Parse()
 	var err error
 	switch {
-	case !*renderOnly:
-		err = run(context.Background(), flag.Args(), *trial)
-	case *trial || flag.NArg() > 0:
-		err = errors.New("-render takes no other arguments")
-	default:
+	case (*renderOnly || *resume) && flag.NFlag()+flag.NArg() > 1:
+		err = errors.New("-render and -resume take no other arguments")
+	case *renderOnly:
 		err = render()
+	case *trial || flag.NArg() > 0:
+		err = printOnly(context.Background(), flag.Args(), *trial)
+	default:
+		err = publishRun(context.Background(), *resume)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "performance:", err)
@@ -48,20 +51,42 @@ func main() {
 	}
 }
 
-func run(ctx context.Context, names []string, trial bool) error {
-	selected, err := selectBenchmarks(names)
-	if err != nil {
-		return err
-	}
+// printOnly measures the named benchmarks, or all of them. It saves nothing, so that the page never mixes runs.
+func printOnly(ctx context.Context, names []string, trial bool) error {
 	r, err := newResults()
 	if err != nil {
 		return err
 	}
-	now := r.origin
-	if len(names) > 0 && len(selected) > 0 && !trial {
-		if err := r.resume(dataFile); err != nil {
-			return err
-		}
+	if len(names) == 0 {
+		names = append(r.missing(), overloadName)
+	}
+	return run(ctx, r, names, trial, false)
+}
+
+// publishRun starts or resumes a full run, and writes its results to the page.
+func publishRun(ctx context.Context, resume bool) error {
+	r, err := newResults()
+	if err != nil {
+		return err
+	}
+	start := r.begin
+	if resume {
+		start = r.resume
+	}
+	names, err := start()
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(run(ctx, r, names, false, true), render()); err != nil {
+		return fmt.Errorf("%w\ncomplete the run with `make performance ARGS=-resume`", err)
+	}
+	return nil
+}
+
+func run(ctx context.Context, r *results, names []string, trial, publish bool) error {
+	selected, err := selectBenchmarks(names)
+	if err != nil {
+		return err
 	}
 	programs, err := build(ctx, len(selected) > 0)
 	if err != nil {
@@ -69,28 +94,21 @@ func run(ctx context.Context, names []string, trial bool) error {
 	}
 	execute := func(b benchmark) (string, error) { return programs.execute(ctx, b, trial) }
 	save := func() error {
-		if trial {
+		if !publish {
 			return nil
 		}
 		return r.save(dataFile)
 	}
-	err = measure(selected, r, now, execute, save, os.Stderr)
-	if len(selected) > 0 {
-		fmt.Fprint(os.Stdout, "\n", table(r))
+	err = measure(selected, r, execute, save, os.Stderr)
+	fmt.Fprint(os.Stdout, "\n", table(r))
+	if slices.Contains(names, overloadName) {
+		err = errors.Join(err, measureOverload(ctx, programs, r.origin, trial, publish))
 	}
-	if len(names) == 0 || slices.Contains(names, overloadName) {
-		err = errors.Join(err, measureOverload(ctx, programs, now, trial))
-	}
-	if trial {
-		return err
-	}
-	return errors.Join(err, render())
+	return err
 }
 
 // measure adds the figures of each benchmark to r, and saves them at once. A failed benchmark does not stop the others.
-func measure(
-	selected []benchmark, r *results, now origin, execute func(benchmark) (string, error), save func() error, progress io.Writer,
-) error {
+func measure(selected []benchmark, r *results, execute func(benchmark) (string, error), save func() error, progress io.Writer) error {
 	var failures []error
 	for i, b := range selected {
 		fmt.Fprintf(progress, "== %s (%d of %d)\n", b.name, i+1, len(selected))
@@ -103,12 +121,12 @@ func measure(
 			err = b.check(figures)
 		}
 		if err == nil {
-			r.set(b.name, figures, now)
+			r.Figures[b.name] = figures
 			err = save()
 		}
 		if err != nil {
 			fmt.Fprintf(progress, "%s\n%s failed: %v\n", output, b.name, err)
-			failures = append(failures, fmt.Errorf("%s: %w; repeat it with `make performance ARGS=%[1]s`", b.name, err))
+			failures = append(failures, fmt.Errorf("%s: %w", b.name, err))
 		}
 	}
 	return errors.Join(failures...)
@@ -128,12 +146,12 @@ func render() error {
 	if err != nil {
 		return err
 	}
+	if err := errors.Join(os.WriteFile(pageFile, []byte(page), 0o644), os.WriteFile(chartFile, []byte(chart(r)), 0o644)); err != nil {
+		return err
+	}
 	overload, err := loadOverload()
 	if err != nil {
 		return err
 	}
-	return errors.Join(
-		os.WriteFile(overloadChartFile, []byte(overloadChart(overload)), 0o644),
-		os.WriteFile(pageFile, []byte(page), 0o644),
-		os.WriteFile(chartFile, []byte(chart(r)), 0o644))
+	return os.WriteFile(overloadChartFile, []byte(overloadChart(overload)), 0o644)
 }

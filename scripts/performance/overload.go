@@ -13,7 +13,7 @@ import (
 	"github.com/assent-tx/assent/internal/bench"
 )
 
-// The chart of commits against offered load has its own data file, so that it can be measured without the table.
+// The chart of commits against offered load has its own data file, to which the page links.
 const (
 	overloadName      = "overload"
 	overloadDataFile  = "docs/reference/overload.json"
@@ -41,7 +41,7 @@ type curve struct {
 }
 
 // measureOverload measures all bottlenecks at the same time, since they mostly wait.
-func measureOverload(ctx context.Context, p programs, from origin, trial bool) error {
+func measureOverload(ctx context.Context, p programs, from origin, trial, publish bool) error {
 	fmt.Fprintln(os.Stderr, "==", overloadName)
 	r := overloadResults{from, make([]curve, len(bottlenecks))}
 	failures := make([]error, len(bottlenecks))
@@ -64,13 +64,13 @@ func measureOverload(ctx context.Context, p programs, from origin, trial bool) e
 	}
 	wg.Wait()
 	if err := errors.Join(failures...); err != nil {
-		return fmt.Errorf("%s: %w; repeat it with `make performance ARGS=%[1]s`", overloadName, err)
+		return fmt.Errorf("%s: %w", overloadName, err)
 	}
 	for _, c := range r.Curves {
 		fmt.Fprint(os.Stdout, "\n", c.Title)
 		c.Print(os.Stdout)
 	}
-	if trial {
+	if !publish {
 		return nil
 	}
 	return saveJSON(overloadDataFile, r)
@@ -79,7 +79,7 @@ func measureOverload(ctx context.Context, p programs, from origin, trial bool) e
 func loadOverload() (*overloadResults, error) {
 	data, err := os.ReadFile(overloadDataFile)
 	if err != nil {
-		return nil, fmt.Errorf("%w: run `make performance ARGS=%s`", err, overloadName)
+		return nil, err
 	}
 	r := &overloadResults{}
 	if err := json.Unmarshal(data, r); err != nil {

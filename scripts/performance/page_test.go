@@ -13,7 +13,7 @@ func TestPageAndChartMatchData(t *testing.T) {
 	}
 	for _, b := range benchmarks {
 		if r.Figures[b.name] == nil {
-			t.Errorf("%s has no result: run `make performance ARGS=%[1]s`", b.name)
+			t.Errorf("%s has no result: run `make performance ARGS=-resume`", b.name)
 		}
 	}
 	read := func(file string) string {
@@ -30,6 +30,9 @@ func TestPageAndChartMatchData(t *testing.T) {
 	overload, err := loadOverload()
 	if err != nil {
 		t.Fatal(err)
+	}
+	if overload.origin != r.origin {
+		t.Errorf("the overload chart is from %v, but the tables are from %v: run `make performance`", overload.origin, r.origin)
 	}
 	for file, want := range map[string]string{pageFile: page, chartFile: chart(r), overloadChartFile: overloadChart(overload)} {
 		if read(file) != want {

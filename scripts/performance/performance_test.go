@@ -4,6 +4,7 @@ import (
 	"encoding/xml"
 	"errors"
 	"io"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -14,7 +15,7 @@ import (
 
 func sample() *results {
 	return &results{origin: origin{"2 cores (A & B)", "2026-01-02"}, Figures: map[string][]figure{
-		"nats":        {{1234, 12345}, {6.04, 50}},
+		"kafka":       {{1234, 12345}, {6.04, 50}},
 		"hot-account": {{999.7, 99.7}},
 	}}
 }
@@ -26,7 +27,7 @@ func TestMeasureSavesEachResultAndContinuesAfterFailures(t *testing.T) {
 	}
 	r := &results{Figures: map[string][]figure{}}
 	var saved []int
-	err = measure(selected, r, r.origin, func(b benchmark) (string, error) {
+	err = measure(selected, r, func(b benchmark) (string, error) {
 		const report = "goos: linux\n{\n" + `"txn_per_second":1,"floor_txn_per_second":2,"ratio_to_floor":0.5}` + "\nPASS\n"
 		switch b.name {
 		case "mariadb":
@@ -36,7 +37,7 @@ func TestMeasureSavesEachResultAndContinuesAfterFailures(t *testing.T) {
 		}
 		return report, nil
 	}, func() error { saved = append(saved, len(r.Figures)); return nil }, io.Discard)
-	if err == nil || !strings.Contains(err.Error(), "ARGS=mariadb") || !strings.Contains(err.Error(), "ARGS=redis") {
+	if err == nil || !strings.Contains(err.Error(), "mariadb: audit") || !strings.Contains(err.Error(), "redis: got") {
 		t.Errorf("error = %v, want both failures", err)
 	}
 	if want := []int{1, 2}; !slices.Equal(saved, want) {
@@ -44,43 +45,57 @@ func TestMeasureSavesEachResultAndContinuesAfterFailures(t *testing.T) {
 	}
 }
 
-func TestRowsFromAnotherDayOrMachineAreMarked(t *testing.T) {
-	old, file := sample(), filepath.Join(t.TempDir(), "data.json")
-	old.set("sagas", []figure{{1, 2}}, origin{old.Machine, "2026-01-03"})
-	if err := old.save(file); err != nil {
+// saveSample makes the sample, with an overload chart, the saved run of a temporary repository.
+func saveSample(t *testing.T) *results {
+	t.Helper()
+	t.Chdir(t.TempDir())
+	r := sample()
+	if err := errors.Join(
+		os.MkdirAll(filepath.Dir(dataFile), 0o755), r.save(dataFile), saveJSON(overloadDataFile, overloadResults{origin: r.origin}),
+	); err != nil {
 		t.Fatal(err)
 	}
-	r := &results{}
-	if err := r.resume(file); err != nil {
-		t.Fatal(err)
-	}
-	r.set("tls", []figure{{1, 2}}, origin{"4 cores", old.Date})
-	r.set("redis", []figure{{1, 2}}, old.origin)
-	for _, want := range []string{
-		"Measured on 2026-01-02.", "Rows with †: 2026-01-03, 2 cores (A & B).", "Rows with ††: 2026-01-02, 4 cores.",
-		"| NATS |", "| Redis, 256 clients |", "| Sagas † |", "signed calls †† |",
-	} {
-		if !strings.Contains(table(r), want) {
-			t.Errorf("the table lacks %q:\n%s", want, table(r))
+	return r
+}
+
+func TestRunResumesOnlyOnItsDayAndMachine(t *testing.T) {
+	saved := saveSample(t)
+	for _, other := range []origin{{saved.Machine, "2026-01-03"}, {"4 cores", saved.Date}} {
+		r := &results{other, map[string][]figure{}}
+		if _, err := r.resume(); err == nil {
+			t.Errorf("%v resumed a run from %v", other, saved.origin)
 		}
+	}
+	r := &results{saved.origin, map[string][]figure{}}
+	if names, err := r.resume(); err != nil || !slices.Equal(names, saved.missing()) || table(r) != table(saved) {
+		t.Errorf("resume = %v, %v, with the results:\n%s", names, err, table(r))
+	}
+}
+
+func TestNewRunInheritsNothingFromTheSameDay(t *testing.T) {
+	r := &results{saveSample(t).origin, map[string][]figure{}}
+	all, err := r.begin()
+	if err != nil || len(all) != len(benchmarks)+1 {
+		t.Fatalf("begin = %v, %v, want every benchmark and the overload chart", all, err)
+	}
+	if names, err := r.resume(); err != nil || !slices.Equal(names, all) {
+		t.Errorf("resume = %v, %v, want %v", names, err, all)
 	}
 }
 
 func TestOrdersAreComparedWithTheirBaselines(t *testing.T) {
-	r := &bench.OrdersReport{Forms: []bench.OrderResult{{PerSecond: 4, P50: 3}, {PerSecond: 3, P50: 6}, {PerSecond: 10, P50: 2}}}
-	if got, want := orders(r), []figure{{4, 10}, {3, 10}}; !slices.Equal(got, want) {
-		t.Errorf("rates = %v, want %v", got, want)
-	}
-	r.Forms[0].DatabaseCPU, r.Forms[2].DatabaseCPU = 2000, 1000
-	if got, want := reservingFirst(r), []figure{{4, 10}, {4, 3}, {2, 1}}; !slices.Equal(got, want) {
-		t.Errorf("reserving first = %v, want %v", got, want)
-	}
-	r.Forms[0].Statements, r.Forms[2].Statements = 50, 5
-	if got, want := ownBranches(r), []figure{{4, 10}, {4, 3}, {2, 1}, {50, 5}}; !slices.Equal(got, want) {
-		t.Errorf("own branches = %v, want %v", got, want)
-	}
-	if got, want := orderLatency(r), []figure{{6, 2}, {3, 6}}; !slices.Equal(got, want) {
-		t.Errorf("latencies = %v, want %v", got, want)
+	got := orders([]comparison{
+		{"own", "bare", row{metric: rate}},
+		{"own", "plain", row{metric: latency}},
+		{"own", "plain", row{metric: cpuTime}},
+		{"own", "plain", row{metric: statements}},
+	})(&bench.OrdersReport{Forms: []bench.OrderResult{
+		{Form: "own", PerSecond: 4, P50: 6, DatabaseCPU: 2000, Statements: 50},
+		{Form: "bare", PerSecond: 7},
+		{Form: "plain", PerSecond: 10, P50: 3, DatabaseCPU: 1000, Statements: 5},
+	}})
+	if want := []figure{{4, 7}, {6, 3}, {2, 1}, {50, 5}}; !slices.Equal(got, want) {
+		t.Errorf("figures = %v, want %v", got, want)
 	}
 }
 
@@ -103,11 +118,13 @@ func TestTableReplacesTextBetweenMarkers(t *testing.T) {
 	want := "above\n" + beginMarker + `
 Measured on 2026-01-02. All processes shared 2 cores (A & B).
 
-| workload | result | baseline | ratio |
-|---|--:|---|--:|
-| PostgreSQL reservations, hot account, 256 clients | 1,000/s | prepared transactions: 100/s | 10 |
-| NATS | 1,230/s | outbox table: 12,300/s | 0.10 |
-| NATS delay | 6.0 ms | outbox table: 50 ms | 0.12 |
+### Payments and events through agents
+
+| workload | metric | Assent | baseline | ratio |
+|---|---|--:|---|--:|
+| PostgreSQL reservations, hot account, 256 clients | rate | 1,000/s | prepared transactions: 100/s | 10 |
+| A write and a Kafka event | rate | 1,230/s | outbox table: 12,300/s | 0.10 |
+|  | delay | 6.0 ms | outbox table: 50 ms | 0.12 |
 
 Not measured yet: ` + strings.Join(sample().missing(), ", ") + `.
 
@@ -138,7 +155,7 @@ func TestChartDrawsAndDescribesThroughput(t *testing.T) {
 	if want := []rect{{"bar", plotLeft + half, half}, {"bar", plotLeft, half}}; !slices.Equal(bars, want) {
 		t.Errorf("bars = %v, want %v", bars, want)
 	}
-	if want := "NATS: 0.10 times"; !strings.Contains(svg.Desc, want) {
+	if want := "Kafka event: 0.10 times"; !strings.Contains(svg.Desc, want) {
 		t.Errorf("description = %q, want it to contain %q", svg.Desc, want)
 	}
 }

@@ -5,19 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"regexp"
 	"runtime"
-	"slices"
 	"strings"
 	"time"
 )
 
-// results is the content of the data file. Each figure has its baseline from the same run.
+// results is the content of the data file. All its figures come from one run.
 type results struct {
-	origin                       // of the latest full run
-	Repeated map[string]origin   `json:"repeated,omitempty"` // the benchmarks that have another origin
-	Figures  map[string][]figure `json:"figures"`            // by benchmark
+	origin
+	Figures map[string][]figure `json:"figures"` // by benchmark
 }
 
 // origin says where and when something was measured.
@@ -64,54 +63,30 @@ func load(file string) (*results, error) {
 	return r, nil
 }
 
-// resume replaces r with the results in file, if it exists.
-func (r *results) resume(file string) error {
-	old, err := load(file)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil
-	case err != nil:
-		return err
+// begin discards the saved run, so that none of its results can outlast a failure in this one. It returns the names to measure.
+func (r *results) begin() ([]string, error) {
+	if err := os.Remove(overloadDataFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
 	}
-	*r = *old
-	return nil
+	return append(r.missing(), overloadName), r.save(dataFile)
 }
 
-// set replaces a benchmark's figures.
-func (r *results) set(name string, figures []figure, from origin) {
-	r.Figures[name] = figures
-	if from == r.origin {
-		delete(r.Repeated, name)
-		return
+// resume adopts the saved run, which must have r's origin. It returns the names that remain to be measured.
+func (r *results) resume() ([]string, error) {
+	saved, err := load(dataFile)
+	if err != nil {
+		return nil, fmt.Errorf("%w: start a new run with `make performance`", err)
 	}
-	if r.Repeated == nil {
-		r.Repeated = map[string]origin{}
+	if saved.origin != r.origin {
+		return nil, fmt.Errorf("the saved run is from another day or machine (%s, %s): start a new run with `make performance`",
+			saved.Date, saved.Machine)
 	}
-	r.Repeated[name] = from
-}
-
-// otherOrigins returns the origins of the repeated benchmarks, in the order of the table.
-func (r *results) otherOrigins() (origins []origin) {
-	for _, b := range benchmarks {
-		if o, ok := r.Repeated[b.name]; ok && !slices.Contains(origins, o) {
-			origins = append(origins, o)
-		}
+	maps.Copy(r.Figures, saved.Figures)
+	names := r.missing()
+	if overload, err := loadOverload(); err != nil || overload.origin != r.origin {
+		names = append(names, overloadName)
 	}
-	return origins
-}
-
-// footnote returns the sign for the rows from one of otherOrigins.
-func footnote(index int) string { return strings.Repeat("†", index+1) }
-
-// caption says where and when all rows were measured.
-func (r *results) caption() string { return r.origin.caption() + r.footnotes() }
-
-// footnotes explains the signs of otherOrigins. Each sentence begins with a space.
-func (r *results) footnotes() (text string) {
-	for i, o := range r.otherOrigins() {
-		text += fmt.Sprintf(" Rows with %s: %s, %s.", footnote(i), o.Date, o.Machine)
-	}
-	return text
+	return names, nil
 }
 
 // missing returns the names of the benchmarks that have no figures.
@@ -139,15 +114,11 @@ type measuredRow struct {
 	figure
 }
 
-// rows returns the rows that have been measured, in the order of the table.
-func (r *results) rows() (rows []measuredRow) {
-	for _, b := range benchmarks {
+// rows returns those rows of the given benchmarks that have been measured.
+func (r *results) rows(of []benchmark) (rows []measuredRow) {
+	for _, b := range of {
 		for i, f := range r.Figures[b.name] {
-			m := measuredRow{b.rows[i], f}
-			if o, ok := r.Repeated[b.name]; ok {
-				m.workload += " " + footnote(slices.Index(r.otherOrigins(), o))
-			}
-			rows = append(rows, m)
+			rows = append(rows, measuredRow{b.rows[i], f})
 		}
 	}
 	return rows

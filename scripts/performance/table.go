@@ -12,15 +12,21 @@ const (
 	endMarker   = "<!-- end -->\n"
 )
 
+// table returns a table for each section that has results. Consecutive rows of one workload name it only once.
 func table(r *results) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s\n\n| workload | result | baseline | ratio |\n|---|--:|---|--:|\n", r.caption())
-	for _, m := range r.rows() {
-		fmt.Fprintf(&b, "| %s | %s%s | %s: %s%s | %s |\n",
-			m.workload, amount(m.Assent), m.unit, m.baseline, amount(m.Baseline), m.unit, ratio(m.ratio()))
-	}
-	if missing := r.missing(); len(missing) > 0 {
-		fmt.Fprintf(&b, "\nNot measured yet: %s.\n", strings.Join(missing, ", "))
+	fmt.Fprintln(&b, r.caption())
+	for _, s := range sections {
+		rows := r.rows(s.benchmarks)
+		for i, m := range rows {
+			if i == 0 {
+				fmt.Fprintf(&b, "\n### %s\n\n| workload | metric | Assent | baseline | ratio |\n|---|---|--:|---|--:|\n", s.title)
+			} else if m.workload == rows[i-1].workload {
+				m.workload = ""
+			}
+			fmt.Fprintf(&b, "| %s | %s | %s | %s: %s | %s |\n",
+				m.workload, m.metric.name, amount(m.Assent)+m.metric.unit, m.baseline, amount(m.Baseline)+m.metric.unit, ratio(m.ratio()))
+		}
 	}
 	return b.String()
 }
@@ -32,7 +38,11 @@ func withTable(page string, r *results) (string, error) {
 	if !ok {
 		return "", fmt.Errorf("%s has no place for the table: add the lines %q and %q", pageFile, beginMarker, endMarker)
 	}
-	return before + beginMarker + "\n" + table(r) + "\n" + endMarker + after, nil
+	text := table(r)
+	if missing := r.missing(); len(missing) > 0 {
+		text += fmt.Sprintf("\nNot measured yet: %s.\n", strings.Join(missing, ", "))
+	}
+	return before + beginMarker + "\n" + text + "\n" + endMarker + after, nil
 }
 
 // ratio formats a ratio. Rounds vary by about a tenth, so a smaller difference would only show noise.
