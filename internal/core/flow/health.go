@@ -42,7 +42,7 @@ func (h *Health) Failed(nowUs int64, why string) {
 func (h *Health) Failing() bool { return h.Failures > 0 }
 
 // FailingForUs returns the time from the first to the latest of the current consecutive failures. The time since the
-// latest failure does not count, because the receiver may have recovered while nobody called it.
+// latest failure does not count, because the receiver may have recovered while it received no calls.
 func (h *Health) FailingForUs() int64 {
 	if !h.Failing() {
 		return 0
