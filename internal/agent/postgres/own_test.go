@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -45,10 +47,10 @@ func schemaIsOptional(t *testing.T, b *fixture) {
 func ownVotes(t *testing.T, b *fixture) {
 	const statements = `SELECT count(*) FROM pg_prepared_statements WHERE statement LIKE '%pg_get_userbyid(ownerid)%'`
 	pooler := b.Bouncer(t, "pool_mode = transaction", "default_pool_size = 1")
-	for port, wantStatements := range map[int]int{b.Port: 1, pooler.Port: 0} {
+	for port, wantPrepared := range map[int]bool{b.Port: true, pooler.Port: false} {
 		direct := b.database(t)
 		dsn := strings.Replace(direct, fmt.Sprint(":", b.Port, "/"), fmt.Sprint(":", port, "/"), 1)
-		a, db := start(t, dsn, func(s *Settings) { s.MaxConnections = 1 }), open(t, direct)
+		a, db := start(t, dsn, func(s *Settings) { s.MaxConnections = 2 }), open(t, direct)
 		voteOnBoth := func() {
 			ready, missing := prepareCall(newID()), prepareCall(newID())
 			mustExec(t, db, fmt.Sprintf(`BEGIN; PREPARE TRANSACTION 'assent:%s:%s:%d:%016d'`, ready.Cluster, ready.Transaction, ready.Branch, 0))
@@ -60,10 +62,29 @@ func ownVotes(t *testing.T, b *fixture) {
 			finish(t, a, ready.Transaction, participant.PhaseRollback, participant.OutcomeRolledBack)
 		}
 		voteOnBoth()
-		if n := queryValue[int](t, a.db, statements); n != wantStatements {
-			t.Errorf("the session has %d prepared statements for votes, want %d", n, wantStatements)
+		total := 0
+		forEachSession(t, a, func(session *pgxpool.Conn) {
+			var n int
+			if err := session.QueryRow(t.Context(), statements).Scan(&n); err != nil || n > 1 {
+				t.Fatalf("a session has %d prepared statements for votes, error %v; want at most 1", n, err)
+			}
+			total += n
+			must(session.Exec(t.Context(), `DEALLOCATE ALL`))
+		})
+		if (total > 0) != wantPrepared {
+			t.Errorf("the sessions have %d prepared statements for votes; want some: %t", total, wantPrepared)
 		}
-		mustExec(t, a.db, `DEALLOCATE ALL`)
 		voteOnBoth()
+	}
+}
+
+// forEachSession calls f once for each session of the agent's pool. The pool allows at least two sessions, and a call
+// may run in any of them.
+func forEachSession(t *testing.T, a *database, f func(*pgxpool.Conn)) {
+	t.Helper()
+	for range a.pool.Stat().MaxConns() {
+		session := must(a.pool.Acquire(t.Context()))
+		defer session.Release() // only after the loop, so that each iteration gets a different session
+		f(session)
 	}
 }
