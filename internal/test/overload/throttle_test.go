@@ -137,6 +137,9 @@ func TestOthersCommitAfterOneCustomersFlood(t *testing.T) {
 }
 
 func TestRateLimitedProviderCommitsItsQuota(t *testing.T) {
+	// Timeouts come in clusters, whose number varies with the order in which goroutines run. A few hundred sagas are
+	// too few for a stable ratio of rejections to timeouts, so a smaller quota is flooded for longer.
+	const sagas = 6000
 	for _, c := range []struct {
 		perSecond, size float64
 		retryAfter      time.Duration
@@ -145,12 +148,13 @@ func TestRateLimitedProviderCommitsItsQuota(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, 1)
 				cards := w.register("cards", &service{work: 50 * ms, finish: 50 * ms, limit: bucket(c.perSecond, c.size), retryAfter: c.retryAfter})
-				l := w.offer(submits(saga("cards")), phase{40, 3 * c.perSecond}, phase{20, c.perSecond / 4})
+				flood := phase{sagas / (3 * c.perSecond), 3 * c.perSecond}
+				l := w.offer(submits(saga("cards")), flood, phase{20, c.perSecond / 4})
 				share := l.rate(15, 40) / c.perSecond
 				cards.change(func() {
 					t.Logf("%.2f of the quota commits; %d of %d calls got a 429; %v", share, cards.throttled, cards.limited, l)
 					// New calls are limited only while fewer than a third succeed, so about two thirds of all calls get a 429.
-					if share < 0.85 || l.lastFailure() > 50 || 4*cards.throttled > 3*cards.limited {
+					if share < 0.85 || l.lastFailure() > flood.seconds+10 || 4*cards.throttled > 3*cards.limited {
 						t.Errorf("the last failure was sent at %.0f s", l.lastFailure())
 					}
 					cards.limit = nil
