@@ -137,24 +137,28 @@ func TestOthersCommitAfterOneCustomersFlood(t *testing.T) {
 }
 
 func TestRateLimitedProviderCommitsItsQuota(t *testing.T) {
-	// Timeouts come in clusters, whose number varies with the order in which goroutines run. A few hundred sagas are
-	// too few for a stable ratio of rejections to timeouts, so a smaller quota is flooded for longer.
-	const sagas = 6000
 	for _, c := range []struct {
 		perSecond, size float64
 		retryAfter      time.Duration
-	}{{5, 5, time.Second}, {5, 2, time.Second}, {50, 50, time.Second}, {20, 20, 0}} {
+		floodSeconds    float64
+	}{
+		{5, 5, time.Second, 40},
+		{50, 50, time.Second, 40},
+		{20, 20, 0, 40},
+		// With this small bucket, timeouts come in clusters that depend on the order in which goroutines run. Only a long
+		// flood gives a stable ratio of rejections to timeouts. The short floods check that rejection begins promptly.
+		{5, 2, time.Second, 400},
+	} {
 		t.Run(fmt.Sprint(c.perSecond, " a second, ", c.size, " at once"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, 1)
 				cards := w.register("cards", &service{work: 50 * ms, finish: 50 * ms, limit: bucket(c.perSecond, c.size), retryAfter: c.retryAfter})
-				flood := phase{sagas / (3 * c.perSecond), 3 * c.perSecond}
-				l := w.offer(submits(saga("cards")), flood, phase{20, c.perSecond / 4})
+				l := w.offer(submits(saga("cards")), phase{c.floodSeconds, 3 * c.perSecond}, phase{20, c.perSecond / 4})
 				share := l.rate(15, 40) / c.perSecond
 				cards.change(func() {
 					t.Logf("%.2f of the quota commits; %d of %d calls got a 429; %v", share, cards.throttled, cards.limited, l)
 					// New calls are limited only while fewer than a third succeed, so about two thirds of all calls get a 429.
-					if share < 0.85 || l.lastFailure() > flood.seconds+10 || 4*cards.throttled > 3*cards.limited {
+					if share < 0.85 || l.lastFailure() > c.floodSeconds+10 || 4*cards.throttled > 3*cards.limited {
 						t.Errorf("the last failure was sent at %.0f s", l.lastFailure())
 					}
 					cards.limit = nil
