@@ -94,6 +94,15 @@ func level14State(t testing.TB) *State {
 	return s
 }
 
+// level15State has instances with rules for their responses.
+func level15State(t testing.TB) *State {
+	s := withEntry(t, level14State(t), level15OfEach()...)
+	if !s.Service("bank").FindInstance("a").RequireOutcome {
+		t.Fatalf("a record was ignored:\n%s", s)
+	}
+	return s
+}
+
 func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
 	for _, release := range []struct {
 		commit, file string // a golden file, and the git commit whose code wrote it
@@ -105,6 +114,7 @@ func TestLaterLevelsAreAppliedAsReleased(t *testing.T) {
 		{"8260a213", "snapshot-v14.bin", level12State(t)},
 		{"693effde", "snapshot-v15.bin", level13State(t)},
 		{"57de110f", "snapshot-v16.bin", level14State(t)},
+		{"292c6129", "snapshot-v17.bin", level15State(t)},
 	} {
 		t.Run(release.commit, func(t *testing.T) {
 			released, err := os.ReadFile("testdata/golden/" + release.file)
