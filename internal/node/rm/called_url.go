@@ -9,20 +9,36 @@ import (
 const maxShownURLBytes = 200
 
 // WithURL appends the URL of a failed call to its reason. The URL comes last, because Cause reads a reason's beginning.
-// A client that may not read the registration can read the reason, so the URL loses its query and the tokens in its path.
 func WithURL(reason, called string) string {
 	u, err := url.Parse(called)
 	if err != nil || u.Host == "" {
 		return reason
 	}
+	suffix := " (calling " + ShownURL(u) + ")"
+	return Printable(reason, MaxReasonBytes-len(suffix)) + suffix
+}
+
+// ShownURL returns an absolute URL as a reason may quote it. A client that may not read the registration can read
+// the reason, so the URL keeps only its scheme, its host and its path, without the tokens in that path.
+func ShownURL(u *url.URL) string {
 	segments := strings.Split(u.EscapedPath(), "/")
 	for i, segment := range segments {
 		if mayBeToken(segment) {
 			segments[i] = "***"
 		}
 	}
-	suffix := " (calling " + Printable(u.Scheme+"://"+u.Host+strings.Join(segments, "/"), maxShownURLBytes) + ")"
-	return Printable(reason, MaxReasonBytes-len(suffix)) + suffix
+	return Printable(u.Scheme+"://"+u.Host+strings.Join(segments, "/"), maxShownURLBytes)
+}
+
+// HiddenParts returns what ShownURL hides of a request's target: each token with its leading slash, and each
+// parameter with its name. A token or a value alone could also be an ordinary word of a message.
+func HiddenParts(u *url.URL) (parts []string) {
+	for segment := range strings.SplitSeq(u.EscapedPath(), "/") {
+		if mayBeToken(segment) {
+			parts = append(parts, "/"+segment)
+		}
+	}
+	return append(parts, strings.FieldsFunc(u.RawQuery, func(r rune) bool { return r == '&' })...)
 }
 
 // mayBeToken reports whether a segment of a path looks random, as the secret in a webhook's URL does.

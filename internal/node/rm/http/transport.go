@@ -156,6 +156,7 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 	}
 	hidden := secretsOf(credential)
 	defer func() {
+		r.Reason, r.Message = hideEchoedURL(r.Reason, u), hideEchoedURL(r.Message, u)
 		if r.Kind == rm.Indefinite && t.ctx.Err() == nil { // a shutdown has nothing to do with the URL
 			r.Reason = rm.WithURL(r.Reason, hidden.hideIn(target))
 		}
@@ -225,8 +226,8 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 		}
 		r = read.Read(resp.status, hidden.mask(body))
 	}
-	if why := unexpectedFormat(resp, c.Phase, len(body)); why != "" && r.Kind == rm.Indefinite && cut == nil {
-		r = rm.Result{Reason: rm.Printable(fmt.Sprintf("status %d %s", resp.status, hidden.hideIn(why)), rm.MaxReasonBytes)}
+	if why := unexpectedFormat(resp, u, hidden, c.Phase, len(body)); why != "" && r.Kind == rm.Indefinite && cut == nil {
+		r = rm.Result{Reason: rm.Printable(fmt.Sprintf("status %d %s", resp.status, why), rm.MaxReasonBytes)}
 	}
 	if deniesCaller(resp, &r, signed) {
 		r = rm.Denied(unexpectedStatus(resp.status, hidden.mask(body)).Reason)
@@ -284,12 +285,16 @@ func (t *Transport) parseURL(raw string) (*url.URL, error) {
 }
 
 // unexpectedFormat explains an unintelligible response from its headers, or returns "" if they offer no clue.
-func unexpectedFormat(resp *response, p rm.Phase, bodyBytes int) string {
-	if to := resp.header.Get("Location"); to != "" && resp.status >= 300 && resp.status <= 399 {
+func unexpectedFormat(resp *response, called *url.URL, hidden secrets, p rm.Phase, bodyBytes int) string {
+	if location := resp.header.Get("Location"); location != "" && resp.status >= 300 && resp.status <= 399 {
+		to := "an invalid URL"
+		if u, err := called.Parse(hidden.hideIn(location)); err == nil && u.Host != "" {
+			to = hidden.hideIn(rm.ShownURL(u)) // a relative Location takes parts of the called URL
+		}
 		return "to " + to + ": redirects are not followed, register the service's final URL"
 	}
 	if e := resp.header.Get("Content-Encoding"); e != "" && bodyBytes > 0 && !p.Acts() {
-		return "with a body in an unrequested Content-Encoding: " + e
+		return "with a body in an unrequested Content-Encoding: " + hidden.hideIn(e)
 	}
 	return ""
 }
