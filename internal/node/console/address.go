@@ -12,12 +12,8 @@ import (
 
 // urlsOf returns pointers to the HTTP URLs in a registration, so that the caller can rewrite them.
 func urlsOf(s *wire.ServiceSpec) []*string {
-	urls := []*string{&s.PrepareURL, &s.CommitURL, &s.RollbackURL, &s.StatusURL, &s.ExecuteURL, &s.InDoubtURL}
 	s.Actions = slices.Clone(s.Actions) // the slice may be shared with other readers
-	for i := range s.Actions {
-		urls = append(urls, &s.Actions[i].DoURL, &s.Actions[i].UndoURL, &s.Actions[i].ValidateURL)
-	}
-	return slices.DeleteFunc(urls, func(u *string) bool { return originOf(*u) == "" })
+	return slices.DeleteFunc(s.URLs(), func(u *string) bool { return originOf(*u) == "" })
 }
 
 // originOf returns the scheme and host of a URL, such as http://10.0.0.9:7081. It returns "" if text is

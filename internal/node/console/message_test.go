@@ -192,15 +192,3 @@ func TestQueuedMessagesAreShownAndFreed(t *testing.T) {
 	b.confirm("typo")
 	w.reachBranch(next, 1, "done")
 }
-
-func TestChangeOfAddressMovesTheValidateURL(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, 1)
-	old, moved := w.service("mail").URL, w.service("spare").URL
-	_, err := w.PutService(t.Context(), wire.ServiceSpec{Name: "mail", Actions: []wire.Action{{Name: "send", DoURL: old + "/do", ValidateURL: old + "/validate"}}})
-	must(t, err)
-	r := w.request("address?service=mail", url.Values{"reason": {"moved"}, old: {moved}})
-	if s, err := w.Service(t.Context(), "mail"); err != nil || s.Actions[0].ValidateURL != moved+"/validate" {
-		t.Errorf("%+v, %v after status %d", s.Actions, err, r.status)
-	}
-}

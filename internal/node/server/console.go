@@ -140,6 +140,20 @@ func (a consoleAPI) RetryBranch(ctx context.Context, id, branch string) (wire.Re
 	return a.guard.RetryBranch(ctx, id, branch)
 }
 
+func (a consoleAPI) Service(ctx context.Context, name string) (wire.Service, error) {
+	if err := wire.CheckServiceName(name); err != nil {
+		return wire.Service{}, err
+	}
+	return a.guard.Service(ctx, name)
+}
+
+func (a consoleAPI) DeleteService(ctx context.Context, name string) (wire.Service, error) {
+	if err := wire.CheckServiceName(name); err != nil {
+		return wire.Service{}, err
+	}
+	return a.guard.DeleteService(ctx, name)
+}
+
 func (a consoleAPI) Wake(ctx context.Context, service string) (wire.Waking, error) {
 	if err := wire.CheckServiceName(service); err != nil {
 		return wire.Waking{}, err

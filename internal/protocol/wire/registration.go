@@ -47,23 +47,11 @@ func (s *ServiceSpec) Check() error {
 			return err
 		}
 	}
-	for _, u := range []struct {
-		field, url string
-		optional   bool
-	}{
-		{"http.prepare", s.PrepareURL, false},
-		{"http.commit", s.CommitURL, false},
-		{"http.rollback", s.RollbackURL, false},
-		{"http.status", s.StatusURL, true},
-		{"http.execute", s.ExecuteURL, true},
-		{"http.in_doubt", s.InDoubtURL, true},
-		{"http.vote", s.VoteURL, true},
-		{"http.batch", s.BatchURL, true},
-	} {
-		if u.url == "" && (u.optional || !s.Prepares()) {
+	for _, u := range s.participantURLs() {
+		if *u.url == "" && (u.optional || !s.Prepares()) {
 			continue
 		}
-		if err := checkURL(u.url); err != nil {
+		if err := checkURL(*u.url); err != nil {
 			return reason.InField(err, u.field)
 		}
 	}

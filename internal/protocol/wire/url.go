@@ -23,14 +23,41 @@ var placeholder = regexp.MustCompile(
 
 var dottedQuad = regexp.MustCompile(`^\d+(\.\d+){3}$`)
 
-// RepairURLs percent-encodes the spaces in the query of each URL. net/http does that for the path
-// only, and a raw space makes the request line invalid. Call it after Check.
-func (s *ServiceSpec) RepairURLs() {
-	urls := []*string{&s.PrepareURL, &s.CommitURL, &s.RollbackURL, &s.StatusURL, &s.ExecuteURL, &s.InDoubtURL, &s.VoteURL, &s.BatchURL}
+// participantURL is one of the URLs under "http" in a registration.
+type participantURL struct {
+	field    string
+	url      *string
+	optional bool
+}
+
+func (s *ServiceSpec) participantURLs() []participantURL {
+	return []participantURL{
+		{"http.prepare", &s.PrepareURL, false},
+		{"http.commit", &s.CommitURL, false},
+		{"http.rollback", &s.RollbackURL, false},
+		{"http.status", &s.StatusURL, true},
+		{"http.execute", &s.ExecuteURL, true},
+		{"http.in_doubt", &s.InDoubtURL, true},
+		{"http.vote", &s.VoteURL, true},
+		{"http.batch", &s.BatchURL, true},
+	}
+}
+
+// URLs returns pointers to all URLs of the registration and of its actions, including the empty ones.
+func (s *ServiceSpec) URLs() (urls []*string) {
+	for _, u := range s.participantURLs() {
+		urls = append(urls, u.url)
+	}
 	for i := range s.Actions {
 		urls = append(urls, &s.Actions[i].DoURL, &s.Actions[i].UndoURL, &s.Actions[i].ValidateURL)
 	}
-	for _, u := range urls {
+	return urls
+}
+
+// RepairURLs percent-encodes the spaces in the query of each URL. net/http does that for the path
+// only, and a raw space makes the request line invalid. Call it after Check.
+func (s *ServiceSpec) RepairURLs() {
+	for _, u := range s.URLs() {
 		if base, query, _ := strings.Cut(*u, "?"); strings.Contains(query, " ") {
 			*u = base + "?" + strings.ReplaceAll(query, " ", "%20")
 		}

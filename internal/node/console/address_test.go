@@ -1,0 +1,60 @@
+//go:build integration
+
+package console_test
+
+import (
+	"net/http"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
+	"github.com/assent-tx/assent/internal/test/porttest"
+)
+
+func TestChangeOfAddressMovesEveryURL(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	gone := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusGone) }
+	old, moved := porttest.NewServer(t, http.HandlerFunc(gone)), porttest.NewServer(t, http.HandlerFunc(gone))
+	defer old.Close()
+	defer moved.Close()
+	spec := wire.ServiceSpec{Name: "bank", RequireOutcome: true, Actions: []wire.Action{{Name: "send"}}}
+	for _, u := range spec.URLs() {
+		*u = old.URL + "/call?v=1"
+	}
+	_, err := w.PutService(t.Context(), spec)
+	must(t, err)
+	r := w.request("address?service=bank", url.Values{"reason": {"moved"}, old.URL: {moved.URL}})
+	s, err := w.Service(t.Context(), "bank")
+	if err != nil || r.status != http.StatusSeeOther || !s.RequireOutcome {
+		t.Fatalf("%+v, %v after status %d", s.ServiceSpec, err, r.status)
+	}
+	for i, u := range s.URLs() {
+		if *u != moved.URL+"/call?v=1" {
+			t.Errorf("URL %d is %q, want it at %s", i, *u, moved.URL)
+		}
+	}
+}
+
+func TestPagesWithoutAServiceNameShowAnError(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, 1)
+	bank, hotel := w.service("bank").URL, w.service("hotel").URL
+	form := url.Values{"reason": {"a mistake"}, bank: {hotel}}
+	for page, forms := range map[string][]url.Values{
+		"service": {nil}, "settle": {nil}, "ask": {form}, "address": {nil, form}, "remove": {nil, form}, "remove-instance": {nil, form},
+	} {
+		for _, form := range forms {
+			if r := w.request(page+"?name=hotel", form); r.status != http.StatusBadRequest || !strings.Contains(r.body, "is not a service name") {
+				t.Errorf("%s with the form %v: status %d, %s", page, form, r.status, r.body)
+			}
+		}
+	}
+	if s, err := w.Service(t.Context(), "bank"); err != nil || s.CommitURL != bank+"/commit" {
+		t.Errorf("the first service has become %+v, %v", s.ServiceSpec, err)
+	}
+	if s, err := w.Service(t.Context(), ""); err == nil {
+		t.Errorf("the empty name finds %s", s.Name)
+	}
+}
