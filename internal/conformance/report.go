@@ -47,8 +47,8 @@ func indent(text, by string) string { return by + strings.ReplaceAll(text, "\n",
 // Report is the outcome of a suite.
 type Report struct {
 	Results []Result
-	Log     string // the end of the program's log; may be empty
-	Advice  string // a recommendation that no case enforces; may be empty
+	Log     string   // the end of the program's log; may be empty
+	Advice  []string // paragraphs about what no case has enforced
 }
 
 // Count returns the numbers of cases by their result.
@@ -72,8 +72,8 @@ func (r *Report) Summarize(w io.Writer) {
 	if log := strings.TrimSpace(r.Log); failed > 0 && log != "" {
 		fmt.Fprintf(w, "\nThe program's log ends:\n%s\n", indent(log, "  "))
 	}
-	if r.Advice != "" {
-		fmt.Fprintf(w, "\n%s\n", r.Advice)
+	for _, advice := range r.Advice {
+		fmt.Fprintf(w, "\n%s\n", advice)
 	}
 	fmt.Fprintln(w)
 	for _, result := range r.Results {

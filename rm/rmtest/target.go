@@ -6,7 +6,7 @@
 //	}
 //
 // RunActions does the same for an action. The command `assent conformance participant` runs the same cases
-// without Go.
+// without Go. Run requires the participant to compute the digest; the command's cases file can waive that.
 //
 // The suite is written against the contract and shares no code with the SDK. It interprets responses with
 // the coordinator's own code, so a participant passes only if the coordinator understands it. The suite

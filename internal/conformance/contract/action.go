@@ -152,6 +152,9 @@ func (in invocation) race(phases ...string) (responses []response, attempts int)
 	return responses, attempts
 }
 
+// effects checks the number of effects. Unlike a prepared branch, an action has no reservations to count.
+func (in invocation) effects(want int) { in.count("effects", in.env.suite.target.Effects, want) }
+
 // tookEffect checks the effects after the given number of attempts of a do that succeeded.
 func (in invocation) tookEffect(attempts int) {
 	if !in.target.AtLeastOnce {

@@ -3,7 +3,9 @@ package contract
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"net/http"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -148,33 +150,31 @@ var baseCases = []branchCase{
 		good.expect("prepare", "no")
 		good.effects(0)
 	}},
-	{name: "digest and count are checked", doc: requestsDoc, run: func(e *env) {
-		other := e.branch(e.suite.target.Succeed, e.suite.target.Succeed)
-		for name, value := range map[string]any{
-			"digest":     digest(other.payloads),
-			"count":      7,
-			"operations": []map[string]json.RawMessage{},
-		} {
-			b := e.branch(e.suite.target.Succeed)
-			bad := b.with(func(b *branch) { b.overridden[name] = value })
-			bad.expect("prepare", "no", "indefinite")
-			b.expect("rollback", "done")
-			b.effects(0)
-		}
-		// A body that lost an operation in transit must not get a yes vote.
-		lost := other.with(func(b *branch) {
-			b.overridden["operations"] = []map[string]json.RawMessage{{"payload": other.payloads[0]}}
-		})
-		lost.expect("prepare", "no")
-		lost.effects(0)
+	{name: "a wrong count gets no yes vote", doc: requestsDoc, run: checksCount},
+	{name: "digest and count are checked", doc: requestsDoc, needs: []feature{digests}, run: func(e *env) {
+		e.doesNotPrepare("digest", digest(e.branch(e.suite.target.Succeed, e.suite.target.Succeed).payloads))
+		checksCount(e)
+	}},
+	{name: "a payload with an escaped letter gets a yes vote", doc: requestsDoc, run: func(e *env) {
+		// A service that computes the digest from its own encoding of the payload votes no.
+		b := e.branch(e.suite.target.Succeed)
+		b.payloads[0] = escapeLetter(b.payloads[0], b.marker)
+		b.expect("prepare", "yes")
+		b.expect("prepare", "yes")
+		b.expect("commit", "done")
+		b.effects(1)
 	}},
 	{name: "other work under the same identity is refused", doc: prepareDoc, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed)
 		b.expect("prepare", "yes")
 		b.with(func(b *branch) { b.payloads = append(b.payloads[:1:1], e.suite.target.Succeed(b.marker)) }).expect("prepare", "no")
+		other := e.branch(e.suite.target.Succeed) // the count is the same, so only the stored digest shows the difference
+		other.id = b.id
+		other.expect("prepare", "no")
 		b.reserved(1)
 		b.expect("commit", "done")
 		b.effects(1)
+		other.effects(0)
 	}},
 	{name: "branches of one transaction are apart", doc: requestsDoc, run: func(e *env) {
 		one := e.branch(e.suite.target.Succeed)
@@ -392,6 +392,43 @@ var baseCases = []branchCase{
 		b.expect("commit", "done")
 		b.effects(1)
 	}},
+}
+
+// checksCount checks that a prepare gets no yes vote if its count is not the number of its operations.
+func checksCount(e *env) {
+	e.doesNotPrepare("count", 7)
+	e.doesNotPrepare("operations", []map[string]json.RawMessage{})
+	// The body has lost an operation in transit.
+	lost := e.branch(e.suite.target.Succeed, e.suite.target.Succeed).with(func(b *branch) {
+		b.overridden["operations"] = []map[string]json.RawMessage{{"payload": b.payloads[0]}}
+	})
+	lost.expect("prepare", "no")
+	lost.effects(0)
+}
+
+// doesNotPrepare checks that a prepare gets no yes vote if the field has the given value instead of the correct one.
+func (e *env) doesNotPrepare(field string, value any) {
+	b := e.branch(e.suite.target.Succeed)
+	b.with(func(b *branch) { b.overridden[field] = value }).expect("prepare", "no", "indefinite")
+	b.expect("rollback", "done")
+	b.effects(0)
+}
+
+// quotedLetter matches only inside a JSON string, because no letter can follow a closing quote.
+var quotedLetter = regexp.MustCompile(`"[A-Za-z]`)
+
+// escapeLetter returns the same JSON value, with the marker's first letter written as an escape such as \u006d.
+// A payload need not contain its marker, which may stand for a number. Another string's letter is then escaped.
+func escapeLetter(payload json.RawMessage, marker string) json.RawMessage {
+	at := bytes.Index(payload, []byte(marker))
+	if at < 0 {
+		match := quotedLetter.FindIndex(payload)
+		if match == nil {
+			return payload
+		}
+		at = match[0] + len(`"`)
+	}
+	return fmt.Appendf(nil, `%s\u%04x%s`, payload[:at], payload[at], payload[at+1:])
 }
 
 // malformed checks that malformed calls get an indefinite response (a 4xx that is neither a vote nor an

@@ -140,6 +140,7 @@ func TestSuiteDetectsPlantedBugs(t *testing.T) {
 		"reads from an old snapshot":       "an executed operation sees what was committed before it",
 		"yes to what it has not executed":  "a restart between execute and prepare loses nothing silently",
 
+		"compares only the count of a duplicate":         "other work under the same identity is refused",
 		"one-phase leaves executed work prepared":        "one-phase commits executed work",
 		"rollback of an open branch leaves no tombstone": "rollback ends an open branch",
 
@@ -155,6 +156,7 @@ func TestSuiteDetectsPlantedBugs(t *testing.T) {
 		"commits after rollback":           "the first end holds",
 		"commits in-doubt at restart":      "a yes survives a restart",
 		"deletes rolled back rows":         "prepare after rollback votes no",
+		"digests its own encoding":         "a payload with an escaped letter gets a yes vote",
 		"executes every prepare":           "repeated calls get the same answer",
 		"forgets newer terms":              "an older term is refused",
 		"forgets prepared at restart":      "a yes survives a restart",
@@ -167,7 +169,7 @@ func TestSuiteDetectsPlantedBugs(t *testing.T) {
 		"ignores forgotten_below":          "forgotten transactions are refused",
 		"ignores other work":               "other work under the same identity is refused",
 		"ignores terms":                    "an older term is refused",
-		"ignores the count":                "digest and count are checked",
+		"ignores the count":                "a wrong count gets no yes vote",
 		"ignores the digest":               "digest and count are checked",
 		"ignores tokens":                   "a stale fencing token is refused",
 		"keeps no row of a no":             "no is sticky when its cause is gone",
@@ -238,6 +240,39 @@ func TestCasesAreSelectedByTargetCapabilities(t *testing.T) {
 		}
 	}
 	passes(t, poor)
+}
+
+// TrustsDigest allows a service not to compute the digest. It must still check the count, and compare the stored digest.
+func TestTrustsDigestSkipsOnlyTheComputation(t *testing.T) {
+	t.Parallel()
+	trusting := func(bug string) Target {
+		target := modelTarget(t, bug)
+		target.TrustsDigest, target.Execute = true, false
+		return target
+	}
+	passes(t, trusting("ignores the digest"))
+	for bug, want := range map[string]string{
+		"ignores the count":                      "a wrong count gets no yes vote",
+		"compares only the count of a duplicate": "other work under the same identity is refused",
+		"digests its own encoding":               "a payload with an escaped letter gets a yes vote",
+	} {
+		if len(failingOf([]branchCase{{name: want}}, trusting(bug))) == 0 {
+			t.Errorf("%s: not caught by %q", bug, want)
+		}
+	}
+}
+
+func TestEscapeLetterKeepsTheValue(t *testing.T) {
+	for payload, want := range map[string]string{
+		`{"account":"m1","to":"m1"}`: `{"account":"\u006d1","to":"m1"}`,
+		`["\\m1"]`:                   `["\\\u006d1"]`,
+		`{"1":true,"account":7}`:     `{"1":true,"\u0061ccount":7}`,
+		`[7,null]`:                   `[7,null]`,
+	} {
+		if got := escapeLetter([]byte(payload), "m1"); string(got) != want || !conformance.SameJSON(got, []byte(payload)) {
+			t.Errorf("%s: got %s, want %s", payload, got, want)
+		}
+	}
 }
 
 // VolatileResults allows a restart to lose the results of prepared branches, but nothing else.

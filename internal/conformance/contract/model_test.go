@@ -244,9 +244,6 @@ func (m *model) prepare(c *modelCall, key string, row *modelRow) modelAnswer {
 	if m.bug != "ignores the count" {
 		mismatch = mismatch || len(payloads) != c.Count
 	}
-	if m.bug == "ignores the digest" && len(payloads) != c.Count { // nothing is left to notice a lost operation
-		mismatch = false
-	}
 	if row != nil && m.bug != "executes every prepare" {
 		switch {
 		case row.state == "rolled_back" && m.bug == "yes after rollback" && len(row.markers) > 0:
@@ -259,6 +256,8 @@ func (m *model) prepare(c *modelCall, key string, row *modelRow) modelAnswer {
 		case row.executed > 0 && m.bug == "no to what was executed before":
 			return vote("no", nil)
 		case row.executed > 0 && c.Digest == row.digest && c.Executed+c.Count == row.count: // as below
+			return vote("yes", row.results)
+		case m.bug == "compares only the count of a duplicate" && row.state == "prepared" && row.count == c.Count:
 			return vote("yes", row.results)
 		case mismatch, m.bug != "ignores other work" && (row.digest != c.Digest || row.count != c.Count):
 			return vote("no", nil)

@@ -43,6 +43,8 @@ type Target struct {
 	Positions bool
 	// RequireOutcome means that the service registers require_outcome.
 	RequireOutcome bool
+	// TrustsDigest means that the service stores the digest of a prepare without computing it from the payloads.
+	TrustsDigest bool
 
 	// URLs replaces BaseURL for the routes that it has, such as "prepare", "in-doubt" and "actions/NAME/do".
 	URLs map[string]string
@@ -195,6 +197,7 @@ var (
 	restarts     = feature{"a way to restart", func(t *Target) bool { return t.Restart != nil }}
 	copies       = feature{"a registration as an instance", func(t *Target) bool { return t.Copy != nil }}
 	identifies   = feature{"an identity", func(t *Target) bool { return t.Identity != "" }}
+	digests      = feature{"a service that computes the digest", func(t *Target) bool { return !t.TrustsDigest }}
 	terms        = feature{"the feature terms", func(t *Target) bool { return !t.NoTerms }}
 	tokens       = feature{"the feature tokens", func(t *Target) bool { return !t.NoTokens }}
 	forgets      = feature{"the feature forget", func(t *Target) bool { return !t.NoForget }}

@@ -49,10 +49,16 @@ type casesFile struct {
 		} `yaml:"payloads"`
 	} `yaml:"action"`
 	Effects  string `yaml:"effects"`
+	Reserved string `yaml:"reserved"`
 	Restart  string `yaml:"restart"`
 	KeyFile  string `yaml:"key_file"`
 	Identity string `yaml:"identity"`
+
+	ComputesDigest bool `yaml:"computes_digest"` // true unless the file says otherwise
 }
+
+const reservationsNotChecked = `Reservations were not checked, so a rollback that releases nothing would pass. If your prepare reserves something,
+add the command "reserved" to the cases file. See docs/reference/conformance.md#checking-reservations.`
 
 // RunService tests the service at baseURL, which the named file describes. An error means that the suite could not run.
 func RunService(ctx context.Context, baseURL, file string, o conformance.Options) (*conformance.Report, error) {
@@ -77,7 +83,11 @@ func RunService(ctx context.Context, baseURL, file string, o conformance.Options
 	if err != nil {
 		return nil, err
 	}
-	return &conformance.Report{Results: results, Advice: advice(target)}, nil
+	report := &conformance.Report{Results: results, Advice: advice(target)}
+	if target.Succeed != nil && target.Reserved == nil {
+		report.Advice = append(report.Advice, reservationsNotChecked)
+	}
+	return report, nil
 }
 
 // probe reports a mistake in the setup once, rather than as a failure of every case.
@@ -93,7 +103,9 @@ func probe(ctx context.Context, target *contract.Target, timeout time.Duration) 
 		return fmt.Errorf("the service does not respond at --url: %w", err)
 	}
 	_ = resp.Body.Close()
-	_, err = target.Effects(ctx, "none")
+	if _, err = target.Effects(ctx, "none"); err == nil && target.Reserved != nil {
+		_, err = target.Reserved(ctx, "none")
+	}
 	return err
 }
 
@@ -103,7 +115,7 @@ func readCasesFile(name string) (*casesFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &casesFile{}
+	f := &casesFile{ComputesDigest: true}
 	doc, err := yamlfile.Parse(text)
 	if doc != nil {
 		err = yamlfile.Decode(doc, f)
@@ -119,6 +131,10 @@ func readCasesFile(name string) (*casesFile, error) {
 		return nil, errors.New("payloads must have refuse, and add with " + markerVariable + ", unless only an action is tested")
 	case (a.Name != "") != marked(a.Payloads.Add):
 		return nil, errors.New("action must have a name, and the payload add with " + markerVariable)
+	case f.Reserved != "" && (p.Add == "" || !strings.Contains(f.Reserved, markerVariable)):
+		return nil, errors.New("reserved must contain " + markerVariable + ", and needs payloads, because an action has no reservations")
+	case !f.ComputesDigest && slices.Contains(f.Features, "execute"):
+		return nil, errors.New("computes_digest cannot be false, because a service with the feature execute must compute the digest")
 	}
 	return f, nil
 }
@@ -127,7 +143,8 @@ func (f *casesFile) target(baseURL string) (*contract.Target, error) {
 	has := func(feature string) bool { return slices.Contains(f.Features, feature) }
 	p, a := f.Payloads, f.Action.Payloads
 	t := &contract.Target{
-		Service: f.Service, BaseURL: baseURL, Identity: f.Identity, Effects: f.countEffects, RequireOutcome: has("require_outcome"),
+		Service: f.Service, BaseURL: baseURL, Identity: f.Identity, RequireOutcome: has("require_outcome"),
+		Effects: counter("effects", f.Effects), Reserved: counter("reserved", f.Reserved), TrustsDigest: !f.ComputesDigest,
 		NoStatus: !has("status"), OnePhase: has("one_phase"), InDoubt: has("in_doubt"), Execute: has("execute"),
 		Succeed: p.Add.payload(), Refuse: p.Refuse.payload(), ReadOnly: p.Read.payload(), Throw: p.Throw.payload(),
 		Violate: p.Violate.payload(), Conflict: p.Conflict.payload(), Swallow: p.Swallow.payload(), Commit: p.Commit.payload(),
@@ -159,16 +176,23 @@ func (f *casesFile) target(baseURL string) (*contract.Target, error) {
 	return t, applyFeatures(t, f.Features, slices.Concat(serviceFeatures, programFeatures))
 }
 
-func (f *casesFile) countEffects(ctx context.Context, marker string) (int, error) {
-	out, err := shell(ctx, expand(f.Effects, marker, 0)) // a marker has only letters, digits and hyphens
-	if err != nil {
-		return 0, fmt.Errorf("the command in effects: %w", err)
+// counter returns a function that runs the command in the named field, and reads the number that the command prints.
+// It returns nil if the command is empty.
+func counter(field, command string) func(ctx context.Context, marker string) (int, error) {
+	if command == "" {
+		return nil
 	}
-	n, err := strconv.Atoi(string(bytes.TrimSpace(out)))
-	if err != nil {
-		return 0, fmt.Errorf("the command in effects printed %q; want a bare number", conformance.Excerpt(out))
+	return func(ctx context.Context, marker string) (int, error) {
+		out, err := shell(ctx, expand(command, marker, 0)) // a marker has only letters, digits and hyphens
+		if err != nil {
+			return 0, fmt.Errorf("the command in %s: %w", field, err)
+		}
+		n, err := strconv.Atoi(string(bytes.TrimSpace(out)))
+		if err != nil {
+			return 0, fmt.Errorf("the command in %s printed %q; want a bare number", field, conformance.Excerpt(out))
+		}
+		return n, nil
 	}
-	return n, nil
 }
 
 // shell runs a command line and returns its standard output. It collects the output in files: a service that the

@@ -60,6 +60,9 @@ restart: touch '%[1]s/restarted'
 	if r := report.Results; len(r) != 3 || r[0].Skip == "" || r[1].Skip+r[1].Failure != "" || !strings.HasPrefix(r[2].Failure, "2 effects") {
 		t.Errorf("want a skip, a pass and a repeated effect: %+v", r)
 	}
+	if len(report.Advice) > 0 {
+		t.Errorf("a service with only an action got advice about prepared branches: %q", report.Advice)
+	}
 	if _, err := os.Stat(filepath.Join(dir, "restarted")); err != nil {
 		t.Error(err)
 	}
@@ -69,6 +72,7 @@ func TestSetupMistakesAreReported(t *testing.T) {
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()
 	const good = "service: s\neffects: 'echo 0 # ${marker}'\npayloads:\n  add: '\"${marker}\"'\n  refuse: '1'\n"
+	const onlyAction = "service: s\neffects: 'echo 0 # ${marker}'\naction: {name: a, payloads: {add: '\"${marker}\"'}}\n"
 	o := conformance.Options{Timeout: time.Minute}
 	for text, want := range map[string]string{
 		"":                           "service and effects are required",
@@ -77,7 +81,12 @@ func TestSetupMistakesAreReported(t *testing.T) {
 		good + "  slow: '{'":         "is not JSON",
 		good + "  fast: '1'":         "fast",
 		good + "action: {name: a}":   "action must have",
-		strings.Replace(good, "echo 0", "echo none", 1): `printed "none"`,
+		strings.Replace(good, "echo 0", "echo none", 1): `effects printed "none"`,
+
+		good + "reserved: echo 0":                            "reserved must contain",
+		good + "reserved: echo ${marker}":                    `reserved printed "none"`,
+		good + "features: [execute]\ncomputes_digest: false": "must compute the digest",
+		onlyAction + "reserved: 'echo 0 # ${marker}'":        "an action has no reservations",
 	} {
 		if _, err := RunService(t.Context(), server.URL, writeCases(t, text), o); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %v, want %q", text, err, want)
@@ -101,21 +110,62 @@ func TestRulesAreDocumented(t *testing.T) {
 
 // The service acknowledges a rollback without stating its outcome.
 func TestRequireOutcomeIsRecommendedOrEnforced(t *testing.T) {
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"vote":"yes"}`) }))
-	defer server.Close()
-	const cases = "service: s\neffects: 'echo 0 # ${marker}'\npayloads:\n  add: '\"${marker}\"'\n  refuse: '1'\n"
-	o := conformance.Options{Match: regexp.MustCompile("^rollback applies nothing"), Timeout: time.Minute}
 	for more, want := range map[string]struct{ advised, fails bool }{
 		"": {advised: true}, "identity: abc": {}, "features: [require_outcome]": {fails: true},
 	} {
-		report, err := RunService(t.Context(), server.URL, writeCases(t, cases+more), o)
-		if err != nil {
-			t.Fatal(err)
+		text := summarize(t, "^rollback applies nothing", more)
+		if strings.Contains(text, "Recommended") != want.advised || strings.Contains(text, "1 passed") == want.fails {
+			t.Errorf("%q: %s", more, text)
 		}
-		var text strings.Builder
-		report.Summarize(&text)
-		if strings.Contains(text.String(), "Recommended") != want.advised || (report.Results[0].Failure != "") != want.fails {
-			t.Errorf("%q: %s", more, &text)
+	}
+}
+
+// summarize runs the matching cases against a service that votes yes to everything, and returns the report's summary.
+// The service never has an effect. more is appended to its cases file.
+func summarize(t *testing.T, match, more string) string {
+	t.Helper()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"vote":"yes"}`) }))
+	defer server.Close()
+	file := writeCases(t, "service: s\neffects: 'echo 0 # ${marker}'\npayloads:\n  add: '\"${marker}\"'\n  refuse: '1'\n"+more)
+	report, err := RunService(t.Context(), server.URL, file, conformance.Options{Match: regexp.MustCompile(match), Timeout: time.Minute})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var text strings.Builder
+	report.Summarize(&text)
+	return text.String()
+}
+
+func TestReservationsAreCheckedOrReportedAsUnchecked(t *testing.T) {
+	for more, want := range map[string]string{
+		"":                                "1 passed, 0 failed",
+		"reserved: 'echo 0 # ${marker}'":  "1 passed, 0 failed",
+		"reserved: 'echo 1 # ${marker}'":  "1 reservations of the branch, want 0",
+		"reserved: 'echo -1 # ${marker}'": "-1 reservations of the branch, want 0",
+	} {
+		text := summarize(t, "^rollback applies nothing", more)
+		if !strings.Contains(text, want) || strings.Contains(text, "Reservations were not checked") != (more == "") {
+			t.Errorf("%q: want %q in:%s", more, want, text)
+		}
+	}
+}
+
+// The command reserved may be a formula that holds only for the payloads of prepared branches.
+func TestReservationsAreNotCountedForAnAction(t *testing.T) {
+	const more = "reserved: 'echo 1 # ${marker}'\naction: {name: a, undo: true, payloads: {add: '\"${marker}\"'}}"
+	if text := summarize(t, "^action: do takes effect", more); !strings.Contains(text, "0 effects of the branch, want 1") {
+		t.Errorf("want the case to get past its first count, and to fail because the do has no effect:%s", text)
+	}
+}
+
+func TestCasesFileMayOptOutOfComputingTheDigest(t *testing.T) {
+	for more, want := range map[string]string{
+		"":                       "0 passed, 2 failed, 0 skipped",
+		"computes_digest: true":  "0 passed, 2 failed, 0 skipped",
+		"computes_digest: false": "0 passed, 1 failed, 1 skipped",
+	} {
+		if text := summarize(t, "^digest and count|^a wrong count", more); !strings.Contains(text, want) {
+			t.Errorf("%q: want %q in:%s", more, want, text)
 		}
 	}
 }
