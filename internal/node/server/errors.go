@@ -1,7 +1,6 @@
 package server
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -49,23 +48,12 @@ type problem struct {
 	abandoned bool
 }
 
-// problemOf converts an error to a problem. It copies the reason, which may be shared, before modifying it.
+// problemOf converts an error to a problem.
 func problemOf(err error) problem {
-	var p problem
+	p := problem{err: wire.ReasonOf(err)}
 	var f failure
 	if errors.As(err, &f) {
 		p.txn = f.txn
-	}
-	var e *reason.Error
-	switch {
-	case errors.As(err, &e):
-		known := *e
-		p.err = &known
-	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
-		p.err = reason.New(reason.OutcomeUnknown, "look up the transaction by id, or retry the same request",
-			"the request's deadline passed before a response was ready")
-	default:
-		p.err = reason.New(reason.Internal, "see the coordinator's log", "%v", err)
 	}
 	code, ok := wireCodes[p.err.Code]
 	if !ok {
