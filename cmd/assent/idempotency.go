@@ -1,9 +1,12 @@
 package main
 
 import (
+	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/assent-tx/assent/internal/node/driver"
+	"github.com/assent-tx/assent/internal/protocol/reason"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -31,4 +34,26 @@ func newIDFor(key *string) txnid.ID {
 		return driver.NewID()
 	}
 	return driver.NewID().ForKey(*key)
+}
+
+// adviseRetry adds the safe way to retry to the error of a command that begins the transaction id, if the outcome is
+// unknown. It returns any other error unchanged.
+func adviseRetry(err error, id string, hasKey, generatedID bool) error {
+	if exit, ok := errors.AsType[*exitError](err); !ok || exit.code != exitUnknown {
+		return err
+	}
+	if hasKey {
+		return &exitError{exitUnknown, fmt.Errorf(
+			"%w\n  transaction %s may or may not have been accepted; run the same command again: its idempotency key makes that safe", err, id)}
+	}
+	advice := "the transaction may or may not have been accepted; retry it safely with --id " + id
+	if !generatedID {
+		return &exitError{exitUnknown, fmt.Errorf("%w\n  %s", err, advice)}
+	}
+	text := err.Error()
+	// The coordinator saw a request with an id, and advises a plain retry. But this command would generate another id.
+	if r, ok := errors.AsType[*rejection](err); ok && r.Reason == string(reason.OutcomeUnknown) && r.Hint != "" {
+		text = strings.Replace(text, "\n  "+r.Hint, "", 1)
+	}
+	return &exitError{exitUnknown, fmt.Errorf("%s\n  %s; without that flag, it can run twice", text, advice)}
 }

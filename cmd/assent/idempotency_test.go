@@ -1,7 +1,9 @@
 package main
 
 import (
+	"encoding/json"
 	"regexp"
+	"strings"
 	"testing"
 )
 
@@ -22,6 +24,33 @@ func TestIdempotencyKeyFlagIsValidatedAndSent(t *testing.T) {
 	for _, request := range f.requests {
 		if !want.MatchString(request) {
 			t.Errorf("the request %s does not match %s", request, want)
+		}
+	}
+}
+
+// A command generates another id each time it runs, so the coordinator's advice to repeat the request would run the
+// work twice.
+func TestUnknownOutcomeAdvisesOnlyASafeRetry(t *testing.T) {
+	const plainRetry = "retry the same request: it is executed only once"
+	for _, command := range []string{"txn submit --op a=1", "txn begin"} {
+		for _, c := range []struct {
+			flags, advice string
+			plainIsSafe   bool
+		}{
+			{"", "retry it safely with --id ID; without that flag, it can run twice", false},
+			{"--id " + someID, "retry it safely with --id ID", true},
+			{"--idempotency-key order/1", "transaction ID may or may not have been accepted; run the same command again", true},
+		} {
+			f, url := startFake(t, response{504, refusedBy("OUTCOME_UNKNOWN", plainRetry)})
+			code, _, errText := assent(t, "", strings.Fields(command+" "+c.flags+" --url "+url)...)
+			var sent struct{ ID string }
+			if err := json.Unmarshal([]byte(strings.SplitN(f.requests[0], " ", 3)[2]), &sent); err != nil {
+				t.Fatal(err)
+			}
+			advice := strings.Replace(c.advice, "ID", sent.ID, 1)
+			if code != exitUnknown || !strings.Contains(errText, advice) || strings.Contains(errText, plainRetry) != c.plainIsSafe {
+				t.Errorf("%s %s: exit code %d, want the advice %q:\n%s", command, c.flags, code, advice, errText)
+			}
 		}
 	}
 }

@@ -65,7 +65,8 @@ func (c *txnBeginCmd) Run(ctx context.Context, std *streams) error {
 		b.Check = &rest.CheckBody{Service: o.Service, Action: o.Action, Payload: o.Payload}
 	}
 	cl := c.client()
-	if c.ID == "" {
+	generatedID := c.ID == ""
+	if generatedID {
 		id := newIDFor(b.IdempotencyKey)
 		if first, err := txnid.Parse(c.RetryOf); err == nil { // the coordinator reports an invalid ID
 			id = id.Beside(first) // use the same home shard, which knows the first attempt's age
@@ -83,12 +84,12 @@ func (c *txnBeginCmd) Run(ctx context.Context, std *streams) error {
 		b.IdleTimeout = rest.DurationOf(c.IdleTimeout)
 	}
 	response, err := cl.do(ctx, http.MethodPost, "/v1/transactions:begin", b)
-	if err != nil {
-		return err
+	var t *rest.Transaction
+	if err == nil {
+		t, err = read[rest.Transaction](response)
 	}
-	t, err := read[rest.Transaction](response)
 	if err != nil {
-		return err
+		return adviseRetry(err, c.ID, b.IdempotencyKey != nil, generatedID)
 	}
 	if err := show(&c.clientFlags, std.out, response, func(out io.Writer, t *rest.Transaction) { fmt.Fprintln(out, t.ID) }); err != nil {
 		return err

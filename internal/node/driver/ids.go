@@ -40,7 +40,7 @@ func (d *Driver) SubmitWithNewID(
 	case len(s.Operations) > 0:
 		home = d.nearby(home, &s.Operations[0])
 	}
-	return d.withNewID(home, func(id string) (wire.Transaction, error) {
+	return d.withNewID(home, s.IdempotencyKey, func(id string) (wire.Transaction, error) {
 		s.ID = id
 		return submit(ctx, s)
 	})
@@ -63,7 +63,7 @@ func (d *Driver) BeginWithNewID(
 		}
 		home = home.Beside(first)
 	}
-	return d.withNewID(home, func(id string) (wire.Transaction, error) {
+	return d.withNewID(home, b.IdempotencyKey, func(id string) (wire.Transaction, error) {
 		b.ID = id
 		return begin(ctx, b)
 	})
@@ -73,10 +73,17 @@ func (d *Driver) BeginWithNewID(
 // shard rejects the timestamp as too old or too new, the request had no effect. It is then repeated with another id,
 // based on the shard's time in the rejection. (If an earlier attempt may have taken effect, the error is
 // OUTCOME_UNKNOWN instead, and the request is not repeated.)
-func (d *Driver) withNewID(id txnid.ID, do func(id string) (wire.Transaction, error)) (wire.Transaction, error) {
+func (d *Driver) withNewID(id txnid.ID, idempotencyKey string, do func(id string) (wire.Transaction, error)) (wire.Transaction, error) {
 	ahead := &d.dates[id.Shard(d.cfg.Shards)]
 	for made := 1; ; made++ {
-		t, err := do(id.Dated(uint64(max(0, int64(id.UnixMs())+ahead.Load()))).String())
+		sent := id.Dated(uint64(max(0, int64(id.UnixMs())+ahead.Load()))).String()
+		t, err := do(sent)
+		if unknown := wire.UnknownOutcomeOf(sent, err); unknown != nil {
+			if idempotencyKey == "" {
+				requireID(unknown, sent)
+			}
+			return t, unknown
+		}
 		shardMs, rejected := rejectedAt(err)
 		if !rejected || made == maxRedated {
 			return t, err
@@ -84,6 +91,14 @@ func (d *Driver) withNewID(id txnid.ID, do func(id string) (wire.Transaction, er
 		id = NewID().Beside(id)
 		ahead.Store(shardMs - int64(id.UnixMs()))
 	}
+}
+
+// requireID corrects the advice in the unknown outcome of a request that had neither an id nor an idempotency key. The
+// rest of the node sees only requests with ids, and so advises a plain retry. But this client's retry would get a new
+// id, and run a second time. The error also loses its retry delay, on which HTTP libraries retry by themselves.
+func requireID(unknown *reason.Error, id string) {
+	unknown.Hint = `resend the request with "id":"` + id + `"; without that id, it can run twice`
+	unknown.RetryAfterMs = 0
 }
 
 // rejectedAt returns the shard's time from the rejection of an id's timestamp. ok is false for any other result.
