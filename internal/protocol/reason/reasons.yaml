@@ -232,7 +232,7 @@ rejections:
       grpc: DEADLINE_EXCEEDED
       client: true
       summary: the request may have taken effect; look up the id
-      doc: Look up the transaction by id, or retry the same request.
+      doc: Look up the transaction by `metadata.id`, or retry. A submission or begin without an id or an idempotency key must be [resent with that id](#unknown-outcomes).
     - code: NOT_INTERACTIVE
       http: 409
       grpc: FAILED_PRECONDITION
