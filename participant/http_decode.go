@@ -131,7 +131,7 @@ func parseAction(h http.Header, phase Phase, body []byte) (*Call, error) {
 	c := &Call{
 		Phase: phase, Transaction: key[0], Service: h.Get("Assent-Service"), Cluster: h.Get("Assent-Cluster"), Identity: h.Get("Assent-Identity"),
 		Token: h.Get("Assent-Token"), ForgottenBelow: h.Get("Assent-Forgotten-Below"),
-		OriginalToken: h.Get("Assent-Original-Token"), CommittedIn: h.Get("Assent-Committed-In"),
+		OriginalToken: h.Get("Assent-Original-Token"), CommittedIn: h.Get("Assent-Committed-In"), OrderHash: h.Get("Assent-Order-Hash"),
 		TraceParent: h.Get("Traceparent"), TraceState: h.Get("Tracestate"),
 	}
 	branch, err := strconv.ParseUint(key[1], 10, 32)

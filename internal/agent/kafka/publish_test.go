@@ -130,6 +130,29 @@ func TestExplicitPartitionAndTimestampAreUsed(t *testing.T) {
 	}
 }
 
+func TestOrderKeyChoosesThePartitionOfARecordWithoutAKey(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	a, topic := f.open(), f.createTopic("seven", 7, nil)
+	var calls []*participant.Call
+	for range 12 {
+		c := newCall(newID(time.Now(), 0), `{"topic":"`+topic+`","value":"neither"}`,
+			`{"topic":"`+topic+`","key":"","value":"key"}`, `{"topic":"`+topic+`","partition":6,"value":"partition"}`)
+		c.OrderHash = "17"
+		calls = append(calls, c)
+	}
+	f.deliverAll(a, calls...)
+	got := map[string]int{}
+	for _, r := range f.read(topic) {
+		got[fmt.Sprintf("%s in %d, has a key: %t", r.Value, r.Partition, r.Key != nil)]++
+	}
+	// Of seven partitions, the key "17" has number 4, and the empty key number 2.
+	want := map[string]int{`"neither" in 4, has a key: false`: 12, `"key" in 2, has a key: true`: 12, `"partition" in 6, has a key: false`: 12}
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("got  %v\nwant %v", got, want)
+	}
+}
+
 func TestJSONNullCanBeAllowedInCompactedTopic(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)

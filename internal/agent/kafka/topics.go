@@ -105,10 +105,14 @@ func (t *topic) weaknesses() (found []string) {
 // keyPartitioners are reused, because each new one seeds a random generator. They do not depend on the topic.
 var keyPartitioners = sync.Pool{New: func() any { return kgo.StickyKeyPartitioner(nil).ForTopic("") }}
 
-// partition chooses a record's partition. A key gets the one that Kafka's Java client would choose. Records
-// without a key stay together, and therefore in order, in an available partition that is chosen by spread.
-func (t *topic) partition(r *kgo.Record, spread uint32) (partition int, available bool) {
+// partition chooses a record's partition. A key gets the one that Kafka's Java client would choose. Without a key, the
+// hash of the order key takes its place, because Kafka keeps the order only within a partition. An operation's records
+// with neither stay together, and therefore in order, in an available partition that is chosen by spread.
+func (t *topic) partition(r *kgo.Record, orderHash string, spread uint32) (partition int, available bool) {
 	n := len(t.partitions)
+	if r.Key == nil && orderHash != "" {
+		r = &kgo.Record{Key: []byte(orderHash)} // the published record must not get a key
+	}
 	if r.Key != nil {
 		partitioner := keyPartitioners.Get().(kgo.TopicPartitioner)
 		defer keyPartitioners.Put(partitioner)
@@ -193,7 +197,7 @@ func (ts *topics) routeWith(ctx context.Context, op *operation, get func(context
 		if err := t.checkTimestamp(r.Timestamp, op.Call.Phase == participant.PhaseDo); err != nil {
 			return nil, publish.Refuse(publish.InvalidPayload, "messages[%d]: topic %q would not store the timestamp: %v", i, r.Topic, err)
 		}
-		partition, available := t.partition(r, spread)
+		partition, available := t.partition(r, op.Call.OrderHash, spread)
 		if p := m.To.Partition; p != nil {
 			partition, available = *p, t.partitions[*p]
 		}

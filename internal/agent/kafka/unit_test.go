@@ -66,17 +66,20 @@ func TestPartitionForKeyMatchesTheJavaClient(t *testing.T) {
 	// These are the results of BuiltInPartitioner.partitionForKey in Kafka's Java client.
 	wide := &topic{partitions: slices.Repeat([]bool{true}, 1000)}
 	for key, want := range map[string]int{"": 681, "1": 159, "17": 268, "abc": 107, "order/17": 665, "Grüße": 359, "0197b0a0-0000-7000-8000-000000000001": 434} {
-		if got, _ := wide.partition(&kgo.Record{Key: []byte(key)}, 0); got != want {
+		if got, _ := wide.partition(&kgo.Record{Key: []byte(key)}, "", 0); got != want {
 			t.Errorf("key %q: got partition %d, want %d", key, got, want)
 		}
 	}
 	degraded := &topic{partitions: []bool{false, true, false, true, false, false, false}}
-	if got, available := degraded.partition(&kgo.Record{Key: []byte("17")}, 0); got != 4 || available {
+	if got, available := degraded.partition(&kgo.Record{Key: []byte("17")}, "1", 0); got != 4 || available {
 		t.Errorf("a key left its offline partition: %d, %t", got, available)
+	}
+	if got, available := degraded.partition(&kgo.Record{}, "17", 0); got != 4 || available {
+		t.Errorf("an order key left its offline partition: %d, %t", got, available)
 	}
 	used := map[int]bool{}
 	for spread := range uint32(20) {
-		got, available := degraded.partition(&kgo.Record{}, spread)
+		got, available := degraded.partition(&kgo.Record{}, "", spread)
 		used[got] = available
 	}
 	if len(used) != 2 || !used[1] || !used[3] {

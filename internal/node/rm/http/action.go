@@ -33,6 +33,7 @@ func (r *outgoing) describeAction(c *rm.Call, transaction string) {
 	r.add("Assent-Attempt", strconv.FormatUint(uint64(c.Attempt), 10))
 	r.add("Assent-Shard", strconv.FormatUint(uint64(c.Shard), 10))
 	r.add("Assent-Shards", strconv.FormatUint(uint64(c.Shards), 10))
+	r.add("Assent-Order-Hash", c.OrderHash)
 	if c.OriginalToken != "" {
 		r.add("Assent-Original-Token", c.OriginalToken)
 	}

@@ -46,7 +46,7 @@ func TestActionRequestsFollowProtocol(t *testing.T) {
 	})
 	cl := newClient(t, Config{})
 	do := act(rm.Do)
-	do.Identity, do.Forgotten = "data-1", txnid.Floor(1763000000000)
+	do.Identity, do.Forgotten, do.OrderHash = "data-1", txnid.Floor(1763000000000), rm.OrderHash("order/17")
 	do.TraceParent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 	undo := act(rm.Undo)
 	undo.Result = []byte(`{"booking":4711}`)
@@ -72,6 +72,7 @@ func TestActionRequestsFollowProtocol(t *testing.T) {
 			"Assent-Transaction": id, "Assent-Branch": "2", "Assent-Service": "ledger", "Assent-Action": "book",
 			"Assent-Cluster": "00112233445566778899aabbccddeeff", "Assent-Token": "0001", "Assent-Term": "4", "Assent-Attempt": "3",
 			"Assent-Shard": "0", "Assent-Shards": "1", "Assent-Identity": c.call.Identity, "Assent-Forgotten-Below": "", "Traceparent": c.call.TraceParent,
+			"Assent-Order-Hash": c.call.OrderHash,
 		}
 		if c.call == do {
 			want["Assent-Forgotten-Below"] = do.Forgotten.String()

@@ -27,7 +27,7 @@ func (p *Participant) servesAction(c *rm.Call, url string) bool {
 // act runs a do, undo or validate for which servesAction holds.
 func (p *Participant) act(ctx context.Context, c *rm.Call) rm.Result {
 	call := translate(c, participant.Phase(c.Phase.String()))
-	call.Action, call.AfterCommit = c.Action, c.AfterCommit
+	call.Action, call.AfterCommit, call.OrderHash = c.Action, c.AfterCommit, c.OrderHash
 	call.OriginalToken, call.Republish = c.OriginalToken, c.Republish
 	if c.CommittedIn != 0 {
 		call.CommittedIn = fmt.Sprintf("%08x", c.CommittedIn)

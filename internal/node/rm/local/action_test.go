@@ -65,12 +65,12 @@ func TestInProcessActionResultsAreClassified(t *testing.T) {
 			_, q, e := served(t, participant.ActionsOnly(&c.resource))
 			e.Actions = map[string]rm.Action{"book": actionAt("http://" + host + "/assent/actions/book")}
 			results := make(chan rm.Result)
-			q.Call(&rm.Call{Phase: c.phase, Service: "bank", Action: "book", AfterCommit: c.afterCommit, Operations: [][]byte{[]byte("1")}}, e, func(r rm.Result) { results <- r })
+			q.Call(&rm.Call{Phase: c.phase, Service: "bank", Action: "book", AfterCommit: c.afterCommit, OrderHash: "17", Operations: [][]byte{[]byte("1")}}, e, func(r rm.Result) { results <- r })
 			r := <-results
 			if r.Kind != c.want.Kind || r.Definite != c.want.Definite || r.Unusable != c.want.Unusable || !strings.Contains(r.Reason, c.want.Reason) || !reflect.DeepEqual(r.Results, c.want.Results) {
 				t.Errorf("%.300v, want %+v", r, c.want)
 			}
-			if got := c.resource.last; got.Action != "book" || string(got.Phase) != c.phase.String() || got.AfterCommit != c.afterCommit || string(got.Operations[0]) != "1" {
+			if got := c.resource.last; got.Action != "book" || string(got.Phase) != c.phase.String() || got.AfterCommit != c.afterCommit || got.OrderHash != "17" || string(got.Operations[0]) != "1" {
 				t.Errorf("the resource got %+v", got)
 			}
 		})
