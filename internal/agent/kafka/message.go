@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
-	"strconv"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -41,7 +39,7 @@ func (d destination) Check() error {
 	case d.Partition != nil && *d.Partition < 0:
 		return fmt.Errorf("partition is %d: use 0 or more, or omit it", *d.Partition)
 	}
-	if _, err := d.timestamp(); err != nil {
+	if _, err := publish.Timestamp(d.Timestamp); err != nil {
 		return err
 	}
 	return checkTopicName(d.Topic)
@@ -61,26 +59,6 @@ func (d destination) key() ([]byte, error) {
 	return nil, nil
 }
 
-// A timestamp outside these years is most likely in the wrong unit. Retention would delete its record at once, or never.
-const minYear, maxYear = 1971, 2261
-
-// timestamp returns the zero time if the message has none.
-func (d destination) timestamp() (time.Time, error) {
-	if d.Timestamp == "" {
-		return time.Time{}, nil
-	}
-	at, _ := time.Parse(time.RFC3339, string(d.Timestamp)) // the zero time is out of range
-	if ms, err := strconv.ParseInt(string(d.Timestamp), 10, 64); err == nil {
-		at = time.UnixMilli(ms)
-	}
-	if at.Year() < minYear || at.Year() > maxYear {
-		return at, fmt.Errorf(
-			`timestamp is %.64q: use a time from %d to %d, in milliseconds since 1970 or with a time zone, as in "2026-01-31T12:00:00Z"`,
-			d.Timestamp, minYear, maxYear)
-	}
-	return at, nil
-}
-
 var topicName = regexp.MustCompile(`^[a-zA-Z0-9._-]{1,249}$`)
 
 func checkTopicName(name string) error {
@@ -94,7 +72,7 @@ func checkTopicName(name string) error {
 func newRecord(m *publish.Message[destination]) *kgo.Record {
 	key, _ := m.To.key() // Check has accepted it
 	r := &kgo.Record{Topic: m.To.Topic, Key: key, Value: m.Value, Headers: make([]kgo.RecordHeader, len(m.Headers))}
-	r.Timestamp, _ = m.To.timestamp() // likewise
+	r.Timestamp, _ = publish.Timestamp(m.To.Timestamp) // likewise
 	for i, h := range m.Headers {
 		r.Headers[i] = kgo.RecordHeader{Key: h.Name, Value: []byte(h.Value)}
 	}

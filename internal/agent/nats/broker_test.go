@@ -325,7 +325,7 @@ func testFullStream(t *testing.T, server *natstest.Server, replicas int) {
 	op.Messages[2] = `{"subject":"` + s.config.Name + `.other","value":2}`
 	for range 3 {
 		eventually(t, func() error { // a replicated stream may lack a leader at first
-			return errors.Join(a.Check(t.Context(), op), unavailable(a.Attempt(t.Context(), op), "messages[1]", "maximum messages per subject exceeded"))
+			return errors.Join(a.Check(t.Context(), op), unavailable(a.Attempt(t.Context(), op), "messages[1] (messages[0] is already stored)", "maximum messages per subject exceeded"))
 		})
 	}
 	s.config.MaxMsgsPerSubject = 2

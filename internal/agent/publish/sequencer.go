@@ -30,6 +30,9 @@ func NewSequencer[D Destination]() *Sequencer[D] {
 
 // Publish calls store for each message, and stops at the first error. store must return nil only if the
 // broker has confirmed the message.
+//
+// The error names the messages that are stored, so that an operator who repairs the operation does not send them again
+// under new ids. That note comes first, because the coordinator may truncate the text.
 func (s *Sequencer[D]) Publish(op *Operation[D], store func(*Message[D]) error) error {
 	key := op.Messages[0].ID
 	first, _ := s.stored.Get(key)
@@ -38,19 +41,34 @@ func (s *Sequencer[D]) Publish(op *Operation[D], store func(*Message[D]) error) 
 			if i > 0 {
 				s.stored.Add(key, i)
 			}
-			return AtMessage(i, err)
+			return withPrefix(fmt.Sprintf("messages[%d]%s", i, storedNote(i)), err)
 		}
 	}
 	s.stored.Remove(key)
 	return nil
 }
 
+// storedNote says that the first n messages are stored.
+func storedNote(n int) string {
+	switch n {
+	case 0:
+		return ""
+	case 1:
+		return " (messages[0] is already stored)"
+	}
+	return fmt.Sprintf(" (messages[0] to [%d] are already stored)", n-1)
+}
+
 // AtMessage adds the index of a message to an error, which must not be nil. A refusal stays a refusal.
 func AtMessage(index int, err error) error {
+	return withPrefix(fmt.Sprintf("messages[%d]", index), err)
+}
+
+func withPrefix(prefix string, err error) error {
 	if refusal, ok := errors.AsType[*RefusalError](err); ok {
-		return Refuse(refusal.Cause, "messages[%d]: %s", index, refusal.Reason)
+		return Refuse(refusal.Cause, "%s: %s", prefix, refusal.Reason)
 	}
-	return fmt.Errorf("messages[%d]: %w", index, err)
+	return fmt.Errorf("%s: %w", prefix, err)
 }
 
 // IsRefusal reports whether err comes from Refuse.

@@ -14,9 +14,10 @@ func TestSequencerResumesAtTheFailedMessage(t *testing.T) {
 		sent    []string
 		err     string
 	}{
-		{"b", []string{"a", "b"}, "no_destination: messages[1]: gone"},
-		{"b", []string{"b"}, "no_destination: messages[1]: gone"},
-		{"c", []string{"b", "c"}, "no_destination: messages[2]: gone"},
+		{"a", []string{"a"}, "no_destination: messages[0]: gone"},
+		{"b", []string{"a", "b"}, "no_destination: messages[1] (messages[0] is already stored): gone"},
+		{"b", []string{"b"}, "no_destination: messages[1] (messages[0] is already stored): gone"},
+		{"c", []string{"b", "c"}, "no_destination: messages[2] (messages[0] to [1] are already stored): gone"},
 		{"", []string{"c"}, ""},
 		{"", []string{"a", "b", "c"}, ""}, // a completed operation is not remembered
 	} {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -24,6 +25,7 @@ type broker struct {
 	validating      *client // its channels are in transaction mode, and never commit
 	allowUnroutable bool
 	sequencer       *publish.Sequencer[destination]
+	failing         *failingRoutes
 	checked         *checked
 	discarded       prometheus.Counter
 }
@@ -38,7 +40,7 @@ func open(ctx context.Context, t *target, allowUnroutable bool, env *agent.Envir
 	b := &broker{
 		publishing:      newClient("publish", func(ch *amqp.Channel) error { return ch.Confirm(false) }),
 		validating:      newClient("validate", (*amqp.Channel).Tx),
-		allowUnroutable: allowUnroutable, sequencer: publish.NewSequencer[destination](), checked: newChecked(),
+		allowUnroutable: allowUnroutable, sequencer: publish.NewSequencer[destination](), failing: newFailingRoutes(), checked: newChecked(),
 		discarded: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "assent_agent_rabbitmq_unroutable_discarded_total",
 			Help: "Messages that reached no queue and were discarded because they are not mandatory.",
@@ -113,23 +115,49 @@ func (b *broker) isMandatory(to destination) bool {
 
 // Publish implements publish.Broker.
 func (b *broker) Publish(ctx context.Context, op *operation) error {
-	return b.sequencer.Publish(op, func(m *message) error {
-		conn, err := b.publishing.connection(ctx)
-		if err != nil {
-			return err
-		}
-		p, err := encode(m, conn.Config.FrameSize)
-		if err != nil {
-			return err
-		}
-		to := m.To
-		err = refusalOf(conn.use(ctx, func(ch *channel) error { return b.store(ctx, ch, to, p) }))
-		if refusal, ok := errors.AsType[*publish.RefusalError](err); ok {
-			b.checked.forget(to, refusal.Cause)
-		}
-		return err
-	})
+	return b.sequencer.Publish(op, func(m *message) error { return b.publish(ctx, m) })
 }
+
+// publish stores one message, unless its route is failing and it is not the probe.
+func (b *broker) publish(ctx context.Context, m *message) error {
+	conn, err := b.publishing.connection(ctx)
+	if err != nil {
+		return err
+	}
+	p, err := encode(m, conn.Config.FrameSize)
+	if err != nil {
+		return err
+	}
+	if err := conn.blockage(); err != nil { // says more than the error of a failing route
+		return err
+	}
+	done, err := b.failing.admit(m)
+	if err != nil {
+		return err
+	}
+	to := m.To
+	var sent atomic.Bool
+	err = refusalOf(conn.use(ctx, func(ch *channel) error {
+		sent.Store(ctx.Err() == nil)
+		return b.store(ctx, ch, to, p)
+	}))
+	switch refusal, refused := errors.AsType[*publish.RefusalError](err); {
+	case refused:
+		b.checked.forget(to, refusal.Cause)
+		done(answered)
+	case err == nil:
+		done(answered)
+	case errors.Is(err, errRejected):
+		done(rejected)
+	case errors.Is(err, errNoResponse) && sent.Load():
+		done(silent)
+	default:
+		done(inconclusive)
+	}
+	return err
+}
+
+var errRejected = errors.New("rejected the message: it is full or unavailable")
 
 // store publishes one message and waits for its confirm.
 func (b *broker) store(ctx context.Context, ch *channel, to destination, p amqp.Publishing) error {
@@ -142,9 +170,11 @@ func (b *broker) store(ctx context.Context, ch *channel, to destination, p amqp.
 	if err != nil {
 		return err
 	}
-	if !acked { // also when the channel is closed
-		return ch.cause(fmt.Errorf("a queue for exchange %q and routing key %q rejected the message: it is full or unavailable",
-			to.Exchange, to.RoutingKey))
+	if !acked && ch.IsClosed() { // the library reports a nack for each message that is unconfirmed at that time
+		return ch.cause(amqp.ErrClosed)
+	}
+	if !acked {
+		return fmt.Errorf("a queue for exchange %q and routing key %q %w", to.Exchange, to.RoutingKey, errRejected)
 	}
 	// The broker confirms an unroutable message too. It sends the return first, and the library dispatches frames
 	// in order, so a return is in the buffer by now.

@@ -230,6 +230,13 @@ func TestUnpublishableMessagesAreRefused(t *testing.T) {
 		{v.message(`"value":0,"expiration":"500us"`), "invalid_payload", "expiration"},
 		{v.message(`"value":0,"expiration":1767225600000`), "invalid_payload", "10 years"},
 		{v.message(`"value":0,"correlation_id":"` + strings.Repeat("x", 256) + `"`), "invalid_payload", "at most 255 bytes"},
+		{v.message(`"value":0,"type":"` + strings.Repeat("x", 256) + `"`), "invalid_payload", "at most 255 bytes"},
+		{v.message(`"value":0,"content_encoding":"` + strings.Repeat("x", 256) + `"`), "invalid_payload", "at most 255 bytes"},
+		{v.message(`"value":0,"reply_to":"` + strings.Repeat("x", 256) + `"`), "invalid_payload", "at most 255 bytes"},
+		{v.message(`"value":0,"app_id":"` + strings.Repeat("x", 256) + `"`), "invalid_payload", "at most 255 bytes"},
+		{v.message(`"value":0,"reply_to":"amq.rabbitmq.reply-to"`), "invalid_payload", "name a queue"},
+		{v.message(`"value":0,"timestamp":"2026-01-31 12:00"`), "invalid_payload", `timestamp is "2026-01-31 12:00"`},
+		{v.message(`"value":0,"timestamp":1769860800000000`), "invalid_payload", "from 1971 to 2261"},
 		{to(``), "invalid_payload", "set exchange"},
 		{to(`"exchange":"orders","routing_key":"` + strings.Repeat("é", 128) + `",`), "invalid_payload", "at most 255 bytes"},
 		{v.message(`"value":0,"headers":{"CC":"billing"}`), "invalid_payload", "reserved"},
@@ -279,7 +286,7 @@ func TestUnroutableMessageHoldsBackLaterOnes(t *testing.T) {
 	op.Messages[1] = `{"exchange":"orders","routing_key":"shipped","value":1}`
 	must(t, a.Check(t.Context(), op))
 	for range 50 {
-		must(t, refused(a.Attempt(t.Context(), op), "messages[1]", `routes the key "shipped" to no queue`))
+		must(t, refused(a.Attempt(t.Context(), op), "messages[1] (messages[0] is already stored)", `routes the key "shipped" to no queue`))
 	}
 	v.bind(t, "shipped")
 	must(t, a.Attempt(t.Context(), op))
@@ -308,11 +315,11 @@ func TestFullQueueDelaysDeliveryWithoutDuplicates(t *testing.T) {
 	v := newVhost(t, amqp.Table{"x-max-length": int32(2), "x-overflow": "reject-publish"})
 	a, op := v.agent(t), v.Operation(4)
 	for range 3 {
-		must(t, unavailable(a.Attempt(t.Context(), op), "messages[2]", "it is full"))
+		must(t, unavailable(a.Attempt(t.Context(), op), "messages[2] (messages[0] to [1] are already stored)", "it is full"))
 		must(t, a.Check(t.Context(), op))
 	}
 	v.receive(t)
-	must(t, a.Attempt(t.Context(), op))
+	a.Deliver(t, op) // after the probe's backoff
 	v.holdsOnce(t, op)
 }
 
@@ -374,6 +381,25 @@ func TestMessagePropertiesReachTheConsumer(t *testing.T) {
 		got = append(got, fmt.Sprintf("%d %s %s", m.Priority, m.CorrelationId, m.Expiration))
 	}
 	if want := slices.Repeat([]string{"7 order-17 3600000"}, 3); !slices.Equal(got, want) {
+		t.Errorf("properties = %q, want %q", got, want)
+	}
+}
+
+func TestPropertiesForFrameworksReachTheConsumer(t *testing.T) {
+	t.Parallel()
+	v := newVhost(t, quorum)
+	a := v.agent(t)
+	for _, timestamp := range []string{`"2026-01-31T13:00:00.9+01:00"`, `1769860800000`, `1769860800`, `"1769860800"`} {
+		op := v.message(`"value":0,"type":"OrderPaid","content_encoding":"utf-8","reply_to":"replies","app_id":"shop","timestamp":` + timestamp)
+		must(t, errors.Join(a.Check(t.Context(), op), a.Attempt(t.Context(), op)))
+	}
+	must(t, a.Attempt(t.Context(), v.Operation(1)))
+	var got []string
+	for _, m := range v.receive(t) {
+		got = append(got, strings.Join([]string{m.Type, m.ContentEncoding, m.ReplyTo, m.AppId, m.Timestamp.UTC().Format(time.DateTime)}, ","))
+	}
+	want := append(slices.Repeat([]string{"OrderPaid,utf-8,replies,shop,2026-01-31 12:00:00"}, 4), ",,,,0001-01-01 00:00:00")
+	if !slices.Equal(got, want) {
 		t.Errorf("properties = %q, want %q", got, want)
 	}
 }

@@ -101,7 +101,7 @@ func (c *client) dialHost(ctx context.Context, host string) (*connection, error)
 	return conn, nil
 }
 
-// watch returns when the connection is lost or ctx is done.
+// watch returns when the connection is lost or must be replaced, or when ctx is done.
 func (c *client) watch(ctx context.Context, conn *connection) {
 	for blocks := conn.blocks; ; {
 		select {
@@ -109,6 +109,9 @@ func (c *client) watch(ctx context.Context, conn *connection) {
 			return
 		case err := <-conn.closes:
 			c.log.Warn("lost the connection to RabbitMQ; reconnecting", "connection", c.name, "error", err)
+			return
+		case <-conn.clogged:
+			c.log.Warn("too many channels do not close, probably because a queue is unavailable; reconnecting", "connection", c.name)
 			return
 		case b, ok := <-blocks:
 			conn.setBlocked(b)

@@ -15,6 +15,13 @@ import (
 // closeTimeout limits the closing handshake, which a blocked connection never completes.
 const closeTimeout = time.Second
 
+// maxClosingChannels limits the channels whose call has failed, and that are not closed yet. The broker does not close a
+// channel before its queues have confirmed, so an unavailable queue leaves one behind for each message. Only closing the
+// connection gets rid of them.
+const maxClosingChannels = 256
+
+var errNoResponse = errors.New("no response from RabbitMQ")
+
 // connection is one AMQP connection with a pool of channels. Each call has a channel to itself, so a return or a
 // channel error always belongs to that call.
 type connection struct {
@@ -23,6 +30,8 @@ type connection struct {
 	socket  net.Conn
 	setUp   func(*amqp.Channel) error // puts a new channel into its mode
 	slots   chan struct{}             // one element per channel in use
+	closing chan struct{}             // one element per channel that is closing, and has given up its slot
+	clogged chan struct{}             // gets an element when closing is full, and another channel does not close
 	workers sync.WaitGroup
 
 	closes chan *amqp.Error
@@ -91,14 +100,17 @@ func dial(ctx context.Context, t *target, host, name string, maxChannels int, se
 		_ = socket.Close()
 		return nil, err
 	}
+	slots := min(maxChannels, int(conn.Config.ChannelMax))
+	closing := min(maxClosingChannels, int(conn.Config.ChannelMax)-slots)
 	return &connection{
-		Connection: conn, socket: socket, setUp: setUp, slots: make(chan struct{}, min(maxChannels, int(conn.Config.ChannelMax))),
+		Connection: conn, socket: socket, setUp: setUp,
+		slots: make(chan struct{}, slots), closing: make(chan struct{}, closing), clogged: make(chan struct{}, 1),
 		closes: conn.NotifyClose(make(chan *amqp.Error, 1)), blocks: conn.NotifyBlocked(make(chan amqp.Blocking, 1)),
 	}, nil
 }
 
 // use runs work with a channel. The library's methods ignore contexts and can block for as long as a resource
-// alarm lasts, so work runs in a goroutine that may outlive the call. The slots limit those goroutines.
+// alarm lasts, so work runs in a goroutine that may outlive the call. Each such goroutine counts in slots or in closing.
 func (c *connection) use(ctx context.Context, work func(*channel) error) error {
 	if err := c.blockage(); err != nil {
 		return err
@@ -108,7 +120,7 @@ func (c *connection) use(ctx context.Context, work func(*channel) error) error {
 	case <-ctx.Done():
 		return c.timeout(ctx)
 	}
-	result := make(chan error, 1)
+	result, finished := make(chan error, 1), make(chan struct{})
 	c.mu.Lock()
 	if c.closed {
 		c.mu.Unlock()
@@ -116,7 +128,7 @@ func (c *connection) use(ctx context.Context, work func(*channel) error) error {
 		return notConnected(amqp.ErrClosed)
 	}
 	c.workers.Go(func() {
-		defer func() { <-c.slots }()
+		defer close(finished)
 		ch, err := c.take()
 		if err != nil {
 			result <- fmt.Errorf("open a channel: %w", err)
@@ -131,21 +143,56 @@ func (c *connection) use(ctx context.Context, work func(*channel) error) error {
 		}
 	})
 	c.mu.Unlock()
+	var err error
 	select {
-	case err := <-result:
-		if err == nil || !errors.Is(err, ctx.Err()) {
-			return err
-		}
+	case err = <-result:
 	case <-ctx.Done():
+		err = ctx.Err()
 	}
-	return c.timeout(ctx)
+	if err == nil {
+		<-c.slots
+		return nil
+	}
+	go c.retire(finished)
+	if errors.Is(err, ctx.Err()) {
+		return c.timeout(ctx)
+	}
+	return err
+}
+
+// retire frees the slot of a call that has failed, so that a channel which does not close delays no other call.
+// finished is closed when the call's goroutine ends, which is at the latest when the connection is closed.
+func (c *connection) retire(finished <-chan struct{}) {
+	select {
+	case c.closing <- struct{}{}:
+		<-c.slots
+		<-finished
+		<-c.closing
+		return
+	default:
+	}
+	// With a low channel_max there is never room in closing, so give the channel time to close normally.
+	for {
+		select {
+		case <-finished:
+			<-c.slots
+			return
+		case <-time.After(closeTimeout):
+		}
+		if c.blockage() == nil { // a new connection would be blocked too
+			select {
+			case c.clogged <- struct{}{}:
+			default:
+			}
+		}
+	}
 }
 
 func (c *connection) timeout(ctx context.Context) error {
 	if err := c.blockage(); err != nil {
 		return err
 	}
-	return fmt.Errorf("no response from RabbitMQ: %w", ctx.Err())
+	return fmt.Errorf("%w: %w", errNoResponse, ctx.Err())
 }
 
 func (c *connection) take() (*channel, error) {

@@ -20,6 +20,10 @@ const maxShortString = 255
 // maxExpiration is the longest time to live that RabbitMQ accepts.
 const maxExpiration = 10 * 365 * 24 * time.Hour
 
+// directReplyTo is the pseudo-queue for replies to the publishing channel. RabbitMQ closes a channel that names it in
+// reply_to without consuming from it.
+const directReplyTo = "amq.rabbitmq.reply-to"
+
 type (
 	operation = publish.Operation[destination]
 	message   = publish.Message[destination]
@@ -34,6 +38,12 @@ type destination struct {
 	Priority      int            `json:"priority"`
 	Expiration    publish.Scalar `json:"expiration"`
 	CorrelationID string         `json:"correlation_id"`
+
+	Type            string         `json:"type"`
+	ContentEncoding string         `json:"content_encoding"`
+	ReplyTo         string         `json:"reply_to"`
+	AppID           string         `json:"app_id"`
+	Timestamp       publish.Scalar `json:"timestamp"`
 }
 
 // Check implements publish.Destination.
@@ -43,11 +53,27 @@ func (d destination) Check() error {
 		return errors.New("set exchange, or set routing_key to the name of a queue")
 	case max(len(d.Exchange), len(d.RoutingKey), len(d.CorrelationID)) > maxShortString:
 		return fmt.Errorf("exchange, routing_key and correlation_id may have at most %d bytes", maxShortString)
+	case max(len(d.Type), len(d.ContentEncoding), len(d.ReplyTo), len(d.AppID)) > maxShortString:
+		return fmt.Errorf("type, content_encoding, reply_to and app_id may have at most %d bytes", maxShortString)
+	case d.ReplyTo == directReplyTo:
+		return fmt.Errorf("reply_to is %s, which works only if the publisher consumes the reply itself: name a queue", directReplyTo)
 	case d.Priority < 0 || d.Priority > math.MaxUint8:
 		return fmt.Errorf("priority is %d: use 0 to %d", d.Priority, math.MaxUint8)
 	}
+	if _, err := d.timestamp(); err != nil {
+		return err
+	}
 	_, err := d.expiration()
 	return err
+}
+
+// timestamp returns the zero time if the message has none. It also accepts seconds since 1970, which are AMQP's own
+// unit. No number is a valid time in both units.
+func (d destination) timestamp() (time.Time, error) {
+	if at, err := publish.Timestamp(d.Timestamp + "000"); err == nil {
+		return at, nil
+	}
+	return publish.Timestamp(d.Timestamp)
 }
 
 // expiration returns the AMQP property, which is a number of milliseconds or empty.
@@ -72,6 +98,8 @@ func encode(m *message, frameBytes int) (amqp.Publishing, error) {
 	p := amqp.Publishing{Headers: make(amqp.Table, len(m.Headers)), DeliveryMode: amqp.Persistent, MessageId: m.ID, Body: m.Value}
 	p.Priority, p.CorrelationId = uint8(m.To.Priority), m.To.CorrelationID
 	p.Expiration, _ = m.To.expiration() // Check has accepted it
+	p.Timestamp, _ = m.To.timestamp()   // likewise
+	p.Type, p.ContentEncoding, p.ReplyTo, p.AppId = m.To.Type, m.To.ContentEncoding, m.To.ReplyTo, m.To.AppID
 	if m.JSON {
 		p.ContentType = "application/json"
 	}
@@ -91,6 +119,14 @@ func encode(m *message, frameBytes int) (amqp.Publishing, error) {
 	}
 	// The frame's envelope, the content header, the length of the table, and the other properties.
 	size += 8 + 14 + 4 + 1 + len(p.ContentType) + 1 + 1 + len(p.MessageId) + 1 + 1 + len(p.CorrelationId) + 1 + len(p.Expiration)
+	for _, property := range []string{p.Type, p.ContentEncoding, p.ReplyTo, p.AppId} {
+		if property != "" {
+			size += 1 + len(property)
+		}
+	}
+	if !p.Timestamp.IsZero() {
+		size += 8
+	}
 	if frameBytes > 0 && size > frameBytes {
 		return p, publish.Refuse(publish.TooLarge, "the headers need a frame of %d bytes; RabbitMQ's frame_max is %d", size, frameBytes)
 	}
