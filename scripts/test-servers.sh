@@ -52,7 +52,7 @@ run_part() {
 	rabbitmq-4)
 		local -x ASSENT_TEST_RABBITMQ=$servers/rabbitmq-4
 		run ./internal/agent/rabbitmq
-		run ./internal/test/e2e -run 'TestShopBrokers$/rabbitmq'
+		run ./internal/test/e2e -run 'TestShopBrokers$/rabbitmq|TestRabbitMQGuide'
 		;;
 	kafka-3.9)
 		local -x ASSENT_TEST_KAFKA=$servers/kafka-3.9

@@ -4,6 +4,8 @@ package e2e
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -12,8 +14,11 @@ import (
 	"testing"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
+
 	"github.com/assent-tx/assent/internal/test/natstest"
 	"github.com/assent-tx/assent/internal/test/porttest"
+	"github.com/assent-tx/assent/internal/test/publishtest"
 	"github.com/assent-tx/assent/internal/test/rabbittest"
 )
 
@@ -24,7 +29,31 @@ func TestNATSGuide(t *testing.T) {
 
 func TestRabbitMQGuide(t *testing.T) {
 	t.Parallel()
-	runBrokerGuide(t, "docs/guides/rabbitmq.md", "127.0.0.1:5672", rabbittest.Start(t).Address)
+	server := rabbittest.Start(t)
+	runBrokerGuide(t, "docs/guides/rabbitmq.md", "127.0.0.1:5672", server.Address)
+
+	// The guide's queue must keep a message on which its consumer crashes again and again.
+	admin := server.Channel(t, "%2F")
+	publishtest.Must(t, admin.PublishWithContext(t.Context(), "orders", "paid", false, false, amqp.Publishing{MessageId: "fatal"}))
+	crashes := 0
+	publishtest.Eventually(t, func() error {
+		for {
+			consumer := server.Channel(t, "%2F")
+			_, delivered, err := consumer.Get("billing", false)
+			publishtest.Must(t, errors.Join(err, consumer.Close()))
+			if !delivered {
+				break
+			}
+			if crashes++; crashes > 100 {
+				t.Fatal("the queue has no delivery limit")
+			}
+		}
+		m, _, err := admin.Get("billing.dead", true)
+		if publishtest.Must(t, err); m.MessageId != "fatal" {
+			return fmt.Errorf("after %d crashes, the message is in neither queue", crashes)
+		}
+		return nil
+	})
 }
 
 // runBrokerGuide builds a guide's consumer and runs its commands in one shell, changing only the ports.
