@@ -7,8 +7,6 @@ import (
 	"sync"
 	"testing"
 
-	_ "github.com/jackc/pgx/v5/stdlib"
-
 	"github.com/assent-tx/assent/internal/test/pgtest"
 )
 
