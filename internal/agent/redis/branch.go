@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/assent-tx/assent/internal/protocol/outcome"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
 	"github.com/assent-tx/assent/participant"
 )
 
@@ -72,8 +73,7 @@ func (d *database) Finish(ctx context.Context, c *participant.Call) (participant
 		return "", fmt.Errorf("the finish script returned %d values", len(reply))
 	case reply[1] != "":
 		d.metrics.failedCommits.Inc()
-		d.log.Error("a commit is impossible because another client changed a reserved key: "+
-			"none of the branch's commands was applied; repair the data manually",
+		d.log.Error("a commit is impossible: none of the branch's commands was applied; repair the data manually",
 			"transaction", c.Transaction, "branch", c.Branch, "cause", reply[1])
 	}
 	return participant.Outcome(reply[0]), nil
@@ -122,6 +122,9 @@ func (d *database) InDoubt(ctx context.Context, transaction string, branch uint3
 		since, sinceErr := strconv.ParseInt(rest[1], 10, 64)
 		if numberErr != nil || sinceErr != nil {
 			return nil, fmt.Errorf("list in-doubt branches: the record of %.64q is damaged", rest[0])
+		}
+		if parsed, err := txnid.Parse(id); since == 0 && err == nil { // the record has been evicted
+			since = int64(parsed.UnixMs())
 		}
 		list = append(list, participant.InDoubt{
 			Transaction: id, Branch: uint32(n), SinceMs: since, AgeMs: max(now-since, 0), Cluster: rest[2], DecidedBy: rest[3],

@@ -1,6 +1,7 @@
 package redis
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,19 +18,41 @@ const minVersion = 7
 
 // checkServer rejects a server that could lose a vote. It runs on every new connection, because the server may
 // have been restarted with other settings, or the address may lead to another server by now.
-func checkServer(ctx context.Context, conn *goredis.Conn, trustSettings bool) error {
-	text, err := conn.Info(ctx).Result()
-	if code, _ := serverError(err); code == "NOPERM" {
-		return participant.Unavailable(errors.New("the agent's user may not run INFO, which is needed to check the server: grant +info"))
-	} else if err != nil {
+func checkServer(ctx context.Context, conn *goredis.Conn, aof *appendLog, trustSettings bool) error {
+	info, err := readInfo(conn.Info(ctx, infoSections...))
+	if code, _ := serverError(err); code == "ERR" { // before version 7, INFO takes one section
+		info, err = readInfo(conn.Info(ctx))
+	}
+	if err != nil {
 		return err
 	}
-	if err := checkInfo(parseInfo(text)); err != nil {
+	if err := checkInfo(info); err != nil {
 		return participant.Unavailable(err)
 	}
 	settings := getSyncSettings(ctx)
 	_ = conn.Process(ctx, settings) // the command keeps the error
-	return checkSyncSettings(settings, trustSettings)
+	// A wrong setting comes first, because the end of a rewrite would not cure it.
+	return cmp.Or(checkSyncSettings(settings, trustSettings), aof.check(ctx, conn, info))
+}
+
+var infoSections = []string{"default", "commandstats"}
+
+// readInfo parses the reply to INFO.
+func readInfo(reply *goredis.StringCmd) (serverInfo, error) {
+	text, err := reply.Result()
+	if code, _ := serverError(err); code == "NOPERM" {
+		return nil, participant.Unavailable(errors.New("the agent's user may not run INFO, which is needed to check the server: grant +info"))
+	}
+	return parseInfo(text), err
+}
+
+// readConfig returns the reply to CONFIG GET, which is empty if the server does not reveal its settings.
+func readConfig(reply *goredis.MapStringStringCmd) (serverInfo, error) {
+	config, err := reply.Result()
+	if code, _ := serverError(err); code == "NOPERM" || code == "ERR" { // ERR: the command is renamed or disabled
+		return serverInfo{}, nil
+	}
+	return config, err
 }
 
 func getSyncSettings(ctx context.Context) *goredis.MapStringStringCmd {
@@ -38,8 +61,8 @@ func getSyncSettings(ctx context.Context) *goredis.MapStringStringCmd {
 
 // checkSyncSettings checks the reply to getSyncSettings.
 func checkSyncSettings(settings *goredis.MapStringStringCmd, trustSettings bool) error {
-	config, err := settings.Result()
-	if code, _ := serverError(err); err != nil && code != "NOPERM" && code != "ERR" { // ERR: the command is renamed or disabled
+	config, err := readConfig(settings)
+	if err != nil {
 		return err
 	}
 	if err := checkSyncing(config, trustSettings); err != nil {
@@ -71,8 +94,8 @@ func unsafeSetting(name, value, required string) error {
 		name, value, required)
 }
 
-func parseInfo(text string) map[string]string {
-	info := map[string]string{}
+func parseInfo(text string) serverInfo {
+	info := serverInfo{}
 	for line := range strings.Lines(text) {
 		if name, value, ok := strings.Cut(strings.TrimSpace(line), ":"); ok {
 			info[name] = value
@@ -82,7 +105,7 @@ func parseInfo(text string) map[string]string {
 }
 
 // checkInfo checks what INFO shows. Valkey reports the version of Redis that it is compatible with.
-func checkInfo(info map[string]string) error {
+func checkInfo(info serverInfo) error {
 	major, _, _ := strings.Cut(info["redis_version"], ".")
 	version, _ := strconv.Atoi(major) // 0 if it is missing
 	switch policy := info["maxmemory_policy"]; {
@@ -94,8 +117,6 @@ func checkInfo(info map[string]string) error {
 		return errClusterMode
 	case info["role"] != "master":
 		return errReplica
-	case info["aof_enabled"] != "1":
-		return unsafeSetting("appendonly", "no", "yes")
 	case strings.HasPrefix(policy, "allkeys-"):
 		return fmt.Errorf("the server has maxmemory-policy %.32s, which can evict the agent's records: "+
 			"use noeviction or a volatile-* policy", policy)

@@ -54,7 +54,10 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 	if err != nil {
 		return nil, err
 	}
-	options.OnConnect = func(ctx context.Context, conn *goredis.Conn) error { return checkServer(ctx, conn, s.TrustSettings) }
+	aof := new(appendLog)
+	options.OnConnect = func(ctx context.Context, conn *goredis.Conn) error {
+		return checkServer(ctx, conn, aof, s.TrustSettings)
+	}
 	watchdog := watchConnections(options)
 	password := s.watchPassword(options, log)
 	d := &database{
@@ -63,7 +66,7 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 	}
 	d.Source = evidence.NewSource(d.readEvidence)
 	d.cleanupSource = cleanup.NewSource(func() cleanup.Failure { return cleanup.Of(d.fence) })
-	d.pipeline = startPipeline(ctx, d.client, s.TrustSettings)
+	d.pipeline = startPipeline(ctx, d.client, aof, s.TrustSettings)
 	err = d.checkRights(ctx)
 	if err == nil {
 		d.fence, err = participant.NewFence(ctx, d, participant.FenceConfig{Logger: log})
@@ -112,6 +115,8 @@ func (d *database) openError(err error, usesTLS bool) error {
 	case strings.Contains(err.Error(), "tls: ") && strings.Contains(err.Error(), "certificate"): // the server's alert
 		return fmt.Errorf("%w: check --dsn-cert and --dsn-key", err)
 	case errors.Is(err, errReplica), code == "READONLY": // until a switchover has ended
+		return &agent.UnreachableError{Err: err}
+	case errors.Is(err, errFirstRewrite):
 		return &agent.UnreachableError{Err: err}
 	case isTemporary(code), strings.Contains(detail, "max number of clients"), errors.As(err, &network) && network.Op == "dial":
 		return &agent.UnreachableError{Err: err}

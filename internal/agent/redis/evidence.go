@@ -12,7 +12,7 @@ import (
 // runLua includes the replication id, because a server can become a replica and then a primary without a restart.
 const runLua = `
 local function serverRun()
-  local info = redis.call('INFO', 'server', 'replication')
+  local info = run('INFO', 'server', 'replication')
   return redis.sha1hex((info:match('run_id:%w+') or '') .. (info:match('master_replid:%w+') or '')):sub(1, 16)
 end`
 
@@ -20,11 +20,11 @@ end`
 var evidenceScript = smallScript(runLua + `
 local reply = {serverRun()}
 for i = 2, #ARGV do
-  local record = redis.call('HMGET', recordKey(ARGV[i]), 'state', 'one_phase')
+  local record = run('HMGET', recordKey(ARGV[i]), 'state', 'one_phase')
   table.insert(reply, record[1] or '')
   table.insert(reply, record[2] or '')
 end
-for _, value in ipairs(redis.call('HGETALL', metaKey)) do table.insert(reply, value) end
+for _, value in ipairs(run('HGETALL', metaKey)) do table.insert(reply, value) end
 return reply`)
 
 // readEvidence is an evidence.ReadFunc.

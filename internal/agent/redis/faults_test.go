@@ -275,6 +275,7 @@ func TestNothingIsAcknowledgedOnceASettingIsUnsafe(t *testing.T) {
 			}
 		}
 		f.do("CONFIG SET " + setting[0] + " " + setting[2])
+		f.awaitRewrite(false)
 		f.commit(c)
 	}
 }

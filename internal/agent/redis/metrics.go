@@ -16,7 +16,7 @@ func newMetrics(common *agent.Metrics) *metrics {
 	common.Votes("no_payload", "no_expectation", "no_bound", "no_type", "no_reserved", "no_permission", "no_limit")
 	return &metrics{common: common, failedCommits: prometheus.NewCounter(prometheus.CounterOpts{
 		Name: "assent_agent_failed_commits_total",
-		Help: "Commits that applied nothing because another client had changed a reserved key. An operator must investigate.",
+		Help: "Commits that applied nothing because a reserved key was changed or a record was evicted. An operator must investigate.",
 	})}
 }
 

@@ -23,6 +23,7 @@ const (
 type pipeline struct {
 	*goredis.Client // for EVAL, which is needed only until the server has cached a script
 
+	aof            *appendLog
 	trustSettings  bool
 	settingsHidden atomic.Bool // the server has not revealed its settings, and is trusted
 
@@ -41,10 +42,11 @@ type pipelinedCall struct {
 }
 
 // startPipeline returns a pipeline that outlives ctx, until close.
-func startPipeline(ctx context.Context, client *goredis.Client, trustSettings bool) *pipeline {
+func startPipeline(ctx context.Context, client *goredis.Client, aof *appendLog, trustSettings bool) *pipeline {
 	ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	p := &pipeline{
-		Client: client, trustSettings: trustSettings, waiting: make(chan *pipelinedCall, maxPipelineCalls), closed: ctx.Done(), stop: stop,
+		Client: client, aof: aof, trustSettings: trustSettings,
+		waiting: make(chan *pipelinedCall, maxPipelineCalls), closed: ctx.Done(), stop: stop,
 	}
 	for range pipelineSenders {
 		p.senders.Go(func() {
@@ -118,22 +120,28 @@ func (p *pipeline) send(ctx context.Context, calls []*pipelinedCall) {
 	}
 }
 
-// execChecked runs batch, and reads the server's durability settings in the same pipeline, after the scripts. The
-// settings are read each time because they may change at any time. If unsafe is not nil, a crash could undo the
+// execChecked runs batch, and reads the server's durability settings and the state of its log in the same pipeline,
+// after the scripts, because both may change at any time. If unsafe is not nil, a crash could undo the
 // scripts' writes, so the scripts' replies must not be reported.
 func (p *pipeline) execChecked(ctx context.Context, batch goredis.Pipeliner) (unsafe, err error) {
-	if p.settingsHidden.Load() { // every attempt would be an entry in the server's ACL log
-		_, err = batch.Exec(ctx)
-		return nil, err
+	persistence := batch.Info(ctx, "persistence")
+	var settings *goredis.MapStringStringCmd
+	if !p.settingsHidden.Load() { // every attempt would be an entry in the server's ACL log
+		settings = getSyncSettings(ctx)
+		_ = batch.Process(ctx, settings) // only queues it
 	}
-	settings := getSyncSettings(ctx)
-	_ = batch.Process(ctx, settings) // only queues it
 	_, err = batch.Exec(ctx)
-	if settings.Err() == nil && settings.Val() == nil { // never sent
+	if persistence.Err() == nil && persistence.Val() == "" { // never sent
 		return nil, err
 	}
-	unsafe = checkSyncSettings(settings, p.trustSettings)
-	p.settingsHidden.Store(unsafe == nil && settings.Val()["appendfsync"] == "")
+	info, unsafe := readInfo(persistence)
+	if unsafe == nil {
+		unsafe = p.aof.recheck(ctx, p.Client, info)
+	}
+	if unsafe == nil && settings != nil {
+		unsafe = checkSyncSettings(settings, p.trustSettings)
+		p.settingsHidden.Store(unsafe == nil && settings.Val()["appendfsync"] == "")
+	}
 	return unsafe, err
 }
 

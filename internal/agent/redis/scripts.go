@@ -41,14 +41,15 @@ var (
 	prepareScript = goredis.NewScript(needsMemory + commonLua + evaluateLua + recordLua + prepareLua)
 	finishScript  = goredis.NewScript(evenWhenFull + commonLua + evaluateLua + recordLua + finishLua)
 
-	statusScript = smallScript(`return redis.call('HMGET', recordKey(call.id), 'state', 'one_phase')`)
+	statusScript = smallScript(`return run('HMGET', recordKey(call.id), 'state', 'one_phase')`)
 
 	// listScript returns the server's time, and then the id, time, cluster and deciding service of up to ARGV[2] branches.
+	// A branch whose record has been evicted belongs to the database's cluster, which cannot change while a branch is listed.
 	listScript = smallScript(`
-local reply = {decimal(nowMs())}
-for _, id in ipairs(redis.call('ZRANGE', preparedKey, '(' .. call.id, '+', 'BYLEX', 'LIMIT', 0, ARGV[2])) do
-  local record = redis.call('HMGET', recordKey(id), 'since', 'cluster', 'decided_by')
-  for _, value in ipairs({id, record[1] or '0', record[2] or '', record[3] or ''}) do table.insert(reply, value) end
+local reply, cluster = {decimal(nowMs())}, run('HGET', metaKey, 'cluster') or ''
+for _, id in ipairs(run('ZRANGE', preparedKey, '(' .. call.id, '+', 'BYLEX', 'LIMIT', 0, ARGV[2])) do
+  local record = run('HMGET', recordKey(id), 'since', 'cluster', 'decided_by')
+  for _, value in ipairs({id, record[1] or '0', record[2] or cluster, record[3] or ''}) do table.insert(reply, value) end
 end
 return reply`)
 
@@ -56,15 +57,15 @@ return reply`)
 redis.call('HSETNX', KEYS[1], 'identity', ARGV[1])
 return redis.call('HGET', KEYS[1], 'identity')`)
 
-	clusterScript = smallScript(`return redis.call('HGET', metaKey, 'cluster') or ''`)
+	clusterScript = smallScript(`return run('HGET', metaKey, 'cluster') or ''`)
 
 	bindScript = smallScript(`
-redis.call('HSETNX', metaKey, 'cluster', ARGV[2])
-return redis.call('HGET', metaKey, 'cluster')`)
+run('HSETNX', metaKey, 'cluster', ARGV[2])
+return run('HGET', metaKey, 'cluster')`)
 
 	rebindScript = smallScript(`
-if redis.call('HGET', metaKey, 'cluster') ~= ARGV[2] or redis.call('ZCARD', preparedKey) > 0 then return 0 end
-redis.call('HSET', metaKey, 'cluster', ARGV[3])
+if run('HGET', metaKey, 'cluster') ~= ARGV[2] or run('ZCARD', preparedKey) > 0 then return 0 end
+run('HSET', metaKey, 'cluster', ARGV[3])
 return 1`)
 
 	incarnationScript = smallScript(`return raise('incarnation:' .. ARGV[2], ARGV[3])`)
@@ -74,12 +75,12 @@ return 1`)
 	forgetScript = smallScript(runLua + `
 if ARGV[4] ~= '' and ARGV[4] ~= serverRun() then return redis.error_reply('ASSENT_UNVERIFIED') end
 raise(watermarkField(call.scope), ARGV[2])
-local ids = redis.call('ZRANGE', endedKey(call.scope), '-', '(' .. ARGV[2], 'BYLEX', 'LIMIT', 0, ARGV[3])
+local ids = run('ZRANGE', endedKey(call.scope), '-', '(' .. ARGV[2], 'BYLEX', 'LIMIT', 0, ARGV[3])
 if #ids == 0 then return 0 end
 local keys = {}
 for i, id in ipairs(ids) do keys[i] = recordKey(id) end
-redis.call('UNLINK', unpack(keys))
-return redis.call('ZREM', endedKey(call.scope), unpack(ids))`)
+run('UNLINK', unpack(keys))
+return run('ZREM', endedKey(call.scope), unpack(ids))`)
 )
 
 func smallScript(body string) *goredis.Script {
@@ -163,6 +164,7 @@ func (d *database) explain(err error) error {
 	case code == "READONLY", code == "MASTERDOWN":
 		return participant.Unavailable(errReplica)
 	case code == "NOPERM":
+		detail, _, _ = strings.Cut(detail, " script: ") // the server appends the place where a script raised the error
 		return &deniedError{detail}
 	case isTemporary(code), strings.HasPrefix(detail, "max number of clients"):
 		return participant.Unavailable(fmt.Errorf("the server responded with %s %s", code, detail))

@@ -9,8 +9,16 @@ local function recordKey(id) return call.prefix .. ':branch:' .. id end
 local function endedKey(scope) return call.prefix .. ':ended:' .. scope end
 local function watermarkField(scope) return 'forgotten:' .. scope end
 
+-- run is redis.call, except that its error names a permission that the user lacks. The server's own error does not.
+local function run(...)
+  local reply = redis.pcall(...)
+  if type(reply) ~= 'table' or not reply.err then return reply end
+  if redis.acl_check_cmd(...) then error(reply) end
+  error(redis.error_reply("NOPERM the agent's user may not run " .. (...) .. ' on one of the keys'))
+end
+
 -- After a flush, or on another server, the records are gone and their absence proves nothing.
-if redis.call('HGET', metaKey, 'identity') ~= call.identity then
+if run('HGET', metaKey, 'identity') ~= call.identity then
   return redis.error_reply('ASSENT_IDENTITY')
 end
 
@@ -27,14 +35,14 @@ end
 local function decimal(n) return string.format('%.0f', n) end
 
 local function nowMs()
-  local time = redis.call('TIME')
+  local time = run('TIME')
   return time[1] * 1000 + math.floor(time[2] / 1000)
 end
 
 -- raise stores value in a field of the meta hash if it is greater, and returns the greater one.
 local function raise(field, value)
-  local stored = redis.call('HGET', metaKey, field)
+  local stored = run('HGET', metaKey, field)
   if stored and not less(stored, value) then return stored end
-  redis.call('HSET', metaKey, field, value)
+  run('HSET', metaKey, field, value)
   return value
 end

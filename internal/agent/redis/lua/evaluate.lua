@@ -17,9 +17,9 @@ local maxReadBytes = 4 * 1024 * 1024
 local function keyOf(plan, name)
   local key = plan.byName[name]
   if not key then
-    local kind = redis.call('TYPE', name).ok
+    local kind = run('TYPE', name).ok
     key = {name = name, type = kind, present = kind ~= 'none', fields = {}}
-    key.size = kind == 'hash' and redis.call('HLEN', name) or 0
+    key.size = kind == 'hash' and run('HLEN', name) or 0
     plan.byName[name] = key
     table.insert(plan.keys, key)
   end
@@ -29,7 +29,7 @@ end
 local function slotOf(plan, key, field)
   if not field then return key end
   if not key.fields[field] then
-    local stored = key.type == 'hash' and not key.replaced and redis.call('HEXISTS', key.name, field) == 1
+    local stored = key.type == 'hash' and not key.replaced and run('HEXISTS', key.name, field) == 1
     key.fields[field] = {present = stored}
     if stored then table.insert(plan.fields, {key.name, field}) end
   end
@@ -39,9 +39,9 @@ end
 -- load makes slot.value valid. It returns false if that would read too much.
 local function load(plan, slot, c)
   if not slot.present or slot.value then return true end
-  plan.readBytes = plan.readBytes + (c.field and redis.call('HSTRLEN', c.key, c.field) or redis.call('STRLEN', c.key))
+  plan.readBytes = plan.readBytes + (c.field and run('HSTRLEN', c.key, c.field) or run('STRLEN', c.key))
   if plan.readBytes > maxReadBytes then return false end
-  slot.value = c.field and redis.call('HGET', c.key, c.field) or redis.call('GET', c.key)
+  slot.value = c.field and run('HGET', c.key, c.field) or run('GET', c.key)
   return true
 end
 
@@ -72,7 +72,7 @@ end
 
 -- streamIsFull reports whether XADD might be unable to generate a greater id.
 local function streamIsFull(name)
-  local info = redis.call('XINFO', 'STREAM', name)
+  local info = run('XINFO', 'STREAM', name)
   for i = 1, #info, 2 do
     if info[i] == 'last-generated-id' then return info[i + 1]:find('^18446744073709551615%-') ~= nil end
   end
@@ -117,7 +117,12 @@ function operations.push(c, key)
 end
 
 function operations.append(c, key)
-  if key.present and not key.appended and streamIsFull(c.key) then return nil, 'limit', 'the stream has run out of ids' end
+  if key.present and not key.appended then
+    if not redis.acl_check_cmd('XINFO', 'STREAM', c.key) then
+      return nil, 'permission', "the agent's user may not run XINFO STREAM on the key: grant +xinfo|stream"
+    end
+    if streamIsFull(c.key) then return nil, 'limit', 'the stream has run out of ids' end
+  end
   key.present, key.type, key.appended = true, 'stream', true
   return {'XADD', c.key, '*', unpack(c.fields)}
 end

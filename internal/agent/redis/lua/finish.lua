@@ -6,7 +6,7 @@
 local function restoreExpiry(record, plan)
   for _, e in ipairs(cmsgpack.unpack(record.expiries)) do
     local at, name, field = e[1], e[2], e[3]
-    local key = plan and plan.byName[name] or {type = redis.call('TYPE', name).ok, fields = {}}
+    local key = plan and plan.byName[name] or {type = run('TYPE', name).ok, fields = {}}
     if not key.replaced and not field then
       write('PEXPIREAT', name, at, 'NX')
     elseif not key.replaced and key.type == 'hash' and not (key.fields[field] or {}).replaced then
@@ -29,18 +29,32 @@ local function finishPrepared(record)
   write('HDEL', recordKey(call.id), 'commands', 'expiries')
   write('ZREM', preparedKey, call.id)
   write('ZADD', endedKey(record.scope), '0', call.id)
-  return flush({outcome, reason or ''})
+  return flush({outcome, reason and 'another client changed a reserved key: ' .. reason or ''})
+end
+
+-- releaseEvicted frees the keys of a branch that is listed as prepared, although it has no prepared record. The server
+-- has evicted that record, and with it the commands and the suspended expiries. It returns false for any other branch.
+local function releaseEvicted()
+  if #run('ZRANGE', preparedKey, '[' .. call.id, '[' .. call.id, 'BYLEX') == 0 then return false end
+  local reserved = run('HGETALL', reservedKey)
+  for i = 1, #reserved, 2 do
+    if reserved[i + 1] == call.id then write('HDEL', reservedKey, reserved[i]) end
+  end
+  write('ZREM', preparedKey, call.id)
+  return true
 end
 
 local record = readRecord()
-if not record then
-  if call.commit then return {'unknown', ''} end
-  if not belowWatermark() then create('rolled_back') end -- below it, no prepare can succeed anyway
-  return flush({'rolled_back', ''})
-end
-local stale = admit(record)
+local stale = record and admit(record)
 if stale then return stale end
-if record.state == 'prepared' then return finishPrepared(record) end
+if record and record.state == 'prepared' then return finishPrepared(record) end
+local evicted = releaseEvicted()
+if not record then
+  -- A commit removes its branch from the list, so an evicted branch has not committed.
+  if call.commit and not evicted then return {'unknown', ''} end
+  if not belowWatermark() then create('rolled_back') end -- below it, no prepare can succeed anyway
+  return flush({'rolled_back', call.commit and "the server has evicted the branch's record" or ''})
+end
 if record.state == 'committed' or record.state == 'read_only' and call.commit then return flush({'committed', ''}) end
 if record.state == 'read_only' then update('state', 'rolled_back') end -- so that a late prepare votes no
 return flush({'rolled_back', ''})

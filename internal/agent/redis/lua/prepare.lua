@@ -30,13 +30,14 @@ local function bounded(results)
 end
 
 -- suspendExpiry keeps the plan's keys and fields from expiring or being evicted before the commit. It returns
--- {time, key} or {time, key, field} for each, the fields first.
+-- {time, key} or {time, key, field} for each, the fields first. It returns nil if the user may not read a field's expiry.
 local function suspendExpiry(plan)
   local expiries = {}
   -- The check fails for an unknown command. Fields can expire since Redis 7.4 and Valkey 9.
   if #plan.fields > 0 and pcall(redis.acl_check_cmd, 'HPEXPIRETIME', metaKey, 'FIELDS', '1', 'identity') then
     for _, f in ipairs(plan.fields) do
-      local at = redis.call('HPEXPIRETIME', f[1], 'FIELDS', '1', f[2])[1]
+      if not redis.acl_check_cmd('HPEXPIRETIME', f[1], 'FIELDS', '1', f[2]) then return nil end
+      local at = run('HPEXPIRETIME', f[1], 'FIELDS', '1', f[2])[1]
       if at >= 0 and at <= maxInteger then
         table.insert(expiries, {decimal(at), f[1], f[2]})
         write('HPERSIST', f[1], 'FIELDS', '1', f[2])
@@ -44,7 +45,7 @@ local function suspendExpiry(plan)
     end
   end
   for _, key in ipairs(plan.keys) do
-    local at = redis.call('PEXPIRETIME', key.name)
+    local at = run('PEXPIRETIME', key.name)
     if at >= 0 and at <= maxInteger then -- a later time cannot be restored exactly, and never comes
       table.insert(expiries, {decimal(at), key.name})
       write('PERSIST', key.name)
@@ -53,7 +54,7 @@ local function suspendExpiry(plan)
   return expiries
 end
 
-if redis.call('HGET', metaKey, 'cluster') ~= call.cluster then
+if run('HGET', metaKey, 'cluster') ~= call.cluster then
   return redis.error_reply('ASSENT_CLUSTER')
 end
 local record = readRecord()
@@ -66,8 +67,9 @@ if call.refusal then return refuse('payload', call.refusal) end
 local commands = cjson.decode(ARGV[2])
 for _, c in ipairs(commands) do
   -- This includes reads: the holder may have committed, so the stored value may be out of date.
-  local holder = redis.call('HGET', reservedKey, c.key)
-  if holder then
+  -- A holder that has lost its record to an eviction can never commit, so its reservation is void.
+  local holder = run('HGET', reservedKey, c.key)
+  if holder and run('HGET', recordKey(holder), 'state') == 'prepared' then
     return refuse('reserved', c.at .. ': the key is reserved by transaction ' .. holder:sub(1, 36) .. ': declare a lock key to wait for it instead')
   end
 end
@@ -89,6 +91,10 @@ if call.one_phase then
 end
 
 local expiries = suspendExpiry(plan)
+if not expiries then
+  writes = {}
+  return refuse('permission', "the agent's user may not run HPEXPIRETIME on a hash: grant +hpexpiretime")
+end
 for _, w in ipairs(writes) do
   if not redis.acl_check_cmd(unpack(w)) then
     writes = {}

@@ -17,7 +17,7 @@ local function flush(reply)
 end
 
 local function readRecord()
-  local list = redis.call('HGETALL', recordKey(call.id))
+  local list = run('HGETALL', recordKey(call.id))
   if #list == 0 then return nil end
   local record = {}
   for i = 1, #list, 2 do record[list[i]] = list[i + 1] end
@@ -45,5 +45,5 @@ local function admit(record)
 end
 
 local function belowWatermark()
-  return less(call.id, redis.call('HGET', metaKey, watermarkField(call.scope)) or '')
+  return less(call.id, run('HGET', metaKey, watermarkField(call.scope)) or '')
 end
