@@ -28,5 +28,5 @@ func (c *Call) Redact(err error) string {
 	if c == nil {
 		return text
 	}
-	return diagnose.HidePayloads(text, c.Operations)
+	return diagnose.HidePayloads(text, c.Operations, diagnose.PublicPhrases(err)...)
 }

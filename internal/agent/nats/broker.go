@@ -141,7 +141,8 @@ func (b *broker) store(ctx context.Context, message *message) error {
 	if err := cmp.Or(b.checkMaxPayload(ctx, m), b.refusalOfStream(ctx, m)); err != nil {
 		return err
 	}
-	err = b.client.publish(ctx, m, b.streams.name(m.Subject))
+	stream := b.streams.name(m.Subject)
+	err = b.client.publish(ctx, m, stream)
 	var denied *deniedError
 	var rejected *jetstream.APIError
 	switch {
@@ -151,7 +152,8 @@ func (b *broker) store(ctx context.Context, message *message) error {
 		b.permissions.forget()
 		return publish.Refuse(publish.NotAuthorized, "%v", denied)
 	case errors.As(err, &rejected) && rejected.ErrorCode != jetstream.JSErrCodeStreamMessageExceedsMaximum:
-		return fmt.Errorf("the stream of %q did not store the message: %s (error %d)", m.Subject, rejected.Description, rejected.ErrorCode)
+		return fmt.Errorf("%s did not store the message: %s (error %d)",
+			describeStream(stream, m.Subject), rejected.Description, rejected.ErrorCode)
 	case rejected != nil, errors.Is(err, nats.ErrNoResponders):
 		b.streams.forget(m.Subject) // it was deleted or changed
 		if refusal := b.refusalOfStream(ctx, m); refusal != nil {
@@ -159,6 +161,14 @@ func (b *broker) store(ctx context.Context, message *message) error {
 		}
 	}
 	return fmt.Errorf("publish to %q: %w", m.Subject, err)
+}
+
+// describeStream prefers a stream's name to its subject, which operators do not get to see. name is empty if it is unknown.
+func describeStream(name, subject string) string {
+	if name == "" {
+		return fmt.Sprintf("the stream of %q", subject)
+	}
+	return fmt.Sprintf("stream %q", name)
 }
 
 // refusalOfStream returns a refusal if the message has no stream that would store it. Sending it anyway would

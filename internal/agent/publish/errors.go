@@ -2,6 +2,7 @@ package publish
 
 import (
 	"fmt"
+	"regexp"
 
 	"github.com/assent-tx/assent/participant"
 )
@@ -36,3 +37,11 @@ type brokerError struct{ err error }
 
 func (e *brokerError) Error() string   { return e.err.Error() }
 func (e *brokerError) Unwrap() []error { return []error{e.err, participant.ErrOverloaded} }
+
+// destination matches the name of a topic, an exchange or a stream, as %q formats it. It cannot match inside another
+// quoted value, whose quotes are escaped, or between two such values, where the text has spaces.
+var destination = regexp.MustCompile(`\b(topic|exchange|stream) "[^"\\\s]+"`)
+
+// PublicPhrases keeps the redaction of payloads from hiding which destination has failed. Routing keys and subjects can
+// hold personal data, so they stay hidden.
+func (e *brokerError) PublicPhrases() []string { return destination.FindAllString(e.Error(), -1) }

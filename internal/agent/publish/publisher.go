@@ -158,7 +158,7 @@ func (p *Publisher[D]) classify(phase participant.Phase, err error) error {
 		return err
 	}
 	if _, disconnected := errors.AsType[*net.OpError](err); disconnected || errors.Is(err, participant.ErrUnavailable) {
-		return participant.Unavailable(err) // once more, so that the response has the whole text
+		return participant.Unavailable(&brokerError{err}) // once more, so that the response has the whole text
 	}
 	return &brokerError{err}
 }

@@ -3,6 +3,7 @@ package diagnose
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"slices"
 	"strconv"
 	"strings"
@@ -33,15 +34,25 @@ func HideServerMessage(err error) string {
 	return text
 }
 
-// HidePayloads removes the payloads, and the values in them, from text.
-func HidePayloads(text string, payloads []json.RawMessage) string {
+// PublicPhrases returns the parts of an error's text that may be shown although they quote a payload, such as the name of a
+// topic.
+func PublicPhrases(err error) []string {
+	var public interface{ PublicPhrases() []string }
+	if errors.As(err, &public) {
+		return public.PublicPhrases()
+	}
+	return nil
+}
+
+// HidePayloads removes the payloads, and the values in them, from text. A value stays where it is part of a public phrase.
+func HidePayloads(text string, payloads []json.RawMessage, public ...string) string {
 	for _, payload := range payloads {
 		text = hide(text, string(payload))
 	}
 	if len(text) > maxLoggedBytes { // too long to search for every value, and truncating could leave half of one
 		return hidden + " (an error of " + strconv.Itoa(len(text)) + " bytes)"
 	}
-	var found []string
+	found := slices.Clone(public)
 	for _, payload := range payloads {
 		var value any
 		d := json.NewDecoder(bytes.NewReader(payload))
@@ -52,7 +63,11 @@ func HidePayloads(text string, payloads []json.RawMessage) string {
 	slices.SortFunc(found, func(a, b string) int { return len(b) - len(a) }) // longest first: one may contain another
 	var pairs []string
 	for _, value := range found {
-		pairs = append(pairs, value, hidden)
+		if slices.Contains(public, value) {
+			pairs = append(pairs, value, value)
+		} else {
+			pairs = append(pairs, value, hidden)
+		}
 	}
 	return strings.NewReplacer(pairs...).Replace(text)
 }
