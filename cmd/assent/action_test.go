@@ -141,6 +141,10 @@ func TestStatesOfActionsAreExplained(t *testing.T) {
 		{"service get h", failing("SLOW"), "--action-timeout", "not responding"},
 		{"service get h", failing("IN_PROGRESS"), "--done ACTION=200,202", "not responding"},
 		{"service get h", failing("ERROR_IN_BODY"), "--any-body", "not responding"},
+		{"service get h", failing("ERROR_RESPONSE"), "failing since", "not responding"},
+		{"service get h", failing(""), "failing since", "not responding"},
+		{"service get h", failing("RATE_LIMITED"), "--calls-per-second", "not responding"},
+		{"service list", `{"services":[` + failing("ERROR_RESPONSE") + `]}`, "with errors since", "not since"},
 		{"service list", `{"services":[` + failing("SLOW") + `]}`, "slow since", "not since"},
 	} {
 		_, url := startFake(t, response{200, c.response})

@@ -79,7 +79,7 @@ const (
 	committedTx   = `{"id":"` + someID + `","state":"committed","branches":[{"id":"1","service":"a","state":"committed","vote":"yes","operations":1,"attempts":1,"results":[{"n":9007199254740993}]}],"began_at":"2026-11-23T15:54:45.361Z","new_field":1}`
 	abortedTx     = `{"id":"` + someID + `","state":"aborting","abort":{"reason":"VOTED_NO","message":"no \u001b[31mfunds","service":"a"},"branches":[{"id":"1","service":"a","state":"refused","vote":"no","operations":1}]}`
 	activeTx      = `{"id":"` + someID + `","state":"active","branches":[],"waits_for":{"key":"a/k","mode":"X","for":["x"]}}`
-	silentService = `{"name":"a","state":"active","open_transactions":5,"health":{"answered_at":"2026-01-02T03:04:00Z","failures":7,"failing_since":"2026-01-02T03:04:05Z","last_error":"refused","in_flight":1,"waiting":4,"retry_at":"2026-01-02T03:05:05Z"}}`
+	silentService = `{"name":"a","state":"active","open_transactions":5,"health":{"answered_at":"2026-01-02T03:04:00Z","failures":7,"failing_since":"2026-01-02T03:04:05Z","last_error":"refused","cause":"NO_RESPONSE","in_flight":1,"waiting":4,"retry_at":"2026-01-02T03:05:05Z"}}`
 	aService      = `{"name":"a","http":{"prepare":"http://h/p","commit":"http://h/c","rollback":"http://h/r"},"capabilities":["tombstone"],"isolation":"coordinator","require_keys":false,"limits":{"max_in_flight":128,"prepare_timeout":"3s","finish_timeout":"10s"},"generation":"3","state":"active","open_transactions":2}`
 )
 

@@ -197,7 +197,7 @@ func (c *serviceListCmd) Run(ctx context.Context, std *streams) error {
 			responding := ""
 			switch {
 			case s.Health.Failures > 0:
-				responding = cmp.Or(failureLabels[s.Health.Cause], "not") + " since " + s.Health.FailingSince.Format(time.RFC3339)
+				responding = cmp.Or(failureLabels[s.Health.Cause], "failing") + " since " + s.Health.FailingSince.Format(time.RFC3339)
 			case !s.Health.AnsweredAt.IsZero():
 				responding = "yes"
 			}
@@ -296,10 +296,11 @@ func serviceText(out io.Writer, s *rest.Service) {
 	instancesText(out, s)
 }
 
-// failureLabels name the causes of failed calls at a service that is reachable.
+// failureLabels name the causes of failed calls, in the column that says whether a service responds.
 var failureLabels = map[string]string{
 	rm.Slow: "slow", rm.InProgress: "in progress", rm.ErrorInBody: "with errors", rm.WrongResponder: "wrong responder",
-	rm.Unavailable: "unavailable", rm.RecordExpired: "record expired",
+	rm.Unavailable: "unavailable", rm.RecordExpired: "record expired", rm.NoResponse: "not", rm.ErrorResponse: "with errors",
+	rm.RateLimited: "with 429", rm.StatusNotFound: "status URL not found",
 }
 
 func healthText(s *rest.Service) string {
@@ -318,9 +319,15 @@ func healthText(s *rest.Service) string {
 	case h.Failures > 0 && h.Cause == rm.Unavailable:
 		return fmt.Sprintf("unavailable since %s, last error: %s; once it is fixed: assent service wake %s",
 			since, quoteIfNeeded(h.LastError), s.Name)
+	case h.Failures > 0 && h.Cause == rm.RateLimited:
+		return fmt.Sprintf("responds with 429 since %s; to keep below its rate limit: assent service put %s --calls-per-second N", since, s.Name)
 	case h.Failures > 0:
-		return fmt.Sprintf("not responding since %s, %d calls failed, last error: %s; once it is fixed: assent service wake %s",
-			since, h.Failures, quoteIfNeeded(h.LastError), s.Name)
+		state := "failing"
+		if h.Cause == rm.NoResponse {
+			state = "not responding"
+		}
+		return fmt.Sprintf("%s since %s, %d calls failed, last error: %s; once it is fixed: assent service wake %s",
+			state, since, h.Failures, quoteIfNeeded(h.LastError), s.Name)
 	case h.AnsweredAt.IsZero():
 		return "not called yet"
 	}

@@ -17,7 +17,7 @@ groups:
         for: 30s
         labels: {severity: critical, finding: service_silent}
         annotations:
-          summary: "{{ $labels.service }} has not responded for {{ $value | humanizeDuration }}"
+          summary: "Calls to {{ $labels.service }} have been failing for {{ $value | humanizeDuration }}"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicesilent
 
       - alert: AssentServiceRefusing
@@ -32,6 +32,23 @@ groups:
         annotations:
           summary: "{{ $labels.service }} has rejected Assent's calls for {{ $value | humanizeDuration }}"
           runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicerefusing
+
+      # Each node counts the prepares of the shards that it leads.
+      - alert: AssentPreparesFailing
+        expr: max by (job, cluster, service) (assent_service_prepares_failing) > 0
+        for: 1m
+        labels: {severity: warning, finding: prepares_failing}
+        annotations:
+          summary: "{{ $labels.service }} accepts no new work"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentpreparesfailing
+
+      - alert: AssentRateLimited
+        expr: max by (job, cluster, service) (assent_service_rate_limited_ratio) >= 0.1
+        for: 5m
+        labels: {severity: warning, finding: rate_limited}
+        annotations:
+          summary: "{{ $labels.service }} responds to {{ $value | humanizePercentage }} of its calls with 429"
+          runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentratelimited
 
       - alert: AssentOutcomeNotDelivered
         expr: max by (job, cluster, service) (assent_service_in_doubt_age_seconds) >= 60

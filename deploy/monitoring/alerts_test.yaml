@@ -21,7 +21,7 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: a, finding: service_silent, severity: critical, service: bank}
             exp_annotations:
-              summary: "bank has not responded for 3m 0s"
+              summary: "Calls to bank have been failing for 3m 0s"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicesilent
       - {alertname: AssentServiceSilent, eval_time: 4m, exp_alerts: []}
 
@@ -37,9 +37,40 @@ tests:
         exp_alerts:
           - exp_labels: {cluster: a, finding: service_silent, severity: critical, service: bank}
             exp_annotations:
-              summary: "bank has not responded for 3m 0s"
+              summary: "Calls to bank have been failing for 3m 0s"
               runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentservicesilent
       - {alertname: AssentServiceSilent, eval_time: 6m, exp_alerts: []}
+
+  - name: a service fails all prepares; at b that ends at once
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_prepares_failing{cluster="a", instance="a1", service="stock"}', values: 1x2 0}
+      - {series: 'assent_service_prepares_failing{cluster="a", instance="a2", service="stock"}', values: 0x3}
+      - {series: 'assent_service_prepares_failing{cluster="b", instance="b1", service="stock"}', values: 0 0 1 0}
+    alert_rule_test:
+      - alertname: AssentPreparesFailing
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: prepares_failing, severity: warning, service: stock}
+            exp_annotations:
+              summary: "stock accepts no new work"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentpreparesfailing
+      - {alertname: AssentPreparesFailing, eval_time: 3m, exp_alerts: []}
+
+  - name: a service keeps responding with 429
+    interval: 1m
+    input_series:
+      - {series: 'assent_service_rate_limited_ratio{cluster="a", instance="a1", service="pay"}', values: 0.25x5 0}
+      - {series: 'assent_service_rate_limited_ratio{cluster="b", instance="b1", service="pay"}', values: 0.09x6}
+    alert_rule_test:
+      - alertname: AssentRateLimited
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {cluster: a, finding: rate_limited, severity: warning, service: pay}
+            exp_annotations:
+              summary: "pay responds to 25% of its calls with 429"
+              runbook_url: https://github.com/assent-tx/assent/blob/main/docs/reference/runbook.md#assentratelimited
+      - {alertname: AssentRateLimited, eval_time: 6m, exp_alerts: []}
 
   - name: a service that rejects calls raises one alert, however many nodes wait for it
     interval: 1m

@@ -2,6 +2,9 @@ package node
 
 import (
 	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
 	"testing"
 	"time"
 
@@ -96,4 +99,69 @@ func TestListFiltersWorkOverRESTAndGRPC(t *testing.T) {
 			t.Errorf("%v: %v, %v", r, list, err)
 		}
 	}
+}
+
+// explains waits for a finding of a kind about the service bank, whose headline has a phrase.
+func (a *agency) explains(kind, phrase string) (found rest.Finding) {
+	a.Helper()
+	a.await("found", func() any {
+		list := ask[rest.FindingList](a, "GET /v1/findings", "").Findings
+		for _, found = range list {
+			if found.Kind == kind && found.Subject == "bank" && strings.Contains(found.Cause, phrase) {
+				return "found"
+			}
+		}
+		return list
+	})
+	return found
+}
+
+func TestFindingSaysWhetherTheServiceResponds(t *testing.T) {
+	a := newAgency(t)
+	a.fail("/commit", 500)
+	a.submit(pay, book)
+	a.explains("service_silent", "has returned only errors")
+	a.services.Close()
+	if f := a.explains("service_silent", "has not responded"); !strings.HasPrefix(f.Ways[0].Advice, "Start it.") {
+		t.Errorf("remedies = %+v", f.Ways)
+	}
+}
+
+func TestFailingPreparesAreAFindingAlthoughRollbacksSucceed(t *testing.T) {
+	a := newAgency(t)
+	a.fail("/prepare", 503)
+	for range 10 {
+		id := a.submit(pay, book)
+		a.await("true", func() any {
+			return ask[rest.Transaction](a, "GET /v1/transactions/"+id, "").Branches[0].LastError != ""
+		})
+		a.post("/"+id+"/rollback", "")
+		a.await("aborted", func() any { return ask[rest.Transaction](a, "GET /v1/transactions/"+id, "").State })
+	}
+	if f := a.explains("prepares_failing", "no new work"); f.Severity != "warning" || !strings.Contains(f.Said, "not today") {
+		t.Errorf("finding = %+v, want a warning with the error", f)
+	}
+	a.fail("/prepare", 0)
+	a.reaches(a.submit(pay, book), "committed: committed done")
+	a.finds("[]")
+}
+
+func TestStatusURLWithoutAnEndpointIsNamedAndItsRemedyWorks(t *testing.T) {
+	a := newAgency(t)
+	// A plain "OK" acknowledges a commit only if no status URL is registered. Otherwise that URL must confirm it.
+	plain := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "OK") }))
+	t.Cleanup(plain.Close)
+	register := func(status string) {
+		ask[rest.Service](a, "PUT /v1/services/bank", `{"capabilities":["one_phase","tombstone"],
+			"http":{"prepare":"URL/prepare","commit":"`+plain.URL+`","rollback":"URL/rollback"`+status+`}}`)
+	}
+	register(`,"status":"URL/status"`)
+	a.fail("/status", 404)
+	id := a.submit(pay, book)
+	f := a.explains("service_silent", "status URL of bank has been responding with 404")
+	if want := "assent service put bank --prepare URL --commit URL --rollback URL"; f.Ways[0].Command != want {
+		t.Errorf("remedies = %+v, want %s first", f.Ways, want)
+	}
+	register("")
+	a.reaches(id, "committed: committed done")
 }

@@ -25,7 +25,9 @@ type serviceRow struct {
 
 // serviceKinds maps the kinds of findings whose subject is a service to their badge labels.
 var serviceKinds = map[findings.Kind]string{
-	findings.ServiceSilent:     "Unresponsive",
+	findings.ServiceSilent:     "Failing",
+	findings.PreparesFailing:   "Prepares failing",
+	findings.RateLimited:       "Rate limited",
 	findings.ServiceRefusing:   "Rejecting calls",
 	findings.Hazard:            "Hazard",
 	findings.UndoStuck:         "Undo stuck",
@@ -55,6 +57,9 @@ var serviceKinds = map[findings.Kind]string{
 	findings.NoKeys:            "Declares no keys",
 }
 
+// failureLabels replace the label of a service to which all calls fail, by the cause of the latest failure.
+var failureLabels = map[string]string{rm.NoResponse: "Unresponsive", rm.Slow: "Slow", rm.RateLimited: "Rate limited"}
+
 // failing reports whether the latest call failed. A service that responds with 202 is working.
 func failing(h *wire.ServiceHealth) bool { return h.Failures > 0 && h.Cause != rm.InProgress }
 
@@ -63,8 +68,8 @@ func (s serviceRow) Failing() bool { return failing(&s.Health) }
 
 // findingLabel returns the label for the service's most severe finding, which must not be nil.
 func (s serviceRow) findingLabel() string {
-	if s.finding.Kind == findings.ServiceSilent && s.Health.Cause == rm.Slow {
-		return "Slow"
+	if label := failureLabels[s.Health.Cause]; label != "" && s.finding.Kind == findings.ServiceSilent {
+		return label
 	}
 	return serviceKinds[s.finding.Kind]
 }

@@ -22,12 +22,43 @@ func (d *Driver) addHealth(u *wire.Use, sh *shard.Shard, at uint32, service stri
 	u.Failed = unixMs(h.FailedMs)
 	u.Health = wire.ServiceHealth{
 		Answered: unixMs(h.AnsweredMs), Failures: h.Failures, FailingSince: unixMs(h.FailingMs), LastError: h.LastError,
-		InFlight: sent, Waiting: h.Asked - sent + h.Paused, RetryAt: unixMs(h.RetryMs), Cause: rm.Cause(h.LastError),
+		InFlight: sent, Waiting: h.Asked - sent + h.Paused, RetryAt: unixMs(h.RetryMs), Cause: causeOf(&h),
 		InDoubt: h.InDoubt, InDoubtSince: unixMs(h.InDoubtMs), Stuck: h.Stuck,
 		FailingMessages: h.FailingMessages, MessagesFailingSince: unixMs(h.MessagesFailingMs), MessageError: h.MessageError,
 		QueuedMessages: h.QueuedMessages, OutboxPercent: h.OutboxPercent,
-		FailingChecks: h.FailingChecks, ChecksFailingSince: unixMs(h.ChecksFailingMs),
+		FailingChecks: h.FailingChecks, ChecksFailingSince: unixMs(h.ChecksFailingMs), Heard: unixMs(h.HeardMs),
+	}
+	recent := sh.RecentCalls(service, d.now().MonoUs)
+	u.Health.Recent = wire.RecentCalls{
+		Calls: int(recent.Calls), RateLimited: int(recent.RateLimited),
+		FailedPrepares: int(recent.FailedPrepares), HandledPrepares: int(recent.HandledPrepares),
+	}
+	if recent.FailedPrepares > 0 {
+		u.Health.Recent.PrepareError, u.Health.Recent.PrepareFailed = h.PrepareError, unixMs(h.PrepareFailedMs)
 	}
 	u.Health.Outbox, _ = sh.State().MailAt(service)
 	u.Health.Cleanup = d.runners[at].heldCleanup(service)
+}
+
+// causeOf returns the code for a service's last error.
+func causeOf(h *shard.Health) string {
+	switch cause := rm.Cause(h.LastError); {
+	case cause != "" || h.Failures == 0:
+		return cause
+	case h.Contact == shard.ContactNone:
+		return rm.NoResponse
+	case h.Contact == shard.ContactResponse:
+		return rm.ErrorResponse
+	}
+	return ""
+}
+
+func contactOf(r *rm.Result) shard.Contact {
+	switch {
+	case r.Responded || r.Kind != rm.Indefinite:
+		return shard.ContactResponse
+	case r.Silent:
+		return shard.ContactNone
+	}
+	return shard.ContactUnknown
 }

@@ -23,7 +23,11 @@ func serviceDesc(name, help string, labels ...string) *prometheus.Desc {
 
 var (
 	descFailing = serviceDesc("failing_seconds", "How long calls have been failing, after two or more failures in a row; "+
-		"cause is silent, or refusing (our signature or credential is rejected).", "cause")
+		"cause is refusing if our signature or credential is rejected, and silent for any other failure.", "cause")
+	descPreparesFailing = serviceDesc("prepares_failing",
+		"1 if the prepares of ten or more transactions have failed in the last minute, and none got a vote or met a lock conflict; else 0.")
+	descRateLimited = serviceDesc("rate_limited_ratio", "Share of the last minute's calls that got a 429; 0 if fewer than ten did.")
+
 	descOwed         = serviceDesc("waiting_branches", "Branches waiting for a response from the service.")
 	descServiceDoubt = serviceDesc("in_doubt", "Branches whose decision the service has not acknowledged.")
 	descServiceAge   = serviceDesc("in_doubt_age_seconds",
@@ -90,6 +94,8 @@ func (serviceCollector) Describe(ch chan<- *prometheus.Desc) {
 	}
 	ch <- descCleanupAge
 	ch <- descCleanupRecords
+	ch <- descPreparesFailing
+	ch <- descRateLimited
 }
 
 // Collect implements prometheus.Collector.
@@ -126,7 +132,7 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		starved[service] = 1
 	}
 	healthy := func(s wire.Service) bool {
-		if s.Health.Cleanup.Behind > 0 {
+		if recent := &s.Health.Recent; s.Health.Cleanup.Behind > 0 || recent.PreparesFailing() || recent.RateLimitedShare() > 0 {
 			return false
 		}
 		return s.Health.Failures+s.Health.InDoubt+s.Health.Outbox+s.Health.FailingChecks+swept.Counts[s.Name]+disabled[s.Name] == 0 &&
@@ -171,6 +177,12 @@ func (c serviceCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descInstanceAge, secondsSince(n.instanceFailingSince(s.Name)))
 		gauge(descCleanupAge, h.Cleanup.Behind.Seconds())
 		gauge(descCleanupRecords, float64(h.Cleanup.Records))
+		preparesFailing := 0.0
+		if h.Recent.PreparesFailing() {
+			preparesFailing = 1
+		}
+		gauge(descPreparesFailing, preparesFailing)
+		gauge(descRateLimited, h.Recent.RateLimitedShare())
 		pending := 0.0
 		if s.OperationsPending {
 			pending = 1

@@ -47,6 +47,9 @@ func (s *Snapshot) agentsDown() (all []Finding) {
 		if s.At.Sub(a.Since) < agentStartAge {
 			f.Severity = Notice
 		}
+		if t := troubleOf(a.Error); t != nil {
+			f.Ways = slices.Insert(f.Ways, 0, Way{Case: t.when, Advice: t.advice})
+		}
 		if strings.Contains(a.Error, "the database belongs to coordinator") {
 			f.Ways = otherCoordinatorRemedies(where)
 		}

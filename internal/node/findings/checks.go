@@ -3,7 +3,6 @@ package findings
 import (
 	"time"
 
-	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -33,7 +32,7 @@ func (s *Snapshot) checksFailing() (all []Finding) {
 			Ways: []Way{wakeRemedy(name, "It can be fixed", "Check its log and fix the error.")},
 		}
 		if t, lastError := firstFailingCheck(s.checks[name]); t != nil {
-			f.Said, f.Ways = lastError, append(append(configRemedies(rm.Cause(lastError)), f.Ways...), decideCheckRemedy(t))
+			f.Said, f.Ways = lastError, append(append(remedies(v, lastError), f.Ways...), decideCheckRemedy(t))
 			if t.AwaitsLocalCommit {
 				f.describeLocalCommits(t, h.FailingChecks)
 			}

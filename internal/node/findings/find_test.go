@@ -1,6 +1,7 @@
 package findings
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -68,8 +69,16 @@ func (w *world) Transactions(_ context.Context, q wire.ListQuery) (wire.Transact
 func ago(d time.Duration) time.Time { return time.Now().Add(-d) }
 
 func (w *world) silent(d time.Duration) {
-	w.a.Health = wire.ServiceHealth{Failures: 2, FailingSince: ago(d), LastError: "connection refused", InDoubt: 212, InDoubtSince: ago(d)}
+	w.a.Health = wire.ServiceHealth{Failures: 2, FailingSince: ago(d), LastError: "connection refused", Cause: rm.NoResponse, InDoubt: 212, InDoubtSince: ago(d)}
 }
+
+// fails is like silent, for a service whose calls end with a response or a timeout.
+func (w *world) fails(d time.Duration, lastError string) {
+	w.silent(d)
+	w.a.Health.LastError, w.a.Health.Cause = lastError, cmp.Or(rm.Cause(lastError), rm.ErrorResponse)
+}
+
+var timedOut = rm.TimedOut(rm.Commit, time.Second).Reason
 
 func (w *world) queue(service, key, holder string, waiters ...string) {
 	l := wire.Lock{Service: service, Key: key, Holders: []wire.LockHolder{{Transaction: holder}}}
@@ -127,7 +136,7 @@ var cases = []struct {
 	{"one failure", "", "", func(w *world) { w.silent(time.Second); w.a.Health.Failures = 1 }},
 	{"restart", "warning service_silent a", "212 transactions are waiting for a to acknowledge the decision", func(w *world) { w.silent(time.Second) }},
 	{"silent", "critical service_silent a", "a has not responded for 14 min", func(w *world) { w.silent(14 * time.Minute) }},
-	{"errors", "critical service_silent a", "only errors for 1 h 5 min", func(w *world) { w.silent(65 * time.Minute); w.a.Health.LastError = "status 500" }},
+	{"errors", "critical service_silent a", "only errors for 1 h 5 min", func(w *world) { w.fails(65*time.Minute, "status 500") }},
 	{"owes nothing", "notice service_silent a", "service delete a", func(w *world) { w.silent(day); w.a.Health.InDoubt, w.a.OpenTransactions = 0, 0 }},
 	{"silence explains what follows", "critical service_silent a", "At least 4 transactions are blocked", func(w *world) {
 		w.silent(time.Hour)
@@ -139,7 +148,7 @@ var cases = []struct {
 	}},
 	{"but no other queue", "critical service_silent a, warning key_queue b", "txn get h", func(w *world) { w.silent(time.Hour); w.queue("b", "k", "h", "t") }},
 	{"signature", "critical service_refusing a", "service key a", func(w *world) { w.silent(time.Hour); w.a.Health.Cause = rm.SignatureRefused }},
-	{"undo", "critical undo_stuck a", "undo 212 actions", func(w *world) { w.silent(time.Hour); w.a.Health.LastError, w.a.Health.Stuck = "status 500", 212 }},
+	{"undo", "critical undo_stuck a", "undo 212 actions", func(w *world) { w.fails(time.Hour, "status 500"); w.a.Health.Stuck = 212 }},
 	{"one branch", "critical not_delivered a", "disk full", func(w *world) {
 		w.a.Health = wire.ServiceHealth{InDoubt: 1, InDoubtSince: ago(overdueAfter)}
 		w.has("in_doubt", "h", wire.Branch{State: "committing", LastError: "disk full"})
@@ -177,12 +186,12 @@ var cases = []struct {
 		w.queue("a", "k", "h", "t")
 	}},
 	{"a paused cluster comes first", "critical cluster_held, critical hazard a", "", func(w *world) { w.cluster.Held = true; w.has("hazard", "h", wire.Branch{Hazard: "unknown"}) }},
-	{"slow", "critical service_silent a", "--action-timeout", func(w *world) { w.silent(time.Hour); w.a.Health.Cause = rm.Slow }},
+	{"slow", "critical service_silent a", "--action-timeout", func(w *world) { w.fails(time.Hour, timedOut) }},
 	{"slow, and owes nothing", "notice service_silent a", "--action-timeout", func(w *world) {
-		w.silent(time.Hour)
-		w.a.Health.Cause, w.a.Health.InDoubt, w.a.OpenTransactions = rm.Slow, 0, 0
+		w.fails(time.Hour, timedOut)
+		w.a.Health.InDoubt, w.a.OpenTransactions = 0, 0
 	}},
-	{"errors with 200", "critical service_silent a", "any_body", func(w *world) { w.silent(time.Hour); w.a.Health.Cause = rm.ErrorInBody }},
+	{"errors with 200", "critical service_silent a", "any_body", func(w *world) { w.fails(time.Hour, rm.FailedInBody(200, "a page", "").Reason) }},
 	{"a new address keeps require_outcome", "critical service_silent a", "--base URL --require-outcome", func(w *world) {
 		w.silent(time.Hour)
 		w.a.Identity, w.a.RequireOutcome = "", true
@@ -191,6 +200,34 @@ var cases = []struct {
 		w.silent(time.Hour)
 		ok := []string{`{"code":0}`}
 		w.a.Identity, w.a.Actions = "", []wire.Action{{Name: "mail", DoneBodies: ok}, {Name: "pay", DoneBodies: ok, UndoneBodies: ok}}
+	}},
+	{"a new address adds no status URL", "critical service_silent a", "--prepare URL --commit URL --rollback URL", func(w *world) {
+		w.silent(time.Hour)
+		w.a.PrepareURL = "http://a/prepare"
+	}},
+	{"errors, and then silence", "critical service_silent a", "has not responded for 2 min", func(w *world) {
+		w.silent(time.Hour)
+		w.a.Health.Heard = ago(2 * time.Minute)
+	}},
+	{"nine prepares fail", "", "", func(w *world) { w.a.Health.Recent.FailedPrepares = 9 }},
+	{"ten prepares fail", "warning prepares_failing a", "maxmemory", func(w *world) {
+		w.a.Health.Recent = wire.RecentCalls{FailedPrepares: 10, PrepareError: "status 503: maxmemory"}
+	}},
+	{"one prepare gets a vote", "", "", func(w *world) { w.a.Health.Recent = wire.RecentCalls{FailedPrepares: 500, HandledPrepares: 1} }},
+	{"an outage covers the prepares", "critical service_silent a", "", func(w *world) { w.silent(time.Hour); w.a.Health.Recent.FailedPrepares = 10 }},
+	{"failed prepares are more than a notice", "warning prepares_failing a", "", func(w *world) {
+		w.silent(time.Hour)
+		w.a.Health.InDoubt, w.a.OpenTransactions, w.a.Health.Recent.FailedPrepares = 0, 0, 10
+	}},
+	{"nine 429s", "", "", func(w *world) { w.a.Health.Recent = wire.RecentCalls{Calls: 10, RateLimited: 9} }},
+	{"rare 429s", "notice rate_limited a", "10 of 101 calls", func(w *world) { w.a.Health.Recent = wire.RecentCalls{Calls: 101, RateLimited: 10} }},
+	{"429s between successes", "warning rate_limited a", "put a --calls-per-second N", func(w *world) {
+		w.fails(time.Second, "status 429")
+		w.a.Health.Recent = wire.RecentCalls{Calls: 100, RateLimited: 10}
+	}},
+	{"only 429s", "critical service_silent a", "responding with 429", func(w *world) {
+		w.fails(restartGrace, "status 429")
+		w.a.Health.Recent = wire.RecentCalls{Calls: 100, RateLimited: 100}
 	}},
 	{"a long step", "", "", func(w *world) { w.silent(time.Hour); w.a.Health.Cause, w.a.Health.InDoubt = rm.InProgress, 0 }},
 	{"a check waits", "critical service_silent a", "1 transaction is waiting for a check", func(w *world) {
@@ -459,7 +496,8 @@ var cases = []struct {
 		w.a.MaxInFlight = 6
 		w.vitals[1].Queueing = map[string]int{"a": 6}
 	}},
-	{"a service that is down is not overloaded", "warning overload", "a is down: 7 requests", func(w *world) {
+	{"a service that is down is not overloaded", "critical service_silent a, warning overload", "a is down: 7 requests", func(w *world) {
+		w.silent(time.Hour)
 		w.vitals[0].Refusals = map[string]int{"OVERLOADED": 7}
 		w.vitals[0].Overloads = []wire.Overload{{Cause: "service_down", Service: "a", Rejected: 7}}
 	}},
@@ -517,6 +555,7 @@ func TestRedactedFindingsOmitServiceErrorText(t *testing.T) {
 	w := calm()
 	w.failingMessages(time.Hour, "secret")
 	w.failingInstance(time.Hour, "secret")
+	w.a.Health.Recent = wire.RecentCalls{FailedPrepares: 10, PrepareError: "secret"}
 	w.vitals[0].UnusableOperations = []wire.DisabledOperations{{Service: "a", Count: 1, Names: []string{"pod-2"}, Error: "secret"}}
 	w.vitals[0].SweepErrors = []wire.SweepError{{Service: "b", Error: "secret"}}
 	w.vitals[0].OrphanCounts, w.vitals[0].Orphans = map[string]int{"a": 1}, []wire.Orphan{{Service: "a", Cause: wire.OrphanRollbackFailed, Error: "secret"}}
@@ -524,8 +563,8 @@ func TestRedactedFindingsOmitServiceErrorText(t *testing.T) {
 	if redacted := fmt.Sprint(*s.Redacted(func(string, string) string { return "" })); strings.Contains(redacted, "secret") {
 		t.Errorf("the copy: %s", redacted)
 	}
-	if n := strings.Count(fmt.Sprint(*s), "secret"); n != 10 {
-		t.Errorf("the shared snapshot has %d of its 10 quotations", n)
+	if n := strings.Count(fmt.Sprint(*s), "secret"); n != 12 {
+		t.Errorf("the shared snapshot has %d of its 12 quotations", n)
 	}
 }
 

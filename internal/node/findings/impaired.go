@@ -7,7 +7,7 @@ import (
 )
 
 // callFailures are the kinds of findings that a leader's network can cause although the service is healthy.
-var callFailures = []Kind{ServiceSilent, NotDelivered, MessageFailing, CheckFailing, InstanceFailing, SweepFailing}
+var callFailures = []Kind{ServiceSilent, PreparesFailing, NotDelivered, MessageFailing, CheckFailing, InstanceFailing, SweepFailing}
 
 // withImpairedNodes adds a finding for each impaired node. If the node leads, its finding replaces those about the
 // services that it cannot reach.
@@ -19,7 +19,7 @@ func (s *Snapshot) withImpairedNodes(all []Finding) []Finding {
 		}
 		f := s.nodeImpaired(&m, impairment)
 		if s.leads(m.ID) && len(impairment.Services) > 0 {
-			all = absorbCallFailures(&f, impairment.Services, all)
+			all = s.absorbCallFailures(&f, impairment.Services, all)
 		}
 		all = append(all, f)
 	}
@@ -32,13 +32,13 @@ func (s *Snapshot) leads(member string) bool {
 
 // absorbCallFailures moves the consequences of failed calls to the services into a node's finding, and returns the
 // other findings.
-func absorbCallFailures(node *Finding, services []string, all []Finding) (others []Finding) {
+func (s *Snapshot) absorbCallFailures(node *Finding, services []string, all []Finding) (others []Finding) {
 	for _, f := range all {
 		if slices.Contains(callFailures, f.Kind) && slices.Contains(services, f.Subject) {
 			node.Affected = append(node.Affected, f.Affected...)
 			continue
 		}
-		if f.Kind == ServiceSilent { // only a sample of the services is probed
+		if f.Kind == ServiceSilent && !respondsWithErrors(&s.service(f.Subject).Health) { // only a sample of the services is probed
 			hint := Way{Case: "It is healthy", Advice: "Repair node " + node.Subject + ", which cannot connect to other services either."}
 			f.Ways = append([]Way{hint}, f.Ways...)
 		}

@@ -114,6 +114,9 @@ func (s *Snapshot) instancesFailing(v *wire.Service) []Finding {
 	if needed && mayHaveAgent(v) && rm.Cause(f.Said) == "" {
 		f.Ways = slices.Insert(f.Ways, 1, restartWithConfig)
 	}
+	if troubleOf(f.Said) != nil {
+		f.Ways = append(remedies(v, f.Said), f.Ways...)
+	}
 	if s.mayBeScaledToZero(v) {
 		f.Severity, f.Outlook = Notice, "This is expected if the service was scaled to zero. No transaction is waiting for it."
 	}

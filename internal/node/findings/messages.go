@@ -54,7 +54,7 @@ func (s *Snapshot) messagesFailing(v *wire.Service) []Finding {
 			f.Severity = Notice
 		}
 	}
-	f.Ways = append(configRemedies(cause),
+	f.Ways = append(remedies(v, h.MessageError),
 		Way{
 			Case:    "The service can be fixed",
 			Advice:  "Fix it, then retry the message.",

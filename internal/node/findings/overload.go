@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	"github.com/assent-tx/assent/internal/core/flow"
+	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
@@ -55,7 +56,7 @@ func (s *Snapshot) nameOverloads(f *Finding) {
 	rejected, remedies := map[string]int{}, map[string]Way{}
 	for i := range s.Vitals {
 		for _, o := range s.Vitals[i].Overloads {
-			what, remedy := describeOverload(&o, s.Vitals[i].Name)
+			what, remedy := describeOverload(&o, s.Vitals[i].Name, s.service(o.Service))
 			rejected[what] += o.Rejected
 			remedies[what] = remedy
 		}
@@ -67,8 +68,8 @@ func (s *Snapshot) nameOverloads(f *Finding) {
 		return cmp.Or(rejected[b]-rejected[a], cmp.Compare(a, b))
 	})
 	f.Cause = causes[0] + ": " + f.Cause
-	if remedies[causes[0]] == serviceDownRemedy {
-		f.Outlook = "This clears when the service responds again."
+	if first := remedies[causes[0]]; first == serviceDownRemedy || first == serviceFailingRemedy {
+		f.Outlook = "This clears when calls to the service succeed again."
 	}
 	f.Ways = nil
 	for _, what := range causes[:min(len(causes), maxOverloads)] {
@@ -104,12 +105,25 @@ func (s *Snapshot) nameQueueing(f *Finding) {
 	}
 }
 
-var serviceDownRemedy = Way{Case: "A service is down", Advice: "Start or repair it. Less load would not help."}
+var (
+	serviceDownRemedy    = Way{Case: "A service is down", Advice: "Start or repair it. Less load would not help."}
+	serviceFailingRemedy = Way{Case: "Calls to a service keep failing", Advice: "Address that service's finding. Less load would not help."}
+)
 
-func describeOverload(o *wire.Overload, node string) (what string, remedy Way) {
-	switch flow.Cause(o.Cause) {
+// describeOverload returns the cause of some rejections, and its remedy. v is the service that they name.
+func describeOverload(o *wire.Overload, node string, v *wire.Service) (what string, remedy Way) {
+	cause := flow.Cause(o.Cause)
+	atService := cause == flow.CauseServiceDown || cause == flow.CauseService || cause == flow.CauseBacklog
+	limited := v.Health.Recent.RateLimitedShare() > 0 || v.Health.Cause == rm.RateLimited
+	if atService && limited {
+		return o.Service + " responds with 429", rateRemedy(v)
+	}
+	switch cause {
 	case flow.CauseServiceDown:
-		return o.Service + " is down", serviceDownRemedy
+		if v.Health.Cause == rm.NoResponse {
+			return o.Service + " is down", serviceDownRemedy
+		}
+		return "Calls to " + o.Service + " keep failing", serviceFailingRemedy
 	case flow.CauseBacklog:
 		return o.Service + " has too much unfinished work", Way{
 			Case: "A service is behind", Advice: "Address its other findings first, or raise the limit named in the clients' errors.",

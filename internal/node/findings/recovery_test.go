@@ -46,7 +46,7 @@ func TestEveryOrphanHasAdviceInItsFindingOrInTheRecoveryList(t *testing.T) {
 func TestMovedServiceGetsACommand(t *testing.T) {
 	for want, spec := range map[string]wire.ServiceSpec{
 		"assent service get a":                     {Identity: "1d", PrepareURL: "http://a/prepare"},
-		"assent service put a --base URL":          {PrepareURL: "http://a/prepare"},
+		"assent service put a --base URL":          {PrepareURL: "http://a/prepare", StatusURL: "http://a/status"},
 		"assent service put a --action ACTION=URL": {Actions: []wire.Action{{Name: "send"}}},
 	} {
 		spec.Name = "a"

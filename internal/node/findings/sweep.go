@@ -47,8 +47,9 @@ var orphanCauses = map[string]struct{ text, when, advice string }{
 		"End that session in the deciding database. Assent then checks the branch again.",
 	},
 	wire.OrphanUnchecked: {
-		"waits for a database that does not respond.", "Its deciding database does not respond",
-		"Start that database and its agent. Assent then checks the branch again. If the database is lost, choose the outcome with --force.",
+		"waits for a database that cannot be checked.", "Its deciding database cannot be checked",
+		"Make sure that this database and its agent work. Assent then checks the branch again. " +
+			"If the database is lost, choose the outcome with --force.",
 	},
 }
 

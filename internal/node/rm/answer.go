@@ -93,6 +93,11 @@ func Settled(p Phase, doubtful, word *Result) Result {
 			r = Finished(p, word.Outcome)
 		}
 	}
+	// Another program at the service's address would respond with 404 too, and is then the cause.
+	if word.NotFound && !word.Unavailable && !doubtful.Unavailable {
+		r.Reason = StatusMissing(r.Reason)
+	}
+	r.Responded = word.Responded
 	if r.Kind == Indefinite {
 		r.RetryAfter, r.TimedOut, r.Unavailable = max(doubtful.RetryAfter, word.RetryAfter), word.TimedOut, word.Unavailable
 	}

@@ -2,8 +2,11 @@ package rm
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
+
+	"github.com/assent-tx/assent/internal/protocol/wire"
 )
 
 // SignatureRefused is the cause of calls that fail because the service cannot authenticate the
@@ -22,6 +25,17 @@ const (
 	WrongResponder = "WRONG_RESPONDER"
 	// RecordExpired means that the service no longer knows whether it has run the action, as after a restore.
 	RecordExpired = "RECORD_EXPIRED"
+	// RateLimited means that the service responded with 429.
+	RateLimited = "RATE_LIMITED"
+	// StatusNotFound means that a response needs to be confirmed, and the registered status URL responded with 404.
+	StatusNotFound = "STATUS_NOT_FOUND"
+)
+
+// A failure without any of the causes above has one of these. They come from Result.Silent and Result.Responded, and
+// never from a text. A call that the node could not make has neither, and so does any call of version 0.10.0 or earlier.
+const (
+	NoResponse    = "NO_RESPONSE"
+	ErrorResponse = "ERROR_RESPONSE"
 )
 
 // denied is the prefix of the Reason of a call that failed authentication. A participant cannot forge
@@ -40,6 +54,9 @@ const (
 
 	unavailable    = "status 503, the service is unavailable: "
 	wrongResponder = "the response may be from another program: "
+	rateLimited    = "status 429"
+	statusNotFound = wire.StatusNotFound + ": "
+	lockConflict   = "status 503, a lock conflict"
 
 	// recordExpired is not a prefix. It is part of participant.ErrForgotten, in every release.
 	recordExpired = "its id is below forgotten_below"
@@ -89,6 +106,29 @@ func Misdirected(r *Result, why string) Result {
 	return out
 }
 
+// StatusMissing returns the reason for a call that failed because the status URL responded with 404.
+func StatusMissing(detail string) string { return Printable(statusNotFound+detail, MaxReasonBytes) }
+
+// Blocked returns the result of a call whose receiver reported a lock conflict. excerpt quotes the body.
+func Blocked(excerpt string) Result {
+	return Result{Reason: Printable(lockConflict+excerpt, MaxReasonBytes)}
+}
+
+// conflictPhrases are how the agents and SDKs of every release say that other transactions block a call.
+var conflictPhrases = []string{
+	"a lock was not granted in time",
+	"another database session has locked a row",
+	"the work conflicts with other transactions",
+	"the database was busy",
+	"the application's local transaction is still open",
+}
+
+// IsConflict reports whether the Reason of an Indefinite result is a lock conflict, which is no fault of the service.
+func IsConflict(reason string) bool {
+	return strings.HasPrefix(reason, lockConflict) ||
+		slices.ContainsFunc(conflictPhrases, func(phrase string) bool { return strings.Contains(reason, phrase) })
+}
+
 // Cause returns the stable code for the Reason of an Indefinite result, or "" if it has none.
 func Cause(reason string) string {
 	switch {
@@ -104,6 +144,10 @@ func Cause(reason string) string {
 		return Unavailable
 	case strings.HasPrefix(reason, wrongResponder):
 		return WrongResponder
+	case strings.HasPrefix(reason, rateLimited):
+		return RateLimited
+	case strings.HasPrefix(reason, statusNotFound):
+		return StatusNotFound
 	case strings.Contains(reason, recordExpired):
 		return RecordExpired
 	}

@@ -109,6 +109,7 @@ func (c *caller) redactedText(service, text string) string {
 func (c *caller) redactedService(s wire.Service) wire.Service {
 	s.Health.LastError = c.redactedText(s.Name, s.Health.LastError)
 	s.Health.MessageError = c.redactedText(s.Name, s.Health.MessageError)
+	s.Health.Recent.PrepareError = c.redactedText(s.Name, s.Health.Recent.PrepareError)
 	s.Instances = each(s.Instances, func(v wire.Instance) wire.Instance {
 		v.Health.LastError = c.redactedText(s.Name, v.Health.LastError)
 		v.FileError = c.redactedText(s.Name, v.FileError)

@@ -236,7 +236,7 @@ func nodeSweeps(s *site, orphans []orphan) {
 	})
 	for _, want := range []string{
 		fmt.Sprintf("bank holds %d prepared", staying), "assent recovery list", "Its local transaction is open",
-		"Its deciding database does not respond", "The deciding service is shop",
+		"Its deciding database cannot be checked", "The deciding service is shop",
 	} {
 		if !strings.Contains(findings, want) {
 			s.t.Errorf("the findings lack %q: %s", want, findings)

@@ -137,25 +137,30 @@ func parseOutcome(body []byte) (rm.Outcome, error) {
 
 func unexpectedStatus(status int, body []byte) rm.Result {
 	if status == http.StatusServiceUnavailable {
-		if why, ok := parseOutage(body); ok {
+		switch why, outage, conflict := parseUnavailable(body); {
+		case outage:
 			return rm.Outage(why)
+		case conflict:
+			return rm.Blocked(excerpt(body))
 		}
 	}
 	return indefinite(fmt.Sprintf("status %d", status), body)
 }
 
-// parseOutage reports whether the body of a 503 has "unavailable":true, and returns its "error".
-func parseOutage(body []byte) (why string, ok bool) {
+// parseUnavailable returns the "error" in the body of a 503, and whether the body has "unavailable":true or "conflict":true.
+func parseUnavailable(body []byte) (why string, outage, conflict bool) {
 	members(body, func(name, value []byte) error {
 		switch {
 		case string(name) == "unavailable":
-			ok = string(value) == "true"
+			outage = string(value) == "true"
+		case string(name) == "conflict":
+			conflict = string(value) == "true"
 		case string(name) == "error" && value[0] == '"':
 			why = unquote(value)
 		}
 		return nil
 	})
-	return cmp.Or(why, "it gave no reason"), ok
+	return cmp.Or(why, "it gave no reason"), outage, conflict
 }
 
 func indefinite(what string, body []byte) rm.Result {

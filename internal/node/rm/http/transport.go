@@ -189,7 +189,7 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 	case t.timedOut(err, a):
 		return rm.TimedOut(c.Phase, a.Timeout())
 	case err != nil:
-		return rm.Result{Undelivered: neverConnected(err), Reason: t.describe(err, a, hidden)}
+		return rm.Result{Undelivered: neverConnected(err), Silent: isSilence(err), Reason: t.describe(err, a, hidden)}
 	case fromProxy(resp, buf.Bytes()):
 		r = proxyFailure(resp)
 		r.RetryAfter = retryAfter(resp.header)
@@ -239,6 +239,7 @@ func (t *Transport) ask(a *queue.Attempt, c *rm.Call, e *rm.Endpoint) (r rm.Resu
 	r.Unclear, r.Resent, r.RetryAfter = Unclear(&r, resp.status), resp.again, retryAfter(resp.header)
 	r.Responded, r.Identity = true, resp.identity
 	r.Throttled = r.Kind == rm.Indefinite && resp.status == http.StatusTooManyRequests
+	r.NotFound = r.Kind == rm.Indefinite && resp.status == http.StatusNotFound
 	return r
 }
 

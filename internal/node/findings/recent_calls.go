@@ -1,0 +1,70 @@
+package findings
+
+import (
+	"fmt"
+
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+// rateLimitedWarning is the share of calls with a 429 from which they are a warning.
+const rateLimitedWarning = 0.1
+
+// recentCallFindings reports the problems of a service that its successful calls would otherwise hide.
+func (s *Snapshot) recentCallFindings(v *wire.Service) []Finding {
+	switch recent := &v.Health.Recent; {
+	case s.Cluster.Held:
+	case recent.PreparesFailing():
+		return []Finding{preparesFailing(v)}
+	case recent.RateLimitedShare() > 0:
+		return []Finding{rateLimited(v)}
+	}
+	return nil
+}
+
+// preparesFailing returns the finding for a service that takes no new work, even if its rollbacks succeed.
+func preparesFailing(v *wire.Service) Finding {
+	recent, name := &v.Health.Recent, v.Name
+	f := Finding{
+		Kind: PreparesFailing, Severity: Warning, Subject: name, Said: recent.PrepareError,
+		Cause:       name + " has accepted no new work in the last minute",
+		Affected:    []Affected{{Text: fmt.Sprintf("It failed to prepare %d transactions. They abort at their timeout.", recent.FailedPrepares)}},
+		NotAffected: "Transactions that do not use " + name + " still complete. No decision is lost.",
+		Outlook:     "This clears when it votes on a prepare, or after a minute without new transactions.",
+	}
+	for _, w := range remedies(v, recent.PrepareError) {
+		if w.Action == Wake { // no call may be left to retry
+			w = Way{Case: w.Case, Advice: w.Advice}
+		}
+		f.Ways = append(f.Ways, w)
+	}
+	if rm.Cause(f.Said) != rm.RateLimited {
+		f.Ways = append(f.Ways, Way{
+			Case: "New transactions still fail", Advice: "Fix the cause that the last error names. The service's log may have more.",
+			Command: "assent service get " + name, Action: ShowService, Target: name,
+		})
+	}
+	return f
+}
+
+// rateLimited returns the finding for a service that responds to some calls with 429.
+func rateLimited(v *wire.Service) Finding {
+	recent, name := &v.Health.Recent, v.Name
+	f := Finding{
+		Kind: RateLimited, Severity: Notice, Subject: name,
+		Cause: name + " responds with 429 (too many requests)",
+		Affected: []Affected{{Text: fmt.Sprintf(
+			"It rejected %d of %d calls in the last minute. Transactions wait for the retries, and may time out.",
+			recent.RateLimited, recent.Calls)}},
+		NotAffected: "No decision is lost.",
+		Outlook:     "Assent retries those calls. This clears a minute after the rejections end.",
+		Ways: []Way{
+			rateRemedy(v),
+			{Case: "It limits only some customers", Advice: "Slow those clients down. A declared rate would slow all of them."},
+		},
+	}
+	if recent.RateLimitedShare() >= rateLimitedWarning {
+		f.Severity = Warning
+	}
+	return f
+}

@@ -1,0 +1,90 @@
+package findings
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/assent-tx/assent/internal/node/rm"
+	"github.com/assent-tx/assent/internal/protocol/wire"
+)
+
+var saysDown = regexp.MustCompile(`(?i)not responded|is down:|\bstart (it|the service|or repair)`)
+
+func TestOnlyAServiceWithoutAResponseIsCalledDown(t *testing.T) {
+	for cause, lastError := range map[string]string{
+		rm.NoResponse:       "status 500", // the text must not matter
+		rm.ErrorResponse:    "connection refused",
+		"":                  "connection refused", // from a node of 0.10.0
+		"A_LATER_CAUSE":     "connection refused",
+		rm.Slow:             timedOut,
+		rm.Unavailable:      rm.Outage("it gave no reason").Reason,
+		rm.SignatureRefused: rm.Denied("status 401").Reason,
+		rm.WrongResponder:   rm.Misdirected(&rm.Result{Kind: rm.Done}, "no header").Reason,
+		rm.RateLimited:      "status 429",
+		rm.StatusNotFound:   rm.StatusMissing("status 404"),
+	} {
+		for _, identity := range []string{"", "5c1f"} {
+			w := calm()
+			w.silent(time.Hour)
+			w.a.Identity, w.a.Health.Cause, w.a.Health.LastError = identity, cause, lastError
+			w.vitals[0].Refusals = map[string]int{"OVERLOADED": 7}
+			w.vitals[0].Overloads = []wire.Overload{{Cause: "service_down", Service: "a", Rejected: 7}}
+			found := NewCache(w).Get().Findings
+			if len(found) != 2 || found[0].Severity != Critical || found[0].Said != lastError {
+				t.Fatalf("cause %q: findings = %+v, want a critical one with the error, and the overload", cause, found)
+			}
+			for _, f := range found {
+				if down := saysDown.MatchString(fmt.Sprint(f)); down != (cause == rm.NoResponse) {
+					t.Errorf("cause %q: says that the service is down = %t: %+v", cause, down, f)
+				}
+			}
+		}
+	}
+}
+
+// Whichever finding shows an error, its first remedy is the one for that error.
+func TestKnownErrorGetsItsRemedyFirst(t *testing.T) {
+	places := map[Kind]func(w *world, lastError string){
+		ServiceSilent:  func(w *world, lastError string) { w.fails(time.Hour, lastError) },
+		MessageFailing: func(w *world, lastError string) { w.failingMessages(time.Hour, lastError) },
+		PreparesFailing: func(w *world, lastError string) {
+			w.a.Health.Recent = wire.RecentCalls{FailedPrepares: 10, PrepareError: lastError}
+		},
+		NotDelivered: func(w *world, lastError string) {
+			w.a.Health = wire.ServiceHealth{InDoubt: 1, InDoubtSince: ago(time.Hour)}
+			w.has("in_doubt", "h", wire.Branch{State: "committing", LastError: lastError})
+		},
+	}
+	for lastError, want := range map[string]string{
+		rm.Outage("the connection to its server failed: connection refused").Reason: "Its server is down",
+		rm.Outage("not connected to NATS: nats: Authorization Violation").Reason:    "Its server rejects its login",
+		rm.Outage("the database is read-only (SQLSTATE 25006)").Reason:              "Its server is read-only",
+		"overloaded: the server has reached its maxmemory":                          "Its server is full",
+		`stream "ORDERS" did not store the message: maximum messages exceeded`:      "Its stream or queue is full",
+		`status 503: {"error":"the database account lacks a privilege"}`:            "Its account lacks a permission",
+		"overloaded: a lock was not granted in time":                                "Another session holds a lock in its database",
+		`status 200 without {"outcome":"committed"}, ` + wire.OutcomeRequired:       "The service itself sends that response",
+		rm.StatusMissing("commit returned unknown; status: status 404"):             "It has no status endpoint",
+		"status 429: slow down": "It has a rate limit",
+	} {
+		for kind, place := range places {
+			w := calm()
+			place(w, lastError)
+			if found := NewCache(w).Get().Findings; len(found) != 1 || found[0].Kind != kind || found[0].Ways[0].Case != want {
+				t.Errorf("%s: findings = %+v, want %s with the remedy %q", lastError, found, kind, want)
+			}
+		}
+	}
+}
+
+func TestBrokerThatRefusesIsNotAnAgentThatIsDown(t *testing.T) {
+	w := calm()
+	w.fails(time.Minute, "a resource alarm in RabbitMQ blocks publishers: low on memory")
+	w.a.Broker = "rabbitmq:1"
+	if f := NewCache(w).Get().Findings[0]; !strings.Contains(f.Cause, "is running, but has been unable to publish") {
+		t.Errorf("headline = %q", f.Cause)
+	}
+}
