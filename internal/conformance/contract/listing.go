@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/assent-tx/assent/internal/protocol/signature"
 )
@@ -33,7 +34,12 @@ var listingCases = []branchCase{
 	{name: "the listing is paged in order", doc: listingDoc, needs: []feature{lists}, run: func(e *env) {
 		// Branch 10 follows branch 2, although its text is lower.
 		first := e.branch(e.suite.target.Succeed)
-		branches := []*branch{first, e.branch(e.suite.target.Succeed)}
+		branches := []*branch{first, e.branchAt(time.Now().Add(time.Millisecond), e.suite.target.Succeed)}
+		// This case prepares its branches out of order. At REPEATABLE READ, MariaDB may lock the gap before a prepared row.
+		// A tombstone after branch 2 and one after branch 10 keep those two inserts out of such a gap.
+		for _, number := range []uint32{3, 11} {
+			first.with(func(b *branch) { b.number = number }).expect("rollback", "done")
+		}
 		for _, b := range branches {
 			b.expect("prepare", "yes")
 		}
