@@ -57,8 +57,9 @@ type casesFile struct {
 	ComputesDigest bool `yaml:"computes_digest"` // true unless the file says otherwise
 }
 
-const reservationsNotChecked = `Reservations were not checked, so a rollback that releases nothing would pass. If your prepare reserves something,
-add the command "reserved" to the cases file. See docs/reference/conformance.md#checking-reservations.`
+const reservationsNotChecked = `Reservations were not checked, so a rollback that releases nothing would pass.
+If your prepare reserves something, add the command "reserved" to the cases file.
+See docs/reference/conformance.md#checking-reservations.`
 
 // RunService tests the service at baseURL, which the named file describes. An error means that the suite could not run.
 func RunService(ctx context.Context, baseURL, file string, o conformance.Options) (*conformance.Report, error) {
