@@ -336,6 +336,8 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) {
 		s.enlist(t, d, id(arg(0)), next())
 	case "seal":
 		s.step(&Seal{Token: next(), ID: id(arg(0)), Wait: WaitDecided})
+	case "order":
+		s.step(&Order{Token: next(), ID: id(arg(0))})
 	case "rollback":
 		s.step(&Rollback{Token: next(), ID: id(arg(0))})
 	case "get":
@@ -498,6 +500,10 @@ func (s *scenario) parse(t *testing.T, d *datadriven.TestData, from int, b *txn.
 			ev.Demand.Lanes = []Lane{{Service: b.Branches[0].Service}}
 		case name == "commutes":
 			b.Branches[0].Commuting = []uint32{0}
+		case name == "order":
+			b.Branches[len(b.Branches)-1].Act.Order = d.CmdArgs[i].Vals[0]
+		case name == "order-later":
+			b.OrderLater = true
 		case name == "validated":
 			b.Branches[len(b.Branches)-1].Act.Validate = true
 		case name == "now":

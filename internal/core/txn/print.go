@@ -76,6 +76,9 @@ func printTxn(b *strings.Builder, t *Txn) {
 	if t.Ready() {
 		b.WriteString(" ready")
 	}
+	if t.AwaitsOrder() && !t.Status.Decided() {
+		b.WriteString(" awaits_order")
+	}
 	if t.UndecidedInBackup {
 		b.WriteString(" undecided_in_backup")
 	}

@@ -113,7 +113,7 @@ func (w *world) auditCall(from *replica, j *job, c *shard.Call) {
 		}
 	}
 	for _, other := range w.jobs {
-		if !other.writtenBefore(j) || other == j {
+		if other == j || !other.writtenBefore(j) && !other.changedRowBefore(j) {
 			continue
 		}
 		for branch := range uint32(len(other.branches) + 1) {
@@ -157,6 +157,7 @@ func (w *world) auditRestore() {
 		j.lost = true
 		if t := w.home(j.id).state.Get(j.id); t != nil && j.local != nil {
 			j.local.lacksReady, j.local.lacksLocks = !t.Ready(), t.Status == txn.Active
+			j.local.placedInBackup, j.local.lacksOrder = t.Ticket != 0 || t.Ready(), t.Ready() && t.AwaitsOrder()
 		}
 		if t := w.home(j.id).state.Get(j.id); t == nil || !t.Status.Decided() || t.Abort != nil {
 			j.committedAt, j.readyAt, j.rowEnded = 0, 1, t == nil || t.Abort != nil
@@ -177,6 +178,9 @@ func (w *world) auditRestore() {
 
 // unfinished describes something that has yet to end, or returns "".
 func (w *world) unfinished() string {
+	if w.rowsLocked() {
+		return "a client holds a row"
+	}
 	for _, l := range w.logs {
 		if st := l.state; st.Live() > 0 || len(st.Posted()) > 0 || len(st.OrderKeys()) > 0 || st.QueuedAt(broker) > 0 {
 			return fmt.Sprintf("shard %d has open transactions %s, an outbox %s and queues %q", l.index, st.LiveIDs(), st.Posted(), st.OrderKeys())

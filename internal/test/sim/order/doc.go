@@ -2,7 +2,7 @@
 //
 // Clients submit transactions that update a row in a database, charge a card and publish messages. Some commit
 // in one phase, and some have a check; these may lock keys (locked.go). In RunLocalCommits, most are decided
-// by their client's own commit (local_commit.go).
+// by their client's own commit (local_commit.go), and some of those clients reserve first (rows.go).
 //
 // Leaders fail over, and a deposed leader keeps running for a while. Messages between shards are
 // lost, duplicated and delayed. The broker fails, hangs and rejects some messages until an operator drops

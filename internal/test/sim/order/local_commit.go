@@ -33,6 +33,13 @@ type localCommit struct {
 	debit, charge     sim.Outcome // its branches at the bank
 	// lacksReady and lacksLocks describe it in a backup that was restored.
 	lacksReady, lacksLocks bool
+	// placedInBackup is true if it had a ticket in that backup, or lacked only its client's request for one (lacksOrder).
+	placedInBackup, lacksOrder bool
+
+	row         rowUse
+	respondedAt uint64 // the event at which a client that reserves first got its mark
+	// ordered is true once that client has its place. skipsOrder is true if it runs its mark without asking.
+	ordered, skipsOrder bool
 }
 
 // RunLocalCommits runs one seed in which most transactions have decided_by.
@@ -55,11 +62,26 @@ func (w *world) submitLocal(j *job) {
 	if w.Chance(70) {
 		c.Locks, c.Foreign = w.lockRows(j)
 	}
+	j.local.row = sim.Pick(w.Dice, noRow, writesFirst, reservesFirst, reservesFirst)
+	c.OrderLater = j.local.row == reservesFirst
 	begin := txn.AppendBegin(nil, c)
+	if j.local.row == writesFirst {
+		w.lockRow(j, func() { w.requestMark(j, begin) })
+	} else {
+		w.requestMark(j, begin)
+	}
+}
+
+func (w *world) requestMark(j *job, begin []byte) {
 	w.request(j, func(token shard.Token) shard.Event {
 		return &shard.Submit{Token: token, ID: j.id, Begin: begin, Wait: shard.WaitDecided}
 	}, func(v *shard.View) {
-		if v.MarkToken != "" {
+		switch {
+		case v.MarkToken == "":
+			w.unlockRow(j)
+		case j.local.row == reservesFirst:
+			w.runFunction(j)
+		default:
 			w.receiveMark(j)
 		}
 	})
@@ -76,11 +98,16 @@ func (w *world) receiveMark(j *job) {
 		w.home(j.id).elect()
 	}
 	if w.Chance(5) { // the client dies
+		w.unlockRow(j)
 		return
 	}
 	w.At(w.pauseUs(), func() {
+		if j.local.row != noRow && !w.holdsRow(j) { // it has given up
+			return
+		}
 		if j.localRefused {
 			w.Hit(lateMarkFailed)
+			w.unlockRow(j)
 			w.requestEnd(j, false)
 			return
 		}
@@ -93,7 +120,9 @@ func (w *world) endLocal(j *job) {
 	j.local.marked, j.localCommitted = false, w.Chance(85)
 	if j.localCommitted {
 		j.writtenAt = w.Taken()
+		w.committedRow(j)
 	}
+	w.unlockRow(j)
 	if w.Chance(25) { // the client dies
 		return
 	}
@@ -162,6 +191,8 @@ func (w *world) auditLocalDecision(j *job, t *txn.Txn) {
 	case t.Abort != nil:
 	case !j.localCommitted:
 		w.Fail("%s committed without its local transaction", j.id)
+	case l.lacksOrder:
+		w.Hit(ticketedAtRestore)
 	case l.lacksLocks:
 		w.Hit(committedNoLocks)
 	case l.lacksReady:

@@ -54,7 +54,8 @@ type world struct {
 	byID map[txnid.ID]*job
 
 	brokerDown bool
-	rows       map[int]*job // the database's row locks
+	rows       map[int]*job   // the database's row locks
+	appRows    [4][]rowWaiter // the row locks of the clients with decided_by; the first in each list holds the row
 	keys       map[string]*keyAudit
 
 	registries []*txn.Service // the recent registrations of the declaring service, of which nodes may use any

@@ -34,6 +34,10 @@ func (g *Generator) begin(id txnid.ID) []byte {
 	}
 	if g.chance(20) {
 		c.LocalIdleMs = timeoutMs
+		if g.State.Level() >= txn.LevelOrderLater && g.chance(50) {
+			c.OrderLater = true
+			c.Branches = append(c.Branches, beginBranch(g.service("c"), &txn.Action{Name: "send", Kind: txn.Retriable, Order: "o1"}))
+		}
 		c.Branches = append(c.Branches, beginBranch(g.service("c"), &txn.Action{Name: "check", Kind: txn.Check}))
 	}
 	c.OnePhase = (len(c.Branches) == 1 || c.Branches[1].Act != nil) && g.chance(50)
@@ -94,6 +98,10 @@ func (g *Generator) decision() []byte {
 	switch t := g.anyTxn(); {
 	case g.chance(25):
 		return g.abort(t.ID)
+	case t.AwaitsOrder() && g.chance(40):
+		return txn.AppendReady(nil, t.ID, nil)
+	case t.AwaitsOrder() && g.chance(20):
+		return txn.AppendChecked(nil, t.ID, txn.LocalCommitted)
 	case t.Ordered() && t.Ticket == 0, g.chance(3):
 		// Tickets of other shards are unique, as the ids' last bytes are.
 		return txn.AppendTicket(nil, t.ID, (uint64(t.ID[15])+1)*txn.MaxShards+txn.MaxShards-1-uint64(g.shard))
