@@ -1077,7 +1077,10 @@ type DecidedBy struct {
 	Locks []*Lock `protobuf:"bytes,2,rep,name=locks,proto3" json:"locks,omitempty"`
 	// Do not wait for a service that must vote and is known to be down. The submission is then
 	// rejected with OVERLOADED, or aborts with TIMEOUT.
-	FailFast      bool `protobuf:"varint,3,opt,name=fail_fast,proto3" json:"fail_fast,omitempty"`
+	FailFast bool `protobuf:"varint,3,opt,name=fail_fast,proto3" json:"fail_fast,omitempty"`
+	// The local transaction has not locked its rows yet. Messages with an order key then take their
+	// place at OrderTransaction. It has no effect until every node of the cluster supports it.
+	OrderLater    bool `protobuf:"varint,4,opt,name=order_later,proto3" json:"order_later,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1133,12 +1136,21 @@ func (x *DecidedBy) GetFailFast() bool {
 	return false
 }
 
+func (x *DecidedBy) GetOrderLater() bool {
+	if x != nil {
+		return x.OrderLater
+	}
+	return false
+}
+
 // What makes a local transaction decide.
 type Mark struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One statement without parameters. Run it last in the local transaction, commit that, and then
 	// request the commit.
-	Sql           string `protobuf:"bytes,1,opt,name=sql,proto3" json:"sql,omitempty"`
+	Sql string `protobuf:"bytes,1,opt,name=sql,proto3" json:"sql,omitempty"`
+	// order_later has taken effect: call OrderTransaction after the local work, and before the mark.
+	NeedsOrder    bool `protobuf:"varint,2,opt,name=needs_order,proto3" json:"needs_order,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1178,6 +1190,13 @@ func (x *Mark) GetSql() string {
 		return x.Sql
 	}
 	return ""
+}
+
+func (x *Mark) GetNeedsOrder() bool {
+	if x != nil {
+		return x.NeedsOrder
+	}
+	return false
 }
 
 // Begins an interactive transaction.
@@ -1830,6 +1849,52 @@ func (x *CommitTransactionRequest) GetWait() WaitMode {
 	return WaitMode_WAIT_MODE_UNSPECIFIED
 }
 
+// Names the transaction whose client has locked its rows.
+type OrderTransactionRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// UUIDv7 in canonical text.
+	Id            string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OrderTransactionRequest) Reset() {
+	*x = OrderTransactionRequest{}
+	mi := &file_assent_v1_assent_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OrderTransactionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OrderTransactionRequest) ProtoMessage() {}
+
+func (x *OrderTransactionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_assent_v1_assent_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OrderTransactionRequest.ProtoReflect.Descriptor instead.
+func (*OrderTransactionRequest) Descriptor() ([]byte, []int) {
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *OrderTransactionRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
 // Names the transaction whose client is alive.
 type HeartbeatTransactionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1841,7 +1906,7 @@ type HeartbeatTransactionRequest struct {
 
 func (x *HeartbeatTransactionRequest) Reset() {
 	*x = HeartbeatTransactionRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[11]
+	mi := &file_assent_v1_assent_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1853,7 +1918,7 @@ func (x *HeartbeatTransactionRequest) String() string {
 func (*HeartbeatTransactionRequest) ProtoMessage() {}
 
 func (x *HeartbeatTransactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[11]
+	mi := &file_assent_v1_assent_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1866,7 +1931,7 @@ func (x *HeartbeatTransactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatTransactionRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatTransactionRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{11}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *HeartbeatTransactionRequest) GetId() string {
@@ -1896,7 +1961,7 @@ type ListLocksRequest struct {
 
 func (x *ListLocksRequest) Reset() {
 	*x = ListLocksRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[12]
+	mi := &file_assent_v1_assent_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1908,7 +1973,7 @@ func (x *ListLocksRequest) String() string {
 func (*ListLocksRequest) ProtoMessage() {}
 
 func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[12]
+	mi := &file_assent_v1_assent_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1921,7 +1986,7 @@ func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocksRequest.ProtoReflect.Descriptor instead.
 func (*ListLocksRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{12}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListLocksRequest) GetService() string {
@@ -1972,7 +2037,7 @@ type ListLocksResponse struct {
 
 func (x *ListLocksResponse) Reset() {
 	*x = ListLocksResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[13]
+	mi := &file_assent_v1_assent_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1984,7 +2049,7 @@ func (x *ListLocksResponse) String() string {
 func (*ListLocksResponse) ProtoMessage() {}
 
 func (x *ListLocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[13]
+	mi := &file_assent_v1_assent_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1997,7 +2062,7 @@ func (x *ListLocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocksResponse.ProtoReflect.Descriptor instead.
 func (*ListLocksResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{13}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListLocksResponse) GetLocks() []*LockInfo {
@@ -2033,7 +2098,7 @@ type LockInfo struct {
 
 func (x *LockInfo) Reset() {
 	*x = LockInfo{}
-	mi := &file_assent_v1_assent_proto_msgTypes[14]
+	mi := &file_assent_v1_assent_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2045,7 +2110,7 @@ func (x *LockInfo) String() string {
 func (*LockInfo) ProtoMessage() {}
 
 func (x *LockInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[14]
+	mi := &file_assent_v1_assent_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2058,7 +2123,7 @@ func (x *LockInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockInfo.ProtoReflect.Descriptor instead.
 func (*LockInfo) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{14}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LockInfo) GetService() string {
@@ -2115,7 +2180,7 @@ type LockOwner struct {
 
 func (x *LockOwner) Reset() {
 	*x = LockOwner{}
-	mi := &file_assent_v1_assent_proto_msgTypes[15]
+	mi := &file_assent_v1_assent_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2127,7 +2192,7 @@ func (x *LockOwner) String() string {
 func (*LockOwner) ProtoMessage() {}
 
 func (x *LockOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[15]
+	mi := &file_assent_v1_assent_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2140,7 +2205,7 @@ func (x *LockOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockOwner.ProtoReflect.Descriptor instead.
 func (*LockOwner) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{15}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LockOwner) GetTransaction() string {
@@ -2180,7 +2245,7 @@ type ListDeadlocksRequest struct {
 
 func (x *ListDeadlocksRequest) Reset() {
 	*x = ListDeadlocksRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[16]
+	mi := &file_assent_v1_assent_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2192,7 +2257,7 @@ func (x *ListDeadlocksRequest) String() string {
 func (*ListDeadlocksRequest) ProtoMessage() {}
 
 func (x *ListDeadlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[16]
+	mi := &file_assent_v1_assent_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2205,7 +2270,7 @@ func (x *ListDeadlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadlocksRequest.ProtoReflect.Descriptor instead.
 func (*ListDeadlocksRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{16}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{17}
 }
 
 // The most recent deadlocks.
@@ -2219,7 +2284,7 @@ type ListDeadlocksResponse struct {
 
 func (x *ListDeadlocksResponse) Reset() {
 	*x = ListDeadlocksResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[17]
+	mi := &file_assent_v1_assent_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2231,7 +2296,7 @@ func (x *ListDeadlocksResponse) String() string {
 func (*ListDeadlocksResponse) ProtoMessage() {}
 
 func (x *ListDeadlocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[17]
+	mi := &file_assent_v1_assent_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2244,7 +2309,7 @@ func (x *ListDeadlocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeadlocksResponse.ProtoReflect.Descriptor instead.
 func (*ListDeadlocksResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{17}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListDeadlocksResponse) GetDeadlocks() []*Deadlock {
@@ -2274,7 +2339,7 @@ type Deadlock struct {
 
 func (x *Deadlock) Reset() {
 	*x = Deadlock{}
-	mi := &file_assent_v1_assent_proto_msgTypes[18]
+	mi := &file_assent_v1_assent_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2286,7 +2351,7 @@ func (x *Deadlock) String() string {
 func (*Deadlock) ProtoMessage() {}
 
 func (x *Deadlock) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[18]
+	mi := &file_assent_v1_assent_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2299,7 +2364,7 @@ func (x *Deadlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deadlock.ProtoReflect.Descriptor instead.
 func (*Deadlock) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{18}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Deadlock) GetAt() *timestamppb.Timestamp {
@@ -2356,7 +2421,7 @@ type DeadlockWait struct {
 
 func (x *DeadlockWait) Reset() {
 	*x = DeadlockWait{}
-	mi := &file_assent_v1_assent_proto_msgTypes[19]
+	mi := &file_assent_v1_assent_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2368,7 +2433,7 @@ func (x *DeadlockWait) String() string {
 func (*DeadlockWait) ProtoMessage() {}
 
 func (x *DeadlockWait) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[19]
+	mi := &file_assent_v1_assent_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2381,7 +2446,7 @@ func (x *DeadlockWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeadlockWait.ProtoReflect.Descriptor instead.
 func (*DeadlockWait) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{19}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DeadlockWait) GetTransaction() string {
@@ -2456,7 +2521,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_assent_v1_assent_proto_msgTypes[20]
+	mi := &file_assent_v1_assent_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2468,7 +2533,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[20]
+	mi := &file_assent_v1_assent_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2481,7 +2546,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{20}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Operation) GetService() string {
@@ -2568,7 +2633,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_assent_v1_assent_proto_msgTypes[21]
+	mi := &file_assent_v1_assent_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2580,7 +2645,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[21]
+	mi := &file_assent_v1_assent_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2593,7 +2658,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{21}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Lock) GetKey() string {
@@ -2621,7 +2686,7 @@ type GetTransactionRequest struct {
 
 func (x *GetTransactionRequest) Reset() {
 	*x = GetTransactionRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[22]
+	mi := &file_assent_v1_assent_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2633,7 +2698,7 @@ func (x *GetTransactionRequest) String() string {
 func (*GetTransactionRequest) ProtoMessage() {}
 
 func (x *GetTransactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[22]
+	mi := &file_assent_v1_assent_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2646,7 +2711,7 @@ func (x *GetTransactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetTransactionRequest.ProtoReflect.Descriptor instead.
 func (*GetTransactionRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{22}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *GetTransactionRequest) GetId() string {
@@ -2667,7 +2732,7 @@ type GetKeyOutcomeRequest struct {
 
 func (x *GetKeyOutcomeRequest) Reset() {
 	*x = GetKeyOutcomeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[23]
+	mi := &file_assent_v1_assent_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2679,7 +2744,7 @@ func (x *GetKeyOutcomeRequest) String() string {
 func (*GetKeyOutcomeRequest) ProtoMessage() {}
 
 func (x *GetKeyOutcomeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[23]
+	mi := &file_assent_v1_assent_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2692,7 +2757,7 @@ func (x *GetKeyOutcomeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetKeyOutcomeRequest.ProtoReflect.Descriptor instead.
 func (*GetKeyOutcomeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{23}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *GetKeyOutcomeRequest) GetIdempotencyKey() string {
@@ -2718,7 +2783,7 @@ type KeyOutcome struct {
 
 func (x *KeyOutcome) Reset() {
 	*x = KeyOutcome{}
-	mi := &file_assent_v1_assent_proto_msgTypes[24]
+	mi := &file_assent_v1_assent_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2730,7 +2795,7 @@ func (x *KeyOutcome) String() string {
 func (*KeyOutcome) ProtoMessage() {}
 
 func (x *KeyOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[24]
+	mi := &file_assent_v1_assent_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2743,7 +2808,7 @@ func (x *KeyOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyOutcome.ProtoReflect.Descriptor instead.
 func (*KeyOutcome) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{24}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *KeyOutcome) GetState() KeyState {
@@ -2812,7 +2877,7 @@ type ListTransactionsRequest struct {
 
 func (x *ListTransactionsRequest) Reset() {
 	*x = ListTransactionsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[25]
+	mi := &file_assent_v1_assent_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2824,7 +2889,7 @@ func (x *ListTransactionsRequest) String() string {
 func (*ListTransactionsRequest) ProtoMessage() {}
 
 func (x *ListTransactionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[25]
+	mi := &file_assent_v1_assent_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2837,7 +2902,7 @@ func (x *ListTransactionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTransactionsRequest.ProtoReflect.Descriptor instead.
 func (*ListTransactionsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{25}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListTransactionsRequest) GetState() string {
@@ -2954,7 +3019,7 @@ type ListTransactionsResponse struct {
 
 func (x *ListTransactionsResponse) Reset() {
 	*x = ListTransactionsResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[26]
+	mi := &file_assent_v1_assent_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2966,7 +3031,7 @@ func (x *ListTransactionsResponse) String() string {
 func (*ListTransactionsResponse) ProtoMessage() {}
 
 func (x *ListTransactionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[26]
+	mi := &file_assent_v1_assent_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2979,7 +3044,7 @@ func (x *ListTransactionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTransactionsResponse.ProtoReflect.Descriptor instead.
 func (*ListTransactionsResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{26}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListTransactionsResponse) GetTransactions() []*Transaction {
@@ -3019,7 +3084,7 @@ type HistoryCoverage struct {
 
 func (x *HistoryCoverage) Reset() {
 	*x = HistoryCoverage{}
-	mi := &file_assent_v1_assent_proto_msgTypes[27]
+	mi := &file_assent_v1_assent_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3031,7 +3096,7 @@ func (x *HistoryCoverage) String() string {
 func (*HistoryCoverage) ProtoMessage() {}
 
 func (x *HistoryCoverage) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[27]
+	mi := &file_assent_v1_assent_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3044,7 +3109,7 @@ func (x *HistoryCoverage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryCoverage.ProtoReflect.Descriptor instead.
 func (*HistoryCoverage) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{27}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *HistoryCoverage) GetCompleteSince() *timestamppb.Timestamp {
@@ -3093,7 +3158,7 @@ type HistoryGap struct {
 
 func (x *HistoryGap) Reset() {
 	*x = HistoryGap{}
-	mi := &file_assent_v1_assent_proto_msgTypes[28]
+	mi := &file_assent_v1_assent_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3105,7 +3170,7 @@ func (x *HistoryGap) String() string {
 func (*HistoryGap) ProtoMessage() {}
 
 func (x *HistoryGap) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[28]
+	mi := &file_assent_v1_assent_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3118,7 +3183,7 @@ func (x *HistoryGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryGap.ProtoReflect.Descriptor instead.
 func (*HistoryGap) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{28}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *HistoryGap) GetShard() uint32 {
@@ -3190,7 +3255,7 @@ type ExportHistoryRequest struct {
 
 func (x *ExportHistoryRequest) Reset() {
 	*x = ExportHistoryRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[29]
+	mi := &file_assent_v1_assent_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3202,7 +3267,7 @@ func (x *ExportHistoryRequest) String() string {
 func (*ExportHistoryRequest) ProtoMessage() {}
 
 func (x *ExportHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[29]
+	mi := &file_assent_v1_assent_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3215,7 +3280,7 @@ func (x *ExportHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportHistoryRequest.ProtoReflect.Descriptor instead.
 func (*ExportHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{29}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ExportHistoryRequest) GetCursor() string {
@@ -3251,7 +3316,7 @@ type ExportHistoryResponse struct {
 
 func (x *ExportHistoryResponse) Reset() {
 	*x = ExportHistoryResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[30]
+	mi := &file_assent_v1_assent_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3263,7 +3328,7 @@ func (x *ExportHistoryResponse) String() string {
 func (*ExportHistoryResponse) ProtoMessage() {}
 
 func (x *ExportHistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[30]
+	mi := &file_assent_v1_assent_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3276,7 +3341,7 @@ func (x *ExportHistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportHistoryResponse.ProtoReflect.Descriptor instead.
 func (*ExportHistoryResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{30}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ExportHistoryResponse) GetTransactions() []*Transaction {
@@ -3323,7 +3388,7 @@ type GetHistoryStatusRequest struct {
 
 func (x *GetHistoryStatusRequest) Reset() {
 	*x = GetHistoryStatusRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[31]
+	mi := &file_assent_v1_assent_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3335,7 +3400,7 @@ func (x *GetHistoryStatusRequest) String() string {
 func (*GetHistoryStatusRequest) ProtoMessage() {}
 
 func (x *GetHistoryStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[31]
+	mi := &file_assent_v1_assent_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3348,7 +3413,7 @@ func (x *GetHistoryStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetHistoryStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetHistoryStatusRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{31}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{32}
 }
 
 // The state of the archives.
@@ -3362,7 +3427,7 @@ type HistoryStatus struct {
 
 func (x *HistoryStatus) Reset() {
 	*x = HistoryStatus{}
-	mi := &file_assent_v1_assent_proto_msgTypes[32]
+	mi := &file_assent_v1_assent_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3374,7 +3439,7 @@ func (x *HistoryStatus) String() string {
 func (*HistoryStatus) ProtoMessage() {}
 
 func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[32]
+	mi := &file_assent_v1_assent_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3387,7 +3452,7 @@ func (x *HistoryStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryStatus.ProtoReflect.Descriptor instead.
 func (*HistoryStatus) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{32}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *HistoryStatus) GetNodes() []*NodeHistory {
@@ -3435,7 +3500,7 @@ type NodeHistory struct {
 
 func (x *NodeHistory) Reset() {
 	*x = NodeHistory{}
-	mi := &file_assent_v1_assent_proto_msgTypes[33]
+	mi := &file_assent_v1_assent_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3447,7 +3512,7 @@ func (x *NodeHistory) String() string {
 func (*NodeHistory) ProtoMessage() {}
 
 func (x *NodeHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[33]
+	mi := &file_assent_v1_assent_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3460,7 +3525,7 @@ func (x *NodeHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeHistory.ProtoReflect.Descriptor instead.
 func (*NodeHistory) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{33}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *NodeHistory) GetId() string {
@@ -3572,7 +3637,7 @@ type RollbackTransactionRequest struct {
 
 func (x *RollbackTransactionRequest) Reset() {
 	*x = RollbackTransactionRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[34]
+	mi := &file_assent_v1_assent_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3584,7 +3649,7 @@ func (x *RollbackTransactionRequest) String() string {
 func (*RollbackTransactionRequest) ProtoMessage() {}
 
 func (x *RollbackTransactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[34]
+	mi := &file_assent_v1_assent_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3597,7 +3662,7 @@ func (x *RollbackTransactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RollbackTransactionRequest.ProtoReflect.Descriptor instead.
 func (*RollbackTransactionRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{34}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RollbackTransactionRequest) GetId() string {
@@ -3622,7 +3687,7 @@ type ResolveTransactionRequest struct {
 
 func (x *ResolveTransactionRequest) Reset() {
 	*x = ResolveTransactionRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[35]
+	mi := &file_assent_v1_assent_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3634,7 +3699,7 @@ func (x *ResolveTransactionRequest) String() string {
 func (*ResolveTransactionRequest) ProtoMessage() {}
 
 func (x *ResolveTransactionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[35]
+	mi := &file_assent_v1_assent_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3647,7 +3712,7 @@ func (x *ResolveTransactionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveTransactionRequest.ProtoReflect.Descriptor instead.
 func (*ResolveTransactionRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{35}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ResolveTransactionRequest) GetId() string {
@@ -3693,7 +3758,7 @@ type SettleBranchRequest struct {
 
 func (x *SettleBranchRequest) Reset() {
 	*x = SettleBranchRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[36]
+	mi := &file_assent_v1_assent_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3705,7 +3770,7 @@ func (x *SettleBranchRequest) String() string {
 func (*SettleBranchRequest) ProtoMessage() {}
 
 func (x *SettleBranchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[36]
+	mi := &file_assent_v1_assent_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3718,7 +3783,7 @@ func (x *SettleBranchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettleBranchRequest.ProtoReflect.Descriptor instead.
 func (*SettleBranchRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{36}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SettleBranchRequest) GetId() string {
@@ -3776,7 +3841,7 @@ type RetryBranchRequest struct {
 
 func (x *RetryBranchRequest) Reset() {
 	*x = RetryBranchRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[37]
+	mi := &file_assent_v1_assent_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3788,7 +3853,7 @@ func (x *RetryBranchRequest) String() string {
 func (*RetryBranchRequest) ProtoMessage() {}
 
 func (x *RetryBranchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[37]
+	mi := &file_assent_v1_assent_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3801,7 +3866,7 @@ func (x *RetryBranchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryBranchRequest.ProtoReflect.Descriptor instead.
 func (*RetryBranchRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{37}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RetryBranchRequest) GetId() string {
@@ -3831,7 +3896,7 @@ type RepublishMessageRequest struct {
 
 func (x *RepublishMessageRequest) Reset() {
 	*x = RepublishMessageRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[38]
+	mi := &file_assent_v1_assent_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3843,7 +3908,7 @@ func (x *RepublishMessageRequest) String() string {
 func (*RepublishMessageRequest) ProtoMessage() {}
 
 func (x *RepublishMessageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[38]
+	mi := &file_assent_v1_assent_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3856,7 +3921,7 @@ func (x *RepublishMessageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepublishMessageRequest.ProtoReflect.Descriptor instead.
 func (*RepublishMessageRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{38}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RepublishMessageRequest) GetId() string {
@@ -3893,7 +3958,7 @@ type RepairReservationRequest struct {
 
 func (x *RepairReservationRequest) Reset() {
 	*x = RepairReservationRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[39]
+	mi := &file_assent_v1_assent_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3905,7 +3970,7 @@ func (x *RepairReservationRequest) String() string {
 func (*RepairReservationRequest) ProtoMessage() {}
 
 func (x *RepairReservationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[39]
+	mi := &file_assent_v1_assent_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3918,7 +3983,7 @@ func (x *RepairReservationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairReservationRequest.ProtoReflect.Descriptor instead.
 func (*RepairReservationRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{39}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RepairReservationRequest) GetId() string {
@@ -3972,7 +4037,7 @@ type RepairReservationResponse struct {
 
 func (x *RepairReservationResponse) Reset() {
 	*x = RepairReservationResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[40]
+	mi := &file_assent_v1_assent_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3984,7 +4049,7 @@ func (x *RepairReservationResponse) String() string {
 func (*RepairReservationResponse) ProtoMessage() {}
 
 func (x *RepairReservationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[40]
+	mi := &file_assent_v1_assent_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3997,7 +4062,7 @@ func (x *RepairReservationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairReservationResponse.ProtoReflect.Descriptor instead.
 func (*RepairReservationResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{40}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RepairReservationResponse) GetTransaction() *Transaction {
@@ -4034,7 +4099,7 @@ type CheckOrphanRequest struct {
 
 func (x *CheckOrphanRequest) Reset() {
 	*x = CheckOrphanRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[41]
+	mi := &file_assent_v1_assent_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4046,7 +4111,7 @@ func (x *CheckOrphanRequest) String() string {
 func (*CheckOrphanRequest) ProtoMessage() {}
 
 func (x *CheckOrphanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[41]
+	mi := &file_assent_v1_assent_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4059,7 +4124,7 @@ func (x *CheckOrphanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckOrphanRequest.ProtoReflect.Descriptor instead.
 func (*CheckOrphanRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{41}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CheckOrphanRequest) GetId() string {
@@ -4090,7 +4155,7 @@ type CheckOrphanResponse struct {
 
 func (x *CheckOrphanResponse) Reset() {
 	*x = CheckOrphanResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[42]
+	mi := &file_assent_v1_assent_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4102,7 +4167,7 @@ func (x *CheckOrphanResponse) String() string {
 func (*CheckOrphanResponse) ProtoMessage() {}
 
 func (x *CheckOrphanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[42]
+	mi := &file_assent_v1_assent_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4115,7 +4180,7 @@ func (x *CheckOrphanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckOrphanResponse.ProtoReflect.Descriptor instead.
 func (*CheckOrphanResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{42}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *CheckOrphanResponse) GetRuling() string {
@@ -4143,7 +4208,7 @@ type ListRecoveryRequest struct {
 
 func (x *ListRecoveryRequest) Reset() {
 	*x = ListRecoveryRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	mi := &file_assent_v1_assent_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4155,7 +4220,7 @@ func (x *ListRecoveryRequest) String() string {
 func (*ListRecoveryRequest) ProtoMessage() {}
 
 func (x *ListRecoveryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[43]
+	mi := &file_assent_v1_assent_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4168,7 +4233,7 @@ func (x *ListRecoveryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRecoveryRequest.ProtoReflect.Descriptor instead.
 func (*ListRecoveryRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{43}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ListRecoveryRequest) GetPageToken() string {
@@ -4193,7 +4258,7 @@ type ListRecoveryResponse struct {
 
 func (x *ListRecoveryResponse) Reset() {
 	*x = ListRecoveryResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[44]
+	mi := &file_assent_v1_assent_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4205,7 +4270,7 @@ func (x *ListRecoveryResponse) String() string {
 func (*ListRecoveryResponse) ProtoMessage() {}
 
 func (x *ListRecoveryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[44]
+	mi := &file_assent_v1_assent_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4218,7 +4283,7 @@ func (x *ListRecoveryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRecoveryResponse.ProtoReflect.Descriptor instead.
 func (*ListRecoveryResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{44}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListRecoveryResponse) GetEntries() []*RecoveryEntry {
@@ -4266,7 +4331,7 @@ type RecoveryEntry struct {
 
 func (x *RecoveryEntry) Reset() {
 	*x = RecoveryEntry{}
-	mi := &file_assent_v1_assent_proto_msgTypes[45]
+	mi := &file_assent_v1_assent_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4278,7 +4343,7 @@ func (x *RecoveryEntry) String() string {
 func (*RecoveryEntry) ProtoMessage() {}
 
 func (x *RecoveryEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[45]
+	mi := &file_assent_v1_assent_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4291,7 +4356,7 @@ func (x *RecoveryEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryEntry.ProtoReflect.Descriptor instead.
 func (*RecoveryEntry) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{45}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RecoveryEntry) GetTransaction() *Transaction {
@@ -4360,7 +4425,7 @@ type DatabaseRecord struct {
 
 func (x *DatabaseRecord) Reset() {
 	*x = DatabaseRecord{}
-	mi := &file_assent_v1_assent_proto_msgTypes[46]
+	mi := &file_assent_v1_assent_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4372,7 +4437,7 @@ func (x *DatabaseRecord) String() string {
 func (*DatabaseRecord) ProtoMessage() {}
 
 func (x *DatabaseRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[46]
+	mi := &file_assent_v1_assent_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4385,7 +4450,7 @@ func (x *DatabaseRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DatabaseRecord.ProtoReflect.Descriptor instead.
 func (*DatabaseRecord) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{46}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *DatabaseRecord) GetService() string {
@@ -4433,7 +4498,7 @@ type FinishOrphansRequest struct {
 
 func (x *FinishOrphansRequest) Reset() {
 	*x = FinishOrphansRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[47]
+	mi := &file_assent_v1_assent_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4445,7 +4510,7 @@ func (x *FinishOrphansRequest) String() string {
 func (*FinishOrphansRequest) ProtoMessage() {}
 
 func (x *FinishOrphansRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[47]
+	mi := &file_assent_v1_assent_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4458,7 +4523,7 @@ func (x *FinishOrphansRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishOrphansRequest.ProtoReflect.Descriptor instead.
 func (*FinishOrphansRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{47}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *FinishOrphansRequest) GetId() string {
@@ -4506,7 +4571,7 @@ type RetryBranchResponse struct {
 
 func (x *RetryBranchResponse) Reset() {
 	*x = RetryBranchResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[48]
+	mi := &file_assent_v1_assent_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4518,7 +4583,7 @@ func (x *RetryBranchResponse) String() string {
 func (*RetryBranchResponse) ProtoMessage() {}
 
 func (x *RetryBranchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[48]
+	mi := &file_assent_v1_assent_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4531,7 +4596,7 @@ func (x *RetryBranchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryBranchResponse.ProtoReflect.Descriptor instead.
 func (*RetryBranchResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{48}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RetryBranchResponse) GetTransaction() *Transaction {
@@ -4637,7 +4702,7 @@ type Transaction struct {
 
 func (x *Transaction) Reset() {
 	*x = Transaction{}
-	mi := &file_assent_v1_assent_proto_msgTypes[49]
+	mi := &file_assent_v1_assent_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4649,7 +4714,7 @@ func (x *Transaction) String() string {
 func (*Transaction) ProtoMessage() {}
 
 func (x *Transaction) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[49]
+	mi := &file_assent_v1_assent_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4662,7 +4727,7 @@ func (x *Transaction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transaction.ProtoReflect.Descriptor instead.
 func (*Transaction) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{49}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Transaction) GetId() string {
@@ -4895,7 +4960,7 @@ type Abort struct {
 
 func (x *Abort) Reset() {
 	*x = Abort{}
-	mi := &file_assent_v1_assent_proto_msgTypes[50]
+	mi := &file_assent_v1_assent_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4907,7 +4972,7 @@ func (x *Abort) String() string {
 func (*Abort) ProtoMessage() {}
 
 func (x *Abort) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[50]
+	mi := &file_assent_v1_assent_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4920,7 +4985,7 @@ func (x *Abort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Abort.ProtoReflect.Descriptor instead.
 func (*Abort) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{50}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Abort) GetReason() string {
@@ -5025,7 +5090,7 @@ type Branch struct {
 
 func (x *Branch) Reset() {
 	*x = Branch{}
-	mi := &file_assent_v1_assent_proto_msgTypes[51]
+	mi := &file_assent_v1_assent_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5037,7 +5102,7 @@ func (x *Branch) String() string {
 func (*Branch) ProtoMessage() {}
 
 func (x *Branch) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[51]
+	mi := &file_assent_v1_assent_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5050,7 +5115,7 @@ func (x *Branch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Branch.ProtoReflect.Descriptor instead.
 func (*Branch) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{51}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Branch) GetId() string {
@@ -5222,7 +5287,7 @@ type Settlement struct {
 
 func (x *Settlement) Reset() {
 	*x = Settlement{}
-	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	mi := &file_assent_v1_assent_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5234,7 +5299,7 @@ func (x *Settlement) String() string {
 func (*Settlement) ProtoMessage() {}
 
 func (x *Settlement) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[52]
+	mi := &file_assent_v1_assent_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5247,7 +5312,7 @@ func (x *Settlement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settlement.ProtoReflect.Descriptor instead.
 func (*Settlement) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{52}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Settlement) GetOutcome() Outcome {
@@ -5286,7 +5351,7 @@ type LockWait struct {
 
 func (x *LockWait) Reset() {
 	*x = LockWait{}
-	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	mi := &file_assent_v1_assent_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5298,7 +5363,7 @@ func (x *LockWait) String() string {
 func (*LockWait) ProtoMessage() {}
 
 func (x *LockWait) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[53]
+	mi := &file_assent_v1_assent_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5311,7 +5376,7 @@ func (x *LockWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockWait.ProtoReflect.Descriptor instead.
 func (*LockWait) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{53}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *LockWait) GetKey() string {
@@ -5388,7 +5453,7 @@ type PutServiceRequest struct {
 
 func (x *PutServiceRequest) Reset() {
 	*x = PutServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	mi := &file_assent_v1_assent_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5400,7 +5465,7 @@ func (x *PutServiceRequest) String() string {
 func (*PutServiceRequest) ProtoMessage() {}
 
 func (x *PutServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[54]
+	mi := &file_assent_v1_assent_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5413,7 +5478,7 @@ func (x *PutServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutServiceRequest.ProtoReflect.Descriptor instead.
 func (*PutServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{54}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *PutServiceRequest) GetName() string {
@@ -5550,7 +5615,7 @@ type Declaration struct {
 
 func (x *Declaration) Reset() {
 	*x = Declaration{}
-	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	mi := &file_assent_v1_assent_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5562,7 +5627,7 @@ func (x *Declaration) String() string {
 func (*Declaration) ProtoMessage() {}
 
 func (x *Declaration) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[55]
+	mi := &file_assent_v1_assent_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5575,7 +5640,7 @@ func (x *Declaration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Declaration.ProtoReflect.Descriptor instead.
 func (*Declaration) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{55}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Declaration) GetParams() map[string]string {
@@ -5639,7 +5704,7 @@ type Action struct {
 
 func (x *Action) Reset() {
 	*x = Action{}
-	mi := &file_assent_v1_assent_proto_msgTypes[56]
+	mi := &file_assent_v1_assent_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5651,7 +5716,7 @@ func (x *Action) String() string {
 func (*Action) ProtoMessage() {}
 
 func (x *Action) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[56]
+	mi := &file_assent_v1_assent_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5664,7 +5729,7 @@ func (x *Action) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Action.ProtoReflect.Descriptor instead.
 func (*Action) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{56}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Action) GetDo() string {
@@ -5805,7 +5870,7 @@ type HttpEndpoints struct {
 
 func (x *HttpEndpoints) Reset() {
 	*x = HttpEndpoints{}
-	mi := &file_assent_v1_assent_proto_msgTypes[57]
+	mi := &file_assent_v1_assent_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5817,7 +5882,7 @@ func (x *HttpEndpoints) String() string {
 func (*HttpEndpoints) ProtoMessage() {}
 
 func (x *HttpEndpoints) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[57]
+	mi := &file_assent_v1_assent_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5830,7 +5895,7 @@ func (x *HttpEndpoints) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HttpEndpoints.ProtoReflect.Descriptor instead.
 func (*HttpEndpoints) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{57}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *HttpEndpoints) GetPrepare() string {
@@ -5904,7 +5969,7 @@ type ServiceLimits struct {
 
 func (x *ServiceLimits) Reset() {
 	*x = ServiceLimits{}
-	mi := &file_assent_v1_assent_proto_msgTypes[58]
+	mi := &file_assent_v1_assent_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5916,7 +5981,7 @@ func (x *ServiceLimits) String() string {
 func (*ServiceLimits) ProtoMessage() {}
 
 func (x *ServiceLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[58]
+	mi := &file_assent_v1_assent_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5929,7 +5994,7 @@ func (x *ServiceLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceLimits.ProtoReflect.Descriptor instead.
 func (*ServiceLimits) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{58}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ServiceLimits) GetMaxInFlight() uint32 {
@@ -6018,7 +6083,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_assent_v1_assent_proto_msgTypes[59]
+	mi := &file_assent_v1_assent_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6030,7 +6095,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[59]
+	mi := &file_assent_v1_assent_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6043,7 +6108,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{59}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Service) GetName() string {
@@ -6266,7 +6331,7 @@ type Instance struct {
 
 func (x *Instance) Reset() {
 	*x = Instance{}
-	mi := &file_assent_v1_assent_proto_msgTypes[60]
+	mi := &file_assent_v1_assent_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6278,7 +6343,7 @@ func (x *Instance) String() string {
 func (*Instance) ProtoMessage() {}
 
 func (x *Instance) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[60]
+	mi := &file_assent_v1_assent_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6291,7 +6356,7 @@ func (x *Instance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Instance.ProtoReflect.Descriptor instead.
 func (*Instance) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{60}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Instance) GetName() string {
@@ -6384,7 +6449,7 @@ type InstanceHealth struct {
 
 func (x *InstanceHealth) Reset() {
 	*x = InstanceHealth{}
-	mi := &file_assent_v1_assent_proto_msgTypes[61]
+	mi := &file_assent_v1_assent_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6396,7 +6461,7 @@ func (x *InstanceHealth) String() string {
 func (*InstanceHealth) ProtoMessage() {}
 
 func (x *InstanceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[61]
+	mi := &file_assent_v1_assent_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6409,7 +6474,7 @@ func (x *InstanceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InstanceHealth.ProtoReflect.Descriptor instead.
 func (*InstanceHealth) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{61}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *InstanceHealth) GetFailingSince() *timestamppb.Timestamp {
@@ -6439,7 +6504,7 @@ type RenewInstanceRequest struct {
 
 func (x *RenewInstanceRequest) Reset() {
 	*x = RenewInstanceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[62]
+	mi := &file_assent_v1_assent_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6451,7 +6516,7 @@ func (x *RenewInstanceRequest) String() string {
 func (*RenewInstanceRequest) ProtoMessage() {}
 
 func (x *RenewInstanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[62]
+	mi := &file_assent_v1_assent_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6464,7 +6529,7 @@ func (x *RenewInstanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewInstanceRequest.ProtoReflect.Descriptor instead.
 func (*RenewInstanceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{62}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RenewInstanceRequest) GetName() string {
@@ -6492,7 +6557,7 @@ type RenewInstanceResponse struct {
 
 func (x *RenewInstanceResponse) Reset() {
 	*x = RenewInstanceResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[63]
+	mi := &file_assent_v1_assent_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6504,7 +6569,7 @@ func (x *RenewInstanceResponse) String() string {
 func (*RenewInstanceResponse) ProtoMessage() {}
 
 func (x *RenewInstanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[63]
+	mi := &file_assent_v1_assent_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6517,7 +6582,7 @@ func (x *RenewInstanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewInstanceResponse.ProtoReflect.Descriptor instead.
 func (*RenewInstanceResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{63}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *RenewInstanceResponse) GetRenewAfter() *durationpb.Duration {
@@ -6542,7 +6607,7 @@ type AcceptBrokerRequest struct {
 
 func (x *AcceptBrokerRequest) Reset() {
 	*x = AcceptBrokerRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[64]
+	mi := &file_assent_v1_assent_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6554,7 +6619,7 @@ func (x *AcceptBrokerRequest) String() string {
 func (*AcceptBrokerRequest) ProtoMessage() {}
 
 func (x *AcceptBrokerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[64]
+	mi := &file_assent_v1_assent_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6567,7 +6632,7 @@ func (x *AcceptBrokerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcceptBrokerRequest.ProtoReflect.Descriptor instead.
 func (*AcceptBrokerRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{64}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *AcceptBrokerRequest) GetName() string {
@@ -6602,7 +6667,7 @@ type VerifyServiceRequest struct {
 
 func (x *VerifyServiceRequest) Reset() {
 	*x = VerifyServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[65]
+	mi := &file_assent_v1_assent_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6614,7 +6679,7 @@ func (x *VerifyServiceRequest) String() string {
 func (*VerifyServiceRequest) ProtoMessage() {}
 
 func (x *VerifyServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[65]
+	mi := &file_assent_v1_assent_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6627,7 +6692,7 @@ func (x *VerifyServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyServiceRequest.ProtoReflect.Descriptor instead.
 func (*VerifyServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{65}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *VerifyServiceRequest) GetName() string {
@@ -6650,7 +6715,7 @@ type ListLostCommitsRequest struct {
 
 func (x *ListLostCommitsRequest) Reset() {
 	*x = ListLostCommitsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[66]
+	mi := &file_assent_v1_assent_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6662,7 +6727,7 @@ func (x *ListLostCommitsRequest) String() string {
 func (*ListLostCommitsRequest) ProtoMessage() {}
 
 func (x *ListLostCommitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[66]
+	mi := &file_assent_v1_assent_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6675,7 +6740,7 @@ func (x *ListLostCommitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLostCommitsRequest.ProtoReflect.Descriptor instead.
 func (*ListLostCommitsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{66}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ListLostCommitsRequest) GetName() string {
@@ -6707,7 +6772,7 @@ type ResolveLostCommitsRequest struct {
 
 func (x *ResolveLostCommitsRequest) Reset() {
 	*x = ResolveLostCommitsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[67]
+	mi := &file_assent_v1_assent_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6719,7 +6784,7 @@ func (x *ResolveLostCommitsRequest) String() string {
 func (*ResolveLostCommitsRequest) ProtoMessage() {}
 
 func (x *ResolveLostCommitsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[67]
+	mi := &file_assent_v1_assent_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6732,7 +6797,7 @@ func (x *ResolveLostCommitsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResolveLostCommitsRequest.ProtoReflect.Descriptor instead.
 func (*ResolveLostCommitsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{67}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ResolveLostCommitsRequest) GetName() string {
@@ -6787,7 +6852,7 @@ type LostCommits struct {
 
 func (x *LostCommits) Reset() {
 	*x = LostCommits{}
-	mi := &file_assent_v1_assent_proto_msgTypes[68]
+	mi := &file_assent_v1_assent_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6799,7 +6864,7 @@ func (x *LostCommits) String() string {
 func (*LostCommits) ProtoMessage() {}
 
 func (x *LostCommits) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[68]
+	mi := &file_assent_v1_assent_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6812,7 +6877,7 @@ func (x *LostCommits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostCommits.ProtoReflect.Descriptor instead.
 func (*LostCommits) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{68}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *LostCommits) GetService() string {
@@ -6905,7 +6970,7 @@ type RemoveInstanceRequest struct {
 
 func (x *RemoveInstanceRequest) Reset() {
 	*x = RemoveInstanceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[69]
+	mi := &file_assent_v1_assent_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6917,7 +6982,7 @@ func (x *RemoveInstanceRequest) String() string {
 func (*RemoveInstanceRequest) ProtoMessage() {}
 
 func (x *RemoveInstanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[69]
+	mi := &file_assent_v1_assent_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6930,7 +6995,7 @@ func (x *RemoveInstanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveInstanceRequest.ProtoReflect.Descriptor instead.
 func (*RemoveInstanceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{69}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *RemoveInstanceRequest) GetName() string {
@@ -6989,7 +7054,7 @@ type ServiceHealth struct {
 
 func (x *ServiceHealth) Reset() {
 	*x = ServiceHealth{}
-	mi := &file_assent_v1_assent_proto_msgTypes[70]
+	mi := &file_assent_v1_assent_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7001,7 +7066,7 @@ func (x *ServiceHealth) String() string {
 func (*ServiceHealth) ProtoMessage() {}
 
 func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[70]
+	mi := &file_assent_v1_assent_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7014,7 +7079,7 @@ func (x *ServiceHealth) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceHealth.ProtoReflect.Descriptor instead.
 func (*ServiceHealth) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{70}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ServiceHealth) GetAnsweredAt() *timestamppb.Timestamp {
@@ -7126,7 +7191,7 @@ type GetServiceRequest struct {
 
 func (x *GetServiceRequest) Reset() {
 	*x = GetServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[71]
+	mi := &file_assent_v1_assent_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7138,7 +7203,7 @@ func (x *GetServiceRequest) String() string {
 func (*GetServiceRequest) ProtoMessage() {}
 
 func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[71]
+	mi := &file_assent_v1_assent_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7151,7 +7216,7 @@ func (x *GetServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetServiceRequest.ProtoReflect.Descriptor instead.
 func (*GetServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{71}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *GetServiceRequest) GetName() string {
@@ -7174,7 +7239,7 @@ type ListServicesRequest struct {
 
 func (x *ListServicesRequest) Reset() {
 	*x = ListServicesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[72]
+	mi := &file_assent_v1_assent_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7186,7 +7251,7 @@ func (x *ListServicesRequest) String() string {
 func (*ListServicesRequest) ProtoMessage() {}
 
 func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[72]
+	mi := &file_assent_v1_assent_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7199,7 +7264,7 @@ func (x *ListServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesRequest.ProtoReflect.Descriptor instead.
 func (*ListServicesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{72}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ListServicesRequest) GetPageToken() string {
@@ -7229,7 +7294,7 @@ type ListServicesResponse struct {
 
 func (x *ListServicesResponse) Reset() {
 	*x = ListServicesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[73]
+	mi := &file_assent_v1_assent_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7241,7 +7306,7 @@ func (x *ListServicesResponse) String() string {
 func (*ListServicesResponse) ProtoMessage() {}
 
 func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[73]
+	mi := &file_assent_v1_assent_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7254,7 +7319,7 @@ func (x *ListServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServicesResponse.ProtoReflect.Descriptor instead.
 func (*ListServicesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{73}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ListServicesResponse) GetServices() []*Service {
@@ -7282,7 +7347,7 @@ type WakeServiceRequest struct {
 
 func (x *WakeServiceRequest) Reset() {
 	*x = WakeServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[74]
+	mi := &file_assent_v1_assent_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7294,7 +7359,7 @@ func (x *WakeServiceRequest) String() string {
 func (*WakeServiceRequest) ProtoMessage() {}
 
 func (x *WakeServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[74]
+	mi := &file_assent_v1_assent_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7307,7 +7372,7 @@ func (x *WakeServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeServiceRequest.ProtoReflect.Descriptor instead.
 func (*WakeServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{74}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *WakeServiceRequest) GetName() string {
@@ -7334,7 +7399,7 @@ type WakeServiceResponse struct {
 
 func (x *WakeServiceResponse) Reset() {
 	*x = WakeServiceResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[75]
+	mi := &file_assent_v1_assent_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7346,7 +7411,7 @@ func (x *WakeServiceResponse) String() string {
 func (*WakeServiceResponse) ProtoMessage() {}
 
 func (x *WakeServiceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[75]
+	mi := &file_assent_v1_assent_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7359,7 +7424,7 @@ func (x *WakeServiceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WakeServiceResponse.ProtoReflect.Descriptor instead.
 func (*WakeServiceResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{75}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *WakeServiceResponse) GetService() *Service {
@@ -7401,7 +7466,7 @@ type DeleteServiceRequest struct {
 
 func (x *DeleteServiceRequest) Reset() {
 	*x = DeleteServiceRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[76]
+	mi := &file_assent_v1_assent_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7413,7 +7478,7 @@ func (x *DeleteServiceRequest) String() string {
 func (*DeleteServiceRequest) ProtoMessage() {}
 
 func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[76]
+	mi := &file_assent_v1_assent_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7426,7 +7491,7 @@ func (x *DeleteServiceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteServiceRequest.ProtoReflect.Descriptor instead.
 func (*DeleteServiceRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{76}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *DeleteServiceRequest) GetName() string {
@@ -7445,7 +7510,7 @@ type GetClusterRequest struct {
 
 func (x *GetClusterRequest) Reset() {
 	*x = GetClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[77]
+	mi := &file_assent_v1_assent_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7457,7 +7522,7 @@ func (x *GetClusterRequest) String() string {
 func (*GetClusterRequest) ProtoMessage() {}
 
 func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[77]
+	mi := &file_assent_v1_assent_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7470,7 +7535,7 @@ func (x *GetClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetClusterRequest.ProtoReflect.Descriptor instead.
 func (*GetClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{77}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{78}
 }
 
 // Names the node to drain.
@@ -7484,7 +7549,7 @@ type DrainNodeRequest struct {
 
 func (x *DrainNodeRequest) Reset() {
 	*x = DrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[78]
+	mi := &file_assent_v1_assent_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7496,7 +7561,7 @@ func (x *DrainNodeRequest) String() string {
 func (*DrainNodeRequest) ProtoMessage() {}
 
 func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[78]
+	mi := &file_assent_v1_assent_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7509,7 +7574,7 @@ func (x *DrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*DrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{78}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *DrainNodeRequest) GetName() string {
@@ -7530,7 +7595,7 @@ type UndrainNodeRequest struct {
 
 func (x *UndrainNodeRequest) Reset() {
 	*x = UndrainNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[79]
+	mi := &file_assent_v1_assent_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7542,7 +7607,7 @@ func (x *UndrainNodeRequest) String() string {
 func (*UndrainNodeRequest) ProtoMessage() {}
 
 func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[79]
+	mi := &file_assent_v1_assent_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7555,7 +7620,7 @@ func (x *UndrainNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndrainNodeRequest.ProtoReflect.Descriptor instead.
 func (*UndrainNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{79}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *UndrainNodeRequest) GetName() string {
@@ -7576,7 +7641,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[80]
+	mi := &file_assent_v1_assent_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7588,7 +7653,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[80]
+	mi := &file_assent_v1_assent_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7601,7 +7666,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{80}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *RemoveNodeRequest) GetName() string {
@@ -7622,7 +7687,7 @@ type SetReplicasRequest struct {
 
 func (x *SetReplicasRequest) Reset() {
 	*x = SetReplicasRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[81]
+	mi := &file_assent_v1_assent_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7634,7 +7699,7 @@ func (x *SetReplicasRequest) String() string {
 func (*SetReplicasRequest) ProtoMessage() {}
 
 func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[81]
+	mi := &file_assent_v1_assent_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7647,7 +7712,7 @@ func (x *SetReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicasRequest.ProtoReflect.Descriptor instead.
 func (*SetReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{81}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *SetReplicasRequest) GetReplicas() uint32 {
@@ -7670,7 +7735,7 @@ type TransferShardRequest struct {
 
 func (x *TransferShardRequest) Reset() {
 	*x = TransferShardRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[82]
+	mi := &file_assent_v1_assent_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7682,7 +7747,7 @@ func (x *TransferShardRequest) String() string {
 func (*TransferShardRequest) ProtoMessage() {}
 
 func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[82]
+	mi := &file_assent_v1_assent_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7695,7 +7760,7 @@ func (x *TransferShardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferShardRequest.ProtoReflect.Descriptor instead.
 func (*TransferShardRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{82}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *TransferShardRequest) GetShard() uint32 {
@@ -7721,7 +7786,7 @@ type ReleaseClusterRequest struct {
 
 func (x *ReleaseClusterRequest) Reset() {
 	*x = ReleaseClusterRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[83]
+	mi := &file_assent_v1_assent_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7733,7 +7798,7 @@ func (x *ReleaseClusterRequest) String() string {
 func (*ReleaseClusterRequest) ProtoMessage() {}
 
 func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[83]
+	mi := &file_assent_v1_assent_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7746,7 +7811,7 @@ func (x *ReleaseClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseClusterRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseClusterRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{83}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{84}
 }
 
 // The nodes that form one coordinator.
@@ -7776,7 +7841,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_assent_v1_assent_proto_msgTypes[84]
+	mi := &file_assent_v1_assent_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7788,7 +7853,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[84]
+	mi := &file_assent_v1_assent_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7801,7 +7866,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{84}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *Cluster) GetCluster() string {
@@ -7902,7 +7967,7 @@ type ClusterNode struct {
 
 func (x *ClusterNode) Reset() {
 	*x = ClusterNode{}
-	mi := &file_assent_v1_assent_proto_msgTypes[85]
+	mi := &file_assent_v1_assent_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7914,7 +7979,7 @@ func (x *ClusterNode) String() string {
 func (*ClusterNode) ProtoMessage() {}
 
 func (x *ClusterNode) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[85]
+	mi := &file_assent_v1_assent_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7927,7 +7992,7 @@ func (x *ClusterNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterNode.ProtoReflect.Descriptor instead.
 func (*ClusterNode) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{85}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ClusterNode) GetId() string {
@@ -8035,7 +8100,7 @@ type ShardPlacement struct {
 
 func (x *ShardPlacement) Reset() {
 	*x = ShardPlacement{}
-	mi := &file_assent_v1_assent_proto_msgTypes[86]
+	mi := &file_assent_v1_assent_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8047,7 +8112,7 @@ func (x *ShardPlacement) String() string {
 func (*ShardPlacement) ProtoMessage() {}
 
 func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[86]
+	mi := &file_assent_v1_assent_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8060,7 +8125,7 @@ func (x *ShardPlacement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardPlacement.ProtoReflect.Descriptor instead.
 func (*ShardPlacement) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{86}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ShardPlacement) GetShard() uint32 {
@@ -8120,7 +8185,7 @@ type LaggingVoter struct {
 
 func (x *LaggingVoter) Reset() {
 	*x = LaggingVoter{}
-	mi := &file_assent_v1_assent_proto_msgTypes[87]
+	mi := &file_assent_v1_assent_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8132,7 +8197,7 @@ func (x *LaggingVoter) String() string {
 func (*LaggingVoter) ProtoMessage() {}
 
 func (x *LaggingVoter) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[87]
+	mi := &file_assent_v1_assent_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8145,7 +8210,7 @@ func (x *LaggingVoter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaggingVoter.ProtoReflect.Descriptor instead.
 func (*LaggingVoter) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{87}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *LaggingVoter) GetMember() string {
@@ -8182,7 +8247,7 @@ type ListAuditEntriesRequest struct {
 
 func (x *ListAuditEntriesRequest) Reset() {
 	*x = ListAuditEntriesRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[88]
+	mi := &file_assent_v1_assent_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8194,7 +8259,7 @@ func (x *ListAuditEntriesRequest) String() string {
 func (*ListAuditEntriesRequest) ProtoMessage() {}
 
 func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[88]
+	mi := &file_assent_v1_assent_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8207,7 +8272,7 @@ func (x *ListAuditEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{88}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ListAuditEntriesRequest) GetPageSize() int32 {
@@ -8237,7 +8302,7 @@ type ListAuditEntriesResponse struct {
 
 func (x *ListAuditEntriesResponse) Reset() {
 	*x = ListAuditEntriesResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[89]
+	mi := &file_assent_v1_assent_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8249,7 +8314,7 @@ func (x *ListAuditEntriesResponse) String() string {
 func (*ListAuditEntriesResponse) ProtoMessage() {}
 
 func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[89]
+	mi := &file_assent_v1_assent_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8262,7 +8327,7 @@ func (x *ListAuditEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditEntriesResponse.ProtoReflect.Descriptor instead.
 func (*ListAuditEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{89}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ListAuditEntriesResponse) GetEntries() []*AuditEntry {
@@ -8301,7 +8366,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_assent_v1_assent_proto_msgTypes[90]
+	mi := &file_assent_v1_assent_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8313,7 +8378,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[90]
+	mi := &file_assent_v1_assent_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8326,7 +8391,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{90}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *AuditEntry) GetAt() *timestamppb.Timestamp {
@@ -8380,7 +8445,7 @@ type ListFindingsRequest struct {
 
 func (x *ListFindingsRequest) Reset() {
 	*x = ListFindingsRequest{}
-	mi := &file_assent_v1_assent_proto_msgTypes[91]
+	mi := &file_assent_v1_assent_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8392,7 +8457,7 @@ func (x *ListFindingsRequest) String() string {
 func (*ListFindingsRequest) ProtoMessage() {}
 
 func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[91]
+	mi := &file_assent_v1_assent_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8405,7 +8470,7 @@ func (x *ListFindingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsRequest.ProtoReflect.Descriptor instead.
 func (*ListFindingsRequest) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{91}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{92}
 }
 
 // The cluster's problems, as one node sees them.
@@ -8431,7 +8496,7 @@ type ListFindingsResponse struct {
 
 func (x *ListFindingsResponse) Reset() {
 	*x = ListFindingsResponse{}
-	mi := &file_assent_v1_assent_proto_msgTypes[92]
+	mi := &file_assent_v1_assent_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8443,7 +8508,7 @@ func (x *ListFindingsResponse) String() string {
 func (*ListFindingsResponse) ProtoMessage() {}
 
 func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[92]
+	mi := &file_assent_v1_assent_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8456,7 +8521,7 @@ func (x *ListFindingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFindingsResponse.ProtoReflect.Descriptor instead.
 func (*ListFindingsResponse) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{92}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ListFindingsResponse) GetStatus() string {
@@ -8534,7 +8599,7 @@ type Finding struct {
 
 func (x *Finding) Reset() {
 	*x = Finding{}
-	mi := &file_assent_v1_assent_proto_msgTypes[93]
+	mi := &file_assent_v1_assent_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8546,7 +8611,7 @@ func (x *Finding) String() string {
 func (*Finding) ProtoMessage() {}
 
 func (x *Finding) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[93]
+	mi := &file_assent_v1_assent_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8559,7 +8624,7 @@ func (x *Finding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finding.ProtoReflect.Descriptor instead.
 func (*Finding) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{93}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *Finding) GetKind() string {
@@ -8661,7 +8726,7 @@ type Affected struct {
 
 func (x *Affected) Reset() {
 	*x = Affected{}
-	mi := &file_assent_v1_assent_proto_msgTypes[94]
+	mi := &file_assent_v1_assent_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8673,7 +8738,7 @@ func (x *Affected) String() string {
 func (*Affected) ProtoMessage() {}
 
 func (x *Affected) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[94]
+	mi := &file_assent_v1_assent_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8686,7 +8751,7 @@ func (x *Affected) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Affected.ProtoReflect.Descriptor instead.
 func (*Affected) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{94}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Affected) GetCount() uint32 {
@@ -8732,7 +8797,7 @@ type WayOut struct {
 
 func (x *WayOut) Reset() {
 	*x = WayOut{}
-	mi := &file_assent_v1_assent_proto_msgTypes[95]
+	mi := &file_assent_v1_assent_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8744,7 +8809,7 @@ func (x *WayOut) String() string {
 func (*WayOut) ProtoMessage() {}
 
 func (x *WayOut) ProtoReflect() protoreflect.Message {
-	mi := &file_assent_v1_assent_proto_msgTypes[95]
+	mi := &file_assent_v1_assent_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8757,7 +8822,7 @@ func (x *WayOut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WayOut.ProtoReflect.Descriptor instead.
 func (*WayOut) Descriptor() ([]byte, []int) {
-	return file_assent_v1_assent_proto_rawDescGZIP(), []int{95}
+	return file_assent_v1_assent_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *WayOut) GetCase() string {
@@ -8816,13 +8881,15 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x12\n" +
-	"\x10_idempotency_key\"j\n" +
+	"\x10_idempotency_key\"\x8c\x01\n" +
 	"\tDecidedBy\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12%\n" +
 	"\x05locks\x18\x02 \x03(\v2\x0f.assent.v1.LockR\x05locks\x12\x1c\n" +
-	"\tfail_fast\x18\x03 \x01(\bR\tfail_fast\"\x18\n" +
+	"\tfail_fast\x18\x03 \x01(\bR\tfail_fast\x12 \n" +
+	"\vorder_later\x18\x04 \x01(\bR\vorder_later\":\n" +
 	"\x04Mark\x12\x10\n" +
-	"\x03sql\x18\x01 \x01(\tR\x03sql\"\xa7\x03\n" +
+	"\x03sql\x18\x01 \x01(\tR\x03sql\x12 \n" +
+	"\vneeds_order\x18\x02 \x01(\bR\vneeds_order\"\xa7\x03\n" +
 	"\x17BeginTransactionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x123\n" +
 	"\atimeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12=\n" +
@@ -8874,7 +8941,9 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\bstep_key\x18\x04 \x01(\tR\bstep_key\"S\n" +
 	"\x18CommitTransactionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12'\n" +
-	"\x04wait\x18\x02 \x01(\x0e2\x13.assent.v1.WaitModeR\x04wait\"-\n" +
+	"\x04wait\x18\x02 \x01(\x0e2\x13.assent.v1.WaitModeR\x04wait\")\n" +
+	"\x17OrderTransactionRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"-\n" +
 	"\x1bHeartbeatTransactionRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\x94\x01\n" +
 	"\x10ListLocksRequest\x12\x18\n" +
@@ -9581,13 +9650,14 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\x16NODE_STATE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rNODE_STATE_UP\x10\x01\x12\x13\n" +
 	"\x0fNODE_STATE_DOWN\x10\x02\x12\x16\n" +
-	"\x12NODE_STATE_LEAVING\x10\x032\xdf\x14\n" +
+	"\x12NODE_STATE_LEAVING\x10\x032\xd4\x15\n" +
 	"\x12TransactionService\x12m\n" +
 	"\x11SubmitTransaction\x12#.assent.v1.SubmitTransactionRequest\x1a\x16.assent.v1.Transaction\"\x1b\x82\xd3\xe4\x93\x02\x15:\x01*\"\x10/v1/transactions\x12q\n" +
 	"\x10BeginTransaction\x12\".assent.v1.BeginTransactionRequest\x1a\x16.assent.v1.Transaction\"!\x82\xd3\xe4\x93\x02\x1b:\x01*\"\x16/v1/transactions:begin\x12\x88\x01\n" +
 	"\x10EnlistOperations\x12\".assent.v1.EnlistOperationsRequest\x1a#.assent.v1.EnlistOperationsResponse\"+\x82\xd3\xe4\x93\x02%:\x01*\" /v1/transactions/{id}/operations\x12n\n" +
 	"\fAcquireLocks\x12\x1e.assent.v1.AcquireLocksRequest\x1a\x16.assent.v1.Transaction\"&\x82\xd3\xe4\x93\x02 :\x01*\"\x1b/v1/transactions/{id}/locks\x12y\n" +
-	"\x11CommitTransaction\x12#.assent.v1.CommitTransactionRequest\x1a\x16.assent.v1.Transaction\"'\x82\xd3\xe4\x93\x02!:\x01*\"\x1c/v1/transactions/{id}/commit\x12\x7f\n" +
+	"\x11CommitTransaction\x12#.assent.v1.CommitTransactionRequest\x1a\x16.assent.v1.Transaction\"'\x82\xd3\xe4\x93\x02!:\x01*\"\x1c/v1/transactions/{id}/commit\x12s\n" +
+	"\x10OrderTransaction\x12\".assent.v1.OrderTransactionRequest\x1a\x16.assent.v1.Transaction\"#\x82\xd3\xe4\x93\x02\x1d\"\x1b/v1/transactions/{id}/order\x12\x7f\n" +
 	"\x14HeartbeatTransaction\x12&.assent.v1.HeartbeatTransactionRequest\x1a\x16.assent.v1.Transaction\"'\x82\xd3\xe4\x93\x02!\"\x1f/v1/transactions/{id}/heartbeat\x12Y\n" +
 	"\tListLocks\x12\x1b.assent.v1.ListLocksRequest\x1a\x1c.assent.v1.ListLocksResponse\"\x11\x82\xd3\xe4\x93\x02\v\x12\t/v1/locks\x12i\n" +
 	"\rListDeadlocks\x12\x1f.assent.v1.ListDeadlocksRequest\x1a .assent.v1.ListDeadlocksResponse\"\x15\x82\xd3\xe4\x93\x02\x0f\x12\r/v1/deadlocks\x12i\n" +
@@ -9645,7 +9715,7 @@ func file_assent_v1_assent_proto_rawDescGZIP() []byte {
 }
 
 var file_assent_v1_assent_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
-var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 106)
+var file_assent_v1_assent_proto_msgTypes = make([]protoimpl.MessageInfo, 107)
 var file_assent_v1_assent_proto_goTypes = []any{
 	(When)(0),                           // 0: assent.v1.When
 	(LockMode)(0),                       // 1: assent.v1.LockMode
@@ -9672,337 +9742,340 @@ var file_assent_v1_assent_proto_goTypes = []any{
 	(*EnlistOperationsResponse)(nil),    // 22: assent.v1.EnlistOperationsResponse
 	(*AcquireLocksRequest)(nil),         // 23: assent.v1.AcquireLocksRequest
 	(*CommitTransactionRequest)(nil),    // 24: assent.v1.CommitTransactionRequest
-	(*HeartbeatTransactionRequest)(nil), // 25: assent.v1.HeartbeatTransactionRequest
-	(*ListLocksRequest)(nil),            // 26: assent.v1.ListLocksRequest
-	(*ListLocksResponse)(nil),           // 27: assent.v1.ListLocksResponse
-	(*LockInfo)(nil),                    // 28: assent.v1.LockInfo
-	(*LockOwner)(nil),                   // 29: assent.v1.LockOwner
-	(*ListDeadlocksRequest)(nil),        // 30: assent.v1.ListDeadlocksRequest
-	(*ListDeadlocksResponse)(nil),       // 31: assent.v1.ListDeadlocksResponse
-	(*Deadlock)(nil),                    // 32: assent.v1.Deadlock
-	(*DeadlockWait)(nil),                // 33: assent.v1.DeadlockWait
-	(*Operation)(nil),                   // 34: assent.v1.Operation
-	(*Lock)(nil),                        // 35: assent.v1.Lock
-	(*GetTransactionRequest)(nil),       // 36: assent.v1.GetTransactionRequest
-	(*GetKeyOutcomeRequest)(nil),        // 37: assent.v1.GetKeyOutcomeRequest
-	(*KeyOutcome)(nil),                  // 38: assent.v1.KeyOutcome
-	(*ListTransactionsRequest)(nil),     // 39: assent.v1.ListTransactionsRequest
-	(*ListTransactionsResponse)(nil),    // 40: assent.v1.ListTransactionsResponse
-	(*HistoryCoverage)(nil),             // 41: assent.v1.HistoryCoverage
-	(*HistoryGap)(nil),                  // 42: assent.v1.HistoryGap
-	(*ExportHistoryRequest)(nil),        // 43: assent.v1.ExportHistoryRequest
-	(*ExportHistoryResponse)(nil),       // 44: assent.v1.ExportHistoryResponse
-	(*GetHistoryStatusRequest)(nil),     // 45: assent.v1.GetHistoryStatusRequest
-	(*HistoryStatus)(nil),               // 46: assent.v1.HistoryStatus
-	(*NodeHistory)(nil),                 // 47: assent.v1.NodeHistory
-	(*RollbackTransactionRequest)(nil),  // 48: assent.v1.RollbackTransactionRequest
-	(*ResolveTransactionRequest)(nil),   // 49: assent.v1.ResolveTransactionRequest
-	(*SettleBranchRequest)(nil),         // 50: assent.v1.SettleBranchRequest
-	(*RetryBranchRequest)(nil),          // 51: assent.v1.RetryBranchRequest
-	(*RepublishMessageRequest)(nil),     // 52: assent.v1.RepublishMessageRequest
-	(*RepairReservationRequest)(nil),    // 53: assent.v1.RepairReservationRequest
-	(*RepairReservationResponse)(nil),   // 54: assent.v1.RepairReservationResponse
-	(*CheckOrphanRequest)(nil),          // 55: assent.v1.CheckOrphanRequest
-	(*CheckOrphanResponse)(nil),         // 56: assent.v1.CheckOrphanResponse
-	(*ListRecoveryRequest)(nil),         // 57: assent.v1.ListRecoveryRequest
-	(*ListRecoveryResponse)(nil),        // 58: assent.v1.ListRecoveryResponse
-	(*RecoveryEntry)(nil),               // 59: assent.v1.RecoveryEntry
-	(*DatabaseRecord)(nil),              // 60: assent.v1.DatabaseRecord
-	(*FinishOrphansRequest)(nil),        // 61: assent.v1.FinishOrphansRequest
-	(*RetryBranchResponse)(nil),         // 62: assent.v1.RetryBranchResponse
-	(*Transaction)(nil),                 // 63: assent.v1.Transaction
-	(*Abort)(nil),                       // 64: assent.v1.Abort
-	(*Branch)(nil),                      // 65: assent.v1.Branch
-	(*Settlement)(nil),                  // 66: assent.v1.Settlement
-	(*LockWait)(nil),                    // 67: assent.v1.LockWait
-	(*PutServiceRequest)(nil),           // 68: assent.v1.PutServiceRequest
-	(*Declaration)(nil),                 // 69: assent.v1.Declaration
-	(*Action)(nil),                      // 70: assent.v1.Action
-	(*HttpEndpoints)(nil),               // 71: assent.v1.HttpEndpoints
-	(*ServiceLimits)(nil),               // 72: assent.v1.ServiceLimits
-	(*Service)(nil),                     // 73: assent.v1.Service
-	(*Instance)(nil),                    // 74: assent.v1.Instance
-	(*InstanceHealth)(nil),              // 75: assent.v1.InstanceHealth
-	(*RenewInstanceRequest)(nil),        // 76: assent.v1.RenewInstanceRequest
-	(*RenewInstanceResponse)(nil),       // 77: assent.v1.RenewInstanceResponse
-	(*AcceptBrokerRequest)(nil),         // 78: assent.v1.AcceptBrokerRequest
-	(*VerifyServiceRequest)(nil),        // 79: assent.v1.VerifyServiceRequest
-	(*ListLostCommitsRequest)(nil),      // 80: assent.v1.ListLostCommitsRequest
-	(*ResolveLostCommitsRequest)(nil),   // 81: assent.v1.ResolveLostCommitsRequest
-	(*LostCommits)(nil),                 // 82: assent.v1.LostCommits
-	(*RemoveInstanceRequest)(nil),       // 83: assent.v1.RemoveInstanceRequest
-	(*ServiceHealth)(nil),               // 84: assent.v1.ServiceHealth
-	(*GetServiceRequest)(nil),           // 85: assent.v1.GetServiceRequest
-	(*ListServicesRequest)(nil),         // 86: assent.v1.ListServicesRequest
-	(*ListServicesResponse)(nil),        // 87: assent.v1.ListServicesResponse
-	(*WakeServiceRequest)(nil),          // 88: assent.v1.WakeServiceRequest
-	(*WakeServiceResponse)(nil),         // 89: assent.v1.WakeServiceResponse
-	(*DeleteServiceRequest)(nil),        // 90: assent.v1.DeleteServiceRequest
-	(*GetClusterRequest)(nil),           // 91: assent.v1.GetClusterRequest
-	(*DrainNodeRequest)(nil),            // 92: assent.v1.DrainNodeRequest
-	(*UndrainNodeRequest)(nil),          // 93: assent.v1.UndrainNodeRequest
-	(*RemoveNodeRequest)(nil),           // 94: assent.v1.RemoveNodeRequest
-	(*SetReplicasRequest)(nil),          // 95: assent.v1.SetReplicasRequest
-	(*TransferShardRequest)(nil),        // 96: assent.v1.TransferShardRequest
-	(*ReleaseClusterRequest)(nil),       // 97: assent.v1.ReleaseClusterRequest
-	(*Cluster)(nil),                     // 98: assent.v1.Cluster
-	(*ClusterNode)(nil),                 // 99: assent.v1.ClusterNode
-	(*ShardPlacement)(nil),              // 100: assent.v1.ShardPlacement
-	(*LaggingVoter)(nil),                // 101: assent.v1.LaggingVoter
-	(*ListAuditEntriesRequest)(nil),     // 102: assent.v1.ListAuditEntriesRequest
-	(*ListAuditEntriesResponse)(nil),    // 103: assent.v1.ListAuditEntriesResponse
-	(*AuditEntry)(nil),                  // 104: assent.v1.AuditEntry
-	(*ListFindingsRequest)(nil),         // 105: assent.v1.ListFindingsRequest
-	(*ListFindingsResponse)(nil),        // 106: assent.v1.ListFindingsResponse
-	(*Finding)(nil),                     // 107: assent.v1.Finding
-	(*Affected)(nil),                    // 108: assent.v1.Affected
-	(*WayOut)(nil),                      // 109: assent.v1.WayOut
-	nil,                                 // 110: assent.v1.SubmitTransactionRequest.LabelsEntry
-	nil,                                 // 111: assent.v1.BeginTransactionRequest.LabelsEntry
-	nil,                                 // 112: assent.v1.Transaction.LabelsEntry
-	nil,                                 // 113: assent.v1.Transaction.LockPartitionsEntry
-	nil,                                 // 114: assent.v1.PutServiceRequest.ActionsEntry
-	nil,                                 // 115: assent.v1.PutServiceRequest.OperationsEntry
-	nil,                                 // 116: assent.v1.Declaration.ParamsEntry
-	nil,                                 // 117: assent.v1.Action.ParamsEntry
-	nil,                                 // 118: assent.v1.Service.ActionsEntry
-	nil,                                 // 119: assent.v1.Service.OperationsEntry
-	(*durationpb.Duration)(nil),         // 120: google.protobuf.Duration
-	(*structpb.ListValue)(nil),          // 121: google.protobuf.ListValue
-	(*timestamppb.Timestamp)(nil),       // 122: google.protobuf.Timestamp
-	(*structpb.Struct)(nil),             // 123: google.protobuf.Struct
+	(*OrderTransactionRequest)(nil),     // 25: assent.v1.OrderTransactionRequest
+	(*HeartbeatTransactionRequest)(nil), // 26: assent.v1.HeartbeatTransactionRequest
+	(*ListLocksRequest)(nil),            // 27: assent.v1.ListLocksRequest
+	(*ListLocksResponse)(nil),           // 28: assent.v1.ListLocksResponse
+	(*LockInfo)(nil),                    // 29: assent.v1.LockInfo
+	(*LockOwner)(nil),                   // 30: assent.v1.LockOwner
+	(*ListDeadlocksRequest)(nil),        // 31: assent.v1.ListDeadlocksRequest
+	(*ListDeadlocksResponse)(nil),       // 32: assent.v1.ListDeadlocksResponse
+	(*Deadlock)(nil),                    // 33: assent.v1.Deadlock
+	(*DeadlockWait)(nil),                // 34: assent.v1.DeadlockWait
+	(*Operation)(nil),                   // 35: assent.v1.Operation
+	(*Lock)(nil),                        // 36: assent.v1.Lock
+	(*GetTransactionRequest)(nil),       // 37: assent.v1.GetTransactionRequest
+	(*GetKeyOutcomeRequest)(nil),        // 38: assent.v1.GetKeyOutcomeRequest
+	(*KeyOutcome)(nil),                  // 39: assent.v1.KeyOutcome
+	(*ListTransactionsRequest)(nil),     // 40: assent.v1.ListTransactionsRequest
+	(*ListTransactionsResponse)(nil),    // 41: assent.v1.ListTransactionsResponse
+	(*HistoryCoverage)(nil),             // 42: assent.v1.HistoryCoverage
+	(*HistoryGap)(nil),                  // 43: assent.v1.HistoryGap
+	(*ExportHistoryRequest)(nil),        // 44: assent.v1.ExportHistoryRequest
+	(*ExportHistoryResponse)(nil),       // 45: assent.v1.ExportHistoryResponse
+	(*GetHistoryStatusRequest)(nil),     // 46: assent.v1.GetHistoryStatusRequest
+	(*HistoryStatus)(nil),               // 47: assent.v1.HistoryStatus
+	(*NodeHistory)(nil),                 // 48: assent.v1.NodeHistory
+	(*RollbackTransactionRequest)(nil),  // 49: assent.v1.RollbackTransactionRequest
+	(*ResolveTransactionRequest)(nil),   // 50: assent.v1.ResolveTransactionRequest
+	(*SettleBranchRequest)(nil),         // 51: assent.v1.SettleBranchRequest
+	(*RetryBranchRequest)(nil),          // 52: assent.v1.RetryBranchRequest
+	(*RepublishMessageRequest)(nil),     // 53: assent.v1.RepublishMessageRequest
+	(*RepairReservationRequest)(nil),    // 54: assent.v1.RepairReservationRequest
+	(*RepairReservationResponse)(nil),   // 55: assent.v1.RepairReservationResponse
+	(*CheckOrphanRequest)(nil),          // 56: assent.v1.CheckOrphanRequest
+	(*CheckOrphanResponse)(nil),         // 57: assent.v1.CheckOrphanResponse
+	(*ListRecoveryRequest)(nil),         // 58: assent.v1.ListRecoveryRequest
+	(*ListRecoveryResponse)(nil),        // 59: assent.v1.ListRecoveryResponse
+	(*RecoveryEntry)(nil),               // 60: assent.v1.RecoveryEntry
+	(*DatabaseRecord)(nil),              // 61: assent.v1.DatabaseRecord
+	(*FinishOrphansRequest)(nil),        // 62: assent.v1.FinishOrphansRequest
+	(*RetryBranchResponse)(nil),         // 63: assent.v1.RetryBranchResponse
+	(*Transaction)(nil),                 // 64: assent.v1.Transaction
+	(*Abort)(nil),                       // 65: assent.v1.Abort
+	(*Branch)(nil),                      // 66: assent.v1.Branch
+	(*Settlement)(nil),                  // 67: assent.v1.Settlement
+	(*LockWait)(nil),                    // 68: assent.v1.LockWait
+	(*PutServiceRequest)(nil),           // 69: assent.v1.PutServiceRequest
+	(*Declaration)(nil),                 // 70: assent.v1.Declaration
+	(*Action)(nil),                      // 71: assent.v1.Action
+	(*HttpEndpoints)(nil),               // 72: assent.v1.HttpEndpoints
+	(*ServiceLimits)(nil),               // 73: assent.v1.ServiceLimits
+	(*Service)(nil),                     // 74: assent.v1.Service
+	(*Instance)(nil),                    // 75: assent.v1.Instance
+	(*InstanceHealth)(nil),              // 76: assent.v1.InstanceHealth
+	(*RenewInstanceRequest)(nil),        // 77: assent.v1.RenewInstanceRequest
+	(*RenewInstanceResponse)(nil),       // 78: assent.v1.RenewInstanceResponse
+	(*AcceptBrokerRequest)(nil),         // 79: assent.v1.AcceptBrokerRequest
+	(*VerifyServiceRequest)(nil),        // 80: assent.v1.VerifyServiceRequest
+	(*ListLostCommitsRequest)(nil),      // 81: assent.v1.ListLostCommitsRequest
+	(*ResolveLostCommitsRequest)(nil),   // 82: assent.v1.ResolveLostCommitsRequest
+	(*LostCommits)(nil),                 // 83: assent.v1.LostCommits
+	(*RemoveInstanceRequest)(nil),       // 84: assent.v1.RemoveInstanceRequest
+	(*ServiceHealth)(nil),               // 85: assent.v1.ServiceHealth
+	(*GetServiceRequest)(nil),           // 86: assent.v1.GetServiceRequest
+	(*ListServicesRequest)(nil),         // 87: assent.v1.ListServicesRequest
+	(*ListServicesResponse)(nil),        // 88: assent.v1.ListServicesResponse
+	(*WakeServiceRequest)(nil),          // 89: assent.v1.WakeServiceRequest
+	(*WakeServiceResponse)(nil),         // 90: assent.v1.WakeServiceResponse
+	(*DeleteServiceRequest)(nil),        // 91: assent.v1.DeleteServiceRequest
+	(*GetClusterRequest)(nil),           // 92: assent.v1.GetClusterRequest
+	(*DrainNodeRequest)(nil),            // 93: assent.v1.DrainNodeRequest
+	(*UndrainNodeRequest)(nil),          // 94: assent.v1.UndrainNodeRequest
+	(*RemoveNodeRequest)(nil),           // 95: assent.v1.RemoveNodeRequest
+	(*SetReplicasRequest)(nil),          // 96: assent.v1.SetReplicasRequest
+	(*TransferShardRequest)(nil),        // 97: assent.v1.TransferShardRequest
+	(*ReleaseClusterRequest)(nil),       // 98: assent.v1.ReleaseClusterRequest
+	(*Cluster)(nil),                     // 99: assent.v1.Cluster
+	(*ClusterNode)(nil),                 // 100: assent.v1.ClusterNode
+	(*ShardPlacement)(nil),              // 101: assent.v1.ShardPlacement
+	(*LaggingVoter)(nil),                // 102: assent.v1.LaggingVoter
+	(*ListAuditEntriesRequest)(nil),     // 103: assent.v1.ListAuditEntriesRequest
+	(*ListAuditEntriesResponse)(nil),    // 104: assent.v1.ListAuditEntriesResponse
+	(*AuditEntry)(nil),                  // 105: assent.v1.AuditEntry
+	(*ListFindingsRequest)(nil),         // 106: assent.v1.ListFindingsRequest
+	(*ListFindingsResponse)(nil),        // 107: assent.v1.ListFindingsResponse
+	(*Finding)(nil),                     // 108: assent.v1.Finding
+	(*Affected)(nil),                    // 109: assent.v1.Affected
+	(*WayOut)(nil),                      // 110: assent.v1.WayOut
+	nil,                                 // 111: assent.v1.SubmitTransactionRequest.LabelsEntry
+	nil,                                 // 112: assent.v1.BeginTransactionRequest.LabelsEntry
+	nil,                                 // 113: assent.v1.Transaction.LabelsEntry
+	nil,                                 // 114: assent.v1.Transaction.LockPartitionsEntry
+	nil,                                 // 115: assent.v1.PutServiceRequest.ActionsEntry
+	nil,                                 // 116: assent.v1.PutServiceRequest.OperationsEntry
+	nil,                                 // 117: assent.v1.Declaration.ParamsEntry
+	nil,                                 // 118: assent.v1.Action.ParamsEntry
+	nil,                                 // 119: assent.v1.Service.ActionsEntry
+	nil,                                 // 120: assent.v1.Service.OperationsEntry
+	(*durationpb.Duration)(nil),         // 121: google.protobuf.Duration
+	(*structpb.ListValue)(nil),          // 122: google.protobuf.ListValue
+	(*timestamppb.Timestamp)(nil),       // 123: google.protobuf.Timestamp
+	(*structpb.Struct)(nil),             // 124: google.protobuf.Struct
 }
 var file_assent_v1_assent_proto_depIdxs = []int32{
-	34,  // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
-	120, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	35,  // 0: assent.v1.SubmitTransactionRequest.operations:type_name -> assent.v1.Operation
+	121, // 1: assent.v1.SubmitTransactionRequest.timeout:type_name -> google.protobuf.Duration
 	2,   // 2: assent.v1.SubmitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	110, // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
+	111, // 3: assent.v1.SubmitTransactionRequest.labels:type_name -> assent.v1.SubmitTransactionRequest.LabelsEntry
 	15,  // 4: assent.v1.SubmitTransactionRequest.decided_by:type_name -> assent.v1.DecidedBy
-	120, // 5: assent.v1.SubmitTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
-	35,  // 6: assent.v1.DecidedBy.locks:type_name -> assent.v1.Lock
-	120, // 7: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
-	120, // 8: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	121, // 5: assent.v1.SubmitTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
+	36,  // 6: assent.v1.DecidedBy.locks:type_name -> assent.v1.Lock
+	121, // 7: assent.v1.BeginTransactionRequest.timeout:type_name -> google.protobuf.Duration
+	121, // 8: assent.v1.BeginTransactionRequest.idle_timeout:type_name -> google.protobuf.Duration
 	18,  // 9: assent.v1.BeginTransactionRequest.check:type_name -> assent.v1.Check
-	111, // 10: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
+	112, // 10: assent.v1.BeginTransactionRequest.labels:type_name -> assent.v1.BeginTransactionRequest.LabelsEntry
 	20,  // 11: assent.v1.EnlistOperationsRequest.operations:type_name -> assent.v1.StepOperation
 	21,  // 12: assent.v1.EnlistOperationsRequest.locks:type_name -> assent.v1.ServiceLock
-	35,  // 13: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
+	36,  // 13: assent.v1.StepOperation.locks:type_name -> assent.v1.Lock
 	0,   // 14: assent.v1.StepOperation.when:type_name -> assent.v1.When
-	121, // 15: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
-	120, // 16: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
+	122, // 15: assent.v1.StepOperation.after:type_name -> google.protobuf.ListValue
+	121, // 16: assent.v1.StepOperation.delay:type_name -> google.protobuf.Duration
 	1,   // 17: assent.v1.ServiceLock.mode:type_name -> assent.v1.LockMode
-	63,  // 18: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
+	64,  // 18: assent.v1.EnlistOperationsResponse.transaction:type_name -> assent.v1.Transaction
 	21,  // 19: assent.v1.AcquireLocksRequest.locks:type_name -> assent.v1.ServiceLock
 	2,   // 20: assent.v1.CommitTransactionRequest.wait:type_name -> assent.v1.WaitMode
-	28,  // 21: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
-	29,  // 22: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
-	29,  // 23: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
-	122, // 24: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
-	122, // 25: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
-	32,  // 26: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
-	122, // 27: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
-	33,  // 28: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
-	35,  // 29: assent.v1.Operation.locks:type_name -> assent.v1.Lock
+	29,  // 21: assent.v1.ListLocksResponse.locks:type_name -> assent.v1.LockInfo
+	30,  // 22: assent.v1.LockInfo.holders:type_name -> assent.v1.LockOwner
+	30,  // 23: assent.v1.LockInfo.waiters:type_name -> assent.v1.LockOwner
+	123, // 24: assent.v1.LockOwner.age:type_name -> google.protobuf.Timestamp
+	123, // 25: assent.v1.LockOwner.since:type_name -> google.protobuf.Timestamp
+	33,  // 26: assent.v1.ListDeadlocksResponse.deadlocks:type_name -> assent.v1.Deadlock
+	123, // 27: assent.v1.Deadlock.at:type_name -> google.protobuf.Timestamp
+	34,  // 28: assent.v1.Deadlock.cycle:type_name -> assent.v1.DeadlockWait
+	36,  // 29: assent.v1.Operation.locks:type_name -> assent.v1.Lock
 	0,   // 30: assent.v1.Operation.when:type_name -> assent.v1.When
-	121, // 31: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
-	120, // 32: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
+	122, // 31: assent.v1.Operation.after:type_name -> google.protobuf.ListValue
+	121, // 32: assent.v1.Operation.delay:type_name -> google.protobuf.Duration
 	1,   // 33: assent.v1.Lock.mode:type_name -> assent.v1.LockMode
 	3,   // 34: assent.v1.KeyOutcome.state:type_name -> assent.v1.KeyState
-	63,  // 35: assent.v1.KeyOutcome.transaction:type_name -> assent.v1.Transaction
-	122, // 36: assent.v1.KeyOutcome.known_since:type_name -> google.protobuf.Timestamp
-	120, // 37: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
-	63,  // 38: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
-	41,  // 39: assent.v1.ListTransactionsResponse.history:type_name -> assent.v1.HistoryCoverage
-	122, // 40: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
-	42,  // 41: assent.v1.HistoryCoverage.gaps:type_name -> assent.v1.HistoryGap
-	122, // 42: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
-	122, // 43: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
-	63,  // 44: assent.v1.ExportHistoryResponse.transactions:type_name -> assent.v1.Transaction
-	42,  // 45: assent.v1.ExportHistoryResponse.skipped:type_name -> assent.v1.HistoryGap
-	41,  // 46: assent.v1.ExportHistoryResponse.history:type_name -> assent.v1.HistoryCoverage
-	47,  // 47: assent.v1.HistoryStatus.nodes:type_name -> assent.v1.NodeHistory
+	64,  // 35: assent.v1.KeyOutcome.transaction:type_name -> assent.v1.Transaction
+	123, // 36: assent.v1.KeyOutcome.known_since:type_name -> google.protobuf.Timestamp
+	121, // 37: assent.v1.ListTransactionsRequest.older_than:type_name -> google.protobuf.Duration
+	64,  // 38: assent.v1.ListTransactionsResponse.transactions:type_name -> assent.v1.Transaction
+	42,  // 39: assent.v1.ListTransactionsResponse.history:type_name -> assent.v1.HistoryCoverage
+	123, // 40: assent.v1.HistoryCoverage.complete_since:type_name -> google.protobuf.Timestamp
+	43,  // 41: assent.v1.HistoryCoverage.gaps:type_name -> assent.v1.HistoryGap
+	123, // 42: assent.v1.HistoryGap.from:type_name -> google.protobuf.Timestamp
+	123, // 43: assent.v1.HistoryGap.until:type_name -> google.protobuf.Timestamp
+	64,  // 44: assent.v1.ExportHistoryResponse.transactions:type_name -> assent.v1.Transaction
+	43,  // 45: assent.v1.ExportHistoryResponse.skipped:type_name -> assent.v1.HistoryGap
+	42,  // 46: assent.v1.ExportHistoryResponse.history:type_name -> assent.v1.HistoryCoverage
+	48,  // 47: assent.v1.HistoryStatus.nodes:type_name -> assent.v1.NodeHistory
 	4,   // 48: assent.v1.NodeHistory.state:type_name -> assent.v1.HistoryState
-	120, // 49: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
-	122, // 50: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
-	122, // 51: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
-	122, // 52: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
-	42,  // 53: assent.v1.NodeHistory.gaps:type_name -> assent.v1.HistoryGap
-	122, // 54: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
+	121, // 49: assent.v1.NodeHistory.max_age:type_name -> google.protobuf.Duration
+	123, // 50: assent.v1.NodeHistory.oldest_at:type_name -> google.protobuf.Timestamp
+	123, // 51: assent.v1.NodeHistory.trimmed_at:type_name -> google.protobuf.Timestamp
+	123, // 52: assent.v1.NodeHistory.complete_since:type_name -> google.protobuf.Timestamp
+	43,  // 53: assent.v1.NodeHistory.gaps:type_name -> assent.v1.HistoryGap
+	123, // 54: assent.v1.NodeHistory.keys_known_since:type_name -> google.protobuf.Timestamp
 	5,   // 55: assent.v1.ResolveTransactionRequest.after_commit:type_name -> assent.v1.AfterCommit
 	9,   // 56: assent.v1.SettleBranchRequest.outcome:type_name -> assent.v1.Outcome
-	63,  // 57: assent.v1.RepairReservationResponse.transaction:type_name -> assent.v1.Transaction
-	59,  // 58: assent.v1.ListRecoveryResponse.entries:type_name -> assent.v1.RecoveryEntry
-	63,  // 59: assent.v1.RecoveryEntry.transaction:type_name -> assent.v1.Transaction
-	60,  // 60: assent.v1.RecoveryEntry.records:type_name -> assent.v1.DatabaseRecord
-	63,  // 61: assent.v1.RetryBranchResponse.transaction:type_name -> assent.v1.Transaction
+	64,  // 57: assent.v1.RepairReservationResponse.transaction:type_name -> assent.v1.Transaction
+	60,  // 58: assent.v1.ListRecoveryResponse.entries:type_name -> assent.v1.RecoveryEntry
+	64,  // 59: assent.v1.RecoveryEntry.transaction:type_name -> assent.v1.Transaction
+	61,  // 60: assent.v1.RecoveryEntry.records:type_name -> assent.v1.DatabaseRecord
+	64,  // 61: assent.v1.RetryBranchResponse.transaction:type_name -> assent.v1.Transaction
 	6,   // 62: assent.v1.Transaction.state:type_name -> assent.v1.TransactionState
-	64,  // 63: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
-	65,  // 64: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
-	120, // 65: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
-	67,  // 66: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
-	122, // 67: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
-	122, // 68: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
-	122, // 69: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
-	122, // 70: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
-	120, // 71: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
-	122, // 72: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
-	112, // 73: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
+	65,  // 63: assent.v1.Transaction.abort:type_name -> assent.v1.Abort
+	66,  // 64: assent.v1.Transaction.branches:type_name -> assent.v1.Branch
+	121, // 65: assent.v1.Transaction.timeout:type_name -> google.protobuf.Duration
+	68,  // 66: assent.v1.Transaction.waits_for:type_name -> assent.v1.LockWait
+	123, // 67: assent.v1.Transaction.began_at:type_name -> google.protobuf.Timestamp
+	123, // 68: assent.v1.Transaction.granted_at:type_name -> google.protobuf.Timestamp
+	123, // 69: assent.v1.Transaction.decided_at:type_name -> google.protobuf.Timestamp
+	123, // 70: assent.v1.Transaction.ended_at:type_name -> google.protobuf.Timestamp
+	121, // 71: assent.v1.Transaction.idle_timeout:type_name -> google.protobuf.Duration
+	123, // 72: assent.v1.Transaction.age:type_name -> google.protobuf.Timestamp
+	113, // 73: assent.v1.Transaction.labels:type_name -> assent.v1.Transaction.LabelsEntry
 	21,  // 74: assent.v1.Transaction.keys:type_name -> assent.v1.ServiceLock
-	113, // 75: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
-	122, // 76: assent.v1.Transaction.ready_at:type_name -> google.protobuf.Timestamp
+	114, // 75: assent.v1.Transaction.lock_partitions:type_name -> assent.v1.Transaction.LockPartitionsEntry
+	123, // 76: assent.v1.Transaction.ready_at:type_name -> google.protobuf.Timestamp
 	16,  // 77: assent.v1.Transaction.mark:type_name -> assent.v1.Mark
 	7,   // 78: assent.v1.Branch.state:type_name -> assent.v1.BranchState
 	8,   // 79: assent.v1.Branch.vote:type_name -> assent.v1.Vote
 	9,   // 80: assent.v1.Branch.hazard:type_name -> assent.v1.Outcome
-	122, // 81: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
-	66,  // 82: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
+	123, // 81: assent.v1.Branch.retry_at:type_name -> google.protobuf.Timestamp
+	67,  // 82: assent.v1.Branch.settlement:type_name -> assent.v1.Settlement
 	0,   // 83: assent.v1.Branch.when:type_name -> assent.v1.When
-	122, // 84: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
+	123, // 84: assent.v1.Branch.failing_since:type_name -> google.protobuf.Timestamp
 	9,   // 85: assent.v1.Settlement.outcome:type_name -> assent.v1.Outcome
-	122, // 86: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
-	71,  // 87: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
+	123, // 86: assent.v1.Settlement.at:type_name -> google.protobuf.Timestamp
+	72,  // 87: assent.v1.PutServiceRequest.http:type_name -> assent.v1.HttpEndpoints
 	10,  // 88: assent.v1.PutServiceRequest.capabilities:type_name -> assent.v1.Capability
 	11,  // 89: assent.v1.PutServiceRequest.isolation:type_name -> assent.v1.Isolation
-	72,  // 90: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
-	114, // 91: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
-	115, // 92: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
-	116, // 93: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
-	35,  // 94: assent.v1.Declaration.locks:type_name -> assent.v1.Lock
-	120, // 95: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
-	117, // 96: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
-	35,  // 97: assent.v1.Action.locks:type_name -> assent.v1.Lock
-	123, // 98: assent.v1.Action.done_bodies:type_name -> google.protobuf.Struct
-	123, // 99: assent.v1.Action.refused_bodies:type_name -> google.protobuf.Struct
-	123, // 100: assent.v1.Action.undone_bodies:type_name -> google.protobuf.Struct
-	120, // 101: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
-	120, // 102: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
-	71,  // 103: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
+	73,  // 90: assent.v1.PutServiceRequest.limits:type_name -> assent.v1.ServiceLimits
+	115, // 91: assent.v1.PutServiceRequest.actions:type_name -> assent.v1.PutServiceRequest.ActionsEntry
+	116, // 92: assent.v1.PutServiceRequest.operations:type_name -> assent.v1.PutServiceRequest.OperationsEntry
+	117, // 93: assent.v1.Declaration.params:type_name -> assent.v1.Declaration.ParamsEntry
+	36,  // 94: assent.v1.Declaration.locks:type_name -> assent.v1.Lock
+	121, // 95: assent.v1.Action.timeout:type_name -> google.protobuf.Duration
+	118, // 96: assent.v1.Action.params:type_name -> assent.v1.Action.ParamsEntry
+	36,  // 97: assent.v1.Action.locks:type_name -> assent.v1.Lock
+	124, // 98: assent.v1.Action.done_bodies:type_name -> google.protobuf.Struct
+	124, // 99: assent.v1.Action.refused_bodies:type_name -> google.protobuf.Struct
+	124, // 100: assent.v1.Action.undone_bodies:type_name -> google.protobuf.Struct
+	121, // 101: assent.v1.ServiceLimits.prepare_timeout:type_name -> google.protobuf.Duration
+	121, // 102: assent.v1.ServiceLimits.finish_timeout:type_name -> google.protobuf.Duration
+	72,  // 103: assent.v1.Service.http:type_name -> assent.v1.HttpEndpoints
 	10,  // 104: assent.v1.Service.capabilities:type_name -> assent.v1.Capability
 	11,  // 105: assent.v1.Service.isolation:type_name -> assent.v1.Isolation
-	72,  // 106: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
+	73,  // 106: assent.v1.Service.limits:type_name -> assent.v1.ServiceLimits
 	12,  // 107: assent.v1.Service.state:type_name -> assent.v1.ServiceState
-	122, // 108: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
-	122, // 109: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
-	84,  // 110: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
-	118, // 111: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
-	74,  // 112: assent.v1.Service.instances:type_name -> assent.v1.Instance
-	119, // 113: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
-	122, // 114: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
-	122, // 115: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
-	75,  // 116: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
-	122, // 117: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	120, // 118: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
-	63,  // 119: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
-	122, // 120: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
-	122, // 121: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
-	122, // 122: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
-	122, // 123: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
-	122, // 124: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
-	73,  // 125: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
-	73,  // 126: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
-	99,  // 127: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
-	100, // 128: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
+	123, // 108: assent.v1.Service.registered_at:type_name -> google.protobuf.Timestamp
+	123, // 109: assent.v1.Service.updated_at:type_name -> google.protobuf.Timestamp
+	85,  // 110: assent.v1.Service.health:type_name -> assent.v1.ServiceHealth
+	119, // 111: assent.v1.Service.actions:type_name -> assent.v1.Service.ActionsEntry
+	75,  // 112: assent.v1.Service.instances:type_name -> assent.v1.Instance
+	120, // 113: assent.v1.Service.operations:type_name -> assent.v1.Service.OperationsEntry
+	123, // 114: assent.v1.Instance.updated_at:type_name -> google.protobuf.Timestamp
+	123, // 115: assent.v1.Instance.renewed_at:type_name -> google.protobuf.Timestamp
+	76,  // 116: assent.v1.Instance.health:type_name -> assent.v1.InstanceHealth
+	123, // 117: assent.v1.InstanceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	121, // 118: assent.v1.RenewInstanceResponse.renew_after:type_name -> google.protobuf.Duration
+	64,  // 119: assent.v1.LostCommits.transactions:type_name -> assent.v1.Transaction
+	123, // 120: assent.v1.LostCommits.compared_at:type_name -> google.protobuf.Timestamp
+	123, // 121: assent.v1.ServiceHealth.answered_at:type_name -> google.protobuf.Timestamp
+	123, // 122: assent.v1.ServiceHealth.failing_since:type_name -> google.protobuf.Timestamp
+	123, // 123: assent.v1.ServiceHealth.retry_at:type_name -> google.protobuf.Timestamp
+	123, // 124: assent.v1.ServiceHealth.messages_failing_since:type_name -> google.protobuf.Timestamp
+	74,  // 125: assent.v1.ListServicesResponse.services:type_name -> assent.v1.Service
+	74,  // 126: assent.v1.WakeServiceResponse.service:type_name -> assent.v1.Service
+	100, // 127: assent.v1.Cluster.nodes:type_name -> assent.v1.ClusterNode
+	101, // 128: assent.v1.Cluster.placement:type_name -> assent.v1.ShardPlacement
 	13,  // 129: assent.v1.ClusterNode.state:type_name -> assent.v1.NodeState
-	101, // 130: assent.v1.ShardPlacement.lagging:type_name -> assent.v1.LaggingVoter
-	104, // 131: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
-	122, // 132: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
-	122, // 133: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
-	107, // 134: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
-	120, // 135: assent.v1.ListFindingsResponse.keys_kept_for:type_name -> google.protobuf.Duration
-	122, // 136: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
-	108, // 137: assent.v1.Finding.affected:type_name -> assent.v1.Affected
-	122, // 138: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
-	109, // 139: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
-	70,  // 140: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
-	69,  // 141: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
-	70,  // 142: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
-	69,  // 143: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
+	102, // 130: assent.v1.ShardPlacement.lagging:type_name -> assent.v1.LaggingVoter
+	105, // 131: assent.v1.ListAuditEntriesResponse.entries:type_name -> assent.v1.AuditEntry
+	123, // 132: assent.v1.AuditEntry.at:type_name -> google.protobuf.Timestamp
+	123, // 133: assent.v1.ListFindingsResponse.at:type_name -> google.protobuf.Timestamp
+	108, // 134: assent.v1.ListFindingsResponse.findings:type_name -> assent.v1.Finding
+	121, // 135: assent.v1.ListFindingsResponse.keys_kept_for:type_name -> google.protobuf.Duration
+	123, // 136: assent.v1.Finding.since:type_name -> google.protobuf.Timestamp
+	109, // 137: assent.v1.Finding.affected:type_name -> assent.v1.Affected
+	123, // 138: assent.v1.Finding.next_try:type_name -> google.protobuf.Timestamp
+	110, // 139: assent.v1.Finding.ways:type_name -> assent.v1.WayOut
+	71,  // 140: assent.v1.PutServiceRequest.ActionsEntry.value:type_name -> assent.v1.Action
+	70,  // 141: assent.v1.PutServiceRequest.OperationsEntry.value:type_name -> assent.v1.Declaration
+	71,  // 142: assent.v1.Service.ActionsEntry.value:type_name -> assent.v1.Action
+	70,  // 143: assent.v1.Service.OperationsEntry.value:type_name -> assent.v1.Declaration
 	14,  // 144: assent.v1.TransactionService.SubmitTransaction:input_type -> assent.v1.SubmitTransactionRequest
 	17,  // 145: assent.v1.TransactionService.BeginTransaction:input_type -> assent.v1.BeginTransactionRequest
 	19,  // 146: assent.v1.TransactionService.EnlistOperations:input_type -> assent.v1.EnlistOperationsRequest
 	23,  // 147: assent.v1.TransactionService.AcquireLocks:input_type -> assent.v1.AcquireLocksRequest
 	24,  // 148: assent.v1.TransactionService.CommitTransaction:input_type -> assent.v1.CommitTransactionRequest
-	25,  // 149: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
-	26,  // 150: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
-	30,  // 151: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
-	36,  // 152: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
-	37,  // 153: assent.v1.TransactionService.GetKeyOutcome:input_type -> assent.v1.GetKeyOutcomeRequest
-	39,  // 154: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
-	43,  // 155: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
-	45,  // 156: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
-	48,  // 157: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
-	49,  // 158: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
-	50,  // 159: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
-	51,  // 160: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
-	52,  // 161: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
-	53,  // 162: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
-	55,  // 163: assent.v1.TransactionService.CheckOrphan:input_type -> assent.v1.CheckOrphanRequest
-	57,  // 164: assent.v1.TransactionService.ListRecovery:input_type -> assent.v1.ListRecoveryRequest
-	61,  // 165: assent.v1.TransactionService.FinishOrphans:input_type -> assent.v1.FinishOrphansRequest
-	68,  // 166: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
-	85,  // 167: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
-	86,  // 168: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
-	90,  // 169: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
-	88,  // 170: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
-	76,  // 171: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
-	83,  // 172: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
-	78,  // 173: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
-	79,  // 174: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
-	80,  // 175: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
-	81,  // 176: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
-	91,  // 177: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
-	92,  // 178: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
-	93,  // 179: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
-	94,  // 180: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
-	95,  // 181: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
-	96,  // 182: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
-	97,  // 183: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
-	102, // 184: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
-	105, // 185: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
-	63,  // 186: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
-	63,  // 187: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
-	22,  // 188: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
-	63,  // 189: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
-	63,  // 190: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
-	63,  // 191: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
-	27,  // 192: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
-	31,  // 193: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
-	63,  // 194: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
-	38,  // 195: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
-	40,  // 196: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
-	44,  // 197: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
-	46,  // 198: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
-	63,  // 199: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
-	63,  // 200: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
-	63,  // 201: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
-	62,  // 202: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
-	62,  // 203: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
-	54,  // 204: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
-	56,  // 205: assent.v1.TransactionService.CheckOrphan:output_type -> assent.v1.CheckOrphanResponse
-	58,  // 206: assent.v1.TransactionService.ListRecovery:output_type -> assent.v1.ListRecoveryResponse
-	59,  // 207: assent.v1.TransactionService.FinishOrphans:output_type -> assent.v1.RecoveryEntry
-	73,  // 208: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
-	73,  // 209: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
-	87,  // 210: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
-	73,  // 211: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
-	89,  // 212: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
-	77,  // 213: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
-	73,  // 214: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
-	73,  // 215: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
-	82,  // 216: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
-	82,  // 217: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
-	82,  // 218: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
-	98,  // 219: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
-	98,  // 220: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
-	98,  // 221: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
-	98,  // 222: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
-	98,  // 223: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
-	98,  // 224: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
-	98,  // 225: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
-	103, // 226: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
-	106, // 227: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
-	186, // [186:228] is the sub-list for method output_type
-	144, // [144:186] is the sub-list for method input_type
+	25,  // 149: assent.v1.TransactionService.OrderTransaction:input_type -> assent.v1.OrderTransactionRequest
+	26,  // 150: assent.v1.TransactionService.HeartbeatTransaction:input_type -> assent.v1.HeartbeatTransactionRequest
+	27,  // 151: assent.v1.TransactionService.ListLocks:input_type -> assent.v1.ListLocksRequest
+	31,  // 152: assent.v1.TransactionService.ListDeadlocks:input_type -> assent.v1.ListDeadlocksRequest
+	37,  // 153: assent.v1.TransactionService.GetTransaction:input_type -> assent.v1.GetTransactionRequest
+	38,  // 154: assent.v1.TransactionService.GetKeyOutcome:input_type -> assent.v1.GetKeyOutcomeRequest
+	40,  // 155: assent.v1.TransactionService.ListTransactions:input_type -> assent.v1.ListTransactionsRequest
+	44,  // 156: assent.v1.TransactionService.ExportHistory:input_type -> assent.v1.ExportHistoryRequest
+	46,  // 157: assent.v1.TransactionService.GetHistoryStatus:input_type -> assent.v1.GetHistoryStatusRequest
+	49,  // 158: assent.v1.TransactionService.RollbackTransaction:input_type -> assent.v1.RollbackTransactionRequest
+	50,  // 159: assent.v1.TransactionService.ResolveTransaction:input_type -> assent.v1.ResolveTransactionRequest
+	51,  // 160: assent.v1.TransactionService.SettleBranch:input_type -> assent.v1.SettleBranchRequest
+	52,  // 161: assent.v1.TransactionService.RetryBranch:input_type -> assent.v1.RetryBranchRequest
+	53,  // 162: assent.v1.TransactionService.RepublishMessage:input_type -> assent.v1.RepublishMessageRequest
+	54,  // 163: assent.v1.TransactionService.RepairReservation:input_type -> assent.v1.RepairReservationRequest
+	56,  // 164: assent.v1.TransactionService.CheckOrphan:input_type -> assent.v1.CheckOrphanRequest
+	58,  // 165: assent.v1.TransactionService.ListRecovery:input_type -> assent.v1.ListRecoveryRequest
+	62,  // 166: assent.v1.TransactionService.FinishOrphans:input_type -> assent.v1.FinishOrphansRequest
+	69,  // 167: assent.v1.RegistryService.PutService:input_type -> assent.v1.PutServiceRequest
+	86,  // 168: assent.v1.RegistryService.GetService:input_type -> assent.v1.GetServiceRequest
+	87,  // 169: assent.v1.RegistryService.ListServices:input_type -> assent.v1.ListServicesRequest
+	91,  // 170: assent.v1.RegistryService.DeleteService:input_type -> assent.v1.DeleteServiceRequest
+	89,  // 171: assent.v1.RegistryService.WakeService:input_type -> assent.v1.WakeServiceRequest
+	77,  // 172: assent.v1.RegistryService.RenewInstance:input_type -> assent.v1.RenewInstanceRequest
+	84,  // 173: assent.v1.RegistryService.RemoveInstance:input_type -> assent.v1.RemoveInstanceRequest
+	79,  // 174: assent.v1.RegistryService.AcceptBroker:input_type -> assent.v1.AcceptBrokerRequest
+	80,  // 175: assent.v1.RegistryService.VerifyService:input_type -> assent.v1.VerifyServiceRequest
+	81,  // 176: assent.v1.RegistryService.ListLostCommits:input_type -> assent.v1.ListLostCommitsRequest
+	82,  // 177: assent.v1.RegistryService.ResolveLostCommits:input_type -> assent.v1.ResolveLostCommitsRequest
+	92,  // 178: assent.v1.ClusterService.GetCluster:input_type -> assent.v1.GetClusterRequest
+	93,  // 179: assent.v1.ClusterService.DrainNode:input_type -> assent.v1.DrainNodeRequest
+	94,  // 180: assent.v1.ClusterService.UndrainNode:input_type -> assent.v1.UndrainNodeRequest
+	95,  // 181: assent.v1.ClusterService.RemoveNode:input_type -> assent.v1.RemoveNodeRequest
+	96,  // 182: assent.v1.ClusterService.SetReplicas:input_type -> assent.v1.SetReplicasRequest
+	97,  // 183: assent.v1.ClusterService.TransferShard:input_type -> assent.v1.TransferShardRequest
+	98,  // 184: assent.v1.ClusterService.ReleaseCluster:input_type -> assent.v1.ReleaseClusterRequest
+	103, // 185: assent.v1.ClusterService.ListAuditEntries:input_type -> assent.v1.ListAuditEntriesRequest
+	106, // 186: assent.v1.ClusterService.ListFindings:input_type -> assent.v1.ListFindingsRequest
+	64,  // 187: assent.v1.TransactionService.SubmitTransaction:output_type -> assent.v1.Transaction
+	64,  // 188: assent.v1.TransactionService.BeginTransaction:output_type -> assent.v1.Transaction
+	22,  // 189: assent.v1.TransactionService.EnlistOperations:output_type -> assent.v1.EnlistOperationsResponse
+	64,  // 190: assent.v1.TransactionService.AcquireLocks:output_type -> assent.v1.Transaction
+	64,  // 191: assent.v1.TransactionService.CommitTransaction:output_type -> assent.v1.Transaction
+	64,  // 192: assent.v1.TransactionService.OrderTransaction:output_type -> assent.v1.Transaction
+	64,  // 193: assent.v1.TransactionService.HeartbeatTransaction:output_type -> assent.v1.Transaction
+	28,  // 194: assent.v1.TransactionService.ListLocks:output_type -> assent.v1.ListLocksResponse
+	32,  // 195: assent.v1.TransactionService.ListDeadlocks:output_type -> assent.v1.ListDeadlocksResponse
+	64,  // 196: assent.v1.TransactionService.GetTransaction:output_type -> assent.v1.Transaction
+	39,  // 197: assent.v1.TransactionService.GetKeyOutcome:output_type -> assent.v1.KeyOutcome
+	41,  // 198: assent.v1.TransactionService.ListTransactions:output_type -> assent.v1.ListTransactionsResponse
+	45,  // 199: assent.v1.TransactionService.ExportHistory:output_type -> assent.v1.ExportHistoryResponse
+	47,  // 200: assent.v1.TransactionService.GetHistoryStatus:output_type -> assent.v1.HistoryStatus
+	64,  // 201: assent.v1.TransactionService.RollbackTransaction:output_type -> assent.v1.Transaction
+	64,  // 202: assent.v1.TransactionService.ResolveTransaction:output_type -> assent.v1.Transaction
+	64,  // 203: assent.v1.TransactionService.SettleBranch:output_type -> assent.v1.Transaction
+	63,  // 204: assent.v1.TransactionService.RetryBranch:output_type -> assent.v1.RetryBranchResponse
+	63,  // 205: assent.v1.TransactionService.RepublishMessage:output_type -> assent.v1.RetryBranchResponse
+	55,  // 206: assent.v1.TransactionService.RepairReservation:output_type -> assent.v1.RepairReservationResponse
+	57,  // 207: assent.v1.TransactionService.CheckOrphan:output_type -> assent.v1.CheckOrphanResponse
+	59,  // 208: assent.v1.TransactionService.ListRecovery:output_type -> assent.v1.ListRecoveryResponse
+	60,  // 209: assent.v1.TransactionService.FinishOrphans:output_type -> assent.v1.RecoveryEntry
+	74,  // 210: assent.v1.RegistryService.PutService:output_type -> assent.v1.Service
+	74,  // 211: assent.v1.RegistryService.GetService:output_type -> assent.v1.Service
+	88,  // 212: assent.v1.RegistryService.ListServices:output_type -> assent.v1.ListServicesResponse
+	74,  // 213: assent.v1.RegistryService.DeleteService:output_type -> assent.v1.Service
+	90,  // 214: assent.v1.RegistryService.WakeService:output_type -> assent.v1.WakeServiceResponse
+	78,  // 215: assent.v1.RegistryService.RenewInstance:output_type -> assent.v1.RenewInstanceResponse
+	74,  // 216: assent.v1.RegistryService.RemoveInstance:output_type -> assent.v1.Service
+	74,  // 217: assent.v1.RegistryService.AcceptBroker:output_type -> assent.v1.Service
+	83,  // 218: assent.v1.RegistryService.VerifyService:output_type -> assent.v1.LostCommits
+	83,  // 219: assent.v1.RegistryService.ListLostCommits:output_type -> assent.v1.LostCommits
+	83,  // 220: assent.v1.RegistryService.ResolveLostCommits:output_type -> assent.v1.LostCommits
+	99,  // 221: assent.v1.ClusterService.GetCluster:output_type -> assent.v1.Cluster
+	99,  // 222: assent.v1.ClusterService.DrainNode:output_type -> assent.v1.Cluster
+	99,  // 223: assent.v1.ClusterService.UndrainNode:output_type -> assent.v1.Cluster
+	99,  // 224: assent.v1.ClusterService.RemoveNode:output_type -> assent.v1.Cluster
+	99,  // 225: assent.v1.ClusterService.SetReplicas:output_type -> assent.v1.Cluster
+	99,  // 226: assent.v1.ClusterService.TransferShard:output_type -> assent.v1.Cluster
+	99,  // 227: assent.v1.ClusterService.ReleaseCluster:output_type -> assent.v1.Cluster
+	104, // 228: assent.v1.ClusterService.ListAuditEntries:output_type -> assent.v1.ListAuditEntriesResponse
+	107, // 229: assent.v1.ClusterService.ListFindings:output_type -> assent.v1.ListFindingsResponse
+	187, // [187:230] is the sub-list for method output_type
+	144, // [144:187] is the sub-list for method input_type
 	144, // [144:144] is the sub-list for extension type_name
 	144, // [144:144] is the sub-list for extension extendee
 	0,   // [0:144] is the sub-list for field type_name
@@ -10015,14 +10088,14 @@ func file_assent_v1_assent_proto_init() {
 	}
 	file_assent_v1_assent_proto_msgTypes[0].OneofWrappers = []any{}
 	file_assent_v1_assent_proto_msgTypes[3].OneofWrappers = []any{}
-	file_assent_v1_assent_proto_msgTypes[50].OneofWrappers = []any{}
+	file_assent_v1_assent_proto_msgTypes[51].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_assent_v1_assent_proto_rawDesc), len(file_assent_v1_assent_proto_rawDesc)),
 			NumEnums:      14,
-			NumMessages:   106,
+			NumMessages:   107,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

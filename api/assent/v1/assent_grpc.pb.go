@@ -32,6 +32,7 @@ const (
 	TransactionService_EnlistOperations_FullMethodName     = "/assent.v1.TransactionService/EnlistOperations"
 	TransactionService_AcquireLocks_FullMethodName         = "/assent.v1.TransactionService/AcquireLocks"
 	TransactionService_CommitTransaction_FullMethodName    = "/assent.v1.TransactionService/CommitTransaction"
+	TransactionService_OrderTransaction_FullMethodName     = "/assent.v1.TransactionService/OrderTransaction"
 	TransactionService_HeartbeatTransaction_FullMethodName = "/assent.v1.TransactionService/HeartbeatTransaction"
 	TransactionService_ListLocks_FullMethodName            = "/assent.v1.TransactionService/ListLocks"
 	TransactionService_ListDeadlocks_FullMethodName        = "/assent.v1.TransactionService/ListDeadlocks"
@@ -81,6 +82,9 @@ type TransactionServiceClient interface {
 	//
 	// For a submission with decided_by, it checks the local commit now, and returns the outcome.
 	CommitTransaction(ctx context.Context, in *CommitTransactionRequest, opts ...grpc.CallOption) (*Transaction, error)
+	// Take the place of a transaction's messages in the queues of their order keys, if its mark has
+	// needs_order. Run the mark only if the response has awaits_local_commit.
+	OrderTransaction(ctx context.Context, in *OrderTransactionRequest, opts ...grpc.CallOption) (*Transaction, error)
 	// Signal that the client of an interactive transaction is alive.
 	HeartbeatTransaction(ctx context.Context, in *HeartbeatTransactionRequest, opts ...grpc.CallOption) (*Transaction, error)
 	// List the locks that are held or waited for, sorted by service and key.
@@ -197,6 +201,16 @@ func (c *transactionServiceClient) CommitTransaction(ctx context.Context, in *Co
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(Transaction)
 	err := c.cc.Invoke(ctx, TransactionService_CommitTransaction_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *transactionServiceClient) OrderTransaction(ctx context.Context, in *OrderTransactionRequest, opts ...grpc.CallOption) (*Transaction, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Transaction)
+	err := c.cc.Invoke(ctx, TransactionService_OrderTransaction_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -403,6 +417,9 @@ type TransactionServiceServer interface {
 	//
 	// For a submission with decided_by, it checks the local commit now, and returns the outcome.
 	CommitTransaction(context.Context, *CommitTransactionRequest) (*Transaction, error)
+	// Take the place of a transaction's messages in the queues of their order keys, if its mark has
+	// needs_order. Run the mark only if the response has awaits_local_commit.
+	OrderTransaction(context.Context, *OrderTransactionRequest) (*Transaction, error)
 	// Signal that the client of an interactive transaction is alive.
 	HeartbeatTransaction(context.Context, *HeartbeatTransactionRequest) (*Transaction, error)
 	// List the locks that are held or waited for, sorted by service and key.
@@ -489,6 +506,9 @@ func (UnimplementedTransactionServiceServer) AcquireLocks(context.Context, *Acqu
 }
 func (UnimplementedTransactionServiceServer) CommitTransaction(context.Context, *CommitTransactionRequest) (*Transaction, error) {
 	return nil, status.Error(codes.Unimplemented, "method CommitTransaction not implemented")
+}
+func (UnimplementedTransactionServiceServer) OrderTransaction(context.Context, *OrderTransactionRequest) (*Transaction, error) {
+	return nil, status.Error(codes.Unimplemented, "method OrderTransaction not implemented")
 }
 func (UnimplementedTransactionServiceServer) HeartbeatTransaction(context.Context, *HeartbeatTransactionRequest) (*Transaction, error) {
 	return nil, status.Error(codes.Unimplemented, "method HeartbeatTransaction not implemented")
@@ -648,6 +668,24 @@ func _TransactionService_CommitTransaction_Handler(srv interface{}, ctx context.
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(TransactionServiceServer).CommitTransaction(ctx, req.(*CommitTransactionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _TransactionService_OrderTransaction_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(OrderTransactionRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TransactionServiceServer).OrderTransaction(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: TransactionService_OrderTransaction_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TransactionServiceServer).OrderTransaction(ctx, req.(*OrderTransactionRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -984,6 +1022,10 @@ var TransactionService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CommitTransaction",
 			Handler:    _TransactionService_CommitTransaction_Handler,
+		},
+		{
+			MethodName: "OrderTransaction",
+			Handler:    _TransactionService_OrderTransaction_Handler,
 		},
 		{
 			MethodName: "HeartbeatTransaction",

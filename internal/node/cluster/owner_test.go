@@ -57,6 +57,7 @@ func TestOwnershipIsEnforcedOnEveryNode(t *testing.T) {
 				return at.Begin(ctx, wire.Beginning{RetryOf: b.ID})
 			},
 			"get":       func(ctx context.Context) (wire.Transaction, error) { return at.Transaction(ctx, b.ID) },
+			"order":     func(ctx context.Context) (wire.Transaction, error) { return at.Order(ctx, b.ID) },
 			"heartbeat": func(ctx context.Context) (wire.Transaction, error) { return at.Heartbeat(ctx, b.ID) },
 			"rollback":  func(ctx context.Context) (wire.Transaction, error) { return at.Rollback(ctx, b.ID) },
 			"step": func(ctx context.Context) (wire.Transaction, error) {

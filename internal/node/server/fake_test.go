@@ -249,6 +249,10 @@ func (f *fake) Commit(_ context.Context, id string, wait wire.WaitMode) (wire.Tr
 	return wire.Transaction{ID: id, State: "committed", Began: someTime, Age: someTime, Interactive: true, Branches: []wire.Branch{}}, nil
 }
 
+func (f *fake) Order(ctx context.Context, id string) (wire.Transaction, error) {
+	return f.Transaction(ctx, id)
+}
+
 func (f *fake) Heartbeat(ctx context.Context, id string) (wire.Transaction, error) {
 	return f.Transaction(ctx, id)
 }

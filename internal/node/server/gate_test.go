@@ -37,7 +37,7 @@ var roleOf = map[string]string{
 // letIn lists the requests that each identity other than admin may make. It is independent of
 // the method table.
 var letIn = map[string]string{
-	"submit":                                 "SubmitTransaction SubmitBatch BeginTransaction EnlistOperations AcquireLocks CommitTransaction HeartbeatTransaction GetKeyOutcome",
+	"submit":                                 "SubmitTransaction SubmitBatch BeginTransaction EnlistOperations AcquireLocks CommitTransaction OrderTransaction HeartbeatTransaction GetKeyOutcome",
 	"submit register read read-data operate": "GetTransaction",
 	"submit register operate":                "RollbackTransaction CheckOrphan",
 	"register":                               "PutService DeleteService RenewInstance",

@@ -231,7 +231,11 @@ func withoutZeroFields(v any) any {
 }
 
 func (r *recorder) Submit(_ context.Context, s wire.Submission) (wire.Transaction, error) {
-	return fullTransaction(), r.record("Submit", s)
+	t := fullTransaction()
+	if s.DecidedBy != nil && s.DecidedBy.OrderLater {
+		t.Mark, t.NeedsOrder = "SELECT 1", true
+	}
+	return t, r.record("Submit", s)
 }
 
 func (r *recorder) Transaction(_ context.Context, id string) (wire.Transaction, error) {
@@ -278,6 +282,10 @@ func (r *recorder) Enlist(ctx context.Context, id string, s wire.Step) (wire.Tra
 
 func (r *recorder) Commit(_ context.Context, id string, wait wire.WaitMode) (wire.Transaction, error) {
 	return fullTransaction(), r.record("Commit", id, wait)
+}
+
+func (r *recorder) Order(_ context.Context, id string) (wire.Transaction, error) {
+	return fullTransaction(), r.record("Order", id)
 }
 
 func (r *recorder) Heartbeat(_ context.Context, id string) (wire.Transaction, error) {

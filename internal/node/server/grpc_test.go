@@ -188,6 +188,8 @@ func TestRESTAndGRPCResponsesMatch(t *testing.T) {
 	same("locks by key", tx, err, "POST", "/v1/transactions/"+someID+"/locks", `{"step_key":"k","locks":[{"service":"a","key":"k"}]}`)
 	tx, err = transactions.CommitTransaction(ctx, &assentv1.CommitTransactionRequest{Id: someID})
 	same("commit", tx, err, "POST", "/v1/transactions/"+someID+"/commit", "{}")
+	tx, err = transactions.OrderTransaction(ctx, &assentv1.OrderTransactionRequest{Id: someID})
+	same("order", tx, err, "POST", "/v1/transactions/"+someID+"/order", "{}")
 	tx, err = transactions.HeartbeatTransaction(ctx, &assentv1.HeartbeatTransactionRequest{Id: someID})
 	same("heartbeat", tx, err, "POST", "/v1/transactions/"+someID+"/heartbeat", "{}")
 	locks, err := transactions.ListLocks(ctx, &assentv1.ListLocksRequest{})

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"fmt"
 
 	assentv1 "github.com/assent-tx/assent/api/assent/v1"
@@ -19,7 +20,7 @@ func readDecidedBy(m *assentv1.SubmitTransactionRequest, b *rest.SubmitBody) (er
 	if err := noUnknown(by, "decided_by"); err != nil {
 		return err
 	}
-	b.DecidedBy = &rest.DecidedByBody{Service: by.GetService(), FailFast: by.GetFailFast()}
+	b.DecidedBy = &rest.DecidedByBody{Service: by.GetService(), FailFast: by.GetFailFast(), OrderLater: by.GetOrderLater()}
 	b.DecidedBy.Locks, err = lockBodies(by.GetLocks(), "decided_by")
 	return err
 }
@@ -42,7 +43,7 @@ func (l *Limits) addDecidedBy(b *rest.SubmitBody, s *wire.Submission) error {
 	if err != nil {
 		return err
 	}
-	s.DecidedBy = &wire.DecidedBy{Service: b.DecidedBy.Service, IdleTimeout: idle, FailFast: b.DecidedBy.FailFast}
+	s.DecidedBy = &wire.DecidedBy{Service: b.DecidedBy.Service, IdleTimeout: idle, FailFast: b.DecidedBy.FailFast, OrderLater: b.DecidedBy.OrderLater}
 	for i, body := range b.DecidedBy.Locks {
 		declared, err := declaredLock(body, fmt.Sprintf("decided_by.locks[%d]", i))
 		if err != nil {
@@ -51,4 +52,17 @@ func (l *Limits) addDecidedBy(b *rest.SubmitBody, s *wire.Submission) error {
 		s.DecidedBy.Locks = append(s.DecidedBy.Locks, declared)
 	}
 	return nil
+}
+
+func (s *Server) orderTransaction(ctx context.Context, p params, _ none) (wire.Transaction, error) {
+	return s.coordinator.Order(ctx, p.id)
+}
+
+func (g *guard) Order(ctx context.Context, id string) (wire.Transaction, error) {
+	c, err := g.allow(ctx, "OrderTransaction")
+	if err != nil {
+		return wire.Transaction{}, err
+	}
+	t, err := g.next.Order(c.own(ctx), id)
+	return g.redact(c, t, err)
 }

@@ -13,6 +13,9 @@ type DecidedBy struct {
 	IdleTimeout time.Duration  `json:"IdleTimeout,omitzero"` // from the mark until the check; 0 means the default
 	// FailFast gives up on a voter that is down. An older leader drops it, and waits for the timeout.
 	FailFast bool `json:"FailFast,omitzero"`
+	// OrderLater postpones the ticket until the client requests it. An older leader drops it, and so does a log of an older
+	// level. That needs no variant of the call, because the response then lacks NeedsOrder.
+	OrderLater bool `json:"OrderLater,omitzero"`
 }
 
 // LocalStillOpen is the LastError of a check that has found the local transaction open.

@@ -72,6 +72,7 @@ var bodies = map[string]struct {
 	"ServiceLock":                 {ServiceLockBody{}, nil},
 	"AcquireLocksRequest":         {LocksBody{}, []string{"id"}},
 	"CommitTransactionRequest":    {CommitBody{}, []string{"id"}},
+	"OrderTransactionRequest":     {struct{}{}, []string{"id"}},
 	"HeartbeatTransactionRequest": {struct{}{}, []string{"id"}},
 	"ListLocksResponse":           {LockList{}, nil},
 	"LockInfo":                    {LockInfo{}, nil},

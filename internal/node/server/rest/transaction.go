@@ -22,9 +22,10 @@ type SubmitBody struct {
 
 // DecidedByBody names the database whose local commit decides a submission.
 type DecidedByBody struct {
-	Service  string     `json:"service"`
-	Locks    []LockBody `json:"locks,omitempty"`
-	FailFast bool       `json:"fail_fast,omitzero"`
+	Service    string     `json:"service"`
+	Locks      []LockBody `json:"locks,omitempty"`
+	FailFast   bool       `json:"fail_fast,omitzero"`
+	OrderLater bool       `json:"order_later,omitzero"`
 }
 
 // KeyOutcome is the response to GET /v1/transactions:outcome.
@@ -36,7 +37,8 @@ type KeyOutcome struct {
 
 // Mark is the statement that the client runs in that local transaction.
 type Mark struct {
-	SQL string `json:"sql"`
+	SQL        string `json:"sql"`
+	NeedsOrder bool   `json:"needs_order,omitzero"`
 }
 
 // OperationBody is one operation.
