@@ -42,8 +42,8 @@ type Config struct {
 	// and TLS. Its Timeout must be zero, because contexts bound the requests.
 	HTTPClient *http.Client
 	// Logger receives debug messages about retries and failing nodes, and warnings about endpoints
-	// that belong to another cluster. Default: no logging, except for the reports of ReturnEarly,
-	// which go to slog's default logger.
+	// that belong to another cluster. Default: no logging, except for the reports of ReturnEarly and
+	// one warning of ReserveFirst about an older cluster, which go to slog's default logger.
 	Logger *slog.Logger
 	// Trace injects the W3C trace context of ctx into h, as OpenTelemetry's propagators do. The
 	// transaction then becomes part of that trace. Only traceparent and tracestate are sent.
@@ -95,6 +95,8 @@ type Client struct {
 	// onPostgreSQL has a bool for each service whose database has run a mark.
 	onPostgreSQL  *sync.Map
 	reserveLimits *reserveLimits
+	// warnUnordered logs, only once, that the cluster cannot order the messages of ReserveFirst.
+	warnUnordered func()
 }
 
 // New returns a client without connecting to any node. The caller must Close it.
@@ -126,6 +128,7 @@ func New(cfg Config) (*Client, error) {
 		c.background = &backgroundChecks{log: cfg.Logger}
 	}
 	c.onPostgreSQL = new(sync.Map)
+	c.warnUnordered = sync.OnceFunc(func() { cmp.Or(cfg.Logger, slog.Default()).Warn(unorderedWarning) })
 	c.reserveLimits = &reserveLimits{size: cmp.Or(cfg.ReserveFirstLimit, defaultReserveFirstLimit)}
 	if c.log == nil {
 		c.log = slog.New(slog.DiscardHandler)

@@ -11,8 +11,8 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/backoff"
 )
 
-// This file sends the submission of a local commit with Config.FailFast. The coordinator reports services that are
-// down, so the client has to detect only the coordinator's own outage. All SDKs follow the rule in
+// This file sends the requests that precede the mark of a local commit with Config.FailFast. The coordinator reports
+// services that are down, so the client has to detect only the coordinator's own outage. All SDKs follow the rule in
 // docs/reference/errors.md.
 
 const (
@@ -85,32 +85,33 @@ func coordinatorDown(last string) *Error {
 	}
 }
 
-// fastSubmission is the state of one submission's attempts.
-type fastSubmission struct {
+// fastRequest is a submission or an order request, with the state of its attempts.
+type fastRequest struct {
 	c        *Client
+	id, path string
+	body     any
+	// done reports whether a response ends the request.
+	done func(*submitted) bool
+
 	overload overloadRetries
 	// heardAt is the time of this call's latest response. Other calls may get theirs from shards that have a leader.
 	heardAt time.Time
 	arrived bool // an attempt may have been accepted
 }
 
-// send repeats a submission until it has its mark or is decided. It may give up after an attempt that was accepted,
-// because nothing commits without the mark.
-func (f *fastSubmission) send(ctx context.Context, body *submitBody) (*submitted, error) {
+// send repeats the request until it is done. It may give up after an attempt that was accepted, because nothing commits
+// without the mark.
+func (f *fastRequest) send(ctx context.Context) (*submitted, error) {
 	f.overload = overloadRetries{budget: f.c.retries, work: newTransaction}
 	f.heardAt = time.Now()
 	policy := backoff.Of(initialBackoff, unreadyBackoff)
 	for pause := policy.First; ; pause = policy.Next(pause) {
-		got, after, err := f.attempt(ctx, body)
+		got, after, err := f.attempt(ctx)
 		switch {
-		case err == nil && (got.Mark.SQL != "" || got.Committed() || got.Aborted()):
-			f.c.retries.earn()
+		case err == nil && f.done(got):
 			return got, nil
 		case err == nil:
 			err = errors.New(got.waits())
-		case rejectedWith(err, "UNKNOWN_FIELD") && body.DecidedBy.FailFast: // an older node
-			body.DecidedBy.FailFast = false
-			continue
 		case after < 0:
 			return nil, err
 		}
@@ -120,9 +121,9 @@ func (f *fastSubmission) send(ctx context.Context, body *submitBody) (*submitted
 	}
 }
 
-// attempt sends the submission once. after is the minimum backoff, and is negative if the error is final.
-func (f *fastSubmission) attempt(ctx context.Context, body *submitBody) (got *submitted, after time.Duration, err error) {
-	r, err := f.c.newRequest(ctx, body.ID, http.MethodPost, submitPath, body)
+// attempt sends the request once. after is the minimum backoff, and is negative if the error is final.
+func (f *fastRequest) attempt(ctx context.Context) (got *submitted, after time.Duration, err error) {
+	r, err := f.c.newRequest(ctx, f.id, http.MethodPost, f.path, f.body)
 	if err == nil {
 		err = f.c.breaker.admit()
 	}
@@ -153,7 +154,7 @@ func (f *fastSubmission) attempt(ctx context.Context, body *submitBody) (got *su
 }
 
 // backoff returns the delay before the retry of a temporary rejection, or a negative one to give up.
-func (f *fastSubmission) backoff(ctx context.Context, rejected *Error, after time.Duration) time.Duration {
+func (f *fastRequest) backoff(ctx context.Context, rejected *Error, after time.Duration) time.Duration {
 	end, hasDeadline := ctx.Deadline()
 	switch {
 	case rejected.Details["cause"] == "service_down":

@@ -196,6 +196,7 @@ type localCall struct {
 	local      LocalTx
 	submission Submission
 	added      *additions
+	orderLater bool // the submission has an order key, and precedes the local work
 	id         string
 	undecided  bool          // the coordinator may be waiting for this call
 	abort      *AbortedError // set if the call has run out of time, which says more than the coordinator's reason
@@ -206,9 +207,23 @@ type localCall struct {
 }
 
 type decidedBy struct {
-	Service  string `json:"service"`
-	Locks    []Lock `json:"locks,omitempty"`
-	FailFast bool   `json:"fail_fast,omitempty"`
+	Service    string `json:"service"`
+	Locks      []Lock `json:"locks,omitempty"`
+	FailFast   bool   `json:"fail_fast,omitempty"`
+	OrderLater bool   `json:"order_later,omitempty"`
+}
+
+// dropNewest removes the latest option that an older node may not know. It reports whether there was one.
+func (d *decidedBy) dropNewest() bool {
+	switch {
+	case d.OrderLater:
+		d.OrderLater = false
+	case d.FailFast:
+		d.FailFast = false
+	default:
+		return false
+	}
+	return true
 }
 
 // mark submits the operations and runs the mark. Unless the mark has run, it rolls the local transaction back, and
@@ -344,13 +359,18 @@ func (l *localCall) callBeforeCommit(ctx context.Context, got *submitted) error 
 // submit sends the submission, and sets id and undecided. Its result is decided, or has a mark.
 func (l *localCall) submit(ctx context.Context) (*submitted, error) {
 	body, keys := l.c.submitBody(l.submission)
-	body.DecidedBy = &decidedBy{Service: l.local.Service, Locks: l.local.Locks, FailFast: l.c.failFast}
+	body.DecidedBy = &decidedBy{Service: l.local.Service, Locks: l.local.Locks, FailFast: l.c.failFast, OrderLater: l.orderLater}
 	body.Wait = "decided" // an abort must not keep the local rows locked while it completes
 	if l.local.IdleTimeout != 0 {
 		body.IdleTimeout = l.local.IdleTimeout.String()
 	}
 	l.id = body.ID
 	got, arrived, err := l.send(ctx, body, keys)
+	for unknownField(err) && body.DecidedBy.dropNewest() { // an older node
+		earlier := arrived
+		got, arrived, err = l.send(ctx, body, keys)
+		arrived = arrived || earlier
+	}
 	if err == nil {
 		l.undecided = !got.Committed() && !got.Aborted()
 		l.readyAt, l.allowed = time.Now(), got.timeForMark(l.local.IdleTimeout)
@@ -360,23 +380,34 @@ func (l *localCall) submit(ctx context.Context) (*submitted, error) {
 		return l.submit(ctx)
 	}
 	l.undecided = arrived
-	if later, ok := errors.AsType[*retryRejectedError](err); ok { // without its mark, no earlier attempt can commit
-		return nil, later.refused
-	}
-	return nil, err
+	return nil, beforeMark(err)
 }
+
+// beforeMark returns the rejection of a retry as if it were that of the first attempt. Without its mark, no earlier
+// attempt can commit.
+func beforeMark(err error) error {
+	if later, ok := errors.AsType[*retryRejectedError](err); ok {
+		return later.refused
+	}
+	return err
+}
+
+func unknownField(err error) bool { return rejectedWith(beforeMark(err), "UNKNOWN_FIELD") }
 
 // send also reports whether a submission that has failed may have arrived.
 func (l *localCall) send(ctx context.Context, body *submitBody, keys []home.Key) (got *submitted, arrived bool, err error) {
 	if !l.c.failFast {
 		return l.awaitMark(ctx, body, keys)
 	}
-	fast := &fastSubmission{c: l.c}
-	if got, err = fast.send(ctx, body); err == nil {
+	fast := &fastRequest{c: l.c, id: body.ID, path: submitPath, body: body, done: (*submitted).markedOrDecided}
+	if got, err = fast.send(ctx); err == nil {
+		l.c.retries.earn()
 		got, err = l.c.acceptResponse(body, keys, got)
 	}
 	return got, fast.arrived, err
 }
+
+func (s *submitted) markedOrDecided() bool { return s.Mark.SQL != "" || s.Committed() || s.Aborted() }
 
 // awaitMark is send for a client that does not fail fast. A node holds a request only for a limited time, and may then
 // respond while the transaction still waits for a key.
@@ -385,7 +416,7 @@ func (l *localCall) awaitMark(ctx context.Context, body *submitBody, keys []home
 	if err != nil {
 		return nil, errors.As(unknown(l.id, err, nil), new(*UnknownOutcomeError)), err
 	}
-	for pause := retries.First; got.Mark.SQL == "" && !got.Committed() && !got.Aborted(); pause = retries.Next(pause) {
+	for pause := retries.First; !got.markedOrDecided(); pause = retries.Next(pause) {
 		if !sleep(ctx, pause) {
 			return nil, true, fmt.Errorf("%w; last: %s", ended(ctx), got.waits())
 		}

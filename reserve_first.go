@@ -6,12 +6,15 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
 // This file is a local commit that submits before its local transaction begins:
 //
 //	take a slot --> submit --> take a connection --> free the slot --> the function --> run the mark --> as in local.go
+//
+// With an order key, a further request precedes the mark; see reserve_first_order.go.
 //
 // The function may fail after the submission, so every failure before the mark releases the other services.
 
@@ -77,6 +80,9 @@ func WorkPgx[Tag any, T pgxTx[Tag]](
 // commit, roll back or call Add. If it fails, ReserveFirst rolls back, cancels the operations, and returns the function's
 // error unchanged. Actions that have already run are then undone. All other results are those of Commit.
 //
+// If an operation has an order key, the call makes one more request after the function, which keeps its messages in the
+// order of the local commits. If that request fails, the call rolls back.
+//
 // A call that runs out of time has committed nothing, and returns one of these errors:
 //
 //   - *Error with ReasonOverloaded: until ctx's deadline, too many other calls lacked a connection (see Config.ReserveFirstLimit).
@@ -99,7 +105,8 @@ func (c *Client) ReserveFirst(ctx context.Context, s Submission, work LocalWork)
 	}
 	call := &firstCall{work: work, localCall: localCall{
 		c: c, submission: s, added: &additions{reservedFirst: true},
-		local: LocalTx{Service: work.Service, Locks: work.Locks, IdleTimeout: work.IdleTimeout},
+		orderLater: slices.ContainsFunc(s.Operations, func(op Operation) bool { return op.Order != "" }),
+		local:      LocalTx{Service: work.Service, Locks: work.Locks, IdleTimeout: work.IdleTimeout},
 	}}
 	untilCommit, cancel := context.WithCancel(ctx) // database/sql rolls back when the context of BeginTx ends
 	defer cancel()

@@ -46,15 +46,32 @@ func (l *firstCall) runWork(ctx context.Context, got *submitted) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return mark(ctx, got.Mark.SQL)
+	if l.orderLater && known && !got.Mark.NeedsOrder {
+		l.c.warnUnordered()
+	}
+	return mark(ctx, got)
 }
 
-func (l *firstCall) markOnPostgreSQL(ctx context.Context, mark string) error {
-	statements := []string{requireTrace, checkDeferred, mark}
-	switch {
-	case l.local.Query == nil: // leaves the deferred constraints to COMMIT
-		statements = []string{requireTrace, mark}
-	case l.local.ownExec != nil: // the drivers of the built-in adapters take several statements in one round trip
+func (l *firstCall) markOnPostgreSQL(ctx context.Context, got *submitted) error {
+	checks := []string{requireTrace, checkDeferred}
+	if l.local.Query == nil { // leaves the deferred constraints to COMMIT
+		checks = []string{requireTrace}
+	}
+	if !got.Mark.NeedsOrder {
+		return l.execOnPostgreSQL(ctx, append(checks, got.Mark.SQL)...)
+	}
+	if err := l.execOnPostgreSQL(ctx, checks...); err != nil { // a deferred constraint can wait for another transaction
+		return err
+	}
+	if err := l.order(ctx); err != nil {
+		return err
+	}
+	return l.execOnPostgreSQL(ctx, got.Mark.SQL)
+}
+
+// execOnPostgreSQL runs statements that follow the function, and explains their failure.
+func (l *firstCall) execOnPostgreSQL(ctx context.Context, statements ...string) error {
+	if l.local.Query != nil && l.local.ownExec != nil { // the drivers of the built-in adapters take several statements in one round trip
 		statements = []string{strings.Join(statements, "; ")}
 	}
 	err := l.execAll(ctx, statements)
@@ -75,11 +92,16 @@ func (l *firstCall) markOnPostgreSQL(ctx context.Context, mark string) error {
 	return l.markFailed(err)
 }
 
-func (l *firstCall) markOnMySQL(ctx context.Context, mark string) error {
+func (l *firstCall) markOnMySQL(ctx context.Context, got *submitted) error {
 	if err := l.local.Exec(ctx, releaseSubmitted); err != nil {
 		return fmt.Errorf("%w: %w", errEndedEarly, err)
 	}
-	if err := l.local.Exec(ctx, mark); err != nil {
+	if got.Mark.NeedsOrder {
+		if err := l.order(ctx); err != nil {
+			return err
+		}
+	}
+	if err := l.local.Exec(ctx, got.Mark.SQL); err != nil {
 		return l.markFailed(err)
 	}
 	return nil

@@ -205,11 +205,13 @@ type submitted struct {
 	Transaction
 	Partitions map[string]uint32 `json:"lock_partitions"`
 	Mark       struct {
-		SQL string `json:"sql"`
+		SQL        string `json:"sql"`
+		NeedsOrder bool   `json:"needs_order"`
 	} `json:"mark"`
-	ReadyAt     time.Time `json:"ready_at"`
-	Timeout     string    `json:"timeout"`
-	IdleTimeout string    `json:"idle_timeout"`
+	AwaitsLocalCommit bool      `json:"awaits_local_commit"`
+	ReadyAt           time.Time `json:"ready_at"`
+	Timeout           string    `json:"timeout"`
+	IdleTimeout       string    `json:"idle_timeout"`
 }
 
 // submitBody returns the request for s, which always has an id, and the keys by which that id was chosen.
