@@ -5,8 +5,10 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"net/url"
+	"reflect"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -53,6 +55,7 @@ type servicePutCmd struct {
 	RequireKeys    bool          `help:"Reject operations that declare no key."`
 	LockPartitions uint32        `placeholder:"N" help:"Number of shards that the service's locks are spread over, by the first segment of each key (default: 1)."`
 	MaxInFlight    uint32        `placeholder:"N" help:"Maximum number of concurrent calls."`
+	CallsPerSecond *float64      `placeholder:"N" help:"Calls a second that the service accepts from the whole cluster, such as 20 or 0.5. It is kept if omitted; 0 removes it."`
 	PrepareTimeout time.Duration `placeholder:"D" help:"Timeout for one prepare attempt."`
 	FinishTimeout  time.Duration `placeholder:"D" help:"Timeout for one commit or rollback attempt."`
 
@@ -77,6 +80,7 @@ func (*servicePutCmd) Help() string {
   assent service put mail --action send=http://m/send --done send=200,202 --validate send=http://m/check
   assent service put sms --action send=http://s/send --done-body 'send={"code":0}'
   assent service put bank-d --base http://d1/assent --instance d1 --operations operations.yaml
+  assent service put cards --calls-per-second 20
 
 A service prepares operations, has actions, or both. The file for --operations looks like this:
 
@@ -86,7 +90,8 @@ A service prepares operations, has actions, or both. The file for --operations l
     book: {params: {room: string}, locks: [{key: "room/{room}", mode: shared}]}
 
 For a registered service, the endpoints, actions and limits are replaced immediately; any that
-you omit are removed. The identity of the service's data is kept.`
+you omit are removed. The identity of the service's data and its declared rate are kept.
+With no other setting, --calls-per-second changes only the rate.`
 }
 
 // Run registers the service, or replaces its registration.
@@ -112,6 +117,7 @@ func (c *servicePutCmd) Run(ctx context.Context, std *streams) error {
 		Limits: rest.ServiceLimits{
 			PrepareTimeout: rest.NonZero(c.PrepareTimeout),
 			FinishTimeout:  rest.NonZero(c.FinishTimeout),
+			CallsPerSecond: c.CallsPerSecond,
 		},
 	}
 	if c.Operations != "" {
@@ -132,7 +138,10 @@ func (c *servicePutCmd) Run(ctx context.Context, std *streams) error {
 			}
 		}
 	}
-	prepares := len(actions) == 0 || body.HTTP != rest.HTTPEndpoints{}
+	if rate := c.CallsPerSecond; rate != nil && (math.IsNaN(*rate) || math.IsInf(*rate, 0)) { // JSON has no such numbers
+		return &exitError{exitUsage, fmt.Errorf("--calls-per-second needs a number; 0 removes the declared rate")}
+	}
+	prepares := len(actions) == 0 && !setsOnlyRate(body) || body.HTTP != rest.HTTPEndpoints{}
 	if prepares && (body.HTTP.Prepare == "" || body.HTTP.Commit == "" || body.HTTP.Rollback == "") {
 		return &exitError{exitUsage, fmt.Errorf("specify --prepare, --commit and --rollback, or --base for all of them; " +
 			"or only --action, for a service that prepares nothing")}
@@ -147,6 +156,12 @@ func (c *servicePutCmd) Run(ctx context.Context, std *streams) error {
 			fmt.Fprint(out, requireOutcomeAdvice)
 		}
 	})
+}
+
+// setsOnlyRate reports whether a registration has a declared rate and nothing else.
+func setsOnlyRate(body rest.PutServiceBody) bool {
+	only := rest.PutServiceBody{Actions: map[string]rest.Action{}, Limits: rest.ServiceLimits{CallsPerSecond: body.Limits.CallsPerSecond}}
+	return body.Limits.CallsPerSecond != nil && reflect.DeepEqual(body, only)
 }
 
 const requireOutcomeAdvice = `
@@ -289,6 +304,9 @@ func serviceText(out io.Writer, s *rest.Service) {
 	row(w, "LOCK PARTITIONS", fmt.Sprint(s.LockPartitions))
 	if s.Limits.MaxInFlight != nil {
 		row(w, "LIMITS", fmt.Sprintf("%d calls, prepare %v, finish %v", *s.Limits.MaxInFlight, s.Limits.PrepareTimeout, s.Limits.FinishTimeout))
+	}
+	if rate := s.Limits.CallsPerSecond; rate != nil {
+		row(w, "CALLS PER SECOND", fmt.Sprint(*rate))
 	}
 	_ = w.Flush() // writes to a buffer, so it cannot fail
 	actionsText(out, s)

@@ -49,7 +49,7 @@ func (r *reader) actionBodies(v *Service) {
 	}
 }
 
-// appendResponseRules appends the response rules of a service and its instances. From snapshot version 17 on, they are
+// appendResponseRules appends the response rules of a service and its instances. In snapshot version 17, they are
 // the last part of a service's encoding.
 func appendResponseRules(dst []byte, v *Service) []byte {
 	for _, o := range slices.Concat([]*Service{v}, v.Instances) {

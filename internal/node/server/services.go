@@ -93,6 +93,9 @@ func putServiceBody(m *assentv1.PutServiceRequest) (*rest.PutServiceBody, error)
 	if n := l.GetMaxInFlight(); n != 0 {
 		b.Limits.MaxInFlight = &n
 	}
+	if l != nil {
+		b.Limits.CallsPerSecond = l.CallsPerSecond
+	}
 	if b.Limits.PrepareTimeout, err = duration(l.GetPrepareTimeout(), "limits.prepare_timeout"); err != nil {
 		return nil, err
 	}
@@ -121,7 +124,7 @@ func serviceSpec(name string, b *rest.PutServiceBody) (wire.ServiceSpec, error) 
 		PrepareTimeout: l.PrepareTimeout.Duration, FinishTimeout: l.FinishTimeout.Duration,
 		Actions: actionSpecs(b.Actions), InDoubtURL: b.HTTP.InDoubt,
 		Instance: b.Instance, Exclusive: b.Exclusive, Broker: b.Broker, VoteURL: b.HTTP.Vote, BatchURL: b.HTTP.Batch,
-		Zone: strings.TrimSpace(b.Zone), OwnWatermark: b.OwnWatermark, RequireOutcome: b.RequireOutcome,
+		Zone: strings.TrimSpace(b.Zone), OwnWatermark: b.OwnWatermark, RequireOutcome: b.RequireOutcome, CallsPerSecond: l.CallsPerSecond,
 	}
 	if err := addDeclarations(&s, b); err != nil {
 		return s, err
@@ -312,6 +315,7 @@ func serviceJSON(s *wire.Service) *rest.Service {
 			MaxInFlight:    &inFlight,
 			PrepareTimeout: rest.DurationOf(s.PrepareTimeout),
 			FinishTimeout:  rest.DurationOf(s.FinishTimeout),
+			CallsPerSecond: s.CallsPerSecond,
 		},
 		Generation: s.Generation, State: s.State, OpenTransactions: uint32(s.OpenTransactions),
 		RegisteredAt: rest.TimeOf(s.Registered), UpdatedAt: rest.TimeOf(s.Updated),
@@ -347,6 +351,7 @@ func serviceProto(s *wire.Service) *assentv1.Service {
 		Resources: s.Resources, Isolation: isolations.values[s.Isolation], RequireKeys: s.RequireKeys,
 		Limits: &assentv1.ServiceLimits{
 			MaxInFlight: uint32(s.MaxInFlight), PrepareTimeout: durationpb.New(s.PrepareTimeout), FinishTimeout: durationpb.New(s.FinishTimeout),
+			CallsPerSecond: s.CallsPerSecond,
 		},
 		Generation: s.Generation, State: serviceStates.values[string(s.State)], OpenTransactions: uint32(s.OpenTransactions),
 		RegisteredAt: timestamp(s.Registered), UpdatedAt: timestamp(s.Updated),

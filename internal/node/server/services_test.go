@@ -82,6 +82,24 @@ func TestResponseRulesRoundTrip(t *testing.T) {
 	}
 }
 
+func TestDeclaredRateTellsZeroFromAbsent(t *testing.T) {
+	for limits, rate := range map[string]*float64{`{}`: nil, `{"calls_per_second":0}`: new(0.0), `{"calls_per_second":0.5}`: new(0.5)} {
+		f := &fake{}
+		s := newServer(t, f, Limits{})
+		send(t, s, "PUT", "/v1/services/a", `{"actions":{"pay":{"do":"http://h/d"}},"limits":`+limits+`}`)
+		got, err := assentv1.NewRegistryServiceClient(dial(t, s)).PutService(testContext(t), &assentv1.PutServiceRequest{
+			Name: "a", Actions: map[string]*assentv1.Action{"pay": {Do: "http://h/d"}}, Limits: &assentv1.ServiceLimits{CallsPerSecond: rate},
+		})
+		if err != nil || !reflect.DeepEqual(got.GetLimits().CallsPerSecond, rate) {
+			t.Errorf("%s over gRPC: %v, %v", limits, got, err)
+		}
+		want := wire.ServiceSpec{Name: "a", Actions: []wire.Action{{Name: "pay", DoURL: "http://h/d"}}, CallsPerSecond: rate}
+		if !reflect.DeepEqual(f.puts, []wire.ServiceSpec{want, want}) {
+			t.Errorf("%s: the coordinator got %+v", limits, f.puts)
+		}
+	}
+}
+
 func TestSpaceInAQueryIsEncoded(t *testing.T) {
 	w := send(t, newServer(t, &fake{}, Limits{}), "PUT", "/v1/services/a", `{"actions":{"pay":{"do":"http://h/d?why=order failed"}}}`)
 	if !strings.Contains(w.Body.String(), "?why=order%20failed") {

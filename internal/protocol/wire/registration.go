@@ -39,6 +39,9 @@ func (s *ServiceSpec) Check() error {
 	if err := CheckServiceName(s.Name); err != nil {
 		return reason.InField(err, "name")
 	}
+	if err := s.checkRate(); err != nil || s.SetsOnlyRate() {
+		return err
+	}
 	if err := zone.Check(s.Zone); err != nil {
 		return reason.InField(reason.New(reason.InvalidService, "use the --zone of the nodes that are near it", "%v", err), "zone")
 	}

@@ -64,6 +64,8 @@ func fill(at string, v reflect.Value) {
 		v.SetUint(4_000_000_000 + uint64(n))
 	case reflect.Uint64:
 		v.SetUint(18_000_000_000_000_000_000 + uint64(n))
+	case reflect.Float64:
+		v.SetFloat(float64(n) + 0.5)
 	case reflect.Int, reflect.Int64:
 		v.SetInt(9_000_000_000_000_000_000 + int64(n))
 	default:

@@ -39,6 +39,7 @@ func (g *Generator) registration(name string) *txn.Service {
 	instance := pick(g, "", "", "", "i1", "i2")
 	url := "http://" + name + instance
 	return &txn.Service{
+		CallsPerSecond: pick(g, 0, 0.5, 20), RateChange: rarely(g, pick(g, txn.SetRate, txn.SetOnlyRate)),
 		Name: name, Instance: instance, CommitURL: url, Resources: []string{"r"}, Isolated: g.chance(15),
 		ExecuteURL: rarely(g, url), InDoubtURL: rarely(g, url), VoteURL: rarely(g, url),
 		Partitions: rarely[uint32](g, 2), Identity: rarely(g, pick(g, "d1", "d2")), Broker: rarely(g, pick(g, "b1", "b2")),
