@@ -15,12 +15,14 @@
 //	order      which waiting call of one class goes first
 //	profile    what a lane has learned about each action, and whether that lets a call start
 //	window     keeps calls from piling up inside a service
-//	throttle   spaces out calls while a quota is flooded
+//	throttle   spaces out calls while an undeclared quota is flooded
+//	pacer      holds a node's turns for a service with a declared rate
+//	lender     divides those turns among the nodes
 //	retries    the order in which failed calls are retried
 //	health     whether a service, an instance or one kind of call is failing
 //	heap       a generic heap from which any item can be removed
 //
 // Package shard applies limits, fair shares and backlogs to new work, and tracks the Health of services. Package
-// shard/outbox uses Retries and Health for messages. Package queue runs the lanes with goroutines and transports, and
-// package server limits the requests in flight.
+// shard/outbox uses Retries and Health for messages. Package queue runs the lanes and pacers with goroutines and
+// transports, package driver runs the lenders, and package server limits the requests in flight.
 package flow

@@ -65,6 +65,11 @@ var (
 		What: "the wait for a service", Flag: waitingTime, Default: byWaitingTime, Cause: CauseService, RetryAfterMs: 200,
 		Message: "service %q" + wouldWait, Hint: waitLonger + "transactions that do not use the service are not affected",
 	})
+	RateWait = define(Limit{
+		What: "the wait for a service's [declared rate](#declared-rates)", Flag: waitingTime, Default: byWaitingTime,
+		Cause: CauseService, RetryAfterMs: 200, Message: "service %q" + wouldWait,
+		Hint: waitLonger + "the load exceeds the service's declared calls_per_second",
+	})
 	KeyWait = define(Limit{
 		What: "the wait for a key", Flag: waitingTime, Default: byWaitingTime, Cause: CauseKey, RetryAfterMs: 200,
 		Message: "the lock on %q" + wouldWait, Hint: waitLonger + "finer-grained keys or reservations allow more throughput",
@@ -97,12 +102,12 @@ var (
 		What: "any limit on a service's work except memory, if its calls have failed for 5 s. The reason is that limit's", Default: "-",
 		Cause: CauseServiceDown, RetryAfterMs: 1000,
 		Message: "the calls to service %q keep failing, and no more work can wait for it",
-		Hint:    "start or repair the service; see assent status. Transactions that do not use it are not affected",
+		Hint:    "repair the service; see assent status. Transactions that do not use it are not affected",
 	})
 	VoterDown = define(Limit{
 		What: "time for which the calls to a service fail, for a local commit with `fail_fast`", Default: "5 s",
 		Cause: CauseServiceDown, RetryAfterMs: 1000,
-		Message: "service %q is not responding", Hint: "retry later, and make sure that the service is running; see assent status",
+		Message: "the calls to service %q keep failing", Hint: "retry later; assent status names the cause",
 	})
 	DeciderDown = define(Limit{
 		What: "time for which the checks of a deciding service fail", Default: "5 s", Cause: CauseServiceDown, RetryAfterMs: 1000,

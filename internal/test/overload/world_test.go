@@ -138,6 +138,7 @@ type service struct {
 	sheds                bool          // it responds with an error to work that would have to wait long
 	limit                rateLimit     // if set, it responds with 429 to the calls that exceed this
 	retryAfter           time.Duration // of a 429
+	declares             float64       // its calls_per_second, if not 0
 
 	mu           sync.Mutex
 	down         bool
@@ -160,7 +161,31 @@ func (w *world) register(name string, s *service) *service {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+	if s.declares > 0 {
+		w.declare(name, s.declares)
+	}
 	return s
+}
+
+// declare changes only the declared rate of a service.
+func (w *world) declare(name string, callsPerSecond float64) {
+	if _, err := w.driver.PutService(w.t.Context(), wire.ServiceSpec{Name: name, CallsPerSecond: &callsPerSecond}); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// count returns how many calls of a phase the service has accepted.
+func (s *service) count(phase rm.Phase) (n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, phases := range s.calls {
+		for _, p := range phases {
+			if p == phase {
+				n++
+			}
+		}
+	}
+	return n
 }
 
 func (s *service) change(f func()) {

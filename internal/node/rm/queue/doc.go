@@ -11,7 +11,8 @@
 // keep failing cannot starve first attempts. All shards of a node share a service's queues.
 //
 // Package flow decides which call gets a free slot, and keeps calls from piling up inside a service. This package
-// adds the goroutines, the clock and the transports.
+// adds the goroutines, the clock and the transports. If a service has a declared rate, most calls also wait for a turn;
+// see pacer.go.
 //
 // A service's actions have a separate queue and slots, with some reserved for undo. After-commit actions
 // (messages) have a third set. Among those, messages that have timed out before have the lowest priority

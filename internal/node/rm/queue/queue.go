@@ -51,6 +51,7 @@ type Queue struct {
 	ended     sync.Cond         // signaled when running drops to zero
 
 	profiles profiles
+	pacers   map[string]*pacer                     // only services with a declared rate
 	failures map[string]map[string]*instanceHealth // by service and instance; no inner map is empty
 }
 
@@ -75,6 +76,7 @@ func New(cfg Config, transports ...Transport) *Queue {
 		services: map[lane]*service{}, undecided: map[branch]*job{}, failures: map[string]map[string]*instanceHealth{},
 	}
 	q.ended.L = &q.mu
+	q.pacers = map[string]*pacer{}
 	q.profiles.byLane = map[lane]*flow.Profile{}
 	q.echoes.renewed, q.echoes.byService = cfg.Renewed, make(map[string]map[source]*echo)
 	return q
@@ -98,6 +100,7 @@ func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 	s := q.services[laneOf(c)]
 	if s == nil {
 		s = &service{Lane: flow.NewLane[*job](j.QueuedUs, q.profileOf(laneOf(c))), id: laneOf(c), active: make(map[*job]struct{})}
+		s.setPacer(q.pacers[c.Service])
 		q.services[laneOf(c)] = s
 	}
 	j.service = s
@@ -111,6 +114,7 @@ func (q *Queue) Call(c *rm.Call, e rm.Endpoint, done func(rm.Result)) {
 	switch {
 	case s.MayStart(q.nowUs(), j):
 		q.start(j)
+		q.pace(s.pacer) // the lender must hear of a call that did not wait
 	case c.Phase.Works() && s.Waiting(j.Class) >= q.cfg.MaxWaitingPrepares:
 		q.reject(j, "too many prepare calls of this service are waiting")
 	case !c.Phase.Works() && s.Waiting(j.Class) >= q.cfg.MaxWaitingFinishes:
@@ -208,29 +212,20 @@ func (q *Queue) startWaiting(s *service) {
 	q.settle(s)
 }
 
-// settle handles a lane in which no call may start. It removes the lane if it is idle, and sets a timer if calls wait only
-// for a time. q.mu must be held.
+// settle handles a lane in which no call may start, except with a turn of a declared rate. q.mu must be held.
 func (q *Queue) settle(s *service) {
+	q.settleLane(s)
+	q.pace(s.pacer)
+}
+
+// settleLane removes a lane if it is idle, and sets a timer if calls wait only for a time. q.mu must be held.
+func (q *Queue) settleLane(s *service) {
 	if s.Idle() && q.services[s.id] == s {
 		delete(q.services, s.id)
 	}
-	nowUs := q.nowUs()
-	atUs := s.WakeAtUs(nowUs)
-	if atUs == s.wakeAtUs {
-		return
+	if atUs := s.WakeAtUs(q.nowUs()); atUs != s.alarm.atUs {
+		q.setAlarm(&s.alarm, atUs, func() { q.startWaiting(s) })
 	}
-	if s.wake != nil {
-		s.wake.Stop()
-	}
-	s.wakeAtUs = atUs
-	if atUs == 0 {
-		return
-	}
-	s.wake = time.AfterFunc(time.Duration(atUs-nowUs)*time.Microsecond, func() {
-		q.mu.Lock()
-		defer q.mu.Unlock()
-		q.startWaiting(s)
-	})
 }
 
 // start passes j to a worker. q.mu must be held.
@@ -249,18 +244,29 @@ func (q *Queue) start(j *job) {
 // unsent, and their callers decide whether to retry. q.mu must be held.
 func (q *Queue) pop(s *service) (*job, bool) {
 	for {
-		j, ok := s.Next(q.nowUs())
-		switch {
-		case !ok:
-			return nil, false
-		case s.TooLate(q.nowUs(), j):
-			q.reject(j, "waited for a free call slot of this service until too little of the timeout was left")
-		case s.stale(q.nowUs(), j):
-			q.reject(j, "waited longer than the prepare timeout for a free call slot of this service")
-		default:
-			return j, true
+		if j, ok := s.Next(q.nowUs()); !ok || !q.rejectIfLate(j) {
+			return j, ok
 		}
 	}
+}
+
+// rejectIfLate reports a call that has left its queue as unsent, if it has waited too long. q.mu must be held.
+func (q *Queue) rejectIfLate(j *job) bool {
+	s, awaited := j.service, "a free call slot"
+	if s.pacer != nil {
+		awaited = "a turn or a free call slot"
+	}
+	switch {
+	case s.TooLate(q.nowUs(), j):
+		q.reject(j, "waited for "+awaited+" of this service until too little of the timeout was left")
+	case s.stale(q.nowUs(), j):
+		q.reject(j, "waited longer than the prepare timeout for "+awaited+" of this service")
+	case s.pacer != nil && j.call.Phase == rm.Validate && q.nowUs()-j.QueuedUs > flow.ValidationUs:
+		q.reject(j, "the transaction no longer waits for this validation")
+	default:
+		return false
+	}
+	return true
 }
 
 // work runs j and then the other calls queued for its service. There is one goroutine per slot in use,
@@ -365,6 +371,9 @@ func (q *Queue) Close() {
 		}
 		q.settle(s)
 		delete(q.services, name)
+	}
+	for _, p := range q.pacers { // order does not matter: the timers are independent
+		p.alarm.stop()
 	}
 	for _, worker := range q.idle {
 		close(worker)

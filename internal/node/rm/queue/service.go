@@ -1,8 +1,6 @@
 package queue
 
 import (
-	"time"
-
 	"github.com/assent-tx/assent/internal/core/flow"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/txnid"
@@ -20,6 +18,7 @@ type job struct {
 	sentUs   int64       // when it was sent there; guarded likewise
 	why      string      // set if the call was rejected
 	started  bool        // it has had a slot
+	requests int         // how many requests the attempt has delivered; a status request may follow the call, for example
 	attempt  Attempt     // used while the call is in flight
 }
 
@@ -88,6 +87,7 @@ func newJob(c *rm.Call, done func(rm.Result), nowUs int64) *job {
 	j := &job{call: c, done: done}
 	j.Call = flow.Call{Class: classOf(c), Failures: c.Failures, Works: precedesDecision(c), Action: c.Action}
 	j.Undoes = c.Phase == rm.Undo && j.Class == flow.Finishing
+	j.Claim, j.Turns = claimOf(c, j.Class), c.Turns
 	j.Continues, j.Overloaded, j.QueuedUs = c.Continues, c.Overloaded, nowUs
 	if c.Overtakes > 0 {
 		j.OvertakesUs = nowUs - c.Overtakes.Microseconds()
@@ -107,9 +107,13 @@ type service struct {
 	end     rm.Endpoint       // the latest known endpoint
 	active  map[*job]struct{} // calls in flight
 	backlog backlog
-	// wake starts the calls that wait for a time, at wakeAtUs. That is 0 if the timer is not running.
-	wake     *time.Timer
-	wakeAtUs int64
+	alarm   alarm
+	pacer   *pacer // nil unless the service has a declared rate
+}
+
+func (s *service) setPacer(p *pacer) {
+	s.pacer = p
+	s.SetPaced(p != nil)
 }
 
 func (s *service) start(nowUs int64, j *job) {
@@ -117,11 +121,17 @@ func (s *service) start(nowUs int64, j *job) {
 	s.active[j] = struct{}{}
 	j.started = true
 	s.Start(nowUs, j)
+	if s.pacer != nil {
+		s.pacer.count(j)
+	}
 }
 
 // finish frees the slot of a call.
 func (s *service) finish(nowUs int64, j *job, r *rm.Result) {
 	delete(s.active, j)
+	if s.pacer != nil && j.requests > 1 && counts(j.call) {
+		s.pacer.Charge(j.requests - 1)
+	}
 	firstTimeout := j.end.Timeout(&rm.Call{Phase: j.call.Phase, Action: j.call.Action})
 	abandoned := r.Kind == rm.Indefinite && !r.Responded && !r.Undelivered && j.attempt.Hurried() != ""
 	moved := s.Finish(nowUs, j, flow.Outcome{

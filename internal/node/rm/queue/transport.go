@@ -50,6 +50,12 @@ func (q *Queue) request(j *job, instance string, e *rm.Endpoint, c *rm.Call) rm.
 	a := j.attempt.begin(e.Timeout(c))
 	for _, t := range q.transports {
 		if r, mine := t.Ask(a, c, e); mine {
+			if !r.Undelivered {
+				j.requests++
+			}
+			if r.Resent {
+				j.requests++
+			}
 			return q.echoes.verify(instance, c, e, j.end.UpdatedMs, &r)
 		}
 	}

@@ -1,0 +1,184 @@
+package flow
+
+import "slices"
+
+const (
+	// A node that wants more turns than it has got asks again after askEveryUs.
+	askEveryUs = 50_000
+	// A turn can be used until graceUs after its time, so that a late timer or a busy slot loses nothing.
+	graceUs = 100_000
+)
+
+// Pacer holds one node's turns for a service with a declared rate; see lender.go. All lanes of the service share it. A
+// turn belongs to no particular call: when its time comes, the waiting call with the best claim takes it.
+type Pacer struct {
+	callsPerSecond float64
+	turnsUs        []int64 // the borrowed turns, in order
+	charged        int     // the calls without a turn that the lender has not heard of yet
+
+	asked   Ask   // the latest ask
+	asking  bool  // an ask is on its way
+	unmet   bool  // the latest loan was too small, so the lender keeps assigning turns until the next ask
+	askAtUs int64 // the earliest time of the next ask
+
+	// The latest loan arrived at loanUs. It said that all turns are taken until busyUs, and what the other nodes want.
+	loanUs, busyUs int64
+	others         []int
+	// furtherTurns is how many more turns the latest new work needed after its first.
+	furtherTurns int
+
+	// own is set while the lender is unreachable. It lends the node its share of the rate.
+	own   *Lender
+	share Share
+}
+
+// Share is a node's part of a rate while the lender is unreachable. Each shard has an even share.
+type Share struct {
+	// Led is how many of the cluster's Shards the node leads, and First is the lowest of those.
+	Led, Shards, First int
+}
+
+func (s Share) of(callsPerSecond float64) float64 {
+	return callsPerSecond * float64(max(s.Led, 1)) / float64(s.Shards)
+}
+
+// SetRate sets the declared rate, which must be positive. The borrowed turns remain, since they end within aheadUs.
+func (p *Pacer) SetRate(callsPerSecond float64) {
+	if callsPerSecond != p.callsPerSecond {
+		p.callsPerSecond, p.busyUs, p.others = callsPerSecond, 0, nil
+	}
+}
+
+// HasTurn reports whether a call may start now.
+func (p *Pacer) HasTurn(nowUs int64) bool {
+	for len(p.turnsUs) > 0 && p.turnsUs[0]+graceUs <= nowUs {
+		p.turnsUs = p.turnsUs[1:]
+	}
+	return len(p.turnsUs) > 0 && p.turnsUs[0] <= nowUs
+}
+
+// UseTurn gives the turn that HasTurn has just reported to a call.
+func (p *Pacer) UseTurn(c *Call) {
+	p.turnsUs = p.turnsUs[1:]
+	if c.Claim == ForNew {
+		p.furtherTurns = max(c.Turns-1, 0)
+	}
+}
+
+// Charge counts calls that were sent without a turn. They put later turns off.
+func (p *Pacer) Charge(calls int) { p.charged += calls }
+
+// wants returns the waiting calls for which turns must be borrowed. If a turn is due and unused, the calls are waiting
+// for something else, such as a slot, and further turns would only be taken from other nodes.
+func (p *Pacer) wants(nowUs int64, waiting Wants) Wants {
+	if p.HasTurn(nowUs) {
+		return Wants{}
+	}
+	return waiting.after(len(p.turnsUs))
+}
+
+func (p *Pacer) hasNews(nowUs int64, waiting Wants) bool {
+	return p.unmet || p.charged > 0 || p.wants(nowUs, waiting).total() > 0
+}
+
+// Ask returns a request to send to the lender, if one is due. The caller must report its outcome with Receive or Fail.
+// While the lender is unreachable, Ask also gives the node turns from its own share, and the request only finds out
+// whether the lender is back.
+func (p *Pacer) Ask(nowUs int64, waiting Wants) (ask Ask, due bool) {
+	if nowUs < p.askAtUs || p.asking && p.own == nil || !p.hasNews(nowUs, waiting) {
+		return Ask{}, false
+	}
+	ask = Ask{Wants: p.wants(nowUs, waiting), Charged: p.charged, BusyUs: max(p.busyUs-nowUs, 0)}
+	p.asked, p.charged = ask, 0
+	if p.own != nil {
+		p.lendToItself(nowUs, ask)
+		ask = Ask{BusyUs: max(p.busyUs-nowUs, p.intervalUs())} // another node may just be using its share
+	}
+	due, p.asking = !p.asking, true
+	return ask, due
+}
+
+func (p *Pacer) lendToItself(nowUs int64, ask Ask) {
+	loan := p.own.Lend(nowUs, p.share.of(p.callsPerSecond), "", ask)
+	loan.BusyUs = ask.BusyUs // the gaps in the node's own schedule are free for the whole cluster once the lender is back
+	if n := len(loan.TurnsUs); n > 0 {
+		loan.BusyUs = loan.TurnsUs[n-1] + p.intervalUs()
+	}
+	p.add(nowUs, loan)
+}
+
+func (p *Pacer) intervalUs() int64 { return intervalNs(p.callsPerSecond) / 1000 }
+
+// Receive takes the lender's response.
+func (p *Pacer) Receive(nowUs int64, loan Loan) {
+	p.asking, p.own = false, nil
+	loan.BusyUs = min(loan.BusyUs, maxBusyUs(p.intervalUs())) // the loan may be for a rate that has just been raised
+	p.add(nowUs, loan)
+}
+
+func (p *Pacer) add(nowUs int64, loan Loan) {
+	for _, afterUs := range loan.TurnsUs {
+		p.turnsUs = append(p.turnsUs, nowUs+afterUs)
+	}
+	slices.Sort(p.turnsUs)
+	p.loanUs, p.busyUs, p.others = nowUs, nowUs+loan.BusyUs, loan.Others
+	p.unmet, p.askAtUs = len(loan.TurnsUs) < p.asked.Wants.total(), nowUs
+	if p.unmet {
+		p.askAtUs += askEveryUs
+	}
+}
+
+// Fail reports that the lender has not responded. The node then uses its share until the lender responds again.
+func (p *Pacer) Fail(nowUs int64, share Share) {
+	p.asking, p.share = false, share
+	if p.own != nil {
+		return
+	}
+	// All nodes lose the lender at the same moment. Each begins at another turn, so that their calls do not coincide.
+	firstUs := max(p.busyUs, nowUs) + int64(share.First)*p.intervalUs()
+	p.own = &Lender{intervalNs: intervalNs(share.of(p.callsPerSecond)), nextNs: firstUs * 1000}
+	p.charged += p.asked.Charged
+}
+
+// WakeAtUs returns when the caller should call HasTurn and Ask again even if no call has arrived or ended. It returns 0
+// if there is no such time.
+func (p *Pacer) WakeAtUs(nowUs int64, waiting Wants) (atUs int64) {
+	switch due := p.HasTurn(nowUs); {
+	case waiting.total() == 0 || len(p.turnsUs) == 0:
+	case due: // no call could take the turn
+		atUs = p.turnsUs[0] + graceUs
+	default:
+		atUs = p.turnsUs[0]
+	}
+	mayAsk := !p.asking || p.own != nil
+	if askAtUs := max(p.askAtUs, nowUs+1); mayAsk && p.hasNews(nowUs, waiting) && (atUs == 0 || askAtUs < atUs) {
+		atUs = askAtUs
+	}
+	return atUs
+}
+
+// Ahead counts the first calls of transactions that wait in one line, and the turns that those transactions need in all.
+type Ahead struct{ Calls, Turns int }
+
+// TurnWait is how long new work would wait for its first turn, and the interval between turns. The zero value means that
+// the service has no declared rate.
+type TurnWait struct{ WaitUs, IntervalUs int64 }
+
+// Predict returns the wait of new work that would queue behind ahead. waiting counts all calls that wait at this node,
+// including those ahead.
+func (p *Pacer) Predict(nowUs int64, waiting Wants, ahead Ahead) TurnWait {
+	// The line alternates with the node's other new work, and the node alternates with the other nodes.
+	here := ahead.Turns + min(waiting.New-ahead.Calls, ahead.Calls+1)
+	turns := here + waiting.Undos + waiting.Begun
+	elsewhere := 0
+	for _, wanted := range p.others {
+		elsewhere += min(wanted, ahead.Calls+1) * (1 + p.furtherTurns) // their work is taken to be like this node's
+	}
+	// A node without waiting calls does not ask, so the others have been served since its latest loan.
+	takenUs := max(p.busyUs+int64(elsewhere)*p.intervalUs()-nowUs-aheadUs, 0)
+	rate := p.callsPerSecond
+	if p.own != nil {
+		rate = p.share.of(rate)
+	}
+	return TurnWait{takenUs + int64(turns)*intervalNs(rate)/1000, p.intervalUs()}
+}
