@@ -5963,8 +5963,11 @@ type ServiceLimits struct {
 	PrepareTimeout *durationpb.Duration `protobuf:"bytes,2,opt,name=prepare_timeout,proto3" json:"prepare_timeout,omitempty"`
 	// The timeout of one commit, rollback or status attempt: 10 ms to 10 minutes. Absent: 10 s.
 	FinishTimeout *durationpb.Duration `protobuf:"bytes,3,opt,name=finish_timeout,proto3" json:"finish_timeout,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The calls a second that the service accepts, from the whole cluster and at all its instances together: 0.001 to 100000.
+	// A registration without it keeps the rate, and 0 removes it. A registration with no other field changes only the rate.
+	CallsPerSecond *float64 `protobuf:"fixed64,4,opt,name=calls_per_second,proto3,oneof" json:"calls_per_second,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ServiceLimits) Reset() {
@@ -6016,6 +6019,13 @@ func (x *ServiceLimits) GetFinishTimeout() *durationpb.Duration {
 		return x.FinishTimeout
 	}
 	return nil
+}
+
+func (x *ServiceLimits) GetCallsPerSecond() float64 {
+	if x != nil && x.CallsPerSecond != nil {
+		return *x.CallsPerSecond
+	}
+	return 0
 }
 
 // A registered service, with defaults filled in.
@@ -7039,6 +7049,9 @@ type ServiceHealth struct {
 	// page or a JSON error. UNAVAILABLE: the service reported that it cannot use its server.
 	// WRONG_RESPONDER: the response did not echo the service's identity.
 	// RECORD_EXPIRED: the service no longer knows whether it has run the action.
+	// RATE_LIMITED: the service responded 429. STATUS_NOT_FOUND: its status URL responded 404.
+	// ERROR_RESPONSE: any other response that did not count. NO_RESPONSE: no connection was made,
+	// or it ended without a response. Later versions may add codes.
 	Cause string `protobuf:"bytes,10,opt,name=cause,proto3" json:"cause,omitempty"`
 	// After-commit actions whose latest attempt failed.
 	FailingMessages uint32 `protobuf:"varint,11,opt,name=failing_messages,proto3" json:"failing_messages,omitempty"`
@@ -9304,11 +9317,13 @@ const file_assent_v1_assent_proto_rawDesc = "" +
 	"\aexecute\x18\x05 \x01(\tR\aexecute\x12\x1a\n" +
 	"\bin_doubt\x18\x06 \x01(\tR\bin_doubt\x12\x12\n" +
 	"\x04vote\x18\a \x01(\tR\x04vote\x12\x14\n" +
-	"\x05batch\x18\b \x01(\tR\x05batch\"\xbd\x01\n" +
+	"\x05batch\x18\b \x01(\tR\x05batch\"\x83\x02\n" +
 	"\rServiceLimits\x12$\n" +
 	"\rmax_in_flight\x18\x01 \x01(\rR\rmax_in_flight\x12C\n" +
 	"\x0fprepare_timeout\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x0fprepare_timeout\x12A\n" +
-	"\x0efinish_timeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0efinish_timeout\"\xc3\n" +
+	"\x0efinish_timeout\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x0efinish_timeout\x12/\n" +
+	"\x10calls_per_second\x18\x04 \x01(\x01H\x00R\x10calls_per_second\x88\x01\x01B\x13\n" +
+	"\x11_calls_per_second\"\xc3\n" +
 	"\n" +
 	"\aService\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
@@ -10089,6 +10104,7 @@ func file_assent_v1_assent_proto_init() {
 	file_assent_v1_assent_proto_msgTypes[0].OneofWrappers = []any{}
 	file_assent_v1_assent_proto_msgTypes[3].OneofWrappers = []any{}
 	file_assent_v1_assent_proto_msgTypes[51].OneofWrappers = []any{}
+	file_assent_v1_assent_proto_msgTypes[59].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
