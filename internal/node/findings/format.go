@@ -2,6 +2,7 @@ package findings
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -69,3 +70,7 @@ func (a Affected) lowerBoundIfMore(next string) Affected {
 }
 
 const needsOperator = "This will not clear on its own."
+
+func formatRate(perSecond float64) string {
+	return strconv.FormatFloat(perSecond, 'f', -1, 64) + " a second"
+}

@@ -114,7 +114,9 @@ var (
 func describeOverload(o *wire.Overload, node string, v *wire.Service) (what string, remedy Way) {
 	cause := flow.Cause(o.Cause)
 	atService := cause == flow.CauseServiceDown || cause == flow.CauseService || cause == flow.CauseBacklog
-	limited := v.Health.Recent.RateLimitedShare() > 0 || v.Health.Cause == rm.RateLimited
+	share := v.Health.Recent.RateLimitedShare()
+	// A few 429s do not explain the overload of a service with a declared rate.
+	limited := share >= rateLimitedWarning || v.DeclaredRate() == 0 && (share > 0 || v.Health.Cause == rm.RateLimited)
 	if atService && limited {
 		return o.Service + " responds with 429", rateRemedy(v)
 	}
@@ -137,6 +139,13 @@ func describeOverload(o *wire.Overload, node string, v *wire.Service) (what stri
 			Case: "Too many requests are waiting", Advice: "Slow the clients down, or raise the limit named in their errors.",
 		}
 	case flow.CauseService:
+		if rate := v.DeclaredRate(); rate > 0 {
+			return o.Service + " gets more work than its declared rate of " + formatRate(rate), Way{
+				Case:    "A service's declared rate is the limit",
+				Advice:  "Send less, or give work that can wait a longer timeout. Raise the rate only if its provider allows more.",
+				Command: "assent service put " + o.Service + " --calls-per-second N",
+			}
+		}
 		return o.Service + " is overloaded", Way{
 			Case:   "A service is overloaded",
 			Advice: "Add capacity, or raise its max_in_flight if it has some to spare. Give work that can wait a timeout of more than a minute.",

@@ -59,6 +59,10 @@ func rateRemedy(v *wire.Service) Way {
 		Advice:  "Declare the calls a second that it accepts. Assent then keeps below that rate.",
 		Command: "assent service put " + v.Name + " --calls-per-second N",
 	}
+	if rate := v.DeclaredRate(); rate > 0 {
+		w.Case = "Its rate limit is lower than declared, or other clients share it"
+		w.Advice = "Lower the declared rate, which is " + formatRate(rate) + ". A change takes a minute to show here."
+	}
 	return w
 }
 

@@ -88,3 +88,29 @@ func TestBrokerThatRefusesIsNotAnAgentThatIsDown(t *testing.T) {
 		t.Errorf("headline = %q", f.Cause)
 	}
 }
+
+func TestFloodOfAQuotaGetsAdviceOnItsRate(t *testing.T) {
+	for name, c := range map[string]struct {
+		declared    float64
+		rateLimited int // of 1,000 calls
+		want        string
+	}{
+		"no rate is declared":           {0, 30, "Declare the calls a second"},
+		"the declared rate is too high": {0.5, 300, "Lower the declared rate, which is 0.5 a second"},
+		"the declared rate holds":       {20, 5, "gets more work than its declared rate of 20 a second"},
+	} {
+		w := calm()
+		w.a.CallsPerSecond, w.a.Health.Recent = &c.declared, wire.RecentCalls{Calls: 1000, RateLimited: c.rateLimited}
+		w.vitals[0].Refusals = map[string]int{"OVERLOADED": 7}
+		w.vitals[0].Overloads = []wire.Overload{{Cause: "service", Service: "a", Rejected: 7}}
+		found := NewCache(w).Get().Findings
+		for _, f := range found {
+			if text := fmt.Sprint(f); !strings.Contains(text, c.want) || strings.Contains(text, "max_in_flight") || strings.Contains(text, "broken") {
+				t.Errorf("%s: %s", name, text)
+			}
+		}
+		if len(found) == 0 {
+			t.Errorf("%s: no finding", name)
+		}
+	}
+}
