@@ -134,6 +134,7 @@ export class Assent<Db = never> {
   readonly #reserveFirstLimit: number;
   /** By deciding service. */
   readonly #slots = new Map<string, Slots>();
+  #hasWarnedUnordered = false;
 
   constructor(options: AssentOptions<Db> = {}) {
     this.#reserveFirstLimit = options.reserveFirstLimit ?? RESERVE_FIRST_LIMIT;
@@ -214,6 +215,9 @@ export class Assent<Db = never> {
   /**
    * Submits `operations`, and takes a connection only once they are ready. It then calls `work` once in an ordinary local
    * transaction, with their results, and returns its value. The operations commit if and only if that transaction does.
+   *
+   * If an operation has an `order`, one more request follows `work`, which keeps the messages in commit order. If that request
+   * fails, the call rolls back.
    *
    * @throws {Aborted | Replayed} after a refusal or for a duplicate, without calling `work`.
    * @throws {OutcomeUnknown | LocalCommitLost} if the local work may have committed. After any other error, no operation has.
@@ -386,7 +390,8 @@ export class Assent<Db = never> {
       idempotency_key: keyOf(options),
     };
     const newScope = (): Scope => shared ?? this.#scope((timeoutMs ?? SUBMIT_TIMEOUT_MS) + GRACE_MS, options);
-    const request = { fields, wait, failFast: this.#failFast, background: this.#background, signal, newScope };
+    const onUnordered = (): void => this.#warnUnordered();
+    const request = { fields, wait, failFast: this.#failFast, background: this.#background, signal, newScope, onUnordered };
     const retryBy = shared?.deadline.share(TIMELY_SHARE);
     let conflict: unknown;
     for (let tried = 1; ; tried++) {
@@ -402,6 +407,16 @@ export class Assent<Db = never> {
       }
       await new Deadline(Infinity, signal).sleep(backoffMs(tried - 1, 25));
     }
+  }
+
+  #warnUnordered(): void {
+    if (this.#hasWarnedUnordered) return;
+    this.#hasWarnedUnordered = true;
+    process.emitWarning(
+      "the cluster is too old to order the messages of reserveFirst, so they may not be in commit order: " +
+        "upgrade every node, or use commit",
+      "AssentWarning",
+    );
   }
 
   async #begin(

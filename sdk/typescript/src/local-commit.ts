@@ -31,6 +31,8 @@ export interface Ready {
   dialect?: Dialect;
   /** How long the local transaction has until the coordinator runs the check by itself. */
   allowedMs: number;
+  /** Set if the messages still need their place in the order queues. The mark may run only after this has succeeded. */
+  order?: (limit: Deadline) => Promise<void>;
 }
 
 /** The other side of one local transaction: the coordinator, or a test's recorder. */
@@ -39,8 +41,8 @@ export interface Decider {
   readonly isTest: boolean;
   /** Returns whether anything needs a submission. */
   isNeeded(operations: Operation[]): boolean;
-  /** Returns once the operations are ready. */
-  submit(operations: Operation[]): Promise<Ready>;
+  /** Returns once the operations are ready. With `orderLater`, the result may have the step `order`. */
+  submit(operations: Operation[], orderLater?: boolean): Promise<Ready>;
   /** Follows a local rollback, and returns the caller's error. */
   release(error: unknown): Promise<unknown>;
   /** Follows the COMMIT, and throws unless it took effect. One that reported a `failure` may still have. */

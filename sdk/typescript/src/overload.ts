@@ -58,7 +58,7 @@ export class OverloadRetries {
   /** A step that is rejected without a service is exempt: it may only be waiting for its transaction's other steps. */
   applies(rejected: Rejected): boolean {
     if (rejected.reason !== "OVERLOADED") return false;
-    return this.#work === "transaction" || (this.#work === "step" && Boolean(rejected.details.service));
+    return this.#failsFast || this.#work === "transaction" || (this.#work === "step" && Boolean(rejected.details.service));
   }
 
   /**

@@ -4,8 +4,11 @@
 //
 // The slot is held until the connection arrives: see slots.ts. A failure, and all that follows the COMMIT, take the same
 // path as in local-commit.ts.
+//
+// The call holds no row when it submits, so another call may still commit first. Messages with an order key therefore take
+// their place in the queue with a second request, directly before the mark, when the local transaction holds all its rows.
 import { Deadline } from "./deadline.js";
-import { Aborted, Rejected, UsageError } from "./errors.js";
+import { Aborted, messageOf, Rejected, UsageError } from "./errors.js";
 import { isObject, parse, stringify } from "./json.js";
 import { isLocal, isPoolTimeout, type Local, PRISMA_TIMEOUT, timeLimits } from "./local.js";
 import { decide, type Decider, type Perform, type Performed, type Ready } from "./local-commit.js";
@@ -35,6 +38,9 @@ const WROTE_NOTHING =
   "and that its write matched a row; use submit only if there is no local work";
 
 export type ReservedWork<Db, T> = (db: Db, transaction: Transaction) => T | PromiseLike<T>;
+
+/** Checks the local transaction after the function, and then runs `marks`, in the same round trip if possible. */
+type Check = (marks: string[]) => Promise<void>;
 
 /** What one call of `reserveFirst` commits. */
 export interface ReserveFirstCall<Db, T> {
@@ -87,11 +93,12 @@ export class ReserveFirst<Db, T> {
     this.#deadline.signal?.throwIfAborted();
     if (operations.length === 0)
       throw new UsageError("reserveFirst has no operations to reserve: use commit, or an ordinary transaction");
+    const hasOrderKey = operations.some((operation) => operation.order);
     const slot = await this.#slots.take(this.#deadline);
     if (!slot) throw this.#deadline.signal?.reason ?? this.#noSlot();
     const reserveAndTransact = async (perform: Perform<Db>): Promise<void> => {
       try {
-        this.#ready = await slot.awaitMark(this.#decider.submit(operations));
+        this.#ready = await slot.awaitMark(this.#decider.submit(operations, hasOrderKey));
         this.#check = new Deadline(this.#ready.allowedMs);
         await this.#transactInTime((db) => {
           slot.connected(this.#ready.allowedMs);
@@ -147,7 +154,7 @@ export class ReserveFirst<Db, T> {
     const { transaction, dialect } = this.#ready;
     const tx = new LocalTransaction(local, db, dialect, giveUp);
     return tx.use(async (handle) => {
-      const mark = await this.#guard(tx);
+      const check = await this.#guard(tx);
       const workAndFlush = async (): Promise<T> => {
         const value = await work(handle, transaction);
         await tx.flush();
@@ -165,20 +172,19 @@ export class ReserveFirst<Db, T> {
         throw this.#check.passed && hasCode(error, PRISMA_TIMEOUT) ? this.#tooSlow(error) : error;
       }
       this.#deadline.signal?.throwIfAborted();
-      await mark().catch((error: unknown) => Promise.reject(this.#explain(error)));
+      await this.#mark(tx, check);
       return { value, isMarked: true };
     });
   }
 
   /**
-   * Runs before the function, and returns the step that runs the mark. That step fails unless the same transaction is
-   * still open. The mark alone would accept one that began after the function's rows were rolled back.
+   * Runs before the function, and returns the check that must precede the mark. That check fails unless the same transaction
+   * is still open. The mark alone would accept one that began after the function's rows were rolled back.
    */
-  async #guard(tx: LocalTransaction<Db>): Promise<() => Promise<void>> {
-    const marks = this.#ready.mark ? [this.#ready.mark] : [];
+  async #guard(tx: LocalTransaction<Db>): Promise<Check> {
     if (this.#ready.dialect === "postgres") {
       await tx.execute(NOTE_BEGUN);
-      return () => tx.execute(REQUIRE_BEGUN, ...constraintChecks(this.#decider.isTest), ...marks);
+      return (marks) => tx.execute(REQUIRE_BEGUN, ...constraintChecks(this.#decider.isTest), ...marks);
     }
     // The mark needs the first savepoint if the server has autocommit off.
     const hasSavepoint = (await tx.setSavepoint("assent_begun")) && (await tx.setSavepoint("assent_submitted"));
@@ -186,10 +192,35 @@ export class ReserveFirst<Db, T> {
       tx.records?.add(); // reads the session's count of rollbacks
       await tx.records?.drain();
     }
-    return async () => {
+    return async (marks) => {
       await (hasSavepoint ? tx.releaseSavepoint("assent_submitted", ENDED) : tx.records?.survivors());
       for (const mark of marks) await tx.execute(mark);
     };
+  }
+
+  async #mark(tx: LocalTransaction<Db>, check: Check): Promise<void> {
+    const { mark, order } = this.#ready;
+    const marks = mark ? [mark] : [];
+    const explain = (error: unknown): never => {
+      throw this.#explain(error);
+    };
+    if (!order) return check(marks).catch(explain);
+    await check([]).catch(explain); // a deferred constraint can wait for a row, so it must precede the order request
+    if (this.#check.passed) throw this.#tooSlow(undefined);
+    const limit = new Deadline(this.#check.remainingMs, this.#deadline.signal);
+    await order(limit).catch((error: unknown) => Promise.reject(this.#explainOrder(error, limit)));
+    await tx.execute(...marks).catch(explain);
+  }
+
+  /** Returns the caller's error for a failure of the order request. */
+  #explainOrder(cause: unknown, limit: Deadline): unknown {
+    if (limit.signal?.aborted) return limit.signal.reason;
+    if (cause instanceof Aborted && cause.reason === "CHECK_REFUSED") return this.#tooSlow(cause);
+    if (!(cause instanceof Rejected && limit.passed)) return cause;
+    const message =
+      `the coordinator did not order the messages before the call's ${this.#ready.allowedMs} ms had passed, ` +
+      `so nothing has committed: check that every shard has a leader; last: ${messageOf(cause)}`;
+    return new Aborted(this.#ready.transaction.id, { reason: "IDLE_TIMEOUT", message, service: this.#call.local.service });
   }
 
   /** Returns the caller's error for a failure of the mark, or of the checks before it. */

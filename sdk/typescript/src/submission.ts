@@ -1,5 +1,5 @@
 // The coordinator's side of one local commit. See local-commit.ts for the whole flow.
-import { type Api, asTransaction } from "./api.js";
+import { type Api, asTransaction, pathOf } from "./api.js";
 import { Attempt, COMPLETION_MS } from "./attempt.js";
 import { Deadline } from "./deadline.js";
 import { Aborted, LocalCommitLost, messageOf, OutcomeUnknown, Rejected, Replayed } from "./errors.js";
@@ -27,9 +27,18 @@ export interface LocalRequest {
   signal: AbortSignal | undefined;
   /** Starts the deadline, which must not include the local work. */
   newScope(): Scope;
+  /** Reports a cluster that cannot order the messages of a call that reserves first. */
+  onUnordered(): void;
 }
 
 const markOf = (t: Transaction): string | undefined => (t as { mark?: { sql?: string } }).mark?.sql;
+
+const awaitsLocalCommit = (t: Transaction): boolean => (t as { awaits_local_commit?: boolean }).awaits_local_commit === true;
+
+function assertUndecided(t: Transaction): void {
+  if (isAborted(t)) throw new Aborted(t.id, t.abort);
+  if (isDecided(t)) throw new OutcomeUnknown(t.id, "an operator has committed it, but its local work is rolled back");
+}
 
 /** The coordinator runs the check by itself after the idle timeout, or at the submission's timeout if that comes first. */
 function timeForMark(t: Transaction & { timeout?: string; idle_timeout?: string; ready_at?: string }): number {
@@ -65,23 +74,34 @@ export class Submission implements Decider {
     return operations.length > 0 || Boolean(fields.idempotency_key) || Boolean(fields.decided_by.locks?.length);
   }
 
-  async submit(operations: Operation[]): Promise<Ready> {
+  async submit(operations: Operation[], orderLater = false): Promise<Ready> {
     const scope = this.#request.newScope();
     this.#isLate = scope.deadline.share(TIMELY_SHARE).passed;
     return this.#ids.use(this.#request.fields.idempotency_key, undefined, async (id) => {
-      const response = await this.#send(scope, id, operations);
+      const response = await this.#send(scope, id, operations, orderLater);
       this.#sent = { id, scope, response };
       if (response.id !== id) throw new Replayed(response);
-      if (isAborted(response)) throw new Aborted(id, response.abort);
-      if (isDecided(response)) throw new OutcomeUnknown(id, "an operator has committed it, but its local work is rolled back");
+      assertUndecided(response);
       // A callback may store the transaction, and a mark must never be stored.
-      const { mark: _, ...transaction } = response as Transaction & { mark: unknown };
+      const { mark, ...transaction } = response as Transaction & { mark: { needs_order?: boolean } };
       const dialect = DIALECTS[response.branches?.at(-1)?.action ?? ""];
-      return { transaction, mark: markOf(response), dialect, allowedMs: timeForMark(response) };
+      const order = mark.needs_order ? (deadline: Deadline) => this.#order({ ...scope, deadline }, id) : undefined;
+      if (orderLater && !order) this.#request.onUnordered();
+      return { transaction, mark: markOf(response), dialect, allowedMs: timeForMark(response), order };
     });
   }
 
-  async #send(scope: Scope, id: string, operations: Operation[]): Promise<Transaction> {
+  async #order(scope: Scope, id: string): Promise<void> {
+    const response = await this.#api.call(scope, {
+      path: `${pathOf(id)}/order`,
+      body: {},
+      failFast: this.#request.failFast,
+      accept: (body) => asTransaction(body, id, (t) => isDecided(t) || awaitsLocalCommit(t)),
+    });
+    assertUndecided(response);
+  }
+
+  async #send(scope: Scope, id: string, operations: Operation[], orderLater: boolean): Promise<Transaction> {
     const { fields, failFast } = this.#request;
     const key = fields.idempotency_key;
     const send = (decidedBy: object): Promise<Transaction> =>
@@ -94,12 +114,14 @@ export class Submission implements Decider {
         onUnanswered: async () => (this.#sent = { id, scope }),
         accept: (body) => asHolder(body, id, key) ?? asTransaction(body, id, (t) => isDecided(t) || Boolean(markOf(t))),
       });
-    if (!failFast) return send(fields.decided_by);
-    try {
-      return await send({ ...fields.decided_by, fail_fast: true });
-    } catch (error) {
-      if (error instanceof Rejected && error.reason === "UNKNOWN_FIELD") return send(fields.decided_by); // an older node
-      throw error;
+    // An older node rejects the flags that it does not know. They are dropped one at a time, the newest first.
+    const flags = [...(failFast ? ["fail_fast"] : []), ...(orderLater ? ["order_later"] : [])];
+    for (;;) {
+      try {
+        return await send({ ...fields.decided_by, ...Object.fromEntries(flags.map((flag) => [flag, true])) });
+      } catch (error) {
+        if (!(error instanceof Rejected && error.reason === "UNKNOWN_FIELD" && flags.pop())) throw error;
+      }
     }
   }
 

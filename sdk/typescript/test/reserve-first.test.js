@@ -46,6 +46,8 @@ const locals = {};
 const cleanups = [];
 /** The payments that lose their next conflict. */
 const conflicts = new Set();
+/** The payloads of the delivered messages. */
+const events = [];
 let bank, coordinator, assent;
 
 before(async () => {
@@ -76,6 +78,7 @@ before(async () => {
     await db.query("INSERT INTO payments VALUES ($1)", [id]);
     return `charge/${id}`;
   });
+  service.action("notify", z.number(), (_db, n) => void events.push(n));
   server.server.on("request", service.node);
   await service.register();
   assent = new Assent({ endpoints: coordinator.url });
@@ -136,6 +139,7 @@ async function openPool() {
 let lastRow = 100;
 const write = (local) => (db) => local.execute(db, insert(++lastRow));
 const payment = (id, more) => [{ service: "bank", payload: { id, ...more }, locks: [{ key: "payments", mode: "shared" }] }];
+const event = (n) => [{ service: "bank", action: "notify", payload: n, order: "line" }];
 const unreachable = () => assert.fail("this must not be called");
 
 function order(local, { id = randomUUID(), client = assent, work = write(local), ...options } = {}) {
@@ -181,6 +185,22 @@ for (const [engine, orm] of EACH) {
       const id = randomUUID();
       const work = (db, { branches, mark }) => write(locals[engine][orm])(db).then(() => [branches[0].results[0], mark]);
       assert.deepEqual(await order(locals[engine][orm], { id, work }), [`charge/${id}`, undefined]);
+    });
+
+    test("messages follow the commits, not the submissions", async () => {
+      const local = locals[engine][orm];
+      const { query } = servers[engine];
+      await query("DELETE FROM line");
+      await query(insert(0));
+      events.length = 0;
+      const [submitted, overtaken] = [gate(), gate()];
+      const appendDigit = (db, n) => local.execute(db, `UPDATE line SET n = 10 * n + ${n}`);
+      await Promise.all([
+        assent.reserveFirst(local, event(1), LONG, (db) => (submitted.open(), overtaken.then(() => appendDigit(db, 1)))),
+        submitted.then(() => assent.reserveFirst(local, event(2), LONG, (db) => appendDigit(db, 2).then(overtaken.open))),
+      ]);
+      await until(() => events.length === 2);
+      assert.deepEqual([await query("SELECT n FROM line"), events], [[{ n: 21 }], [2, 1]]);
     });
 
     test("a task that outlives a failed function stores nothing, also during the ROLLBACK", async () => {
@@ -354,6 +374,21 @@ test("a failure cancels the operations at once, and reaches the caller unchanged
   await assertFails({ ...local, transaction: undo }, unreachable, Undo);
   const caller = new AbortController();
   await assertFails(local, (db) => write(local)(db).then(() => caller.abort(new Undo())), Undo, { signal: caller.signal });
+});
+
+test("an order request after the check commits nothing", async () => {
+  const local = locals.postgres.pg;
+  await servers.postgres.query("DELETE FROM line");
+  const work = (db, { id }) => write(local)(db).then(() => assent.rollback(id)); // runs the check, as the idle timeout does
+  await assert.rejects(assent.reserveFirst(local, event(1), LONG, work), { reason: "IDLE_TIMEOUT" });
+  assert.deepEqual(await servers.postgres.query("SELECT n FROM line"), []);
+});
+
+test("a Recorder accepts an order key without a warning", async (t) => {
+  const emitWarning = t.mock.method(process, "emitWarning");
+  const client = new Recorder();
+  await client.reserveFirst(locals.postgres.pg, event(1), write(locals.postgres.pg));
+  assert.deepEqual([client.submissions[0].operations, emitWarning.mock.callCount()], [event(1), 0]);
 });
 
 test("a mistake says what to use instead", async () => {

@@ -11,8 +11,8 @@ could be a deadlock that nobody detects.
 
 import math
 import typing
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import AbstractContextManager, AsyncExitStack, nullcontext
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, AsyncExitStack, contextmanager, nullcontext
 from typing import Any, TypedDict, TypeVar
 
 from ._added import Added, Addition, BeforeCommit
@@ -43,6 +43,7 @@ from ._tx import Attempt
 T = TypeVar("T")
 
 _CHECK_WAIT = 10.0  # the least time that the check gets, even after the deadline
+_FLAGS = ("fail_fast", "order_later")  # the optional members of decided_by, from the oldest to the newest
 
 
 class CommitOptions(TypedDict, total=False):
@@ -162,9 +163,12 @@ class LocalCommit:
         return await self._request_mark()
 
     async def _request_mark(self) -> View:
+        if self._protocol.local.fail_fast:
+            self._fields["decided_by"]["fail_fast"] = True
         self._may_be_open = True
         try:
-            view = await (self._send_failing_fast() if self._protocol.local.fail_fast else self._send())
+            with self._admitted(self._scope):
+                view = await self._send()
         except Rejected:
             self._may_be_open = False
             raise
@@ -172,28 +176,36 @@ class LocalCommit:
             raise error.rejection from None
         if not view.get("mark"):
             self._may_be_open = False
-            raise _why_no_mark(view, self._fields["id"])
+            raise why_no_mark(view, self._fields["id"])
         return view
 
-    async def _send(self, id: str | None = None) -> View:
-        return await self._protocol.open(self._scope, "/v1/transactions", self._fields, id, _is_ready_or_decided)
+    @contextmanager
+    def _admitted(self, scope: Scope) -> Iterator[None]:
+        """Enclose a request that precedes the mark. With `fail_fast`, it gives up during an outage."""
+        with self._protocol.nodes.breaker.admit() if self._protocol.local.fail_fast else nullcontext() as admitted:
+            scope.fail_fast = admitted
+            yield
 
-    async def _send_failing_fast(self) -> View:
-        with self._protocol.nodes.breaker.admit() as self._scope.fail_fast:
-            self._fields["decided_by"]["fail_fast"] = True
+    async def _send(self) -> View:
+        """Submit, and drop the flags that a node of an older version rejects."""
+        decided_by = self._fields["decided_by"]
+        flags = [flag for flag in _FLAGS if flag in decided_by]
+        id = None  # set once an attempt may have been accepted
+        while True:
             try:
-                return await self._send()
-            except (Rejected, Unanswered) as error:
-                unanswered = isinstance(error, Unanswered)
-                if (error.rejection if isinstance(error, Unanswered) else error).reason != "UNKNOWN_FIELD":
+                return await self._protocol.open(
+                    self._scope, "/v1/transactions", self._fields, id, _is_ready_or_decided
+                )
+            except Unanswered as error:
+                if error.rejection.reason != "UNKNOWN_FIELD" or not flags:
                     raise
-            del self._fields["decided_by"]["fail_fast"]  # for a node of an older version
-            try:
-                return await self._send(self._fields["id"] if unanswered else None)
+                id = self._fields["id"]
             except Rejected as error:
-                if unanswered:
-                    raise Unanswered(str(error), error) from None
-                raise
+                if error.reason != "UNKNOWN_FIELD" or not flags:
+                    if id:
+                        raise Unanswered(str(error), error) from None
+                    raise
+            del decided_by[flags.pop()]
 
     async def _call(self, callbacks: list[BeforeCommit], view: View) -> None:
         transaction, is_async = transaction_of(view), self._protocol.nodes.io.is_async
@@ -272,7 +284,7 @@ def _is_ready_or_decided(view: View) -> bool:
     return bool(view.get("mark")) or is_decided(view)
 
 
-def _why_no_mark(view: View, id: str) -> Exception:
+def why_no_mark(view: View, id: str) -> Exception:
     if view["id"] != id:
         return Replayed(transaction_of(view, replayed=True))
     return abort_of(view) or OutcomeUnknown(id, "an operator has committed it, but its local work is rolled back")

@@ -22,6 +22,7 @@ _PATIENCE = 3.0  # how long a node may be silent at first
 _HEALTH_WAIT = 1.0  # how long a health check may take, and the least time between two
 _STRAGGLER_WAIT = 0.25  # how long the other endpoints get once one has named its cluster
 _KEY_MARGIN = 1.0  # the least time that another wait for an idempotency key needs
+MAX_BACKOFF = 0.5
 
 # Rejections that follow from the transaction's id or record, and so apply to earlier attempts too.
 _FINAL = {
@@ -60,7 +61,7 @@ class Scope:
     sent: bool = False
     """Whether a request may have reached a node."""
     fail_fast: Admitted | None = None
-    """Set while a submission is sent that must not wait for an outage to end."""
+    """Set while a request of a local commit is sent that must not wait for an outage to end."""
 
     def within(self, seconds: float) -> "Scope":
         return Scope(time.monotonic() + seconds, self.headers, self.cluster)
@@ -164,7 +165,7 @@ class Nodes:
             if not failure.retry or pause + failure.margin >= scope.remaining():
                 break
             await self.io.sleep(pause)
-            backoff = min(backoff * 2, 0.5)
+            backoff = min(backoff * 2, MAX_BACKOFF)
         rejection = failure.rejection
         if taken and not (rejection and rejection.reason in _FINAL):
             raise Unanswered(failure.message, rejection)

@@ -66,7 +66,9 @@ class OverloadRetries:
         """A step that is rejected without a service is exempt: it may only be waiting for other steps."""
         if rejected.reason != "OVERLOADED":
             return False
-        return self._work == "transaction" or (self._work == "step" and "service" in rejected.metadata)
+        if self._fail_fast or self._work == "transaction":
+            return True
+        return self._work == "step" and "service" in rejected.metadata
 
     def next(self, remaining: float, rejected: Rejected, retry_after: float, maybe_accepted: bool) -> float | None:
         """Return the delay before the next attempt, or None to give up.

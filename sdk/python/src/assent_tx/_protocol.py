@@ -1,6 +1,7 @@
 """The client's side of the protocol, which `Client` and `AsyncClient` share."""
 
 import functools
+import itertools
 import random
 import time
 from collections.abc import Callable, Iterable, Mapping
@@ -33,6 +34,7 @@ from ._model import (
 )
 from ._nodes import Nodes, Scope, Unanswered
 from ._own import OwnBranch, OwnSettings
+from ._settings import log
 from ._slots import Slots
 from ._tx import COMPLETION_WAIT, FORGOTTEN, TRANSACTION_HEADER, AsyncTx, Attempt, Tx
 
@@ -106,6 +108,7 @@ class Protocol:
         self._own_settings = own_settings
         self.local = local
         self._slots: dict[str, Slots] = {}
+        self._unordered_calls = itertools.count()
         self._clock_offset = 0.0  # how far the coordinator is ahead
         if own and own.is_async != self._io.is_async:
             raise UsageError(f"{type(own).__name__} needs {'AsyncClient' if own.is_async else 'Client'}")
@@ -116,6 +119,14 @@ class Protocol:
         """Return the slots of the calls that reserve first with a deciding service."""
         known = self._slots.get(service)
         return known or self._slots.setdefault(service, Slots(self.local.reserve_first_limit, self._io))
+
+    def warn_unordered(self) -> None:
+        """Report, only once, that the cluster cannot order the messages of calls that reserve first."""
+        if next(self._unordered_calls) == 0:
+            log.warning(
+                "the cluster is too old to order the messages of reserve_first, so they may not be in commit order: "
+                "upgrade every node, or use commit (atomic in Django)"
+            )
 
     def _scope(self, within: Duration) -> Scope:
         carrier: dict[str, str] = {}

@@ -5,6 +5,9 @@
 The operations belong to one local transaction. If the block ends that transaction, drivers silently begin another,
 which must not run the mark. So the transaction starts with a statement whose effect ends with it: a setting on
 PostgreSQL, where a savepoint would forbid SET TRANSACTION, and on MySQL the savepoint that the mark requires.
+
+The call holds no row when it submits, so another call may still commit first. Messages with an order key therefore take
+their place in the queue with a second request, directly before the mark, when the local transaction holds all its rows.
 """
 
 import math
@@ -17,15 +20,17 @@ from contextlib import asynccontextmanager, contextmanager
 
 from ._checkout import Wait
 from ._database import check_outside, inside, server_error
-from ._errors import Aborted, UsageError
+from ._errors import Aborted, Rejected, UsageError
 from ._expiry import Expiry, time_for_mark
 from ._io import block
-from ._local_commit import CommitOptions, Deciding, LocalCommit
-from ._model import Operation, Transaction, View, transaction_of
+from ._local_commit import CommitOptions, Deciding, LocalCommit, why_no_mark
+from ._model import Operation, Transaction, View, seconds, transaction_of
+from ._nodes import MAX_BACKOFF, Unanswered
 from ._protocol import Protocol, check_options
 from ._return_early import BackgroundChecks
 from ._slots import Slot
 from ._traces import lacks_savepoint
+from ._tx import Attempt
 
 # The rest of the allowed time is for the block. Otherwise an overloaded pool would serve only calls that then expire.
 _SHARE_FOR_CONNECTING = 0.75
@@ -117,7 +122,10 @@ class ReserveFirst(LocalCommit):
         await self.run()
 
     def _expiry(self) -> Expiry:
-        return Expiry(self._reserved_at + self._allowed - time.monotonic(), self._too_slow)
+        return Expiry(self._time_left(), self._too_slow)
+
+    def _time_left(self) -> float:
+        return self._reserved_at + self._allowed - time.monotonic()
 
     async def _reserve(self, operations: Iterable[Operation]) -> Transaction:
         check_options(self._options, CommitOptions)
@@ -142,6 +150,8 @@ class ReserveFirst(LocalCommit):
             raise
 
     async def _request_mark(self) -> View:
+        if has_order_key := any(operation.get("order") for operation in self._fields["operations"]):
+            self._fields["decided_by"]["order_later"] = True
         if self._local.has_connection():  # the calls that hold the slots may be waiting for this connection
             view = await super()._request_mark()
         else:
@@ -149,6 +159,8 @@ class ReserveFirst(LocalCommit):
             with self._slots.submitting(self._slot):
                 view = await super()._request_mark()
         self._reserved_at, self._allowed = time.monotonic(), time_for_mark(view)
+        if has_order_key and not _needs_order(view):
+            self._protocol.warn_unordered()
         return view
 
     async def _connect(self) -> None:
@@ -177,7 +189,9 @@ class ReserveFirst(LocalCommit):
         self._local.added.check_complete()
         if self._local.added.dialect == "postgresql":
             await self._local.run(self._check_setting)
-        await self._check_constraints()
+        await self._check_constraints()  # it can wait for a row, so it must precede the order request
+        if _needs_order(self._prepared):
+            await self._order()
         try:
             await self._mark(self._prepared)
         except Exception as error:
@@ -185,6 +199,36 @@ class ReserveFirst(LocalCommit):
                 raise cause from error
             raise
         self._marked = True
+
+    async def _order(self) -> None:
+        """Request the place of the messages. The deadline begins again, because the block may have used it up."""
+        id, left = self._prepared["id"], self._time_left()
+        if left <= 0:
+            raise self._too_slow()
+        scope = self._scope.within(min(left, seconds(self._options.get("deadline", left))))
+        try:
+            with self._admitted(scope):
+                view = await Attempt(self._protocol.nodes, scope, id).request("order", b"{}")
+        except Unanswered as error:
+            raise self._not_ordered(error.rejection) from None
+        except Rejected as error:
+            raise self._not_ordered(error) from None
+        if view.get("abort", {}).get("reason") == "CHECK_REFUSED":
+            raise self._too_slow()
+        if not view.get("awaits_local_commit"):
+            raise why_no_mark(view, id)
+
+    def _not_ordered(self, last: Rejected) -> Exception:
+        """Translate a failure of the order request. Without its mark, the transaction cannot commit."""
+        if self._time_left() <= MAX_BACKOFF:  # the retries end once the next backoff would not fit
+            message = (
+                f"the coordinator did not order the messages before the call's {self._allowed:g} s had passed, "
+                f"so nothing has committed: check that every shard has a leader; last: {last}"
+            )
+            return Aborted(self._prepared["id"], "IDLE_TIMEOUT", message, self._service)
+        if last.reason == "OUTCOME_UNKNOWN":
+            return Rejected("UNAVAILABLE", "the messages were not ordered by the deadline, so nothing has committed")
+        return last
 
     def _check_setting(self) -> None:
         try:
@@ -202,7 +246,7 @@ class ReserveFirst(LocalCommit):
         if state == _NOT_MARKABLE:
             return UsageError(WROTE_NOTHING if self._local.added.dialect == "postgresql" else ENDED)
         # A late mark can also get a serialization failure, and some drivers of MySQL hide the SQLSTATE.
-        if state == _MARKED_LATE or time.monotonic() - self._reserved_at >= self._allowed:
+        if state == _MARKED_LATE or self._time_left() <= 0:
             return self._too_slow()
         return None
 
@@ -212,3 +256,7 @@ class ReserveFirst(LocalCommit):
             "so nothing has committed: shorten the block, or raise idle_timeout and timeout"
         )
         return Aborted(self._prepared["id"], "IDLE_TIMEOUT", message, self._service)
+
+
+def _needs_order(view: View) -> bool:
+    return bool(view.get("mark", {}).get("needs_order"))  # a recorder issues no mark

@@ -1,5 +1,6 @@
 package io.github.assenttx;
 
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
 import org.jspecify.annotations.Nullable;
@@ -24,37 +25,66 @@ final class CoordinatorDecider implements Decider {
   }
 
   @Override
-  public Json submit(TxOptions options, List<Operation> operations, Deadline deadline) {
+  public Json submit(TxOptions options, List<Operation> operations, boolean orderLater, Deadline deadline) {
+    NewWork work = failFast ? NewWork.FAILING_FAST : NewWork.TRANSACTION;
     Json response;
     try {
-      response = send(options, operations, deadline);
+      response = assent.send(session, work, options, operations, decidedBy(options, orderLater), deadline);
     } catch (OutcomeUnknownException e) { // without its mark, it cannot commit
       id = e.id();
       throw e.rejection != null ? e.rejection
           : new AssentException("transaction " + id + " is rolled back, because it got no mark: " + e.why, null);
     }
     id = response.get("id").string();
-    if (response.get("mark").get("sql").string().isEmpty()) { // only an operator can force that
-      throw new OutcomeUnknownException(id, new NoResponseException("it was decided without its local work, which is rolled back"));
+    if (response.get("mark").get("sql").string().isEmpty()) {
+      throw forced(id);
+    }
+    if (orderLater && !needsOrder(response)) {
+      assent.warnUnordered();
     }
     prepared = response;
     return response;
   }
 
-  private Json send(TxOptions options, List<Operation> operations, Deadline deadline) {
-    Json plain = Json.object("service", service, "locks", Lock.encode(options.locks, null));
-    if (!failFast) {
-      return assent.send(session, NewWork.TRANSACTION, options, operations, plain, deadline);
+  /** Returns the value of {@code decided_by}, followed by its fallbacks for ever older nodes. */
+  private List<Json> decidedBy(TxOptions options, boolean orderLater) {
+    Object locks = Lock.encode(options.locks, null);
+    List<Json> values = new ArrayList<>();
+    if (orderLater) {
+      values.add(Json.object("service", service, "locks", locks, "fail_fast", failFast ? true : null, "order_later", true));
     }
+    if (failFast) {
+      values.add(Json.object("service", service, "locks", locks, "fail_fast", true));
+    }
+    values.add(Json.object("service", service, "locks", locks));
+    return values;
+  }
+
+  static boolean needsOrder(Json response) {
+    return response.get("mark").get("needs_order").isTrue();
+  }
+
+  @Override
+  public void order(Deadline deadline) {
+    Json response;
     try {
-      Json hurried = Json.object("service", service, "locks", Lock.encode(options.locks, null), "fail_fast", true);
-      return assent.send(session, NewWork.FAILING_FAST, options, operations, hurried, deadline);
-    } catch (RejectedException e) {
-      if (!e.reason().equals("UNKNOWN_FIELD")) {
-        throw e;
-      }
-      return assent.send(session, NewWork.FAILING_FAST, options, operations, plain, deadline); // an older node
+      response = session.order(Objects.requireNonNull(id), failFast, deadline);
+    } catch (NoResponseException e) { // without its mark, it cannot commit
+      throw e.rejection != null ? e.rejection
+          : new AssentException("transaction " + id + " is rolled back, because its messages were not ordered: " + e.getMessage(), null);
     }
+    Transaction transaction = Transaction.of(response);
+    if (transaction.isAborted()) {
+      throw transaction.toException(AbortedException.Cause.of(response));
+    }
+    if (transaction.isCommitted()) {
+      throw forced(transaction.id());
+    }
+  }
+
+  /** Only an operator can commit a transaction whose mark has not run. */
+  private static OutcomeUnknownException forced(String id) {
+    return new OutcomeUnknownException(id, new NoResponseException("it was decided without its local work, which is rolled back"));
   }
 
   @Override

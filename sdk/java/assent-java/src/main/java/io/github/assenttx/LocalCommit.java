@@ -121,7 +121,7 @@ public final class LocalCommit {
   /** The wait for the outcome gets a new deadline, because the earlier waits and the function may have used up the first. */
   private void markReserved(ReservedMark mark) throws SQLException {
     added.checkUnchanged();
-    mark.write(service, lateConstraints);
+    mark.write(service, lateConstraints, expiry -> decider.order(requestDeadline(mark.options()).orEarlier(expiry)));
     deadline = mark.options().nextDeadline(Assent.SUBMIT_TIMEOUT);
     prepared = true;
   }
@@ -143,10 +143,15 @@ public final class LocalCommit {
       Sql.execute(connection, "SET CONSTRAINTS ALL IMMEDIATE");
     }
     deadline = options.nextDeadline(Assent.SUBMIT_TIMEOUT);
-    Deadline until = options.submissionDeadline(defaultDeadline);
-    Json response = decider.submit(options, operations, limit == null ? until : until.orEarlier(limit));
+    Json response = decider.submit(options, operations, false, requestDeadline(options));
     prepared = true;
     return response;
+  }
+
+  /** Starts the deadline of a request that is sent while the local transaction is open. */
+  private Deadline requestDeadline(TxOptions options) {
+    Deadline until = options.submissionDeadline(defaultDeadline);
+    return limit == null ? until : until.orEarlier(limit);
   }
 
   /** A rollback to an earlier savepoint removes this one, and so does the end of the transaction. */

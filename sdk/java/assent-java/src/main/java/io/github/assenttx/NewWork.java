@@ -4,7 +4,7 @@ package io.github.assenttx;
 enum NewWork {
   NONE,
   TRANSACTION,
-  /** A local commit's submission that gives up during an outage. It cannot commit without its mark. */
+  /** A local commit's submission or order request that gives up during an outage. It cannot commit without its mark. */
   FAILING_FAST,
   STEP
 }

@@ -21,12 +21,15 @@ final class RecordingDecider implements Decider {
   }
 
   @Override
-  public Json submit(TxOptions options, List<Operation> operations, Deadline deadline) {
+  public Json submit(TxOptions options, List<Operation> operations, boolean orderLater, Deadline deadline) {
     List<Operation> encoded = operations.stream().map(operation -> operation.withEncodedPayload(payloads)).toList();
     submission = new Recorder.Submission(service, encoded, options.idempotencyKey, options.labels);
     prepared = recorder.prepare(id, submission, payloads);
     return prepared;
   }
+
+  @Override
+  public void order(Deadline deadline) {}
 
   @Override
   public void release() {}

@@ -62,7 +62,7 @@ public final class ReservedCommit implements AutoCloseable {
     this.options = options;
     this.localCommit = localCommit;
     try {
-      response = decider.submit(options, operations, deadline);
+      response = decider.submit(options, operations, operations.stream().anyMatch(Operation::hasOrderKey), deadline);
     } catch (Throwable failure) {
       close();
       throw failure;

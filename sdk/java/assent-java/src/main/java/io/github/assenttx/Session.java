@@ -9,6 +9,9 @@ import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.net.http.HttpTimeoutException;
 import java.time.Duration;
+import java.util.Collections;
+import java.util.Iterator;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -104,9 +107,29 @@ final class Session {
   /** Sends a request that may add work, which is given up under overload. */
   Json call(NewWork work, String method, String path, @Nullable Json body, Deadline deadline, Predicate<Json> wanted)
       throws NoResponseException {
-    try (Breaker.Passage passage = work == NewWork.FAILING_FAST ? nodes.breaker().enter(nodes.size()) : null) {
-      return retry(work, new Attempts(work, passage, method, path, body, wanted), deadline);
+    return retry(work, new Attempts(work, null, method, path, body, wanted), deadline);
+  }
+
+  /** Sends a submission. If a node does not know a field of one body, the attempts continue with the next body. */
+  Json submit(NewWork work, List<Json> bodies, Deadline deadline, Predicate<Json> wanted) throws NoResponseException {
+    try (Breaker.Passage passage = enter(work)) {
+      Attempts attempts = new Attempts(work, passage, "POST", "/v1/transactions", bodies.get(0), wanted);
+      attempts.fallbacks = bodies.listIterator(1);
+      return retry(work, attempts, deadline);
     }
+  }
+
+  /** Sends an order request until the mark may run, or the transaction is decided. It fails fast like a submission, but adds no work. */
+  Json order(String id, boolean failFast, Deadline deadline) throws NoResponseException {
+    NewWork rule = failFast ? NewWork.FAILING_FAST : NewWork.NONE;
+    Predicate<Json> wanted = view -> describes(view, id) && (view.get("awaits_local_commit").isTrue() || Transaction.isDecided(view));
+    try (Breaker.Passage passage = enter(rule)) {
+      return retry(NewWork.NONE, new Attempts(rule, passage, "POST", "/v1/transactions/" + id + "/order", Json.object(), wanted), deadline);
+    }
+  }
+
+  private Breaker.@Nullable Passage enter(NewWork work) {
+    return work == NewWork.FAILING_FAST ? nodes.breaker().enter(nodes.size()) : null;
   }
 
   /** Sends a request that has a fallback for older clusters, and so does not wait for their upgrade. */
@@ -130,7 +153,7 @@ final class Session {
       if (held.hasPassed()) { // the attempt was a wait, for example for a lock
         backoff = FIRST_BACKOFF_MILLIS;
       }
-      if (attempts.passage == null || !attempts.passage.isProbe()) {
+      if (!attempts.fellBack && (attempts.passage == null || !attempts.passage.isProbe())) {
         deadline.sleep(Math.max(attempts.retryAfterMillis, ThreadLocalRandom.current().nextLong(backoff / 2, backoff + 1)));
       }
       if (n % nodes.size() == 0) {
@@ -146,9 +169,12 @@ final class Session {
     private final Breaker.@Nullable Passage passage;
     private final String method;
     private final String path;
-    private final @Nullable Json body;
     private final Predicate<Json> wanted;
     private final OverloadRetries overload;
+    private @Nullable Json body;
+    private Iterator<Json> fallbacks = Collections.emptyIterator();
+    /** Whether the latest attempt has replaced the body, so that the next one needs no backoff. */
+    private boolean fellBack;
     private boolean awaitsUpgrade = true;
     private boolean maybeAccepted;
     private long waitMillis = FIRST_WAIT_MILLIS;
@@ -175,6 +201,7 @@ final class Session {
       boolean alive = false;
       boolean sent = false;
       retryAfterMillis = 0;
+      fellBack = false;
       try {
         String expected = cluster;
         if (expected == null) {
@@ -274,6 +301,11 @@ final class Session {
         nodes.suspect(url);
       } else if (status == 502 || status == 503) {
         nodes.skip(url);
+      }
+      if (reason.equals("UNKNOWN_FIELD") && fallbacks.hasNext()) {
+        body = fallbacks.next();
+        fellBack = true;
+        return null;
       }
       if (!awaitsUpgrade && reason.equals("UPGRADE_PENDING")) {
         throw new RejectedException(reason, message, info.get("metadata").strings());

@@ -81,6 +81,8 @@ class ReserveFirstTest {
   private static final Work NEVER = (db, reserved) -> fail("the function has run");
   private static final int REFUSED = -1;
   private static final String MARIADB_NAME = "java_" + UUID.randomUUID().toString().replace("-", "");
+  /** The payloads of the delivered messages. */
+  private static final List<Integer> EVENTS = new CopyOnWriteArrayList<>();
 
   private static Servers servers;
   private static Postgres mariadb;
@@ -114,7 +116,8 @@ class ReserveFirstTest {
         .operationWithResult("debit", Debit.class, (call, debit) -> {
           Postgres.update(call.db(), "INSERT INTO debit VALUES (?)", debit.account());
           return 100 + debit.account();
-        }, Lock.exclusive("account/{account}")).build();
+        }, Lock.exclusive("account/{account}"))
+        .action("notify", Integer.class, (call, event) -> EVENTS.add(event)).build();
     listener = participant.listen(new InetSocketAddress("127.0.0.1", 0), "/assent");
     registration = participant.register(servers.coordinator.client().build(), listener.url());
   }
@@ -195,13 +198,17 @@ class ReserveFirstTest {
 
     /** Returns the id of the transaction. */
     String order(TxOptions options, int number, Work work) throws Exception {
+      return reserve(options, debit(number), work);
+    }
+
+    String reserve(TxOptions options, List<Operation> operations, Work work) throws Exception {
       if (adapter == Adapter.JDBC) {
-        return assent().reserveFirst(service, source, options, debit(number), (db, reserved) -> {
+        return assent().reserveFirst(service, source, options, operations, (db, reserved) -> {
           work.run(db, reserved);
           return reserved.id();
         });
       }
-      return template().execute(options, debit(number), (status, reserved) -> {
+      return template().execute(options, operations, (status, reserved) -> {
         Connection db = DataSourceUtils.getConnection(source);
         try {
           work.run(db, reserved);
@@ -267,6 +274,52 @@ class ReserveFirstTest {
       assertFalse(scenarios.isEmpty());
       assertAll(scenarios.stream().map(scenario -> () -> check(shop, scenario)));
     }
+  }
+
+  @ParameterizedTest
+  @CsvSource({"shop-db,JDBC", "shop-db,SPRING", "shop-db,JPA", "maria,JDBC", "maria,SPRING", "maria,JPA"})
+  void messagesFollowTheCommitsAndNotTheSubmissions(String service, Adapter adapter) throws Exception {
+    try (Shop shop = new Shop(adapter, service, Map.of(), null)) {
+      EVENTS.clear();
+      shop.database.query("INSERT INTO line VALUES (0)");
+      shop.reserve(PATIENT, event(1), (db, reserved) -> {
+        threads.submit(() -> shop.reserve(PATIENT, event(2), (other, later) -> appendDigit(other, 2))).get();
+        appendDigit(db, 1);
+      });
+      assertEquals(List.of(21), shop.stored());
+      Await.equal(2, EVENTS::size);
+      assertEquals(List.of(2, 1), EVENTS);
+    }
+  }
+
+  @Test
+  void orderRequestAfterTheCheckCommitsNothing() throws Exception {
+    try (Shop shop = new Shop(Adapter.JDBC)) {
+      failure(AbortedException.class, "IDLE_TIMEOUT", () -> shop.reserve(PATIENT, event(1), (db, reserved) -> {
+        insert(db, 1);
+        shop.assent().rollback(reserved.id()); // runs the check, as the idle timeout does
+      }));
+      shop.audit();
+    }
+  }
+
+  @ParameterizedTest
+  @EnumSource(names = {"JDBC", "SPRING"})
+  void recorderAcceptsAnOrderKey(Adapter adapter) throws Exception {
+    Recorder recorder = new Recorder();
+    try (Shop shop = new Shop(adapter, "shop-db", Map.of(), recorder)) {
+      shop.reserve(PATIENT, event(1), (db, reserved) -> insert(db, 1));
+      assertEquals(List.of(1), shop.stored());
+      assertEquals(1, recorder.submissions().size());
+    }
+  }
+
+  private static List<Operation> event(int number) {
+    return List.of(Operation.action("bank", "notify", number).inOrder("line"));
+  }
+
+  private static void appendDigit(Connection db, int digit) throws SQLException {
+    Postgres.update(db, "UPDATE line SET n = 10 * n + ?", digit);
   }
 
   private static void check(Shop shop, Scenario scenario) throws Exception {
