@@ -26,6 +26,7 @@ const (
 	codeOutOfResources     = 1041
 	codeUnknownDatabase    = 1049
 	codeShutdown           = 1053
+	codeTableFull          = 1114 // how InnoDB reports a full disk
 	codeTableAccessDenied  = 1142
 	codeColumnAccessDenied = 1143
 	codeEngineUnsupported  = 1178 // SAVEPOINT after any use of an Aria table
@@ -94,7 +95,7 @@ func classify(err error) error {
 	case hasCode(err, codeNotTransactional):
 		return sqlagent.No(sqlagent.ClassStatement, "it writes a table that could not be rolled back, such as a MyISAM table: %v", err)
 	case !errors.As(err, &server), isRetried(err), isReadOnly(err),
-		hasCode(err, codeDiskFull, codeEngineFailed, codeOutOfMemory, codeOutOfResources, codeConnectionKilled, codeSessionKilled),
+		hasCode(err, codeDiskFull, codeTableFull, codeEngineFailed, codeOutOfMemory, codeOutOfResources, codeConnectionKilled, codeSessionKilled),
 		server.Number == codeIdleTimeout && strings.Contains(server.Message, "inactivity"), // MariaDB uses the number for another error
 		string(server.SQLState[:2]) == "08":
 		return err

@@ -20,6 +20,7 @@ const (
 	deadlock            = "40P01"
 	lockNotAvailable    = "55P03"
 	canceled            = "57014"
+	diskFull            = "53100"
 )
 
 // worker executes operations; it implements participant.Preparer and
@@ -190,6 +191,8 @@ func (w *worker) classify(ctx context.Context, tx *sql.Tx, err error) error {
 	case server.Code == serialization, server.Code == deadlock:
 		return err
 	case server.Code == "25P03", server.Code == "25P04": // the server ended the session: idle or open for too long
+		return err
+	case server.Code == diskFull && server.Routine != "exec_stmt_raise": // a no vote would hide it from the operator
 		return err
 	case server.Code == lockNotAvailable:
 		return sqlagent.Conflict(sqlagent.ClassLockTimeout, "%s, retryable: %v", server.Code, err)
