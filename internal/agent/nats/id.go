@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"strings"
+	"sync"
 
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -21,6 +22,10 @@ const (
 	idSubject      = "$ASSENT.BROKER.ID"
 	idStreamPrefix = "ASSENT_ID_"
 )
+
+// creatingID makes the agents of one process take turns. A server may accept two streams for idSubject if it gets both
+// requests at once. It drops one of them at a later restart, which looks like a replaced broker.
+var creatingID sync.Mutex
 
 // ID implements publish.Broker.
 func (b *broker) ID() string {
@@ -37,10 +42,12 @@ func (b *broker) identify(ctx context.Context, log *slog.Logger) error {
 	var notCreated error
 	if err == nil && name == "" {
 		name = idStreamPrefix + publish.NewID()
+		creatingID.Lock()
 		_, notCreated = b.client.api(ctx, "STREAM.CREATE."+name, map[string]any{
 			"name": name, "subjects": []string{idSubject}, "max_bytes": 1024, // some accounts require a limit
 			"description": "Identifies this broker to Assent's agents. Do not delete it.",
 		})
+		creatingID.Unlock()
 		name, err = b.client.streamOf(ctx, idSubject)
 	}
 	_, denied := errors.AsType[*deniedError](notCreated)
