@@ -118,6 +118,10 @@ var troubles = []trouble{
 		[]string{"is read-only", "is a standby", "is a replica"},
 	},
 	{
+		"Its stream is sealed", "Give the subject to a new stream. A sealed stream accepts no message, and cannot be unsealed.",
+		[]string{"is sealed", "sealed stream"},
+	},
+	{
 		"Its stream or queue is full", "Let its consumers catch up, or raise its limit at the broker.",
 		[]string{"maximum messages", "maximum bytes", "it is full or unavailable"},
 	},
