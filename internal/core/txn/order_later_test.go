@@ -33,3 +33,12 @@ func TestLateOrderCommitsOnlyAtTheReadyAfterItsTicket(t *testing.T) {
 		t.Errorf("want a commit:\n%s", s)
 	}
 }
+
+// Only the second READY shows that the queues in other shards have the final ticket.
+func TestCheckDoesNotCommitATicketThatQueuesMayLack(t *testing.T) {
+	id := testID(1)
+	s := withEntry(t, New(0, 1), append(orderLaterOfEach()[:3], AppendTicket(nil, id, 0), AppendChecked(nil, id, LocalCommitted))...)
+	if got := s.Get(id); got.Status.Decided() || got.Ticket == 0 {
+		t.Errorf("want an undecided transaction with a ticket:\n%s", s)
+	}
+}
