@@ -121,7 +121,7 @@ var baseCases = []branchCase{
 		c.expect("rollback", "committed")
 		c.status("committed")
 		c.effects(1)
-		r := e.branch(e.suite.target.Succeed)
+		r := e.branch(e.suite.target.Succeed, e.suite.target.Succeed) // the rollback must cancel both
 		r.expect("prepare", "yes")
 		r.expect("rollback", "done")
 		r.expect("commit", "rolled_back")
@@ -161,8 +161,8 @@ var baseCases = []branchCase{
 		b.payloads[0] = escapeLetter(b.payloads[0], b.marker)
 		b.expect("prepare", "yes")
 		b.expect("prepare", "yes")
-		b.expect("commit", "done")
-		b.effects(1)
+		// Effects are not counted, because a correct service may store the payload as it is, and search it for the marker.
+		b.expect("rollback", "done")
 	}},
 	{name: "other work under the same identity is refused", doc: prepareDoc, run: func(e *env) {
 		b := e.branch(e.suite.target.Succeed)

@@ -37,11 +37,15 @@ func TestParticipantTutorialsCasesFindMistakes(t *testing.T) {
 	const page = participantTutorial
 	bank, stop := blocks(t, page, "python", "")[0], "kill $(cat scratch.pid); wait"
 	startScript, _, _ := strings.Cut(blocks(t, page, "", "cat > start.sh")[0], "start_node()")
-	suite := strings.Replace(blocks(t, page, "", "cat > cases.yaml")[0], "--cases", "--run '^(rollback applies|repeated calls)' --cases", 1)
+	suite := strings.Replace(blocks(t, page, "", "cat > cases.yaml")[0], "--cases", "--run '^(rollback applies|repeated calls|the first end)' --cases", 1)
 	for name, c := range map[string]struct{ correct, mistaken, failure string }{
 		"a rollback never refunds": {
 			`add(db, p["account"], -min(p["amount"], 0))`, "pass",
 			"rollback applies nothing: 1 reservations of the branch, want 0",
+		},
+		"a rollback refunds only one operation": {
+			"for payload in json.loads(stored):", `for payload in json.loads(stored)[:1 if phase == "rollback" else None]:`,
+			"the first end holds: 1 reservations of the branch, want 0",
 		},
 		"a repeated rollback refunds again": { // the second and third rollback each refund 1 too much
 			`if state in ("prepared", "unknown"):`, `if state in ("prepared", "unknown") or state == outcome == "rolled_back":`,
