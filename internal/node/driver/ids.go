@@ -79,9 +79,7 @@ func (d *Driver) withNewID(id txnid.ID, idempotencyKey string, do func(id string
 		sent := id.Dated(uint64(max(0, int64(id.UnixMs())+ahead.Load()))).String()
 		t, err := do(sent)
 		if unknown := wire.UnknownOutcomeOf(sent, err); unknown != nil {
-			if idempotencyKey == "" {
-				requireID(unknown, sent)
-			}
+			adviseRetry(unknown, sent, idempotencyKey != "")
 			return t, unknown
 		}
 		shardMs, rejected := rejectedAt(err)
@@ -93,10 +91,14 @@ func (d *Driver) withNewID(id txnid.ID, idempotencyKey string, do func(id string
 	}
 }
 
-// requireID corrects the advice in the unknown outcome of a request that had neither an id nor an idempotency key. The
-// rest of the node sees only requests with ids, and so advises a plain retry. But this client's retry would get a new
-// id, and run a second time. The error also loses its retry delay, on which HTTP libraries retry by themselves.
-func requireID(unknown *reason.Error, id string) {
+// adviseRetry corrects the advice in the unknown outcome of a request whose id this node has generated. The rest of the
+// node sees only requests with ids, and so advises a plain retry, or a lookup by id.
+func adviseRetry(unknown *reason.Error, id string, hasKey bool) {
+	if hasKey { // an earlier attempt may have committed under another id, so a lookup of this id would mislead
+		unknown.Hint = "retry the same request unchanged: its idempotency key commits only once; the id names only this attempt"
+		return
+	}
+	// A plain retry would get a new id, and run a second time. HTTP libraries retry by themselves if there is a retry delay.
 	unknown.Hint = `resend the request with "id":"` + id + `"; without that id, it can run twice`
 	unknown.RetryAfterMs = 0
 }

@@ -43,8 +43,8 @@ func TestUnknownOutcomeNamesTheGeneratedID(t *testing.T) {
 				t.Errorf("%s without a key, after %v: %+v, want advice to resend it with the id %s", name, failure, *got, generated)
 			}
 			got = wire.ReasonOf(send("order/1", failure))
-			if got.Code != reason.OutcomeUnknown || got.Details["id"] != generated || !strings.Contains(got.Hint, plainRetry) {
-				t.Errorf("%s with a key, after %v: %+v, want the id %s and a plain retry", name, failure, *got, generated)
+			if got.Code != reason.OutcomeUnknown || got.Details["id"] != generated || !strings.HasPrefix(got.Hint, plainRetry+" unchanged") {
+				t.Errorf("%s with a key, after %v: %+v, want the id %s, and a plain retry but no lookup", name, failure, *got, generated)
 			}
 		}
 		rejection := reason.New(reason.Overloaded, "retry later", "the queue is full")
