@@ -70,7 +70,7 @@ type Call struct {
 	// succeeds.
 	AfterCommit bool
 	// OrderHash is the same for all messages with one order key. It is empty if the message has no order key, or if the
-	// coordinator is older than 0.11.0. Use it to keep those messages in one partition. A call's signature does not cover it.
+	// coordinator is 0.10.0 or older. Use it to keep those messages in one partition. A call's signature does not cover it.
 	OrderHash string
 	// OriginalToken is the token that a message had before its coordinator was restored, or empty. Use it to
 	// order messages, and Token to detect stale calls.

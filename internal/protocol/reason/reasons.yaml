@@ -232,7 +232,7 @@ rejections:
       grpc: DEADLINE_EXCEEDED
       client: true
       summary: the request may have taken effect; look up the id
-      doc: Look up the transaction by `metadata.id`, or retry. A submission or begin without an id or an idempotency key must be [resent with that id](#unknown-outcomes).
+      doc: Retry as the hint says. A submission or begin with neither an id nor an idempotency key must be [resent with `metadata.id`](#unknown-outcomes).
     - code: NOT_INTERACTIVE
       http: 409
       grpc: FAILED_PRECONDITION
