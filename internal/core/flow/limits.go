@@ -68,7 +68,8 @@ var (
 	RateWait = define(Limit{
 		What: "the wait for a service's [declared rate](#declared-rates)", Flag: waitingTime, Default: byWaitingTime,
 		Cause: CauseService, RetryAfterMs: 200, Message: "service %q" + wouldWait,
-		Hint: waitLonger + "the load exceeds the service's declared calls_per_second",
+		Hint: waitLonger + "the load exceeds the service's declared calls_per_second. " +
+			"With a prepared branch, --max-prepared-time also limits the wait for an action",
 	})
 	KeyWait = define(Limit{
 		What: "the wait for a key", Flag: waitingTime, Default: byWaitingTime, Cause: CauseKey, RetryAfterMs: 200,

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/wire"
 )
@@ -203,6 +204,70 @@ func TestDeclaredRateTurnsTheThrottleOff(t *testing.T) {
 		w.offer(submits(calls(1, "charge")), phase{30, 18})
 		if others := w.offer(submits(calls(0, "charge")), phase{5, 0}, phase{25, 2}); len(others.failures(0)) > 0 || others.slowest(0) > 0.2 {
 			t.Errorf("latency up to %.1f s; %v", others.slowest(0), others)
+		}
+	})
+}
+
+// All lines of a batch are admitted before the first of them has reached the pacer.
+func TestSimultaneousExcessIsRejectedAtSubmission(t *testing.T) {
+	for name, ops := range map[string]operations{
+		"sagas":             saga("cards"),
+		"two-phase commits": func(n int) []wire.Operation { return []wire.Operation{op("cards", n), op("db", n)} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, 1)
+				cards := w.register("cards", declaring(4))
+				w.register("db", &service{})
+				// In 7 of their 10 s, 28 calls are possible: 28 sagas, or 14 two-phase commits.
+				l := w.offer(submits(ops), phase{0.0001, 800_000})
+				if failures := l.failures(0); failures["TIMEOUT"] > 0 || failures[overloaded] == 0 || l.commits() < 12 {
+					t.Errorf("%v", l)
+				}
+				cards.keptItsQuota(t)
+			})
+		})
+	}
+}
+
+// An abort leaves a rollback for each prepare that still waits for its turn.
+func TestRollbacksOfUnsentPreparesKeepToTheRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		cards := w.register("cards", declaring(4))
+		w.register("db", &service{})
+		var ids []string
+		for n := range 12 { // 24 calls, which is less than the 7 s that the last transaction may wait
+			begun, err := w.driver.Submit(t.Context(), wire.Submission{Operations: []wire.Operation{op("cards", n), op("db", n)}, Wait: wire.WaitNone})
+			if err != nil {
+				t.Fatal(err)
+			}
+			ids = append(ids, begun.ID)
+		}
+		for _, id := range ids {
+			if _, err := w.driver.Rollback(t.Context(), id); err != nil {
+				t.Fatal(err)
+			}
+		}
+		time.Sleep(10 * time.Second)
+		if prepares, rollbacks := cards.count(rm.Prepare), cards.count(rm.Rollback); prepares > 2 || rollbacks != len(ids) {
+			t.Errorf("%d prepares and %d rollbacks, want hardly any prepares, and %d rollbacks", prepares, rollbacks, len(ids))
+		}
+		cards.keptItsQuota(t)
+	})
+}
+
+func TestPreparedBranchLimitsTheWaitForATurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const quota, seconds = 4, 60
+		w := newWorld(t, 1, func(c *shard.Config) { c.MaxPreparedUs = 5_000_000 })
+		w.register("cards", declaring(quota))
+		w.register("db", &service{})
+		order := func(n int) []wire.Operation { return []wire.Operation{op("db", n), action("cards", "charge")} }
+		l := w.offer(submitsWithin(time.Minute, order), phase{seconds, 3 * quota})
+		atLeast(t, 0.9, l.rate(0, seconds)/quota, l)
+		if failures := l.failures(0); len(failures) != 1 || failures[overloaded] == 0 {
+			t.Errorf("the excess must be rejected, and nothing else may fail: %v", failures)
 		}
 	})
 }

@@ -175,6 +175,8 @@ func counts(c *rm.Call) bool { return c.Phase != rm.List && c.Verify == nil }
 
 func claimOf(c *rm.Call, class flow.Class) flow.Claim {
 	switch {
+	case class == flow.Tombstone: // the service has done no work, and the shard sends another call if a lock is needed
+		return flow.ForNew
 	case c.Check || !c.Phase.Works() && !c.Phase.Acts(): // locks are held until such a call has a response
 		return flow.Exempt
 	case c.Phase == rm.Undo && class == flow.Finishing:

@@ -135,7 +135,7 @@ func (q *Queue) supersede(j *job) {
 		return
 	}
 	if earlier.started && j.Class == flow.Tombstone {
-		j.Class = flow.Finishing
+		j.Class, j.Claim = flow.Finishing, claimOf(j.call, flow.Finishing)
 	}
 	switch {
 	case !earlier.call.Phase.Works():
