@@ -40,10 +40,12 @@ func TestOrderRequestWaitsForTheLog(t *testing.T) {
 	p.doSlowly("cancel 2 t1").shows("OUTCOME_UNKNOWN")
 }
 
-func TestOrderRequestBeforeTheMarkWaitsForTheVotes(t *testing.T) {
+// A client without its mark cannot have locked its rows yet, so its request must not fix the place.
+func TestOrderRequestBeforeTheMarkIsRejected(t *testing.T) {
 	p := newPlay(t, scenarioDefaults())
-	p.do("submit t1 a follows=m order=k decided-by=db order-later; order t1").lacks("TICKET")
-	p.do("answer t1 0 yes").shows("TICKET t1").shows("reply 2")
+	p.do("submit t1 a follows=m order=k decided-by=db order-later; order t1").shows("INVALID_FIELD")
+	p.do("answer t1 0 yes").shows("with the mark").lacks("TICKET")
+	p.do("order t1").shows("TICKET t1")
 }
 
 func TestOrderRequestNeedsALocalCommit(t *testing.T) {
