@@ -5,7 +5,7 @@ import (
 	"errors"
 	"strconv"
 	"strings"
-	"sync"
+	"sync/atomic"
 
 	goredis "github.com/redis/go-redis/v9"
 
@@ -14,26 +14,30 @@ import (
 
 // appendLog decides whether the server has an append-only file that it would load after a crash.
 //
-// After CONFIG SET appendonly yes, the server has no such file until a first rewrite has ended. During a later
-// rewrite the previous file stays valid. INFO shows both rewrites alike. In particular aof_base_size is 0 on a
-// server that started empty, and keeps its old value when appendonly is turned off and on again.
+// After CONFIG SET appendonly yes, or a replica's full synchronization, the server has no such file until a first
+// rewrite has ended. During a later rewrite the previous file stays valid. INFO shows both rewrites alike. In
+// particular aof_base_size is 0 on a server that started empty, and keeps its old value when appendonly is turned off
+// and on again.
 //
-// So appendLog looks for the cause of each rewrite. A rewrite is a later one if BGREWRITEAOF has requested it, or if
-// the file has outgrown the auto-aof-rewrite settings. Any other rewrite is a first one, and so is the rewrite that
-// follows appendonly no.
+// So a pending rewrite counts as a first one, unless there is evidence to the contrary. See isLater.
 type appendLog struct {
-	mu       sync.Mutex
-	run      string // the server's run_id; the other fields describe that run
-	missing  bool   // the file was missing at the last check, and stays so until no rewrite is pending
-	safe     int64  // the number of the latest rewrite that has ended or is a later one
-	requests int64  // the calls of BGREWRITEAOF up to that rewrite
+	last atomic.Pointer[logState] // nil before the first check
 }
 
-var errFirstRewrite = errors.New("the server is writing its first append-only file, so a crash could lose a vote: " +
+// logState is the result of a check. It is immutable.
+type logState struct {
+	info    serverInfo
+	missing bool // the file may have been missing
+}
+
+var errFirstRewrite = errors.New("the server may be writing its first append-only file, so a crash could lose a vote: " +
 	"wait until INFO persistence shows no rewrite in progress or scheduled")
 
-// defaultRewriteMinBytes is the default of auto-aof-rewrite-min-size.
-const defaultRewriteMinBytes = 64 << 20
+// The defaults of auto-aof-rewrite-min-size and auto-aof-rewrite-percentage.
+const (
+	defaultRewriteMinBytes = 64 << 20
+	defaultRewritePercent  = 100
+)
 
 // commander is a client or one of its connections.
 type commander interface {
@@ -57,67 +61,114 @@ func (i serverInfo) rewrite() (number int64, pending bool) {
 	return i.number("aof_rewrites") + scheduled, scheduled > 0 || i.number("aof_rewrite_in_progress") > 0
 }
 
-func (i serverInfo) rewriteRequests() int64 {
-	calls, _, _ := strings.Cut(strings.TrimPrefix(i["cmdstat_bgrewriteaof"], "calls="), ",")
-	n, _ := strconv.ParseInt(calls, 10, 64) // 0 if the command has never been called
-	return n
+// successes returns how many calls of a command have succeeded.
+func (i serverInfo) successes(command string) int64 {
+	stats := serverInfo{}
+	for field := range strings.SplitSeq(i["cmdstat_"+command], ",") {
+		name, value, _ := strings.Cut(field, "=")
+		stats[name] = value
+	}
+	return stats.number("calls") - stats.number("failed_calls")
 }
 
-// recheck is like check, but needs only the section "persistence" unless a rewrite has begun since the last check.
+// recheck is like check, but needs only the section "persistence" while no rewrite begins or is pending.
 func (l *appendLog) recheck(ctx context.Context, server commander, persistence serverInfo) error {
-	rewrite, _ := persistence.rewrite()
-	l.mu.Lock()
-	l.missing = l.missing || persistence["aof_enabled"] != "1"
-	unchanged := !l.missing && rewrite == l.safe
-	l.mu.Unlock()
-	if unchanged {
+	last := l.last.Load() // not nil, because every connection begins with a check
+	rewrite, pending := persistence.rewrite()
+	lastRewrite, wasPending := last.info.rewrite()
+	switch {
+	case persistence["aof_enabled"] != "1":
+		l.last.Store(&logState{info: last.info, missing: true})
+	case !last.missing && !pending && !wasPending && rewrite == lastRewrite:
 		return nil
 	}
-	info, err := readInfo(server.Info(ctx, infoSections...))
+	return l.check(ctx, server)
+}
+
+// check returns an error if a crash could lose the server's latest writes.
+func (l *appendLog) check(ctx context.Context, server commander) error {
+	last := l.last.Load() // before INFO, so that a concurrent check cannot make the counters seem to fall
+	info, err := readInfo(server.Info(ctx, "default", "commandstats"))
 	if err != nil {
 		return err
 	}
-	return l.check(ctx, server, info)
-}
-
-// check returns an error if a crash would lose the server's latest writes. info must have the infoSections.
-func (l *appendLog) check(ctx context.Context, server commander, info serverInfo) error {
-	rewrite, pending := info.rewrite()
-	var automatic bool
-	if pending {
-		settings, err := readConfig(server.ConfigGet(ctx, "auto-aof-rewrite-*"))
+	var unsafe error
+	if _, pending := info.rewrite(); info["aof_enabled"] != "1" {
+		unsafe = participant.Unavailable(unsafeSetting("appendonly", "no", "yes"))
+	} else if pending {
+		later, err := isLater(ctx, server, info, last)
 		if err != nil {
 			return err
 		}
-		automatic = hasOutgrown(info, settings)
+		if !later {
+			unsafe = participant.Unavailable(errFirstRewrite)
+		}
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.run != info["run_id"] {
-		l.run, l.missing, l.safe, l.requests = info["run_id"], false, 0, 0
+	l.last.Store(&logState{info: info, missing: unsafe != nil})
+	return unsafe
+}
+
+// isLater reports whether the pending rewrite is a later one. That is certain if nothing that starts a first rewrite
+// has happened since the last check. Otherwise BGREWRITEAOF must account for every new rewrite, or the file must have
+// outgrown the auto-aof-rewrite settings.
+//
+// WAITAOF cannot tell: on a connection that has not written, it reports success during a first rewrite too.
+func isLater(ctx context.Context, server commander, info serverInfo, last *logState) (bool, error) {
+	if last == nil || last.info["run_id"] != info["run_id"] {
+		last = &logState{} // the counters then cover the server's whole run
 	}
-	if info["aof_enabled"] != "1" {
-		l.missing = true
-		return participant.Unavailable(unsafeSetting("appendonly", "no", "yes"))
+	since := changesBetween(last.info, info)
+	// A server that had a file needs two calls of CONFIG SET: one turns appendonly off, and one turns it on.
+	hadFile := last.info != nil || info.number("aof_base_size") > 0
+	undisturbed := !since.promoted && (since.configSets == 0 || since.configSets == 1 && hadFile && !since.reset)
+	// The counters say nothing about a rewrite that began before they were reset.
+	counted := !since.reset || since.rewrites > 0
+	_, wasPending := last.info.rewrite()
+	switch {
+	case last.missing:
+		return false, nil
+	case undisturbed && counted, since.requests >= since.rewrites && (counted || wasPending):
+		return true, nil
+	case wasPending && info["aof_base_size"] == last.info["aof_base_size"]:
+		return false, nil // the previous rewrite was canceled, as by appendonly no, and the file is as large as before
 	}
-	// Without a base file, any rewrite that nobody has requested shows that appendonly was turned on.
-	requests := info.rewriteRequests()
-	requested := requests > l.requests && (info.number("aof_base_size") > 0 || requests >= rewrite)
-	later := rewrite > 0 && rewrite == l.safe || requested || automatic
-	if l.missing = pending && (l.missing || !later); l.missing {
-		return participant.Unavailable(errFirstRewrite)
+	settings, err := readConfig(server.ConfigGet(ctx, "auto-aof-rewrite-*"))
+	return hasOutgrown(info, settings), err
+}
+
+// changes describes what a server has done between two replies to INFO.
+type changes struct {
+	rewrites, requests, configSets int64 // rewrites begun, and calls of BGREWRITEAOF and CONFIG SET
+
+	reset    bool // CONFIG RESETSTAT has run, and the numbers cover only the time since then
+	promoted bool // the server has been a replica
+}
+
+// changesBetween takes a nil before as the start of the server.
+func changesBetween(before, after serverInfo) changes {
+	const resets, commands, promotion = "cmdstat_config|resetstat", "total_commands_processed", "second_repl_offset"
+	c := changes{
+		reset:    after[resets] != before[resets] || after.number(commands) < before.number(commands),
+		promoted: after.number(promotion) > 0 && after[promotion] != before[promotion],
 	}
-	l.safe, l.requests = rewrite, requests
-	return nil
+	if c.reset {
+		before = nil
+	}
+	earlier, _ := before.rewrite()
+	latest, _ := after.rewrite()
+	c.rewrites = latest - earlier
+	c.requests = after.successes("bgrewriteaof") - before.successes("bgrewriteaof")
+	c.configSets = after.successes("config|set") - before.successes("config|set")
+	return c
 }
 
 // hasOutgrown reports whether the server would rewrite its file by itself. The file only grows during a rewrite, so
 // that stays true until the rewrite ends.
 func hasOutgrown(info, settings serverInfo) bool {
-	size, base := info.number("aof_current_size"), info.number("aof_base_size")
-	if len(settings) == 0 { // the server hides them, and is trusted
-		return base > 0 || size > defaultRewriteMinBytes
+	minBytes, percent := settings.number("auto-aof-rewrite-min-size"), settings.number("auto-aof-rewrite-percentage")
+	if len(settings) == 0 { // the server hides them
+		minBytes, percent = defaultRewriteMinBytes, defaultRewritePercent
 	}
-	percent := settings.number("auto-aof-rewrite-percentage")
-	return percent > 0 && size > settings.number("auto-aof-rewrite-min-size") && size*100/max(base, 1)-100 >= percent
+	size, base := info.number("aof_current_size"), info.number("aof_base_size")
+	return percent > 0 && size > minBytes && size*100/max(base, 1)-100 >= percent
 }

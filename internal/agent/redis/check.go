@@ -19,10 +19,7 @@ const minVersion = 7
 // checkServer rejects a server that could lose a vote. It runs on every new connection, because the server may
 // have been restarted with other settings, or the address may lead to another server by now.
 func checkServer(ctx context.Context, conn *goredis.Conn, aof *appendLog, trustSettings bool) error {
-	info, err := readInfo(conn.Info(ctx, infoSections...))
-	if code, _ := serverError(err); code == "ERR" { // before version 7, INFO takes one section
-		info, err = readInfo(conn.Info(ctx))
-	}
+	info, err := readInfo(conn.Info(ctx))
 	if err != nil {
 		return err
 	}
@@ -32,10 +29,8 @@ func checkServer(ctx context.Context, conn *goredis.Conn, aof *appendLog, trustS
 	settings := getSyncSettings(ctx)
 	_ = conn.Process(ctx, settings) // the command keeps the error
 	// A wrong setting comes first, because the end of a rewrite would not cure it.
-	return cmp.Or(checkSyncSettings(settings, trustSettings), aof.check(ctx, conn, info))
+	return cmp.Or(checkSyncSettings(settings, trustSettings), aof.check(ctx, conn))
 }
-
-var infoSections = []string{"default", "commandstats"}
 
 // readInfo parses the reply to INFO.
 func readInfo(reply *goredis.StringCmd) (serverInfo, error) {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"strings"
 	"syscall"
 
@@ -170,6 +171,8 @@ func (d *database) explain(err error) error {
 		return participant.Unavailable(fmt.Errorf("the server responded with %s %s", code, detail))
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
 		return participant.Unavailable(fmt.Errorf("the server closed the connection: %w", err))
+	case errors.Is(err, net.ErrClosed): // by the watchdog
+		return participant.Unavailable(errors.New("the connection to its server failed: the server does not respond"))
 	case errors.Is(err, goredis.ErrPoolTimeout):
 		return fmt.Errorf("%w: all connections to the server are in use", participant.ErrOverloaded)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/assent-tx/assent/internal/test/proxytest"
 	"github.com/assent-tx/assent/internal/test/redistest"
+	"github.com/assent-tx/assent/participant"
 )
 
 func TestAgentClosesAllConnectionsToASilentServer(t *testing.T) {
@@ -33,9 +34,34 @@ func TestAgentClosesAllConnectionsToASilentServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	generation.Add(1)
-	if o, err := f.db.Status(t.Context(), c); err == nil {
-		t.Fatalf("status from a silent server: %s", o)
+	if o, err := f.db.Status(t.Context(), c); !errors.Is(participant.Diagnose(err), participant.ErrUnavailable) {
+		t.Fatalf("status from a silent server: %s, %v; want it reported as unavailable", o, err)
 	}
 	f.db.watchdog.Stop() // it may still be closing the other connection
 	f.commit(c)
+}
+
+// A frozen server's kernel still accepts connections, so the watchdog closes them during their first command.
+func TestFrozenServerIsReportedAsUnavailable(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Options{})
+	var frozen atomic.Pointer[database]
+	address := proxytest.Intercept(t, server.Address, func(context.Context, io.Writer) proxytest.Filter {
+		return func(bool, []byte) proxytest.Verdict {
+			d := frozen.Load()
+			if d == nil {
+				return proxytest.Forward
+			}
+			d.watchdog.CloseAll() // as after silenceLimit
+			return proxytest.Discard
+		}
+	}).Address
+	f := open(t, settingsFor(withDSN("redis://"+address)), server.Client(t, 0))
+	c := f.prepare(transfer)
+	frozen.Store(f.db)
+	for range 3 { // first the pool's connections, and then new ones
+		if _, err := f.db.Status(t.Context(), c); !errors.Is(participant.Diagnose(err), participant.ErrUnavailable) {
+			t.Errorf("%v, want the server reported as unavailable", err)
+		}
+	}
 }
