@@ -2,6 +2,8 @@ package redis
 
 import (
 	"context"
+	"errors"
+	"net"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -109,6 +111,9 @@ func (p *pipeline) send(ctx context.Context, calls []*pipelinedCall) {
 		cmds[i] = batch.EvalSha(ctx, call.hash, call.keys, call.args...)
 	}
 	unsafe, err := p.execChecked(ctx, batch)
+	if errors.Is(err, net.ErrClosed) { // by the watchdog
+		p.failWaiting(err)
+	}
 	for i, cmd := range cmds {
 		switch {
 		case unsafe != nil:
@@ -117,6 +122,19 @@ func (p *pipeline) send(ctx context.Context, calls []*pipelinedCall) {
 			cmd.SetErr(err)
 		}
 		calls[i].reply <- cmd
+	}
+}
+
+// failWaiting fails the queued calls. They would otherwise wait for a silent server again, until their callers give up
+// without learning the cause.
+func (p *pipeline) failWaiting(err error) {
+	for range len(p.waiting) {
+		select {
+		case call := <-p.waiting:
+			call.reply <- goredis.NewCmdResult(nil, err)
+		default: // another sender took the rest
+			return
+		}
 	}
 }
 

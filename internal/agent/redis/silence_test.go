@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -64,4 +65,39 @@ func TestFrozenServerIsReportedAsUnavailable(t *testing.T) {
 			t.Errorf("%v, want the server reported as unavailable", err)
 		}
 	}
+}
+
+// A queued call would otherwise wait for silenceLimit twice, and the coordinator would report a slow agent.
+func TestQueuedCallsFailWithThePipelinesToASilentServer(t *testing.T) {
+	t.Parallel()
+	server := redistest.Start(t, redistest.Options{})
+	var frozen atomic.Bool
+	var silent atomic.Int64 // connections with a discarded request
+	address := proxytest.Intercept(t, server.Address, func(context.Context, io.Writer) proxytest.Filter {
+		count := sync.OnceFunc(func() { silent.Add(1) })
+		return func(bool, []byte) proxytest.Verdict {
+			if !frozen.Load() {
+				return proxytest.Forward
+			}
+			count()
+			return proxytest.Discard
+		}
+	}).Address
+	f := open(t, settingsFor(withDSN("redis://"+address)), server.Client(t, 0))
+	c := f.prepare(transfer)
+	f.db.watchdog.Stop() // the test closes the connections, and only once
+	frozen.Store(true)
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	for n := range int64(pipelineSenders + 1) {
+		calls.Go(func() {
+			if _, err := f.db.Status(t.Context(), c); !errors.Is(participant.Diagnose(err), participant.ErrUnavailable) {
+				t.Errorf("call %d: %v, want the server reported as unavailable", n, err)
+			}
+		})
+		eventually(t, "the call is sent or queued", func() bool {
+			return silent.Load() > n || n == pipelineSenders && len(f.db.pipeline.waiting) == 1
+		})
+	}
+	f.db.watchdog.CloseAll()
 }
