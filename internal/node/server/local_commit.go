@@ -43,7 +43,9 @@ func (l *Limits) addDecidedBy(b *rest.SubmitBody, s *wire.Submission) error {
 	if err != nil {
 		return err
 	}
-	s.DecidedBy = &wire.DecidedBy{Service: b.DecidedBy.Service, IdleTimeout: idle, FailFast: b.DecidedBy.FailFast, OrderLater: b.DecidedBy.OrderLater}
+	s.DecidedBy = &wire.DecidedBy{
+		Service: b.DecidedBy.Service, IdleTimeout: idle, FailFast: b.DecidedBy.FailFast, OrderLater: b.DecidedBy.OrderLater,
+	}
 	for i, body := range b.DecidedBy.Locks {
 		declared, err := declaredLock(body, fmt.Sprintf("decided_by.locks[%d]", i))
 		if err != nil {

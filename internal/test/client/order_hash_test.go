@@ -27,7 +27,8 @@ func (h orderHashes) Do(ctx context.Context, c *participant.Call) (json.RawMessa
 	return nil, ctx.Err()
 }
 
-func (orderHashes) Undo(context.Context, *participant.Call) error     { return errors.ErrUnsupported }
+func (orderHashes) Undo(context.Context, *participant.Call) error { return errors.ErrUnsupported }
+
 func (orderHashes) Validate(context.Context, *participant.Call) error { return errors.ErrUnsupported }
 
 func TestReceiverGetsAHashOfTheOrderKey(t *testing.T) {

@@ -31,7 +31,7 @@ func TestOutboxGuideSkipsDuplicates(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		defer tx.Rollback()
+		defer func() { _ = tx.Rollback() }() // fails after a commit
 		result, err := tx.Exec(record, id)
 		if err != nil {
 			return err

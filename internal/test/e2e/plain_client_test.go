@@ -110,6 +110,15 @@ func transferOf(o order) map[string]any {
 	return map[string]any{"operations": operations, "wait": "completed", "timeout": "1m"}
 }
 
+// encodeSubmission encodes a submission or a part of one.
+func encodeSubmission(v any) []byte {
+	text, err := json.Marshal(v)
+	if err != nil {
+		panic(err) // the tests' submissions hold only strings and booleans
+	}
+	return text
+}
+
 // plainResponse is what a client without an SDK reads from a response.
 type plainResponse struct {
 	status     int // 0 if no response arrived
@@ -144,7 +153,7 @@ func newPlainClient(t *testing.T, urls []string) *plainClient {
 func (p *plainClient) send(ctx context.Context, method, path string, body any) (r plainResponse) {
 	var text []byte
 	if body != nil {
-		text, _ = json.Marshal(body) // the test's submissions can be encoded
+		text = encodeSubmission(body)
 	}
 	req, err := http.NewRequestWithContext(ctx, method, p.urls[int(p.next.Add(1))%len(p.urls)]+path, bytes.NewReader(text))
 	if err != nil {
@@ -330,8 +339,7 @@ func TestUnknownOutcomeNamesItsTransactionInEveryProtocol(t *testing.T) {
 		"batch": func(url string, o order) unknown {
 			line := transferOf(o)
 			line["request_timeout"] = plainWait.String()
-			text, _ := json.Marshal(line) // the test's submissions can be encoded
-			_, response := request(ctx, t, http.MethodPost, url+"/v1/transactions:batch", string(text))
+			_, response := request(ctx, t, http.MethodPost, url+"/v1/transactions:batch", string(encodeSubmission(line)))
 			var result struct{ Body plainResponse }
 			if err := json.Unmarshal([]byte(response), &result); err != nil {
 				t.Errorf("%v: %s", err, response)
@@ -346,10 +354,9 @@ func TestUnknownOutcomeNamesItsTransactionInEveryProtocol(t *testing.T) {
 			}
 			defer conn.Close()
 			submission := &assentv1.SubmitTransactionRequest{}
-			payload, _ := json.Marshal(o) // an order can be encoded
 			for _, bank := range []string{"bank-0", "bank-1"} {
 				submission.Operations = append(submission.Operations, &assentv1.Operation{
-					Service: bank, Payload: payload, Locks: []*assentv1.Lock{{Key: o.Transfer}},
+					Service: bank, Payload: encodeSubmission(o), Locks: []*assentv1.Lock{{Key: o.Transfer}},
 				})
 			}
 			call, cancel := context.WithTimeout(ctx, 4*plainWait)
