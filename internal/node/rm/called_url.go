@@ -2,6 +2,7 @@ package rm
 
 import (
 	"net/url"
+	"regexp"
 	"strings"
 	"unicode"
 )
@@ -30,16 +31,27 @@ func ShownURL(u *url.URL) string {
 	return Printable(u.Scheme+"://"+u.Host+strings.Join(segments, "/"), maxShownURLBytes)
 }
 
-// HiddenParts returns what ShownURL hides of a request's target: each token with its leading slash, and each
-// parameter with its name. A token or a value alone could also be an ordinary word of a message.
+// HiddenParts returns what ShownURL hides of a request's target, as it is sent: each token, and each parameter with its
+// name. A value is also returned alone if it may be a secret. Other values could be ordinary words of a message.
 func HiddenParts(u *url.URL) (parts []string) {
 	for segment := range strings.SplitSeq(u.EscapedPath(), "/") {
 		if mayBeToken(segment) {
-			parts = append(parts, "/"+segment)
+			parts = append(parts, segment)
 		}
 	}
-	return append(parts, strings.FieldsFunc(u.RawQuery, func(r rune) bool { return r == '&' })...)
+	for parameter := range strings.FieldsFuncSeq(u.RawQuery, func(r rune) bool { return r == '&' }) {
+		parts = append(parts, parameter)
+		name, value, _ := strings.Cut(parameter, "=")
+		mixed := strings.ContainsFunc(value, unicode.IsDigit) && strings.ContainsFunc(value, unicode.IsLetter)
+		if mixed || mayBeToken(value) || secretName.MatchString(name) {
+			parts = append(parts, value)
+		}
+	}
+	return parts
 }
+
+// secretName matches the names of query parameters that usually hold a secret.
+var secretName = regexp.MustCompile(`(?i)key|token|secret|passw|signature|credential|^(auth|code|pass|pwd|sig)$`)
 
 // mayBeToken reports whether a segment of a path looks random, as the secret in a webhook's URL does.
 func mayBeToken(segment string) bool {

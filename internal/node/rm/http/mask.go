@@ -5,11 +5,8 @@ import (
 	"cmp"
 	"encoding/json"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
-
-	"github.com/assent-tx/assent/internal/node/rm"
 )
 
 // secrets are strings that must be removed from responses. Some services echo the request's headers,
@@ -61,28 +58,6 @@ func (s secrets) hide(text []byte) []byte {
 
 // hideIn is hide for strings, such as error messages about a response.
 func (s secrets) hideIn(text string) string { return string(s.hide([]byte(text))) }
-
-// hideEchoedURL hides the secrets of the called URL in the text of a failure. Error pages often repeat the
-// request's target, as in "Cannot POST /hooks/TOKEN".
-func hideEchoedURL(text string, called *url.URL) string {
-	if text == "" {
-		return ""
-	}
-	parts := slices.DeleteFunc(rm.HiddenParts(called), func(part string) bool { return len(part) < minSecretBytes })
-	slices.SortFunc(parts, func(a, b string) int { return len(b) - len(a) }) // longest first, since one may contain another
-	text = secrets(parts).hideIn(text)
-	if len(text) < maxExcerptBytes {
-		return text
-	}
-	for _, part := range parts { // an excerpt may end within a secret
-		for n := len(part) - 1; n > 1; n-- {
-			if before, cut := strings.CutSuffix(text, part[:n]); cut {
-				return before + strings.Repeat("*", n)
-			}
-		}
-	}
-	return text
-}
 
 // mask hides the secrets in a body. JSON stays valid: a secret is found in a string however it is
 // escaped, and a number that contains one becomes a string.

@@ -3,6 +3,7 @@ package rmhttp
 import (
 	"fmt"
 	"net/http"
+	"net/url"
 	"strings"
 	"testing"
 
@@ -75,6 +76,40 @@ func TestErrorPagesDoNotRevealTheCalledURL(t *testing.T) {
 				t.Errorf("%d %s is shown as %s", c.status, c.body, text)
 			}
 		}
+	}
+}
+
+func TestEchoedURLIsHiddenInAnyEncoding(t *testing.T) {
+	const target = "/hooks/" + webhookToken + "?key=QuerySecret%2B%3D&to=Ab%2FCd%2BEf+Gh&s=7f3a9c21&mode=production&api=2024-01-01"
+	called, err := url.Parse("https://chat.example" + target)
+	if err != nil {
+		t.Fatal(err)
+	}
+	decoded, err := url.QueryUnescape(target)
+	if err != nil {
+		t.Fatal(err)
+	}
+	encoded := url.QueryEscape(target)
+	for _, page := range []string{
+		encoded,
+		url.QueryEscape(encoded),
+		decoded,
+		strings.NewReplacer("/", "&#x2F;", "=", "&#61;", "&", "&amp;", "+", "&plus;").Replace(decoded),
+		strings.NewReplacer("/", `\/`, "+", `\u002b`, "&", `\u0026`).Replace(decoded),
+		"no hook " + webhookToken + " with the key QuerySecret+= and the signature 7f3a9c21",
+		"100%" + webhookToken,
+		strings.Repeat(".", maxExcerptBytes) + encoded[:strings.Index(encoded, "%252B")+2], // the excerpt ends within an escape
+	} {
+		got := hideEchoedURL(page, called)
+		for _, secret := range []string{webhookToken[4:12], "QuerySecret", "Cd", "7f3a9c21"} {
+			if strings.Contains(got, secret) {
+				t.Errorf("%s is shown as %s", page, got)
+			}
+		}
+	}
+	const ordinary = "hooks are off in production mode since 2024-01-01: 100% of the key &amp; more"
+	if got := hideEchoedURL(ordinary, called); got != ordinary {
+		t.Errorf("%s is shown as %s", ordinary, got)
 	}
 }
 
