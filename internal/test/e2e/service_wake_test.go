@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// An operator sees that a service is not responding, repairs it, and triggers an immediate
+// An operator sees that a service is failing, repairs it, and triggers an immediate
 // retry.
 func TestServiceWakeTriggersAnImmediateRetry(t *testing.T) {
 	t.Parallel()
@@ -51,7 +51,7 @@ func TestServiceWakeTriggersAnImmediateRetry(t *testing.T) {
 	if out := assent("service", "wake", "shop"); !strings.Contains(out, "shop responded to 0 of ") || !strings.Contains(out, "503") {
 		t.Errorf("wake during the outage:\n%s", out)
 	}
-	if out := assent("service", "get", "shop"); !strings.Contains(out, "not responding since") || !strings.Contains(out, fmt.Sprintf("%d open transactions", transactions)) {
+	if out := assent("service", "get", "shop"); !strings.Contains(out, "failing since") || !strings.Contains(out, fmt.Sprintf("%d open transactions", transactions)) {
 		t.Errorf("its health:\n%s", out)
 	}
 	if out := assent("txn", "list", "--state", "committing"); strings.Count(out, "committing") < transactions {
