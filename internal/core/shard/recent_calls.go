@@ -1,5 +1,10 @@
 package shard
 
+import (
+	"github.com/assent-tx/assent/internal/core/txn"
+	"github.com/assent-tx/assent/internal/protocol/txnid"
+)
+
 // Contact is what the transport saw of a service during a call.
 type Contact uint8
 
@@ -14,12 +19,14 @@ const (
 const (
 	recentSlots  = 6
 	recentSlotUs = 10_000_000
+	recentUs     = recentSlots * recentSlotUs
 )
 
 // RecentCalls counts the calls to a service in the last minute. See wire.RecentCalls.
 type RecentCalls struct {
 	Calls, RateLimited              int32
 	FailedPrepares, HandledPrepares int32
+	IntermittentUs                  int64
 }
 
 // recentCalls is what a leader remembers about its calls to a service, for findings. It affects no call or decision.
@@ -31,7 +38,12 @@ type recentCalls struct {
 	contact Contact // of the latest call that a branch or a message was waiting for
 	heardUs int64   // time of the latest response of any kind
 
+	// A silence is a call with ContactNone. firstSilenceUs and lastSilenceUs span the latest series of silences, which
+	// ends after a minute without one. intermittentUs is how much of that span a response has followed.
+	firstSilenceUs, lastSilenceUs, intermittentUs int64
+
 	prepareError    string // of the latest failed prepare
+	prepareOverdue  bool   // that prepare had no vote at its transaction's timeout, and so has no error
 	prepareFailedUs int64
 }
 
@@ -59,40 +71,104 @@ func (s *Shard) RecentCalls(service string, nowUs int64) (all RecentCalls) {
 			all.HandledPrepares += slot.HandledPrepares
 		}
 	}
+	if nowUs-p.recent.lastSilenceUs < recentUs {
+		all.IntermittentUs = p.recent.intermittentUs
+	}
 	return all
 }
 
 func (c *recentCalls) noteContact(nowUs int64, contact Contact) {
 	c.contact = contact
-	if contact == ContactResponse {
-		c.heardUs = nowUs
+	switch contact {
+	case ContactResponse:
+		c.noteResponse(nowUs)
+	case ContactNone:
+		if c.lastSilenceUs == 0 || nowUs-c.lastSilenceUs >= recentUs {
+			c.firstSilenceUs, c.intermittentUs = nowUs, 0
+		}
+		c.lastSilenceUs = nowUs
+	case ContactUnknown:
 	}
 }
 
+func (c *recentCalls) noteResponse(nowUs int64) {
+	c.heardUs, c.intermittentUs = nowUs, c.lastSilenceUs-c.firstSilenceUs
+}
+
+// callRef identifies one call of this leadership.
+type callRef struct {
+	id              txnid.ID
+	branch, attempt uint32
+}
+
+// overduePrepare is a prepare that had no result when its transaction timed out. Only the result shows whether the
+// prepare was sent, and when. The transaction may have ended by then, because a rollback can overtake the prepare.
+type overduePrepare struct {
+	timedOutUs, timeoutUs int64
+	onePhase              bool
+}
+
+// noteOverduePrepares remembers the first prepares that a transaction's timeout cuts short. A branch that is retrying has
+// been counted already, and has a more telling error.
+func (s *Shard) noteOverduePrepares(r *run) {
+	if r.t.Status != txn.Preparing || r.t.Revoked != nil || r.deciding {
+		return // something else has cut the prepares short
+	}
+	for i := range r.branches {
+		if b := &r.branches[i]; b.calling && b.phase == PhasePrepare && b.failures == 0 {
+			s.participants.overdue[callRef{r.t.ID, uint32(i), b.attempt}] = overduePrepare{s.now.MonoUs, r.timeoutUs(), r.t.OnePhase}
+		}
+	}
+}
+
+// missedTimeout reports whether a call is a prepare whose service let the transaction time out. It forgets the prepare.
+func (s *Shard) missedTimeout(ev *CallDone) bool {
+	call := callRef{ev.ID, ev.Branch, ev.Attempt}
+	p, overdue := s.participants.overdue[call]
+	if !overdue {
+		return false
+	}
+	delete(s.participants.overdue, call)
+	hadUs := ev.TookUs - (s.now.MonoUs - p.timedOutUs) // from sending the prepare to the timeout
+	switch {
+	case hadUs <= 0, ev.LockConflict, ev.Retryable:
+		return false
+	case ev.Answer == Indefinite:
+		return true
+	}
+	// A late vote still decides a one-phase transaction. And it is not the service's fault if the transaction spent most
+	// of its time elsewhere, for example waiting for locks.
+	return !p.onePhase && hadUs >= p.timeoutUs/2
+}
+
 // countCall adds a call that was sent to its service's recent calls. It must run before the branch handles the result.
-func (s *Shard) countCall(c *recentCalls, ev *CallDone) {
+func (s *Shard) countCall(c *recentCalls, ev *CallDone, missedTimeout bool) {
 	now := s.now.MonoUs
 	counts := c.slot(now)
 	counts.Calls++
 	if ev.Throttled {
 		counts.RateLimited++
 	}
-	handled := ev.Answer != Indefinite || ev.LockConflict
-	if ev.Phase == PhasePrepare && handled {
-		counts.HandledPrepares++
-	}
 	var b *branchRun
 	if r := s.runs[ev.ID]; r != nil && int(ev.Branch) < len(r.branches) {
 		b = &r.branches[ev.Branch]
 	}
-	// A call that is no longer needed is cut short, so its failure says nothing about the service.
-	isMessage := b == nil && ev.Phase == PhaseDo
-	if awaited := b != nil && b.calling && b.phase == ev.Phase && b.attempt == ev.Attempt; !awaited && !isMessage {
-		return
+	// A call that is no longer needed is cut short, so its silence says nothing about the service.
+	awaited := b != nil && b.calling && b.phase == ev.Phase && b.attempt == ev.Attempt
+	if isMessage := b == nil && ev.Phase == PhaseDo; awaited || isMessage {
+		c.noteContact(now, ev.Contact)
+	} else if ev.Contact == ContactResponse {
+		c.noteResponse(now)
 	}
-	c.noteContact(now, ev.Contact)
-	if ev.Phase == PhasePrepare && !handled {
-		c.prepareError, c.prepareFailedUs = ev.Reason, now
+	switch {
+	case ev.Phase != PhasePrepare:
+	case missedTimeout:
+		c.prepareError, c.prepareOverdue, c.prepareFailedUs = "", true, now
+		counts.FailedPrepares++
+	case ev.Answer != Indefinite || ev.LockConflict:
+		counts.HandledPrepares++
+	case awaited:
+		c.prepareError, c.prepareOverdue, c.prepareFailedUs = ev.Reason, false, now
 		if b.failures == 0 {
 			counts.FailedPrepares++
 		}

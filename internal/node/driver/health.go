@@ -1,6 +1,8 @@
 package driver
 
 import (
+	"time"
+
 	"github.com/assent-tx/assent/internal/core/shard"
 	"github.com/assent-tx/assent/internal/node/rm"
 	"github.com/assent-tx/assent/internal/protocol/wire"
@@ -32,6 +34,10 @@ func (d *Driver) addHealth(u *wire.Use, sh *shard.Shard, at uint32, service stri
 	u.Health.Recent = wire.RecentCalls{
 		Calls: int(recent.Calls), RateLimited: int(recent.RateLimited),
 		FailedPrepares: int(recent.FailedPrepares), HandledPrepares: int(recent.HandledPrepares),
+		Intermittent: time.Duration(recent.IntermittentUs) * time.Microsecond,
+	}
+	if h.PrepareOverdue {
+		h.PrepareError = rm.VoteOverdue
 	}
 	if recent.FailedPrepares > 0 {
 		u.Health.Recent.PrepareError, u.Health.Recent.PrepareFailed = h.PrepareError, unixMs(h.PrepareFailedMs)
@@ -51,6 +57,36 @@ func causeOf(h *shard.Health) string {
 		return rm.ErrorResponse
 	}
 	return ""
+}
+
+// maxIntermittentSilence is the silence after which even an intermittent service counts as down.
+const maxIntermittentSilence = 30 * time.Second
+
+// mergeHealth adds the shards' views to a service, and withdraws the cause NoResponse if the service is evidently running.
+//
+// A recent response is no such evidence, since a service that has just stopped has one too. The evidence is a response
+// between calls that got none, as when prepares crash and rollbacks succeed. The service then counts as down only once it
+// has been silent for twice as long as that went on. So the last responses of a stopping service cause little delay.
+func mergeHealth(s *wire.Service, parts []wire.Use) {
+	s.Add(parts)
+	h := &s.Health
+	if h.Cause != rm.NoResponse {
+		return
+	}
+	intermittent, silence := h.Recent.Intermittent, time.Duration(0)
+	for i := range parts {
+		p := &parts[i]
+		if p.Health.Cause != rm.NoResponse || p.Failed.Before(h.Heard) {
+			continue
+		}
+		silence = max(silence, min(p.Failed.Sub(h.Heard), p.Failed.Sub(h.FailingSince)))
+		if p.Health.Heard.Before(p.Health.FailingSince) { // only other shards can have had a response since
+			intermittent = max(intermittent, h.Heard.Sub(p.Health.FailingSince))
+		}
+	}
+	if silence < min(2*intermittent, maxIntermittentSilence) {
+		h.Cause = ""
+	}
 }
 
 func contactOf(r *rm.Result) shard.Contact {

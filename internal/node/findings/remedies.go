@@ -40,6 +40,13 @@ func remedies(v *wire.Service, lastError string) []Way {
 	case rm.StatusNotFound:
 		return statusURLRemedies(v)
 	}
+	if lastError == rm.VoteOverdue {
+		return []Way{
+			{Case: "A prepare waits for a lock in its database", Advice: "End the transaction of the session that holds the lock."},
+			{Case: "It hangs or is overloaded", Advice: "Check its log and its load."},
+			{Case: "Its prepares need that long", Advice: "Give the transactions a longer timeout."},
+		}
+	}
 	if strings.Contains(lastError, "x509:") && !respondsWithErrors(&v.Health) { // in a response, it is about the service's own server
 		return []Way{wakeRemedy(v.Name, "Its certificate is not accepted", "Renew it, or add its CA to --participant-ca.")}
 	}

@@ -69,6 +69,7 @@ func TestKnownErrorGetsItsRemedyFirst(t *testing.T) {
 		`status 200 without {"outcome":"committed"}, ` + wire.OutcomeRequired:       "The service itself sends that response",
 		rm.StatusMissing("commit returned unknown; status: status 404"):             "It has no status endpoint",
 		`no_destination: messages[0]: stream "ORDERS" is sealed`:                    "Its stream is sealed",
+		rm.VoteOverdue:          "A prepare waits for a lock in its database",
 		"status 429: slow down": "It has a rate limit",
 	} {
 		for kind, place := range places {

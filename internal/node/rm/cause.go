@@ -74,6 +74,10 @@ func TimedOut(p Phase, timeout time.Duration) Result {
 	return Result{Reason: slow + timeout.String() + ": if the service is slow, raise " + setting, TimedOut: true}
 }
 
+// VoteOverdue stands in for the error of a prepare that outlasted its transaction's timeout. The coordinator cannot see
+// what the prepare was waiting for.
+const VoteOverdue = "no vote within the transaction's timeout: the service is slow, or waits for a lock in its database"
+
 // Accepted returns the result of a do that got status 202. excerpt quotes the body.
 func Accepted(excerpt string) Result {
 	return Result{

@@ -14,14 +14,18 @@ type RecentCalls struct {
 	Calls       int `json:"Calls,omitzero"`
 	RateLimited int `json:"RateLimited,omitzero"` // the calls that got a 429
 
-	// FailedPrepares counts the branches whose first prepare failed. It omits retries, so that one bad payload is not
-	// taken for a problem of the service. HandledPrepares counts the prepares that got a vote or met a lock conflict.
+	// FailedPrepares counts the branches whose first prepare failed, or outlasted the transaction's timeout. It omits
+	// retries, so that one bad payload is not taken for a problem of the service. HandledPrepares counts the other
+	// prepares that got a vote or met a lock conflict.
 	FailedPrepares  int `json:"FailedPrepares,omitzero"`
 	HandledPrepares int `json:"HandledPrepares,omitzero"`
 
 	// PrepareError is the error of the latest failed prepare, and PrepareFailed is its time.
 	PrepareError  string    `json:"PrepareError,omitzero"`
 	PrepareFailed time.Time `json:"PrepareFailed,omitzero"`
+
+	// Intermittent is for how long some calls have been getting no response, although later calls got one.
+	Intermittent time.Duration `json:"Intermittent,omitzero"`
 }
 
 // PreparesFailing reports whether the service has been unable to take any new work.
@@ -42,6 +46,7 @@ func (r *RecentCalls) add(part *RecentCalls, registered time.Time) {
 	r.Calls += part.Calls
 	r.RateLimited += part.RateLimited
 	r.HandledPrepares += part.HandledPrepares
+	r.Intermittent = max(r.Intermittent, part.Intermittent)
 	if part.PrepareFailed.Before(registered) {
 		return
 	}
