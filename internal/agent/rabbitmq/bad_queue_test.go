@@ -101,6 +101,33 @@ func TestUnavailableQueueLeavesChannelsForTheOthers(t *testing.T) {
 	}
 }
 
+// The calls have ample time, so it is the agent that ends them.
+func TestUnavailableQueueWithManyRoutingKeysHoldsFewCalls(t *testing.T) {
+	t.Parallel()
+	s := newSharedExchange(t, quorum)
+	a, resume := s.agent(t), s.suspend(t)
+	first := forBoth(0)
+	s.timeOut(t, a, first)
+	const calls = 3 * maxLongWaits
+	lists, ended := [][]*publishtest.Operation{{first}}, make(chan error, calls)
+	for i := range calls {
+		op := forBoth(1 + i)
+		lists = append(lists, []*publishtest.Operation{op})
+		go func() { ended <- a.Attempt(t.Context(), op) }()
+	}
+	for range calls - maxLongWaits {
+		must(t, unavailable(<-ended, "no response"))
+	}
+	resume()
+	for range maxLongWaits {
+		must(t, <-ended)
+	}
+	for _, list := range lists {
+		a.Deliver(t, list[0])
+	}
+	s.Audit(t, lists...)
+}
+
 func TestAgentReconnectsWhenChannelsDoNotClose(t *testing.T) {
 	t.Parallel()
 	s := newSharedExchange(t, quorum)
@@ -156,20 +183,21 @@ func TestFullQueueDoesNotFloodTheOthers(t *testing.T) {
 					must(t, unavailable(a.Attempt(t.Context(), list[0]), `exchange "orders"`, "it is full"))
 				}
 			}
-			// Each routing key gets its first message, and a repeat at most every minOwnRepeatDelay. The backoff allows five
-			// probes before it reaches maxProbeDelay.
-			elapsed := time.Since(start)
-			if got, limit := s.copies(t), keys*int(1+elapsed/minOwnRepeatDelay)+5+int(elapsed/maxProbeDelay); got > limit {
+			// Each message is published once. After that, the backoff allows each routing key five probes before it reaches
+			// maxProbeDelay.
+			if got, limit := s.copies(t), events+keys*(5+int(time.Since(start)/maxProbeDelay)); got > limit {
 				t.Errorf("%d attempts put %d copies into the healthy queue, want at most %d", events*rounds, got, limit)
 			}
 			healthy := s.Operation(1)
 			must(t, a.Attempt(t.Context(), healthy))
 
-			// After the first confirm, the backlog drains without another failed call.
+			// After a routing key's first confirm, its backlog drains without another failed call.
 			_, err := s.admin.QueueDelete("audit", false, false, false)
 			must(t, err)
-			a.Deliver(t, lists[0][0])
-			for _, list := range lists[1:] {
+			for _, list := range lists[:keys] {
+				a.Deliver(t, list[0])
+			}
+			for _, list := range lists[keys:] {
 				must(t, a.Attempt(t.Context(), list[0]))
 			}
 			s.Audit(t, append(lists, []*publishtest.Operation{healthy})...)

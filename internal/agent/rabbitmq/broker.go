@@ -118,7 +118,7 @@ func (b *broker) Publish(ctx context.Context, op *operation) error {
 	return b.sequencer.Publish(op, func(m *message) error { return b.publish(ctx, m) })
 }
 
-// publish stores one message, unless its route is failing and it is not the probe.
+// publish stores one message, unless it must wait for a probe of its route.
 func (b *broker) publish(ctx context.Context, m *message) error {
 	conn, err := b.publishing.connection(ctx)
 	if err != nil {
@@ -131,45 +131,50 @@ func (b *broker) publish(ctx context.Context, m *message) error {
 	if err := conn.blockage(); err != nil { // says more than the error of a failing route
 		return err
 	}
-	done, err := b.failing.admit(m)
+	a, err := b.failing.admit(m)
 	if err != nil {
 		return err
+	}
+	if a.hurried {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, shortWait)
+		defer cancel()
 	}
 	to := m.To
 	var sent atomic.Bool
 	err = refusalOf(conn.use(ctx, func(ch *channel) error {
 		sent.Store(ctx.Err() == nil)
-		return b.store(ctx, ch, to, p)
+		err := b.store(ctx, ch, to, p)
+		if err == nil {
+			a.answer()
+		}
+		return err
 	}))
+	v := inconclusive
 	switch refusal, refused := errors.AsType[*publish.RefusalError](err); {
 	case refused:
 		b.checked.forget(to, refusal.Cause)
-		done(answered)
-	case err == nil:
-		done(answered)
+		a.answer()
 	case errors.Is(err, errRejected):
-		done(rejected)
+		v = rejected
 	case errors.Is(err, errNoResponse) && sent.Load():
-		done(silent)
-	default:
-		done(inconclusive)
+		v = silent
 	}
+	a.end(v)
 	return err
 }
 
 var errRejected = errors.New("rejected the message: it is full or unavailable")
 
-// store publishes one message and waits for its confirm.
+// store publishes one message and waits for its confirm, even after ctx is done. A late confirm shows that the queue works,
+// and the broker would not close the channel any sooner.
 func (b *broker) store(ctx context.Context, ch *channel, to destination, p amqp.Publishing) error {
 	const mandatory, immediate = true, false // always, so that discarded messages are counted
 	confirm, err := ch.PublishWithDeferredConfirmWithContext(ctx, to.Exchange, to.RoutingKey, mandatory, immediate, p)
 	if err != nil {
 		return ch.cause(err)
 	}
-	acked, err := confirm.WaitContext(ctx)
-	if err != nil {
-		return err
-	}
+	acked := confirm.Wait()
 	if !acked && ch.IsClosed() { // the library reports a nack for each message that is unconfirmed at that time
 		return ch.cause(amqp.ErrClosed)
 	}

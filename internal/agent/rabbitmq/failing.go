@@ -5,7 +5,7 @@ import (
 	"hash/maphash"
 	"maps"
 	"math"
-	"slices"
+	"math/bits"
 	"strings"
 	"sync"
 	"time"
@@ -15,47 +15,41 @@ import (
 
 // Publishing to a bad queue harms the others. If the queue rejects a message, the other queues that the message is routed
 // to still store it, so each retry is a duplicate for them. If the queue does not confirm, the call occupies one of the
-// service's slots until its timeout. AMQP does not say which queue is at fault, so the agent tracks routes: a route is
-// an exchange and a routing key.
+// service's slots until its timeout. AMQP does not say which queue is at fault, so the agent tracks routes: see routeOf.
 //
-//  1. After a nack or a missing confirm, the route is failing. It gets one message at a time, the probe, with backoff.
-//     Its other calls fail at once. Any confirm ends this.
-//  2. The messages take turns as the probe, so that one which is always rejected does not block the route.
-//  3. If each order has its own routing key, one bad queue makes thousands of routes fail. The failing routes of an
-//     exchange therefore form a group, which shares a rate of repeats and a limit on probes that hang. A repeat is a
-//     probe with a message that has failed before. Once a route of the group is confirmed, these limits are lifted until
-//     the next failure, so a backlog drains at full speed.
-//  4. A group may span several queues, of which only some recover. So each route also gets rare repeats of its own.
+//  1. After a nack, the route is failing. The messages that have failed take turns as its probe, one at a time and with
+//     backoff, and their other calls fail at once. Other messages are published, since a first copy is no duplicate.
+//  2. After a missing confirm, all of the route's messages must take turns.
+//  3. Any confirm, even a late one, ends this and makes the route forget its messages. So a backlog drains at full speed.
+//  4. If each order has its own routing key, one unavailable queue makes thousands of routes hang. So after a missing
+//     confirm, only a few calls for that exchange may wait until their timeout: see stalledExchange.
 //
-// A route that has not failed is never delayed. All of this is kept in memory only: losing it causes duplicates.
+// A nack never affects another route, whose queue may be healthy. All of this is kept in memory only: losing it causes
+// duplicates.
 
 const (
 	minProbeDelay = 50 * time.Millisecond
-	maxProbeDelay = time.Second // also the time between the repeats that a group shares
+	maxProbeDelay = time.Second
 
-	// A route gets a repeat of its own after ownRepeatFactor times as long as it had been failing, within these bounds.
-	ownRepeatFactor   = 3
-	minOwnRepeatDelay = 10 * time.Second
-	maxOwnRepeatDelay = 5 * time.Minute
+	// maxLongWaits limits each of the two kinds of calls for a stalled exchange that may wait until their timeout.
+	maxLongWaits = 8
+	shortWait    = time.Second // a healthy queue confirms within milliseconds
+	maxStallAge  = time.Minute
 
-	// maxSilentProbes limits a group's probes that wait for a confirm which is unlikely to come. Repeats may use half.
-	maxSilentProbes = 8
-
-	maxFailedMessages = 16 // that a route remembers
-	// maxFailingRoutes limits the table to about 20 MiB. Further routes are not tracked. Evicting the oldest route would be
-	// worse: retries come round in a cycle, so each route would be evicted just before its next call.
-	maxFailingRoutes = 1 << 16
-	// A route or group without calls is forgotten after idleRouteAge. Its messages were dropped, or went to another agent.
+	// These limit the table to about 30 MiB. Further routes and messages are not tracked. Evicting the oldest would be
+	// worse: retries come round in a cycle, so each would be evicted just before its next call.
+	maxFailingRoutes  = 1 << 16
+	maxFailedMessages = 1 << 17
+	// A route without calls is forgotten after idleRouteAge. Its messages were dropped, or went to another agent.
 	idleRouteAge  = 15 * time.Minute
 	sweepInterval = time.Minute
 )
 
-// verdict is what an attempt to publish has revealed about its route.
+// verdict is what the end of a call has revealed about its route.
 type verdict uint8
 
 const (
-	inconclusive verdict = iota // the message was not sent, or the connection failed
-	answered                    // the broker confirmed the message, or refused it before it reached a queue
+	inconclusive verdict = iota // the call did not fail, or not because of a queue
 	rejected                    // a nack
 	silent                      // no confirm before the call ended
 )
@@ -66,7 +60,8 @@ type failingRoutes struct {
 
 	mu        sync.Mutex
 	routes    map[uint64]*failingRoute // by routeOf
-	groups    map[groupKey]*routeGroup
+	messages  int                      // in the failed sets of all routes
+	stalled   map[resource]*stalledExchange
 	nextSweep time.Time
 }
 
@@ -75,39 +70,50 @@ type failingRoute struct {
 	probing bool
 	delay   time.Duration // the current backoff
 
-	since, lastCall          time.Time
-	nextProbe, nextOwnRepeat time.Time
+	lastCall, nextProbe time.Time
 
-	// failed has the hashed ids of the messages that have failed, the latest last. A message's rank is its index there, or
-	// -1. The lowest rank has the next turn.
-	failed []uint64
+	// failed maps the hashed id of each message that has failed to its rank, which is the number of its latest failure.
+	// Other messages have rank 0. The lowest rank has the next turn.
+	failed   map[uint64]int
+	failures int
 	// bestWaiting is the lowest rank that was turned away since the last probe began. Higher ranks leave the next probe to
 	// that message until yieldUntil, which the first of them sets.
 	bestWaiting int
 	yieldUntil  time.Time
 }
 
-// groupKey separates silent routes from the others, because their causes, and so their recoveries, are unrelated.
-type groupKey struct {
-	resource
-	silent bool
+// stalledExchange counts the calls that may wait until their timeout. Beyond maxLongWaits, a repeat of an unconfirmed
+// message fails at once, and any other call gets only shortWait.
+//
+// A slow broker must not be kept in this state. So a short wait never prolongs it, and a confirm on a silent route ends it.
+type stalledExchange struct {
+	until           time.Time
+	repeats, others int
 }
 
-type routeGroup struct {
-	recovering           bool // a route was confirmed, and none has failed since
-	probes               int  // in flight
-	nextRepeat, lastCall time.Time
+// attempt is the permission to publish a message once.
+type attempt struct {
+	hurried bool // the call must end after shortWait
+
+	f         *failingRoutes
+	route, id uint64
+	to        resource
+	probeOf   *failingRoute // nil unless this is a probe
+	longWaits *int          // the counter of a stalledExchange that includes this attempt, or nil
+	answered  bool          // guarded by f.mu
 }
 
 func newFailingRoutes() *failingRoutes {
-	return &failingRoutes{seed: maphash.MakeSeed(), routes: map[uint64]*failingRoute{}, groups: map[groupKey]*routeGroup{}}
+	return &failingRoutes{seed: maphash.MakeSeed(), routes: map[uint64]*failingRoute{}, stalled: map[resource]*stalledExchange{}}
 }
 
-// routeOf hashes what decides the queues of a message. Without a routing key, the exchange may route by headers.
+// routeOf hashes what decides the fate of a message. Without a routing key, the exchange may route by headers. A queue with
+// a limit in bytes may always reject large messages, so sizes from 1 KiB have a route for each power of two.
 func (f *failingRoutes) routeOf(m *message) uint64 {
 	var h maphash.Hash
 	h.SetSeed(f.seed)
 	maphash.WriteComparable(&h, [2]string{m.To.Exchange, m.To.RoutingKey})
+	maphash.WriteComparable(&h, bits.Len(uint(len(m.Value))>>10))
 	if m.To.RoutingKey == "" {
 		for _, header := range m.Headers {
 			if name := strings.ToLower(header.Name); !strings.HasPrefix(name, "assent-") && name != "traceparent" && name != "tracestate" {
@@ -118,53 +124,44 @@ func (f *failingRoutes) routeOf(m *message) uint64 {
 	return h.Sum64()
 }
 
-// admit returns an error if the message must not be published now. Otherwise the caller must call done exactly once.
-func (f *failingRoutes) admit(m *message) (done func(verdict), err error) {
-	key, id, to, now := f.routeOf(m), maphash.String(f.seed, m.ID), resourceOf(m.To), time.Now()
+// admit returns an error if the message must not be published now. Otherwise the caller must end the attempt.
+func (f *failingRoutes) admit(m *message) (*attempt, error) {
+	a, now := &attempt{f: f, route: f.routeOf(m), id: maphash.String(f.seed, m.ID), to: resourceOf(m.To)}, time.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	r := f.routes[key]
-	var g *routeGroup
+	r, rank := f.routes[a.route], 0
 	if r != nil {
-		r.lastCall, g = now, f.group(groupKey{to, r.silent}, now)
-		if rank := slices.Index(r.failed, id); !r.mayProbe(g, rank, now) {
+		r.lastCall, rank = now, r.failed[a.id]
+	}
+	if e := f.stalled[a.to]; e != nil && now.Before(e.until) {
+		switch repeat := rank > 0 && r.silent; {
+		case repeat && e.repeats >= maxLongWaits:
+			return nil, r.refusal(m.To)
+		case repeat:
+			a.longWaits = &e.repeats
+		case e.others >= maxLongWaits:
+			a.hurried = true
+		default:
+			a.longWaits = &e.others
+		}
+	}
+	if r != nil && (r.silent || rank > 0) {
+		if !r.startProbe(rank, now) {
 			r.bestWaiting = min(r.bestWaiting, rank)
 			return nil, r.refusal(m.To)
 		}
-		r.probing, r.bestWaiting, r.yieldUntil = true, math.MaxInt, time.Time{}
-		g.probes++
+		a.probeOf = r
 	}
-	return func(v verdict) {
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		if r != nil {
-			r.probing = false
-			g.probes--
-		}
-		switch v {
-		case answered:
-			f.succeed(key, to)
-		case rejected, silent:
-			f.fail(key, to, id, v == silent, r != nil)
-		case inconclusive:
-		}
-	}, nil
+	if a.longWaits != nil {
+		*a.longWaits++
+	}
+	return a, nil
 }
 
-// mayProbe reports whether the message with that rank may be the probe. If it uses the group's repeat, it schedules the next.
-func (r *failingRoute) mayProbe(g *routeGroup, rank int, now time.Time) bool {
-	repeat := rank >= 0
-	switch {
-	case r.probing:
+// startProbe makes the message with that rank the probe, and reports whether it could.
+func (r *failingRoute) startProbe(rank int, now time.Time) bool {
+	if r.probing || now.Before(r.nextProbe) {
 		return false
-	case g.recovering:
-		return true
-	case now.Before(r.nextProbe):
-		return false
-	case r.silent && (g.probes >= maxSilentProbes || repeat && g.probes >= maxSilentProbes/2):
-		return false
-	case !repeat:
-		return true
 	}
 	if rank > r.bestWaiting {
 		if r.yieldUntil.IsZero() {
@@ -174,10 +171,7 @@ func (r *failingRoute) mayProbe(g *routeGroup, rank int, now time.Time) bool {
 			return false
 		}
 	}
-	if now.Before(g.nextRepeat) {
-		return !now.Before(r.nextOwnRepeat)
-	}
-	g.nextRepeat = now.Add(maxProbeDelay)
+	r.probing, r.bestWaiting, r.yieldUntil = true, math.MaxInt, time.Time{}
 	return true
 }
 
@@ -191,55 +185,82 @@ func (r *failingRoute) refusal(to destination) error {
 		to.Exchange, to.RoutingKey, problem)
 }
 
-func (f *failingRoutes) group(key groupKey, now time.Time) *routeGroup {
-	g := f.groups[key]
-	if g == nil {
-		g = &routeGroup{}
-		f.groups[key] = g
-	}
-	g.lastCall = now
-	return g
-}
-
-func (f *failingRoutes) succeed(key uint64, to resource) {
-	if r := f.routes[key]; r != nil {
-		delete(f.routes, key)
-		f.group(groupKey{to, r.silent}, time.Now()).recovering = true
+// answer records that the broker has confirmed the message, or refused it before it reached a queue. It may follow end.
+func (a *attempt) answer() {
+	f := a.f
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	a.answered = true
+	if r := f.routes[a.route]; r != nil {
+		f.forget(a.route)
+		if r.silent {
+			delete(f.stalled, a.to)
+		}
 	}
 }
 
-func (f *failingRoutes) fail(key uint64, to resource, id uint64, silent, probe bool) {
+// end must be called exactly once, when the call ends.
+func (a *attempt) end(v verdict) {
+	a.f.mu.Lock()
+	defer a.f.mu.Unlock()
+	if a.probeOf != nil {
+		a.probeOf.probing = false
+	}
+	if a.longWaits != nil {
+		*a.longWaits--
+	}
+	if v != inconclusive && !a.answered {
+		a.f.fail(a, v == silent)
+	}
+}
+
+func (f *failingRoutes) fail(a *attempt, silent bool) {
 	now := time.Now()
 	f.sweep(now)
-	if g := f.groups[groupKey{to, silent}]; g != nil {
-		g.recovering = false
+	if silent && !a.hurried {
+		if f.stalled[a.to] == nil {
+			f.stalled[a.to] = &stalledExchange{}
+		}
+		f.stalled[a.to].until = now.Add(maxStallAge)
 	}
-	r := f.routes[key]
+	r := f.routes[a.route]
 	if r == nil {
 		if len(f.routes) >= maxFailingRoutes {
 			return
 		}
-		r = &failingRoute{since: now, bestWaiting: math.MaxInt}
-		f.routes[key] = r
+		r = &failingRoute{failed: map[uint64]int{}, bestWaiting: math.MaxInt}
+		f.routes[a.route] = r
 	}
-	if probe || r.delay == 0 { // the calls that were in flight at the first failure add no backoff
+	if a.probeOf != nil || r.delay == 0 { // other calls add no backoff, or a stream of them would prevent all probes
 		r.delay = backoff.Of(minProbeDelay, maxProbeDelay).Next(r.delay)
 		r.nextProbe = now.Add(r.delay)
-		r.nextOwnRepeat = now.Add(min(max(ownRepeatFactor*now.Sub(r.since), minOwnRepeatDelay), maxOwnRepeatDelay))
 	}
 	r.silent, r.lastCall = silent, now
-	r.failed = append(slices.DeleteFunc(r.failed, func(other uint64) bool { return other == id }), id)
-	if len(r.failed) > maxFailedMessages {
-		r.failed = slices.Delete(r.failed, 0, 1)
+	if r.failed[a.id] == 0 {
+		if f.messages >= maxFailedMessages {
+			return
+		}
+		f.messages++
 	}
+	r.failures++
+	r.failed[a.id] = r.failures
 }
 
-// sweep forgets idle routes and groups.
+func (f *failingRoutes) forget(route uint64) {
+	f.messages -= len(f.routes[route].failed)
+	delete(f.routes, route)
+}
+
+// sweep forgets idle routes, and stalls that have ended.
 func (f *failingRoutes) sweep(now time.Time) {
 	if now.Before(f.nextSweep) {
 		return
 	}
 	f.nextSweep = now.Add(sweepInterval)
-	maps.DeleteFunc(f.routes, func(_ uint64, r *failingRoute) bool { return !r.probing && now.Sub(r.lastCall) > idleRouteAge })
-	maps.DeleteFunc(f.groups, func(_ groupKey, g *routeGroup) bool { return g.probes == 0 && now.Sub(g.lastCall) > idleRouteAge })
+	for route, r := range f.routes {
+		if !r.probing && now.Sub(r.lastCall) > idleRouteAge {
+			f.forget(route)
+		}
+	}
+	maps.DeleteFunc(f.stalled, func(_ resource, e *stalledExchange) bool { return now.After(e.until) })
 }

@@ -25,19 +25,27 @@ func eventPerKey(prefix string, n int) (events []*message) {
 	return events
 }
 
-// attempt reports whether the message is published, and if so, ends its attempt with the verdict.
-func attempt(f *failingRoutes, m *message, v verdict) bool {
-	done, err := f.admit(m)
-	if err == nil {
-		done(v)
+// confirmed is a verdict for try.
+const confirmed = silent + 1
+
+// try reports whether the message is published, and if so, ends its attempt with the verdict.
+func try(f *failingRoutes, m *message, v verdict) bool {
+	a, err := f.admit(m)
+	if err != nil {
+		return false
 	}
-	return err == nil
+	if v == confirmed {
+		a.answer()
+		v = inconclusive
+	}
+	a.end(v)
+	return true
 }
 
-// attemptAll returns how many of the messages are published.
-func attemptAll(f *failingRoutes, events []*message, v verdict) (published int) {
+// tryAll returns how many of the messages are published.
+func tryAll(f *failingRoutes, events []*message, v verdict) (published int) {
 	for _, m := range events {
-		if attempt(f, m, v) {
+		if try(f, m, v) {
 			published++
 		}
 	}
@@ -49,25 +57,32 @@ func TestFailingRouteGetsOneProbeAtATime(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFailingRoutes()
 			inFlight, _ := f.admit(event("paid", 0))
-			attempt(f, event("paid", 1), failure)
+			var calls []*attempt
+			for id := range 8 {
+				a, _ := f.admit(event("paid", 2+id))
+				calls = append(calls, a)
+			}
+			for _, a := range calls {
+				a.end(failure)
+			}
 			for i, delay := range []time.Duration{50, 100, 200, 400, 800, 1000, 1000} {
 				time.Sleep(delay*time.Millisecond - 1)
 				if _, err := f.admit(event("paid", 2+i)); err == nil || !strings.Contains(err.Error(), text) {
 					t.Fatalf("during backoff %d: got %v, want an error with %q", i, err, text)
 				}
 				time.Sleep(1)
-				done, err := f.admit(event("paid", 2+i))
+				probe, err := f.admit(event("paid", 2+i))
 				if err != nil {
 					t.Fatalf("after backoff %d: %v", i, err)
 				}
 				time.Sleep(time.Minute)
-				if attempt(f, event("paid", 100), failure) || !attempt(f, event("shipped", i), answered) {
+				if try(f, event("paid", 9), failure) || !try(f, event("shipped", i), confirmed) {
 					t.Fatal("a probe must hold back its own route, and no other")
 				}
-				done(failure)
+				probe.end(failure)
 			}
-			inFlight(answered)
-			if !attempt(f, event("paid", 1), inconclusive) || len(f.routes) != 0 {
+			inFlight.answer()
+			if !try(f, event("paid", 2), inconclusive) || len(f.routes) != 0 {
 				t.Error("the route is still failing after a confirm")
 			}
 		})
@@ -77,10 +92,10 @@ func TestFailingRouteGetsOneProbeAtATime(t *testing.T) {
 func TestInconclusiveProbeFreesItsRoute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFailingRoutes()
-		attempt(f, event("paid", 0), silent)
+		try(f, event("paid", 0), silent)
 		time.Sleep(minProbeDelay)
-		for i := range 2 * maxSilentProbes {
-			if !attempt(f, event("paid", 1), inconclusive) {
+		for i := range 2 * maxLongWaits {
+			if !try(f, event("paid", 0), inconclusive) {
 				t.Fatalf("probe %d was not published", i)
 			}
 		}
@@ -94,93 +109,134 @@ func TestProbeRotatesAmongTheMessages(t *testing.T) {
 		var probes []int
 		for range 7 {
 			for id := range 3 {
-				if attempt(f, event("paid", id), rejected) {
+				if try(f, event("paid", id), rejected) {
 					probes = append(probes, id)
 				}
 			}
 			time.Sleep(8 * time.Second)
 		}
-		if want := []int{0, 1, 2, 0, 1, 2, 0}; !slices.Equal(probes, want) {
+		if want := []int{0, 1, 2, 0, 1, 2, 0, 1, 2}; !slices.Equal(probes, want) {
 			t.Errorf("probes = %v, want %v", probes, want)
 		}
-		// Message 1 has the next turn, but an operator has dropped it.
-		attempt(f, event("paid", 0), rejected)
+		try(f, event("paid", 0), rejected)
+		try(f, event("paid", 1), rejected)
 		time.Sleep(maxProbeDelay)
-		if !attempt(f, event("paid", 0), rejected) {
+		// Message 1 has the next turn, but an operator has dropped it.
+		try(f, event("paid", 0), rejected)
+		time.Sleep(maxProbeDelay)
+		if !try(f, event("paid", 0), rejected) {
 			t.Error("the route waits for a message that is gone")
 		}
 	})
 }
 
-func TestRoutesOfAnExchangeShareTheirRepeats(t *testing.T) {
+func TestOnlyAMissingConfirmHoldsBackNewMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, events := newFailingRoutes(), eventPerKey("order", 300)
-		if n := attemptAll(f, events, rejected); n != len(events) {
-			t.Fatalf("%d first attempts were published, want all", n)
-		}
-		repeats := 0
-		for range 8 { // the whole test takes less than minOwnRepeatDelay
-			time.Sleep(time.Second)
-			repeats += attemptAll(f, events, rejected)
-		}
-		if repeats != 8 {
-			t.Errorf("%d repeats in 8 s, want one a second", repeats)
-		}
-		time.Sleep(time.Second)
-		if n := attemptAll(f, events, answered); n != len(events) {
-			t.Errorf("%d messages were published after the first confirm, want all", n)
+		for failure, want := range map[verdict]bool{rejected: true, silent: false} {
+			f := newFailingRoutes()
+			try(f, event("paid", 0), failure)
+			if got := try(f, event("paid", 1), failure); got != want {
+				t.Errorf("after verdict %d, a new message is published: %t", failure, got)
+			}
 		}
 	})
 }
 
-// One queue stays full, and its calls always get the shared repeat. The other has recovered.
-func TestRouteGetsRareRepeatsOfItsOwn(t *testing.T) {
+func TestMessagesThatAreAlwaysRejectedStarveNoOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, full, other, start := newFailingRoutes(), event("viewed", 0), event("paid", 0), time.Now()
-		var seconds []int
-		for time.Since(start) < 15*time.Minute {
-			attempt(f, full, rejected)
-			if attempt(f, other, rejected) {
-				seconds = append(seconds, int(time.Since(start).Seconds()))
-			}
-			time.Sleep(time.Second)
+		f, large := newFailingRoutes(), make([]byte, 6000)
+		var poison []*message
+		for id := range 101 {
+			m := event("paid", id)
+			m.Value = large
+			poison = append(poison, m)
 		}
-		if want := []int{0, 10, 10 + 3*10, 40 + 3*40, 160 + 300, 460 + 300}; !slices.Equal(seconds, want) {
-			t.Errorf("published after %v s, want %v", seconds, want)
+		good, poison, small := poison[0], poison[1:], event("paid", 200)
+		tryAll(f, poison, rejected)
+		try(f, small, rejected) // the queue is full for a moment
+		time.Sleep(maxProbeDelay)
+		if n := tryAll(f, poison, rejected); n != 1 {
+			t.Errorf("%d repeats, want one", n)
+		}
+		if !try(f, small, confirmed) {
+			t.Error("the repeat of a small message waits for large ones")
+		}
+		if !try(f, good, confirmed) {
+			t.Error("a new message waits for the rejected ones")
+		}
+		if n := tryAll(f, poison, rejected); n != len(poison) {
+			t.Errorf("%d messages were published after a confirm, want all", n)
 		}
 	})
 }
 
-func TestProbesThatHangAreLimited(t *testing.T) {
+// One queue stays full, and its calls always come first. The other is full for a while.
+func TestFullQueueDelaysNoOtherRoute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, events := newFailingRoutes(), eventPerKey("order", 100)
-		attemptAll(f, events, silent)
-		attempt(f, event("full", 0), rejected)
-		time.Sleep(minOwnRepeatDelay)
-		var hanging []func(verdict)
-		start := func(m *message) {
-			if done, err := f.admit(m); err == nil {
-				hanging = append(hanging, done)
+		f, full, other := newFailingRoutes(), eventPerKey("audit", 100), eventPerKey("billing", 100)
+		for round, v := range append(slices.Repeat([]verdict{rejected}, 70), confirmed) {
+			tryAll(f, full, rejected)
+			if n := tryAll(f, other, v); n != len(other) {
+				t.Fatalf("round %d: %d messages were published, want all", round, n)
 			}
-		}
-		for _, m := range events {
-			start(m)
-		}
-		repeats := len(hanging)
-		for _, m := range events {
-			start(event(m.To.RoutingKey, 1))
-		}
-		if repeats != maxSilentProbes/2 || len(hanging) != maxSilentProbes {
-			t.Fatalf("%d probes hang, of which %d are repeats", len(hanging), repeats)
-		}
-		if !attempt(f, event("full", 0), answered) || attempt(f, events[99], silent) {
-			t.Fatal("a full queue and a silent one affect each other's probes")
-		}
-		hanging[0](answered)
-		if n := attemptAll(f, events[maxSilentProbes:], answered); n != len(events)-maxSilentProbes {
-			t.Errorf("%d messages were published after the first confirm, want all that have no probe", n)
+			time.Sleep(maxProbeDelay)
 		}
 	})
+}
+
+// start begins attempts without ending them.
+func start(f *failingRoutes, events []*message) (long, hurried []*attempt) {
+	for _, m := range events {
+		switch a, err := f.admit(m); {
+		case err != nil:
+		case a.hurried:
+			hurried = append(hurried, a)
+		default:
+			long = append(long, a)
+		}
+	}
+	return long, hurried
+}
+
+func TestFewCallsForAStalledExchangeWaitLong(t *testing.T) {
+	for name, recovery := range map[string]func(repeat, hurried *attempt){
+		"a probe is confirmed": func(repeat, _ *attempt) { repeat.answer() },
+		"a confirm is late":    func(_, hurried *attempt) { hurried.end(silent); hurried.answer() },
+		"only short waits end": func(_, hurried *attempt) { time.Sleep(maxStallAge - maxProbeDelay); hurried.end(silent) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f, events := newFailingRoutes(), eventPerKey("order", 100)
+			tryAll(f, events, silent)
+			try(f, event("full", 0), rejected)
+			time.Sleep(maxProbeDelay)
+			repeats, hurriedRepeats := start(f, events)
+			long, hurried := start(f, eventPerKey("new", 100))
+			if len(repeats) != maxLongWaits || len(hurriedRepeats) != 0 || len(long) != maxLongWaits || len(hurried) != 100-maxLongWaits {
+				t.Fatalf("repeats: %d long, %d short; others: %d long, %d short", len(repeats), len(hurriedRepeats), len(long), len(hurried))
+			}
+			if !try(f, event("full", 0), confirmed) || try(f, events[99], silent) {
+				t.Fatal("a full queue and a silent one affect each other's probes")
+			}
+			if _, hurried := start(f, []*message{{To: destination{Exchange: "other"}}}); len(hurried) != 0 {
+				t.Error("a call for another exchange is hurried")
+			}
+			recovery(repeats[0], hurried[0])
+			rest := slices.Concat(events[maxLongWaits:], eventPerKey("later", 100))
+			if long, _ := start(f, rest); len(long) != len(rest) {
+				t.Errorf("%s: %d of %d calls may wait long", name, len(long), len(rest))
+			}
+		})
+	}
+}
+
+func TestConfirmJustBeforeTheEndOfACallCounts(t *testing.T) {
+	f := newFailingRoutes()
+	a, _ := f.admit(event("paid", 0))
+	a.answer()
+	a.end(silent)
+	if len(f.routes) != 0 || len(f.stalled) != 0 {
+		t.Error("the route is failing although its message was confirmed")
+	}
 }
 
 func TestHeadersSelectTheRouteOnlyWithoutARoutingKey(t *testing.T) {
@@ -201,18 +257,20 @@ func TestHeadersSelectTheRouteOnlyWithoutARoutingKey(t *testing.T) {
 func TestTableOfFailingRoutesIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, events := newFailingRoutes(), eventPerKey("order", maxFailingRoutes+10)
-		attemptAll(f, events, rejected)
-		if n := attemptAll(f, events, rejected); n != 10 || len(f.routes) != maxFailingRoutes {
+		tryAll(f, events, rejected)
+		if n := tryAll(f, events, rejected); n != 10 || len(f.routes) != maxFailingRoutes {
 			t.Errorf("%d routes are tracked, and %d are not", len(f.routes), n)
 		}
+		try(f, event("unavailable", 0), silent)
 		time.Sleep(idleRouteAge + 1)
-		for id := range 2 * maxFailedMessages {
-			attempt(f, &message{To: destination{RoutingKey: "billing"}, ID: fmt.Sprint(id)}, rejected)
-			time.Sleep(maxProbeDelay)
+		for id := range maxFailedMessages + 10 {
+			try(f, event("paid", id), rejected)
 		}
-		r := f.routes[f.routeOf(&message{To: destination{RoutingKey: "billing"}})]
-		if len(f.routes) != 1 || len(f.groups) != 1 || len(r.failed) != maxFailedMessages {
-			t.Errorf("the table has %d routes and %d groups, and the new route has %d messages", len(f.routes), len(f.groups), len(r.failed))
+		if n := len(f.routes[f.routeOf(event("paid", 0))].failed); len(f.routes) != 1 || len(f.stalled) != 0 || n != maxFailedMessages {
+			t.Errorf("the table has %d routes and %d exchanges, and the new route has %d messages", len(f.routes), len(f.stalled), n)
+		}
+		if try(f, event("paid", -1), confirmed); f.messages != 0 {
+			t.Errorf("%d messages are counted after a confirm", f.messages)
 		}
 	})
 }
