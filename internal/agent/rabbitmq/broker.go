@@ -157,7 +157,7 @@ func (b *broker) publish(ctx context.Context, m *message) error {
 		a.answer()
 	case errors.Is(err, errRejected):
 		v = rejected
-	case errors.Is(err, errNoResponse) && sent.Load():
+	case errors.Is(err, errNoResponse) && sent.Load() && !conn.abandoned(): // a reconnect loses the confirms of healthy queues too
 		v = silent
 	}
 	a.end(v)

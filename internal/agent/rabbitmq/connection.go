@@ -239,6 +239,13 @@ func (c *connection) setBlocked(b amqp.Blocking) {
 	}
 }
 
+// abandoned reports whether close has been called.
+func (c *connection) abandoned() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.closed
+}
+
 // close ends the connection, and waits for the work on it.
 func (c *connection) close() {
 	c.mu.Lock()
