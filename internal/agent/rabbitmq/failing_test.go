@@ -65,12 +65,12 @@ func TestFailingRouteGetsOneProbeAtATime(t *testing.T) {
 			for _, a := range calls {
 				a.end(failure)
 			}
-			for i, delay := range []time.Duration{50, 100, 200, 400, 800, 1000, 1000} {
-				time.Sleep(delay*time.Millisecond - 1)
+			for i, delay := range []int{50, 100, 200, 400, 800, 1000, 1000} {
+				time.Sleep(time.Duration(delay)*time.Millisecond - time.Nanosecond)
 				if _, err := f.admit(event("paid", 2+i)); err == nil || !strings.Contains(err.Error(), text) {
 					t.Fatalf("during backoff %d: got %v, want an error with %q", i, err, text)
 				}
-				time.Sleep(1)
+				time.Sleep(time.Nanosecond)
 				probe, err := f.admit(event("paid", 2+i))
 				if err != nil {
 					t.Fatalf("after backoff %d: %v", i, err)
