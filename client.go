@@ -95,8 +95,7 @@ type Client struct {
 	// onPostgreSQL has a bool for each service whose database has run a mark.
 	onPostgreSQL  *sync.Map
 	reserveLimits *reserveLimits
-	// warnUnordered logs, only once, that the cluster cannot order the messages of ReserveFirst.
-	warnUnordered func()
+	unordered     *unorderedReport
 }
 
 // New returns a client without connecting to any node. The caller must Close it.
@@ -128,7 +127,7 @@ func New(cfg Config) (*Client, error) {
 		c.background = &backgroundChecks{log: cfg.Logger}
 	}
 	c.onPostgreSQL = new(sync.Map)
-	c.warnUnordered = sync.OnceFunc(func() { cmp.Or(cfg.Logger, slog.Default()).Warn(unorderedWarning) })
+	c.unordered = &unorderedReport{log: cfg.Logger}
 	c.reserveLimits = &reserveLimits{size: cmp.Or(cfg.ReserveFirstLimit, defaultReserveFirstLimit)}
 	if c.log == nil {
 		c.log = slog.New(slog.DiscardHandler)

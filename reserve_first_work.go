@@ -47,7 +47,7 @@ func (l *firstCall) runWork(ctx context.Context, got *submitted) error {
 		return err
 	}
 	if l.orderLater && known && !got.Mark.NeedsOrder {
-		l.c.warnUnordered()
+		l.c.unordered.warn()
 	}
 	return mark(ctx, got)
 }

@@ -36,6 +36,7 @@ var goDiffers = map[string]string{
 	"assentv1.TransactionServiceClient.ExportHistory: added":     newRPC,
 	"assentv1.TransactionServiceClient.GetHistoryStatus: added":  newRPC,
 	"assentv1.TransactionServiceClient.GetKeyOutcome: added":     newRPC,
+	"assentv1.TransactionServiceClient.OrderTransaction: added":  newRPC,
 	"assentv1.TransactionServiceClient.RepublishMessage: added":  newRPC,
 	"assentv1.TransactionServiceClient.RepairReservation: added": newRPC,
 	"assentv1.TransactionServiceClient.RetryBranch: added":       newRPC,
