@@ -65,6 +65,7 @@ class OrderRequestTest {
 
   OrderRequestTest() throws IOException, SQLException {
     database.query("CREATE TABLE " + table + " (step text UNIQUE DEFERRABLE INITIALLY DEFERRED)");
+    logger.setLevel(Level.WARNING); // other tests change the root level
     logger.setFilter(records::add);
     node.createContext("/", this::serve);
     node.start();
@@ -73,6 +74,7 @@ class OrderRequestTest {
   @AfterEach
   void stop() throws SQLException {
     logger.setFilter(null);
+    logger.setLevel(null);
     node.stop(0);
     pool.close();
     database.query("DROP TABLE " + table);
