@@ -104,7 +104,7 @@ func (c *changedRows) commit(ctx context.Context, id string, customer int) error
 	if err != nil {
 		return err
 	}
-	defer tx.Rollback()
+	defer func() { _ = tx.Rollback() }() // fails after a commit
 	if err := changeAccount(ctx, tx, id, customer); err != nil {
 		return err
 	}
