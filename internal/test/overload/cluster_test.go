@@ -200,6 +200,11 @@ func (c *cluster) HorizonAt(ctx context.Context, at uint32) (lostcommits.Horizon
 	return atLeader(ctx, c, at, func(d *driver.Driver) (lostcommits.Horizon, error) { return d.HorizonAt(ctx, at) })
 }
 
+// Registrations implements driver.Peers. A node calls it if a submission arrives before the service's registration.
+func (c *cluster) Registrations(ctx context.Context, services []string) ([]string, error) {
+	return atLeader(ctx, c, 0, func(d *driver.Driver) ([]string, error) { return d.Registrations(ctx, services) })
+}
+
 // RequestSweep implements driver.Peers.
 func (c *cluster) RequestSweep(context.Context, string) {}
 
