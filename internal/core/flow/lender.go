@@ -137,7 +137,7 @@ func (l *Lender) Lend(nowUs int64, callsPerSecond float64, node string, ask Ask)
 	return loan
 }
 
-// reschedule sets the time of the next turn. Turns that nobody wanted are not saved up.
+// reschedule sets the time of the next turn. Unused turns are not saved up.
 func (l *Lender) reschedule(nowUs, intervalNs int64, charged int) {
 	nowNs := nowUs * 1000
 	if intervalNs < l.intervalNs { // a rate that was raised must not wait for the long interval of the old rate

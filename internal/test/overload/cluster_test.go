@@ -28,7 +28,7 @@ import (
 // cluster is a world with several nodes, each with its own call queue. world.driver is the first leader of shard 0.
 type cluster struct {
 	*world
-	driver.Peers // the calls that no test here causes are not implemented
+	driver.Peers // nil: cluster defines only the calls that these tests cause
 	nodes        []*node
 	logs         []*sharedLog
 	oneWay       atomic.Int64 // the delay of a request for turns, and of its response
