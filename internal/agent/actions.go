@@ -80,7 +80,8 @@ func (m *meteredActions) Validate(ctx context.Context, c *participant.Call) erro
 	return m.observe(c, start, m.actions.Validate(ctx, c))
 }
 
-// InDoubt also pings a broker, because the coordinator probes an agent without a status call through its listing.
+// InDoubt also pings the broker, if there is one. The coordinator uses this listing to probe an agent that
+// has no status call.
 func (m *meteredActions) InDoubt(ctx context.Context, transaction string, branch uint32, limit int) ([]participant.InDoubt, error) {
 	if broker, ok := m.actions.(interface {
 		Ping(ctx context.Context) error
@@ -92,7 +93,7 @@ func (m *meteredActions) InDoubt(ctx context.Context, transaction string, branch
 	return m.Resource.InDoubt(ctx, transaction, branch, limit)
 }
 
-// Embedding hides the optional methods of a Resource, so the next two forward them.
+// Embedding hides the optional methods of a Resource, so the next two methods forward them.
 
 func (m *meteredActions) Execute(ctx context.Context, c *participant.Call) (participant.Execution, error) {
 	if r, ok := m.Resource.(interface {

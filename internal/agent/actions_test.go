@@ -18,7 +18,7 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// fakeQueue is a backend that has only actions, and is its own settings.
+// fakeQueue is a backend that has only actions. It also serves as the Opener.
 type fakeQueue struct{ closed bool }
 
 func (*fakeQueue) Validate() error { return nil }

@@ -130,7 +130,7 @@ func (a *Agent) Run(ctx context.Context) error {
 }
 
 // requestComparison has the coordinator verify a database that decides local commits, once the agent has registered.
-// The previous process may have used a copy, too briefly for the coordinator to notice.
+// The agent's previous process may have used a copy of the database, too briefly for the coordinator to notice.
 func (a *Agent) requestComparison(ctx context.Context) {
 	select {
 	case <-a.announced:

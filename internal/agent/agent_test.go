@@ -25,7 +25,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const cluster = "c0ffee00c0ffee00c0ffee00c0ffee00"
 
-// holding is a database that holds branches, and is its own settings.
+// holding is a fake database that holds prepared branches. It also serves as the Opener.
 type holding struct {
 	holdsLocks bool
 	mu         sync.Mutex
@@ -87,7 +87,7 @@ type fakeCoordinator struct {
 	mu     sync.Mutex
 	states map[string]string // "": unknown
 	asked  []string
-	put    chan struct{} // gets one for each registration
+	put    chan struct{} // receives a value for each registration
 	gone   bool
 	held   bool
 }
@@ -145,8 +145,8 @@ func open(t *testing.T, h *holding, coordinator string) *Agent {
 	return a
 }
 
-// The sweep rolls back a branch only after the coordinator has reported it as aborted
-// in two sweeps.
+// The sweep rolls back a branch only once two sweeps have seen the branch, and the coordinator has reported its
+// transaction as aborted.
 func TestSweepRollsBackBranchesReportedAbortedTwice(t *testing.T) {
 	f := &fakeCoordinator{states: map[string]string{}}
 	srv := httptest.NewServer(f)

@@ -44,7 +44,7 @@ func (c *Connection) ReadDSN() (string, error) {
 	}
 	text, err := input.ReadFile(c.DSNFile, maxDSNBytes)
 	if err != nil {
-		// A DSN that was passed as the file's name is part of the error.
+		// If a DSN was passed as the file's name, the error would quote the DSN, so mask it.
 		return "", fmt.Errorf("--dsn-file: %w", &redactedError{text: input.Masked(err.Error()), cause: err})
 	}
 	var lines []string

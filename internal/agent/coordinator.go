@@ -37,13 +37,13 @@ func newCoordinator(s *Settings, log *slog.Logger) (*coordinator, error) {
 
 func (c *coordinator) close() { c.nodes.Close() }
 
-// request sends a request and decodes a 200 response into answer. Any other status is returned as a
+// request sends a request and decodes a 200 response into result. Any other status is returned as a
 // *discovery.RefusedError. The request goes only to a node of the transaction's cluster.
 func (c *coordinator) request(ctx context.Context, t transaction, method, path string, result any) error {
 	return c.send(ctx, t, method, path, nil, result)
 }
 
-// send is request with a JSON body.
+// send is like request, but with a JSON body.
 func (c *coordinator) send(ctx context.Context, t transaction, method, path string, body []byte, result any) error {
 	ctx, cancel := context.WithTimeout(ctx, coordinatorTimeout)
 	defer cancel()
@@ -69,8 +69,8 @@ func (a *Agent) requestSweep(ctx context.Context) {
 	}
 }
 
-// transaction identifies a transaction within its cluster. The cluster matters because any other one would have
-// no record of the id, and would wrongly confirm that it never commits.
+// transaction identifies a transaction within its cluster. The cluster matters because any other cluster would have no
+// record of the id, and would wrongly confirm that the transaction never commits.
 type transaction struct{ cluster, id string }
 
 // state returns what the coordinator knows about the transaction.

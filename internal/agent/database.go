@@ -17,8 +17,8 @@ type Kind struct {
 	Settings func() Opener // returns empty settings for the parser to fill in
 
 	DSNExample string // shown in the help of --dsn; optional
-	// ActionsOnly means that the backend has no prepared branches. Its command then lacks the flags that
-	// concern them.
+	// ActionsOnly means that the backend has no prepared branches. The agent's command then lacks the flags for
+	// prepared branches.
 	ActionsOnly bool
 	MaxInFlight int // replaces the default of --max-in-flight; optional
 }
@@ -43,8 +43,8 @@ type OperationsChecker interface {
 // OperationsReport is the result of checking an operations file.
 type OperationsReport struct {
 	File     string
-	Problems []string // what fails any check
-	Warnings []string // what fails only a strict one
+	Problems []string // these fail every check
+	Warnings []string // these fail only a strict check
 	Notes    []string // what a strict check has left untested
 	Derived  string   // an operations file with the reservations that were derived from declared changes; may be empty
 }
@@ -63,7 +63,7 @@ type Environment struct {
 	// not wait for it.
 	SyncRegistration func(ctx context.Context) error
 	// RequestSweep asks the coordinator to read the listing of prepared branches, which also names the disabled
-	// operations. If that fails, the next periodic sweep reads it.
+	// operations. If the request fails, the next periodic sweep reads the listing.
 	RequestSweep func(ctx context.Context)
 	// OperationsPending is Agent.OperationsPending.
 	OperationsPending func(ctx context.Context) (bool, error)

@@ -20,7 +20,7 @@ var (
 	// (url: or a.b=, if a URL follows), or from JDBC settings.
 	dsnPrefix = regexp.MustCompile(
 		`^(?:((?:export\s+)?[A-Z][A-Z0-9_]*\s*=|jdbc:)|([A-Za-z_][\w.-]*\s*(?:=|:\s))\s*["']?(?:jdbc:)?[A-Za-z][\w+.-]*://)`)
-	// dsnComment matches a trailing comment. One with an @ could be the end of a password.
+	// dsnComment matches a trailing comment. It does not match text with an @, which could be the end of a password.
 	dsnComment = regexp.MustCompile(`[ \t]+#[^@'"\n]*$`)
 	urlScheme  = regexp.MustCompile(`^([A-Za-z][A-Za-z0-9+.-]{0,19})://`)
 	variable   = regexp.MustCompile(`^\$\{\w+\}$`)

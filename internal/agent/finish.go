@@ -10,8 +10,9 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// An operator finishes the orphans that no sweep may end. That goes through the database's Finish, as a coordinator's
-// decision does, so that the branch leaves the same outcome row and a late prepare cannot run it again.
+// An operator finishes the orphans that no sweep may end. The operator's decision goes through the
+// database's Finish, as a coordinator's decision does, so that the branch leaves the same outcome row and a
+// late prepare cannot run the branch again.
 
 // ErrUnconfirmed means that the coordinator does not confirm the outcome that an operator has chosen.
 var ErrUnconfirmed = errors.New("the coordinator does not confirm this outcome")
@@ -33,11 +34,14 @@ func (a *Agent) Prepared(ctx context.Context, id string) ([]participant.InDoubt,
 // Cluster returns the id of the cluster that the database is bound to, or "".
 func (a *Agent) Cluster(ctx context.Context) (string, error) { return a.db.Cluster(ctx) }
 
-// Confirm returns an error that wraps ErrUnconfirmed unless the deciding database or the coordinator agrees that b ends with
-// phase, or both leave the decision to the operator. Before the rollback of an unknown transaction, it has the abort recorded.
+// Confirm checks an operator's choice to end the branch b with phase. The choice is allowed if the deciding
+// database or the coordinator agrees with it, or if both leave the decision to the operator. Otherwise the
+// error wraps ErrUnconfirmed. Before it allows the rollback of an unknown transaction, Confirm has the
+// coordinator record the abort.
 //
-// For a branch that names no deciding service, a database that cannot be searched only causes a warning. Every SQL agent offers
-// local commits, so an error would keep even those who never use them from ending an orphan while some agent is down.
+// If the branch names no deciding service, a database that cannot be searched for a mark causes only a warning. Every
+// SQL agent offers local commits. With an error instead, nobody could end an orphan while any such agent is down, not
+// even users who never use local commits.
 func (a *Agent) Confirm(ctx context.Context, b participant.InDoubt, phase participant.Phase) (warning string, err error) {
 	t, rollback := transaction{b.Cluster, b.Transaction}, phase == participant.PhaseRollback
 	state, err := a.coord.state(ctx, t)

@@ -19,7 +19,7 @@ type orphanCheck struct {
 	Explanation string // with NoRuling, it is a warning or empty
 }
 
-// phaseOf returns the call that a step makes, or "".
+// phaseOf returns the phase of the call that carries out step, or "" if step ends no branch.
 func phaseOf(step orphan.Step) participant.Phase {
 	return map[orphan.Step]participant.Phase{orphan.Commit: participant.PhaseCommit, orphan.RollBack: participant.PhaseRollback}[step]
 }
@@ -40,10 +40,12 @@ func (c *coordinator) ruling(ctx context.Context, t transaction, state orphan.St
 	if state != orphan.Committed {
 		return c.checkOrphan(ctx, t, decidedBy, mayAbort)
 	}
-	// The node knows the deciding service. Without the name, a node that is too old to check gives no ruling.
+	// The node knows the deciding service of a committed transaction, so omit the name. If the node is too old to run
+	// checks, checkOrphan then returns NoRuling.
 	check, err := c.checkOrphan(ctx, t, "", false)
 	if rejection, ok := errors.AsType[*discovery.RefusedError](err); ok && rejection.Status == http.StatusForbidden && decidedBy == "" {
-		return orphanCheck{Ruling: localcommit.NoRuling}, nil // the role read suffices for a branch without a local commit
+		// The role "read" may not request a check, but is enough for a branch without a local commit.
+		return orphanCheck{Ruling: localcommit.NoRuling}, nil
 	}
 	return check, err
 }

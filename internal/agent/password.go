@@ -9,13 +9,14 @@ import (
 
 // Login is what a DSN says about authentication.
 type Login struct {
-	// Account names the user and the servers that Password is for. It is only compared.
+	// Account names the user and the servers that Password is for. It is only used to detect a change of
+	// user or servers.
 	Account  string
 	Password string
 }
 
-// Password is the password for an agent's next connection. Another program may rotate it in the DSN's file, so the
-// DSN is read again for each connection. It is safe for concurrent use.
+// Password is the password for an agent's next connection. Another program may rotate the password in the DSN's file,
+// so the DSN is read again for each connection. A Password is safe for concurrent use.
 type Password struct {
 	read func() (Login, error) // nil if the DSN cannot be read again
 	log  *slog.Logger
@@ -25,12 +26,12 @@ type Password struct {
 	trouble string // the latest problem that was logged
 }
 
-// A password is never sent to a server or used for a user that it was not written for. The account itself stays,
-// because on PostgreSQL only the role that prepared a transaction can commit it.
+// A password is used only for the user and the servers that its DSN names. The agent does not switch to another account
+// either, because on PostgreSQL only the role that prepared a transaction can commit it.
 var errOtherAccount = errors.New("the DSN now names another user or server: restart the agent to use it")
 
-// WatchPassword returns a Password that begins with first. read parses the DSN again, and its errors must not
-// contain the password. log may be nil.
+// WatchPassword returns a Password whose initial login is first. The function read parses the DSN again, and its errors
+// must not contain the password. log may be nil.
 func (c *Connection) WatchPassword(first Login, read func() (Login, error), log *slog.Logger) *Password {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
@@ -41,7 +42,7 @@ func (c *Connection) WatchPassword(first Login, read func() (Login, error), log 
 	return &Password{read: read, log: log.With("file", c.DSNFile), login: first}
 }
 
-// Fresh returns the password that the DSN has now. If the DSN is unusable, it returns the last good one.
+// Fresh returns the password that the DSN has now. If the DSN is unusable, it returns the last good password.
 func (p *Password) Fresh() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -84,7 +85,7 @@ func (c *Connection) WatchURL(first *URL, parse func() (*URL, error), log *slog.
 	}, log)
 }
 
-// login takes a user name without a password for a token.
+// login returns the URL's Login. A user name without a password is treated as a token.
 func (u *URL) login() Login {
 	if u.Password == "" {
 		return Login{Account: u.String(), Password: u.User}

@@ -6,7 +6,8 @@ import (
 	"net/url"
 )
 
-// operationsStatus is the part of a service that describes a change to its declared operations.
+// operationsStatus is the part of the coordinator's description of a service that concerns a change to the
+// declared operations.
 type operationsStatus struct {
 	Pending   bool     `json:"operations_pending"`
 	Unchanged []string `json:"unchanged_operations"`
@@ -24,8 +25,9 @@ func (a *Agent) OperationsPending(ctx context.Context) (bool, error) {
 	return status.Pending, err
 }
 
-// UnchangedOperations returns the operations that a pending change does not affect: every transaction that uses one
-// holds the locks that this agent has declared for it. An earlier version of the coordinator reports none.
+// UnchangedOperations returns the operations that a pending change does not affect: every transaction that
+// uses such an operation holds the locks that this agent has declared for the operation. An earlier version
+// of the coordinator reports none.
 func (a *Agent) UnchangedOperations(ctx context.Context) ([]string, error) {
 	if !a.registered.Load() { // the coordinator would compare only the declarations of other processes
 		return nil, nil

@@ -70,7 +70,8 @@ func (p *Protection) readTLS() (*tls.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--caller-ca: %w", err)
 	}
-	// probes have no certificate; the handler requires one for calls
+	// The handshake does not require a client certificate, because health probes have none. The handler requires a
+	// certificate for calls.
 	c.ClientCAs, c.ClientAuth = x509.NewCertPool(), tls.VerifyClientCertIfGiven
 	if err := input.AddAuthorities(c.ClientCAs, pem); err != nil {
 		return nil, fmt.Errorf("--caller-ca: %s: %w", p.CallerCA, err)

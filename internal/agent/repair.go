@@ -49,8 +49,9 @@ func (a *Agent) RecordRepair(ctx context.Context, b participant.InDoubt, request
 	return a.settleForDiscard(ctx, b, request, reason)
 }
 
-// settleForDiscard keeps a transaction listed until an operator has corrected its data. It must precede the discard,
-// after which the coordinator's next retry would end the branch without a trace.
+// settleForDiscard settles the branch at the coordinator, which keeps the transaction listed until an operator has
+// corrected the data. It must run before the discard. After the discard, the coordinator's next retry would end the
+// branch without a trace.
 func (a *Agent) settleForDiscard(ctx context.Context, b participant.InDoubt, request outcome.Repair, reason string) error {
 	request.DryRun = true
 	if result, err := a.Repair(ctx, b, request); err != nil || result != outcome.Reserved {
@@ -72,7 +73,8 @@ func (a *Agent) settleForDiscard(ctx context.Context, b participant.InDoubt, req
 	return err
 }
 
-// nothingToSettle are the rejections for a branch that has ended or is settled, or that a restored transaction lacks.
+// nothingToSettle lists the reasons with which the coordinator declines to settle a branch that has ended, is already
+// settled, or is missing from a restored transaction.
 var nothingToSettle = []string{"BRANCH_ENDED", "ALREADY_SETTLED", discovery.ReasonNotFound, discovery.ReasonIDExpired}
 
 func (a *Agent) postToBranch(ctx context.Context, b participant.InDoubt, verb string, fields map[string]any) error {

@@ -20,7 +20,8 @@ const (
 	maxErrorBytes = 1024
 )
 
-// Supervisor runs an agent inside a node, where no service manager would restart it or notice that it has stopped.
+// Supervisor runs an agent inside a node, where no service manager would restart the agent or notice that
+// the agent has stopped.
 type Supervisor struct {
 	settings *Settings
 
@@ -64,7 +65,8 @@ func (v *Supervisor) Started() bool {
 	return v.proven == v.server
 }
 
-// LocalCommitsOff reports whether the agent is running, but cannot check local commits although its database has had some.
+// LocalCommitsOff reports whether the agent is running, but cannot check local commits although its database has
+// decided local commits before.
 func (v *Supervisor) LocalCommitsOff() bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()

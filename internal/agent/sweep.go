@@ -16,8 +16,8 @@ const (
 	databaseTimeout  = 10 * time.Second // for one query, or for finishing one branch, which may wait for a dead replica
 )
 
-// sweepForever periodically looks for orphans: prepared branches that no coordinator is going to finish.
-// A branch is suspect once it is older than OrphanAfter and two sweeps have seen it. Package orphan says how it ends.
+// sweepForever periodically looks for orphans: prepared branches that no coordinator is going to finish. A branch is
+// suspect once it is older than OrphanAfter and two sweeps have seen it. Package orphan decides how such a branch ends.
 //
 // Every instance of a service sweeps the whole database, including the branches that other instances prepared. That is
 // safe because a branch is rolled back only once its abort is recorded or its check has said no, and a rollback can be repeated.
@@ -83,8 +83,8 @@ func (a *Agent) Sweep(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// settle queries the coordinator about a suspected orphan, and rolls it back if its transaction has aborted.
-// repeated means that the previous sweep has queried it too.
+// settle queries the coordinator about a suspected orphan, and rolls the branch back if its transaction has aborted.
+// repeated is true if the previous sweep also queried the coordinator about this branch.
 func (a *Agent) settle(ctx context.Context, b participant.InDoubt, repeated bool) error {
 	queryCtx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
@@ -105,7 +105,7 @@ func (a *Agent) settle(ctx context.Context, b participant.InDoubt, repeated bool
 		return err
 	}
 	if orphan.Next(state, check.Ruling).Step == orphan.RecordAbort {
-		// "Not found" may already be stale. Only a recorded ABORT is final (Abort on record).
+		// "Not found" may already be stale. Only a recorded ABORT is final (the protocol's rule "Abort on record").
 		if state, err = a.coord.abort(ctx, t); err != nil {
 			return err
 		}
@@ -125,8 +125,8 @@ func (a *Agent) settle(ctx context.Context, b participant.InDoubt, repeated bool
 	return nil
 }
 
-// leaveToCoordinator handles a branch whose ruling forbids a rollback. The coordinator's sweep knows whether an operator has
-// settled the branch, and reports the branch if it stays.
+// leaveToCoordinator handles a branch whose ruling forbids a rollback. The coordinator's sweep knows whether an
+// operator has settled the branch, and reports the branch if it stays prepared.
 func (a *Agent) leaveToCoordinator(ctx context.Context, b participant.InDoubt, check orphanCheck, commits, repeated bool) {
 	if !repeated || commits && b.DecidedBy != "" {
 		a.requestSweep(ctx)

@@ -33,7 +33,9 @@ type socket struct {
 	untrack func()
 	server  string // empty until Reached; guarded by Watchdog.mu
 
-	sent, reading atomic.Bool  // it waits if both are set: some requests get no response, and some drivers read ahead
+	// The socket is waiting for a response only if both flags are set. One flag is not enough, because some requests
+	// get no response, and some drivers read ahead.
+	sent, reading atomic.Bool
 	waited        atomic.Int64 // ticks since the last response
 }
 
@@ -111,7 +113,7 @@ func (w *Watchdog) closeIf(matches func(*socket) bool) {
 	}
 	w.mu.Unlock()
 	for _, s := range list {
-		_ = s.Close() // its user gets the error
+		_ = s.Close() // the code that is using the connection gets an error
 	}
 }
 
@@ -141,7 +143,7 @@ func (w *Watchdog) Start(ctx context.Context, env *Environment, patience time.Du
 	})
 }
 
-// tick ages the waiting requests, and returns the longest wait.
+// tick adds one tick to the wait of each unanswered request. It returns the current primary and the longest wait.
 func (w *Watchdog) tick() (primary string, longest time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
