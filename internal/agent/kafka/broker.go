@@ -43,7 +43,8 @@ type broker struct {
 	kafkaCluster string
 }
 
-// ID implements publish.Broker. It includes the identity, so that an operator can also accept the loss of the markers.
+// ID implements publish.Broker. The id includes Identity, so the loss of the markers counts as a replaced broker, which
+// an operator can accept.
 func (b *broker) ID() string { return "kafka:" + b.kafkaCluster + "/" + b.Identity() }
 
 // Identity is the id of the marker topic, so it changes if the markers are lost.
@@ -83,7 +84,8 @@ func (b *broker) Publish(ctx context.Context, op *operation) error {
 		return []entry{{m.key(), sourceOf(op.Call).cluster}}, nil
 	}
 	return retry(func() error {
-		// Outside the lane, the markers may be out of date, but one that is found is still proof.
+		// Outside the lane's goroutine, the markers may be out of date. But a marker that is found still proves that
+		// the operation was published.
 		if missing, err := entries(); len(missing) == 0 {
 			return err
 		}
@@ -117,7 +119,7 @@ func (b *broker) Publish(ctx context.Context, op *operation) error {
 	})
 }
 
-// laneOf is part of the stored format: it must not change.
+// laneOf returns the lane of a transaction. The mapping is part of the stored format, and must not change.
 func laneOf(id txnid.ID) uint32 { return crc32.ChecksumIEEE(id[:]) % laneCount }
 
 // retry repeats an attempt whose outcome is unknown. The lane backs off if necessary.
@@ -168,5 +170,7 @@ func (b *broker) Ping(ctx context.Context) error {
 	if _, err := b.topics.metadata(ctx, b.topics.marker); errors.Is(err, participant.ErrUnavailable) || ctx.Err() != nil {
 		return err
 	}
-	return nil // a problem of the topic must not hide the failing clean-up that it causes
+	// Ignore a problem with the marker topic itself. An error here would fail the listing, and so hide the cleanup
+	// failure that the problem causes.
+	return nil
 }

@@ -56,7 +56,8 @@ func startCluster(t *testing.T) (nodes []*localserver.Kafka) {
 	return nodes
 }
 
-// testReplicaCrash kills one of three brokers under load. It leads partitions of both topics and of the transaction log.
+// testReplicaCrash kills one of three brokers under load. That broker leads partitions of both topics and of the
+// transaction log.
 func testReplicaCrash(t *testing.T) {
 	nodes := startCluster(t)
 	f := &fixture{T: t, service: "events", topic: "orders", kafka: &kafkatest.Broker{Addr: nodes[0].Address}}

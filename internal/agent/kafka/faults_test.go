@@ -60,8 +60,8 @@ func (f *fixture) openBehind(p protocol) (*testAgent, *kafkatest.Proxy, *partici
 	return a, proxy, first
 }
 
-// dropping returns an interceptor that loses the first request with the given key, or only its response, and
-// then closes the channel. It passes all other requests to rest.
+// dropping returns an interceptor that loses the first request with the given key. If delivered is true, only the
+// response is lost. The interceptor then closes the returned channel. It passes all other requests to rest.
 func dropping(key kmsg.Key, delivered bool, rest func(*kafkatest.Request)) (func(*kafkatest.Request), chan struct{}) {
 	var fired atomic.Bool
 	dropped := make(chan struct{})

@@ -15,12 +15,12 @@ import (
 const (
 	// forgetInterval is the time between rounds of deleting markers.
 	forgetInterval = 10 * time.Second
-	// maxDeletions bounds the markers that one Kafka transaction deletes, because messages wait behind them.
+	// maxDeletions bounds the markers that one Kafka transaction deletes, because messages wait behind the deletions.
 	maxDeletions = 2000
 )
 
-// received holds the highest watermarks of the calls that this process has accepted. The Fence tracks them too, but
-// not by cluster and incarnation.
+// received holds the highest watermarks of the calls that this process has accepted. The Fence tracks watermarks too,
+// but not by cluster and incarnation.
 type received struct {
 	mu         sync.Mutex
 	watermarks map[source]string
@@ -37,7 +37,8 @@ func (r *received) observe(c *participant.Call) {
 	r.watermarks[from] = max(r.watermarks[from], c.ForgottenBelow)
 }
 
-// covers reports whether the call is late: its own sender has forgotten the transaction since.
+// covers reports whether the call is late, which means that its sender has since reported a watermark above
+// the call's transaction.
 func (r *received) covers(c *participant.Call) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -19,9 +19,9 @@ const (
 	maxBatchBytes = 1 << 20
 )
 
-// A Kafka transaction costs the brokers far more than a record does, so a busy lane spaces its transactions out, in
-// proportion to the size of the last one. That does not slow down a single order key, whose jobs come one at a time, or
-// a backlog, which provides enoughJobs at once.
+// A Kafka transaction costs the brokers far more than a record does. A busy lane therefore lingers before its next
+// transaction, in proportion to the number of jobs in the last transaction. Lingering does not slow down a single order
+// key, whose jobs come one at a time. Nor does it slow down a backlog, which provides enoughJobs at once.
 const (
 	lingerPerJob = 5 * time.Millisecond
 	maxLinger    = 50 * time.Millisecond
@@ -32,13 +32,14 @@ const (
 // each makes progress while the other backs off.
 const maxLaneBackoff = 2 * time.Second
 
-// manyMarkers bring an agent close to the 150 MiB that it should stay within.
+// manyMarkers is the number of markers above which the agent warns. That many markers bring an agent close to the 150
+// MiB of memory that it should stay within.
 const manyMarkers = 500_000
 
 // job is a write that takes effect atomically.
 type job struct {
-	// entries returns what to write to the marker topic. It is called when the lane's markers are up to date.
-	// If it returns none, the job is complete and its messages are not written.
+	// entries returns what to write to the marker topic. It is called when the lane's markers are up to date. If it
+	// returns no entries, the job is complete and its messages are not written.
 	entries  func() ([]entry, error)
 	messages []*kgo.Record // owned by the lane once the job is submitted
 	alone    bool          // the job does not share its Kafka transaction
@@ -90,7 +91,7 @@ func (l *lane) submit(ctx context.Context, j *job) error {
 	return l.wait(ctx, j)
 }
 
-// enqueue hands a job to the lane, which skips it if ctx is done before its turn.
+// enqueue hands a job to the lane. The lane skips the job if ctx is done before the job is written.
 func (l *lane) enqueue(ctx context.Context, j *job) error {
 	j.canceled, j.result = ctx.Err, make(chan error, 1)
 	select {
@@ -121,7 +122,7 @@ func (l *lane) load(ctx context.Context) error {
 }
 
 // run serves jobs until ctx is done. An idle lane writes nothing, so an agent that gets no calls does not
-// fence the one that does.
+// fence the active agent.
 func (l *lane) run(ctx context.Context) {
 	defer close(l.stopped)
 	defer l.closeSession()
@@ -149,9 +150,10 @@ func (l *lane) run(ctx context.Context) {
 	}
 }
 
-// collect groups first and the jobs that are waiting, or arrive while the lane lingers, into batches.
+// collect groups jobs into batches. It takes the job first, the jobs that are already waiting, and the jobs that arrive
+// while the lane lingers.
 func (l *lane) collect(first *job) [][]*job {
-	batches := [][]*job{nil} // the shared one comes first
+	batches := [][]*job{nil} // batches[0] is shared by the jobs that need not run alone
 	linger, jobs := time.After(time.Until(l.lingerUntil)), 1
 	defer func() { l.lingerUntil = time.Now().Add(min(time.Duration(jobs-1)*lingerPerJob, maxLinger)) }()
 	for j, size := first, 0; ; jobs++ {
@@ -286,8 +288,8 @@ func (l *lane) openSession(ctx context.Context) (err error) {
 	if l.session, err = newSession(ctx, l.transactionalID(), l.options, l.topics); err != nil {
 		return err
 	}
-	// A record of this session marks the end of the partition. An offset from a broker could come from a
-	// deposed leader, or point past records that compaction has removed.
+	// To find the end of the partition, commit a record and use its offset. An end offset that a broker reports could
+	// come from a deposed leader, or point past records that compaction has removed.
 	end := l.record(entry{sessionKey, "1"})
 	if _, err := l.session.commit(ctx, []*kgo.Record{end}); err != nil {
 		return err

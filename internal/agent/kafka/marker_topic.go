@@ -24,7 +24,7 @@ func (ts *topics) openMarkerTopic(ctx context.Context) error {
 		if err := ts.createMarkerTopic(ctx); err != nil {
 			return err
 		}
-		for attempt := 1; err != nil && attempt < 8; attempt++ { // the brokers learn of it asynchronously
+		for attempt := 1; err != nil && attempt < 8; attempt++ { // the brokers learn of a new topic asynchronously
 			if !sleep(ctx, retryDelay(attempt, time.Second)) {
 				return ctx.Err()
 			}
@@ -69,8 +69,8 @@ func (ts *topics) createMarkerTopic(ctx context.Context) error {
 	}
 	_, err = admin.CreateTopic(ctx, laneCount, int16(replicas), map[string]*string{
 		"cleanup.policy": new("compact"), "min.insync.replicas": &inSync, "unclean.leader.election.enable": new("false"),
-		// An agent reads the whole topic when it starts, so compact it soon. The retention of tombstones also
-		// applies to abort records, which a replica that is catching up must not miss.
+		// An agent reads the whole topic when it starts, so have Kafka compact the topic soon. The retention of
+		// tombstones also applies to abort records, which a replica that is catching up must not miss.
 		"segment.ms": new("600000"), "segment.bytes": new("67108864"), "delete.retention.ms": new("3600000"),
 	}, ts.marker)
 	switch failure, ok := errors.AsType[*kerr.Error](err); {

@@ -21,8 +21,8 @@ import (
 //	incarnation/CLUSTER                         the cluster's highest incarnation    in partition 0
 //	session                                     "1"                                  in every partition
 //
-// Older agents write the marker "1" and the key forgotten/SHARD/SHARDS, which both apply to every cluster. They read
-// the records above in the same way, because they ignore a marker's value and what follows SHARDS.
+// Older agents write the marker "1" and the key forgotten/SHARD/SHARDS, which both apply to every cluster. Those agents
+// also apply the records above to every cluster, because they ignore a marker's value and what follows SHARDS.
 const (
 	publishedPrefix   = "published/"
 	forgottenPrefix   = "forgotten/"
@@ -81,8 +81,8 @@ type markers struct {
 	published    map[string]*btree.BTreeG[marker] // by cluster
 	watermarks   map[source]string
 	incarnations map[string]string // by cluster
-	// cleared has a bound below which a shard has no markers. Its deletion starts there, and so passes the markers
-	// that other shards must keep only once.
+	// cleared has, for each shard, a bound below which the shard has no markers. The shard's next deletion starts at
+	// that bound, so it does not scan again the markers that other shards must keep.
 	cleared map[ownedShard]marker
 }
 
@@ -155,12 +155,13 @@ func (ms *markers) done(m marker, c *participant.Call) (done bool, err error) {
 	if c.Republish {
 		return false, nil
 	}
-	for s, below := range ms.watermarks { // in any order: a proof takes precedence
+	for s, below := range ms.watermarks { // in any order: proof that the message has ended overrides ErrForgotten
 		switch {
 		case c.Transaction >= below || !s.shard.Contains(c.Transaction):
 		case s.cluster == c.Cluster && c.CommittedIn != "" && s.incarnation == c.CommittedIn:
-			// That incarnation had the message in its outbox, and forgot it only after delivering or dropping it. Another
-			// one may come from an older backup, and never have known the message.
+			// The incarnation that sent this watermark had the message in its outbox, and forgot the
+			// message only after delivering or dropping it. Any other incarnation may come from an older
+			// backup, and may never have known the message.
 			return true, nil
 		case s.cluster == c.Cluster || s.cluster == anyCluster:
 			err = participant.ErrForgotten
@@ -200,7 +201,8 @@ func (ms *markers) forget(from source, below string, limit int) (entries []entry
 	}
 	raise(from)
 	entries = append(entries, deletions(from.cluster)...)
-	// A marker without an owner may be another cluster's, so deleting it takes a watermark that applies to all.
+	// A marker that names no cluster may belong to another cluster. Deleting it therefore requires a watermark that
+	// applies to all clusters.
 	if unowned := deletions(anyCluster); len(unowned) > 0 && from.cluster != anyCluster {
 		raise(source{shard: from.shard, cluster: anyCluster})
 		entries = append(entries, unowned...)

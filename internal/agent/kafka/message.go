@@ -48,7 +48,7 @@ func (d destination) Check() error {
 // Valueless implements the optional method of publish.Destination.
 func (d destination) Valueless() bool { return d.Tombstone }
 
-// key returns nil if the message has no key. Kafka treats an empty key like any other.
+// key returns nil if the message has no key. Kafka treats an empty key like any other key.
 func (d destination) key() ([]byte, error) {
 	switch {
 	case d.Key != nil:

@@ -43,7 +43,9 @@ type backend struct {
 func (b backend) Registration(baseURL string) participant.Registration {
 	r := b.Publisher.Registration(baseURL)
 	r.Exclusive = true
-	r.OwnWatermark = true // services that share a marker topic have one identity, and still wait for each other
+	// This is safe even if services share a marker topic. They then have the same identity, so their watermarks still
+	// wait for each other.
+	r.OwnWatermark = true
 	return r
 }
 
@@ -76,7 +78,8 @@ func (s *Settings) open(ctx context.Context, env *agent.Environment) (*broker, e
 	return b, nil
 }
 
-// unsafeInID matches what an operator could not paste into a command. Kafka accepts any text as a cluster id.
+// unsafeInID matches the characters that an operator could not paste into a command. Kafka accepts any text
+// as a cluster id.
 var unsafeInID = regexp.MustCompile(`[^\w.-]`)
 
 // start checks the marker topic and the permissions, and starts the lanes. It opens no session: this agent may

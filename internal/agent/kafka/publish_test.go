@@ -146,7 +146,7 @@ func TestOrderKeyChoosesThePartitionOfARecordWithoutAKey(t *testing.T) {
 	for _, r := range f.read(topic) {
 		got[fmt.Sprintf("%s in %d, has a key: %t", r.Value, r.Partition, r.Key != nil)]++
 	}
-	// Of seven partitions, the key "17" has number 4, and the empty key number 2.
+	// Of seven partitions, the key "17" maps to partition 4, and the empty key to partition 2.
 	want := map[string]int{`"neither" in 4, has a key: false`: 12, `"key" in 2, has a key: true`: 12, `"partition" in 6, has a key: false`: 12}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %v\nwant %v", got, want)
@@ -261,7 +261,7 @@ func TestDeletedTopicDelaysOnlyItsOwnCalls(t *testing.T) {
 	go func() { failed <- a.do(f.ctx(), waiting) }()
 	f.deliverAll(a, neighbor)
 	wantError(t, <-failed, "no_destination")
-	// This one was published, so a repeated call must not get stuck, even after a restart.
+	// This operation was published, so a repeated call must not get stuck, even after a restart.
 	f.must(a.do(f.ctx(), before))
 	a.close()
 	a = f.open()

@@ -40,7 +40,7 @@ func (f *fixture) barrier() {
 	}
 }
 
-// allow grants the service's user operations on a resource. Kafka then denies all others on it.
+// allow grants the service's user operations on a resource. Kafka then denies all other operations on that resource.
 func (f *fixture) allow(resource *kadm.ACLBuilder, operations ...kadm.ACLOperation) {
 	f.Helper()
 	created, err := f.admin.CreateACLs(f.ctx(), resource.Allow("User:"+f.service).Operations(operations...))

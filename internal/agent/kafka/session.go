@@ -21,9 +21,10 @@ const (
 	transactionTimeout = 2 * stepTimeout
 )
 
-// Kafka confirms a commit before it has completed it, which takes two more replicated writes and a request. If
-// the next transaction begins before then, the broker delays it by add.partitions.to.txn.retry.backoff.ms. So a
-// lane first waits for settleFactor times as long as the commit took, and more jobs share the transaction.
+// Kafka acknowledges a commit before the commit is complete. Completing it takes two more replicated writes and a
+// request. If the next transaction begins before then, the broker delays that transaction by
+// add.partitions.to.txn.retry.backoff.ms. So a lane first waits settleFactor times as long as the commit took. The wait
+// also lets more jobs share the next transaction.
 const (
 	settleFactor = 3
 	maxSettle    = 20 * time.Millisecond // the default of that backoff
@@ -91,9 +92,9 @@ func errNoTransactionalID(id string) error {
 	return configErrorf("the agent's Kafka user needs the permission Write on the transactional id %q", id)
 }
 
-// commit writes the records in one Kafka transaction. The last one is for the marker topic. After an error the
-// outcome is unknown, and the session must be closed. If single records may have caused the error, failed holds
-// the error of each one that was not acknowledged.
+// commit writes the records in one Kafka transaction. The last record is for the marker topic. After an error the
+// outcome is unknown, and the session must be closed. If individual records may have caused the error, failed holds the
+// error of each record that was not acknowledged.
 func (s *session) commit(ctx context.Context, records []*kgo.Record) (failed map[*kgo.Record]error, err error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
@@ -121,7 +122,7 @@ func (s *session) commit(ctx context.Context, records []*kgo.Record) (failed map
 	for _, r := range records {
 		s.client.Produce(ctx, r, promise)
 	}
-	_ = s.client.Flush(ctx) // fails only with ctx, which then fails the remaining records
+	_ = s.client.Flush(ctx) // fails only if ctx ends, which also fails the remaining records
 	pending.Wait()
 	// EndTransaction would commit whichever records have succeeded.
 	if err != nil {

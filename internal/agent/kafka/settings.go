@@ -35,7 +35,8 @@ A missing topic, an oversized message or a missing permission aborts the transac
 The agent records what it has published in a compacted topic, which it creates. It
 creates no other topics. See docs/guides/kafka.md for details.`,
 		Settings: func() agent.Opener { return &Settings{} },
-		// A call lasts for a whole Kafka transaction, so this limit decides how many operations can share one.
+		// A call lasts for a whole Kafka transaction, so this limit decides how many operations can share a
+		// Kafka transaction.
 		MaxInFlight: 512,
 	}
 }

@@ -27,7 +27,7 @@ const (
 type suspects struct {
 	mu     sync.Mutex
 	known  *lru.Cache[marker, suspect]
-	paused time.Time // until then, no repeated failure is retried
+	paused time.Time // until then, no operation that has failed repeatedly is retried
 	trying bool      // an operation that has failed repeatedly is being retried
 }
 

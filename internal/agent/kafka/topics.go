@@ -32,7 +32,7 @@ const (
 	defaultMaxMessageBytes = 1048588
 )
 
-// topic is what the agent knows about a topic. Only stale changes after the lookup.
+// topic caches a topic's metadata. All fields except stale are read-only once the lookup has finished.
 type topic struct {
 	id          [16]byte
 	internal    bool
@@ -45,8 +45,9 @@ type topic struct {
 	stale  atomic.Bool
 }
 
-// allows reports whether the agent has a permission, as far as is known. The lookup has succeeded, so a broker
-// that does not list Describe does not report permissions at all.
+// allows reports whether the agent has a permission, and returns true if that is unknown. The successful
+// lookup proves that the agent has the permission Describe. So a broker that does not list Describe does
+// not report permissions at all.
 func (t *topic) allows(op kmsg.ACLOperation) bool {
 	return t.permissions&(1<<op) != 0 || t.permissions&(1<<kmsg.ACLOperationDescribe) == 0
 }
@@ -65,7 +66,8 @@ func (t *topic) minInSync() int { return min(t.number("min.insync.replicas", 1),
 
 func (t *topic) compacted() bool { return strings.Contains(t.settings["cleanup.policy"], "compact") }
 
-// checkTimestamp rejects a timestamp that the topic would reject, or before the commit, one that it would replace.
+// checkTimestamp rejects a timestamp that the topic would reject. Unless the transaction has committed, it also rejects
+// a timestamp that the topic would replace.
 func (t *topic) checkTimestamp(at time.Time, committed bool) error {
 	if at.IsZero() {
 		return nil
@@ -105,9 +107,10 @@ func (t *topic) weaknesses() (found []string) {
 // keyPartitioners are reused, because each new one seeds a random generator. They do not depend on the topic.
 var keyPartitioners = sync.Pool{New: func() any { return kgo.StickyKeyPartitioner(nil).ForTopic("") }}
 
-// partition chooses a record's partition. A key gets the one that Kafka's Java client would choose. Without a key, the
-// hash of the order key takes its place, because Kafka keeps the order only within a partition. An operation's records
-// with neither stay together, and therefore in order, in an available partition that is chosen by spread.
+// partition chooses a record's partition. A record with a key gets the partition that Kafka's Java client
+// would choose. For a record without a key, orderHash serves as the key, because Kafka keeps the order only
+// within a partition. If orderHash is empty too, spread selects an available partition, so that such
+// records of one operation stay together and in order.
 func (t *topic) partition(r *kgo.Record, orderHash string, spread uint32) (partition int, available bool) {
 	n := len(t.partitions)
 	if r.Key == nil && orderHash != "" {
@@ -128,8 +131,8 @@ func (t *topic) partition(r *kgo.Record, orderHash string, spread uint32) (parti
 	return partition, false
 }
 
-// topics looks up and caches topics. Checking an operation against them keeps most failures out of the Kafka
-// transactions, which it shares with other operations.
+// topics looks up and caches the metadata of topics. Checking an operation against the metadata catches most failures
+// early, before they can fail a Kafka transaction that other operations share.
 type topics struct {
 	client   *kgo.Client
 	log      *slog.Logger
@@ -146,8 +149,9 @@ func newTopics(client *kgo.Client, marker string, allowJSONNull bool, log *slog.
 	return &topics{client: client, log: log, marker: marker, cache: cache, allowJSONNull: allowJSONNull}
 }
 
-// route converts an operation to records with partitions. A cached lookup can only accept an operation: an
-// error always rests on a lookup that began after the call, so that a topic that was just created is found.
+// route converts an operation to records with partitions. Cached metadata is used only to accept an operation. If the
+// metadata leads to a refusal or an offline partition, route looks the topics up again, so that a topic that was just
+// created is found.
 func (ts *topics) route(ctx context.Context, op *operation) ([]*kgo.Record, error) {
 	records, err := ts.routeWith(ctx, op, ts.cached)
 	if publish.IsRefusal(err) || errors.Is(err, errPartitionOffline) {
@@ -271,8 +275,8 @@ func (ts *topics) lookup(ctx context.Context, name string) (*topic, error) {
 
 // metadata returns the metadata of a topic with at least one partition.
 //
-// The request includes the marker topic. A broker that does not know that one either may still be loading its
-// metadata, and what it says about other topics must not abort a transaction.
+// The request includes the marker topic. A broker that does not even know the marker topic may still be loading its
+// metadata, and what that broker says about other topics must not abort a transaction.
 func (ts *topics) metadata(ctx context.Context, name string) (*kmsg.MetadataResponseTopic, error) {
 	req := kmsg.NewPtrMetadataRequest() // does not create topics automatically
 	req.IncludeTopicAuthorizedOperations = true
@@ -283,7 +287,9 @@ func (ts *topics) metadata(ctx context.Context, name string) (*kmsg.MetadataResp
 	switch {
 	case errors.Is(err, context.Canceled):
 		return nil, err
-	case err != nil: // any broker can serve this request, and every failed attempt to publish leads to it
+	case err != nil:
+		// Any broker can serve this request, so an error means an outage. Every failed attempt to publish
+		// leads to this request.
 		return nil, participant.Unavailable(fmt.Errorf("cannot reach Kafka: %w", err))
 	}
 	find := func(name string) (*kmsg.MetadataResponseTopic, error) {
@@ -297,7 +303,8 @@ func (ts *topics) metadata(ctx context.Context, name string) (*kmsg.MetadataResp
 	case errors.Is(err, kerr.UnknownTopicOrPartition) && ts.markerID != [16]byte{}:
 		return nil, fmt.Errorf("the marker topic %q is missing; unless Kafka is still starting, %w", ts.marker, publish.ErrReplaced)
 	case err != nil && name != ts.marker:
-		return nil, fmt.Errorf("the marker topic %q is not available: %s", ts.marker, err.Error()) // not wrapped: it is not about name
+		// The error is not wrapped, so that callers do not take it for an error of the topic that they asked for.
+		return nil, fmt.Errorf("the marker topic %q is not available: %s", ts.marker, err.Error())
 	case err == nil && ts.markerID != [16]byte{} && marker.TopicID != ts.markerID:
 		return nil, fmt.Errorf("the marker topic %q has a new id: %w", ts.marker, publish.ErrReplaced)
 	}
