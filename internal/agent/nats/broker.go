@@ -21,7 +21,8 @@ import (
 
 const (
 	startTimeout = 10 * time.Second // for the requests that check the server at startup
-	// lookupTimeout limits the lookup before a message is published, which is optional.
+	// lookupTimeout limits the stream lookup that precedes publishing a message. Publishing continues if
+	// that lookup fails.
 	lookupTimeout = time.Second
 )
 
@@ -98,7 +99,9 @@ func (b *broker) Validate(ctx context.Context, op *operation) error {
 		if err != nil {
 			return publish.AtMessage(i, err)
 		}
-		if unidentified != nil { // what another broker lacks must not abort the transaction
+		if unidentified != nil {
+			// The server may belong to another broker. A stream or permission that is missing there must
+			// not abort the transaction.
 			continue
 		}
 		for _, check := range []func() error{
@@ -155,7 +158,7 @@ func (b *broker) store(ctx context.Context, message *message) error {
 		return fmt.Errorf("%s did not store the message: %s (error %d)",
 			describeStream(stream, m.Subject), rejected.Description, rejected.ErrorCode)
 	case rejected != nil, errors.Is(err, nats.ErrNoResponders):
-		b.streams.forget(m.Subject) // it was deleted or changed
+		b.streams.forget(m.Subject) // the stream was deleted or changed
 		if refusal := b.refusalOfStream(ctx, m); refusal != nil {
 			return refusal
 		}
@@ -163,7 +166,8 @@ func (b *broker) store(ctx context.Context, message *message) error {
 	return fmt.Errorf("publish to %q: %w", m.Subject, err)
 }
 
-// describeStream prefers a stream's name to its subject, which operators do not get to see. name is empty if it is unknown.
+// describeStream names a stream for an error message. It prefers the stream's name, because subjects are redacted from
+// what operators see. name is empty if it is unknown.
 func describeStream(name, subject string) string {
 	if name == "" {
 		return fmt.Sprintf("the stream of %q", subject)
@@ -171,9 +175,9 @@ func describeStream(name, subject string) string {
 	return fmt.Sprintf("stream %q", name)
 }
 
-// refusalOfStream returns a refusal if the message has no stream that would store it. Sending it anyway would
-// deliver it to plain subscribers in each attempt. A failed lookup is ignored, because a stream can accept
-// messages while the JetStream API has no leader.
+// refusalOfStream returns a refusal if the message has no stream that would store it. Sending the message anyway would
+// deliver a copy to plain subscribers in each attempt. A failed lookup is ignored, because a stream can accept messages
+// while the JetStream API has no leader.
 func (b *broker) refusalOfStream(ctx context.Context, m *nats.Msg) error {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
@@ -196,7 +200,8 @@ func encode(m *message) (*nats.Msg, error) {
 		case strings.Trim(h.Value, " \t") != h.Value:
 			return nil, publish.Refuse(publish.InvalidPayload, "header %q: NATS would remove the whitespace around its value", h.Name)
 		case strings.Contains(h.Name+" "+h.Value, jetstream.MsgIDHeader):
-			// Older servers stop searching at the first occurrence of the text, wherever it is.
+			// When older servers look for that header, they stop at the first occurrence of its name, even inside
+			// another header.
 			return nil, publish.Refuse(publish.InvalidPayload,
 				"header %q contains the text %s, which keeps some servers from detecting duplicates: remove it", h.Name, jetstream.MsgIDHeader)
 		case h.Name == "Status" && len(m.Value) == 0:

@@ -318,7 +318,8 @@ func TestFullStreamDelaysDelivery(t *testing.T) {
 	testFullStream(t, shared, 1)
 }
 
-// A rejected message must not count as a duplicate of itself, and the next one must not overtake it.
+// The retry of a rejected message must not count as a duplicate, and the next message must not overtake the
+// rejected one.
 func testFullStream(t *testing.T, server *natstest.Server, replicas int) {
 	s := newStream(t, server, jetstream.StreamConfig{Replicas: replicas, MaxMsgsPerSubject: 1, Discard: jetstream.DiscardNew, DiscardNewPerSubject: true})
 	a, op := s.agent(t), s.Operation(3)

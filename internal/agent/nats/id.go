@@ -23,8 +23,9 @@ const (
 	idStreamPrefix = "ASSENT_ID_"
 )
 
-// creatingID makes the agents of one process take turns. A server may accept two streams for idSubject if it gets both
-// requests at once. It drops one of them at a later restart, which looks like a replaced broker.
+// creatingID serializes the creation of the id stream among the agents of one process. A server may accept two streams
+// for idSubject if it gets both requests at once. The server drops one of the streams at a later restart, which looks
+// like a replaced broker.
 var creatingID sync.Mutex
 
 // ID implements publish.Broker.

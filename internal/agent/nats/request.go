@@ -11,10 +11,10 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// Every plain subscriber of a subject receives the requests to it, and may reply before the server does. The
-// library's requests end at the first reply, so the agent has an inbox of its own.
+// Every plain subscriber of a subject also receives the requests to that subject, and may reply before the server does.
+// The library's request methods return the first reply, so the agent manages its own inbox instead.
 
-// roundTrip sends m, and returns the first reply that is the JSON of a T for which genuine holds.
+// roundTrip sends m, and returns the first reply that decodes from JSON into a T and that genuine accepts.
 func roundTrip[T any](ctx context.Context, s *session, m nats.Msg, genuine func(*T) bool) (*T, error) {
 	replies := make(chan *T, 1) // nil if the subject has no subscribers
 	m.Reply = s.inbox + strconv.FormatUint(s.requests.Add(1), 36)
@@ -101,7 +101,7 @@ type acknowledgment struct {
 	Error    *jetstream.APIError `json:"error"`
 }
 
-// publish returns nil once the stream has stored m. If its name is not known, any stream's acknowledgment counts.
+// publish returns nil once the stream has stored m. If the stream's name is empty, any stream's acknowledgment counts.
 func (c *client) publish(ctx context.Context, m *nats.Msg, stream string) error {
 	return c.call(ctx, m.Subject, func(ctx context.Context, s *session) error {
 		ack, err := roundTrip(ctx, s, nats.Msg{Subject: m.Subject, Header: m.Header, Data: m.Data}, func(a *acknowledgment) bool {

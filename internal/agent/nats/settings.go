@@ -147,7 +147,7 @@ func (s *Settings) authentication(u *agent.URL, password *agent.Password) (nats.
 		if err := checkSeedFile(s.Creds); err != nil {
 			return nil, fmt.Errorf("--creds: %w", err)
 		}
-		// An auth callout takes a password or token together with a credentials file.
+		// A server with auth callout may require a password or token in addition to the credentials file.
 		return func(o *nats.Options) error {
 			return errors.Join(nats.UserCredentials(s.Creds)(o), userinfo(u, password)(o))
 		}, nil

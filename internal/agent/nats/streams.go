@@ -19,8 +19,8 @@ const (
 	cacheLifetime = 5 * time.Second
 	maxStreams    = 1024 // in the cache
 
-	// confirmAfter separates the two lookups that must both find no stream. A server in lame duck mode removes
-	// its streams just before it stops responding.
+	// confirmAfter is the time between two lookups, both of which must find no stream before a message is refused. A
+	// server in lame duck mode removes its streams just before it stops responding.
 	confirmAfter = 100 * time.Millisecond
 )
 
@@ -84,8 +84,9 @@ func accepts(config *jetstream.StreamConfig, size int) error {
 	return nil
 }
 
-// cached returns nil if the caller must look the subject up. When an entry expires, only one caller does so, and
-// the others keep using it. A stream without a leader therefore does not delay every validation.
+// cached returns the cached configuration of the subject's stream, or nil if the caller must look the subject up. When
+// an entry expires, only one caller gets nil, and the other callers keep using the entry. A stream without a leader
+// therefore does not delay every validation.
 func (s *streams) cached(subject string) *jetstream.StreamConfig {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -124,7 +125,7 @@ func (s *streams) lookUp(ctx context.Context, subject string) (*jetstream.Stream
 	}
 	info, err := s.client.api(ctx, "STREAM.INFO."+name, nil)
 	switch {
-	case errors.Is(err, jetstream.ErrStreamNotFound): // in a cluster, also while the stream is being placed
+	case errors.Is(err, jetstream.ErrStreamNotFound): // a cluster also reports this while it is placing the stream
 		return nil, fmt.Errorf("stream %q is not available", name)
 	case err != nil:
 		return nil, err
