@@ -39,7 +39,8 @@ func (e *brokerError) Error() string   { return e.err.Error() }
 func (e *brokerError) Unwrap() []error { return []error{e.err, participant.ErrOverloaded} }
 
 // destination matches the name of a topic, an exchange or a stream, as %q formats it. It cannot match inside another
-// quoted value, whose quotes are escaped, or between two such values, where the text has spaces.
+// quoted value, because the quotes there are escaped. Nor can it take the text between two quoted values for a name,
+// because that text has spaces.
 var destination = regexp.MustCompile(`\b(topic|exchange|stream) "[^"\\\s]+"`)
 
 // PublicPhrases keeps the redaction of payloads from hiding which destination has failed. Routing keys and subjects can

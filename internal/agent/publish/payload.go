@@ -21,7 +21,8 @@ import (
 const (
 	// HeaderMessageID is TRANSACTION/BRANCH/INDEX. It is the same in every copy of a message.
 	HeaderMessageID = "Assent-Message-Id"
-	// HeaderToken rises, as text, from one operation to the next among those with the same order key.
+	// HeaderToken orders the operations that have the same order key: a later operation has a greater
+	// value, compared as text.
 	HeaderToken = "Assent-Token"
 )
 
@@ -40,8 +41,8 @@ const tokenPlaceholder = "00000000-0000000000000000-0000000000000000"
 
 // Destination is a struct with the fields of a message that are specific to a broker, tagged for JSON.
 //
-// If it also has the method Valueless() bool, a message for which that is true must have no value, and its
-// Value is nil.
+// A Destination may also have the method Valueless() bool. If that method returns true, the message must have no value,
+// and Message.Value is nil.
 type Destination interface {
 	// Check rejects fields that no configuration of the broker would accept.
 	Check() error
@@ -115,7 +116,7 @@ func Decode[D Destination](c *participant.Call) (*Operation[D], error) {
 	if len(wire.Messages) == 0 {
 		return nil, Refuse(InvalidPayload, "0 messages; 1 to %d are allowed", maxMessages)
 	}
-	// A message that is repeated after a restore must not get a higher token than those that followed it.
+	// A message that is repeated after a restore must not get a higher token than the messages that followed it.
 	token := cmp.Or(c.OriginalToken, c.Token)
 	if c.Phase == participant.PhaseValidate && len(token) < len(tokenPlaceholder) {
 		token = tokenPlaceholder

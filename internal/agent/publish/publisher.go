@@ -22,16 +22,15 @@ const Action = "publish"
 
 // Broker sends messages to one kind of message broker. Its methods are called concurrently.
 //
-// An error from Refuse gets the status 422. participant.ErrStale, ErrIdentity and ErrCluster keep their
-// meaning. Any other error gets 503. One that means that the agent cannot reach the broker must be marked with
-// participant.Unavailable, so that calls move to another agent. The text of every error reaches the coordinator, so
-// it must not contain a password.
+// An error from Refuse gets the status 422. participant.ErrStale, ErrIdentity and ErrCluster keep their meaning. Any
+// other error gets 503. If the agent cannot reach the broker, the error must be marked with participant.Unavailable, so
+// that calls move to another agent. The text of every error reaches the coordinator, so it must not contain a password.
 //
 // A Broker that keeps records of what it has published also has the method Identity() string, which
 // identifies those records.
 type Broker[D Destination] interface {
-	// ID identifies the broker, or is empty if the agent cannot. It is the same for all nodes of a cluster and
-	// survives restarts. The other methods fail with ErrReplaced rather than use a broker with another id.
+	// ID identifies the broker, or is empty if the agent cannot determine the id. The id is the same for all nodes of a
+	// cluster and survives restarts. The other methods fail with ErrReplaced rather than use a broker with another id.
 	ID() string
 	// Ping returns an error if the agent cannot reach the broker or log in.
 	Ping(ctx context.Context) error
@@ -72,8 +71,9 @@ func New[D Destination](broker Broker[D], env *agent.Environment, metrics ...pro
 			Help: "Refused publish calls. A refusal in the phase validate aborts the transaction; one in the phase do is retried.",
 		}, []string{"phase", "cause"}),
 	}
-	// Even a broker without records needs an identity. The coordinator assumes that a service without one
-	// shares its data with all others, so its undelivered messages would delay their cleanup.
+	// Even a broker without records needs an identity. The coordinator assumes that a service without an identity
+	// shares its data with all other services. This service's undelivered messages would then delay the cleanup of
+	// those services.
 	p.identity = fmt.Sprintf("%.16x", sha256.Sum256([]byte(Action+"/"+env.Service)))
 	if own, ok := broker.(interface{ Identity() string }); ok {
 		p.identity = own.Identity()
@@ -106,7 +106,7 @@ func (p *Publisher[D]) Identity() string { return p.identity }
 func (p *Publisher[D]) Registration(baseURL string) participant.Registration {
 	r := participant.RegistrationFor(participant.ActionsOnly(p), baseURL)
 	r.Broker = p.broker.ID()
-	r.HTTP.InDoubt = baseURL + "/in-doubt" // it lists no branches, but reports an outage or a failing clean-up
+	r.HTTP.InDoubt = baseURL + "/in-doubt" // the listing has no branches, but reports an outage or a failing cleanup
 	return r
 }
 
@@ -147,7 +147,7 @@ func (p *Publisher[D]) Undo(context.Context, *participant.Call) error { return e
 // Close implements agent.Backend.
 func (p *Publisher[D]) Close() { p.broker.Close() }
 
-// classify converts a Broker's error to the one that selects the status of the response.
+// classify converts a Broker's error to an error that gives the response the right status; see Broker.
 func (p *Publisher[D]) classify(phase participant.Phase, err error) error {
 	if refusal, ok := errors.AsType[*RefusalError](err); ok {
 		p.refusals.WithLabelValues(string(phase), string(refusal.Cause)).Inc()
@@ -158,7 +158,8 @@ func (p *Publisher[D]) classify(phase participant.Phase, err error) error {
 		return err
 	}
 	if _, disconnected := errors.AsType[*net.OpError](err); disconnected || errors.Is(err, participant.ErrUnavailable) {
-		return participant.Unavailable(&brokerError{err}) // once more, so that the response has the whole text
+		// Mark the error even if it wraps a marked error, so that the response has the whole text.
+		return participant.Unavailable(&brokerError{err})
 	}
 	return &brokerError{err}
 }

@@ -12,14 +12,14 @@ const maxInterrupted = 16 << 10
 
 // Sequencer publishes operations to a broker that cannot store several messages atomically.
 //
-// It sends a message only when the previous one is stored. If they were pipelined, the broker could reject
-// one and store the next, and the retry would reverse their order.
+// A Sequencer sends a message only when the previous message is stored. If messages were pipelined, the broker could
+// reject one message and store the next, and the retry would reverse their order.
 //
-// A retry resumes at the message that failed. Otherwise a message that keeps failing would cause a duplicate
-// of each earlier one per attempt, and a slow broker might never get to the last message within the timeout.
-// The progress is kept in memory only: losing it causes duplicates, but no loss.
+// A retry resumes at the message that failed. Otherwise, while one message keeps failing, every attempt would duplicate
+// all earlier messages, and a slow broker might never get to the last message within the timeout. The progress is kept
+// in memory only: losing it causes duplicates, but loses no message.
 type Sequencer[D Destination] struct {
-	stored *lru.Cache[string, int] // by the id of an operation's first message
+	stored *lru.Cache[string, int] // the number of stored messages, by the id of an operation's first message
 }
 
 // NewSequencer returns a Sequencer, which is safe for concurrent use.

@@ -15,7 +15,7 @@ func Timestamp(field Scalar) (time.Time, error) {
 	if field == "" {
 		return time.Time{}, nil
 	}
-	at, _ := time.Parse(time.RFC3339, string(field)) // the zero time is out of range
+	at, _ := time.Parse(time.RFC3339, string(field)) // an error leaves the zero time, which is out of range
 	if ms, err := strconv.ParseInt(string(field), 10, 64); err == nil {
 		at = time.UnixMilli(ms)
 	}

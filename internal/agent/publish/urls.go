@@ -7,7 +7,7 @@ import (
 	"github.com/assent-tx/assent/internal/agent"
 )
 
-// nextURL matches the separator before a further URL, and as a group that URL's scheme.
+// nextURL matches the separator before the next URL in a list, and captures that URL's scheme.
 var nextURL = regexp.MustCompile(`[,;\s]+([A-Za-z]+://)`)
 
 // ParseURLs is like agent.ParseURL, but also accepts a list of URLs, which is how the clients of NATS and
