@@ -48,7 +48,7 @@ func open(ctx context.Context, t *target, allowUnroutable bool, env *agent.Envir
 	}
 	err := b.publishing.start(ctx)
 	if errors.Is(err, amqp.ErrCredentials) {
-		// The library reports every connection that is lost during authentication in this way.
+		// The library also reports ErrCredentials if the connection is lost during authentication, so try once more.
 		err = b.publishing.start(ctx)
 	}
 	if err != nil {
@@ -128,7 +128,7 @@ func (b *broker) publish(ctx context.Context, m *message) error {
 	if err != nil {
 		return err
 	}
-	if err := conn.blockage(); err != nil { // says more than the error of a failing route
+	if err := conn.blockage(); err != nil { // check this first: it says more than the error of a failing route
 		return err
 	}
 	a, err := b.failing.admit(m)
@@ -169,13 +169,13 @@ var errRejected = errors.New("rejected the message: it is full or unavailable")
 // store publishes one message and waits for its confirm, even after ctx is done. A late confirm shows that the queue works,
 // and the broker would not close the channel any sooner.
 func (b *broker) store(ctx context.Context, ch *channel, to destination, p amqp.Publishing) error {
-	const mandatory, immediate = true, false // always, so that discarded messages are counted
+	const mandatory, immediate = true, false // always mandatory, so that discarded messages can be counted
 	confirm, err := ch.PublishWithDeferredConfirmWithContext(ctx, to.Exchange, to.RoutingKey, mandatory, immediate, p)
 	if err != nil {
 		return ch.cause(err)
 	}
 	acked := confirm.Wait()
-	if !acked && ch.IsClosed() { // the library reports a nack for each message that is unconfirmed at that time
+	if !acked && ch.IsClosed() { // when a channel closes, the library reports a nack for each unconfirmed message
 		return ch.cause(amqp.ErrClosed)
 	}
 	if !acked {

@@ -15,9 +15,9 @@ import (
 // closeTimeout limits the closing handshake, which a blocked connection never completes.
 const closeTimeout = time.Second
 
-// maxClosingChannels limits the channels whose call has failed, and that are not closed yet. The broker does not close a
-// channel before its queues have confirmed, so an unavailable queue leaves one behind for each message. Only closing the
-// connection gets rid of them.
+// maxClosingChannels limits the channels that are still closing after a failed call. The broker does not close a
+// channel until the queues have confirmed the channel's messages, so an unavailable queue leaves one channel behind for
+// each message. Only closing the connection gets rid of those channels.
 const maxClosingChannels = 256
 
 var errNoResponse = errors.New("no response from RabbitMQ")
@@ -49,8 +49,8 @@ type channel struct {
 	closes  chan *amqp.Error
 }
 
-// closingConn closes the socket when a read fails. The library closes it only once all writers have returned,
-// so after a missed heartbeat it would wait for a write to a dead peer.
+// closingConn closes the socket when a read fails. The library closes the socket only once all writers have returned,
+// so after a missed heartbeat the library would wait for a write to a dead peer.
 type closingConn struct {
 	net.Conn
 	socket net.Conn // below TLS
@@ -171,7 +171,8 @@ func (c *connection) retire(finished <-chan struct{}) {
 		return
 	default:
 	}
-	// With a low channel_max there is never room in closing, so give the channel time to close normally.
+	// c.closing is full. With a low channel_max it never has room, so give the channel time to close normally before
+	// asking for a new connection.
 	for {
 		select {
 		case <-finished:
@@ -214,7 +215,7 @@ func (c *connection) take() (*channel, error) {
 		_ = ch.Close()
 		return nil, err
 	}
-	// One message is in flight at a time, so the library never finds these full.
+	// A channel has one message in flight at a time, so the library never finds these buffers full.
 	return &channel{ch, ch.NotifyReturn(make(chan amqp.Return, 1)), ch.NotifyClose(make(chan *amqp.Error, 1))}, nil
 }
 
@@ -264,8 +265,8 @@ func (c *connection) close() {
 	c.workers.Wait()
 }
 
-// cause returns the reason for which the channel was closed, or else err. The library's methods often report only
-// that it is closed.
+// cause returns the reason for which the channel was closed, or else err. The library's methods often report only that
+// the channel is closed.
 func (ch *channel) cause(err error) error {
 	if ch.IsClosed() {
 		if reason := <-ch.closes; reason != nil {

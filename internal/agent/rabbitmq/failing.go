@@ -13,14 +13,16 @@ import (
 	"github.com/assent-tx/assent/internal/protocol/backoff"
 )
 
-// Publishing to a bad queue harms the others. If the queue rejects a message, the other queues that the message is routed
-// to still store it, so each retry is a duplicate for them. If the queue does not confirm, the call occupies one of the
-// service's slots until its timeout. AMQP does not say which queue is at fault, so the agent tracks routes: see routeOf.
+// Publishing to a full or unavailable queue harms other queues. If the queue rejects a message, the other queues that
+// the message is routed to still store it, so each retry is a duplicate for those queues. If the queue does not
+// confirm, the call occupies one of the service's slots until its timeout. AMQP does not say which queue is at fault,
+// so the agent tracks routes: see routeOf.
 //
-//  1. After a nack, the route is failing. The messages that have failed take turns as its probe, one at a time and with
-//     backoff, and their other calls fail at once. Other messages are published, since a first copy is no duplicate.
-//  2. After a missing confirm, all of the route's messages must take turns.
-//  3. Any confirm, even a late one, ends this and makes the route forget its messages. So a backlog drains at full speed.
+//  1. After a nack, the route is failing. Its failed messages are published again one at a time and with backoff, each
+//     as a probe of the route. Any other call for a failed message fails at once. Messages that have not failed are
+//     still published, because a first copy is not a duplicate.
+//  2. After a missing confirm, all of the route's messages are published only as probes.
+//  3. Any confirm, even a late one, makes the agent forget the route's failures. So a backlog drains at full speed.
 //  4. If each order has its own routing key, one unavailable queue makes thousands of routes hang. So after a missing
 //     confirm, only a few calls for that exchange may wait until their timeout: see stalledExchange.
 //
@@ -36,8 +38,9 @@ const (
 	shortWait    = time.Second // a healthy queue confirms within milliseconds
 	maxStallAge  = time.Minute
 
-	// These limit the table to about 30 MiB. Further routes and messages are not tracked. Evicting the oldest would be
-	// worse: retries come round in a cycle, so each would be evicted just before its next call.
+	// These constants limit failingRoutes to about 30 MiB. Further routes and messages are not tracked. Evicting the
+	// oldest entries would be worse: the coordinator retries messages in a cycle, so each entry would be evicted just
+	// before its next call.
 	maxFailingRoutes  = 1 << 16
 	maxFailedMessages = 1 << 17
 	// A route without calls is forgotten after idleRouteAge. Its messages were dropped, or went to another agent.
@@ -60,7 +63,7 @@ type failingRoutes struct {
 
 	mu        sync.Mutex
 	routes    map[uint64]*failingRoute // by routeOf
-	messages  int                      // in the failed sets of all routes
+	messages  int                      // the total number of entries in the failed maps of all routes
 	stalled   map[resource]*stalledExchange
 	nextSweep time.Time
 }
@@ -72,20 +75,24 @@ type failingRoute struct {
 
 	lastCall, nextProbe time.Time
 
-	// failed maps the hashed id of each message that has failed to its rank, which is the number of its latest failure.
-	// Other messages have rank 0. The lowest rank has the next turn.
+	// failed maps the hashed id of each failed message to the message's rank. The rank is the value that the counter
+	// failures had at the message's latest failure. Other messages have rank 0. The message with the lowest rank
+	// becomes the next probe.
 	failed   map[uint64]int
 	failures int
-	// bestWaiting is the lowest rank that was turned away since the last probe began. Higher ranks leave the next probe to
-	// that message until yieldUntil, which the first of them sets.
+	// bestWaiting is the lowest rank among the messages that were denied a probe since the last probe
+	// began. Until yieldUntil, messages with a higher rank leave the next probe to that message. The first
+	// message that yields sets yieldUntil.
 	bestWaiting int
 	yieldUntil  time.Time
 }
 
-// stalledExchange counts the calls that may wait until their timeout. Beyond maxLongWaits, a repeat of an unconfirmed
-// message fails at once, and any other call gets only shortWait.
+// stalledExchange is the state of an exchange after a missing confirm. It counts the calls that may wait
+// until their timeout. Beyond maxLongWaits, a repeat of an unconfirmed message fails at once, and any other
+// call gets only shortWait.
 //
-// A slow broker must not be kept in this state. So a short wait never prolongs it, and a confirm on a silent route ends it.
+// A broker that is merely slow must not stay stalled. So a call that times out after shortWait never prolongs the
+// stall, and a confirm on a silent route ends the stall.
 type stalledExchange struct {
 	until           time.Time
 	repeats, others int
@@ -107,8 +114,10 @@ func newFailingRoutes() *failingRoutes {
 	return &failingRoutes{seed: maphash.MakeSeed(), routes: map[uint64]*failingRoute{}, stalled: map[resource]*stalledExchange{}}
 }
 
-// routeOf hashes what decides the fate of a message. Without a routing key, the exchange may route by headers. A queue with
-// a limit in bytes may always reject large messages, so sizes from 1 KiB have a route for each power of two.
+// routeOf returns a message's route, which is a hash of the properties that decide where the message goes and whether
+// it is accepted. Headers count only without a routing key, when the exchange may route by headers. The size counts
+// because a queue with a limit in bytes may always reject large messages: from 1 KiB up, each power of two is a
+// separate route.
 func (f *failingRoutes) routeOf(m *message) uint64 {
 	var h maphash.Hash
 	h.SetSeed(f.seed)
@@ -185,7 +194,8 @@ func (r *failingRoute) refusal(to destination) error {
 		to.Exchange, to.RoutingKey, problem)
 }
 
-// answer records that the broker has confirmed the message, or refused it before it reached a queue. It may follow end.
+// answer records that the broker has confirmed the message, or has refused the message before it reached a queue.
+// answer may be called after end.
 func (a *attempt) answer() {
 	f := a.f
 	f.mu.Lock()

@@ -25,7 +25,7 @@ func eventPerKey(prefix string, n int) (events []*message) {
 	return events
 }
 
-// confirmed is a verdict for try.
+// confirmed is an extra verdict, which tells try that the broker has confirmed the message.
 const confirmed = silent + 1
 
 // try reports whether the message is published, and if so, ends its attempt with the verdict.
@@ -102,7 +102,7 @@ func TestInconclusiveProbeFreesItsRoute(t *testing.T) {
 	})
 }
 
-// The calls arrive in lockstep, so the first message would always be the probe.
+// The calls arrive in lockstep, so without rotation the first message would always be the probe.
 func TestProbeRotatesAmongTheMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFailingRoutes()

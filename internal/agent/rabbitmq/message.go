@@ -67,8 +67,8 @@ func (d destination) Check() error {
 	return err
 }
 
-// timestamp returns the zero time if the message has none. It also accepts seconds since 1970, which are AMQP's own
-// unit. No number is a valid time in both units.
+// timestamp returns the zero time if the message has none. Besides milliseconds, it accepts seconds since 1970, which
+// are AMQP's own unit. No number is a valid time in both units.
 func (d destination) timestamp() (time.Time, error) {
 	if at, err := publish.Timestamp(d.Timestamp + "000"); err == nil {
 		return at, nil
@@ -92,8 +92,9 @@ func (d destination) expiration() (string, error) {
 	return strconv.FormatInt(ttl.Milliseconds(), 10), nil
 }
 
-// encode returns a message as it is sent. It refuses headers that make the broker close the channel or, if they
-// exceed frameBytes, the connection. frameBytes is 0 if there is no limit or it is not known.
+// encode returns a message as it is sent. It refuses headers that would make the broker close the channel. It also
+// refuses headers that exceed frameBytes, which would make the broker close the connection. frameBytes is 0 if there is
+// no limit or the limit is not known.
 func encode(m *message, frameBytes int) (amqp.Publishing, error) {
 	p := amqp.Publishing{Headers: make(amqp.Table, len(m.Headers)), DeliveryMode: amqp.Persistent, MessageId: m.ID, Body: m.Value}
 	p.Priority, p.CorrelationId = uint8(m.To.Priority), m.To.CorrelationID
@@ -133,8 +134,9 @@ func encode(m *message, frameBytes int) (amqp.Publishing, error) {
 	return p, nil
 }
 
-// refusalOf converts the error with which the broker closed a channel into a refusal, if it names a cause that
-// lasts. It returns other errors as they are. The same codes are used for outages, so the text matters.
+// refusalOf converts the error with which the broker closed a channel into a refusal, if the error names a
+// lasting cause. It returns other errors as they are. RabbitMQ uses the same codes for outages, so
+// refusalOf must also look at the text.
 func refusalOf(err error) error {
 	e, ok := errors.AsType[*amqp.Error](err)
 	if !ok || !e.Server {
@@ -143,7 +145,8 @@ func refusalOf(err error) error {
 	_, reason, _ := strings.Cut(e.Reason, " - ")
 	switch {
 	case e.Code == amqp.NotFound && (strings.HasPrefix(reason, "no exchange ") || strings.HasPrefix(reason, "no queue ")):
-		// Not "home node … is down", which is the same code.
+		// RabbitMQ also uses this code when a queue's node is down ("home node … is down"). That is temporary, so it
+		// must not count as a missing destination.
 		return publish.Refuse(publish.NoDestination, "%s: declare it, or correct the name", reason)
 	case e.Code == amqp.AccessRefused && strings.HasPrefix(reason, "cannot publish to internal "):
 		return publish.Refuse(publish.NotAuthorized, "%s", reason)

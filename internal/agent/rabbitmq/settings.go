@@ -47,7 +47,7 @@ type Settings struct {
 
 // target says how to connect.
 type target struct {
-	name           string   // for messages; has no password
+	name           string   // for error messages; has no password
 	hosts          []string // host:port
 	tls            *tls.Config
 	connectTimeout time.Duration // per host

@@ -59,8 +59,9 @@ func (b *broker) validate(ctx context.Context, m *message) error {
 	}
 }
 
-// checkExists looks up the exchange. AMQP does not show bindings, but those of the default exchange are the names of
-// the queues.
+// checkExists checks that the exchange exists. AMQP does not show bindings, so they cannot be checked. The
+// exception is the default exchange, which routes by queue name: for a mandatory message to that exchange,
+// checkExists looks up the queue.
 func (b *broker) checkExists(ctx context.Context, conn *connection, to destination) error {
 	r := resourceOf(to)
 	if at, ok := b.checked.found.Get(r); ok && time.Since(at) < cacheLifetime || r.queue != "" && !b.isMandatory(to) {
@@ -83,7 +84,8 @@ func (b *broker) checkExists(ctx context.Context, conn *connection, to destinati
 }
 
 // checkAccepts checks that the user may publish a body of that size to the exchange. The broker logs an error for each
-// probe, so probes run one at a time, cover larger messages too, and count until a message is refused.
+// probe, so probes are kept rare. They run one at a time, each tries a larger size than needed, and a success is cached
+// until a message is refused.
 func (b *broker) checkAccepts(ctx context.Context, conn *connection, to destination, size int) (err error) {
 	known := func() bool {
 		largest, ok := b.checked.accepted.Get(to.Exchange)
@@ -116,9 +118,11 @@ func (b *broker) checkAccepts(ctx context.Context, conn *connection, to destinat
 }
 
 // probe sends a blank message with an invalid expiration, and returns the error with which the broker rejects it. The
-// broker checks the size, the write permission and the exchange before the expiration, and routes only after it.
+// broker checks the size, the write permission and the exchange before the expiration, and routes a message only after
+// the expiration has passed its check.
 //
-// Rolling back a valid message would not do: it is routed at once, and the exchanges of some plugins store what they route.
+// Publishing a valid message and rolling it back would not be safe. The broker routes such a message at once, and the
+// exchanges of some plugins store what they route.
 func (ch *channel) probe(ctx context.Context, to destination, size int) error {
 	p := amqp.Publishing{Expiration: "assent-permission-check", Body: make([]byte, size)}
 	if err := ch.PublishWithContext(ctx, to.Exchange, to.RoutingKey, false, false, p); err != nil {
