@@ -19,7 +19,7 @@ import (
 // particular aof_base_size is 0 on a server that started empty, and keeps its old value when appendonly is turned off
 // and on again.
 //
-// So a pending rewrite counts as a first one, unless there is evidence to the contrary. See isLater.
+// So a pending rewrite is assumed to be a first rewrite, unless there is evidence to the contrary. See isLater.
 type appendLog struct {
 	last atomic.Pointer[logState] // nil before the first check
 }
@@ -71,7 +71,8 @@ func (i serverInfo) successes(command string) int64 {
 	return stats.number("calls") - stats.number("failed_calls")
 }
 
-// recheck is like check, but needs only the section "persistence" while no rewrite begins or is pending.
+// recheck is like check, but first looks at the given section "persistence" of INFO. It queries the server only if a
+// rewrite has begun or is pending, or if the file may be missing.
 func (l *appendLog) recheck(ctx context.Context, server commander, persistence serverInfo) error {
 	last := l.last.Load() // not nil, because every connection begins with a check
 	rewrite, pending := persistence.rewrite()
@@ -108,9 +109,9 @@ func (l *appendLog) check(ctx context.Context, server commander) error {
 	return unsafe
 }
 
-// isLater reports whether the pending rewrite is a later one. That is certain if nothing that starts a first rewrite
-// has happened since the last check. Otherwise BGREWRITEAOF must account for every new rewrite, or the file must have
-// outgrown the auto-aof-rewrite settings.
+// isLater reports whether the pending rewrite is a later rewrite, as opposed to a first one; see appendLog. That is
+// certain if nothing that starts a first rewrite has happened since the last check. Otherwise either calls of
+// BGREWRITEAOF must account for every new rewrite, or the file must have outgrown the auto-aof-rewrite settings.
 //
 // WAITAOF cannot tell: on a connection that has not written, it reports success during a first rewrite too.
 func isLater(ctx context.Context, server commander, info serverInfo, last *logState) (bool, error) {
@@ -118,7 +119,8 @@ func isLater(ctx context.Context, server commander, info serverInfo, last *logSt
 		last = &logState{} // the counters then cover the server's whole run
 	}
 	since := changesBetween(last.info, info)
-	// A server that had a file needs two calls of CONFIG SET: one turns appendonly off, and one turns it on.
+	// On a server that had a file, starting a first rewrite takes two calls of CONFIG SET: one turns appendonly off,
+	// and one turns it on.
 	hadFile := last.info != nil || info.number("aof_base_size") > 0
 	undisturbed := !since.promoted && (since.configSets == 0 || since.configSets == 1 && hadFile && !since.reset)
 	// The counters say nothing about a rewrite that began before they were reset.
@@ -144,7 +146,7 @@ type changes struct {
 	promoted bool // the server has been a replica
 }
 
-// changesBetween takes a nil before as the start of the server.
+// changesBetween compares two replies to INFO. If before is nil, it returns the changes since the server started.
 func changesBetween(before, after serverInfo) changes {
 	const resets, commands, promotion = "cmdstat_config|resetstat", "total_commands_processed", "second_repl_offset"
 	c := changes{
@@ -166,7 +168,7 @@ func changesBetween(before, after serverInfo) changes {
 // that stays true until the rewrite ends.
 func hasOutgrown(info, settings serverInfo) bool {
 	minBytes, percent := settings.number("auto-aof-rewrite-min-size"), settings.number("auto-aof-rewrite-percentage")
-	if len(settings) == 0 { // the server hides them
+	if len(settings) == 0 { // the server hides its settings
 		minBytes, percent = defaultRewriteMinBytes, defaultRewritePercent
 	}
 	size, base := info.number("aof_current_size"), info.number("aof_base_size")

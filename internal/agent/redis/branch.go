@@ -19,7 +19,7 @@ func (d *database) Prepare(ctx context.Context, c *participant.Call) (participan
 	}
 	call := d.scriptCall(c)
 	call.Digest, call.OnePhase, call.DecidedBy, call.Forgotten = c.Digest, c.OnePhase, c.DecidedBy, d.fence.Forgotten(c)
-	// Even a refusal goes through the script, which stores it, or finds that the branch has voted before.
+	// Even a refusal goes through the script, which stores the refusal, or finds that the branch has voted before.
 	b, err := decodeBranch(c.Operations, d.prefix)
 	switch mismatch := c.Mismatch(); {
 	case c.Executed > 0:

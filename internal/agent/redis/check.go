@@ -28,7 +28,8 @@ func checkServer(ctx context.Context, conn *goredis.Conn, aof *appendLog, trustS
 	}
 	settings := getSyncSettings(ctx)
 	_ = conn.Process(ctx, settings) // the command keeps the error
-	// A wrong setting comes first, because the end of a rewrite would not cure it.
+	// Report a wrong setting in preference to a pending rewrite, because the end of the rewrite would not
+	// fix the setting.
 	return cmp.Or(checkSyncSettings(settings, trustSettings), aof.check(ctx, conn))
 }
 
@@ -124,8 +125,9 @@ var errReplica = errors.New("the server is a replica: specify the address of the
 var errClusterMode = errors.New("the server is in cluster mode, which the agent does not support: " +
 	"a branch and its record must be on one server")
 
-// rightsScript returns the commands that the user may not run on the keys KEYS[1] and ARGV[1], of those that every
-// branch may need. A missing right to write the data is a no vote instead, so that a user can be restricted.
+// rightsScript tests the commands that any branch may need, and returns those that the user may not run on the keys
+// KEYS[1] and ARGV[1]. Rights to write the application's data are not tested here. A branch that lacks such a right
+// votes no, so that the user's rights can be restricted.
 var rightsScript = goredis.NewScript(evenWhenFull + `
 local missing = {}
 for _, command in ipairs({

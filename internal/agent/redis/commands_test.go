@@ -244,7 +244,7 @@ func TestTTLStartsAtTheCommit(t *testing.T) {
 	}
 }
 
-// Without its suspension, the key would expire after the vote, and the commit would store 0 - 3.
+// If its expiry were not suspended, the key would expire after the vote, and the commit would store 0 - 3.
 func TestReservedKeysDoNotExpire(t *testing.T) {
 	t.Parallel()
 	for phase, outcome := range map[participant.Phase]participant.Outcome{

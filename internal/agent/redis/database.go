@@ -21,7 +21,7 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-type cleanupSource = cleanup.Source // a second field cannot be named Source
+type cleanupSource = cleanup.Source // an alias, because two embedded fields cannot both be named Source
 
 // database holds branches in one numbered database of a server.
 type database struct {
@@ -78,7 +78,8 @@ func (s *Settings) Open(ctx context.Context, env *agent.Environment) (agent.Back
 		d.Close()
 		return nil, d.openError(err, options.TLSConfig != nil)
 	}
-	// The server runs one command at a time, so if one connection gets no response, none does.
+	// The server runs one command at a time, so if one connection gets no response, no other connection
+	// gets one either.
 	watchdog.Start(ctx, env, silenceLimit, func(context.Context) { watchdog.CloseAll() })
 	return d, nil
 }

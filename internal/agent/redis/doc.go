@@ -7,10 +7,9 @@
 //	commit    evaluate them again; apply them; release the keys and restore the expiry
 //	rollback  release the keys and restore the expiry, or leave a tombstone
 //
-// An error in a script undoes nothing. Every script therefore collects its writes first, and sends them only
-// once none of them can fail. Redis cannot keep other clients from writing to a reserved key. If that has made
-// the commands impossible, the commit applies nothing and reports rolled_back, which the coordinator records as
-// a hazard.
+// An error in a script undoes nothing. Every script therefore collects its writes first, and sends them only once none
+// of them can fail. Redis cannot keep other clients from writing to a reserved key. If such a write has made the
+// commands impossible, the commit applies nothing and reports rolled_back, which the coordinator records as a hazard.
 //
 // Steps that are waiting at the same time are sent together; see pipeline.
 //

@@ -9,7 +9,8 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// runLua includes the replication id, because a server can become a replica and then a primary without a restart.
+// runLua defines serverRun, which identifies the server's current run. The run includes the replication id, because a
+// server can become a replica and then a primary without a restart.
 const runLua = `
 local function serverRun()
   local info = run('INFO', 'server', 'replication')

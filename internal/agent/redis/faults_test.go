@@ -31,8 +31,8 @@ func (f *fixture) deliver(ctx context.Context, c *participant.Call, phase partic
 	return string(o), err
 }
 
-// Every step is interrupted before the server has its request, and after the server has run it. The retry must
-// complete the step, with one effect.
+// Every step is interrupted in two ways: before the server has received the request, and after the server has run it.
+// The retry must complete the step, with one effect.
 func TestInterruptedStepsTakeEffectOnce(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{})

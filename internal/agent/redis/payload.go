@@ -64,7 +64,7 @@ type branch struct {
 	counts   []int // commands per operation
 }
 
-// decodeBranch parses and validates payloads. Its errors are addressed to their author.
+// decodeBranch parses and validates payloads. Its errors are written for the author of the payloads.
 func decodeBranch(payloads []json.RawMessage, prefix string) (branch, error) {
 	var b branch
 	size := 0

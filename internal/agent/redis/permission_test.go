@@ -10,7 +10,7 @@ import (
 	"github.com/assent-tx/assent/internal/test/redistest"
 )
 
-// Whichever command the user loses, a prepare succeeds, or names that command.
+// Whichever command the user is denied, a prepare either succeeds or names that command.
 func TestEveryMissingPermissionIsNamed(t *testing.T) {
 	t.Parallel()
 	f := openOn(t, redistest.Start(t, redistest.Options{ACL: []string{"~*", "+@all"}}))

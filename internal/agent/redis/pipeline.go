@@ -111,7 +111,7 @@ func (p *pipeline) send(ctx context.Context, calls []*pipelinedCall) {
 		cmds[i] = batch.EvalSha(ctx, call.hash, call.keys, call.args...)
 	}
 	unsafe, err := p.execChecked(ctx, batch)
-	if errors.Is(err, net.ErrClosed) { // by the watchdog
+	if errors.Is(err, net.ErrClosed) { // the watchdog has closed the connection
 		p.failWaiting(err)
 	}
 	for i, cmd := range cmds {
@@ -144,7 +144,7 @@ func (p *pipeline) failWaiting(err error) {
 func (p *pipeline) execChecked(ctx context.Context, batch goredis.Pipeliner) (unsafe, err error) {
 	persistence := batch.Info(ctx, "persistence")
 	var settings *goredis.MapStringStringCmd
-	if !p.settingsHidden.Load() { // every attempt would be an entry in the server's ACL log
+	if !p.settingsHidden.Load() { // each denied CONFIG GET would add an entry to the server's ACL log
 		settings = getSyncSettings(ctx)
 		_ = batch.Process(ctx, settings) // only queues it
 	}

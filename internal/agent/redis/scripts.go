@@ -30,9 +30,9 @@ var (
 	finishLua string
 )
 
-// A full server rejects a script before it starts, unless it has allow-oom. Only a prepare may be rejected:
-// everything else is needed to end branches. No script has no-writes, so that a replica rejects reads too; it
-// may lack the latest records.
+// A server that is out of memory rejects a script before running it, unless the script has the flag allow-oom. Only a
+// prepare may be rejected, because all other scripts are needed to end branches. No script has the flag no-writes, so a
+// replica rejects even the scripts that only read. That is intended, because a replica may lack the latest records.
 const (
 	needsMemory  = "#!lua flags=no-cluster\n"
 	evenWhenFull = "#!lua flags=no-cluster,allow-oom\n"
@@ -112,14 +112,14 @@ func branchID(transaction string, branch uint32) string {
 	return fmt.Sprintf("%s/%010d", transaction, branch)
 }
 
-// scope identifies the branches that share a watermark. The coordinator sends each service its own.
+// scope identifies the branches that share a watermark. The coordinator sends each service its own watermarks.
 func (d *database) scope(shard participant.Shard) string {
 	return fmt.Sprintf("%d:%d:%s", shard.Count, shard.Index, d.service)
 }
 
 func (d *database) scriptCall(c *participant.Call) scriptCall {
 	call := scriptCall{ID: branchID(c.Transaction, c.Branch), Scope: d.scope(c.HomeShard()), Token: c.Token, Cluster: c.Cluster}
-	if c.Term > 0 { // the agent's own sweep and rebind have none
+	if c.Term > 0 { // the calls of the agent's own sweep and rebind have no term
 		call.Term = fmt.Sprintf("%020d", c.Term)
 	}
 	return call
@@ -130,7 +130,8 @@ func (d *database) run(ctx context.Context, script *goredis.Script, call scriptC
 	call.Prefix, call.Identity = d.prefix, d.Identity()
 	encoded, _ := json.Marshal(call) //nolint:errchkjson // strings and booleans cannot fail
 	var via goredis.Scripter = d.client
-	if script == prepareScript || script == finishScript || script == statusScript { // the others report no outcome, and some are slow
+	// The other scripts bypass the pipeline, because they report no outcome and some of them are slow.
+	if script == prepareScript || script == finishScript || script == statusScript {
 		via = d.pipeline
 	}
 	cmd := script.Run(ctx, via, []string{d.metaKey()}, append([]any{encoded}, args...)...)
@@ -171,7 +172,7 @@ func (d *database) explain(err error) error {
 		return participant.Unavailable(fmt.Errorf("the server responded with %s %s", code, detail))
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
 		return participant.Unavailable(fmt.Errorf("the server closed the connection: %w", err))
-	case errors.Is(err, net.ErrClosed): // by the watchdog
+	case errors.Is(err, net.ErrClosed): // the watchdog has closed the connection
 		return participant.Unavailable(errors.New("the connection to its server failed: the server does not respond"))
 	case errors.Is(err, goredis.ErrPoolTimeout):
 		return fmt.Errorf("%w: all connections to the server are in use", participant.ErrOverloaded)
@@ -185,8 +186,8 @@ type deniedError struct{ detail string }
 func (e *deniedError) Error() string { return "the server denied access: " + e.detail }
 func (e *deniedError) Unwrap() error { return participant.ErrOverloaded }
 
-// isTemporary reports whether an error code means that the server cannot run scripts at the moment: it is running
-// a slow one, is loading its data, lacks replicas for min-replicas-to-write, or cannot write a snapshot.
+// isTemporary reports whether an error code means that the server cannot run scripts at the moment: it is running a
+// slow script, is loading its data, lacks replicas for min-replicas-to-write, or cannot write a snapshot.
 func isTemporary(code string) bool {
 	return code == "BUSY" || code == "LOADING" || code == "NOREPLICAS" || code == "MISCONF"
 }

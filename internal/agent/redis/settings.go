@@ -54,7 +54,8 @@ const (
 	// connectionLifetime bounds how long a changed server setting goes unnoticed, because the settings are
 	// checked on every new connection.
 	connectionLifetime = time.Minute
-	// silenceLimit is below the read timeout, and above the 5 seconds after which a busy server responds with BUSY.
+	// silenceLimit is how long the server may be silent before the watchdog closes all connections. It is below the
+	// read timeout, and above the 5 seconds after which a busy server responds with BUSY.
 	silenceLimit = 8 * time.Second
 )
 

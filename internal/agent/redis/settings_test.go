@@ -112,7 +112,7 @@ func TestUnsafeServersAreRejected(t *testing.T) {
 	if n := server.Client(t, 1).DBSize(t.Context()).Val(); n != 0 {
 		t.Errorf("a rejected agent wrote %d keys, want 0", n)
 	}
-	// These would need other programs.
+	// These cases would need an older Redis and a Sentinel, so test only their replies to INFO.
 	for info, want := range map[string]string{"redis_version:6.2.14": "7 or later", "redis_version:7.2.4\r\nserver_mode:sentinel": "Sentinel"} {
 		if err := checkInfo(parseInfo(info)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", info, err)

@@ -18,7 +18,7 @@ import (
 func TestAgentClosesAllConnectionsToASilentServer(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t, redistest.Options{})
-	var generation atomic.Int64 // connections of earlier ones are silent
+	var generation atomic.Int64 // connections of earlier generations are silent
 	address := proxytest.Intercept(t, server.Address, func(context.Context, io.Writer) proxytest.Filter {
 		opened := generation.Load()
 		return func(bool, []byte) proxytest.Verdict {

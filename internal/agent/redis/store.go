@@ -38,7 +38,8 @@ func (d *database) Forget(ctx context.Context, shard participant.Shard, below st
 	return d.ForgetOnRun(ctx, shard, below, "")
 }
 
-// ForgetOnRun is like Forget, but does nothing unless run is empty or is the server's.
+// ForgetOnRun is like Forget, but returns evidence.ErrUnverified and deletes nothing unless run is empty or is the
+// server's current run.
 func (d *database) ForgetOnRun(ctx context.Context, shard participant.Shard, below, run string) error {
 	for {
 		batchCtx, cancel := context.WithTimeout(ctx, forgetTimeout)

@@ -1,4 +1,4 @@
--- Precedes every script. ARGV[1] is a scriptCall in JSON; see scripts.go.
+-- This file precedes every script that takes a scriptCall. ARGV[1] is that scriptCall in JSON; see scripts.go.
 
 local call = cjson.decode(ARGV[1])
 local metaKey = KEYS[1]
@@ -39,7 +39,8 @@ local function nowMs()
   return time[1] * 1000 + math.floor(time[2] / 1000)
 end
 
--- raise stores value in a field of the meta hash if it is greater, and returns the greater one.
+-- raise stores value in a field of the meta hash if value is greater than the stored value. It returns the
+-- greater of the two.
 local function raise(field, value)
   local stored = run('HGET', metaKey, field)
   if stored and not less(stored, value) then return stored end

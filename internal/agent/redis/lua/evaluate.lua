@@ -56,7 +56,7 @@ local function remove(key, slot)
     if not slot.present then return end
     slot.present, slot.value, slot.replaced = false, nil, true
     key.size = key.size - 1
-    if key.size > 0 then return end -- a hash ends with its last field
+    if key.size > 0 then return end -- Redis deletes a hash with its last field
   end
   key.present, key.value, key.replaced, key.type, key.fields, key.size = false, nil, true, 'none', {}, 0
 end
@@ -151,8 +151,8 @@ local function step(plan, c)
   table.insert(plan.results, slot.value or false)
 end
 
--- evaluate returns the plan for commands, or nil, a class and a reason. A commit skips the reads: they took
--- effect in the prepare, so a later write by another client does not invalidate them.
+-- evaluate returns the plan for commands, or nil, a class and a reason. A commit skips the reads: they took effect in
+-- the prepare, so a later write by another client does not invalidate those reads.
 local function evaluate(commands, skipReads)
   local plan = {writes = {}, results = {}, keys = {}, byName = {}, fields = {}, readBytes = 0}
   for _, c in ipairs(commands) do

@@ -1,5 +1,5 @@
--- Commits or rolls back a branch, or returns its outcome if it has ended.
--- Returns {outcome, reason}. A reason means that this call found the commit impossible.
+-- Commits or rolls back a branch, or returns its outcome if it has ended. Returns {outcome, reason}. A non-empty reason
+-- means that this call found the commit impossible.
 
 -- restoreExpiry restores each suspended expiry, unless the plan has replaced its key or field. NX keeps an
 -- expiry that another client has set since. A time in the past deletes the key or field.
@@ -32,8 +32,9 @@ local function finishPrepared(record)
   return flush({outcome, reason and 'another client changed a reserved key: ' .. reason or ''})
 end
 
--- releaseEvicted frees the keys of a branch that is listed as prepared, although it has no prepared record. The server
--- has evicted that record, and with it the commands and the suspended expiries. It returns false for any other branch.
+-- releaseEvicted frees the keys of a branch that is listed as prepared, although it has no prepared record.
+-- The server has evicted that record, and with it the commands and the suspended expiries. releaseEvicted
+-- returns false for any other branch.
 local function releaseEvicted()
   if #run('ZRANGE', preparedKey, '[' .. call.id, '[' .. call.id, 'BYLEX') == 0 then return false end
   local reserved = run('HGETALL', reservedKey)
@@ -50,9 +51,10 @@ if stale then return stale end
 if record and record.state == 'prepared' then return finishPrepared(record) end
 local evicted = releaseEvicted()
 if not record then
-  -- A commit removes its branch from the list, so an evicted branch has not committed.
+  -- A commit removes its branch from the set of prepared branches, so an evicted branch that was still in the set has
+  -- not committed.
   if call.commit and not evicted then return {'unknown', ''} end
-  if not belowWatermark() then create('rolled_back') end -- below it, no prepare can succeed anyway
+  if not belowWatermark() then create('rolled_back') end -- below the watermark, no prepare can succeed anyway
   return flush({'rolled_back', call.commit and "the server has evicted the branch's record" or ''})
 end
 if record.state == 'committed' or record.state == 'read_only' and call.commit then return flush({'committed', ''}) end

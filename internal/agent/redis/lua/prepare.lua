@@ -29,11 +29,13 @@ local function bounded(results)
   return bytes <= maxResultBytes and results or {}
 end
 
--- suspendExpiry keeps the plan's keys and fields from expiring or being evicted before the commit. It returns
--- {time, key} or {time, key, field} for each, the fields first. It returns nil if the user may not read a field's expiry.
+-- suspendExpiry keeps the plan's keys and fields from expiring or being evicted before the commit. It returns {time,
+-- key} or {time, key, field} for each suspended expiry, the fields first. It returns nil if the user may not read a
+-- field's expiry.
 local function suspendExpiry(plan)
   local expiries = {}
-  -- The check fails for an unknown command. Fields can expire since Redis 7.4 and Valkey 9.
+  -- acl_check_cmd raises an error for an unknown command, so the pcall tests whether fields can expire on this server.
+  -- They can since Redis 7.4 and Valkey 9.
   if #plan.fields > 0 and pcall(redis.acl_check_cmd, 'HPEXPIRETIME', metaKey, 'FIELDS', '1', 'identity') then
     for _, f in ipairs(plan.fields) do
       if not redis.acl_check_cmd('HPEXPIRETIME', f[1], 'FIELDS', '1', f[2]) then return nil end
@@ -66,8 +68,8 @@ if call.refusal then return refuse('payload', call.refusal) end
 
 local commands = cjson.decode(ARGV[2])
 for _, c in ipairs(commands) do
-  -- This includes reads: the holder may have committed, so the stored value may be out of date.
-  -- A holder that has lost its record to an eviction can never commit, so its reservation is void.
+  -- Even a read of a reserved key is refused: the holder's transaction may have committed, so the stored value may be
+  -- out of date. A holder that has lost its record to an eviction can never commit, so its reservation is void.
   local holder = run('HGET', reservedKey, c.key)
   if holder and run('HGET', recordKey(holder), 'state') == 'prepared' then
     return refuse('reserved', c.at .. ': the key is reserved by transaction ' .. holder:sub(1, 36) .. ': declare a lock key to wait for it instead')

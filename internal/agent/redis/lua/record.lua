@@ -4,8 +4,8 @@ local writes = {}
 
 local function write(...) table.insert(writes, {...}) end
 
--- flush sends the collected writes and returns reply. An error undoes nothing, so it first checks for the one
--- cause that evaluation cannot rule out: rights that were revoked after the agent connected.
+-- flush sends the collected writes and returns reply. An error undoes nothing, so flush first checks for the one cause
+-- of errors that evaluation cannot rule out: rights that were revoked after the agent connected.
 local function flush(reply)
   for _, w in ipairs(writes) do
     if not redis.acl_check_cmd(unpack(w)) then
@@ -31,8 +31,8 @@ local function create(state, ...)
   write('ZADD', state == 'prepared' and preparedKey or endedKey(call.scope), '0', call.id)
 end
 
--- admit returns an error for a call that is older than one that the record has seen. Otherwise it records the
--- call's term and token. A call without a term or token claims none.
+-- admit returns an error if the call's term or token is older than the one in the record. Otherwise it records the
+-- call's term and token. An empty term or token is neither checked nor recorded.
 local function admit(record)
   for _, field in ipairs({'term', 'token'}) do
     if call[field] ~= '' and call[field] ~= record[field] then
