@@ -132,7 +132,8 @@ func (p *Participant) undo(ctx context.Context, c *Call) error {
 		}
 		result := json.RawMessage("null")
 		if len(step.Results) > 0 {
-			result = step.Results[0] // not the call's result: the undo may have been sent before do responded
+			// Use the stored result, not the one in the call: the undo may have been sent before do responded.
+			result = step.Results[0]
 		}
 		ctx, err := ContextWithTransaction(ctx, c.Transaction)
 		if err != nil {

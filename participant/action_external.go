@@ -10,8 +10,8 @@ import (
 // ExternalAction is an action whose effect is outside the service's database, such as a payment. An Action is not
 // safe for that: if its Do fails, its local transaction is rolled back, and it counts as never having run.
 //
-// The functions get no local transaction, and nothing is stored. They may be called several times, also
-// concurrently, so the provider must apply each ExternalCall.Key once and repeat its response.
+// The functions get no local transaction, and nothing is stored. The functions may be called several times, also
+// concurrently, so the provider must apply each ExternalCall.Key once and send the same response to every duplicate.
 //
 // ctx carries the id of the transaction, and ends when the coordinator abandons the attempt.
 type ExternalAction struct {

@@ -16,8 +16,9 @@ type ActionResource interface {
 	// Actions describes the actions by name. It is called for every request, and its result must not
 	// change.
 	Actions() map[string]ActionInfo
-	// Do performs the action and returns its result, a JSON value or nil. An error created by No refuses
-	// it. If ActionInfo.RefusalIsFinal, no other attempt of the call may have taken effect or ever do so.
+	// Do performs the action and returns its result, a JSON value or nil. An error created by No refuses it. If
+	// ActionInfo.RefusalIsFinal is true for the call, a refusal promises that no other attempt of the call has taken
+	// effect or ever will.
 	Do(ctx context.Context, c *Call) (result json.RawMessage, err error)
 	// Undo is the compensation for Do, and is called only if ActionInfo.Undo is set. If Do has not taken
 	// effect, Undo must make every later attempt of it refuse.
@@ -142,7 +143,8 @@ func (s *sqlActions) Do(ctx context.Context, c *Call) (json.RawMessage, error) {
 	return nil, nil
 }
 
-// notRefusal makes sure that an error is not taken for a refusal, which must have been stored.
+// notRefusal turns a refusal into an ordinary error with the same text. Only a refusal that has been stored may be
+// reported as a refusal.
 func notRefusal(err error) error {
 	if no := (*refusalError)(nil); errors.As(err, &no) {
 		return errors.New(err.Error())

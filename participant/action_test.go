@@ -17,10 +17,10 @@ import (
 
 // hotel books rooms in a database of any kind.
 type hotel struct {
-	open   func(t *testing.T) *sql.DB // a pool as a process of its own has it
+	open   func(t *testing.T) *sql.DB // opens a new pool, as a separate process would
 	config func(*participant.Config)
-	create string // the table of bookings
-	arg    string // in a statement
+	create string // the statement that creates the table of bookings
+	arg    string // the placeholder for a statement's argument
 	mysql  bool   // there is no RETURNING
 }
 
@@ -59,7 +59,7 @@ func eachAction(t *testing.T, build func(t *testing.T) *hotel) {
 	}
 }
 
-// rooms are booked at once, and given back if the transaction fails.
+// rooms returns an action that books a room at once, and gives the room back if the transaction aborts.
 func (h *hotel) rooms() map[string]participant.Action {
 	return map[string]participant.Action{
 		"book": {
@@ -99,7 +99,7 @@ func (h *hotel) rooms() map[string]participant.Action {
 	}
 }
 
-// start starts the service in a process of its own, with actions alone.
+// start starts a participant that has only actions. Each such participant stands for a separate process.
 func (h *hotel) start(t *testing.T, db *sql.DB, actions map[string]participant.Action) *participant.Participant {
 	t.Helper()
 	return start(t, db, func(c *participant.Config) {
@@ -139,7 +139,7 @@ func bookings(t *testing.T, db *sql.DB, want int) {
 	}
 }
 
-// An action takes effect once, and its undo undoes what it did, whatever the call knows of the result.
+// An action takes effect once. Its undo reverses that effect, even if the undo call does not carry the action's result.
 func doneOnceAndUndone(t *testing.T, in *hotel) {
 	db := in.open(t)
 	h := in.start(t, db, in.rooms()).Handler()
@@ -159,7 +159,7 @@ func doneOnceAndUndone(t *testing.T, in *hotel) {
 	bookings(t, db, 0)
 }
 
-// An undo that comes before the do keeps it from ever taking effect.
+// An undo that arrives before the do keeps the action from ever taking effect.
 func undoneBeforeDone(t *testing.T, in *hotel) {
 	db := in.open(t)
 	h := in.start(t, db, in.rooms()).Handler()
@@ -170,8 +170,8 @@ func undoneBeforeDone(t *testing.T, in *hotel) {
 	bookings(t, db, 0)
 }
 
-// What an action refused once it refuses for ever: the coordinator may have aborted without an undo.
-// What follows a commit may not refuse, and is done as soon as it can be.
+// An action's refusal is permanent, because the coordinator may have aborted without an undo. An action that runs after
+// the commit cannot refuse for good, and succeeds as soon as it can.
 func refusedAction(t *testing.T, in *hotel) {
 	db := in.open(t)
 	full := true
@@ -206,7 +206,7 @@ func refusedAction(t *testing.T, in *hotel) {
 	bookings(t, db, 2)
 }
 
-// Calls of two leaders may come together, also to two processes on one database.
+// Calls from two leaders may arrive concurrently, even at two processes that share one database.
 func askedTogether(t *testing.T, in *hotel) {
 	db := in.open(t)
 	handlers := []http.Handler{in.start(t, db, in.rooms()).Handler(), in.start(t, in.open(t), in.rooms()).Handler()}
@@ -236,7 +236,7 @@ func askedTogether(t *testing.T, in *hotel) {
 	}
 }
 
-// The rows of actions are deleted by a mark of their own, and calls below it change nothing.
+// The rows of actions have their own watermark, and calls below that watermark change nothing.
 func forgottenActions(t *testing.T, in *hotel) {
 	db := in.open(t)
 	p := start(t, db, func(c *participant.Config) {
@@ -247,7 +247,7 @@ func forgottenActions(t *testing.T, in *hotel) {
 	now := time.Now().UnixMilli()
 	old, late, next := id(now), id(now+1), id(now+3)
 	act(t, h, old, "book/do", `"Ada"`, 200)
-	// The prepared branches of the time are forgotten, but not the action.
+	// The watermark of prepared branches passes the action's transaction, but the action is not forgotten.
 	c := of(prepareCall(next, `{"account":"a","amount":-1}`))
 	c.ForgottenBelow = floorID(now + 2)
 	vote(t, p, c, "yes")
@@ -262,7 +262,7 @@ func forgottenActions(t *testing.T, in *hotel) {
 		}
 	}
 	bookings(t, db, 2)
-	other := in.start(t, in.open(t), in.rooms()).Handler() // has heard nothing
+	other := in.start(t, in.open(t), in.rooms()).Handler() // has received no watermark
 	for _, h := range []http.Handler{h, other} {
 		act(t, h, old, "book/do", `"Ada"`, 412)
 		act(t, h, old, "book/undo", `{"payload":"Ada","result":null}`, 412)

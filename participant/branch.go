@@ -118,8 +118,9 @@ func NoWithCode(code, reason string) error {
 // transaction. From Prepare it is a retryable no vote, which clients see as abort.retry.
 func Conflict(reason string) error { return refuse(reason, "", true) }
 
-// AtOperation adds to a refusal which of Branch.Operations was refused. Clients see that index as abort.position.
-// It returns any other error unchanged. Operations and Executor need not call it.
+// AtOperation annotates the refusal err with the index of the refused operation in Branch.Operations. Clients see that
+// index as abort.position. Any other error, including one from Conflict, is returned unchanged. Operations and an
+// Executor need not call AtOperation.
 func AtOperation(index int, err error) error {
 	if no, ok := errors.AsType[*refusalError](err); !ok || no.retryable {
 		return err

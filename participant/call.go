@@ -57,7 +57,7 @@ type Call struct {
 	// transactions then cannot be part of a deadlock across databases.
 	MayWait bool
 	// DecidedBy, in a prepare, names the service whose local commit decides the transaction, or is empty. A Resource
-	// should store it with the branch, and list it in InDoubt.
+	// should store the name with the branch, and list it in InDoubt.
 	DecidedBy string
 	// Own, in a prepare, says that the application has prepared the branch itself. There are no operations, and
 	// the call goes to the resource's method Vote.
@@ -72,11 +72,12 @@ type Call struct {
 	// OrderHash is the same for all messages with one order key. It is empty if the message has no order key, or if the
 	// coordinator is 0.10.0 or older. Use it to keep those messages in one partition. A call's signature does not cover it.
 	OrderHash string
-	// OriginalToken is the token that a message had before its coordinator was restored, or empty. Use it to
+	// OriginalToken is the token that a message had before its coordinator was restored, or empty. Use OriginalToken to
 	// order messages, and Token to detect stale calls.
 	OriginalToken string
-	// CommittedIn is the incarnation, spelled as in a token, in whose backup the message's transaction had
-	// committed, or empty. A watermark of that incarnation above the id proves that the message has ended.
+	// CommittedIn is empty unless the message was restored from a backup in which its transaction had committed. It is
+	// then the incarnation that had committed the transaction, in the format that tokens use. If a watermark of that
+	// incarnation is above the transaction's id, the message has ended.
 	CommittedIn string
 	// Republish means that an operator wants the message delivered although its record may have expired.
 	Republish bool
@@ -153,13 +154,14 @@ type InDoubt struct {
 	// AgeMs is the time since the prepare, by the same clock as SinceMs. If a Resource leaves it 0,
 	// the HTTP binding computes it from SinceMs.
 	AgeMs int64 `json:"age_ms"`
-	// Cluster is the coordinator cluster that prepared the branch, or empty if that is unknown. A
-	// coordinator rolls back an orphan only if this is its own id, so it must never be a guess.
+	// Cluster is the coordinator cluster that prepared the branch, or empty if that is unknown. A coordinator rolls
+	// back an orphan only if Cluster is the coordinator's own id, so Cluster must never be a guess.
 	Cluster string `json:"cluster,omitempty"`
-	// HoldsLocks means that the branch has kept other transactions from its data since its prepare. If a failover
-	// has lost its commit, the coordinator may then repeat that at any later time.
+	// HoldsLocks means that the branch has kept its data locked against other transactions ever since its prepare. If a
+	// failover has lost the commit of such a branch, the coordinator may repeat the commit at any later time.
 	HoldsLocks bool `json:"holds_locks,omitempty"`
-	// DecidedBy is that of the branch's prepare. If it is set, an orphan ends only as that service's database says.
+	// DecidedBy is the Call.DecidedBy of the branch's prepare. If it is set and the branch is an orphan, only the named
+	// service's database determines how the branch ends.
 	DecidedBy string `json:"decided_by,omitempty"`
 }
 
@@ -214,7 +216,8 @@ func keyOf(c *Call) protocol.BranchKey {
 
 func (c *Call) stamp() outcome.Stamp { return outcome.Stamp{Term: c.Term, Token: c.Token} }
 
-// as returns the call for the backend. It leaves Mismatch to the caller, because that hashes the operations.
+// as converts c to a backend call of the given kind. The caller must set the field Mismatch if it is needed, because
+// computing that field hashes the operations.
 func (c *Call) as(kind outcome.Kind) *backend.Call {
 	content := outcome.Content{Digest: c.Digest, OpCount: c.Executed + c.Count, OnePhase: c.OnePhase}
 	call := &backend.Call{

@@ -12,18 +12,17 @@ import (
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
-// The coordinator abandons a call after a timeout and retries. If work were canceled with its call,
-// it would restart on every attempt, and work that takes longer than one attempt would never finish.
-// Work therefore outlives its call. The branch's next call waits for it, and then finds the result in
-// the branch's outcome row.
+// The coordinator abandons a call after a timeout and retries. If work were canceled with its call, it would restart on
+// every attempt, and work that takes longer than one attempt would never finish. Work therefore outlives its call. The
+// branch's next call waits for the work, and then finds the result in the branch's outcome row.
 //
 //	call ──► the branch's turn ──► work ──────────────► row ──► the next call's response
 //	             ▲                   │ └► response, if the caller is still waiting
 //	             │                   └─ canceled by: a rollback, its time limit, Close
 //	             └─ any other call of the branch waits here
 //
-// Only one call works on a branch at a time. A rollback does not wait for a prepare or an execute to
-// finish. It cancels that work, and then checks what became durable anyway.
+// Only one call works on a branch at a time, and that call is said to hold the branch's turn. A rollback does not wait
+// for a prepare or an execute to finish. It cancels that work, and then checks what became durable anyway.
 
 // jobTracker tracks the calls that are in progress.
 type jobTracker struct {
@@ -40,7 +39,7 @@ type jobTracker struct {
 type turn struct {
 	free      chan struct{} // capacity 1: full while a call works on the branch
 	users     int           // calls that hold the turn or wait for it
-	rollbacks int           // rollbacks that wait for it
+	rollbacks int           // rollbacks that wait for the turn
 	job       *job          // the job of the call that holds the turn
 }
 
@@ -106,7 +105,7 @@ func Carry[T any](ctx context.Context, p *Participant, c *Call, work func(contex
 				cause := fmt.Errorf("%v", a.panic)
 				redacted := c.Redact(cause)
 				if redacted != cause.Error() {
-					a.panic = redacted // the caller's server logs it too
+					a.panic = redacted // the caller's server also logs the panic value
 				}
 				p.log.Error("the service panicked", "service", p.cfg.Service, "call", c.Phase, "transaction", c.Transaction, "branch", c.Branch,
 					"panic", redacted, "stack", string(debug.Stack()))
@@ -185,7 +184,8 @@ func (w *jobTracker) enter(ctx context.Context, c *Call) (*turn, error) {
 	return t, nil
 }
 
-// tryEnter takes the branch's turn if no other call has it or waits for it. The call gets no job, so nothing can cancel it.
+// tryEnter takes the branch's turn, unless another call holds the turn or is waiting for it. The call c gets no job, so
+// nothing can cancel its work.
 func (w *jobTracker) tryEnter(c *Call) (release func(), taken bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -318,18 +318,21 @@ func (p *Participant) checkCall(ctx context.Context, c *Call) error {
 	if err := p.tableOf(c).Incarnations.Check(ctx, c.Cluster, c.Token, p.branches.RaiseIncarnation); err != nil {
 		return err
 	}
-	// An incarnation that has called for one table also fences the other.
+	// A new incarnation that has called for one table, of branches or of actions, also fences older incarnations out of
+	// the other table.
 	alreadyStored := func(_ context.Context, _, incarnation string) (string, error) { return incarnation, nil }
 	return p.incarnations.Check(ctx, c.Cluster, c.Token, alreadyStored)
 }
 
-// carryChecked is Carry for a call that may write. It checks the call first, and returns no response with an error.
+// carryChecked is Carry for a call that may write. It runs checkCall before work. With an error, it always returns the
+// zero response.
 func carryChecked[T any](ctx context.Context, p *Participant, c *Call, work func(context.Context) (T, error)) (T, error) {
 	return Carry(ctx, p, c, func(ctx context.Context) (none T, err error) {
 		if err := p.checkCall(ctx, c); err != nil {
 			return none, err
 		}
-		p.tableOf(c).Forget.Observe(c.home(), c.ForgottenBelow, c.VerifiedRun) // only now: another cluster's watermark does not apply here
+		// Record the watermark only after the check, because another cluster's watermark does not apply here.
+		p.tableOf(c).Forget.Observe(c.home(), c.ForgottenBelow, c.VerifiedRun)
 		response, err := work(ctx)
 		if err != nil {
 			return none, err

@@ -18,7 +18,7 @@ import (
 type slowly struct {
 	mu    sync.Mutex
 	runs  map[string]int // by phase; "" holds the total
-	began chan string    // the phase
+	began chan string    // receives the phase when its work begins
 	goOn  chan struct{}
 }
 
@@ -118,7 +118,7 @@ func outlivesItsCall(t *testing.T, begin func(*testing.T, *slowly) (*participant
 					go func() { again <- call(t.Context()) }()
 				}
 				s.goOn <- struct{}{}
-				if onePhase && finishes { // the commit is part of it
+				if onePhase && finishes { // a one-phase prepare also runs Commit
 					<-s.began
 					s.goOn <- struct{}{}
 				}

@@ -47,12 +47,12 @@ type Config struct {
 	// MySQL. The default is the session's setting.
 	StatementTimeout time.Duration
 
-	// PoolSize is the number of connections that DB can get, if something other than its MaxOpenConns limits
-	// them, such as a pgxpool or PgBouncer. Prepares, executes and actions leave one connection of a bounded pool
-	// free for commits and rollbacks, which they may be waiting for.
+	// PoolSize is the number of connections that DB can get, if something other than its MaxOpenConns limits them, such
+	// as a pgxpool or PgBouncer. Prepares, executes and actions leave one connection of a bounded pool free for commits
+	// and rollbacks, because their work may be waiting for a commit or rollback.
 	//
-	// If other queries fill the pool, calls use a few connections beyond MaxOpenConns. With PoolSize
-	// they cannot, so do not share such a pool with queries that may wait for a prepared branch.
+	// If other queries fill the pool, calls use a few connections beyond MaxOpenConns. That is not possible if PoolSize
+	// is set, so do not share such a pool with queries that may wait for a prepared branch.
 	PoolSize int
 
 	// MaxOpenBranches bounds the branches that keep a local transaction open between calls (see
@@ -63,9 +63,9 @@ type Config struct {
 	// OpenIdle is how long an open branch waits for its next call. After that it is rolled back and
 	// votes no. The default is 30s.
 	//
-	// If the process freezes, PostgreSQL and MySQL roll its local transactions back, so that another instance can
-	// end their branches: after about twice Limits.CallTimeout, or OpenIdle plus four times that timeout for an
-	// open branch.
+	// If the process freezes, PostgreSQL and MySQL roll its local transactions back, so that another instance can end
+	// their branches. That happens after about twice Limits.CallTimeout. For an open branch, it happens after OpenIdle
+	// plus four times Limits.CallTimeout.
 	OpenIdle time.Duration
 
 	// AllowRecreatedTables is for test suites that drop and create Assent's tables while the participant runs. Branches
@@ -146,7 +146,7 @@ func (cfg *Config) complete() error {
 		}
 	}
 	if conns := cfg.DB.Stats().MaxOpenConnections; cfg.Dialect.spec.ReservedConns > 0 && conns > 0 {
-		cfg.MaxOpenBranches = min(cfg.MaxOpenBranches, conns-2) // so that none has to be suspended
+		cfg.MaxOpenBranches = min(cfg.MaxOpenBranches, conns-2) // so that no open branch has to be suspended
 	}
 	if cfg.OpenIdle <= 0 {
 		cfg.OpenIdle = defaultOpenIdle

@@ -10,7 +10,8 @@ import (
 	"github.com/assent-tx/assent/participant/internal/postgres"
 )
 
-// Earlier versions exported these for Assent's own agents, which now use internal/sdk/agentlink. They keep working.
+// Earlier versions exported this file's declarations for Assent's own agents, which now use internal/sdk/agentlink. The
+// declarations keep working.
 
 // Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
 type Statement agentlink.Statement
@@ -110,7 +111,7 @@ type GroupCall struct {
 // Deprecated: Only Assent's agents need it. Version 0.5.0 documents its use.
 func (g *GroupScript) Rows(calls []GroupCall) []Statement {
 	var statements []agentlink.Statement
-	for _, c := range calls { // callers expect one for each call
+	for _, c := range calls { // callers expect one statement for each call
 		statements = append(statements, g.group.Rows([]agentlink.Member[Call]{{Call: c.Call, WasRefused: c.WasRefused}})...)
 	}
 	return exportStatements(statements)

@@ -13,7 +13,7 @@ import (
 type Dialect struct {
 	spec    store.Dialect
 	connect backend.Connector
-	native  bool // the database holds prepared branches; only the check of a Config depends on it
+	native  bool // the database holds prepared branches; used only to check and complete a Config
 }
 
 // SQLite returns the dialect for SQLite 3.35 or later, with any driver that accepts ? placeholders.
@@ -42,8 +42,8 @@ func SQLite() Dialect { return Dialect{spec: sqlite.Dialect(), connect: backend.
 // vote: the call gets a 503 and is retried. A deferred constraint that fails when a prepare commits is
 // a no vote.
 //
-// If the service commits its local transaction, that fails and rolls it back, and the vote is no. This
-// relies on a cursor, so the service must not run CLOSE ALL. Statements that it sends after ignoring that
+// If the service commits its local transaction, the commit fails, the transaction is rolled back, and the vote is no.
+// This relies on a cursor, so the service must not run CLOSE ALL. Statements that the service sends after ignoring that
 // error, or after a ROLLBACK of its own, run outside any transaction and persist.
 //
 // If fsync is turned off later, calls get a 503 until that is corrected.
@@ -93,24 +93,23 @@ func PostgreSQL() Dialect { return Dialect{spec: postgres.Dialect(), connect: po
 // Prefer sql.LevelReadCommitted in Config.Isolation where lock keys protect the data: at
 // SERIALIZABLE, work on unrelated rows may have to wait until a prepared branch ends.
 //
-// A Preparer must not end the transaction, or use temporary tables, LISTEN, NOTIFY, cursors WITH HOLD or
-// SET without LOCAL. A role or search path that it sets with SET LOCAL applies only to its own work,
-// including deferred constraints and triggers. The package's statements run after those, as the role
+// A Preparer must not end the transaction, or use temporary tables, LISTEN, NOTIFY, cursors WITH HOLD or SET without
+// LOCAL. A role or search path that the Preparer sets with SET LOCAL applies only to the Preparer's work, including
+// deferred constraints and triggers. The package's statements run after those constraints and triggers, as the role
 // that began the transaction.
 func PostgreSQLPrepared() Dialect {
 	return Dialect{spec: postgres.PreparedDialect(), connect: postgres.ConnectPrepared, native: true}
 }
 
-// MySQL returns the dialect for MySQL 8.4 or later and MariaDB 10.11 or later, for a service that
-// reserves, confirms and cancels with a Handler. It needs the driver github.com/go-sql-driver/mysql, a DSN
-// that names a database, and InnoDB tables: a write to any other table survives a rollback. New warns
-// of such tables in the database. If it finds any, a Prepare that has written to one votes no, as does
-// one that has read an Aria table.
+// MySQL returns the dialect for MySQL 8.4 or later and MariaDB 10.11 or later, for a service that reserves, confirms
+// and cancels with a Handler. It needs the driver github.com/go-sql-driver/mysql, a DSN that names a database, and
+// InnoDB tables: a write to any other table survives a rollback. New warns of such tables in the database. If New finds
+// any, a Prepare that has written to such a table votes no, as does a Prepare that has read an Aria table.
 //
-// New rejects a server that could lose votes: one that is read-only, is a Galera node, or does not sync
-// its logs at every commit. If that changes later, calls get a 503 until it is corrected.
-// Replication is asynchronous or falls back to that, so a failover can lose
-// votes and commits. The package logs an error when it finds the data on another server than before.
+// New rejects a server that could lose votes: one that is read-only, is a Galera node, or does not sync its logs at
+// every commit. If that changes later, calls get a 503 until it is corrected. Replication is asynchronous, or can fall
+// back to asynchronous, so a failover can lose votes and commits. The package logs an error when it finds the data on
+// another server than before.
 //
 // Local transactions run at Config.Isolation, and are retried after a deadlock. A lock wait longer than
 // Config.LockTimeout, rounded up to whole seconds, is not a vote: the call gets a 503 and is retried.
@@ -135,17 +134,17 @@ func MySQL() Dialect { return Dialect{spec: mysql.Dialect(), connect: mysql.Conn
 // becomes visible when that commits. Every call must name its cluster, and the database is bound to the
 // first cluster that calls. Terms and fencing tokens are checked only against visible rows.
 //
-// On MariaDB a prepared branch keeps its connection until it ends. At most MaxOpenConns-2 branches, or
-// half of the server's max_connections, are in progress or prepared at once; further calls get a 503.
-// The last of those slots is reserved for transactions that are already prepared elsewhere. If prepared and
-// open branches hold them all and waiting might deadlock with another database, the vote is a retryable no.
-// Another process can end the branch only by killing that connection, which takes a moment and requires
-// the same account. Prefer one process per service there.
+// On MariaDB a prepared branch keeps its connection until it ends. At most MaxOpenConns-2 branches, or half of the
+// server's max_connections, are in progress or prepared at once; further calls get a 503. The last of those slots is
+// reserved for transactions that are already prepared elsewhere. If prepared and open branches hold all slots and
+// waiting might deadlock with another database, the vote is a retryable no. Another process can end a prepared branch
+// only by killing the branch's connection, which takes a moment and requires the same account. Prefer one process per
+// service on MariaDB.
 //
-// MariaDB can acknowledge an XA COMMIT from another connection without committing. The branch then keeps
-// its locks, and is missing from XA RECOVER until the server restarts. The package avoids the race that
-// causes this, and reports such a commit only after it has seen the outcome row. If the server loses one
-// anyway, the call fails and is retried, and the package logs an error that asks for a restart.
+// MariaDB can acknowledge an XA COMMIT from another connection without committing. The branch then keeps its locks, and
+// is missing from XA RECOVER until the server restarts. The package avoids the race that causes this, and reports such
+// a commit only after it has seen the outcome row. If the server loses a commit anyway, the call fails and is retried,
+// and the package logs an error that asks for a restart.
 //
 // The database also votes. The vote is no after a constraint violation, a statement that is not allowed
 // in an XA transaction (DDL, COMMIT, LOCK TABLES, and on MySQL any use of a temporary table), a lock

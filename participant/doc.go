@@ -36,13 +36,13 @@
 // a 412 and changes nothing. (A 409 on prepare would count as a no vote, which a stale call must not
 // cause.)
 //
-// The database also stores an identity, generated on first start. The registration includes it, so
-// that no other database can take over the service's name. Every call includes it too, and a call
-// intended for other data gets a 421.
+// The database also stores an identity, generated on first start. The registration includes the identity, so that no
+// other database can take over the service's name. Every call includes the identity too, and a call intended for other
+// data gets a 421.
 //
-// A service that implements Executor can also execute operations before the prepare, so that an
-// interactive client sees their results. They run in a local transaction that stays open between
-// calls. Its outcome row excludes other executions of the branch, but nothing is durable yet: a branch
+// A service that implements Executor can also execute operations before the prepare, so that an interactive
+// client sees their results. The operations run in a local transaction that stays open between calls. That
+// transaction's outcome row excludes other executions of the branch, but nothing is durable yet: a branch
 // whose open transaction was lost votes no.
 //
 //	           execute               prepare: yes
@@ -51,11 +51,10 @@
 //	                        │ idle limit, restart
 //	                        └──────────────────► rolled_back, refused, (no row)
 //
-// The database is SQLite, PostgreSQL, MySQL or MariaDB. The servers have a second mode,
-// PostgreSQLPrepared or MySQLPrepared, in which the service implements only Preparer and works on the
-// real rows as in any local transaction. The database holds the work as a prepared (XA) transaction
-// until the decision. Outcomes and responses are the same, but "prepared" is that transaction instead
-// of a row.
+// The database is SQLite, PostgreSQL, MySQL or MariaDB. All but SQLite have a second mode, PostgreSQLPrepared or
+// MySQLPrepared, in which the service implements only Preparer and works on the real rows as in any local transaction.
+// The database holds the work as a prepared (XA) transaction until the decision. Outcomes and responses are the same,
+// but a prepared branch is represented by that transaction instead of by a row.
 //
 //	                         Handler                    Preparer
 //	service implements       Prepare, Commit, Rollback  Prepare

@@ -10,7 +10,7 @@ import (
 	"github.com/assent-tx/assent/participant/internal/serve"
 )
 
-// evidenceSource keeps the embedded field unexported.
+// evidenceSource is an alias, so that embedding it in a struct adds no exported field.
 type evidenceSource = evidence.Source
 
 // readEvidence lets the coordinator find the commits that the database has lost in a failover or a restore.
@@ -21,7 +21,7 @@ func (p *Participant) readEvidence(ctx context.Context, identity string, r evide
 	return p.branches.Evidence(p.mayOverflow(ctx, PhaseStatus), r)
 }
 
-// checkEvidenceRequest accepts nil.
+// checkEvidenceRequest validates the field verify of a status call. A nil request is valid.
 func checkEvidenceRequest(r *evidence.Request) error {
 	if r == nil {
 		return nil

@@ -48,7 +48,7 @@ func ExampleMySQLPrepared() {
 		return
 	}
 	defer db.Close()
-	db.SetMaxOpenConns(32) // on MariaDB, each prepared branch keeps one
+	db.SetMaxOpenConns(32) // on MariaDB, each prepared branch keeps a connection
 	db.SetMaxIdleConns(32)
 	ctx := context.Background()
 	if _, err := db.ExecContext(ctx, walletSchema); err != nil {

@@ -28,14 +28,14 @@ type FenceStore interface {
 	// RaiseIncarnation stores the cluster's incarnation if it is greater, as text, than the stored one,
 	// and returns the greater of the two.
 	RaiseIncarnation(ctx context.Context, cluster, incarnation string) (highest string, err error)
-	// Forget stores below as the shard's watermark if it is greater than the stored one. Only then does
-	// it delete the records of the shard's ended branches whose transaction id is less than below. It is
+	// Forget stores below as the shard's watermark if below is greater than the stored watermark. Only after that step
+	// does Forget delete the records of the shard's ended branches whose transaction id is less than below. Forget is
 	// called in the background, one call at a time, and is retried after an error.
 	Forget(ctx context.Context, shard Shard, below string) error
 }
 
-// runForgetter is the FenceStore of an evidence.Source. ForgetOnRun is like Forget, but returns
-// evidence.ErrUnverified unless run is empty or is the server's.
+// runForgetter is implemented by the FenceStore of a resource that is an evidence.Source. ForgetOnRun is like Forget,
+// but returns evidence.ErrUnverified unless run is empty or is the database server's current run.
 type runForgetter interface {
 	ForgetOnRun(ctx context.Context, shard Shard, below, run string) error
 }
@@ -92,8 +92,8 @@ func (f *Fence) remove(ctx context.Context, h protocol.Home, from string, w fenc
 // Identity returns the identity of the data, for Registration.Identity.
 func (f *Fence) Identity() string { return f.identity }
 
-// CheckIdentity returns an error that wraps ErrIdentity if the call is intended for other data. It is
-// the only check that a call needs if it writes nothing.
+// CheckIdentity returns an error that wraps ErrIdentity if the call is intended for other data. A call that writes
+// nothing needs no other check.
 func (f *Fence) CheckIdentity(c *Call) error { return fence.MatchIdentity(c.Identity, f.identity) }
 
 // Check must precede every call that writes. It rejects a call that is intended for other data
@@ -117,8 +117,8 @@ func (f *Fence) Check(ctx context.Context, c *Call) error {
 	return nil
 }
 
-// Forgotten reports whether the call's transaction is below a watermark that this process has seen. If
-// the branch has no record, it must then not be executed, because its record may have been deleted.
+// Forgotten reports whether the call's transaction is below a watermark that this process has seen. If so, a branch
+// without a record must not be executed, because its record may have been deleted.
 //
 // Another process may have seen a higher watermark. A resource that finds no record must therefore also
 // compare the transaction with the stored watermark, after it has looked for the record.

@@ -8,8 +8,7 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// forgotten sends a shard's watermark to the service, and waits until the given row is
-// deleted.
+// forgotten sends the watermark below to the service with the prepare herald, and waits until the given row is deleted.
 func forgotten(t *testing.T, p *participant.Participant, db *sql.DB, herald *participant.Call, below, row string) {
 	t.Helper()
 	herald.ForgottenBelow = below
@@ -21,8 +20,8 @@ func forgotten(t *testing.T, p *participant.Participant, db *sql.DB, herald *par
 	}
 }
 
-// When two services share a database, one's watermark does not apply to the other's branches,
-// even in the same shard.
+// When two services share a database, one service's watermark does not apply to the other's branches, even
+// in the same shard.
 func TestWatermarksArePerService(t *testing.T) {
 	db := openLedger(t, ledgerFile(t))
 	begin := func(service string) *participant.Participant {
@@ -69,8 +68,8 @@ func TestCleanupDoesNotRescanRetainedRows(t *testing.T) {
 		finish(t, p, tx, participant.PhaseCommit, participant.OutcomeCommitted)
 		forgotten(t, p, db, prepareCall(id(now+10*n+5), `1`), floorID(now+10*n+1), tx)
 	}
-	// The first pass deletes an older version's row, which names no service. One inserted
-	// later into the cleaned range survives unless that range is scanned again.
+	// The first pass deletes an older version's row, which names no service. A row that is inserted later into the
+	// cleaned range survives unless that range is scanned again.
 	old := func(tx, state string) {
 		t.Helper()
 		if _, err := db.Exec(`INSERT INTO assent_outcome (txn, branch, state, digest, op_count, one_phase, token, term, home, updated_ms)
@@ -79,7 +78,7 @@ func TestCleanupDoesNotRescanRetainedRows(t *testing.T) {
 		}
 	}
 	old(id(now-2), "rolled_back")
-	// This one may be another service's, whose commit the coordinator is still retrying.
+	// This committed row may belong to another service, whose commit the coordinator is still retrying.
 	foreign := id(now - 3)
 	old(foreign, "committed")
 	round(p, 0)

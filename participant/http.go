@@ -332,7 +332,8 @@ func (h *binding) execute(ctx context.Context, w http.ResponseWriter, c *Call) {
 	}
 }
 
-// inDoubt serves one page of prepared branches. Its "next" is the ?after of the following page.
+// inDoubt serves one page of prepared branches. To get the following page, the caller passes the response's field
+// "next" as the query parameter "after".
 func (h *binding) inDoubt(ctx context.Context, w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	limit := h.limits.MaxInDoubtPage

@@ -30,7 +30,8 @@ func (d directBatches) take(ctx context.Context, lines []*batch.Line) (rest []*b
 	return rest
 }
 
-// admit makes the checks of readCall, and takes a slot. It overwrites header.
+// admit applies the checks of readCall to a line, and takes a slot for its call. It returns nil if the line must be
+// served as an ordinary request. header is scratch space, which admit overwrites.
 func (d directBatches) admit(line *batch.Line, header http.Header) *batchedCall {
 	h, phase := d.binding, Phase(line.Path)
 	slots := h.others
@@ -43,7 +44,7 @@ func (d directBatches) admit(line *batch.Line, header http.Header) *batchedCall 
 	}
 	clear(header)
 	line.AddHeaders(header)
-	traced := header["Traceparent"] != nil // its span comes from the server's middleware
+	traced := header["Traceparent"] != nil // a traced call gets its span from the server's middleware
 	if traced || int64(len(line.Body)) > h.limits.MaxBodyBytes || !h.auth.IsSigned(header, line.Body, phase == PhasePrepare) {
 		return nil
 	}

@@ -205,7 +205,7 @@ func (f *registrar) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// A service registers with an older coordinator without its identity, and adds it after the
+// An older coordinator gets a service's registration without the identity. The service adds its identity after the
 // upgrade. From then on, a different database is permanently rejected.
 func TestIdentityIsRegisteredAfterUpgrade(t *testing.T) {
 	f := &registrar{old: true}

@@ -124,7 +124,8 @@ func (in *Inbox) Handle(ctx context.Context, id string, handler func(ctx context
 		if ran, err = in.Record(ctx, tx, id); err != nil || !ran {
 			return in.queries.WritesDuplicates, err
 		}
-		// If the database ends the transaction and the handler ignores the error, the savepoint is gone.
+		// The savepoint detects a transaction that the database has ended, even if the handler ignores the error: the
+		// savepoint is then gone, and releasing it fails.
 		before := cmp.Or(in.queries.Before, `SAVEPOINT `+inboxSavepoint)
 		after := cmp.Or(in.queries.After, `RELEASE SAVEPOINT `+inboxSavepoint)
 		if _, err := tx.ExecContext(ctx, before); err != nil {
@@ -141,15 +142,15 @@ func (in *Inbox) Handle(ctx context.Context, id string, handler func(ctx context
 	return ran && err == nil, err
 }
 
-// Record is like Handle, for a transaction that the caller begins and commits, such as one for a batch of
-// messages. It records the id in tx, and reports whether it is new. If not, skip the message, and
-// acknowledge it only once tx has committed. After an error, roll tx back. On SQLite, call Record first,
-// because a transaction that has already read may be unable to write.
+// Record is like Handle, for a transaction that the caller begins and commits, such as one for a batch of messages. It
+// records the id in tx, and reports whether the id is new. If not, skip the message, and acknowledge it only once tx
+// has committed. After an error, roll tx back. On SQLite, call Record first, because a transaction that has already
+// read may be unable to write.
 func (in *Inbox) Record(ctx context.Context, tx *sql.Tx, id string) (isNew bool, err error) {
 	if id == "" {
 		return false, ErrNoMessageID
 	}
-	// The hash has a fixed length, and no collation can make two different ones equal.
+	// The hash has a fixed length, and no collation can make two different hashes compare equal.
 	hash := sha256.Sum256([]byte(id))
 	result, err := tx.ExecContext(ctx, in.queries.Insert, in.cfg.Consumer, hex.EncodeToString(hash[:]), time.Now().UnixMilli())
 	var inserted int64

@@ -27,7 +27,7 @@ func testMySQLInstances(t *testing.T, s *mysqltest.Server) {
 	})
 }
 
-// testInstances sends a branch's calls to an instance that does not hold it.
+// testInstances sends a branch's calls to an instance that does not hold the branch.
 func testInstances(t *testing.T, open func() *sql.DB, config func(*participant.Config)) {
 	instance := func() *participant.Participant {
 		return start(t, open(), func(c *participant.Config) {
@@ -41,7 +41,8 @@ func testInstances(t *testing.T, open func() *sql.DB, config func(*participant.C
 	kept, lost, rolledBack := newID(), newID(), newID()
 	a, b := debit("a"), debit("b")
 
-	// While the holder lives, the other instance defers at once, and changes nothing.
+	// While the instance that holds the branch is alive, the other instance returns ErrOverloaded at once,
+	// and changes nothing.
 	execute(t, holder, of(executeCall(kept, 0, a)), `{"free":99}`)
 	if x, err := other.Execute(ctx, of(executeCall(kept, 1, a, a))); !errors.Is(err, participant.ErrOverloaded) || ctx.Err() != nil {
 		t.Fatalf("execute: %+v, %v", x, err)

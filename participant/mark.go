@@ -11,11 +11,10 @@ import (
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
-// This file implements an outbox with a check. A service changes its own database, and work must happen
-// elsewhere if and only if that change commits. The service opens a transaction with that work and a
-// check, marks and commits its local transaction, and then requests the commit. If it goes silent in
-// between, the coordinator calls the check. Mark and the check insert the same row, so only one of
-// them can succeed:
+// This file implements an outbox with a check. A service changes its own database, and work must happen elsewhere if
+// and only if that change commits. The service opens a transaction with that work and a check, marks and commits its
+// local transaction, and then requests the commit. If the service goes silent in between, the coordinator calls the
+// check. Mark and the check insert the same row, so only one of them can succeed:
 //
 //	client   open ─► BEGIN ─► Mark: "yes" ─► … ─► COMMIT ─► request the commit
 //	check                         └── row? ── yes: success; none: write "no" and refuse
@@ -31,13 +30,12 @@ var ErrEnded = errors.New("the transaction has ended")
 // Add it to Config.Actions under any name, and use it as the check of the transactions that you mark.
 func Marked() Action { return Action{marked: true} }
 
-// Mark makes tx decide the outcome of a transaction that has a check: once tx commits, that transaction
-// commits too, even if its client never requests it. Config.Actions must contain Marked. If Mark
-// returns an error, roll tx back. The error wraps ErrEnded if the coordinator has given up on the
-// client.
+// Mark makes tx decide the outcome of an Assent transaction that has a check: once tx commits, the Assent transaction
+// commits too, even if its client never requests the commit. Config.Actions must contain Marked. If Mark returns an
+// error, roll tx back. The error wraps ErrEnded if the coordinator has given up on the client.
 //
-// The row that Mark writes is deleted once the coordinator has forgotten the transaction. To report
-// that, the coordinator occasionally calls the check after a commit.
+// The row that Mark writes is deleted once the coordinator has forgotten the transaction. To report what it has
+// forgotten, the coordinator occasionally calls the check after a commit.
 //
 // tx may be any transaction on the participant's database. On SQLite, call Mark first, because a
 // transaction that has already read may be unable to write. On PostgreSQL, Config.LockTimeout bounds

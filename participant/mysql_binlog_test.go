@@ -81,7 +81,8 @@ func testXABinlogTurnedOn(t *testing.T, s *mysqltest.Server) {
 	expectOnePhaseSurvivesCrash(t, s, db, p)
 }
 
-// A setting that becomes unsafe stops new branches. Prepared ones still free their locks, but that is not acknowledged.
+// A setting that becomes unsafe stops new branches. Prepared branches still end and free their locks, but their
+// decisions are not acknowledged.
 func testXASettingsChanged(t *testing.T, s *mysqltest.Server) {
 	db := s.Open(t, mysqlLedgerDatabase(t, s))
 	p := start(t, db, withMySQL(true))

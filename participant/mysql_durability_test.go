@@ -10,8 +10,8 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// InnoDB makes a commit visible before it is synced. A duplicate that arrives in between must not be
-// acknowledged until then. The test prolongs that interval by turning off the sync during the first call.
+// InnoDB makes a commit visible before it is synced. A duplicate that arrives in between must not be acknowledged until
+// the sync. The test prolongs that interval by turning off the sync during the first call.
 func testMySQLDuplicatesAreDurable(t *testing.T, s *mysqltest.Server) {
 	name := mysqlLedgerDatabase(t, s)
 	db, service := s.Open(t, name), &hotel{config: withMySQL(false)}

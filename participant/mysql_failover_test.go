@@ -29,7 +29,8 @@ func TestXAResponsesWaitForTheReplicaAndNeedAWritableServer(t *testing.T) {
 	vote(t, p, prepareCall(earlier, debit("a")), "yes")
 	onePhase := prepareCall(newID(), debit("c"))
 	onePhase.OnePhase = true
-	holdSerializableMark(t, s, database, participant.RegistrationFor(p, "").Identity) // which must not delay any call
+	// The open mark must not delay any call.
+	holdSerializableMark(t, s, database, participant.RegistrationFor(p, "").Identity)
 	for _, c := range []struct {
 		name string
 		call func() (any, error)
@@ -64,7 +65,7 @@ func TestXAResponsesWaitForTheReplicaAndNeedAWritableServer(t *testing.T) {
 	if list, err := p.InDoubt(t.Context(), "", 0, 10); len(list) != 1 || !list[0].HoldsLocks {
 		t.Errorf("in doubt: %+v, %v; want one branch that holds locks", list, err)
 	}
-	mustSQL(t, s, "", "SET GLOBAL read_only = ON") // which does not stop root
+	mustSQL(t, s, "", "SET GLOBAL read_only = ON") // read_only does not stop root
 	if o, err := p.Finish(t.Context(), of(finishCall(later, participant.PhaseCommit))); !strings.Contains(fmt.Sprint(err), "read-only") {
 		t.Errorf("commit on a read-only server: %q, %v", o, err)
 	}
@@ -72,7 +73,8 @@ func TestXAResponsesWaitForTheReplicaAndNeedAWritableServer(t *testing.T) {
 	finish(t, p, later, participant.PhaseCommit, participant.OutcomeCommitted)
 }
 
-// holdSerializableMark is an application that hangs after the mark of a local commit, and so keeps its shared locks.
+// holdSerializableMark simulates an application that hangs after the mark of a local commit, and so keeps
+// its shared locks.
 func holdSerializableMark(t *testing.T, s *mysqltest.Server, database, identity string) {
 	mustSQL(t, s, database, localcommit.MySQLTable, localcommit.MySQLProcedure)
 	tx, err := s.Open(t, database).BeginTx(t.Context(), &sql.TxOptions{Isolation: sql.LevelSerializable})

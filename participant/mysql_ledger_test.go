@@ -143,7 +143,8 @@ func (l *logRecorder) contains(text string) bool {
 	return strings.Contains(l.text.String(), text)
 }
 
-// openIntercepted returns a pool that passes each packet for the server to write instead of sending it.
+// openIntercepted returns a pool that calls write with each outgoing packet, instead of sending the packet
+// to the server.
 func openIntercepted(t *testing.T, s *mysqltest.Server, database string, write func(conn net.Conn, packet []byte) (int, error)) *sql.DB {
 	t.Helper()
 	cfg, err := mysql.ParseDSN(s.DSN(database) + "?interpolateParams=true")

@@ -110,7 +110,8 @@ func testXAStuckSession(t *testing.T, s *mysqltest.Server) {
 	vote(t, first, rest, "no")
 }
 
-// A backup blocks commits. That must not cost a branch its connection, which is the only safe one on MariaDB.
+// A backup blocks commits. The branch must keep its connection meanwhile, because on MariaDB only that connection can
+// end the branch safely.
 func testXADuringBackup(t *testing.T, s *mysqltest.Server) {
 	db := s.Open(t, mysqlLedgerDatabase(t, s)+"?lock_wait_timeout=1")
 	p, transaction := start(t, db, withMySQL(true)), newID()
@@ -318,10 +319,9 @@ func testXALostResponses(t *testing.T, s *mysqltest.Server) {
 	}
 }
 
-// The connection is cut after XA PREPARE, and the branch is committed at once. MariaDB loses some of
-// those commits if nothing waits for the session to end. In the second mode a careless client provokes
-// that before the package gets its turn. An acknowledged commit must be there, and a lost one must
-// succeed after a restart.
+// The connection is cut after XA PREPARE, and the branch is committed at once. MariaDB loses some of those commits if
+// nothing waits for the session to end. In the second mode a careless client provokes such a loss before the package
+// tries to commit. An acknowledged commit must be in the database, and a lost commit must succeed after a restart.
 func testXACutConnections(t *testing.T, s *mysqltest.Server) {
 	const workers = 16
 	for _, careless := range []bool{false, true} {

@@ -14,7 +14,8 @@ import (
 // Only MariaDB keeps the connections of prepared branches. On MySQL every prepare below votes yes.
 func TestPreparedBranchesHoldConnectionsOnMariaDBNotMySQL(t *testing.T) {
 	s, now := mysqltest.Start(t, mysqltest.Options{}), time.Now().UnixMilli()
-	// withThreeSlots starts a participant and opens that many branches in it.
+	// withThreeSlots starts a participant that has three slots for XA transactions, and opens the given
+	// number of branches.
 	withThreeSlots := func(t *testing.T, open int) *participant.Participant {
 		db := s.Open(t, mysqlLedgerDatabase(t, s))
 		db.SetMaxOpenConns(5)

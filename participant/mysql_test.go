@@ -314,7 +314,7 @@ func testMySQLNonTransactional(t *testing.T, s *mysqltest.Server) {
 	})
 }
 
-// Aria rejects savepoints. That must be a vote, because each retry would repeat the write.
+// Aria rejects savepoints. The error must become a no vote, because each retry would repeat the write.
 func testMySQLAria(t *testing.T, s *mysqltest.Server) {
 	if !s.MariaDB {
 		if _, err := s.Open(t, "mysql").ExecContext(t.Context(), "SET default_storage_engine = Aria"); err == nil {
@@ -541,7 +541,7 @@ func testMySQLCrash(t *testing.T, s *mysqltest.Server) {
 		}
 		finish(t, p.Participant, p.b, participant.PhaseRollback, participant.OutcomeRolledBack)
 	}
-	// Each decision is the last write before a crash, because any later commit would sync it too.
+	// Each decision is the last write before a crash, because any later commit would sync the decision too.
 	xa, own := services[1], newID()
 	for _, decide := range []func(){
 		func() {},

@@ -53,7 +53,8 @@ func (p *Participant) prepareOpen(ctx context.Context, c *Call, call *backend.Ca
 	return p.branches.Record(ctx, call.WithVerdict(v))
 }
 
-// workOpen runs the rest of an open branch's work, and commits or prepares it. Its results are those of vote.
+// workOpen runs the rest of an open branch's work, and commits or prepares it. The results have the same meaning as
+// those of Participant.vote.
 func (p *Participant) workOpen(ctx context.Context, c *Call, b *openBranch) (v backend.Vote, discard bool, err error) {
 	if c.Executed != len(b.operations) || c.Mismatch() != "" ||
 		b.digestWith(c.Operations) != c.Digest || c.Execution != "" && c.Execution != b.id {

@@ -20,18 +20,18 @@ import (
 // The functions follow the rules of Handler. A branch may contain several operations, which share one
 // local transaction and one vote.
 type Operation struct {
-	// Params maps the name of each parameter, a top-level field of the payload, to its type; see
-	// Declaration. The coordinator rejects a payload in which one is missing or has another type.
+	// Params maps the name of each parameter, a top-level field of the payload, to its type; see Declaration. The
+	// coordinator rejects a payload in which a parameter is missing or has another type.
 	Params map[string]string
-	// Locks must cover everything that the operation reads or writes. Without any, it locks the whole
-	// service.
+	// Locks must cover everything that the operation reads or writes. An operation without Locks locks the
+	// whole service.
 	Locks []LockTemplate
 	// ReadOnly declares that Prepare writes nothing. A branch with only such operations votes read_only.
 	ReadOnly bool
 
-	// Prepare does the work, or with SQLite, PostgreSQL and MySQL reserves it, and returns its result, a
-	// JSON value or nil. It runs before the prepare if an interactive client requests the result; see
-	// Executor. An error created by No or Conflict refuses the whole branch.
+	// Prepare does the work and returns its result, a JSON value or nil. With the dialects SQLite, PostgreSQL and
+	// MySQL, Prepare only reserves. If an interactive client requests the result, this function runs ahead of the
+	// prepare phase; see Executor. An error created by No or Conflict refuses the whole branch.
 	Prepare func(ctx context.Context, tx *sql.Tx, r Request) (result json.RawMessage, err error)
 	// Commit confirms the reservation, and Rollback cancels it. A branch's operations are committed in
 	// order and rolled back in reverse order. Both are required, except that they must be nil if ReadOnly
@@ -63,7 +63,8 @@ type dispatcher struct {
 	checkGuard func(context.Context, *sql.Tx) error // see store.Dialect; may be nil
 }
 
-// checkBetween runs between two operations, because the second would autocommit if the first has ended tx.
+// checkBetween fails if the previous operation has ended tx. It runs between two operations, because the statements of
+// the second operation would otherwise autocommit.
 func (d dispatcher) checkBetween(ctx context.Context, tx *sql.Tx, isFirst bool) error {
 	if isFirst || d.checkGuard == nil {
 		return nil
@@ -110,7 +111,7 @@ func (d dispatcher) declarations() map[string]Declaration {
 // find returns the operation that a payload of the branch names.
 func (d dispatcher) find(b Branch, index int) (Operation, Request, error) {
 	r := Request{Transaction: b.Transaction, Branch: b.Number, Index: index, Token: b.Token, Payload: b.Operations[index]}
-	// A struct would also match "Op", for which the coordinator derives no locks.
+	// Decode into a map. A struct field would also match the key "Op", for which the coordinator derives no locks.
 	var fields map[string]json.RawMessage
 	var name string
 	problem := `the payload must be an object whose "op" names an operation`
@@ -159,7 +160,8 @@ func (d dispatcher) Execute(ctx context.Context, tx *sql.Tx, b Branch) (json.Raw
 
 func (op *Operation) prepare(ctx context.Context, tx *sql.Tx, r Request) (json.RawMessage, error) {
 	result, err := op.Prepare(ctx, tx, r)
-	if errors.Is(err, ReadOnly) { // as the branch's vote, it would discard the writes of other operations
+	if errors.Is(err, ReadOnly) {
+		// If ReadOnly became the branch's vote, the writes of the other operations would be discarded.
 		return nil, No("an operation returned participant.ReadOnly: the service must set Operation.ReadOnly instead")
 	}
 	return result, err

@@ -85,7 +85,8 @@ func TestOperationsAreDispatched(t *testing.T) {
 		}
 	}
 
-	// A version without the operation must leave its branch prepared for one that has it.
+	// A version of the service that lacks the operation must leave the branch prepared, for a version that
+	// has the operation.
 	e := newID()
 	vote(t, p, prepareCall(e, write), "yes")
 	other := start(t, db, withOperations(map[string]participant.Operation{"read": {Prepare: noWork, ReadOnly: true}}))

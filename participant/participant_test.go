@@ -434,7 +434,8 @@ func TestInFlightLimitRejectsPreparesButNotCommits(t *testing.T) {
 	}
 	<-inside
 	<-inside
-	if w := post(t, h, "/prepare", body(id(7), "prepare", operations)); w.Code != 503 || w.Header().Get("Retry-After") != "" { // it would slow the retry
+	// The response must have no Retry-After, which would slow the retry.
+	if w := post(t, h, "/prepare", body(id(7), "prepare", operations)); w.Code != 503 || w.Header().Get("Retry-After") != "" {
 		t.Errorf("over the limit: %d %s", w.Code, w.Body)
 	}
 	if w := post(t, h, "/commit", body(ready.Transaction, "commit", "")); w.Code != 200 {

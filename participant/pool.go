@@ -24,8 +24,8 @@ func (cfg *Config) newShares() *pool.Shares {
 	return shares
 }
 
-// takeCallSlot waits until c may use a connection. Calls that run no new work need no slot, and an open branch has
-// its own. A reservation takes one only if it runs alone.
+// takeCallSlot waits until c may use a connection. Calls that run no new work need no slot, and an open branch has its
+// own slot. A reservation takes a slot only if it runs outside a group; see Prepare.
 func (p *Participant) takeCallSlot(ctx context.Context, c *Call) (release func(), err error) {
 	if c.Phase == PhaseDo && p.decisions != nil { // a check releases locks, so it must not queue behind work
 		return func() {}, nil
@@ -38,7 +38,8 @@ func (p *Participant) takeCallSlot(ctx context.Context, c *Call) (release func()
 	return func() {}, nil
 }
 
-// mayOverflow lets a call of the given phase use an extra connection.
+// mayOverflow returns a context in which a call of the given phase may open a connection beyond the pool's limit. It
+// returns ctx unchanged if the database or the pool does not allow that.
 func (p *Participant) mayOverflow(ctx context.Context, phase Phase) context.Context {
 	if p.branches.Dialect.SingleWriter || p.cfg.PoolSize > 0 {
 		return ctx

@@ -245,7 +245,7 @@ func openBranchCannotBePrepared(t *testing.T, s *postgres) {
 		if _, err := db.Exec(`INSERT INTO limited VALUES ('x')`); err != nil {
 			t.Fatal(err)
 		}
-		twice := text(`INSERT INTO limited VALUES ('x') RETURNING 1`) // deferred
+		twice := text(`INSERT INTO limited VALUES ('x') RETURNING 1`) // the constraint is deferred
 		tx := id(1)
 		execute(t, p, executeCall(tx, 0, twice), "1")
 		for range 2 {
@@ -312,7 +312,7 @@ func openInAnotherProcess(t *testing.T, s *postgres) {
 	})
 }
 
-// The pool's connections come back clean from branches however they ended.
+// However a branch ends, its connection returns to the pool clean.
 func openPoolIsClean(t *testing.T, s *postgres) {
 	eachWay(t, func(t *testing.T, way string) {
 		db := openPostgres(t, s.database(t))

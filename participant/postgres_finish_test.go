@@ -12,8 +12,8 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// A trigger holds a rollback between its update, which finds no row, and its read. Meanwhile another process
-// prepares the branch.
+// A trigger pauses a rollback between the rollback's update, which finds no row, and its read. Meanwhile another
+// process prepares the branch.
 func rollbackOvertaken(t *testing.T, s *postgres) {
 	db := openPostgres(t, s.database(t))
 	configure := func(c *participant.Config) {

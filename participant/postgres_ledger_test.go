@@ -29,7 +29,9 @@ func (s *postgres) database(t testing.TB) string {
 	if err := s.SQL(t.Context(), "postgres", "CREATE DATABASE "+name); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { // a server with fewer slots than prepared transactions does not start
+	// Roll back what is left, because a server does not start with more prepared transactions than
+	// max_prepared_transactions.
+	t.Cleanup(func() {
 		left, err := s.Query(context.Background(), name, `SELECT format('ROLLBACK PREPARED %L', gid) FROM pg_prepared_xacts WHERE database = current_database()`)
 		if err == nil && left != "" {
 			err = s.SQL(context.Background(), name, strings.Split(left, "\n")...)

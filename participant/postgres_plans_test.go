@@ -51,7 +51,7 @@ func plansOfAnEmptyTable(t *testing.T, s *postgres) {
 	const rows = 5000
 	dsn := s.database(t)
 	db := openPostgres(t, dsn)
-	db.SetMaxOpenConns(1) // which keeps its plans
+	db.SetMaxOpenConns(1) // a single session, which keeps its cached plans
 	p := start(t, db, handlerOnPostgres)
 	now := time.Now().UnixMilli()
 	orders := func(n int) {
@@ -97,7 +97,8 @@ func lateIndex(t *testing.T, s *postgres) {
 	vote(t, p, prepareCall(id(now), `1`), "yes")
 	execAll(t, db, `ANALYZE assent_outcome`, pgtest.OldOutcomes(largeTable)) // by the statistics, every row is prepared
 
-	// The build waits for this writer, and must not block others meanwhile. Its first attempt is then interrupted.
+	// The build waits for this writer, and must not block others meanwhile. The build's first attempt is
+	// then interrupted.
 	writer := must(db.Begin())(t)
 	must(writer.Exec(`LOCK assent_outcome IN ROW EXCLUSIVE MODE`))(t)
 	const building = `FROM pg_stat_activity WHERE query LIKE 'CREATE INDEX%' AND wait_event_type = 'Lock'`
@@ -177,7 +178,7 @@ func cleanupWithoutStatistics(t *testing.T, s *postgres) {
 		return one(t, db, `SELECT count(*) FROM assent_outcome WHERE txn = (`+last+`)`, rows) == 0
 	})
 	p.Close()
-	// Each row is read to find the end of its page and of its batch, and to delete it.
+	// Each row is read three times: to find the end of its page, to find the end of its batch, and to delete the row.
 	if read := s.outcomeRowsRead(t, dsn); read > 4*rows {
 		t.Errorf("%d rows were read to delete %d", read, rows)
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/assent-tx/assent/participant"
 )
 
-// A database that prepares is bound to the first cluster that calls.
+// A database with prepared transactions is bound to the first cluster that calls.
 func oneCluster(t *testing.T, s *postgres) {
 	dsn := s.database(t)
 	db := openPostgres(t, dsn)

@@ -83,7 +83,7 @@ func otherSettings(t *testing.T, s *postgres) {
 	}
 }
 
-// New rejects a session whose client encoding would corrupt UTF-8 text.
+// New warns of a session whose client encoding would corrupt UTF-8 text.
 func otherEncodings(t *testing.T, s *postgres) {
 	if err := s.SQL(t.Context(), "postgres", "CREATE DATABASE latin ENCODING 'LATIN1' TEMPLATE template0 LOCALE 'C'"); err != nil {
 		t.Fatal(err)

@@ -286,7 +286,7 @@ func endedByHand(t *testing.T, s *postgres) {
 	finish(t, p, tx, participant.PhaseCommit, participant.OutcomeUnknown)
 	finish(t, p, tx, participant.PhaseCommit, participant.OutcomeUnknown)
 	finish(t, p, tx, participant.PhaseRollback, participant.OutcomeRolledBack)
-	finish(t, p, tx, participant.PhaseCommit, participant.OutcomeRolledBack) // contradicts: there is a tombstone
+	finish(t, p, tx, participant.PhaseCommit, participant.OutcomeRolledBack) // the tombstone contradicts the commit
 	vote(t, p, prepareCall(tx, debit("a")), "no")
 
 	tx = id(2)

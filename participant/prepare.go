@@ -32,7 +32,7 @@ func (p *Participant) Prepare(ctx context.Context, c *Call) (Vote, error) {
 	return Vote(v), err
 }
 
-// prepareOrRepeat executes the branch, or repeats its vote. It returns a yes only once that is durable.
+// prepareOrRepeat executes the branch, or repeats its vote. It returns a yes only once the vote is durable.
 func (p *Participant) prepareOrRepeat(ctx context.Context, c *Call) (backend.Vote, error) {
 	call := c.as(outcome.Prepare)
 	call.Mismatch = c.Mismatch()
@@ -84,14 +84,14 @@ func (p *Participant) prepareLocal(ctx context.Context, c *Call, call *backend.C
 			}
 		}
 	}
-	if c.Executed > 0 { // they were executed elsewhere, or have been lost
+	if c.Executed > 0 { // the operations were executed elsewhere, or their work has been lost
 		call = call.WithVerdict(noVote(lostReason, true))
 	}
 	return p.workOrRefuse(ctx, c, call)
 }
 
-// workOrRefuse executes a branch or an action in a local transaction, and commits that or prepares it in the
-// database. If the work is rolled back with a vote, it stores that vote.
+// workOrRefuse executes a branch or an action in a local transaction, and then commits or prepares that transaction. If
+// the work is rolled back but has a vote, such as a no, workOrRefuse stores the vote separately.
 func (p *Participant) workOrRefuse(ctx context.Context, c *Call, call *backend.Call) (v backend.Vote, err error) {
 	t := p.tableOf(c)
 	var discard bool
@@ -150,7 +150,7 @@ func noVote(reason string, retryable bool) backend.Vote {
 	return backend.Vote{Vote: outcome.No, Reason: reason, Retryable: retryable}
 }
 
-// refusalOf returns the no vote that a prepare's error implies, if it is a vote.
+// refusalOf converts a prepare's error to a no vote. isVote is false if the error does not count as a vote.
 func (t *table) refusalOf(err error) (no backend.Vote, isVote bool) {
 	reason := t.RefusalReason(err)
 	prefix, retryable := t.Conflict(err)

@@ -102,7 +102,7 @@ func testQueriesFillPool(t *testing.T, db *sql.DB, config func(*participant.Conf
 	for db.Stats().InUse < conns && ctx.Err() == nil {
 		time.Sleep(time.Millisecond)
 	}
-	other := of(prepareCall(newID(), debit("c"))) // it might belong to the transaction that the queries wait for
+	other := of(prepareCall(newID(), debit("c"))) // this branch might belong to the transaction that the queries wait for
 	other.OnePhase = true
 	if got := retryCall(t, p.Prepare, other); got.Vote != "yes" {
 		t.Errorf("vote = %+v, want yes", got)
@@ -193,7 +193,8 @@ func testIdleLimits(t *testing.T, query string, config func(*participant.Config)
 	}
 }
 
-// testStartBehind restarts a service while a statement waits for its prepared branch. waiting counts such statements.
+// testStartBehind restarts a service while statement is waiting for the service's prepared branch. waiting is a query
+// that counts such waiting statements.
 func testStartBehind(t *testing.T, open func() *sql.DB, config func(*participant.Config), statement, waiting string) {
 	db, transaction := open(), newID()
 	first := start(t, open(), config)

@@ -29,14 +29,14 @@ func (p *Participant) Register(ctx context.Context, coordinatorURL, baseURL stri
 // the environment, as described in package discovery. Credentials come from the environment; use
 // RegisterAt to supply others. A nil client means one that does not follow redirects.
 //
-// If the service is being removed, the coordinator adopts the new endpoints so that its open
-// transactions can end, and Register registers it again after the removal. So start serving before you
-// register. If nothing is listening at the endpoints yet, the removal might never finish, so Register
-// returns without waiting, and the service is not registered after the removal.
+// If the service is being removed, the coordinator adopts the new endpoints so that the service's open transactions can
+// end, and Register registers the service again after the removal. So start serving before you register. If nothing is
+// listening at the endpoints yet, the removal might never finish, so Register returns without waiting, and the service
+// is not registered after the removal.
 //
-// A coordinator that is too old for instances, declared operations, validation or batches gets the registration
-// without them, and what that costs is logged. KeepRegistered adds them once the cluster is upgraded. Register
-// does not renew a named instance, which therefore expires unless it is the only one.
+// A coordinator that is too old for instances, declared operations, validation or batches gets the registration without
+// those features, and Register logs what the service loses. KeepRegistered adds the features once the cluster is
+// upgraded. Register does not renew a named instance, which therefore expires unless it is the only one.
 //
 // The error wraps ErrIdentity if the name is registered with another identity, and ErrCluster if the
 // database belongs to another coordinator cluster.
@@ -49,7 +49,7 @@ func Register(ctx context.Context, client *http.Client, coordinatorURL, service 
 	return RegisterAt(ctx, nodes, service, r)
 }
 
-// RegisterAt is like Register, but uses the caller's nodes. It logs what it is waiting for to their logger.
+// RegisterAt is like Register, but uses the caller's nodes. While it waits, it logs the reason to nodes.Logger().
 func RegisterAt(ctx context.Context, nodes *discovery.Nodes, service string, r Registration) error {
 	_, err := r.register(ctx, nodes, service, func(err error) bool {
 		return registry.IsDefinite(err) || registry.IsRejected(err, discovery.ReasonServiceDraining) && !registry.Served(ctx, r.address())
@@ -71,9 +71,9 @@ func (r *Registration) register(
 	})
 }
 
-// IsRegistered returns false if the coordinator does not know the service, or has it with other
-// endpoints, capabilities or identity, or not as one of its instances. It returns true if the service is being removed or the coordinator
-// is unreachable, because there is nothing to do at the moment.
+// IsRegistered returns false if the coordinator does not know the service, if the registered endpoints, capabilities or
+// identity differ from those in r, or if r is not among the service's instances. It returns true if the service is
+// being removed or the coordinator is unreachable, because there is nothing to do at the moment.
 func IsRegistered(ctx context.Context, nodes *discovery.Nodes, service string, r Registration) bool {
 	return lookUp(ctx, nodes, service, &r).Registered
 }
@@ -125,7 +125,7 @@ func lookUp(ctx context.Context, nodes *discovery.Nodes, service string, r *Regi
 		return a.Do == b.Do && a.Undo == b.Undo && a.Tombstone == b.Tombstone && (a.Validate == "" || a.Validate == b.Validate)
 	})
 	listed := prepares && acts
-	if len(now.Instances) > 0 { // the service's own endpoints are those of only one of them
+	if len(now.Instances) > 0 { // the service's top-level endpoints belong to only one of its instances
 		listed = slices.ContainsFunc(now.Instances, func(i registry.InstanceStatus) bool {
 			return i.Address == r.address() && (r.Instance == "" || i.Name == r.Instance)
 		})
@@ -133,9 +133,10 @@ func lookUp(ctx context.Context, nodes *discovery.Nodes, service string, r *Regi
 	return registry.State{
 		Registered: listed && (now.Identity == "" || r.Identity == "" || now.Identity == r.Identity),
 		Identified: now.Identity != "" || r.Identity == "",
-		Unswept:    unswept && !r.hasOnlyActions(), // addMissing adds the listing of such a service
-		Pending:    now.Pending,
-		Known:      true,
+		// For a service that has only actions, addMissing registers the in-doubt URL.
+		Unswept: unswept && !r.hasOnlyActions(),
+		Pending: now.Pending,
+		Known:   true,
 	}
 }
 
@@ -149,7 +150,9 @@ func (r *Registration) registerOnce(ctx context.Context, nodes *discovery.Nodes,
 	}
 	sent := *r
 	if directory := r.HTTP.Batch[:strings.LastIndexByte(r.HTTP.Batch, '/')+1]; !strings.HasPrefix(r.address(), directory) {
-		sent.HTTP.Batch = "" // the program has replaced the URLs that it knows, and this one may not even be valid
+		// The program has replaced the other URLs, perhaps without knowing of the batch URL. The batch URL may then not
+		// even be valid.
+		sent.HTTP.Batch = ""
 	}
 	request := registry.Request{Body: &sent, Instance: r.Instance, Zone: r.Zone, Cluster: own}
 	if r.Broker == "" {

@@ -67,7 +67,8 @@ func (r *Registration) registerCompatible(
 	return registry.Acceptance{Reduced: len(losses) > 0, Older: lacks}, err
 }
 
-// addMissing tries to add the fields that an accepted registration lacks. It never registers less than is in place.
+// addMissing tries to add the fields that an accepted registration lacks. It never drops a field that is
+// already registered.
 func (r *Registration) addMissing(
 	ctx context.Context, nodes *discovery.Nodes, service string, has registry.Acceptance,
 ) (registry.Acceptance, error) {
@@ -79,8 +80,8 @@ func (r *Registration) addMissing(
 	return accepted, err
 }
 
-// withoutInstanceTraits returns a copy without the fields that a cluster below log level 13 rejects. The service then works
-// as it did before it had them.
+// withoutInstanceTraits returns a copy without the fields that a cluster below log level 13 rejects. The service then
+// works as it did before those fields existed.
 func (r *Registration) withoutInstanceTraits() (plain Registration, differs bool) {
 	plain = *r
 	plain.Zone, plain.OwnWatermark = "", false
@@ -91,7 +92,8 @@ func (r *Registration) withoutInstanceTraits() (plain Registration, differs bool
 }
 
 // withoutCommuteAndBroker returns a copy that a cluster below log level 11 accepts, and describes what the service
-// loses by that. An exclusive lock covers commute, and no lock depends on an optional parameter.
+// loses by that. The copy is safe, because an exclusive lock is stronger than a commute lock, and no lock depends on an
+// optional parameter.
 func (r *Registration) withoutCommuteAndBroker() (older Registration, losses []string) {
 	older = *r
 	older.Operations = maps.Clone(r.Operations)
@@ -137,7 +139,8 @@ func (r *Registration) withoutInstancesAndDeclarations() (reduced Registration, 
 		a.Validate, a.Params, a.Locks = "", nil, nil
 		reduced.Actions[name] = a
 	}
-	// Such a cluster has no decided_by, and the oldest reject every action.
+	// A cluster below level 9 does not support decided_by, so it needs no check. The oldest clusters even
+	// reject every action.
 	maps.DeleteFunc(reduced.Actions, func(name string, _ ActionEndpoints) bool { return localcommit.IsCheck(name) })
 	if len(reduced.Actions) < len(r.Actions) {
 		losses = append(losses, "without local commits")

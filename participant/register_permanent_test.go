@@ -74,8 +74,8 @@ func TestKeepRegisteredGivesUpOnlyOnPermanentErrors(t *testing.T) {
 	}
 }
 
-// The open branches of a draining service can end only once it serves calls, which it may
-// start to do only after Register returns.
+// The open branches of a draining service can end only once the service serves calls. The service may not start serving
+// until Register has returned, so Register must not wait.
 func TestRegisterSucceedsWhileDrainingAndNotYetServing(t *testing.T) {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, `{"state":"draining","open_transactions":1}`)

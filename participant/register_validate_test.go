@@ -98,7 +98,8 @@ func TestListingOfAnActionServiceIsAddedAfterAnUpgrade(t *testing.T) {
 	}
 }
 
-// Other new fields are omitted for an older cluster. Without these, a failure would count as a success.
+// Most new fields are omitted for an older cluster. The rules for responses must never be omitted, because a failure
+// would then count as a success.
 func TestResponseRulesAreNeverOmittedForAnOlderCluster(t *testing.T) {
 	code := func(n int) []map[string]any { return []map[string]any{{"code": n}} }
 	r := participant.Registration{

@@ -35,8 +35,8 @@ func KeepRegistered(
 
 // RegistrarConfig configures a Registrar. Registration is required.
 type RegistrarConfig struct {
-	// Registration returns what to register. Run calls it when it starts, and for each Sync. If its Instance
-	// is empty, the name is derived from its address. The name must not change.
+	// Registration returns what to register. Run calls it when it starts, and for each Sync. If the result's Instance
+	// is empty, the instance's name is derived from the registered address. The name must not change.
 	Registration func() Registration
 	// Interval is the time between checks of the registration. By default it is what the coordinator asks for,
 	// usually 30s, which is also the maximum for a named instance.
@@ -54,7 +54,7 @@ type Registrar struct {
 
 	// Only Run uses the remaining fields.
 	current  Registration
-	accepted registry.Acceptance // of current
+	accepted registry.Acceptance // how the coordinator accepted current
 	sentAt   time.Time           // when current was last accepted; zero if the coordinator may have lost it since
 	// renewAfter is the interval that the coordinator last asked for. Run renews at that interval, unless Interval is shorter.
 	renewAfter time.Duration
@@ -76,15 +76,15 @@ func NewRegistrar(nodes *discovery.Nodes, service string, cfg RegistrarConfig) *
 	return &Registrar{nodes: nodes, service: service, cfg: cfg, syncs: make(chan syncRequest), renewAfter: firstRenewalInterval}
 }
 
-// Run registers the instance and renews it. It registers it again if it disappears, as after a restore or by
-// mistake. When ctx ends, Run deregisters the instance, unless it is the service's last. Keep serving until Run
-// has returned, so that no call fails.
+// Run registers the instance and renews it. If the instance disappears from the registry, after a restore or by
+// mistake, Run registers the instance again. When ctx ends, Run deregisters the instance, unless it is the service's
+// last. Keep serving until Run has returned, so that no call fails.
 //
-// Run returns an error when ctx ends or the failure is permanent: an invalid request, ErrIdentity or
-// ErrCluster. It waits out any other obstacle, such as an unfinished removal, a full registry or a failing
-// gateway, and logs it to the logger of the nodes. A service that is being removed is registered again once it is
-// gone. Fields that the coordinator was too old for are added once it accepts them. Until it accepts instances,
-// the process replaces the service's only address, and does not deregister.
+// Run returns an error when ctx ends or the failure is permanent: an invalid request, ErrIdentity or ErrCluster. It
+// waits out any other obstacle, such as an unfinished removal, a full registry or a failing gateway, and logs the
+// obstacle to the logger of the nodes. A service that is being removed is registered again once it is gone. Fields that
+// the coordinator was too old for are added once it accepts them. Until the coordinator accepts instances, the process
+// replaces the service's only address, and does not deregister.
 func (g *Registrar) Run(ctx context.Context) error {
 	defer g.deregister(ctx)
 	g.current = g.load()
@@ -117,9 +117,9 @@ func (g *Registrar) Run(ctx context.Context) error {
 	return err
 }
 
-// Sync makes Run register the current result of RegistrarConfig.Registration. It returns nil once the coordinator
-// has accepted it, every shard knows its declared operations, and no transaction under earlier declarations is
-// open. Only then may the service rely on the locks that it declares. A coordinator that is too old for declared
+// Sync makes Run register the current result of RegistrarConfig.Registration. It returns nil once the coordinator has
+// accepted the registration, every shard knows the declared operations, and no transaction under earlier declarations
+// is open. Only then may the service rely on the locks that it declares. A coordinator that is too old for declared
 // operations derives no locks, and Sync does not wait for its upgrade.
 //
 // Sync waits for Run to start, and retries like Run until ctx ends. If the coordinator rejects the registration
@@ -153,7 +153,8 @@ func (g *Registrar) load() Registration {
 
 // giveUp returns a function that reports whether retrying the registration r after an error is pointless.
 func (g *Registrar) giveUp(ctx context.Context, r *Registration) func(error) bool {
-	return func(err error) bool { // another cluster's registry says nothing about this service
+	return func(err error) bool {
+		// After ErrCluster, do not look the service up: another cluster's registry says nothing about this service.
 		return errors.Is(err, ErrCluster) || registry.IsPermanent(err) && !lookUp(ctx, g.nodes, g.service, r).MayBeAcceptedLater(err)
 	}
 }
@@ -198,7 +199,8 @@ func (g *Registrar) update(ctx context.Context, request syncRequest) syncReply {
 	return syncReply{pending: accepted.Pending}
 }
 
-// maintain checks the registration and repairs it. It returns an error only if that is permanent or ctx has ended.
+// maintain checks the registration and repairs it. It returns an error only if the failure is permanent or
+// ctx has ended.
 func (g *Registrar) maintain(ctx context.Context) error {
 	var now registry.State
 	var resend bool

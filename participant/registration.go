@@ -27,8 +27,8 @@ type Registration struct {
 	// fails with ErrIdentity. It is optional.
 	Identity string `json:"identity,omitempty"`
 	// Broker identifies the message broker behind a service that has only actions, in at most 128 printable ASCII
-	// characters without spaces. Registering another one fails with ErrIdentity until an operator accepts it. It is
-	// optional, and is omitted while the coordinator is too old to support it.
+	// characters without spaces. Registering another broker fails with ErrIdentity until an operator accepts that
+	// broker. The field is optional, and is omitted while the coordinator is too old to support it.
 	Broker string `json:"broker,omitempty"`
 
 	// Instance names one of several processes that serve the service and share its data. The registration
@@ -37,24 +37,28 @@ type Registration struct {
 	Instance string `json:"instance,omitempty"`
 	// Exclusive makes the coordinator call one instance at a time, and keep the others as standbys.
 	Exclusive bool `json:"exclusive,omitempty"`
-	// Zone is where this instance runs. A node prefers the healthy instances that have its own --zone. RegistrationFor
-	// takes it from ASSENT_ZONE. It is omitted while the coordinator is too old to support it.
+	// Zone is where this instance runs. A node prefers the healthy instances whose zone equals the node's
+	// --zone. RegistrationFor takes the zone from ASSENT_ZONE. The field is omitted while the coordinator
+	// is too old to support it.
 	Zone string `json:"zone,omitempty"`
 
-	// OwnWatermark declares that Call.ForgottenBelow is stored for this service alone, and applied only to its records.
-	// Once all instances declare that, deleting them no longer waits for the work of other services. A Participant
-	// declares it. It is omitted while the coordinator is too old to support it.
+	// OwnWatermark declares that Call.ForgottenBelow is stored for this service alone, and applied only to
+	// this service's records. Once all instances set OwnWatermark, the deletion of those records no longer
+	// waits for the work of other services. A Participant sets the field. It is omitted while the
+	// coordinator is too old to support it.
 	OwnWatermark bool `json:"own_watermark,omitempty"`
 
-	// RequireOutcome makes a 2xx acknowledge a commit or rollback only if its body states the outcome. Set it if you have
-	// written the HTTP handlers yourself. A coordinator that is too old for it rejects the registration.
+	// RequireOutcome means that a 2xx response acknowledges a commit or rollback only if the response's body states the
+	// outcome. Set it if you have written the HTTP handlers yourself. A coordinator that is too old for this field
+	// rejects the registration.
 	RequireOutcome bool `json:"require_outcome,omitempty"`
 
 	// Operations declares the service's operations by the "op" of their payloads, so that the coordinator
 	// derives their lock keys.
 	Operations map[string]Declaration `json:"operations,omitempty"`
 
-	// bound returns the only cluster that may use the service. If it is nil or returns "", any may.
+	// bound returns the only cluster that may use the service. If it is nil or returns "", any cluster may
+	// use the service.
 	bound func(context.Context) (string, error)
 }
 
@@ -63,7 +67,7 @@ type Declaration struct {
 	// Params maps the name of each parameter, a top-level field of the payload, to its type: integer, number,
 	// string, uuid, boolean or json, followed by [] for a list.
 	Params map[string]string `json:"params,omitempty"`
-	// Locks are the locks to take. An operation without any locks its whole service.
+	// Locks are the locks to take. If Locks is empty, the operation locks its whole service.
 	Locks []LockTemplate `json:"locks,omitempty"`
 }
 
@@ -86,8 +90,8 @@ type Endpoints struct {
 	// InDoubt lists the prepared branches for the coordinator's sweep. If it is empty, the service is
 	// not swept. It is omitted from the registration while the coordinator is too old to support it.
 	InDoubt string `json:"in_doubt,omitempty"`
-	// Vote votes on the branches that applications prepare themselves. If it is empty, there can be none.
-	// It is omitted from the registration while the coordinator is too old to support it.
+	// Vote is the URL that votes on the branches that applications prepare themselves. If it is empty, the service can
+	// have no such branches. Vote is omitted from the registration while the coordinator is too old to support it.
 	Vote string `json:"vote,omitempty"`
 	// Batch receives several calls in one request. If it is empty, each call is a request of its own. It is
 	// omitted while the coordinator is too old to support it, and if Commit is not in the same directory.
@@ -101,20 +105,21 @@ type ActionEndpoints struct {
 	// Validate is called before the commit to check the payload of an action that will run after it. It
 	// is omitted from the registration while the coordinator is too old to support it.
 	Validate string `json:"validate,omitempty"`
-	// Tombstone declares that an undo which arrives first makes the action refuse permanently, and
-	// that the undo does not depend on the result that it is sent.
+	// Tombstone declares two things. If the undo arrives before the do, the action refuses permanently. And the undo
+	// does not depend on the result that the coordinator sends with it.
 	Tombstone bool  `json:"tombstone,omitempty"`
 	Refused   []int `json:"refused,omitempty"` // HTTP statuses from 400 to 499 that mean a refusal, besides 422
 
-	// The next four adapt the coordinator to an API that is not built on this package. They change
-	// what counts as success, so a coordinator that is too old for them rejects the registration.
+	// The next four fields adapt the coordinator to an API that is not built on this package. They change what counts
+	// as success, so a coordinator that is too old for them rejects the registration.
 	Done    []int `json:"done,omitempty"`     // statuses of do that mean success, replacing the default (2xx except 202)
 	Undone  []int `json:"undone,omitempty"`   // further statuses that end an undo, such as that of "already refunded"
 	Retry   []int `json:"retry,omitempty"`    // statuses that are never a refusal, even 422
 	AnyBody bool  `json:"any_body,omitempty"` // a success counts even if its body is an HTML page or a JSON error
 
-	// These describe the bodies of 2xx responses by their members, such as {"code": 0}. Once do or undo has a description
-	// of its success, any other 2xx that is not a refusal is retried. A coordinator that is too old rejects them.
+	// The next three fields describe the bodies of 2xx responses by their JSON members, such as {"code": 0}. If
+	// DoneBodies is set, a do is retried after any 2xx that neither matches nor is a refusal. UndoneBodies does the
+	// same for an undo. A coordinator that is too old rejects these fields.
 	DoneBodies    []map[string]any `json:"done_bodies,omitempty"`
 	RefusedBodies []map[string]any `json:"refused_bodies,omitempty"`
 	UndoneBodies  []map[string]any `json:"undone_bodies,omitempty"`

@@ -11,16 +11,17 @@ import (
 	"github.com/assent-tx/assent/participant/internal/serve"
 )
 
-// Repair ends the reservation of c's branch, with end in place of Reservations.End, and returns the result.
+// Repair ends the reservation of c's branch and returns the result. It calls end instead of Reservations.End.
 func (a *agentSDK) Repair(ctx context.Context, c *Call, request outcome.Repair, end agentlink.End) (string, error) {
-	// As a status call it waits for the branch's turn, and cancels no prepare.
+	// A repair arrives as a status call, so it waits for the branch's turn and does not cancel a running prepare.
 	return carryChecked(ctx, a.p, c, func(ctx context.Context) (string, error) {
 		defer a.Forget.Reopen(c.home(), c.Transaction)
 		return a.Backend.Repair(ctx, c.as(request.Decision), request, end)
 	})
 }
 
-// ReadReservation calls read with the record of c's branch, if that is a reservation. It may call it again after a failure.
+// ReadReservation calls read with the record of c's branch, if the branch is a reservation. After a failure, read may
+// be called again.
 func (a *agentSDK) ReadReservation(ctx context.Context, c *Call, read func(*sql.Tx, json.RawMessage) error) error {
 	return a.Backend.ReadReservation(ctx, c.as(outcome.Status), read)
 }

@@ -16,7 +16,7 @@ func (f writerFunc) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// The start can only end after it has been reported.
+// The test unblocks the start only after the wait has been logged.
 func TestBlockedStartIsLogged(t *testing.T) {
 	db := openLedger(t, ledgerFile(t))
 	db.SetMaxOpenConns(1)

@@ -14,13 +14,12 @@ import (
 	"github.com/assent-tx/assent/participant/internal/pool"
 )
 
-// An open branch holds resources that other calls need: SQLite's only write lock, or the last
-// connection of a small pool. Its client may in turn wait for a key held by one of those other
-// transactions. Neither the database nor the coordinator can see that deadlock, so it would last until
-// a timeout. To prevent it, a branch that is idle while others wait is "suspended": its local
-// transaction is rolled back, and its operations are replayed on its next call. If the results equal
-// those already returned, which the branch's lock keys should ensure, the branch continues. Otherwise
-// it is lost.
+// An open branch holds resources that other calls need: SQLite's only write lock, or the last connection of a small
+// pool. The branch's client may in turn wait for a key held by one of those other transactions. Neither the database
+// nor the coordinator can see that deadlock, so it would last until a timeout. To prevent it, a branch that is idle
+// while others wait is "suspended": its local transaction is rolled back, and its operations are replayed on its next
+// call. If the results equal those already returned, which the branch's lock keys should ensure, the branch continues.
+// Otherwise the branch is lost.
 
 // A branch is suspended after it has been idle for suspendAfter. The delay grows to maxSuspendAfter when
 // replays fail, since a service's results may contain a timestamp or a random number.

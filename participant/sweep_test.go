@@ -39,7 +39,7 @@ var withResults = scripted(func(context.Context, *sql.Tx, participant.Branch, st
 	return json.RawMessage(`7`), nil
 })
 
-// listsItsCluster prepares a branch at once and one after an execute, and looks for both in the listing.
+// listsItsCluster prepares one branch directly and another after an execute, and looks for both in the listing.
 func listsItsCluster(t *testing.T, p *participant.Participant) {
 	began := time.Now()
 	vote(t, p, prepareCall(id(1), `1`), "yes")
