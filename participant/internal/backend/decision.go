@@ -30,7 +30,7 @@ type DecisionTable struct {
 	Committed string
 	// CommittedAfter selects the ids and scopes of the rows that say yes, in order. It takes an id and a limit.
 	CommittedAfter string
-	// Complete, if set, is a query of one value that fails while a dump is loading the table.
+	// Complete, if set, is a query that selects one value. The query fails while a dump is loading the table.
 	Complete string
 }
 
@@ -91,7 +91,7 @@ func (t *DecisionTable) checkComplete(ctx context.Context, s store.Querier) erro
 //	        └─► alone: insert a no ───────┴── the next group's lookup
 //	                 └─► open, or forgotten
 //
-// Every yes and no comes from a lookup, so it is confirmed by the server that shows it.
+// Every yes and no comes from a lookup, so the server that shows a row also confirms that the row is durable.
 type Checker struct {
 	b      *Backend
 	table  DecisionTable
@@ -123,7 +123,8 @@ func (c *Checker) Check(ctx context.Context, transaction string) (localcommit.Re
 	return c.confirm(ctx, transaction) // the client may have committed meanwhile
 }
 
-// confirm returns store.ErrUnconfirmed if there is no row.
+// confirm returns what the transaction's row says, once the row is durable. It returns store.ErrUnconfirmed
+// if there is no row.
 func (c *Checker) confirm(ctx context.Context, transaction string) (localcommit.Result, error) {
 	marks, err := c.groups.find(ctx, transaction)
 	switch committed, found := marks[transaction]; {

@@ -31,11 +31,13 @@ type DecisionCleanup struct {
 // cleanupDriver is the Driver of a database that has an agent.
 type cleanupDriver interface{ DecisionCleanup() DecisionCleanup }
 
-// Decisions checks local commits, and deletes their forgotten rows. It first raises two watermarks. That of actions,
-// which SQL agents do not otherwise use, tells a check what may be deleted. That of branches tells Evidence, but other
-// calls may raise it above a transaction that is still waiting for its check.
+// Decisions checks local commits, and deletes their forgotten rows. Before it deletes rows, it raises two watermarks. A
+// check reads the watermark of actions, which SQL agents do not otherwise use, to learn which rows may be gone.
+// Evidence reads the watermark of branches for the same purpose. A check cannot use the watermark of branches, because
+// other calls may raise it above a transaction that is still waiting for its check.
 //
-// No mark succeeds below the watermark of actions, whatever its scope. So one progress serves all incarnations.
+// No mark can be inserted below the watermark of actions, whatever the mark's scope. So all incarnations can share one
+// record of the deletion's progress.
 type Decisions struct {
 	DecisionTable
 	DecisionCleanup
@@ -115,7 +117,8 @@ func (m *forgottenMarks) first(ctx context.Context, q store.Querier, from, to st
 	return ids[0], err
 }
 
-// remove leaves the marks with the shared scope alone if they may be another installation's, whose check needs them.
+// remove deletes the forgotten marks in a range of ids. It keeps the marks with the shared scope if they may belong to
+// another installation, because that installation's checks need them.
 func (m *forgottenMarks) remove(ctx context.Context, tx *sql.Tx, from, to string) error {
 	ids, anyShared, err := m.find(ctx, tx, from, to, forgetScanRows)
 	if err != nil || len(ids) == 0 {

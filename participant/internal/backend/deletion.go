@@ -27,7 +27,7 @@ type mark struct {
 type deletion struct {
 	*Backend
 	below    string
-	progress int64  // the scope of its row among store.ProgressRows
+	progress int64  // the scope of the row in store.ProgressRows that stores the progress
 	page     string // a form of Queries.Page
 
 	watermarks func(ctx context.Context, tx *sql.Tx) ([]mark, error)
@@ -62,7 +62,9 @@ func (d *deletion) begin(ctx context.Context, from string) (start string, err er
 		if err != nil {
 			return err
 		}
-		query := d.Queries.RaiseForgotten // once is enough to fail older snapshots
+		// RaiseForgotten makes transactions with older snapshots fail. Once is enough, so any further
+		// watermarks use RaiseQuietly.
+		query := d.Queries.RaiseForgotten
 		for _, m := range marks {
 			if err := d.raise(ctx, tx, query, m); err != nil {
 				return err
@@ -143,7 +145,7 @@ func (d *deletion) step(ctx context.Context, f func(context.Context, *sql.Tx) er
 	background := d.Bookkeeping
 	background.Background = true
 	return d.DB.Transact(ctx, background, func(tx *sql.Tx) (bool, error) {
-		if err := d.checkRun(ctx, tx); err != nil { // in every step, since the server may change between two
+		if err := d.checkRun(ctx, tx); err != nil { // in every step, since the server may change between steps
 			return false, err
 		}
 		if err := d.preferIndexes(ctx, tx); err != nil {

@@ -26,7 +26,7 @@ type Driver interface {
 	// CheckServer rejects a server configuration that could lose votes, and warns of a configuration that is harmful.
 	CheckServer(ctx context.Context) error
 	CreateTables(ctx context.Context, schema []string) error
-	// CheckKeys rejects a table without its key.
+	// CheckKeys fails if one of Assent's tables lacks its primary key.
 	CheckKeys(ctx context.Context) error
 	// Start runs after the tables have been created. Close releases what Start has acquired.
 	Start(ctx context.Context) error
@@ -42,7 +42,8 @@ type rowDriver interface {
 	Insert(ctx context.Context, tx *sql.Tx, args []any) (Claim, error)
 	// Claim inserts the call's FirstRow. If the branch had no row before, Claim then reads the watermark.
 	Claim(ctx context.Context, tx *sql.Tx, c *Call) (Claim, error)
-	// ReadWatermark runs a query that must see the watermark of every deletion that tx has seen.
+	// ReadWatermark runs a query that selects a watermark. If tx has seen a deletion, the query must see the watermark
+	// that was raised for that deletion.
 	ReadWatermark(ctx context.Context, tx *sql.Tx, query string, args []any) (sql.NullString, error)
 	// Confirm waits until the synchronous standbys have the branch in the given state. Confirm looks for the branch in
 	// the same local transaction that waits for the standbys, because any earlier statement may have run on a former
@@ -110,7 +111,8 @@ type agentDriver interface {
 type GroupDriver interface {
 	GroupRows(calls []Member) []agentlink.Statement
 	GroupResults(key protocol.BranchKey, results []byte) agentlink.Statement
-	// GroupClosing takes the lowest transaction id that has voted, of each shard.
+	// GroupClosing returns the statements that must succeed before the group commits. For each shard, lowest has the
+	// lowest id of a transaction that got a vote in the group.
 	GroupClosing(lowest map[protocol.Home]string) []agentlink.Statement
 }
 
@@ -130,7 +132,8 @@ type Call struct {
 	repair *repair // see Backend.Repair
 }
 
-// WithVerdict returns a copy of the call whose work has voted v, and has been rolled back.
+// WithVerdict returns a copy of the call that carries the vote v. The copy stands for a call whose work has already
+// voted and has been rolled back.
 func (c Call) WithVerdict(v Vote) *Call {
 	c.Verdict = outcome.Response{
 		Value: v.Vote, Reason: v.Reason, Code: v.Code, Position: refusal.AtOptional(v.Position), Retryable: v.Retryable,
@@ -147,7 +150,7 @@ func (c *Call) MustYield(holder string) bool {
 	return c.Kind == outcome.Prepare && !c.MayWait && !c.OnePhase && holder >= c.Transaction
 }
 
-// Vote converts to participant.Vote.
+// Vote has the same fields as participant.Vote, so that one type can be converted to the other.
 type Vote struct {
 	Vote, Reason string
 	Results      []json.RawMessage
@@ -156,7 +159,7 @@ type Vote struct {
 	Position     *int
 }
 
-// InDoubt converts to participant.InDoubt.
+// InDoubt has the same fields as participant.InDoubt, so that one type can be converted to the other.
 type InDoubt struct {
 	Transaction    string
 	Branch         uint32

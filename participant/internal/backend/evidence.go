@@ -21,7 +21,8 @@ func (b *Backend) Evidence(ctx context.Context, r evidence.Request) (evidence.Re
 	if err != nil || !slices.Contains(first.Outcomes, outcome.Unknown) {
 		return first, err
 	}
-	// A prepared transaction's row is invisible. Read the rows again after the listing, since it may commit meanwhile.
+	// A prepared transaction's row is invisible, so an unknown branch may be prepared. List the prepared branches, and
+	// then read the rows again, because a branch may have committed before the listing.
 	prepared, err := b.preparedBranches(ctx)
 	if err != nil {
 		return evidence.Report{}, err
@@ -79,7 +80,7 @@ func (b *Backend) readEvidence(ctx context.Context, r evidence.Request) (report 
 	}
 	if b.Dialect.SingleWriter { // a transaction would wait for the open branch
 		err = b.DB.OnServer(ctx, func(conn *sql.Conn) error { return read(conn) })
-	} else { // only in a transaction does a pooler send all queries to one server
+	} else { // a pooler sends all queries to one server only if they are in a transaction
 		err = b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (bool, error) {
 			if err := b.preferIndexes(ctx, tx); err != nil {
 				return false, err
@@ -90,7 +91,8 @@ func (b *Backend) readEvidence(ctx context.Context, r evidence.Request) (report 
 	return report, err
 }
 
-// checkLoaded fails if the identity is missing. So are the watermarks then, and deleted rows would look lost.
+// checkLoaded fails unless assent_watermark has the expected identity. If the identity is missing, the watermarks are
+// missing too, and deleted rows would look like lost commits.
 func (b *Backend) checkLoaded(ctx context.Context, s store.Querier) error {
 	stored, err := b.readStored(ctx, s, store.IdentityRow, 0)
 	if err != nil {
@@ -102,7 +104,7 @@ func (b *Backend) checkLoaded(ctx context.Context, s store.Querier) error {
 	return nil
 }
 
-// readRun fails on a standby, where a missing row proves nothing.
+// readRun returns the database server's current run. It fails on a standby, where a missing row proves nothing.
 func (b *Backend) readRun(ctx context.Context, s store.Querier) (string, error) {
 	var description string
 	var standby bool
@@ -115,7 +117,8 @@ func (b *Backend) readRun(ctx context.Context, s store.Querier) (string, error) 
 	return evidence.RunOf(description), nil
 }
 
-// checkRun returns evidence.ErrUnverified if the coordinator has named a run, and tx is on another.
+// checkRun returns evidence.ErrUnverified if the coordinator has verified one run of the database server, and tx
+// belongs to a different run.
 func (b *Backend) checkRun(ctx context.Context, tx *sql.Tx) error {
 	verified := b.Forget.VerifiedRun()
 	if verified == "" {
@@ -190,7 +193,7 @@ func (b *Backend) payloadsOf(
 			var definition struct{ Name json.RawMessage }
 			row, err := store.ReadRow(ctx, s, b.Queries.Read, definitionKey(version).BranchKey)
 			if err == nil && len(row.Operations) == 1 && json.Unmarshal(row.Operations[0], &definition) == nil {
-				names[version] = definition.Name // otherwise the arguments are still worth showing
+				names[version] = definition.Name // even without a name, the arguments are worth showing
 			}
 		}
 		fields := map[string]json.RawMessage{"op": names[version]}

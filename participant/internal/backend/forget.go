@@ -47,7 +47,7 @@ type forgottenRows struct {
 	*Backend
 	home    protocol.Home
 	below   string
-	byRange int64 // the shard of those that are matched by range, or noShard; set by watermarks
+	byRange int64 // the shard of the rows that args matches by range, or noShard; set by watermarks
 }
 
 func (r *forgottenRows) watermarks(ctx context.Context, tx *sql.Tx) ([]mark, error) {
@@ -67,8 +67,8 @@ func (r *forgottenRows) watermarks(ctx context.Context, tx *sql.Tx) ([]mark, err
 	return marks, nil
 }
 
-// args returns the arguments of store.ForgottenCondition. Rows whose scope is independent of the
-// shard count, those of older versions and of actions, are matched by range.
+// args returns the arguments of store.ForgottenCondition. The rows of older versions and the rows of actions have
+// scopes that do not depend on the shard count. Those rows are matched by a range of scopes.
 func (r *forgottenRows) args(from, to string) []any {
 	first := int64(0)
 	if r.Actions {

@@ -15,7 +15,7 @@ type Native struct{ b *Backend }
 // maxPrepareAttempts bounds the attempts within one call if the conflict may be with a prepared transaction.
 const maxPrepareAttempts = 5
 
-// NewNative also limits the attempts of b's work.
+// NewNative returns the Native for b. It also limits b's work to maxPrepareAttempts attempts.
 func NewNative(b *Backend) Native {
 	b.Working.MaxAttempts = maxPrepareAttempts
 	return Native{b}
@@ -24,7 +24,7 @@ func NewNative(b *Backend) Native {
 func (Native) HidesRow(c *Call) bool { return !c.Reserves }
 
 func (n Native) Bind(ctx context.Context, cluster, transaction string) error {
-	if !protocol.ValidID(transaction) { // it will be embedded in a statement
+	if !protocol.ValidID(transaction) { // the id will be embedded in a statement
 		return fmt.Errorf("%q is not a transaction id", protocol.Clip(transaction, 64))
 	}
 	return n.b.binding.Check(ctx, cluster, func(ctx context.Context, cluster string) (stored string, err error) {

@@ -16,7 +16,7 @@ import (
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
-// Plain is the Driver for SQLite, and provides the defaults of the others. It holds a prepared branch as a row.
+// Plain is the Driver for SQLite, and provides the defaults of the other drivers. It holds a prepared branch as a row.
 type Plain struct{ B *Backend }
 
 // ConnectPlain is the Connector of Plain.
@@ -104,7 +104,7 @@ func (d Plain) Conclude(ctx context.Context, tx *sql.Tx, c *Call, end Conclusion
 		err = exec(ctx, tx, "record results", b.Queries.Vote, r.State, b.Dialect.List(results), r.ReasonColumn(), c.Transaction, c.Branch)
 	}
 	if err == nil && (end.Open || c.OnePhase) {
-		// Detect a commit that would turn into a rollback, which would never yield a vote.
+		// Detect now whether the commit would turn into a rollback. Such a commit would never yield a vote.
 		err = exec(ctx, tx, "check the local transaction", b.Dialect.Probe)
 	}
 	return err == nil, err
@@ -133,14 +133,15 @@ func (d Plain) Finish(ctx context.Context, c *Call, handler EndFunc) (result str
 	return result, err
 }
 
-// raced is the EndFunc for a row that was not prepared a moment ago.
+// raced is the EndFunc for a row that became prepared just after endPrepared had looked for it. Its error makes the
+// local transaction retry.
 func raced(*sql.Tx, []json.RawMessage) error { return store.ErrRaced }
 
 // endPrepared is the fast path of a decision: it moves a prepared row to state, and runs work. The statement is a
 // write, so it takes the lock whether or not it finds a row.
 func (d Plain) endPrepared(ctx context.Context, tx *sql.Tx, c *Call, state string, work EndFunc) (found bool, err error) {
 	var encoded store.Bytes
-	c.Durable = false // stays so for a repeated call
+	c.Durable = false // stays false for a repeated call, which finds no prepared row
 	err = tx.QueryRowContext(ctx, d.B.Queries.Finish, state, int64(c.Term), c.Token, c.Token, time.Now().UnixMilli(),
 		c.Transaction, c.Branch, int64(c.Term), c.Token, c.Token).Scan(&encoded, &c.Durable)
 	switch {

@@ -39,7 +39,8 @@ func (b *Backend) Repair(ctx context.Context, c *Call, request outcome.Repair, e
 	return c.repair.result, nil
 }
 
-// ReadReservation calls read in a local transaction that it rolls back, unless the branch is no reservation.
+// ReadReservation calls read with the record of a reservation, in a local transaction that is then rolled back. If the
+// branch is not a reservation, read is not called.
 func (b *Backend) ReadReservation(ctx context.Context, c *Call, read func(*sql.Tx, json.RawMessage) error) error {
 	return b.DB.Transact(ctx, b.Bookkeeping, func(tx *sql.Tx) (bool, error) {
 		row, err := store.ReadRow(ctx, tx, b.Queries.Read, c.BranchKey)
@@ -59,7 +60,7 @@ func isReservation(operations []json.RawMessage) bool {
 	return len(operations) == 1 && bytes.HasPrefix(operations[0], []byte(store.RecordPrefix))
 }
 
-// repairRow is endRow for a repair. The row's lock orders it with a concurrent confirm or cancel.
+// repairRow is endRow for a repair. The row's lock serializes the repair with a concurrent confirm or cancel.
 func (b *Backend) repairRow(ctx context.Context, tx *sql.Tx, c *Call, work EndFunc) (state string, write bool, err error) {
 	const purpose = "repair outcome row"
 	row, err := store.ReadRow(ctx, tx, b.Queries.Lock, c.BranchKey)

@@ -89,7 +89,8 @@ func (b *Backend) WithReservations(ctx context.Context, page []InDoubt, after pr
 	if b.Reservations.End == nil {
 		return page, nil
 	}
-	var marked bool // spares a database without reservations a scan of the outcome table
+	// marked is false if the database has never had reservations, which saves a scan of the outcome table.
+	var marked bool
 	err := b.DB.OnServer(ctx, func(conn *sql.Conn) error {
 		if err := b.CheckComplete(ctx, conn); err != nil {
 			return err

@@ -18,7 +18,7 @@ import (
 type Step struct {
 	outcome.Step
 	LocalID string            // see Claim
-	Results []json.RawMessage // those in the row
+	Results []json.RawMessage // the results that the row stores
 }
 
 // HasRow reports whether the branch has a row after the step. If not, the local transaction must roll back.
@@ -82,7 +82,8 @@ func (b *Backend) InsertResult(err error, duplicate bool) (bool, error) {
 	return false, fmt.Errorf("insert outcome row: %w", err)
 }
 
-// Enter applies a call that may be the branch's first, as the first write of tx.
+// Enter applies a call to its branch's outcome row, and inserts the row if this is the branch's first call. Enter must
+// be the first write of tx.
 func (b *Backend) Enter(ctx context.Context, tx *sql.Tx, c *Call) (Step, error) {
 	claim, err := b.Claim(ctx, tx, c)
 	if err == nil && !claim.Inserted && c.Kind.AlwaysNeedsWatermark() {
@@ -110,10 +111,11 @@ func (b *Backend) Apply(ctx context.Context, c *Call) (step Step, err error) {
 	return step, err
 }
 
-// revisit applies a call to the row that its insert has found.
+// revisit handles a call whose branch should already have an outcome row, such as a duplicate prepare. It locks the row
+// and applies the call. If there is no row, it returns store.ErrRaced.
 func (b *Backend) revisit(ctx context.Context, tx *sql.Tx, c *Call) (Step, error) {
 	r, err := store.ReadRow(ctx, tx, b.Queries.Lock, c.BranchKey)
-	if err != nil || r.State == outcome.None { // the transaction that wrote it rolled back
+	if err != nil || r.State == outcome.None { // the transaction that wrote the row rolled back
 		return Step{}, cmp.Or(err, store.ErrRaced)
 	}
 	return b.update(ctx, tx, c, r)
@@ -131,8 +133,8 @@ func (b *Backend) update(ctx context.Context, tx *sql.Tx, c *Call, r *store.Row)
 	case next != r.Row:
 		err = exec(ctx, tx, purpose, b.Queries.Touch, next.State, int64(next.Term), next.Token, time.Now().UnixMilli(), c.Transaction, c.Branch)
 	case c.Kind != outcome.Mark:
-		// A response to the coordinator must wait until the row is durable. InnoDB shows a commit to other
-		// transactions before it has synced it, and only a transaction that writes waits for the log.
+		// A response to the coordinator must wait until the row is durable. InnoDB shows a commit to other transactions
+		// before the commit is synced, and only a transaction that writes waits for the log.
 		err = exec(ctx, tx, purpose, b.Queries.Sync, c.Transaction, c.Branch)
 	}
 	return Step{Step: step, Results: r.Results}, err
@@ -212,7 +214,8 @@ func (b *Backend) Status(ctx context.Context, c *Call) (string, error) {
 	if prepared, err := b.IsPrepared(ctx, c); err != nil || prepared {
 		return outcome.Prepared, err
 	}
-	// Read the row second. A branch moves from the prepared transactions to its row, never back.
+	// Read the row only after looking for the prepared transaction. A branch moves from the list of prepared
+	// transactions to a visible row, and never back.
 	var r *store.Row
 	err := b.DB.OnPrimary(ctx, func(conn *sql.Conn) (err error) {
 		if err := b.CheckComplete(ctx, conn); err != nil {
@@ -222,7 +225,8 @@ func (b *Backend) Status(ctx context.Context, c *Call) (string, error) {
 		return err
 	})
 	if err == nil && r.State != outcome.None {
-		err = b.Confirm(ctx, c, r.State) // if its wait was canceled, a commit is visible before the standbys have it
+		// A commit whose wait for the standbys was canceled is visible before the standbys have it.
+		err = b.Confirm(ctx, c, r.State)
 	}
 	if err != nil {
 		return "", err
@@ -243,9 +247,10 @@ func (c *Call) RepeatPrepared(digest string, count int, results []json.RawMessag
 	return Step{Step: step, Results: results}.Vote(), err
 }
 
-// CheckUnheld returns store.ErrBranchBusy if another process holds the branch, without waiting for LockTimeout.
-// The coordinator then tries the next instance. The call must not be refused instead: the holder may
-// still prepare or commit the branch, so only a stored refusal is safe, and that has to wait for the row.
+// CheckUnheld returns store.ErrBranchBusy if another process holds the branch, without waiting for
+// LockTimeout. The coordinator then tries the next instance. The call must not simply be refused, because
+// the other process may still prepare or commit the branch. Only a stored refusal is safe, and storing a
+// refusal has to wait for the lock on the row.
 func (b *Backend) CheckUnheld(ctx context.Context, c *Call) error {
 	if b.Queries.Claim == "" {
 		return nil

@@ -18,7 +18,7 @@ func (b *Backend) preferIndexes(ctx context.Context, tx *sql.Tx) error {
 	return exec(ctx, tx, "configure the planner", b.Dialect.PreferIndexes)
 }
 
-// scan runs queries for ranges on the primary. It takes no lock that a call could wait for.
+// scan calls read to run range queries on the primary. It takes no lock that a call could wait for.
 func (b *Backend) scan(ctx context.Context, read func(store.Querier) error) error {
 	if b.Dialect.PreferIndexes == "" {
 		return b.DB.OnPrimary(ctx, func(conn *sql.Conn) error { return read(conn) })

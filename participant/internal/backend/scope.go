@@ -7,10 +7,10 @@ import (
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
-// Several services may store their outcomes in one database, and the coordinator sends each its own
-// watermarks. The home column of an outcome row therefore holds a "scope", a number that identifies
-// both service and shard. Modulo the shard count it equals the shard, as older versions expect, and its
-// upper bits identify the service. Rows written by older versions have a value below 4,096.
+// Several services may store their outcomes in one database, and the coordinator sends each service its own watermarks.
+// The home column of an outcome row therefore holds a "scope", a number that identifies both service and shard. The
+// scope modulo the shard count equals the shard, as older versions expect. The scope's upper bits identify the service.
+// Rows written by older versions have a value below 4,096.
 
 const (
 	scopeBits = 20 // each service has 1<<scopeBits scopes
