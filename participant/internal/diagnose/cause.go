@@ -73,7 +73,7 @@ var (
 
 // lacksTable reports whether the database has failed to find a table with such a name.
 func lacksTable(err error, name *regexp.Regexp) bool {
-	// SQLite has no code for it
+	// SQLite has no error code for a missing table.
 	undefined := postgres.SQLState(err) == "42P01" || mysql.IsError(err, 1146) || strings.Contains(err.Error(), "no such table")
 	return undefined && name.MatchString(err.Error())
 }
@@ -81,7 +81,7 @@ func lacksTable(err error, name *regexp.Regexp) bool {
 // knownCause describes an error of a database server, whose own message may quote data.
 type knownCause struct {
 	text        string
-	unavailable bool // it affects all calls
+	unavailable bool // the cause affects all calls
 }
 
 var (

@@ -49,7 +49,8 @@ func HidePayloads(text string, payloads []json.RawMessage, public ...string) str
 	for _, payload := range payloads {
 		text = hide(text, string(payload))
 	}
-	if len(text) > maxLoggedBytes { // too long to search for every value, and truncating could leave half of one
+	if len(text) > maxLoggedBytes {
+		// The text is too long to search for every value, and truncating the text could leave half of a value.
 		return hidden + " (an error of " + strconv.Itoa(len(text)) + " bytes)"
 	}
 	found := slices.Clone(public)
