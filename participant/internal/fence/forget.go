@@ -45,7 +45,7 @@ type RemoveFunc func(ctx context.Context, h protocol.Home, from string, w Waterm
 // reads the watermark afterwards, so it cannot mistake a deleted tombstone for a branch that never existed.
 type Forgetter struct {
 	log      *slog.Logger
-	interval time.Duration // 0 to follow the watermark's age
+	interval time.Duration // if 0, the pause between rounds depends on the watermark's age
 	remove   RemoveFunc
 
 	mu       sync.Mutex
@@ -59,9 +59,10 @@ type Forgetter struct {
 
 // shardCleanup is the state of one shard's rounds.
 type shardCleanup struct {
-	seen      Watermark // the highest received
-	done      string    // the id up to which records have been deleted, or UnknownProgress
-	rewinds   int       // counts the changes of done by anything but a round
+	seen Watermark // the highest received
+	done string    // the id up to which records have been deleted, or UnknownProgress
+	// rewinds counts the calls of rewind, so that a round which was running during a rewind leaves done unchanged.
+	rewinds   int
 	lastRound time.Time
 
 	err                    error // of the last round
@@ -207,10 +208,10 @@ func (f *Forgetter) due() (due []protocol.Home) {
 // pause returns the time between a shard's last round and its next.
 func (f *Forgetter) pause(s *shardCleanup) time.Duration {
 	switch {
-	case s.err != nil: // doubles with each failure
+	case s.err != nil: // the pause doubles with each failure
 		return min(s.lastRound.Sub(s.failingSince), maxPause)
 	case f.interval > 0:
-		return 0 // run has waited
+		return 0 // Forgetter.run has already waited for the interval
 	}
 	return min(time.Since(protocol.TimeOf(s.seen.Below))/pausesPerAge, maxPause)
 }

@@ -39,8 +39,8 @@ func incarnationOf(token string) string {
 // maxClusters bounds the cache. The store remembers all clusters.
 const maxClusters = 64
 
-// Check rejects a call from a replaced incarnation. This process learns of a new incarnation from its
-// calls, and reads what other processes have stored when a cluster first calls it. raise is
+// Check rejects a call from a replaced incarnation. This process learns of a new incarnation from that incarnation's
+// calls. On a cluster's first call, Check also reads the incarnation that other processes have stored. raise is
 // participant.FenceStore.RaiseIncarnation.
 func (in *Incarnations) Check(
 	ctx context.Context, cluster, token string, raise func(ctx context.Context, cluster, incarnation string) (string, error),
@@ -50,7 +50,7 @@ func (in *Incarnations) Check(
 		return nil
 	}
 	highest := in.highest(cluster)
-	if own > highest { // or nothing is known yet
+	if own > highest { // also true if no incarnation is known yet
 		var err error
 		if highest, err = raise(ctx, cluster, own); err != nil {
 			return fmt.Errorf("record the coordinator's incarnation: %w", err)
