@@ -50,7 +50,7 @@ func (db *DB) CreateTables(ctx context.Context, schema []string) error {
 	})
 }
 
-// takeWriter waits for its turn, if the database has a single writer.
+// takeWriter waits until the caller may run a write transaction, if the database allows only one at a time.
 func (db *DB) takeWriter(ctx context.Context) (release func(), err error) {
 	if db.writer != nil {
 		db.waiting.Add(1)
