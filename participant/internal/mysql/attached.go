@@ -35,7 +35,8 @@ const pingInterval = 500 * time.Millisecond
 
 // add takes over the connection of a prepared transaction.
 func (a *attachedBranches) add(key protocol.BranchKey, t *Tx, free func()) {
-	a.drop(key) // the server has accepted the XID again, so an earlier connection no longer has it
+	// The server has accepted the XID again, so the XID is no longer attached to any earlier connection.
+	a.drop(key)
 	b := &attachedBranch{Tx: t, since: time.Now(), free: free, taken: make(chan struct{}), unwatched: make(chan struct{})}
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -94,7 +94,8 @@ func queries() store.Queries {
 	q.Claim = `SELECT 1 FROM assent_outcome WHERE txn = ? AND branch = ? FOR UPDATE NOWAIT`
 	q.Finish = "" // there is no UPDATE … RETURNING
 	q.Touch = strings.Replace(q.Touch, "SET ", "SET session = @assent_session, ", 1)
-	q.Sync = `UPDATE assent_outcome SET session = @assent_session WHERE txn = ? AND branch = ?` // differs in each transaction
+	// Each transaction has its own @assent_session, so this update really changes the row.
+	q.Sync = `UPDATE assent_outcome SET session = @assent_session WHERE txn = ? AND branch = ?`
 	q.InsertForgotten = `INSERT INTO assent_watermark (shards, shard, forgotten) VALUES (?, ?, ?) ON DUPLICATE KEY UPDATE shard = shard`
 	q.InsertCluster = `INSERT INTO assent_cluster (cluster) VALUES (?) ON DUPLICATE KEY UPDATE one = one`
 	// Scopes have 60 bits, which floating-point arithmetic on untyped parameters would round.
@@ -127,8 +128,8 @@ func (d driver) Remove(ctx context.Context, tx *sql.Tx, args []any) error {
 	if err != nil || len(keys) == 0 {
 		return err
 	}
-	// With a condition instead of the join, the optimizer may still prefer a scan. The comments turn
-	// off sql_safe_updates, which rejects the join: the first on MariaDB, the second on MySQL.
+	// With a WHERE condition instead of the join, the optimizer may still prefer a scan. The two SQL comments turn off
+	// sql_safe_updates, which rejects the join. The first comment is for MariaDB, and the second for MySQL.
 	_, err = tx.ExecContext(ctx, `/*M! SET STATEMENT sql_safe_updates = 0 FOR */ DELETE /*+ SET_VAR(sql_safe_updates = OFF) */ o
 		FROM (`+strings.Join(keys, " UNION ALL ")+`) k
 		STRAIGHT_JOIN `+d.B.Table+` o FORCE INDEX (PRIMARY) ON o.txn = k.txn AND o.branch = k.branch`)
@@ -162,9 +163,9 @@ func (d driver) CreateTables(ctx context.Context, schema []string) error {
 	return nil
 }
 
-// adviseOnEngines warns about tables that cannot take part in a transaction. MariaDB opens each table for this, and
-// must not wait for one: an ALTER TABLE that holds it may be waiting for a branch that this process has to end. The
-// engine of such a table is NULL.
+// adviseOnEngines returns a warning about tables that cannot take part in a transaction, or "". MariaDB opens each
+// table to find its engine. The query must not wait for a locked table, because the ALTER TABLE that has the lock may
+// be waiting for a branch that this process has to end. The engine of a locked table is reported as NULL.
 func adviseOnEngines(ctx context.Context, db *sql.DB) string {
 	var other, locked sql.NullString
 	err := db.QueryRowContext(ctx, `/*M! SET STATEMENT lock_wait_timeout = 0 FOR */ SELECT
@@ -181,8 +182,8 @@ func adviseOnEngines(ctx context.Context, db *sql.DB) string {
 	return ""
 }
 
-// CheckWork returns a reason to refuse work that has written to a table that is not transactional. The server
-// reveals that only with a warning on a rollback, even if that is to a savepoint and undoes nothing.
+// CheckWork returns a reason to refuse work that has written to a table that is not transactional. The server reveals
+// such a write only with a warning on a rollback. Even a rollback to a savepoint that undoes nothing gives the warning.
 func (d driver) CheckWork(ctx context.Context, tx *sql.Tx) (refusal string, err error) {
 	if !d.server.OtherEngines || d.B.Actions { // a refused action may be retried
 		return "", nil
@@ -220,15 +221,15 @@ var inbox = store.InboxQueries{
 		PRIMARY KEY (consumer, id_hash),
 		KEY by_age (consumer, handled_ms)
 	) ENGINE = InnoDB`},
-	// A duplicate changes the row, which counts as 2 rows. Its commit then waits until the first delivery's is
-	// durable; see Backend.update.
+	// A duplicate updates the existing row, which the server counts as 2 affected rows. Because the duplicate has
+	// written, its commit waits until the first delivery's commit is durable; see Backend.update.
 	WritesDuplicates: true,
 	Insert:           store.InboxInsert + ` ON DUPLICATE KEY UPDATE handled_ms = handled_ms + 1`,
 	Expire:           `DELETE FROM assent_inbox WHERE consumer = ? AND handled_ms < ? ORDER BY handled_ms, id_hash LIMIT ?`,
 }
 
-// readRun takes the server's start time from the upper bits of UUID_SHORT, which needs no privilege. The tables'
-// creation times differ in a dump that was loaded into the same server.
+// readRun takes the server's start time from the upper bits of UUID_SHORT, which needs no privilege. It also selects
+// the tables' creation times, which change when a dump is loaded into the same server.
 const readRun = `SELECT CONCAT_WS(' ', @@hostname, @@port, @@server_id, UUID_SHORT() >> 24, DATABASE(),
 	(SELECT SUM(UNIX_TIMESTAMP(create_time)) FROM information_schema.tables
 		WHERE table_schema = DATABASE() AND table_name IN ('assent_outcome', 'assent_watermark'))),

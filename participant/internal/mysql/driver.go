@@ -32,7 +32,7 @@ func connect(ctx context.Context, b *backend.Backend) (driver, error) {
 	if err != nil {
 		return driver{}, err
 	}
-	b.DB.Begin = server.beginner(noGuards) // until useServer
+	b.DB.Begin = server.beginner(noGuards) // useServer adds the guards later
 	return driver{backend.Plain{B: b}, server}, nil
 }
 
@@ -46,7 +46,8 @@ func (m *Server) beginner(current func() guards) localtx.BeginFunc {
 	}
 }
 
-// local returns the transaction as a localtx.Tx. Unless start is set, a pending start is left to Claim.
+// local returns the transaction as a localtx.Tx. If the transaction's start is pending and start is true, local sends
+// the start. If start is false, Claim sends it later.
 func (t *Tx) local(ctx context.Context, start bool) (*localtx.Tx, error) {
 	if start && t.pending != nil {
 		if err := t.Start(ctx); err != nil {
@@ -70,7 +71,7 @@ func (d driver) CheckServer(ctx context.Context) error {
 func (d driver) Start(ctx context.Context) error {
 	xa := &xaDriver{driver: d, txs: newXA(d.server, d.B.Identity)}
 	switch prepared, err := xa.list(ctx); {
-	case err != nil && !IsError(err, xaFatal): // a Handler's account need not list
+	case err != nil && !IsError(err, xaFatal): // a Handler's account needs no privilege for XA RECOVER
 		return err
 	case len(prepared) > 0:
 		return fmt.Errorf("%d branches are prepared in this database by MySQLPrepared: run the service with it until they have ended",
@@ -86,7 +87,7 @@ func (d driver) useServer(ctx context.Context) error {
 	if err := d.checkSameServer(ctx); err != nil {
 		return err
 	}
-	return d.server.Reserve(ctx) // last, because only Close releases its connection
+	return d.server.Reserve(ctx) // last, because only Close releases the reserved connection
 }
 
 func (d driver) Close() { d.server.Close() }
@@ -103,7 +104,7 @@ func (d driver) Insert(ctx context.Context, tx *sql.Tx, args []any) (claim backe
 }
 
 func (d driver) ReadWatermark(ctx context.Context, tx *sql.Tx, query string, args []any) (watermark sql.NullString, err error) {
-	if d.B.Isolation == sql.LevelReadCommitted && !d.B.Actions { // Mark's transaction has any level
+	if d.B.Isolation == sql.LevelReadCommitted && !d.B.Actions { // Mark may run at any isolation level
 		return d.Plain.ReadWatermark(ctx, tx, query, args)
 	}
 	err = d.server.ReadLatest(ctx, &watermark, query, args...)

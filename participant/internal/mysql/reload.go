@@ -21,7 +21,7 @@ import (
 //	OPTIMIZE or ALTER TABLE   the same  new           NULL, or older
 //	a dump                    the same  new           as new
 //
-// The load has ended once the last table is new too.
+// The load has ended once the last table in alphabetical order also has a new create_time.
 
 const (
 	serverName      = `HEX(CONCAT_WS(' ', @@hostname, @@port, @@server_id))`
@@ -54,9 +54,10 @@ type tableVersion struct {
 type reloadGuard struct {
 	interval time.Duration
 	accepted atomic.Pointer[tableVersion]
-	changed  atomic.Bool // another version has been seen, so every transaction looks
+	changed  atomic.Bool // another version has been seen, so every transaction looks the table up
 
-	// The times of the latest lookups. The calls of a failed group run alone, and must then look again.
+	// The times of the latest lookup by a single transaction and by a group. They are separate because the calls of a
+	// failed group are retried one by one, and must then look the table up again.
 	byTransaction, byGroup atomic.Pointer[time.Time]
 }
 

@@ -31,8 +31,9 @@ type Server struct {
 	guards       participantGuards // set once the participant has started
 	OtherEngines bool              // the database had tables of other engines than InnoDB at startup
 
-	// reserved holds a connection that is not in any transaction, or nil after it broke. Callers that are
-	// in a transaction use it, and would deadlock if they all waited for a second one from the pool.
+	// reserved holds a connection that is not in any transaction, or nil after that connection broke. Callers that are
+	// in a transaction use it for reads outside their transaction. They would deadlock if they all waited for a second
+	// connection from the pool.
 	reserved chan *sql.Conn
 
 	logging atomic.Pointer[logging] // as it was last read
@@ -45,7 +46,8 @@ type logging struct {
 	earlyPrepare bool // see earlyPrepareCondition
 }
 
-// minConns covers the reserved connection, one to end branches, and two that hold them.
+// minConns is the smallest allowed pool: the reserved connection, one connection to end branches, and two
+// to hold branches.
 const minConns = 4
 
 // newServer reads the server's version and settings.
@@ -133,7 +135,7 @@ const notSyncingCondition = `@@global.innodb_flush_log_at_trx_commit NOT IN (1, 
 // checkSyncing rejects a server that does not sync its logs at every commit.
 func checkSyncing(flushLog string, binlog bool, syncBinlog string) error {
 	switch {
-	case flushLog != "1" && flushLog != "3": // 3 is MariaDB's, and syncs more
+	case flushLog != "1" && flushLog != "3": // only MariaDB has the value 3, which syncs more than 1
 		return fmt.Errorf("the server has innodb_flush_log_at_trx_commit=%s: a vote could be lost in a power failure; set it to 1", flushLog)
 	case binlog && syncBinlog != "1":
 		return fmt.Errorf("the server writes a binary log with sync_binlog=%s: a vote could be lost in a power failure; set it to 1", syncBinlog)
@@ -141,7 +143,7 @@ func checkSyncing(flushLog string, binlog bool, syncBinlog string) error {
 	return nil
 }
 
-// recheck returns the reason why a guard has rejected the server. It is never nil.
+// recheck finds out why a guard has rejected the server, and returns the reason. The result is never nil.
 func (m *Server) recheck(ctx context.Context, conn *sql.Conn, g guards) error {
 	var readOnly bool
 	var current logging
@@ -165,9 +167,9 @@ func (m *Server) recheck(ctx context.Context, conn *sql.Conn, g guards) error {
 	return fmt.Errorf("%w: the server's tables or settings have just changed", protocol.ErrOverloaded)
 }
 
-// sessionSettings returns the statement that configures a session for one local transaction, and the one
-// that undoes it. The first also takes the user-level lock with the given name. It fails with
-// subqueryRows if the SQL condition unfit holds.
+// sessionSettings returns the statement that configures a session for one local transaction, and the statement that
+// restores the session. set also takes the user-level lock with the given name, and fails with subqueryRows if the SQL
+// condition unfit holds.
 func (m *Server) sessionSettings(lock string, level sql.IsolationLevel, idle time.Duration, xa bool, unfit string) (set, restore string) {
 	set = `SET @assent_session = '` + lock + `', @assent_locked = GET_LOCK('` + lock + `', 0)`
 	set += `, @assent_writable = (SELECT 1 UNION ALL SELECT 2 FROM DUAL WHERE ` + unfit + `)`
@@ -199,8 +201,8 @@ func (m *Server) sessionSettings(lock string, level sql.IsolationLevel, idle tim
 		add("max_execution_time", strconv.FormatInt(ms, 10))
 	}
 	if !xa {
-		// A deadlock ends the transaction. If the service ignores that error, its later writes must not
-		// commit by themselves. An XA transaction rejects them.
+		// A deadlock ends the transaction. If the service ignores that error, its later writes must not autocommit. An
+		// XA transaction needs no such setting, because it rejects those writes.
 		add("autocommit", "0")
 	}
 	return set, restore

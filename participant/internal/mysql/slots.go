@@ -12,19 +12,20 @@ import (
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
-// On MariaDB a prepared branch keeps its connection, so two databases can fill up with halves of different
-// transactions that each wait for a connection in the other one. Two rules prevent that:
+// On MariaDB a prepared branch keeps its connection. All connections of two databases can therefore be
+// taken by transactions that are prepared in one database, and wait for a connection in the other. Two
+// rules prevent that deadlock:
 //
-//   - The last free slot is reserved for transactions that are already prepared elsewhere. Those can complete,
-//     which frees a slot in each database.
-//   - That is not enough with three databases. Once no slot is free and none will be without a decision, a prepare
-//     that would wait for a younger transaction votes no; see backend.Call.MustYield.
+//   - The last free slot is reserved for transactions that are already prepared elsewhere. Such a transaction can then
+//     complete, which frees a slot in each database.
+//   - The first rule is not enough with three databases. So if no slot is free and only a decision can free one, a
+//     prepare that would wait for a younger transaction votes no; see backend.Call.MustYield.
 
 const (
 	// slotStall is how long prepared branches must block a call before it stops waiting for a slot. Decisions that
 	// depend on nothing else usually arrive sooner.
 	slotStall = 100 * time.Millisecond
-	// slotCongestion is how long after a stall transactions that are prepared nowhere do not wait at all.
+	// For slotCongestion after a stall, a transaction that has no prepared branch yet does not wait for a slot at all.
 	slotCongestion = time.Second
 )
 
@@ -85,16 +86,18 @@ func (x *XA) takeSlot(ctx context.Context, c *backend.Call) error {
 	return err
 }
 
-// trySlot takes a slot or fails, unless it returns a channel. The caller then tries again when that is closed, or
-// after patience.
+// trySlot makes one attempt to take a slot. If freed is nil, the result is final: trySlot has either taken a slot or
+// returned an error. Otherwise the caller tries again when freed is closed, or after patience has passed.
 func (x *XA) trySlot(c *backend.Call) (freed <-chan struct{}, patience time.Duration, err error) {
-	prepared, youngest, attached := x.Attached.newest() // before s.mu, which is taken under the lock of x.Attached
-	// A first branch will be prepared, and no other branch of its transaction is yet.
+	// Call newest before locking s.mu, because s.mu is elsewhere locked under the lock of x.Attached.
+	prepared, youngest, attached := x.Attached.newest()
+	// first is true if this call prepares a branch while no other branch of its transaction is prepared.
 	first := c.Kind == outcome.Prepare && c.MayWait && !c.OnePhase
 	s := &x.slots
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// Open branches may stay for minutes, so the only slot that they leave is not reserved.
+	// The last slot is not reserved if open branches have all the other slots, because they may keep those
+	// slots for minutes.
 	reserved := s.reserveLast && first && s.used > s.open
 	if free := s.limit - s.used; free > 1 || free == 1 && !reserved {
 		s.used++

@@ -32,7 +32,8 @@ type XA struct {
 
 // newXA returns the XA for the database with the given identity.
 func newXA(m *Server, identity string) *XA {
-	// XA RECOVER lists the whole server. The identity is not enough, because a copy of the database has it too.
+	// XA RECOVER lists the transactions of the whole server, so an XID must identify its database. The identity alone
+	// is not enough, because a copy of the database has the same identity.
 	database := m.Variables["database"]
 	if m.Variables["lower_case_table_names"] != "0" {
 		database = strings.ToLower(database)
@@ -129,7 +130,8 @@ func (x *XA) Recover(ctx context.Context, conn store.Querier) (list []backend.In
 	return list, err
 }
 
-// recoverScanner adds this database's rows of XA RECOVER to list.
+// recoverScanner returns the arguments with which store.ForEachRow scans the rows of XA RECOVER, and adds this
+// database's branches to list.
 func (x *XA) recoverScanner(list *[]backend.InDoubt) (columns []any, visit func()) {
 	var format int64
 	var gtridLength, bqualLength int
