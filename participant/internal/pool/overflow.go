@@ -20,10 +20,12 @@ import (
 // the pool closes the first connection that is returned to it.
 
 const (
-	// overflowAfter is how long a call waits for a full pool, which is usually just busy.
+	// overflowAfter is how long a call waits for a full pool before it opens an extra connection. A full pool is
+	// usually just busy.
 	overflowAfter = 50 * time.Millisecond
-	// initialDialTimeout bounds an attempt that should not have to wait, but may lose the last connection to another
-	// caller. It doubles with each attempt, because the server may be slow to connect to.
+	// initialDialTimeout bounds an attempt to get a connection while the pool has room. Such an attempt should not have
+	// to wait, but another caller may take the last connection first. The timeout doubles with each attempt, because
+	// connecting to the server may be slow.
 	initialDialTimeout = time.Second
 	maxDialTimeout     = time.Hour
 	// raiseFor is how long the pool's limit stays raised. That is long enough to claim a connection, because the pool
@@ -57,7 +59,7 @@ func WithLane(ctx context.Context, db *sql.DB, l Lane) context.Context {
 // overflow is the state of a pool that has extra connections.
 type overflow struct {
 	taken [lanes]bool
-	limit int // the application's limit while it is raised, and otherwise 0
+	limit int // while the pool's limit is raised, the limit that the application set; otherwise 0
 }
 
 // overflows is global, because several participants may share a pool.
@@ -99,7 +101,7 @@ func Acquire(ctx context.Context, db *sql.DB) (conn *sql.Conn, done func(), err 
 			if err == nil {
 				return conn, done, nil
 			}
-			done() // the server may have no room for it, so keep waiting for the pool
+			done() // the server may have no room for an extra connection, so keep waiting for the pool
 			patience, dial = min(2*patience, time.Second), min(2*dial, maxDialTimeout)
 		}
 	}

@@ -8,12 +8,12 @@ import (
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
-// Shares keeps one connection of a bounded pool away from work that may wait for a prepared branch. Otherwise
-// such work could take every connection, and the commit or rollback that it waits for would queue behind it.
+// Shares keeps one connection of a bounded pool away from work that may wait for a prepared branch. Otherwise such work
+// could take every connection, and the commit or rollback that the work waits for would queue behind the work.
 //
-// Calls and open branches compete for the shared slots. Calls have one more that open branches cannot take, because
-// the client of an open branch may be waiting for them. Open branches have extra slots only if the pool is too small
-// for MaxOpenBranches. In that case no connection may be left; see participant/suspend.go.
+// Calls and open branches compete for the shared slots. Calls have one more slot that open branches cannot take,
+// because the client of an open branch may be waiting for a call. Open branches have extra slots only if the pool is
+// too small for MaxOpenBranches. In that case open branches can take every connection; see participant/suspend.go.
 type Shares struct {
 	Size            func() int // the current size of the pool; 0 if no slots are needed
 	Reserved        int        // connections that are permanently in use
@@ -33,7 +33,7 @@ func (s *Shares) current() (slots, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if conns != s.conns {
-		shared := max(conns-2-s.Reserved, 0) // one is the calls' own, and one stays free
+		shared := max(conns-2-s.Reserved, 0) // one connection is only for calls, and one stays free
 		s.conns, s.slots = conns, slots{
 			shared: make(chan struct{}, shared), calls: make(chan struct{}, 1), open: make(chan struct{}, max(s.MaxOpenBranches-shared, 0)),
 		}
