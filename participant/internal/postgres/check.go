@@ -8,7 +8,7 @@ import (
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
-const oldestVersion = 130000 // pg_current_xact_id
+const oldestVersion = 130000 // the first version with pg_current_xact_id
 
 // CheckServer rejects a server that could lose votes.
 func (d driver) CheckServer(ctx context.Context) error {
@@ -86,8 +86,9 @@ func checkNothingPrepared(ctx context.Context, db store.Querier) error {
 	return err
 }
 
-// checkNothingReservedAtFirst runs store.CheckNothingReserved unless branches are prepared, which proves that it has passed
-// before. A VACUUM FULL of the outcome table waits for those branches, and would block the check until they end.
+// checkNothingReservedAtFirst runs store.CheckNothingReserved only if no branches are prepared. A prepared branch
+// proves that the check has passed before. A VACUUM FULL of the outcome table waits for the prepared branches, and
+// would block the check until they end.
 func checkNothingReservedAtFirst(ctx context.Context, db store.Querier) error {
 	if n, err := countPrepared(ctx, db); err != nil || n > 0 {
 		return err

@@ -11,16 +11,18 @@ import (
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
-// Other sessions can read only the gid and the locks of a prepared transaction. Older versions must be able to parse the gid,
-// so the name of the deciding service is in shared advisory locks. These block nothing, and survive a restart and a failover
-// with their transaction. The first half of a lock's key is a position in the name, and the second has the bytes there.
+// Other sessions can read only the gid and the locks of a prepared transaction. Older versions must be able to parse
+// the gid, so the name of the deciding service is encoded in shared advisory locks instead. These locks block nothing,
+// and survive a restart and a failover with their transaction. The first half of a lock's key is a position in the
+// name, and the second half has the name's bytes at that position.
 
 const (
 	firstDeciderKey = 0x61736400 // "asd", followed by the position
 	bytesPerLock    = 4
 )
 
-// lockDecider returns further expressions for a SELECT list, which take the locks for a name. The name may be empty.
+// lockDecider returns expressions to append to a SELECT list. They take the advisory locks that encode the name
+// service, which may be empty.
 func lockDecider(service string) string {
 	var list strings.Builder
 	for at := 0; at < len(service); at += bytesPerLock {
@@ -31,7 +33,8 @@ func lockDecider(service string) string {
 	return list.String()
 }
 
-// readDeciders finds a transaction's locks through the lock on its own id.
+// readDeciders selects the advisory locks of each prepared transaction. It links them to the transaction through the
+// lock that every transaction has on its own id.
 var readDeciders = fmt.Sprintf(`WITH held AS MATERIALIZED
 		(SELECT * FROM pg_locks WHERE granted AND locktype IN ('transactionid', 'advisory'))
 	SELECT p.gid, part.objid::bigint FROM pg_prepared_xacts p

@@ -15,7 +15,8 @@ import (
 
 func (d driver) DecisionTable() backend.DecisionTable {
 	complete := completeGuard(hasIdentity(d.B), append([]string{"assent_local.decision"}, ownTables...)...)
-	opening, guard := bind(planOnce), bind(`SELECT `+complete) // a statement is planned before its own settings apply
+	// planOnce is a separate statement, because a statement is planned before its own settings apply.
+	opening, guard := bind(planOnce), bind(`SELECT `+complete)
 	confirm := func(ctx context.Context, query agentlink.Query, transactions []string) (backend.Marks, error) {
 		return marksIn(query(ctx, opening, guard, bind(readMarks, strings.Join(transactions, ","))))
 	}
@@ -46,8 +47,9 @@ func marksIn(rows [][][]byte, err error) (backend.Marks, error) {
 	return marks, nil
 }
 
-// awaitOpenMark makes a lock timeout the only end of the wait for an open mark. Any other timeout would be a failure of the
-// check, and so an outage. A statement's own settings come too late for its timer. transaction_timeout is new in version 17.
+// awaitOpenMark sets the timeouts so that only the lock timeout can end the wait for an uncommitted mark. Any other
+// timeout would count as a failure of the check, and therefore as an outage. awaitOpenMark is a separate statement,
+// because a statement's timer starts before its own settings apply. transaction_timeout is new in version 17.
 var awaitOpenMark = `SELECT set_config('statement_timeout', '0', true),
 	CASE WHEN current_setting('transaction_timeout', true) IS NOT NULL THEN set_config('transaction_timeout', '0', true) END
 	FROM ` + setLockTimeout(duplicateWait)
@@ -56,7 +58,7 @@ func insertRefusal(ctx context.Context, tx *sql.Tx, transaction string) (inserte
 	if _, err := tx.ExecContext(ctx, awaitOpenMark); err != nil {
 		return false, err
 	}
-	// With a target, the insert fails while the table lacks its key.
+	// ON CONFLICT names its target, so that the insert fails while the table lacks its primary key.
 	err = tx.QueryRowContext(ctx,
 		`INSERT INTO assent_local.decision (txn, committed) VALUES ($1::text, FALSE) ON CONFLICT (txn) DO NOTHING RETURNING TRUE`,
 		transaction).Scan(&inserted)

@@ -24,7 +24,8 @@ func removeDecisions(ctx context.Context, tx *sql.Tx, transactions []string) err
 	return err
 }
 
-// namesake returns another schema's assent_watermark that lists this service, or that the role may not read.
+// namesake implements backend.DecisionCleanup.Namesake. It returns the name of an assent_watermark table in another
+// schema, if that table lists this service or the role may not read the table.
 func (d driver) namesake(ctx context.Context, tx *sql.Tx) (string, error) {
 	type neighbor struct {
 		table    string

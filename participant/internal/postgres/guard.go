@@ -14,12 +14,14 @@ import (
 // the transaction is still the same one. The cursor needs no privileges and never outlives its transaction, so it is
 // safe behind a pooler.
 //
-// It cannot stop statements that the service sends after a ROLLBACK, or after a COMMIT whose error it ignored. Those
-// autocommit. Only a session setting could reject them, and a pooler would pass that on to other clients.
+// The cursor cannot stop statements that the service sends after a ROLLBACK, or after a COMMIT whose error it ignored.
+// Those statements autocommit. Only a session setting could reject them, and a pooler would pass the setting on to
+// other clients.
 
 const (
 	commitGuard = "assent_commit_guard"
-	// The setting does not exist. Its name is the only part of the error that can explain the cause.
+	// The cursor's query fails because it reads a setting that does not exist. The setting's name is the only part of
+	// the error message that can explain the cause.
 	declareCommitGuard = `DECLARE ` + commitGuard + ` NO SCROLL CURSOR WITH HOLD FOR
 		SELECT pg_catalog.current_setting('` + commitGuard + `.only_assent_may_commit_this_transaction')`
 	checkCommitGuard = `MOVE 0 IN ` + commitGuard // does not run the query
@@ -28,7 +30,8 @@ const (
 
 // CheckGuard fails if the transaction that declared the commit guard has ended.
 func CheckGuard(ctx context.Context, tx *sql.Tx) error {
-	if _, err := tx.ExecContext(ctx, checkCommitGuard); SQLState(err) != abortedTransaction { // that is left to the vote
+	// The error of an aborted transaction is ignored here, and is left for the vote to handle.
+	if _, err := tx.ExecContext(ctx, checkCommitGuard); SQLState(err) != abortedTransaction {
 		return err
 	}
 	return nil

@@ -10,29 +10,33 @@ import (
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
-// The server keeps one generic plan for a prepared statement. If it makes that while the table is nearly empty, the plan
-// reads the whole table, and stays in use until the next ANALYZE, however the table grows. Each statement on a
-// table of outcomes therefore runs with preferIndexes, with the like settings of an agent's group, or is replanned.
+// The server keeps one generic plan for a prepared statement. A plan that is made while the table is nearly empty reads
+// the whole table. That plan stays in use until the next ANALYZE, however much the table grows. Each statement on a
+// table of outcomes therefore runs after preferIndexes, runs under the similar settings of an agent's group, or is
+// rewritten by replanned.
 
-// preferIndexes leaves the planner only plain index scans, where those are possible. A plan that needs anything else
-// gets an enormous cost, which would trigger compilation.
+// preferIndexes restricts the planner to plain index scans, where those are possible. It also turns JIT compilation
+// off, because a plan that needs anything else gets an enormous cost, which would trigger compilation.
 const preferIndexes = `SELECT set_config('enable_seqscan', 'off', true), set_config('enable_bitmapscan', 'off', true),
 	set_config('enable_sort', 'off', true), set_config('jit', 'off', true)`
 
-// replanned makes the server plan a lookup of "txn = param" for the table's current size each time, without a round trip.
-// The subquery never runs. It disappears from a plan for a known id, so that a generic plan always seems to cost more.
+// replanned rewrites the condition "txn = param" so that the server plans the query for the table's current size each
+// time, without an extra round trip. It adds a costly subquery that never runs. The planner removes the subquery from a
+// plan for a known id, but not from a generic plan, so the generic plan always seems to cost more.
 func replanned(query, param string) string {
 	return strings.Replace(query, "txn = "+param, "txn = coalesce("+param+", (SELECT max(n)::text FROM generate_series(1, 10000) n))", 1)
 }
 
-// The index of prepared rows costs each confirm its heap-only update, so a table gets it only once it is large.
+// With an index on prepared rows, PostgreSQL can no longer use a heap-only (HOT) update when a row is confirmed. So
+// only a large table gets that index.
 const (
 	createPreparedIndex = `CREATE INDEX CONCURRENTLY IF NOT EXISTS assent_outcome_prepared ` +
 		`ON assent_outcome (txn, branch) WHERE state = 'prepared'`
 	preparedIndex = `FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
 		WHERE i.indrelid = to_regclass('assent_outcome') AND c.relname = 'assent_outcome_prepared'`
 
-	// The build holds a connection while it waits for branches, which need the others to end.
+	// The build occupies one connection while it waits for branches to end. Ending those branches needs the pool's
+	// other connections.
 	minPoolForIndex = 4
 )
 
@@ -46,7 +50,8 @@ var lateIndex = &store.LateIndex{
 	Build:     buildPreparedIndex,
 }
 
-// buildPreparedIndex blocks no writer. It first drops what an interrupted build has left.
+// buildPreparedIndex builds the index of prepared rows without blocking writers. It first drops any invalid index that
+// an interrupted build has left behind.
 func buildPreparedIndex(ctx context.Context, db *sql.DB, poolSize int) error {
 	if poolSize > 0 && poolSize < minPoolForIndex {
 		return fmt.Errorf("that takes a pool of at least %d connections", minPoolForIndex)

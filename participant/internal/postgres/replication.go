@@ -40,8 +40,9 @@ const keepDurable = `CASE
 const noStandbyCondition = `current_setting('synchronous_standby_names') = '' AND current_setting('synchronous_commit') <> 'off'
 	AND current_setting('fsync') = 'on'`
 
-// replicated waits for the standbys. It locks a row, which is written to the WAL, so its commit
-// must be replicated. It does nothing if there are no standbys, and fails on a read-only server.
+// replicated is a query that makes its transaction wait for the standbys. The query locks a row. The lock is written to
+// the WAL, so the transaction's commit must be replicated. The query does nothing if there are no standbys, and fails
+// on a read-only server.
 const replicated = `SELECT ` + keepDurable + ` FROM assent_watermark
 	WHERE shards = 0 AND shard = 0 AND NOT (` + noStandbyCondition + `) FOR KEY SHARE`
 

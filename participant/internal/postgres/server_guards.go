@@ -14,9 +14,10 @@ import (
 	"github.com/assent-tx/assent/participant/internal/store"
 )
 
-// The server may become unsafe at any time, so every local transaction checks it, within a statement that it needs anyway.
-// Plain SQL cannot raise an error. A guard therefore reads a setting that does not exist, and whose name is the cause.
-// It must be in a select list, because the planner evaluates conditions for its estimates.
+// The server may become unsafe at any time, so every local transaction checks the server, as part of a statement that
+// is sent anyway. Plain SQL cannot raise an error. A guard therefore reads a setting that does not exist, and whose
+// name states the cause. A guard must be in a select list and not in a condition, because the planner evaluates
+// conditions to make its estimates.
 const (
 	fsyncIsOff          = "assent.the_server_runs_with_fsync_off"
 	tablesAreIncomplete = "assent.tables_are_incomplete"
@@ -37,7 +38,7 @@ func FailedGuard(err error) error {
 	return nil
 }
 
-// ownTables are the tables of every participant, as far as they exist.
+// ownTables names the tables that a participant may have. Not all of them need to exist.
 var ownTables = slices.Sorted(maps.Keys(store.PrimaryKeys))
 
 // isKey is an SQL condition on pg_index.
@@ -51,7 +52,7 @@ func hasIdentity(b *backend.Backend) string {
 	return inlineArgs(`(SELECT forgotten = ? FROM assent_watermark WHERE shards = ? AND shard = 0)`, b.Identity, store.IdentityRow)
 }
 
-// branchesGuard is the completeGuard for branches and actions, which accepts tables that were only emptied.
+// branchesGuard is the completeGuard for branches and actions. It also accepts tables that were only emptied.
 func branchesGuard(b *backend.Backend) string {
 	if b.AllowRecreatedTables {
 		return completeGuard(`TRUE`, ownTables...)
@@ -59,7 +60,8 @@ func branchesGuard(b *backend.Backend) string {
 	return completeGuard(`coalesce(`+hasIdentity(b)+`, `+inlineArgs(creation+` = ?`, b.Creation)+`)`, ownTables...)
 }
 
-// completeGuard returns an expression that fails unless the condition loaded holds, and each existing table has its key.
+// completeGuard returns an expression that fails unless the SQL condition in the argument loaded is true, and each of
+// the tables that exists has its key.
 func completeGuard(loaded string, tables ...string) string {
 	oids := `to_regclass('` + strings.Join(tables, `'), to_regclass('`) + `')`
 	// The subquery looks the names up once. A bare array would do that for every row of pg_index.
@@ -70,7 +72,7 @@ func completeGuard(loaded string, tables ...string) string {
 		THEN current_setting('` + tablesAreIncomplete + `') END`
 }
 
-// guards returns the select list that every transaction with a response must evaluate.
+// guards returns the select list that a local transaction must evaluate if a response depends on that transaction.
 func guards(b *backend.Backend) string {
 	return branchesGuard(b) + ", " + keepDurable
 }
