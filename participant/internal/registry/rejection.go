@@ -40,7 +40,8 @@ func IsPermanent(err error) bool {
 	case 0:
 		return true
 	case http.StatusBadRequest, http.StatusRequestEntityTooLarge:
-		// otherwise it comes from a proxy or an older version
+		// An error without a reason comes from a proxy, and one about an unknown field comes from an older coordinator.
+		// Neither is permanent.
 		return rejected.response.Reason != "" && rejected.response.Reason != discovery.ReasonUnknownField
 	}
 	return rejected.is != nil

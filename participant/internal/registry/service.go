@@ -40,13 +40,15 @@ type Request struct {
 	Body         any    // encoded as JSON
 	Instance     string // the instance that the body names, or empty
 	Zone         string // the zone that the body names, or empty
-	Cluster      string // the only cluster that may receive it, or empty
+	Cluster      string // the only cluster that may receive the registration, or empty
 	IdentityHint string // appended to the error if the service has another identity
 }
 
 // Put makes one attempt to register the service.
 func Put(ctx context.Context, nodes *discovery.Nodes, service string, r Request) (Acceptance, error) {
-	if err := zone.Check(r.Zone); err != nil { // an older coordinator would not notice, and fail the service at its upgrade
+	// An older coordinator would not notice an invalid zone, and the service would then fail when that
+	// coordinator is upgraded.
+	if err := zone.Check(r.Zone); err != nil {
 		return Acceptance{}, &rejectedError{text: err.Error()}
 	}
 	body, err := json.Marshal(r.Body)
@@ -139,7 +141,7 @@ type State struct {
 }
 
 // MayBeAcceptedLater reports whether the rejected registration may be accepted once the service has no open
-// transactions or has been removed. Its isolation, capabilities and identity cannot change before then.
+// transactions or has been removed. The service's isolation, capabilities and identity cannot change before then.
 func (s State) MayBeAcceptedLater(err error) bool {
 	var rejected *rejectedError
 	return s.Draining || s.Known && errors.As(err, &rejected) && rejected.response.Reason == discovery.ReasonInvalidService &&
