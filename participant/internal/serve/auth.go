@@ -29,8 +29,9 @@ type Trust struct {
 const (
 	keyFileVariable = "ASSENT_SERVICE_KEY_FILE"
 
-	// maxClockOffset bounds the clock skew of the signature of a call that begins work. Calls that end
-	// work or follow a commit are accepted at any time, so that skew cannot leave a transaction in doubt.
+	// maxClockOffset bounds how far a signature's timestamp may differ from this process's clock, in a call that begins
+	// work. Calls that end work or follow a commit are accepted with any timestamp, so that clock skew cannot leave a
+	// transaction in doubt.
 	maxClockOffset    = time.Hour
 	denialLogInterval = time.Minute // rate limit, so that unauthenticated callers cannot flood the log
 )
@@ -134,12 +135,12 @@ func (d *Authenticator) verifySignature(h http.Header, body []byte, recent bool)
 	return err
 }
 
-// IsSigned is CheckSignature without a response.
+// IsSigned is like CheckSignature, but writes no error response.
 func (d *Authenticator) IsSigned(h http.Header, body []byte, recent bool) bool {
 	return d.verifySignature(h, body, recent) == nil
 }
 
-// HasSubject is CheckSubject without a response.
+// HasSubject is like CheckSubject, but writes no error response.
 func (d *Authenticator) HasSubject(h http.Header, s signature.Subject) bool {
 	return d.keys == nil || signature.VerifySubject(h, d.keys(), s) == nil
 }

@@ -29,7 +29,8 @@ const minBatchReads = 64
 
 // BatchServer serves the batches of one service.
 type BatchServer struct {
-	// Direct is that of batch.Server. Only an agent, whose server has no middleware of a user's, may set it.
+	// Direct is passed on as batch.Server.Direct. Only an agent may set it, because an agent's server has no user
+	// middleware to bypass.
 	Direct func(context.Context, []*batch.Line) []*batch.Line
 
 	service    string
@@ -69,7 +70,8 @@ func (h *BatchServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		Fail(w, http.StatusNotImplemented, err.Error())
 		return
 	}
-	// The values in r's context belong to the batch. Routers keep their state there, and would resume it.
+	// The values in r's context belong to the batch. Routers keep their state there, and would route the batch's calls
+	// from that state.
 	ctx, cancel := context.WithCancel(serverContext{r.Context()})
 	defer cancel()
 	watch := &stallWatch{next: handler}
@@ -112,7 +114,8 @@ func (h *BatchServer) readBatch(w http.ResponseWriter, r *http.Request) []byte {
 		return nil
 	}
 	body := h.auth.ReadBody(w, r, batch.ContentType, batch.MaxBytes, h.timeout)
-	// Whether the signature is recent enough depends on the call, and is checked for each.
+	// Whether a signature is recent enough depends on the call. So the time is checked for each call, and
+	// not for the batch.
 	if body == nil || !h.auth.CheckSignature(w, r, body, false) || !h.auth.CheckSubject(w, r, signature.Subject{Key: batch.SignedAs}) {
 		return nil
 	}
@@ -157,8 +160,8 @@ func servedInBatch(urlPath string) bool {
 	return false
 }
 
-// stallWatch detects calls that are stuck in middleware. One that limits concurrent requests may give all of its slots
-// to batches, whose calls then wait for a slot forever.
+// stallWatch detects calls that are stuck in middleware. Middleware that limits concurrent requests may give all of its
+// slots to batches, whose calls then wait for a slot forever.
 type stallWatch struct {
 	next      http.Handler
 	inTransit atomic.Int32 // calls that are in next, but not in the binding
@@ -209,7 +212,7 @@ func (s *stallWatch) stop() {
 	s.timer = nil
 }
 
-// EnterBinding records that r has passed through the middleware. Until LeaveBinding, it does not count as stalled.
+// EnterBinding records that r has passed through the middleware. Until LeaveBinding, r does not count as stalled.
 func EnterBinding(r *http.Request) { addInTransit(r, -1) }
 
 // LeaveBinding records that the binding has returned from serving r.

@@ -35,7 +35,7 @@ func (a *JoinedResponse) Write(b []byte) (int, error) {
 	return a.ResponseWriter.Write(b)
 }
 
-// Handlers and frameworks expect the remaining methods of a server's writer.
+// Handlers and frameworks expect the following methods, as on the ResponseWriter of an http.Server.
 
 func (a *JoinedResponse) Unwrap() http.ResponseWriter { return a.ResponseWriter }
 
