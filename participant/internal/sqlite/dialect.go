@@ -65,7 +65,7 @@ func Dialect() store.Dialect {
 
 func queries(store.Timeouts) store.Queries {
 	q := store.PlainQueries()
-	store.Hint("INDEXED BY assent_outcome_prepared", &q.InDoubt) // whatever ANALYZE has found
+	store.Hint("INDEXED BY assent_outcome_prepared", &q.InDoubt) // use the index regardless of statistics
 	return q
 }
 
@@ -79,8 +79,8 @@ func busy(err error) bool {
 	return err != nil && (strings.Contains(err.Error(), "database is locked") || strings.Contains(err.Error(), "database table is locked"))
 }
 
-// refusalReason makes a violated DEFERRABLE INITIALLY DEFERRED foreign key, which is checked at commit,
-// a no vote.
+// refusalReason returns the reason for a no vote if the commit has violated a foreign key, and otherwise "". SQLite
+// checks a foreign key at the commit if the key is DEFERRABLE INITIALLY DEFERRED.
 func refusalReason(err error) string {
 	var failed *store.CommitError
 	// SQLite's own message, the same in every driver

@@ -26,7 +26,7 @@ var guards struct {
 // Guard blocks commits on one connection. It has no effect if the driver has no commit hook.
 type Guard struct {
 	armed   atomic.Bool // commits are blocked
-	tripped atomic.Bool // a commit was attempted since the guard was raised
+	tripped atomic.Bool // a commit was attempted since the guard was armed
 }
 
 // rejectsCommit is the commit hook. It reports whether to reject the commit.
