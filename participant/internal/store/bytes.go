@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// PostgreSQL sends a bytea as text in the form that the setting bytea_output selects, and some drivers read only one form.
-// The session may be the application's, so its settings must stay as they are. Statements therefore encode such columns.
+// PostgreSQL sends a bytea as text in the form that the setting bytea_output selects, and some drivers read only one
+// form. The session may be the application's, so its settings must stay as they are. Statements therefore encode such
+// columns in hex themselves.
 
 // hexPrefix marks an encoded column. The columns hold JSON arrays, so no raw value begins with it.
 const hexPrefix = "hex:"

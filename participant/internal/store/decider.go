@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// A branch of a transaction with decided_by stores the name of the deciding service. The tables never change, so each kind
-// of branch has it where older versions do not look:
+// A branch of a transaction with decided_by stores the name of the deciding service. The tables' columns never change,
+// so each kind of branch stores the name in a place that older versions ignore:
 //
 //	a reservation                       the first member of its record's first operation
 //	an XA transaction                   the column reason of its row

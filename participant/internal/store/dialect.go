@@ -9,7 +9,8 @@ import (
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
-// Dialect holds a database's statements, errors and limits. What differs in procedure is in its backend.Driver.
+// Dialect holds a database's statements, errors and limits. Logic that differs between databases belongs in the
+// backend.Driver.
 type Dialect struct {
 	Name            string
 	Schema          []string
@@ -30,25 +31,27 @@ type Dialect struct {
 	Probe         string                               // run last before a commit; fails if that would roll back; optional
 	CheckTables   func(context.Context, Querier) error // rejects a database because of its contents; optional
 
-	// These are set if plans depend on statistics in ways that a statement's text cannot prevent.
+	// These fields are set if query plans depend on statistics in ways that a statement's text cannot prevent.
 	PreferIndexes string // makes the rest of its transaction use indexes
 	LateIndex     *LateIndex
 
-	// ReadRun selects a text that changes whenever the data may have gone back in time, and whether the server is a
-	// standby. If there is no server, the statements of StartRun change that text whenever a process starts.
+	// ReadRun selects two values: a text that changes whenever the data may have gone back in time, and whether the
+	// server is a standby. For a database without a server, the statements of StartRun change that text whenever a
+	// process starts.
 	ReadRun  string
 	StartRun []string
 
-	// ReadCreation selects a text that changes when assent_watermark is created again, but not when it is emptied; optional.
+	// ReadCreation selects a text that changes when assent_watermark is created again, but not when the table is only
+	// emptied. ReadCreation is optional.
 	ReadCreation string
 
-	// These are set if the server may be a standby. Every read-only server counts as one.
-	Standby    string           // queries whether it is
-	IsStandby  func(error) bool // the error shows that it is
+	// These fields are set if the server may be a standby. Every read-only server counts as a standby.
+	Standby    string           // a query that selects whether the server is a standby
+	IsStandby  func(error) bool // reports whether an error shows that the server is a standby
 	ErrStandby error
 
 	// These are set if a cursor keeps the work from committing; see package postgres.
-	CommitGuard  string // declares it
+	CommitGuard  string // the statement that declares the cursor
 	CheckGuard   func(context.Context, *sql.Tx) error
 	IsGuardError func(error) bool
 
@@ -58,7 +61,9 @@ type Dialect struct {
 
 // LateIndex is an index of the prepared rows that Schema does not create.
 type LateIndex struct {
-	Needed    string // queries whether it is time to build it; takes whether it may lock the table to measure it
+	// Needed selects whether it is time to build the index. Its argument says whether the query may lock the table to
+	// measure the table's size.
+	Needed    string
 	Statement string // for an administrator, if Build fails
 	Build     func(ctx context.Context, db *sql.DB, poolSize int) error
 }

@@ -12,7 +12,8 @@ var (
 	ErrBranchBusy = fmt.Errorf("%w: another call is working on this branch", protocol.ErrOverloaded)
 	// ErrOwnBranchOpen means that an application holds the row.
 	ErrOwnBranchOpen = fmt.Errorf("%w: the application's local transaction is still open", protocol.ErrOverloaded)
-	// ErrUnconfirmed means that the server which waited for its standbys lacks what a call was about to report.
+	// ErrUnconfirmed means that the state which a call was about to report was not found on the server that
+	// waited for its standbys.
 	ErrUnconfirmed = fmt.Errorf("%w: the branch has changed during the call, or the database has failed over", protocol.ErrOverloaded)
 	// ErrNoOwnBranches means that the driver has no prepared transactions.
 	ErrNoOwnBranches = errors.New("own branches require PostgreSQLPrepared or MySQLPrepared")

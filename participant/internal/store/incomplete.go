@@ -7,15 +7,15 @@ import (
 	"github.com/assent-tx/assent/participant/internal/protocol"
 )
 
-// A restore creates the tables long before they are complete. A missing row then proves nothing, and a new one may
+// A restore creates the tables long before they are complete. A missing row then proves nothing, and a new row may
 // collide with a row of the dump. The end of a restore shows in two ways:
 //
 //   - pg_restore creates a table's key after its rows.
 //   - Tools that create the keys first load the tables in alphabetical order, so the identity in assent_watermark comes last.
 //
-// Test suites empty every table under a running participant. So branches and actions need no identity while assent_watermark
-// is still the table that they started with. A suite that creates the tables again looks like a restore, and must set
-// AllowRecreatedTables. A check always needs the identity, as a mark does.
+// Test suites empty every table under a running participant. So branches and actions need no identity while
+// assent_watermark is still the table that the participant found at startup. A suite that creates the tables again
+// looks like a restore, and must set AllowRecreatedTables. A check always needs the identity, as a mark does.
 
 const incompleteDoc = "docs/guides/migrations.md#if-the-tables-are-incomplete"
 
@@ -37,7 +37,7 @@ var PrimaryKeys = map[string]string{
 	OutcomeTable: "txn, branch", ActionTable: "txn, branch", "assent_watermark": "shards, shard", "assent_cluster": "one",
 }
 
-// MissingKey returns the error with which a participant does not start, because a table in PrimaryKeys has no key.
+// MissingKey returns the startup error for a table in PrimaryKeys that has no primary key.
 func MissingKey(table string) error {
 	return fmt.Errorf("%w: %s has no primary key; if no restore is running, run ALTER TABLE %[2]s ADD PRIMARY KEY (%s): see %s",
 		agentlink.ErrIncomplete, table, PrimaryKeys[table], incompleteDoc)

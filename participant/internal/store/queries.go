@@ -32,7 +32,8 @@ const (
 	CleanupFailureRows = -11 // written only by sdk/sql: why deletion fails in each scope
 )
 
-// Every insert of an outcome row consists of these lists. They are left open, because MySQL has more columns.
+// Every insert of an outcome row consists of these lists. The lists have no closing parenthesis, because
+// MySQL appends more columns.
 const (
 	InsertInto = `INSERT INTO assent_outcome
 		(txn, branch, state, digest, op_count, one_phase, token, term, home, operations, results, reason, updated_ms`
@@ -103,12 +104,14 @@ func PlainQueries() Queries {
 	}
 }
 
-// ForgottenCondition matches the rows that may be deleted in a range of transaction ids. A row of 0.1.0 names no service,
-// and may belong to one that this service's watermark does not wait for. If it has committed, it therefore stays.
+// ForgottenCondition matches the rows that may be deleted in a range of transaction ids. A row that version 0.1.0 wrote
+// names no service. It may belong to another service, whose transactions this service's watermark does not wait for.
+// Such a row is therefore kept if its state is committed.
 const ForgottenCondition = `txn >= ? AND txn <= ? AND txn < ? AND state <> 'prepared' AND (home = ? OR home BETWEEN ? AND ?
 	AND home % ` + legacyScopeEnd + ` % ? = ? AND (home >= ` + legacyScopeEnd + ` OR state <> 'committed'))`
 
-// OfAction matches an action's watermark, given its service's first scope and the shard bits of its id.
+// OfAction is an SQL condition that matches an action's watermark. It takes the service's first scope, and the shard
+// bits of the transaction's id.
 const OfAction = `w.shards > 0 AND w.shard = ? + ? % nullif(w.shards, 0)`
 
 // FinishQuery builds the statement that ends a prepared row. from goes between SET and WHERE, and alone

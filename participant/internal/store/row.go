@@ -15,9 +15,9 @@ import (
 
 // Row is an outcome row.
 //
-// The table's columns never change, because older versions share it and its role may not be allowed to
-// alter it. So some fields are stored in columns that older versions ignore in that state: the cluster
-// of a prepared row in reason, and retryable, the code and the position of a refused row in results.
+// The table's columns never change, because older versions share the table, and the participant's role may not be
+// allowed to alter it. So some fields are stored in columns that older versions ignore in the row's state. A prepared
+// row stores its cluster in the column reason. A refused row stores Retryable, Code and Position in the column results.
 type Row struct {
 	outcome.Row
 	Operations []json.RawMessage
@@ -37,7 +37,7 @@ func (r *Row) ReasonColumn() string {
 	return r.Reason
 }
 
-// The results of a refused row are retryableMark and a causeMark, in that order and each only if it applies.
+// The results column of a refused row lists retryableMark and a causeMark, in that order and each only if it applies.
 const retryableMark = `"retryable"`
 
 type causeMark struct {
