@@ -5,8 +5,8 @@ import (
 	"math/big"
 )
 
-// Every open give, and the cancel of every open take, may yet add to a column. So a reserve demands room below the
-// type's limit for openChanges of the largest amount, which by default is the upper half of the type.
+// Every open give, and the cancel of every open take, may yet add to a column. So a reserve requires enough room below the
+// type's limit to add the largest amount openChanges times. By default, that room is the upper half of the type's range.
 const openChanges = 1000
 
 // A decimal type without limits is treated as if it had these.
@@ -15,7 +15,7 @@ const (
 	assumedScale     = 18
 )
 
-// maxPrecision is that of the widest decimal type on MySQL.
+// maxPrecision is the precision of the widest decimal type on MySQL.
 const maxPrecision = 65
 
 func power(base, exponent int) *big.Rat {
@@ -111,7 +111,7 @@ func (ch *change) boundAmount() error {
 	return nil
 }
 
-// crowds reports whether openChanges of the change's largest amount need more than half of the type.
+// crowds reports whether the change's largest amount, added openChanges times, needs more than half of the type's range.
 func (ch *change) crowds() bool {
 	return ch.needsRoom && times(ch.largest, openChanges, 1).Cmp(ch.column.half()) > 0
 }
@@ -135,8 +135,8 @@ func (c *compiler) ceiling(ch *change) *big.Rat {
 	return highest.Sub(highest, room)
 }
 
-// addedAlone returns the most that the operation of a change can add to its column. With an exclusive key, nothing else
-// is open, and a rehearsal covers the other operations of its branch.
+// addedAlone returns the most that the operation of a change can add to its column. With an exclusive key, no other
+// transaction has an open change of the row, and a rehearsal covers the other operations of the same branch.
 func (c *compiler) addedAlone(ch *change) *big.Rat {
 	sum := new(big.Rat).Set(ch.largest)
 	for _, other := range c.onTable(ch.table) {
@@ -157,7 +157,7 @@ func (w *writer) overflow() refusal {
 	return refusal{codeOverflow, w.column.Name + " is too close to the limit of its type"}
 }
 
-// noteRoom explains the ceiling.
+// noteRoom adds a note to the derived YAML that explains the ceiling.
 func (w *writer) noteRoom() {
 	if !w.crowds() {
 		ceiling := format(w.file.ceiling(w.change))

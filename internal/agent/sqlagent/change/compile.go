@@ -15,18 +15,20 @@ var ErrUnread = errors.New("its table has not been read")
 type File struct {
 	Dialect    Dialect
 	Operations []*Operation // in the order of the file
-	// Tables has nil for a table that does not exist, and no entry for one that could not be read.
+	// Tables has nil for a table that does not exist, and no entry for a table that could not be read.
 	Tables map[TableName]*Table
 	// CommuteKeys has the lock templates that hand-written operations hold in the mode commute.
 	CommuteKeys []string
 	// HasFacts is true if the agent can use the tables of facts and incidents.
 	HasFacts bool
-	// HasHolds is true if it can use the table of holds. Otherwise only the variants of an operation mention that table.
+	// HasHolds is true if the agent can use the table of holds. Otherwise only the variants of an operation
+	// mention that table.
 	HasHolds bool
-	// HeldTargets has those of WatchedTargets on which another file has made holds. A claim must replace those holds too.
+	// HeldTargets has the columns among WatchedTargets on which another file has made holds. A claim must replace
+	// those holds too.
 	HeldTargets []string
-	// IsProvisional is true if the agent could not read all the file's tables. Holds do not follow such a file
-	// to another column while their own exists.
+	// IsProvisional is true if the agent could not read all the file's tables. Holds are then not moved to another
+	// column as long as their old column exists.
 	IsProvisional bool
 	// Prints requests Derived.Printed.
 	Prints bool
@@ -40,16 +42,18 @@ type Derived struct {
 	Printed string
 	// Contained is true if no trigger runs, so that the statements leave nothing behind in their session.
 	Contained bool
-	// ArgumentTypes is a select list with a NULL of each column's type from which PostgreSQL infers that of an argument.
-	// A prepared statement that returns it fails once such a type has changed. It is empty for MySQL.
+	// ArgumentTypes is a select list of typed NULLs, one for each column from which PostgreSQL infers the type of an
+	// argument. A prepared statement that returns this list fails once one of those types has changed. ArgumentTypes is
+	// empty for MySQL.
 	ArgumentTypes string
-	// Statements describes those of the reserve, the confirm and the cancel, in that order.
+	// Statements describes the statements of the reserve, the confirm and the cancel, in that order.
 	Statements []Traits
-	// Mergeables has the form of each change for several calls, or is nil.
+	// Mergeables has each change in the form that serves several calls at once. It is nil if the operation
+	// cannot be merged.
 	Mergeables []Mergeable
 	// Footprints has the rows that the phases reserve, confirm and cancel lock.
 	Footprints map[string]Footprint
-	// Rehearses is true if the catalog does not bound the values of the confirm, so that each must be rehearsed.
+	// Rehearses is true if the catalog does not bound the values of the confirm, so that every confirm must be rehearsed.
 	Rehearses bool
 	// WantsFacts is true if the result depends on File.HasFacts.
 	WantsFacts bool
@@ -58,13 +62,13 @@ type Derived struct {
 
 	Warnings []string // about what the database can do to the operation
 	Advice   []string // about what the author may have overlooked; it never fails a check
-	Notice   string   // the advice that status also shows
+	Notice   string   // the piece of advice that assent status also shows
 	Err      error    // names the line; the other fields are then empty
 }
 
 // Traits is what the YAML does not say about a statement.
 type Traits struct {
-	IsRead  bool // the other statements' results mean nothing to a client
+	IsRead  bool // the client gets this statement's result; other results mean nothing to it
 	AnyRows bool // no number of rows is unusual
 	// Implied marks a query that only finds the reason for a refusal. A later write of the reserve repeats its conditions,
 	// so the query has its one row whenever that write succeeds.
@@ -78,7 +82,8 @@ func (d *Derived) Reads() bool {
 	return slices.ContainsFunc(d.Statements, func(t Traits) bool { return t.IsRead })
 }
 
-// Compile derives each operation, by its name. One that is rejected does not affect the others' results.
+// Compile derives each operation, and returns the results by name. Rejecting one operation does not affect the
+// results of the others.
 func Compile(f File) map[string]Derived {
 	c := &compiler{File: f}
 	c.Tables = f.withSmallNumbers()
@@ -128,10 +133,10 @@ func Compile(f File) map[string]Derived {
 
 type compiler struct {
 	File
-	// changes includes those of rejected operations, so that the locks of the others do not change when a migration
-	// disables one.
+	// changes includes the changes of rejected operations. The locks of the other operations then stay the same when a
+	// migration disables an operation.
 	changes      []*change
-	omitsSchemas bool // it derives Printed
+	omitsSchemas bool // true while deriving Derived.Printed
 }
 
 // onTable returns the file's changes of a table.
@@ -151,7 +156,8 @@ func (c *compiler) chooseKey(ch *change) error {
 	return nil
 }
 
-// agreeOnKey gives all changes of a table the key of the first, in its order. A row under two keys would not be isolated.
+// agreeOnKey requires all changes of a table to use the same key as the first change, and puts the key's columns in the
+// same order. A row that could be locked under two keys would not be isolated.
 func (c *compiler) agreeOnKey(ch *change) error {
 	if ch.key == nil {
 		return nil
@@ -185,7 +191,7 @@ func (c *compiler) derive(op *Operation) Derived {
 		if err := r.addParams(ch); err != nil {
 			return Derived{Err: op.errorf(ch.line, "%w", err)}
 		}
-		if !op.IsVariant() { // once is enough
+		if !op.IsVariant() { // the base operation already gets the same advice
 			c.advise(ch, r, &derived)
 		}
 		for _, l := range ch.verb.locks(c, ch) {

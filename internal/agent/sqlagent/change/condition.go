@@ -28,7 +28,7 @@ type condition struct {
 	bare     bool // the file names only the column, which must be true
 }
 
-// alternative is a value, or else a side of the current time.
+// alternative is one way to meet a condition: a value, or else any time before or after now.
 type alternative struct {
 	operand
 	side string // after, before or empty
@@ -150,7 +150,7 @@ func (d Dialect) passes(t test) string {
 	}
 	text := strings.Join(terms, " OR ")
 	switch {
-	case t.inverted: // unlike NOT, this passes NULL
+	case t.inverted: // unlike NOT, IS NOT TRUE lets a NULL pass
 		return "(" + text + ") IS NOT TRUE"
 	case len(terms) > 1:
 		return "(" + text + ")"

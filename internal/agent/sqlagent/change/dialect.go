@@ -19,9 +19,9 @@ type behavior struct {
 	convertsSilently   bool   // a write may store another value than the one given, instead of failing
 	ignoresOffsets     bool   // a column without a time zone drops the offset of a time; the MySQL agent converts such times itself
 	locksIndexEntries  bool   // see row_locks.go
-	locksAllPartitions bool   // the plan of a merged statement locks even the partitions that no call uses
+	locksAllPartitions bool   // a merged statement locks even the partitions that no call uses
 	utcSetting         string // the parameter of a DSN that sets the clock to UTC
-	maxHeldDigits      int    // what the table of holds has before the decimal point; 0 if it has no limit
+	maxHeldDigits      int    // digits before the decimal point that a hold can store; 0 for no limit
 }
 
 // syntax has the differences in spelling. Unless they are names, the strings that its methods take and return are SQL.
@@ -31,7 +31,7 @@ type syntax interface {
 	holdSyntax
 	mergeSyntax
 
-	// Placeholder returns that of a statement's nth argument, from 1.
+	// Placeholder returns the placeholder for a statement's nth argument, counted from 1.
 	Placeholder(n int) string
 	// Scan splits SQL into tokens.
 	Scan(text string) iter.Seq[sqltext.Token]
@@ -71,12 +71,13 @@ type expressionSyntax interface {
 
 // factSyntax spells values as facts, holds and incidents store them. Released agents read the keys, so their spelling must not change.
 type factSyntax interface {
-	// ownTable returns a name that released SDKs hide from migration tools, and that released agents let a statement use.
+	// ownTable returns the full name of one of the agent's tables. Released SDKs hide such names from migration tools,
+	// and released agents allow them in statements.
 	ownTable(name string) string
 	// encodeColumns returns the values of columns as text that decode reads under any settings of the session. The qualifier
 	// precedes each name, and may be empty.
 	encodeColumns(qualifier string, columns []*Column) string
-	// hasSeveralSpellings reports whether those settings affect the text of a column.
+	// hasSeveralSpellings reports whether the session's settings affect the text of a column.
 	hasSeveralSpellings(c *Column) bool
 	// decode returns one column's value from a result of encodeColumns.
 	decode(encoded string, i int, c *Column) string
@@ -95,8 +96,10 @@ type holdSyntax interface {
 	encodesAsHex(c *Column) bool
 	// splitKey returns the values in a result of encodeColumns.
 	splitKey(encoded string) []string
-	// keyLiteral returns one of those values, not in hexadecimal, for the column's present type.
+	// keyLiteral returns a value from splitKey as a literal of the column's present type. A hexadecimal value must
+	// be decoded first.
 	keyLiteral(c *Column, value string) (literal string, ok bool)
-	// conversions returns what such a value may have become, if the server has converted the column to its present type.
+	// conversions returns what a value of a key may have become, if the server has converted the column to
+	// its present type.
 	conversions(c *Column, value string) []string
 }

@@ -29,7 +29,7 @@ func (mysql) selectIf(condition string) string { return "SELECT 1 FROM DUAL WHER
 
 func (mysql) forUpdate() string { return " FOR UPDATE" }
 
-// skipDuplicates has no clause to offer, because IGNORE would hide other errors too.
+// skipDuplicates returns no clause, because INSERT IGNORE would hide other errors too.
 func (mysql) skipDuplicates(*Table) string { return "" }
 
 // argumentTypes returns nothing, because the agent writes arguments into the statement as literals.
@@ -121,7 +121,8 @@ func (mysql) encodesAsHex(c *Column) bool { return !c.encodesAsNumber() }
 
 func (mysql) splitKey(encoded string) []string { return strings.Split(encoded, ",") }
 
-// conversions concerns bytes: those of a UUID and its text, and those of latin1 and UTF-8.
+// conversions covers the changes of type that alter a key's bytes: between a binary UUID and its text, and from
+// latin1 to UTF-8.
 func (mysql) conversions(c *Column, value string) (converted []string) {
 	if id := uuidBytes(value); c.Kind == UUID && id != nil {
 		return []string{string(id)}
@@ -139,7 +140,8 @@ func (mysql) keyLiteral(c *Column, value string) (literal string, ok bool) {
 	if c.encodesAsNumber() {
 		return value, decimalNumber.MatchString(value)
 	}
-	return fmt.Sprintf("UNHEX('%x')", value), !c.UTF8 || utf8.ValidString(value) // MySQL would fail to compare other bytes
+	// MySQL would fail to compare a UTF-8 column with bytes that are not valid UTF-8.
+	return fmt.Sprintf("UNHEX('%x')", value), !c.UTF8 || utf8.ValidString(value)
 }
 
 // Merged statements
@@ -162,8 +164,8 @@ var (
 	rowPosition = argument("position")
 )
 
-// Expand returns the statement for MySQL, given the literals of each row's key and amount. A test returns one row, if it
-// skips none.
+// Expand returns the statement for MySQL, given the literals of each row's key and amount. A statement that only tests
+// returns one row if all rows pass, and otherwise no row.
 func (s *MergedStatement) Expand(keys [][]string, amounts []string) string {
 	if s.Writes {
 		return s.expand(s.SQL, keys, amounts)

@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// This file has the types of MySQL that stand for others. It tests the catalog's columns, which have these types on no other server.
+// This file handles the MySQL types that stand in for booleans and UUIDs. It tests a column's type rather than the
+// dialect, because no other server has these types.
 //
 // MySQL's boolean is a tinyint(1), which schemas also use for small numbers. The catalog cannot tell which is meant.
 
@@ -57,14 +58,17 @@ func (d *declaration) treatsAsNumber(column string) bool {
 		slices.ContainsFunc(d.set, func(b binding) bool { return is(b.column) && isNumber(b.constant) })
 }
 
-// A binary(16) is a UUID, and a bit(1) is a boolean. A release has passed strings to both as their bytes, so a new row still takes those.
+// A binary(16) is a UUID, and a bit(1) is a boolean. An earlier release passed strings to both types as raw bytes, so
+// the values of a new row may still be such strings.
 
-// takesBytes reports whether the column has a type of MySQL to which a release has passed strings, as their bytes.
+// takesBytes reports whether the column has one of the MySQL types to which an earlier release passed
+// strings as raw bytes.
 func (c *Column) takesBytes() bool { return c.Binary || c.isBit() }
 
 func (c *Column) isBit() bool { return c.Kind == Boolean && c.Bits == 1 }
 
-// stored is value for a new row. It also takes a string as the bytes of a bit(1), or of a binary(16) if it is too short for a UUID.
+// stored is like Dialect.value, for a column of a new row. It also accepts a string as the raw bytes of a bit(1), or of
+// a binary(16) if the string does not have the length of a UUID.
 func (d Dialect) stored(f field) string {
 	if !f.takesBytes() || f.param == "" {
 		return d.value(f.Column, f.operand)
@@ -90,7 +94,7 @@ func (w *writer) requireUUID(f field) {
 	w.require(w.selectIf("("+hasUUIDLength(raw)+") IS NOT TRUE OR "+isUUID), refusal{codeInvalid, f.param + " is not a valid UUID"})
 }
 
-// requireBit refuses a value that stored would turn into NULL.
+// requireBit refuses a value that Dialect.stored would turn into NULL.
 func (w *writer) requireBit(f field) {
 	if f.isBit() && f.param != "" && !slices.Contains(w.key, f) {
 		w.require(w.selectIf(argument(f.param)+" IS NULL OR "+w.stored(f)+" IS NOT NULL"),

@@ -63,7 +63,7 @@ func (postgres) asText(value string) string { return "CAST(" + value + " AS text
 
 func (postgres) negate(value string) string { return "(-CAST(" + value + " AS numeric))" }
 
-// sum casts the limit, because the amount would otherwise have its type.
+// sum casts the limit, because the amount would otherwise get the limit's type.
 func (postgres) sum(limit, amount string) string { return "CAST(" + limit + " AS numeric) + " + amount }
 
 func (p postgres) matches(value, pattern string) string { return p.asText(value) + " ~ " + pattern }
@@ -132,7 +132,7 @@ func (postgres) splitKey(array string) (texts []string) {
 	return texts
 }
 
-// conversions has none, because the server converts a literal as it has converted the column.
+// conversions returns nothing, because the server converts a literal in the same way as it has converted the column.
 func (postgres) conversions(*Column, string) []string { return nil }
 
 // keyLiteral rejects what the server could not convert to an integer or a UUID, because that would fail the statement of a whole page.
@@ -151,8 +151,9 @@ func (postgres) mergedAmount() string { return "assent_amount" }
 
 // merge builds a statement that takes its rows as arrays.
 //
-// Its plan may be made while the table is nearly empty. With sequential scans off, the only plan left must be to look
-// each key up. So ANY prevents a join by hashing or merging, and IS TRUE hides the conditions from other indexes.
+// The server may plan the statement while the table is nearly empty. Sequential scans are off, and the only remaining
+// plan must be an index lookup for each key. So ANY prevents a hash join or merge join, and IS TRUE keeps the
+// conditions from using other indexes.
 func (p postgres) merge(w *writer, a action, s *MergedStatement) {
 	var arrays, names, conditions []string
 	addArray := func(column *Column, name string) {
@@ -175,7 +176,7 @@ func (p postgres) merge(w *writer, a action, s *MergedStatement) {
 		s.SQL = "SELECT assent_position" + from + " WHERE (SELECT TRUE FROM " + w.qualified(w.table) + w.where(nil, conditions...) + ")"
 		return
 	}
-	// A trigger may be newer than the catalog's last reading. 16 is the bit of UPDATE.
+	// A trigger may have been created since the catalog was last read. 16 is the bit for UPDATE in tgtype.
 	table := w.TextLiteral(w.qualified(w.table))
 	conditions = append(conditions, "NOT EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = "+table+
 		"::regclass AND NOT tgisinternal AND tgenabled <> 'D' AND tgtype & 16 <> 0)")

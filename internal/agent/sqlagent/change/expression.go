@@ -8,7 +8,7 @@ import (
 	"github.com/assent-tx/assent/internal/agent/sqlagent/sqltext"
 )
 
-// This file reads expressions as the servers print them. What it does not recognize is not a bound.
+// This file reads expressions as the servers print them. An expression that it does not recognize never counts as a bound.
 
 type token struct {
 	text   string // without quotes
@@ -98,7 +98,7 @@ func (e expression) bare(casts ...string) expression {
 	}
 }
 
-// name returns the column that the expression consists of, or "". The servers add these casts themselves.
+// name returns the column that the expression consists of, or "". It ignores the casts that the servers add themselves.
 func (e expression) name() string {
 	if e = e.bare("numeric", "bigint"); len(e) == 1 && e[0].isName {
 		return e[0].text
@@ -133,8 +133,8 @@ const (
 	towardZero           // from a positive value, and not beyond 0
 )
 
-// bounds reports whether a condition that holds still does after the column has moved. It also returns those of its
-// bounds in the other direction that always apply and are simple.
+// bounds reports whether a condition that is true stays true when the column moves in the given direction. It also
+// returns the condition's bounds in the opposite direction, if they always apply and are a plain number or column.
 func (e expression) bounds(column string, moves direction) (bounds []bound, ok bool) {
 	if e = e.bare().withoutBetween(); !e.mentions(column) {
 		return nil, true
@@ -161,7 +161,7 @@ func (e expression) bounds(column string, moves direction) (bounds []bound, ok b
 	return e.comparison(column, moves)
 }
 
-// withoutBetween spells out a condition that consists of name BETWEEN x AND y, and returns any other as it is.
+// withoutBetween rewrites the condition name BETWEEN x AND y as two comparisons. It returns any other condition unchanged.
 func (e expression) withoutBetween() expression {
 	at := e.outside("BETWEEN", "AND", "OR", "XOR", "NOT", "CASE")
 	if len(at) != 2 || at[0] != 1 || !e[1].is("BETWEEN") || !e[at[1]].is("AND") {
@@ -170,7 +170,7 @@ func (e expression) withoutBetween() expression {
 	return slices.Concat(expression{e[0], {text: ">="}}, e[2:at[1]+1], expression{e[0], {text: "<="}}, e[at[1]+1:])
 }
 
-// comparison is bounds for a condition without AND and OR.
+// comparison implements bounds for a condition without AND and OR.
 func (e expression) comparison(column string, moves direction) (bounds []bound, ok bool) {
 	at := e.outside("<", "<=", ">", ">=", "=", "<>", "!=", "<=>", "IS", "IN", "LIKE")
 	if len(at) != 1 {
@@ -190,7 +190,7 @@ func (e expression) comparison(column string, moves direction) (bounds []bound, 
 	}
 	b := bound{other.number(), other.name(), operator.is("<", ">")}
 	switch {
-	case isLower && moves == towardZero: // 0 must pass it
+	case isLower && moves == towardZero: // 0 must satisfy the lower bound
 		n := parseNumber(b.number)
 		return nil, n != nil && (n.Sign() < 0 || n.Sign() == 0 && !b.strict)
 	case !isLower && moves == upward:

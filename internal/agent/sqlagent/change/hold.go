@@ -33,7 +33,7 @@ const (
 // HoldTable returns the name of the table of holds.
 func (d Dialect) HoldTable() string { return d.ownTable("hold") }
 
-// setHold reads the value of the key hold, which may be nil. The operation must have its changes.
+// setHold reads the value of the key hold, which may be nil. The operation's changes must have been parsed.
 func (o *Operation) setHold(node *yaml.Node) (err error) {
 	if node == nil {
 		return nil
@@ -110,7 +110,7 @@ func (t *Table) heldSchema() string {
 	return t.Schema
 }
 
-// target returns how holds name a column, which is as a file would.
+// target returns the name under which holds store a column. It is spelled as in an operations file.
 func (t *Table) target(column *Column) string {
 	var parts []string
 	for _, part := range []string{t.heldSchema(), t.Name, column.Name} {
@@ -156,8 +156,8 @@ func (c *compiler) checkHeld(ch *change) error {
 	return nil
 }
 
-// rejectVariantsTogether gives all variants of an operation its error, or else the first of theirs. Otherwise a client
-// could make a hold that it cannot keep.
+// rejectVariantsTogether rejects all variants of an operation if the operation or any variant is rejected. They all get
+// the operation's error, or else the first error of a variant. Otherwise a client could make a hold that it cannot keep.
 func rejectVariantsTogether(operations []*Operation, results map[string]Derived) {
 	first := map[*Operation]error{}
 	for _, op := range operations {
@@ -175,7 +175,8 @@ func rejectVariantsTogether(operations []*Operation, results map[string]Derived)
 	}
 }
 
-// addHold gives a variant, which has all its other parameters, the name of the hold and the locks on that name.
+// addHold adds the parameter that names the hold to a variant, and the locks on that name. The variant must already
+// have all its other parameters.
 func (c *compiler) addHold(op *Operation, r *reservation) error {
 	var keyParams []string
 	for _, ch := range c.changes {
@@ -185,7 +186,7 @@ func (c *compiler) addHold(op *Operation, r *reservation) error {
 		for _, f := range ch.key {
 			keyParams = append(keyParams, f.param)
 		}
-		// It is not below the row's key, because it would then conflict with all that commutes on the row.
+		// The hold's lock key is not below the row's key, where it would conflict with every commute lock on the row.
 		row := c.keySegments(ch.table, ch.key[:min(len(ch.key), maxKeyColumns-1)])
 		r.addLock(lock{key: keyRoot(ch.table) + ".hold/{" + HoldParam + "}" + row, mode: exclusive})
 	}
@@ -197,7 +198,7 @@ func (c *compiler) addHold(op *Operation, r *reservation) error {
 		r.params = slices.DeleteFunc(r.params, func(p param) bool { return !slices.Contains(keyParams, p.name) })
 	}
 	r.params = slices.Insert(r.params, 0, param{name: HoldParam, kind: "string", maxLength: maxHoldNameLength})
-	// All clients whose name is missing would otherwise share one hold.
+	// Refuse an empty name, or all clients that fail to set the name would share one hold.
 	named := c.Dialect.statement(c.Dialect.selectIf("LENGTH("+c.Dialect.asText(argument(HoldParam))+") > 0"),
 		refusal{codeInvalid, HoldParam + " is empty: send a name such as cart/42"})
 	r.reserve = slices.Insert(r.reserve, 0, named)

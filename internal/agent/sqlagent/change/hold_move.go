@@ -14,26 +14,27 @@ import (
 //	a table or column has a new name    the file's Renames give the target and the recipe; row_key stays
 //	the key has other columns or types  the old key finds the row, which gives row_key
 //
-// If neither applies, the holds are stranded. They are never returned to a guess.
+// If neither applies, the holds are stranded. The agent never guesses where to return them.
 
 // StoredHolds is the holds that have one target and recipe.
 type StoredHolds struct{ Target, Recipe string }
 
-// Move says what some stored holds should have instead.
+// Move has the new target, recipe and row keys for some stored holds.
 type Move struct {
 	Target, Recipe string
 	// RecipeOfOldKey is for a hold whose row is missing. That hold keeps its row_key, by which expiry waits for the row.
 	RecipeOfOldKey string
 	// Old finds the rows by their old keys. It is nil if row_key stays.
 	Old *Returner
-	// IsTentative means that a hold moves only if its row_key changes. The catalog does not show that a key had another type.
+	// IsTentative means that a hold moves only if its row_key changes. Such a move must be tried, because the catalog
+	// does not show whether a key's type has changed.
 	IsTentative bool
 	key         []*Column
 }
 
 // StrandedError says why the agent cannot tell what some holds stand for.
 type StrandedError struct {
-	IsAmbiguous bool // their recipe still fits the table, so expiry would not notice
+	IsAmbiguous bool // the holds' recipe still fits the table, so expiry would not notice the problem
 
 	cause, advice string
 	held          StoredHolds
@@ -46,7 +47,7 @@ func (e *StrandedError) Error() string { return e.cause + ": " + e.advice }
 // PlanMove returns the move of some holds, or nil if they need none. Any error but a StrandedError is from readTable.
 func (f File) PlanMove(held StoredHolds, readTable func(TableName) (*Table, error)) (*Move, error) {
 	r, known := readWholeRecipe(held.Recipe)
-	if !known { // a later version has stored it, and a move could lose a part
+	if !known { // a later version has stored the recipe, and a move could drop its unknown fields
 		return nil, nil //nolint:nilnil // no move
 	}
 	old := r
@@ -88,7 +89,7 @@ func (f File) PlanMove(held StoredHolds, readTable func(TableName) (*Table, erro
 	return move, nil
 }
 
-// Renames returns the file's key renamed. It may be nil.
+// Renames returns the file's section "renamed", or nil.
 func (f File) Renames() *Renames {
 	if len(f.Operations) == 0 {
 		return nil
@@ -102,9 +103,9 @@ type place struct {
 	column *Column
 }
 
-// locate returns the present place of some holds, among their successive names. A migration may keep the old column, or reuse its
-// name, so it prefers a column on which the file makes holds. Otherwise it takes the first that exists.
-// rival is another column on which the file makes holds, if there is one.
+// locate finds the table and column to which some holds now belong, by following the file's renames. A migration may
+// keep the old column or reuse its name, so locate prefers a column on which the file makes holds. Otherwise it takes
+// the first name that exists. rival is a second candidate on which the file makes holds, if there is one.
 func (f File) locate(r recipe, readTable func(TableName) (*Table, error)) (found place, rival string, err error) {
 	var held []place
 	for _, name := range f.Renames().tableNames(r.tableName()) {
@@ -214,7 +215,8 @@ func (r *Returner) presentKey() (key []*Column) {
 	return t.existing(t.Keys[slices.IndexFunc(t.Keys, func(names []string) bool { return sameSet(names, namesOf(r.w.key)) })])
 }
 
-// NewKeys returns a query for the new row_key of each row that exists, after the first position at which rows has it.
+// NewKeys returns a query that yields two values for each row that exists: its first position in rows, and
+// its new row_key.
 func (m *Move) NewKeys(rows []*HeldRow) string {
 	w := &m.Old.w
 	return "SELECT " + choose(rows, strconv.Itoa) + ", " + w.encode(m.key...) + " FROM " + w.qualified(w.table) + m.Old.whereAny(rows)

@@ -27,11 +27,11 @@ type holdKind interface {
 	acquire(h holdWriter)
 	// content returns the assignment with which the confirm of .hold records what is now held.
 	content(h holdWriter) string
-	// ending returns the statement for the text with which a confirm stores or deletes its hold.
+	// ending turns the SQL with which a confirm stores or deletes its hold into a statement.
 	ending(h holdWriter, text string) statement
 	// release builds the statements of .release that test or change the application's row. The hold is in use, if it exists.
 	release(h holdWriter)
-	// expire returns the assignment that returns the expired holds of some rows.
+	// expire returns the assignment that gives back the expired holds of some rows.
 	expire(w *writer, rows []*HeldRow) string
 }
 
@@ -47,7 +47,8 @@ func (w *writer) writeHeld() {
 	if w.operation.variant == holding {
 		h.store()
 	} else {
-		w.afterConfirms = []statement{w.holds.ending(h, "DELETE"+w.fromHold())} // an append may need it to find its parent
+		// The hold is deleted last, because an append may need the hold to find its parent row.
+		w.afterConfirms = []statement{w.holds.ending(h, "DELETE"+w.fromHold())}
 	}
 	w.cancel = append(w.cancel, w.anyRows("DELETE"+w.fromHold()+" AND expires_at IS NULL"), h.endUse(w.usedBy("")))
 }
@@ -60,7 +61,7 @@ type holdWriter struct {
 
 func (w *writer) withHolds() holdWriter {
 	h := holdWriter{writer: w, rowKey: w.primaryKey()}
-	if h.rowKey == nil { // in the table's order, which no edit of the file changes
+	if h.rowKey == nil { // use the table's order of the key's columns, which no edit of the file changes
 		at := slices.IndexFunc(w.table.Keys, func(key []string) bool { return sameSet(key, namesOf(w.key)) })
 		for _, f := range selectFields(w.key, w.table.Keys[at]) {
 			h.rowKey = append(h.rowKey, f.Column)
@@ -69,7 +70,8 @@ func (w *writer) withHolds() holdWriter {
 	return h
 }
 
-// usedBy returns the value of used_by for the change's own hold, or with a suffix for others.
+// usedBy returns the value of used_by for the change's own hold. With a suffix, it returns the value for other holds
+// that the change puts in use.
 func (w *writer) usedBy(suffix string) string {
 	parts := []string{argument(TransactionArgument), argument(ServiceArgument), argument(PositionArgument)}
 	for i, part := range parts {
@@ -82,7 +84,7 @@ func (w *writer) whereInUse() string { return " WHERE used_by = " + w.usedBy("")
 
 func (w *writer) fromHold() string { return " FROM " + w.HoldTable() + w.whereInUse() }
 
-// ofHold returns a subquery of the hold that is in use.
+// ofHold returns a subquery that selects value from the hold that the change has put in use.
 func (w *writer) ofHold(value string) string { return "(SELECT " + value + w.fromHold() + ")" }
 
 func (h holdWriter) updateHolds(assignments string) string {
@@ -95,7 +97,8 @@ func (h holdWriter) endUse(usedBy string) statement {
 
 func (h holdWriter) target() string { return h.TextLiteral(h.table.target(h.column)) }
 
-// kind returns the literal that keeps apart the holds of one column that are returned in different ways.
+// kind returns the hold's kind as a literal. The kind distinguishes holds on one column that are returned
+// in different ways.
 func (h holdWriter) kind() string {
 	if !h.from.set {
 		return h.TextLiteral(h.keyword)
@@ -104,7 +107,7 @@ func (h holdWriter) kind() string {
 	return h.TextLiteral(fmt.Sprintf("%s:%x", h.keyword, digest[:8]))
 }
 
-// ofRow returns a subquery of the change's row. where is its WHERE clause.
+// ofRow returns a subquery that selects value from the change's row. where is its WHERE clause.
 func (h holdWriter) ofRow(value, where string) string {
 	return "(SELECT " + value + " FROM " + h.qualified(h.table) + where + ")"
 }
@@ -136,8 +139,9 @@ func (h holdWriter) keyHasSeveralSpellings() bool {
 	return slices.ContainsFunc(h.rowKey, h.hasSeveralSpellings)
 }
 
-// ownKey returns the row_key of the change's hold, in a query of its row. A session with other settings may have stored the
-// hold under another spelling of the key, which then stays. Earlier releases need theirs, so no one spelling can replace it.
+// ownKey returns the row_key of the change's hold, in a query of its row. A session with other settings may have stored
+// the hold under another spelling of the key, and the hold keeps that spelling. There can be no canonical spelling,
+// because earlier releases look for their own.
 func (h holdWriter) ownKey() string {
 	key := h.encode(h.rowKey...)
 	if !h.keyHasSeveralSpellings() {
@@ -156,7 +160,7 @@ func (h holdWriter) useIfFree() string {
 	return h.updateHolds("used_by = "+h.usedBy("")) + h.whereOwn() + " AND used_by IS NULL AND " + h.hasSameKey("recipe")
 }
 
-// useOwn puts the change's hold in use. It follows the tests of the row.
+// useOwn puts the change's hold in use. Its statements must follow the tests of the row.
 func (h holdWriter) useOwn() {
 	key := h.encode(h.rowKey...)
 	if slices.ContainsFunc(h.rowKey, func(c *Column) bool { return c.Kind == Text || c.Kind == Other }) {
@@ -164,7 +168,7 @@ func (h holdWriter) useOwn() {
 			refusal{codeInvalid, "the key of this " + h.table.Name + " is too long for a hold"})
 	}
 	insert := func(usedBy string) string {
-		due := h.HoldTime(h.operation.base.holdFor) // so that it is reported if its reservation never ends
+		due := h.HoldTime(h.operation.base.holdFor) // so that the hold is reported if its reservation never ends
 		values := strings.Join([]string{h.target(), h.ownKey(), argument(HoldParam), h.kind(), argument(ServiceArgument), due, usedBy}, ", ")
 		return "INSERT INTO " + h.HoldTable() + " (target, row_key, name, kind, service, due_at, used_by) SELECT " + values +
 			" FROM " + h.qualified(h.table) + h.where(h.key)
@@ -175,14 +179,15 @@ func (h holdWriter) useOwn() {
 	}
 }
 
-// returnIf adds an update to the confirm, which needs its row only if a condition on the hold is true.
+// returnIf adds an update to the confirm that applies only if a condition on the hold is true. Only in that case does a
+// missing row fail the confirm.
 func (h holdWriter) returnIf(condition, assignment string, onRow ...string) {
 	update := h.updateSet([]string{assignment}, h.version != nil) + h.whereLater(append(onRow, condition)...)
 	hasRow := "EXISTS " + h.ofRow("1", h.whereLater())
 	h.confirm = append(h.confirm, h.anyRows(update), h.later(h.selectIf("("+condition+") IS NOT TRUE OR "+hasRow)))
 }
 
-// store ends the confirm of .hold.
+// store adds the last statement to the confirm of .hold, which stores the hold.
 func (h holdWriter) store() {
 	until := h.HoldTime(h.operation.base.holdFor)
 	assignments := strings.Join([]string{

@@ -10,8 +10,9 @@ import (
 	"github.com/assent-tx/assent/internal/text/yamlfile"
 )
 
-// Renames is the key renamed of an operations file. The catalog cannot tell a renamed column from one that was dropped while another
-// was added, so the file says which it is. Entries can form chains, and may stay in the file; see File.locate.
+// Renames is the section "renamed" of an operations file. The catalog cannot tell a renamed column from one that was
+// dropped while another was added, so the file says which it is. Entries can form chains, and may stay in the file;
+// see File.locate.
 type Renames struct {
 	tables, columns []rename
 }
@@ -19,7 +20,7 @@ type Renames struct {
 // rename has the parts of two dotted names.
 type rename struct{ from, to []string }
 
-// ParseRenames reads the value of the key renamed. It returns nil if the file lacks that key.
+// ParseRenames reads the value of the key "renamed". It returns nil if the file lacks that key.
 func ParseRenames(node *yaml.Node) (*Renames, error) {
 	if node.IsZero() {
 		return nil, nil //nolint:nilnil // a nil Renames is valid
@@ -87,7 +88,7 @@ func (r *Renames) tableNames(old TableName) []TableName {
 	})
 }
 
-// columnNames is tableNames for a column. An entry may use any name of the column's table.
+// columnNames is like tableNames, for a column. An entry may use any name of the column's table.
 func (r *Renames) columnNames(table TableName, old string) []string {
 	if r == nil {
 		return []string{old}

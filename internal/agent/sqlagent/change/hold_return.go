@@ -19,7 +19,7 @@ type recipe struct {
 	Table        string   `json:"table"`
 	Column       string   `json:"column"`
 	Key          []string `json:"key"`           // the columns of row_key
-	Hex          []string `json:"hex,omitempty"` // those that it has in hexadecimal
+	Hex          []string `json:"hex,omitempty"` // the columns that row_key has in hexadecimal
 	Version      string   `json:"version,omitempty"`
 	From         *string  `json:"from,omitempty"` // of a claim
 	NullsAreZero bool     `json:"nulls_are_zero,omitempty"`
@@ -64,8 +64,8 @@ func (r *recipe) isValid() bool {
 	return len(r.Key) > 0 && v != nil && v.profile().holds != nil
 }
 
-// hasSameKey returns the condition that a hold spells its row_key as the change does. Around a migration, the same text can stand
-// for another row. stored is the hold's column recipe.
+// hasSameKey returns the condition that a hold spells its row_key as the change does. Around a migration, the same text
+// can stand for another row. stored is the SQL name of the hold's recipe column.
 func (h holdWriter) hasSameKey(stored string) string {
 	var r recipe
 	r.setKey(h.Dialect, h.rowKey)
@@ -85,7 +85,7 @@ type Returner struct {
 	hex, padded []string // see recipe
 }
 
-// NewReturner reads a recipe, and the table that it names. readTable returns nil if there is none.
+// NewReturner reads a recipe, and the table that it names. readTable returns nil if the table does not exist.
 func (d Dialect) NewReturner(encoded string, readTable func(TableName) (*Table, error)) (*Returner, error) {
 	var r recipe
 	if json.Unmarshal([]byte(encoded), &r) != nil || !r.isValid() {
@@ -100,7 +100,7 @@ func (d Dialect) NewReturner(encoded string, readTable func(TableName) (*Table, 
 	case table.Unusable != "":
 		return nil, fmt.Errorf("table %s %s", r.Table, table.Unusable)
 	}
-	table = table.withNumbers(func(string) bool { return true }) // such a column still takes true and false
+	table = table.withNumbers(func(string) bool { return true }) // a numeric tinyint(1) still accepts true and false
 	ch := &change{declaration: declarationOf(verbNamed(r.Verb)), table: table}
 	ch.nullsAreZero = r.NullsAreZero
 	if r.From != nil {
@@ -131,7 +131,7 @@ type HeldRow struct {
 	condition string
 	literals  []string
 	amount    big.Rat
-	values    []string // of its claims, as literals
+	values    []string // the held values of the row's claims, as literals
 }
 
 // Row returns the row that a hold's row_key names.
@@ -142,7 +142,8 @@ func (r *Returner) Row(rowKey string) (*HeldRow, error) {
 	return nil, fmt.Errorf("its row_key does not fit the key of %s", r.w.table.Name)
 }
 
-// Candidates returns the row that a row_key names, and then those that a change of the key's types may have made of that row.
+// Candidates returns the row that a row_key names, followed by the rows that the key may name after a change of
+// its columns' types.
 func (r *Returner) Candidates(rowKey string) (rows []*HeldRow) {
 	values := r.valuesOf(rowKey)
 	spellings := [][]string{values}
@@ -246,22 +247,23 @@ func (r *Returner) Find(rows []*HeldRow) string {
 	return "SELECT " + choose(rows, strconv.Itoa) + " FROM " + r.w.qualified(r.w.table) + r.whereAny(rows)
 }
 
-// Lock is Find for a query that also locks the rows as Return will.
+// Lock is like Find, but its query also locks the rows in the same way as Return.
 func (r *Returner) Lock(rows []*HeldRow) string { return r.Find(rows) + r.w.forUpdate() }
 
-// MayBeShort returns the condition that selects the holds which FindShort concerns.
+// MayBeShort returns the condition that selects the holds that FindShort checks, which are those of a use.
 func (d Dialect) MayBeShort() string {
 	return "kind = " + d.TextLiteral(use.profile().keyword) + " AND recipe IS NOT NULL"
 }
 
-// FindShort returns a query for the fields of a Shortfall, of each row whose counter has less than Return would subtract.
-// It returns "" if Return subtracts nothing.
+// FindShort returns a query that yields a Shortfall for each row whose counter is less than Return would subtract. It
+// returns "" if Return subtracts nothing.
 func (r *Returner) FindShort(rows []*HeldRow) string {
 	rows = slices.DeleteFunc(slices.Clone(rows), func(row *HeldRow) bool { return row.amount.Sign() == 0 })
 	return r.findLess(rows, choose(rows, func(i int) string { return format(&rows[i].amount) }))
 }
 
-// FindShortOfAll is FindShort for all holds of the rows, which can be many. One statement reads both sides, so it needs no lock.
+// FindShortOfAll is like FindShort, but compares each counter with all holds of its row, which can be many. One
+// statement reads both the counter and the holds, so no lock is needed.
 func (r *Returner) FindShortOfAll(rows []*HeldRow) string {
 	h := holdWriter{writer: &r.w, rowKey: r.key}
 	return r.findLess(rows, h.totalHeld(use, h.hasSameKey("recipe")))
@@ -276,7 +278,7 @@ func (r *Returner) findLess(rows []*HeldRow, held string) string {
 	return fmt.Sprintf("SELECT %s, %s, %s FROM %s%s AND %[2]s < %[3]s", w.subject(), found, held, w.qualified(w.table), r.whereAny(rows))
 }
 
-// Return returns the statement that gives back what Add has added to the rows. It must change each.
+// Return returns the statement that gives back what Add has added to the rows. The statement must change every row.
 func (r *Returner) Return(rows []*HeldRow) string {
 	w := &r.w
 	return w.updateSet([]string{w.holds.expire(w, rows)}, w.version != nil) + r.whereAny(rows)

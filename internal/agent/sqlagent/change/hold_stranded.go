@@ -6,17 +6,19 @@ import (
 	"strings"
 )
 
-// The agent cannot tell which column stranded holds belong to. These methods say which operations of a file they may concern.
+// The agent cannot tell which column stranded holds belong to. These methods say which operations of a file such
+// holds may affect.
 
 // Concerns reports whether stranded holds may belong to a column that the operation can hold.
 func (f File) Concerns(op *Operation, e *StrandedError) bool {
 	return slices.ContainsFunc(op.changes, func(d *declaration) bool { return d.canBeHeld() && f.mayBelong(e, d) })
 }
 
-// Endangers reports whether the operation must wait for stranded holds. A claim would not delete those holds, and a free would
-// subtract what they have. After their repair, their expiry could then free what has been sold.
+// Endangers reports whether the operation must wait for stranded holds. A claim would not delete those holds, and a
+// free would subtract their amounts. Once the holds were repaired, their expiry could then free what has been sold.
 //
-// hasSameKey keeps a variant from the hold of another row, so a variant waits for that only if the renames are ambiguous.
+// hasSameKey already keeps a variant from using the hold of another row. So that risk makes a variant wait only if the
+// renames are ambiguous.
 func (f File) Endangers(op *Operation, e *StrandedError) bool {
 	all := cmp.Or(op.base, op).changes // otherwise a client could make a hold that it cannot keep
 	return slices.ContainsFunc(all, func(d *declaration) bool {
@@ -24,7 +26,8 @@ func (f File) Endangers(op *Operation, e *StrandedError) bool {
 	})
 }
 
-// mayBelong reports whether the change has the column of stranded holds, or a held column that may have replaced theirs.
+// mayBelong reports whether stranded holds may belong to the change's column. That is so if they name the column, or if
+// the file makes holds on the column and it may have replaced the column that they name.
 func (f File) mayBelong(e *StrandedError, d *declaration) bool {
 	target, t, r := f.targetOf(d), f.Tables[d.table], e.recipe
 	if target == "" || target == e.held.Target {

@@ -49,7 +49,8 @@ func (w *writer) report(kind string, conditions ...string) statement {
 		w.IncidentTable(), factKey, w.factKeyValues(), kind, w.subject(), w.qualified(w.table), w.whereLater(conditions...)), 0)
 }
 
-// HoldsTransaction takes the place of a transaction's id in the incidents of holds. It sorts last, so that they hide no others.
+// HoldsTransaction takes the place of a transaction's id in the incidents of holds. It sorts last, so that those
+// incidents do not push others out of the listing.
 const HoldsTransaction = "ffffffff-ffff-ffff-ffff-ffffffffffff"
 
 // Shortfall is a counter that has less than its holds.
@@ -63,9 +64,9 @@ func (s Shortfall) String() string {
 	return fmt.Sprintf("%s was %s while its holds had %s", strings.ToValidUTF8(s.Row, "?"), s.Found, held)
 }
 
-// RecordShortfall returns a statement that records an incident, unless the row has one.
+// RecordShortfall returns a statement that records an incident, unless the row already has an incident.
 func (d Dialect) RecordShortfall(service string, s Shortfall) string {
-	digest := sha256.Sum256([]byte(s.Row)) // takes the place of the operation and its part
+	digest := sha256.Sum256([]byte(s.Row)) // the hash fills the key columns operation and part
 	key := fmt.Sprintf("%s, '%s', %d, %d", d.TextLiteral(service), HoldsTransaction,
 		binary.BigEndian.Uint32(digest[:])>>1, binary.BigEndian.Uint32(digest[4:])>>1)
 	isNew := fmt.Sprintf("NOT EXISTS (SELECT 1 FROM %s WHERE (%s) = (%s))", d.IncidentTable(), factKey, key)

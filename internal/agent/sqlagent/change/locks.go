@@ -15,7 +15,8 @@ const (
 	commute   = "commute"
 )
 
-// maxKeyColumns is the most parameters that a lock template can have. A longer key locks all rows that share its start.
+// maxKeyColumns is the most parameters that a lock template can have. For a longer key, the lock covers all rows that
+// agree in the first maxKeyColumns columns.
 const maxKeyColumns = 4
 
 // maxColumnsBytes bounds the names of columns in a template.
@@ -23,12 +24,12 @@ const maxColumnsBytes = 64
 
 type lock struct {
 	key, mode string
-	why       string // a counter does not commute
+	why       string // why a counter does not commute, or empty
 	optional  bool   // it is left out if the operation has too many locks
 }
 
 // keyRoot returns the first segment of a table's keys. It omits the schema, so that it does not depend on how a file
-// names the table. Tables that then share a root are only locked too much.
+// names the table. Two tables may then share a root, which only causes unnecessary lock conflicts.
 func keyRoot(t *Table) string { return keyWord(t.Name) }
 
 func keyWord(name string) string {
@@ -41,7 +42,8 @@ func keyWord(name string) string {
 }
 
 // keySegments returns the part of a template that names a row. It omits a column that some insert does not fill with a
-// plain parameter, because a template could not spell its value as the coordinator spells a parameter's.
+// plain parameter, because a template could not spell that column's value in the way that the coordinator spells a
+// parameter's value.
 func (c *compiler) keySegments(t *Table, key []field) (segments string) {
 	key = slices.DeleteFunc(slices.Clone(key), func(f field) bool {
 		return slices.ContainsFunc(c.onTable(t), func(other *change) bool {

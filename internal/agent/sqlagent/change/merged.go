@@ -17,8 +17,8 @@ type Mergeable struct {
 
 // MergedStatement changes or tests a list of rows, and skips those that would refuse their amounts.
 type MergedStatement struct {
-	// On PostgreSQL, SQL takes an array for each column of the key, and then one of the amounts
-	// if HasAmounts is set. It returns the position of each row that it has not skipped, from 1. For MySQL, see Expand.
+	// On PostgreSQL, SQL takes an array for each column of the key, and then an array of the amounts if HasAmounts is
+	// set. It returns the position of each row that it has not skipped, counted from 1. For MySQL, see Expand.
 	SQL        string
 	HasAmounts bool
 	Writes     bool
@@ -28,13 +28,14 @@ type MergedStatement struct {
 	test string   // on MySQL, the query for the positions
 }
 
-// Equal reports whether one statement can stand for the other. On MySQL, their text does not name the key.
+// Equal reports whether one statement can stand for the other. It also compares the keys, because on MySQL the SQL does
+// not name the key.
 func (s *MergedStatement) Equal(other *MergedStatement) bool {
 	return s == other || s.SQL == other.SQL && s.Types == other.Types && slices.Equal(s.key, other.key)
 }
 
-// mergeableOptions has the keys of a change that merged statements implement, each with the forms that they implement. Any other
-// key prevents merging, so that a new option cannot be silently ignored.
+// mergeableOptions has the options of a change that merged statements support. Each function reports whether a change uses
+// the option in a supported form. Any other option prevents merging, so that a new option cannot be silently ignored.
 var mergeableOptions = map[string]func(*change) bool{
 	"amount": always, "max_amount": always, "min": always, "touch": always,
 	"by": func(ch *change) bool { return !slices.ContainsFunc(ch.key, func(f field) bool { return f.Binary }) },
@@ -43,15 +44,17 @@ var mergeableOptions = map[string]func(*change) bool{
 	},
 	// A version must rise once for each call.
 	"version": func(ch *change) bool { return ch.version == nil },
-	// A trigger that is acknowledged may be about to be created.
+	// The file may acknowledge a trigger that does not exist yet, but is about to be created.
 	"acknowledge": func(ch *change) bool { return len(ch.acknowledged) == 0 },
 }
 
 func always(*change) bool { return true }
 
-// mergeables returns a Mergeable for each change of an operation, or nil unless all have one. r must be complete.
+// mergeables returns a Mergeable for each change of an operation, or nil if any change cannot be merged. r
+// must be complete.
 func (r *reservation) mergeables(writers []*writer) (mergeables []Mergeable) {
-	if slices.ContainsFunc(r.locks, func(l lock) bool { return l.mode != commute }) { // the order of its changes may matter
+	if slices.ContainsFunc(r.locks, func(l lock) bool { return l.mode != commute }) {
+		// The order of the operation's changes may matter.
 		return nil
 	}
 	for _, w := range writers {
@@ -71,7 +74,8 @@ func (w *writer) mergeable() (m Mergeable, ok bool) {
 		return m, false
 	}
 	d := w.describe(v, w.mergedAmount())
-	if len(w.reserve)+len(w.confirm)+len(w.cancel) != d.statements() { // each call needs more, such as a fact
+	if len(w.reserve)+len(w.confirm)+len(w.cancel) != d.statements() {
+		// Each call needs further statements, for example to store a fact.
 		return m, false
 	}
 	m = Mergeable{Amount: w.amount.param, Constant: w.amount.text}

@@ -103,7 +103,7 @@ func TestPartitionsOfPostgreSQLAreNotMerged(t *testing.T) {
 	}
 }
 
-// A give's reserve writes nothing, so only its queries can refuse it.
+// A give's reserve writes nothing, so only its queries can refuse the call.
 func TestOnlyQueriesThatAWriteRepeatsAreImplied(t *testing.T) {
 	tables := map[TableName]*Table{{Name: "wallet"}: {
 		Schema: "public", Name: "wallet", Keys: [][]string{{"id"}},

@@ -71,7 +71,7 @@ func (w *writer) insertion(references map[string]string) (text string, before []
 		w.requireUUID(f)
 		w.requireBit(f)
 	}
-	for _, column := range w.touch { // not in an insert's confirm, because the column may be NOT NULL
+	for _, column := range w.touch { // set in the INSERT rather than by a later confirm, because it may be NOT NULL
 		names, values = append(names, w.quote(column.Name)), append(values, w.now())
 	}
 	if w.startsVersion() {

@@ -19,7 +19,8 @@ func parseNulls(node *yaml.Node) (zero bool, err error) {
 	return true, nil
 }
 
-// limitColumns returns the columns that the file relies on as limits: min, max, or else those of a CHECK that takes the place of max.
+// limitColumns returns the columns that the file relies on as limits: min, max, or else the columns of a CHECK that
+// takes the place of max.
 func (ch *change) limitColumns() (columns []*Column) {
 	if column := cmp.Or(ch.minColumn, ch.maxColumn); column != nil {
 		return []*Column{column}
@@ -46,7 +47,7 @@ func (w *writer) number(column *Column) string {
 	return w.quote(column.Name)
 }
 
-// notNull returns a guard for each of the columns whose NULL refuses the change. It ignores nil.
+// notNull returns a guard for each column in which a NULL must refuse the change. It skips nil columns.
 func (w *writer) notNull(columns ...*Column) (guards []guard) {
 	for _, column := range columns {
 		if column != nil && column.Nullable && !w.zeroes(column) {
@@ -68,7 +69,7 @@ func (c *compiler) checkNulls(ch *change) error {
 	return nil
 }
 
-// passesOnlyNull returns a constraint that may reject the number which a confirm or cancel makes of a NULL, or nil.
+// passesOnlyNull returns a constraint that may reject the number with which a confirm or cancel replaces a NULL, or nil.
 func (c *compiler) passesOnlyNull(ch *change) *Constraint {
 	if !ch.needsRoom || !ch.column.Nullable {
 		return nil

@@ -22,7 +22,7 @@ type param struct {
 	scale      int
 	maxLength  int // 0 if there is no bound
 	optional   bool
-	narrowsTo  []string // the kinds that it adopts if another column needs one
+	narrowsTo  []string // the kinds that the parameter may change to, if another column needs that kind
 }
 
 func (p *param) isNumeric() bool { return p.kind == "integer" || p.kind == "number" }
@@ -49,7 +49,7 @@ func paramFor(f field) param {
 	return p
 }
 
-// valueParam returns the parameter for a column of a new row, which is not in its key.
+// valueParam returns the parameter for a column of a new row. The column must not be in the row's key.
 func valueParam(f field) param {
 	p := paramFor(f)
 	p.optional = f.isOptional()
@@ -62,9 +62,10 @@ func valueParam(f field) param {
 	return p
 }
 
-// addParams adds the parameters of a change. One that several columns use must fit them all.
+// addParams adds the parameters of a change. A parameter that several columns use must fit them all.
 func (r *reservation) addParams(ch *change) error {
-	var params, named []param // the file names the latter explicitly, so they may repeat another
+	// named has the parameters that the file names explicitly, so they may repeat another parameter.
+	var params, named []param
 	others := slices.DeleteFunc(slices.Clone(ch.values), func(f field) bool { return slices.Contains(ch.key, f) })
 	for _, f := range slices.Concat(ch.key, others) {
 		p := valueParam(f)
@@ -154,7 +155,7 @@ func (c *Column) admit(value constant) error {
 		fits = n != nil && n.Cmp(lowest) >= 0 && n.Cmp(highest) <= 0 && new(big.Rat).Quo(n, c.unit()).IsInt()
 	case Text:
 		fits = c.Length == 0 || utf8.RuneCountInString(value.text) <= c.Length
-	case Boolean: // its values have passed above
+	case Boolean: // valid booleans were accepted above
 	case UUID:
 		fits = uuidText.MatchString(value.text)
 	case Date:

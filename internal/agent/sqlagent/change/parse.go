@@ -29,14 +29,15 @@ type Operation struct {
 	Name    string
 	Line    int
 	Example *yaml.Node // may be nil
-	// Rejected disables the operation. Its changes still affect the locks of the others.
+	// Rejected, if set, is the reason why the operation is disabled. The operation's changes still affect the locks of
+	// other operations.
 	Rejected error
 	// Renames belongs to the whole file, and may be nil.
 	Renames *Renames
 
 	changes []*declaration
 	holdFor time.Duration // 0 unless it has the key hold
-	base    *Operation    // of a variant; see hold.go
+	base    *Operation    // the operation of which this is a variant, or nil; see hold.go
 	variant string
 }
 
@@ -45,7 +46,7 @@ type declaration struct {
 	line    int
 	verb    verb
 	profile          // of the verb
-	given   []string // its options
+	given   []string // the options that the file sets
 	table   TableName
 	column  string // empty for an insert or append
 
@@ -82,7 +83,7 @@ type constant struct {
 // operand is a parameter, or a constant if param is empty.
 type operand struct {
 	param   string
-	negated bool // only a parameter is
+	negated bool // only a parameter can be negated
 	constant
 }
 

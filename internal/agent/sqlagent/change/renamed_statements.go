@@ -6,8 +6,9 @@ import (
 	"strings"
 )
 
-// A reservation that is open during a rename has stored statements with the old names. The present statements may replace those
-// only if nothing else differs, so the two are compared word by word. Literals count too, because targets and recipes have names.
+// A reservation that is open during a rename has stored statements with the old names. The present statements may
+// replace the stored statements only if nothing else differs, so the two are compared word by word. Literals count too,
+// because targets and recipes contain names.
 
 const (
 	plainWord  = `[\pL\pN_]+`
@@ -42,7 +43,8 @@ func (r *Renames) Explain(stored, present []string, readTable func(TableName) (*
 	}), nil
 }
 
-// tablesIn returns the tables that stored SQL names. Each is now the first of its successive names that exists.
+// tablesIn returns the tables that stored SQL names. For each table, it follows the renames up to the first
+// name that exists.
 func (r *Renames) tablesIn(sql string, readTable func(TableName) (*Table, error)) (tables []renamedTable, err error) {
 	for _, match := range qualifiedName.FindAllStringSubmatch(sql, -1) {
 		parts, err := splitName(match[1] + "." + match[2])

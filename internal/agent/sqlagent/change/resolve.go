@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// change is a declaration whose names have been found in the catalog. Its fields hide those of the declaration.
+// change is a declaration whose names have been found in the catalog. Its fields shadow the fields of the declaration.
 type change struct {
 	*declaration
 	operation *Operation
@@ -15,7 +15,7 @@ type change struct {
 
 	column     *Column // nil for an insert or append
 	key        []field // nil for an append
-	values     []field // including those of set
+	values     []field // the columns of the options values and set
 	minColumn  *Column
 	maxColumn  *Column
 	conditions []test
@@ -23,14 +23,14 @@ type change struct {
 	version    *Column // may be nil
 
 	// The verb's check sets the remaining fields, apart from largest.
-	effects []sideEffect // other than triggers
-	bounds  []bound      // that the table's constraints put on column
-	caps    []*Column    // on which the limit of a use depends
-	numbers []*Column    // of an insert, which its cancel compares
-	largest *big.Rat     // amount
+	effects []sideEffect // side effects other than triggers
+	bounds  []bound      // the bounds that the table's constraints put on column
+	caps    []*Column    // the columns on which the limit of a use depends
+	numbers []*Column    // the number columns that the cancel of an insert compares
+	largest *big.Rat     // the largest amount allowed
 
-	parents  []parent // of an append
-	isParent bool     // an append of its operation refers to its row
+	parents  []parent // the locked rows to which an append refers
+	isParent bool     // an append of the same operation refers to this change's row
 }
 
 // field is a column with its value.
@@ -72,7 +72,7 @@ func (c *compiler) resolve(op *Operation, d *declaration) (*change, error) {
 	case t.Unusable != "":
 		return nil, fmt.Errorf("table %s %s", d.table, t.Unusable)
 	}
-	var problem error // the first
+	var problem error // the first problem found
 	find := func(name string) *Column {
 		column, err := t.column(name)
 		problem = cmp.Or(problem, err)
@@ -151,7 +151,7 @@ func (ch *change) limitColumn(key, name string) (*Column, error) {
 	return column, nil
 }
 
-// tested returns the columns on which the change's vote depends, apart from its own.
+// tested returns the columns on which the change's vote depends, apart from the column that it changes.
 func (ch *change) tested() (columns []*Column) {
 	for _, t := range ch.conditions {
 		columns = append(columns, t.Column)

@@ -19,7 +19,7 @@ import "slices"
 // Footprint has the rows that one phase of an operation locks. It is empty if the dialect needs none.
 type Footprint struct {
 	Updates []Row
-	Shares  []Row // the parents to which it refers, if the file updates their table
+	Shares  []Row // the parent rows that the phase refers to, if the file updates their table
 }
 
 // Row names a row by the key that the file uses for its table.
@@ -47,7 +47,8 @@ func (w *writer) lockRow(t *Table, conditions []string) []statement {
 	return []statement{w.anyRows("SELECT 1 FROM " + w.qualified(t) + w.where(nil, conditions...) + w.forUpdate())}
 }
 
-// references returns the values by which the change's foreign keys refer to the table of another change, in the order of that key.
+// references returns the values by which the change's foreign keys refer to the table of another change, in the order
+// of the other change's key.
 func (ch *change) references(other *change) (keys [][]field) {
 	written := ch.values
 	if ch.accepts("to") {
@@ -73,8 +74,9 @@ func (ch *change) updatesAtConfirm() bool {
 	return ch.updates() && (ch.writesAtConfirm || len(ch.touch) > 0 || ch.isHeld() && ch.counts())
 }
 
-// lockParents returns the queries that must precede the write of a foreign key. It locks only the parents that the operation
-// updates in the same phase, unless an earlier change has surely locked them. The confirm of a hold may skip its row.
+// lockParents returns the queries that must precede the write of a foreign key. It locks only the parents that the
+// operation updates in the same phase, unless an earlier change has surely locked them. The confirm of a held change
+// does not count as such a lock, because it may skip its row.
 func (w *writer) lockParents() (locks []statement) {
 	for i, other := range w.file.changes {
 		isLater := i > slices.Index(w.file.changes, w.change)
@@ -123,7 +125,8 @@ func (c *compiler) footprints(writers []*writer) map[string]Footprint {
 	return map[string]Footprint{"reserve": reserve, "confirm": confirm, "cancel": cancel}
 }
 
-// lockByKeyFirst begins each phase that would lock the change's row in another way with a lock through the change's key.
+// lockByKeyFirst prepends a query that locks the row through the change's key. It does so for each phase that would
+// otherwise lock the row in another way.
 func (w *writer) lockByKeyFirst() {
 	prepend := func(phase *[]statement, isNeeded bool) {
 		if isNeeded && len(*phase) > 0 {

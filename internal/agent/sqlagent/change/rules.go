@@ -45,7 +45,7 @@ func (c *compiler) columnsOf(t *Table, k Constraint) (columns []*Column) {
 	return columns
 }
 
-// boundsOf is expression.bounds for a constraint that uses a column.
+// boundsOf calls expression.bounds for a constraint that uses a column.
 func (c *compiler) boundsOf(k Constraint, column *Column, moves direction) (bounds []bound, ok bool) {
 	e, name := c.Dialect.tokenize(k.Expression), column.Name
 	if k.Kind == Domain {
@@ -93,7 +93,7 @@ func (ch *change) confirmMayMeetInvalidRow() bool {
 // migrationTrigger matches the triggers of pg_repack and pt-online-schema-change. They only repeat each write in a copy of the table.
 var migrationTrigger = regexp.MustCompile(`^(?:repack_trigger|pt_osc_.+_(?:ins|upd|del))$`)
 
-// sideEffect is something beyond its row that a change can set off.
+// sideEffect is an effect that a change can have outside its own row.
 type sideEffect struct {
 	name, description string
 	mayRunCode        bool // it is a trigger, or can cascade to one
@@ -113,7 +113,7 @@ func (ch *change) triggers() (effects []sideEffect) {
 	return effects
 }
 
-// sideEffects returns the change's triggers, and what its verb has found.
+// sideEffects returns the change's triggers, and the side effects that the verb's check has found.
 func (ch *change) sideEffects() []sideEffect { return append(ch.triggers(), ch.effects...) }
 
 // runsCode reports whether the change's statements may run code of the application.
@@ -146,8 +146,8 @@ func (ch *change) checkSideEffects() error {
 		first, strings.Join(names, ", "))
 }
 
-// checkOrder rejects a change that depends on what an earlier one of its operation writes only in the confirm. The agent
-// rehearses that case between operations, but not within one.
+// checkOrder rejects a change that depends on what an earlier change of the same operation writes only in the confirm.
+// The agent rehearses that case between operations, but not within one.
 func (c *compiler) checkOrder(ch *change) error {
 	for _, earlier := range c.onTable(ch.table) {
 		if earlier == ch {

@@ -11,7 +11,8 @@ func enclose(text, quote string) string {
 	return quote + strings.ReplaceAll(text, quote, quote+quote) + quote
 }
 
-// qualified includes the schema, so that no setting of the session can select another table. Only the printed form may omit it.
+// qualified returns a table's quoted name with its schema, so that no setting of the session can select another table.
+// Only the printed form may omit the schema.
 func (w *writer) qualified(t *Table) string {
 	if w.omitsSchemaOf(t) {
 		return w.quote(t.Name)
@@ -19,8 +20,8 @@ func (w *writer) qualified(t *Table) string {
 	return w.quote(t.Schema) + "." + w.quote(t.Name)
 }
 
-// omitsSchemaOf reports whether the printed form leaves a table's schema to the session. A parent that the file does not name is
-// treated like a child in its schema.
+// omitsSchemaOf reports whether the printed form leaves a table's schema to the session. A parent table that the file
+// does not name is treated like its child table, if both are in the same schema.
 func (w *writer) omitsSchemaOf(t *Table) bool {
 	if w.file == nil || !w.file.omitsSchemas {
 		return false
@@ -32,7 +33,8 @@ func (w *writer) omitsSchemaOf(t *Table) bool {
 	return named.declaration.table.Schema == "" && named.table.Schema == t.Schema
 }
 
-// literal returns a constant that the column admits. It means the same whether or not backslashes are escapes.
+// literal returns a constant as SQL. The column must admit the constant. The result means the same whether or not
+// backslashes are escapes.
 func (d Dialect) literal(c *Column, value constant) string {
 	switch {
 	case !value.set:
@@ -52,7 +54,7 @@ const argumentDelimiter = "\x00"
 
 func argument(param string) string { return argumentDelimiter + param + argumentDelimiter }
 
-// value returns an operand for a column.
+// value returns an operand as SQL, in the form that the column needs.
 func (d Dialect) value(c *Column, o operand) string {
 	text := argument(o.param)
 	if o.param == "" {
@@ -91,7 +93,7 @@ type statement struct {
 	refusal
 }
 
-// refusal is what a reserve answers if a statement has another number of rows.
+// refusal is the code and message with which a reserve refuses if a statement has an unexpected number of rows.
 type refusal struct{ code, message string }
 
 // statement replaces the arguments in text with placeholders. It expects one row.
@@ -106,7 +108,8 @@ func (d Dialect) statement(text string, otherwise refusal) statement {
 	return s
 }
 
-// tolerant returns a statement of a confirm or cancel that usually changes the number of rows, but need not.
+// tolerant returns a statement of a confirm or cancel that usually changes the given number of rows, but also succeeds
+// with any other number.
 func (d Dialect) tolerant(text string, rows int) statement {
 	s := d.statement(text, refusal{})
 	s.rows, s.tolerant = rows, true

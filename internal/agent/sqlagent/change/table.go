@@ -21,7 +21,8 @@ func (n TableName) String() string {
 // Table is what a database's catalog says about a table.
 type Table struct {
 	Schema, Name string
-	// Unusable says why no change can be declared on it, and what to do instead. The other fields may then be empty.
+	// Unusable says why no change can be declared on the table, and what to do instead. The other fields
+	// may then be empty.
 	Unusable string
 
 	Columns     []Column
@@ -36,8 +37,8 @@ type Table struct {
 	HasPrimaryKey    bool
 	Partitioned      bool
 	MayLackPartition bool // some rows fit none of its partitions
-	Unlogged         bool // it or one of its partitions is
-	HidesTriggers    bool // the account may not list them
+	Unlogged         bool // the table or one of its partitions is UNLOGGED
+	HidesTriggers    bool // the agent's account may not list the table's triggers
 	DeniesLocks      bool // the account may not run SELECT … FOR UPDATE on it
 	DefersUnique     bool // a unique or exclusion constraint is deferrable
 }
@@ -98,7 +99,7 @@ const (
 type Constraint struct {
 	Name         string
 	Kind         ConstraintKind
-	Columns      []string // beside those in Expression
+	Columns      []string // in addition to the columns in Expression
 	Expression   string   // as the server prints it
 	NullsCollide bool     // it is Unique, and two NULLs are duplicates
 	Unverified   bool     // existing rows may violate it
@@ -106,7 +107,8 @@ type Constraint struct {
 
 	Parent        TableName // of a ForeignKey
 	ParentColumns []string
-	// ParentIsReadable is true if the agent's role sees every row's parent column. It is known only for a key of one nullable column.
+	// ParentIsReadable is true if the agent's role can read the referenced column in every row of the parent table. It
+	// is known only for a key of one nullable column.
 	ParentIsReadable bool
 }
 
@@ -178,7 +180,7 @@ func (c *Column) lacksZone() bool {
 	return c.Kind == Date || strings.HasPrefix(c.Type, "datetime") || c.Kind == Timestamp && strings.HasSuffix(c.Type, "without time zone")
 }
 
-// isComparable reports whether a value that was stored in the column is found again by the same value.
+// isComparable reports whether a value that was stored in the column still compares equal to the value that was given.
 func (c *Column) isComparable() bool {
 	return c.isExactNumber() || slices.Contains([]Kind{Text, UUID, Boolean, Date}, c.Kind)
 }

@@ -28,14 +28,14 @@ var (
 	verbs = []verb{take, give, use, free, claim, insertVerb{}, appendVerb{}, readVerb{}}
 )
 
-// profile is what the rules for all verbs need to know about one of them.
+// profile has the properties of a verb that the rules for all verbs need.
 type profile struct {
 	keyword string   // the verb as a file writes it
 	options []string // the keys that may accompany it
 	access  access
 
 	writesAtConfirm bool     // its reserve only tests
-	seesColumn      bool     // its result depends on earlier changes of its own column, even if those write at the confirm
+	seesColumn      bool     // the result depends on earlier changes of its column, even those made at the confirm
 	needsRoom       bool     // its confirm or cancel adds an amount; see amount.go
 	reports         bool     // it may record an incident
 	meetsHolds      bool     // its statements depend on the holds of other operations

@@ -12,7 +12,7 @@ import (
 //	reserve   tests the values
 //	confirm   inserts the row
 //
-// It is then too late to refuse. So each thing that could fail the insert is excluded earlier:
+// At the confirm, it is too late to refuse. So each thing that could fail the insert is excluded earlier:
 //
 //	a unique key                          the database must generate it, or it must stay NULL
 //	a partition                           there must be one for every value
@@ -93,7 +93,7 @@ func (w *writer) followParents() map[string]string {
 			continue
 		}
 		from := " FROM " + w.qualified(p.table) + other.whereLater()
-		w.confirm = append(w.confirm, other.later("SELECT 1"+from)) // or a missing parent would become NULL
+		w.confirm = append(w.confirm, other.later("SELECT 1"+from)) // otherwise a missing parent would become NULL
 		for i, name := range p.reference.Columns {
 			values[name] = "(SELECT " + w.quote(p.reference.ParentColumns[i]) + from + ")"
 		}
@@ -148,7 +148,9 @@ func (appendVerb) write(w *writer) {
 			continue
 		}
 		rehearses = rehearses || varies
-		r.note("A rehearsal tests the %s %s: %s", k.Kind, k.Name, k.Expression) // so a migration starts the rehearsals over
+		// The note contains the constraint, so a migration that changes it also changes the YAML, which
+		// restarts the rehearsals.
+		r.note("A rehearsal tests the %s %s: %s", k.Kind, k.Name, k.Expression)
 	}
 	if rehearses {
 		r.rehearses = true
@@ -163,7 +165,7 @@ func (c *Column) isBounded() bool {
 	return c.isExactNumber() || c.Kind == Boolean || c.Kind == UUID && !c.Binary
 }
 
-// requireParent refuses unless the row exists to which a foreign key will refer.
+// requireParent refuses unless the parent row of a foreign key exists.
 func (w *writer) requireParent(k Constraint, child []field) {
 	var matches, exemptions []string
 	for i, f := range child {

@@ -40,7 +40,7 @@ func (claimVerb) check(c *compiler, ch *change) error {
 	for _, k := range c.constraintsOn(ch.table, column) {
 		switch {
 		case k.Kind == Domain, k.Kind == ForeignKey && !ch.from.set && len(k.Columns) == 1:
-		case k.Kind == Check && len(c.columnsOf(ch.table, k)) == 1: // the old value has passed it
+		case k.Kind == Check && len(c.columnsOf(ch.table, k)) == 1: // the old value has passed this CHECK
 		default:
 			return fmt.Errorf("the %s %s uses %s, so setting it back could fail: claim another column, insert a row instead, or %s",
 				k.Kind, k.Name, column.Name, byHand)
@@ -84,12 +84,13 @@ func (w *writer) takeClaim(available string) {
 	}
 }
 
-// watchClaim makes the confirm of a claim report that its column is free again.
+// watchClaim makes the confirm of a claim record an incident if the column has become free again.
 func (w *writer) watchClaim() {
 	if !w.file.HasFacts {
 		return
 	}
-	// An earlier claim of the same branch may have just reported this one, which has freed the column on purpose.
+	// This claim may have freed the column on purpose. The confirm of an earlier claim in the same branch has then just
+	// recorded an incident, which must be deleted.
 	if slices.ContainsFunc(w.file.onTable(w.table), w.mayFree) {
 		w.sharesRow = true
 		subject := "(SELECT " + w.subject() + " FROM " + w.qualified(w.table) + w.whereLater() + ")"
@@ -98,7 +99,7 @@ func (w *writer) watchClaim() {
 	w.confirm = append(w.confirm, w.report(ClaimLost, w.equals(w.column, operand{constant: w.from})))
 }
 
-// mayFree reports whether the claim may set its column to what another one regards as free.
+// mayFree reports whether the claim may set its column to a value that another claim regards as free.
 func (w *writer) mayFree(other *change) bool {
 	if other.verb != claim || other.column.Name != w.column.Name || other.from == w.from {
 		return false

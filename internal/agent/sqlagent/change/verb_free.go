@@ -7,7 +7,8 @@ import "fmt"
 //	reserve   tests the row
 //	confirm   column - amount, but not below what the row's holds have; reports an incident if it stops short
 //
-// The reserve does not test the amount. That test would not stay true beside other frees, so they could not commute.
+// The reserve does not test the amount. That test would not stay true while other frees are open, so frees
+// could not commute.
 type freeVerb struct{}
 
 func (freeVerb) profile() profile {
@@ -43,7 +44,7 @@ func (v freeVerb) write(w *writer) {
 	before := []statement{w.later(w.query(nil, w.isFoundRow()...) + w.forUpdate())}
 	if w.file.HasFacts {
 		report := w.report(FreeShort, "("+w.freeable()+" >= "+w.exact(w.value(w.column, w.amount))+") IS NOT TRUE")
-		report.rows = anyNumber // a one-phase commit omits the reports that usually find nothing
+		report.rows = anyNumber // with 0, a one-phase commit would omit this report
 		before = append(before, report)
 	}
 	w.confirm = append(before, w.confirm...)
@@ -61,7 +62,8 @@ func (freeVerb) assignments(w *writer, amount string) assignments {
 	return assignments{confirm: fmt.Sprintf("%s = %[1]s - LEAST(%s, GREATEST(%s, 0))", name, w.exact(amount), w.freeable())}
 }
 
-// freeable returns how much of the column no hold has. Another file may make holds at any time, so it always looks for them.
+// freeable returns an expression for the column's value minus its holds. Another file may make holds at any time, so
+// the expression looks for holds even if this file makes none.
 func (w *writer) freeable() string {
 	column := w.exact(w.quote(w.column.Name))
 	if !w.file.HasHolds {

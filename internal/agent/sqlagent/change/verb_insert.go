@@ -24,7 +24,7 @@ func (insertVerb) chooseKey(c *compiler, ch *change) error {
 			candidates = append(candidates, namesOf(other.key))
 		}
 	}
-	// The parameter of a key takes no bytes, so such a column is the last resort.
+	// The parameter of a key does not accept raw bytes, so a key with a column that takes bytes is the last resort.
 	takesBytes := func(names []string) bool {
 		return slices.ContainsFunc(selectFields(ch.values, names), field.takesBytes)
 	}
@@ -56,7 +56,7 @@ func (insertVerb) check(c *compiler, ch *change) error {
 	return ch.checkNewRow()
 }
 
-// findNumbers sets the columns of an insert that may hold another writer's money.
+// findNumbers sets ch.numbers to the columns of an inserted row in which another writer may have put money.
 func (c *compiler) findNumbers(ch *change) {
 	version := c.likelyVersion(ch)
 	if ch.unversioned {
@@ -70,7 +70,8 @@ func (c *compiler) findNumbers(ch *change) {
 			ch.numbers = append(ch.numbers, column)
 		}
 	}
-	// The branch's own reserve and cancel may fire a trigger that changes any other number, which would look like another writer.
+	// The branch's own reserve and cancel may fire a trigger that changes a number, which would look like the work of
+	// another writer. In that case, compare only the columns that the file's changes update.
 	if slices.ContainsFunc(c.changes, ch.isWithinReachOf) {
 		others := c.onTable(ch.table)
 		ch.numbers = slices.DeleteFunc(ch.numbers, func(column *Column) bool {
@@ -88,8 +89,8 @@ func (ch *change) isWithinReachOf(other *change) bool {
 	return isChild || other.updates() && other.table.is(ch.table)
 }
 
-// locks also locks each further unique key that the insert fills. Otherwise a row that is going to be canceled would make
-// another one a duplicate.
+// locks returns a lock on the row's key, and one on each further unique key that the insert fills. Otherwise a row that
+// is going to be canceled would make another row a duplicate.
 func (insertVerb) locks(c *compiler, ch *change) []lock {
 	locks := []lock{c.rowLock(ch, exclusive)}
 	for _, names := range ch.table.Keys {
@@ -123,7 +124,8 @@ func (insertVerb) write(w *writer) {
 		w.cancelWith("DELETE" + from + w.whereLater())
 		return
 	}
-	w.cancelWith("SELECT 1" + from + w.whereLater()) // a row that is gone may only have another key
+	// The cancel fails if it cannot find the row, because the row may still exist under another key.
+	w.cancelWith("SELECT 1" + from + w.whereLater())
 	w.cancel = append(w.cancel, w.tolerant("DELETE"+from+w.whereLater(w.unchanged()...), 1), w.report(RowKept))
 }
 

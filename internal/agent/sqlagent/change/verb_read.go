@@ -19,5 +19,5 @@ func (readVerb) write(w *writer) {
 	}
 	w.require("SELECT "+w.quote(w.column.Name)+" FROM "+w.qualified(w.table)+w.where(w.key, w.tests...), w.notFound())
 	w.reserve[len(w.reserve)-1].isRead = true
-	w.keepFacts() // if an append refers to the row
+	w.keepFacts() // needed only if an append refers to the row
 }

@@ -9,7 +9,7 @@ import (
 // An ORM with optimistic locking writes a row back only if its version is still the one that it read. That protects a
 // change only if every statement that writes the row raises the version, including a cancel.
 
-// versionName matches the names that frameworks and their manuals give to such a column.
+// versionName matches the names that frameworks and their manuals give to a version column.
 var versionName = regexp.MustCompile(
 	`(?i)^_*(?:(?:lock|row|record|entity|obj|object|jpa|opt_?lock)_?)?version(?:_?(?:id|no|num|number))?$|^opt_?lock$`)
 
@@ -72,7 +72,8 @@ func (w *writer) raiseVersion() string {
 	return name + " = CASE WHEN " + name + " < " + format(highest) + " THEN " + name + " + 1 ELSE 1 END"
 }
 
-// startsVersion reports whether nothing else gives the version of a new row a value.
+// startsVersion reports whether the INSERT must set the version of a new row, because neither a default nor the file
+// gives it a value.
 func (ch *change) startsVersion() bool {
 	return ch.version != nil && !ch.version.HasDefault && !slices.Contains(namesOf(ch.values), ch.version.Name)
 }

@@ -8,14 +8,15 @@ import (
 	"github.com/assent-tx/assent/internal/text/input"
 )
 
-// Earlier releases accepted declarations on such tables. An error would stop an upgraded agent, so these are only warnings.
+// This file warns about doubtful tables. Earlier releases accepted declarations on such tables, so an error would stop
+// an upgraded agent.
 
 var clockFunctions = []string{
 	"now", "current_date", "current_time", "current_timestamp", "localtime", "localtimestamp", "clock_timestamp", "statement_timestamp",
 	"transaction_timestamp", "timeofday", "age", "curdate", "curtime", "sysdate", "utc_date", "utc_time", "utc_timestamp", "unix_timestamp",
 }
 
-// schemaWarnings describes what the table can do to the change, apart from what the file acknowledges.
+// schemaWarnings describes how the table's definition can harm the change. It omits the risks that the file acknowledges.
 func (c *compiler) schemaWarnings(ch *change) (warnings []string) {
 	warn := func(name, format string, args ...any) {
 		if !slices.Contains(ch.acknowledged, name) {
@@ -27,7 +28,7 @@ func (c *compiler) schemaWarnings(ch *change) (warnings []string) {
 			"run ALTER TABLE … SET LOGGED", ch.table.Name)
 	}
 	for _, k := range ch.table.Constraints {
-		// The server tests every CHECK of a row at each update, but a domain's only when its column is written.
+		// The server tests every CHECK of a row at each update, but a domain's constraint only when its column is written.
 		applies := k.Kind == Check && ch.updates() || ch.creates() && ch.writesAtConfirm
 		if applies && (k.Unstable || c.readsClock(ch.table, k)) {
 			warn(k.Name, "the %s %s depends on the clock or on other rows, so it could fail a phase after the decision: drop it", k.Kind, k.Name)
@@ -67,8 +68,8 @@ func (c *compiler) advise(ch *change, r *reservation, derived *Derived) {
 	}
 }
 
-// zoneAdvice names the columns without a time zone that meet a clock other than UTC. Many frameworks store UTC in such a column
-// whatever the server's zone is, and the catalog does not say so.
+// zoneAdvice names the columns without a time zone that are compared with, or set from, a clock in a zone other than
+// UTC. Many frameworks store UTC in such a column whatever the server's zone is, and the catalog does not say so.
 func (c *compiler) zoneAdvice(ch *change) (advice []string) {
 	columns := slices.Clone(ch.touch)
 	for _, t := range ch.conditions {
@@ -85,7 +86,7 @@ func (c *compiler) zoneAdvice(ch *change) (advice []string) {
 	return advice
 }
 
-// labelAdvice names the constants that are no labels of their enums. MySQL compares those without an error.
+// labelAdvice names the constants that are not labels of their enums. MySQL compares such constants without an error.
 func (ch *change) labelAdvice() (advice []string) {
 	fields := slices.Clone(ch.values)
 	if ch.column != nil {
