@@ -39,7 +39,8 @@ type Token struct {
 // IsComment reports whether the token is a comment of either kind.
 func (t Token) IsComment() bool { return t.Kind == LineComment || t.Kind == BlockComment }
 
-// Unquoted returns the text between a token's first and last byte, with each doubled quote once. It leaves backslashes alone.
+// Unquoted returns the text between a token's first and last byte, with each doubled quote reduced to one. It leaves
+// backslashes alone.
 func (t Token) Unquoted() string {
 	quote := t.Text[:1]
 	return strings.ReplaceAll(t.Text[1:max(len(t.Text)-1, 1)], quote+quote, quote)
@@ -107,7 +108,7 @@ func blockComment(sql string, nests bool) Token {
 	return Token{Kind: BlockComment, Text: sql, Open: true}
 }
 
-// prefix returns the longest start of sql whose bytes all belong.
+// prefix returns the longest prefix of sql in which every byte satisfies belongs.
 func prefix(sql string, belongs func(byte) bool) string {
 	n := 0
 	for n < len(sql) && belongs(sql[n]) {

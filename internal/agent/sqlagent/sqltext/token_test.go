@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// outline shows each token but spaces with a letter for its kind, and with … if it is open.
+// outline lists all tokens except spaces. A letter before a token shows its kind, and … after it shows that it is open.
 func outline(tokens iter.Seq[Token]) string {
 	labels := map[Kind]string{LineComment: "C:", BlockComment: "C:", String: "S:", QuotedName: "Q:", Number: "N:", Variable: "V:"}
 	var parts []string
